@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/dedupe"
 	"github.com/oncemq/oncemq/internal/invariant"
+	"github.com/oncemq/oncemq/internal/pipeline"
 	"github.com/oncemq/oncemq/internal/raftlog"
 	"github.com/oncemq/oncemq/internal/seglog"
 )
@@ -191,6 +192,6 @@ func (p *partitionCore) install(now time.Time, b raftlog.Base, parsed any) {
 	p.high, p.logStart, p.retained = b.NextOffset, b.LogStart, p.log.Segments().FirstOffset()
 	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
 	p.clockApplied, p.inherited, p.segmentClock = now, p.table.Clock(), -1
-	p.beginnings = beginnings{} // the entries that would have ended them are never applied here
+	p.beginnings = pipeline.Beginnings{} // the entries that would have ended them are never applied here
 	p.startMoved, p.health.diverged = true, false
 }

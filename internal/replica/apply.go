@@ -49,7 +49,7 @@ func (p *partitionCore) applyBatch(e *pb.Entry) error {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Verdict, d.Reason)}
 	}
 	p.table.Record(stamp, h.BaseOffset)
-	p.beginnings.stored(stamp)
+	p.beginnings.Stored(stamp)
 	p.high = h.NextOffset()
 	p.next = max(p.next, p.high)
 	if p.segmentClock < 0 {
@@ -81,7 +81,7 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 			return fmt.Errorf("%w: %w", newer(), err)
 		}
 		p.table.Forget(list)
-		p.beginnings.forgotten(list)
+		p.beginnings.Forgotten(list)
 	case c.Kind == seglog.KindLogStart && number >= 0:
 		if batch.Offset(number) > p.high {
 			return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", number, p.high)}

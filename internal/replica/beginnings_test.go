@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/dedupe"
+	"github.com/oncemq/oncemq/internal/pipeline"
 	"github.com/oncemq/oncemq/internal/raftlog"
 	"github.com/oncemq/oncemq/internal/vfs/memfs"
 )
@@ -22,6 +23,14 @@ func openMarked(t *testing.T, change func(*Settings)) *stack {
 	s := openFilesWith(t, memfs.New(), 1, raftlog.Base{Body: dedupe.New(dedupe.RulesVersion, 100).AppendTo(nil)})
 	change(s.settings)
 	return s.opened()
+}
+
+// awaitsBeginning reports whether what comes behind a batch would not be taken as its producer's beginning.
+func awaitsBeginning(c *partitionCore, s batch.Stamp) bool {
+	d := dedupe.Decision{Verdict: dedupe.Append}
+	s.First = batch.AddSequence(s.Last, 1)
+	c.beginnings.Judge(&d, s, time.Time{})
+	return d.Verdict != dedupe.Append
 }
 
 // refusedBeginning has the first batch of a producer refused for a reason that has passed when the second one comes. The
@@ -37,7 +46,7 @@ func refusedBeginning(t *testing.T, s *stack, first, again, second []byte, reaso
 		if a := s.produce(second); a.Err != errOutrun {
 			t.Fatalf("the second batch a moment later: %+v", a)
 		}
-		s.clock.advance(2 * putOffKept)
+		s.clock.advance(2 * pipeline.PutOffKept)
 	}
 	h, _ := batch.ParseHeader(first)
 	if a := s.produce(second); !errors.Is(a.Err, ErrRefused) || a.Decision.Verdict != dedupe.OutOfOrder ||
@@ -45,8 +54,8 @@ func refusedBeginning(t *testing.T, s *stack, first, again, second []byte, reaso
 		t.Fatalf("the second batch: %+v", a)
 	}
 	s.accepted(again)
-	if n := len(s.partition.core.beginnings.notes); n != 0 {
-		t.Errorf("%d notes stand", n)
+	if awaitsBeginning(s.partition.core, h.Stamp()) {
+		t.Error("the note stands")
 	}
 	s.accepted(second)
 }
@@ -88,7 +97,7 @@ func TestBeginningRefusedBeforeReady(t *testing.T) {
 	if a := s.produce(next(7, 6)); a.Err != errOutrun {
 		t.Fatalf("the second batch a moment later: %+v", a)
 	}
-	s.clock.advance(2 * putOffKept)
+	s.clock.advance(2 * pipeline.PutOffKept)
 	if a := s.produce(next(7, 6)); a.Decision.Reason != dedupe.Gap || a.Decision.Expected != 5 {
 		t.Fatalf("the second batch: %+v", a)
 	}
@@ -111,14 +120,14 @@ func TestNoBeginningOfWhatIsStored(t *testing.T) {
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.answers = c.answers[:0]
 		c.firstOwn = own
-		if n := len(c.beginnings.notes); n != 0 {
-			t.Errorf("%d notes", n)
+		if awaitsBeginning(c, h.Stamp()) {
+			t.Error("it is noted")
 		}
-		c.beginnings.note(h.Stamp(), now)
+		c.beginnings.Note(h.Stamp(), now)
 	})
 	s.accepted(next(7, 6)) // applied
-	if n := len(s.partition.core.beginnings.notes); n != 0 {
-		t.Errorf("%d notes after a batch behind it is applied", n)
+	if awaitsBeginning(s.partition.core, h.Stamp()) {
+		t.Error("the note stands after a batch behind it is applied")
 	}
 }
 
@@ -127,54 +136,6 @@ type ignored struct{}
 
 func (ignored) Taken()   {}
 func (ignored) Done(Ack) {}
-
-// A note concerns what lies behind it in the same incarnation, and stands for a while.
-func TestNotesOfBeginnings(t *testing.T) {
-	stamp := func(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence) batch.Stamp {
-		return batch.Stamp{ID: id, Epoch: epoch, First: first, Last: first}
-	}
-	var b beginnings
-	now := time.Now()
-	taken := func(s batch.Stamp) bool {
-		d := dedupe.Decision{Verdict: dedupe.Append, Reason: dedupe.FirstContactForgotten}
-		b.judge(&d, s, now)
-		return d.Verdict == dedupe.Append
-	}
-	b.note(batch.Stamp{ID: -1}, now)
-	b.note(stamp(7, 0, 5), now)
-	b.note(stamp(7, 0, 6), now.Add(time.Minute)) // behind the first: it changes nothing
-	if len(b.notes) != 1 || taken(stamp(7, 0, 6)) || !taken(stamp(7, 0, 5)) || !taken(stamp(7, 0, 4)) || !taken(stamp(7, 1, 6)) || !taken(stamp(8, 0, 6)) {
-		t.Fatalf("notes %v", b.notes)
-	}
-	b.note(stamp(7, 0, 3), now) // one that was lost on its way comes after all
-	if taken(stamp(7, 0, 5)) || taken(stamp(7, 0, 4)) || !taken(stamp(7, 0, 3)) {
-		t.Fatalf("notes %v", b.notes)
-	}
-	now = now.Add(beginningKept - 1)
-	if taken(stamp(7, 0, 4)) {
-		t.Fatal("the note is gone too soon")
-	}
-	if now = now.Add(1); !taken(stamp(7, 0, 4)) || len(b.notes) != 0 {
-		t.Fatal("the note stands for ever")
-	}
-	b.note(stamp(7, 0, 5), now)
-	if b.stored(stamp(7, 0, 4)); taken(stamp(7, 0, 6)) { // one before it, of another leader
-		t.Fatal("the note is gone, and nobody has stored its batch")
-	}
-	if b.stored(stamp(7, 0, 5)); !taken(stamp(7, 0, 6)) {
-		t.Fatal("the note stands, and its batch is stored")
-	}
-	for id := range batch.ProducerID(beginningsMax) {
-		b.note(stamp(id, 0, 5), now)
-	}
-	b.note(stamp(0, 0, 5), now) // is noted already
-	if len(b.notes) != beginningsMax || taken(stamp(0, 0, 6)) {
-		t.Fatalf("%d notes", len(b.notes))
-	}
-	if b.note(stamp(beginningsMax, 0, 5), now); len(b.notes) != 1 || taken(stamp(beginningsMax, 0, 6)) {
-		t.Fatalf("%d notes after one too many", len(b.notes))
-	}
-}
 
 // The log tells of producers that begin in the middle, once a minute at most, and of each of them once.
 func TestBeginningsInTheMiddleAreLogged(t *testing.T) {

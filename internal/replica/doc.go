@@ -1,7 +1,7 @@
 // Package replica is one replica of one Raft group: a partition, or raft0, the group that holds the cluster's metadata.
 //
 // Each replica is a pure core inside a thin shell. The core (core.go; on top of it metadata.go, or partition.go with apply.go,
-// producers.go, beginnings.go, putoff.go, verdict.go and retention.go) holds a raft.RawNode, the state that its committed
+// producers.go, verdict.go and retention.go) holds a raft.RawNode, the state that its committed
 // entries add up to, and those who wait for an entry; it takes values and returns values, and knows no clock, no file and no
 // goroutine. The shell (loop.go) is the one goroutine that owns a core: it takes what waits in the mailbox, steps the
 // core, hands what is to be stored to the flushers (package raftlog) and delivers the answers. It never waits for a
@@ -34,9 +34,9 @@
 //  9. A segment is removed when all of it lies below the applied log start and the next one has its base snapshot.
 //  10. The node's count of producers is what the head remembers, after each turn, from the open to the end of Close.
 //  11. When the first batch of a producer that may have been forgotten is refused for a reason that passes, or cut off, none
-//     behind it is taken as the beginning instead, for some minutes and as far as this leader's memory goes (beginnings.go).
+//     behind it is taken as the beginning instead, for some minutes and as far as this leader's memory goes.
 //     What comes behind any such batch is refused for a reason that passes, too, for some seconds: its producer sends them
-//     all again, in order (putoff.go).
+//     all again, in order (package pipeline).
 //  12. What makes a client give up is said only when all entries that the decision rests on are applied; and in a group of
 //     several when a majority has confirmed, after the decision, that this replica leads (verdict.go, reads.go). An old leader
 //     that is cut off, and one that is deposed before that, says nothing but what is retriable.

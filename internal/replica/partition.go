@@ -8,9 +8,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/dedupe"
+	"github.com/oncemq/oncemq/internal/pipeline"
 	"github.com/oncemq/oncemq/internal/raftlog"
 	"github.com/oncemq/oncemq/internal/seglog"
 )
+
+// errOutrun refuses what lies behind batches that were put off.
+var errOutrun = fmt.Errorf("%w: a batch of this producer before this one was refused a moment ago, and is to come first", ErrNotLeader)
 
 // partitionCore is the pure core of a partition: it decides, proposes and applies.
 type partitionCore struct {
@@ -46,8 +50,8 @@ type partitionCore struct {
 	// have given up since the newest came.
 	deletions  []deletion
 	verdicts   []*verdict // with ascending indexes
-	beginnings beginnings
-	putOff     putOff
+	beginnings pipeline.Beginnings
+	putOff     pipeline.PutOff
 
 	entries []*pb.Entry   // of the proposal in the making; flight has staged one for each
 	staged  []*Submission // those of the batches among them
@@ -129,7 +133,7 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 	}
 	d := p.head.Decide(stamp)
 	if d.AddsProducer() {
-		p.beginnings.judge(&d, stamp, now)
+		p.beginnings.Judge(&d, stamp, now)
 	}
 	switch {
 	case d.Verdict == dedupe.Duplicate:
@@ -146,11 +150,11 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 	case reason != nil:
 	case unfit != nil:
 		if d.AddsProducer() {
-			p.beginnings.note(stamp, now)
+			p.beginnings.Note(stamp, now)
 		}
 		p.verdict(s, Ack{Err: unfit})
 		return
-	case p.putOff.outruns(d, stamp, now):
+	case p.putOff.Outruns(d, stamp, now):
 		p.refuse(s, Ack{Err: errOutrun})
 		return
 	case d.Verdict != dedupe.Append:
@@ -202,16 +206,16 @@ func (p *partitionCore) repeat(s *Submission, d dedupe.Decision) {
 func (p *partitionCore) postpone(now time.Time, s *Submission, begins bool, reason error) {
 	stamp := s.Header.Stamp()
 	if begins {
-		p.beginnings.note(stamp, now)
+		p.beginnings.Note(stamp, now)
 	}
-	p.putOff.note(stamp, now)
+	p.putOff.Note(stamp, now)
 	p.refuse(s, Ack{Err: reason})
 }
 
 // comesAgain notes a batch that was taken back, or not judged in the end: it may be its producer's beginning.
 func (p *partitionCore) comesAgain(stamp batch.Stamp) {
-	p.beginnings.note(stamp, p.now)
-	p.putOff.note(stamp, p.now)
+	p.beginnings.Note(stamp, p.now)
+	p.putOff.Note(stamp, p.now)
 }
 
 func (p *partitionCore) refuse(s *Submission, ack Ack) {
@@ -223,8 +227,8 @@ func (p *partitionCore) refuse(s *Submission, ack Ack) {
 // stageBatch gives the batch its place in the log.
 func (p *partitionCore) stageBatch(now time.Time, s *Submission, stamp batch.Stamp, d dedupe.Decision) {
 	p.stageClock(now)
-	p.beginnings.drop(stamp)
-	p.putOff.drop(stamp)
+	p.beginnings.Drop(stamp)
+	p.putOff.Drop(stamp)
 	base := p.next
 	batch.SetPlace(s.Batch, base, p.term)
 	p.staged = append(p.staged, s)
@@ -256,7 +260,7 @@ func (p *partitionCore) note(f *inFlight) {
 		p.starting = c.logStart
 	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
 		p.head.Forget(c.forget)
-		p.beginnings.forgotten(c.forget)
+		p.beginnings.Forgotten(c.forget)
 	}
 }
 

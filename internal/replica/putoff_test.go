@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/dedupe"
+	"github.com/oncemq/oncemq/internal/pipeline"
 	"github.com/oncemq/oncemq/internal/vfs/memfs"
 )
 
@@ -60,9 +61,6 @@ func TestClusterPutOffAtALeaderChange(t *testing.T) {
 	for _, b := range behind {
 		soon.stored(b)
 	}
-	if o := &soon.p.core.putOff; len(o.young)+len(o.old) != 0 {
-		t.Fatalf("notes stand when all is stored: %v %v", o.young, o.old)
-	}
 	refusedFor(t, soon.produce(sequence(5)), dedupe.Gap)
 }
 
@@ -90,7 +88,7 @@ func TestClusterPutOffByAHandOver(t *testing.T) {
 	l.stored(sequence(1))
 	l.stored(sequence(2))
 	outrun(t, l.produce(sequence(6))) // 5 was put off, too
-	c.pass(2 * putOffKept)
+	c.pass(2 * pipeline.PutOffKept)
 	refusedFor(t, l.produce(sequence(6)), dedupe.Gap)
 }
 
@@ -188,7 +186,7 @@ func TestPutOffIsNoExcuse(t *testing.T) {
 	if a := s.produce(batchOf(7, 1, 7, 2, make([]byte, testMaxMessageBytes))); !errors.Is(a.Err, ErrTooLarge) {
 		t.Fatalf("%+v", a)
 	}
-	s.clock.advance(2 * putOffKept)
+	s.clock.advance(2 * pipeline.PutOffKept)
 	refusedFor(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
 }
 
@@ -204,65 +202,11 @@ func TestPutOffComesToAnEnd(t *testing.T) {
 		a := s.produce(next(7, 2))
 		if a.Err != errOutrun {
 			refusedFor(t, a, dedupe.Gap)
-			if waited < putOffKept || waited > 2*putOffKept {
+			if waited < pipeline.PutOffKept || waited > 2*pipeline.PutOffKept {
 				t.Errorf("the verdict comes after %v", waited)
 			}
 			return
 		}
 		s.clock.advance(time.Second)
-	}
-}
-
-// Notes are bounded in number and in time.
-func TestNotesOfWhatWasPutOff(t *testing.T) {
-	stamp := func(id batch.ProducerID, first batch.Sequence) batch.Stamp {
-		return batch.Stamp{ID: id, First: first, Last: batch.AddSequence(first, 1)}
-	}
-	gap := func(expected batch.Sequence) dedupe.Decision {
-		return dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
-	}
-	var o putOff
-	now := time.Now()
-	o.drop(stamp(7, 5))
-	o.note(batch.Stamp{ID: -1}, now)
-	if o.outruns(gap(5), stamp(7, 7), now) {
-		t.Fatal("put off without a note")
-	}
-	o.note(stamp(7, 5), now)
-	o.note(stamp(7, 3), now) // one that was late
-	if !o.outruns(gap(3), stamp(7, 5), now) || !o.outruns(gap(6), stamp(7, 7), now) || o.outruns(gap(3), stamp(7, 3), now) {
-		t.Fatalf("notes %v", o.young)
-	}
-	if stale := (dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Stale, Expected: 6}); o.outruns(stale, stamp(7, 4), now) {
-		t.Fatal("what is behind is put off")
-	}
-	if o.drop(stamp(7, 5)); len(o.young) != 1 { // 7 and 8 were put off, too
-		t.Fatal("the note is gone before its last batch is stored")
-	}
-	if !o.outruns(gap(8), stamp(7, 9), now) || o.outruns(gap(11), stamp(7, 12), now) {
-		t.Fatalf("notes %v", o.young)
-	}
-	now = now.Add(putOffKept - 1)
-	o.note(stamp(7, 9), now)
-	now = now.Add(putOffKept)
-	if !o.outruns(gap(9), stamp(7, 11), now) {
-		t.Fatal("a note that was renewed is gone too soon")
-	}
-	if o.drop(stamp(7, 11)); len(o.young)+len(o.old) != 0 {
-		t.Fatalf("notes %v, %v", o.young, o.old)
-	}
-	for id := range batch.ProducerID(putOffMax + 1) {
-		o.note(stamp(id, 5), now)
-	}
-	if len(o.young) != putOffMax || !o.outruns(gap(5), stamp(0, 7), now) || o.outruns(gap(5), stamp(putOffMax, 7), now) {
-		t.Fatalf("%d notes", len(o.young))
-	}
-	now = now.Add(putOffKept)
-	o.note(stamp(putOffMax, 5), now) // there is room again
-	if !o.outruns(gap(5), stamp(0, 7), now) || !o.outruns(gap(5), stamp(putOffMax, 7), now) {
-		t.Fatalf("%d notes, %d old ones", len(o.young), len(o.old))
-	}
-	if now = now.Add(2 * putOffKept); o.outruns(gap(5), stamp(putOffMax, 7), now) || len(o.young)+len(o.old) != 0 {
-		t.Fatal("notes stand for ever")
 	}
 }

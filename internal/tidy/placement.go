@@ -43,6 +43,7 @@ var placements = []placement{
 	{"internal/vfs", 1, 250, 0},
 
 	{"internal/founding", 2, 500, 0},
+	{"internal/pipeline", 2, 200, 0},
 	{"internal/seglog", 2, 1300, 3000},  // one format: writing, searching, recovery, inspection and giving up know each other's bytes
 	{"internal/raftlog", 3, 800, 3300},  // the state file, base snapshots, and work that a crash interrupts: one order over all of them
 	{"internal/peer", 3, 800, 2350},     // one protocol: both ends of a handshake, of a connection and of a call know each other's bytes

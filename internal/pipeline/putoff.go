@@ -1,7 +1,6 @@
-package replica
+package pipeline
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/batch"
@@ -9,24 +8,24 @@ import (
 )
 
 const (
-	// putOffMax is how many incarnations of producers are noted in putOffKept. At the bound no other is noted, and what lies
+	// putOffMax is how many incarnations of producers are noted in PutOffKept. At the bound no other is noted, and what lies
 	// behind its batches is judged as it is.
 	putOffMax = 4096
-	// putOffKept is how long a note stands at least after a batch was put off last, and half of how long it does at most.
+	// PutOffKept is how long a note stands at least after a batch was put off last, and half of how long it does at most.
 	// What a client had on its way when it was refused arrives within that, and it has begun again from the first.
-	putOffKept = 10 * time.Second
+	PutOffKept = 10 * time.Second
 )
 
-// putOff notes which batches were refused a moment ago for a reason that passes: they come again.
+// PutOff notes which batches were refused a moment ago for a reason that passes: they come again.
 //
 // A producer sends batches A and B at once. A comes while this replica does not lead yet, and is refused; a moment later it
 // leads, B comes, and A is missing. That B is out of order is true, and makes some clients give up, where they only have to
 // send both again, in order. So while a note stands, what lies behind the noted batches is put off, too.
 //
 // What is refused for no other reason than that does not make a note stand longer: a producer that has lost a batch
-// hears of it when the note ends. It is the memory of one replica and no part of the state, as beginnings are.
-type putOff struct {
-	// young holds the notes since began, old those of putOffKept before. A note that is renewed is in both.
+// hears of it when the note ends.
+type PutOff struct {
+	// young holds the notes since began, old those of PutOffKept before. A note that is renewed is in both.
 	young, old map[incarnation]*sequences
 	began      time.Time
 }
@@ -34,11 +33,8 @@ type putOff struct {
 // sequences are those of batches that were put off: the first of the first one, the last of the last one.
 type sequences struct{ lowest, highest batch.Sequence }
 
-// errOutrun refuses what lies behind batches that were put off.
-var errOutrun = fmt.Errorf("%w: a batch of this producer before this one was refused a moment ago, and is to come first", ErrNotLeader)
-
-// note notes a batch that is refused for a reason that passes, and is no success.
-func (o *putOff) note(s batch.Stamp, now time.Time) {
+// Note notes a batch that is refused for a reason that passes, and is no success.
+func (o *PutOff) Note(s batch.Stamp, now time.Time) {
 	if s.ID < 0 {
 		return
 	}
@@ -57,9 +53,9 @@ func (o *putOff) note(s batch.Stamp, now time.Time) {
 	}
 }
 
-// outruns reports whether a batch is out of order only because of batches before it that were put off, the one that must
+// Outruns reports whether a batch is out of order only because of batches before it that were put off, the one that must
 // come next among them. It is put off, too, then.
-func (o *putOff) outruns(d dedupe.Decision, s batch.Stamp, now time.Time) bool {
+func (o *PutOff) Outruns(d dedupe.Decision, s batch.Stamp, now time.Time) bool {
 	if d.Verdict != dedupe.OutOfOrder || d.Reason == dedupe.Stale {
 		return false
 	}
@@ -72,8 +68,8 @@ func (o *putOff) outruns(d dedupe.Decision, s batch.Stamp, now time.Time) bool {
 	return true
 }
 
-// drop ends a note when the last of its batches is on its way into the log.
-func (o *putOff) drop(s batch.Stamp) {
+// Drop ends a note when the last of its batches is on its way into the log.
+func (o *PutOff) Drop(s batch.Stamp) {
 	if len(o.young)+len(o.old) == 0 {
 		return
 	}
@@ -84,7 +80,7 @@ func (o *putOff) drop(s batch.Stamp) {
 	}
 }
 
-func (o *putOff) find(key incarnation) *sequences {
+func (o *PutOff) find(key incarnation) *sequences {
 	if noted := o.young[key]; noted != nil {
 		return noted
 	}
@@ -92,13 +88,13 @@ func (o *putOff) find(key incarnation) *sequences {
 }
 
 // age lets go what was noted too long ago.
-func (o *putOff) age(now time.Time) {
+func (o *PutOff) age(now time.Time) {
 	age := now.Sub(o.began)
-	if age < putOffKept {
+	if age < PutOffKept {
 		return
 	}
 	o.old = o.young
-	if age >= 2*putOffKept {
+	if age >= 2*PutOffKept {
 		o.old = nil
 	}
 	o.young, o.began = make(map[incarnation]*sequences), now

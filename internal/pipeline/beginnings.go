@@ -1,4 +1,4 @@
-package replica
+package pipeline
 
 import (
 	"math"
@@ -16,14 +16,12 @@ const (
 	beginningKept = 5 * time.Minute
 )
 
-// beginnings notes where producers begin whose first batch was refused for a reason that passes.
+// Beginnings notes where producers begin whose first batch was refused for a reason that passes.
 //
 // A producer that may have been forgotten begins at any sequence. It sends several batches at once: when the first is
 // refused, because the disk is full, say, and there is room again when the second comes, the second would be taken for
 // the beginning, and the first would be too late for ever. While a note stands, nothing behind it is taken as a beginning.
-//
-// It is the memory of one leader and no part of the state: a note that is lost makes the partition as it was without.
-type beginnings struct {
+type Beginnings struct {
 	notes map[incarnation]beginning
 }
 
@@ -38,8 +36,8 @@ type beginning struct {
 	refused time.Time // last
 }
 
-// note notes a refused batch that is, or may be, its producer's first one here.
-func (b *beginnings) note(s batch.Stamp, now time.Time) {
+// Note notes a refused batch that is, or may be, its producer's first one here.
+func (b *Beginnings) Note(s batch.Stamp, now time.Time) {
 	if s.ID < 0 {
 		return
 	}
@@ -53,22 +51,22 @@ func (b *beginnings) note(s batch.Stamp, now time.Time) {
 	b.notes[incarnation{s.ID, s.Epoch}] = beginning{first: s.First, refused: now}
 }
 
-// judge turns the decision that a batch may be its producer's beginning into a gap if the noted beginning lies before it.
-func (b *beginnings) judge(d *dedupe.Decision, s batch.Stamp, now time.Time) {
+// Judge turns the decision that a batch may be its producer's beginning into a gap if the noted beginning lies before it.
+func (b *Beginnings) Judge(d *dedupe.Decision, s batch.Stamp, now time.Time) {
 	if noted, ok := b.find(s, now); ok && behind(noted.first, s.First) {
 		d.Verdict, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, noted.first
 	}
 }
 
-// drop ends a note: a batch of this producer is on its way into the log.
-func (b *beginnings) drop(s batch.Stamp) {
+// Drop ends a note: a batch of this producer is on its way into the log.
+func (b *Beginnings) Drop(s batch.Stamp) {
 	if len(b.notes) > 0 {
 		delete(b.notes, incarnation{s.ID, s.Epoch})
 	}
 }
 
-// stored ends a note at or before a batch that is applied: another leader may have stored what was refused here.
-func (b *beginnings) stored(s batch.Stamp) {
+// Stored ends a note at or before a batch that is applied: another leader may have stored what was refused here.
+func (b *Beginnings) Stored(s batch.Stamp) {
 	if len(b.notes) == 0 {
 		return
 	}
@@ -78,15 +76,15 @@ func (b *beginnings) stored(s batch.Stamp) {
 	}
 }
 
-// forgotten ends the notes of what these producers had stored. A late copy of such a batch may have been refused here, and nobody
+// Forgotten ends the notes of what these producers had stored. A late copy of such a batch may have been refused here, and nobody
 // sends it again: the batch that is due would be refused for a gap that there is not.
-func (b *beginnings) forgotten(list []dedupe.Forgotten) {
+func (b *Beginnings) Forgotten(list []dedupe.Forgotten) {
 	for _, f := range list {
-		b.stored(batch.Stamp{ID: f.ID, Epoch: f.Epoch, First: batch.AddSequence(f.NextSequence, math.MaxInt32)})
+		b.Stored(batch.Stamp{ID: f.ID, Epoch: f.Epoch, First: batch.AddSequence(f.NextSequence, math.MaxInt32)})
 	}
 }
 
-func (b *beginnings) find(s batch.Stamp, now time.Time) (beginning, bool) {
+func (b *Beginnings) find(s batch.Stamp, now time.Time) (beginning, bool) {
 	key := incarnation{s.ID, s.Epoch}
 	noted, ok := b.notes[key]
 	if ok && now.Sub(noted.refused) >= beginningKept {
