@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/seglog"
@@ -79,6 +80,23 @@ func (c *core) lost(now time.Time, node uint32) {
 	_ = c.node.ForgetLeader() // it fails for nobody but a candidate, who has none
 	if c.election.campaignAt.IsZero() {
 		c.election.campaignAt = now.Add(c.rank(gone))
+	}
+}
+
+// contested plans another campaign when a vote is refused. Two voters miss the leader in the same tick, and each votes for
+// itself: Raft would wait for another whole timeout.
+func (c *core) contested(now time.Time, m *pb.Message) {
+	refused := m.GetType() == pb.MsgVoteResp && m.GetReject() && m.GetTerm() == uint64(c.term)
+	if refused && c.leader == 0 && c.election.campaignAt.IsZero() {
+		c.election.campaignAt = now.Add(campaignStep + c.rank(0))
+	}
+}
+
+// voted gives the one that this replica has voted for in a new term the time to win: a campaign of its own, begun while the
+// vote is on its way to the disk, would depose the winner.
+func (c *core) voted(candidate uint64) {
+	if candidate != 0 && candidate != uint64(c.id) && !c.election.campaignAt.IsZero() {
+		c.election.campaignAt = c.now.Add(c.interval())
 	}
 }
 

@@ -25,6 +25,7 @@ func (c *core) receive(now time.Time, messages []*pb.Message) error {
 			continue
 		}
 		c.heard(m)
+		c.contested(now, m)
 		err := c.storage.guard(func() error {
 			_ = c.node.Step(m) // only what was proposed here can be refused
 			return nil

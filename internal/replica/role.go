@@ -17,7 +17,9 @@ func (c *core) observe(ready raft.Ready) {
 	if !raft.IsEmptyHardState(ready.HardState) {
 		term := batch.Term(ready.HardState.GetTerm())
 		invariant.Check(term >= c.term, "term %d after term %d", term, c.term)
-		c.term = term
+		if c.term = term; term > before {
+			c.voted(ready.HardState.GetVote())
+		}
 	}
 	soft := ready.SoftState
 	if soft == nil {
