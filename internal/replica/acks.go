@@ -156,11 +156,17 @@ func (p *partitionCore) short(now time.Time, acks int16) error {
 	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(f.inSync), f.minInSync)
 }
 
+// firstEver is the entry with which the first leader of a group begins: its birth stands at index 1.
+const firstEver seglog.Index = 2
+
 // lead implements machine: all that was stored is applied, and nothing is on its way.
 func (p *partitionCore) lead() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term are in flight when a leader begins to serve")
 	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
 	p.clockApplied = p.now
+	if p.several() && p.firstOwn > firstEver {
+		p.succession = pipeline.Succeed(p.now, p.high)
+	}
 }
 
 // follow implements machine. What Raft has accepted may still be committed, so it stays in flight.

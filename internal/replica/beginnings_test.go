@@ -232,6 +232,7 @@ func TestStoredBatchIsNoBeginning(t *testing.T) {
 		}
 		first.kill(true)
 		next := c.leader(first.n)
+		next.stored(batchOf(7, 0, batches-1, 1, []byte("x"))) // a retry: nothing lies with the first leader
 		c.pass(2 * clockIntervalMax)
 		next.p.Housekeep(Expire)
 		if applied {

@@ -36,7 +36,7 @@
 //  11. When the first batch of a producer that may have been forgotten is refused for a reason that passes, or cut off, none
 //     behind it is taken as the beginning instead, for some minutes and as far as this leader's memory goes.
 //     What comes behind any such batch is refused for a reason that passes, too, for some seconds: its producer sends them
-//     all again, in order (package pipeline).
+//     all again, in order. So is what may have overtaken a batch that lies with an earlier leader (package pipeline).
 //  12. What makes a client give up is said only when all entries that the decision rests on are applied; and in a group of
 //     several when a majority has confirmed, after the decision, that this replica leads (verdict.go, reads.go). An old leader
 //     that is cut off, and one that is deposed before that, says nothing but what is retriable.
@@ -52,7 +52,7 @@
 //
 // A group of one is never ticked, campaigns once at its start, confirms by itself that it leads, and waits for nobody's disk
 // but its own. In a group of several Raft's ticks come from the node, each 100 ms; beside its timeouts a replica campaigns
-// when the node has lost the leader's process, one voter after the other (election.go).
+// when the node has lost the leader's process, or a vote was split, one voter after the other (election.go).
 //
 // The path of a batch: Submit (bounded, in call order) → loop → Partition core: decide on head, stamp base offset and
 // term, all waiting batches in one proposal → Ready → other replicas, and flusher: write, fdatasync → responses → loop:

@@ -16,6 +16,9 @@ import (
 // errOutrun refuses what lies behind batches that were put off.
 var errOutrun = fmt.Errorf("%w: a batch of this producer before this one was refused a moment ago, and is to come first", ErrNotLeader)
 
+// errElsewhere refuses what may lie behind batches that went to an earlier leader.
+var errElsewhere = fmt.Errorf("%w: a batch of this producer before this one may lie with an earlier leader, and is to come first", ErrNotLeader)
+
 // partitionCore is the pure core of a partition: it decides, proposes and applies.
 type partitionCore struct {
 	*core
@@ -52,6 +55,7 @@ type partitionCore struct {
 	verdicts   []*verdict // with ascending indexes
 	beginnings pipeline.Beginnings
 	putOff     pipeline.PutOff
+	succession pipeline.Succession
 
 	entries []*pb.Entry   // of the proposal in the making; flight has staged one for each
 	staged  []*Submission // those of the batches among them
@@ -137,6 +141,7 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 	}
 	switch {
 	case d.Verdict == dedupe.Duplicate:
+		p.succession.Retried(stamp.ID, d.Base)
 		p.repeat(s, d)
 		return
 	case reason != nil: // offline
@@ -157,6 +162,8 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 	case p.putOff.Outruns(d, stamp, now):
 		p.refuse(s, Ack{Err: errOutrun})
 		return
+	case p.succession.Doubts(p.head, d, stamp, now):
+		reason = errElsewhere
 	case d.Verdict != dedupe.Append:
 		p.verdict(s, Ack{Decision: d, Err: ErrRefused})
 		return

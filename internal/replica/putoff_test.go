@@ -110,7 +110,10 @@ func TestClusterPutOffByACut(t *testing.T) {
 	outrun(t, old.produce(sequence(2)))
 	old.stored(sequence(1))
 	old.stored(sequence(2))
-	refusedFor(t, old.produce(batchOf(8, 0, 1, 1, []byte("its producer has gone on"))), dedupe.FirstContactNotZero)
+	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
+	doubted(t, old.produce(goneOn))
+	doubted(t, old.produce(goneOn))
+	refusedFor(t, old.produce(goneOn), dedupe.FirstContactNotZero)
 }
 
 // The first batch of a producer that may have been forgotten is cut off: what comes behind it is not taken as the beginning.
@@ -129,6 +132,7 @@ func TestClusterBeginningIsCutOff(t *testing.T) {
 	}
 	c.until("it can lead", func() bool { next.p.Transfer(replicaOf(old.n)); return old.p.Status().Ready })
 	outrun(t, old.produce(batchOf(8, 0, 6, 1, []byte("b"))))
+	doubted(t, old.produce(batchOf(8, 0, 5, 1, []byte("a"))))
 	old.stored(batchOf(8, 0, 5, 1, []byte("a")))
 	old.stored(batchOf(8, 0, 6, 1, []byte("b")))
 }

@@ -46,13 +46,14 @@ func TestEvictionsAcrossLeaders(t *testing.T) {
 		}
 		goOn()
 		first.c, last.c = steady.c, steady.c
-		last.refused(0, 7, 1, codeOutOfOrder)
+		last.gapAtNewLeader(0, 7)
 	}
 	// A new leader evicts nobody for a minute, since it cannot know how exact the clock of the last one was.
 	room := []kadm.AlterConfig{{Name: limit, Value: new(fmt.Sprint(most + 1))}}
 	if altered, err := kadm.NewClient(newFranz(t, c.Node(0))).AlterBrokerConfigs(t.Context(), room); err != nil || altered[0].Err != nil {
 		t.Fatalf("raise the cap: %+v, %v", altered, err)
 	}
+	first.refused(0, 7, 1, codeNotLeader) // its beginning might lie with the last leader
 	first.storeWhenAllowed(0, 7, 1, codeNotEnoughReplicas)
 	first.again(0, 7, 1, first.next()-1)
 	steady.mustHold(t, steady.c, 0)

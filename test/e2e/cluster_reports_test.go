@@ -51,6 +51,15 @@ func (p *producer) follow(c *testbroker.Cluster, away ...int) (leader int) {
 	return leader
 }
 
+// gapAtNewLeader sends a batch behind a gap as the first that a leader hears of this producer. What is missing may lie with the last
+// leader (confluentinc/librdkafka issue 4953), so only a producer that insists hears of the gap.
+func (p *producer) gapAtNewLeader(epoch batch.Epoch, sequence batch.Sequence) {
+	p.t.Helper()
+	for _, code := range []int16{codeNotLeader, codeNotLeader, codeOutOfOrder} {
+		p.refused(epoch, sequence, 1, code)
+	}
+}
+
 // leaderChanges are ways in which a leadership ends. The producer is at the next leader then.
 var leaderChanges = []func(*producer, *testbroker.Cluster){leaderKilled, handedOver, allKilled}
 
@@ -119,7 +128,7 @@ func producerAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
 	sequence := batch.Sequence(5)
 	for _, change := range leaderChanges {
 		change(p, c)
-		p.refused(epoch, sequence+4, 1, codeOutOfOrder)
+		p.gapAtNewLeader(epoch, sequence+4)
 		p.again(epoch, sequence-5, 5, start-5)
 		base := p.next()
 		p.store(epoch, sequence, 5)
@@ -321,7 +330,7 @@ func tailThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
 	}
 	awaitWhole(t, c, p.topic)
 	p.follow(c)
-	p.refused(0, 5, 1, codeOutOfOrder) // the one before it is not there
+	p.gapAtNewLeader(0, 5) // the one before it is not there
 	p.store(0, 3, 2)
 	p.store(0, 5, 1)
 	p.mustHold(t, p.c, 0)
