@@ -45,23 +45,21 @@ const (
 // consumers are goroutines of their own.
 type campaign struct {
 	*stage.Stage
-	cfg    config
-	nodes  system
-	links  links // nil when there are none
-	routes *routes
-	faults *schedule
-	draw   *rand.Rand
-	kcat   string // path, or ""
-	// kcatLosesCount: its librdkafka has a fault that losesCount tells of.
-	kcatLosesCount bool
-	producers      []*producer
-	franz          []*franz
-	foreigners     []*foreigner
-	probes         []*probe
-	outages        *outages
-	happened       map[kind]int
-	drains         []time.Duration // how long each end after SIGTERM took
-	phases         phases
+	cfg        config
+	nodes      system
+	links      links // nil when there are none
+	routes     *routes
+	faults     *schedule
+	draw       *rand.Rand
+	kcat       string // path, or ""
+	producers  []*producer
+	franz      []*franz
+	foreigners []*foreigner
+	probes     []*probe
+	outages    *outages
+	happened   map[kind]int
+	drains     []time.Duration // how long each end after SIGTERM took
+	phases     phases
 
 	// generation counts the faults that are over: each producer sends its last batches again for each.
 	generation atomic.Int64
@@ -76,7 +74,7 @@ type campaign struct {
 
 // stats count over all producers.
 type stats struct {
-	acknowledged, records, resent, retriable, refused, pipelines, lostCount atomic.Int64
+	acknowledged, records, resent, retriable, refused, pipelines atomic.Int64
 }
 
 // newID notes an id that a node gave.
@@ -175,11 +173,6 @@ func (c *campaign) prepareClients(ctx context.Context, dir string) (err error) {
 		if c.kcat, err = exec.LookPath("kcat"); err != nil {
 			return fmt.Errorf("%w: install it, or leave it out with --clients", err)
 		}
-		version, err := exec.CommandContext(ctx, c.kcat, "-V").Output()
-		if err != nil {
-			return fmt.Errorf("ask kcat for its version: %w", err)
-		}
-		c.kcatLosesCount = losesCount(string(version))
 	}
 	for i, title := range []string{"sarama", "java"} {
 		if !slices.Contains(c.cfg.clients, title) {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -401,23 +402,16 @@ func TestGiveUp(t *testing.T) {
 	}
 }
 
-func TestKcatLosesCount(t *testing.T) {
-	for version, loses := range map[string]bool{
-		"Version 1.7.1 (JSON, Transactions, librdkafka 2.0.2 builtin.features=gzip)": true,
-		"librdkafka 1.9.2": true, "librdkafka 2.3.0": false, "librdkafka 3.0.0": false, "kcat": false,
-	} {
-		if losesCount(version) != loses {
-			t.Errorf("%q loses count: %v, want %v", version, !loses, loses)
-		}
-	}
-	if lostCount(tail{"% Fatal error at produce:211:"}) || !lostCount(tail{"failed due to sequence desynchronization with broker 2"}) {
-		t.Error("another fatal error is taken for that")
+func TestKcatIsToldOfAGap(t *testing.T) {
+	k := &librdkafka{c: newTestCampaign(t)}
+	if err := k.read(strings.NewReader("%7|1.5|ERRSEQ|kcat#producer-1| skipped sequence numbers\n")); err != nil || k.c.Broken() == nil {
+		t.Errorf("it is no violation: %v", err)
 	}
 }
 
 func TestKcatReports(t *testing.T) {
 	c := newTestCampaign(t)
-	k := &librdkafka{c: c, sent: make([][]history.SendID, 1), number: make([]int64, 1)}
+	k := &librdkafka{c: c, sent: make([][]history.SendID, 1), answered: make([][]batch.Offset, 1), number: make([]int64, 1)}
 	k.invoke(0)
 	k.invoke(0)
 	const out = "% Auto-selecting\n% Message delivered to partition 0 (offset 4)\n% Message delivered to partition 0 (offset 5)\n"
@@ -457,5 +451,25 @@ func TestForeignerAnswers(t *testing.T) {
 	}
 	if v := c.Partitions[1].History.Judge(); v.Lost != 2 {
 		t.Errorf("the history has %v, want 2 that are acknowledged, and lost since nothing was read", v)
+	}
+}
+
+// Answers that come in another order are right, and a wrong offset among them is still wrong.
+func TestKcatReportsInAnyOrder(t *testing.T) {
+	for offsets, right := range map[[2]int]bool{{0, 1}: true, {1, 0}: true, {1, -1001}: true, {1, 1}: false, {2, 0}: false} {
+		c := newTestCampaign(t)
+		k := &librdkafka{c: c, sent: make([][]history.SendID, 1), answered: make([][]batch.Offset, 1), number: make([]int64, 1)}
+		k.invoke(0)
+		k.invoke(0)
+		for _, offset := range offsets {
+			if err := k.delivered(fmt.Sprintf("%% Message delivered to partition 0 (offset %d)", offset)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		h := c.Partitions[0].History
+		h.Read(history.Read{Records: []history.Record{{Offset: 0}, {Offset: 1, Value: history.Value{Number: 1}}}})
+		if v := h.Judge(); v.OK() != right {
+			t.Errorf("answered %v: %v", offsets, v)
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,8 @@ const (
 	// clientWithin is how long the clients wait for an answer before they give a connection up.
 	clientWithin = 2 * time.Second
 	kcatPayload  = 40
+	// kcatMetadataEvery is so short that kcat hears of a new leader while batches still lie with the old one.
+	kcatMetadataEvery = 250 * time.Millisecond
 )
 
 // parseValue finds the value in a record: kcat's stand in hexadecimal digits, because it sends lines.
@@ -140,36 +143,32 @@ func (c *campaign) bursts(ctx context.Context, stop <-chan struct{}, write func(
 	}
 }
 
-// librdkafka is one run of kcat. It says of each record to which partition and offset it went; the records of a partition
-// come in their order.
+// librdkafka is one run of kcat. It says to which partition and offset a record went, but not which record, and a new leader
+// may answer before the old one. So answers are matched whenever all records of a partition have one: ascending, in their order.
 type librdkafka struct {
-	c      *campaign
-	name   int32 // in the history
-	mu     sync.Mutex
-	sent   [][]history.SendID // of each partition, those without an answer
-	number []int64
-	said   tail
+	c        *campaign
+	name     int32 // in the history
+	mu       sync.Mutex
+	sent     [][]history.SendID // of each partition, those without an answer
+	answered [][]batch.Offset   // of sent, in any order
+	number   []int64
+	said     tail
 }
 
-// runKcat produces with kcat to the first topic until stop is closed, and returns when everything is answered. One that has
-// lost count of its own sequences begins anew, as another producer; what became of its last records is not known then.
+// runKcat produces with kcat to the first topic until stop is closed, and returns when everything is answered.
 func (c *campaign) runKcat(ctx context.Context, stop <-chan struct{}) {
 	k := &librdkafka{c: c, name: kcatName, number: make([]int64, c.cfg.partitions)}
 	for {
-		k.sent, k.said = make([][]history.SendID, c.cfg.partitions), nil
+		k.sent, k.answered, k.said = make([][]history.SendID, c.cfg.partitions), make([][]batch.Offset, c.cfg.partitions), nil
 		err := k.run(ctx, stop)
-		switch {
-		case err == nil, ctx.Err() != nil:
-			return
-		case c.kcatLosesCount && lostCount(k.said):
-			c.stats.lostCount.Add(1)
-		case c.cfg.kafka:
-			c.Violate("kcat: %v: %s", err, k.said)
-			k.name += anotherName
-		default:
-			c.Violate("kcat: %v: %s", err, k.said)
+		if err == nil || ctx.Err() != nil {
 			return
 		}
+		c.Violate("kcat: %v: %s", err, k.said)
+		if !c.cfg.kafka {
+			return
+		}
+		k.name += anotherName
 		select {
 		case <-stop:
 			return
@@ -178,28 +177,10 @@ func (c *campaign) runKcat(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-// lostCount reports whether kcat ended for a fault of librdkafka before 2.3.0: after an error that leaves room for doubt it
-// expects a higher sequence, and takes the answer that a later batch is out of order, which is true, for its end
-// (confluentinc/librdkafka pull 4438).
-func lostCount(said tail) bool {
-	text := said.String()
-	return strings.Contains(text, "sequence desynchronization") || strings.Contains(text, "rewound sequence number")
-}
-
-// losesCount reports whether this version of kcat, as it says it itself, has that fault.
-func losesCount(version string) bool {
-	_, rest, found := strings.Cut(version, "librdkafka ")
-	var major, minor int
-	if _, err := fmt.Sscanf(rest, "%d.%d", &major, &minor); !found || err != nil {
-		return false
-	}
-	return major < 2 || major == 2 && minor < 3
-}
-
 func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	cmd := exec.CommandContext(ctx, k.c.kcat, kcat.Args(kcat.Options{
 		Brokers: strings.Join(k.c.nodes.Addrs(), ","), Topic: k.c.Partitions[0].Topic.Name, ClientID: "kcat",
-		AnswerWithin: clientWithin, Backoff: retryEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
+		AnswerWithin: clientWithin, Backoff: retryEvery, MetadataEvery: kcatMetadataEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
 	})...)
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -224,7 +205,7 @@ func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	}
 	for i, left := range k.sent {
 		if len(left) > 0 && wrong == nil {
-			wrong = fmt.Errorf("%d records for partition %d were never answered", len(left), i)
+			wrong = fmt.Errorf("%d records for partition %d were never answered", len(left)-len(k.answered[i]), i)
 		}
 	}
 	return wrong
@@ -265,6 +246,8 @@ func (k *librdkafka) read(out io.Reader) error {
 			if k.c.cfg.kafka {
 				return errKcatGaveUp
 			}
+		case strings.Contains(line, "|ERRSEQ|"): // whether records are then stored twice is a matter of luck
+			k.c.Violate("kcat was told of a gap, and numbers its batches anew: %s, after\n%s", line, k.said)
 		case strings.HasPrefix(line, "% Message delivered"):
 			if err := k.delivered(line); err != nil {
 				return err
@@ -286,13 +269,21 @@ func (k *librdkafka) delivered(line string) error {
 	if partition < 0 || int(partition) >= len(k.sent) || len(k.sent[partition]) == 0 {
 		return fmt.Errorf("%q: no record was sent there", line)
 	}
-	h, id := k.c.Partitions[partition].History, k.sent[partition][0]
-	if offset >= 0 {
-		h.Stored(id, batch.Offset(offset))
-	} else {
-		h.Acknowledged(id)
+	offsets := append(k.answered[partition], batch.Offset(offset))
+	if len(offsets) < len(k.sent[partition]) {
+		k.answered[partition] = offsets
+		return nil
 	}
-	k.sent[partition] = k.sent[partition][1:]
+	slices.Sort(offsets)
+	h := k.c.Partitions[partition].History
+	for i, id := range k.sent[partition] {
+		if offsets[0] >= 0 {
+			h.Stored(id, offsets[i])
+		} else { // one was taken as stored because a later one is, and which one is not said
+			h.Acknowledged(id)
+		}
+	}
+	k.sent[partition], k.answered[partition] = nil, nil
 	return nil
 }
 

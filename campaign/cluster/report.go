@@ -102,9 +102,6 @@ func (c *campaign) report(replicas string) {
 	if len(drains) > 0 {
 		fmt.Fprintf(c.Out, "SIGTERM to the end: median %v, longest %v\n", rounded(percentile(drains, 50)), rounded(drains[len(drains)-1]))
 	}
-	if n := c.stats.lostCount.Load(); n > 0 {
-		fmt.Fprintf(c.Out, "kcat lost count of its sequences %d times, as librdkafka before 2.3.0 does, and began anew\n", n)
-	}
 	for _, f := range c.foreigners {
 		fmt.Fprintf(c.Out, "%s was answered %d records\n", f.title, len(f.sent)-f.open)
 	}

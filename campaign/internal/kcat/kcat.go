@@ -20,6 +20,8 @@ type Options struct {
 	BatchRecords, BatchBytes int
 	// Debug are the parts of librdkafka that say what they do, separated by commas; "" for none.
 	Debug string
+	// MetadataEvery is how often it asks who leads; 0: as librdkafka does by itself.
+	MetadataEvery time.Duration
 }
 
 // Args makes kcat an idempotent producer of lines with a key and a value, separated by a tab. It reports where each record
@@ -44,6 +46,9 @@ func Args(o Options) []string {
 	} {
 		args = append(args, "-X", key+"="+value)
 	}
+	if o.MetadataEvery > 0 { // what is known would expire after three times that
+		args = append(args, "-X", "topic.metadata.refresh.interval.ms="+ms(o.MetadataEvery), "-X", "metadata.max.age.ms=900000")
+	}
 	if o.Debug != "" {
 		args = append(args, "-X", "debug="+o.Debug)
 	}
@@ -51,7 +56,7 @@ func Args(o Options) []string {
 }
 
 // Delivered reads the line with which kcat says where a record went. It does not say which record: the lines of a partition
-// come in the order of its records.
+// come in the order of its records only as long as one node leads it.
 func Delivered(line string) (partition, offset int64, err error) {
 	if _, err := fmt.Sscanf(line, "%% Message delivered to partition %d (offset %d)", &partition, &offset); err != nil {
 		return 0, 0, fmt.Errorf("%q: %w", line, err)
