@@ -143,8 +143,8 @@ func (c *campaign) bursts(ctx context.Context, stop <-chan struct{}, write func(
 	}
 }
 
-// librdkafka is one run of kcat. It says to which partition and offset a record went, but not which record, and a new leader
-// may answer before the old one. So answers are matched whenever all records of a partition have one: ascending, in their order.
+// librdkafka is one run of kcat. It says to which partition and offset a record went, but not which record, and at a change
+// of leaders not always in order. So answers are matched whenever all records of a partition have one: ascending, in their order.
 type librdkafka struct {
 	c        *campaign
 	name     int32 // in the history

@@ -67,15 +67,6 @@ func (h *Head) Decide(s batch.Stamp) (d Decision) {
 	return d
 }
 
-// Latest is the base offset of the newest batch of this batch's producer, in whichever epoch and with every proposal counted
-// in; -1 when the producer is not known.
-func (h *Head) Latest(s batch.Stamp) batch.Offset {
-	if p := h.find(s); p != nil {
-		return p.base[p.n-1]
-	}
-	return -1
-}
-
 // find returns what is known of the producer of a batch, nil when that is nothing or the batch has none.
 func (h *Head) find(s batch.Stamp) *producer {
 	if p := h.touched.get(s.ID); p != nil {

@@ -168,13 +168,6 @@ func headProgram(t *rapid.T) {
 			if got, want := l.head.Decide(s), state.decide(s); got != want {
 				t.Fatalf("decide %+v: %+v, the whole log says %+v", s, got, want)
 			}
-			latest := batch.Offset(-1)
-			for _, b := range state.known[s.ID] {
-				latest = b.base
-			}
-			if got := l.head.Latest(s); got != latest {
-				t.Fatalf("the latest batch before %+v is at %d, the whole log says %d", s, got, latest)
-			}
 		}
 		list := drawIdle(t, l, state)
 		if what := l.complaint(state); what != "" {

@@ -10,30 +10,32 @@ import (
 
 // A succession is bounded in time and in what it notes.
 func TestSuccessionIsBounded(t *testing.T) {
-	head, now := dedupe.NewHead(dedupe.New(dedupe.RulesVersion, 0)), time.Now()
 	var u Succession
-	doubts := func(id batch.ProducerID) bool {
-		s := batch.Stamp{ID: id, First: 5, Last: 5}
-		return u.Doubts(head, head.Decide(s), s, now)
+	now := time.Now()
+	doubts := func(id batch.ProducerID, expected batch.Sequence) bool {
+		d := dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
+		return u.Doubts(d, batch.Stamp{ID: id, First: 9, Last: 9}, now)
 	}
-	if doubts(0) {
+	if doubts(0, 1) {
 		t.Fatal("a leader that follows nobody has doubts")
 	}
-	u = Succeed(now, 1)
-	now = now.Add(successionLasts - 1)
-	for id := range batch.ProducerID(doubtedMax) {
-		if !doubts(id) {
-			t.Fatalf("producer %d is not doubted", id)
+	u = Succeed(now)
+	for id := range batch.ProducerID(doubtedMax + 1) {
+		if got := doubts(id, 1); got != (id < doubtedMax) {
+			t.Fatalf("producer %d is doubted: %v", id, got)
 		}
 	}
-	if u.Retried(doubtedMax+1, 0); doubts(doubtedMax) || len(u.doubted) != doubtedMax {
-		t.Fatalf("%d notes", len(u.doubted))
-	}
-	u.Retried(0, 0) // it has not begun with that
-	if second, third := doubts(0), doubts(0); !second || third {
-		t.Fatalf("doubted a second time: %v, a third time: %v", second, third)
-	}
-	if now = now.Add(1); doubts(1) {
-		t.Fatal("it lasts for ever")
+	begun := now
+	for _, step := range []struct {
+		at       time.Duration
+		expected batch.Sequence
+		want     bool
+	}{
+		{DoubtLasts - 1, 1, true}, {DoubtLasts, 1, false}, {time.Minute, 1, false},
+		{successionLasts - 1, 2, true}, {successionLasts, 3, false},
+	} {
+		if now = begun.Add(step.at); doubts(0, step.expected) != step.want {
+			t.Errorf("not so: %+v", step)
+		}
 	}
 }

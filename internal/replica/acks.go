@@ -165,7 +165,7 @@ func (p *partitionCore) lead() {
 	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
 	p.clockApplied = p.now
 	if p.several() && p.firstOwn > firstEver {
-		p.succession = pipeline.Succeed(p.now, p.high)
+		p.succession = pipeline.Succeed(p.now)
 	}
 }
 

@@ -232,14 +232,15 @@ func TestStoredBatchIsNoBeginning(t *testing.T) {
 		}
 		first.kill(true)
 		next := c.leader(first.n)
-		next.stored(batchOf(7, 0, batches-1, 1, []byte("x"))) // a retry: nothing lies with the first leader
 		c.pass(2 * clockIntervalMax)
 		next.p.Housekeep(Expire)
 		if applied {
 			c.run()
 		}
+		put := next.submit(batchOf(7, 0, batches, 1, []byte("x")), -1)
 		if ack := next.produce(batchOf(7, 0, batches, 1, []byte("x"))); ack.Decision.Reason != dedupe.FirstContactForgotten || ack.Err != nil {
 			t.Errorf("after a late copy of batch %d: %+v", late, ack)
 		}
+		doubted(t, put.ack)
 	}
 }

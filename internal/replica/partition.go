@@ -141,7 +141,6 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 	}
 	switch {
 	case d.Verdict == dedupe.Duplicate:
-		p.succession.Retried(stamp.ID, d.Base)
 		p.repeat(s, d)
 		return
 	case reason != nil: // offline
@@ -162,8 +161,12 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 	case p.putOff.Outruns(d, stamp, now):
 		p.refuse(s, Ack{Err: errOutrun})
 		return
-	case p.succession.Doubts(p.head, d, stamp, now):
-		reason = errElsewhere
+	case p.succession.Doubts(d, stamp, now):
+		if d.AddsProducer() {
+			p.beginnings.Note(stamp, now)
+		}
+		p.refuse(s, Ack{Err: errElsewhere})
+		return
 	case d.Verdict != dedupe.Append:
 		p.verdict(s, Ack{Decision: d, Err: ErrRefused})
 		return

@@ -61,6 +61,8 @@ func TestClusterPutOffAtALeaderChange(t *testing.T) {
 	for _, b := range behind {
 		soon.stored(b)
 	}
+	doubted(t, soon.produce(sequence(5)))
+	c.pass(pipeline.DoubtLasts)
 	refusedFor(t, soon.produce(sequence(5)), dedupe.Gap)
 }
 
@@ -112,7 +114,7 @@ func TestClusterPutOffByACut(t *testing.T) {
 	old.stored(sequence(2))
 	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
 	doubted(t, old.produce(goneOn))
-	doubted(t, old.produce(goneOn))
+	c.pass(pipeline.DoubtLasts)
 	refusedFor(t, old.produce(goneOn), dedupe.FirstContactNotZero)
 }
 

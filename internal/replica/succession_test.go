@@ -2,11 +2,13 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/dedupe"
+	"github.com/oncemq/oncemq/internal/pipeline"
 )
 
 // doubted demands that a batch is refused because one before it may lie with an earlier leader.
@@ -17,28 +19,30 @@ func doubted(t *testing.T, a Ack) {
 	}
 }
 
-// A batch lies with a leader that is cut off, and those behind it reach the next one, at once or much later. They are neither
-// out of order nor a beginning: they come again, behind the first.
+// Five batches went to a leader that is cut off, and reach the next one, at once or much later, without any one of them. Those
+// behind it are neither out of order nor a beginning: they come again, behind it.
 func TestClusterBatchLiesWithTheOldLeader(t *testing.T) {
-	for name, first := range map[string]batch.Stamp{
-		"known":     {ID: 7, First: 1},
-		"new epoch": {ID: 7, Epoch: 1},
-		"new":       {ID: 100 << 32},
-		"forgotten": {ID: 8, First: 50},
-	} {
-		for _, later := range []time.Duration{0, time.Minute} {
-			t.Run(name+"/"+later.String(), func(t *testing.T) {
-				nth := func(n batch.Sequence) []byte { return batchOf(first.ID, first.Epoch, first.First+n, 1, []byte("x")) }
+	for name, first := range map[string]batch.Stamp{"known": {ID: 7, First: 1}, "new": {ID: 100 << 32}, "forgotten": {ID: 8, First: 50}} {
+		for i := range 8 {
+			missing, later := batch.Sequence(i/2), time.Duration(i%2)*time.Minute
+			t.Run(fmt.Sprintf("%s/%d/%v", name, missing, later), func(t *testing.T) {
+				nth := func(n batch.Sequence) []byte { return next(first.ID, first.First+n) }
 				c := newCluster(t, 205, func(c *cluster) { c.forgotten = 100 })
 				old := c.leader()
 				old.stored(next(7, 0))
 				c.isolate(old, true)
-				old.submit(nth(0), -1)
+				for n := range batch.Sequence(5) {
+					old.submit(nth(n), -1)
+				}
 				l := c.leader(old.n)
 				c.pass(later)
-				doubted(t, l.produce(nth(1)))
-				outrun(t, l.produce(nth(2)))
-				for n := range batch.Sequence(3) {
+				for n := range missing {
+					l.produce(nth(n))
+				}
+				for n := missing + 1; n < 5; n++ {
+					doubted(t, l.produce(nth(n)))
+				}
+				for n := range batch.Sequence(5) {
 					if base := l.stored(nth(n)); base != batch.Offset(n)+1 {
 						t.Fatalf("batch %d is at offset %d", n, base)
 					}
@@ -48,24 +52,18 @@ func TestClusterBatchLiesWithTheOldLeader(t *testing.T) {
 	}
 }
 
-// Where nothing can lie with an earlier leader a gap is one at once, and elsewhere when the batch comes a third time.
+// The first leader tells of a gap at once, a later one when it has lasted, and of all else at once.
 func TestClusterEarlierLeaderIsNoExcuse(t *testing.T) {
 	c := newCluster(t, 206, nil)
 	old := c.leader()
-	refusedFor(t, old.produce(next(9, 2)), dedupe.FirstContactNotZero) // it is the first
-	for id := range batch.ProducerID(4) {
-		old.stored(next(id, 0))
-	}
+	old.stored(next(7, 0))
+	refusedFor(t, old.produce(next(7, 2)), dedupe.Gap)
 	old.kill(true)
 	l := c.leader()
-
-	l.stored(next(0, 1))
-	refusedFor(t, l.produce(next(0, 3)), dedupe.Gap)
-	l.stored(next(1, 0)) // a retry
-	refusedFor(t, l.produce(next(1, 2)), dedupe.Gap)
-	refusedFor(t, l.produce(batchOf(2, 0, 0, 2, []byte("cut differently"))), dedupe.Stale)
-	doubted(t, l.produce(next(3, 3)))
-	l.stored(next(3, 1))
-	doubted(t, l.produce(next(3, 3))) // 2 is not back in its place yet
-	refusedFor(t, l.produce(next(3, 3)), dedupe.Gap)
+	refusedFor(t, l.produce(batchOf(7, 0, 0, 2, []byte("cut differently"))), dedupe.Stale)
+	refusedFor(t, l.produce(batchOf(7, 1, 5, 1, []byte("x"))), dedupe.EpochNotFromZero)
+	doubted(t, l.produce(next(7, 2)))
+	c.pass(pipeline.DoubtLasts)
+	refusedFor(t, l.produce(next(7, 2)), dedupe.Gap)
+	refusedFor(t, l.produce(next(7, 3)), dedupe.Gap)
 }

@@ -51,13 +51,13 @@ func (p *producer) follow(c *testbroker.Cluster, away ...int) (leader int) {
 	return leader
 }
 
-// gapAtNewLeader sends a batch behind a gap as the first that a leader hears of this producer. What is missing may lie with the last
+// gapAtNewLeader sends a batch behind a gap to a leader that has followed another one. What is missing may lie with the last
 // leader (confluentinc/librdkafka issue 4953), so only a producer that insists hears of the gap.
 func (p *producer) gapAtNewLeader(epoch batch.Epoch, sequence batch.Sequence) {
 	p.t.Helper()
-	for _, code := range []int16{codeNotLeader, codeNotLeader, codeOutOfOrder} {
-		p.refused(epoch, sequence, 1, code)
-	}
+	p.refused(epoch, sequence, 1, codeNotLeader)
+	p.until("the gap is put off no more", func() bool { return p.send(epoch, sequence, 1).Code != codeNotLeader })
+	p.refused(epoch, sequence, 1, codeOutOfOrder)
 }
 
 // leaderChanges are ways in which a leadership ends. The producer is at the next leader then.
@@ -110,7 +110,7 @@ func producerAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
 		change(p, c)
 		base := p.next()
 		p.again(epoch, 0, 5, base-5)
-		p.refused(epoch, 9, 1, codeOutOfOrder)
+		p.gapAtNewLeader(epoch, 9)
 		p.refused(epoch+1, 5, 1, codeOutOfOrder)
 		epoch++
 		p.store(epoch, 0, 5)
