@@ -323,6 +323,10 @@ func (c *campaign) drain(ctx context.Context, senders *sync.WaitGroup) error {
 		close(done)
 	}()
 	if _, err := await(ctx, c, done, c.patience); err != nil {
+		if errors.Is(err, errTimeout) && !c.cfg.kafka { // as a violation, so that the logs are judged all the same
+			c.Violate("wait for the last answers: %v", err)
+			return stage.ErrViolated
+		}
 		return fmt.Errorf("wait for the last answers: %w", err)
 	}
 	return nil
