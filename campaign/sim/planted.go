@@ -54,6 +54,8 @@ var plants = []plant{
 	}, 300},
 	{"a leader that does not know that it was deposed refuses for good", "internal/replica/verdict.go", []edit{
 		{"\tp.confirm(func(err error) {\n\t\tif v.confirmed = err == nil", "\tv.confirmed = true\n\tp.confirm(func(err error) {\n\t\tif v.confirmed = err == nil"},
+		// and at once: within the second for which a gap is doubted most such leaders have stepped down
+		{"pronounce() {\n", "pronounce() {\n\tp.succession = partitionCore{}.succession\n"},
 	}, 400},
 	{"an installed snapshot brings no producers", "internal/replica/acks.go", []edit{
 		{"p.table = parsed.(*dedupe.Table)", "p.table, _ = parsed.(*dedupe.Table), 0\n\tp.table = dedupe.New(dedupe.RulesVersion, 0)"},
