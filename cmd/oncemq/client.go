@@ -132,8 +132,8 @@ func failed(err error) error {
 // secondSignal returns a context that ends with the second signal from now on: the first ends ctx and asks a command to
 // come to its end, the second asks it to leave at once.
 //
-// It listens from the start. Were it to begin when ctx ends, then main, which puts the default action back at the same
-// moment, could come first, and a second signal in between would end the process without a word of what was not
+// It listens from the start. Were it to begin when ctx ends, then main, which puts the default action back just before,
+// would come first, and a second signal in between would end the process without a word of what was not
 // delivered.
 func secondSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	second, cancel := context.WithCancel(context.WithoutCancel(ctx))

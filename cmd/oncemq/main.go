@@ -31,9 +31,14 @@ const (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	signalled, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, cancel := context.WithCancelCause(context.Background())
+	// A second signal ends the process at once. Its default action is back before the command hears of the first: else the command
+	// says that it stops, somebody sends the second one, and that is still caught, and dropped.
+	context.AfterFunc(signalled, func() {
+		restore()
+		cancel(context.Cause(signalled))
+	})
 	os.Exit(run(ctx, os.Args[1:]))
 }
 
