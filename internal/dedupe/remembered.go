@@ -31,6 +31,20 @@ func (r *Remembered) Batch(i int) (first, last batch.Sequence, base batch.Offset
 	return r.producer.firstOf(i), r.producer.last[i], r.producer.base[i]
 }
 
+// Decide judges a batch of this producer as the table would have when the copy was made.
+func (r *Remembered) Decide(s batch.Stamp) (d Decision) {
+	r.producer.decide(s, &d)
+	return d
+}
+
+// RememberedBelow returns what the table remembers of a producer, if it knows it and its last batch begins below an offset.
+func (t *Table) RememberedBelow(id batch.ProducerID, offset batch.Offset) (Remembered, bool) {
+	if p := t.producers.get(id); p != nil && p.base[p.n-1] < offset {
+		return Remembered{id, *p}, true
+	}
+	return Remembered{}, false
+}
+
 // rememberedAtOnce is about how many producers one call of AppendRemembered copies. It takes some tenths of a millisecond.
 const rememberedAtOnce = 4096
 

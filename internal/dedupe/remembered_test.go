@@ -72,3 +72,21 @@ func TestRememberedComesInParts(t *testing.T) {
 		t.Errorf("%d producers at once, and then %d", len(list), next)
 	}
 }
+
+// A copy decides as the table did, whatever the table records afterwards.
+func TestRememberedBelow(t *testing.T) {
+	table, first := New(RulesVersion, 0), batch.Stamp{ID: 7}
+	table.Record(first, 10)
+	table.Record(batch.Stamp{ID: 7, First: 1, Last: 1}, 20)
+	for id, offset := range map[batch.ProducerID]batch.Offset{7: 20, 8: 21, -1: 21} {
+		if r, ok := table.RememberedBelow(id, offset); ok {
+			t.Errorf("producer %d below %d: %+v", id, offset, r)
+		}
+	}
+	r, ok := table.RememberedBelow(7, 21)
+	want := table.Decide(first)
+	table.Record(batch.Stamp{ID: 7, Epoch: 1}, 30)
+	if !ok || r.ID != 7 || r.Decide(first) != want {
+		t.Errorf("%+v, %v does not decide %+v", r, ok, want)
+	}
+}

@@ -166,6 +166,7 @@ func (p *partitionCore) lead() {
 	p.clockApplied = p.now
 	if p.several() && p.firstOwn > firstEver {
 		p.succession = pipeline.Succeed(p.now)
+		p.inheritance.Begin(p.term, p.high, p.now)
 	}
 }
 

@@ -21,7 +21,7 @@ func (p *partitionCore) apply(now time.Time, e *pb.Entry) error {
 	if isCommand {
 		err = p.applyCommand(now, c)
 	} else {
-		err = p.applyBatch(e)
+		err = p.applyBatch(now, e)
 	}
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (p *partitionCore) apply(now time.Time, e *pb.Entry) error {
 }
 
 // applyBatch decides again (invariant 4) and makes the batch visible.
-func (p *partitionCore) applyBatch(e *pb.Entry) error {
+func (p *partitionCore) applyBatch(now time.Time, e *pb.Entry) error {
 	h, ok := batch.ParseHeader(e.GetData())
 	invariant.Check(ok, "an entry without a batch header is applied")
 	if h.BaseOffset != p.high {
@@ -47,6 +47,10 @@ func (p *partitionCore) applyBatch(e *pb.Entry) error {
 	stamp := h.Stamp()
 	if d := p.table.Decide(stamp); d.Verdict != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Verdict, d.Reason)}
+	}
+	if p.several() {
+		p.inheritance.Begin(batch.Term(e.GetTerm()), h.BaseOffset, now)
+		p.inheritance.Keep(p.table, stamp.ID)
 	}
 	p.table.Record(stamp, h.BaseOffset)
 	p.beginnings.Stored(stamp)

@@ -36,7 +36,8 @@
 //  11. When the first batch of a producer that may have been forgotten is refused for a reason that passes, or cut off, none
 //     behind it is taken as the beginning instead, for some minutes and as far as this leader's memory goes.
 //     What comes behind any such batch is refused for a reason that passes, too, for some seconds: its producer sends them
-//     all again, in order. So is what may have overtaken a batch that lies with an earlier leader (package pipeline).
+//     all again, in order. So is what may have overtaken a batch that lies with an earlier leader; and one that was stored
+//     there, and overtaken by more than a window, is recognised (package pipeline).
 //  12. What makes a client give up is said only when all entries that the decision rests on are applied; and in a group of
 //     several when a majority has confirmed, after the decision, that this replica leads (verdict.go, reads.go). An old leader
 //     that is cut off, and one that is deposed before that, says nothing but what is retriable.

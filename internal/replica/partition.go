@@ -51,11 +51,12 @@ type partitionCore struct {
 	inheritors []inheritor // ascending
 	// deletions wait for the log start to move: one for each call of DeleteRecords that has not returned, and those that
 	// have given up since the newest came.
-	deletions  []deletion
-	verdicts   []*verdict // with ascending indexes
-	beginnings pipeline.Beginnings
-	putOff     pipeline.PutOff
-	succession pipeline.Succession
+	deletions   []deletion
+	verdicts    []*verdict // with ascending indexes
+	beginnings  pipeline.Beginnings
+	putOff      pipeline.PutOff
+	succession  pipeline.Succession
+	inheritance pipeline.Inheritance
 
 	entries []*pb.Entry   // of the proposal in the making; flight has staged one for each
 	staged  []*Submission // those of the batches among them
@@ -136,6 +137,7 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 		return
 	}
 	d := p.head.Decide(stamp)
+	p.inheritance.Judge(&d, stamp, p.table, p.next, now)
 	if d.AddsProducer() {
 		p.beginnings.Judge(&d, stamp, now)
 	}

@@ -63,6 +63,7 @@ func (p *partitionCore) idleBefore(now time.Time, idle time.Duration) int64 {
 
 // expire forgets all who were silent for the expiration time.
 func (p *partitionCore) expire(now time.Time) {
+	p.inheritance.Expire(now)
 	p.forget(now, seglog.KindExpire, p.settings.ProducerExpiration, p.head.Producers())
 }
 

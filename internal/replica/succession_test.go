@@ -67,3 +67,65 @@ func TestClusterEarlierLeaderIsNoExcuse(t *testing.T) {
 	refusedFor(t, l.produce(next(7, 2)), dedupe.Gap)
 	refusedFor(t, l.produce(next(7, 3)), dedupe.Gap)
 }
+
+// inherited has a leader pass on batches 1 to 5 of producer 7 and never hear that they are stored. It returns the next leader.
+func inherited(c *cluster) *clusterNode {
+	old := c.leader()
+	old.stored(next(7, 0))
+	a, b := c.others(old)
+	c.cut[[2]int{a.n, old.n}], c.cut[[2]int{b.n, old.n}] = true, true
+	for n := range batch.Sequence(5) {
+		old.submit(next(7, 1+n), -1)
+	}
+	l := c.leader(old.n)
+	c.isolate(old, false)
+	return l
+}
+
+// The producer writes on at the next leader before it repeats what the last one has not answered. The retries get their offsets,
+// however far it has come and whoever leads by then.
+func TestClusterWindowIsOutrun(t *testing.T) {
+	meanwhile := map[string]func(*cluster, *clusterNode){
+		"nothing is applied": nil,
+		"a minute passes":    func(c *cluster, _ *clusterNode) { c.pass(time.Minute) },
+		"a third one leads":  func(c *cluster, l *clusterNode) { c.pass(time.Second); l.kill(true) },
+		"all start again": func(c *cluster, l *clusterNode) {
+			c.pass(time.Second)
+			a, b := c.others(l)
+			for _, n := range []*clusterNode{l, a, b} {
+				n.kill(true)
+				n.start()
+			}
+		},
+	}
+	for name, happen := range meanwhile {
+		for _, ahead := range []batch.Sequence{1, 5, 27} {
+			t.Run(fmt.Sprintf("%s/%d", name, ahead), func(t *testing.T) {
+				c := newCluster(t, 207, nil)
+				l := inherited(c)
+				for n := range ahead {
+					l.submit(next(7, 6+n), -1)
+				}
+				if happen != nil {
+					happen(c, l)
+					l = c.leader()
+				}
+				for _, n := range []batch.Sequence{1, 2, 3, 4, 5, 6 + ahead} {
+					if base := l.stored(next(7, n)); base != batch.Offset(n) {
+						t.Fatalf("batch %d is at offset %d", n, base)
+					}
+				}
+				refusedFor(t, l.produce(next(7, 0)), dedupe.Stale)
+			})
+		}
+	}
+}
+
+// A producer that repeats its batches before it writes on has a window of five, as at any other time.
+func TestClusterWindowMovesOn(t *testing.T) {
+	l := inherited(newCluster(t, 208, nil))
+	for n := range batch.Sequence(6) {
+		l.stored(next(7, 1+n))
+	}
+	refusedFor(t, l.produce(next(7, 1)), dedupe.Stale)
+}

@@ -142,6 +142,25 @@ func producerAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
 	p.mustHold(t, p.c, start)
 }
 
+// The Java client writes on at the next leader while five batches wait for the answers of the last one. They get their offsets when
+// they come again, also where a third one leads by then.
+func windowThatIsOutrun(t *testing.T, c *testbroker.Cluster) {
+	p := newProducerOnCluster(t, c)
+	for sequence := range batch.Sequence(30) {
+		if sequence == 6 || sequence == 20 {
+			leaderKilled(p, c)
+			awaitWhole(t, c, p.topic)
+			p.follow(c)
+		}
+		p.store(0, sequence, 1)
+	}
+	for sequence := batch.Sequence(1); sequence < 6; sequence++ {
+		p.again(0, sequence, 1, batch.Offset(sequence))
+	}
+	p.refused(0, 0, 1, codeOutOfOrder)
+	p.mustHold(t, p.c, 0)
+}
+
 // "Timed out" is not "not stored" (twmb/franz-go issue 1217): while no other node has a batch, it and its retries are answered
 // with a code that clients repeat, soon, and never with success, and nobody can read it. When the others are back the retry
 // gets the one offset.

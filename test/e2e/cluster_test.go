@@ -49,6 +49,7 @@ func TestCluster(t *testing.T) {
 		{"a slow follower", slowFollower},
 		{"a node that is behind", nodeThatIsBehind},
 		{"a producer across leaders", producerAcrossLeaders},
+		{"a producer that outruns its window", windowThatIsOutrun},
 		{"timed out without a majority", timedOutWithoutAMajority},
 		{"a pipeline to a leader of old", pipelineToAnOldLeader},
 		{"questions to a frozen leader", questionsToAFrozenLeader},
