@@ -386,6 +386,9 @@ func (c *campaign) oneFault(ctx context.Context, round int) error {
 	if err := c.settle(ctx, over); err != nil {
 		return err
 	}
+	for _, client := range c.foreigners {
+		client.mustGoOn(over)
+	}
 	worst := c.measure(f, leaders, begun, over)
 	fmt.Fprintf(c.Out, "%d %s %v: settled %v later, longest away %s; %d batches acknowledged, %d sent again\n",
 		round, begun.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.stats.acknowledged.Load(), c.stats.resent.Load())

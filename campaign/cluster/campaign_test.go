@@ -449,6 +449,11 @@ func TestForeignerAnswers(t *testing.T) {
 	if f.open != 1 {
 		t.Errorf("%d are open, want 1", f.open)
 	}
+	f.sent[2].at = f.sent[2].at.Add(time.Hour) // those that are answered are older, and do not count
+	f.mustGoOn(f.sent[2].at.Add(patience))
+	noted(t, c, "")
+	f.mustGoOn(f.sent[2].at.Add(patience + 1))
+	noted(t, c, "no answer to a record")
 	if v := c.Partitions[1].History.Judge(); v.Lost != 2 {
 		t.Errorf("the history has %v, want 2 that are acknowledged, and lost since nothing was read", v)
 	}

@@ -32,8 +32,8 @@ const (
 	// clientWithin is how long the clients wait for an answer before they give a connection up.
 	clientWithin = 2 * time.Second
 	kcatPayload  = 40
-	// kcatMetadataEvery is so short that kcat hears of a new leader while batches still lie with the old one.
-	kcatMetadataEvery = 250 * time.Millisecond
+	// metadataEvery is so short that kcat and the Java client hear of a new leader while batches still lie with the old one.
+	metadataEvery = 250 * time.Millisecond
 )
 
 // parseValue finds the value in a record: kcat's stand in hexadecimal digits, because it sends lines.
@@ -180,7 +180,7 @@ func (c *campaign) runKcat(ctx context.Context, stop <-chan struct{}) {
 func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	cmd := exec.CommandContext(ctx, k.c.kcat, kcat.Args(kcat.Options{
 		Brokers: strings.Join(k.c.nodes.Addrs(), ","), Topic: k.c.Partitions[0].Topic.Name, ClientID: "kcat",
-		AnswerWithin: clientWithin, Backoff: retryEvery, MetadataEvery: kcatMetadataEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
+		AnswerWithin: clientWithin, Backoff: retryEvery, MetadataEvery: metadataEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
 	})...)
 	in, err := cmd.StdinPipe()
 	if err != nil {

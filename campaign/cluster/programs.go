@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/campaign/internal/program"
 	"github.com/oncemq/oncemq/internal/batch"
@@ -36,18 +37,22 @@ type foreigner struct {
 	sent   []foreignRecord // by number
 	number []int64         // of the next value of each partition
 	open   int             // of sent, without an answer
+	oldest int             // the first of sent without an answer; len(sent) when there is none
 }
 
 type foreignRecord struct {
 	partition int // of the campaign
 	id        history.SendID
+	at        time.Time
 	answered  bool
 }
 
 // run produces until stop is closed, and returns when everything is answered.
 func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
 	for {
-		f.sent, f.open, f.number = nil, 0, make([]int64, f.c.cfg.partitions)
+		f.mu.Lock()
+		f.sent, f.open, f.oldest, f.number = nil, 0, 0, make([]int64, f.c.cfg.partitions)
+		f.mu.Unlock()
 		err := f.runOnce(ctx, stop)
 		if err == nil || ctx.Err() != nil {
 			return
@@ -68,7 +73,7 @@ func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
 func (f *foreigner) runOnce(ctx context.Context, stop <-chan struct{}) error {
 	args := f.command(program.Options{
 		Brokers: strings.Join(f.c.nodes.Addrs(), ","), Topic: f.c.Partitions[f.c.cfg.partitions].Topic.Name, ClientID: f.title,
-		AnswerWithin: clientWithin, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
+		AnswerWithin: clientWithin, MetadataEvery: metadataEvery, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	said := &beginning{}
@@ -121,7 +126,7 @@ func (f *foreigner) invoke(partition int) []byte {
 	v := history.Value{Producer: f.name, Number: f.number[partition]}
 	f.number[partition]++
 	of := f.c.cfg.partitions + partition
-	f.sent = append(f.sent, foreignRecord{partition: of, id: f.c.Partitions[of].History.Invoke(v.Producer, v.Number, 1)})
+	f.sent = append(f.sent, foreignRecord{partition: of, id: f.c.Partitions[of].History.Invoke(v.Producer, v.Number, 1), at: time.Now()})
 	f.open++
 	return history.AppendPayload(nil, v, kcatPayload)
 }
@@ -152,12 +157,27 @@ func (f *foreigner) answered(line string) error {
 	s := &f.sent[number]
 	s.answered = true
 	f.open--
+	for f.oldest < len(f.sent) && f.sent[f.oldest].answered {
+		f.oldest++
+	}
 	if h := f.c.Partitions[s.partition].History; offset >= 0 {
 		h.Stored(s.id, batch.Offset(offset))
 	} else {
 		h.Acknowledged(s.id)
 	}
 	return nil
+}
+
+// mustGoOn notes a violation when a record has waited too long: these clients try for ever, and say nothing of what they are told.
+func (f *foreigner) mustGoOn(now time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.oldest == len(f.sent) {
+		return
+	}
+	if s := f.sent[f.oldest]; now.Sub(s.at) > f.c.patience {
+		f.c.Violate("%s, %v: no answer to a record of %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
+	}
 }
 
 // beginning keeps the first saidMax bytes of what is written to it.

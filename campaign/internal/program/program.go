@@ -30,6 +30,8 @@ type Options struct {
 	ClientID string
 	// AnswerWithin bounds the wait for one answer.
 	AnswerWithin time.Duration
+	// MetadataEvery is how often the Java client asks who leads although nothing has failed; 0: as by default.
+	MetadataEvery time.Duration
 	// BatchRecords and BatchBytes bound a batch, each in the client that knows such a bound.
 	BatchRecords, BatchBytes int
 }
@@ -67,9 +69,13 @@ func Java(ctx context.Context, dir string) (Command, error) {
 	}
 	return func(o Options) []string {
 		answer := strconv.FormatInt(o.AnswerWithin.Milliseconds(), 10)
-		return []string{"java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(lib, "*"), source, o.Topic,
+		args := []string{"java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(lib, "*"), source, o.Topic,
 			"bootstrap.servers=" + o.Brokers, "client.id=" + o.ClientID, "request.timeout.ms=" + answer, "retry.backoff.ms=10",
 			"retry.backoff.max.ms=100", "reconnect.backoff.ms=10", "reconnect.backoff.max.ms=100", "batch.size=" + strconv.Itoa(o.BatchBytes)}
+		if o.MetadataEvery > 0 {
+			args = append(args, fmt.Sprint("metadata.max.age.ms=", o.MetadataEvery.Milliseconds()))
+		}
+		return args
 	}, nil
 }
 
