@@ -55,6 +55,18 @@ func (h *Inheritance) Keep(table *dedupe.Table, id batch.ProducerID) {
 	}
 }
 
+// Forgotten drops the windows of producers that an applied entry forgets: their sequences may name other batches from now on.
+func (h *Inheritance) Forgotten(list []dedupe.Forgotten) {
+	if len(h.windows) == 0 {
+		return
+	}
+	gone := make(map[batch.ProducerID]bool, len(list))
+	for _, f := range list {
+		gone[f.ID] = true
+	}
+	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.Remembered) bool { return gone[w.ID] })
+}
+
 // Judge turns the decision on a stale batch into Duplicate when the batch is in an inherited window; its original is applied then.
 // d is that of the head over table, and next the offset behind the head's last batch.
 //

@@ -39,7 +39,7 @@ func (h *heir) original(s batch.Stamp) batch.Offset {
 }
 
 // Held against a list of all batches: recognised are the last five, and the last five before each change of term unless the producer
-// has caught up; no others, and none that is cut differently.
+// has caught up; no others, none that is cut differently, and none from before the producer was forgotten.
 func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 	type stored struct {
 		term batch.Term
@@ -54,6 +54,12 @@ func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 				term++
 			}
 			id := batch.ProducerID(rng.IntN(len(logs)))
+			if rng.IntN(60) == 0 {
+				list := []dedupe.Forgotten{{ID: id, NextSequence: nth(id, len(logs[id])).First}}
+				h.table.Forget(list)
+				h.Forgotten(list)
+				logs[id] = nil
+			}
 			log := append(logs[id], stored{term, h.next})
 			logs[id] = log
 			h.apply(term, nth(id, len(log)-1))

@@ -199,6 +199,6 @@ func (p *partitionCore) install(now time.Time, b raftlog.Base, parsed any) {
 	p.high, p.logStart, p.retained = b.NextOffset, b.LogStart, p.log.Segments().FirstOffset()
 	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
 	p.clockApplied, p.inherited, p.segmentClock = now, p.table.Clock(), -1
-	p.beginnings = pipeline.Beginnings{} // the entries that would have ended them are never applied here
+	p.beginnings, p.inheritance = pipeline.Beginnings{}, pipeline.Inheritance{} // the entries that would have ended them are never applied here
 	p.startMoved, p.health.diverged = true, false
 }

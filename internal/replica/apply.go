@@ -86,6 +86,7 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 		}
 		p.table.Forget(list)
 		p.beginnings.Forgotten(list)
+		p.inheritance.Forgotten(list)
 	case c.Kind == seglog.KindLogStart && number >= 0:
 		if batch.Offset(number) > p.high {
 			return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", number, p.high)}
