@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -160,11 +161,15 @@ func TestGroupMemberKilled(t *testing.T) {
 	if err := r.cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
+	last, err := io.ReadAll(r.stdout) // it may have printed the two, and committed, before the signal came
+	if err != nil {
+		t.Fatal(err)
+	}
 	rest := strings.Fields(mustRun(t, b, "", "consume", topic, "-G", topic, "-e"))
-	for _, line := range rest {
+	for _, line := range append(strings.Fields(string(last)), rest...) {
 		printed[line] = true
 	}
-	if len(printed) != 52 || len(rest) < 2 || len(rest) > 52 {
+	if len(printed) != 52 || len(rest) > 52 {
 		t.Errorf("%d of 52 records were printed, at last %q", len(printed), rest)
 	}
 }
