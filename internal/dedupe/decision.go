@@ -42,7 +42,7 @@ const (
 	NextInSequence
 	// NewEpoch (Append): a newer incarnation of the producer begins at sequence 0.
 	NewEpoch
-	// InWindow (Duplicate): both sequences are those of one of the last five batches of this epoch.
+	// InWindow (Duplicate): both sequences are those of one of the last five batches of this epoch, now or in a Remembered.
 	InWindow
 	// OldEpoch (Fenced): the epoch is older than the one seen last.
 	OldEpoch

@@ -9,7 +9,7 @@ import (
 )
 
 // windowMax is the number of batches of a producer that are remembered. It is Kafka's: a client with idempotence on
-// has at most five requests in flight, so a retry is one of the last five batches.
+// has at most five requests in flight to one leader. For retries that outlive their leader see package pipeline.
 const windowMax = 5
 
 // producer is what a partition remembers of one producer. Batches are kept oldest first. A batch begins at the
