@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 )
@@ -40,16 +39,6 @@ type Cluster struct {
 // StartCluster starts all nodes and does not wait until they are ready.
 func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 	c := &Cluster{nodes: make([]*Broker, cfg.Nodes)}
-	var taken []string
-	free := func() (string, error) {
-		for {
-			addr, err := FreeAddr()
-			if err != nil || !slices.Contains(taken, addr) {
-				taken = append(taken, addr)
-				return addr, err
-			}
-		}
-	}
 	var peers []string
 	for i := range cfg.Nodes {
 		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set}
@@ -62,7 +51,7 @@ func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 		}
 		for _, addr := range addrs {
 			var err error
-			if *addr, err = free(); err != nil {
+			if *addr, err = FreeAddr(); err != nil {
 				return nil, errors.Join(err, c.Close())
 			}
 		}

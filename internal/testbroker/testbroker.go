@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -64,15 +65,25 @@ func touchSources(root string) error {
 	return nil
 }
 
-// FreeAddr returns a loopback address on which nothing listens now. Its port lies below those that systems take for
+// portCount is a prime, so steps of any length come to all ports before one comes again. Each process has a length of its own: two that
+// meet at a port part at the next.
+const lowestPort, portCount = 20_000, 11_987
+
+var (
+	portStep = 1 + rand.Int64N(portCount-1)
+	portWalk atomic.Int64
+)
+
+// FreeAddr returns a loopback address on which nothing listens now, and none twice before it has tried all.
+// Its port lies below those that systems take for
 // outgoing connections: while a broker is down between two starts, a client that dials in vain must not be given the
 // very port that the broker comes back to. Another process may still take it before the caller does; that shows as a
 // broker that ends at once with a text that says so.
 func FreeAddr() (string, error) {
-	const lowest, count, tries = 20_000, 12_000, 100
+	const tries = 100
 	var last error
 	for range tries {
-		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(lowest+rand.IntN(count)))
+		addr := net.JoinHostPort("127.0.0.1", strconv.FormatInt(lowestPort+portWalk.Add(portStep)%portCount, 10))
 		l, err := net.Listen("tcp", addr)
 		if err == nil {
 			return addr, l.Close()

@@ -120,3 +120,15 @@ func TestOutputIsBounded(t *testing.T) {
 		t.Errorf("%d bytes kept, which end with %.40q", len(got), got[len(got)-40:])
 	}
 }
+
+// Addresses are chosen long before anything listens on them.
+func TestFreeAddrsDiffer(t *testing.T) {
+	given := make(map[string]bool)
+	for range 500 {
+		addr, err := FreeAddr()
+		if err != nil || given[addr] {
+			t.Fatalf("after %d addresses: %q, %v", len(given), addr, err)
+		}
+		given[addr] = true
+	}
+}
