@@ -42,7 +42,7 @@ func TestConfigurationDocument(t *testing.T) {
 			want = "as `--listen`"
 		case "peer-advertise":
 			want = "as `--peer-listen`"
-		case "set", "peer-listen", "founders", "rack", "config":
+		case "set", "peer-listen", "founders", "rack", "config", "cluster-id":
 			want = "none"
 		}
 		if value != want {

@@ -116,9 +116,9 @@ func exitCode(err error) int {
 		return exitInUse
 	case errors.Is(err, node.ErrNewerFormat):
 		return exitNewer
-	case errors.Is(err, node.ErrDamage), errors.Is(err, founding.ErrEmptied):
+	case errors.Is(err, node.ErrDamage), errors.Is(err, founding.ErrEmptied), errors.Is(err, node.ErrNoCluster):
 		return exitDamage
-	case errors.Is(err, founding.ErrFounders):
+	case errors.Is(err, founding.ErrFounders), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage
 	default:
 		return exitFailure

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/configuration"
 	"github.com/oncemq/oncemq/internal/console"
+	"github.com/oncemq/oncemq/internal/founding"
 	"github.com/oncemq/oncemq/internal/meta"
 	"github.com/oncemq/oncemq/internal/node"
 	"github.com/oncemq/oncemq/internal/server"
@@ -28,6 +29,7 @@ import (
 
 type serveOptions struct {
 	data, listen, advertise, http, rack string
+	clusterID                           string
 	peers                               peerOptions
 	log                                 logOptions
 	profiles                            bool
@@ -40,6 +42,9 @@ Ctrl-C stops it: what it leads is handed over to other nodes, requests in flight
 everything is on disk, and the exit code is 0.
 
 Without --founders the broker is a cluster of its own.
+
+The first start creates a cluster and logs its id. Pass that id as --cluster-id from then on,
+so that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
 
 Several nodes
   Three nodes keep each record on three disks and go on when one of them is away; five go on
@@ -56,9 +61,10 @@ Several nodes
   is. There is no TLS and no authentication between nodes: keep --peer-listen inside a trusted
   network.
 
-Exit codes: 1 failure, 2 usage, or founders that are not those of the data directory,
+Exit codes: 1 failure, 2 usage, or founders or a cluster id that are not those of the data directory,
 3 data directory, or a copy of it, in use by another process, 4 data directory of a newer format,
-5 data directory damaged in a place that all partitions need, or emptied.
+5 data directory damaged in a place that all partitions need, or emptied; with --cluster-id
+also missing or empty.
 
 Configuration
   What a flag does not say, an environment variable can: ONCEMQ_ and the flag in capitals, such
@@ -112,6 +118,7 @@ func serveCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; made when it does not exist")
+	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a missing, empty or foreign data directory is then an error")
 	flags.StringVar(&o.listen, "listen", "127.0.0.1:9092", "address for Kafka clients to connect to")
 	flags.StringVar(&o.advertise, "advertise", "", "address that clients are told to connect to (default: --listen, with this machine's name in place of a wildcard)")
 	flags.StringVar(&o.http, "http", "127.0.0.1:9644", "address for /livez, /readyz and /metrics")
@@ -181,6 +188,11 @@ func (o *serveOptions) check(place func(flag string) string) error {
 	}
 	if err := meta.CheckRack(o.rack); err != nil {
 		return fmt.Errorf("%s: %w", place("rack"), err)
+	}
+	if o.clusterID != "" {
+		if err := founding.CheckClusterName(o.clusterID); err != nil {
+			return fmt.Errorf("%s: %w", place("cluster-id"), err)
+		}
 	}
 	if o.data == "" {
 		return fmt.Errorf("%s: no directory", place("data"))
@@ -265,7 +277,7 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	defer console.Serve(web, console.Handler(ready.serves, metrics, o.profiles), logger).Close()
 
 	cfg := node.Config{
-		Dir: o.data, Host: host, Port: port, Rack: o.rack,
+		Dir: o.data, ClusterID: o.clusterID, Host: host, Port: port, Rack: o.rack,
 		PartitionsMax: files.partitions, OpenFiles: files.data, Settings: settings,
 	}
 	if err := o.peers.join(&cfg, logger); err != nil {

@@ -252,11 +252,7 @@ func (i *Identity) decide(answers []told) (waiting string, err error) {
 		return "", err
 	}
 	next.Disks = disks
-	if err := i.write(next); err != nil {
-		return "", err
-	}
-	i.cfg.Logger.Info("the cluster is founded", "cluster", ClusterName(next.Cluster), "node", next.Node, "founders", listed(next.Founders))
-	return "", nil
+	return "", i.write(next)
 }
 
 // takeOver makes the cluster that another founder knows this node's own. mu is held.
@@ -275,11 +271,7 @@ func (i *Identity) takeOver(from *identityRecord) (waiting string, err error) {
 	}
 	next := own
 	next.Cluster, next.Disks = from.Cluster, slices.Clone(from.Disks)
-	if err := i.write(next); err != nil {
-		return "", err
-	}
-	i.cfg.Logger.Info("joined the cluster that was founded", "cluster", ClusterName(next.Cluster), "node", next.Node, "founders", listed(next.Founders))
-	return "", nil
+	return "", i.write(next)
 }
 
 func mustMarshal(v any) []byte {

@@ -71,6 +71,9 @@ type Env struct {
 type Config struct {
 	// Dir is the data directory.
 	Dir string
+	// ClusterID, if set, is the cluster that Dir must already belong to, formatted like
+	// Node.ClusterID. Open fails with ErrNoCluster or ErrWrongCluster otherwise.
+	ClusterID string
 	// Host and Port are where clients reach this node.
 	Host string
 	Port int32
@@ -272,6 +275,9 @@ func (n *Node) initSpace() {
 }
 
 func (n *Node) openDirectory() error {
+	if err := n.checkClusterID(); err != nil {
+		return err
+	}
 	if err := n.env.FS.MkdirAll(n.cfg.Dir); err != nil {
 		return fmt.Errorf("make data directory: %w", err)
 	}
@@ -327,6 +333,7 @@ func (n *Node) found(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.logClusterCreated()
 	return n.confirmIdentity()
 }
 
