@@ -9,20 +9,19 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/configuration"
 	"github.com/oncemq/oncemq/internal/console"
 	"github.com/oncemq/oncemq/internal/founding"
 	"github.com/oncemq/oncemq/internal/meta"
 	"github.com/oncemq/oncemq/internal/node"
-	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/setting"
 	"github.com/oncemq/oncemq/internal/vfs"
 )
@@ -257,8 +256,7 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	settings := setting.Defaults().With(o.settings)
-	warnOfConnections(settings.Connections, files.connections, logger)
+	warnOfConnections(setting.Defaults().With(o.settings).Connections, files.connections, logger)
 	kafka, err := listen("listen", o.listen)
 	if err != nil {
 		return err
@@ -278,14 +276,14 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 
 	cfg := node.Config{
 		Dir: o.data, ClusterID: o.clusterID, Host: host, Port: port, Rack: o.rack,
-		PartitionsMax: files.partitions, OpenFiles: files.data, Settings: settings,
+		PartitionsMax: files.partitions, OpenFiles: files.data,
 	}
 	if err := o.peers.join(&cfg, logger); err != nil {
 		return err
 	}
-	n, err := node.Open(ctx, node.Env{
+	b, err := broker.Open(ctx, node.Env{
 		FS: vfs.Timed(vfs.OS(), time.Now, metrics.Synced), Clock: wallClock{}, Random: rand.Reader, Logger: logger, Boot: boot, Fatal: dieOf(logger),
-	}, cfg)
+	}, broker.Config{Node: cfg, Settings: o.settings, Listen: o.listen, ConnectionsMax: files.connections})
 	if errors.Is(err, context.Canceled) {
 		logger.Info("stopped before it was ready", "reason", err)
 		return nil
@@ -293,26 +291,19 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, n.Close()) }()
-	clients := o.clients(settings, o.told(n.NodeID(), net.JoinHostPort(host, strconv.Itoa(int(port)))), files)
-	dir, err := filepath.Abs(o.data)
-	if err != nil {
-		return fmt.Errorf("find the data directory: %w", err)
-	}
-	groups := startGroups(settings, n, logger)
-	defer groups.Close()
-	b := broker{n, dir}
+	defer func() { err = errors.Join(err, b.Close()) }()
+	n := b.Node
 	ready.up = n.Up
-	s, err := server.New(clients, b, groups, logger, time.Now)
-	if err != nil {
-		return err
-	}
 	metrics.AddNode(n)
-	metrics.AddGroups(groups, n)
-	metrics.Add(s)
+	metrics.AddGroups(b.Groups, n)
+	metrics.Add(b.Server)
 	logger.Info("ready", "kafka", kafka.Addr().String(), "advertised", net.JoinHostPort(host, strconv.Itoa(int(port))),
 		"http", web.Addr().String(), "data", o.data, "node", n.NodeID(), "cluster", n.ClusterID(), "after", time.Since(start).Round(time.Millisecond))
-	return serveClients(ctx, s, b, kafka, &ready, logger)
+	ready.become(true)
+	return b.Serve(ctx, kafka, func() {
+		ready.become(false)
+		logger.Info("stopping")
+	})
 }
 
 // warnOfConnections says when fewer connections are possible than somebody has asked for.
@@ -320,38 +311,6 @@ func warnOfConnections(asked, possible int, logger *slog.Logger) {
 	if possible < asked && asked != setting.Defaults().Connections {
 		logger.Warn("max.connections is lowered: the process may open too few files (ulimit -n)", "max.connections", possible)
 	}
-}
-
-// A stop takes 10 s at most, but for connections that must be cut. With other nodes most of it is for handing over, and what
-// is left for requests.
-const (
-	drainTimeout = 6 * time.Second
-	stopTimeout  = 4 * time.Second
-)
-
-// serveClients serves Kafka clients until ctx has ended and what this node leads is handed over, for which it has
-// drainTimeout. Clients are served meanwhile, and learn who leads instead.
-func serveClients(ctx context.Context, s *server.Server, n broker, kafka net.Listener, ready *readiness, logger *slog.Logger) error {
-	serving, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
-	drained := make(chan struct{})
-	ready.become(true)
-	stopping := context.AfterFunc(ctx, func() {
-		defer close(drained)
-		defer end()
-		ready.become(false)
-		logger.Info("stopping")
-		s.BeginStop()
-		draining, cancel := context.WithTimeout(serving, drainTimeout)
-		defer cancel()
-		n.Drain(draining)
-	})
-	err := s.Serve(serving, kafka)
-	if !stopping() {
-		end()
-		<-drained // the node is closed next
-	}
-	return err
 }
 
 // dieOf returns what ends the process when a write or sync has failed. What is on disk is unknown then, and only reading

@@ -57,7 +57,9 @@ var placements = []placement{
 	{"internal/cli", 6, 1500, 3200}, // every command that is a client, for topics, records, groups and producers, and Kafka's property names and rules
 	{"internal/configuration", 6, 300, 0},
 
-	{"cmd/oncemq", 7, 800, 2000}, // a third of it is what the commands say when they are asked for help
+	{"internal/broker", 7, 300, 0},
+
+	{"cmd/oncemq", 8, 800, 2000}, // a third of it is what the commands say when they are asked for help
 
 	{"internal/vfs/memfs", support, 650, 0},
 	{"internal/vfs/errfs", support, 650, 0},

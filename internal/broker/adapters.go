@@ -1,0 +1,66 @@
+package broker
+
+import (
+	"context"
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/coordinator"
+	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/server"
+)
+
+// serverNode adapts a node to server.Node.
+type serverNode struct {
+	*node.Node
+	dir string // the data directory, absolute
+}
+
+func (n serverNode) Disk() server.Disk {
+	disk := server.Disk{Dir: n.dir}
+	var err error
+	if disk.Usable, disk.Total, err = n.Space(); err != nil {
+		disk.Usable, disk.Total = -1, -1
+	}
+	return disk
+}
+
+func (n serverNode) Partition(topic [16]byte, index int32) (server.Partition, bool) {
+	p, ok := n.Node.Partition(topic, index)
+	if !ok {
+		return nil, false
+	}
+	return p, true
+}
+
+func (n serverNode) Leadership(topic *meta.Topic, partition int32) server.Leadership {
+	return server.Leadership(n.Node.Leadership(topic, partition))
+}
+
+func (n serverNode) CreateTopic(ctx context.Context, topic server.NewTopic, validateOnly bool) (*meta.Topic, error) {
+	return n.Node.CreateTopic(ctx, node.NewTopic(topic), validateOnly)
+}
+
+func (n serverNode) ElectLeader(ctx context.Context, topic *meta.Topic, partition int32) error {
+	err := n.Node.ElectLeader(ctx, topic, partition)
+	switch {
+	case errors.Is(err, node.ErrNoLeader):
+		return server.ErrNoLeader
+	case errors.Is(err, node.ErrElectionNotNeeded):
+		return server.ErrElectionNotNeeded
+	case errors.Is(err, node.ErrPreferredNotAvailable):
+		return server.ErrPreferredNotAvailable
+	}
+	return err
+}
+
+// groupsNode adapts a node to coordinator.Node.
+type groupsNode struct{ *node.Node }
+
+func (n groupsNode) Partition(topic [16]byte, index int32) (coordinator.Partition, bool) {
+	p, ok := n.Node.Partition(topic, index)
+	if !ok {
+		return nil, false
+	}
+	return p, true
+}

@@ -1,0 +1,66 @@
+package broker
+
+import (
+	"maps"
+	"net"
+	"strconv"
+
+	"github.com/oncemq/oncemq/internal/coordinator"
+	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/setting"
+)
+
+// serverConfig returns the configuration of the request handlers of the node with this id.
+func (c *Config) serverConfig(node int32) server.Config {
+	config := serverSettings(c.Node.Settings)
+	config.Told = c.staticConfig(node)
+	if c.ConnectionsMax > 0 {
+		config.MaxConnections = min(config.MaxConnections, c.ConnectionsMax)
+	}
+	if len(c.Node.Founders) > 1 {
+		config.StopTimeout = stopTimeout
+	}
+	return config
+}
+
+// serverSettings picks the settings that the request handlers apply.
+func serverSettings(v setting.Values) server.Config {
+	return server.Config{
+		MaxConnections: v.Connections, ConnectionIdleMax: v.ConnectionIdleMax,
+		RequestBytesMax: v.RequestBytes, QueuedRequestBytesMax: v.QueuedRequestBytes, FetchBytesMax: v.FetchBytes, FetchSessionsMax: v.FetchSessions,
+		NumPartitions: v.NumPartitions, NoAutoCreateTopics: !v.AutoCreateTopics, NoCompressedCheck: !v.CompressedCheck,
+	}
+}
+
+// groupsConfig picks the settings that the group coordinator applies.
+func groupsConfig(v setting.Values) coordinator.Config {
+	return coordinator.Config{
+		Groups: group.Settings{
+			SessionTimeoutMin: group.Millis(v.GroupSessionMin.Milliseconds()), SessionTimeoutMax: group.Millis(v.GroupSessionMax.Milliseconds()),
+			InitialRebalanceDelay: group.Millis(v.GroupInitialDelay.Milliseconds()), MaxSize: v.GroupSize,
+			OffsetMetadataMax: v.OffsetMetadataBytes, OffsetsRetention: group.Millis(v.OffsetsRetention.Milliseconds()),
+			OffsetsInterval: group.Millis(v.OffsetsInterval.Milliseconds()),
+		},
+		SweepInterval: v.OffsetsInterval,
+	}
+}
+
+// staticConfig returns what DescribeConfigs reports as static: the given settings, those that are
+// flags here, and the default replication factor, which clients use for their own topics.
+func (c *Config) staticConfig(node int32) map[string]string {
+	id := strconv.Itoa(int(node))
+	replication := strconv.Itoa(min(max(len(c.Node.Founders), 1), 3))
+	static := map[string]string{
+		"node.id": id, "broker.id": id, "log.dirs": c.Node.Dir,
+		"listeners":                        "PLAINTEXT://" + c.Listen,
+		"advertised.listeners":             "PLAINTEXT://" + net.JoinHostPort(c.Node.Host, strconv.Itoa(int(c.Node.Port))),
+		"default.replication.factor":       replication,
+		"offsets.topic.replication.factor": replication,
+	}
+	if c.Node.Rack != "" {
+		static["broker.rack"] = c.Node.Rack
+	}
+	maps.Copy(static, c.Settings)
+	return static
+}
