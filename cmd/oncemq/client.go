@@ -26,11 +26,28 @@ func environment() cli.Env {
 	inBytes, _ := fileSize(os.Stdin)
 	_, outFile := fileSize(os.Stdout)
 	return cli.Env{
-		In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Prompt: promptWriter{},
 		InTerminal: isTerminal(os.Stdin), OutTerminal: isTerminal(os.Stdout), ErrTerminal: isTerminal(os.Stderr),
 		InBytes: inBytes, OutFile: outFile,
 		Now: time.Now, Random: rand.Float64,
 	}
+}
+
+// promptWriter writes to the terminal on stdin, wherever stdout and stderr are redirected.
+type promptWriter struct{}
+
+// Write implements io.Writer. A terminal on stdin is writable unless it was opened by a
+// redirection, as in "< /dev/tty".
+func (promptWriter) Write(text []byte) (int, error) {
+	if n, err := os.Stdin.Write(text); err == nil {
+		return n, nil
+	}
+	tty, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0)
+	if err != nil {
+		return os.Stderr.Write(text)
+	}
+	defer tty.Close()
+	return tty.Write(text)
 }
 
 // fileSize is the size of a regular file, as opposed to a terminal, a pipe or a device.

@@ -172,9 +172,9 @@ func groupDeleteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete GROUP...",
 		Short: "Delete groups, or some of their offsets",
-		Long: `Delete groups with all offsets that they have committed. There is no way back: on a terminal the
-command asks before, unless --yes is given. Consumers that join such a group later begin as in a
-new one.
+		Long: `Delete groups with all offsets that they have committed. There is no way back: if stdin is a
+terminal, the command asks first, unless --yes is given. Consumers that join such a group later
+begin as in a new one.
 
 A group with members cannot be deleted: stop them first. One that cannot be deleted does not
 hinder the others.

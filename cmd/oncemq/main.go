@@ -43,6 +43,16 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) int {
+	root := rootCommand()
+	root.SetArgs(args)
+	err := root.ExecuteContext(ctx)
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "oncemq: %v\n", err)
+	}
+	return exitCode(err)
+}
+
+func rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "oncemq",
 		Short: "A Kafka-compatible broker that writes a retry once and loses nothing it acknowledged",
@@ -63,12 +73,8 @@ acknowledged record is never lost. Any Kafka client can use it.
 	root.SetFlagErrorFunc(flagFault)
 	root.AddCommand(serveCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
 		checkDataCommand(), acceptLossCommand(), versionCommand())
-	root.SetArgs(args)
-	err := root.ExecuteContext(ctx)
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "oncemq: %v\n", err)
-	}
-	return exitCode(err)
+	useDecimalFlags(root)
+	return root
 }
 
 // subcommand refuses what is no command of cmd, which does nothing by itself.

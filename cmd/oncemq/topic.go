@@ -230,7 +230,7 @@ func topicTrimCommand() *cobra.Command {
 		Use:   "trim NAME --before OFFSET",
 		Short: "Delete the oldest records of a topic",
 		Long: `Delete the records of a topic, or of one of its partitions, before an offset. What is deleted is
-gone: on a terminal the command asks before, unless --yes is given.
+gone: if stdin is a terminal, the command asks first, unless --yes is given.
 
 The record at OFFSET is the first that stays; "end" lets none stay. Offsets do not change, and
 what the broker remembers of producers does not either: a batch that was deleted and is sent
@@ -270,8 +270,8 @@ func topicDeleteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "Delete topics",
-		Long: `Delete topics with all their records. There is no way back: on a terminal the command asks before,
-unless --yes is given.
+		Long: `Delete topics with all their records. There is no way back: if stdin is a terminal, the command
+asks first, unless --yes is given.
 
 When it ends with 0, no broker takes or serves anything of them any more; their files are
 removed soon after. A topic that is created again under the same name is a new one: it begins

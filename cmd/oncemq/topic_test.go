@@ -72,7 +72,7 @@ func TestDeletingAsks(t *testing.T) {
 		}
 		asked := func(ctx context.Context, in io.Reader, yes bool) (said, string) {
 			var out, asked bytes.Buffer
-			env := cli.Env{In: in, InTerminal: true, Out: &out, Err: &asked, ErrTerminal: true, Now: time.Now}
+			env := cli.Env{In: in, InTerminal: true, Out: &out, Err: io.Discard, Prompt: &asked, Now: time.Now}
 			s := endOf(&out, cli.DeleteTopics(ctx, env, cli.DeleteTopicsOptions{Brokers: []string{addr}, Names: []string{"a"}, Yes: yes}))
 			return s, asked.String()
 		}

@@ -15,6 +15,8 @@ type Env struct {
 	In  io.Reader
 	Out io.Writer // records and results
 	Err io.Writer // everything said to a person
+	// Prompt shows questions on the terminal that In reads. It is used only if InTerminal is set.
+	Prompt io.Writer
 	// Which of them is a terminal: a person is there to type, or to look at a line that changes.
 	InTerminal, OutTerminal, ErrTerminal bool
 	InBytes                              int64 // how much there is to read, when In is a file; else 0
@@ -39,12 +41,12 @@ func waiting(what string) func(time.Duration) string {
 // errNotConfirmed says that a person was asked and did not say yes.
 var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 
-// confirm has a person at a terminal say yes. Where there is none, whoever wrote the script has said it.
+// confirm asks a yes/no question if stdin is a terminal. Otherwise the answer is yes.
 func (e Env) confirm(ctx context.Context, question string) error {
-	if !e.InTerminal || !e.ErrTerminal {
+	if !e.InTerminal {
 		return nil
 	}
-	if _, err := fmt.Fprintf(e.Err, "%s [y/N] ", question); err != nil {
+	if _, err := fmt.Fprintf(e.Prompt, "%s [y/N] ", question); err != nil {
 		return err
 	}
 	in := newSource(e.In) // which Ctrl-C ends, unlike a read
@@ -58,7 +60,7 @@ func (e Env) confirm(ctx context.Context, question string) error {
 		return nil
 	})
 	if !bytes.HasSuffix(answer, []byte("\n")) {
-		_, _ = fmt.Fprintln(e.Err)
+		_, _ = fmt.Fprintln(e.Prompt)
 	}
 	if errors.Is(err, context.Canceled) {
 		return ErrInterrupted

@@ -30,13 +30,21 @@ func TestHelpExamples(t *testing.T) {
 	}
 }
 
-// paste has a shell run a line that uses oncemq, and jq, which need not be there.
-func paste(t *testing.T, b *testbroker.Broker, line string) {
+// shell returns a command that runs line in bash with pipefail. The line may use oncemq, which
+// connects to b, and jq, which need not be installed.
+func shell(t *testing.T, b *testbroker.Broker, line string) *exec.Cmd {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
+	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "bash", "-c", "set -o pipefail; jq() { cat; }; "+line)
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(oncemq(t))+":"+os.Getenv("PATH"), "ONCEMQ_BOOTSTRAP="+b.Addr())
+	return cmd
+}
+
+// paste runs a shell line that must succeed.
+func paste(t *testing.T, b *testbroker.Broker, line string) {
+	t.Helper()
+	cmd := shell(t, b, line)
 	var said strings.Builder
 	cmd.Stderr = &said
 	if err := cmd.Run(); err != nil {
