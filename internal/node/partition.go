@@ -44,7 +44,14 @@ func (n *Node) place() {
 }
 
 // beginReplica makes and opens one replica. A failure at the start ends the start; later it ends the process.
+//
+// While old metadata is replayed, only existing replicas are opened. A missing one may belong to a
+// topic that a later entry deletes, and must be neither created nor reported as corrupt.
 func (n *Node) beginReplica(j job) {
+	group := seglog.GroupID(j.topic.topic.Partitions[j.partition].Group)
+	if !n.state.HasReplica(group) && n.placer.hold(j) {
+		return
+	}
 	err := n.openSlot(j)
 	if err != nil {
 		err = fmt.Errorf("open %s/%d: %w", j.topic.topic.Name, j.partition, err)

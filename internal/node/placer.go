@@ -30,9 +30,11 @@ type placer struct {
 	resumed   int   // jobs of the kind openAgain that have not ended
 	started   bool
 	closed    bool
-	// early are the topics that are deleted while tracking: between start and resumeDeletions.
-	early    []*meta.Topic
-	tracking bool
+	// replaying is set from start until endReplay, while the metadata may be older than this run.
+	// early are the topics deleted in that time, and held are the jobs that wait for its end.
+	replaying bool
+	early     []*meta.Topic
+	held      []job
 }
 
 // placed are partitions of a topic whose replicas are open, or about to be: those that it had when this node first heard of it,
@@ -136,7 +138,7 @@ func (t *placed) obey(settings *replica.Settings) {
 func (p *placer) remove(t *meta.Topic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.started && p.tracking {
+	if p.replaying {
 		p.early = append(p.early, t)
 	}
 	for _, topic := range p.topics[t.ID] {
@@ -161,20 +163,33 @@ func (p *placer) queue(topic *placed, kind jobKind) {
 	p.filled.Broadcast()
 }
 
-// start says that topics that are deleted from now on may have open replicas. In a cluster of one all of raft0's log is
-// applied then; in one of several nobody knows when that is so, and replicas are opened from the beginning.
+// start must be called before the first job runs: topics deleted from now on may have open
+// replicas.
 func (p *placer) start() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.started, p.tracking = true, true
+	p.started, p.replaying = true, true
 }
 
-// takeEarly returns the topics that were deleted since start, and are closed and removed because of that.
-func (p *placer) takeEarly() []*meta.Topic {
+// hold keeps a job until endReplay. It returns false if the replay has already ended.
+func (p *placer) hold(j job) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.replaying {
+		p.held = append(p.held, j)
+	}
+	return p.replaying
+}
+
+// endReplay queues the held jobs. It returns the topics deleted since start, whose replicas the
+// placer closes and removes.
+func (p *placer) endReplay() []*meta.Topic {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	early := p.early
-	p.early, p.tracking = nil, false
+	p.jobs = append(p.jobs, p.held...)
+	p.replaying, p.early, p.held = false, nil, nil
+	p.filled.Broadcast()
 	return early
 }
 

@@ -27,7 +27,7 @@
 //  7. A base snapshot is durable before a segment that it makes superfluous goes, and base snapshots that are damaged or
 //     missing cost time, not data: the next older one and the entries behind it give the same state.
 //  8. Whatever takes more than one step on disk and could be seen half-done (entries that overwrite, a snapshot that takes
-//     the place of the log, DeleteGroup, GiveUp) is recorded in the state file, synced, before the first step, and carried out
+//     the place of the log, DeleteGroups, GiveUp) is recorded in the state file, synced, before the first step, and carried out
 //     from its beginning at the next start when a crash has cut it short. Nothing else of the group is written before it
 //     is recorded as done.
 //  9. Entries that are applied, recorded as committed or covered by a base snapshot are never overwritten.

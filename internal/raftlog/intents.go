@@ -1,10 +1,8 @@
 package raftlog
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 
 	"github.com/oncemq/oncemq/internal/invariant"
 	"github.com/oncemq/oncemq/internal/seglog"
@@ -83,52 +81,4 @@ func (l *Log) finishTruncate() error {
 	l.cutRing(max(l.cut, l.behind+1))
 	l.cut = 0
 	return nil
-}
-
-// DeleteGroup removes all files of a group, with its directory, and records that its replica is gone, all durable on
-// return. The group must not be open. After an error, or a crash, the call is to be repeated (StateFile.Deleting); that
-// of a group that is gone, or was never born, does nothing more than what is left to do.
-func DeleteGroup(cfg Config) error {
-	if err := deleteGroup(cfg); err != nil {
-		return fmt.Errorf("delete group %d: %w", cfg.Identity.Group, asFull(err))
-	}
-	return nil
-}
-
-func deleteGroup(cfg Config) error {
-	group := cfg.Identity.Group
-	known, born := cfg.State.Group(group)
-	switch {
-	case !born:
-		if err := removeUnborn(cfg); err != nil {
-			return err
-		}
-		return removeDirectory(cfg)
-	case !known.Live:
-		return nil
-	}
-	if err := cfg.State.record(stateRecord{recordType: recordIntent, group: group, intent: intentDelete}); err != nil {
-		return err
-	}
-	if err := removeDirectory(cfg); err != nil {
-		return err
-	}
-	return cfg.State.record(stateRecord{recordType: recordReplica, group: group, replica: known.Replica, life: replicaGone})
-}
-
-// removeDirectory removes the directory of a group with all that is in it.
-func removeDirectory(cfg Config) error {
-	names, err := cfg.FS.List(cfg.Dir)
-	if err == nil {
-		for _, name := range names {
-			if err := cfg.FS.Remove(filepath.Join(cfg.Dir, name)); err != nil {
-				return err
-			}
-		}
-		err = cfg.FS.Remove(cfg.Dir)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return cfg.FS.SyncDir(filepath.Dir(cfg.Dir))
 }

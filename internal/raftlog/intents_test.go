@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/vfs/memfs"
 )
+
+func deleteOne(cfg Config) error { return DeleteGroups(context.Background(), []Config{cfg})[0] }
 
 // deleted demands that nothing is left of group 1 but the record that it is gone.
 func deleted(t testing.TB, disk *memfs.FS, state *StateFile) {
@@ -44,7 +47,7 @@ func twoGroups(t testing.TB, mem *memfs.FS) *groupScript {
 }
 
 // The machine, or the process, goes down before each operation of a deletion: the group is whole, or its deletion is known to
-// be unfinished and the next call ends it. When DeleteGroup has returned it is gone for good.
+// be unfinished and the next call ends it. When DeleteGroups has returned it is gone for good.
 func TestDeleteEveryCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := twoGroups(t, mem)
@@ -77,9 +80,9 @@ func TestDeleteEveryCrash(t *testing.T) {
 				t.Fatalf("before %v: inspection %+v", op, i)
 			}
 		}
-		must(t, DeleteGroup(cfg))
+		must(t, deleteOne(cfg))
 		deleted(t, disk, state)
-		must(t, DeleteGroup(cfg)) // again
+		must(t, deleteOne(cfg)) // again
 		must(t, state.Close())
 		state, _ = openState(t, disk.CrashClone(0, nil), boot2)
 		deleted(t, disk, state)
@@ -93,7 +96,7 @@ func TestDeleteEveryCrash(t *testing.T) {
 	cfg := c.cfg
 	cfg.FS = errfs.Wrap(mem, hook(judge))
 	cfg.State, _ = openState(t, cfg.FS, boot1)
-	must(t, DeleteGroup(cfg))
+	must(t, deleteOne(cfg))
 	ended = true
 	judge(errfs.Op{Path: "the end"})
 	if len(seen) != 3 {
@@ -118,7 +121,7 @@ func TestDeleteEveryError(t *testing.T) {
 			}))
 			cfg.State, _ = openState(t, cfg.FS, boot1)
 			armed = true
-			err := DeleteGroup(cfg)
+			err := deleteOne(cfg)
 			if !injector.Reached() {
 				must(t, err)
 				if n < 12 {
@@ -129,7 +132,7 @@ func TestDeleteEveryError(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "delete group 1") {
 				t.Fatalf("%s: %v", injector, err)
 			}
-			if err = DeleteGroup(cfg); err == nil {
+			if err = deleteOne(cfg); err == nil {
 				deleted(t, mem, cfg.State)
 			} else if errors.Is(err, ErrFull) {
 				t.Fatalf("%s, called again: %v", injector, err)
@@ -137,7 +140,7 @@ func TestDeleteEveryError(t *testing.T) {
 			disk := mem.KillClone()
 			cfg.FS = disk
 			cfg.State, _ = openState(t, disk, boot1)
-			must(t, DeleteGroup(cfg))
+			must(t, deleteOne(cfg))
 			deleted(t, disk, cfg.State)
 		}
 	}
@@ -149,18 +152,18 @@ func TestDeleteUnborn(t *testing.T) {
 	state := createState(t, mem)
 	cfg := logConfig(mem, state, 1)
 	must(t, mem.MkdirAll("groups"))
-	must(t, DeleteGroup(cfg)) // nothing at all
+	must(t, deleteOne(cfg)) // nothing at all
 	must(t, mem.MkdirAll(cfg.Dir))
 	for _, name := range []string{"00000000000000000002.log", "00000000000000000002.base", "00000000000000000002.base.tmp"} {
 		writeFile(t, mem, cfg.Dir+"/"+name, []byte("half"))
 	}
-	must(t, DeleteGroup(cfg))
+	must(t, deleteOne(cfg))
 	if _, err := mem.List(cfg.Dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("left: %v", err)
 	}
 	must(t, mem.MkdirAll(cfg.Dir))
 	writeFile(t, mem, cfg.Dir+"/00000000000000000002.log", make([]byte, unusedBytesMax+1))
-	if err := DeleteGroup(cfg); err == nil {
+	if err := deleteOne(cfg); err == nil {
 		t.Fatal("entries without a record are deleted")
 	}
 }
@@ -177,7 +180,7 @@ func TestMarkAfterDeletion(t *testing.T) {
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		w.Close()
 		must(t, l.Close())
-		must(t, DeleteGroup(logConfig(mem, state, 1)))
+		must(t, deleteOne(logConfig(mem, state, 1)))
 		f.Close() // writes the outstanding marks
 		deleted(t, mem, state)
 	})

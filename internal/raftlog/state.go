@@ -78,7 +78,7 @@ func (s *StateFile) Node() NodeIdentity {
 }
 
 // Group returns what is written about a group, durable or not. ok is false when there is no record of it: no replica was
-// ever born here.
+// ever created here, or its tombstone was dropped (ReleaseTombstone).
 func (s *StateFile) Group(g seglog.GroupID) (state GroupState, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +137,7 @@ func markRecord(g seglog.GroupID, mark seglog.Floor) stateRecord {
 	}
 }
 
-// Deleting returns the groups whose deletion was begun and has not ended, ascending: DeleteGroup is to be called again.
+// Deleting returns the groups whose deletion was begun and has not ended, ascending: DeleteGroups is to be called again.
 func (s *StateFile) Deleting() []seglog.GroupID {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -39,6 +39,8 @@ type stateTable struct {
 	boot     [16]byte
 	groups   map[seglog.GroupID]GroupState
 	intents  map[seglog.GroupID]begunIntent
+	// released are the groups whose tombstones a rewrite drops; see StateFile.ReleaseTombstone.
+	released map[seglog.GroupID]bool
 	live     int64
 }
 
@@ -49,11 +51,14 @@ type begunIntent struct {
 }
 
 func newStateTable() *stateTable {
-	return &stateTable{groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]begunIntent{}}
+	return &stateTable{
+		groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]begunIntent{},
+		released: map[seglog.GroupID]bool{},
+	}
 }
 
 // says reports whether a record would change nothing: marks and commits are lower bounds, so a lower one is no news. A
-// mark that comes late, when the replica is gone, is none either.
+// mark that arrives after its replica was deleted is ignored too, even if the tombstone was dropped.
 func (t *stateTable) says(r stateRecord) bool {
 	s, known := t.groups[r.group]
 	switch r.recordType {
@@ -66,7 +71,7 @@ func (t *stateTable) says(r stateRecord) bool {
 	case recordCommit:
 		return s.Live && r.index <= s.Commit
 	case recordMark:
-		return known && !s.Live || s.Live && r.index <= s.Mark.Index
+		return !s.Live || r.index <= s.Mark.Index
 	case recordIntent:
 		return t.intents[r.group].record == r
 	case recordDone:
@@ -107,11 +112,20 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 
 // set replaces the state of a group.
 func (t *stateTable) set(g seglog.GroupID, state GroupState) {
-	if old, known := t.groups[g]; known {
+	if old, known := t.groups[g]; known && !t.released[g] {
 		t.live -= old.size()
 	}
+	delete(t.released, g)
 	t.live += state.size()
 	t.groups[g] = state
+}
+
+// release excludes a group's tombstone from the live records.
+func (t *stateTable) release(g seglog.GroupID) {
+	if state, known := t.groups[g]; known && !state.Live && !t.released[g] {
+		t.released[g] = true
+		t.live -= state.size()
+	}
 }
 
 // endIntent forgets the unfinished intent of a group, if there is one.
@@ -247,13 +261,16 @@ func (t *stateTable) groupIDs() []seglog.GroupID {
 	return slices.Sorted(maps.Keys(t.groups))
 }
 
-// records returns the shortest list of records that adds up to the table.
+// records returns the shortest list of records that adds up to the table, without released tombstones.
 func (t *stateTable) records() []stateRecord {
 	list := []stateRecord{
 		{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: t.identity},
 		{recordType: recordBoot, boot: t.boot},
 	}
 	for _, g := range t.groupIDs() {
+		if t.released[g] {
+			continue
+		}
 		s := t.groups[g]
 		life := replicaGone
 		if s.Live {

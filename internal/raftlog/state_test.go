@@ -144,7 +144,6 @@ func TestStateNeverGoesBack(t *testing.T) {
 	synced(t, s)(s.SetVote(1, 5, 70))
 	bug(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
 	bug(t, "vote of nobody", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
-	bug(t, "mark of nobody", func() { _, _ = createState(t, newStateFS(t)).SetMark(1, seglog.Floor{Index: 2}) })
 	bug(t, "second birth", func() {
 		s := createState(t, newStateFS(t))
 		must(t, s.Birth(1, 70, 1))
