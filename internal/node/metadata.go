@@ -31,8 +31,12 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	deleted := func(t *meta.Topic) {
+		n.removal.noteDeletion(log.AppliedIndex())
+		n.deleted(t)
+	}
 	n.metadata, err = replica.OpenMetadata(cfg.Identity.Replica, n.replicaConfig(log, raft0, n.governors(), logger),
-		replica.Audience{Topic: n.changed, Deleted: n.deleted, Nodes: n.obey})
+		replica.Audience{Topic: n.changed, Deleted: deleted, Nodes: n.obey})
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}

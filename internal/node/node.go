@@ -170,7 +170,6 @@ func (n *Node) open(ctx context.Context) error {
 	n.initPartitions()
 	n.tasks.Go(func() { n.space.run(n.running) })
 	if n.cluster.several() {
-		n.placer.start()
 		n.joinPeers()
 	}
 	if err := n.openMetadata(ctx); err != nil {
@@ -191,8 +190,8 @@ func (n *Node) open(ctx context.Context) error {
 // shows all that was deleted before: of a cluster of one raft0 has it when it is open, of another one when it has applied what
 // this run has proposed.
 func (n *Node) openPartitions(ctx context.Context) error {
+	n.placer.start()
 	if !n.cluster.several() {
-		n.placer.start()
 		if err := n.resumeDeletions(); err != nil {
 			return err
 		}
