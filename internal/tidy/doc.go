@@ -8,7 +8,7 @@
 //  2. sources: files, clock, network, randomness and logger come into the levels 0 to 4 through constructors; the pure
 //     packages know no lock, no context and no time either.
 //  3. concurrency: in the levels 0 to 4 goroutines and locks are in the files that say why.
-//  4. size: a file has at most 500 lines (a test 800), a function 70 (in a test 100), a package 1500 lines of code.
+//  4. size: a file has at most 500 lines (a test 800), a function 70 (in a test 100).
 //  5. names: nothing is named after what could mean anything.
 //  6. docs: packages and exported symbols have comments; the packages of the levels 1 to 5 number their invariants.
 //  7. errors: an error that goes into another one is wrapped.

@@ -101,20 +101,6 @@ var plantedInGo = []planted{
 		one("internal/dedupe/a_test.go", "package dedupe\nfunc f() {"+strings.Repeat("\n", 100)+"}\n"),
 	},
 	{
-		"a large package", "size", "internal/dedupe/a.go:4", "planned were 350",
-		map[string]string{
-			"internal/dedupe/a.go": pureDoc,
-			"internal/dedupe/b.go": "package dedupe\n\n" + strings.Repeat("var _ = 1\n", 490),
-			"internal/dedupe/c.go": "package dedupe\n\n" + strings.Repeat("var _ = 1\n", 490),
-			"internal/dedupe/d.go": "package dedupe\n\n" + strings.Repeat("var _ = 1\n", 490),
-			"internal/dedupe/e.go": "package dedupe\n\n" + strings.Repeat("var _ = 1\n", 28),
-		},
-	},
-	{
-		"a bound that is not needed any more", "size", "internal/seglog/a.go:4", "placement.go",
-		one("internal/seglog/a.go", "// Package seglog stores.\n//\n//  1. Always.\npackage seglog\n"),
-	},
-	{
 		"a file name that says nothing", "names", "internal/dedupe/byte_utils.go:4", "utils",
 		one("internal/dedupe/byte_utils.go", pureDoc),
 	},

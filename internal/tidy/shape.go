@@ -10,24 +10,20 @@ import (
 	"unicode"
 )
 
-// The bounds on size, in lines. A package is counted in lines of code: comments cost nothing there.
+// The limits on size, in lines.
 const (
 	fileLinesMax         = 500
 	testFileLinesMax     = 800
 	functionLinesMax     = 70
 	testFunctionLinesMax = 100
-	packageCodeMax       = 1500
 )
 
 func checkSize(t *tree, report reporter) {
 	for _, p := range t.packages {
-		code := 0
 		for _, f := range p.files {
 			fileMax, functionMax := fileLinesMax, functionLinesMax
 			if f.test {
 				fileMax, functionMax = testFileLinesMax, testFunctionLinesMax
-			} else {
-				code += f.code
 			}
 			if f.lines > fileMax {
 				report(f, f.syntax.Name.Pos(), f.name, "the file has %d lines, at most %d are allowed: split it by what it is about", f.lines, fileMax)
@@ -42,18 +38,6 @@ func checkSize(t *tree, report reporter) {
 						"function %s has %d lines, at most %d are allowed: branch in the parent, compute in leaves", functionName(fn), n, functionMax)
 				}
 			}
-		}
-		here := p.placed()
-		codeMax := max(packageCodeMax, here.codeMax)
-		switch first := p.files[0]; {
-		case here.level == support:
-		case code > codeMax:
-			report(first, first.syntax.Name.Pos(), p.dir,
-				"package %s has %d lines of code outside tests, at most %d are allowed (planned were %d): take out what has a meaning of its own",
-				p.dir, code, codeMax, here.budget)
-		case code <= packageCodeMax && here.codeMax > 0:
-			report(first, first.syntax.Name.Pos(), p.dir,
-				"package %s has %d lines of code outside tests and needs no bound of its own any more: remove it from internal/tidy/placement.go", p.dir, code)
 		}
 	}
 }

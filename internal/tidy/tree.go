@@ -36,7 +36,6 @@ type file struct {
 	syntax *ast.File
 	test   bool
 	lines  int
-	code   int // lines with code: not blank, not only comment
 }
 
 // text is the content of a file.
@@ -86,23 +85,8 @@ func (t *tree) parse(p *pkg, name string, content []byte) error {
 	}
 	f := &file{pkg: p, name: name, syntax: syntax, test: strings.HasSuffix(name, "_test.go")}
 	f.lines = bytes.Count(content, []byte("\n"))
-	f.code = t.codeLines(f)
 	p.files = append(p.files, f)
 	return nil
-}
-
-// codeLines counts the lines on which something other than a comment stands.
-func (t *tree) codeLines(f *file) int {
-	lines := map[int]bool{}
-	ast.Inspect(f.syntax, func(n ast.Node) bool {
-		switch n.(type) {
-		case nil, *ast.Comment, *ast.CommentGroup:
-			return false
-		}
-		lines[t.line(n.Pos())], lines[t.line(n.End()-1)] = true, true
-		return true
-	})
-	return len(lines)
 }
 
 func (t *tree) line(p token.Pos) int { return t.fset.Position(p).Line }
