@@ -6,24 +6,27 @@ import (
 	"net"
 	"os"
 	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/node"
 )
 
 // readiness is whether the broker serves clients, and is not about to stop. The service manager hears of it.
 type readiness struct {
 	now      atomic.Bool
 	logger   *slog.Logger
-	founders int                   // 0 in a cluster of one
-	up       func(node int32) bool // set before now is
+	founders int        // 0 in a cluster of one
+	node     *node.Node // set before now is
 }
 
-// serves is the answer of /readyz. It counts connections, not leaders: neither an election nor the restart of a minority changes it.
+// serves is the answer of /readyz. The node must hold its metadata lease and be connected to a majority.
+// Neither an election nor the restart of a minority changes that.
 func (r *readiness) serves() bool {
-	if !r.now.Load() {
+	if !r.now.Load() || !r.node.MetadataCurrent() {
 		return false
 	}
 	reached := 0
 	for i := range int32(r.founders) {
-		if r.up(i + 1) {
+		if r.node.Up(i + 1) {
 			reached++
 		}
 	}

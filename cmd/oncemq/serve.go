@@ -293,7 +293,7 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	}
 	defer func() { err = errors.Join(err, b.Close()) }()
 	n := b.Node
-	ready.up = n.Up
+	ready.node = n
 	metrics.AddNode(n)
 	metrics.AddGroups(b.Groups, n)
 	metrics.Add(b.Server)

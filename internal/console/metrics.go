@@ -79,6 +79,10 @@ var (
 	diskFull     = gauge("oncemq_disk_full", "1 while new batches are refused for want of room on the disk, else 0.")
 	diskWaiting  = gauge("oncemq_disk_waiting_partitions", "Partitions that wait for room on the disk with batches that were accepted.")
 
+	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node holds a metadata lease and accepts writes, else 0.")
+	clockSkew       = gauge("oncemq_node_clock_skew_seconds", "How far each node's wall clock is ahead of this node's.", "node")
+	settingsDiffer  = gauge("oncemq_node_settings_differing", "Retention and expiration settings that each node was started with and that differ from this node's.", "node")
+
 	replicas         = gauge("oncemq_replicas", "Replicas of partitions on this node.")
 	replicasOffline  = gauge("oncemq_replicas_offline", "Replicas on this node that are out of use, because they are damaged or find no room.")
 	replicasDiverged = gauge("oncemq_replicas_diverged", "Replicas on this node that remember their producers otherwise than their leader.")
@@ -97,6 +101,7 @@ var (
 
 var nodeFigures = []figure{
 	producers, producersMax, forgotten, leaderships, diskFree, diskSize, diskFull, diskWaiting,
+	metadataCurrent, clockSkew, settingsDiffer,
 	replicas, replicasOffline, replicasDiverged, leading, underReplicated, leaderless, unlisted,
 	brokers, partitions, currentOffset, oldestOffset, inSync, lackingReplica,
 }
@@ -139,6 +144,12 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(diskSize, v.DiskSize)
 	s.put(diskFull, one(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
+	s.put(metadataCurrent, one(v.MetadataCurrent))
+	for _, p := range v.Drift {
+		id := strconv.Itoa(int(p.Node))
+		to <- prometheus.MustNewConstMetric(clockSkew.desc, clockSkew.kind, p.ClockSkew.Seconds(), id)
+		s.put(settingsDiffer, int64(len(p.DifferingSettings)), id)
+	}
 	s.put(brokers, int64(len(c.node.Brokers())))
 	var t totals
 	for _, topic := range c.node.Topics().All() {

@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/meta"
@@ -13,22 +15,13 @@ import (
 	"github.com/oncemq/oncemq/internal/seglog"
 )
 
-// The methods that nodes call on each other.
 const (
-	// callPropose has a command applied by the leader of raft0. The request is the command as package meta encodes it, the
-	// reply a proposed.
-	callPropose = 1
-	// callConfirm asks the leader of raft0 what is committed. The request is empty, the reply a proposed with an index.
-	callConfirm = 2
-	// callTransfer asks a leader to hand over a partition's leadership; see transfer.go.
-	callTransfer = 3
-)
-
-const (
-	// callPatience is how long an answer of raft0's leader is waited for before another is looked for: it may be frozen.
-	callPatience = 3 * time.Second
-	// callPause is how long to wait before asking again when there is no leader.
-	callPause = 50 * time.Millisecond
+	// forwardingMax limits the commands that a node forwards at a time, so that they cannot use up
+	// the calls that the leader serves for this node: the lease needs one.
+	forwardingMax = 8
+	// hedgeDelay is how long a call to the metadata leader is pending before it is also sent
+	// through another node.
+	hedgeDelay = 300 * time.Millisecond
 )
 
 // errNoLeader: raft0 has no leader that this node knows of.
@@ -42,6 +35,8 @@ type proposed struct {
 	Refusal     int    `json:"refusal,omitempty"`
 	Text        string `json:"text,omitempty"`
 	StartNumber uint32 `json:"start_number,omitempty"`
+	// Unknown stands for replica.ErrOutcomeUnknown, in the response to a callProposeOnce.
+	Unknown bool `json:"unknown,omitempty"`
 }
 
 // refusals are the reasons of refused commands by their numbers between nodes, which never change. 0 is none, and 1 any
@@ -84,61 +79,107 @@ func (p *proposed) refusal() error {
 	return &refused{refusals[p.Refusal], p.Text}
 }
 
-// propose has a command applied by raft0, wherever that leads, and by this node's replica of it: its View shows what the
-// command did. It tries until ctx ends; the outcome is not known then. A command may be applied twice, which package meta
-// takes care of. The Topic of a result is in the View.
+// propose has the metadata leader apply a command, and waits until this node's View shows the
+// result; Result.Topic is not set. It retries until ctx ends. After an error the command may have
+// been applied, but it never takes effect twice.
 func (n *Node) propose(ctx context.Context, c meta.Command) (meta.Result, error) {
 	if !n.cluster.several() {
 		return n.metadata.Propose(ctx, c)
 	}
-	var result meta.Result
-	body := meta.Encode(c)
-	again := false
-	err := n.atLeader(ctx, func(ctx context.Context) (err error) {
-		result, err = n.metadata.Propose(ctx, c)
+	f := forwarded{command: c, encoded: meta.Encode(c)}
+	var response proposed
+	err := n.retryAtLeader(ctx, func(ctx context.Context) (err error) {
+		response, err = n.attempt(ctx, &f)
 		return err
-	}, func(ctx context.Context, leader peer.NodeID) error {
-		answer, err := n.callMetadata(ctx, leader, callPropose, body)
-		result = meta.Result{StartNumber: answer.StartNumber, Refused: answer.refusal()}
-		return err
-	}, &again)
-	if _, deletes := c.(*meta.DeleteTopic); deletes && again && errors.Is(result.Refused, meta.ErrUnknownTopic) {
+	})
+	if err != nil {
+		return meta.Result{}, err
+	}
+	if response.Unknown {
+		return meta.Result{}, replica.ErrOutcomeUnknown
+	}
+	result := meta.Result{StartNumber: response.StartNumber, Refused: response.refusal()}
+	if _, deletes := c.(*meta.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Refused, meta.ErrUnknownTopic) {
 		result.Refused = nil // an earlier attempt has deleted it
 	}
-	return result, err
+	return result, nil
 }
 
-// refresh waits until this node's View shows all that was committed when refresh was called.
+// forwarded is a command and the state of its retries.
+type forwarded struct {
+	command meta.Command
+	encoded []byte
+	// after is a commit index that was confirmed before the first attempt; 0: none yet.
+	after seglog.Index
+	// attempts counts those that may have reached a leader's log.
+	attempts int
+}
+
+// repeatable reports whether applying the command again is harmless. Package meta recognizes a
+// repeat of every command but a change of settings, which would undo the changes in between.
+func (f *forwarded) repeatable() bool {
+	switch f.command.(type) {
+	case *meta.AlterTopic, *meta.AlterNodes:
+		return false
+	}
+	return true
+}
+
+// attempt sends a command to the metadata leader once.
+func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
+	if f.after == 0 {
+		if err := n.Refresh(ctx); err != nil {
+			return proposed{}, err
+		}
+		f.after = n.metadata.Applied()
+	}
+	if n.metadataLeader() != peer.NodeID(n.NodeID()) {
+		select {
+		case n.forwarding <- struct{}{}:
+			defer func() { <-n.forwarding }()
+		case <-ctx.Done():
+			return proposed{}, context.Cause(ctx)
+		}
+	}
+	f.attempts++
+	request := append(binary.BigEndian.AppendUint64(nil, uint64(f.after)), f.encoded...)
+	response, err := n.callMetadata(ctx, callProposeOnce, request)
+	switch {
+	case isUnsupported(err, callProposeOnce): // the leader runs a version that cannot deduplicate
+		if f.attempts > 1 && !f.repeatable() {
+			return proposed{Unknown: true}, nil
+		}
+		return n.callMetadata(ctx, callPropose, f.encoded)
+	case err == nil && response.Unknown && f.repeatable():
+		f.after = 0
+		return proposed{}, replica.ErrOutcomeUnknown
+	}
+	return response, err
+}
+
+// refresh waits until this node's View shows everything that was committed when refresh was
+// called, and extends the lease.
 func (n *Node) refresh(ctx context.Context) error {
 	if !n.cluster.several() {
 		return nil
 	}
-	return n.atLeader(ctx, n.metadata.Confirm, func(ctx context.Context, leader peer.NodeID) error {
-		_, err := n.callMetadata(ctx, leader, callConfirm, nil)
+	return n.retryAtLeader(ctx, func(ctx context.Context) error {
+		asked := monotonicNow()
+		_, err := n.callMetadata(ctx, callConfirm, nil)
+		if err == nil {
+			n.lease.extend(asked)
+		}
 		return err
-	}, new(bool))
+	})
 }
 
-// atLeader does something at raft0's leader, here or on another node, again until it succeeds or ctx ends. It sets again
-// when the first attempt has failed.
-func (n *Node) atLeader(ctx context.Context, here func(context.Context) error, there func(context.Context, peer.NodeID) error, again *bool) error {
+// retryAtLeader repeats an attempt until it succeeds or ctx ends.
+func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) error) error {
 	for {
-		err := errNoLeader
-		switch leader := n.metadata.Leadership().Leader; nodeOf(leader) {
-		case 0:
-		case n.state.Node().Node:
-			err = here(ctx)
-		default:
-			err = func() error {
-				patient, cancel := context.WithTimeout(ctx, callPatience)
-				defer cancel()
-				return there(patient, peer.NodeID(nodeOf(leader)))
-			}()
-		}
+		err := attempt(ctx)
 		if err == nil {
 			return nil
 		}
-		*again = true
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error()) // the last attempt may say no, but not those before it
@@ -149,42 +190,131 @@ func (n *Node) atLeader(ctx context.Context, here func(context.Context) error, t
 	}
 }
 
-// callMetadata calls raft0's leader, and waits until this node's replica has come as far as the leader's when it answered.
-func (n *Node) callMetadata(ctx context.Context, leader peer.NodeID, method uint8, body []byte) (proposed, error) {
-	var answer proposed
-	reply, err := n.cluster.transport.Call(ctx, leader, method, body)
+// metadataLeader returns the node that leads the metadata group; 0 if none is known.
+func (n *Node) metadataLeader() peer.NodeID { return peer.NodeOf(n.metadata.Leadership().Leader) }
+
+// callMetadata calls the metadata leader, and waits until this node has applied everything that the
+// leader had applied when it responded.
+func (n *Node) callMetadata(ctx context.Context, method uint8, body []byte) (proposed, error) {
+	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	defer cancel()
+	var response proposed
+	reply, err := n.callLeader(ctx, method, body)
 	if err != nil {
-		return answer, err
+		return response, err
 	}
-	if err := json.Unmarshal(reply, &answer); err != nil {
-		return answer, fmt.Errorf("answer of node %d: %w", leader, err)
+	if err := json.Unmarshal(reply, &response); err != nil {
+		return response, fmt.Errorf("response of the metadata leader: %w", err)
 	}
-	return answer, n.metadata.Await(ctx, seglog.Index(answer.Index))
+	return response, n.metadata.Await(ctx, seglog.Index(response.Index))
 }
 
-// serveProposal applies the command of another node, if raft0 leads here.
-func (n *Node) serveProposal(ctx context.Context, body []byte) ([]byte, error) {
+// callLeader sends a call to the metadata leader by each route in turn, and returns the first
+// success. It tries the next route as soon as one fails or is slow, and gives up when the leader
+// changes: a frozen leader would never respond.
+func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
+	leader := n.metadataLeader()
+	if leader == peer.NodeID(n.NodeID()) {
+		return n.serveAsLeader(ctx, method, body)
+	}
+	type result struct {
+		reply []byte
+		err   error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	defer cancel()
+	routes := n.routesToLeader(leader, method, body)
+	results := make(chan result, len(routes))
+	check := time.NewTicker(callPause)
+	defer check.Stop()
+	var hedgeAt time.Time
+	for pending, err := 0, errNoLeader; ; {
+		if len(routes) > 0 && (pending == 0 || !monotonicNow().Before(hedgeAt)) {
+			r := routes[0]
+			routes, pending, hedgeAt = routes[1:], pending+1, monotonicNow().Add(hedgeDelay)
+			calls.Go(func() {
+				reply, err := n.cluster.transport.Call(ctx, r.node, r.method, r.body)
+				results <- result{reply, err}
+			})
+		}
+		if pending == 0 {
+			return nil, err
+		}
+		select {
+		case r := <-results:
+			if r.err == nil || isUnsupported(r.err, method) {
+				return r.reply, r.err
+			}
+			pending, err = pending-1, r.err
+		case <-check.C:
+			if now := n.metadataLeader(); now != leader && now != 0 {
+				return nil, errNoLeader
+			}
+		}
+	}
+}
+
+// route is a call that reaches the metadata leader.
+type route struct {
+	node   peer.NodeID
+	method uint8
+	body   []byte
+}
+
+// routesToLeader returns the direct call, if the leader is known, and then one through each other
+// connected node. A callPropose has a single route, since the leader would apply each copy.
+func (n *Node) routesToLeader(leader peer.NodeID, method uint8, body []byte) []route {
+	var routes []route
+	if leader != 0 {
+		routes = append(routes, route{leader, method, body})
+	}
+	if method == callPropose {
+		return routes
+	}
+	relayed := relayRequest(toLeader, method, body)
+	for _, p := range n.cluster.peers {
+		if p.ID != leader && n.cluster.transport.Connected(p.ID) {
+			routes = append(routes, route{p.ID, callRelay, relayed})
+		}
+	}
+	return routes
+}
+
+// serveAsLeader serves a callConfirm, callPropose or callProposeOnce. It fails unless this node
+// leads the metadata group.
+func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
+	var result meta.Result
+	var err error
+	if method == callConfirm {
+		err = n.metadata.Confirm(ctx)
+	} else {
+		result, err = n.serveProposal(ctx, method, body)
+	}
+	unknown := errors.Is(err, replica.ErrOutcomeUnknown)
+	if err != nil && !unknown {
+		return nil, err
+	}
+	response := proposed{Index: uint64(n.metadata.Applied()), StartNumber: result.StartNumber, Unknown: unknown}
+	response.refuse(result.Refused)
+	return json.Marshal(response)
+}
+
+func (n *Node) serveProposal(ctx context.Context, method uint8, body []byte) (meta.Result, error) {
+	var after seglog.Index
+	if method == callProposeOnce {
+		if len(body) < 8 {
+			return meta.Result{}, errMalformedCall
+		}
+		after, body = seglog.Index(binary.BigEndian.Uint64(body)), body[8:]
+	}
 	c, err := meta.Decode(body)
 	if err != nil {
-		return nil, err
+		return meta.Result{}, err
 	}
-	result, err := n.metadata.Propose(ctx, c)
-	if err != nil {
-		return nil, err
+	if method == callPropose {
+		return n.metadata.Propose(ctx, c)
 	}
-	return n.answer(result)
-}
-
-// serveConfirm answers what is committed in raft0, if that leads here.
-func (n *Node) serveConfirm(ctx context.Context) ([]byte, error) {
-	if err := n.metadata.Confirm(ctx); err != nil {
-		return nil, err
-	}
-	return n.answer(meta.Result{})
-}
-
-func (n *Node) answer(result meta.Result) ([]byte, error) {
-	p := proposed{Index: uint64(n.metadata.Applied()), StartNumber: result.StartNumber}
-	p.refuse(result.Refused)
-	return json.Marshal(p)
+	return n.metadata.ProposeOnce(ctx, c, after)
 }

@@ -12,13 +12,15 @@ import (
 	"github.com/oncemq/oncemq/internal/seglog"
 )
 
-// The kinds of the one-way messages by which nodes tell each other what they lead.
+// The kinds of the one-way messages between nodes.
 const (
 	// tellLeaders: the body is a list of rows, big-endian: group u64, leader u64 (a replica of the teller, or 0: it leads no
 	// more), term u32, flags u8 (1: ready), count u8, replicas in sync u64 each, ascending.
 	tellLeaders = 1
 	// tellLeaving: the teller is about to stop, and wants no leadership any more.
 	tellLeaving = 2
+	// tellRaftMessage carries a message of the metadata group through a third node; see relay.go.
+	tellRaftMessage = 3
 )
 
 const (

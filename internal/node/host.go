@@ -3,6 +3,7 @@ package node
 import (
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/replica"
 	"github.com/oncemq/oncemq/internal/seglog"
@@ -25,6 +26,18 @@ var _ replica.Host = (*host)(nil)
 
 // DiskFull implements replica.Host.
 func (h *host) DiskFull() bool { return h.node.space.diskFull() }
+
+// MetadataStale implements replica.Host. The lease is read first: a lease that was renewed after
+// the topic's deletion implies a View that shows the deletion, while the replica may still be open.
+func (h *host) MetadataStale() bool {
+	n := h.node
+	return n.cluster.several() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
+}
+
+// ProducerExpirationMin implements replica.Host.
+func (h *host) ProducerExpirationMin() time.Duration {
+	return time.Duration(h.node.producerExpirationMin.Load())
+}
 
 // Background implements replica.Host.
 func (h *host) Background(job func()) { h.node.jobs.add(job) }

@@ -18,27 +18,45 @@ const (
 
 // keepHouse has all replicas do what is due now and then, until the node is closed.
 func (n *Node) keepHouse() {
-	expire, retain := time.NewTicker(n.cfg.Settings.ProducerExpiryInterval), time.NewTicker(n.cfg.Settings.RetentionInterval)
 	retry, relief := time.NewTicker(retryInterval), time.NewTicker(reliefInterval)
-	for _, t := range []*time.Ticker{expire, retain, retry, relief} {
-		defer t.Stop()
-	}
+	defer retry.Stop()
+	defer relief.Stop()
 	var r reliever
 	for {
 		select {
 		case <-n.running.Done():
 			return
-		case <-expire.C:
-			n.doChores(replica.Expire)
-		case <-retain.C:
-			n.doChores(replica.Retain)
 		case <-retry.C:
 			n.doChores(replica.RetryBases)
 			n.retireLeaders()
+			n.deletions.prune()
 			n.resume()
 		case now := <-relief.C:
 			r.relieve(n, now)
 		}
+	}
+}
+
+// repeat runs a task at each interval, and whenever wanted is signalled, until the node is closed.
+func (n *Node) repeat(interval time.Duration, wanted <-chan struct{}, task func()) {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-n.running.Done():
+			return
+		case <-ticker.C:
+		case <-wanted:
+		}
+		task()
+	}
+}
+
+// signal wakes the reader of a channel with capacity 1. It does not block.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }
 

@@ -35,14 +35,19 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		n.removal.noteDeletion(log.AppliedIndex())
 		n.deleted(t)
 	}
-	n.metadata, err = replica.OpenMetadata(cfg.Identity.Replica, n.replicaConfig(log, raft0, n.governors(), logger),
-		replica.Audience{Topic: n.changed, Deleted: deleted, Nodes: n.obey})
+	replicaConfig := n.replicaConfig(log, raft0, n.governors(), logger)
+	if n.cluster.several() {
+		replicaConfig.Peers = metadataPeers{n}
+	}
+	n.metadata, err = replica.OpenMetadata(cfg.Identity.Replica, replicaConfig,
+		replica.Audience{Topic: n.changed, Deleted: deleted, Nodes: n.obey, Snapshot: n.deletions.noteSnapshot})
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
 	if n.cluster.several() {
 		n.members.join(raft0, n.metadata)
 		n.governs.Store(true)
+		n.tasks.Go(n.renewLease)
 	}
 	return n.metadata.Opened(ctx)
 }

@@ -114,7 +114,17 @@ type Node struct {
 	leaders           leaders
 	balancer          balancer
 	refreshes         refreshes
+	lease             lease
+	deletions         recentDeletions
+	peers             peerStatuses
+	relay             relay
 	metadata          *replica.Metadata
+	// forwarding holds a token for each command that is being forwarded to the metadata leader.
+	forwarding chan struct{}
+	// retentionWanted requests a retention check before the next regular one. Its capacity is 1.
+	retentionWanted chan struct{}
+	// producerExpirationMin is the time.Duration that a majority of the nodes last agreed on.
+	producerExpirationMin atomic.Int64
 	// governs: raft0 is open here, so that other nodes may ask what it decides. draining: no leadership is wanted here.
 	governs, draining atomic.Bool
 	ids               meta.ProducerIDs
@@ -147,7 +157,8 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		env.FS = vfs.Bounded(env.FS, cfg.OpenFiles)
 	}
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, meta.PartitionsMax)
-	n := &Node{env: env, cfg: cfg}
+	n := &Node{env: env, cfg: cfg, forwarding: make(chan struct{}, forwardingMax), retentionWanted: make(chan struct{}, 1)}
+	n.lease.epoch = monotonicNow()
 	n.obeyed.Store(&cfg.Settings)
 	if err := n.open(ctx); err != nil {
 		return nil, errors.Join(classify(err), n.Close())
@@ -183,6 +194,8 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.tasks.Go(n.keepHouse)
+	n.tasks.Go(func() { n.repeat(n.cfg.Settings.RetentionInterval, n.retentionWanted, n.applyRetention) })
+	n.tasks.Go(func() { n.repeat(n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers) })
 	return n.finishRecovery()
 }
 
@@ -264,7 +277,7 @@ func (n *Node) initSpace() {
 		retry: func() { n.flushers.Retry() },
 		filled: func() {
 			if n.ready.Load() {
-				n.doChores(replica.Retain) // what has expired since the last look makes room
+				signal(n.retentionWanted) // what has expired since the last look makes room
 			}
 		},
 		emptied: n.resume,

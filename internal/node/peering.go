@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/founding"
 	"github.com/oncemq/oncemq/internal/peer"
 	"github.com/oncemq/oncemq/internal/raftlog"
+	"github.com/oncemq/oncemq/internal/replica"
 	"github.com/oncemq/oncemq/internal/seglog"
 )
 
@@ -101,6 +103,8 @@ func (n *Node) checkIdentity(identity *founding.Identity) error {
 // yet too.
 func (n *Node) joinPeers() {
 	identity := n.state.Node()
+	n.peers.init(n.cluster.peers)
+	n.producerExpirationMin.Store(math.MaxInt64) // until the nodes have been asked
 	n.cluster.transport = n.cluster.listener.Join(peer.Config{
 		Cluster: identity.Cluster, Self: peer.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
 		Dial: n.env.Dial, Logger: n.env.Logger, Handler: peering{n},
@@ -108,6 +112,9 @@ func (n *Node) joinPeers() {
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
 	n.tasks.Go(n.gossip)
+	for _, p := range n.cluster.peers {
+		n.tasks.Go(func() { n.watchPeer(p.ID) })
+	}
 	if n.cfg.Settings.LeaderBalance {
 		n.tasks.Go(n.balance)
 	}
@@ -181,8 +188,12 @@ func (p peering) Message(from peer.NodeID, group seglog.GroupID, m *pb.Message) 
 // Unreachable implements peer.Handler. Only a leader keeps account of what it has sent; the others are left asleep, for this
 // comes ten times a second while a node is away.
 func (p peering) Unreachable(node peer.NodeID) {
+	var relayed replica.Member // the metadata group, if its messages take another way
+	if _, ok := p.node.relayFor(node); ok {
+		relayed, _ = p.node.members.of(raft0)
+	}
 	for _, r := range p.node.members.all() {
-		if r.Leadership().Leader == p.node.replicaID() {
+		if r != relayed && r.Leadership().Leader == p.node.replicaID() {
 			r.Unreachable(uint32(node))
 		}
 	}
@@ -199,6 +210,7 @@ func (p peering) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool
 func (p peering) Up(node peer.NodeID) {
 	p.node.leaders.catchUp(uint32(node))
 	p.node.balancer.nodeUp()
+	p.node.peers.wake(node)
 }
 
 // Down implements peer.Handler.
@@ -223,6 +235,8 @@ func (p peering) Told(from peer.NodeID, kind uint8, body []byte) {
 		p.node.heard(uint32(from), body)
 	case tellLeaving:
 		p.node.leaders.leaves(uint32(from), true)
+	case tellRaftMessage:
+		p.node.receiveRelayed(body)
 	}
 }
 
@@ -234,12 +248,16 @@ func (p peering) Call(ctx context.Context, from peer.NodeID, method uint8, body 
 	ctx, cancel := context.WithTimeout(ctx, callPatience)
 	defer cancel()
 	switch method {
-	case callPropose:
-		return p.node.serveProposal(ctx, body)
-	case callConfirm:
-		return p.node.serveConfirm(ctx)
+	case callPropose, callConfirm, callProposeOnce:
+		return p.node.serveAsLeader(ctx, method, body)
+	case callRelay:
+		return p.node.serveRelay(ctx, body)
+	case callRaftChunk:
+		return nil, p.node.serveRaftChunk(body)
+	case callStatus:
+		return p.node.serveStatus(ctx, body)
 	case callTransfer:
 		return nil, p.node.serveTransfer(body)
 	}
-	return nil, fmt.Errorf("node %d calls method %d, which this version does not have", from, method)
+	return nil, fmt.Errorf("node %d %s", from, unsupportedText(method))
 }

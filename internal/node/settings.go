@@ -15,13 +15,18 @@ func (n *Node) settings() *setting.Values { return n.obeyed.Load() }
 
 // obey takes over the settings of nodes, and has all partitions follow. It is called from raft0's loop.
 func (n *Node) obey(view *meta.View) {
-	now := n.cfg.Settings.With(view.Settings(meta.AllNodes)).With(view.Settings(n.NodeID()))
+	now := effectiveSettings(n.cfg.Settings, view, n.NodeID())
 	if now == *n.obeyed.Swap(&now) {
 		return
 	}
 	for _, t := range view.All() {
 		n.changed(t)
 	}
+}
+
+// effectiveSettings applies the dynamic broker settings of a node to those it was started with.
+func effectiveSettings(static setting.Values, view *meta.View, node int32) setting.Values {
+	return static.With(view.Settings(meta.AllNodes)).With(view.Settings(node))
 }
 
 // changed takes note of a topic that is created or changed. It is called from raft0's loop.

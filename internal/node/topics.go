@@ -55,6 +55,9 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	if err := n.awaitFounders(ctx, t); err != nil {
 		return nil, err
 	}
+	if err := n.awaitDeletion(ctx, t.Name); err != nil {
+		return nil, err
+	}
 	command, err := n.planTopic(t)
 	switch {
 	case err != nil:
@@ -67,6 +70,9 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {
 		n.env.Logger.Warn("a partition with two replicas is away when either of their nodes is, and one with three only when two are", "topic", t.Name)
+	}
+	if err := n.awaitDeletion(ctx, t.Name); err != nil { // the name may have been used again meanwhile
+		return nil, err
 	}
 	topic, ok := n.Topics().ByID(command.ID)
 	if !ok { // and deleted since
@@ -140,7 +146,7 @@ func (n *Node) checkRoom(partitions [][]int32) error {
 // deletedSince is the time, in milliseconds, since when a deletion is so late that producers may have lived through it. One
 // that lies ahead of the clock was done before the clock was set back, nobody knows how long ago: it counts as late.
 func (n *Node) deletedSince() int64 {
-	return max(n.env.Clock.Now().Add(-n.settings().ProducerExpiration).UnixMilli()+1, 1)
+	return max(n.ClusterTime().Add(-n.settings().ProducerExpiration).UnixMilli()+1, 1)
 }
 
 // checkReplicas says what is wrong with the replicas that are wanted of a new topic, in a cluster of these nodes.
@@ -309,21 +315,21 @@ func (n *Node) awaitLeadership(ctx context.Context, t *meta.Topic, partition int
 	}
 }
 
-// DeleteTopic deletes a topic, as a View had it, and returns when its partitions here take and serve nothing any more; those
-// of other nodes follow, and files go later. Errors are meta.ErrUnknownTopic, when it is gone already; those of
+// DeleteTopic deletes a topic, as a View had it, and returns when its partitions here are closed and no node accepts
+// writes to it any more, which takes up to fenceDelay while a node is unreachable. Files go later. Errors are meta.ErrUnknownTopic, when it is gone already; those of
 // replica.Metadata.Propose; or ctx's: then the topic may be deleted nevertheless, or soon.
 func (n *Node) DeleteTopic(ctx context.Context, topic *meta.Topic) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	result, err := n.propose(ctx, &meta.DeleteTopic{Name: topic.Name, ID: topic.ID, Time: n.env.Clock.Now().UnixMilli()})
+	result, err := n.propose(ctx, &meta.DeleteTopic{Name: topic.Name, ID: topic.ID, Time: n.ClusterTime().UnixMilli()})
 	if err = cmp.Or(err, result.Refused); err != nil {
 		return err
 	}
 	for {
 		closing := n.placer.closing(topic.ID)
 		if closing == closedChannel {
-			return nil
+			return n.awaitDeletion(ctx, topic.Name)
 		}
 		select {
 		case <-closing:
@@ -337,6 +343,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *meta.Topic) error {
 
 // deleted takes note that a topic is deleted. It is called from raft0's loop.
 func (n *Node) deleted(t *meta.Topic) {
+	n.deletions.note(t.Name)
 	n.placer.remove(t)
 	n.leaders.changedElsewhere()
 }

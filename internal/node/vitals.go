@@ -13,6 +13,10 @@ type Vitals struct {
 	DiskFree, DiskSize int64
 	DiskFull           bool
 	Parked             int
+	// MetadataCurrent is the result of Node.MetadataCurrent.
+	MetadataCurrent bool
+	// Drift has this node and the peers that have reported their clocks and settings recently.
+	Drift []Drift
 }
 
 // Vitals reads the figures. It asks the file system.
@@ -21,6 +25,7 @@ func (n *Node) Vitals() Vitals {
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(),
 		DiskFull: n.space.diskFull(), Parked: n.flushers.Parked(),
+		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(),
 	}
 	n.leaders.mu.Lock()
 	v.Won = n.leaders.won

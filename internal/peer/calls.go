@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// callsMax is how many calls of one node are answered at a time; further ones are refused.
-	callsMax = 16
+	// callsMax is how many calls of one node are answered at a time; further ones are refused. It leaves
+	// room for the calls that a node relays for all others.
+	callsMax = 64
 	// askedMax is how many calls may wait for the reply of one node.
 	askedMax = 1024
 	// errorTextMax bounds the text of a RemoteError, in bytes.

@@ -64,7 +64,7 @@ func (c *chaos) turn() {
 	case k < 54 && !n.stopped:
 		start := n.p.Status().HighWatermark - 5
 		n.p.loop.box.post(func(time.Time) { n.p.core.moveStart(start) })
-		n.p.Housekeep(Retain)
+		housekeep(n.p, Retain)
 	case k < 56 && !n.stopped:
 		n.p.Lost(uint32(c.rng.IntN(3) + 1))
 	}

@@ -88,7 +88,7 @@ func TestEpochEnd(t *testing.T) {
 				l.p.loop.box.post(func(time.Time) { l.p.core.moveStart(to) })
 				c.pass(feedMax)
 				l = c.leader()
-				l.p.Housekeep(Retain)
+				housekeep(l.p, Retain)
 				c.run()
 			}
 			now := l.p.Status()

@@ -99,7 +99,7 @@ func TestSegmentsAreKeptTenMinutes(t *testing.T) {
 	for range 30 {
 		c.clock.advance(time.Minute)
 		c.pass(2 * time.Second)
-		l.p.Housekeep(Retain)
+		housekeep(l.p, Retain)
 		c.pass(time.Second)
 	}
 	a, _ := c.others(l)

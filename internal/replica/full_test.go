@@ -180,7 +180,7 @@ func TestOpenOffline(t *testing.T) {
 	if _, err := p.DeleteRecords(t.Context(), -1); !errors.Is(err, ErrOffline) {
 		t.Errorf("DeleteRecords: %v", err)
 	}
-	p.Housekeep(Expire | Retain | RetryBases)
+	housekeep(p, Expire|Retain|RetryBases)
 	p.EvictIdle(0, 1)
 	wake := make(waking, 1)
 	p.Watch(wake)

@@ -18,6 +18,9 @@ const (
 	// fullPatience is for how many ticks a replica whose disk is full leaves it to the others to campaign: longer than it takes
 	// one of them to miss the leader by itself, and to be elected.
 	fullPatience = 3 * electionTicks
+	// staleTicks is how long a leader's metadata is stale before it transfers leadership. A node
+	// that has just started needs that long to confirm its metadata.
+	staleTicks = electionTicks
 	// freshMax is how old the news may be that a replica is there and level with the leader, for leadership to be handed to it.
 	freshMax = electionTicks * 100 * time.Millisecond
 	// retreatPause is the shortest time between two tries to hand leadership over because the disk is full. It doubles up to
@@ -35,12 +38,15 @@ const (
 type health struct {
 	// full says that the node's disk takes no new batches; nil: that is no concern of this group.
 	full func() bool
+	// stale reports that the node's metadata is not confirmed; nil for the metadata group itself.
+	stale func() bool
 	// diverged says that its state was not the leader's when they were last compared.
 	diverged bool
 	// writing is the end of the entries that are on their way to the disk; 0: there are none.
 	writing seglog.Index
-	// Ticks since something was written while more is on its way, since the disk is full, and since no leader is known.
-	still, fullFor, leaderless int
+	// Ticks since something was written while more is on its way, since the disk is full, since the metadata is
+	// stale, and since no leader is known.
+	still, fullFor, staleFor, leaderless int
 
 	// Of a leader: when it has tried to hand over since its disk stands still, and to whom, that it says nothing any more, when
 	// it may try again because its disk is full, and how often it has.
@@ -74,6 +80,7 @@ func (h *health) tick(leaderless bool) {
 	}
 	count(&h.still, h.writing != 0)
 	count(&h.fullFor, h.full != nil && h.full())
+	count(&h.staleFor, h.stale != nil && h.stale())
 	count(&h.leaderless, leaderless)
 }
 
@@ -97,8 +104,11 @@ func (c *core) withheld(m *pb.Message) bool {
 
 // declined takes out of the messages received those by which another replica hands leadership to this one, if it is not fit to
 // lead. The other one is told, leads on, and tries somebody else.
+//
+// A replica with stale metadata declines too, but still campaigns: after a restart or a lost
+// majority the metadata is stale on every node, and elections must not wait for it.
 func (c *core) declined(messages []*pb.Message) []*pb.Message {
-	if !c.unfit() {
+	if !c.unfit() && (c.health.staleFor == 0 || !c.health.stale()) {
 		return messages
 	}
 	return slices.DeleteFunc(messages, func(m *pb.Message) bool {
@@ -145,7 +155,7 @@ func (c *core) examine(now time.Time) error {
 			c.summon(h.heir)
 		}
 		return nil
-	case h.stalled() || h.fullFor > int(c.stock.frame.Group%electionTicks): // not all groups in the same tick
+	case h.stalled() || max(h.fullFor, h.staleFor-staleTicks) > int(c.stock.frame.Group%electionTicks): // not all groups in the same tick
 		return c.retreat(now)
 	case now.Sub(h.next) > retreatPauseMax:
 		h.retreats = 0
@@ -161,6 +171,9 @@ func (c *core) retreat(now time.Time) error {
 		return nil
 	}
 	pause, reason := min(retreatPause<<min(h.retreats, 10), retreatPauseMax), "its disk is full"
+	if h.staleFor > 0 {
+		reason = "its metadata is stale"
+	}
 	if h.stalled() {
 		h.asked = now // also when none is level: they can elect nevertheless
 		pause, reason = retreatPause, "its disk stands still"

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/batch"
+	"github.com/oncemq/oncemq/internal/seglog"
 )
 
 // agenda collects the chores of a replica until its loop gets to them, so that no more than one task is in the mailbox for
@@ -16,6 +17,8 @@ type agenda struct {
 	// Of the newest EvictIdle.
 	idle time.Duration
 	most int
+	// retentionLimit is the limit of the newest ApplyRetention, until it is used.
+	retentionLimit batch.Offset
 }
 
 // relieve is the chore of EvictIdle.
@@ -65,6 +68,37 @@ func (p *Partition) EvictIdle(idle time.Duration, most int) {
 	p.Housekeep(relieve)
 }
 
+// ApplyRetention is Housekeep(Retain), and also moves the log start past the segments that are
+// expired by the partition's own settings and clock, but never above limit. The caller derives
+// limit from a LogExtent. It does not wait.
+func (p *Partition) ApplyRetention(limit batch.Offset) {
+	p.agenda.mu.Lock()
+	p.agenda.retentionLimit = limit
+	p.agenda.mu.Unlock()
+	p.Housekeep(Retain)
+}
+
+// LogExtent describes the segments of a partition at one moment.
+type LogExtent struct {
+	segments []seglog.SegmentInfo
+	high     batch.Offset
+}
+
+// Extent returns the partition's segments; ok is false unless this replica leads.
+func (p *Partition) Extent() (e LogExtent, ok bool) {
+	status := p.Status()
+	if !status.Ready {
+		return LogExtent{}, false
+	}
+	return LogExtent{segments: p.log.Segments(), high: status.HighWatermark}, true
+}
+
+// ExpiredBefore returns the offset below which a replica with these settings and this wall clock
+// considers the committed records expired.
+func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
+	return min(s.spent(now.UnixMilli(), e.segments), e.high)
+}
+
 // housekeep does in the loop what the agenda says.
 func (p *Partition) housekeep(now time.Time) {
 	chores := p.agenda.take()
@@ -78,7 +112,11 @@ func (p *Partition) housekeep(now time.Time) {
 		p.core.evict(now, idle, most)
 	}
 	if chores&Retain != 0 {
-		p.core.retain(now)
+		p.agenda.mu.Lock()
+		limit := p.agenda.retentionLimit
+		p.agenda.retentionLimit = 0
+		p.agenda.mu.Unlock()
+		p.core.retain(now, limit)
 		p.core.sweepWanted = true
 	}
 	if chores&RetryBases != 0 {

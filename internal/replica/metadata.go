@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"sync"
@@ -23,8 +24,8 @@ type Metadata struct {
 	loop *loop[*Proposal]
 	view atomic.Pointer[meta.View]
 
-	applied atomic.Uint64 // the last entry that view shows
 	mu      sync.Mutex
+	applied seglog.Index  // the last entry that view shows
 	moved   chan struct{} // closed when applied moves; nil: nobody waits
 
 	told   Audience
@@ -34,6 +35,8 @@ type Metadata struct {
 // Proposal is a command on its way.
 type Proposal struct {
 	command []byte
+	digest  commandDigest
+	after   seglog.Index // see ProposeOnce; 0: the command is always proposed
 	done    chan outcome // capacity 1
 }
 
@@ -52,6 +55,9 @@ type Audience struct {
 	// Nodes is called when the settings of nodes are others, with the View as that change has left it, which shows no topic as it
 	// became later; at a start before all others.
 	Nodes func(*meta.View)
+	// Snapshot, unless it is nil, is called when a snapshot has replaced the state, also at a start.
+	// Topics that were both created and deleted before the snapshot are not reported to Deleted.
+	Snapshot func()
 }
 
 // OpenMetadata starts the replica whose log was opened as cfg.Log.
@@ -65,6 +71,7 @@ func OpenMetadata(id seglog.ReplicaID, cfg Config, told Audience) (*Metadata, er
 	for _, t := range core.state.View().All() {
 		told.Topic(t)
 	}
+	m.noteSnapshot()
 	m.show()
 	m.loop = newLoop(cfg, core.core, m)
 	if !m.loop.stepped(cfg) {
@@ -81,21 +88,25 @@ func (m *Metadata) View() *meta.View { return m.view.Load() }
 
 // show publishes the metadata, and wakes those who wait for it.
 func (m *Metadata) show() {
-	m.view.Store(m.core.state.View())
-	if m.core.applied == seglog.Index(m.applied.Load()) {
-		return
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.applied.Store(uint64(m.core.applied))
+	m.view.Store(m.core.state.View())
+	if m.core.applied == m.applied {
+		return
+	}
+	m.applied = m.core.applied
 	if m.moved != nil {
 		close(m.moved)
 		m.moved = nil
 	}
 }
 
-// Applied returns the index of the last entry that View shows, or one before it.
-func (m *Metadata) Applied() seglog.Index { return seglog.Index(m.applied.Load()) }
+// Applied returns the index of the last entry that View shows. It covers every View read before.
+func (m *Metadata) Applied() seglog.Index {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.applied
+}
 
 // Await waits until View shows the entry of an index. It fails with ErrStopped when the replica ends before, and with the
 // error of a ctx that ends first.
@@ -105,7 +116,7 @@ func (m *Metadata) Await(ctx context.Context, index seglog.Index) error {
 		if m.moved == nil {
 			m.moved = make(chan struct{})
 		}
-		reached, moved := m.Applied() >= index, m.moved
+		reached, moved := m.applied >= index, m.moved
 		m.mu.Unlock()
 		if reached {
 			return nil
@@ -129,10 +140,27 @@ func (m *Metadata) Propose(ctx context.Context, c meta.Command) (meta.Result, er
 	return p.Wait(ctx)
 }
 
+// ProposeOnce is Propose for a command that may be a retry. after is the commit index that the
+// caller confirmed before its first attempt. If an identical command was applied after that index,
+// or is in flight, its result is returned (Refused and StartNumber only) and nothing is proposed.
+// An identical command of another caller counts too: it took effect while this caller waited.
+//
+// The error is ErrOutcomeUnknown if the replica does not remember all commands since after.
+func (m *Metadata) ProposeOnce(ctx context.Context, c meta.Command, after seglog.Index) (meta.Result, error) {
+	p, err := m.begin(c, after)
+	if err != nil {
+		return meta.Result{}, err
+	}
+	return p.Wait(ctx)
+}
+
 // Begin hands a command over: it is applied before all that are handed over later. It fails with ErrStopped when the replica
 // is closed; the command was never accepted then.
-func (m *Metadata) Begin(c meta.Command) (*Proposal, error) {
-	p := &Proposal{command: raftlog.EncodeCommand(seglog.KindCommand, meta.Encode(c)), done: make(chan outcome, 1)}
+func (m *Metadata) Begin(c meta.Command) (*Proposal, error) { return m.begin(c, 0) }
+
+func (m *Metadata) begin(c meta.Command, after seglog.Index) (*Proposal, error) {
+	command := raftlog.EncodeCommand(seglog.KindCommand, meta.Encode(c))
+	p := &Proposal{command: command, digest: sha256.Sum256(command), after: after, done: make(chan outcome, 1)}
 	if !m.loop.box.put(p, len(p.command)) {
 		return nil, ErrStopped
 	}
@@ -186,6 +214,7 @@ func (m *Metadata) publish() {
 		}
 	}
 	m.core.changes = nil
+	m.noteSnapshot()
 	m.show()
 	released := 0
 	for i := range m.core.ended {
@@ -200,20 +229,31 @@ func (m *Metadata) publish() {
 	}
 }
 
+func (m *Metadata) noteSnapshot() {
+	if m.core.restored && m.told.Snapshot != nil {
+		m.told.Snapshot()
+	}
+	m.core.restored = false
+}
+
 // metadataCore is the pure core of raft0.
 type metadataCore struct {
 	*core
-	state  *meta.State
-	flight []flying // own proposals that are not applied yet, in log order
-	ended  []ended
+	state   *meta.State
+	history commandHistory
+	flight  []flying // own proposals that are not applied yet, in log order
+	ended   []ended
 	// changes are those since the last publish that somebody hears of, in log order.
 	changes []meta.Result
+	// restored is set when the state was read from a snapshot since the last publish.
+	restored bool
 }
 
 type flying struct {
-	index    seglog.Index
-	term     batch.Term
-	proposal *Proposal
+	index seglog.Index
+	term  batch.Term
+	// proposals are the one that made the entry, and its retries.
+	proposals []*Proposal
 }
 
 type ended struct {
@@ -227,7 +267,7 @@ func newMetadataCore(id seglog.ReplicaID, cfg Config) (*metadataCore, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read base snapshot of raft0 at index %d: %w", base.Index, err)
 	}
-	m := &metadataCore{state: state}
+	m := &metadataCore{state: state, history: newCommandHistory(base.Index), restored: true}
 	if m.core, err = newCore(id, cfg.Log, cfg.Logger, m); err != nil {
 		return nil, err
 	}
@@ -235,23 +275,49 @@ func newMetadataCore(id seglog.ReplicaID, cfg Config) (*metadataCore, error) {
 }
 
 func (m *metadataCore) proposeAll(proposals []*Proposal) {
-	err := m.refusal()
-	var first seglog.Index
-	if err == nil {
-		entries := make([]*pb.Entry, len(proposals))
-		for i, p := range proposals {
-			entries[i] = &pb.Entry{Data: p.command}
-		}
-		if first, err = m.propose(entries); err != nil {
-			err = fmt.Errorf("%w: %w", ErrNotLeader, err)
+	if err := m.refusal(); err != nil {
+		m.endAll(proposals, outcome{err: err})
+		return
+	}
+	before := len(m.flight)
+	var entries []*pb.Entry
+	for _, p := range proposals {
+		if !m.deduplicate(p) {
+			entries = append(entries, &pb.Entry{Data: p.command})
+			m.flight = append(m.flight, flying{index: m.last + seglog.Index(len(entries)), term: m.term, proposals: []*Proposal{p}})
 		}
 	}
-	for i, p := range proposals {
-		if err != nil {
-			m.end(p, outcome{err: err})
-			continue
+	if len(entries) == 0 {
+		return
+	}
+	if _, err := m.propose(entries); err != nil {
+		m.drop(before, fmt.Errorf("%w: %w", ErrNotLeader, err))
+	}
+}
+
+// deduplicate ends a retry with the outcome of its original, or makes it wait for the original. It
+// reports false if the command must be proposed. A ready leader has applied every entry of earlier
+// terms that can still commit, so the history and the entries in flight cover the whole log.
+func (m *metadataCore) deduplicate(p *Proposal) bool {
+	if p.after == 0 {
+		return false
+	}
+	if o, found := m.history.lookUp(p.digest, p.after); found {
+		m.end(p, o)
+		return true
+	}
+	for i := range m.flight {
+		if f := &m.flight[i]; f.index > p.after && f.proposals[0].digest == p.digest {
+			f.proposals = append(f.proposals, p)
+			return true
 		}
-		m.flight = append(m.flight, flying{index: first + seglog.Index(i), term: m.term, proposal: p})
+	}
+	return false
+}
+
+func (m *metadataCore) endAll(proposals []*Proposal, o outcome) {
+	for _, p := range proposals {
+		m.end(p, o)
 	}
 }
 
@@ -270,10 +336,11 @@ func (m *metadataCore) apply(_ time.Time, e *pb.Entry) error {
 		return fmt.Errorf("%w: %w", ErrNewerLog, err)
 	}
 	m.changes = append(m.changes, result)
+	m.history.record(sha256.Sum256(e.GetData()), seglog.Index(e.GetIndex()), result)
 	if len(m.flight) > 0 && m.flight[0].index == seglog.Index(e.GetIndex()) {
 		own := m.flight[0]
 		invariant.Check(uint64(own.term) == e.GetTerm(), "command %d of term %d is applied, of term %d was proposed and not cut off", own.index, e.GetTerm(), own.term)
-		m.end(own.proposal, outcome{result: result})
+		m.endAll(own.proposals, outcome{result: result})
 		m.flight = slices.Delete(m.flight, 0, 1)
 	}
 	return nil
@@ -302,7 +369,7 @@ func (m *metadataCore) cutOff(from seglog.Index) {
 // drop ends the proposals from at on.
 func (m *metadataCore) drop(at int, reason error) {
 	for _, f := range m.flight[at:] {
-		m.end(f.proposal, outcome{err: reason})
+		m.endAll(f.proposals, outcome{err: reason})
 	}
 	m.flight = m.flight[:at:at]
 }
@@ -311,7 +378,8 @@ func (m *metadataCore) drop(at int, reason error) {
 func (m *metadataCore) parse(body []byte) (any, error) { return meta.Parse(body) }
 
 // install implements machine. What the entries would have told, the difference between the two states tells.
-func (m *metadataCore) install(_ time.Time, _ raftlog.Base, parsed any) {
+func (m *metadataCore) install(_ time.Time, b raftlog.Base, parsed any) {
+	m.history, m.restored = newCommandHistory(b.Index), true
 	before := m.state.View()
 	m.state = parsed.(*meta.State)
 	now := m.state.View()

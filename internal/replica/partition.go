@@ -19,6 +19,9 @@ var errOutrun = fmt.Errorf("%w: a batch of this producer before this one was ref
 // errElsewhere refuses what may lie behind batches that went to an earlier leader.
 var errElsewhere = fmt.Errorf("%w: a batch of this producer before this one may lie with an earlier leader, and is to come first", ErrNotLeader)
 
+// errStaleMetadata rejects a batch for a topic that may have been deleted or reconfigured.
+var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadata is current", ErrNotLeader)
+
 // partitionCore is the pure core of a partition: it decides, proposes and applies.
 type partitionCore struct {
 	*core
@@ -92,7 +95,7 @@ func newPartitionCore(id seglog.ReplicaID, cfg Config) (*partitionCore, error) {
 	if p.core, err = newCore(id, cfg.Log, cfg.Logger, p); err != nil {
 		return nil, err
 	}
-	p.health.full = cfg.Host.DiskFull
+	p.health.full, p.health.stale = cfg.Host.DiskFull, cfg.Host.MetadataStale
 	p.obey(cfg.Settings)
 	if p.several() { // what is not applied may be cut off
 		p.next = p.high
@@ -113,9 +116,13 @@ func (p *partitionCore) obey(s *Settings) {
 // produce decides each submission in order and proposes all that are to be stored at once. Answers that need not
 // wait are in p.answers afterwards.
 func (p *partitionCore) produce(now time.Time, subs []*Submission) {
-	full := p.host.DiskFull()
+	full, stale := p.host.DiskFull(), p.host.MetadataStale()
 	p.now = now
 	for _, s := range subs {
+		if stale && p.ready() {
+			p.postpone(now, s, p.head.Decide(s.Header.Stamp()).Verdict != dedupe.Duplicate, errStaleMetadata)
+			continue
+		}
 		p.admit(now, s, full)
 	}
 	p.send()

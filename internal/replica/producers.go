@@ -64,7 +64,7 @@ func (p *partitionCore) idleBefore(now time.Time, idle time.Duration) int64 {
 // expire forgets all who were silent for the expiration time.
 func (p *partitionCore) expire(now time.Time) {
 	p.inheritance.Expire(now)
-	p.forget(now, seglog.KindExpire, p.settings.ProducerExpiration, p.head.Producers())
+	p.forget(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.head.Producers())
 }
 
 // evict forgets up to most of those who have been idle for so long, and for the eviction age.
@@ -74,7 +74,7 @@ func (p *partitionCore) evict(now time.Time, idle time.Duration, most int) {
 
 // forget proposes one entry at a time: each takes a look at all producers, and the loop has others to serve in between.
 func (p *partitionCore) forget(now time.Time, kind seglog.Kind, idle time.Duration, most int) {
-	if p.refusal() != nil {
+	if p.refusal() != nil || p.host.MetadataStale() {
 		return
 	}
 	list := p.head.Idle(p.idleBefore(now, idle), most)

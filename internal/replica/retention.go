@@ -14,14 +14,16 @@ import (
 // at a restart that entry may be still to come.
 func (p *partitionCore) start() batch.Offset { return max(p.logStart, p.retained) }
 
-// retain moves the log start up behind the segments that are too old, or too much, and ends the active segment when it
-// is old enough.
-func (p *partitionCore) retain(now time.Time) {
+// retain moves the log start up behind the segments that are too old, or too much, at most to limit, and ends the active
+// segment when it is old enough.
+func (p *partitionCore) retain(now time.Time, limit batch.Offset) {
 	if p.refusal() != nil {
 		return
 	}
 	segments := p.log.Segments().Segments()
-	p.moveStart(min(p.settings.spent(now.UnixMilli(), segments), p.high))
+	if !p.host.MetadataStale() {
+		p.moveStart(min(p.settings.spent(now.UnixMilli(), segments), p.high, limit))
+	}
 	active := segments[len(segments)-1]
 	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
 	if aged && active.First <= p.applied {

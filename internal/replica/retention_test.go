@@ -331,7 +331,7 @@ func TestSegmentsWaitForTheBase(t *testing.T) {
 	if _, err := s.partition.DeleteRecords(t.Context(), -1); err != nil {
 		t.Fatal(err)
 	}
-	s.partition.Housekeep(Retain | RetryBases)
+	housekeep(s.partition, Retain|RetryBases)
 	s.do(func(time.Time) {})
 	if n := len(s.files(".log")); n < segments || len(s.files(".base")) != 1 {
 		t.Fatalf("%d segments of %d, bases %v", n, segments, s.files(".base"))

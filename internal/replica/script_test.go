@@ -163,7 +163,7 @@ func (c *script) turn() bool {
 		c.s.partition.loop.box.post(func(time.Time) { c.s.partition.core.rollWanted = true })
 	case k < 84:
 		c.startMayMove(c.s.partition.Status().HighWatermark)
-		c.s.partition.Housekeep(Retain | RetryBases)
+		housekeep(c.s.partition, Retain|RetryBases)
 	case k < 92:
 		c.deleteRecords()
 	default:

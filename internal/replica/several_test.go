@@ -339,7 +339,7 @@ func TestClusterSnapshot(t *testing.T) {
 		t.Fatalf("what an active follower is still fed from is dropped: the log begins at %d", first)
 	}
 	c.pass(feedMax)
-	l.p.Housekeep(Retain)
+	housekeep(l.p, Retain)
 	c.run()
 	if first := l.log.Segments().FirstIndex(); first < 40 {
 		t.Fatalf("the log begins at %d", first)

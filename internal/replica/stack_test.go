@@ -67,6 +67,7 @@ type testHost struct {
 	full atomic.Bool
 
 	mu        sync.Mutex
+	stale     atomic.Bool
 	producers int
 	cap       int // 0: none
 	damage    []error
@@ -75,6 +76,10 @@ type testHost struct {
 }
 
 func (h *testHost) DiskFull() bool { return h.full.Load() }
+
+func (h *testHost) MetadataStale() bool { return h.stale.Load() }
+
+func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }
 
 func (h *testHost) Background(job func()) {
 	h.mu.Lock()
@@ -329,8 +334,16 @@ func (s *stack) busy() string {
 // housekeep does chores and waits until they are done.
 func (s *stack) housekeep(chores Chore) {
 	s.t.Helper()
-	s.partition.Housekeep(chores)
+	housekeep(s.partition, chores)
 	s.settle()
+}
+
+// housekeep has chores done; Retain deletes all that the partition itself considers expired.
+func housekeep(p *Partition, chores Chore) {
+	if chores&Retain != 0 {
+		p.ApplyRetention(math.MaxInt64)
+	}
+	p.Housekeep(chores &^ Retain)
 }
 
 // roll ends the active segment, and waits until the next one has its base snapshot.

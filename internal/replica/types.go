@@ -146,6 +146,13 @@ type Settings struct {
 type Host interface {
 	// DiskFull says that no new batch is to be accepted.
 	DiskFull() bool
+	// MetadataStale reports that the node cannot tell whether the partition's topic still exists
+	// and has the same settings. The replica then rejects batches, deletes and expires nothing,
+	// and transfers leadership.
+	MetadataStale() bool
+	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
+	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
+	ProducerExpirationMin() time.Duration
 	// Background has job run later, on another goroutine, one of a bounded number. A job that is dropped is not made up
 	// for before the replica is opened again. One that runs after the replica was closed does nothing.
 	Background(job func())
@@ -172,8 +179,8 @@ type Chore uint8
 const (
 	// Expire forgets producers that were silent for ProducerExpiration (producer.id.expiration.check.interval.ms).
 	Expire Chore = 1 << iota
-	// Retain moves the log start by Retention and RetentionBytes, begins a new segment by SegmentAge, and removes
-	// segments that are not needed any more (log.retention.check.interval.ms).
+	// Retain begins a new segment by SegmentAge, and removes segments that are not needed any more
+	// (log.retention.check.interval.ms). Only Partition.ApplyRetention moves the log start.
 	Retain
 	// RetryBases writes base snapshots that could not be written, and removes segments that could not be removed.
 	RetryBases

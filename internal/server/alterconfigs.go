@@ -115,7 +115,7 @@ func (a *alteration) message() *string {
 func (s *Server) alterConfigs(c *call, req *kmsg.AlterConfigsRequest) error {
 	ctx, cancel := s.within(c, 0)
 	defer cancel()
-	find, all := s.finder(ctx), newAlterations(len(req.Resources))
+	find, all := s.confirmedFinder(ctx), newAlterations(len(req.Resources))
 	for i := range req.Resources {
 		asked := &req.Resources[i]
 		a := all.add(s, &find, resource{asked.ResourceType, asked.ResourceName})
@@ -143,7 +143,7 @@ func (s *Server) alterConfigs(c *call, req *kmsg.AlterConfigsRequest) error {
 func (s *Server) incrementalAlterConfigs(c *call, req *kmsg.IncrementalAlterConfigsRequest) error {
 	ctx, cancel := s.within(c, 0)
 	defer cancel()
-	find, all := s.finder(ctx), newAlterations(len(req.Resources))
+	find, all := s.confirmedFinder(ctx), newAlterations(len(req.Resources))
 	for i := range req.Resources {
 		asked := &req.Resources[i]
 		a := all.add(s, &find, resource{asked.ResourceType, asked.ResourceName})

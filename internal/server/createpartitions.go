@@ -14,7 +14,7 @@ import (
 func (s *Server) createPartitions(c *call, req *kmsg.CreatePartitionsRequest) error {
 	ctx, cancel := s.within(c, req.TimeoutMillis)
 	defer cancel()
-	find := s.finder(ctx)
+	find := s.confirmedFinder(ctx)
 	place := make(map[string]int, len(req.Topics))
 	growths := make([]growth, 0, len(req.Topics))
 	for i := range req.Topics {

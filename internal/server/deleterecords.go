@@ -16,7 +16,7 @@ import (
 func (s *Server) deleteRecords(c *call, req *kmsg.DeleteRecordsRequest) error {
 	ctx, cancel := s.within(c, req.TimeoutMillis)
 	defer cancel()
-	find := s.finder(ctx)
+	find := s.confirmedFinder(ctx)
 	const response, topic, partition = 16, 16, 16 // at least the fixed parts of each
 	size, partitions := response, 0
 	for i := range req.Topics {

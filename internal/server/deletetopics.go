@@ -11,7 +11,7 @@ import (
 )
 
 // deleteTopics answers DeleteTopics, version 0 to 6: each topic by itself, by name or, from version 6 on, by name or id
-// (KIP-516). One that is reported as deleted takes and serves nothing any more.
+// (KIP-516). No node accepts writes to a topic that is reported as deleted.
 func (s *Server) deleteTopics(c *call, req *kmsg.DeleteTopicsRequest) error {
 	ctx, cancel := s.within(c, req.TimeoutMillis)
 	defer cancel()
@@ -52,7 +52,7 @@ func (s *Server) findDeletions(ctx context.Context, version int16, req *kmsg.Del
 	for _, topic := range req.Topics {
 		asked = append(asked, deletion{name: topic.Topic, id: topic.TopicID})
 	}
-	find := s.finder(ctx)
+	find := s.confirmedFinder(ctx)
 	for i := range asked {
 		asked[i].find(&find)
 	}

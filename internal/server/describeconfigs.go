@@ -21,7 +21,7 @@ const describedBytesMax = 28 << 20
 func (s *Server) describeConfigs(c *call, req *kmsg.DescribeConfigsRequest) error {
 	ctx, cancel := s.within(c, 0)
 	defer cancel()
-	find := s.finder(ctx)
+	find := s.confirmedFinder(ctx)
 	all := make([]question, 0, len(req.Resources))
 	seen := make(map[resource]bool, len(req.Resources))
 	for i := range req.Resources {

@@ -108,7 +108,7 @@ var errorCodes = []struct {
 	{ErrPreferredNotAvailable, codePreferredNotAvailable},
 	{coordinator.ErrLoading, codeCoordinatorLoadInProgress},
 	{coordinator.ErrNotCoordinator, codeNotCoordinator},
-	{errUnsure, codeCoordinatorLoadInProgress},
+	{replica.ErrOutcomeUnknown, codeRequestTimedOut},
 	{group.ErrMetadataTooLarge, codeOffsetMetadataTooLarge},
 	{group.ErrCommitTooLarge, codeInvalidCommitOffsetSize},
 	{group.ErrIllegalGeneration, codeIllegalGeneration},

@@ -99,6 +99,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"replica.ErrTooManyProducers":     {replica.ErrTooManyProducers, 19},
 		"replica.ErrNotEnoughReplicas":    {replica.ErrNotEnoughReplicas, 19},
 		"replica.ErrCutOff":               {replica.ErrCutOff, 20},
+		"replica.ErrOutcomeUnknown":       {replica.ErrOutcomeUnknown, 7},
 		"replica.ErrOutOfRange":           {replica.ErrOutOfRange, 1},
 		"server.ErrNoLeader":              {ErrNoLeader, 5},
 		"server.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},

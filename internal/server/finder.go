@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 
 	"github.com/oncemq/oncemq/internal/meta"
 )
@@ -15,14 +14,28 @@ type finder struct {
 	view   *meta.View
 	// refreshed: this node has asked. unsure: it has not learned what is committed, and nothing is known not to exist.
 	refreshed, unsure bool
+	// blind: the view may be stale, and the request must not use its topics.
+	blind bool
 }
 
 func (s *Server) finder(ctx context.Context) finder {
 	return finder{server: s, ctx: ctx, view: s.node.Topics()}
 }
 
+// confirmedFinder is finder for a request that must not act on a topic that has been deleted and
+// created again. It confirms the metadata first; if that fails, unsure is set and nothing is found.
+func (s *Server) confirmedFinder(ctx context.Context) finder {
+	f := s.finder(ctx)
+	f.refresh()
+	f.blind = f.unsure
+	return f
+}
+
 // byName finds a topic; nil: there is none, or unsure is set.
 func (f *finder) byName(name string) *meta.Topic {
+	if f.blind {
+		return nil
+	}
 	topic, ok := f.view.ByName(name)
 	if !ok && f.refresh() {
 		topic, _ = f.view.ByName(name)
@@ -32,6 +45,9 @@ func (f *finder) byName(name string) *meta.Topic {
 
 // byID is byName for an id.
 func (f *finder) byID(id [16]byte) *meta.Topic {
+	if f.blind {
+		return nil
+	}
 	topic, ok := f.view.ByID(id)
 	if !ok && f.refresh() {
 		topic, _ = f.view.ByID(id)
@@ -57,9 +73,6 @@ func (f *finder) absent(absent, unsure code) code {
 	}
 	return absent
 }
-
-// errUnsure: it is not known whether a topic exists whose offsets are asked for (Kafka code 14, which clients retry here).
-var errUnsure = errors.New(unsureText)
 
 // unsureText is what a person is told of a topic that may exist.
 const unsureText = "this node cannot find out at the moment whether the topic exists"

@@ -288,7 +288,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 		h.node.apply(&meta.DeleteTopic{Name: "t", ID: topicID("t")})
 		h.node.refresh = func() error { return replica.ErrNotLeader }
 		h.node.mu.Unlock()
-		if got := offsetsOf(c, 8, "g", "t", 0); got != "14" {
+		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
 			t.Errorf("while nobody knows: %s", got)
 		}
 		h.node.mu.Lock()

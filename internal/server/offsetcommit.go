@@ -10,7 +10,7 @@ import (
 // offsetCommit answers OffsetCommit, version 1 to 10: partitions that do not exist have an error of their own, and the others are
 // committed together. The retention time of versions 2 to 4 is passed over, as in Kafka.
 func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
-	find := s.finder(c.ctx)
+	find := s.confirmedFinder(c.ctx)
 	const response, topic, partition = 16, 32, 16 // more than the fixed parts of each
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()
@@ -56,16 +56,17 @@ func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
 // topicIDOffsetsMin is the first version of OffsetCommit and OffsetFetch that names topics by their ids (KIP-848).
 const topicIDOffsetsMin = 10
 
-// committed finds a topic that an offset is committed for, or the code for one that is not there.
+// committed finds a topic that an offset is committed for, or the code for one that is not there. A node
+// that cannot confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
 func (f *finder) committed(version int16, name string, id [16]byte) (*meta.Topic, code) {
 	if version >= topicIDOffsetsMin {
 		if topic := f.byID(id); topic != nil {
 			return topic, codeNone
 		}
-		return nil, f.absent(codeUnknownTopicID, codeCoordinatorLoadInProgress)
+		return nil, f.absent(codeUnknownTopicID, codeNotCoordinator)
 	}
 	if topic := f.byName(name); topic != nil {
 		return topic, codeNone
 	}
-	return nil, f.absent(codeUnknownTopicOrPartition, codeCoordinatorLoadInProgress)
+	return nil, f.absent(codeUnknownTopicOrPartition, codeNotCoordinator)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/coordinator"
 	"github.com/oncemq/oncemq/internal/group"
 )
 
@@ -19,12 +20,12 @@ func (s *Server) offsetFetch(c *call, req *kmsg.OffsetFetchRequest) error {
 	seen := make(map[string]bool, len(req.Groups))
 	const response, group, topic, partition = 16, 16, 40, 32 // more than the fixed parts of each
 	size := response
+	find := s.confirmedFinder(c.ctx)
 	for i := range req.Groups {
 		asked := &req.Groups[i]
 		if groups[i].Group = asked.Group; seen[asked.Group] {
 			groups[i].ErrorCode = int16(codeInvalidRequest)
 		} else {
-			find := s.finder(c.ctx) // a new one for each: topics may have been made since the one before was read
 			s.fetchOffsets(c, &find, asked, &groups[i])
 		}
 		seen[asked.Group] = true
@@ -101,10 +102,7 @@ func (s *Server) fetchOffsets(c *call, find *finder, asked *kmsg.OffsetFetchRequ
 	if !all && partitions == nil {
 		partitions = []group.Partition{}
 	}
-	committed, err := s.groups.Committed(c.caller(), asked.Group, partitions)
-	if err == nil {
-		committed, err = find.current(committed)
-	}
+	committed, err := s.currentOffsets(c, find, asked.Group, partitions)
 	switch {
 	case err != nil && c.version() >= 2:
 		answered.Topics, answered.ErrorCode = nil, groupCode(err)
@@ -143,29 +141,33 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *group.Offse
 	}
 }
 
-// current takes the offsets away that were committed for an earlier topic of the same name, or for one that is deleted. It fails
-// when this node cannot learn whether it is: what is committed must not seem not to be.
-func (f *finder) current(committed []group.Committed) ([]group.Committed, error) {
+// currentOffsets returns a group's committed offsets, without those of deleted topics, even if a
+// topic of the same name exists again. find must be a confirmedFinder.
+func (s *Server) currentOffsets(c *call, find *finder, groupID string, partitions []group.Partition) ([]group.Committed, error) {
+	if find.unsure {
+		return nil, coordinator.ErrNotCoordinator
+	}
+	committed, err := s.groups.Committed(c.caller(), groupID, partitions)
+	if err != nil {
+		return nil, err
+	}
+	outdated := func(o group.Committed) bool {
+		topic := find.byName(o.Topic)
+		return o.Offset != nil && (topic == nil || topic.ID != o.Offset.TopicID)
+	}
+	if !slices.ContainsFunc(committed, outdated) {
+		return committed, nil
+	}
+	if *find = s.confirmedFinder(c.ctx); find.unsure { // the topic may be newer than the view
+		return nil, coordinator.ErrNotCoordinator
+	}
 	committed = slices.Clone(committed)
 	for i := range committed {
-		if o := committed[i].Offset; o == nil || f.exists(committed[i].Topic, o.TopicID) {
-			continue
+		if outdated(committed[i]) {
+			committed[i].Offset = nil
 		}
-		if f.unsure {
-			return nil, errUnsure
-		}
-		committed[i].Offset = nil
 	}
 	return committed, nil
-}
-
-// exists finds out whether there is a topic of a name and an id.
-func (f *finder) exists(name string, id [16]byte) bool {
-	topic := f.byName(name)
-	if topic != nil && topic.ID != id && f.refresh() {
-		topic = f.byName(name)
-	}
-	return topic != nil && topic.ID == id
 }
 
 // offsetsByTopic makes rows of all offsets that there are, which come in the order of their topics.

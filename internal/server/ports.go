@@ -95,7 +95,7 @@ type Topics interface {
 	// OffsetsTopic returns the topic in which consumer groups are kept, which is created when there is none. Errors are as of
 	// CreateTopic.
 	OffsetsTopic(ctx context.Context) (*meta.Topic, error)
-	// DeleteTopic returns when no partition of the topic takes or serves anything any more; its files go later. It
+	// DeleteTopic returns when no node accepts writes to the topic any more; its files go later. It
 	// deletes the topic that it is given and no other one of the same name. Errors are meta.ErrUnknownTopic when it is
 	// gone already, those of package replica when it was not deleted now, or of ctx: then it may be deleted
 	// nevertheless, or soon.

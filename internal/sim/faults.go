@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"math"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/raftlog"
@@ -245,7 +246,11 @@ func (w *world) housekeep(chores replica.Chore) {
 	for _, n := range w.nodes {
 		if p := n.process; p != nil && !p.frozen {
 			for _, m := range p.ordered() {
-				m.raft.Housekeep(chores)
+				if partition, ok := m.raft.(*replica.Partition); ok && chores == replica.Retain {
+					partition.ApplyRetention(math.MaxInt64)
+				} else {
+					m.raft.Housekeep(chores)
+				}
 			}
 			p.wake()
 		}

@@ -372,6 +372,12 @@ func (h *host) Background(run func()) {
 // ReserveProducer implements replica.Host.
 func (h *host) ReserveProducer() bool { return true }
 
+// MetadataStale implements replica.Host.
+func (h *host) MetadataStale() bool { return false }
+
+// ProducerExpirationMin implements replica.Host.
+func (h *host) ProducerExpirationMin() time.Duration { return 0 }
+
 // CountProducers implements replica.Host.
 func (h *host) CountProducers(int) {}
 

@@ -25,6 +25,8 @@ var exceptions = []exception{
 	{"concurrency", "internal/raftlog/bases.go", "base snapshots are written and removed in the background, beside the loop that reads which there are"},
 	{"sources", "internal/raftlog/marker.go:marker.run", "marks are written late on purpose; nothing is decided by this timer"},
 
+	{"sources", "internal/node/monotonic.go:monotonicNow", "leases run on the clock of the node's timers, not on the wall clock that is passed in"},
+
 	// Founders ask each other until all are there.
 	{"sources", "internal/founding/identity.go", "an address is taken apart, and nothing is connected to"},
 	{"sources", "internal/founding/founding.go:sleep", "a pause between two rounds of questions"},
