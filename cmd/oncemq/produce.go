@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -42,10 +44,13 @@ Keys and partitions
 JSON
   With --json each line is an object: payload, and if wanted key, headers and ts, as
   "oncemq consume --json" and kcat -J print them. Key, payload, headers and time of the records
-  become those of the originals; where they were (topic, partition, offset) does not count.
+  become those of the originals; topic and offset are ignored, and so is partition unless
+  --keep-partitions is given.
     {"key": "invoice-1", "payload": "40.00", "headers": ["source", "till 3"], "ts": 1769817600000}
   A payload of null is a tombstone, bytes that are not UTF-8 are {"base64": "..."}, and without
   ts the time is now. -v then prints objects too: topic, partition, offset.
+  Retention counts from ts: the command warns about records that are already older than the
+  topic's retention.ms. batch.size defaults to the topic's max.message.bytes here.
 
 Properties
   --property NAME=VALUE takes the producer properties of Kafka, with Kafka's rules: acks=1,
@@ -83,13 +88,11 @@ func produceCommand() *cobra.Command {
 	flags.StringArrayVarP(&properties, "property", "X", nil, "a producer property of Kafka, `NAME=VALUE`; may be repeated")
 	flags.BoolVarP(&o.Verbose, "verbose", "v", false, "print where each record went, when it is acknowledged: TOPIC/PARTITION @ OFFSET")
 	jsonFlag(cmd, &o.Input.JSON, "read objects as consume --json prints them")
+	flags.BoolVar(&o.Input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition that its object names")
 	_ = cmd.RegisterFlagCompletionFunc("property", completeProperty)
 	completeWord(cmd, "compression", "none", "gzip", "snappy", "lz4", "zstd")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if err := apart(cmd, "json", "key-separator", "key", "null", "delimiter"); err != nil {
-			return err
-		}
-		if err := apart(cmd, "key", "key-separator"); err != nil {
+		if err := checkInputFlags(cmd, o.Input); err != nil {
 			return err
 		}
 		if o.Brokers, o.Topic, o.Partition, err = topicOf(args); err != nil {
@@ -122,6 +125,15 @@ func produceCommand() *cobra.Command {
 		return failed(produce(cmd, file, o))
 	}
 	return cmd
+}
+
+// checkInputFlags rejects flags that describe the input in conflicting ways.
+func checkInputFlags(cmd *cobra.Command, input recordtext.Input) error {
+	if input.KeepPartition && !input.JSON {
+		return errors.New("--keep-partitions requires --json")
+	}
+	return cmp.Or(apart(cmd, "json", "key-separator", "key", "null", "delimiter"),
+		apart(cmd, "key", "key-separator"), apart(cmd, "keep-partitions", "partition"))
 }
 
 func produce(cmd *cobra.Command, file string, o cli.ProduceOptions) error {

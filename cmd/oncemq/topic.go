@@ -43,10 +43,15 @@ is lost or stops.
 --config min.insync.replicas=N has a producer with acks=all answered when its records are on N
 disks, and on those of a majority in any case.
 
+--like TOPIC takes the partition count, the replication factor and the settings that are set on
+an existing topic, but no records. The other flags override them.
+
 ` + clientHelp,
 		Example: `  oncemq topic create payments --partitions 6
   # in a script that may run again
   oncemq topic create payments --if-not-exists
+  # the same partition count and settings, but no time limit for records
+  oncemq topic create archive --like payments --config retention.ms=-1
   # would it work?
   oncemq topic create orders --replication-factor 1 --config min.insync.replicas=1 --dry-run`,
 		Args:              one("topic"),
@@ -58,11 +63,18 @@ disks, and on those of a majority in any case.
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition (default: default.replication.factor of the broker, 3 or one on each)")
 	flags.StringArrayVar(&configs, "config", nil, "a topic setting, `NAME=VALUE`; may be repeated")
 	completeSetting(cmd, "config", setting.Topics(), "=")
+	flags.StringVar(&o.Like, "like", "", "take the partition count, replication factor and settings of `TOPIC`")
+	_ = cmd.RegisterFlagCompletionFunc("like", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return completeTopic(cmd, nil, typed)
+	})
 	flags.BoolVar(&o.IfNotExists, "if-not-exists", false, "a topic of that name that exists already is no error")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "let the broker check, and change nothing")
 	jsonFlag(cmd, &o.JSON, printJSON)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Name = args[0]
+		if flags.Changed("like") && o.Like == "" {
+			return errors.New("--like: a topic name is required")
+		}
 		if o.Partitions, err = partitionFlag(cmd, "partitions", partitions, 1, cli.BrokerDefault); err != nil {
 			return err
 		}

@@ -49,7 +49,7 @@ func Produce(stop, giveUp context.Context, env Env, o ProduceOptions) error {
 	}
 	refused := &refusals{notices: n}
 	options := append(o.Properties.options(env.Random), kgo.WithLogger(refused))
-	if o.Partition != AnyPartition {
+	if o.Partition != AnyPartition || o.Input.KeepPartition {
 		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	if o.Input.JSON {
@@ -61,13 +61,14 @@ func Produce(stop, giveUp context.Context, env Env, o ProduceOptions) error {
 		return err
 	}
 	defer c.close()
-	if err := c.checkTopic(stop, o.Topic, o.Partition); err != nil {
+	p := &production{o: o, client: c.client, notices: n, refused: refused, now: env.Now}
+	if err := p.loadTopic(stop, c); err != nil {
 		return err
 	}
 	if env.InTerminal {
 		n.say("each line is a record; Ctrl-D ends")
 	}
-	p := &production{o: o, client: c.client, notices: n, refused: refused, begun: env.Now(), now: env.Now}
+	p.begun = env.Now()
 	p.stop, p.cancel = context.WithCancel(stop)
 	defer p.cancel()
 	p.giveUp, p.abandon = context.WithCancelCause(giveUp)
@@ -93,6 +94,10 @@ type production struct {
 	refused *refusals
 	now     func() time.Time
 	begun   time.Time
+
+	partitions  int   // of the topic
+	retentionMs int64 // of the topic; 0 or less: unlimited or unknown
+	expired     int64 // records that were older than retentionMs when they were sent
 
 	showProgress bool
 	inBytes      int64 // of the whole input; 0: not known
@@ -195,12 +200,16 @@ func (p *production) send(line []byte) error {
 	if err := p.o.Input.Parse(bytes.Clone(line), record); err != nil {
 		return p.lineError(p.line+1, "%v", err)
 	}
+	if int(record.Partition) >= p.partitions {
+		return p.lineError(p.line+1, "topic %s has no partition %d", p.o.Topic, record.Partition)
+	}
 	record.Headers = append(record.Headers, p.o.Headers...)
 	if size := batchBytes(record); size > p.o.Properties.recordBytesMax() {
 		return p.lineError(p.line+1, "%d bytes are too many for a record: a batch of it alone would have %d, and may have %d (%s)",
 			len(line), size, p.o.Properties.recordBytesMax(), p.limit())
 	}
 	p.line++
+	p.checkExpiry(record)
 	number, size := p.line, len(record.Key)+len(record.Value)
 	p.tally.send(size)
 	p.client.Produce(p.giveUp, record, func(r *kgo.Record, err error) { p.done(number, size, r, err) })
@@ -256,6 +265,9 @@ func (p *production) summary() error {
 		outcome = "sent, with acks=0 not acknowledged"
 	}
 	p.notices.say("%s: %s %s, %s", p.o.Topic, records(t.acked.records), outcome, t.acked.amount(took))
+	if p.expired > 0 {
+		p.notices.say("warning: %s had already expired under retention.ms=%d", records(p.expired), p.retentionMs)
+	}
 	missing := t.sent.records - t.acked.records
 	if missing == 0 {
 		return outErr

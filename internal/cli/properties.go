@@ -30,6 +30,7 @@ const (
 type ProducerProperties struct {
 	acks            int16
 	batchBytes      int32 // of the largest batch, and so of the largest record
+	batchBytesGiven bool
 	bufferBytes     int
 	clientID        string
 	codec           kgo.CompressionCodec
@@ -210,6 +211,7 @@ func ParseProducerProperties(assignments []string) (*ProducerProperties, error) 
 			return nil, fmt.Errorf("%s=%s: %w", name, value, err)
 		}
 	}
+	p.batchBytesGiven = given["batch.size"]
 	return p, p.settle(given)
 }
 

@@ -81,6 +81,14 @@ func (p *ProducerProperties) recordBytesMax() int {
 	return min(int(min(p.batchBytes, p.requestBytes)), p.bufferBytes)
 }
 
+// fitBatches makes the topic's max.message.bytes the default of batch.size. That limit applies after
+// compression, so it only raises the default for a producer that compresses.
+func (p *ProducerProperties) fitBatches(topicMax int32) {
+	if !p.batchBytesGiven && (topicMax > p.batchBytes || p.codec == kgo.NoCompression()) {
+		p.batchBytes = topicMax
+	}
+}
+
 // options are the properties as franz-go takes them. random returns numbers from 0 on below 1.
 func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
 	options := []kgo.Opt{
@@ -95,7 +103,8 @@ func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
 		kgo.MetadataMinAge(min(p.metadataAge, metadataMinAge)),
 		kgo.ProduceRequestTimeout(p.requestTimeout),
 		kgo.ProducerBatchCompression(p.codec),
-		kgo.ProducerBatchMaxBytes(min(p.batchBytes, p.requestBytes)),
+		// The client calls this with the first record, so fitBatches may run until then.
+		kgo.ProducerBatchMaxBytesFn(func(string) int32 { return min(p.batchBytes, p.requestBytes) }),
 		kgo.ProducerLinger(p.linger),
 		kgo.RecordDeliveryTimeout(p.deliveryTimeout),
 		kgo.RecordRetries(p.retries),

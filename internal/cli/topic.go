@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/invariant"
 	"github.com/oncemq/oncemq/internal/recordtext"
@@ -28,6 +30,7 @@ type CreateTopicOptions struct {
 	Partitions  int32             // or BrokerDefault
 	Replication int16             // replicas of each partition, or BrokerDefault
 	Configs     map[string]string // topic settings
+	Like        string            // if set, the topic that supplies whatever the three fields above leave open
 	IfNotExists bool              // a topic that is there already is no error
 	DryRun      bool              // let the broker check, and change nothing
 	JSON        bool
@@ -51,6 +54,11 @@ func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 	defer c.close()
 	ctx, cancel := context.WithTimeout(ctx, 3*patience) // a broker may take its time for many partitions
 	defer cancel()
+	if o.Like != "" {
+		if err := c.inherit(ctx, &o); err != nil {
+			return fmt.Errorf("--like: %w", err)
+		}
+	}
 	ask := c.admin.CreateTopics
 	if o.DryRun {
 		ask = c.admin.ValidateCreateTopics
@@ -87,6 +95,56 @@ func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 		warnOfReplicas(n, int(answer.ReplicationFactor), least.MaybeValue())
 	}
 	return made.print(env.Out, o.JSON, answer.Err != nil)
+}
+
+// inherit fills in what o leaves open from the topic o.Like. Broker defaults are not copied, so
+// both topics keep following them.
+func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
+	source, err := c.lookUp(ctx, o.Like)
+	if err != nil {
+		return err
+	}
+	configs, err := c.topicConfigs(ctx, o.Like)
+	if err != nil {
+		return err
+	}
+	if o.Partitions == BrokerDefault {
+		o.Partitions = int32(len(source.Partitions))
+	}
+	if o.Replication == BrokerDefault {
+		o.Replication = int16(source.Partitions.NumReplicas())
+	}
+	merged := make(map[string]string)
+	for name, config := range configs {
+		if config.Source == kmsg.ConfigSourceDynamicTopicConfig {
+			merged[name] = config.MaybeValue()
+		}
+	}
+	maps.Copy(merged, o.Configs)
+	o.Configs = merged
+	return nil
+}
+
+// topicConfigs returns all settings in force for a topic, by name.
+func (c *connection) topicConfigs(ctx context.Context, topic string) (map[string]*kadm.Config, error) {
+	return patiently(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) {
+		var described kadm.ResourceConfig
+		all, err := c.admin.DescribeTopicConfigs(ctx, topic)
+		if err == nil {
+			described, err = all.On(topic, nil)
+		}
+		if errors.Is(err, context.Canceled) {
+			return nil, ErrInterrupted
+		}
+		if err = cmp.Or(err, described.Err); err != nil {
+			return nil, fmt.Errorf("read the settings of topic %s: %w", topic, err)
+		}
+		configs := make(map[string]*kadm.Config)
+		for _, config := range described.Configs {
+			configs[config.Key] = &config
+		}
+		return configs, nil
+	})
 }
 
 const minInSync = "min.insync.replicas"

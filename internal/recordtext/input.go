@@ -9,9 +9,10 @@ import (
 
 // Input says what a line, or whatever stands between two delimiters, has of a record.
 type Input struct {
-	JSON      bool   // a line is an object as Format prints it; the fields below do not count then
-	Separator []byte // between key and value; nil: a line has no key
-	Key       []byte // of records whose line has none
+	JSON          bool   // a line is an object as Format prints it; the fields below do not count then
+	KeepPartition bool   // with JSON: the object's partition is required, and becomes the record's
+	Separator     []byte // between key and value; nil: a line has no key
+	Key           []byte // of records whose line has none
 	// EmptyIsNull has an empty key or value mean that there is none. A record with a key and no value is a tombstone.
 	EmptyIsNull bool
 }
@@ -19,7 +20,7 @@ type Input struct {
 // Parse fills in key, value, and for JSON headers and time. The record keeps parts of line.
 func (in *Input) Parse(line []byte, r *kgo.Record) error {
 	if in.JSON {
-		return parseJSON(line, r)
+		return parseJSON(line, r, in.KeepPartition)
 	}
 	r.Key, r.Value = in.Key, line
 	if in.Separator != nil {

@@ -91,7 +91,7 @@ func appendJSON(dst []byte, r *kgo.Record) []byte {
 	return append(dst, text...)
 }
 
-// received is an envelope that is read. Where the record was before is allowed, and of no use.
+// received is an envelope that is read. Of where the record was before, only Partition can be used.
 type received struct {
 	Topic, Partition, Offset, TSType, Broker json.RawMessage
 
@@ -102,7 +102,7 @@ type received struct {
 }
 
 // parseJSON reads what appendJSON writes. Without a time the record is of now.
-func parseJSON(line []byte, r *kgo.Record) error {
+func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 	if !utf8.Valid(line) {
 		return errors.New(`JSON is UTF-8 text: other bytes are written {"base64": "..."}`)
 	}
@@ -123,6 +123,13 @@ func parseJSON(line []byte, r *kgo.Record) error {
 	}
 	if len(e.Headers)%2 != 0 {
 		return errors.New("headers are names and values in turn: the last value is missing")
+	}
+	if keepPartition {
+		n, err := strconv.ParseUint(string(e.Partition), 10, 31)
+		if err != nil {
+			return errors.New("partition is missing or not a partition number")
+		}
+		r.Partition = int32(n)
 	}
 	return e.record(r)
 }

@@ -26,7 +26,7 @@ func TestVectors(t *testing.T) {
 			case "print":
 				record, formats, _ := strings.Cut(d.Input, "\n")
 				r := &kgo.Record{Topic: "payments", Partition: 3, Offset: 41}
-				if err := parseJSON([]byte(record), r); err != nil {
+				if err := parseJSON([]byte(record), r, false); err != nil {
 					t.Fatalf("%s: %v", d.Pos, err)
 				}
 				for format := range strings.SplitSeq(formats, "\n") {
