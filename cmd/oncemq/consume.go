@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -48,12 +50,18 @@ What is printed
   "oncemq produce --json" makes the same records of it.
 
 Consumer groups
-  Without --group the command remembers nothing, and two of them read the same. Those with the
-  same --group share the partitions, with all other consumers of that group, and go on where the
-  group was: -o counts only in partitions in which it has committed nothing. What is printed is
-  committed within a second and at the end, never before. So a command that is killed leaves out
-  nothing, and may print its last records again the next time. "oncemq group" shows and changes
-  how far a group is.
+  Without --group the command remembers nothing. Consumers with the same --group share the
+  partitions and resume at the group's committed offsets. -o applies only to partitions without
+  one, and that starting offset is committed at once. If records were deleted or the log was
+  truncated, the group resumes at the first record that it has not read, with a warning.
+  "oncemq group" shows and changes the offsets.
+
+  Printed records are committed within a second and at the end, so a killed command skips
+  nothing, but may print its last records again. If stdout is a pipe, a record is committed
+  only once the reader has read it, and the command waits for that before it exits. A reader
+  that exits early causes exit code 1. The first 100 records are handed over one at a time
+  (for up to 3 s), so "| head" takes only what it prints; after that, records that a reader has
+  buffered count as read. Use -c to take an exact number.
 
 `
 
@@ -78,9 +86,9 @@ func consumeCommand() *cobra.Command {
   oncemq consume payments -e --json | jq -r .payload
   # what came since the last time
   oncemq consume payments --group billing -e
-  # an exact copy
-  oncemq topic create copy
-  oncemq consume payments -e --json | oncemq produce copy --json`,
+  # copy a topic with its settings, partitions and timestamps
+  oncemq topic create copy --like payments
+  oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`,
 		Args:              one("topic"),
 		ValidArgsFunction: completeTopic,
 	}
@@ -118,6 +126,8 @@ func consumeCommand() *cobra.Command {
 			// one does.
 			_, release := secondSignal(cmd.Context())
 			defer release()
+			// When the reader exits, the command still has to commit and leave the group.
+			signal.Ignore(syscall.SIGPIPE)
 		}
 		return failed(cli.Consume(cmd.Context(), environment(), o))
 	}

@@ -183,15 +183,6 @@ func (c *connection) lookUp(ctx context.Context, topic string) (kadm.TopicDetail
 	return detail, nil
 }
 
-// checkTopic finds out whether there is a topic, and in it a partition unless that is AnyPartition.
-func (c *connection) checkTopic(ctx context.Context, topic string, partition int32) error {
-	detail, err := c.lookUp(ctx, topic)
-	if err == nil {
-		_, err = choose(detail, partition)
-	}
-	return err
-}
-
 // choose returns the partition of a topic, or all of them in order when it is AnyPartition.
 func choose(topic kadm.TopicDetail, partition int32) ([]int32, error) {
 	if partition == AnyPartition {
@@ -207,7 +198,10 @@ func choose(topic kadm.TopicDetail, partition int32) ([]int32, error) {
 }
 
 // span is the range of a partition: offsets from begin on, below end.
-type span struct{ begin, end int64 }
+type span struct {
+	begin, end int64
+	epoch      int32 // of the leader that reported end
+}
 
 var errNoLeader = errors.New("no leader: too few of the brokers that keep the partition are up; see `oncemq topic describe --unavailable`")
 
@@ -283,7 +277,7 @@ func (c *connection) spansNow(ctx context.Context, topics []string) (map[string]
 		if spans[end.Topic] == nil {
 			spans[end.Topic] = make(map[int32]span)
 		}
-		spans[end.Topic][end.Partition] = span{begin.Offset, end.Offset}
+		spans[end.Topic][end.Partition] = span{begin.Offset, end.Offset, end.LeaderEpoch}
 	})
 	return spans, nil
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -16,9 +15,6 @@ import (
 	"github.com/oncemq/oncemq/internal/position"
 	"github.com/oncemq/oncemq/internal/recordtext"
 )
-
-// outputBytes is the size of the buffer before stdout.
-const outputBytes = 64 << 10
 
 // silenceMax bounds the wait for a record that is known to be there.
 const silenceMax = 60 * time.Second
@@ -40,8 +36,7 @@ type ConsumeOptions struct {
 func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	o.ToEnd = o.ToEnd || !o.Range.Until.IsZero()
 	n := env.notices()
-	run := &consumption{o: o, out: bufio.NewWriterSize(env.Out, outputBytes), notices: n, now: env.Now, begun: env.Now(), reading: make(map[int32]*reading)}
-	run.showProgress = env.OutFile
+	run := newConsumption(env, o, n)
 	c, err := connect(stop, o.Brokers, n, append(run.membership(),
 		kgo.ClientID("oncemq"),
 		kgo.MetadataMinAge(metadataMinAge),
@@ -84,7 +79,7 @@ type consumption struct {
 	o       ConsumeOptions
 	cluster *connection
 	client  *kgo.Client
-	out     *bufio.Writer
+	out     *output
 	text    []byte // of a record, used again
 	notices *notices
 	now     func() time.Time
@@ -92,10 +87,13 @@ type consumption struct {
 	showProgress bool
 	begun, shown time.Time
 	printed      counts
-	came         time.Time             // when there was something last
-	taken        map[int32]*kgo.Record // the last of each partition that went into out; only in a group
-	joined       func()                // called when the group has let this member in
-	committed    atomic.Bool           // all that will be; only in a group
+	came         time.Time // when there was something last
+
+	// These are used only in a group.
+	progress   *progress
+	joined     func()      // called when the group has let this member in
+	committing sync.Mutex  // held during a commit, so that commits stay in order
+	committed  atomic.Bool // the final commit was attempted
 
 	// The client's goroutine that shares partitions with the group changes these.
 	mu      sync.Mutex
@@ -103,6 +101,17 @@ type consumption struct {
 	reading map[int32]*reading // partitions that are not at their end
 	passed  int64              // offsets, of whole
 	whole   int64              // 0: there is no end
+}
+
+func newConsumption(env Env, o ConsumeOptions, n *notices) *consumption {
+	c := &consumption{o: o, notices: n, now: env.Now, begun: env.Now(), showProgress: env.OutFile, reading: make(map[int32]*reading)}
+	if o.Group == "" {
+		c.out = newOutput(env.Out, nil, env.Now)
+		return c
+	}
+	c.out = newOutput(env.Out, env.OutPipe, env.Now)
+	c.progress = newProgress(c.out)
+	return c
 }
 
 // reading is the state of one partition.
@@ -114,7 +123,11 @@ type reading struct {
 
 // begin chooses for each of the partitions where to begin: at the offset that is committed for it, if there is one. Those that
 // have nothing to read do not come into c.reading.
-func (c *consumption) begin(ctx context.Context, partitions []int32, committed map[int32]int64) (map[int32]kgo.Offset, error) {
+func (c *consumption) begin(ctx context.Context, partitions []int32, committed map[int32]kgo.EpochOffset) (map[int32]kgo.Offset, error) {
+	epochEnds, err := c.cluster.epochEnds(ctx, c.o.Topic, committed)
+	if err != nil {
+		return nil, err
+	}
 	spans, err := c.cluster.spans(ctx, c.o.Topic)
 	if err != nil {
 		return nil, err
@@ -135,26 +148,32 @@ func (c *consumption) begin(ctx context.Context, partitions []int32, committed m
 		if !ok || len(c.o.Partitions) > 0 && !slices.Contains(c.o.Partitions, partition) {
 			continue
 		}
-		at, resumed := committed[partition]
-		if resumed && (at < s.begin || at > s.end) {
-			c.notices.say("%s/%d has offsets %d to %d, and group %s was at %d: it begins anew", c.o.Topic, partition, s.begin, s.end, c.o.Group, at)
-			resumed = false
-		}
+		log := s
 		if end, ok := until[partition]; ok {
 			s.end = max(min(end, s.end), s.begin)
 		}
-		wanted := c.o.Range.Wanted(s.begin, s.end, from[partition])
+		start := startAt(c.o.Range.Wanted(s.begin, s.end, from[partition]), log)
+		commit, resumed := committed[partition]
 		if resumed {
-			wanted = at
+			var reason string
+			if start, reason = resumeAt(commit, epochEnds[partition], log); reason != "" {
+				c.notices.say("%s/%d: committed offset %d of group %s %s; resuming at offset %d",
+					c.o.Topic, partition, commit.Offset, c.o.Group, reason, start.Offset)
+			}
 		} else if at, named := c.o.Range.Offset(); named && at < s.begin {
 			c.notices.say("%s/%d begins at offset %d", c.o.Topic, partition, s.begin)
 		}
-		next := min(wanted, s.end) // one that does not reach so far yet is read from its end on
-		starts[partition] = kgo.NewOffset().At(next)
+		// Without a commit, the next run would evaluate --offset again and skip what arrived since.
+		// An offset past the log end is not committed, because it would be out of range.
+		if c.progress != nil && (!resumed || start != commit) && start.Offset <= log.end {
+			c.progress.start(partition, start)
+		}
+		next := min(start.Offset, s.end) // one that does not reach so far yet is read from its end on
+		starts[partition] = kgo.NewOffset().At(next).WithEpoch(start.Epoch)
 		if c.o.ToEnd && next == s.end {
 			continue
 		}
-		c.reading[partition] = &reading{wanted: wanted, next: next, end: s.end}
+		c.reading[partition] = &reading{wanted: start.Offset, next: next, end: s.end}
 		if c.o.ToEnd {
 			c.whole += s.end - next
 		}
@@ -165,33 +184,54 @@ func (c *consumption) begin(ctx context.Context, partitions []int32, committed m
 // follow reads until the end.
 func (c *consumption) follow(stop context.Context) error {
 	c.came = c.now()
-	for {
-		if c.done() {
-			return c.flush()
+	for !c.done() {
+		if stop.Err() != nil {
+			if err := c.out.flush(); err != nil {
+				return err
+			}
+			return c.interrupted()
+		}
+		if c.abandoned() {
+			return errReaderClosed
 		}
 		fetches, err := c.poll(stop)
 		if err != nil {
-			return errors.Join(err, c.flush())
+			return errors.Join(err, c.out.flush())
 		}
-		if stop.Err() != nil {
-			if err := c.flush(); err != nil || !c.o.ToEnd && c.o.Count == 0 {
-				return err
-			}
-			return fmt.Errorf("%w after %s", ErrInterrupted, records(c.printed.records))
-		}
-		if err := c.takeAll(fetches); err != nil {
+		if err := c.takeAll(stop, fetches); err != nil {
 			return err
 		}
 		c.look()
 		// What waits in the buffer is due when nothing more is at hand: a person who follows sees it now. In a group it is due at
 		// once, so that the partitions can go to another member behind what is printed.
 		if c.o.Group != "" || c.client.BufferedFetchRecords() == 0 {
-			if err := c.flush(); err != nil {
+			if err := c.out.flush(); err != nil {
 				return err
 			}
 		}
+		if !fetches.Empty() {
+			c.came = c.now() // after printing, so that a slow reader does not count as a silent broker
+		}
 		c.client.AllowRebalance()
 	}
+	return c.out.flush()
+}
+
+// abandoned reports whether the reader is gone. It stays false until the partitions are assigned,
+// so that the starting offsets are committed however early the reader exits.
+func (c *consumption) abandoned() bool {
+	_, closed := c.out.taken()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return closed && c.settled
+}
+
+// interrupted returns the result of a run that a signal stopped: an error only if it had an end.
+func (c *consumption) interrupted() error {
+	if !c.o.ToEnd && c.o.Count == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w after %s", ErrInterrupted, records(c.printed.records))
 }
 
 // done tells whether an end that was asked for is reached.
@@ -215,28 +255,28 @@ func (c *consumption) look() {
 }
 
 // poll waits for records. With ToEnd they are there, so that nothing for a long time is an error; it returns without any after
-// a moment, since the end can be where there are none.
+// a moment, since the end can be where there are none, and the reader of a pipe can go away.
 func (c *consumption) poll(stop context.Context) (kgo.Fetches, error) {
 	ctx := stop
-	if c.o.ToEnd {
+	if c.o.ToEnd || c.out.pipe != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(stop, pause)
 		defer cancel()
 	}
 	fetches := c.client.PollFetches(ctx)
-	if !fetches.Empty() {
-		c.came = c.now()
-	}
 	for _, e := range fetches.Errors() {
 		session, outside := errors.AsType[*kgo.ErrGroupSession](e.Err)
+		loss, truncated := errors.AsType[*kgo.ErrDataLoss](e.Err)
 		switch {
 		case errors.Is(e.Err, context.Canceled):
+		case truncated:
+			c.truncated(loss)
 		case outside:
 			if err := c.outside(session.Err); err != nil {
 				return nil, err
 			}
 		case errors.Is(e.Err, context.DeadlineExceeded):
-			if c.now().Sub(c.came) >= silenceMax {
+			if c.o.ToEnd && c.now().Sub(c.came) >= silenceMax {
 				return nil, fmt.Errorf("nothing came for %v, with records missing from %s", silenceMax, c.missing())
 			}
 		default:
@@ -270,11 +310,11 @@ func (c *consumption) missing() string {
 }
 
 // takeAll prints the records that are asked for.
-func (c *consumption) takeAll(fetches kgo.Fetches) error {
+func (c *consumption) takeAll(stop context.Context, fetches kgo.Fetches) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for iter := fetches.RecordIter(); !iter.Done(); {
-		if err := c.take(iter.Next()); err != nil {
+	for iter := fetches.RecordIter(); !iter.Done() && stop.Err() == nil; {
+		if err := c.take(stop, iter.Next()); err != nil {
 			return err
 		}
 	}
@@ -282,7 +322,7 @@ func (c *consumption) takeAll(fetches kgo.Fetches) error {
 }
 
 // take prints a record, if it is asked for.
-func (c *consumption) take(r *kgo.Record) error {
+func (c *consumption) take(stop context.Context, r *kgo.Record) error {
 	at, ok := c.reading[r.Partition]
 	if !ok || c.o.Count > 0 && c.printed.records == c.o.Count {
 		return nil
@@ -290,37 +330,32 @@ func (c *consumption) take(r *kgo.Record) error {
 	c.passed += r.Offset + 1 - at.next
 	at.next = r.Offset + 1
 	if c.o.ToEnd && at.next >= at.end {
-		delete(c.reading, r.Partition)
-		c.client.PauseFetchPartitions(map[string][]int32{c.o.Topic: {r.Partition}})
+		c.finish(r.Partition)
 	}
-	if c.o.ToEnd && r.Offset >= at.end { // what was before it is not there any more
+	// With ToEnd, a record past the end arrives when the last ones before it no longer exist.
+	if r.Offset < at.wanted || c.o.ToEnd && r.Offset >= at.end {
 		return nil
 	}
-	if c.taken != nil {
-		c.taken[r.Partition] = r
+	if !r.Attrs.IsControl() {
+		c.printed.add(len(r.Key) + len(r.Value))
+		c.text = c.o.Format.Append(c.text[:0], r)
+		if err := c.out.print(stop, c.text); err != nil {
+			return err
+		}
 	}
-	if r.Offset < at.wanted || r.Attrs.IsControl() {
-		return nil
-	}
-	c.printed.add(len(r.Key) + len(r.Value))
-	c.text = c.o.Format.Append(c.text[:0], r)
-	_, err := c.out.Write(c.text)
-	return printError(err)
-}
-
-// flush writes what is in the buffer. Only then may the group go on behind it.
-func (c *consumption) flush() error {
-	if err := c.out.Flush(); err != nil {
-		return printError(err)
-	}
-	c.client.MarkCommitRecords(slices.Collect(maps.Values(c.taken))...)
-	clear(c.taken)
+	c.checkpoint(r.Partition, kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1})
 	return nil
 }
 
-func printError(err error) error {
-	if err != nil {
-		return fmt.Errorf("print records: %w", err)
+// finish stops reading a partition that has reached its end. mu must be held.
+func (c *consumption) finish(partition int32) {
+	delete(c.reading, partition)
+	c.client.PauseFetchPartitions(map[string][]int32{c.o.Topic: {partition}})
+}
+
+// checkpoint has a group commit offset once the reader has taken all that is printed so far.
+func (c *consumption) checkpoint(partition int32, offset kgo.EpochOffset) {
+	if c.progress != nil {
+		c.progress.add(partition, offset)
 	}
-	return nil
 }

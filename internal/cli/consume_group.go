@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -18,7 +20,12 @@ const (
 	sessionMax = 10 * time.Second
 	// heartbeatEvery is how soon a member hears that another one has come or gone.
 	heartbeatEvery = time.Second
+	// drainMax limits how long a rebalance or a signal waits for the reader to empty the pipe.
+	drainMax = 2 * time.Second
 )
+
+// errReaderClosed means that the reader of stdout went away before the end.
+var errReaderClosed = errors.New("the reader closed the pipe; the group resumes at the first unread record")
 
 // membership returns the options of a member of a group, or none. The client calls the functions in it from goroutines of its
 // own, but between a poll and AllowRebalance it takes no partition away.
@@ -26,15 +33,13 @@ func (c *consumption) membership() []kgo.Opt {
 	if c.o.Group == "" {
 		return nil
 	}
-	c.taken = make(map[int32]*kgo.Record)
 	return []kgo.Opt{
 		kgo.ConsumerGroup(c.o.Group),
 		kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()), // Kafka's defaults: all members must have one in common
 		kgo.SessionTimeout(sessionMax),
 		kgo.HeartbeatInterval(heartbeatEvery),
 		kgo.BlockRebalanceOnPoll(),
-		kgo.AutoCommitMarks(),
-		kgo.AutoCommitInterval(commitEvery),
+		kgo.DisableAutoCommit(), // it commits neither a starting offset nor a lower one
 		kgo.OnPartitionsAssigned(c.assigned),
 		kgo.AdjustFetchOffsetsFn(c.resume),
 		kgo.OnPartitionsRevoked(c.revoked),
@@ -47,18 +52,75 @@ func (c *consumption) inGroup(stop context.Context) error {
 	c.joined = sync.OnceFunc(c.notices.watch(c.now, waiting("joining group "+c.o.Group)))
 	defer c.joined()
 	c.client.AddConsumeTopics(c.o.Topic)
+	ctx := context.WithoutCancel(stop)
+	running, cancelCommit := context.WithCancel(ctx)
+	// A commit that fails is retried by the next one.
+	stopCommits := every(commitEvery, func() { _ = c.commit(running) }, func() {})
 	err := c.follow(stop)
 	c.client.AllowRebalance()
-	end := context.WithoutCancel(stop)
-	ctx, cancel := context.WithTimeout(end, patience)
-	defer cancel()
-	if failure := c.client.CommitMarkedOffsets(ctx); failure != nil {
-		err = errors.Join(err, fmt.Errorf("commit how far group %s is: %w\nthe last records will be printed again", c.o.Group, reason(failure)))
-	}
+	c.awaitReader(stop)
+	cancelCommit()
+	stopCommits()
+	failure := c.commit(ctx)
 	c.committed.Store(true)
-	ctx, cancel = context.WithTimeout(end, glance)
+	err = c.outcome(stop, err)
+	if failure != nil {
+		err = errors.Join(err, fmt.Errorf("commit the offsets of group %s: %w\nthe last records will be printed again", c.o.Group, reason(failure)))
+	}
+	leaving, cancel := context.WithTimeout(ctx, glance)
 	defer cancel()
-	_ = c.client.LeaveGroupContext(ctx) // else the group finds out by itself
+	_ = c.client.LeaveGroupContext(leaving) // else the group finds out by itself
+	return err
+}
+
+// awaitReader waits until the reader has emptied or closed the pipe. Like a blocked write, that has
+// no time limit until stop ends.
+func (c *consumption) awaitReader(stop context.Context) {
+	slow := time.AfterFunc(patience, func() { c.notices.say("waiting for the reader to take the last records") })
+	defer slow.Stop()
+	c.out.drain(stop)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(stop), drainMax)
+	defer cancel()
+	c.out.drain(ctx)
+}
+
+// outcome combines the result of follow with whether the reader took everything.
+func (c *consumption) outcome(stop context.Context, err error) error {
+	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || err == nil && c.progress.unread()
+	switch {
+	case !incomplete:
+		return err
+	case stop.Err() != nil: // Ctrl-C ends the reader too
+		return c.interrupted()
+	}
+	return errReaderClosed
+}
+
+// commit commits the offsets that are ready. Those that fail stay ready.
+func (c *consumption) commit(ctx context.Context) (err error) {
+	c.committing.Lock()
+	defer c.committing.Unlock()
+	offsets := c.progress.uncommitted()
+	if len(offsets) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	c.client.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{c.o.Topic: offsets},
+		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, failure error) {
+			if err = failure; err != nil {
+				return
+			}
+			for _, topic := range response.Topics {
+				for _, p := range topic.Partitions {
+					if p.ErrorCode != 0 {
+						err = kerr.ErrorForCode(p.ErrorCode)
+						continue
+					}
+					c.progress.committed(p.Partition, offsets[p.Partition])
+				}
+			}
+		})
 	return err
 }
 
@@ -75,11 +137,11 @@ func (c *consumption) assigned(_ context.Context, _ *kgo.Client, more map[string
 
 // resume chooses where to begin, given what the group has committed.
 func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	committed := make(map[int32]int64)
+	committed := make(map[int32]kgo.EpochOffset)
 	var partitions []int32
 	for partition, offset := range offsets[c.o.Topic] {
 		partitions = append(partitions, partition)
-		if at := offset.EpochOffset().Offset; at >= 0 {
+		if at := offset.EpochOffset(); at.Offset >= 0 {
 			committed[partition] = at
 		}
 	}
@@ -87,6 +149,7 @@ func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]k
 	if err != nil {
 		return nil, err
 	}
+	_ = c.commit(ctx) // the starting offsets; the next commit retries after a failure
 	c.client.ResumeFetchPartitions(map[string][]int32{c.o.Topic: partitions})
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +160,10 @@ func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]k
 // revoked commits before partitions go to other members.
 func (c *consumption) revoked(ctx context.Context, client *kgo.Client, gone map[string][]int32) {
 	if !c.committed.Load() {
-		if err := client.CommitMarkedOffsets(ctx); err != nil {
+		draining, cancel := context.WithTimeout(ctx, drainMax)
+		defer cancel()
+		c.out.drain(draining)
+		if err := c.commit(ctx); err != nil {
 			c.notices.say("group %s: the last records may be printed again: %v", c.o.Group, reason(err))
 		}
 	}
@@ -106,6 +172,10 @@ func (c *consumption) revoked(ctx context.Context, client *kgo.Client, gone map[
 
 // lost forgets partitions that other members have by now.
 func (c *consumption) lost(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
+	// Waiting for a commit in flight keeps it from being sent in the next generation.
+	c.committing.Lock()
+	c.progress.drop(gone[c.o.Topic])
+	c.committing.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.settled = false

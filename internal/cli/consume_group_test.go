@@ -1,11 +1,12 @@
 package cli
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -39,20 +40,46 @@ func TestTakenInGroup(t *testing.T) {
 	}
 	defer client.Close()
 	var out strings.Builder
-	run := &consumption{
-		o: ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordtext.Values(nil, []byte(" "))}, client: client, settled: true,
-		out: bufio.NewWriter(&out), taken: make(map[int32]*kgo.Record), reading: map[int32]*reading{0: {end: 10}, 1: {end: 2}},
-	}
+	run := newConsumption(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordtext.Values(nil, []byte(" "))}, nil)
+	run.client, run.settled, run.reading = client, true, map[int32]*reading{0: {end: 10}, 1: {end: 2}}
 	for _, r := range []*kgo.Record{{Offset: 7}, {Offset: 12}, {Offset: 13}, {Partition: 1}, {Partition: 1, Offset: 1}, {Partition: 1, Offset: 2}, {Partition: 2}} {
 		r.Value = fmt.Append(nil, r.Partition, "/", r.Offset)
-		if err := run.take(r); err != nil {
+		if err := run.take(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if len(run.taken) != 2 || run.taken[0].Offset != 7 || run.taken[1].Offset != 1 || !run.done() {
-		t.Errorf("taken: %v, at the end: %v", run.taken, run.done())
+	if ready := run.progress.uncommitted(); len(ready) != 0 || !run.done() {
+		t.Errorf("before the flush: ready to commit %v, done = %v", ready, run.done())
 	}
-	if err := run.flush(); err != nil || len(run.taken) != 0 || out.String() != "0/7 1/0 1/1 " {
+	if err := run.out.flush(); err != nil || out.String() != "0/7 1/0 1/1 " {
 		t.Errorf("printed %q, %v", out.String(), err)
+	}
+	if ready, want := run.progress.uncommitted(), (map[int32]kgo.EpochOffset{0: {Offset: 8}, 1: {Offset: 2}}); !maps.Equal(ready, want) {
+		t.Errorf("ready to commit %v, want %v", ready, want)
+	}
+}
+
+func TestResumeNeverSkipsRecords(t *testing.T) {
+	type at = kgo.EpochOffset
+	log, logStart := span{begin: 10, end: 110, epoch: 5}, at{Epoch: noEpoch, Offset: 10}
+	for name, c := range map[string]struct {
+		committed at
+		epochEnd  *at
+		want      at
+	}{
+		"within its epoch":              {at{Epoch: 2, Offset: 40}, &at{Epoch: 2, Offset: 50}, at{Epoch: 2, Offset: 40}},
+		"at the end of its epoch":       {at{Epoch: 2, Offset: 50}, &at{Epoch: 2, Offset: 50}, at{Epoch: 2, Offset: 50}},
+		"at the log end":                {at{Epoch: noEpoch, Offset: 110}, nil, at{Epoch: noEpoch, Offset: 110}},
+		"truncated and written again":   {at{Epoch: 3, Offset: 100}, &at{Epoch: 2, Offset: 50}, at{Epoch: 2, Offset: 50}},
+		"truncated and still shorter":   {at{Epoch: 2, Offset: 200}, &at{Epoch: 2, Offset: 50}, at{Epoch: 2, Offset: 50}},
+		"truncated below the log start": {at{Epoch: 2, Offset: 100}, &at{Epoch: 2, Offset: 5}, logStart},
+		"unknown epoch":                 {at{Epoch: 9, Offset: 100}, &at{Epoch: noEpoch, Offset: -1}, logStart},
+		"below the log start":           {at{Epoch: 2, Offset: 9}, &at{Epoch: 2, Offset: 50}, logStart},
+		"past the log end":              {at{Epoch: noEpoch, Offset: 111}, nil, logStart},
+	} {
+		got, reason := resumeAt(c.committed, c.epochEnd, log)
+		if got != c.want || (reason != "") != (c.want != c.committed) {
+			t.Errorf("%s: resumes at %v (%q), want %v", name, got, reason, c.want)
+		}
 	}
 }

@@ -19,8 +19,9 @@ type Env struct {
 	Prompt io.Writer
 	// Which of them is a terminal: a person is there to type, or to look at a line that changes.
 	InTerminal, OutTerminal, ErrTerminal bool
-	InBytes                              int64 // how much there is to read, when In is a file; else 0
-	OutFile                              bool  // nobody sees what goes into Out, and no other command speaks of it
+	InBytes                              int64     // how much there is to read, when In is a file; else 0
+	OutFile                              bool      // nobody sees what goes into Out, and no other command speaks of it
+	OutPipe                              PipeState // nil unless Out is a pipe
 	Now                                  func() time.Time
 	Random                               func() float64 // from 0 on, below 1; called by several goroutines
 }

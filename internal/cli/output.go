@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// outputBytes is the size of the buffer before stdout.
+	outputBytes = 64 << 10
+	// pipeWriteBytes replaces outputBytes for a watched pipe. A blocked write counts as unread, so
+	// small writes keep the commits close to a slow reader.
+	pipeWriteBytes = 4 << 10
+
+	// Readers such as head read everything in the pipe, use a few lines and exit. To keep them from
+	// taking records that they never use, the first pacedRecords go into a watched pipe one at a
+	// time. Pacing delays rebalances, so it ends after pacingMax.
+	pacedRecords = 100
+	pacingMax    = 3 * time.Second
+
+	// No event reports an empty pipe, so it is polled at intervals within these limits.
+	pipePollMin = 50 * time.Microsecond
+	pipePollMax = 20 * time.Millisecond
+)
+
+// PipeState returns how many bytes are unread in a pipe, and whether its reader has closed it. If
+// the number is unknown, unread is math.MaxInt64. It must be safe for concurrent use.
+type PipeState func() (unread int64, closed bool)
+
+// output buffers records for stdout and tracks how much of it the reader has taken. print and flush
+// belong to one goroutine; taken and drain are safe for concurrent use.
+type output struct {
+	buffer *bufio.Writer
+	pipe   PipeState // nil: whatever is written counts as taken
+	now    func() time.Time
+
+	records, bytes int64 // passed to print
+	paced          time.Duration
+	written        countingWriter
+
+	mu       sync.Mutex
+	takenMax int64 // the highest result of taken, for a pipe that can no longer tell
+}
+
+func newOutput(w io.Writer, pipe PipeState, now func() time.Time) *output {
+	o := &output{pipe: pipe, now: now, written: countingWriter{w: w}}
+	size := outputBytes
+	if pipe != nil {
+		size = pipeWriteBytes
+	}
+	o.buffer = bufio.NewWriterSize(&o.written, size)
+	return o
+}
+
+// print writes the text of one record. ctx ends the wait for the reader, but not a blocked write.
+func (o *output) print(ctx context.Context, text []byte) error {
+	if o.pipe != nil && o.records <= pacedRecords && o.paced < pacingMax {
+		if err := o.flush(); err != nil {
+			return err
+		}
+		start := o.now()
+		ctx, cancel := context.WithTimeout(ctx, pacingMax-o.paced)
+		defer cancel()
+		o.drain(ctx)
+		o.paced += o.now().Sub(start)
+	}
+	o.records++
+	o.bytes += int64(len(text))
+	_, err := o.buffer.Write(text)
+	return printError(err)
+}
+
+func (o *output) flush() error { return printError(o.buffer.Flush()) }
+
+// taken returns a lower limit for the bytes that the reader has taken, and whether it is gone.
+func (o *output) taken() (bytes int64, closed bool) {
+	// Loading the count first means that a concurrent write can only lower the result.
+	written := o.written.bytes.Load()
+	if o.pipe == nil {
+		return written, false
+	}
+	unread, closed := o.pipe()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.takenMax = max(o.takenMax, written-unread)
+	return o.takenMax, closed
+}
+
+// drain waits until the reader has taken all that is written or is gone, or until ctx ends.
+func (o *output) drain(ctx context.Context) {
+	written := o.written.bytes.Load()
+	for wait := pipePollMin; ; wait = min(2*wait, pipePollMax) {
+		if taken, closed := o.taken(); taken >= written || closed {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+	}
+}
+
+// countingWriter counts the bytes that w has accepted, including those of a partial write.
+type countingWriter struct {
+	w     io.Writer
+	bytes atomic.Int64
+}
+
+// Write implements io.Writer.
+func (c *countingWriter) Write(p []byte) (int, error) {
+	n, err := c.w.Write(p)
+	c.bytes.Add(int64(n))
+	return n, err
+}
+
+func printError(err error) error {
+	if err != nil {
+		return fmt.Errorf("print records: %w", err)
+	}
+	return nil
+}

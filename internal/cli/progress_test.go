@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"pgregory.net/rapid"
+)
+
+// In any order of printing, flushing, reading and revoking, the offsets that are ready to commit are
+// exactly those behind the records that the reader has taken in full.
+func TestProgressFollowsTheReader(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var pipe bytes.Buffer
+		out := newOutput(&pipe, func() (int64, bool) { return int64(pipe.Len()), false }, time.Now)
+		out.paced = pacingMax
+		p := newProgress(out)
+		var printed []checkpoint
+		var read int64
+		want := make(map[int32]kgo.EpochOffset)
+		partitions, offset := rapid.Int32Range(0, 2), int64(0)
+		t.Repeat(map[string]func(*rapid.T){
+			"print": func(t *rapid.T) {
+				_ = out.print(t.Context(), make([]byte, rapid.IntRange(0, 2*pipeWriteBytes).Draw(t, "size")))
+				offset++
+				c := checkpoint{out.bytes, partitions.Draw(t, "partition"), kgo.EpochOffset{Offset: offset}}
+				p.add(c.partition, c.offset)
+				printed = append(printed, c)
+			},
+			"flush": func(*rapid.T) { _ = out.flush() },
+			"read":  func(t *rapid.T) { read += int64(len(pipe.Next(rapid.IntRange(0, pipe.Len()).Draw(t, "bytes")))) },
+			"revoke": func(t *rapid.T) {
+				partition := partitions.Draw(t, "partition")
+				p.drop([]int32{partition})
+				delete(want, partition)
+				printed = slices.DeleteFunc(printed, func(c checkpoint) bool { return c.partition == partition })
+			},
+			"": func(t *rapid.T) {
+				for ; len(printed) > 0 && printed[0].bytes <= read; printed = printed[1:] {
+					want[printed[0].partition] = printed[0].offset
+				}
+				if got := p.uncommitted(); !maps.Equal(got, want) || p.unread() != (len(printed) > 0) {
+					t.Fatalf("after %d bytes: ready %v, unread = %v; want %v, pending %v", read, got, p.unread(), want, printed)
+				}
+			},
+		})
+	})
+}
+
+// A reader that takes nothing delays printing, and so a rebalance, by pacingMax only.
+func TestPacingEndsForAStalledReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var pipe bytes.Buffer
+		out := newOutput(&pipe, func() (int64, bool) { return int64(pipe.Len()), false }, time.Now)
+		start := time.Now()
+		for range pacedRecords {
+			if err := out.print(t.Context(), []byte("record\n")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(start); took != pacingMax {
+			t.Errorf("printing took %v, want %v", took, pacingMax)
+		}
+	})
+}
