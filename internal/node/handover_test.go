@@ -27,15 +27,30 @@ func leading(n *Node, topic *meta.Topic) int {
 	return count
 }
 
+// awaitInSync waits until so many Raft groups have a leader that counts all nodes as in sync. The
+// table of leaders cannot tell: it lists all replicas while the leader is unknown.
+func (c *crew) awaitInSync(groups int) {
+	c.t.Helper()
+	becomes(c.t, "all replicas in sync", func() bool {
+		inSync := 0
+		for _, n := range c.nodes {
+			for _, r := range n.members.all() {
+				if l := r.Leadership(); l.Ready && len(l.InSync) == len(c.nodes) {
+					inSync++
+				}
+			}
+		}
+		return inSync == groups
+	})
+}
+
 // A node that is to stop hands over what it leads, raft0 too, and nobody waits for an election.
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := form(t, 3)
 		topic := c.create(1, newTopic("many", 9, 3))
-		for i := range topic.Partitions {
-			c.leader(topic, int32(i))
-		}
 		for i, n := range c.nodes {
+			c.awaitInSync(len(topic.Partitions) + 1)
 			n.Drain(t.Context())
 			if led := leading(n, topic); led > 0 {
 				t.Errorf("node %d leads %d partitions when it has drained", i+1, led)
@@ -54,15 +69,8 @@ func TestDrain(t *testing.T) {
 			if err := c.start(i); err != nil {
 				t.Fatal(err)
 			}
-			becomes(t, "all in sync again", func() bool {
-				for p := range topic.Partitions {
-					if len(c.nodes[i].Leadership(topic, int32(p)).InSync) != 3 {
-						return false
-					}
-				}
-				return true
-			})
 		}
+		c.awaitInSync(len(topic.Partitions) + 1)
 		c.stopAll()
 	})
 }
