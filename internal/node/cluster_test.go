@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,10 +34,13 @@ type wires struct {
 	listeners map[string]*socket
 	open      map[net.Conn][2]string // both ends, with the addresses of who dialed and who was dialed
 	cutOff    map[string]bool
+	// held are the directions of links, as sender and receiver, in which no byte arrives.
+	held map[[2]string]bool
 }
 
 func newWires() *wires {
-	w := &wires{listeners: map[string]*socket{}, open: map[net.Conn][2]string{}, cutOff: map[string]bool{}, frozen: map[string]bool{}}
+	w := &wires{listeners: map[string]*socket{}, open: map[net.Conn][2]string{}, cutOff: map[string]bool{}, frozen: map[string]bool{},
+		held: map[[2]string]bool{}}
 	w.thawed.L = &w.mu
 	return w
 }
@@ -44,9 +48,9 @@ func newWires() *wires {
 // end is a node's end of a connection.
 type end struct {
 	net.Conn
-	wires  *wires
-	node   string
-	closed bool // of wires.mu
+	wires       *wires
+	node, other string
+	closed      bool // of wires.mu
 }
 
 func (e *end) pass() {
@@ -65,6 +69,11 @@ func (e *end) Read(b []byte) (int, error) {
 
 func (e *end) Write(b []byte) (int, error) {
 	e.pass()
+	e.wires.mu.Lock()
+	for e.wires.held[[2]string{e.node, e.other}] && !e.closed {
+		e.wires.thawed.Wait()
+	}
+	e.wires.mu.Unlock()
 	return e.Conn.Write(b)
 }
 
@@ -87,6 +96,19 @@ func (w *wires) freeze(nodes ...string) (thaw func()) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		clear(w.frozen)
+		w.thawed.Broadcast()
+	}
+}
+
+// hold keeps back what one node sends to another, until the function that it returns is called.
+func (w *wires) hold(from, to string) (release func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.held[[2]string{from, to}] = true
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.held, [2]string{from, to})
 		w.thawed.Broadcast()
 	}
 }
@@ -144,8 +166,8 @@ func (w *wires) dialer(from string) func(context.Context, string) (net.Conn, err
 		w.open[near], w.open[far] = [2]string{from, to}, [2]string{from, to}
 		w.mu.Unlock()
 		select {
-		case s.calls <- &end{Conn: far, wires: w, node: to}:
-			return &end{Conn: near, wires: w, node: from}, nil
+		case s.calls <- &end{Conn: far, wires: w, node: to, other: from}:
+			return &end{Conn: near, wires: w, node: from, other: to}, nil
 		case <-s.closed:
 		case <-ctx.Done():
 		}
@@ -183,8 +205,14 @@ type crew struct {
 	nodes    []*Node // nil: it does not run; changed with mu held
 	boots    []byte  // of the machines
 	change   func(*Config)
+	clocks   [7]skewedClock
 	logs     []strings.Builder // of the nodes, if they are wanted
 }
+
+// skewedClock is a wall clock that a test can step.
+type skewedClock struct{ ahead atomic.Int64 }
+
+func (c *skewedClock) Now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 
 // form makes a cluster, and closes what of it runs at the end of the test.
 func form(t *testing.T, count int) *crew {
@@ -225,7 +253,7 @@ func (c *crew) start(i int) error {
 		c.change(&cfg)
 	}
 	e := env(c.t, c.fs[i], c.boots[i])
-	e.Dial = c.wires.dialer(address)
+	e.Dial, e.Clock = c.wires.dialer(address), &c.clocks[i]
 	if c.logs != nil {
 		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil)) // which writes one line at a time
 	}

@@ -27,8 +27,12 @@ type Drift struct {
 // expirySettings returns the settings by which a node deletes data, as setting.Values.With reads them.
 func expirySettings(v *setting.Values) map[string]string {
 	format := func(n int64) string { return strconv.FormatInt(max(n, -1), 10) }
+	retention := v.Retention.Milliseconds()
+	if v.Retention < 0 {
+		retention = -1
+	}
 	return map[string]string{
-		"log.retention.ms":          format(v.Retention.Milliseconds()),
+		"log.retention.ms":          format(retention),
 		"log.retention.bytes":       format(v.RetentionBytes),
 		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
 		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestFinderMakesSureOnce(t *testing.T) {
@@ -40,5 +42,62 @@ func TestFinderUnsure(t *testing.T) {
 	k := produceCheck{topics: find}
 	if c, _ := k.missing(codeUnknownTopicOrPartition, nil); c != codeNotLeaderOrFollower {
 		t.Errorf("produce: code %d", c)
+	}
+}
+
+// Requests that act on a topic by name return a retriable error while the node cannot confirm its
+// metadata: the topic in its view may have been deleted and created again.
+func TestRequestsConfirmMetadata(t *testing.T) {
+	requests := map[string]struct {
+		unconfirmed code
+		send        func(*client) int16
+	}{
+		"OffsetCommit": {codeNotCoordinator, func(c *client) int16 { return commitAs(c, 8, "g", 5, 0)[0] }},
+		"OffsetFetch": {codeNotCoordinator, func(c *client) int16 {
+			req := &kmsg.OffsetFetchRequest{Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}}
+			return ask[*kmsg.OffsetFetchResponse](c, req).ErrorCode
+		}},
+		"DeleteTopics": {codeRequestTimedOut, func(c *client) int16 {
+			return ask[*kmsg.DeleteTopicsResponse](c, &kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}}).Topics[0].ErrorCode
+		}},
+		"DeleteRecords": {codeRequestTimedOut, func(c *client) int16 {
+			req := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1)}}}
+			return ask[*kmsg.DeleteRecordsResponse](c, req).Topics[0].Partitions[0].ErrorCode
+		}},
+		"CreatePartitions": {codeRequestTimedOut, func(c *client) int16 {
+			req := &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 9}}}
+			return ask[*kmsg.CreatePartitionsResponse](c, req).Topics[0].ErrorCode
+		}},
+		"AlterConfigs": {codeRequestTimedOut, func(c *client) int16 {
+			req := &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}}
+			return ask[*kmsg.AlterConfigsResponse](c, req).Resources[0].ErrorCode
+		}},
+		"IncrementalAlterConfigs": {codeRequestTimedOut, func(c *client) int16 {
+			req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}}
+			return ask[*kmsg.IncrementalAlterConfigsResponse](c, req).Resources[0].ErrorCode
+		}},
+		"DescribeConfigs": {codeRequestTimedOut, func(c *client) int16 {
+			req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}}
+			return ask[*kmsg.DescribeConfigsResponse](c, req).Resources[0].ErrorCode
+		}},
+	}
+	for name, request := range requests {
+		t.Run(name, func(t *testing.T) {
+			grouped(t, func(t *testing.T, h *harness, c *client) {
+				setRefresh := func(refresh func() error) {
+					h.node.mu.Lock()
+					defer h.node.mu.Unlock()
+					h.node.refresh = refresh
+				}
+				setRefresh(func() error { return errors.New("no majority") })
+				if got := code(request.send(c)); got != request.unconfirmed {
+					t.Errorf("unconfirmed: code %d, want %d", got, request.unconfirmed)
+				}
+				setRefresh(nil)
+				if got := code(request.send(c)); got != codeNone {
+					t.Errorf("confirmed: code %d", got)
+				}
+			})
+		})
 	}
 }
