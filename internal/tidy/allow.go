@@ -22,6 +22,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/raftlog/flusher.go", "a shell: the pool of goroutines that wait for the disk"},
 	{"concurrency", "internal/raftlog/writer.go", "a shell: what a loop hands over and its flusher takes"},
 	{"concurrency", "internal/raftlog/marker.go", "a shell: one goroutine that writes the marks of all groups"},
+	{"concurrency", "internal/raftlog/delete.go", "the directories of a batch of groups are removed in parallel"},
 	{"concurrency", "internal/raftlog/bases.go", "base snapshots are written and removed in the background, beside the loop that reads which there are"},
 	{"sources", "internal/raftlog/marker.go:marker.run", "marks are written late on purpose; nothing is decided by this timer"},
 
