@@ -143,8 +143,13 @@ func (c *Cluster) Start(i int) error { return c.StartThrough(i, c.configs[i].Thr
 
 // StartThrough is Start with another command to run the node through, for this run only; see Config.
 func (c *Cluster) StartThrough(i int, through []string) error {
+	return c.StartWith(i, func(cfg *Config) { cfg.Through = through })
+}
+
+// StartWith is Start with a changed configuration, for this run only.
+func (c *Cluster) StartWith(i int, change func(*Config)) error {
 	cfg := c.configs[i]
-	cfg.Through = through
+	change(&cfg)
 	b, err := Start(cfg)
 	if err != nil {
 		return fmt.Errorf("node %d: %w", i+1, err)

@@ -1,0 +1,82 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/testbroker"
+)
+
+// topicOn creates a topic whose only replica is on a node, through that node.
+func topicOn(t *testing.T, c *testbroker.Cluster, node int, name string) rawkafka.Topic {
+	t.Helper()
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Version, req.TimeoutMillis = 7, int32(patience.Milliseconds())
+	req.Topics = []kmsg.CreateTopicsRequestTopic{{
+		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
+		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{int32(node) + 1}}},
+	}}
+	response, err := rawkafka.Roundtrip[*kmsg.CreateTopicsResponse](dialNode(t, c, node), req)
+	if err != nil || response.Topics[0].ErrorCode != 0 {
+		t.Fatalf("create %s on node %d: %+v, %v", name, node+1, response, err)
+	}
+	return rawkafka.Topic{Name: name, ID: response.Topics[0].TopicID}
+}
+
+func awaitReadiness(t *testing.T, b *testbroker.Broker, want int) {
+	t.Helper()
+	eventually(t, func() (bool, string) {
+		status, err := b.Probe(t.Context(), "/readyz")
+		return status == want, fmt.Sprintf("/readyz: %d, %v; want %d", status, err, want)
+	})
+}
+
+// Two nodes without a link between them both follow the metadata, whichever node leads it. A node
+// without any link stops accepting writes before the deletion of its topic is acknowledged.
+func TestMetadataAcrossBrokenLinks(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3)
+	write := func(node int, topic rawkafka.Topic) int16 {
+		conn := dialNode(t, c, node)
+		return produce(t, conn, topic, rawkafka.Idempotent(newProducerID(t, conn), 0, 0, []byte("payment")).Bytes()).Code
+	}
+	for _, link := range [][2]int{{0, 1}, {0, 2}} { // at least one of them is the metadata leader's
+		old := topicOn(t, c, link[1], freshName())
+		c.Links.Set(link[0], link[1], testbroker.Condition{Cut: true})
+		c.Links.Set(link[1], link[0], testbroker.Condition{Cut: true})
+		if err := dialNode(t, c, link[0]).DeleteTopic(old.Name); err != nil {
+			t.Fatal(err)
+		}
+		if code := write(link[1], old); code == 0 {
+			t.Errorf("link %v: a write to the deleted topic was acknowledged", link)
+		}
+		for _, node := range link {
+			if code := write(node, topicOn(t, c, node, freshName())); code != 0 {
+				t.Errorf("link %v: write to a new topic on node %d: code %d", link, node+1, code)
+			}
+			awaitReadiness(t, c.Node(node), http.StatusOK)
+		}
+		c.Links.Heal(link[0])
+	}
+
+	old := topicOn(t, c, 0, freshName())
+	c.Links.Isolate(0)
+	eventually(t, func() (bool, string) {
+		err := dialNode(t, c, 1).DeleteTopic(old.Name) // the metadata leader may have to change first
+		return err == nil, fmt.Sprint(err)
+	})
+	if code := write(0, old); code != codeNotLeader {
+		t.Errorf("write on the isolated node: code %d, want %d", code, codeNotLeader)
+	}
+	awaitReadiness(t, c.Node(0), http.StatusServiceUnavailable)
+	if described := client(t, c.Node(0), nil, "topic", "describe", old.Name); !strings.Contains(described.stdout, old.Name) {
+		t.Errorf("topic describe shows nothing without a majority: %+v", described)
+	}
+	c.Links.Heal(0)
+	awaitReadiness(t, c.Node(0), http.StatusOK)
+}

@@ -1,0 +1,86 @@
+//go:build soak
+
+package e2e
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/testbroker"
+)
+
+// firstRelease is the commit of the first release. The test needs a clone that has it.
+const firstRelease = "c1ec665"
+
+func buildFirstRelease(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	build := exec.CommandContext(t.Context(), "bash", "-c",
+		`set -eo pipefail; git -C ../.. archive "$1" | tar -x -C "$2"; cd "$2"; go build -o oncemq ./cmd/oncemq`, "build", firstRelease, dir)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", firstRelease, err, out)
+	}
+	return filepath.Join(dir, "oncemq")
+}
+
+// The nodes are rolled back to the first release one by one, and upgraded again. In every mix, each
+// node serves admin requests, producers and consumer groups, retention works, and nothing is lost.
+func TestRollbackAndUpgrade(t *testing.T) {
+	released := buildFirstRelease(t)
+	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
+	kept := replicatedTopic(t, c, nil)
+	for step, binary := range []string{released, released, released, oncemq(t), oncemq(t), oncemq(t)} {
+		node := step % 3
+		terminate(t, c.Node(node))
+		if err := c.StartWith(node, func(cfg *testbroker.Config) { cfg.Binary = binary }); err != nil {
+			t.Fatal(err)
+		}
+		awaitWhole(t, c, kept)
+		for node := range c.Nodes() {
+			record := fmt.Sprintf("step %d node %d\n", step, node+1)
+			mustRun(t, c.Node(node), record, "produce", kept.Name)
+			if got := mustRun(t, c.Node(node), "", "consume", kept.Name, "--group", "billing", "-e"); got != record {
+				t.Fatalf("the group read %q, want %q", got, record)
+			}
+			expireAndDelete(t, c, node)
+		}
+	}
+	if got := strings.Count(mustRun(t, c.Node(0), "", "consume", kept.Name, "-e"), "\n"); got != 18 {
+		t.Errorf("%d records, want 18", got)
+	}
+}
+
+// expireAndDelete takes a topic with a partition led by each node through its life, by way of one node.
+func expireAndDelete(t *testing.T, c *testbroker.Cluster, node int) {
+	t.Helper()
+	b := c.Node(node)
+	topic, err := dial(t, b).CreateReplicatedTopic("brief", 3, 3, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for partition := range 3 {
+		mustRun(t, b, "record\n", "produce", topic.Name, "-p", fmt.Sprint(partition))
+	}
+	mustRun(t, b, "", "topic", "alter", topic.Name, "--config", "retention.ms=1")
+	for partition := range int32(3) {
+		eventually(t, func() (bool, string) {
+			for _, address := range c.Addrs() {
+				conn, err := rawkafka.Dial(address, rawkafka.Options{Timeout: time.Second})
+				if err != nil {
+					continue
+				}
+				start, _, err := conn.Offsets(topic, partition)
+				if conn.Close(); err == nil && start == 1 {
+					return true, ""
+				}
+			}
+			return false, fmt.Sprintf("retention has not deleted the record of partition %d", partition)
+		})
+	}
+	mustRun(t, b, "", "topic", "delete", topic.Name, "--yes")
+}
