@@ -31,8 +31,8 @@ type Coordinator struct {
 	node   Node
 	random io.Reader
 	log    *slog.Logger
-	now    func() time.Time
-	began  time.Time
+	now    func() time.Time // this node's wall clock
+	began  time.Time        // origin of the monotonic clock
 
 	running context.Context
 	stop    context.CancelFunc
@@ -52,12 +52,12 @@ type place struct {
 }
 
 // New makes a coordinator, which coordinates nothing before Start. random must be cryptographically secure and never fail;
-// now is the clock.
+// now is this node's wall clock, which may step. Timeouts use the runtime's monotonic clock.
 func New(config Config, node Node, random io.Reader, log *slog.Logger, now func() time.Time) *Coordinator {
 	if config.RewriteBytesMin == 0 {
 		config.RewriteBytesMin = 1 << 20
 	}
-	c := &Coordinator{config: config, node: node, random: random, log: log, now: now, began: now(), shards: make(map[place]*shard)}
+	c := &Coordinator{config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[place]*shard)}
 	c.running, c.stop = context.WithCancel(context.Background())
 	return c
 }
@@ -141,13 +141,13 @@ const (
 // lead serves the groups of a partition for as long as it leads in the term of s.
 func (c *Coordinator) lead(s *shard) {
 	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
-		loaded := c.now()
+		loaded := monotonicNow()
 		err := s.run()
 		if c.running.Err() != nil || !s.leads() {
 			c.replace(s, nil)
 			return
 		}
-		if c.now().Sub(loaded) > time.Minute {
+		if monotonicNow().Sub(loaded) > time.Minute {
 			pause = pauseMin
 		}
 		c.log.Warn("the state of consumer groups is read from the log anew", "topic", meta.OffsetsTopic, "partition", s.place.index, "reason", err)
@@ -191,9 +191,17 @@ func PartitionOf(groupID string, partitions int) int32 {
 	return max(hash, -hash, 0) % int32(partitions) // the smallest number has no positive one, and counts as 0
 }
 
-// time is what groups go by: it begins with the machine's clock, and does not jump with it.
+// time returns the monotonic time for sessions and other timeouts. It starts at 1.
 func (c *Coordinator) time() group.Time {
-	return group.Time(c.began.UnixMilli() + c.now().Sub(c.began).Milliseconds())
+	return group.Time(1 + monotonicNow().Sub(c.began).Milliseconds())
+}
+
+// monotonicNow reads the clock of the package's timers. Only differences of its readings are used.
+func monotonicNow() time.Time { return time.Now() }
+
+// timestamp returns the wall clock time that is stored with commits and groups.
+func (c *Coordinator) timestamp() group.Timestamp {
+	return group.Timestamp(c.node.ClusterTime().UnixMilli())
 }
 
 // newID makes the random part of a member id.

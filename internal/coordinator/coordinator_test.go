@@ -367,13 +367,13 @@ func TestOffsetsExpire(t *testing.T) {
 		if err := c.nodes[0].commitOffset("g", 7); err != nil {
 			t.Fatal(err)
 		}
-		pass(6 * 24 * time.Hour)
+		pass(retention - time.Hour)
 		c.elect(c.nodes[1], 0)
-		pass(23 * time.Hour)
+		pass(59 * time.Minute)
 		if at, err := c.nodes[1].committed("g"); at != 7 || err != nil {
 			t.Errorf("committed is %d, %v, want 7", at, err)
 		}
-		pass(2 * time.Hour)
+		pass(11 * time.Minute)
 		if at, err := c.nodes[1].committed("g"); at != -1 || err != nil {
 			t.Errorf("committed is %d, %v, want none", at, err)
 		}

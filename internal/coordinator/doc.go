@@ -17,6 +17,9 @@
 //     before that leaves both, which are replayed to the same state.
 //  5. What waits is bounded: a request in a full queue makes its connection wait, and while wayMax batches are on their way none is
 //     taken from the queue. Members that wait for others are bounded by the connections, one for each.
+//  6. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a cutoff that a majority of
+//     the nodes has just confirmed (expiry.go).
+//  7. A commit for a deleted topic never replaces an offset of a newer topic with the same name (commit.go).
 //
 // The path of a request: the connection's goroutine (requests.go) → queue of the shard → group.Groups → records → one batch for
 // all that came together → replica.Partition → committed → answer → the connection's goroutine.

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -51,6 +52,8 @@ type placed struct {
 type fakeNode struct {
 	*cluster
 	groups   *Coordinator
+	skew     time.Duration // of its wall clock
+	stale    *meta.View    // if set, the node is cut off from the metadata and from its peers' clocks
 	believes replica.Status
 	pending  []*replica.Submission // accepted, not committed
 	watchers map[replica.Watcher]struct{}
@@ -58,9 +61,12 @@ type fakeNode struct {
 	learned  chan struct{} // closed when the replica learns that it leads no more
 }
 
+// retention is offsets.retention.minutes of the majority.
+const retention = 3 * time.Hour
+
 var groupSettings = group.Settings{
 	SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 100, OffsetMetadataMax: 4096,
-	OffsetsRetention: 7 * 24 * 3600_000, OffsetsInterval: 600_000,
+	OffsetsRetention: group.Millis(retention.Milliseconds()), OffsetsInterval: 600_000,
 }
 
 // within runs a test on n nodes in a bubble.
@@ -77,14 +83,18 @@ func within(t *testing.T, n int, config Config, test func(t *testing.T, c *clust
 		}
 		for range n {
 			node := &fakeNode{cluster: c, watchers: make(map[replica.Watcher]struct{}), changed: make(chan struct{})}
-			node.groups = New(config, node, &c.rng, slog.New(c.lines), time.Now)
-			node.groups.Start()
+			node.groups = New(config, node, &c.rng, slog.New(c.lines), node.now)
 			c.nodes = append(c.nodes, node)
 		}
-		test(t, c)
 		for _, node := range c.nodes {
-			node.groups.Close()
+			node.groups.Start()
 		}
+		defer func() {
+			for _, node := range c.nodes {
+				node.groups.Close()
+			}
+		}()
+		test(t, c)
 	})
 }
 
@@ -223,10 +233,47 @@ func (c *cluster) commit() {
 func (n *fakeNode) Topics() *meta.View {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.View()
+	return cmp.Or(n.stale, n.state.View())
 }
 
-func (n *fakeNode) Refresh(context.Context) error { return nil }
+func (n *fakeNode) Refresh(context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.stale != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// now is the node's wall clock, without a monotonic reading.
+func (n *fakeNode) now() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return time.Now().Round(0).Add(n.skew)
+}
+
+func (n *fakeNode) ClusterTime() time.Time {
+	var clocks []time.Time
+	for _, node := range n.nodes {
+		clocks = append(clocks, node.now())
+	}
+	slices.SortFunc(clocks, time.Time.Compare)
+	return clocks[len(clocks)/2]
+}
+
+func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
+	cutoff := n.ClusterTime().Add(-retention)
+	return cutoff, n.Refresh(ctx)
+}
+
+// restart replaces the node's coordinator and elects the node.
+func (n *fakeNode) restart() {
+	n.groups.Close()
+	n.groups = New(n.groups.config, n, &n.rng, slog.New(n.lines), n.now)
+	n.groups.Start()
+	n.elect(n, 0)
+	synctest.Wait()
+}
 
 func (n *fakeNode) Partition(topic [16]byte, _ int32) (Partition, bool) {
 	return n, topic == meta.ID{9}
@@ -334,8 +381,13 @@ func (n *fakeNode) Unwatch(w replica.Watcher) {
 
 // commitOffset commits an offset as somebody who is no member.
 func (n *fakeNode) commitOffset(groupID string, offset int64) error {
+	return n.commitToTopic(groupID, meta.ID{8}, offset)
+}
+
+// commitToTopic is commitOffset for the topic "t" with a given id.
+func (n *fakeNode) commitToTopic(groupID string, id meta.ID, offset int64) error {
 	rows, err := n.groups.Commit(Caller{}, group.Membership{Group: groupID, Generation: -1}, []group.Commit{{
-		Partition: group.Partition{Topic: "t"}, Offset: group.Offset{TopicID: meta.ID{8}, Offset: offset, LeaderEpoch: -1},
+		Partition: group.Partition{Topic: "t"}, Offset: group.Offset{TopicID: id, Offset: offset, LeaderEpoch: -1},
 	}})
 	if err == nil {
 		err = rows[0]

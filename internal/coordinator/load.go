@@ -54,6 +54,7 @@ func (s *shard) load() error {
 	now := s.c.time()
 	s.groups.Begin(now)
 	s.sweeping.due = now
+	s.scheduleExpiry()
 	return nil
 }
 

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/meta"
@@ -28,6 +29,12 @@ type Node interface {
 	Partition(topic [16]byte, index int32) (Partition, bool)
 	// Changed returns a channel that is closed when a partition here has become ready to lead, among other things.
 	Changed() <-chan struct{}
+	// ClusterTime returns the wall clock, corrected to the median of the nodes' clocks. It does not
+	// block.
+	ClusterTime() time.Time
+	// OffsetExpiryCutoff returns the time before which a majority of the nodes considers committed
+	// offsets expired. It may block. After an error nothing may be expired.
+	OffsetExpiryCutoff(ctx context.Context) (time.Time, error)
 }
 
 // Partition is a replica of a partition of __consumer_offsets; see replica.Partition.

@@ -110,11 +110,6 @@ func (c *Coordinator) Leave(caller Caller, groupID string, leaving []group.Leavi
 	return a.rows, cmp.Or(err, a.err)
 }
 
-// Commit handles OffsetCommit; there is an error, or nil, for each of the offsets, unless err is set.
-func (c *Coordinator) Commit(caller Caller, m group.Membership, offsets []group.Commit) (partitions []error, err error) {
-	return ask(c, caller, m.Group, anyRefused, func(g *group.Groups, now group.Time, answer func([]error)) { g.Commit(now, m, offsets, answer) })
-}
-
 // Committed handles OffsetFetch: one row for each partition, without an Offset where none is committed; a nil partitions asks for
 // all there are.
 func (c *Coordinator) Committed(caller Caller, groupID string, partitions []group.Partition) ([]group.Committed, error) {

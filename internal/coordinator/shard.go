@@ -22,8 +22,8 @@ const (
 	batchBytes = 512 << 10
 	// wayBytes is how many bytes of them are with the partition, unless there is one alone. The partition takes more without waiting.
 	wayBytes = 16 << 20
-	// idleMax is how long the timer is set at most, in milliseconds.
-	idleMax = 3600_000
+	// clockCheckInterval is the time between checks for a wall clock step, in milliseconds.
+	clockCheckInterval = 10_000
 )
 
 // shard is the state of the groups of one partition of __consumer_offsets, in the one term in which its log was read. It is made,
@@ -55,6 +55,8 @@ type shard struct {
 	confirmed     chan error
 	rewriting     rewriting
 	sweeping      sweeping
+	expiring      expiring
+	clockCheck    group.Time // when the next check for a wall clock step is due
 }
 
 // question is a request as its connection hands it over.
@@ -85,9 +87,10 @@ func (c *Coordinator) newShard(at place, p Partition, term batch.Term) *shard {
 	return &shard{
 		c: c, place: at, partition: p, term: term,
 		queue: make(chan question, queueMax), ended: make(chan struct{}),
-		groups: group.New(c.config.Groups, c.newID),
+		groups: group.New(c.config.Groups, c.newID, c.timestamp),
 		landed: make(chan landed, wayMax), confirmed: make(chan error, 1),
-		rewriting: rewriting{trimmed: make(chan struct{}, 1)}, sweeping: sweeping{found: make(chan []topic, 1)},
+		rewriting: rewriting{trimmed: make(chan struct{}, 1)}, sweeping: sweeping{found: make(chan sweepResult, 1)},
+		expiring: expiring{found: make(chan cutoffResult, 1)},
 	}
 }
 
@@ -144,8 +147,10 @@ func (s *shard) serve() error {
 			s.conclude(err)
 		case <-s.rewriting.trimmed:
 			s.rewriting.end()
-		case gone := <-s.sweeping.found:
-			s.forget(gone)
+		case result := <-s.sweeping.found:
+			s.forget(result)
+		case result := <-s.expiring.found:
+			s.expire(result)
 		case <-wake: // the leadership may be lost
 			s.partition.Watch(wake)
 		case <-s.ctx.Done():
@@ -182,7 +187,7 @@ func (s *shard) takeWaiting() {
 // arm sets the timer to when something is due next, or to a time before.
 func (s *shard) arm(timer *time.Timer) {
 	now := s.c.time()
-	due := min(s.sweeping.due, now+idleMax)
+	due := min(s.sweeping.due, s.expiring.due, s.clockCheck)
 	if at := s.groups.Deadline(); at != 0 {
 		due = min(due, at)
 	}
@@ -196,7 +201,14 @@ func (s *shard) advance() {
 		s.groups.Advance(now)
 	}
 	if s.sweeping.due <= now {
-		s.sweep(now)
+		s.sweep()
+	}
+	if s.expiring.due <= now {
+		s.askCutoff()
+	}
+	if s.clockCheck <= now {
+		s.groups.CorrectTimestamps(now)
+		s.clockCheck = now + clockCheckInterval
 	}
 }
 
@@ -220,7 +232,8 @@ func (s *shard) settle() error {
 	return s.submit()
 }
 
-// enqueue makes batches of records.
+// enqueue makes batches of records. Batch timestamps come from this node's own clock, because the
+// partition validates them against it; expiry does not use them.
 func (s *shard) enqueue(records []group.Record, rewrite bool) {
 	for len(records) > 0 {
 		b, header, n := encode(records, s.c.now().UnixMilli())

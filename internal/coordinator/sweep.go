@@ -10,8 +10,19 @@ import (
 // its topic's id. One look runs at a time.
 type sweeping struct {
 	due   group.Time
-	found chan []topic // that are gone
+	found chan sweepResult
+	// refreshed is set once the metadata was refreshed after the load. From then on Node.Topics
+	// includes the creation of every topic that a stored offset names.
+	refreshed bool
 }
+
+type sweepResult struct {
+	gone []topic
+	err  error // of the metadata refresh
+}
+
+// refreshRetry is the time until a shard repeats its first sweep after a failure, in milliseconds.
+const refreshRetry = 1000
 
 // topic is one as offsets name it.
 type topic struct {
@@ -21,12 +32,13 @@ type topic struct {
 
 // sweep looks for offsets of topics that do not exist. The topics are compared when this node has learned of all there are: one
 // that it does not know yet is not gone.
-func (s *shard) sweep(now group.Time) {
+func (s *shard) sweep() {
 	s.sweeping.due = math.MaxInt64
 	named := s.topics()
 	s.c.tasks.Go(func() {
 		var gone []topic
-		if s.c.node.Refresh(s.ctx) == nil {
+		err := s.c.node.Refresh(s.ctx)
+		if err == nil {
 			view := s.c.node.Topics()
 			for t := range named {
 				if known, ok := view.ByName(t.name); !ok || known.ID != t.id {
@@ -34,7 +46,7 @@ func (s *shard) sweep(now group.Time) {
 				}
 			}
 		}
-		s.sweeping.found <- gone
+		s.sweeping.found <- sweepResult{gone, err}
 	})
 }
 
@@ -54,10 +66,13 @@ func (s *shard) topics() map[topic]struct{} {
 }
 
 // forget drops the offsets of topics that are gone.
-func (s *shard) forget(gone []topic) {
+func (s *shard) forget(result sweepResult) {
 	now := s.c.time()
-	for _, t := range gone {
+	for _, t := range result.gone {
 		s.groups.Forget(now, t.name, t.id)
 	}
 	s.sweeping.due = now + group.Time(s.c.config.SweepInterval.Milliseconds())
+	if s.sweeping.refreshed = s.sweeping.refreshed || result.err == nil; !s.sweeping.refreshed {
+		s.sweeping.due = min(s.sweeping.due, now+refreshRetry)
+	}
 }

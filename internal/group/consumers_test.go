@@ -144,7 +144,7 @@ func (w *world) replay(log []Record) *Groups {
 	g := New(Settings{
 		SessionTimeoutMin: 1000, SessionTimeoutMax: 60_000, InitialRebalanceDelay: worldDelay, MaxSize: 3, OffsetMetadataMax: 10,
 		OffsetsRetention: 24 * 3600_000,
-	}, func() string { w.ids++; return strconv.Itoa(w.ids) })
+	}, func() string { w.ids++; return strconv.Itoa(w.ids) }, func() Timestamp { return Timestamp(w.now) })
 	for _, r := range log {
 		if err := g.Replay(r); err != nil {
 			w.fatalf("%v", err)
@@ -155,9 +155,9 @@ func (w *world) replay(log []Record) *Groups {
 
 // step does what is due, and looks whether all is right.
 func (w *world) step() {
-	if at := w.groups.Deadline(); at <= w.now {
+	if at := w.groups.Deadline(); at != 0 && at <= w.now {
 		w.groups.Advance(w.now)
-		if at := w.groups.Deadline(); at <= w.now {
+		if at := w.groups.Deadline(); at != 0 && at <= w.now {
 			w.fatalf("due at %d", at)
 		}
 	}

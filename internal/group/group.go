@@ -3,7 +3,8 @@
 //
 //	Replay…, Begin     the records of a partition of __consumer_offsets become groups; sessions begin anew
 //	Join, Sync, …      a request changes a group and is answered, at once or when the others have come
-//	Deadline, Advance  what time changes: sessions end, a rebalance goes on without those who are late, offsets expire
+//	Deadline, Advance  what time changes: sessions end, a rebalance goes on without those who are late
+//	Expire             removes offsets and empty groups that are past their retention
 //	Take               what the log must hold before any answer given until then may be heard
 //	Live               the log written anew, in pieces
 //
@@ -29,7 +30,8 @@ import (
 	"slices"
 )
 
-// Time is milliseconds since 1970, by a clock that does not jump back; Millis is a number of them.
+// Time is a positive reading of a monotonic clock in milliseconds. It drives timeouts and is never
+// stored; see Timestamp. Millis is a duration in milliseconds.
 type (
 	Time   int64
 	Millis int64
@@ -97,6 +99,7 @@ type Settings struct {
 type Groups struct {
 	settings Settings
 	newID    func() string
+	clock    clock
 
 	groups  map[string]*group
 	names   []string // of all groups, and perhaps of some that are gone; sorted when inOrder
@@ -104,7 +107,6 @@ type Groups struct {
 	pending roster // members to be: ids given out with ErrMemberIDRequired
 
 	timers  timers
-	sweep   timer
 	records []Record // for Take
 	bytes   int64    // of the records that Live would write
 	brought int64    // the sizes of all members, and of members to be
@@ -114,7 +116,7 @@ type Groups struct {
 type group struct {
 	name         string
 	state        string
-	since        Time // when it entered this state; -1: not known
+	since        stamp // when it entered this state
 	generation   int32
 	protocolType string // "" until somebody joins
 	protocol     string // "" unless a generation has one
@@ -138,11 +140,10 @@ type group struct {
 	offsets map[string]map[int32]offset
 }
 
-// New returns no groups. newID makes the random part of a member id.
-func New(settings Settings, newID func() string) *Groups {
-	g := &Groups{settings: settings, newID: newID, groups: map[string]*group{}}
-	g.sweep.expired = g.expireOffsets
-	return g
+// New returns no groups. newID makes the random part of a member id. wallClock supplies the
+// timestamps of records and may step in either direction.
+func New(settings Settings, newID func() string, wallClock func() Timestamp) *Groups {
+	return &Groups{settings: settings, newID: newID, clock: clock{wall: wallClock}, groups: map[string]*group{}}
 }
 
 // Begin ends the replay: each member's session begins anew.
@@ -155,7 +156,7 @@ func (g *Groups) Begin(now Time) {
 			g.timers.set(&gr.phase, now+Time(gr.rebalanceTimeout()))
 		}
 	}
-	g.scheduleSweep(now)
+	g.clock.begin(now)
 }
 
 // Deadline is when Advance must be called at the latest; 0: nothing is due.
@@ -166,7 +167,7 @@ func (g *Groups) Deadline() Time {
 	return g.timers[0].at
 }
 
-// Advance lets time pass: sessions end, rebalances complete, offsets expire.
+// Advance lets time pass: sessions end, rebalances complete.
 func (g *Groups) Advance(now Time) { g.timers.advance(now) }
 
 // held is about how many bytes all groups take.
@@ -176,7 +177,7 @@ func (g *Groups) held() int64 { return g.bytes + g.brought + groupBytes*int64(le
 func (g *Groups) group(name string) *group {
 	gr := g.groups[name]
 	if gr == nil {
-		gr = &group{name: name, state: Empty, since: -1, instances: map[string]*member{}, supported: map[string]int{}}
+		gr = &group{name: name, state: Empty, since: unknownStamp, instances: map[string]*member{}, supported: map[string]int{}}
 		gr.phase.expired = func(now Time) { g.phaseEnded(now, gr) }
 		g.groups[name] = gr
 		if len(g.names) > 2*len(g.groups)+1000 {
@@ -216,4 +217,6 @@ func (g *Groups) sortNames() {
 }
 
 // enter changes the state.
-func (gr *group) enter(state string, now Time) { gr.state, gr.since = state, now }
+func (g *Groups) enter(now Time, gr *group, state string) {
+	gr.state, gr.since = state, g.clock.stamp(now)
+}

@@ -23,7 +23,7 @@ type Offset struct {
 // offset is an Offset with the time of its commit.
 type offset struct {
 	Offset
-	committed Time
+	committed stamp
 }
 
 // Commit is one offset of an OffsetCommit.
@@ -48,6 +48,7 @@ func (g *Groups) Commit(now Time, m Membership, offsets []Commit, answer func(pa
 		answer(errs)
 		return
 	}
+	committed := g.clock.stamp(now)
 	for i, c := range offsets {
 		switch {
 		case len(c.Metadata) > g.settings.OffsetMetadataMax:
@@ -55,7 +56,7 @@ func (g *Groups) Commit(now Time, m Membership, offsets []Commit, answer func(pa
 		case !g.hasRoomFor(m.Group, c):
 			errs[i] = ErrNoRoom
 		default:
-			o := offset{c.Offset, now}
+			o := offset{c.Offset, committed}
 			g.put(g.group(m.Group), c.Partition, o)
 			g.records = append(g.records, offsetRecord(m.Group, c.Partition, o))
 		}
@@ -168,6 +169,16 @@ func (g *Groups) Committed(group string, partitions []Partition, answer func([]C
 	answer(all)
 }
 
+// Stored returns the offset that a group has committed for a partition, if any.
+func (g *Groups) Stored(group string, p Partition) (Offset, bool) {
+	gr := g.groups[group]
+	if gr == nil {
+		return Offset{}, false
+	}
+	o, ok := gr.offsets[p.Topic][p.Index]
+	return o.Offset, ok
+}
+
 // partitions returns those that have an offset, in order.
 func (gr *group) partitions() []Partition {
 	var all []Partition
@@ -222,46 +233,5 @@ func (g *Groups) Forget(_ Time, topic string, id [16]byte) {
 			}
 		}
 		g.dropUnused(gr)
-	}
-}
-
-// expireOffsets removes what nobody has needed for OffsetsRetention, and the groups of which nothing is left then.
-func (g *Groups) expireOffsets(now Time) {
-	for _, gr := range g.sorted() {
-		g.expireOffsetsOf(gr, now-Time(g.settings.OffsetsRetention))
-		if gr.state == Empty && gr.pending == 0 && len(gr.offsets) == 0 {
-			g.dropGroup(gr)
-		}
-	}
-	g.scheduleSweep(now)
-}
-
-func (g *Groups) scheduleSweep(now Time) {
-	g.timers.set(&g.sweep, now+Time(max(min(cmp.Or(g.settings.OffsetsInterval, g.settings.OffsetsRetention), g.settings.OffsetsRetention), 1)))
-}
-
-// expireOffsetsOf removes the offsets of a group that nobody has needed since a time: all after it became Empty, and in a Stable
-// group of consumers those of topics to which none subscribes.
-func (g *Groups) expireOffsetsOf(gr *group, before Time) {
-	if gr.state == Empty && gr.since > before || gr.state != Empty && gr.state != Stable {
-		return
-	}
-	var expired []Partition
-	for topic, partitions := range gr.offsets {
-		for index, o := range partitions {
-			if o.committed <= before {
-				expired = append(expired, Partition{topic, index})
-			}
-		}
-	}
-	if len(expired) == 0 {
-		return
-	}
-	slices.SortFunc(expired, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index)) })
-	subscribed := gr.subscription()
-	for _, p := range expired {
-		if !subscribed.has(p.Topic) {
-			g.drop(gr, p)
-		}
 	}
 }

@@ -28,7 +28,7 @@ func (g *Groups) rebalance(now Time, gr *group) {
 		}
 	}
 	wasEmpty := gr.state == Empty
-	gr.enter(PreparingRebalance, now)
+	g.enter(now, gr, PreparingRebalance)
 	timeout := gr.rebalanceTimeout()
 	if delay := g.settings.InitialRebalanceDelay; wasEmpty && delay > 0 {
 		// Others will come at the same time: one rebalance for all of them.
@@ -87,7 +87,7 @@ func (g *Groups) complete(now Time, gr *group) {
 	if gr.members.len() == 0 {
 		g.timers.stop(&gr.phase)
 		gr.protocol = ""
-		gr.enter(Empty, now)
+		g.enter(now, gr, Empty)
 		g.write(gr)
 		return
 	}
@@ -98,7 +98,7 @@ func (g *Groups) complete(now Time, gr *group) {
 		}
 	}
 	gr.protocol = gr.vote()
-	gr.enter(CompletingRebalance, now)
+	g.enter(now, gr, CompletingRebalance)
 	g.write(gr)
 	g.timers.set(&gr.phase, now+Time(gr.rebalanceTimeout()))
 	for m := range gr.members.all() {

@@ -75,7 +75,7 @@ func (g *Groups) replayOffset(r Record) error {
 	}
 	g.put(g.group(key.Group), p, offset{
 		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata},
-		Time(value.CommitTimestamp),
+		stamp{wall: Timestamp(value.CommitTimestamp)},
 	})
 	return nil
 }
@@ -102,7 +102,7 @@ func (g *Groups) replayGroup(r Record) error {
 	gr := g.group(key.Group)
 	g.reset(gr)
 	g.setRecord(gr, r.Value)
-	gr.since, gr.generation, gr.protocolType = Time(value.CurrentStateTimestamp), value.Generation, value.ProtocolType
+	gr.since, gr.generation, gr.protocolType = stamp{wall: Timestamp(value.CurrentStateTimestamp)}, value.Generation, value.ProtocolType
 	if len(value.Members) == 0 {
 		return nil
 	}
@@ -155,7 +155,7 @@ func checkGroup(v *kmsg.GroupMetadataValue) error {
 // reset forgets what the log says of a group, but not its offsets. Its members, if any, are of the log too: no session runs.
 func (g *Groups) reset(gr *group) {
 	g.setRecord(gr, nil)
-	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = Empty, -1, 0, "", ""
+	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = Empty, unknownStamp, 0, "", ""
 	g.brought -= int64(gr.size)
 	gr.members, gr.leader, gr.size = roster{}, nil, 0
 	clear(gr.instances)
@@ -174,7 +174,7 @@ func (g *Groups) dropGroup(gr *group) {
 // write enters the group as it is now into the log.
 func (g *Groups) write(gr *group) {
 	value := kmsg.GroupMetadataValue{
-		Version: groupValueVersion, ProtocolType: gr.protocolType, Generation: gr.generation, CurrentStateTimestamp: int64(gr.since),
+		Version: groupValueVersion, ProtocolType: gr.protocolType, Generation: gr.generation, CurrentStateTimestamp: int64(gr.since.wall),
 		Members: make([]kmsg.GroupMetadataValueMember, 0, gr.members.len()),
 	}
 	if gr.leader != nil {
@@ -213,7 +213,7 @@ func offsetKey(group string, p Partition) []byte {
 func offsetRecord(group string, p Partition, o offset) Record {
 	value := kmsg.OffsetCommitValue{
 		Version: offsetValueVersion, Offset: o.Offset.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
-		CommitTimestamp: int64(o.committed), TopicID: o.TopicID,
+		CommitTimestamp: int64(o.committed.wall), TopicID: o.TopicID,
 	}
 	return Record{offsetKey(group, p), value.AppendTo(make([]byte, 0, 48+len(o.Metadata)))}
 }

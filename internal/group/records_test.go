@@ -56,7 +56,7 @@ func newGroups() *Groups {
 	ids := 0
 	return New(Settings{
 		SessionTimeoutMin: 6000, SessionTimeoutMax: 30 * 60_000, MaxSize: math.MaxInt32, OffsetMetadataMax: 4096, OffsetsRetention: 7 * 24 * 3600_000,
-	}, func() string { ids++; return strconv.Itoa(ids) })
+	}, func() string { ids++; return strconv.Itoa(ids) }, func() Timestamp { return 0 })
 }
 
 // What Kafka has written is read in every version, and what is written is what Kafka writes.
@@ -256,6 +256,7 @@ func FuzzReplay(f *testing.F) {
 				g.Begin(now)
 			}
 			g.Advance(now)
+			g.Expire(now, Timestamp(now))
 			if what := check(g); what != "" {
 				t.Fatal(what)
 			}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -51,6 +52,7 @@ type story struct {
 	settings Settings
 	ids      int
 	now      Time
+	expiry   Time // of the next call of Expire
 	log      []Record
 	clients  map[string]*client
 	out      strings.Builder
@@ -69,7 +71,6 @@ func (s *story) run() {
 		s.settings = Settings{
 			SessionTimeoutMin: 6000, SessionTimeoutMax: 30 * 60_000, InitialRebalanceDelay: s.millis("delay", 0),
 			MaxSize: int(s.number("size", 1000)), OffsetMetadataMax: 20, OffsetsRetention: s.millis("retention", 7*24*3600_000),
-			OffsetsInterval: 10 * 60_000,
 		}
 		s.ids = 0
 		s.clients, s.now, s.log = map[string]*client{"nobody": {generation: -1}}, 1, nil
@@ -78,13 +79,7 @@ func (s *story) run() {
 		s.log = s.log[:len(s.log)-int(s.number("lose", 0))]
 		s.restart()
 	case "pass":
-		until := s.now + Time(s.parse(s.d.CmdArgs[0].Key))
-		for s.groups.Deadline() <= until {
-			s.now = max(s.now, s.groups.Deadline())
-			s.groups.Advance(s.now)
-			s.take()
-		}
-		s.now = until
+		s.pass(s.now + Time(s.parse(s.d.CmdArgs[0].Key)))
 	case "join":
 		s.join()
 	case "sync":
@@ -102,8 +97,29 @@ func (s *story) run() {
 	}
 }
 
+// expiryInterval is how often a story calls Expire.
+const expiryInterval = 10 * 60_000
+
+func (s *story) pass(until Time) {
+	for {
+		due := min(cmp.Or(s.groups.Deadline(), s.expiry), s.expiry)
+		if due > until {
+			s.now = until
+			return
+		}
+		s.now = max(s.now, due)
+		if s.now == s.expiry {
+			s.groups.Expire(s.now, Timestamp(s.now)-Timestamp(s.settings.OffsetsRetention))
+			s.expiry += expiryInterval
+		}
+		s.groups.Advance(s.now)
+		s.take()
+	}
+}
+
 func (s *story) restart() {
-	s.groups = New(s.settings, func() string { s.ids++; return strconv.Itoa(s.ids) })
+	s.expiry = s.now + expiryInterval
+	s.groups = New(s.settings, func() string { s.ids++; return strconv.Itoa(s.ids) }, func() Timestamp { return Timestamp(s.now) })
 	for _, r := range s.log {
 		if err := s.groups.Replay(r); err != nil {
 			s.d.Fatalf(s.t, "%v", err)

@@ -51,7 +51,7 @@ func (g *Groups) Sync(now Time, s *Sync, answer func(Synced)) {
 		if m != gr.leader {
 			return
 		}
-		gr.enter(Stable, now)
+		g.enter(now, gr, Stable)
 		g.write(gr)
 		for m := range gr.members.all() {
 			if m.syncing != nil {

@@ -258,6 +258,12 @@ type groupsNode struct {
 	changed func() <-chan struct{}
 }
 
+func (groupsNode) ClusterTime() time.Time { return time.Now() }
+
+func (groupsNode) OffsetExpiryCutoff(context.Context) (time.Time, error) {
+	return time.Now().Add(-time.Hour), nil
+}
+
 func (n groupsNode) Changed() <-chan struct{} { return n.changed() }
 
 func (n groupsNode) Partition(topic [16]byte, index int32) (coordinator.Partition, bool) {
