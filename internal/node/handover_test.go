@@ -262,7 +262,8 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 		becomes(t, "another one leads", func() bool { return c.leader(topic, 0) != preferred })
 		leader := c.nodes[c.leader(topic, 0)]
 		becomes(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // and for a second more it counts as full
+		// The deadline falls within ElectLeader's last try, while the disk still counts as full.
+		ctx, cancel := context.WithTimeout(t.Context(), electTries*transferPatience-transferPatience/2)
 		defer cancel()
 		elected := make(chan error, 1)
 		go func() { elected <- leader.ElectLeader(ctx, topic, 0) }()
