@@ -133,7 +133,7 @@ func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
 		}
 		f.after = n.metadata.Applied()
 	}
-	if n.metadataLeader() != peer.NodeID(n.NodeID()) {
+	if n.MetadataLeader() != peer.NodeID(n.NodeID()) {
 		select {
 		case n.forwarding <- struct{}{}:
 			defer func() { <-n.forwarding }()
@@ -190,8 +190,8 @@ func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) 
 	}
 }
 
-// metadataLeader returns the node that leads the metadata group; 0 if none is known.
-func (n *Node) metadataLeader() peer.NodeID { return peer.NodeOf(n.metadata.Leadership().Leader) }
+// MetadataLeader returns the node that leads the metadata group; 0 if none is known.
+func (n *Node) MetadataLeader() peer.NodeID { return peer.NodeOf(n.metadata.Leadership().Leader) }
 
 // callMetadata calls the metadata leader, and waits until this node has applied everything that the
 // leader had applied when it responded.
@@ -213,7 +213,7 @@ func (n *Node) callMetadata(ctx context.Context, method uint8, body []byte) (pro
 // success. It tries the next route as soon as one fails or is slow, and gives up when the leader
 // changes: a frozen leader would never respond.
 func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	leader := n.metadataLeader()
+	leader := n.MetadataLeader()
 	if leader == peer.NodeID(n.NodeID()) {
 		return n.serveAsLeader(ctx, method, body)
 	}
@@ -249,7 +249,7 @@ func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byt
 			}
 			pending, err = pending-1, r.err
 		case <-check.C:
-			if now := n.metadataLeader(); now != leader && now != 0 {
+			if now := n.MetadataLeader(); now != leader && now != 0 {
 				return nil, errNoLeader
 			}
 		}

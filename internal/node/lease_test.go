@@ -19,7 +19,7 @@ import (
 func (c *crew) roles() (leader, follower, third int) {
 	c.t.Helper()
 	pass(2 * statusInterval)
-	leader = int(c.nodes[0].metadataLeader()) - 1
+	leader = int(c.nodes[0].MetadataLeader()) - 1
 	return leader, (leader + 1) % 3, (leader + 2) % 3
 }
 
@@ -67,7 +67,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 					t.Errorf("retention.ms = %q, want -1", got)
 				}
 				c.createOn("orders", nil, follower)
-				if got := c.nodes[leader].metadataLeader(); got != peer.NodeID(leader+1) {
+				if got := c.nodes[leader].MetadataLeader(); got != peer.NodeID(leader+1) {
 					t.Errorf("metadata leader = %d, want %d as before", got, leader+1)
 				}
 			})

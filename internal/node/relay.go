@@ -176,7 +176,7 @@ func (n *Node) serveRelay(ctx context.Context, body []byte) ([]byte, error) {
 	target, method, request := peer.NodeID(binary.BigEndian.Uint32(body)), body[4], body[5:]
 	switch {
 	case target == toLeader && (method == callConfirm || method == callProposeOnce):
-		switch target = n.metadataLeader(); target {
+		switch target = n.MetadataLeader(); target {
 		case 0:
 			return nil, errNoLeader
 		case peer.NodeID(n.NodeID()):

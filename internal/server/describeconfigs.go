@@ -88,6 +88,9 @@ func (s *Server) configured(find *finder, r resource) (configured, code, error) 
 		}
 		return configured{}, codeUnknownTopicOrPartition, fmt.Errorf("there is no topic %s", r.name)
 	case kmsg.ConfigResourceTypeBroker:
+		if r.name == "" && find.unsure {
+			return configured{}, codeRequestTimedOut, errors.New("this node cannot confirm its metadata at the moment")
+		}
 		if r.name == "" {
 			return configured{node: meta.AllNodes}, codeNone, nil
 		}

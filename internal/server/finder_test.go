@@ -76,6 +76,10 @@ func TestRequestsConfirmMetadata(t *testing.T) {
 			req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}}
 			return ask[*kmsg.IncrementalAlterConfigsResponse](c, req).Resources[0].ErrorCode
 		}},
+		"DescribeConfigs of all brokers": {codeRequestTimedOut, func(c *client) int16 {
+			req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker}}}
+			return ask[*kmsg.DescribeConfigsResponse](c, req).Resources[0].ErrorCode
+		}},
 		"DescribeConfigs": {codeRequestTimedOut, func(c *client) int16 {
 			req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}}
 			return ask[*kmsg.DescribeConfigsResponse](c, req).Resources[0].ErrorCode
