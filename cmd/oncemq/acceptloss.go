@@ -19,24 +19,27 @@ func acceptLossCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "accept-loss DIR TOPIC/PARTITION",
-		Short: "Give up what is damaged in a partition",
-		Long: `Let a damaged partition go on without what is damaged, and without everything behind that, or
-before it where only old log files are: what "oncemq check-data" prints. What is lost was
-acknowledged, and stays lost. It is for partitions with one replica. Where the cluster is a single
-node, restore a backup instead if there is one. No broker may use the directory.
+		Short: "Discard the corrupt part of a partition",
+		Long: `Bring a corrupt partition back into service by discarding the corrupt records together with the
+records before or after them. Those records were acknowledged and stay lost. Corruption below the
+log start costs no record, and deleted records stay deleted. The partition must have one replica,
+and no broker may use the directory. On a single node, prefer restoring a backup.
 
-The command prints what would be lost and asks for the words that confirm it. They name the
-first offset that is lost, so that they cannot be given unread; without them nothing is changed.
-A script gives them with --confirm. What is given up stays beside the log, in files that end in
-.cut and .bad, for whoever wants to look into them; no broker reads them.
+The command prints every range of offsets that would be lost and asks for a confirmation that names
+the first one; a script passes it with --confirm. The discarded data stays next to the log in .cut
+and .bad files, which no broker reads. New files get the owner of their directory.
 
-When the end of the log is lost, the next records get the offsets of those that are lost. A
-producer that lived through it and of whose batches the last are lost is told so: its next one is
-refused with OUT_OF_ORDER_SEQUENCE_NUMBER (45), since what came before is missing. One of which
-nothing is known any more goes on; if it sends again what was stored, it is stored twice.
+Consumer groups: if the end of the log is lost, new records reuse its offsets, and a group that has
+committed a later offset would skip them. The command names the groups whose offset is outside the
+kept records and moves it to the nearest kept one. If __consumer_offsets is replicated it cannot;
+it prints the "oncemq group reset" commands to run instead. Stop the consumers of the partition
+first, and start them again when their offsets are right.
+
+Producers: one whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next
+batch. One that the partition no longer knows continues, but its retries are not deduplicated.
 
 Exit codes: 0 done; 1 not confirmed, or failed; 2 wrong usage; 3 a broker uses the directory;
-4 it is of a newer format; 5 what all partitions need is damaged, and this command does not help.`,
+4 it is of a newer format; 5 the state file or the metadata is corrupt, which this cannot repair.`,
 		Example: `  oncemq accept-loss /var/lib/oncemq payments/0
   oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -81,11 +84,31 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	if err != nil {
 		return err
 	}
-	p, err := damagedPartition(found, topic, partition)
+	if err := checkRepairable(found, topic, partition); err != nil {
+		return err
+	}
+	surroundings, err := storage()
 	if err != nil {
 		return err
 	}
-	if _, err := io.WriteString(env.Out, p.String()); err != nil {
+	plan, err := node.GiveUp(surroundings, dir, topic, partition, func(plan node.GiveUpPlan) error {
+		return confirmLoss(env, plan, confirm)
+	})
+	if err != nil {
+		return err
+	}
+	result := acceptedLossOf(plan)
+	if asJSON {
+		return cli.PrintJSON(out, result)
+	}
+	_, err = io.WriteString(out, result.String())
+	return err
+}
+
+// confirmLoss shows a plan and returns an error unless the operator confirms it.
+func confirmLoss(env cli.Env, plan node.GiveUpPlan, confirm string) (err error) {
+	p := checkedPartitionOf(plan.Partition, false)
+	if _, err := io.WriteString(env.Out, p.String()+acceptedLossOf(plan).preview()); err != nil {
 		return err
 	}
 	words := fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From)
@@ -97,39 +120,26 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	if confirm != words {
 		return fmt.Errorf("%w; the words are: %s", errNotConfirmed, words)
 	}
-	surroundings, err := storage()
-	if err != nil {
-		return err
-	}
-	gone, err := node.GiveUp(surroundings, dir, topic, partition)
-	if err != nil {
-		return err
-	}
-	loss := lost{int64(gone.LostFrom), gone.LostOffsets}
-	if asJSON {
-		return cli.PrintJSON(out, map[string]any{"topic": topic, "partition": partition, "lost": loss})
-	}
-	_, err = fmt.Fprintf(out, "%s goes on; lost are %v\n", p.name(), loss)
-	return err
+	return nil
 }
 
-// damagedPartition finds a partition that has something to give up.
-func damagedPartition(c checked, topic string, partition int32) (checkedPartition, error) {
+// checkRepairable explains why accept-loss does not apply to a partition, or returns nil.
+func checkRepairable(c checked, topic string, partition int32) error {
 	if len(c.Damage) > 0 {
-		return checkedPartition{}, fmt.Errorf("%w: no broker can start on %s: %s", node.ErrDamage, c.Directory, c.Damage[0])
+		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrDamage, c.Directory, c.Damage[0])
 	}
 	for _, p := range c.Partitions {
 		switch {
 		case p.Topic != topic || p.Partition != partition:
 		case p.Sound:
-			return p, fmt.Errorf("%s is sound: there is nothing to give up", p.name())
+			return fmt.Errorf("%s is sound: there is nothing to give up", p.name())
 		case p.Lost == nil:
-			return p, fmt.Errorf("nothing of %s can be given up (`oncemq check-data` tells what is damaged): %s", p.name(), p.Advice)
+			return fmt.Errorf("nothing of %s can be given up (`oncemq check-data` tells what is damaged): %s", p.name(), p.Advice)
 		default:
-			return p, nil
+			return nil
 		}
 	}
-	return checkedPartition{}, fmt.Errorf("there is no partition %s/%d in %s", topic, partition, c.Directory)
+	return fmt.Errorf("there is no partition %s/%d in %s", topic, partition, c.Directory)
 }
 
 // ask has a person type words.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/raftlog"
 	"github.com/oncemq/oncemq/internal/vfs"
 )
 
@@ -77,10 +79,10 @@ func inspect(env cli.Env, dir string) (checked, error) {
 	return checkedOf(dir, found), nil
 }
 
-// storage is as much of the node's surroundings as reading a data directory takes.
+// storage is as much of the node's surroundings as the offline commands need.
 func storage() (node.Env, error) {
 	boot, err := bootID()
-	return node.Env{FS: vfs.OS(), Boot: boot}, err
+	return node.Env{FS: vfs.InheritingOwner(), Boot: boot}, err
 }
 
 // checked is what was found in a data directory, as JSON.
@@ -118,19 +120,54 @@ type damage struct {
 	Detail string `json:"detail"`
 }
 
-// lost is what a partition would lose that went on without what is damaged.
+// lost is what accept-loss discards.
 type lost struct {
-	From    int64 `json:"first_offset"` // -1: not known
-	Records int64 `json:"records_at_least"`
+	From    int64       `json:"first_offset"` // the log start if no record is lost
+	Records int64       `json:"records_at_least"`
+	Ranges  []lostRange `json:"ranges"`
+	Begin   int64       `json:"new_begin_offset"`
+	End     int64       `json:"new_end_offset"`
 }
 
-// String is the end of a sentence that says what would be lost.
-func (l lost) String() string {
-	from := "the first at an offset that is not known"
-	if l.From >= 0 {
-		from = fmt.Sprintf("the first at offset %d", l.From)
+type lostRange struct {
+	From    int64 `json:"first_offset"`
+	Records int64 `json:"records"`
+	ToEnd   bool  `json:"to_end"` // unreadable entries at the end may hold more than Records
+}
+
+func lostOf(loss raftlog.Loss) lost {
+	kept := loss.Kept()
+	l := lost{From: int64(loss.First()), Records: loss.Records(), Ranges: []lostRange{}, Begin: int64(kept.First), End: int64(kept.Next)}
+	if loss.Head.Len() > 0 {
+		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Head.First), Records: loss.Head.Len()})
 	}
-	return fmt.Sprintf("at least %s, %s", cli.Count(l.Records, "record"), from)
+	if loss.Truncates {
+		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Tail.First), Records: loss.Tail.Len(), ToEnd: true})
+	}
+	return l
+}
+
+// String lists the lost ranges.
+func (l lost) String() string {
+	var ranges []string
+	for _, r := range l.Ranges {
+		if records := cli.Count(r.Records, "record"); r.ToEnd {
+			ranges = append(ranges, fmt.Sprintf("offset %d to the end of the log (at least %s)", r.From, records))
+		} else if r.Records == 1 {
+			ranges = append(ranges, fmt.Sprintf("offset %d", r.From))
+		} else {
+			ranges = append(ranges, fmt.Sprintf("offsets %d to %d (%s)", r.From, r.From+r.Records-1, records))
+		}
+	}
+	return cmp.Or(strings.Join(ranges, " and "), "no records")
+}
+
+// describeOffsets describes the records from begin up to, but not including, end.
+func describeOffsets(begin, end int64) string {
+	if begin == end {
+		return fmt.Sprintf("no records, the next offset is %d", end)
+	}
+	return fmt.Sprintf("offsets %d to %d", begin, end-1)
 }
 
 // checkedOf makes of what the node found what is printed.
@@ -150,26 +187,30 @@ func checkedOf(dir string, found node.Inspection) checked {
 			}
 			continue
 		}
-		p := checkedPartition{
-			Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.Why,
-			Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Damage: []damage{}, TornBytes: g.TornBytes,
-			Unfinished: append([]string{}, g.Unfinished...), Notes: append([]string{}, g.Warnings...),
-		}
-		for _, f := range g.Findings {
-			p.Damage = append(p.Damage, damage{f.File, f.Position, f.Detail})
-		}
-		if g.Salvageable {
-			p.Lost = &lost{int64(g.LostFrom), g.LostOffsets}
-		} else if !p.Sound {
-			p.Advice = advice(g.Replicas, found.Several)
-		}
-		c.Partitions = append(c.Partitions, p)
+		c.Partitions = append(c.Partitions, checkedPartitionOf(g, found.Several))
 	}
 	c.Sound = c.verdict() == nil
 	if !c.Sound && found.Several {
 		c.Notes = append(c.Notes, neverAlone)
 	}
 	return c
+}
+
+func checkedPartitionOf(g node.GroupInspection, severalNodes bool) checkedPartition {
+	p := checkedPartition{
+		Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.Why,
+		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Damage: []damage{}, TornBytes: g.TornBytes,
+		Unfinished: append([]string{}, g.Unfinished...), Notes: append([]string{}, g.Warnings...),
+	}
+	for _, f := range g.Findings {
+		p.Damage = append(p.Damage, damage{f.File, f.Position, f.Detail})
+	}
+	if g.Salvageable {
+		p.Lost = new(lostOf(g.Loss))
+	} else if !p.Sound {
+		p.Advice = advice(g.Replicas, severalNodes)
+	}
+	return p
 }
 
 const neverAlone = "never restore one node of a cluster from a backup: it would forget its votes and what it has acknowledged"
@@ -217,17 +258,15 @@ func (p checkedPartition) String() string {
 		state = "DAMAGED, can be opened, but what is damaged cannot be read"
 	}
 	fmt.Fprintf(&b, "%s: %s\n", p.name(), state)
-	offsets := fmt.Sprintf("offsets %d to %d", p.Begin, p.End-1)
-	if p.Begin == p.End {
-		offsets = fmt.Sprintf("no records, the next offset is %d", p.End)
-	}
+	offsets := describeOffsets(p.Begin, p.End)
 	fmt.Fprintf(&b, "    %s; %s in %s, %s\n", offsets, cli.Count(p.Bytes, "byte"), cli.Count(int64(p.Segments), "segment"), p.Directory)
 	for _, d := range p.Damage {
 		fmt.Fprintf(&b, "    damage: %s, byte %d: %s\n", d.File, d.Byte, d.Detail)
 	}
 	switch {
 	case p.Lost != nil:
-		fmt.Fprintf(&b, "    without what is damaged would be lost: %v\n", p.Lost)
+		fmt.Fprintf(&b, "    accept-loss would lose: %v\n", p.Lost)
+		fmt.Fprintf(&b, "    accept-loss would keep: %s\n", describeOffsets(p.Lost.Begin, p.Lost.End))
 	case !p.Sound:
 		fmt.Fprintf(&b, "    %s\n", p.Advice)
 	}

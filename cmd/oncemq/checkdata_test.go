@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -120,7 +121,7 @@ func TestCheckData(t *testing.T) {
 	}
 	for _, want := range []string{
 		"payments/0: DAMAGED, cannot be opened\n", "    damage: " + file + ", byte ", "payments/1: sound\n",
-		"    without what is damaged would be lost: at least 2 records, the first at offset 2\n",
+		"    accept-loss would lose: offset 2 to the end of the log (at least 2 records)\n    accept-loss would keep: offsets 0 to 1\n",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("printed is\n%s\nwant in it %q", out.String(), want)
@@ -134,7 +135,8 @@ func TestCheckData(t *testing.T) {
 	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
 		t.Fatal(err)
 	}
-	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound || *c.Partitions[0].Lost != (lost{2, 2}) || c.Partitions[0].Damage[0].File != file {
+	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound ||
+		!reflect.DeepEqual(c.Partitions[0].Lost, &lost{2, 2, []lostRange{{2, 2, true}}, 0, 2}) || c.Partitions[0].Damage[0].File != file {
 		t.Errorf("printed is %s", out.String())
 	}
 	if fingerprint(t, dir) != before {
@@ -249,8 +251,8 @@ func TestAcceptLoss(t *testing.T) {
 	if err := acceptLoss(cli.Env{In: strings.NewReader(words + "\n"), InTerminal: true, Out: &out}, dir, "payments/0", "", false); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(out.String(), "would be lost: at least 2 records, the first at offset 2\n") ||
-		!strings.HasSuffix(out.String(), "payments/0 goes on; lost are at least 2 records, the first at offset 2\n") {
+	if !strings.Contains(out.String(), "would lose: offset 2 to the end of the log (at least 2 records)\n") ||
+		!strings.HasSuffix(out.String(), "payments/0 is repaired; lost: offset 2 to the end of the log (at least 2 records)\n") {
 		t.Errorf("printed is\n%s", out.String())
 	}
 	if err := checkData(cli.Env{Out: io.Discard}, dir, false); err != nil {
@@ -368,6 +370,16 @@ func TestParsePartition(t *testing.T) {
 	for _, text := range []string{"", "a", "a/", "/0", "a/-1", "a/x", "a/0/0", "a/2147483648"} {
 		if topic, partition, err := parsePartition(text); err == nil {
 			t.Errorf("%q was taken for %s/%d", text, topic, partition)
+		}
+	}
+}
+
+func TestShellQuote(t *testing.T) {
+	for name, want := range map[string]string{
+		"billing.v-2": "billing.v-2", "": "''", "a b;$(c)": "'a b;$(c)'", "it's": `'it'\''s'`, "\x1b[\n": `$'\x1b\x5b\x0a'`, "\xff": `$'\xff'`,
+	} {
+		if got := shellQuote(name); got != want {
+			t.Errorf("shellQuote(%q) = %s, want %s", name, got, want)
 		}
 	}
 }

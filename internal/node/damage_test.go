@@ -167,7 +167,7 @@ func testGiveUp(t *testing.T, fs vfs.FS, file string, position int) {
 			}
 			continue
 		}
-		if g.Opens || !g.Salvageable || g.LostFrom != 4 || g.LostOffsets != 1 || len(g.Findings) != 1 ||
+		if g.Opens || !g.Salvageable || g.Loss.First() != 4 || g.Loss.Records() != 1 || len(g.Findings) != 1 ||
 			filepath.Base(g.Findings[0].File) != file || g.Findings[0].Position != int64(position) {
 			t.Errorf("the damaged partition: %+v", g)
 		}
@@ -176,12 +176,12 @@ func testGiveUp(t *testing.T, fs vfs.FS, file string, position int) {
 		topic     string
 		partition int32
 	}{{"whole", 0}, {"damaged", 1}, {"damaged", -1}, {"none", 0}} {
-		if _, err := GiveUp(e, config.Dir, c.topic, c.partition); err == nil || (c.topic != "whole") != errors.Is(err, meta.ErrUnknownTopic) {
+		if _, err := GiveUp(e, config.Dir, c.topic, c.partition, confirmed); err == nil || (c.topic != "whole") != errors.Is(err, meta.ErrUnknownTopic) {
 			t.Errorf("give up %s/%d: %v", c.topic, c.partition, err)
 		}
 	}
-	lost, err := GiveUp(e, config.Dir, "damaged", 0)
-	if err != nil || lost.LostFrom != 4 || lost.LostOffsets != 1 {
+	lost, err := GiveUp(e, config.Dir, "damaged", 0, confirmed)
+	if err != nil || lost.Partition.Loss.First() != 4 || lost.Partition.Loss.Records() != 1 {
 		t.Fatalf("given up: %+v, %v", lost, err)
 	}
 	if found, err = Inspect(e, config.Dir); err != nil || !found.Groups[1].Opens || len(found.Groups[1].Findings) > 0 {
@@ -291,6 +291,9 @@ func TestDamagedMetadata(t *testing.T) {
 			found, err := Inspect(env(t, fs, 1), config.Dir)
 			if err != nil || len(found.Problems) != 1 {
 				t.Errorf("inspection: %+v, %v", found.Problems, err)
+			}
+			if _, err := GiveUp(env(t, fs, 1), config.Dir, "damaged", 0, confirmed); !errors.Is(err, ErrDamage) {
+				t.Errorf("GiveUp = %v, want ErrDamage", err)
 			}
 			if after := listing(t, fs, config.Dir); after != before {
 				t.Errorf("the directory was\n%s\nand is\n%s", before, after)
@@ -451,7 +454,7 @@ func TestInspectCopy(t *testing.T) {
 		if _, err := Inspect(env(t, fs, 1), dir); err == nil {
 			t.Errorf("%s is inspected", dir)
 		}
-		if _, err := GiveUp(env(t, fs, 1), dir, "damaged", 0); err == nil {
+		if _, err := GiveUp(env(t, fs, 1), dir, "damaged", 0, confirmed); err == nil {
 			t.Errorf("%s is given up", dir)
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/dedupe"
 	"github.com/oncemq/oncemq/internal/founding"
 	"github.com/oncemq/oncemq/internal/meta"
 	"github.com/oncemq/oncemq/internal/raftlog"
@@ -47,12 +46,10 @@ type GroupInspection struct {
 	Why   string
 	// Findings are the damage in the log, in its order: also what a start does not read, and only meets when it is read.
 	Findings []seglog.Finding
-	// Salvageable says that GiveUp lets the partition go on. LostFrom is the offset of the first record that would be
-	// lost, -1 when it is not known; LostOffsets is how many would be lost at least.
+	// Salvageable reports that GiveUp can remove the corruption, at the cost of Loss.
 	Salvageable bool
-	LostFrom    batch.Offset
-	LostOffsets int64
-	// LogStart is the first offset that the files have, Next the one behind the last.
+	Loss        raftlog.Loss
+	// LogStart is the first offset that is not deleted, and Next follows the last one.
 	LogStart, Next  batch.Offset
 	Segments, Bases int
 	Bytes           int64 // of the segments
@@ -199,7 +196,7 @@ func (n *Node) inspectTopics(view *meta.View, result *Inspection) {
 		case !known.Live || owned[g]:
 		case view.GroupDeleted(uint64(g)):
 			result.Groups = append(result.Groups, GroupInspection{
-				Group: g, Dir: within(g), Deleted: true, Unfinished: []string{"delete"}, LostFrom: -1,
+				Group: g, Dir: within(g), Deleted: true, Unfinished: []string{"delete"},
 			})
 		default:
 			result.Warnings = append(result.Warnings, within(g)+" belongs to no topic, and to none that was deleted: a start leaves it as it is")
@@ -221,14 +218,15 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result := GroupInspection{Group: cfg.Identity.Group, Dir: within(cfg.Identity.Group)}
 	result.Opens, result.Why = found.Problem == nil, textOf(found.Problem)
 	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
-	result.Salvageable, result.LostFrom, result.LostOffsets = found.Salvageable, found.Loss.Offset, found.Loss.Offsets
+	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
 	result.Segments, result.Bases = len(found.Log.Segments), len(found.Bases)
-	for i, s := range found.Log.Segments {
-		if i == 0 {
-			result.LogStart = s.FirstOffset
-		}
-		result.Next = max(result.Next, s.NextOffset)
+	result.Next = max(found.LogStart, found.Log.NextOffset)
+	for _, s := range found.Log.Segments {
 		result.Bytes += s.Bytes
+	}
+	if limit := found.Log.LogStartLimit; found.Salvageable && limit > found.Loss.Kept().First {
+		result.Warnings = append(result.Warnings, fmt.Sprintf(
+			"an entry that moved the log start is unreadable: deleted records before offset %d may be served again", limit))
 	}
 	if found.Unfinished != "" {
 		result.Unfinished = []string{found.Unfinished}
@@ -242,50 +240,4 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 		result.Warnings = append(result.Warnings, name+" is missing or does not agree with its segment: it is made anew")
 	}
 	return result
-}
-
-// GiveUp lets a damaged partition go on without what is damaged, and returns what Inspect said of it before: LostFrom and
-// LostOffsets are what is lost now. Side files keep the bytes. From then on producers may begin anywhere: what the
-// partition remembered of them is not to be relied on. It fails, having changed nothing, when there is no such partition
-// (meta.ErrUnknownTopic), when it is not damaged, and when it cannot be saved. After any other error, or a crash, it is to be
-// called again, if the next start does not open the partition. Of env it uses FS and Boot.
-func GiveUp(env Env, dir, topic string, partition int32) (GroupInspection, error) {
-	n := &Node{env: env, cfg: Config{Dir: dir}}
-	lost, err := n.giveUp(topic, partition)
-	if n.state != nil {
-		err = errors.Join(err, n.state.Close())
-	}
-	if n.lock != nil {
-		err = errors.Join(err, n.lock.Close())
-	}
-	if err != nil {
-		return lost, fmt.Errorf("give up the damaged part of %s/%d in %s: %w", topic, partition, dir, classify(err))
-	}
-	return lost, nil
-}
-
-func (n *Node) giveUp(name string, partition int32) (GroupInspection, error) {
-	if err := n.lockExisting(); err != nil {
-		return GroupInspection{}, err
-	}
-	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
-	if err != nil {
-		return GroupInspection{}, err
-	}
-	n.use(state, report.SameBoot)
-	if err := n.readFounders(); err != nil {
-		return GroupInspection{}, err
-	}
-	view, err := n.readTopics()
-	if err != nil {
-		return GroupInspection{}, fmt.Errorf("read raft0: %w", err)
-	}
-	topic, ok := view.ByName(name)
-	if !ok || partition < 0 || int(partition) >= len(topic.Partitions) {
-		return GroupInspection{}, fmt.Errorf("%w: there is no partition %s/%d", meta.ErrUnknownTopic, name, partition)
-	}
-	lost := n.inspectPartition(topic, partition)
-	empty := dedupe.New(topic.Rules, 0)
-	empty.MarkEverything()
-	return lost, raftlog.GiveUp(n.partitionConfig(topic, partition), empty.AppendTo(nil))
 }

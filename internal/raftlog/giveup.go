@@ -1,199 +1,35 @@
 package raftlog
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/seglog"
 )
 
-// badSuffix is added to the name of a base snapshot that is of use to a person only.
+// badSuffix is appended to the name of a snapshot that is kept only for the operator.
 const badSuffix = ".bad"
 
-// salvage is how a damaged group can go on: with the segments from head on, and of these with the entries before from.
-type salvage struct {
-	base Base
-	// fresh: no base snapshot is good. base is to be made, with the state of a machine that knows nothing.
-	fresh bool
-	// head is the first index of the segment that the log is to begin with, 0: of the one that it begins with. What is
-	// before it is lost, and with it nothing that base does not know.
-	head     seglog.Index
-	logStart batch.Offset // the log is to start with this offset at least
-	// from is the first entry that the log is not to have. 0: it keeps all, and what is known of producers is right.
-	from seglog.Index
-}
-
-// plan finds out how the group can go on, and what it loses. A truncation or a deletion is to come to its end first.
-func (i *Inspection) plan(cfg Config) {
-	s := &i.salvage
-	switch {
-	case i.Unfinished != "" && i.Unfinished != intentNames[intentGiveUp], cfg.Identity.Group == 0, i.State.Term >= math.MaxInt32:
-		return
-	case !i.chooseBase(cfg), !s.base.Members.single():
-		return
-	}
-	log, found, err := i.read(cfg, s.base)
-	if err != nil || uint64(found.term) > i.State.Term || slices.ContainsFunc(i.Log.Findings, isForeign) {
-		return
-	}
-	at := slices.IndexFunc(log.Findings, func(f seglog.Finding) bool { return f.Index > s.base.Index })
-	switch known := max(i.State.Commit, i.State.Mark.Index, i.newestGood()); {
-	case s.from > 0 && len(i.Log.Segments) > 0 && s.from <= i.Log.Segments[0].First:
-		i.lossOfAll(known)
-	case at >= 0 && (s.from == 0 || log.Findings[at].Index <= s.from):
-		f := log.Findings[at]
-		s.from, i.Loss = f.Index, Loss{Offset: f.Offset, Offsets: f.LostOffsets, Entries: f.LostEntries}
-	case s.from == 0 && (known > found.last || i.newestGood() > s.base.Index): // what was behind the end is gone
-		s.from = found.last + 1
-		i.Loss = Loss{Offset: found.segments[len(found.segments)-1].NextOffset, Entries: int64(max(known, found.last) - found.last)}
-	case s.from == 0 && s.fresh:
-		s.from = found.last + 1
-	}
-	i.planHead(found.logStart)
-	if s.head == 0 {
-		s.logStart = i.firstOffset()
-	}
-	i.Salvageable = i.Problem != nil || s.head > 0
-}
-
-// newestGood returns the index of the newest base snapshot that is good, 0 when none is.
-func (i *Inspection) newestGood() seglog.Index {
-	for _, b := range slices.Backward(i.Bases) {
-		if b.Problem == nil {
-			return b.Index
-		}
-	}
-	return 0
-}
-
-// lossOfAll tells what is lost with a log that goes as a whole.
-func (i *Inspection) lossOfAll(known seglog.Index) {
-	last, next := max(known, endOf(i.Log.Segments)), i.salvage.base.NextOffset
-	for _, g := range i.Log.Segments {
-		next = max(next, g.NextOffset)
-	}
-	for _, f := range i.Log.Findings {
-		last = max(last, f.Index+seglog.Index(f.LostEntries)-min(f.Index, 1))
-		next = max(next, f.Offset+batch.Offset(f.LostOffsets))
-	}
-	i.Loss = Loss{
-		Offset: i.salvage.base.NextOffset, Offsets: int64(next - i.salvage.base.NextOffset),
-		Entries: int64(max(last+1, i.salvage.from) - i.salvage.from),
-	}
-}
-
-// firstOffset returns the offset with which the log begins when its end has gone: the entry that told of its start may go
-// with it.
-func (i *Inspection) firstOffset() batch.Offset {
-	s, segments := i.salvage, i.Log.Segments
-	if len(segments) > 0 && (s.from == 0 || s.from > segments[0].First) {
-		return segments[0].FirstOffset
-	}
-	return s.base.NextOffset
-}
-
-// planHead finds out whether segments before that of the base are damaged, or are missing.
-func (i *Inspection) planHead(logStart batch.Offset) {
-	s, segments := &i.salvage, i.Log.Segments
-	keeps := func(g seglog.SegmentInfo) bool { return g.FirstOffset <= logStart }
-	for _, f := range i.Log.Findings {
-		if 0 < f.Index && f.Index <= s.base.Index {
-			keeps = func(g seglog.SegmentInfo) bool { return g.First > f.Index }
-		}
-	}
-	if len(segments) == 0 || segments[0].First > s.base.Index || keeps(segments[0]) {
-		return
-	}
-	first := segments[max(slices.IndexFunc(segments, keeps), 0)]
-	s.head, s.logStart = first.First, first.FirstOffset
-	if i.Loss.Offset < 0 || i.Loss.Offset > logStart {
-		i.Loss.Offset = logStart
-	}
-	i.Loss.Offsets += max(0, int64(s.logStart-logStart))
-	i.Loss.Entries += int64(first.First - segments[0].First)
-}
-
-// single says that nobody but one voter has a part in the group.
-func (m Members) single() bool {
-	return len(m.Voters) == 1 && len(m.Learners)+len(m.Outgoing)+len(m.LearnersNext) == 0
-}
-
-// isForeign says that damage is a file that does not belong to any log.
-func isForeign(f seglog.Finding) bool {
-	_, ok := parseSegmentName(strings.Replace(filepath.Base(f.File), ".idx", segmentSuffix, 1))
-	return f.Index == 0 && !ok && filepath.Ext(f.File) != ""
-}
-
-// chooseBase chooses the base snapshot to go on from: the newest good one whose segment has a header; when there is none, the
-// newest good one if no segment is before it and nothing of the log is left, as its first segment cannot be used; and else
-// one that is to be made.
-func (i *Inspection) chooseBase(cfg Config) bool {
-	segments := i.Log.Segments
-	for _, b := range slices.Backward(i.Bases) {
-		fits := func(g seglog.SegmentInfo) bool { return b.base.fits(g) }
-		if b.Problem == nil && slices.ContainsFunc(segments, fits) {
-			i.salvage.base = b.base
-			return true
-		}
-	}
-	for _, b := range slices.Backward(i.Bases) {
-		// One that lies farther back is left over from a removal; the log goes on without it.
-		beside := len(segments) > 0 && segments[0].First > b.Index+1 && segments[0].FirstOffset >= 0
-		if b.Problem == nil && !beside && (len(segments) == 0 || segments[0].First > b.Index) {
-			i.salvage.base, i.salvage.from = b.base, b.Index+1
-			return true
-		}
-	}
-	if birth := cfg.Birth; birth != nil && (len(segments) == 0 || segments[0].First == birth.Index+1) {
-		i.salvage.base = *birth
-		if len(segments) == 0 || !birth.fits(segments[0]) {
-			i.salvage.from = birth.Index + 1
-		}
-		return true
-	}
-	if len(segments) == 0 || segments[0].FirstOffset < 0 {
-		return false
-	}
-	first := segments[0]
-	i.salvage.fresh = true
-	i.salvage.base = Base{
-		Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group,
-		Index: first.First - 1, Term: first.PreviousTerm,
-		Members:  Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
-		LogStart: first.FirstOffset, NextOffset: first.FirstOffset,
-	}
-	return true
-}
-
-// GiveUp lets a group of one voter that is damaged go on without what is damaged (Inspection.Loss), and removes damage from
-// a group that can be opened, but not read in some place. The group must not be open, nor be raft0. What is taken out of the
-// log is kept in side files (.cut); base snapshots that are of no use any more are kept as .bad. When the end of the log
-// goes, or no base snapshot is good, the log then ends with an entry of KindMarkEverything: that producers are not known
-// says nothing any more. empty is the body of a base snapshot that knows nothing, and of which all is marked; it is used
-// when no base snapshot is good.
+// GiveUp removes the corruption from the log of a partition with one replica, at the cost of
+// Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
+// unusable snapshots in .bad files. The log start is preserved or raised.
 //
-// After a crash or an error it may be that OpenGroup carries out the rest; otherwise the call is to be repeated.
+// If the end of the log is removed, an entry of KindMarkEverything follows what is left, because an
+// unknown producer may have written the lost batches. empty is the body of a snapshot without
+// producers in which everything is marked; it is used if no valid snapshot fits the kept entries.
+//
+// After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
 func GiveUp(cfg Config, empty []byte) error {
 	if err := giveUp(cfg, empty); err != nil {
-		return fmt.Errorf("give up what is damaged of group %d: %w", cfg.Identity.Group, asFull(err))
+		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
 	}
 	return nil
 }
 
 func giveUp(cfg Config, empty []byte) error {
-	if begun, unfinished := cfg.State.unfinished(cfg.Identity.Group); unfinished && begun.intent == intentGiveUp {
-		if err := carryOutGiveUp(cfg, begun.index); err != nil {
-			return err
-		}
-		if i := Inspect(cfg); !i.Salvageable {
-			return i.Problem
-		}
-	}
 	i := Inspect(cfg)
 	switch {
 	case i.Problem == nil && !i.Salvageable:
@@ -207,10 +43,11 @@ func giveUp(cfg Config, empty []byte) error {
 	return Inspect(cfg).Problem
 }
 
-// carryOut does what was planned.
+// carryOut executes the plan. The log start is made durable, in the snapshots and the intent,
+// before any file that records it is set aside.
 func (i *Inspection) carryOut(cfg Config, empty []byte) error {
 	s := i.salvage
-	if err := setBasesAside(cfg, s); err != nil {
+	if err := setBasesAside(cfg, i.unusableBase); err != nil {
 		return err
 	}
 	if s.fresh {
@@ -222,30 +59,46 @@ func (i *Inspection) carryOut(cfg Config, empty []byte) error {
 	if err := i.raiseLogStart(cfg); err != nil {
 		return err
 	}
-	if s.head > 0 {
-		if err := seglog.AbandonBefore(cfg.segments(), s.head); err != nil {
+	// Before the intent clears the durable mark: without the mark, corruption in the last segment
+	// would pass for a torn write after a power loss, and hide the run that follows it.
+	if err := seglog.BeginSegment(cfg.segments(), s.run); err != nil {
+		return err
+	}
+	if s.from > 0 {
+		if err := beginGiveUp(cfg, s.from, i.Loss.Kept().First); err != nil {
+			return err
+		}
+	}
+	if s.cutsHead {
+		if err := seglog.AbandonBefore(cfg.segments(), s.run.First); err != nil {
 			return err
 		}
 	}
 	if s.from == 0 {
 		return nil
 	}
-	begin := stateRecord{recordType: recordIntent, group: cfg.Identity.Group, intent: intentGiveUp, index: s.from}
-	if err := cfg.State.record(begin); err != nil {
-		return err
-	}
 	return carryOutGiveUp(cfg, s.from)
 }
 
-// setBasesAside renames the base snapshots that are newer than the one to go on from: they are damaged, or do not fit to
-// the log.
-func setBasesAside(cfg Config, s salvage) error {
+// unusableBase reports whether a snapshot inside the kept run would keep the group from opening.
+// Snapshots after the run are set aside with their entries, under the intent.
+func (i *Inspection) unusableBase(index seglog.Index) bool {
+	s := i.salvage
+	if index < s.base.Index || index == s.base.Index && !s.fresh || index >= s.run.Next {
+		return false
+	}
+	b, ok := i.goodBase(index)
+	return !ok || index+1 != s.run.Next || b.NextOffset != s.run.NextOffset || b.Term != s.run.LastTerm
+}
+
+// setBasesAside durably renames the snapshots that which selects.
+func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
 	indexes, err := ListBases(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
 	}
 	for _, index := range indexes {
-		if index < s.base.Index || index == s.base.Index && !s.fresh {
+		if !which(index) {
 			continue
 		}
 		path := basePath(cfg.Dir, index)
@@ -256,18 +109,18 @@ func setBasesAside(cfg Config, s salvage) error {
 	return cfg.FS.SyncDir(cfg.Dir)
 }
 
-// raiseLogStart writes the base snapshots anew whose log starts before the segment that it is to begin with: else that
-// segment would look like one with others missing before it.
+// raiseLogStart rewrites the snapshots of the kept run whose log start is below that run. Otherwise
+// OpenGroup would report missing segments.
 func (i *Inspection) raiseLogStart(cfg Config) error {
 	s := i.salvage
 	for _, b := range i.Bases {
-		stays := b.Problem == nil && s.head <= b.Index+1 && b.Index <= s.base.Index
-		if !stays || b.base.LogStart >= s.logStart || b.base.NextOffset < s.logStart {
+		stays := b.Problem == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableBase(b.Index)
+		if !stays || b.base.LogStart >= s.run.FirstOffset || b.base.NextOffset < s.run.FirstOffset {
 			continue
 		}
 		base, err := checkedBase(cfg, b.Index)
 		if err == nil {
-			base.LogStart = s.logStart
+			base.LogStart = s.run.FirstOffset
 			err = WriteBase(cfg.FS, cfg.Dir, base)
 		}
 		if err != nil {
@@ -277,33 +130,66 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 	return nil
 }
 
-// carryOutGiveUp does what the intent to give up the entries from index from on wants, as a whole, however much of it was
-// done before.
+// beginGiveUp records the intent to remove the entries from index from on. The record carries the
+// log start in its otherwise unused term field, because the entry that set it may be among them.
+func beginGiveUp(cfg Config, from seglog.Index, logStart batch.Offset) error {
+	group := cfg.Identity.Group
+	begin := stateRecord{recordType: recordIntent, group: group, intent: intentGiveUp, index: from, term: uint64(logStart)}
+	if begun, unfinished := cfg.State.unfinished(group); unfinished && begun != begin {
+		// The log was corrupted further since an interrupted attempt.
+		if err := cfg.State.finish(group, seglog.Floor{}); err != nil {
+			return err
+		}
+	}
+	return cfg.State.record(begin)
+}
+
+// logStartOfIntent returns the log start that beginGiveUp recorded.
+func logStartOfIntent(r stateRecord) batch.Offset { return batch.Offset(r.term) }
+
+// carryOutGiveUp executes the intent to remove the entries from index from on. It is idempotent.
 func carryOutGiveUp(cfg Config, from seglog.Index) error {
+	begun, _ := cfg.State.unfinished(cfg.Identity.Group)
 	if err := seglog.Abandon(cfg.segments(), from); err != nil {
+		return err
+	}
+	if err := setBasesAside(cfg, func(index seglog.Index) bool { return index >= from }); err != nil {
 		return err
 	}
 	segments, err := openRest(cfg)
 	if err != nil {
 		return err
 	}
-	term, err := segments.Term(segments.LastIndex())
-	if err == nil {
-		err = rollToBase(cfg, segments)
-	}
-	if err == nil {
-		err = segments.Append([]seglog.Entry{{Kind: seglog.KindMarkEverything, Version: payloadVersion, Term: term}})
-	}
-	if err == nil {
-		err = segments.Sync()
-	}
+	err = appendClosingEntries(cfg, segments, logStartOfIntent(begun))
+	end := segments.End()
 	if err = errors.Join(err, segments.Close()); err != nil {
 		return err
 	}
-	return cfg.State.finish(cfg.Identity.Group, seglog.Floor{})
+	return cfg.State.finish(cfg.Identity.Group, end)
 }
 
-// rollToBase gives the base snapshot that stands at the end of the log a segment behind it: its own may be what was given up.
+// appendClosingEntries durably restores the log start and marks all producers as possibly expired.
+func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offset) error {
+	term, err := segments.Term(segments.LastIndex())
+	if err != nil {
+		return err
+	}
+	if err := rollToBase(cfg, segments); err != nil {
+		return err
+	}
+	var entries []seglog.Entry
+	if logStart = min(logStart, segments.NextOffset()); logStart > 0 {
+		payload := binary.BigEndian.AppendUint64(nil, uint64(logStart))
+		entries = append(entries, seglog.Entry{Kind: seglog.KindLogStart, Version: payloadVersion, Term: term, Data: payload})
+	}
+	entries = append(entries, seglog.Entry{Kind: seglog.KindMarkEverything, Version: payloadVersion, Term: term})
+	if err := segments.Append(entries); err != nil {
+		return err
+	}
+	return segments.Sync()
+}
+
+// rollToBase starts a segment for a snapshot at the end of the log, whose own segment was removed.
 func rollToBase(cfg Config, segments *seglog.Log) error {
 	indexes, err := ListBases(cfg.FS, cfg.Dir)
 	if err == nil && slices.Contains(indexes, segments.LastIndex()) {
@@ -312,16 +198,15 @@ func rollToBase(cfg Config, segments *seglog.Log) error {
 	return err
 }
 
-// openRest opens the end of what is left of a log. When nothing is left, it makes a log that begins behind the newest base.
+// openRest opens the last remaining segment, or creates one after the newest snapshot. It ignores
+// the durable mark, which may name a segment that was replaced; Abandon has verified the entries.
 func openRest(cfg Config) (*seglog.Log, error) {
 	left, err := segmentNames(cfg)
 	if err != nil {
 		return nil, err
 	}
 	if len(left) > 0 {
-		known, _ := cfg.State.Group(cfg.Identity.Group)
-		options := seglog.OpenOptions{Floor: known.Mark, SameBoot: cfg.SameBoot, From: left[len(left)-1]}
-		segments, _, err := seglog.Open(cfg.segments(), options)
+		segments, _, err := seglog.Open(cfg.segments(), seglog.OpenOptions{SameBoot: cfg.SameBoot, From: left[len(left)-1]})
 		return segments, err
 	}
 	found, err := findBases(cfg)

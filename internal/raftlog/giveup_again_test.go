@@ -85,16 +85,16 @@ func TestGiveUpPassesOverLeftOverBase(t *testing.T) {
 	must(t, c.close())
 	must(t, mem.Remove(c.path(third, baseSuffix)))
 	cfg := (&patient{groupScript: c}).on(t, mem, boot1)
-	if i := Inspect(cfg); i.Loss.Entries > 0 {
+	if i := Inspect(cfg); i.Loss.Records() > 0 {
 		t.Errorf("the log from %d to %d is whole, and it is to lose %+v", third, c.last(), i.Loss)
 	}
 	l := givenUp(t, cfg, "left-over base")
-	if first, last := l.segments.FirstIndex(), l.segments.LastIndex(); first != third || last != c.last()+1 {
+	if first, last := l.segments.FirstIndex(), l.segments.LastIndex(); first != third || last != c.last()+2 {
 		t.Errorf("entries %d to %d were whole, and of %d to %d are left", third, c.last(), first, last)
 	}
 }
 
-// No header of a segment is good, and an older base snapshot is: the whole log goes, and that is told.
+// No segment can be read, and an older base snapshot is: the whole log goes, and that is told.
 func TestGiveUpTellsOfTheLossOfAll(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
@@ -103,20 +103,22 @@ func TestGiveUpTellsOfTheLossOfAll(t *testing.T) {
 	must(t, c.log.segments.DropBefore(third))
 	must(t, c.close())
 	must(t, mem.Remove(c.path(third, baseSuffix)))
+	must(t, mem.Remove(c.path(third, ".idx")))
 	spoil(t, mem, c.path(third, ".log"), 5)
 	cfg := (&patient{groupScript: c}).on(t, mem, boot1)
 	i := Inspect(cfg)
-	if want := int64(c.last() - second + 1); !i.Salvageable || i.Loss.Entries != want || i.Loss.Offset < 0 {
-		t.Errorf("entries %d to %d go, and %+v is told, salvageable: %t", second, c.last(), i.Loss, i.Salvageable)
+	if want := c.stages[second-2].nextOffset; !i.Salvageable || !i.Loss.Truncates || i.Loss.Kept().Next != want {
+		t.Errorf("loss = %+v, salvageable = %t, want the loss of everything from offset %d", i.Loss, i.Salvageable, want)
 	}
 	givenUp(t, cfg, "all")
 }
 
-// The header of the only segment is damaged: nothing is left of the log. The process or the machine ends anywhere.
+// The only segment has a corrupt header and no index: nothing is left of the log. The process or the machine ends anywhere.
 func TestGiveUpOfAllIsEndedLater(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
 	must(t, c.close())
+	must(t, mem.Remove(c.path(2, ".idx")))
 	spoil(t, mem, c.path(2, ".log"), 5)
 	type end struct {
 		disk *memfs.FS

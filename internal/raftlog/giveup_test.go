@@ -23,7 +23,6 @@ type patient struct {
 	disk   *memfs.FS
 	firsts []seglog.Index
 	names  []string // of its files
-	beyond int64    // entries that the state file knows of, and the log does not
 }
 
 func newPatient(t testing.TB) *patient {
@@ -71,7 +70,8 @@ func (p *patient) treat(t *testing.T, disk *memfs.FS, boot [16]byte, what string
 	if err == nil {
 		must(t, l.Close())
 	} else if found, ok := errors.AsType[*seglog.DamageError](err); ok {
-		if said, ok := errors.AsType[*seglog.DamageError](i.Problem); !ok || said.File != found.File {
+		listed := slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.File == found.File })
+		if said, ok := errors.AsType[*seglog.DamageError](i.Problem); !ok || said.File != found.File && !listed {
 			t.Fatalf("%s: inspected: %v, opened: %v", what, i.Problem, err)
 		}
 	}
@@ -114,8 +114,8 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 	defer l.Close()
 	first, last := l.segments.FirstIndex(), l.segments.LastIndex()
 	result := "head"
-	if e, err := l.segments.Entry(last); err == nil && e.Kind == seglog.KindMarkEverything {
-		result, last = "end", last-1
+	if original := p.lastOriginal(l); original < last {
+		result, last = "end", original
 		if first > p.firsts[0] {
 			result = "head and end"
 		}
@@ -129,7 +129,10 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 			t.Fatalf("%s: entry %d is another one", what, i)
 		}
 	}
-	p.checkLoss(t, l, loss, last, what)
+	p.checkLoss(t, l, loss, what)
+	if last < p.last() && !loss.Truncates || loss.Tail.Next > p.stages[len(p.stages)-1].nextOffset {
+		t.Fatalf("%s: %d of %d entries are left, but the announced loss is %+v", what, last, p.last(), loss)
+	}
 	base := l.Base()
 	s := stage{body: base.Body, nextOffset: base.NextOffset, logStart: base.LogStart}
 	if string(base.Body) == emptyBody {
@@ -143,20 +146,23 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 	return result
 }
 
-// checkLoss compares what was lost with what was announced.
-func (p *patient) checkLoss(t *testing.T, l *Log, loss Loss, last seglog.Index, what string) {
+// lastOriginal returns the index of the last entry that GiveUp did not append.
+func (p *patient) lastOriginal(l *Log) seglog.Index {
+	last := l.segments.LastIndex()
+	if e, err := l.segments.Entry(last); err != nil || e.Kind != seglog.KindMarkEverything {
+		return last
+	}
+	if l.logStart > 0 {
+		return last - 2
+	}
+	return last - 1
+}
+
+// checkLoss verifies that the log serves exactly the offsets that were announced.
+func (p *patient) checkLoss(t *testing.T, l *Log, loss Loss, what string) {
 	t.Helper()
-	end, first := p.stages[len(p.stages)-1], l.segments.FirstIndex()
-	offsets := int64(end.nextOffset-p.stages[last-1].nextOffset) + int64(max(0, l.segments.FirstOffset()-p.stages[0].logStart))
-	if first == p.firsts[0] {
-		offsets = int64(end.nextOffset - p.stages[last-1].nextOffset)
-	}
-	entries := int64(p.last()-last) + int64(first-p.firsts[0]) + p.beyond
-	if loss.Offsets > offsets || loss.Entries > entries {
-		t.Fatalf("%s: announced %+v, lost %d offsets and %d entries", what, loss, offsets, entries)
-	}
-	if loss.Offset >= 0 && loss.Offset != p.stages[last-1].nextOffset && first == p.firsts[0] {
-		t.Fatalf("%s: announced %+v, lost from %d", what, loss, p.stages[last-1].nextOffset)
+	if served := (OffsetRange{l.logStart, l.segments.NextOffset()}); served != loss.Kept() {
+		t.Fatalf("%s: the log serves %v, but the announced loss is %+v", what, served, loss)
 	}
 }
 
@@ -170,7 +176,7 @@ func (p *patient) change(t testing.TB, name string, change func([]byte) []byte) 
 	if b := change(content); b != nil {
 		writeFile(t, disk, path, b)
 	}
-	return disk
+	return disk.CrashClone(100, p.luck) // makes the change durable
 }
 
 // Bytes of each file are changed, with and without a machine crash behind it.
@@ -246,15 +252,15 @@ func TestGiveUpAllBases(t *testing.T) {
 // What the state file knows is behind the end of the log.
 func TestGiveUpWhatIsMissingAtTheEnd(t *testing.T) {
 	p := newPatient(t)
-	p.beyond = 5
+	const beyond = 5
 	for _, what := range []string{"mark", "commit"} {
 		disk := p.disk.KillClone()
 		state, _ := openState(t, disk, boot1)
 		if what == "mark" {
-			_, err := state.SetMark(1, seglog.Floor{Index: p.last() + seglog.Index(p.beyond), Segment: p.firsts[2], Position: 1 << 20})
+			_, err := state.SetMark(1, seglog.Floor{Index: p.last() + beyond, Segment: p.firsts[2], Position: 1 << 20})
 			must(t, err)
 		} else {
-			_, err := state.SetCommit(1, p.last()+seglog.Index(p.beyond))
+			_, err := state.SetCommit(1, p.last()+beyond)
 			must(t, err)
 		}
 		must(t, state.Close())
@@ -281,9 +287,8 @@ func TestGiveUpAfterALostSegment(t *testing.T) {
 // The machine, or the process, goes down before each operation of giving up: what is found opens, or can be given up again,
 // with the same result.
 func TestGiveUpEveryCrash(t *testing.T) {
-	p := newPatient(t)
-	for _, c := range p.cases(t) {
-		operations := 0
+	for _, c := range append(newPatient(t).cases(t), trimmedCases(t)...) {
+		p := c.patient
 		mem := c.disk.KillClone()
 		loss := p.inspect(t, mem, boot1).Loss
 		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
@@ -297,13 +302,13 @@ func TestGiveUpEveryCrash(t *testing.T) {
 				t.Fatalf("%s, before %v: %v", c.name, op, err)
 			}
 			must(t, l.Close())
-			p.checkTreated(t, cfg, Loss{Offset: -1}, fmt.Sprintf("%s, before %v", c.name, op))
+			p.checkTreated(t, cfg, loss, fmt.Sprintf("%s, before %v", c.name, op))
 		}
 		judge := func(op errfs.Op) {
-			if operations++; operations%min(*groupStride, 4) != 0 {
+			if op.Kind == errfs.OpRead || op.Kind == errfs.OpList || op.Kind == errfs.OpSize {
 				return
 			}
-			for _, percent := range []int{0, 100, p.luck.IntN(101)} {
+			for _, percent := range []int{0, p.luck.IntN(101)} {
 				check(mem.CrashClone(percent, p.luck), boot2, op)
 			}
 			check(mem.KillClone(), boot1, op)
@@ -317,8 +322,9 @@ func TestGiveUpEveryCrash(t *testing.T) {
 
 // illness is a damaged group.
 type illness struct {
-	name string
-	disk *memfs.FS
+	name    string
+	patient *patient
+	disk    *memfs.FS
 }
 
 // cases are damages of each kind.
@@ -333,20 +339,21 @@ func (p *patient) cases(t testing.TB) []illness {
 		must(t, noBases.Remove(p.path(first, baseSuffix)))
 	}
 	return []illness{
-		{"an entry of the last segment", p.change(t, segment(2), flip(150))},
-		{"the header of the last segment", p.change(t, segment(2), flip(30))},
-		{"the header of an old segment", p.change(t, segment(1), flip(30))},
-		{"an entry of an old segment", p.change(t, segment(0), flip(150))},
-		{"the last segment is missing", p.change(t, segment(2), func([]byte) []byte { return nil })},
-		{"an old segment is missing", p.change(t, segment(1), func([]byte) []byte { return nil })},
-		{"no base snapshots", noBases},
+		{"an entry of the last segment", p, p.change(t, segment(2), flip(150))},
+		{"the header of the last segment", p, p.change(t, segment(2), flip(30))},
+		{"the header of an old segment", p, p.change(t, segment(1), flip(30))},
+		{"an entry of an old segment", p, p.change(t, segment(0), flip(150))},
+		{"the last segment is missing", p, p.change(t, segment(2), func([]byte) []byte { return nil })},
+		{"an old segment is missing", p, p.change(t, segment(1), func([]byte) []byte { return nil })},
+		{"no base snapshots", p, noBases},
 	}
 }
 
 // Each operation of giving up fails: the call says so, or did without; afterwards it can be repeated.
 func TestGiveUpEveryError(t *testing.T) {
-	p := newPatient(t)
-	for _, c := range p.cases(t) {
+	for _, c := range append(newPatient(t).cases(t), trimmedCases(t)...) {
+		p := c.patient
+		loss := p.inspect(t, c.disk, boot1).Loss
 		for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(20, syscall.ENOSPC)} {
 			for n := i; ; n += *groupStride {
 				mem := c.disk.KillClone()
@@ -377,7 +384,7 @@ func TestGiveUpEveryError(t *testing.T) {
 					t.Fatalf("%s, %s: %v", c.name, injector, err)
 				}
 				must(t, l.Close())
-				p.checkTreated(t, cfg, Loss{Offset: -1}, c.name)
+				p.checkTreated(t, cfg, loss, c.name)
 			}
 		}
 	}
@@ -401,6 +408,14 @@ func TestGiveUpRefuses(t *testing.T) {
 				base.Members.Learners = []uint64{9}
 				must(t, WriteBase(disk, cfg.Dir, base))
 			}
+		},
+		"three replicas in the metadata, and no valid snapshot": func(t *testing.T, disk *memfs.FS, cfg *Config) {
+			for _, first := range p.firsts {
+				spoil(t, disk, p.path(first, baseSuffix), 20)
+			}
+			must(t, disk.Remove(p.path(p.firsts[0], ".log")))
+			cfg.Birth = new(p.base(1))
+			cfg.Birth.Members.Voters = []uint64{1, 2, uint64(logReplica)}
 		},
 		"another replica's": func(t *testing.T, disk *memfs.FS, cfg *Config) { cfg.Identity.Replica++ },
 		"lost vote": func(t *testing.T, disk *memfs.FS, cfg *Config) {

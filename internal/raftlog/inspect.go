@@ -20,6 +20,8 @@ type Inspection struct {
 	// Log is all of the log, read to the last byte. A finding before the newest good base does not always keep the group from
 	// being opened: it is met by whoever reads that place.
 	Log seglog.Inspection
+	// LogStart is the highest log start in any valid snapshot or entry.
+	LogStart batch.Offset
 	// Problem is why OpenGroup would fail, nil when it would not.
 	Problem error
 	// Salvageable says that there is damage, and that GiveUp removes it; Loss is what that takes away.
@@ -38,13 +40,36 @@ type BaseInspection struct {
 	base Base
 }
 
-// Loss is what goes on missing when a group goes on without what is damaged.
+// Loss describes what GiveUp discards. Records below the log start were already deleted and do not
+// count.
 type Loss struct {
-	// Offset is that of the first record that is lost, -1 when it is not known.
-	Offset batch.Offset
-	// Offsets and Entries count what is lost, as far as it is known: at least so much.
-	Offsets, Entries int64
+	// Head is lost from the beginning of the log, and Tail from its end. Either can be empty. If
+	// the last entries cannot be read, more records than Tail counts may follow it.
+	Head, Tail OffsetRange
+	// Truncates reports that the end of the log is removed, even if Tail counts no record: new
+	// records get offsets from Tail.First on.
+	Truncates bool
 }
+
+// OffsetRange is the offsets from First up to, but not including, Next.
+type OffsetRange struct{ First, Next batch.Offset }
+
+// Len returns the number of offsets.
+func (r OffsetRange) Len() int64 { return int64(r.Next - r.First) }
+
+// Kept returns the offsets that the log serves afterwards.
+func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
+
+// First returns the first lost offset, or the log start if no record is lost.
+func (l Loss) First() batch.Offset {
+	if l.Head.Len() == 0 && l.Truncates {
+		return l.Tail.First
+	}
+	return l.Head.First
+}
+
+// Records returns the number of records that are known to be lost.
+func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
 
 var intentNames = map[intent]string{
 	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentGiveUp: "give up",
@@ -55,7 +80,7 @@ var intentNames = map[intent]string{
 func Inspect(cfg Config) Inspection {
 	var i Inspection
 	known, born := cfg.State.Group(cfg.Identity.Group)
-	i.State, i.Loss.Offset = known, -1
+	i.State = known
 	begun, unfinished := cfg.State.unfinished(cfg.Identity.Group)
 	if unfinished {
 		i.Unfinished = intentNames[begun.intent]
@@ -71,6 +96,9 @@ func Inspect(cfg Config) Inspection {
 	}
 	if i.Problem = i.readAll(cfg); i.Problem != nil {
 		return i
+	}
+	if unfinished && begun.intent == intentGiveUp {
+		i.LogStart = max(i.LogStart, logStartOfIntent(begun))
 	}
 	found, err := findBases(cfg)
 	if err == nil {
@@ -90,35 +118,40 @@ func (i *Inspection) readAll(cfg Config) error {
 	}
 	for _, index := range indexes {
 		base, err := checkedBase(cfg, index)
-		base.Body = nil
+		if base.Body = nil; err == nil {
+			i.LogStart = max(i.LogStart, base.LogStart)
+		}
 		i.Bases = append(i.Bases, BaseInspection{Index: index, Path: basePath(cfg.Dir, index), Problem: err, base: base})
 	}
 	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{Floor: i.State.Mark, SameBoot: cfg.SameBoot})
+	i.LogStart = max(i.LogStart, i.Log.LogStart)
 	return err
 }
 
 // judge finds out what OpenGroup would say if base were the newest that is good.
 func (i *Inspection) judge(cfg Config, base Base) error {
-	log, found, err := i.read(cfg, base)
-	if err != nil {
-		return err
-	}
-	if len(log.Findings) > 0 {
-		f := log.Findings[0]
-		return &seglog.DamageError{File: f.File, Position: f.Position, Detail: f.Detail}
-	}
-	return judge(cfg.Dir, base, i.State, found)
-}
-
-// read reads the log as OpenGroup would, if base were the newest that is good.
-func (i *Inspection) read(cfg Config, base Base) (seglog.Inspection, findings, error) {
 	found := findings{term: base.Term, logStart: base.LogStart}
 	log, err := inspectFrom(cfg, base, func(e seglog.Entry) error {
 		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
 		return nil
 	})
+	if err == nil {
+		err = firstFinding(log)
+	}
+	if err != nil {
+		return err
+	}
 	found.segments, found.last = log.Segments, endOf(log.Segments)
-	return log, found, err
+	return judge(cfg.Dir, base, i.State, found)
+}
+
+// firstFinding returns the first corruption in a log as a *seglog.DamageError, or nil.
+func firstFinding(log seglog.Inspection) error {
+	if len(log.Findings) == 0 {
+		return nil
+	}
+	f := log.Findings[0]
+	return &seglog.DamageError{File: f.File, Position: f.Position, Detail: f.Detail}
 }
 
 // inspectFrom inspects the log as OpenGroup would read it if base were the newest that is good. It visits the entries

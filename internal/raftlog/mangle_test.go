@@ -8,10 +8,8 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/seglog"
 	"github.com/oncemq/oncemq/internal/vfs/memfs"
 )
 
@@ -51,8 +49,8 @@ func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 	return what
 }
 
-// Whatever is damaged: Inspect says what OpenGroup finds, and when it says that GiveUp helps, that does, with one call
-// or several, and the group then has nothing that was not in it.
+// Whatever is damaged: Inspect says what OpenGroup finds, and when it says that GiveUp helps, one call does,
+// and the group then has exactly the announced offsets and nothing that was not in it.
 func TestAnyDamage(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(*mangleSeeds) {
@@ -98,22 +96,17 @@ func (p *patient) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what stri
 		return "unsalvageable"
 	}
 	cfg := p.on(t, disk, boot)
-	var gave error
-	for range 5 {
-		if gave = GiveUp(cfg, []byte(emptyBody)); gave == nil || strings.Contains(gave.Error(), "not damaged") {
-			break
-		}
-	}
-	if l, _, err = OpenGroup(cfg); err != nil {
+	gave := GiveUp(cfg, []byte(emptyBody))
+	if l, _, err = OpenGroup(cfg); err != nil || gave != nil {
 		t.Errorf("%s: given up for %v: %v, opened: %v", what, i.Problem, gave, err)
 		return "given up"
 	}
-	for index := l.segments.FirstIndex(); index <= l.segments.LastIndex(); index++ {
+	p.checkLoss(t, l, i.Loss, what)
+	for index := l.segments.FirstIndex(); index <= p.lastOriginal(l); index++ {
 		e, err := l.segments.Entry(index)
 		switch {
 		case err != nil:
 			t.Errorf("%s: %v", what, err)
-		case e.Kind == seglog.KindMarkEverything && index == l.segments.LastIndex():
 		case int(index) > len(p.stages) || !bytes.Equal(fromLog(index, e).GetData(), p.stages[index-1].entry.GetData()):
 			t.Errorf("%s: entry %d is another one", what, index)
 		}

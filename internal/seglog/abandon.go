@@ -95,31 +95,17 @@ func openTo(cfg Config, first, from Index) (*segment, error) {
 	return s, nil
 }
 
-// AbandonBefore takes all segments before the one that begins with first out of a log that is damaged there, and keeps
-// them in side files. The log must not be open. A *DamageError: no segment begins with first, and nothing was changed.
-// Whatever ends it, the call may be repeated.
+// AbandonBefore takes all segments that begin before entry first out of a log, and keeps them in
+// side files. The log must not be open. After an error or a crash the call may be repeated.
 func AbandonBefore(cfg Config, first Index) error {
-	if err := abandonBefore(cfg, first); err != nil {
-		return fmt.Errorf("abandon log %s before entry %d: %w", cfg.Dir, first, err)
-	}
-	return nil
-}
-
-func abandonBefore(cfg Config, first Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
-	if err != nil {
-		return fmt.Errorf("list directory: %w", err)
-	}
-	name := segmentName(cfg.Dir, first, logSuffix)
-	if !slices.Contains(names, filepath.Base(name)) {
-		return &DamageError{File: name, Detail: "the segment is missing, with which the log is to begin"}
-	}
 	for _, name := range names {
-		if i, ok := parseName(name, logSuffix); ok && i < first {
-			if err := setAside(cfg, i); err != nil {
-				return err
-			}
+		if i, ok := parseName(name, logSuffix); ok && i < first && err == nil {
+			err = setAside(cfg, i)
 		}
+	}
+	if err != nil {
+		return fmt.Errorf("abandon log %s before entry %d: %w", cfg.Dir, first, err)
 	}
 	return nil
 }

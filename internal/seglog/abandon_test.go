@@ -150,12 +150,6 @@ func TestAbandonBefore(t *testing.T) {
 			checkFrom(t, l, first, s.entries, newMaker(1).rng)
 		}
 	}
-	for _, first := range []Index{0, 3, 26} {
-		before := files(t, s.disk, testDir)
-		if _, ok := errors.AsType[*DamageError](AbandonBefore(s.cfg, first)); !ok || !mapsEqual(before, files(t, s.disk, testDir)) {
-			t.Errorf("before %d: it is done, or files were changed", first)
-		}
-	}
 }
 
 // TestAbandonRefuses what is not whole before the entry that it is to cut at, and changes nothing then.

@@ -42,5 +42,5 @@
 // and checks them; sealed segments (all but the last) keep no index in memory. DropBefore takes whole segments from
 // the beginning, TruncateSuffix entries from the end, which another leader has others for, and Reset all, for a
 // snapshot; nothing else removes data in the course of events. When Open has found damage, Inspect tells how far it
-// goes, and Abandon goes on without it.
+// goes, and BeginSegment, AbandonBefore and Abandon reduce the log to one Run of valid entries.
 package seglog

@@ -22,6 +22,18 @@ type Inspection struct {
 	// read. Open makes them anew when it reads the segment, which it always does when the file is missing; else whoever
 	// reads there has it made right.
 	WrongIndexes []string
+	// Runs are the sequences of valid entries, in the order of the files.
+	Runs []Run
+	// EndsClean reports that only zeros follow the last run in its segment, and no segment after it.
+	EndsClean bool
+	// Next and NextOffset follow the last entry that is known to have been in the log. If the end
+	// of the log is corrupt they are lower bounds.
+	Next       Index
+	NextOffset batch.Offset
+	// LogStart is the highest log start in the entries that were read, including those after
+	// corruption. If LogStartLimit is higher, an unreadable entry moved the log start up to that
+	// offset at most.
+	LogStart, LogStartLimit batch.Offset
 }
 
 // Finding is one damaged place.
@@ -42,6 +54,12 @@ type Finding struct {
 type survey struct {
 	findings []Finding
 	end      place // the farthest that is known to have been in the log
+
+	runs      []Run
+	endsClean bool           // the last run ends where its segment does
+	badEnd    map[Index]bool // segments that hold more than the entries up to their tail
+
+	logStart, logStartLimit batch.Offset
 }
 
 // reach notes that the log went up to a place.
@@ -51,11 +69,11 @@ func (v *survey) reach(index Index, offset batch.Offset) {
 
 // Inspect reads a log as Open would, with the same options, judges it in the same way, and goes on behind damage as
 // far as the files allow. It changes nothing. The log must not be open. OpenOptions.Visit is called as by Open, and
-// for entries behind damage, too: the index that it is given tells. The errors are those of reading and of Visit,
+// for segments after a corrupt one, too: the index that it is given tells. The errors are those of reading and of Visit,
 // *FormatError and *IdentityError.
 func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 	cfg, err := cfg.withDefaults()
-	r := &recovery{cfg: cfg, opt: opt, survey: &survey{}}
+	r := &recovery{cfg: cfg, opt: opt, survey: &survey{badEnd: map[Index]bool{}}}
 	var result Inspection
 	for _, step := range []func() error{
 		r.list, r.readHeaders, r.scan, r.judge, r.surveyRest,
@@ -71,8 +89,8 @@ func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 	return result, nil
 }
 
-// foundHeadless reports a segment without a good header. Nothing in it is read: without its header it is not
-// known whose it is.
+// foundHeadless reports a segment without a valid header. Its entries count only where its index
+// file names them, since nothing else shows that the file belongs to this log.
 func (r *recovery) foundHeadless(s *segment, damage *DamageError, before *place) error {
 	f := Finding{File: damage.File, Position: damage.Position, Detail: damage.Detail, Index: s.first, Offset: -1}
 	if before != nil {
@@ -97,13 +115,15 @@ func (r *recovery) surveyRest() error {
 	r.survey.reach(r.opt.Floor.Index+1, 0)
 	for k, s := range r.segments {
 		r.survey.reach(s.first, 0)
+		from := s.tail
 		if r.headless[s.first] != nil {
 			r.reachNamed(s, s.tail)
-			continue
+			r.survey.endsClean, from = false, tail{entries: -1} // the header is the corrupt entry
+		} else {
+			r.survey.addRun(s, s.start(), s.tail, true, !r.survey.badEnd[s.first])
 		}
-		r.survey.reach(s.next().index, s.next().offset)
 		if r.broken(s) {
-			if err := r.readOn(s, k == len(r.segments)-1); err != nil {
+			if err := r.readOn(s, from, k == len(r.segments)-1); err != nil {
 				return fmt.Errorf("read segment %s: %w", s.name, err)
 			}
 		}
@@ -111,37 +131,44 @@ func (r *recovery) surveyRest() error {
 	return nil
 }
 
-// readOn reads a segment from the next valid entry behind its tail on, where the index names one, again and again.
-func (r *recovery) readOn(s *segment, last bool) error {
+// readOn finds the runs that follow the corrupt entry at t in a segment.
+func (r *recovery) readOn(s *segment, t tail, last bool) error {
 	if err := r.window.open(s.file, windowBytes); err != nil {
 		return err
 	}
+	if err := r.recoverLogStarts(s); err != nil {
+		return err
+	}
 	var bad error // found by the last reading
-	for t := s.tail; ; {
-		n, rec, err := r.findValid(s, t)
+	for {
+		from, found, err := r.resumeAfter(s, t)
 		if err != nil {
 			return err
 		}
-		if bad != nil && (rec != nil || !last) { // else the log ends there, and may be torn
+		if bad != nil && (found || !last) { // else the log ends there, and may be torn
 			if err := r.found(s.lostFrom(t, bad.Error())); err != nil {
 				return err
 			}
 		}
-		if rec == nil {
+		if !found {
 			r.reachNamed(s, t)
 			return nil
 		}
-		c := scanner{s: s, w: &r.window, tail: tail{
-			entries: n, position: int64(rec.position), offset: rec.offset, term: rec.term, maxTimestamp: rec.maxTimestamp,
-		}}
-		for more := true; more; {
-			if more, err = c.next(); err != nil {
+		c := scanner{s: s, w: &r.window, tail: from}
+		for {
+			more, err := c.next()
+			if err != nil {
 				return err
 			}
+			if !more {
+				break
+			}
+			r.survey.noteLogStart(c.entry)
 		}
 		t, bad = c.tail, c.bad
-		r.survey.reach(s.first+Index(t.entries), t.offset)
+		r.survey.addRun(s, from, t, false, bad == nil)
 		if bad == nil {
+			r.reachNamed(s, t)
 			return nil
 		}
 	}
@@ -149,7 +176,7 @@ func (r *recovery) readOn(s *segment, last bool) error {
 
 // reachNamed reads what the index has behind a tail, as long as its records follow from each other.
 func (r *recovery) reachNamed(s *segment, t tail) {
-	if s.idx == nil {
+	if s.idx == nil || t.entries < 0 {
 		return
 	}
 	check := indexCheck{file: s.idx, at: int64(t.entries) * recordSize}
@@ -168,7 +195,11 @@ func (r *recovery) reachNamed(s *segment, t tail) {
 
 // inspection puts the result together.
 func (r *recovery) inspection() (Inspection, error) {
-	var i Inspection
+	v := r.survey
+	i := Inspection{
+		Runs: v.runs, EndsClean: v.endsClean, Next: v.end.index, NextOffset: v.end.offset,
+		LogStart: v.logStart, LogStartLimit: v.logStartLimit,
+	}
 	for _, s := range r.segments {
 		info := s.info(s.tail)
 		if r.headless[s.first] != nil {

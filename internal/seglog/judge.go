@@ -140,7 +140,9 @@ func (r *recovery) scanSegment(k int) (whole bool, err error) {
 	if c.bad != nil && (!last || r.halfMade != nil) {
 		err = r.found(s.lostFrom(s.tail, fmt.Sprintf("%v; another segment follows, so this one was whole", c.bad)))
 	}
-	r.bad = c.bad
+	if r.bad = c.bad; r.survey != nil {
+		r.survey.badEnd[s.first] = c.bad != nil
+	}
 	return c.bad == nil, err
 }
 
@@ -151,8 +153,14 @@ func (s *segment) lostFrom(t tail, detail string) Finding {
 
 func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 	r.report.Entries++
+	if r.survey != nil {
+		r.survey.noteLogStart(e)
+	}
 	if r.opt.Visit == nil {
 		return nil
+	}
+	if e.Kind == KindBatch && !r.opt.WholeBatches {
+		e.Data = e.Data[:batch.HeaderSize:batch.HeaderSize]
 	}
 	if err := r.opt.Visit(i, e, h); err != nil {
 		return fmt.Errorf("visit entry %d: %w", i, err)

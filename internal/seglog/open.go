@@ -25,6 +25,8 @@ type OpenOptions struct {
 	// bytes as Data, of a frame with the whole payload. Data is valid during the call only. An error ends Open. When Open
 	// finds damage later, the calls so far were for nothing.
 	Visit func(Index, Entry, batch.Header) error
+	// WholeBatches makes Visit get each batch with its records.
+	WholeBatches bool
 }
 
 // Report says what Open found and did.

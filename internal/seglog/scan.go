@@ -203,7 +203,6 @@ func (c *scanner) advance(length int64) {
 	if c.entry.Kind == KindBatch {
 		t.offset = c.header.NextOffset()
 		t.maxTimestamp = max(t.maxTimestamp, c.header.MaxTimestamp)
-		c.entry.Data = c.entry.Data[:batch.HeaderSize:batch.HeaderSize]
 	}
 	c.record.maxTimestamp = t.maxTimestamp
 	t.entries++

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/oncemq/oncemq/internal/vfs"
 )
@@ -38,25 +39,39 @@ func saveEnd(cfg Config, s *segment, start, size int64) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	unfinished := name + unfinishedSuffix
+	if err := copyToFile(cfg, name, nil, s.file, start, size); err != nil {
+		return "", fmt.Errorf("save the end of %s in %s: %w", s.name, name, err)
+	}
+	return name, nil
+}
+
+// copyToFile creates a durable file from a header and a byte range of another file. The file gets
+// its name when it is complete; Open removes an unfinished one.
+func copyToFile(cfg Config, name string, header []byte, from vfs.File, start, end int64) error {
+	unfinished := strings.TrimSuffix(name, sideSuffix) + sideSuffix + unfinishedSuffix
 	if err := cfg.FS.Remove(unfinished); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("remove unfinished side file: %w", err)
+		return fmt.Errorf("remove unfinished file: %w", err)
 	}
 	file, err := cfg.FS.Create(unfinished)
 	if err != nil {
-		return "", fmt.Errorf("create side file: %w", err)
+		return err
 	}
-	err = copyRange(s.file, start, size, file, 0)
+	if len(header) > 0 {
+		_, err = file.WriteAt(header, 0)
+	}
+	if err == nil {
+		err = copyRange(from, start, end, file, int64(len(header)))
+	}
 	if err == nil {
 		err = file.SyncData()
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = cfg.FS.Rename(unfinished, name)
 	}
-	if err != nil { // on a full disk its room is needed
-		return "", fmt.Errorf("save the end of %s in %s: %w", s.name, name, errors.Join(err, cfg.FS.Remove(unfinished)))
+	if err != nil { // free the space, in case the disk is full
+		return errors.Join(err, cfg.FS.Remove(unfinished))
 	}
-	return name, cfg.syncDir()
+	return cfg.syncDir()
 }
 
 // copyRange copies bytes from one file to another, or to the same place.
