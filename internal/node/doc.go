@@ -21,6 +21,11 @@
 //  9. A message of Raft reaches a replica only from the node that its sender is on, and only under the replica's own id.
 //  10. What must be the same for all nodes is decided where raft0's commands are applied. Nothing there depends on what one
 //     node knows; the table of leaders, which does, decides nothing.
+//  11. A partition accepts writes only while the node holds its metadata lease (lease.go). The deletion
+//     of a topic completes only when no lease predates it (fence.go).
+//  12. Records, producers and committed offsets expire only under confirmed metadata, and only if a
+//     majority's clocks and settings agree (poll.go, retention.go).
+//  13. A forwarded command takes effect at most once (forward.go).
 //
 // The path of a topic: CreateTopic, on any node, chooses the nodes of the replicas and has a command applied by raft0,
 // through the node that leads it (forward.go); applying it mints the group ids, and puts the topic into the placer's queue on
@@ -38,7 +43,7 @@
 // among the members (members.go). These are the replicas of groups of several: they tick, and hear of nodes that are gone.
 //
 // Beside that run: space.go, which watches the disk, refuses batches below the low-water mark and has those writers try
-// again that have met a full disk; and housekeeping.go, which has all replicas expire producers, retain records and write
+// again that have met a full disk; and housekeeping.go, which has all replicas write
 // base snapshots, and keeps the number of producers of the whole node below its cap.
 //
 // Open files are bounded below all this, by vfs.Bounded: replicas hold a file for each segment and its index, of which there

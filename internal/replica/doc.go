@@ -50,6 +50,8 @@
 //     silent, and neither campaigns nor takes leadership meanwhile (health.go). Where no other one can, it leads on.
 //  17. In a group of several each clock entry follows a checksum of the leader's table at that place. A replica whose table is
 //     another says so, stores and votes on, and leads only when nobody else does, until a later checksum agrees (checksum.go).
+//  18. While the node's metadata is stale (Host.MetadataStale), a leader rejects batches with a
+//     retriable error, expires nothing, and transfers leadership to a replica that accepts it.
 //
 // A group of one is never ticked, campaigns once at its start, confirms by itself that it leads, and waits for nobody's disk
 // but its own. In a group of several Raft's ticks come from the node, each 100 ms; beside its timeouts a replica campaigns
