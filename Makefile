@@ -1,0 +1,23 @@
+# .ci/run has the checks that every change must pass. These are the long ones.
+.PHONY: soak soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+
+soak: soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+
+# Rolls a cluster back to the first release and forward again. Needs the git history.
+soak-upgrade:
+	go test -tags soak -count 1 -run TestRollbackAndUpgrade ./test/e2e
+
+soak-race:
+	go test -race -timeout 30m ./...
+
+soak-mutants:
+	go run ./campaign/mutate
+
+soak-sim:
+	go run ./campaign/sim --time 8m
+
+soak-nodesim:
+	go test -count 1 -timeout 60m ./test/nodesim -run Seeds -seeds 500
+
+soak-cluster:
+	go run ./campaign/cluster --duration 10m
