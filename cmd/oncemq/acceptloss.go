@@ -147,7 +147,7 @@ func ask(env cli.Env, words string) (string, error) {
 	if !env.InTerminal {
 		return "", fmt.Errorf("%w; give the words with --confirm '%s'", errNotConfirmed, words)
 	}
-	if _, err := fmt.Fprintf(env.Out, "Type the words between the quotation marks to go on: %q\n> ", words); err != nil {
+	if _, err := fmt.Fprintf(env.Prompt, "Type the words between the quotation marks to go on: %q\n> ", words); err != nil {
 		return "", err
 	}
 	line, err := bufio.NewReader(env.In).ReadString('\n')

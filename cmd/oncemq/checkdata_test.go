@@ -239,7 +239,7 @@ func TestAcceptLoss(t *testing.T) {
 		{"no such topic", "orders/0", "lose orders/0 from 0", "", false, "there is no partition orders/0"},
 	} {
 		var out bytes.Buffer
-		err := acceptLoss(cli.Env{In: strings.NewReader(c.typed), InTerminal: c.terminal, Out: &out}, dir, c.name, c.confirm, false)
+		err := acceptLoss(cli.Env{In: strings.NewReader(c.typed), InTerminal: c.terminal, Out: &out, Prompt: &out}, dir, c.name, c.confirm, false)
 		if code := exitCode(failed(err)); code != exitFailure || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: code %d, %v, want %q", c.what, code, err, c.want)
 		}
@@ -248,7 +248,7 @@ func TestAcceptLoss(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	if err := acceptLoss(cli.Env{In: strings.NewReader(words + "\n"), InTerminal: true, Out: &out}, dir, "payments/0", "", false); err != nil {
+	if err := acceptLoss(cli.Env{In: strings.NewReader(words + "\n"), InTerminal: true, Out: &out, Prompt: &out}, dir, "payments/0", "", false); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(out.String(), "would lose: offset 2 to the end of the log (at least 2 records)\n") ||
