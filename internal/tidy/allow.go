@@ -6,6 +6,7 @@ var exceptions = []exception{
 	{"sources", "internal/vfs/os.go", "this is the file system that the others are given"},
 	{"sources", "internal/vfs/os_linux.go", "the same, where systems differ"},
 	{"sources", "internal/vfs/os_darwin.go", "the same, where systems differ"},
+	{"sources", "internal/vfs/owner.go", "the same, for commands that run as root"},
 
 	{"concurrency", "internal/vfs/bounded.go", "a handle is closed while others are in use: the locks say which"},
 
