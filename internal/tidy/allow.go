@@ -80,6 +80,7 @@ var exceptions = []exception{
 	{"tests", "internal/peer/disturbed_test.go:breakConnections", "called in bubbles only: the time is virtual"},
 	{"tests", "internal/node/fulldisk_test.go:sendUntil", "called in bubbles only: the time is virtual"},
 	{"tests", "internal/node/space_test.go:pass", "called in bubbles only: the time is virtual"},
+	{"tests", "test/nodesim/clock_test.go:pause", "called in bubbles only: the time is virtual"},
 	{"tests", "internal/coordinator/fakes_test.go:pass", "called in bubbles only: the time is virtual"},
 	{"tests", "internal/server/janitor_test.go:TestIdleConnectionsStayWhenTheyMay", "in a bubble that served makes: the time is virtual"},
 	{"tests", "internal/server/janitor_test.go:TestSlowRequests", "the same"},

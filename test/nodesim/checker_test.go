@@ -1,0 +1,408 @@
+package nodesim
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// rule is a kind of violation.
+type rule string
+
+const (
+	runFailed        rule = "the run failed"
+	recordLost       rule = "an acknowledged record is lost"
+	recordDeleted    rule = "a record was deleted before it expired"
+	recordDuplicated rule = "a record is stored twice"
+	recordChanged    rule = "an offset holds two different records"
+	writeToDeleted   rule = "a write to a deleted topic was acknowledged"
+	trimUndone       rule = "deleted records are served again"
+	topicLost        rule = "a topic or partition is lost"
+	topicUndeleted   rule = "a deleted topic exists"
+	configWrong      rule = "the config history is not linearizable"
+	commitLost       rule = "a committed offset is lost"
+	commitOutdated   rule = "OffsetFetch returned an outdated offset"
+	commitOfDeleted  rule = "OffsetFetch returned an offset of a deleted topic"
+)
+
+// violation is a broken rule with the requests that show it.
+type violation struct {
+	rule     rule
+	evidence []*op
+}
+
+// verdict is the result of checking a history.
+type verdict struct {
+	violations []violation    // the first of each rule
+	counts     map[string]int // what the checker could verify or explain
+}
+
+// What a verdict counts.
+const (
+	recordsVerified = "acknowledged records read back"
+	recordsExpired  = "records deleted by retention"
+	recordsTrimmed  = "records deleted by DeleteRecords"
+	retriesVerified = "retries acknowledged again"
+	commitsVerified = "committed offsets read back"
+	commitsExpired  = "committed offsets found expired"
+)
+
+// span is a period in which a retention value may have been in force.
+type span struct {
+	from, until time.Duration
+	retention   time.Duration
+}
+
+type checker struct {
+	verdict
+	*history
+	clusterRetention []span
+}
+
+// check finds what no legal execution explains.
+func check(h *history) verdict {
+	c := &checker{verdict: verdict{counts: map[string]int{}}, history: h}
+	if len(h.failures) > 0 {
+		c.report(runFailed)
+	}
+	ops := slices.SortedStableFunc(slices.Values(h.ops), func(a, b *op) int { return cmp.Compare(a.end, b.end) })
+	byTopic := groupBy(ops, func(o *op) string { return o.topic })
+	unset := &op{kind: alterConfig, start: -1}
+	c.clusterRetention = spans(c.checkConfig(append(byTopic[allBrokers], unset)), func(*op) bool { return true })
+	delete(byTopic, allBrokers)
+	for _, name := range slices.Sorted(maps.Keys(byTopic)) {
+		c.checkTopic(byTopic[name])
+	}
+	return c.verdict
+}
+
+func (c *checker) report(r rule, evidence ...*op) {
+	if !slices.ContainsFunc(c.violations, func(v violation) bool { return v.rule == r }) {
+		c.violations = append(c.violations, violation{r, slices.DeleteFunc(evidence, func(o *op) bool { return o == nil })})
+	}
+}
+
+// checkTopic checks the requests for one topic name, which are in the order of their end.
+func (c *checker) checkTopic(ops []*op) {
+	topics, configs := findIncarnations(ops), c.checkConfig(ops)
+	for _, o := range ops {
+		if o.ok() && (o.kind == produce || o.kind == commitOffset) && !topics.mayLiveAt(o, o.start) {
+			c.report(writeToDeleted, o)
+		}
+	}
+	for _, t := range topics.all {
+		c.checkExistence(t, ops)
+		retention := spans(configs, func(write *op) bool {
+			return write == t.create || t.mayReach(write) && (write.kind == alterConfig || t.create == nil)
+		})
+		data := filter(ops, func(o *op) bool { return o.kind == produce || o.kind == fetch || o.kind == deleteRecords })
+		for _, ops := range groupBy(data, func(o *op) int32 { return o.partition }) {
+			c.checkPartition(t, ops, retention)
+		}
+	}
+	for group, ops := range groupBy(ops, func(o *op) string { return o.group }) {
+		if group != "" {
+			c.checkOffsets(topics, ops)
+		}
+	}
+}
+
+// checkExistence compares an incarnation with the final metadata.
+func (c *checker) checkExistence(t *incarnation, ops []*op) {
+	for _, read := range ops {
+		if read.kind != describeTopic || !read.final || !read.ok() && read.code != kerr.UnknownTopicOrPartition.Code {
+			continue
+		}
+		switch {
+		case read.id == t.id && t.deleted <= read.start:
+			c.report(topicUndeleted, read)
+		case read.id != t.id && t.seen <= read.start && read.end <= t.doomed:
+			c.report(topicLost, t.create, read)
+		case read.id == t.id:
+			for _, o := range ops {
+				if o.ok() && o.end <= read.start && t.reached(o) && max(o.count, len(o.replicas)) > len(read.replicas) {
+					c.report(topicLost, o, read)
+				}
+			}
+		}
+	}
+}
+
+// checkConfig checks that the config of one name is a linearizable register, and returns that.
+func (c *checker) checkConfig(ops []*op) register {
+	r := register{}
+	for _, o := range ops {
+		if (o.kind == createTopic || o.kind == alterConfig) && !o.rejected() {
+			r.write(o.config.version, o)
+		}
+	}
+	for _, o := range ops {
+		if o.kind == describeConfig && o.ok() {
+			if v := r.read(o.config.version, o); v == nil || v.write.config != o.config {
+				c.report(configWrong, o)
+			}
+		}
+	}
+	if a, b := r.conflict(); a != nil {
+		c.report(configWrong, a.write, a.first, b.write, b.first, b.last, a.last)
+	}
+	return r
+}
+
+// spans returns when each selected write of a config may have been in force.
+func spans(configs register, keep func(write *op) bool) (all []span) {
+	for _, v := range configs {
+		if keep(v.write) {
+			all = append(all, span{v.write.start, configs.overwritten(v), v.write.config.retention})
+		}
+	}
+	return all
+}
+
+// checkPartition checks what was read from one partition of t against what was acknowledged.
+func (c *checker) checkPartition(t *incarnation, ops []*op, retention []span) {
+	reads := filter(ops, func(o *op) bool { return o.kind == fetch && o.ok() && o.id == t.id })
+	acks := filter(ops, func(o *op) bool { return o.kind == produce && o.ok() && t.reached(o) })
+	trims := filter(ops, func(o *op) bool { return o.kind == deleteRecords && !o.rejected() && t.mayReach(o) })
+	c.checkUnique(acks, reads)
+	sent := map[int64]time.Duration{} // when each record was first sent
+	for _, o := range slices.Backward(ops) {
+		if o.kind == produce {
+			sent[o.value] = o.start
+		}
+	}
+	for _, ack := range acks {
+		verified := false
+		for _, read := range reads {
+			if ack.offset < read.logStart {
+				switch {
+				case slices.ContainsFunc(trims, func(trim *op) bool { return trim.start < read.end && ack.offset < trim.offset }):
+					c.counts[recordsTrimmed]++
+				case c.recordMayExpire(t, ack, retention, sent[ack.value], read.end):
+					c.counts[recordsExpired]++
+				case read.end <= t.doomed:
+					c.report(recordDeleted, ack, read)
+				}
+				break
+			}
+			served := ack.offset < read.offset+int64(len(read.values))
+			if !served && read.final && ack.end <= read.start {
+				c.report(recordLost, ack, read)
+			}
+			verified = verified || served
+		}
+		if verified {
+			c.counts[recordsVerified]++
+		}
+	}
+	for _, trim := range trims {
+		for _, read := range reads {
+			if trim.ok() && t.reached(trim) && read.final && trim.end <= read.start && read.logStart < trim.offset {
+				c.report(trimUndone, trim, read)
+			}
+		}
+	}
+}
+
+// checkUnique checks that all responses agree on one offset per record and one record per offset.
+func (c *checker) checkUnique(acks, reads []*op) {
+	type place struct {
+		offset, value int64
+		witness       *op
+	}
+	byOffset, byValue := map[int64]place{}, map[int64]place{}
+	add := func(p place) {
+		if other, ok := byValue[p.value]; !ok {
+			byValue[p.value] = p
+		} else if other.offset != p.offset {
+			c.report(recordDuplicated, other.witness, p.witness)
+		} else if p.witness.kind == produce {
+			c.counts[retriesVerified]++
+		}
+		if other, ok := byOffset[p.offset]; !ok {
+			byOffset[p.offset] = p
+		} else if other.value != p.value && other.witness.kind == produce {
+			c.report(recordLost, other.witness, p.witness)
+		} else if other.value != p.value {
+			c.report(recordChanged, other.witness, p.witness)
+		}
+	}
+	for _, ack := range acks {
+		add(place{ack.offset, ack.value, ack})
+	}
+	for _, read := range reads {
+		for i, value := range read.values {
+			add(place{read.offset + int64(i), value, read})
+		}
+	}
+}
+
+// recordMayExpire reports whether a majority of the replicas may have found a record expired in a
+// period, each by its own clock and static settings and by a config that was in force then.
+func (c *checker) recordMayExpire(t *incarnation, ack *op, retention []span, from, until time.Duration) bool {
+	expiredOn := func(id nodeID) bool {
+		static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.records })
+		return c.mayExpire(id, ack.timestamp, from, until, retention, c.clusterRetention, static)
+	}
+	if int(ack.partition) >= len(t.replicas) { // no client has seen where the partition is
+		return slices.ContainsFunc(nodes, expiredOn)
+	}
+	return majority(t.replicas[ack.partition], expiredOn)
+}
+
+// mayExpire reports whether something written at stamp may have been expired on a node at some time
+// in a period. An inherited retention in one layer defers to the next layer.
+func (c *checker) mayExpire(id nodeID, stamp, from, until time.Duration, layers ...[]span) bool {
+	return slices.ContainsFunc(layers[0], func(s span) bool {
+		from, until := max(from, s.from), min(until, s.until)
+		switch {
+		case from > until:
+			return false
+		case s.retention == inherited:
+			return c.mayExpire(id, stamp, from, until, layers[1:]...)
+		}
+		return c.latestClock(id, from, until)-stamp >= s.retention
+	})
+}
+
+// staticSpans returns the values of one static setting of a node over time.
+func (c *checker) staticSpans(id nodeID, setting func(staticSettings) time.Duration) (all []span) {
+	until := never
+	for _, s := range slices.Backward(c.starts) {
+		if s.node == id {
+			all, until = append(all, span{s.at, until, setting(s.settings)}), s.at
+		}
+	}
+	return all
+}
+
+// latestClock returns the latest time that a node's wall clock showed in a period.
+func (c *checker) latestClock(id nodeID, from, until time.Duration) time.Duration {
+	latest, skew := -never, time.Duration(0)
+	for _, step := range c.steps {
+		if step.node != id || step.at > until {
+			continue
+		}
+		if step.at >= from {
+			latest = max(latest, step.at+skew)
+		}
+		skew = step.skew
+	}
+	return max(latest, until+skew)
+}
+
+// checkOffsets checks the commits and fetches of one consumer group for one topic name.
+func (c *checker) checkOffsets(topics *incarnations, ops []*op) {
+	r := register{}
+	for _, o := range ops {
+		if o.kind == commitOffset && !o.rejected() {
+			r.write(o.offset, o)
+		}
+	}
+	reads := filter(ops, func(o *op) bool { return o.kind == fetchOffset && o.ok() })
+	for _, read := range filter(reads, func(o *op) bool { return o.offset != noOffset }) {
+		switch v := r.read(read.offset, read); {
+		case v == nil:
+			c.report(commitOutdated, read)
+		case !topics.mayLiveAt(v.write, read.start):
+			c.report(commitOfDeleted, v.write, read)
+		default:
+			c.counts[commitsVerified]++
+		}
+	}
+	if a, b := r.conflict(); a != nil {
+		c.report(commitOutdated, a.write, a.first, b.write, b.first, b.last, a.last)
+	}
+	for _, read := range filter(reads, func(o *op) bool { return o.offset == noOffset }) {
+		for _, t := range topics.all {
+			commits := filter(ops, func(o *op) bool { return o.kind == commitOffset && o.ok() && o.end <= read.start && t.reached(o) })
+			switch {
+			case len(commits) == 0 || t.doomed < read.end:
+			case c.commitMayExpire(r, read):
+				c.counts[commitsExpired]++
+			default:
+				c.report(commitLost, commits[len(commits)-1], read)
+			}
+		}
+	}
+}
+
+// commitMayExpire reports whether a commit that may be the latest one at a read may have expired on
+// a majority of the nodes. Its age counts from the true time, whatever the coordinator's clock said.
+func (c *checker) commitMayExpire(commits register, read *op) bool {
+	for _, v := range commits {
+		expiredOn := func(id nodeID) bool {
+			static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.offsets })
+			return c.mayExpire(id, v.write.start, v.write.start, read.end, static)
+		}
+		if majority(nodes, expiredOn) && commits.overwritten(v) > read.start {
+			return true
+		}
+	}
+	return false
+}
+
+// describe explains a verdict's violations, followed by the history that led to the first one.
+func (v verdict) describe(h *history) string {
+	var rules []string
+	var text strings.Builder
+	for _, violation := range v.violations {
+		rules = append(rules, string(violation.rule))
+		fmt.Fprintf(&text, "%s:\n", violation.rule)
+		for _, o := range slices.Compact(slices.Clone(violation.evidence)) {
+			fmt.Fprintf(&text, "    %v\n", o)
+		}
+		if violation.rule == runFailed {
+			for _, f := range h.failures {
+				fmt.Fprintf(&text, "    %s %s\n", seconds(f.at), f.text)
+			}
+		}
+	}
+	return fmt.Sprintf("%s\n%s\nhistory (seconds):\n%s", strings.Join(rules, "; "), &text, h.format(v.violations[0].concerns))
+}
+
+// concerns selects the requests that help to understand a violation.
+func (v violation) concerns(o *op) bool {
+	if len(v.evidence) == 0 {
+		return o.kind == createTopic || o.kind == deleteTopic
+	}
+	first, last := v.evidence[0], v.evidence[len(v.evidence)-1]
+	data := func(o *op) bool { return o.kind == produce || o.kind == fetch || o.kind == deleteRecords }
+	switch {
+	case o.start > max(first.end, last.end):
+		return false
+	case o.kind == createTopic || o.kind == deleteTopic:
+		return o.topic == last.topic
+	case o.kind == alterConfig && data(last):
+		return o.topic == last.topic || o.topic == allBrokers
+	case o.topic != last.topic || o.end < min(first.start, last.start)-2*time.Second:
+		return false
+	}
+	return data(o) == data(last) && o.group == last.group && o.partition == last.partition
+}
+
+func majority(ids []nodeID, agrees func(nodeID) bool) bool {
+	return len(filter(ids, agrees)) > len(ids)/2
+}
+
+func filter[T any](all []T, keep func(T) bool) (kept []T) {
+	for _, x := range all {
+		if keep(x) {
+			kept = append(kept, x)
+		}
+	}
+	return kept
+}
+
+func groupBy[K comparable](ops []*op, key func(*op) K) map[K][]*op {
+	groups := map[K][]*op{}
+	for _, o := range ops {
+		groups[key(o)] = append(groups[key(o)], o)
+	}
+	return groups
+}

@@ -1,0 +1,302 @@
+package nodesim
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/batch"
+	"github.com/oncemq/oncemq/internal/rawkafka"
+)
+
+const (
+	// adminTimeout outlasts a metadata lease, for which DeleteTopics may have to wait.
+	adminTimeout   = 15 * time.Second
+	produceTimeout = 2 * time.Second
+	// clientTimeout is how long a client waits for any response.
+	clientTimeout = 20 * time.Second
+	// versionBase is added to a config version to make a segment age in milliseconds.
+	versionBase = 2000
+)
+
+// topicRef names a topic in a request: by id if that is set, or else by name.
+type topicRef struct {
+	name string
+	id   topicID
+}
+
+// version returns the first API version that uses topic ids, or the one before it.
+func (t topicRef) version(firstByID int16) int16 {
+	if t.id == (topicID{}) {
+		return firstByID - 1
+	}
+	return firstByID
+}
+
+// roundtrip sends a request to a node. sent is false if there was no connection; the response is
+// nil if none came.
+func (c *cluster) roundtrip(to nodeID, req kmsg.Request) (resp kmsg.Response, sent bool) {
+	var client *rawkafka.Client
+	c.mu.Lock()
+	if n := len(c.idle[to]); n > 0 {
+		client, c.idle[to] = c.idle[to][n-1], c.idle[to][:n-1]
+	}
+	c.mu.Unlock()
+	if client == nil {
+		conn, err := (&host{net: c.net, id: outside}).dial(context.Background(), to.kafkaAddress())
+		if err != nil {
+			return nil, false
+		}
+		client = rawkafka.New(conn, rawkafka.Options{Timeout: clientTimeout})
+	}
+	if client.Send(req) != nil {
+		client.Close()
+		return nil, false
+	}
+	resp, err := client.Receive()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil { // the node is probably down, so its idle connections are broken too
+		for _, broken := range append(c.idle[to], client) {
+			broken.Close()
+		}
+		c.idle[to] = nil
+		return nil, true
+	}
+	c.idle[to] = append(c.idle[to], client)
+	return resp, true
+}
+
+// send makes a request and adds it to the history. read copies the response into the op.
+func send[R kmsg.Response](c *cluster, o *op, req kmsg.Request, read func(R)) *op {
+	o.start, o.code = c.now(), noResponse
+	resp, sent := c.roundtrip(o.node, req)
+	o.end = c.now()
+	if resp != nil {
+		read(resp.(R))
+	}
+	if sent {
+		c.record(func(h *history) { h.ops = append(h.ops, o) })
+	}
+	return o
+}
+
+// findCoordinator creates the offsets topic if needed, and returns a group's coordinator; 0: none.
+func (c *cluster) findCoordinator(to nodeID, group string) nodeID {
+	resp, _ := c.roundtrip(to, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group})
+	if r, ok := resp.(*kmsg.FindCoordinatorResponse); ok && r.ErrorCode == 0 {
+		return nodeID(r.NodeID)
+	}
+	return 0
+}
+
+// configKeys returns the names of the settings that hold a config's version and retention.
+func configKeys(topic string) (resource kmsg.ConfigResourceType, version, retention string) {
+	if topic == allBrokers {
+		return kmsg.ConfigResourceTypeBroker, "log.roll.ms", "log.retention.ms"
+	}
+	return kmsg.ConfigResourceTypeTopic, "segment.ms", "retention.ms"
+}
+
+func (c *cluster) newConfig(retention time.Duration) (cfg config, versionValue *string) {
+	cfg = config{c.serial.Add(1), retention}
+	return cfg, new(strconv.FormatInt(versionBase+cfg.version, 10))
+}
+
+func (c *cluster) createTopic(to nodeID, name string, retention time.Duration, replicas ...[]nodeID) *op {
+	cfg, version := c.newConfig(retention)
+	o := &op{kind: createTopic, node: to, topic: name, config: cfg, replicas: replicas}
+	_, versionKey, retentionKey := configKeys(name)
+	topic := kmsg.CreateTopicsRequestTopic{
+		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: versionKey, Value: version}},
+	}
+	if retention != inherited {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: retentionKey, Value: new(formatRetention(retention))})
+	}
+	for i, ids := range replicas {
+		topic.ReplicaAssignment = append(topic.ReplicaAssignment,
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: convert[int32](ids)})
+	}
+	req := &kmsg.CreateTopicsRequest{Version: 7, TimeoutMillis: millis(adminTimeout), Topics: []kmsg.CreateTopicsRequestTopic{topic}}
+	return send(c, o, req, func(r *kmsg.CreateTopicsResponse) { o.code, o.id = r.Topics[0].ErrorCode, r.Topics[0].TopicID })
+}
+
+func (c *cluster) deleteTopic(to nodeID, t topicRef) *op {
+	o := &op{kind: deleteTopic, node: to, topic: t.name, id: t.id}
+	topic := kmsg.DeleteTopicsRequestTopic{TopicID: t.id}
+	if t.id == (topicID{}) {
+		topic.Topic = &t.name
+	}
+	req := &kmsg.DeleteTopicsRequest{Version: 6, TimeoutMillis: millis(adminTimeout), Topics: []kmsg.DeleteTopicsRequestTopic{topic}}
+	return send(c, o, req, func(r *kmsg.DeleteTopicsResponse) { o.code, o.id = r.Topics[0].ErrorCode, r.Topics[0].TopicID })
+}
+
+func (c *cluster) addPartitions(to nodeID, name string, count int) *op {
+	o := &op{kind: addPartitions, node: to, topic: name, count: count}
+	req := &kmsg.CreatePartitionsRequest{
+		Version: 3, TimeoutMillis: millis(adminTimeout),
+		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: name, Count: int32(count)}},
+	}
+	return send(c, o, req, func(r *kmsg.CreatePartitionsResponse) { o.code = r.Topics[0].ErrorCode })
+}
+
+func (c *cluster) describeTopic(to nodeID, name string) *op {
+	o := &op{kind: describeTopic, node: to, topic: name, final: c.settled.Load()}
+	req := &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}
+	return send(c, o, req, func(r *kmsg.MetadataResponse) {
+		o.code, o.id = r.Topics[0].ErrorCode, r.Topics[0].TopicID
+		for _, p := range r.Topics[0].Partitions {
+			o.replicas = append(o.replicas, convert[nodeID](p.Replicas))
+		}
+	})
+}
+
+// alterConfig sets the retention of a topic, or of allBrokers.
+func (c *cluster) alterConfig(to nodeID, name string, retention time.Duration) *op {
+	cfg, version := c.newConfig(retention)
+	o := &op{kind: alterConfig, node: to, topic: name, config: cfg}
+	resource, versionKey, retentionKey := configKeys(name)
+	changes := []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+		{Name: versionKey, Value: version}, {Name: retentionKey, Value: new(formatRetention(retention))},
+	}
+	if retention == inherited {
+		changes[1].Op, changes[1].Value = kmsg.IncrementalAlterConfigOpDelete, nil
+	}
+	req := &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{
+		{ResourceType: resource, ResourceName: name, Configs: changes},
+	}}
+	return send(c, o, req, func(r *kmsg.IncrementalAlterConfigsResponse) { o.code = r.Resources[0].ErrorCode })
+}
+
+// describeConfig reads what is set on a topic, or on allBrokers, without inherited values.
+func (c *cluster) describeConfig(to nodeID, name string) *op {
+	o := &op{kind: describeConfig, node: to, topic: name}
+	resource, versionKey, retentionKey := configKeys(name)
+	req := &kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: resource, ResourceName: name, ConfigNames: []string{versionKey, retentionKey}},
+	}}
+	return send(c, o, req, func(r *kmsg.DescribeConfigsResponse) {
+		o.code = r.Resources[0].ErrorCode
+		for _, row := range r.Resources[0].Configs {
+			if name != allBrokers && row.Source != kmsg.ConfigSourceDynamicTopicConfig {
+				continue
+			}
+			switch n := c.parse(*row.Value); {
+			case row.Name == versionKey:
+				o.config.version = n - versionBase
+			case n < 0:
+				o.config.retention = forever
+			default:
+				o.config.retention = time.Duration(n) * time.Millisecond
+			}
+		}
+	})
+}
+
+// record is a batch of one record from an idempotent producer. Sending it again is a retry.
+type record struct {
+	producer  batch.ProducerID
+	sequence  batch.Sequence
+	value     int64
+	timestamp time.Duration
+}
+
+// newProducer returns a new producer id, or false if the node did not give one.
+func (c *cluster) newProducer(to nodeID) (batch.ProducerID, bool) {
+	resp, _ := c.roundtrip(to, &kmsg.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1})
+	if r, ok := resp.(*kmsg.InitProducerIDResponse); ok && r.ErrorCode == 0 {
+		return batch.ProducerID(r.ProducerID), true
+	}
+	return 0, false
+}
+
+func (c *cluster) newRecord(producer batch.ProducerID, sequence batch.Sequence, age time.Duration) record {
+	return record{producer, sequence, c.serial.Add(1), (c.now() - age).Truncate(time.Millisecond)}
+}
+
+// produce sends a record with acks=all.
+func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op {
+	o := &op{kind: produce, node: to, topic: t.name, id: t.id, partition: partition, value: r.value, timestamp: r.timestamp}
+	b := rawkafka.Idempotent(r.producer, 0, r.sequence, strconv.AppendInt(nil, r.value, 10))
+	b.Timestamp = c.began.Add(r.timestamp).UnixMilli()
+	req := rawkafka.ProduceRequest(t.version(13), rawkafka.Topic{Name: t.name, ID: t.id}, partition, b.Bytes())
+	req.TimeoutMillis = millis(produceTimeout)
+	return send(c, o, req, func(r *kmsg.ProduceResponse) {
+		o.code, o.offset = r.Topics[0].Partitions[0].ErrorCode, r.Topics[0].Partitions[0].BaseOffset
+	})
+}
+
+// readLog fetches a whole partition of the incarnation t.id.
+func (c *cluster) readLog(to nodeID, t topicRef, partition int32) *op {
+	o := &op{kind: fetch, node: to, topic: t.name, id: t.id, partition: partition, final: c.settled.Load(), code: noResponse}
+	topic := rawkafka.Topic{Name: t.name, ID: t.id}
+	resp, _ := c.roundtrip(to, rawkafka.ListOffsetsRequest(7, topic, partition, -2))
+	earliest, ok := resp.(*kmsg.ListOffsetsResponse)
+	if !ok || earliest.Topics[0].Partitions[0].ErrorCode != 0 {
+		return o
+	}
+	o.offset = earliest.Topics[0].Partitions[0].Offset
+	return send(c, o, rawkafka.FetchRequest(13, topic, partition, batch.Offset(o.offset), 0), func(r *kmsg.FetchResponse) {
+		got, err := rawkafka.FetchAnswerOf(r)
+		if err != nil {
+			c.fail("fetch from %s/%d on %v: %v", t.name, partition, to, err)
+			return
+		}
+		o.code, o.logStart, o.highWatermark = got.Code, int64(got.LogStart), int64(got.HighWatermark)
+		for i, b := range got.Batches {
+			if int64(b.BaseOffset) != o.offset+int64(i) {
+				c.fail("fetch from %s/%d at %d on %v: batch %d has offset %d", t.name, partition, o.offset, to, i, b.BaseOffset)
+			}
+			o.values = append(o.values, c.parse(string(b.Records[0])))
+		}
+	})
+}
+
+func (c *cluster) deleteRecords(to nodeID, name string, partition int32, before int64) *op {
+	o := &op{kind: deleteRecords, node: to, topic: name, partition: partition, offset: before}
+	req := &kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: millis(adminTimeout), Topics: []kmsg.DeleteRecordsRequestTopic{
+		{Topic: name, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: partition, Offset: before}}},
+	}}
+	return send(c, o, req, func(r *kmsg.DeleteRecordsResponse) { o.code = r.Topics[0].Partitions[0].ErrorCode })
+}
+
+// commitOffset commits a unique offset for partition 0.
+func (c *cluster) commitOffset(to nodeID, group string, t topicRef) *op {
+	o := &op{kind: commitOffset, node: to, topic: t.name, id: t.id, group: group, offset: c.serial.Add(1)}
+	req := &kmsg.OffsetCommitRequest{Version: t.version(10), Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+		{Topic: t.name, TopicID: t.id, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: o.offset, LeaderEpoch: -1}}},
+	}}
+	return send(c, o, req, func(r *kmsg.OffsetCommitResponse) { o.code = r.Topics[0].Partitions[0].ErrorCode })
+}
+
+// fetchOffset reads the committed offset of partition 0.
+func (c *cluster) fetchOffset(to nodeID, group, name string) *op {
+	o := &op{kind: fetchOffset, node: to, topic: name, group: group}
+	req := &kmsg.OffsetFetchRequest{Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: name, Partitions: []int32{0}}}}
+	return send(c, o, req, func(r *kmsg.OffsetFetchResponse) {
+		if o.code = r.ErrorCode; o.ok() {
+			o.code, o.offset = r.Topics[0].Partitions[0].ErrorCode, r.Topics[0].Partitions[0].Offset
+		}
+	})
+}
+
+func (c *cluster) parse(text string) int64 {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		c.fail("a response holds a value that no client wrote: %v", err)
+	}
+	return n
+}
+
+func millis(d time.Duration) int32 { return int32(d.Milliseconds()) }
+
+func convert[To, From ~int32](ids []From) []To {
+	var converted []To
+	for _, id := range ids {
+		converted = append(converted, To(id))
+	}
+	return converted
+}

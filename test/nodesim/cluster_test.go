@@ -1,0 +1,272 @@
+package nodesim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/vfs/memfs"
+)
+
+// nodeID is a broker id.
+type nodeID int32
+
+var nodes = []nodeID{1, 2, 3}
+
+func (id nodeID) String() string       { return fmt.Sprintf("node%d", int32(id)) }
+func (id nodeID) peerAddress() string  { return id.String() + ":9192" }
+func (id nodeID) kafkaAddress() string { return id.String() + ":9092" }
+func (id nodeID) next() nodeID         { return id%nodeID(len(nodes)) + 1 }
+func (id nodeID) others() []nodeID     { return []nodeID{id.next(), id.next().next()} }
+
+// commonSettings make the background work frequent enough for a run of a minute or two.
+var commonSettings = map[string]string{
+	"auto.create.topics.enable":               "false",
+	"leader.imbalance.check.interval.seconds": "5",
+	"log.retention.check.interval.ms":         "500",
+	"offsets.retention.check.interval.ms":     "2000",
+	"offsets.topic.num.partitions":            "3",
+	"disk.reserve.bytes":                      "4096",
+}
+
+// staticSettings are the retention settings with which a node starts.
+type staticSettings struct {
+	records time.Duration // forever, or whole milliseconds
+	offsets time.Duration // whole minutes
+}
+
+func (s staticSettings) byName() map[string]string {
+	settings := maps.Clone(commonSettings)
+	settings["offsets.retention.minutes"] = strconv.Itoa(int(s.offsets / time.Minute))
+	switch {
+	case s.records == forever:
+		settings["log.retention.hours"] = "-1"
+	case s.records%time.Hour == 0:
+		settings["log.retention.hours"] = strconv.Itoa(int(s.records / time.Hour))
+	default:
+		settings["log.retention.ms"] = formatRetention(s.records)
+	}
+	return settings
+}
+
+// machine is what outlives a broker process. One goroutine at a time starts and stops it.
+type machine struct {
+	disk    *memfs.FS
+	clock   clock
+	boots   byte
+	process atomic.Pointer[process] // nil: down
+}
+
+// process is one run of a broker.
+type process struct {
+	host      *host
+	broker    atomic.Pointer[broker.Broker] // nil until it is open
+	poweredOn atomic.Bool
+	stop      context.CancelFunc
+	done      chan struct{}
+}
+
+// cluster is three brokers, the connections of their clients, and the history of both.
+type cluster struct {
+	net      *network
+	machines map[nodeID]*machine
+	began    time.Time
+	random   *lockedRandom
+	logs     lockedLog
+	running  sync.WaitGroup // processes
+	serial   atomic.Int64   // makes written values unique
+	settled  atomic.Bool    // see op.final
+
+	mu      sync.Mutex
+	history history
+	idle    map[nodeID][]*rawkafka.Client
+}
+
+// startCluster starts all nodes. It must be called in a bubble, and close at the end.
+func startCluster(seed uint64, settings staticSettings) *cluster {
+	c := &cluster{
+		net: newNetwork(), machines: map[nodeID]*machine{}, began: time.Now(),
+		random: &lockedRandom{source: rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)})},
+		idle:   map[nodeID][]*rawkafka.Client{},
+	}
+	for _, id := range nodes {
+		c.machines[id] = &machine{disk: memfs.New()}
+	}
+	for _, id := range nodes {
+		c.start(id, settings)
+	}
+	return c
+}
+
+// now is the time of the history.
+func (c *cluster) now() time.Duration { return time.Since(c.began) }
+
+// start starts a broker and does not wait for it: it opens only once it reaches a majority.
+func (c *cluster) start(id nodeID, settings staticSettings) {
+	m := c.machines[id]
+	ctx, stop := context.WithCancel(context.Background())
+	p := &process{host: &host{net: c.net, id: id}, stop: stop, done: make(chan struct{})}
+	p.poweredOn.Store(true)
+	m.process.Store(p)
+	c.record(func(h *history) { h.starts = append(h.starts, nodeStart{c.now(), id, settings}) })
+	fatal := func(err error) {
+		if err != nil && !errors.Is(err, context.Canceled) && p.poweredOn.Load() {
+			c.fail("%v failed: %v", id, err)
+		}
+	}
+	env := node.Env{
+		FS: m.disk, Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
+		Logger: c.logger(id), Fatal: fatal,
+	}
+	cfg := broker.Config{Settings: settings.byName(), Listen: id.kafkaAddress(), Node: node.Config{
+		Dir: "/data", Host: id.String(), Port: 9092,
+		PeerAddress: id.peerAddress(), PeerListener: p.host.listen(id.peerAddress()),
+	}}
+	for _, founder := range nodes {
+		cfg.Node.Founders = append(cfg.Node.Founders, founder.peerAddress())
+	}
+	c.running.Go(func() {
+		defer close(p.done)
+		b, err := broker.Open(ctx, env, cfg)
+		if fatal(err); err != nil {
+			return
+		}
+		p.broker.Store(b)
+		fatal(b.Serve(ctx, p.host.listen(id.kafkaAddress()), func() {}))
+		fatal(b.Close())
+	})
+}
+
+// stop shuts a broker down as SIGTERM does.
+func (c *cluster) stop(id nodeID) {
+	if p := c.machines[id].process.Swap(nil); p != nil {
+		p.stop()
+		<-p.done
+	}
+}
+
+// powerOff cuts a machine's power: half of what was not synced is lost. The old process winds down
+// on a disk and a network that nobody else sees.
+func (c *cluster) powerOff(id nodeID, rng *rand.Rand) {
+	m := c.machines[id]
+	p := m.process.Swap(nil)
+	p.poweredOn.Store(false)
+	p.host.powerOff()
+	m.disk = m.disk.CrashClone(50, rng)
+	m.boots++
+	p.stop()
+	<-p.done
+}
+
+// stepClock sets how far a machine's wall clock is off.
+func (c *cluster) stepClock(id nodeID, skew time.Duration) {
+	c.record(func(h *history) { h.steps = append(h.steps, clockStep{c.now(), id, skew}) })
+	c.machines[id].clock.skew.Store(int64(skew))
+}
+
+// metadataLeader returns the leader of the metadata group as a majority sees it; 0: none. It only
+// aims faults; the checker does not use it.
+func (c *cluster) metadataLeader() nodeID {
+	votes := map[nodeID]int{}
+	for _, m := range c.machines {
+		if p := m.process.Load(); p != nil && p.broker.Load() != nil {
+			leader := nodeID(p.broker.Load().Node.MetadataLeader())
+			if votes[leader]++; votes[leader] > len(nodes)/2 {
+				return leader
+			}
+		}
+	}
+	return 0
+}
+
+// close stops everything and returns the history.
+func (c *cluster) close() *history {
+	c.net.set(linkFault{}, slices.Concat(linksOf(1), linksOf(2))...)
+	for _, clients := range c.idle {
+		for _, client := range clients {
+			client.Close()
+		}
+	}
+	for _, m := range c.machines {
+		if p := m.process.Swap(nil); p != nil {
+			p.stop()
+		}
+	}
+	c.running.Wait()
+	return &c.history
+}
+
+func (c *cluster) record(change func(*history)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&c.history)
+}
+
+// note adds a line for the reader of a failure.
+func (c *cluster) note(format string, args ...any) {
+	c.record(func(h *history) { h.notes = append(h.notes, note{c.now(), fmt.Sprintf(format, args...)}) })
+}
+
+// fail records a failure that needs no checker, such as a fatal error of a broker.
+func (c *cluster) fail(format string, args ...any) {
+	c.record(func(h *history) { h.failures = append(h.failures, note{c.now(), fmt.Sprintf(format, args...)}) })
+}
+
+// eventually retries until try succeeds, and records a failure if it does not within two minutes.
+func (c *cluster) eventually(what string, try func() bool) bool {
+	for deadline := c.now() + 2*time.Minute; !try(); pause(200 * time.Millisecond) {
+		if c.now() > deadline {
+			c.fail("timed out waiting until %s", what)
+			return false
+		}
+	}
+	return true
+}
+
+// logger returns a logger whose lines carry the time of the history.
+func (c *cluster) logger(id nodeID) *slog.Logger {
+	return slog.New(slog.NewTextHandler(&c.logs, &slog.HandlerOptions{
+		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == slog.TimeKey {
+				return slog.String("at", seconds(c.now()))
+			}
+			return a
+		},
+	})).With("on", id)
+}
+
+// lockedLog collects the logs of all brokers.
+type lockedLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *lockedLog) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+// lockedRandom is a seeded io.Reader for any goroutine.
+type lockedRandom struct {
+	mu     sync.Mutex
+	source *rand.ChaCha8
+}
+
+func (r *lockedRandom) Read(b []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.source.Read(b)
+}

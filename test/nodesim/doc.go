@@ -1,0 +1,21 @@
+// Package nodesim tests whole brokers in virtual time. It contains only tests.
+//
+// Three brokers (package broker: node, metadata, retention, group coordinator, request handlers)
+// run in a testing/synctest bubble, on in-memory disks and an in-memory network. Clients drive
+// them through the Kafka protocol and record each request in a history, while links are cut or
+// delayed, nodes restart or lose power, and one node gets other settings or a wrong clock. The
+// checker then reads nothing but that history.
+//
+//	go test ./test/nodesim                                             # scenarios and a few seeds
+//	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
+//	go run ./campaign/sim --planted --only nodes:                      # planted bugs must be found
+//
+// A seed fixes the random choices but not the goroutine schedule, so a failure may need several
+// runs to recur. The checker accepts every outcome that some legal schedule explains.
+//
+//	network, clock, cluster   the simulated machines
+//	client, history           Kafka requests and their record
+//	topics, register, checker the checker; planted_test.go tests it with planted histories
+//	workload, faults, seeds   the random test
+//	scenarios                 scripted failures with the expected results
+package nodesim

@@ -1,0 +1,214 @@
+package nodesim
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+const (
+	// never is later than every time of a history.
+	never time.Duration = math.MaxInt64 / 2
+	// forever is the retention that deletes nothing, and inherited the one that is not set.
+	forever   time.Duration = math.MaxInt64
+	inherited time.Duration = 0
+	// allBrokers is the topic name of the cluster-wide config.
+	allBrokers = ""
+	// noOffset is what OffsetFetch returns if nothing is committed.
+	noOffset = -1
+	// noResponse is the code of a request whose connection failed.
+	noResponse int16 = -100
+)
+
+// topicID identifies an incarnation: one of the topics that have had the same name.
+type topicID [16]byte
+
+func (id topicID) String() string { return fmt.Sprintf("%x", id[:3]) }
+
+// kind is the type of a request.
+type kind string
+
+const (
+	createTopic    kind = "CreateTopics"
+	deleteTopic    kind = "DeleteTopics"
+	addPartitions  kind = "CreatePartitions"
+	describeTopic  kind = "Metadata"
+	alterConfig    kind = "IncrementalAlterConfigs"
+	describeConfig kind = "DescribeConfigs"
+	produce        kind = "Produce"
+	fetch          kind = "Fetch"
+	deleteRecords  kind = "DeleteRecords"
+	commitOffset   kind = "OffsetCommit"
+	fetchOffset    kind = "OffsetFetch"
+)
+
+// config is what one request writes to a topic or to all brokers. Every write has its own version,
+// stored as the segment age, so a read identifies the write that it saw.
+type config struct {
+	version   int64 // 0: never written
+	retention time.Duration
+}
+
+// op is a request and its response.
+type op struct {
+	kind       kind
+	node       nodeID
+	start, end time.Duration
+	code       int16
+	// final marks a read made after all faults healed and all nodes caught up: it is not stale.
+	final bool
+
+	topic     string
+	id        topicID // from the request or the response; zero if the request went by name
+	partition int32
+	group     string
+
+	config   config     // createTopic, alterConfig, describeConfig
+	replicas [][]nodeID // createTopic, describeTopic
+	count    int        // addPartitions: the new total
+	// offset is the result of produce and fetchOffset, the argument of deleteRecords and
+	// commitOffset, and the first offset that a fetch returned.
+	offset    int64
+	value     int64         // produce: unique, except for retries
+	timestamp time.Duration // produce: the record's, on the history's time axis
+
+	logStart, highWatermark int64   // fetch
+	values                  []int64 // fetch: from offset on
+}
+
+func (o *op) ok() bool { return o.code == 0 }
+
+// rejected reports whether the response guarantees that the request had no effect. Every other
+// failed request is undecided: it may take effect at any later time.
+func (o *op) rejected() bool {
+	switch o.kind {
+	case createTopic:
+		return o.code == kerr.TopicAlreadyExists.Code
+	case deleteTopic:
+		return o.id == topicID{} && !o.ok() && o.code != noResponse // the name was not resolved
+	case deleteRecords:
+		return o.code == kerr.OffsetOutOfRange.Code
+	case commitOffset:
+		return o.code == kerr.UnknownTopicOrPartition.Code || o.code == kerr.UnknownTopicID.Code
+	}
+	return false
+}
+
+// nodeStart is the start of a broker process.
+type nodeStart struct {
+	at       time.Duration
+	node     nodeID
+	settings staticSettings
+}
+
+// clockStep sets how far a node's wall clock is off from then on.
+type clockStep struct {
+	at   time.Duration
+	node nodeID
+	skew time.Duration
+}
+
+// note is a line of text with its time.
+type note struct {
+	at   time.Duration
+	text string
+}
+
+// history is everything that the clients did and saw, and the settings and clocks of the nodes.
+// Times count from the start of the cluster. All lists but ops are in time order.
+type history struct {
+	ops      []*op
+	starts   []nodeStart
+	steps    []clockStep
+	notes    []note // faults and phases
+	failures []note // found while running
+}
+
+func seconds(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) }
+
+// formatRetention returns the value of retention.ms.
+func formatRetention(d time.Duration) string {
+	switch d {
+	case forever:
+		return "-1"
+	case inherited:
+		return "unset"
+	}
+	return strconv.FormatInt(d.Milliseconds(), 10)
+}
+
+func (c config) String() string {
+	return fmt.Sprintf("version %d retention.ms=%s", c.version, formatRetention(c.retention))
+}
+
+func (o *op) String() string {
+	target := cmp.Or(o.topic, "(all brokers)")
+	if o.id != (topicID{}) {
+		target += "#" + o.id.String()
+	}
+	var request, response string
+	switch o.kind {
+	case createTopic:
+		request = fmt.Sprint(" ", o.replicas, " ", o.config)
+	case addPartitions:
+		request = fmt.Sprint(" to ", o.count)
+	case describeTopic:
+		response = fmt.Sprint(o.replicas)
+	case alterConfig:
+		request = fmt.Sprint(" ", o.config)
+	case describeConfig:
+		response = o.config.String()
+	case produce:
+		request = fmt.Sprintf("/%d value %d timestamp %s", o.partition, o.value, seconds(o.timestamp))
+		response = fmt.Sprint("offset ", o.offset)
+	case fetch:
+		request = fmt.Sprint("/", o.partition)
+		response = fmt.Sprintf("log start %d, high watermark %d", o.logStart, o.highWatermark)
+	case deleteRecords:
+		request = fmt.Sprintf("/%d before %d", o.partition, o.offset)
+	case commitOffset:
+		request = fmt.Sprintf("/%d group %s offset %d", o.partition, o.group, o.offset)
+	case fetchOffset:
+		request = fmt.Sprintf("/%d group %s", o.partition, o.group)
+		response = fmt.Sprint("offset ", o.offset)
+	}
+	switch {
+	case o.code == noResponse:
+		response = "no response"
+	case !o.ok():
+		response = kerr.TypedErrorForCode(o.code).Message
+	}
+	return fmt.Sprintf("%s-%s %v %s %s%s: %s", seconds(o.start), seconds(o.end), o.node, o.kind, target, request, cmp.Or(response, "ok"))
+}
+
+// format lists the faults, and the requests that keep selects, in the order of their start.
+func (h *history) format(keep func(*op) bool) string {
+	var lines []note
+	for _, n := range slices.Concat(h.notes, h.failures) {
+		lines = append(lines, note{n.at, seconds(n.at) + " == " + n.text})
+	}
+	for _, s := range h.starts {
+		lines = append(lines, note{s.at, fmt.Sprintf("%s == %v starts with log.retention.ms=%s, offsets retention %v",
+			seconds(s.at), s.node, formatRetention(s.settings.records), s.settings.offsets)})
+	}
+	for _, s := range h.steps {
+		lines = append(lines, note{s.at, fmt.Sprintf("%s == the clock of %v is off by %d days", seconds(s.at), s.node, s.skew/day)})
+	}
+	for _, o := range h.ops {
+		if keep(o) {
+			lines = append(lines, note{o.start, o.String()})
+		}
+	}
+	slices.SortStableFunc(lines, func(a, b note) int { return cmp.Compare(a.at, b.at) })
+	var text strings.Builder
+	for _, line := range lines {
+		text.WriteString(line.text + "\n")
+	}
+	return text.String()
+}

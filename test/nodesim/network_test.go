@@ -1,0 +1,292 @@
+package nodesim
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"time"
+)
+
+// latency is the one-way delay of a healthy link. It is not zero, so a request takes effect
+// strictly between its start and its end, and virtual time alone orders the history.
+const latency = time.Millisecond
+
+// outside is the machine of the clients. Its links have no faults.
+const outside nodeID = 0
+
+var errUnreachable = errors.New("connection refused")
+
+// link is one direction between two machines.
+type link struct{ from, to nodeID }
+
+// linkFault is what is wrong with a link. As with TCP, a cut link holds its bytes back and
+// delivers them when it heals, even if the sender has closed the connection since.
+type linkFault struct {
+	cut   bool
+	delay time.Duration // of bytes written from now on
+}
+
+func (l link) String() string { return l.from.String() + "->" + l.to.String() }
+
+func (f linkFault) String() string {
+	if f.cut {
+		return "cut"
+	}
+	return "delayed by " + f.delay.String()
+}
+
+// network connects processes by ordered byte streams.
+type network struct {
+	mu        sync.Mutex
+	faults    map[link]linkFault
+	listeners map[string]*listener
+	conns     map[*conn]struct{} // open ends
+}
+
+// host is one process's access to the network.
+type host struct {
+	net  *network
+	id   nodeID
+	dead bool // guarded by net.mu
+}
+
+func newNetwork() *network {
+	return &network{faults: map[link]linkFault{}, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
+}
+
+// set replaces the fault of links; the zero fault heals them.
+func (n *network) set(fault linkFault, links ...link) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, l := range links {
+		n.faults[l] = fault
+	}
+	for c := range n.conns {
+		c.wake()
+	}
+}
+
+// reset breaks the connections over links, dropping the bytes in flight.
+func (n *network) reset(links ...link) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if slices.Contains(links, link{c.host.id, c.peer.host.id}) {
+			c.abort()
+			c.peer.abort()
+		}
+	}
+}
+
+// powerOff ends all traffic of a process. Other nodes notice only the silence.
+func (h *host) powerOff() {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.dead = true
+	for c := range h.net.conns {
+		if c.host == h {
+			c.abort()
+			c.peer.inbox = nil
+			if c.peer.host.id == outside {
+				c.peer.abort()
+			}
+		}
+	}
+}
+
+// both returns the two directions between two machines.
+func both(a, b nodeID) []link { return []link{{a, b}, {b, a}} }
+
+// linksOf returns all links between a node and the other nodes.
+func linksOf(id nodeID) (links []link) {
+	for _, other := range id.others() {
+		links = append(links, both(id, other)...)
+	}
+	return links
+}
+
+// packet is the bytes of one write, or the end of the stream.
+type packet struct {
+	data []byte
+	eof  bool
+	due  time.Time
+}
+
+// conn is one end of a connection. Writes never block. The fields after signal are guarded by the
+// network's lock.
+type conn struct {
+	host   *host
+	peer   *conn
+	signal chan struct{} // wakes the reader
+
+	inbox    []packet
+	closed   bool
+	deadline time.Time
+}
+
+func (c *conn) wake() {
+	select {
+	case c.signal <- struct{}{}:
+	default:
+	}
+}
+
+func (c *conn) abort() {
+	c.closed, c.inbox = true, nil
+	delete(c.host.net.conns, c)
+	c.wake()
+}
+
+func (c *conn) send(p packet) {
+	if c.peer.closed {
+		return
+	}
+	p.due = time.Now().Add(latency + c.host.net.faults[link{c.host.id, c.peer.host.id}].delay)
+	if c.peer.inbox = append(c.peer.inbox, p); len(c.peer.inbox) == 1 {
+		c.peer.wake()
+	}
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	c.host.net.mu.Lock()
+	defer c.host.net.mu.Unlock()
+	if c.closed {
+		return 0, net.ErrClosed
+	}
+	if len(b) > 0 {
+		c.send(packet{data: slices.Clone(b)})
+	}
+	return len(b), nil
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	for {
+		n, next, err := c.take(b)
+		if n > 0 || err != nil || len(b) == 0 {
+			return n, err
+		}
+		if next.IsZero() {
+			<-c.signal
+			continue
+		}
+		timer := time.NewTimer(time.Until(next))
+		select {
+		case <-c.signal:
+		case <-timer.C:
+		}
+		timer.Stop()
+	}
+}
+
+// take reads what has arrived. If nothing has, next is when to look again; zero: when woken.
+func (c *conn) take(b []byte) (n int, next time.Time, err error) {
+	c.host.net.mu.Lock()
+	defer c.host.net.mu.Unlock()
+	now := time.Now()
+	switch {
+	case c.closed:
+		return 0, next, net.ErrClosed
+	case !c.deadline.IsZero() && !now.Before(c.deadline):
+		return 0, next, os.ErrDeadlineExceeded
+	case len(c.inbox) == 0 || c.host.net.faults[link{c.peer.host.id, c.host.id}].cut:
+		return 0, c.deadline, nil
+	}
+	p := &c.inbox[0]
+	switch {
+	case p.due.After(now) && !c.deadline.IsZero() && c.deadline.Before(p.due):
+		return 0, c.deadline, nil
+	case p.due.After(now):
+		return 0, p.due, nil
+	case p.eof:
+		return 0, next, io.EOF
+	}
+	n = copy(b, p.data)
+	if p.data = p.data[n:]; len(p.data) == 0 {
+		c.inbox = c.inbox[1:]
+	}
+	return n, next, nil
+}
+
+func (c *conn) Close() error {
+	c.host.net.mu.Lock()
+	defer c.host.net.mu.Unlock()
+	if !c.closed {
+		c.send(packet{eof: true})
+		c.abort()
+	}
+	return nil
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.host.net.mu.Lock()
+	defer c.host.net.mu.Unlock()
+	c.deadline = t
+	c.wake()
+	return nil
+}
+
+func (c *conn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
+func (c *conn) SetWriteDeadline(time.Time) error { return nil }
+func (c *conn) LocalAddr() net.Addr              { return c.host.addr() }
+func (c *conn) RemoteAddr() net.Addr             { return c.peer.host.addr() }
+
+func (h *host) addr() net.Addr { return &net.UnixAddr{Name: h.id.String(), Net: "memory"} }
+
+// listener accepts the connections to one address.
+type listener struct {
+	host    *host
+	pending chan *conn
+	done    chan struct{}
+	once    sync.Once
+}
+
+func (h *host) listen(address string) *listener {
+	l := &listener{host: h, pending: make(chan *conn), done: make(chan struct{})}
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.net.listeners[address] = l
+	return l
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.pending:
+		return c, nil
+	case <-l.done:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.once.Do(func() { close(l.done) })
+	return nil
+}
+
+func (l *listener) Addr() net.Addr { return l.host.addr() }
+
+// dial connects to an address of the simulated network. It fails if either direction is cut.
+func (h *host) dial(ctx context.Context, address string) (net.Conn, error) {
+	n := h.net
+	n.mu.Lock()
+	l := n.listeners[address]
+	if l == nil || h.dead || l.host.dead || n.faults[link{h.id, l.host.id}].cut || n.faults[link{l.host.id, h.id}].cut {
+		n.mu.Unlock()
+		return nil, errUnreachable
+	}
+	near := &conn{host: h, signal: make(chan struct{}, 1)}
+	far := &conn{host: l.host, peer: near, signal: make(chan struct{}, 1)}
+	near.peer = far
+	n.conns[near], n.conns[far] = struct{}{}, struct{}{}
+	n.mu.Unlock()
+	select {
+	case l.pending <- far:
+		return near, nil
+	case <-l.done:
+	case <-ctx.Done():
+	}
+	return nil, errors.Join(errUnreachable, near.Close(), far.Close())
+}
