@@ -3,6 +3,7 @@
 //	go run ./campaign/sim --seeds 5000 --from 1
 //	go run ./campaign/sim --time 8m                  # as many seeds as there is time for, 200 at least
 //	go run ./campaign/sim --planted                  # bugs that are planted, each to be found within its number of seeds
+//	go run ./campaign/sim --planted --only nodes:    # those for the simulation of whole nodes (test/nodesim)
 //
 // A seed is a function of nothing but itself and the source: what is printed of one that has found something says how to
 // look at it again. Seeds run in several processes at a time, ten in each. The status is 1 when a seed has found something,
@@ -34,6 +35,12 @@ const (
 	chunk = 10
 	// enough is how many seeds must reach all that sim.Sometimes names.
 	enough = 200
+)
+
+// The packages of the two simulations.
+const (
+	replicaSim = "github.com/oncemq/oncemq/internal/sim"
+	nodeSim    = "github.com/oncemq/oncemq/test/nodesim"
 )
 
 // errFound: the check was made, and not passed.
@@ -83,7 +90,7 @@ func runSeeds(ctx context.Context, cfg config, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	binary := filepath.Join(tmp, "sim.test")
-	if err := build(ctx, binary); err != nil {
+	if err := build(ctx, replicaSim, binary); err != nil {
 		return frame.Exit(2, err)
 	}
 	began := time.Now()
@@ -118,9 +125,9 @@ func (f *field) missing(out io.Writer) error {
 	return nil
 }
 
-// build compiles the simulation.
-func build(ctx context.Context, binary string, flags ...string) error {
-	args := slices.Concat([]string{"test", "-c", "-o", binary}, flags, []string{"github.com/oncemq/oncemq/internal/sim"})
+// build compiles a simulation.
+func build(ctx context.Context, simulation, binary string, flags ...string) error {
+	args := slices.Concat([]string{"test", "-c", "-o", binary}, flags, []string{simulation})
 	if text, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("build the simulation: %w\n%s", err, text)
 	}

@@ -1,13 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -21,9 +20,7 @@ type plant struct {
 	within     uint64 // so many seeds, from 1 on
 }
 
-type edit struct{ old, new string }
-
-// plants are the bugs.
+// plants are the bugs for the simulation of replicas.
 var plants = []plant{
 	{"a retry is answered before its original is committed", "internal/replica/acks.go", []edit{
 		{"case f != nil && (w.all || !onDisk):", "case f != nil && !w.all && !onDisk:"},
@@ -67,7 +64,7 @@ var plants = []plant{
 		{"gone := p.flight.cutOff(from)", "var gone []inFlight"},
 	}, 100},
 	{"each replica expires producers by its own clock", "internal/replica/producers.go", []edit{
-		{"\tp.forget(now, seglog.KindExpire, p.settings.ProducerExpiration, p.head.Producers())\n",
+		{"\tp.forget(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.head.Producers())\n",
 			"\tif p.flight.empty() {\n\t\tidle := p.head.Idle(p.idleBefore(now, p.settings.ProducerExpiration), 100)\n\t\tp.table.Forget(idle)\n\t}\n"},
 	}, 100},
 	{"sequences wrap one too early", "internal/dedupe/producer.go", []edit{
@@ -78,7 +75,26 @@ var plants = []plant{
 	}, 300},
 }
 
-var foundAt = regexp.MustCompile(`seed (\d+): (.*)`)
+var foundAt = regexp.MustCompile(`seed \d+: .*`)
+
+// bug is a planted bug of either simulation.
+type bug interface {
+	// describe returns the bug's name and the number of seeds, from 1 on, that must find it.
+	describe() (name string, within uint64)
+	overlay() overlay
+	// find runs the simulation with the bug, and returns what it reported; "" for nothing.
+	find(ctx context.Context, cfg config, tmp string) (string, error)
+}
+
+func allBugs() (bugs []bug) {
+	for _, p := range plants {
+		bugs = append(bugs, p)
+	}
+	for _, p := range nodePlants {
+		bugs = append(bugs, p)
+	}
+	return bugs
+}
 
 // plantAll plants each bug, and demands that it is found in time.
 func plantAll(ctx context.Context, cfg config, out io.Writer) (err error) {
@@ -87,57 +103,42 @@ func plantAll(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return frame.Exit(2, err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
-	missed := 0
-	for _, p := range plants {
-		if !strings.Contains(p.name, cfg.only) {
+	planted, missed := 0, 0
+	for _, b := range allBugs() {
+		name, within := b.describe()
+		if !strings.Contains(name, cfg.only) {
 			continue
 		}
-		found, err := p.find(ctx, cfg, tmp)
+		planted++
+		found, err := b.find(ctx, cfg, tmp)
 		if err != nil {
-			return frame.Exit(2, err)
+			return frame.Exit(2, fmt.Errorf("plant %q: %w", name, err))
 		}
 		if found == "" {
 			missed++
-			found = fmt.Sprintf("NOT FOUND within %d seeds", p.within)
+			found = fmt.Sprintf("NOT FOUND within %d seeds", within)
 		}
-		fmt.Fprintf(out, "%s: %s\n", p.name, found)
+		fmt.Fprintf(out, "%s: %s\n", name, found)
 	}
-	if missed > 0 {
+	switch {
+	case planted == 0:
+		return frame.Exit(2, fmt.Errorf("--only %q matches no planted bug", cfg.only))
+	case missed > 0:
 		return errFound
 	}
 	return nil
 }
 
-// find compiles the simulation with the bug and runs it. It returns what was found, "" for nothing.
-func (p *plant) find(ctx context.Context, cfg config, tmp string) (string, error) {
-	path, err := filepath.Abs(p.file)
+func (p plant) describe() (string, uint64) { return p.name, p.within }
+func (p plant) overlay() overlay           { return overlay{p.file: p.edits} }
+
+func (p plant) find(ctx context.Context, cfg config, tmp string) (string, error) {
+	binary, err := p.overlay().build(ctx, replicaSim, tmp)
 	if err != nil {
-		return "", err
-	}
-	source, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-	text := string(source)
-	for _, e := range p.edits {
-		if n := strings.Count(text, e.old); n != 1 {
-			return "", fmt.Errorf("plant %q: %s holds %q %d times", p.name, p.file, e.old, n)
-		}
-		text = strings.Replace(text, e.old, e.new, 1)
-	}
-	changed, overlay, binary := filepath.Join(tmp, "changed.go"), filepath.Join(tmp, "overlay.json"), filepath.Join(tmp, "sim.test")
-	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{path: changed}})
-	if err = errors.Join(err, os.WriteFile(changed, []byte(text), 0o644), os.WriteFile(overlay, replace, 0o644)); err != nil {
-		return "", err
-	}
-	if err := build(ctx, binary, "-overlay", overlay); err != nil {
 		return "", err
 	}
 	f := &field{binary: binary, dir: tmp, next: 1, counts: map[string]int{}}
 	f.more = func(done uint64) bool { return done < p.within }
 	f.run(ctx, cfg.parallel)
-	if m := foundAt.FindStringSubmatch(f.found); m != nil {
-		return fmt.Sprintf("seed %s: %s", m[1], m[2]), ctx.Err()
-	}
-	return f.found, ctx.Err()
+	return cmp.Or(foundAt.FindString(f.found), f.found), ctx.Err()
 }
