@@ -14,8 +14,8 @@
 //  5. A node says that it is ready when raft0 has applied, here, what this run has proposed, and every partition that has a
 //     replica here is open, or is offline and the log says why; one that has its only replica here has a ready leader. Damage
 //     of one partition, and a disk that is full, end nothing; damage of raft0 or the state file ends the start.
-//  6. The files of a group are removed only after raft0 has applied the deletion of its topic. A group of which raft0 knows
-//     nothing is reported and left as it is.
+//  6. The files of a group are removed only after raft0 has applied the deletion of its topic and its commit index is
+//     recorded. A group of which raft0 knows nothing is reported and left as it is.
 //  7. What was accepted is written in the end, however long the disk is full; what would not find room is refused before.
 //  8. Only the nodes that have founded a cluster are in it, each with the data directory that it had then (package founding).
 //  9. A message of Raft reaches a replica only from the node that its sender is on, and only under the replica's own id.
@@ -32,7 +32,7 @@
 // every node; the placer makes and opens the replicas that are its node's; CreateTopic answers when each partition has a ready
 // leader. A topic whose creation was cut short by a crash goes the same way at the next start, since raft0's log is applied
 // again. DeleteTopic has a command applied too; that takes the topic out of the placers, whose workers close the replicas;
-// DeleteTopic answers when those here are closed; the background pool removes the files, one group after the other, and a
+// DeleteTopic answers when those here are closed; the background pool removes the files, in batches (removal.go), and a
 // start goes on with that.
 //
 // The path of a leadership: a replica says what it knows of its group (replica.Host); the table of leaders keeps the newest

@@ -28,6 +28,7 @@ var exceptions = []exception{
 	{"sources", "internal/raftlog/marker.go:marker.run", "marks are written late on purpose; nothing is decided by this timer"},
 
 	{"sources", "internal/node/monotonic.go:monotonicNow", "leases run on the clock of the node's timers, not on the wall clock that is passed in"},
+	{"sources", "internal/coordinator/coordinator.go:monotonicNow", "the same for sessions"},
 
 	// Founders ask each other until all are there.
 	{"sources", "internal/founding/identity.go", "an address is taken apart, and nothing is connected to"},
@@ -70,7 +71,7 @@ var exceptions = []exception{
 	{"order", "internal/fetchsession/cache.go:Cache.victim", "the least of all is the same in every order"},
 	{"order", "internal/replica/replica.go:Partition.announce", "each watcher is woken without waiting, and none hears of another"},
 
-	{"order", "internal/group/offsets.go:Groups.expireOffsetsOf", "most offsets have not expired, and those that have are sorted"},
+	{"order", "internal/group/expiry.go:Groups.expireOffsetsOf", "most offsets have not expired, and those that have are sorted"},
 
 	{"errors", "internal/testbroker/testbroker.go:Broker.AwaitReady", "the last answer and the exit status may be nil, and are for a person"},
 
