@@ -36,6 +36,10 @@ func expirySettings(v *setting.Values) map[string]string {
 		"log.retention.bytes":       format(v.RetentionBytes),
 		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
 		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
+		// Eviction protects the leader's memory and needs no majority; a difference is only reported.
+		"producer.id.eviction.min.age.ms": format(v.ProducerEvictionMinAge.Milliseconds()),
+		"producer.id.max.per.node":        format(int64(v.ProducersPerNode)),
+		"producer.id.max.per.partition":   format(int64(v.ProducersPerPartition)),
 	}
 }
 
@@ -73,7 +77,7 @@ func (n *Node) logDifferences(before Drift, node peer.NodeID, status peerStatus)
 	own := expirySettings(&n.cfg.Settings)
 	for _, name := range now.DifferingSettings {
 		if !slices.Contains(before.DifferingSettings, name) {
-			logger.Warn("setting differs from a peer's; data expires only when a majority agrees",
+			logger.Warn("setting differs from a peer's",
 				"peer", node, "setting", name, "value", own[name], "peer_value", status.Settings[name])
 		}
 	}

@@ -14,6 +14,9 @@ import (
 // for clocks that run at different rates.
 const fenceDelay = leaseDuration + leaseDuration/10
 
+// anyTopic stands for all names, and is not a valid name itself.
+const anyTopic = ""
+
 // recentDeletions records when this node applied topic deletions, by the monotonic clock. A deletion
 // is committed before it is applied, so no node accepts writes to the topic fenceDelay later.
 type recentDeletions struct {
@@ -29,7 +32,8 @@ func (d *recentDeletions) note(name string) {
 	if d.byName == nil {
 		d.byName = make(map[string]time.Time)
 	}
-	d.byName[name] = monotonicNow()
+	now := monotonicNow()
+	d.byName[name], d.byName[anyTopic] = now, now
 }
 
 func (d *recentDeletions) noteSnapshot() {
@@ -56,11 +60,14 @@ func (d *recentDeletions) fencedAt(name string) time.Time {
 	return applied.Add(fenceDelay)
 }
 
-// awaitDeletion waits until no node accepts writes to the deleted topics of this name that the View
-// knows of: each peer has applied the deletion, or its lease has expired. Peers of the first release
-// hold no lease and are not waited for.
+// AwaitDeletions waits until no node accepts writes to any topic that Topics shows as deleted. That
+// takes up to 5.5 s while a node is unreachable. Errors are ctx's and replica.ErrStopped.
+func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
+
+// awaitDeletion waits until each peer has applied the deletions of a name, or its lease has expired.
+// Peers of the first release hold no lease and are not waited for.
 func (n *Node) awaitDeletion(ctx context.Context, name string) error {
-	if _, deleted := n.Topics().DeletedAt(name); !deleted || !n.cluster.several() {
+	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.several() {
 		return nil
 	}
 	remaining := -elapsed(n.deletions.fencedAt(name))
@@ -82,7 +89,7 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 		case <-n.running.Done():
 			return replica.ErrStopped
 		case <-ctx.Done():
-			return fmt.Errorf("%w: an unreachable node may still accept writes to the deleted topic %q", context.Cause(ctx), name)
+			return fmt.Errorf("%w: an unreachable node may still accept writes to a deleted topic", context.Cause(ctx))
 		}
 	}
 }

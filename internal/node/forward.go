@@ -27,6 +27,9 @@ const (
 // errNoLeader: raft0 has no leader that this node knows of.
 var errNoLeader = errors.New("the cluster has no leader at the moment: a majority of its nodes is needed")
 
+// errSeveralRoutes marks the error of one copy of a call whose other copies may have taken effect.
+var errSeveralRoutes = errors.New("the call was sent by several routes")
+
 // proposed is what raft0's leader answers. Fields that are not known are passed over, so that versions mix.
 type proposed struct {
 	// Index is where the leader's raft0 stood when it answered: what it says is true of every node that has come so far.
@@ -146,7 +149,7 @@ func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
 	response, err := n.callMetadata(ctx, callProposeOnce, request)
 	switch {
 	case isUnsupported(err, callProposeOnce): // the leader runs a version that cannot deduplicate
-		if f.attempts > 1 && !f.repeatable() {
+		if (f.attempts > 1 || errors.Is(err, errSeveralRoutes)) && !f.repeatable() {
 			return proposed{Unknown: true}, nil
 		}
 		return n.callMetadata(ctx, callPropose, f.encoded)
@@ -244,7 +247,10 @@ func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byt
 		}
 		select {
 		case r := <-results:
-			if r.err == nil || isUnsupported(r.err, method) {
+			switch unsupported := isUnsupported(r.err, method); {
+			case unsupported && len(routes) < cap(results)-1:
+				return nil, fmt.Errorf("%w: %w", errSeveralRoutes, r.err)
+			case unsupported || r.err == nil:
 				return r.reply, r.err
 			}
 			pending, err = pending-1, r.err

@@ -156,19 +156,23 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 	}
 }
 
+func deleteAndFence(ctx context.Context, n *Node, topic *meta.Topic) error {
+	return errors.Join(n.DeleteTopic(ctx, topic), n.AwaitDeletions(ctx))
+}
+
 // When the deletion of a topic, or the creation of its successor, has been acknowledged, an isolated
 // node accepts no more writes to it, not even in the moment when it rejoins.
 func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 	for name, replace := range map[string]func(c *crew, i int, topic *meta.Topic){
 		"deletion": func(c *crew, i int, topic *meta.Topic) {
-			if err := c.nodes[i].DeleteTopic(c.t.Context(), topic); err != nil {
+			if err := deleteAndFence(c.t.Context(), c.nodes[i], topic); err != nil {
 				c.t.Fatal(err)
 			}
 		},
 		"creation after a deletion that timed out": func(c *crew, i int, topic *meta.Topic) {
 			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 			defer cancel()
-			if err := c.nodes[i].DeleteTopic(ctx, topic); !errors.Is(err, context.DeadlineExceeded) {
+			if err := deleteAndFence(ctx, c.nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
 				c.t.Fatalf("deletion: %v, want a timeout", err)
 			}
 			c.createOn(topic.Name, nil, i)
@@ -207,7 +211,7 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 		c.roles()
 		for i := range 6 {
 			start := time.Now()
-			if err := c.nodes[i%3].DeleteTopic(t.Context(), c.createOn("payments", nil, i%3)); err != nil {
+			if err := deleteAndFence(t.Context(), c.nodes[i%3], c.createOn("payments", nil, i%3)); err != nil {
 				t.Fatal(err)
 			}
 			for _, n := range c.nodes {

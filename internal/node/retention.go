@@ -39,7 +39,11 @@ func (n *Node) applyRetention() {
 		if !exists {
 			continue
 		}
-		limit, ok := agree(p, topic.Partitions[l.index].Replicas, func(v voter) batch.Offset {
+		voters := topic.Partitions[l.index].Replicas
+		if len(voters) == 1 { // its node must not decide alone either
+			voters = n.governors()
+		}
+		limit, ok := agree(p, voters, func(v voter) batch.Offset {
 			return l.extent.ExpiredBefore(partitionSettings(v.settings.OfTopic(topic.Settings)), v.now)
 		})
 		if ok && limit > l.replica.Status().LogStart {

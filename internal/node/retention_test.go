@@ -35,7 +35,7 @@ func (c *crew) logStart(topic *meta.Topic) batch.Offset {
 	return p.Status().LogStart
 }
 
-// Records are deleted if two of three replicas consider them expired, and not if the leader alone does.
+// Records are deleted if two of three nodes consider them expired, and not if the leader alone does.
 func TestRetentionNeedsAMajority(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*setting.Values)
@@ -52,9 +52,11 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 					c := form(t, 3)
 					defer c.stopAll()
 					c.restartWith(odd, test.change)
-					topic := c.createOn("payments", test.topic, 0, 1, 2)
-					if a := produceAt(t, c.nodes[0], topic, 0, producerID(t, c.nodes[0]), 0); a.Err != nil {
-						t.Fatal(a.Err)
+					topics := []*meta.Topic{c.createOn("replicated", test.topic, 0, 1, 2), c.createOn("single", test.topic, 0)}
+					for _, topic := range topics {
+						if a := produceAt(t, c.nodes[0], topic, 0, producerID(t, c.nodes[0]), 0); a.Err != nil {
+							t.Fatal(a.Err)
+						}
 					}
 					for i := range odd {
 						c.clocks[i].ahead.Store(int64(test.ahead))
@@ -62,8 +64,10 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 					pass(10 * time.Second)
 					c.kill(2) // a replica that is down agrees to nothing
 					pass(10 * time.Second)
-					if got := c.logStart(topic); got != want {
-						t.Errorf("log start = %d, want %d", got, want)
+					for _, topic := range topics {
+						if got := c.logStart(topic); got != want {
+							t.Errorf("%s: log start = %d, want %d", topic.Name, got, want)
+						}
 					}
 				})
 			})
@@ -176,4 +180,25 @@ func TestAgree(t *testing.T) {
 			t.Errorf("%s: %d, %t; want %d", name, got, ok, test.want)
 		}
 	}
+}
+
+// A peer whose clock is ahead does not make a recent deletion look old, even as the only peer: a
+// producer that outlived the topic continues in its successor.
+func TestRecreationWithAPeersClockAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		defer c.stopAll()
+		c.roles()
+		n, topic := c.nodes[0], c.createOn("payments", nil, 0)
+		id := producerID(t, n)
+		c.kill(2)
+		if err := deleteAndFence(t.Context(), n, topic); err != nil {
+			t.Fatal(err)
+		}
+		c.clocks[1].ahead.Store(int64(8 * day))
+		pass(2 * statusAgeMax)
+		if a := produceAt(t, n, c.createOn("payments", nil, 0), 0, id, 5); a.Err != nil {
+			t.Errorf("the surviving producer: %+v", a)
+		}
+	})
 }

@@ -146,7 +146,8 @@ func (n *Node) checkRoom(partitions [][]int32) error {
 // deletedSince is the time, in milliseconds, since when a deletion is so late that producers may have lived through it. One
 // that lies ahead of the clock was done before the clock was set back, nobody knows how long ago: it counts as late.
 func (n *Node) deletedSince() int64 {
-	return max(n.ClusterTime().Add(-n.settings().ProducerExpiration).UnixMilli()+1, 1)
+	now := min(n.ClusterTime().UnixMilli(), n.env.Clock.Now().UnixMilli()) // in doubt, a deletion is recent
+	return max(now-n.settings().ProducerExpiration.Milliseconds()+1, 1)
 }
 
 // checkReplicas says what is wrong with the replicas that are wanted of a new topic, in a cluster of these nodes.
@@ -315,8 +316,8 @@ func (n *Node) awaitLeadership(ctx context.Context, t *meta.Topic, partition int
 	}
 }
 
-// DeleteTopic deletes a topic, as a View had it, and returns when its partitions here are closed and no node accepts
-// writes to it any more, which takes up to fenceDelay while a node is unreachable. Files go later. Errors are meta.ErrUnknownTopic, when it is gone already; those of
+// DeleteTopic deletes a topic, as a View had it, and returns when its partitions here are closed. Other nodes may accept
+// writes to it until AwaitDeletions has returned. Files go later. Errors are meta.ErrUnknownTopic, when it is gone already; those of
 // replica.Metadata.Propose; or ctx's: then the topic may be deleted nevertheless, or soon.
 func (n *Node) DeleteTopic(ctx context.Context, topic *meta.Topic) error {
 	if err := ctx.Err(); err != nil {
@@ -329,7 +330,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *meta.Topic) error {
 	for {
 		closing := n.placer.closing(topic.ID)
 		if closing == closedChannel {
-			return n.awaitDeletion(ctx, topic.Name)
+			return nil
 		}
 		select {
 		case <-closing:

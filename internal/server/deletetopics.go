@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -17,6 +18,7 @@ func (s *Server) deleteTopics(c *call, req *kmsg.DeleteTopicsRequest) error {
 	defer cancel()
 	deletions := s.findDeletions(ctx, c.version(), req)
 	each(len(deletions), func(i int) { deletions[i].carryOut(ctx, s.node) })
+	s.fence(ctx, deletions)
 	const response, row = 16, 32 // more than the fixed parts of each
 	size := response
 	for i := range deletions {
@@ -136,6 +138,25 @@ func (d *deletion) carryOut(ctx context.Context, node Node) {
 			text = fmt.Sprintf("not deleted in time: it may be yet, and asking again finds out: %v", err)
 		}
 		d.refuse(changeCode(err), text)
+	}
+}
+
+// fence waits, once for the whole request, until no node accepts writes to the topics that the
+// response reports as gone. That includes unknown topics: the request may be a retry of one that
+// timed out during this wait.
+func (s *Server) fence(ctx context.Context, deletions []deletion) {
+	gone := func(d deletion) bool {
+		return d.code == codeNone || d.code == codeUnknownTopicOrPartition || d.code == codeUnknownTopicID
+	}
+	if !slices.ContainsFunc(deletions, gone) {
+		return
+	}
+	if err := s.node.AwaitDeletions(ctx); err != nil {
+		for i := range deletions {
+			if gone(deletions[i]) {
+				deletions[i].refuse(codeRequestTimedOut, err.Error())
+			}
+		}
 	}
 }
 

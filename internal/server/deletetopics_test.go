@@ -166,3 +166,20 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 		}
 	})
 }
+
+// Neither a deletion nor its retry reports the topic as gone while a node may accept writes to it.
+func TestDeleteTopicsWaitsForTheFence(t *testing.T) {
+	grouped(t, func(t *testing.T, h *harness, c *client) {
+		for _, step := range []struct {
+			fence error
+			want  string
+		}{{context.DeadlineExceeded, "t:7"}, {context.DeadlineExceeded, "t:7"}, {nil, "t:3"}} {
+			h.node.mu.Lock()
+			h.node.fenceErr = step.fence
+			h.node.mu.Unlock()
+			if got := deleted(t, ask[*kmsg.DeleteTopicsResponse](c, deletionOf(6, "t"))); got != step.want {
+				t.Errorf("fence error %v: %s, want %s", step.fence, got, step.want)
+			}
+		}
+	})
+}

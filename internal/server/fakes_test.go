@@ -41,6 +41,7 @@ type fakeNode struct {
 	elected    []string
 	down       map[int32]bool
 	deleteErr  error
+	fenceErr   error
 	changeErr  error
 	changed    chan struct{}
 	deleting   map[string]chan struct{} // DeleteTopic of a name that is in it waits for the channel, or for its context
@@ -310,6 +311,12 @@ func (n *fakeNode) change(c meta.Command) error {
 	}
 	result, err := n.state.Apply(meta.Encode(c))
 	return errors.Join(err, result.Refused)
+}
+
+func (n *fakeNode) AwaitDeletions(context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.fenceErr
 }
 
 func (n *fakeNode) DeleteTopic(ctx context.Context, topic *meta.Topic) error {

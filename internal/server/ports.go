@@ -95,11 +95,14 @@ type Topics interface {
 	// OffsetsTopic returns the topic in which consumer groups are kept, which is created when there is none. Errors are as of
 	// CreateTopic.
 	OffsetsTopic(ctx context.Context) (*meta.Topic, error)
-	// DeleteTopic returns when no node accepts writes to the topic any more; its files go later. It
+	// DeleteTopic returns when the partitions of the topic on this node are closed; its files go later. It
 	// deletes the topic that it is given and no other one of the same name. Errors are meta.ErrUnknownTopic when it is
 	// gone already, those of package replica when it was not deleted now, or of ctx: then it may be deleted
 	// nevertheless, or soon.
 	DeleteTopic(ctx context.Context, topic *meta.Topic) error
+	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. Errors
+	// are replica.ErrStopped and ctx's.
+	AwaitDeletions(ctx context.Context) error
 	// AlterTopic changes the settings of a topic, which are checked. It returns when the partitions here obey. Errors are those
 	// of package meta, or of ctx: then they may be changed nevertheless, or soon.
 	AlterTopic(ctx context.Context, topic *meta.Topic, change meta.Change) error
