@@ -15,7 +15,7 @@ type nodePlant struct {
 	within    uint64
 }
 
-var noDeletionWait = []edit{{"if _, deleted := n.Topics().DeletedAt(name); !deleted || !n.cluster.several() {", "if true {"}}
+var noDeletionWait = []edit{{"if remaining <= 0 {", "if true {"}}
 
 var nodePlants = []nodePlant{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
@@ -39,7 +39,10 @@ var nodePlants = []nodePlant{
 		"internal/replica/metadata.go": {{"\tif p.after == 0 {\n\t\treturn false", "\tif true {\n\t\treturn false"}},
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
-		"internal/node/retention.go": {{"agree(p, topic.Partitions[l.index].Replicas,", "agree(p, []int32{p.self},"}},
+		"internal/node/retention.go": {{"agree(p, voters,", "agree(p, []int32{p.self},"}},
+	}, "a record was deleted before it expired", 30},
+	{"nodes: the node of a single replica decides on retention alone", overlay{
+		"internal/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
 		"internal/node/retention.go": {{"cutoff, ok := agree(p, n.governors(),", "cutoff, ok := agree(p, []int32{p.self},"}},

@@ -242,17 +242,15 @@ func (c *checker) checkUnique(acks, reads []*op) {
 	}
 }
 
-// recordMayExpire reports whether a majority of the replicas may have found a record expired in a
-// period, each by its own clock and static settings and by a config that was in force then.
+// recordMayExpire reports whether a majority of the replicas, and of the nodes, may have found a
+// record expired in a period, each by its own clock and static settings and a config in force then.
 func (c *checker) recordMayExpire(t *incarnation, ack *op, retention []span, from, until time.Duration) bool {
 	expiredOn := func(id nodeID) bool {
 		static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.records })
 		return c.mayExpire(id, ack.timestamp, from, until, retention, c.clusterRetention, static)
 	}
-	if int(ack.partition) >= len(t.replicas) { // no client has seen where the partition is
-		return slices.ContainsFunc(nodes, expiredOn)
-	}
-	return majority(t.replicas[ack.partition], expiredOn)
+	located := int(ack.partition) < len(t.replicas) // a client has seen where the partition is
+	return majority(nodes, expiredOn) && (!located || majority(t.replicas[ack.partition], expiredOn))
 }
 
 // mayExpire reports whether something written at stamp may have been expired on a node at some time

@@ -134,17 +134,20 @@ func TestCheckerRetention(t *testing.T) {
 	old := produced(5, 100, 0).old()
 	checkPlanted(t, []nodeStart{{10 * time.Second, 1, week}}, nil, []planted{
 		{"one node's setting", recordDeleted, []*op{inherits, old, gone}},
-		{"setting of the only replica", "", []*op{created(1, idA, inherited).on(1), old, gone}},
-		{"setting of another node", recordDeleted, []*op{created(1, idA, inherited).on(2), old, gone}},
+		{"setting of the only replica", recordDeleted, []*op{created(1, idA, inherited).on(1), old, gone}},
 	}...)
 	checkPlanted(t, []nodeStart{{10 * time.Second, 1, week}, {20 * time.Second, 2, week}}, nil, []planted{
 		{"a majority's setting", "", []*op{inherits, old, gone}},
+		{"a majority with the only replica", "", []*op{created(1, idA, inherited).on(1), old, gone}},
+		{"a majority without the only replica", recordDeleted, []*op{created(1, idA, inherited).on(3), old, gone}},
 		{"before the second restart", recordDeleted, []*op{inherits, old, fetched(15, idA, 1)}},
 	}...)
-	checkPlanted(t, nil, []clockStep{{10 * time.Second, 1, 8 * day}, {12 * time.Second, 1, 0}}, []planted{
-		{"one node's clock", recordDeleted, []*op{created(1, idA, 7*day), first, gone}},
-		{"clock of the only replica", "", []*op{created(1, idA, 7*day).on(1), first, gone}},
-		{"clock corrected before the record came", recordDeleted, []*op{created(1, idA, 7*day).on(1), produced(13, 100, 0), gone}},
+	steps := []clockStep{{10 * time.Second, 1, 8 * day}, {12 * time.Second, 1, 0}, {20 * time.Second, 2, 8 * day}}
+	weekly := created(1, idA, 7*day)
+	checkPlanted(t, nil, steps[:2], planted{"one node's clock", recordDeleted, []*op{weekly, first, gone}})
+	checkPlanted(t, nil, steps, []planted{
+		{"a majority's clocks", "", []*op{weekly, first, gone}},
+		{"one corrected before the record came", recordDeleted, []*op{weekly, produced(13, 100, 0), gone}},
 	}...)
 }
 
