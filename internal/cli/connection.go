@@ -164,7 +164,7 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 func (c *connection) lookUp(ctx context.Context, topic string) (kadm.TopicDetail, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	details, err := c.admin.ListTopics(ctx, topic)
+	details, err := hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopics(ctx, topic) })
 	if errors.Is(err, context.Canceled) {
 		err = ErrInterrupted
 	}
@@ -224,6 +224,36 @@ func patiently[Answer any](ctx context.Context, ask func(context.Context) (Answe
 			timer.Stop()
 			return answer, err
 		case <-timer.C:
+		}
+	}
+}
+
+// hedgeAfter is how long a request that any broker can serve waits before it is sent to another one.
+const hedgeAfter = 500 * time.Millisecond
+
+// hedged repeats a read-only request every hedgeAfter, and returns the first result. The client sends
+// each attempt to the next broker, so one that is frozen or cut off does not use up the time limit
+// of ctx. ask must return when its context ends.
+func hedged[Result any](ctx context.Context, ask func(context.Context) (Result, error)) (Result, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type outcome struct {
+		result Result
+		err    error
+	}
+	first := make(chan outcome, 1)
+	for {
+		go func() {
+			result, err := ask(ctx)
+			select {
+			case first <- outcome{result, err}:
+			default:
+			}
+		}()
+		select {
+		case o := <-first:
+			return o.result, o.err
+		case <-time.After(hedgeAfter):
 		}
 	}
 }

@@ -124,7 +124,7 @@ func (c *connection) topics(ctx context.Context, internal bool, names ...string)
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	details, err := c.admin.ListTopicsWithInternal(ctx)
+	details, err := hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopicsWithInternal(ctx) })
 	if errors.Is(err, context.Canceled) {
 		return nil, ErrInterrupted
 	}
