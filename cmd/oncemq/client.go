@@ -28,7 +28,7 @@ func environment() cli.Env {
 	return cli.Env{
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Prompt: promptWriter{},
 		InTerminal: isTerminal(os.Stdin), OutTerminal: isTerminal(os.Stdout), ErrTerminal: isTerminal(os.Stderr),
-		InBytes: inBytes, OutFile: outFile, OutPipe: watchPipe(os.Stdout),
+		InBytes: inBytes, OutFile: outFile, OutPipe: watchPipe(os.Stdout), OutWritable: stdoutWritable,
 		Now: time.Now, Random: rand.Float64,
 	}
 }

@@ -61,7 +61,10 @@ Consumer groups
   only once the reader has read it, and the command waits for that before it exits. A reader
   that exits early causes exit code 1. The first 100 records are handed over one at a time
   (for up to 3 s), so "| head" takes only what it prints; after that, records that a reader has
-  buffered count as read. Use -c to take an exact number.
+  buffered count as read. Use -c to take an exact number. A signal or a rebalance waits 2 s for
+  the reader; records that are still in the pipe then are printed again, with a warning, unless
+  this command keeps their partition. A program that reads only after the command has exited
+  must redirect the output to a file.
 
 `
 

@@ -3,6 +3,7 @@ package main
 import (
 	"math"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -19,6 +20,12 @@ func watchPipe(f *os.File) cli.PipeState {
 	}
 	fd := int(f.Fd())
 	return func() (unread int64, closed bool) { return pipeState(fd) }
+}
+
+// stdoutWritable implements cli.Env.OutWritable. It also returns true if the write would fail.
+func stdoutWritable(timeout time.Duration) bool {
+	ready, err := unix.Poll([]unix.PollFd{{Fd: int32(unix.Stdout), Events: unix.POLLOUT}}, int(timeout.Milliseconds()))
+	return ready != 0 && err != unix.EINTR
 }
 
 // readerClosed reports whether the pipe that fd writes to has no reader.

@@ -60,7 +60,7 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	run.cluster, run.client = c, c.client
 	defer n.clear()
 	if o.Group != "" {
-		return run.inGroup(stop)
+		return run.inGroup(stop, env)
 	}
 	starts, err := run.begin(stop, detail.Partitions.Numbers(), nil)
 	if err != nil {

@@ -48,7 +48,7 @@ func (c *consumption) membership() []kgo.Opt {
 }
 
 // inGroup reads what the group gives, commits, and leaves the group.
-func (c *consumption) inGroup(stop context.Context) error {
+func (c *consumption) inGroup(stop context.Context, env Env) error {
 	c.joined = sync.OnceFunc(c.notices.watch(c.now, waiting("joining group "+c.o.Group)))
 	defer c.joined()
 	c.client.AddConsumeTopics(c.o.Topic)
@@ -56,13 +56,19 @@ func (c *consumption) inGroup(stop context.Context) error {
 	running, cancelCommit := context.WithCancel(ctx)
 	// A commit that fails is retried by the next one.
 	stopCommits := every(commitEvery, func() { _ = c.commit(running) }, func() {})
+	// The reader has no time limit until a signal arrives, and drainMax from then on.
+	reader, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, giveUp) })()
+	c.out.abandonWrites(reader, env.OutWritable)
 	err := c.follow(stop)
 	c.client.AllowRebalance()
-	c.awaitReader(stop)
+	c.awaitReader(reader)
 	cancelCommit()
 	stopCommits()
 	failure := c.commit(ctx)
 	c.committed.Store(true)
+	c.release(nil)
 	err = c.outcome(stop, err)
 	if failure != nil {
 		err = errors.Join(err, fmt.Errorf("commit the offsets of group %s: %w\nthe last records will be printed again", c.o.Group, reason(failure)))
@@ -73,24 +79,24 @@ func (c *consumption) inGroup(stop context.Context) error {
 	return err
 }
 
-// awaitReader waits until the reader has emptied or closed the pipe. Like a blocked write, that has
-// no time limit until stop ends.
-func (c *consumption) awaitReader(stop context.Context) {
-	slow := time.AfterFunc(patience, func() { c.notices.say("waiting for the reader to take the last records") })
+// awaitReader waits until the reader has emptied or closed the pipe, or until ctx ends.
+func (c *consumption) awaitReader(ctx context.Context) {
+	slow := time.AfterFunc(patience, func() {
+		c.notices.say("waiting for the reader to take the last records; if it reads only after this command exits, redirect to a file")
+	})
 	defer slow.Stop()
-	c.out.drain(stop)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(stop), drainMax)
-	defer cancel()
 	c.out.drain(ctx)
 }
 
 // outcome combines the result of follow with whether the reader took everything.
 func (c *consumption) outcome(stop context.Context, err error) error {
-	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || err == nil && c.progress.unread()
+	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errWriteAbandoned) ||
+		err == nil && c.progress.unread()
 	switch {
 	case !incomplete:
 		return err
 	case stop.Err() != nil: // Ctrl-C ends the reader too
+		c.notices.say("group %s: the records that the reader has not taken yet will be printed again", c.o.Group)
 		return c.interrupted()
 	}
 	return errReaderClosed
@@ -127,6 +133,7 @@ func (c *consumption) commit(ctx context.Context) (err error) {
 // assigned hears which partitions the group has given this member in addition. resume is called next, if there are some.
 func (c *consumption) assigned(_ context.Context, _ *kgo.Client, more map[string][]int32) {
 	c.joined()
+	c.release(more[c.o.Topic])
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.settled = len(more[c.o.Topic]) == 0
@@ -141,7 +148,7 @@ func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]k
 	var partitions []int32
 	for partition, offset := range offsets[c.o.Topic] {
 		partitions = append(partitions, partition)
-		if at := offset.EpochOffset(); at.Offset >= 0 {
+		if at := c.progress.resume(partition, offset.EpochOffset()); at.Offset >= 0 {
 			committed[partition] = at
 		}
 	}
@@ -170,11 +177,18 @@ func (c *consumption) revoked(ctx context.Context, client *kgo.Client, gone map[
 	c.lost(ctx, client, gone)
 }
 
-// lost forgets partitions that other members have by now.
+// release gives up the revoked partitions that were not assigned again.
+func (c *consumption) release(assigned []int32) {
+	if c.progress.release(assigned) {
+		c.notices.say("group %s rebalanced before the last records were read and committed; they will be printed again", c.o.Group)
+	}
+}
+
+// lost stops reading and committing partitions that other members may have by now.
 func (c *consumption) lost(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
 	// Waiting for a commit in flight keeps it from being sent in the next generation.
 	c.committing.Lock()
-	c.progress.drop(gone[c.o.Topic])
+	c.progress.suspend(gone[c.o.Topic])
 	c.committing.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -24,6 +24,10 @@ type Env struct {
 	OutPipe                              PipeState // nil unless Out is a pipe
 	Now                                  func() time.Time
 	Random                               func() float64 // from 0 on, below 1; called by several goroutines
+
+	// OutWritable waits up to a timeout until a write to Out would not block. It is used only if
+	// OutPipe is set.
+	OutWritable func(timeout time.Duration) bool
 }
 
 func (e Env) notices() *notices { return &notices{w: e.Err, terminal: e.ErrTerminal} }

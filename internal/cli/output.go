@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -14,7 +15,8 @@ const (
 	// outputBytes is the size of the buffer before stdout.
 	outputBytes = 64 << 10
 	// pipeWriteBytes replaces outputBytes for a watched pipe. A blocked write counts as unread, so
-	// small writes keep the commits close to a slow reader.
+	// small writes keep the commits close to a slow reader. On Linux, a pipe that is writable
+	// takes this much at once, so an abandoned write cuts only a record that is larger.
 	pipeWriteBytes = 4 << 10
 
 	// Readers such as head read everything in the pipe, use a few lines and exit. To keep them from
@@ -57,7 +59,15 @@ func newOutput(w io.Writer, pipe PipeState, now func() time.Time) *output {
 	return o
 }
 
-// print writes the text of one record. ctx ends the wait for the reader, but not a blocked write.
+// abandonWrites makes a write to a full pipe fail with errWriteAbandoned once ctx has ended. It must
+// be called before print. writable is Env.OutWritable.
+func (o *output) abandonWrites(ctx context.Context, writable func(time.Duration) bool) {
+	if o.pipe != nil {
+		o.buffer.Reset(pipeWriter{ctx, &o.written, writable})
+	}
+}
+
+// print writes the text of one record. ctx ends the pacing, but not a blocked write.
 func (o *output) print(ctx context.Context, text []byte) error {
 	if o.pipe != nil && o.records <= pacedRecords && o.paced < pacingMax {
 		if err := o.flush(); err != nil {
@@ -68,6 +78,11 @@ func (o *output) print(ctx context.Context, text []byte) error {
 		defer cancel()
 		o.drain(ctx)
 		o.paced += o.now().Sub(start)
+	}
+	if o.pipe != nil && len(text) > o.buffer.Available() { // keep the record in one write
+		if err := o.flush(); err != nil {
+			return err
+		}
 	}
 	o.records++
 	o.bytes += int64(len(text))
@@ -117,6 +132,29 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p)
 	c.bytes.Add(int64(n))
 	return n, err
+}
+
+var errWriteAbandoned = errors.New("the reader did not take the output in time")
+
+// pipeWriter writes only when the pipe has room, so that ctx can end the wait for a stalled reader.
+type pipeWriter struct {
+	ctx      context.Context
+	w        io.Writer
+	writable func(time.Duration) bool
+}
+
+// Write implements io.Writer.
+func (p pipeWriter) Write(text []byte) (written int, err error) {
+	for written < len(text) && err == nil {
+		if p.writable(pause) {
+			var n int
+			n, err = p.w.Write(text[written:min(written+pipeWriteBytes, len(text))])
+			written += n
+		} else if p.ctx.Err() != nil {
+			err = errWriteAbandoned
+		}
+	}
+	return written, err
 }
 
 func printError(err error) error {

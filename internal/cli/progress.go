@@ -17,6 +17,10 @@ type progress struct {
 	// pending is ordered by bytes. The sizes of the output buffer and of the pipe limit its length.
 	pending []checkpoint
 	ready   map[int32]kgo.EpochOffset // by partition; taken, but not committed yet
+	stored  map[int32]int64           // by partition; the group's offset as this member last saw it
+	// suspended holds the partitions that a rebalance has revoked and may assign to this member
+	// again. They keep their checkpoints, but are not committed.
+	suspended map[int32]bool
 }
 
 // checkpoint is an offset that may be committed once the reader has taken that many bytes.
@@ -27,7 +31,7 @@ type checkpoint struct {
 }
 
 func newProgress(out *output) *progress {
-	return &progress{out: out, ready: make(map[int32]kgo.EpochOffset)}
+	return &progress{out: out, ready: make(map[int32]kgo.EpochOffset), stored: make(map[int32]int64), suspended: make(map[int32]bool)}
 }
 
 // start makes the starting offset of a newly assigned partition ready to commit.
@@ -71,13 +75,16 @@ func (p *progress) uncommitted() map[int32]kgo.EpochOffset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.advance()
-	return maps.Clone(p.ready)
+	offsets := maps.Clone(p.ready)
+	maps.DeleteFunc(offsets, func(partition int32, _ kgo.EpochOffset) bool { return p.suspended[partition] })
+	return offsets
 }
 
 // committed records that the coordinator has stored an offset.
 func (p *progress) committed(partition int32, offset kgo.EpochOffset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.stored[partition] = offset.Offset
 	if p.ready[partition] == offset {
 		delete(p.ready, partition)
 	}
@@ -90,12 +97,61 @@ func (p *progress) unread() bool {
 	return len(p.pending) > 0
 }
 
-// drop forgets partitions that this member no longer owns.
-func (p *progress) drop(partitions []int32) {
+// suspend stops the commits of revoked partitions until resume or release is called for them.
+func (p *progress) suspend(partitions []int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.pending = slices.DeleteFunc(p.pending, func(c checkpoint) bool { return slices.Contains(partitions, c.partition) })
 	for _, partition := range partitions {
-		delete(p.ready, partition)
+		p.suspended[partition] = true
 	}
+}
+
+// resume returns where to continue in an assigned partition whose committed offset is given, or
+// negative if there is none. If this member had the partition before the rebalance and nobody has
+// moved the offset since, that is after the last record printed, which may still be in the pipe.
+func (p *progress) resume(partition int32, committed kgo.EpochOffset) kgo.EpochOffset {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.suspended, partition)
+	if printed, ok := p.printed(partition); ok && p.stored[partition] == committed.Offset {
+		return printed
+	}
+	p.forget(partition)
+	p.stored[partition] = committed.Offset
+	return committed
+}
+
+// release forgets the suspended partitions except those in keep. It reports whether any of them had
+// printed records that were not committed.
+func (p *progress) release(keep []int32) (uncommitted bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for partition := range p.suspended {
+		if !slices.Contains(keep, partition) {
+			_, ok := p.printed(partition)
+			uncommitted = uncommitted || ok
+			p.forget(partition)
+		}
+	}
+	return uncommitted
+}
+
+// printed returns the offset after the last record printed from a partition, or false if that is
+// committed. mu must be held.
+func (p *progress) printed(partition int32) (kgo.EpochOffset, bool) {
+	for _, c := range slices.Backward(p.pending) {
+		if c.partition == partition {
+			return c.offset, true
+		}
+	}
+	offset, ok := p.ready[partition]
+	return offset, ok
+}
+
+// forget removes all state of a partition. mu must be held.
+func (p *progress) forget(partition int32) {
+	p.pending = slices.DeleteFunc(p.pending, func(c checkpoint) bool { return c.partition == partition })
+	delete(p.ready, partition)
+	delete(p.stored, partition)
+	delete(p.suspended, partition)
 }

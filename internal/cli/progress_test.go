@@ -13,7 +13,8 @@ import (
 )
 
 // In any order of printing, flushing, reading and revoking, the offsets that are ready to commit are
-// exactly those behind the records that the reader has taken in full.
+// exactly those behind the records that the reader has taken in full. A partition that comes back
+// from a rebalance continues after the printed records, unless its committed offset has changed.
 func TestProgressFollowsTheReader(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var pipe bytes.Buffer
@@ -36,7 +37,36 @@ func TestProgressFollowsTheReader(t *testing.T) {
 			"read":  func(t *rapid.T) { read += int64(len(pipe.Next(rapid.IntRange(0, pipe.Len()).Draw(t, "bytes")))) },
 			"revoke": func(t *rapid.T) {
 				partition := partitions.Draw(t, "partition")
-				p.drop([]int32{partition})
+				last, uncommitted := want[partition]
+				for _, c := range printed {
+					if c.partition == partition {
+						last, uncommitted = c.offset, true
+					}
+				}
+				p.suspend([]int32{partition})
+				if offset, ok := p.uncommitted()[partition]; ok {
+					t.Fatalf("a revoked partition is ready to commit %v", offset)
+				}
+				committed := kgo.EpochOffset{Offset: p.stored[partition]}
+				switch rapid.SampledFrom([]string{"kept", "moved", "reset"}).Draw(t, "outcome") {
+				case "kept":
+					if !uncommitted {
+						last = committed
+					}
+					if repeats, at := p.release([]int32{partition}), p.resume(partition, committed); repeats || at != last {
+						t.Fatalf("resumes at %v, repeats = %v; want %v", at, repeats, last)
+					}
+					return
+				case "moved":
+					if repeats := p.release(nil); repeats != uncommitted {
+						t.Fatalf("repeats = %v, want %v", repeats, uncommitted)
+					}
+				case "reset":
+					committed.Offset--
+					if at := p.resume(partition, committed); at != committed {
+						t.Fatalf("resumes at %v, want %v", at, committed)
+					}
+				}
 				delete(want, partition)
 				printed = slices.DeleteFunc(printed, func(c checkpoint) bool { return c.partition == partition })
 			},
