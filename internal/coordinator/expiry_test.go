@@ -45,7 +45,7 @@ func joinAlone(t *testing.T, n *fakeNode) group.Membership {
 type clockFault struct{ atStart, atCommit, afterCommit, atEnd time.Duration }
 
 // Whenever one clock steps, and in whichever direction, an offset is kept for the whole retention.
-// It still expires, at the latest when the clock has caught up with its timestamp.
+// It then expires, even if the clock never reaches its timestamp.
 func TestClockStepsDoNotExpireOffsetsEarly(t *testing.T) {
 	faults := map[string]clockFault{"none": {}}
 	for direction, d := range map[string]time.Duration{"ahead": step, "behind": -step} {
@@ -90,11 +90,8 @@ func testClockFault(t *testing.T, c *cluster, fault clockFault, event string) {
 	}
 	pass(retention - time.Hour - 2*time.Minute)
 	wantOffset(t, n, 7)
-	if len(c.nodes) == 1 { // there is no second clock to correct this one
-		n.setSkew(max(fault.atCommit, fault.afterCommit, fault.atEnd))
-		if fault.atEnd < n.skew {
-			pass(retention)
-		}
+	if len(c.nodes) == 1 && event == "restart" && max(fault.atCommit, fault.afterCommit) > fault.atEnd {
+		pass(time.Hour + time.Minute) // the stored timestamp is in the future, so it counts from the restart
 	}
 	pass(12 * time.Minute)
 	wantOffset(t, n, -1)

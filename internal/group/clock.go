@@ -1,5 +1,7 @@
 package group
 
+import "cmp"
+
 // Timestamp is a wall clock time in milliseconds since 1970, as stored in records.
 type Timestamp int64
 
@@ -54,6 +56,13 @@ func (c *clock) age(now Time, s stamp) Millis {
 		return Millis(now - s.at)
 	}
 	return max(Millis(c.began.wall-s.wall), 0) + Millis(now-c.began.at)
+}
+
+// capped returns the timestamp of s, but no later than the time at which these Groups made or read
+// s, on the wall clock of the reading now. Otherwise a clock that was years ahead for a moment would
+// keep an offset for years.
+func (c *clock) capped(s, now stamp) Timestamp {
+	return min(s.wall, now.wall-Timestamp(now.at-cmp.Or(s.at, c.began.at)))
 }
 
 // CorrectTimestamps rewrites the records that these Groups stamped before the wall clock stepped

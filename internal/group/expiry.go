@@ -11,11 +11,13 @@ func (s Settings) ExpiryInterval() Millis {
 }
 
 // Expire removes unused offsets, and empty groups that have no offsets left. An offset is removed
-// only if its timestamp is at or before cutoff and it is also OffsetsRetention old on the monotonic
-// clock. The second condition protects a single node, whose cutoff steps with its own wall clock.
+// only if its timestamp (see clock.capped) is at or before cutoff and it is also OffsetsRetention
+// old on the monotonic clock. The second condition protects a single node, whose cutoff steps with
+// its own wall clock.
 func (g *Groups) Expire(now Time, cutoff Timestamp) {
+	reading := g.clock.stamp(now)
 	expired := func(s stamp) bool {
-		return s.wall <= cutoff && g.clock.age(now, s) >= g.settings.OffsetsRetention
+		return g.clock.capped(s, reading) <= cutoff && g.clock.age(now, s) >= g.settings.OffsetsRetention
 	}
 	for _, gr := range g.sorted() {
 		if gr.state == Stable || gr.state == Empty && expired(gr.since) {
