@@ -11,10 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/seglog"
 )
 
-// removers is the number of directories that are removed in parallel. Removals and renames take
-// turns on one lock (vfs.Bounded). A node creates 16 replicas at a time, and removing a replica
-// takes more turns than creating it, so fewer removers would fall behind.
-const removers = 64
+// removers is the number of directories that are removed in parallel. It matches the number of
+// replicas that a node creates at a time, so that removal keeps up with creation.
+const removers = 16
 
 // DeleteGroups removes the directories of Raft groups and writes a tombstone for each replica. All
 // groups share three syncs: the delete intents, the parent directory, and the tombstones. Records

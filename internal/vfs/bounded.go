@@ -20,22 +20,25 @@ import (
 //     between would be told to nobody. It is what the next SyncData returns.
 //  2. A File whose name leads elsewhere, or nowhere, keeps its handle. Nobody else may rename or remove the files.
 func Bounded(inner FS, files int) FS {
-	return &bounded{FS: inner, max: files, named: map[string][]*boundedFile{}}
+	b := &bounded{FS: inner, max: files, named: map[string][]*boundedFile{}, locked: map[string]bool{}}
+	b.unlocked.L = &b.mu
+	return b
 }
 
-// bounded is the file system of Bounded. Locks are taken in this order: naming, boundedFile.use, mu.
+// bounded is the file system of Bounded. Locks are taken in this order: lockNames, boundedFile.use,
+// mu. No call to the inner file system holds mu, so a slow file does not delay the others.
 type bounded struct {
 	FS
 	max int
-
-	// naming is held for reading while a name is opened, for writing while it comes to mean something else.
-	naming sync.RWMutex
 
 	mu    sync.Mutex
 	count int            // handles, those that are about to be opened included
 	open  []*boundedFile // those that have a handle, in no order
 	hand  int            // goes round in open, as that of a clock
 	named map[string][]*boundedFile
+
+	locked   map[string]bool // names that are being opened, removed or renamed
+	unlocked sync.Cond       // a name has left locked
 }
 
 // boundedFile is a File that has a handle of inner only part of the time.
@@ -57,6 +60,26 @@ type boundedFile struct {
 	recent   atomic.Bool // used since the hand came by
 }
 
+// lockNames locks clean file names. It takes all of them at once, so two renames cannot deadlock.
+func (b *bounded) lockNames(names ...string) (unlock func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for slices.ContainsFunc(names, func(name string) bool { return b.locked[name] }) {
+		b.unlocked.Wait()
+	}
+	for _, name := range names {
+		b.locked[name] = true
+	}
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		for _, name := range names {
+			delete(b.locked, name)
+		}
+		b.unlocked.Broadcast()
+	}
+}
+
 func (b *bounded) Create(name string) (File, error) {
 	return b.openNew(name, b.FS.Create)
 }
@@ -66,9 +89,8 @@ func (b *bounded) Open(name string) (File, error) {
 }
 
 func (b *bounded) openNew(name string, open func(string) (File, error)) (File, error) {
-	b.naming.RLock()
-	defer b.naming.RUnlock()
 	f := &boundedFile{fs: b, name: filepath.Clean(name)}
+	defer b.lockNames(f.name)()
 	f.use.Lock()
 	defer f.use.Unlock()
 	if err := b.openHandle(f, open); err != nil {
@@ -153,15 +175,14 @@ func (b *bounded) forget(f *boundedFile) {
 }
 
 func (b *bounded) Remove(name string) error {
-	b.naming.Lock()
-	defer b.naming.Unlock()
-	return b.rename(filepath.Clean(name), "", func() error { return b.FS.Remove(name) })
+	from := filepath.Clean(name)
+	defer b.lockNames(from)()
+	return b.rename(from, "", func() error { return b.FS.Remove(name) })
 }
 
 func (b *bounded) Rename(oldName, newName string) error {
-	b.naming.Lock()
-	defer b.naming.Unlock()
 	from, to := filepath.Clean(oldName), filepath.Clean(newName)
+	defer b.lockNames(from, to)()
 	if from == to {
 		return b.FS.Rename(oldName, newName)
 	}
@@ -169,7 +190,7 @@ func (b *bounded) Rename(oldName, newName string) error {
 }
 
 // rename has do give the files named from the name to, "" for none. Those named to before keep their handles, for they
-// have no name then. naming is held, so there are no others.
+// have no name then. Both names are locked, so there are no others.
 func (b *bounded) rename(from, to string, do func() error) error {
 	b.mu.Lock()
 	moved, lost := slices.Clone(b.named[from]), slices.Clone(b.named[to])
@@ -316,11 +337,13 @@ func (f *boundedFile) Close() error {
 	}
 	f.closed = true
 	err := f.takeFailed()
+	if f.handle != nil {
+		err = errors.Join(err, f.handle.Close())
+	}
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
 	if f.handle != nil {
 		f.fs.forget(f)
-		err = errors.Join(err, f.handle.Close())
 	}
 	if f.kept {
 		return err

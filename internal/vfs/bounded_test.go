@@ -171,3 +171,74 @@ func TestBoundedOutOfFiles(t *testing.T) {
 	mustDo(t, err)
 	mustDo(t, errors.Join(files[1].Close(), files[2].Close(), file.Close()))
 }
+
+// stall is an injector that blocks one operation on the file "slow" until release is closed.
+type stall struct {
+	kind             errfs.Kind
+	entered, release chan struct{}
+}
+
+func (s stall) Inject(op errfs.Op) error {
+	if op.Kind == s.kind && op.Path == "slow" {
+		close(s.entered)
+		<-s.release
+	}
+	return nil
+}
+
+func (s stall) String() string { return "stall(" + string(s.kind) + ")" }
+
+// A slow operation on one file does not delay other files. Close is among them, because the last
+// close of a removed file is what frees its blocks.
+func TestBoundedSlowFileDoesNotBlockOthers(t *testing.T) {
+	for kind, slow := range map[errfs.Kind]func(vfs.FS, vfs.File) error{
+		errfs.OpRemove: func(f vfs.FS, _ vfs.File) error { return f.Remove("slow") },
+		errfs.OpRename: func(f vfs.FS, _ vfs.File) error { return f.Rename("slow", "moved") },
+		errfs.OpOpen:   func(f vfs.FS, _ vfs.File) error { _, err := f.Open("slow"); return err },
+		errfs.OpClose:  func(_ vfs.FS, file vfs.File) error { return file.Close() },
+	} {
+		t.Run(string(kind), func(t *testing.T) {
+			s := stall{kind, make(chan struct{}), make(chan struct{})}
+			f := vfs.Bounded(errfs.Wrap(memfs.New(), s), 10)
+			file, err := f.Create("slow")
+			mustDo(t, err)
+			done := make(chan error)
+			go func() { done <- slow(f, file) }()
+			<-s.entered
+			other, err := f.Create("other")
+			mustDo(t, err)
+			mustDo(t, errors.Join(other.SyncData(), f.Rename("other", "renamed"), f.Remove("renamed"), other.Close()))
+			close(s.release)
+			mustDo(t, <-done)
+		})
+	}
+}
+
+// A File keeps its content while other goroutines replace and remove its name.
+func TestBoundedConcurrentNames(t *testing.T) {
+	f := vfs.Bounded(memfs.New(), 1)
+	var all sync.WaitGroup
+	for worker := range 4 {
+		all.Go(func() {
+			rng := rand.New(rand.NewPCG(uint64(worker), 2))
+			name := func() string { return fmt.Sprint(rng.IntN(3)) }
+			for round := range 2000 {
+				file, err := f.Create(name())
+				if err != nil { // the name is taken
+					_ = f.Remove(name())
+					continue
+				}
+				want := fmt.Appendf(nil, "%d/%d", worker, round)
+				got := make([]byte, len(want))
+				_, writeErr := file.WriteAt(want, 0)
+				_ = f.Rename(name(), name())
+				_, readErr := file.ReadAt(got, 0)
+				if err := errors.Join(writeErr, readErr, file.Close()); err != nil || !bytes.Equal(got, want) {
+					t.Errorf("read %q, %v, want %q", got, err, want)
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+}
