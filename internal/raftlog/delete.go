@@ -21,7 +21,7 @@ const removers = 16
 //
 // The groups must be closed and have the same state file and parent directory. The result has one
 // entry per group; nil means that its deletion is durable. After an error or a crash, repeat the
-// call (see StateFile.Deleting). Once ctx is done, the remaining groups get its error.
+// call. Once ctx is done, the remaining groups get its error.
 func DeleteGroups(ctx context.Context, groups []Config) []error {
 	errs := make([]error, len(groups))
 	shared := deleteGroups(ctx, groups, errs)

@@ -79,7 +79,7 @@ func TestDeleteGroupsReportsEachGroup(t *testing.T) {
 		state.ReleaseTombstone(seglog.GroupID(i + 1))
 	}
 	forceRewrite(t, state)
-	if got := state.Deleting(); !slices.Equal(got, []seglog.GroupID{2, 4}) || len(state.Groups()) != 3 {
+	if got := state.deleting(); !slices.Equal(got, []seglog.GroupID{2, 4}) || len(state.Groups()) != 3 {
 		t.Errorf("deleting %v of groups %v, want 2 and 4 of 0, 2 and 4", got, state.Groups())
 	}
 }
@@ -113,8 +113,8 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 			dropped = dropped || !born
 		}
 		must(t, errors.Join(DeleteGroups(t.Context(), configs)...))
-		if left, _ := disk.List("groups"); len(left) != 1 || len(state.Deleting()) > 0 {
-			t.Fatalf("before %v: directories %v and intents %v are left", op, left, state.Deleting())
+		if left, _ := disk.List("groups"); len(left) != 1 || len(state.deleting()) > 0 {
+			t.Fatalf("before %v: directories %v and intents %v are left", op, left, state.deleting())
 		}
 	}
 	var mu sync.Mutex
@@ -165,4 +165,17 @@ func TestReleasedTombstonesDoNotAccumulate(t *testing.T) {
 	if kept := len(state.Groups()); kept > groups/4 || state.end > stateRewriteMin {
 		t.Errorf("%d groups and %d bytes are kept", kept, state.end)
 	}
+}
+
+// deleting returns the groups that have a delete intent, ascending.
+func (s *StateFile) deleting() []seglog.GroupID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var groups []seglog.GroupID
+	for _, g := range s.table.groupIDs() {
+		if s.table.intents[g].record.intent == intentDelete {
+			groups = append(groups, g)
+		}
+	}
+	return groups
 }

@@ -27,8 +27,8 @@ func deleted(t testing.TB, disk *memfs.FS, state *StateFile) {
 		t.Fatalf("the directory is left: %v", err)
 	}
 	wantGroup(t, state, 1, GroupState{Replica: logReplica})
-	if len(state.Deleting()) > 0 {
-		t.Fatalf("still to be deleted: %v", state.Deleting())
+	if len(state.deleting()) > 0 {
+		t.Fatalf("still to be deleted: %v", state.deleting())
 	}
 	names, err := disk.List("groups/c")
 	must(t, err)
@@ -58,7 +58,7 @@ func TestDeleteEveryCrash(t *testing.T) {
 		cfg := c.cfg
 		cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 		known, _ := state.Group(1)
-		switch unfinished := state.Deleting(); {
+		switch unfinished := state.deleting(); {
 		case !known.Live:
 			seen["gone"] = true
 		case ended:
@@ -251,7 +251,7 @@ func TestIntentsThroughRewriting(t *testing.T) {
 	openState(t, mem.KillClone(), boot1)
 	must(t, s.finish(1, seglog.Floor{}))                                                     // again
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDelete})) // takes the place of the other
-	if got := s.Deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
+	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
 		t.Fatalf("to be deleted: %v", got)
 	}
 	gone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaGone}
@@ -260,7 +260,7 @@ func TestIntentsThroughRewriting(t *testing.T) {
 	s.rewrite()
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
-	if _, unfinished := s.unfinished(1); unfinished || !slices.Equal(s.Deleting(), []seglog.GroupID{3}) {
+	if _, unfinished := s.unfinished(1); unfinished || !slices.Equal(s.deleting(), []seglog.GroupID{3}) {
 		t.Fatalf("%v", stateGroups(s))
 	}
 	wantGroup(t, s, 2, GroupState{Replica: 70})

@@ -137,19 +137,6 @@ func markRecord(g seglog.GroupID, mark seglog.Floor) stateRecord {
 	}
 }
 
-// Deleting returns the groups whose deletion was begun and has not ended, ascending: DeleteGroups is to be called again.
-func (s *StateFile) Deleting() []seglog.GroupID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var groups []seglog.GroupID
-	for _, g := range s.table.groupIDs() {
-		if s.table.intents[g].record.intent == intentDelete {
-			groups = append(groups, g)
-		}
-	}
-	return groups
-}
-
 // unfinished returns the intent of a group that was begun and is not done.
 func (s *StateFile) unfinished(g seglog.GroupID) (stateRecord, bool) {
 	s.mu.Lock()

@@ -287,8 +287,8 @@ func TestReadState(t *testing.T) {
 	before := fmt.Sprint(filesOf(t, mem, stateDir))
 	r, report, err := ReadState(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
 	must(t, err)
-	if !report.SameBoot || report.CutBytes == 0 || r.Node() != testNode || !slices.Equal(r.Deleting(), []seglog.GroupID{1}) {
-		t.Fatalf("report %+v, node %+v, deleting %v", report, r.Node(), r.Deleting())
+	if !report.SameBoot || report.CutBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []seglog.GroupID{1}) {
+		t.Fatalf("report %+v, node %+v, deleting %v", report, r.Node(), r.deleting())
 	}
 	wantGroup(t, r, 1, GroupState{Replica: 70, Live: true, Term: 1})
 	if _, err := r.SetVote(1, 2, 70); !errors.Is(err, errStateReadOnly) {
