@@ -1,16 +1,16 @@
 package main
 
 import (
-	"errors"
-	"strconv"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// useDecimalFlags makes every integer flag of cmd and its subcommands decimal. pflag parses Go
-// literals, so a zero-padded "--partition 010" would select partition 8.
+// useDecimalFlags makes leading zeros harmless in every integer flag of cmd and its subcommands.
+// pflag parses Go literals, so "--partition 010" would select partition 8. An explicit base, as in
+// 0x10, keeps its meaning.
 func useDecimalFlags(cmd *cobra.Command) {
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if strings.HasPrefix(strings.TrimPrefix(f.Value.Type(), "u"), "int") {
@@ -22,6 +22,8 @@ func useDecimalFlags(cmd *cobra.Command) {
 	}
 }
 
+var leadingZeros = regexp.MustCompile(`^([+-]?)0[0_]*([0-9])`)
+
 // decimalValue wraps a flag value that holds an integer or a list of integers.
 type decimalValue struct{ pflag.Value }
 
@@ -29,14 +31,7 @@ type decimalValue struct{ pflag.Value }
 func (v decimalValue) Set(text string) error {
 	numbers := strings.Split(text, ",")
 	for i, number := range numbers {
-		n, err := strconv.ParseInt(number, 10, 64)
-		if errors.Is(err, strconv.ErrRange) {
-			return errors.New("out of range")
-		}
-		if err != nil {
-			return errors.New("must be a decimal integer")
-		}
-		numbers[i] = strconv.FormatInt(n, 10)
+		numbers[i] = leadingZeros.ReplaceAllString(number, "$1$2")
 	}
 	return v.Value.Set(strings.Join(numbers, ","))
 }
