@@ -64,7 +64,7 @@ Consumer groups
   buffered count as read. Use -c to take an exact number. A signal or a rebalance waits 2 s for
   the reader; records that are still in the pipe then are printed again, with a warning, unless
   this command keeps their partition. A program that reads only after the command has exited
-  must redirect the output to a file.
+  must redirect the output to a file; if nothing is read for 30 s, the exit code is 1.
 
 `
 

@@ -22,10 +22,17 @@ const (
 	heartbeatEvery = time.Second
 	// drainMax limits how long a rebalance or a signal waits for the reader to empty the pipe.
 	drainMax = 2 * time.Second
+	// firstReadMax limits how long the command waits at its end for a reader that has read nothing.
+	// A parent process that reads only after the command has exited would wait for ever.
+	firstReadMax = 30 * time.Second
 )
 
 // errReaderClosed means that the reader of stdout went away before the end.
 var errReaderClosed = errors.New("the reader closed the pipe; the group resumes at the first unread record")
+
+// errNeverRead means that the reader of stdout read nothing within firstReadMax.
+var errNeverRead = errors.New("nothing was read from the pipe, so no record is committed; " +
+	"to read only after this command exits, redirect its output to a file")
 
 // membership returns the options of a member of a group, or none. The client calls the functions in it from goroutines of its
 // own, but between a poll and AllowRebalance it takes no partition away.
@@ -56,14 +63,16 @@ func (c *consumption) inGroup(stop context.Context, env Env) error {
 	running, cancelCommit := context.WithCancel(ctx)
 	// A commit that fails is retried by the next one.
 	stopCommits := every(commitEvery, func() { _ = c.commit(running) }, func() {})
-	// The reader has no time limit until a signal arrives, and drainMax from then on.
+	// A reader that reads has no time limit until a signal arrives, and drainMax from then on.
 	reader, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, giveUp) })()
 	c.out.abandonWrites(reader, env.OutWritable)
 	err := c.follow(stop)
 	c.client.AllowRebalance()
-	c.awaitReader(reader)
+	if !c.out.awaitReader(reader) && err == nil {
+		err = errNeverRead
+	}
 	cancelCommit()
 	stopCommits()
 	failure := c.commit(ctx)
@@ -77,15 +86,6 @@ func (c *consumption) inGroup(stop context.Context, env Env) error {
 	defer cancel()
 	_ = c.client.LeaveGroupContext(leaving) // else the group finds out by itself
 	return err
-}
-
-// awaitReader waits until the reader has emptied or closed the pipe, or until ctx ends.
-func (c *consumption) awaitReader(ctx context.Context) {
-	slow := time.AfterFunc(patience, func() {
-		c.notices.say("waiting for the reader to take the last records; if it reads only after this command exits, redirect to a file")
-	})
-	defer slow.Stop()
-	c.out.drain(ctx)
 }
 
 // outcome combines the result of follow with whether the reader took everything.

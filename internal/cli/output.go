@@ -121,6 +121,18 @@ func (o *output) drain(ctx context.Context) {
 	}
 }
 
+// awaitReader is drain, but gives up and returns false if the reader takes nothing within firstReadMax.
+func (o *output) awaitReader(ctx context.Context) bool {
+	first, cancel := context.WithTimeout(ctx, firstReadMax)
+	defer cancel()
+	o.drain(first)
+	if taken, _ := o.taken(); taken == 0 && first.Err() != nil && ctx.Err() == nil {
+		return false
+	}
+	o.drain(ctx)
+	return true
+}
+
 // countingWriter counts the bytes that w has accepted, including those of a partial write.
 type countingWriter struct {
 	w     io.Writer
