@@ -22,7 +22,7 @@ type clock struct{ skew atomic.Int64 }
 // cannot set one, so Now derives it from a real time and takes the skew back out of it.
 func (c *clock) Now() time.Time {
 	skew := time.Duration(c.skew.Load())
-	now := processStart.Add(time.Now().Sub(processStart.Round(0)) + skew)
+	now := processStart.Add(time.Since(processStart.Round(0)) + skew)
 	type layout struct {
 		_         uint64
 		monotonic time.Duration
