@@ -2,4 +2,4 @@
 
 package nodesim
 
-const defaultSeeds = 10
+const defaultFirstSeed, defaultSeeds = 1, 10

@@ -2,5 +2,5 @@
 
 package nodesim
 
-// defaultSeeds is lower with the race detector, which makes a seed several times slower.
-const defaultSeeds = 4
+// The race detector makes a seed several times slower. These two seeds have every kind of fault.
+const defaultFirstSeed, defaultSeeds = 3, 2

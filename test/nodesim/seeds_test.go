@@ -16,7 +16,7 @@ import (
 
 var (
 	seeds     = flag.Uint64("seeds", defaultSeeds, "number of seeds that TestSeeds runs")
-	firstSeed = flag.Uint64("first-seed", 1, "first seed that TestSeeds runs")
+	firstSeed = flag.Uint64("first-seed", defaultFirstSeed, "first seed that TestSeeds runs")
 	dumpDir   = flag.String("dump", "", "`directory` for the full history and the broker logs of a failed run")
 )
 
@@ -54,7 +54,7 @@ func TestSeeds(t *testing.T) {
 	for _, what := range slices.Sorted(maps.Keys(total)) {
 		t.Logf("%8d %s", total[what], what)
 	}
-	enough := ran >= 20 || *firstSeed == 1 && ran >= defaultSeeds
+	enough := ran >= 20 || *firstSeed == defaultFirstSeed && ran >= defaultSeeds
 	for _, what := range expectedCounts {
 		if total[what] == 0 && enough {
 			t.Errorf("never happened in %d seeds: %s", ran, what)
