@@ -17,7 +17,8 @@ soak-sim:
 	go run ./campaign/sim --time 8m
 
 soak-nodesim:
-	go test -count 1 -timeout 60m ./test/nodesim -run Seeds -seeds 500
+	go test -count 1 -timeout 60m ./test/nodesim -run Seeds -seeds 200
+	go run ./campaign/sim --planted --only nodes:
 
 soak-cluster:
 	go run ./campaign/cluster --duration 10m
