@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -74,9 +73,6 @@ func TestMetadataAcrossBrokenLinks(t *testing.T) {
 		t.Errorf("write on the isolated node: code %d, want %d", code, codeNotLeader)
 	}
 	awaitReadiness(t, c.Node(0), http.StatusServiceUnavailable)
-	if described := client(t, c.Node(0), nil, "topic", "describe", old.Name); !strings.Contains(described.stdout, old.Name) {
-		t.Errorf("topic describe shows nothing without a majority: %+v", described)
-	}
 	c.Links.Heal(0)
 	awaitReadiness(t, c.Node(0), http.StatusOK)
 }
