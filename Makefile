@@ -1,7 +1,10 @@
 # .ci/run has the checks that every change must pass. These are the long ones.
-.PHONY: soak soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+.PHONY: soak soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
 
-soak: soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+soak: soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+
+soak-build:
+	packaging/build
 
 # Rolls a cluster back to the first release and forward again. Needs the git history.
 soak-upgrade:
