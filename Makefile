@@ -1,7 +1,7 @@
 # .ci/run has the checks that every change must pass. These are the long ones.
-.PHONY: soak soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+.PHONY: soak soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-groups soak-cluster
 
-soak: soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-cluster
+soak: soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-groups soak-cluster
 
 soak-build:
 	packaging/build
@@ -22,6 +22,10 @@ soak-sim:
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run Seeds -seeds 200
 	go run ./campaign/sim --planted --only nodes:
+
+soak-groups:
+	go run ./conformance/groups
+	go run ./campaign/groups
 
 soak-cluster:
 	go run ./campaign/cluster --duration 10m
