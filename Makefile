@@ -5,6 +5,7 @@ soak: soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-
 
 soak-build:
 	packaging/build
+	GOOS=darwin GOARCH=arm64 go vet ./...
 
 # Rolls a cluster back to the first release and forward again. Needs the git history.
 soak-upgrade:
