@@ -134,7 +134,7 @@ func checkRepairable(c checked, topic string, partition int32) error {
 		case p.Sound:
 			return fmt.Errorf("%s is sound: there is nothing to give up", p.name())
 		case p.Lost == nil:
-			return fmt.Errorf("nothing of %s can be given up (`oncemq check-data` tells what is damaged): %s", p.name(), p.Advice)
+			return fmt.Errorf("%s cannot be repaired (`oncemq check-data` shows the corruption): %s", p.name(), p.Advice)
 		default:
 			return nil
 		}

@@ -62,7 +62,7 @@ Several nodes
 
 Exit codes: 1 failure, 2 usage, or founders or a cluster id that are not those of the data directory,
 3 data directory, or a copy of it, in use by another process, 4 data directory of a newer format,
-5 data directory damaged in a place that all partitions need, or emptied; with --cluster-id
+5 data directory corrupt in a place that all partitions need, or emptied; with --cluster-id
 also missing or empty.
 
 Configuration

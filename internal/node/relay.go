@@ -16,7 +16,7 @@ import (
 )
 
 // When the link between two nodes is down, a third node relays their calls to the metadata leader
-// and the messages of the metadata group. Partitions are not relayed: their leaders move instead.
+// and the messages of the metadata group. The messages of partitions are not relayed.
 
 const (
 	// toLeader, as the target of a callRelay, is the metadata leader that the relaying node knows.
