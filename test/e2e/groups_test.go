@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -114,15 +116,38 @@ func (g *consumers) consume(m *consumer) {
 			g.got[string(r.Value)]++
 		}
 		g.mu.Unlock()
-		if len(records) == 0 || m.client.CommitRecords(context.Background(), records...) != nil {
-			continue // what is not committed comes again when partitions change hands
-		}
+		records = m.commit(records)
 		g.mu.Lock()
 		for _, r := range records {
 			g.committed[r.Partition] = max(g.committed[r.Partition], r.Offset+1)
 		}
 		g.mu.Unlock()
 	}
+}
+
+// commit returns the records that it has committed. While the coordinator is unreachable it retries
+// those of the partitions that the member still has, since they would not be delivered again. The
+// others come again when their partitions change hands.
+func (m *consumer) commit(records []*kgo.Record) []*kgo.Record {
+	backoff := time.NewTicker(10 * time.Millisecond)
+	defer backoff.Stop()
+	for len(records) > 0 {
+		err := m.client.CommitRecords(context.Background(), records...)
+		if err == nil {
+			return records
+		}
+		if errors.Is(err, kgo.ErrClientClosed) {
+			break
+		}
+		if rejection, ok := errors.AsType[*kerr.Error](err); ok && !rejection.Retriable {
+			break
+		}
+		<-backoff.C
+		m.mu.Lock()
+		records = slices.DeleteFunc(records, func(r *kgo.Record) bool { return !m.assigned[r.Partition] })
+		m.mu.Unlock()
+	}
+	return nil
 }
 
 func (m *consumer) leave() {
