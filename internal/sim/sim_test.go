@@ -22,6 +22,7 @@ var (
 	figures = flag.String("sim.figures", "", "a file for the figures of TestSeeds, as JSON")
 	replays = flag.Uint64("sim.replays", 1, "how many seeds TestSeedReplays runs twice")
 	keep    = flag.String("sim.keep", "", "leave only these kinds of faults, as the swarm names them, with commas between them")
+	hashes  = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
 	verbose = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
 
@@ -64,6 +65,9 @@ func TestSeeds(t *testing.T) {
 	for seed := *from; *length > 0 && time.Since(began) < *length || *length == 0 && ran < *seeds; seed++ {
 		r := runSeed(t, seed, options())
 		ran++
+		if *hashes {
+			fmt.Printf("seed %d: %d events, hash %016x\n", seed, r.Steps, r.Hash)
+		}
 		if !report(t, r) {
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"hash"
 	"hash/fnv"
 	"io"
+	"reflect"
 	"time"
 )
 
@@ -22,10 +23,23 @@ type trace struct {
 
 func newTrace(out io.Writer) *trace { return &trace{sum: fnv.New64a(), out: out} }
 
+// add records an event. The hash covers its time and arguments but no wording (the format and the
+// text of errors), so that hashes can be compared across a refactoring.
 func (t *trace) add(now time.Duration, format string, args ...any) {
 	t.note(now, format, args...)
-	last := (t.next + traceLines - 1) % traceLines
-	io.WriteString(t.sum, t.lines[last])
+	fmt.Fprintln(t.sum, int64(now))
+	for _, arg := range args {
+		switch v := reflect.ValueOf(arg); {
+		case v.CanInt():
+			fmt.Fprintln(t.sum, v.Int())
+		case v.CanUint():
+			fmt.Fprintln(t.sum, v.Uint())
+		case v.Kind() == reflect.Bool || v.Kind() == reflect.String:
+			fmt.Fprintln(t.sum, v)
+		default:
+			fmt.Fprintln(t.sum, v.IsValid())
+		}
+	}
 }
 
 // note adds a line that is no part of the hash.
