@@ -15,18 +15,18 @@ soak-race:
 	go test -race -timeout 30m ./...
 
 soak-mutants:
-	go run ./campaign/mutate
+	go run ./test/mutate
 
 soak-sim:
-	go run ./campaign/sim --time 8m
+	go run ./test/sim --time 8m
 
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run Seeds -seeds 200
-	go run ./campaign/sim --planted --only nodes:
+	go run ./test/sim --planted --only nodes:
 
 soak-groups:
-	go run ./conformance/groups
-	go run ./campaign/groups
+	go run ./test/conformance/groups
+	go run ./test/chaos/groups
 
 soak-cluster:
-	go run ./campaign/cluster --duration 10m
+	go run ./test/chaos/cluster --duration 10m

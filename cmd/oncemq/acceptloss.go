@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 func acceptLossCommand() *cobra.Command {

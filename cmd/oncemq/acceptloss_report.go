@@ -6,8 +6,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // acceptedLoss is the output of accept-loss.
@@ -55,7 +55,7 @@ func (a acceptedLoss) preview() string {
 		}
 		fmt.Fprintf(&b, "    group %s has committed offset %d: %s %d\n", shellQuote(g.Group), g.Committed, action, g.NewOffset)
 	}
-	if a.Topic == meta.OffsetsTopic && len(a.Lost.Ranges) > 0 {
+	if a.Topic == metadata.OffsetsTopic && len(a.Lost.Ranges) > 0 {
 		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n")
 	}
 	return b.String()
@@ -75,7 +75,7 @@ func (a acceptedLoss) String() string {
 	if a.GroupsComplete || len(a.Lost.Ranges) == 0 {
 		return b.String()
 	}
-	fmt.Fprintf(&b, "ACTION NEEDED: this node cannot change all of %s, and consumers may skip records.\n", meta.OffsetsTopic)
+	fmt.Fprintf(&b, "ACTION NEEDED: this node cannot change all of %s, and consumers may skip records.\n", metadata.OffsetsTopic)
 	b.WriteString("Stop the consumers of this partition, start this node, and before any consumer starts again:\n")
 	b.WriteString(commands.String())
 	b.WriteString("  oncemq group describe   # this node may not know every group or its latest commit\n")

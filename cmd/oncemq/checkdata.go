@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/node"
-	"github.com/oncemq/oncemq/internal/raftlog"
-	"github.com/oncemq/oncemq/internal/vfs"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 func checkDataCommand() *cobra.Command {

@@ -20,18 +20,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/node"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const producerID = 77
 
 // store stores a batch of one record, and returns the answer.
-func store(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawkafka.ProduceAnswer {
+func store(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceAnswer {
 	t.Helper()
-	a, err := c.Produce(rawkafka.ProduceVersion, topic, 0, rawkafka.Idempotent(id, 0, sequence, []byte(value)).Bytes())
+	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(id, 0, sequence, []byte(value)).Bytes())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,10 +39,10 @@ func store(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, id batch.Prod
 }
 
 // dataWith makes a data directory with a topic of two partitions, and four records in the first.
-func dataWith(t *testing.T) (dir string, topic rawkafka.Topic) {
+func dataWith(t *testing.T) (dir string, topic rawclient.Topic) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
-	serving(t, dir, func(c *rawkafka.Client, _ string) {
+	serving(t, dir, func(c *rawclient.Client, _ string) {
 		var err error
 		if topic, err = c.CreateTopic("payments", 2); err != nil {
 			t.Fatal(err)
@@ -156,7 +156,7 @@ func TestCheckDataRefuses(t *testing.T) {
 		t.Errorf("the check left %v, %v", list, err)
 	}
 	dir := filepath.Join(t.TempDir(), "data")
-	serving(t, dir, func(c *rawkafka.Client, _ string) {
+	serving(t, dir, func(c *rawclient.Client, _ string) {
 		if _, err := c.CreateTopic("payments", 1); err != nil { // the broker is ready then
 			t.Fatal(err)
 		}
@@ -258,7 +258,7 @@ func TestAcceptLoss(t *testing.T) {
 	if err := checkData(cli.Env{Out: io.Discard}, dir, false); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
-	serving(t, dir, func(c *rawkafka.Client, _ string) {
+	serving(t, dir, func(c *rawclient.Client, _ string) {
 		const stranger = 78
 		for _, step := range []struct {
 			what     string
@@ -277,7 +277,7 @@ func TestAcceptLoss(t *testing.T) {
 			}
 		}
 		var stored []string
-		log, _, err := c.ReadLog(rawkafka.FetchVersion, topic, 0)
+		log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0)
 		for _, b := range log {
 			stored = append(stored, string(b.Records[0]))
 		}
@@ -290,9 +290,9 @@ func TestAcceptLoss(t *testing.T) {
 // Damage in an old segment is met by whoever reads it, not by a start. Giving it up costs the old records only.
 func TestOldDamage(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	var topic rawkafka.Topic
+	var topic rawclient.Topic
 	const records, segmentBytes = 20, "log.segment.bytes=65536"
-	serving(t, dir, func(c *rawkafka.Client, _ string) {
+	serving(t, dir, func(c *rawclient.Client, _ string) {
 		var err error
 		if topic, err = c.CreateTopic("payments", 1); err != nil {
 			t.Fatal(err)
@@ -322,12 +322,12 @@ func TestOldDamage(t *testing.T) {
 	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
 		t.Errorf("afterwards: %v\n%s", err, out.String())
 	}
-	serving(t, dir, func(c *rawkafka.Client, _ string) {
+	serving(t, dir, func(c *rawclient.Client, _ string) {
 		begin, end, err := c.Offsets(topic, 0)
 		if err != nil || int64(begin) != p.Lost.From+p.Lost.Records || end != records {
 			t.Errorf("the partition has offsets %d to %d, %v; lost are %v", begin, end, err, p.Lost)
 		}
-		if log, _, err := c.ReadLog(rawkafka.FetchVersion, topic, 0); err != nil || len(log) != int(end-begin) {
+		if log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0); err != nil || len(log) != int(end-begin) {
 			t.Errorf("%d batches can be read, %v", len(log), err)
 		}
 		if a := store(t, c, topic, producerID, records, "goes on"); a.Code != 0 || a.Base != records {
@@ -339,7 +339,7 @@ func TestOldDamage(t *testing.T) {
 // Whoever watches a check sees how much of the logs was read, at the end all.
 func TestCheckProgress(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	serving(t, dir, func(c *rawkafka.Client, _ string) {
+	serving(t, dir, func(c *rawclient.Client, _ string) {
 		topic, err := c.CreateTopic("payments", 1)
 		if err != nil {
 			t.Fatal(err)

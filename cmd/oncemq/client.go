@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/configuration"
 )
 
 // clientHelp ends the help text of every command that is a client.
@@ -67,8 +67,8 @@ func isTerminal(f *os.File) bool {
 
 // brokersFlag adds -b.
 func brokersFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().StringP("bootstrap", "b", cmp.Or(os.Getenv(configuration.Bootstrap), cli.DefaultBroker),
-		"brokers to begin with, `HOST:PORT[,...]`; "+configuration.Bootstrap+" changes the default")
+	return cmd.Flags().StringP("bootstrap", "b", cmp.Or(os.Getenv(config.Bootstrap), cli.DefaultBroker),
+		"brokers to begin with, `HOST:PORT[,...]`; "+config.Bootstrap+" changes the default")
 }
 
 // jsonFlag adds --json.

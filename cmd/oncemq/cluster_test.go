@@ -15,11 +15,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/configuration"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/setting"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // member is one of several brokers that run in this process.
@@ -49,17 +49,17 @@ func three(t *testing.T) []*member {
 	addresses := make([]string, 9)
 	for i := range addresses {
 		var err error
-		if addresses[i], err = testbroker.FreeAddr(); err != nil {
+		if addresses[i], err = brokerproc.FreeAddr(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	settings, err := setting.Read([]string{"disk.reserve.bytes=4096", "min.insync.replicas=2"})
+	settings, err := settings.Read([]string{"disk.reserve.bytes=4096", "min.insync.replicas=2"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var members []*member
 	for i := range 3 {
-		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.check((&configuration.Configuration{}).Place)
+		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.check((&config.Configuration{}).Place)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -233,8 +233,8 @@ func TestRetriesAtTheNextLeader(t *testing.T) {
 	}
 	batches := make([][]byte, 5)
 	for i := range batches {
-		batches[i] = rawkafka.Idempotent(id, 0, batch.Sequence(i), fmt.Append(nil, i)).Bytes()
-		if err := c.Send(rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, batches[i])); err != nil {
+		batches[i] = rawclient.Idempotent(id, 0, batch.Sequence(i), fmt.Append(nil, i)).Bytes()
+		if err := c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, batches[i])); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -260,7 +260,7 @@ func TestRetriesAtTheNextLeader(t *testing.T) {
 	c = dial(t, members[next-1].o.listen, members[next-1].ended)
 	for range 2 {
 		for i, b := range batches {
-			if answer, err := c.Produce(rawkafka.ProduceVersion, topic, 0, b); err != nil || answer.Code != 0 || answer.Base != batch.Offset(i) {
+			if answer, err := c.Produce(rawclient.ProduceVersion, topic, 0, b); err != nil || answer.Code != 0 || answer.Base != batch.Offset(i) {
 				t.Errorf("batch %d again: %+v, %v", i, answer, err)
 			}
 		}
@@ -313,7 +313,7 @@ func TestReadyWithAMajority(t *testing.T) {
 
 // One founder alone waits for the others, and can be stopped meanwhile; with another list it is refused.
 func TestFounderThatWaits(t *testing.T) {
-	address, err := testbroker.FreeAddr()
+	address, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

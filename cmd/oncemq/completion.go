@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/setting"
 )
 
 // A shell asks for these while somebody types. What they cannot find out they leave out, without a word.
@@ -53,7 +53,7 @@ func completeProperty(*cobra.Command, []string, string) ([]string, cobra.ShellCo
 
 // completeSetting has a flag complete the names of those settings that can have another value than their default, with end
 // behind them.
-func completeSetting(cmd *cobra.Command, flag string, settings []setting.Setting, end string) {
+func completeSetting(cmd *cobra.Command, flag string, settings []settings.Setting, end string) {
 	var names []string
 	for _, s := range settings {
 		if s.Effective() {

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/setting"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 func configurationDocument(t *testing.T) string {
@@ -59,11 +59,11 @@ func TestConfigurationDocument(t *testing.T) {
 // TestSettingsDocument: docs/configuration.md has the tables of settings, word for word.
 func TestSettingsDocument(t *testing.T) {
 	ofTopic := map[string]string{}
-	for _, s := range setting.Topics() {
+	for _, s := range settings.Topics() {
 		ofTopic[s.Instead] = s.Name
 	}
 	var effective, fixed strings.Builder
-	for _, s := range setting.All() {
+	for _, s := range settings.All() {
 		value, later := "–", "–"
 		if s.Default != "" {
 			value = "`" + s.Default + "`"
@@ -76,7 +76,7 @@ func TestSettingsDocument(t *testing.T) {
 		fmt.Fprintf(&effective, "| `%s` | %s | %s | %s | %s |\n", s.Name, value, s.Allowed(), later, s.Help)
 	}
 	names := map[string][]string{}
-	for _, s := range slices.Concat(setting.Brokers(), setting.Topics()) {
+	for _, s := range slices.Concat(settings.Brokers(), settings.Topics()) {
 		if !s.Effective() && !slices.Contains(names[s.Help], s.Name) {
 			names[s.Help] = append(names[s.Help], s.Name)
 		}
@@ -94,16 +94,16 @@ func TestSettingsDocument(t *testing.T) {
 			t.Errorf("docs/configuration.md has\n%s\nthe table of settings is\n%s", table, want)
 		}
 	}
-	if help := serveCommand().Long; !strings.HasSuffix(help, setting.Help()) {
+	if help := serveCommand().Long; !strings.HasSuffix(help, settings.Help()) {
 		t.Error("the help text of serve does not have the settings")
 	}
 }
 
 // A bound that another package has as well is the same there.
 func TestSettingBounds(t *testing.T) {
-	for _, s := range setting.All() {
-		if s.Name == "num.partitions" && s.Max != meta.PartitionsPerTopicMax {
-			t.Errorf("%s goes up to %d, a topic to %d partitions", s.Name, s.Max, meta.PartitionsPerTopicMax)
+	for _, s := range settings.All() {
+		if s.Name == "num.partitions" && s.Max != metadata.PartitionsPerTopicMax {
+			t.Errorf("%s goes up to %d, a topic to %d partitions", s.Name, s.Max, metadata.PartitionsPerTopicMax)
 		}
 	}
 }

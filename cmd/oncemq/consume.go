@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/position"
-	"github.com/oncemq/oncemq/internal/recordtext"
+	"github.com/oncemq/oncemq/internal/cli/offsetspec"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
 const consumeHelp = `Print the records of a topic, and follow it: records that come later are printed as they
@@ -115,7 +115,7 @@ func consumeCommand() *cobra.Command {
 		if err := checkGroup(); err != nil {
 			return err
 		}
-		if o.Range, err = position.ParseRange(offsets, time.Now()); err != nil {
+		if o.Range, err = offsetspec.ParseRange(offsets, time.Now()); err != nil {
 			return fmt.Errorf("--offset: %w", err)
 		}
 		if cmd.Flags().Changed("count") && o.Count < 1 {
@@ -152,20 +152,20 @@ func groupFlag(cmd *cobra.Command, to *string) (check func() error) {
 }
 
 // consumeFormat is the format that the flags ask for together.
-func consumeFormat(cmd *cobra.Command, format, separator, delimiter string, asJSON bool) (*recordtext.Format, error) {
+func consumeFormat(cmd *cobra.Command, format, separator, delimiter string, asJSON bool) (*recordfmt.Format, error) {
 	if err := errors.Join(apart(cmd, "json", "format", "key-separator", "delimiter"), apart(cmd, "format", "key-separator", "delimiter")); err != nil {
 		return nil, err
 	}
 	switch {
 	case asJSON:
-		return recordtext.JSON(), nil
+		return recordfmt.JSON(), nil
 	case cmd.Flags().Changed("format"):
-		return parsed("--format", format, recordtext.ParseFormat)
+		return parsed("--format", format, recordfmt.ParseFormat)
 	}
-	behind, err := parsed("--delimiter", delimiter, recordtext.Unescape)
+	behind, err := parsed("--delimiter", delimiter, recordfmt.Unescape)
 	if err != nil || !cmd.Flags().Changed("key-separator") {
-		return recordtext.Values(nil, behind), err
+		return recordfmt.Values(nil, behind), err
 	}
-	between, err := parsed("--key-separator", separator, recordtext.ParseSeparator)
-	return recordtext.Values(between, behind), err
+	between, err := parsed("--key-separator", separator, recordfmt.ParseSeparator)
+	return recordfmt.Values(between, behind), err
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/position"
+	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
 func groupCommand() *cobra.Command {
@@ -152,7 +152,7 @@ consumers that join it later begin there.
 		}
 		switch {
 		case flags.Changed("to"):
-			if o.To, err = position.ParseStart(to, time.Now()); err != nil {
+			if o.To, err = offsetspec.ParseStart(to, time.Now()); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
 		case o.Shift == 0:

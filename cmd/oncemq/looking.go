@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // lookedAt is a file system that knows how much of the logs in it was read, for whoever watches a long check. Some of them are

@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/founding"
-	"github.com/oncemq/oncemq/internal/node"
-	"github.com/oncemq/oncemq/internal/setting"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // Exit codes. They are part of the interface: scripts and service managers decide by them whether a restart can help.
@@ -86,7 +86,7 @@ func subcommand(cmd *cobra.Command, args []string) error {
 	for _, c := range cmd.Commands() {
 		names = append(names, c.Name())
 	}
-	return fmt.Errorf("unknown command %q%s (`%s --help` lists them)", args[0], setting.Suggest(args[0], names), cmd.CommandPath())
+	return fmt.Errorf("unknown command %q%s (`%s --help` lists them)", args[0], settings.Suggest(args[0], names), cmd.CommandPath())
 }
 
 // noArguments refuses whatever is no flag.
@@ -122,9 +122,9 @@ func exitCode(err error) int {
 		return exitInUse
 	case errors.Is(err, node.ErrNewerFormat):
 		return exitNewer
-	case errors.Is(err, node.ErrDamage), errors.Is(err, founding.ErrEmptied), errors.Is(err, node.ErrNoCluster):
+	case errors.Is(err, node.ErrDamage), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster):
 		return exitDamage
-	case errors.Is(err, founding.ErrFounders), errors.Is(err, node.ErrWrongCluster):
+	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage
 	default:
 		return exitFailure

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // get asks the console of a broker.
@@ -38,11 +38,11 @@ func get(t *testing.T, url string) (status int, body string) {
 // TestMetrics: a broker that has stored, recognised and refused something tells so, and docs/metrics.md has each of its metrics
 // word for word, and no other.
 func TestMetrics(t *testing.T) {
-	console, err := testbroker.FreeAddr()
+	console, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	servingWith(t, serveOptions{data: t.TempDir(), http: console, profiles: true}, func(c *rawkafka.Client, _ string) {
+	servingWith(t, serveOptions{data: t.TempDir(), http: console, profiles: true}, func(c *rawclient.Client, _ string) {
 		produceEachWay(t, c)
 		commitOffset(t, c)
 		_, text := get(t, "http://"+console+"/metrics")
@@ -123,7 +123,7 @@ func TestLagInACluster(t *testing.T) {
 }
 
 // produceEachWay stores a batch in the second of the three partitions of a topic t, sends it again, leaves one out, and reads it.
-func produceEachWay(t *testing.T, c *rawkafka.Client) {
+func produceEachWay(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	topic, err := c.CreateTopic("t", 3)
 	if err != nil {
@@ -136,8 +136,8 @@ func produceEachWay(t *testing.T, c *rawkafka.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := rawkafka.Idempotent(id, epoch, 0, []byte("a"), []byte("b"))
-	for _, b := range []rawkafka.Batch{first, first, rawkafka.Idempotent(id, epoch, 7, []byte("c"))} {
+	first := rawclient.Idempotent(id, epoch, 0, []byte("a"), []byte("b"))
+	for _, b := range []rawclient.Batch{first, first, rawclient.Idempotent(id, epoch, 7, []byte("c"))} {
 		if _, err := c.Produce(9, topic, 1, b.Bytes()); err != nil {
 			t.Fatal(err)
 		}
@@ -148,18 +148,18 @@ func produceEachWay(t *testing.T, c *rawkafka.Client) {
 }
 
 // commitOffset commits the offset 2 for a group g.
-func commitOffset(t *testing.T, c *rawkafka.Client) {
+func commitOffset(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	find := kmsg.NewPtrFindCoordinatorRequest()
 	find.Version, find.CoordinatorKey = 2, "g"
-	if a, err := rawkafka.Roundtrip[*kmsg.FindCoordinatorResponse](c, find); err != nil || a.ErrorCode != 0 {
+	if a, err := rawclient.Roundtrip[*kmsg.FindCoordinatorResponse](c, find); err != nil || a.ErrorCode != 0 {
 		t.Fatalf("%+v, %v", a, err)
 	}
 	commit := kmsg.NewPtrOffsetCommitRequest()
 	commit.Version, commit.Group, commit.Generation = 7, "g", -1
 	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 2}}}}
 	for code := int16(14); code == 14; { // the groups are being loaded
-		a, err := rawkafka.Roundtrip[*kmsg.OffsetCommitResponse](c, commit)
+		a, err := rawclient.Roundtrip[*kmsg.OffsetCommitResponse](c, commit)
 		if err != nil {
 			t.Fatal(err)
 		}

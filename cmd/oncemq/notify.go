@@ -7,7 +7,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // readiness is whether the broker serves clients, and is not about to stop. The service manager hears of it.

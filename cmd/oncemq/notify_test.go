@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // systemd hears when the broker is ready, and when it stops.
@@ -25,6 +25,6 @@ func TestSystemdIsTold(t *testing.T) {
 			t.Errorf("%q, %v, want %q", message[:n], err, want)
 		}
 	}
-	serving(t, t.TempDir(), func(*rawkafka.Client, string) { hear("READY=1") })
+	serving(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })
 	hear("STOPPING=1")
 }

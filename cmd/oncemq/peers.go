@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // foundersMax bounds the founders: all of them keep the cluster's metadata, and each change of it goes to all.
@@ -71,7 +71,7 @@ func checkPeer(address string) error {
 	case port == 0:
 		return fmt.Errorf("%q has port 0", address)
 	}
-	if err := meta.CheckHost(host); err != nil {
+	if err := metadata.CheckHost(host); err != nil {
 		return fmt.Errorf("%q: %w", address, err)
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/configuration"
-	"github.com/oncemq/oncemq/internal/founding"
+	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 )
 
 // A service manager learns from the exit code that another start does not help.
 func TestExitCodesOfFounders(t *testing.T) {
-	for err, want := range map[error]int{founding.ErrFounders: exitUsage, founding.ErrEmptied: exitDamage} {
+	for err, want := range map[error]int{bootstrap.ErrFounders: exitUsage, bootstrap.ErrEmptied: exitDamage} {
 		if got := exitCode(failed(fmt.Errorf("open: %w", err))); got != want {
 			t.Errorf("%v: exit code %d, want %d", err, got, want)
 		}
@@ -70,7 +70,7 @@ func TestOwnEntryAmongTheFounders(t *testing.T) {
 		{peerOptions{listen: "a:9192", founders: three[:1]}, "a:9192"},
 		{peerOptions{listen: "a:9192", founders: []string{"b:9192", " a:9192 "}}, "a:9192"},
 	} {
-		if o, err := x.o.check((&configuration.Configuration{}).Place); err != nil || o.advertise != x.want {
+		if o, err := x.o.check((&config.Configuration{}).Place); err != nil || o.advertise != x.want {
 			t.Errorf("%+v: %q, %v", x.o, o.advertise, err)
 		}
 	}

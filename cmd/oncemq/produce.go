@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/recordtext"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
 const produceHelp = `Send lines as records to a topic: each line of stdin, or of a file, is the value of a record.
@@ -99,18 +99,18 @@ func produceCommand() *cobra.Command {
 			return err
 		}
 		if cmd.Flags().Changed("key-separator") {
-			if o.Input.Separator, err = parsed("--key-separator", separator, recordtext.ParseSeparator); err != nil {
+			if o.Input.Separator, err = parsed("--key-separator", separator, recordfmt.ParseSeparator); err != nil {
 				return err
 			}
 		}
 		if cmd.Flags().Changed("key") {
 			o.Input.Key = []byte(key)
 		}
-		if o.Delimiter, err = parsed("--delimiter", delimiter, recordtext.Unescape); err != nil {
+		if o.Delimiter, err = parsed("--delimiter", delimiter, recordfmt.Unescape); err != nil {
 			return err
 		}
 		for _, text := range headers {
-			h, err := parsed("--header", text, recordtext.ParseHeader)
+			h, err := parsed("--header", text, recordfmt.ParseHeader)
 			if err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func produceCommand() *cobra.Command {
 }
 
 // checkInputFlags rejects flags that describe the input in conflicting ways.
-func checkInputFlags(cmd *cobra.Command, input recordtext.Input) error {
+func checkInputFlags(cmd *cobra.Command, input recordfmt.Input) error {
 	if input.KeepPartition && !input.JSON {
 		return errors.New("--keep-partitions requires --json")
 	}

@@ -15,15 +15,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/configuration"
-	"github.com/oncemq/oncemq/internal/console"
-	"github.com/oncemq/oncemq/internal/founding"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/node"
-	"github.com/oncemq/oncemq/internal/setting"
-	"github.com/oncemq/oncemq/internal/vfs"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 type serveOptions struct {
@@ -90,13 +90,13 @@ func serveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a broker",
-		Long:  serveHelp + setting.Help(),
+		Long:  serveHelp + settings.Help(),
 		Example: `  oncemq serve
   oncemq serve --data /var/lib/oncemq --listen 0.0.0.0:9092 --advertise broker1.example.com:9092
   oncemq serve --set log.retention.hours=720 --set message.max.bytes=4194304`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			told, err := configuration.Load(cmd.Flags(), os.Environ(), readConfiguration)
+			told, err := config.Load(cmd.Flags(), os.Environ(), readConfiguration)
 			if err != nil {
 				return err
 			}
@@ -128,11 +128,11 @@ func serveCommand() *cobra.Command {
 	flags.StringVar(&o.rack, "rack", "", "`NAME` of the place where this node stands; the replicas of a partition are spread over the places")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on standard error: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "lowest `LEVEL` that is logged: debug, info, warn or error")
-	flags.StringArray(configuration.Set, nil, "a broker setting, `NAME=VALUE`; may be repeated")
-	flags.String(configuration.File, "", "TOML `FILE` with what neither a flag nor an environment variable says")
-	flags.BoolVar(&check, configuration.Check, false, "print the whole configuration and where each value comes from, and start nothing")
+	flags.StringArray(config.Set, nil, "a broker setting, `NAME=VALUE`; may be repeated")
+	flags.String(config.File, "", "TOML `FILE` with what neither a flag nor an environment variable says")
+	flags.BoolVar(&check, config.Check, false, "print the whole configuration and where each value comes from, and start nothing")
 	jsonFlag(cmd, &asJSON, "with --check-config: "+printJSON)
-	completeSetting(cmd, configuration.Set, setting.Brokers(), "=")
+	completeSetting(cmd, config.Set, settings.Brokers(), "=")
 	completeWord(cmd, "log-format", "text", "json")
 	completeWord(cmd, "log-level", "debug", "info", "warn", "error")
 	return cmd
@@ -155,7 +155,7 @@ func readConfiguration(name string) ([]byte, error) {
 }
 
 // take finds mistakes in what was told, before anything is touched, and takes over what the flags do not hold.
-func (o *serveOptions) take(told *configuration.Configuration) (err error) {
+func (o *serveOptions) take(told *config.Configuration) (err error) {
 	if err := o.check(told.Place); err != nil {
 		return err
 	}
@@ -179,17 +179,17 @@ func (o *serveOptions) check(place func(flag string) string) error {
 		}
 		host, _, err := splitAddress(f.address)
 		if err == nil && host != "" {
-			err = meta.CheckHost(host)
+			err = metadata.CheckHost(host)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", place(f.flag), err)
 		}
 	}
-	if err := meta.CheckRack(o.rack); err != nil {
+	if err := metadata.CheckRack(o.rack); err != nil {
 		return fmt.Errorf("%s: %w", place("rack"), err)
 	}
 	if o.clusterID != "" {
-		if err := founding.CheckClusterName(o.clusterID); err != nil {
+		if err := bootstrap.CheckClusterName(o.clusterID); err != nil {
 			return fmt.Errorf("%s: %w", place("cluster-id"), err)
 		}
 	}
@@ -256,7 +256,7 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	warnOfConnections(setting.Defaults().With(o.settings).Connections, files.connections, logger)
+	warnOfConnections(settings.Defaults().With(o.settings).Connections, files.connections, logger)
 	kafka, err := listen("listen", o.listen)
 	if err != nil {
 		return err
@@ -271,8 +271,8 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	metrics := console.NewMetrics(version, revision())
-	defer console.Serve(web, console.Handler(ready.serves, metrics, o.profiles), logger).Close()
+	metrics := httpserver.NewMetrics(version, revision())
+	defer httpserver.Serve(web, httpserver.Handler(ready.serves, metrics, o.profiles), logger).Close()
 
 	cfg := node.Config{
 		Dir: o.data, ClusterID: o.clusterID, Host: host, Port: port, Rack: o.rack,
@@ -308,7 +308,7 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 
 // warnOfConnections says when fewer connections are possible than somebody has asked for.
 func warnOfConnections(asked, possible int, logger *slog.Logger) {
-	if possible < asked && asked != setting.Defaults().Connections {
+	if possible < asked && asked != settings.Defaults().Connections {
 		logger.Warn("max.connections is lowered: the process may open too few files (ulimit -n)", "max.connections", possible)
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/configuration"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/setting"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A signal that comes before the broker is ready ends it with 0 as well: a service manager that changes its mind sees
@@ -42,7 +42,7 @@ func TestAdvertisedAddressIsChecked(t *testing.T) {
 		"two words:9092": false, "münchen:9092": false, strings.Repeat("n", 256) + ":9092": false, "tab\t:1": false,
 	} {
 		o := serveOptions{data: "data", listen: "127.0.0.1:0", http: "127.0.0.1:0", advertise: address}
-		if err := o.check((&configuration.Configuration{}).Place); (err == nil) != ok {
+		if err := o.check((&config.Configuration{}).Place); (err == nil) != ok {
 			t.Errorf("--advertise %q: %v", address, err)
 		}
 	}
@@ -56,19 +56,19 @@ func mustNotExist(t *testing.T, path string) {
 }
 
 // serving runs a broker on a directory while do runs.
-func serving(t *testing.T, dir string, do func(c *rawkafka.Client, addr string), assignments ...string) {
+func serving(t *testing.T, dir string, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
 	servingWith(t, serveOptions{data: dir, http: "127.0.0.1:0"}, do, assignments...)
 }
 
 // servingWith runs a broker with options while do runs; where it listens is not one of them.
-func servingWith(t *testing.T, o serveOptions, do func(c *rawkafka.Client, addr string), assignments ...string) {
+func servingWith(t *testing.T, o serveOptions, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
-	settings, err := setting.Read(append(assignments, "disk.reserve.bytes=4096")) // the directory is compared as a whole
+	settings, err := settings.Read(append(assignments, "disk.reserve.bytes=4096")) // the directory is compared as a whole
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, err := testbroker.FreeAddr()
+	addr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,10 +86,10 @@ func servingWith(t *testing.T, o serveOptions, do func(c *rawkafka.Client, addr 
 }
 
 // dial connects to a broker that is about to be ready.
-func dial(t *testing.T, addr string, ended <-chan error) *rawkafka.Client {
+func dial(t *testing.T, addr string, ended <-chan error) *rawclient.Client {
 	t.Helper()
 	for {
-		c, err := rawkafka.Dial(addr, rawkafka.Options{})
+		c, err := rawclient.Dial(addr, rawclient.Options{})
 		if err == nil {
 			return c
 		}

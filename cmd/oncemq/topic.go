@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/setting"
 )
 
 func topicCommand() *cobra.Command {
@@ -62,7 +62,7 @@ an existing topic, but no records. The other flags override them.
 	flags.Int32VarP(&partitions, "partitions", "p", 0, "make `N` partitions (default: num.partitions of the broker, 1)")
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition (default: default.replication.factor of the broker, 3 or one on each)")
 	flags.StringArrayVar(&configs, "config", nil, "a topic setting, `NAME=VALUE`; may be repeated")
-	completeSetting(cmd, "config", setting.Topics(), "=")
+	completeSetting(cmd, "config", settings.Topics(), "=")
 	flags.StringVar(&o.Like, "like", "", "take the partition count, replication factor and settings of `TOPIC`")
 	_ = cmd.RegisterFlagCompletionFunc("like", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return completeTopic(cmd, nil, typed)
@@ -105,7 +105,7 @@ func replicationFlag(cmd *cobra.Command, value int32) (int16, error) {
 func topicConfigs(assignments []string) (map[string]string, error) {
 	configs := make(map[string]string, len(assignments))
 	for _, a := range assignments {
-		name, value, err := setting.Cut(a)
+		name, value, err := settings.Cut(a)
 		if err != nil {
 			return nil, err
 		}
@@ -207,8 +207,8 @@ key may go to another partition from then on: what must stay in order across tha
 	flags.Int32VarP(&partitions, "partitions", "p", 0, "have `N` partitions from now on")
 	flags.StringArrayVar(&configs, "config", nil, "set a topic setting, `NAME=VALUE`; may be repeated")
 	flags.StringArrayVar(&o.Reset, "delete-config", nil, "have the setting `NAME` as the broker has it; may be repeated")
-	completeSetting(cmd, "config", setting.Topics(), "=")
-	completeSetting(cmd, "delete-config", setting.Topics(), "")
+	completeSetting(cmd, "config", settings.Topics(), "=")
+	completeSetting(cmd, "delete-config", settings.Topics(), "")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "let the broker check, and change nothing")
 	jsonFlag(cmd, &o.JSON, printJSON)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/batch"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // said is what a command printed, and how it ended.
@@ -37,7 +37,7 @@ func endOf(out *bytes.Buffer, err error) said {
 }
 
 func TestTopicDelete(t *testing.T) {
-	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawkafka.Client, addr string) {
+	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		for _, name := range []string{"a", "b", "c", "d"} {
 			if _, err := c.CreateTopic(name, 2); err != nil {
 				t.Fatal(err)
@@ -66,7 +66,7 @@ func TestTopicDelete(t *testing.T) {
 
 // At a terminal nothing is deleted unless somebody says yes. Ctrl-C is an answer as well, also while nothing is typed.
 func TestDeletingAsks(t *testing.T) {
-	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawkafka.Client, addr string) {
+	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		if _, err := c.CreateTopic("a", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -103,7 +103,7 @@ func TestDeletingAsks(t *testing.T) {
 }
 
 func TestTopicCreate(t *testing.T) {
-	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawkafka.Client, addr string) {
+	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		created := func(o cli.CreateTopicOptions) said {
 			var out bytes.Buffer
 			o.Brokers = []string{addr}
@@ -121,7 +121,7 @@ func TestTopicCreate(t *testing.T) {
 }
 
 func TestTopicTrim(t *testing.T) {
-	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawkafka.Client, addr string) {
+	serving(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		topic, err := c.CreateTopic("a", 3)
 		if err != nil {
 			t.Fatal(err)
@@ -181,7 +181,7 @@ func TestTopicUsage(t *testing.T) {
 
 // A min.insync.replicas that cannot be met is warned of, be it the topic's own or the broker's.
 func TestTopicWarnings(t *testing.T) {
-	serving(t, t.TempDir(), func(_ *rawkafka.Client, addr string) {
+	serving(t, t.TempDir(), func(_ *rawclient.Client, addr string) {
 		var told bytes.Buffer
 		env, brokers := cli.Env{Out: io.Discard, Err: &told}, []string{addr}
 		warned := func(want bool, err error) {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server"
 )
 
@@ -33,15 +33,15 @@ func (n serverNode) Partition(topic [16]byte, index int32) (server.Partition, bo
 	return p, true
 }
 
-func (n serverNode) Leadership(topic *meta.Topic, partition int32) server.Leadership {
+func (n serverNode) Leadership(topic *metadata.Topic, partition int32) server.Leadership {
 	return server.Leadership(n.Node.Leadership(topic, partition))
 }
 
-func (n serverNode) CreateTopic(ctx context.Context, topic server.NewTopic, validateOnly bool) (*meta.Topic, error) {
+func (n serverNode) CreateTopic(ctx context.Context, topic server.NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	return n.Node.CreateTopic(ctx, node.NewTopic(topic), validateOnly)
 }
 
-func (n serverNode) ElectLeader(ctx context.Context, topic *meta.Topic, partition int32) error {
+func (n serverNode) ElectLeader(ctx context.Context, topic *metadata.Topic, partition int32) error {
 	err := n.Node.ElectLeader(ctx, topic, partition)
 	switch {
 	case errors.Is(err, node.ErrNoLeader):

@@ -13,10 +13,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/node"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server"
-	"github.com/oncemq/oncemq/internal/setting"
 )
 
 // A node of a cluster stops within 10 s: drainTimeout to transfer its leaderships, then
@@ -48,7 +48,7 @@ type Broker struct {
 // Open opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
 // not served before Serve. The caller must call Close.
 func Open(ctx context.Context, env node.Env, cfg Config) (*Broker, error) {
-	cfg.Node.Settings = setting.Defaults().With(cfg.Settings)
+	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err

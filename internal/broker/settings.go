@@ -5,10 +5,10 @@ import (
 	"net"
 	"strconv"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server"
-	"github.com/oncemq/oncemq/internal/setting"
 )
 
 // serverConfig returns the configuration of the request handlers of the node with this id.
@@ -25,7 +25,7 @@ func (c *Config) serverConfig(node int32) server.Config {
 }
 
 // serverSettings picks the settings that the request handlers apply.
-func serverSettings(v setting.Values) server.Config {
+func serverSettings(v settings.Values) server.Config {
 	return server.Config{
 		MaxConnections: v.Connections, ConnectionIdleMax: v.ConnectionIdleMax,
 		RequestBytesMax: v.RequestBytes, QueuedRequestBytesMax: v.QueuedRequestBytes, FetchBytesMax: v.FetchBytes, FetchSessionsMax: v.FetchSessions,
@@ -34,13 +34,13 @@ func serverSettings(v setting.Values) server.Config {
 }
 
 // groupsConfig picks the settings that the group coordinator applies.
-func groupsConfig(v setting.Values) coordinator.Config {
+func groupsConfig(v settings.Values) coordinator.Config {
 	return coordinator.Config{
-		Groups: group.Settings{
-			SessionTimeoutMin: group.Millis(v.GroupSessionMin.Milliseconds()), SessionTimeoutMax: group.Millis(v.GroupSessionMax.Milliseconds()),
-			InitialRebalanceDelay: group.Millis(v.GroupInitialDelay.Milliseconds()), MaxSize: v.GroupSize,
-			OffsetMetadataMax: v.OffsetMetadataBytes, OffsetsRetention: group.Millis(v.OffsetsRetention.Milliseconds()),
-			OffsetsInterval: group.Millis(v.OffsetsInterval.Milliseconds()),
+		Groups: classic.Settings{
+			SessionTimeoutMin: classic.Millis(v.GroupSessionMin.Milliseconds()), SessionTimeoutMax: classic.Millis(v.GroupSessionMax.Milliseconds()),
+			InitialRebalanceDelay: classic.Millis(v.GroupInitialDelay.Milliseconds()), MaxSize: v.GroupSize,
+			OffsetMetadataMax: v.OffsetMetadataBytes, OffsetsRetention: classic.Millis(v.OffsetsRetention.Milliseconds()),
+			OffsetsInterval: classic.Millis(v.OffsetsInterval.Milliseconds()),
 		},
 		SweepInterval: v.OffsetsInterval,
 	}

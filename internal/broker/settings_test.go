@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/setting"
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // The settings of the request handlers and of the group coordinator reach them unchanged.
 func TestSettingsReachTheirOwners(t *testing.T) {
 	server := strings.Fields("AutoCreateTopics CompressedCheck ConnectionIdleMax Connections FetchBytes FetchSessions NumPartitions QueuedRequestBytes RequestBytes")
 	groups := strings.Fields("GroupInitialDelay GroupSessionMax GroupSessionMin GroupSize OffsetMetadataBytes OffsetsInterval OffsetsRetention")
-	fields := reflect.TypeFor[setting.Values]()
+	fields := reflect.TypeFor[settings.Values]()
 	for i := range fields.NumField() {
-		var v setting.Values
+		var v settings.Values
 		const odd = 1234577
 		var want any = int64(odd)
 		switch field := reflect.ValueOf(&v).Elem().Field(i).Addr().Interface().(type) {
@@ -34,7 +34,7 @@ func TestSettingsReachTheirOwners(t *testing.T) {
 			*field, want = odd*time.Millisecond, int64(odd*time.Millisecond)
 		}
 		name := fields.Field(i).Name
-		reaches := leaves(serverSettings(v))[want] == leaves(serverSettings(setting.Values{}))[want]+1
+		reaches := leaves(serverSettings(v))[want] == leaves(serverSettings(settings.Values{}))[want]+1
 		if reaches != slices.Contains(server, name) {
 			t.Errorf("setting.Values.%s reaches the server: %v", name, reaches)
 		}

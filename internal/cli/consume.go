@@ -12,8 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/position"
-	"github.com/oncemq/oncemq/internal/recordtext"
+	"github.com/oncemq/oncemq/internal/cli/offsetspec"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
 // silenceMax bounds the wait for a record that is known to be there.
@@ -25,10 +25,10 @@ type ConsumeOptions struct {
 	Topic      string
 	Group      string  // share the partitions with its other members, and go on where it was; "": no group
 	Partitions []int32 // none: all, or those that the group gives
-	Range      position.Range
+	Range      offsetspec.Range
 	Count      int64 // end after so many records; 0: no such end
 	ToEnd      bool  // end where the partitions ended at the start, as a range with an end does in any case
-	Format     *recordtext.Format
+	Format     *recordfmt.Format
 }
 
 // Consume prints records to env.Out, in the order of their offsets within each partition, until an end that was asked

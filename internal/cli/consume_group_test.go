@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/recordtext"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
 // A member that was put out joins again, and says so; one that is refused ends.
@@ -40,7 +40,7 @@ func TestTakenInGroup(t *testing.T) {
 	}
 	defer client.Close()
 	var out strings.Builder
-	run := newConsumption(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordtext.Values(nil, []byte(" "))}, nil)
+	run := newConsumption(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordfmt.Values(nil, []byte(" "))}, nil)
 	run.client, run.settled, run.reading = client, true, map[int32]*reading{0: {end: 10}, 1: {end: 2}}
 	for _, r := range []*kgo.Record{{Offset: 7}, {Offset: 12}, {Offset: 13}, {Partition: 1}, {Partition: 1, Offset: 1}, {Partition: 1, Offset: 2}, {Partition: 2}} {
 		r.Value = fmt.Append(nil, r.Partition, "/", r.Offset)

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/position"
+	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
 // TopicPartitions are partitions of a topic; no Partitions: all that there are.
@@ -52,7 +52,7 @@ type ResetGroupOptions struct {
 	Brokers []string
 	Group   string
 	Topics  []TopicPartitions // none: all in which the group has a committed offset
-	To      position.Range
+	To      offsetspec.Range
 	Shift   int64 // not 0: so far from the committed offset, and To is not looked at
 	Execute bool  // else only what would be done is printed
 	JSON    bool

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/position"
+	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
 func TestParseTopicPartitions(t *testing.T) {
@@ -58,7 +58,7 @@ func TestResetTarget(t *testing.T) {
 		o := ResetGroupOptions{Shift: c.shift}
 		if c.to != "" {
 			var err error
-			if o.To, err = position.ParseStart(c.to, now); err != nil {
+			if o.To, err = offsetspec.ParseStart(c.to, now); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -67,7 +67,7 @@ func TestResetTarget(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "e@-1h", "middle", "+-1", "+1"} {
-		if r, err := position.ParseStart(text, now); err == nil {
+		if r, err := offsetspec.ParseStart(text, now); err == nil {
 			t.Errorf("%q was taken for %+v", text, r)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/recordtext"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
 // ErrInterrupted says that a command was stopped before it had done what it was asked for. What it did until then is
@@ -32,7 +32,7 @@ type ProduceOptions struct {
 	Brokers    []string
 	Topic      string
 	Partition  int32 // or AnyPartition
-	Input      recordtext.Input
+	Input      recordfmt.Input
 	Delimiter  []byte             // between two records
 	Headers    []kgo.RecordHeader // of every record, behind those that it brings
 	Properties *ProducerProperties
@@ -140,7 +140,7 @@ const jsonGrowth = 6
 
 // sendAll sends the lines of in.
 func (p *production) sendAll(in io.Reader) error {
-	lines := &recordtext.Splitter{Delimiter: p.o.Delimiter, Line: p.send, TooLong: p.tooLong, Max: p.o.Properties.recordBytesMax()}
+	lines := &recordfmt.Splitter{Delimiter: p.o.Delimiter, Line: p.send, TooLong: p.tooLong, Max: p.o.Properties.recordBytesMax()}
 	if p.o.Input.JSON {
 		lines.Max *= jsonGrowth
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/invariant"
-	"github.com/oncemq/oncemq/internal/recordtext"
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
 // BrokerDefault leaves the number of partitions, or of replicas, to the broker.
@@ -184,7 +184,7 @@ func partitions(n int) string {
 // PrintJSON prints one object a line for each thing: no list around them, so that a stream looks as a short answer does.
 func PrintJSON[T any](w io.Writer, things ...T) error {
 	for _, thing := range things {
-		text, err := recordtext.MarshalLine(thing)
+		text, err := recordfmt.MarshalLine(thing)
 		if err == nil {
 			_, err = w.Write(text)
 		}

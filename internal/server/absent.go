@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // absentAfter is how long a broker is away before clients are no longer told of it: Kafka's broker.session.timeout.ms. While nodes
@@ -27,18 +27,18 @@ func (s *Server) countAbsences() {
 // listed are the brokers that a client is told of. As in Kafka those are left out that stay away: tools ask each one, for its groups
 // or its disk, and would wait for it. But not one that the answer names as a leader; and none when this node misses the majority,
 // for it may be the one that is cut off, and its clients must not forget the others.
-func (s *Server) listed(brokers []meta.Broker, topics []kmsg.MetadataResponseTopic) []meta.Broker {
+func (s *Server) listed(brokers []metadata.Broker, topics []kmsg.MetadataResponseTopic) []metadata.Broker {
 	leads := func(node int32) bool {
 		return slices.ContainsFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
 			return slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader == node })
 		})
 	}
-	away := func(b meta.Broker) bool { return !s.node.Up(b.ID) }
+	away := func(b metadata.Broker) bool { return !s.node.Up(b.ID) }
 	if up := slices.DeleteFunc(slices.Clone(brokers), away); len(up) <= len(brokers)/2 {
 		return brokers
 	}
 	absences := *s.absences.Load()
-	return slices.DeleteFunc(slices.Clone(brokers), func(b meta.Broker) bool {
+	return slices.DeleteFunc(slices.Clone(brokers), func(b metadata.Broker) bool {
 		return away(b) && absences[b.ID] >= ticksOf(absentAfter) && !leads(b.ID)
 	})
 }

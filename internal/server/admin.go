@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // What creates or deletes something waits for it as long as the request says, but no longer than changeTimeoutMax. Of the

@@ -9,15 +9,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/setting"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // alteration is a resource whose settings are to be changed.
 type alteration struct {
 	resource
 	on     configured
-	change meta.Change
+	change metadata.Change
 	named  map[string]bool // the settings that the request names
 	code   code
 	text   string
@@ -82,7 +82,7 @@ func (l *alterations) carryOut(ctx context.Context, node Node, validateOnly bool
 
 // keepOffsets refuses to have consumer groups deleted by their age or size: their coordinators remove what is outdated.
 func (a *alteration) keepOffsets() {
-	if a.on.topic == nil || !meta.IsInternal(a.on.topic.Name) {
+	if a.on.topic == nil || !metadata.IsInternal(a.on.topic.Name) {
 		return
 	}
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
@@ -184,11 +184,11 @@ func (a *alteration) note(name string) {
 }
 
 // known finds a setting that is to be changed.
-func (a *alteration) known(name string) (s setting.Setting, ok bool) {
+func (a *alteration) known(name string) (s settings.Setting, ok bool) {
 	a.note(name)
-	find := setting.Broker
+	find := settings.Broker
 	if a.on.topic != nil {
-		find = setting.Topic
+		find = settings.Topic
 	}
 	s, err := find(name)
 	if err != nil {
@@ -215,13 +215,13 @@ func (a *alteration) set(name string, value *string) {
 		a.refuse(codeInvalidRequest, fmt.Errorf("%s cannot be changed while a broker runs: it is told at its start", name))
 	}
 	if a.change.Set == nil {
-		a.change.Set = make(meta.Settings)
+		a.change.Set = make(metadata.Settings)
 	}
 	a.change.Set[name] = text
 }
 
 // checked returns the value that is set, without blanks around it. The error is for a person.
-func checked(s setting.Setting, value string) (string, error) {
+func checked(s settings.Setting, value string) (string, error) {
 	value = strings.TrimSpace(value)
 	if err := s.Check(value); err != nil {
 		return "", fmt.Errorf("%s=%.100s: %w", s.Name, value, err)
@@ -230,7 +230,7 @@ func checked(s setting.Setting, value string) (string, error) {
 }
 
 // unset has a setting follow the others again. One that is not known may be set nevertheless, by a newer version.
-func (a *alteration) unset(name string, view *meta.View) {
+func (a *alteration) unset(name string, view *metadata.View) {
 	own := view.Settings(a.on.node)
 	if a.on.topic != nil {
 		own = a.on.topic.Settings

@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/budget"
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // api is one row of the dispatch table: an API and the versions of it that are served.
@@ -74,13 +74,13 @@ type call struct {
 	// client is the client id, host the address that it comes from.
 	client, body []byte
 	host         net.Addr
-	request      *frame      // holds client and body; released as soon as the body is decoded
-	working      budget.Loan // for what the request was turned into
+	request      *frame        // holds client and body; released as soon as the body is decoded
+	working      memlimit.Loan // for what the request was turned into
 	// out is the response frame, of which answers holds the memory. It is in the buffer of response when it was large
 	// enough to be worth one of its own.
 	out      []byte
 	response *frame
-	answer   budget.Loan
+	answer   memlimit.Loan
 	// splices are the parts of the response that are not in out. Only a plain connection takes any.
 	splices []splice
 	plain   bool

@@ -11,10 +11,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/setting"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // served runs f in a bubble of virtual time with a client of a server on node.
@@ -354,8 +354,8 @@ func TestAutoCreate(t *testing.T) {
 			t.Errorf("created %s", got)
 		}
 		for err, code := range map[error]int{
-			replica.ErrNotLeader: 5, replica.ErrStopped: 5, context.DeadlineExceeded: 5, meta.ErrTopicExists: 5, errDisk: 5,
-			meta.ErrInvalidPartitions: 37, meta.ErrInvalidReplication: 38,
+			replica.ErrNotLeader: 5, replica.ErrStopped: 5, context.DeadlineExceeded: 5, metadata.ErrTopicExists: 5, errDisk: 5,
+			metadata.ErrInvalidPartitions: 37, metadata.ErrInvalidReplication: 38,
 		} {
 			node.createErr = err
 			if got := ask(9, true, "x"); got != fmt.Sprintf("x:%d", code) {
@@ -411,7 +411,7 @@ func TestCreateTopicsEveryVersion(t *testing.T) {
 			if v >= 7 && row.TopicID != topicID(name) {
 				t.Errorf("v%d: topic id %x", v, row.TopicID)
 			}
-			if v >= 5 && (row.NumPartitions != 2 || row.ReplicationFactor != 1 || len(row.Configs) != len(setting.Topics()) ||
+			if v >= 5 && (row.NumPartitions != 2 || row.ReplicationFactor != 1 || len(row.Configs) != len(settings.Topics()) ||
 				row.Configs[0].Name != "cleanup.policy" || *row.Configs[0].Value != "delete" || row.Configs[0].Source != 5) {
 				t.Errorf("v%d: %+v", v, row)
 			}
@@ -525,7 +525,7 @@ func TestCreateTopicsRefusals(t *testing.T) {
 func TestCreateTopicsErrorsOfTheNode(t *testing.T) {
 	node := newFakeNode()
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		for err, code := range map[error]int16{replica.ErrNotLeader: 41, errDisk: -1, meta.ErrInvalidPartitions: 37} {
+		for err, code := range map[error]int16{replica.ErrNotLeader: 41, errDisk: -1, metadata.ErrInvalidPartitions: 37} {
 			node.createErr = err
 			if row := ask[*kmsg.CreateTopicsResponse](c, createOf(7, nil)).Topics[0]; row.ErrorCode != code || *row.ErrorMessage != err.Error() {
 				t.Errorf("%v: %+v", err, row)

@@ -9,10 +9,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/fetchsession"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
 // loopConn gives the same bytes over and over, as a socket does: with a copy. What is written is forgotten.
@@ -54,11 +54,11 @@ func (p *instantPartition) Read(dst []byte, _ batch.Offset, _ int, _ bool) ([]by
 // instantNode has such partitions only.
 type instantNode struct {
 	*fakeNode
-	view      *meta.View
+	view      *metadata.View
 	partition Partition
 }
 
-func (n *instantNode) Topics() *meta.View                          { return n.view }
+func (n *instantNode) Topics() *metadata.View                      { return n.view }
 func (n *instantNode) Partition([16]byte, int32) (Partition, bool) { return n.partition, true }
 
 func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartition) {
@@ -130,14 +130,14 @@ func BenchmarkFetchOfMany(b *testing.B) {
 	node.add("t", partitions)
 	node.at("t", 0).append(plain(1, "x"))
 	all := fetchOf(13, make([]int64, partitions)...)
-	for _, session := range []bool{false, true} {
+	for _, useSession := range []bool{false, true} {
 		for batches := range int64(2) {
-			b.Run(fmt.Sprintf("session=%v/batches=%d", session, batches), func(b *testing.B) {
+			b.Run(fmt.Sprintf("session=%v/batches=%d", useSession, batches), func(b *testing.B) {
 				s, err := newServer(Config{}, node, slog.New(slog.DiscardHandler))
 				if err != nil {
 					b.Fatal(err)
 				}
-				s.sessions.cache = fetchsession.New[*sessionPartitions](fetchsession.Bounds{Sessions: 1, Bytes: 1 << 30}, func() int32 { return id })
+				s.sessions.cache = session.New[*sessionPartitions](session.Bounds{Sessions: 1, Bytes: 1 << 30}, func() int32 { return id })
 				nc := &loopConn{}
 				c := newConnection(s, newConnections(), nc, b.Context(), make(chan struct{}))
 				fetch := func(req *kmsg.FetchRequest) {
@@ -153,7 +153,7 @@ func BenchmarkFetchOfMany(b *testing.B) {
 				all.Topics[0].Partitions[0].FetchOffset = 1 - batches
 				all.SessionEpoch = -1
 				next := all
-				if session {
+				if useSession {
 					all.SessionEpoch = 0
 					fetch(all)
 					next = fetchOf(13, make([]int64, batches)...)
@@ -161,7 +161,7 @@ func BenchmarkFetchOfMany(b *testing.B) {
 				}
 				b.ReportAllocs()
 				for b.Loop() {
-					if session {
+					if useSession {
 						next.SessionEpoch++
 					}
 					fetch(next)

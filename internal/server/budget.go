@@ -1,6 +1,6 @@
 package server
 
-import "github.com/oncemq/oncemq/internal/budget"
+import "github.com/oncemq/oncemq/internal/base/memlimit"
 
 // ownBytes is what each connection may hold of each kind of memory without asking, beside its buffers: so a small request
 // is never kept waiting by others, and a batch of Kafka's default size always fits into an answer. It is a buffer of the
@@ -28,18 +28,18 @@ type budgets struct {
 	// produces: from the moment when a produce begins to come in until its partitions have answered. A produce that is
 	// larger than firstStep has no part in it: until so much has come it is counted in begun, and from then on, whole,
 	// in large. So one that announces much and sends little takes nothing away from the others.
-	produces, begun, large budget.Budget
+	produces, begun, large memlimit.Budget
 	// producing: what a produce of several partitions keeps of each until all have answered and its answer is made.
 	//
 	// These four come back no sooner than the disk allows: a slow disk slows producers down by them, and nobody else.
-	producing budget.Budget
+	producing memlimit.Budget
 	// requests: the frames of other requests, until they are decoded. Those above requestBytesMax, which only the leaders of
 	// large groups send, are counted in assignments: a few that are announced and never come would keep all others waiting.
-	requests, assignments budget.Budget
+	requests, assignments memlimit.Budget
 	// working: what they are decoded to, until they are answered; of a fetch that waits, what it needs for that.
-	working budget.Budget
+	working memlimit.Budget
 	// answers: those to other requests, from the moment before one is made until it is written.
-	answers budget.Budget
+	answers memlimit.Budget
 }
 
 // divide sets the bounds. Those of the first three budgets are queued together.

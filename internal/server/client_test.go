@@ -15,7 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // pipeListener is a listener whose connections are pipes in memory.

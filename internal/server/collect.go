@@ -3,7 +3,7 @@ package server
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/oncemq/oncemq/internal/budget"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
 var (
@@ -56,7 +56,7 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 // namedBudget is a budget by the name that operators see.
 type namedBudget struct {
 	name   string
-	budget *budget.Budget
+	budget *memlimit.Budget
 }
 
 func (b *budgets) named() []namedBudget {

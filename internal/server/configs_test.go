@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/setting"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 const (
@@ -54,16 +54,16 @@ func TestDescribeConfigs(t *testing.T) {
 	node := newFakeNode()
 	node.add("plain", 1)
 	node.mu.Lock()
-	node.place("own", [][]int32{{fakeNodeID}}, meta.Settings{"retention.ms": "5"})
+	node.place("own", [][]int32{{fakeNodeID}}, metadata.Settings{"retention.ms": "5"})
 	node.mu.Unlock()
-	node.apply(&meta.AlterNodes{Node: meta.AllNodes, Change: meta.Change{Set: meta.Settings{"log.retention.ms": "6", "log.segment.bytes": "70000"}}})
-	node.apply(&meta.AlterNodes{Node: fakeNodeID, Change: meta.Change{Set: meta.Settings{"log.retention.ms": "7"}}})
+	node.apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "6", "log.segment.bytes": "70000"}}})
+	node.apply(&metadata.AlterNodes{Node: fakeNodeID, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "7"}}})
 	told := map[string]string{"log.retention.hours": "1", "log.roll.hours": "2"}
 	served(t, Config{Told: told}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 4; v++ {
 			resp := ask[*kmsg.DescribeConfigsResponse](c, describeOf(v, resource{ofTopic, "own"}, resource{ofTopic, "plain"},
 				resource{ofBroker, "7"}, resource{ofBroker, ""}, resource{ofTopic, "own"}))
-			if len(resp.Resources) != 4 || len(resp.Resources[0].Configs) != len(setting.Topics()) || len(resp.Resources[2].Configs) != len(setting.Brokers()) {
+			if len(resp.Resources) != 4 || len(resp.Resources[0].Configs) != len(settings.Topics()) || len(resp.Resources[2].Configs) != len(settings.Brokers()) {
 				t.Fatalf("v%d: %d rows", v, len(resp.Resources))
 			}
 			for i, want := range []string{
@@ -201,7 +201,7 @@ func TestAlterConfigs(t *testing.T) {
 					return fmt.Sprint(topic.Settings)
 				}
 				if x.on == all {
-					return fmt.Sprint(node.Topics().Settings(meta.AllNodes))
+					return fmt.Sprint(node.Topics().Settings(metadata.AllNodes))
 				}
 				return fmt.Sprint(node.Topics().Settings(fakeNodeID))
 			}

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/budget"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 const (
@@ -180,7 +180,7 @@ func (c *connection) readHead() (int, error) {
 }
 
 // await says that the rest of a request is waited for, for which memory of b is held.
-func (c *connection) await(b *budget.Budget) {
+func (c *connection) await(b *memlimit.Budget) {
 	c.attention.holds.Store(b)
 	c.attention.reading.Store(c.ticks.Load())
 }
@@ -225,7 +225,7 @@ func (c *connection) readFailure(err error, begun bool) error {
 
 // readFrame reads what follows the head of a request, with room taken as it arrives: a client that announces much
 // and sends little costs firstStep bytes, for which lent is. It takes over lent; the frame has a loan for all of it.
-func (c *connection) readFrame(size int, lent budget.Loan) (*frame, error) {
+func (c *connection) readFrame(size int, lent memlimit.Loan) (*frame, error) {
 	f := c.server.frames.get(min(size, firstStep))
 	f.lent = lent
 	for have := 0; ; {
@@ -251,7 +251,7 @@ func (c *connection) readFrame(size int, lent budget.Loan) (*frame, error) {
 func (c *connection) grow(f **frame, size, have int) error {
 	full, lent := *f, (*f).lent
 	if lent.From() != &c.server.budgets.begun {
-		full.lent = budget.Loan{}
+		full.lent = memlimit.Loan{}
 	} else {
 		var err error
 		if lent, err = c.borrow(&c.server.budgets.large, bufferSize(size)); err != nil {
@@ -266,10 +266,10 @@ func (c *connection) grow(f **frame, size, have int) error {
 }
 
 // borrow borrows bytes for a request, of which nothing must be done when it fails.
-func (c *connection) borrow(b *budget.Budget, bytes int) (budget.Loan, error) {
+func (c *connection) borrow(b *memlimit.Budget, bytes int) (memlimit.Loan, error) {
 	lent, ok := b.Take(int64(bytes), c.aborted, c.stopping)
 	if !ok {
-		return budget.Loan{}, drain(errServerStops) // or the connection is closed, for a reason of its own
+		return memlimit.Loan{}, drain(errServerStops) // or the connection is closed, for a reason of its own
 	}
 	return lent, nil
 }

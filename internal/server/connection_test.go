@@ -17,8 +17,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/seldom"
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // Whatever is wrong with a frame: the connection is closed, with one line in the log, and others are served.
@@ -205,7 +205,7 @@ func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
 		if n := len(h.lines.all()); n != 100 {
 			t.Errorf("%d lines", n)
 		}
-		time.Sleep(seldom.Interval)
+		time.Sleep(loglimit.Interval)
 		c := h.client()
 		c.queue <- []byte("GET / HTTP/1.1\r\n\r\n")
 		c.ended()
@@ -228,7 +228,7 @@ func TestMaxConnections(t *testing.T) {
 		}
 		synctest.Wait()
 		h.logged("max.connections", "refused=1")
-		time.Sleep(seldom.Interval)
+		time.Sleep(loglimit.Interval)
 		h.client().ended()
 		synctest.Wait()
 		h.logged("refused=5")

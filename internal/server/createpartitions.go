@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // createPartitions answers CreatePartitions (KIP-195), version 0 to 3: each topic by itself, when each new partition has a ready
@@ -28,7 +28,7 @@ func (s *Server) createPartitions(c *call, req *kmsg.CreatePartitionsRequest) er
 		if g.topic == nil {
 			g.code, g.text = codeUnknownTopicOrPartition, "no topic has this name"
 		}
-		if g.topic != nil && meta.IsInternal(g.topic.Name) { // each group would be looked for in another partition
+		if g.topic != nil && metadata.IsInternal(g.topic.Name) { // each group would be looked for in another partition
 			g.code, g.text = codeInvalidTopic, internalText
 		}
 		if g.topic == nil && find.unsure {
@@ -59,7 +59,7 @@ func (s *Server) createPartitions(c *call, req *kmsg.CreatePartitionsRequest) er
 // growth is a topic that is to have more partitions.
 type growth struct {
 	asked *kmsg.CreatePartitionsRequestTopic
-	topic *meta.Topic // nil: it does not exist, as far as is known
+	topic *metadata.Topic // nil: it does not exist, as far as is known
 	code  code
 	text  string
 }

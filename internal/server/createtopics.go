@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/setting"
+	setting "github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // createTopics answers CreateTopics, version 0 to 7: each topic by itself, in order. A topic that is reported as

@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // deleteRecords answers DeleteRecords (KIP-107), version 0 to 2: each partition by itself. A log start that it reports is
@@ -49,8 +49,8 @@ func (s *Server) deleteRecords(c *call, req *kmsg.DeleteRecordsRequest) error {
 
 // trim is a partition whose records before an offset are to be deleted.
 type trim struct {
-	topic    *meta.Topic // nil: it does not exist
-	unsure   bool        // the topic may exist
+	topic    *metadata.Topic // nil: it does not exist
+	unsure   bool            // the topic may exist
 	index    int32
 	before   batch.Offset
 	code     code
@@ -66,7 +66,7 @@ func (t *trim) carryOut(ctx context.Context, s *Server) {
 	if t.code = code; code != codeNone {
 		return
 	}
-	if meta.IsInternal(t.topic.Name) {
+	if metadata.IsInternal(t.topic.Name) {
 		t.code = codeInvalidTopic
 		return
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // trimOf makes a DeleteRecords request of topic "t" with an offset for each partition, from 0 on.

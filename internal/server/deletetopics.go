@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // deleteTopics answers DeleteTopics, version 0 to 6: each topic by itself, by name or, from version 6 on, by name or id
@@ -38,7 +38,7 @@ func (s *Server) deleteTopics(c *call, req *kmsg.DeleteTopicsRequest) error {
 type deletion struct {
 	name  *string // nil: named by id
 	id    [16]byte
-	topic *meta.Topic // nil: it does not exist, or is not named rightly
+	topic *metadata.Topic // nil: it does not exist, or is not named rightly
 	code  code
 	text  string
 }
@@ -129,7 +129,7 @@ func (d *deletion) carryOut(ctx context.Context, node Node) {
 	err := node.DeleteTopic(ctx, d.topic)
 	switch {
 	case err == nil:
-	case errors.Is(err, meta.ErrUnknownTopic) && d.name == nil:
+	case errors.Is(err, metadata.ErrUnknownTopic) && d.name == nil:
 		d.topic = nil
 		d.refuse(codeUnknownTopicID, "no topic has this id any more")
 	default:

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // deletionOf makes a DeleteTopics request of names and, as #name, ids.
@@ -136,7 +136,7 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for err, code := range map[error]int16{
 			replica.ErrNotLeader: 41, errDisk: -1, replica.ErrStopped: 7, context.Canceled: 7,
-			fmt.Errorf("%w: a", meta.ErrUnknownTopic): 3, fmt.Errorf("%w: %w", replica.ErrDiskFull, errDisk): 56,
+			fmt.Errorf("%w: a", metadata.ErrUnknownTopic): 3, fmt.Errorf("%w: %w", replica.ErrDiskFull, errDisk): 56,
 		} {
 			node.deleteErr = err
 			row := ask[*kmsg.DeleteTopicsResponse](c, deletionOf(6, "a")).Topics[0]
@@ -144,7 +144,7 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 				t.Errorf("%v: %+v", err, row)
 			}
 			row = ask[*kmsg.DeleteTopicsResponse](c, deletionOf(6, "#a")).Topics[0]
-			if errors.Is(err, meta.ErrUnknownTopic) != (row.ErrorCode == 100 && row.Topic == nil && row.TopicID == topicID("a")) {
+			if errors.Is(err, metadata.ErrUnknownTopic) != (row.ErrorCode == 100 && row.Topic == nil && row.TopicID == topicID("a")) {
 				t.Errorf("%v, by id: %+v", err, row)
 			}
 		}

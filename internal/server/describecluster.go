@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // The kinds of endpoint that DescribeCluster can be asked for.
@@ -25,7 +25,7 @@ func (s *Server) describeCluster(c *call, req *kmsg.DescribeClusterRequest) erro
 	default:
 		code, text = codeUnsupportedEndpointType, fmt.Sprintf("endpoint type %d is not known", req.EndpointType)
 	}
-	var brokers []meta.Broker
+	var brokers []metadata.Broker
 	if code == codeNone {
 		brokers = s.node.Brokers()
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/setting"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // describedBytesMax bounds an answer to DescribeConfigs: a topic that is named by a few bytes comes back with up to 8 KiB. It is
@@ -68,15 +68,15 @@ type resource struct {
 
 // configured is what has settings: a topic, or a node, or all of them.
 type configured struct {
-	topic *meta.Topic // nil: nodes
-	node  int32       // meta.AllNodes, or this one
+	topic *metadata.Topic // nil: nodes
+	node  int32           // meta.AllNodes, or this one
 }
 
 // configured finds what a request names. Another node's settings are that node's to tell: clients ask it.
 func (s *Server) configured(find *finder, r resource) (configured, code, error) {
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
-		if err := meta.CheckTopicName(r.name); err != nil {
+		if err := metadata.CheckTopicName(r.name); err != nil {
 			return configured{}, codeInvalidTopic, err
 		}
 		topic := find.byName(r.name)
@@ -92,7 +92,7 @@ func (s *Server) configured(find *finder, r resource) (configured, code, error) 
 			return configured{}, codeRequestTimedOut, errors.New("this node cannot confirm its metadata at the moment")
 		}
 		if r.name == "" {
-			return configured{node: meta.AllNodes}, codeNone, nil
+			return configured{node: metadata.AllNodes}, codeNone, nil
 		}
 		if own := s.node.NodeID(); r.name != strconv.Itoa(int(own)) {
 			return configured{}, codeInvalidRequest, fmt.Errorf("broker %.100q was asked for, this is broker %d", r.name, own)
@@ -103,11 +103,11 @@ func (s *Server) configured(find *finder, r resource) (configured, code, error) 
 }
 
 // layers are the settings of this broker, by the places where they were set.
-func (s *Server) layers(view *meta.View) setting.Layers {
-	return setting.Layers{
-		setting.FromNode:    view.Settings(s.node.NodeID()),
-		setting.FromCluster: view.Settings(meta.AllNodes),
-		setting.FromStart:   s.config.Told,
+func (s *Server) layers(view *metadata.View) settings.Layers {
+	return settings.Layers{
+		settings.FromNode:    view.Settings(s.node.NodeID()),
+		settings.FromCluster: view.Settings(metadata.AllNodes),
+		settings.FromStart:   s.config.Told,
 	}
 }
 
@@ -125,15 +125,15 @@ type config = kmsg.DescribeConfigsResponseResourceConfig
 
 // describer says what settings there are and what values they have.
 type describer struct {
-	layers                  setting.Layers
+	layers                  settings.Layers
 	synonyms, documentation bool
 
-	topics []setting.Setting
+	topics []settings.Setting
 	common []config // of a topic that has no settings of its own, which most have not
 }
 
-func newDescriber(layers setting.Layers, synonyms, documentation bool) *describer {
-	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, topics: setting.Topics()}
+func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
+	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, topics: settings.Topics()}
 	for _, s := range d.topics {
 		d.common = append(d.common, d.row(s, layers.OfTopic(s, nil), false))
 	}
@@ -146,13 +146,13 @@ func (d *describer) rows(on configured, names []string) []config {
 		return d.ofTopic(on.topic.Settings, names)
 	}
 	var rows []config
-	for _, s := range setting.Brokers() {
-		switch _, set := d.layers[setting.FromCluster][s.Name]; {
+	for _, s := range settings.Brokers() {
+		switch _, set := d.layers[settings.FromCluster][s.Name]; {
 		case names != nil && !slices.Contains(names, s.Name):
-		case on.node != meta.AllNodes:
+		case on.node != metadata.AllNodes:
 			rows = append(rows, d.row(s, d.layers.Of(s), !s.Dynamic))
 		case set: // of all nodes together nothing else is told, as in Kafka
-			rows = append(rows, d.row(s, setting.Layers{setting.FromCluster: d.layers[setting.FromCluster]}.Of(s)[:1], false))
+			rows = append(rows, d.row(s, settings.Layers{settings.FromCluster: d.layers[settings.FromCluster]}.Of(s)[:1], false))
 		}
 	}
 	return rows
@@ -176,7 +176,7 @@ func (d *describer) ofTopic(own map[string]string, names []string) []config {
 }
 
 // row describes a setting that has values, of which the first counts.
-func (d *describer) row(s setting.Setting, values []setting.Value, readOnly bool) config {
+func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bool) config {
 	row := kmsg.NewDescribeConfigsResponseResourceConfig()
 	row.Name, row.ReadOnly, row.IsSensitive, row.ConfigType = s.Name, readOnly, s.Type.Sensitive(), kmsg.ConfigType(s.Type)
 	row.Source, row.IsDefault = kmsg.ConfigSourceDefaultConfig, true
@@ -186,7 +186,7 @@ func (d *describer) row(s setting.Setting, values []setting.Value, readOnly bool
 	if len(values) > 0 {
 		value := values[0].In(s)
 		row.Value, row.Source = &value, kmsg.ConfigSource(values[0].Source)
-		row.IsDefault = values[0].Source == setting.FromDefault
+		row.IsDefault = values[0].Source == settings.FromDefault
 	}
 	if d.synonyms {
 		for _, v := range values {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
 // describeGroups answers DescribeGroups, version 0 to 6. A group that does not exist is dead, and an error from version 6 on
@@ -18,7 +18,7 @@ func (s *Server) describeGroups(c *call, req *kmsg.DescribeGroupsRequest) error 
 	each(len(ids), func(i int) {
 		found, err := s.groups.Describe(c.caller(), ids[i])
 		if err == nil && found == nil && c.version() >= 6 {
-			err = group.ErrGroupNotFound
+			err = classic.ErrGroupNotFound
 		}
 		rows[i] = describedGroup(ids[i], found, err)
 	})
@@ -37,15 +37,15 @@ func (s *Server) describeGroups(c *call, req *kmsg.DescribeGroupsRequest) error 
 	})
 }
 
-func describedGroup(id string, found *group.Description, err error) kmsg.DescribeGroupsResponseGroup {
+func describedGroup(id string, found *classic.Description, err error) kmsg.DescribeGroupsResponseGroup {
 	row := kmsg.NewDescribeGroupsResponseGroup()
 	row.Group, row.ErrorCode = id, groupCode(err)
 	switch {
 	case err != nil:
 		text := fmt.Sprintf("group %.100s: %v", id, err)
-		row.ErrorMessage, row.State = &text, group.Dead
+		row.ErrorMessage, row.State = &text, classic.Dead
 	case found == nil:
-		row.State = group.Dead
+		row.State = classic.Dead
 	default:
 		row.State, row.ProtocolType, row.Protocol = found.State, found.ProtocolType, found.Protocol
 		row.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(found.Members))

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // describeLogDirs answers DescribeLogDirs (KIP-113, KIP-827), version 1 to 4: the data directory, and how many bytes each partition
@@ -41,7 +41,7 @@ func (s *Server) describeLogDirs(c *call, req *kmsg.DescribeLogDirsRequest) erro
 
 // storedTopic is a topic with those of its partitions that are asked for and have a replica here, ascending.
 type storedTopic struct {
-	topic      *meta.Topic
+	topic      *metadata.Topic
 	partitions []int32
 }
 

@@ -7,10 +7,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/dedupe"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // producersMax is how many producers one answer describes, unless one partition alone has more.
@@ -63,8 +63,8 @@ func (s *Server) describeProducers(c *call, req *kmsg.DescribeProducersRequest) 
 
 // crowd is a partition whose producers are to be described.
 type crowd struct {
-	topic     *meta.Topic // nil: it does not exist
-	unsure    bool        // the topic may exist
+	topic     *metadata.Topic // nil: it does not exist
+	unsure    bool            // the topic may exist
 	index     int32
 	leader    Partition
 	producers int // about so many

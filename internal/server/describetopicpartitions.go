@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -103,7 +103,7 @@ func (s *Server) describePart(r metadataRow, p part) kmsg.DescribeTopicPartition
 	if r.topic == nil {
 		return row
 	}
-	row.TopicID, row.ErrorCode, row.IsInternal = r.topic.ID, int16(codeNone), meta.IsInternal(r.topic.Name)
+	row.TopicID, row.ErrorCode, row.IsInternal = r.topic.ID, int16(codeNone), metadata.IsInternal(r.topic.Name)
 	row.Partitions = make([]kmsg.DescribeTopicPartitionsResponseTopicPartition, 0, p.to-p.from)
 	for i := p.from; i < p.to; i++ {
 		known := s.describePartition(r.topic, int32(i))

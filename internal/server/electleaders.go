@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // electPreferred is the type of an election in which the preferred leader takes over (KIP-460). The other one makes a
@@ -55,8 +55,8 @@ func (s *Server) electLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
 
 // election is a partition whose preferred leader is to lead.
 type election struct {
-	place int         // of the topic in the answer
-	topic *meta.Topic // nil: it does not exist
+	place int             // of the topic in the answer
+	topic *metadata.Topic // nil: it does not exist
 	index int32
 	// unsure: the topic may exist.
 	unsure bool
@@ -82,7 +82,7 @@ func (s *Server) elections(ctx context.Context, req *kmsg.ElectLeadersRequest) (
 }
 
 // allElections finds every partition that another one than its preferred leader leads.
-func (s *Server) allElections(view *meta.View) (elections []election, names []string) {
+func (s *Server) allElections(view *metadata.View) (elections []election, names []string) {
 	for _, topic := range view.All() {
 		before := len(elections)
 		for i := range topic.Partitions {

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/dedupe"
-	"github.com/oncemq/oncemq/internal/fetchsession"
-	"github.com/oncemq/oncemq/internal/group"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
 // code is a Kafka error code.
@@ -93,37 +93,37 @@ var errorCodes = []struct {
 	{replica.ErrNotEnoughReplicas, codeNotEnoughReplicas},
 	{replica.ErrCutOff, codeNotEnoughAfterAppend},
 	{replica.ErrOutOfRange, codeOffsetOutOfRange},
-	{meta.ErrInvalidName, codeInvalidTopic},
-	{meta.ErrTopicExists, codeTopicAlreadyExists},
-	{meta.ErrUnknownTopic, codeUnknownTopicOrPartition},
-	{meta.ErrInvalidPartitions, codeInvalidPartitions},
-	{meta.ErrInvalidReplication, codeInvalidReplicationFactor},
-	{meta.ErrInvalidAssignment, codeInvalidReplicaAssignment},
-	{meta.ErrInvalidSetting, codeInvalidConfig},
-	{fetchsession.ErrNotFound, codeFetchSessionIDNotFound},
-	{fetchsession.ErrEpoch, codeInvalidFetchSessionEpoch},
-	{fetchsession.ErrTopicID, codeFetchSessionTopicIDError},
+	{metadata.ErrInvalidName, codeInvalidTopic},
+	{metadata.ErrTopicExists, codeTopicAlreadyExists},
+	{metadata.ErrUnknownTopic, codeUnknownTopicOrPartition},
+	{metadata.ErrInvalidPartitions, codeInvalidPartitions},
+	{metadata.ErrInvalidReplication, codeInvalidReplicationFactor},
+	{metadata.ErrInvalidAssignment, codeInvalidReplicaAssignment},
+	{metadata.ErrInvalidSetting, codeInvalidConfig},
+	{session.ErrNotFound, codeFetchSessionIDNotFound},
+	{session.ErrEpoch, codeInvalidFetchSessionEpoch},
+	{session.ErrTopicID, codeFetchSessionTopicIDError},
 	{ErrNoLeader, codeLeaderNotAvailable},
 	{ErrElectionNotNeeded, codeElectionNotNeeded},
 	{ErrPreferredNotAvailable, codePreferredNotAvailable},
 	{coordinator.ErrLoading, codeCoordinatorLoadInProgress},
 	{coordinator.ErrNotCoordinator, codeNotCoordinator},
 	{replica.ErrOutcomeUnknown, codeRequestTimedOut},
-	{group.ErrMetadataTooLarge, codeOffsetMetadataTooLarge},
-	{group.ErrCommitTooLarge, codeInvalidCommitOffsetSize},
-	{group.ErrIllegalGeneration, codeIllegalGeneration},
-	{group.ErrInconsistentProtocol, codeInconsistentGroupProtocol},
-	{group.ErrInvalidGroupID, codeInvalidGroupID},
-	{group.ErrUnknownMember, codeUnknownMemberID},
-	{group.ErrInvalidSessionTimeout, codeInvalidSessionTimeout},
-	{group.ErrRebalanceInProgress, codeRebalanceInProgress},
-	{group.ErrNonEmptyGroup, codeNonEmptyGroup},
-	{group.ErrGroupNotFound, codeGroupIDNotFound},
-	{group.ErrMemberIDRequired, codeMemberIDRequired},
-	{group.ErrGroupFull, codeGroupMaxSizeReached},
-	{group.ErrFencedInstance, codeFencedInstanceID},
-	{group.ErrGroupSubscribed, codeGroupSubscribedToTopic},
-	{group.ErrNoRoom, codeCoordinatorNotAvailable},
+	{classic.ErrMetadataTooLarge, codeOffsetMetadataTooLarge},
+	{classic.ErrCommitTooLarge, codeInvalidCommitOffsetSize},
+	{classic.ErrIllegalGeneration, codeIllegalGeneration},
+	{classic.ErrInconsistentProtocol, codeInconsistentGroupProtocol},
+	{classic.ErrInvalidGroupID, codeInvalidGroupID},
+	{classic.ErrUnknownMember, codeUnknownMemberID},
+	{classic.ErrInvalidSessionTimeout, codeInvalidSessionTimeout},
+	{classic.ErrRebalanceInProgress, codeRebalanceInProgress},
+	{classic.ErrNonEmptyGroup, codeNonEmptyGroup},
+	{classic.ErrGroupNotFound, codeGroupIDNotFound},
+	{classic.ErrMemberIDRequired, codeMemberIDRequired},
+	{classic.ErrGroupFull, codeGroupMaxSizeReached},
+	{classic.ErrFencedInstance, codeFencedInstanceID},
+	{classic.ErrGroupSubscribed, codeGroupSubscribedToTopic},
+	{classic.ErrNoRoom, codeCoordinatorNotAvailable},
 	{context.DeadlineExceeded, codeRequestTimedOut},
 	{context.Canceled, codeRequestTimedOut},
 }

@@ -16,10 +16,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/dedupe"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 func TestCodesAreKafkas(t *testing.T) {
@@ -107,22 +107,22 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"replica.ErrRefused":              {replica.ErrRefused, none},  // the decision's
 		"replica.ErrStopped":              {replica.ErrStopped, none},  // the connection is closed
 		"replica.ErrNewerLog":             {replica.ErrNewerLog, none}, // ends the process
-		"meta.ErrInvalidName":             {meta.ErrInvalidName, 17},
-		"meta.ErrTopicExists":             {meta.ErrTopicExists, 36},
-		"meta.ErrUnknownTopic":            {meta.ErrUnknownTopic, 3},
-		"meta.ErrInvalidPartitions":       {meta.ErrInvalidPartitions, 37},
-		"meta.ErrInvalidReplication":      {meta.ErrInvalidReplication, 38},
-		"meta.ErrInvalidAssignment":       {meta.ErrInvalidAssignment, 39},
-		"meta.ErrInvalidSetting":          {meta.ErrInvalidSetting, 40},
-		"meta.ErrNewerVersion":            {meta.ErrNewerVersion, none}, // ends the process
-		"meta.ErrInvalidTopicID":          {meta.ErrInvalidTopicID, none},
-		"meta.ErrInvalidNode":             {meta.ErrInvalidNode, none},
-		"meta.ErrInvalidCluster":          {meta.ErrInvalidCluster, none},
-		"meta.ErrClusterExists":           {meta.ErrClusterExists, none},
-		"meta.ErrNoCluster":               {meta.ErrNoCluster, none},
-		"meta.ErrStartNumbersUsedUp":      {meta.ErrStartNumbersUsedUp, none},
+		"meta.ErrInvalidName":             {metadata.ErrInvalidName, 17},
+		"meta.ErrTopicExists":             {metadata.ErrTopicExists, 36},
+		"meta.ErrUnknownTopic":            {metadata.ErrUnknownTopic, 3},
+		"meta.ErrInvalidPartitions":       {metadata.ErrInvalidPartitions, 37},
+		"meta.ErrInvalidReplication":      {metadata.ErrInvalidReplication, 38},
+		"meta.ErrInvalidAssignment":       {metadata.ErrInvalidAssignment, 39},
+		"meta.ErrInvalidSetting":          {metadata.ErrInvalidSetting, 40},
+		"meta.ErrNewerVersion":            {metadata.ErrNewerVersion, none}, // ends the process
+		"meta.ErrInvalidTopicID":          {metadata.ErrInvalidTopicID, none},
+		"meta.ErrInvalidNode":             {metadata.ErrInvalidNode, none},
+		"meta.ErrInvalidCluster":          {metadata.ErrInvalidCluster, none},
+		"meta.ErrClusterExists":           {metadata.ErrClusterExists, none},
+		"meta.ErrNoCluster":               {metadata.ErrNoCluster, none},
+		"meta.ErrStartNumbersUsedUp":      {metadata.ErrStartNumbersUsedUp, none},
 	}
-	declared := slices.Concat(declaredErrors(t, "replica"), declaredErrors(t, "meta"), declaredErrors(t, "server"))
+	declared := slices.Concat(declaredErrors(t, "replication/replica"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server"))
 	slices.Sort(declared)
 	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
 		t.Errorf("declared are %v\nthe table of this test has %v", declared, listed)

@@ -12,14 +12,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/dedupe"
-	"github.com/oncemq/oncemq/internal/group"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/seglog"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const fakeNodeID = 7
@@ -27,7 +27,7 @@ const fakeNodeID = 7
 // fakeNode is a node whose topics come into being at once.
 type fakeNode struct {
 	mu         sync.Mutex
-	state      *meta.State
+	state      *metadata.State
 	partitions map[partitionKey]*fakePartition
 	nextID     batch.ProducerID
 	idErr      error
@@ -48,29 +48,29 @@ type fakeNode struct {
 }
 
 func newFakeNode() *fakeNode {
-	n := &fakeNode{state: meta.New(), partitions: make(map[partitionKey]*fakePartition), nextID: 1 << 32}
-	n.apply(&meta.Cluster{ID: meta.ID{1}, FirstStartNumber: 1})
-	n.apply(&meta.Start{Node: fakeNodeID, Nonce: meta.ID{1}, Host: "broker.example", Port: 9092})
+	n := &fakeNode{state: metadata.New(), partitions: make(map[partitionKey]*fakePartition), nextID: 1 << 32}
+	n.apply(&metadata.Cluster{ID: metadata.ID{1}, FirstStartNumber: 1})
+	n.apply(&metadata.Start{Node: fakeNodeID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
 	return n
 }
 
-func (n *fakeNode) apply(c meta.Command) {
-	if result, err := n.state.Apply(meta.Encode(c)); err != nil || result.Refused != nil {
+func (n *fakeNode) apply(c metadata.Command) {
+	if result, err := n.state.Apply(metadata.Encode(c)); err != nil || result.Refused != nil {
 		panic(errors.Join(err, result.Refused))
 	}
 }
 
 // add makes a topic whose partitions append at once.
-func (n *fakeNode) add(name string, partitions int) *meta.Topic {
+func (n *fakeNode) add(name string, partitions int) *metadata.Topic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.place(name, slices.Repeat([][]int32{{fakeNodeID}}, partitions), nil)
 }
 
 // place makes a topic; the caller holds the lock. The partitions with a replica here are led here.
-func (n *fakeNode) place(name string, assignment [][]int32, settings meta.Settings) *meta.Topic {
+func (n *fakeNode) place(name string, assignment [][]int32, settings metadata.Settings) *metadata.Topic {
 	id := topicID(name)
-	n.apply(&meta.CreateTopic{Name: name, ID: id, Partitions: assignment, Settings: settings})
+	n.apply(&metadata.CreateTopic{Name: name, ID: id, Partitions: assignment, Settings: settings})
 	for i, replicas := range assignment {
 		if slices.Contains(replicas, fakeNodeID) {
 			n.partitions[partitionKey{id, int32(i)}] = newFakePartition()
@@ -98,7 +98,7 @@ func (n *fakeNode) at(name string, index int32) *fakePartition {
 
 func (n *fakeNode) NodeID() int32     { return fakeNodeID }
 func (n *fakeNode) ClusterID() string { return "bm9uc2Vuc2Utbm9uc2Vuc2U" }
-func (n *fakeNode) Brokers() []meta.Broker {
+func (n *fakeNode) Brokers() []metadata.Broker {
 	return n.Topics().Brokers()
 }
 
@@ -110,7 +110,7 @@ func (n *fakeNode) Disk() Disk { return Disk{Dir: "/data", Usable: 5, Total: 9} 
 func (n *fakeNode) join(id int32, rack string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.apply(&meta.Start{Node: id, Nonce: meta.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
+	n.apply(&metadata.Start{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
 }
 
 // lead says who leads a partition; -1: nobody.
@@ -123,7 +123,7 @@ func (n *fakeNode) lead(name string, index, leader, epoch int32, inSync ...int32
 	n.leaders[partitionKey{topicID(name), index}] = Leadership{Leader: leader, Epoch: epoch, InSync: inSync, Ready: leader >= 0}
 }
 
-func (n *fakeNode) Leadership(topic *meta.Topic, index int32) Leadership {
+func (n *fakeNode) Leadership(topic *metadata.Topic, index int32) Leadership {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	key := partitionKey{topic.ID, index}
@@ -141,7 +141,7 @@ func (n *fakeNode) Leadership(topic *meta.Topic, index int32) Leadership {
 	return known
 }
 
-func (n *fakeNode) ElectLeader(ctx context.Context, topic *meta.Topic, index int32) error {
+func (n *fakeNode) ElectLeader(ctx context.Context, topic *metadata.Topic, index int32) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.elected = append(n.elected, fmt.Sprintf("%s/%d", topic.Name, index))
@@ -162,7 +162,7 @@ func (n *fakeNode) Refresh(context.Context) error {
 	return refresh()
 }
 
-func (n *fakeNode) Topics() *meta.View {
+func (n *fakeNode) Topics() *metadata.View {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state.View()
@@ -184,7 +184,7 @@ func (n *fakeNode) NextProducerID() (batch.ProducerID, error) {
 	return n.nextID - 1, n.idErr
 }
 
-func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnly bool) (*meta.Topic, error) {
+func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	n.mu.Lock()
 	err, creating := n.createErr, n.creating
 	invalid := n.state.View().CheckNewTopic(wanted.Name)
@@ -203,13 +203,13 @@ func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnl
 	case invalid != nil:
 		return nil, invalid
 	case wanted.Partitions < 1 || wanted.Partitions > 1000:
-		return nil, meta.ErrInvalidPartitions
+		return nil, metadata.ErrInvalidPartitions
 	case wanted.Replication != -1 && (wanted.Replication < 1 || int(wanted.Replication) > len(brokers)):
-		return nil, meta.ErrInvalidReplication
+		return nil, metadata.ErrInvalidReplication
 	}
 	assignment := wanted.Assignment
 	if assignment != nil {
-		if err := meta.CheckAssignment(assignment, brokers); err != nil {
+		if err := metadata.CheckAssignment(assignment, brokers); err != nil {
 			return nil, err
 		}
 	} else {
@@ -224,9 +224,9 @@ func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnl
 		assignment = slices.Repeat([][]int32{replicas}, int(wanted.Partitions))
 	}
 	if validateOnly {
-		topic := &meta.Topic{Name: wanted.Name, Settings: wanted.Settings}
+		topic := &metadata.Topic{Name: wanted.Name, Settings: wanted.Settings}
 		for _, replicas := range assignment {
-			topic.Partitions = append(topic.Partitions, meta.Partition{Replicas: replicas})
+			topic.Partitions = append(topic.Partitions, metadata.Partition{Replicas: replicas})
 		}
 		return topic, nil
 	}
@@ -236,11 +236,11 @@ func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnl
 	return n.place(wanted.Name, assignment, wanted.Settings), nil
 }
 
-func (n *fakeNode) OffsetsTopic(ctx context.Context) (*meta.Topic, error) {
-	if topic, ok := n.Topics().ByName(meta.OffsetsTopic); ok {
+func (n *fakeNode) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
+	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 		return topic, nil
 	}
-	return n.CreateTopic(ctx, NewTopic{Name: meta.OffsetsTopic, Partitions: 5, Replication: -1}, false)
+	return n.CreateTopic(ctx, NewTopic{Name: metadata.OffsetsTopic, Partitions: 5, Replication: -1}, false)
 }
 
 // Changed returns a channel that is closed when the next topic is made.
@@ -276,7 +276,7 @@ func newServer(config Config, node interface {
 	Node
 	Changed() <-chan struct{}
 }, log *slog.Logger) (*Server, error) {
-	settings := group.Settings{
+	settings := classic.Settings{
 		SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 10_000, OffsetMetadataMax: 4096,
 		OffsetsRetention: 3600_000,
 	}
@@ -284,32 +284,32 @@ func newServer(config Config, node interface {
 	return New(config, node, groups, log, time.Now)
 }
 
-func (n *fakeNode) AlterTopic(_ context.Context, topic *meta.Topic, change meta.Change) error {
-	return n.change(&meta.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
+func (n *fakeNode) AlterTopic(_ context.Context, topic *metadata.Topic, change metadata.Change) error {
+	return n.change(&metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
 }
 
-func (n *fakeNode) AlterNodes(_ context.Context, node int32, change meta.Change) error {
-	return n.change(&meta.AlterNodes{Node: node, Change: change})
+func (n *fakeNode) AlterNodes(_ context.Context, node int32, change metadata.Change) error {
+	return n.change(&metadata.AlterNodes{Node: node, Change: change})
 }
 
-func (n *fakeNode) AddPartitions(_ context.Context, topic *meta.Topic, count int32, assignment [][]int32, validateOnly bool) error {
+func (n *fakeNode) AddPartitions(_ context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
 	if assignment == nil && int(count) > len(topic.Partitions) {
 		assignment = slices.Repeat([][]int32{{fakeNodeID}}, int(count)-len(topic.Partitions))
 	}
 	if validateOnly && len(assignment) > 0 {
 		return nil
 	}
-	return n.change(&meta.AddPartitions{Name: topic.Name, ID: topic.ID, From: len(topic.Partitions), Partitions: assignment})
+	return n.change(&metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: len(topic.Partitions), Partitions: assignment})
 }
 
 // change applies a command, unless changeErr is set.
-func (n *fakeNode) change(c meta.Command) error {
+func (n *fakeNode) change(c metadata.Command) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.changeErr != nil {
 		return n.changeErr
 	}
-	result, err := n.state.Apply(meta.Encode(c))
+	result, err := n.state.Apply(metadata.Encode(c))
 	return errors.Join(err, result.Refused)
 }
 
@@ -319,7 +319,7 @@ func (n *fakeNode) AwaitDeletions(context.Context) error {
 	return n.fenceErr
 }
 
-func (n *fakeNode) DeleteTopic(ctx context.Context, topic *meta.Topic) error {
+func (n *fakeNode) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	n.mu.Lock()
 	err, deleting := n.deleteErr, n.deleting[topic.Name]
 	n.mu.Unlock()
@@ -335,7 +335,7 @@ func (n *fakeNode) DeleteTopic(ctx context.Context, topic *meta.Topic) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	result, err := n.state.Apply(meta.Encode(&meta.DeleteTopic{Name: topic.Name, ID: topic.ID}))
+	result, err := n.state.Apply(metadata.Encode(&metadata.DeleteTopic{Name: topic.Name, ID: topic.ID}))
 	for i := range topic.Partitions {
 		key := partitionKey{topic.ID, int32(i)}
 		if p := n.partitions[key]; p != nil {
@@ -623,15 +623,15 @@ func (p *fakePartition) find(from batch.Offset, maxBytes int, minOne bool) ([]by
 
 // records makes a batch of n records for a producer. The batch ends with the payload: it is in the last header of the last record.
 func records(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence, n int32, payload string) []byte {
-	b := rawkafka.Idempotent(id, epoch, sequence, make([][]byte, n-1)...)
+	b := rawclient.Idempotent(id, epoch, sequence, make([][]byte, n-1)...)
 	raw := b.Bytes()
 	last := binary.AppendVarint([]byte{0, 0}, int64(n-1))
 	last = append(last, 1, 1, 2, 0) // no key, no value, one header with an empty key
 	last = append(binary.AppendVarint(last, int64(len(payload))), payload...)
 	raw = append(binary.AppendVarint(raw, int64(len(last))), last...)
-	binary.BigEndian.PutUint32(raw[rawkafka.FieldBatchLength:], uint32(len(raw)-12))
-	binary.BigEndian.PutUint32(raw[rawkafka.FieldLastOffsetDelta:], uint32(n-1))
-	binary.BigEndian.PutUint32(raw[rawkafka.FieldCount:], uint32(n))
+	binary.BigEndian.PutUint32(raw[rawclient.FieldBatchLength:], uint32(len(raw)-12))
+	binary.BigEndian.PutUint32(raw[rawclient.FieldLastOffsetDelta:], uint32(n-1))
+	binary.BigEndian.PutUint32(raw[rawclient.FieldCount:], uint32(n))
 	return seal(raw)
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // fetchWaitMax bounds a long poll, whatever the client asks for: it is not noticed meanwhile that a client is gone.

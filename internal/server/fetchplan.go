@@ -5,10 +5,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // fetchedName is what a client names a topic by: below version 13 the name, from there on the id. The other one is zero.
@@ -20,9 +20,9 @@ type fetchedName struct {
 // fetchedTopic is a topic of a request, or of a session.
 type fetchedTopic struct {
 	fetchedName
-	found      *meta.Topic // nil: it does not exist
-	view       *meta.View  // in which it was found
-	partitions int         // in the session
+	found      *metadata.Topic // nil: it does not exist
+	view       *metadata.View  // in which it was found
+	partitions int             // in the session
 }
 
 // resolve finds the topic as it is now, or says with which code it is unknown.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/fetchsession"
+	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
 // fetchSession is the session of a client that fetches (KIP-227): the broker remembers which partitions the client wants, and
@@ -16,7 +16,7 @@ import (
 //
 // What costs something is only what changes: a partition that had nothing to tell is watched, and not looked at again before
 // it has changed or the client wants something else of it. Until then it is not in the queue.
-type fetchSession = fetchsession.Session[*sessionPartitions]
+type fetchSession = session.Session[*sessionPartitions]
 
 // sessionPartitions are the partitions of a session. They belong to the request that uses it.
 type sessionPartitions struct {
@@ -56,13 +56,13 @@ func newSessionPartitions() *sessionPartitions {
 	return &sessionPartitions{topics: make(map[fetchedName]*fetchedTopic), partitions: make(map[sessionKey]*fetchedPartition), changes: newChanges()}
 }
 
-func (s *sessionPartitions) size() fetchsession.Size {
-	return fetchsession.Size{Partitions: len(s.partitions), Bytes: int64(len(s.partitions)*sessionPartitionBytes + len(s.topics)*sessionTopicBytes + s.nameBytes)}
+func (s *sessionPartitions) size() session.Size {
+	return session.Size{Partitions: len(s.partitions), Bytes: int64(len(s.partitions)*sessionPartitionBytes + len(s.topics)*sessionTopicBytes + s.nameBytes)}
 }
 
 // sessionSizeOf is at most what the partitions of a request take in a session.
-func sessionSizeOf(req *kmsg.FetchRequest) fetchsession.Size {
-	var size fetchsession.Size
+func sessionSizeOf(req *kmsg.FetchRequest) session.Size {
+	var size session.Size
 	for i := range req.Topics {
 		size.Partitions += len(req.Topics[i].Partitions)
 		size.Bytes += int64(sessionTopicBytes + len(req.Topics[i].Topic))
@@ -160,16 +160,16 @@ func (s *sessionPartitions) requeue(partitions []*fetchedPartition) {
 // fetchSessions are the sessions of all clients.
 type fetchSessions struct {
 	mu    sync.Mutex
-	cache *fetchsession.Cache[*sessionPartitions]
+	cache *session.Cache[*sessionPartitions]
 }
 
 func (s *fetchSessions) divide(sessions int) {
-	bounds := fetchsession.Bounds{Sessions: sessions, Bytes: sessionsBytesMax}
-	s.cache = fetchsession.New[*sessionPartitions](bounds, func() int32 { return 1 + rand.Int32N(math.MaxInt32) })
+	bounds := session.Bounds{Sessions: sessions, Bytes: sessionsBytesMax}
+	s.cache = session.New[*sessionPartitions](bounds, func() int32 { return 1 + rand.Int32N(math.MaxInt32) })
 }
 
 // alone calls f while nobody else uses the cache, and frees the sessions that have ended by it.
-func (s *fetchSessions) alone(f func(*fetchsession.Cache[*sessionPartitions]) (ended []*sessionPartitions)) {
+func (s *fetchSessions) alone(f func(*session.Cache[*sessionPartitions]) (ended []*sessionPartitions)) {
 	s.mu.Lock()
 	ended := f(s.cache)
 	s.mu.Unlock()
@@ -180,7 +180,7 @@ func (s *fetchSessions) alone(f func(*fetchsession.Cache[*sessionPartitions]) (e
 	}
 }
 
-func (s *fetchSessions) figures() (open int, size fetchsession.Size, evicted int64) {
+func (s *fetchSessions) figures() (open int, size session.Size, evicted int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cache.Figures()
@@ -191,7 +191,7 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) code {
 	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
 	var err error
 	now, byID := f.server.now(), f.version >= topicIDVersionMin
-	f.server.sessions.alone(func(c *fetchsession.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
+	f.server.sessions.alone(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
 		if f.full = req.SessionEpoch == 0 || req.SessionEpoch == -1; !f.full {
 			f.session, err = c.Use(req.SessionID, req.SessionEpoch, byID)
 			return nil
@@ -219,7 +219,7 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) code {
 func (f *fetchCall) goOn(req *kmsg.FetchRequest) (code code) {
 	s := f.session.State
 	s.update(req)
-	f.server.sessions.alone(func(c *fetchsession.Cache[*sessionPartitions]) []*sessionPartitions {
+	f.server.sessions.alone(func(c *session.Cache[*sessionPartitions]) []*sessionPartitions {
 		ok, ended := c.Resize(f.server.now(), f.session, s.size())
 		switch {
 		case !ok:
@@ -254,7 +254,7 @@ func (f *fetchCall) end(failed error) {
 		return
 	}
 	f.session.State.requeue(f.partitions)
-	f.server.sessions.alone(func(c *fetchsession.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
+	f.server.sessions.alone(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
 		if failed != nil {
 			ended = c.End(f.session.ID())
 		}

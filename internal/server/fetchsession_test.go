@@ -12,9 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/fetchsession"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
 // sessionFetch makes a Fetch request of a session from words: "t/0@3" wants partition 0 of topic t from offset 3 on, "-t/0"
@@ -151,8 +151,8 @@ func TestFetchSessionErrors(t *testing.T) {
 // A session that grows beyond what all may have together ends, and the client begins anew with what there is room for.
 func TestFetchSessionsHoldBoundedMemory(t *testing.T) {
 	served(t, Config{}, twoPartitions(), func(t *testing.T, h *harness, c *client) {
-		bounds := fetchsession.Bounds{Sessions: 9, Bytes: 2 * (sessionPartitionBytes + sessionTopicBytes + 1)}
-		h.server.sessions.cache = fetchsession.New[*sessionPartitions](bounds, func() int32 { return 5 })
+		bounds := session.Bounds{Sessions: 9, Bytes: 2 * (sessionPartitionBytes + sessionTopicBytes + 1)}
+		h.server.sessions.cache = session.New[*sessionPartitions](bounds, func() int32 { return 5 })
 		for _, x := range []struct {
 			epoch       int32
 			words, want string
@@ -290,7 +290,7 @@ func TestFetchSessionOfRecreatedTopic(t *testing.T) {
 				t.Fatal(err)
 			}
 			node.mu.Lock()
-			node.apply(&meta.CreateTopic{Name: "t", ID: [16]byte{1}, Partitions: [][]int32{{fakeNodeID}, {fakeNodeID}}})
+			node.apply(&metadata.CreateTopic{Name: "t", ID: [16]byte{1}, Partitions: [][]int32{{fakeNodeID}, {fakeNodeID}}})
 			node.partitions[partitionKey{[16]byte{1}, 0}], node.partitions[partitionKey{[16]byte{1}, 1}] = newFakePartition(), newFakePartition()
 			node.mu.Unlock()
 			for epoch := range int32(2) {

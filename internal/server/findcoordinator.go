@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
 // The kinds of coordinator that a client may look for.
@@ -28,7 +28,7 @@ func (s *Server) findCoordinator(c *call, req *kmsg.FindCoordinatorRequest) erro
 		return s.findGroups(c, req)
 	case coordinatorTransaction:
 		brokers := s.node.Brokers()
-		here := slices.IndexFunc(brokers, func(b meta.Broker) bool { return b.ID == s.node.NodeID() })
+		here := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == s.node.NodeID() })
 		if c.version() == 3 && here >= 0 {
 			return nameCoordinator(c, brokers[here])
 		}
@@ -41,7 +41,7 @@ func (s *Server) findCoordinator(c *call, req *kmsg.FindCoordinatorRequest) erro
 
 // found is where a coordinator is, or why none is known.
 type found struct {
-	broker meta.Broker
+	broker metadata.Broker
 	code   code
 	text   string
 }
@@ -61,7 +61,7 @@ func (s *Server) findGroups(c *call, req *kmsg.FindCoordinatorRequest) error {
 	return s.answerCoordinators(c, req, func(group string) found {
 		partition := coordinator.PartitionOf(group, len(topic.Partitions))
 		leader := s.node.Leadership(topic, partition)
-		at := slices.IndexFunc(brokers, func(b meta.Broker) bool { return b.ID == leader.Leader })
+		at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == leader.Leader })
 		if !leader.Ready || at < 0 {
 			return found{code: codeCoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader at the moment", partition, topic.Name)}
 		}
@@ -70,11 +70,11 @@ func (s *Server) findGroups(c *call, req *kmsg.FindCoordinatorRequest) error {
 }
 
 // offsetsTopic finds the topic of all groups, or has it created.
-func (s *Server) offsetsTopic(ctx context.Context) (*meta.Topic, error) {
+func (s *Server) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	topic, err := s.node.OffsetsTopic(ctx)
 	if err != nil {
 		if unsaid, now := s.storage.Due(s.now()); now {
-			s.log.Error("no consumer group can work: its topic cannot be created", "topic", meta.OffsetsTopic, "err", err, "similar", unsaid)
+			s.log.Error("no consumer group can work: its topic cannot be created", "topic", metadata.OffsetsTopic, "err", err, "similar", unsaid)
 		}
 	}
 	return topic, err
@@ -124,7 +124,7 @@ func transactionsRefused(version int16) code {
 
 // nameCoordinator answers version 3 with this node, which then refuses InitProducerId. sarama uses this version, and asks
 // again for five seconds whatever the error is. Java 2.4 to 2.8 use it too, and show no text of ours in either case.
-func nameCoordinator(c *call, here meta.Broker) error {
+func nameCoordinator(c *call, here metadata.Broker) error {
 	const response = 32 // more than the fixed parts
 	return c.reply(response+len(here.Host), func() kmsg.Response {
 		resp := kmsg.NewPtrFindCoordinatorResponse()

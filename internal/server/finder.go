@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // finder finds the topics of one request. Before it says that there is none it makes sure, once, that this node is not
@@ -11,7 +11,7 @@ import (
 type finder struct {
 	server *Server
 	ctx    context.Context
-	view   *meta.View
+	view   *metadata.View
 	// refreshed: this node has asked. unsure: it has not learned what is committed, and nothing is known not to exist.
 	refreshed, unsure bool
 	// blind: the view may be stale, and the request must not use its topics.
@@ -32,7 +32,7 @@ func (s *Server) confirmedFinder(ctx context.Context) finder {
 }
 
 // byName finds a topic; nil: there is none, or unsure is set.
-func (f *finder) byName(name string) *meta.Topic {
+func (f *finder) byName(name string) *metadata.Topic {
 	if f.blind {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (f *finder) byName(name string) *meta.Topic {
 }
 
 // byID is byName for an id.
-func (f *finder) byID(id [16]byte) *meta.Topic {
+func (f *finder) byID(id [16]byte) *metadata.Topic {
 	if f.blind {
 		return nil
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/budget"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // floodEach is what a connection may cost beside what the budgets count: two goroutines and small buffers, the end of the
@@ -65,7 +65,7 @@ func (x floodCase) run(t *testing.T) {
 	h := start(t, Config{QueuedRequestBytesMax: x.budget, ConnectionIdleMax: -1}, node)
 	defer h.stop()
 	kinds := &h.server.budgets
-	for _, b := range []*budget.Budget{&kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
+	for _, b := range []*memlimit.Budget{&kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
 		b.SetBound(x.budget)
 	}
 	before := live()

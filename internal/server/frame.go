@@ -5,8 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/budget"
-	"github.com/oncemq/oncemq/internal/invariant"
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
 // Buffers come in classes of doubling size, each with a sixty-fourth more: a batch of 64 KiB, or one of Kafka's default
@@ -75,7 +75,7 @@ type frame struct {
 	home *sync.Pool // nil: too large to be kept
 	buf  []byte     // its whole size, always
 	refs atomic.Int32
-	lent budget.Loan // given back with the last reference
+	lent memlimit.Loan // given back with the last reference
 }
 
 func (f *frame) retain() {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // Ten thousand members, each on its connection, become one group and get their assignments. Another group commits meanwhile.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/group"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // grouped runs a test on a server that coordinates groups, and has topics t and u.
@@ -59,7 +59,7 @@ func TestFindGroupCoordinator(t *testing.T) {
 			t.Errorf("created are %+v", node.created)
 		}
 		for i := range int32(5) {
-			node.lead(meta.OffsetsTopic, i, -1, 4)
+			node.lead(metadata.OffsetsTopic, i, -1, 4)
 		}
 		for v := int16(0); v <= 6; v++ {
 			if a := findGroup(c, v, "g"); a.ErrorCode != int16(codeCoordinatorNotAvailable) || a.NodeID != -1 {
@@ -84,9 +84,9 @@ func TestNoListWithoutCoordinator(t *testing.T) {
 		h.server.groups.Start()
 		defer h.server.groups.Close()
 		want("loaded", codeNone)
-		node.at(meta.OffsetsTopic, 2).set(func(s *replica.Status) { s.Ready = false })
+		node.at(metadata.OffsetsTopic, 2).set(func(s *replica.Status) { s.Ready = false })
 		want("no leader", codeCoordinatorLoadInProgress)
-		node.lead(meta.OffsetsTopic, 2, 8, 4)
+		node.lead(metadata.OffsetsTopic, 2, 8, 4)
 		want("led elsewhere", codeNone)
 	})
 }
@@ -285,7 +285,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 			t.Fatal(codes)
 		}
 		h.node.mu.Lock()
-		h.node.apply(&meta.DeleteTopic{Name: "t", ID: topicID("t")})
+		h.node.apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
 		h.node.refresh = func() error { return replica.ErrNotLeader }
 		h.node.mu.Unlock()
 		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
@@ -300,7 +300,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 			}
 			if when == "deleted" {
 				h.node.mu.Lock()
-				h.node.apply(&meta.CreateTopic{Name: "t", ID: meta.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
+				h.node.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
 				h.node.mu.Unlock()
 			}
 		}
@@ -315,18 +315,18 @@ func TestOffsetsOfTopicMadeMeanwhile(t *testing.T) {
 		}
 		asked := 0
 		h.node.mu.Lock()
-		h.node.apply(&meta.DeleteTopic{Name: "t", ID: topicID("t")})
+		h.node.apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
 		h.node.refresh = func() error {
 			h.node.mu.Lock()
 			defer h.node.mu.Unlock()
 			if asked++; asked == 2 {
-				h.node.apply(&meta.CreateTopic{Name: "t", ID: meta.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
+				h.node.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
 			}
 			return nil
 		}
 		h.node.mu.Unlock()
-		if _, err := h.server.groups.Commit(coordinator.Caller{}, group.Membership{Group: "b", Generation: -1}, []group.Commit{{
-			Partition: group.Partition{Topic: "t"}, Offset: group.Offset{TopicID: meta.ID{77}, Offset: 9},
+		if _, err := h.server.groups.Commit(coordinator.Caller{}, classic.Membership{Group: "b", Generation: -1}, []classic.Commit{{
+			Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: metadata.ID{77}, Offset: 9},
 		}}); err != nil {
 			t.Fatal(err)
 		}
@@ -411,7 +411,7 @@ func TestGroupsAdministered(t *testing.T) {
 func TestGroupsWithoutCoordinator(t *testing.T) {
 	grouped(t, func(t *testing.T, h *harness, c *client) {
 		for i := range int32(5) {
-			h.node.at(meta.OffsetsTopic, i).set(func(s *replica.Status) { s.Ready = false })
+			h.node.at(metadata.OffsetsTopic, i).set(func(s *replica.Status) { s.Ready = false })
 		}
 		synctest.Wait()
 		for v := int16(1); v <= 10; v++ {
@@ -426,7 +426,7 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 				t.Errorf("v%d: fetch: %s", v, got)
 			}
 		}
-		h.node.at(meta.OffsetsTopic, 0).set(func(s *replica.Status) { s.Ready, s.Term = true, 9 })
+		h.node.at(metadata.OffsetsTopic, 0).set(func(s *replica.Status) { s.Ready, s.Term = true, 9 })
 		h.node.add("v", 1) // the node hears of changes by this
 		synctest.Wait()
 		other := h.client()
@@ -453,7 +453,7 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 func TestGroupsAreLoaded(t *testing.T) {
 	grouped(t, func(t *testing.T, h *harness, c *client) {
 		commitAs(c, 8, "d", 5, 0) // it is in partition 0
-		p := h.node.at(meta.OffsetsTopic, 0)
+		p := h.node.at(metadata.OffsetsTopic, 0)
 		p.mu.Lock()
 		p.readErr = errDisk
 		p.mu.Unlock()
@@ -478,26 +478,26 @@ func TestGroupsAreLoaded(t *testing.T) {
 // Clients read the topic of the groups, and do nothing else to it.
 func TestInternalTopic(t *testing.T) {
 	grouped(t, func(t *testing.T, h *harness, c *client) {
-		meta1 := ask[*kmsg.MetadataResponse](c, metadataOf(9, meta.OffsetsTopic, "t"))
+		meta1 := ask[*kmsg.MetadataResponse](c, metadataOf(9, metadata.OffsetsTopic, "t"))
 		if !meta1.Topics[0].IsInternal || meta1.Topics[1].IsInternal {
 			t.Errorf("metadata: %+v", meta1.Topics)
 		}
-		a := ask[*kmsg.ProduceResponse](c, produceOf(9, -1, map[string][][]byte{meta.OffsetsTopic: {plain(1, "x")}}))
+		a := ask[*kmsg.ProduceResponse](c, produceOf(9, -1, map[string][][]byte{metadata.OffsetsTopic: {plain(1, "x")}}))
 		if code := a.Topics[0].Partitions[0].ErrorCode; code != int16(codeInvalidTopic) {
 			t.Errorf("produce: code %d", code)
 		}
 		trim := kmsg.NewPtrDeleteRecordsRequest()
-		trim.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: meta.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
+		trim.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: metadata.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
 		if code := ask[*kmsg.DeleteRecordsResponse](c, trim).Topics[0].Partitions[0].ErrorCode; code != int16(codeInvalidTopic) {
 			t.Errorf("delete records: code %d", code)
 		}
 		grow := kmsg.NewPtrCreatePartitionsRequest()
-		grow.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: meta.OffsetsTopic, Count: 100}}
+		grow.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: metadata.OffsetsTopic, Count: 100}}
 		if code := ask[*kmsg.CreatePartitionsResponse](c, grow).Topics[0].ErrorCode; code != int16(codeInvalidTopic) {
 			t.Errorf("create partitions: code %d", code)
 		}
 		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
-		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: meta.OffsetsTopic}}
+		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: metadata.OffsetsTopic}}
 		for name, want := range map[string]code{"retention.ms": codeInvalidConfig, "retention.bytes": codeInvalidConfig, "segment.bytes": codeNone} {
 			alter.Resources[0].Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: kmsg.StringPtr("1000000")}}
 			if got := ask[*kmsg.IncrementalAlterConfigsResponse](c, alter).Resources[0].ErrorCode; got != int16(want) {

@@ -5,13 +5,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
 // heartbeat answers Heartbeat, version 0 to 4. By REBALANCE_IN_PROGRESS (27) a member learns that it has to join again.
 func (s *Server) heartbeat(c *call, req *kmsg.HeartbeatRequest) error {
-	err := s.groups.Heartbeat(c.caller(), group.Membership{
+	err := s.groups.Heartbeat(c.caller(), classic.Membership{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 	})
 	if errors.Is(err, coordinator.ErrLoading) {

@@ -7,8 +7,8 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/record"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
 // How far the records of a batch are inflated, in bytes. Almost all clients bound a batch by its size before it is compressed,

@@ -10,29 +10,29 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-func codec(name string) rawkafka.Codec {
-	return rawkafka.Codecs[slices.IndexFunc(rawkafka.Codecs, func(c rawkafka.Codec) bool { return c.Name == name })]
+func codec(name string) rawclient.Codec {
+	return rawclient.Codecs[slices.IndexFunc(rawclient.Codecs, func(c rawclient.Codec) bool { return c.Name == name })]
 }
 
 // bomb is a batch of one record of zeros.
-func bomb(c rawkafka.Codec, size int) []byte {
-	return c.Compress(rawkafka.Plain(make([]byte, size)).Bytes())
+func bomb(c rawclient.Codec, size int) []byte {
+	return c.Compress(rawclient.Plain(make([]byte, size)).Bytes())
 }
 
 // Whatever the codec, a wrong record is refused with its number, nothing of its batch is stored, and what is right is stored
 // as it came.
 func TestRecordsInside(t *testing.T) {
-	right := rawkafka.Plain([]byte("a"), []byte("b"), []byte("c"))
+	right := rawclient.Plain([]byte("a"), []byte("b"), []byte("c"))
 	wrong := right.Bytes()
-	wrong[rawkafka.BatchHeaderSize+8*2+3]++ // the offset delta of the last record
+	wrong[rawclient.BatchHeaderSize+8*2+3]++ // the offset delta of the last record
 	node := newFakeNode()
 	node.add("t", 1)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		for _, codec := range rawkafka.Codecs {
+		for _, codec := range rawclient.Codecs {
 			p := node.at("t", 0)
 			next := p.Status().NextOffset
 			resp := ask[*kmsg.ProduceResponse](c, one(9, -1, codec.Compress(wrong)))
@@ -76,7 +76,7 @@ func TestTrustedProducers(t *testing.T) {
 	node.add("t", 1)
 	served(t, Config{NoCompressedCheck: true}, node, func(t *testing.T, h *harness, c *client) {
 		wrong := plain(2, "")
-		wrong[rawkafka.BatchHeaderSize+3]++
+		wrong[rawclient.BatchHeaderSize+3]++
 		wantAnswers(t, ask[*kmsg.ProduceResponse](c, one(9, -1, codec("gzip").Compress(wrong))), "0:0@0,0")
 		wantAnswers(t, ask[*kmsg.ProduceResponse](c, one(9, -1, seal(wrong))), "0:87@-1,0")
 	})
@@ -87,11 +87,11 @@ func TestLargestTimestampIsCorrected(t *testing.T) {
 	node := newFakeNode()
 	node.add("t", 1)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		for i, codec := range rawkafka.Codecs {
-			b := rawkafka.Plain([]byte("a"), []byte("b"), []byte("c"))
+		for i, codec := range rawclient.Codecs {
+			b := rawclient.Plain([]byte("a"), []byte("b"), []byte("c"))
 			b.Times = []int64{1000, 3000, 2000}
 			raw := codec.Compress(b.Bytes())
-			binary.BigEndian.PutUint64(raw[rawkafka.FieldMaxTimestamp:], uint64([]int64{-1, 1 << 50}[i%2]))
+			binary.BigEndian.PutUint64(raw[rawclient.FieldMaxTimestamp:], uint64([]int64{-1, 1 << 50}[i%2]))
 			wantAnswers(t, ask[*kmsg.ProduceResponse](c, one(9, -1, seal(raw))), fmt.Sprintf("0:0@%d,0", 3*i))
 			p := node.at("t", 0)
 			if got := p.batches[i].header.MaxTimestamp; got != 3000 {
@@ -107,7 +107,7 @@ func TestInflatersAreShared(t *testing.T) {
 	var group sync.WaitGroup
 	for i := range 16 {
 		group.Go(func() {
-			codec := rawkafka.Codecs[1+i%5]
+			codec := rawclient.Codecs[1+i%5]
 			for size := range 20 {
 				raw := bomb(codec, size*i*1000)
 				h, _ := batch.ParseHeader(raw)

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/budget"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
 const (
@@ -28,11 +28,11 @@ var (
 
 // attention is what the janitor sees of a connection. Of any goroutine. A time in it is a tick; 0 means not at all.
 type attention struct {
-	idle       atomic.Int64                  // since when the next request is waited for, or the last answer was written; idleOver
-	unanswered atomic.Int64                  // produces
-	reading    atomic.Int64                  // since when the rest of a request is waited for
-	holds      atomic.Pointer[budget.Budget] // of which memory is held for it; nil: none
-	writing    atomic.Int64                  // since when the client does not take an answer
+	idle       atomic.Int64                    // since when the next request is waited for, or the last answer was written; idleOver
+	unanswered atomic.Int64                    // produces
+	reading    atomic.Int64                    // since when the rest of a request is waited for
+	holds      atomic.Pointer[memlimit.Budget] // of which memory is held for it; nil: none
+	writing    atomic.Int64                    // since when the client does not take an answer
 }
 
 // idleOver: the janitor has closed the connection as idle.
@@ -86,8 +86,8 @@ type stalls struct {
 // look closes what has to be closed. What it says of clients is one line for each reason, however many they are.
 func (j *janitor) look(now int64) {
 	b := &j.server.budgets
-	scarce := make(map[*budget.Budget]bool)
-	for _, b := range []*budget.Budget{&b.produces, &b.begun, &b.large, &b.requests, &b.assignments} {
+	scarce := make(map[*memlimit.Budget]bool)
+	for _, b := range []*memlimit.Budget{&b.produces, &b.begun, &b.large, &b.requests, &b.assignments} {
 		scarce[b] = b.Scarce()
 	}
 	written := b.producing.Scarce() || b.answers.Scarce()

@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // endsAfter wants the connection to be closed by the server so long after began, not before and not much later.

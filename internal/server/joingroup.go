@@ -5,17 +5,17 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
 // joinGroup answers JoinGroup, version 0 to 9, when the group has all its members: it may take as long as the slowest of them.
 // Meanwhile nothing else on the connection is answered, as in Kafka.
 func (s *Server) joinGroup(c *call, req *kmsg.JoinGroupRequest) error {
-	j := group.Join{
+	j := classic.Join{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID,
 		ClientID: string(c.client), ClientHost: hostText(c.host),
-		SessionTimeout: group.Millis(req.SessionTimeoutMillis), RebalanceTimeout: group.Millis(req.RebalanceTimeoutMillis),
-		ProtocolType: req.ProtocolType, Protocols: make([]group.Protocol, len(req.Protocols)),
+		SessionTimeout: classic.Millis(req.SessionTimeoutMillis), RebalanceTimeout: classic.Millis(req.RebalanceTimeoutMillis),
+		ProtocolType: req.ProtocolType, Protocols: make([]classic.Protocol, len(req.Protocols)),
 		NeedID:  c.version() >= 4 && req.InstanceID == nil,
 		CanSkip: c.version() >= 9,
 	}
@@ -26,7 +26,7 @@ func (s *Server) joinGroup(c *call, req *kmsg.JoinGroupRequest) error {
 		j.Reason = *req.Reason
 	}
 	for i, p := range req.Protocols {
-		j.Protocols[i] = group.Protocol{Name: p.Name, Metadata: p.Metadata}
+		j.Protocols[i] = classic.Protocol{Name: p.Name, Metadata: p.Metadata}
 	}
 	asked := req.MemberID // all that is used of the request from here on
 	joined := s.groups.Join(c.patient(), &j)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // confirmMax bounds how long one request waits until this node knows that it leads. A leader that hears from no other
@@ -14,7 +14,7 @@ import (
 const confirmMax = 3 * time.Second
 
 // partition finds a partition on this node. The topic is nil when it does not exist.
-func (s *Server) partition(topic *meta.Topic, index int32) (Partition, code) {
+func (s *Server) partition(topic *metadata.Topic, index int32) (Partition, code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return nil, codeUnknownTopicOrPartition
 	}
@@ -27,7 +27,7 @@ func (s *Server) partition(topic *meta.Topic, index int32) (Partition, code) {
 
 // leader finds a partition that leads and is ready, in the leader epoch that the client knows (KIP-320); a negative
 // epoch is any.
-func (s *Server) leader(topic *meta.Topic, index, epoch int32) (Partition, replica.Status, code) {
+func (s *Server) leader(topic *metadata.Topic, index, epoch int32) (Partition, replica.Status, code) {
 	p, code := s.partition(topic, index)
 	if code != codeNone {
 		return nil, replica.Status{}, code
@@ -53,7 +53,7 @@ func led(p Partition, epoch int32) (status replica.Status, code code) {
 }
 
 // confirm has a leader confirm that it leads, and then looks once more; see leader.
-func (s *Server) confirm(ctx context.Context, p Partition, topic *meta.Topic, index, epoch int32) (replica.Status, code) {
+func (s *Server) confirm(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (replica.Status, code) {
 	if err := p.Confirm(ctx); err != nil {
 		return replica.Status{}, codeNotLeaderOrFollower
 	}
@@ -72,7 +72,7 @@ type hints struct {
 
 // of returns who leads a partition that was answered with a code; the zero value when that is no news. This node is not
 // named for a partition that it has just said not to lead, whatever the table of leaders has.
-func (h *hints) of(topic *meta.Topic, index int32, c code) wire.CurrentLeader {
+func (h *hints) of(topic *metadata.Topic, index int32, c code) wire.CurrentLeader {
 	if topic == nil || c != codeNotLeaderOrFollower && c != codeFencedLeaderEpoch {
 		return wire.CurrentLeader{}
 	}

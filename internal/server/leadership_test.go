@@ -11,9 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // threeNodes is a cluster of the nodes 7, 8 and 9 with a topic of five partitions: this node leads partition 0, node 8 leads
@@ -21,7 +21,7 @@ import (
 // the table says, and not ready.
 func threeNodes() *fakeNode {
 	node := newFakeNode()
-	node.apply(&meta.Start{Node: fakeNodeID, Nonce: meta.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})
+	node.apply(&metadata.Start{Node: fakeNodeID, Nonce: metadata.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})
 	node.join(8, "")
 	node.join(9, strings.Repeat("r", 255))
 	node.mu.Lock()

@@ -3,18 +3,18 @@ package server
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
 // leaveGroup answers LeaveGroup, version 0 to 5: one member, and from version 3 on several (KIP-345), each with an error of its own.
 func (s *Server) leaveGroup(c *call, req *kmsg.LeaveGroupRequest) error {
 	single := c.version() < 3
-	leaving := make([]group.Leaving, len(req.Members), len(req.Members)+1)
+	leaving := make([]classic.Leaving, len(req.Members), len(req.Members)+1)
 	for i, m := range req.Members {
-		leaving[i] = group.Leaving{Member: m.MemberID, Instance: m.InstanceID, Reason: text(m.Reason)}
+		leaving[i] = classic.Leaving{Member: m.MemberID, Instance: m.InstanceID, Reason: text(m.Reason)}
 	}
 	if single {
-		leaving = append(leaving, group.Leaving{Member: req.MemberID})
+		leaving = append(leaving, classic.Leaving{Member: req.MemberID})
 	}
 	members, err := s.groups.Leave(c.caller(), req.Group, leaving)
 	if single && err == nil {

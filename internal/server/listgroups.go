@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/group"
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
 // classicGroup is the type of all groups that there are (KIP-848).
@@ -16,11 +16,11 @@ const classicGroup = "classic"
 
 // listGroups answers ListGroups, version 0 to 5, with the groups that this node coordinates: clients ask every node.
 func (s *Server) listGroups(c *call, req *kmsg.ListGroupsRequest) error {
-	listed, err := []group.Listed(nil), coordinator.ErrLoading
+	listed, err := []classic.Listed(nil), coordinator.ErrLoading
 	if !s.missesCoordinator() {
 		listed, err = s.groups.List(c.caller())
 	}
-	listed = slices.DeleteFunc(listed, func(g group.Listed) bool {
+	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool {
 		return !wanted(req.StatesFilter, g.State) || !wanted(req.TypesFilter, classicGroup)
 	})
 	const response, row = 16, 64 // more than the fixed parts of each
@@ -44,7 +44,7 @@ func (s *Server) listGroups(c *call, req *kmsg.ListGroupsRequest) error {
 // missesCoordinator tells whether this node knows no leader of a partition of __consumer_offsets, whose groups would be in nobody's
 // list. One that is damaged here is not waited for.
 func (s *Server) missesCoordinator() bool {
-	topic, ok := s.node.Topics().ByName(meta.OffsetsTopic)
+	topic, ok := s.node.Topics().ByName(metadata.OffsetsTopic)
 	for i := int32(0); ok && int(i) < len(topic.Partitions); i++ {
 		if p, here := s.node.Partition(topic.ID, i); (!here || p.Status().Offline == nil) && !s.node.Leadership(topic, i).Ready {
 			return true

@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // The timestamps that stand for a place instead of a time.
@@ -81,8 +81,8 @@ func (s *Server) listOffsets(c *call, req *kmsg.ListOffsetsRequest) error {
 
 // lookup is a partition of which an offset is wanted.
 type lookup struct {
-	topic  *meta.Topic // nil: it does not exist
-	unsure bool        // the topic may exist
+	topic  *metadata.Topic // nil: it does not exist
+	unsure bool            // the topic may exist
 	asked  *kmsg.ListOffsetsRequestTopicPartition
 	leader Partition
 	code   code
@@ -160,7 +160,7 @@ func (l *lookup) carryOut(ctx context.Context, s *Server, c *call) {
 
 // notLeading is the code for a partition that this node does not lead: another one does, or it is elected and not ready
 // yet, or nobody knows. The error that says so is new in version 5 (KIP-207).
-func (s *Server) notLeading(version int16, topic *meta.Topic, index int32) code {
+func (s *Server) notLeading(version int16, topic *metadata.Topic, index int32) code {
 	switch known := s.node.Leadership(topic, index); {
 	case known.Ready && known.Leader != s.node.NodeID():
 		return codeNotLeaderOrFollower

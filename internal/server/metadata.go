@@ -3,7 +3,7 @@ package server
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // metadata answers Metadata, version 0 to 13: the brokers, and topics by name or by id, or all. A topic that does not
@@ -35,7 +35,7 @@ func (s *Server) metadata(c *call, req *kmsg.MetadataRequest) error {
 
 // metadataRow is a topic to be described, or why that is not possible.
 type metadataRow struct {
-	topic *meta.Topic
+	topic *metadata.Topic
 	// Without a topic: as it was asked for.
 	name *string
 	id   [16]byte
@@ -43,7 +43,7 @@ type metadataRow struct {
 }
 
 // metadataSize is at least what the response has on the wire.
-func metadataSize(brokers []meta.Broker, rows []metadataRow) int {
+func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
 	const response, broker, topic, partition, replica = 64, 32, 40, 40, 4 // more than the fixed parts of each
 	size := response
 	for i := range brokers {
@@ -107,7 +107,7 @@ func metadataByID(find *finder, version int16, asked *kmsg.MetadataRequestTopic)
 }
 
 func (s *Server) metadataByName(find *finder, name *string, create bool) metadataRow {
-	if meta.CheckTopicName(*name) != nil {
+	if metadata.CheckTopicName(*name) != nil {
 		return metadataRow{name: name, code: codeInvalidTopic}
 	}
 	row := metadataRow{topic: find.byName(*name), name: name}
@@ -142,7 +142,7 @@ func (s *Server) describe(r metadataRow) kmsg.MetadataResponseTopic {
 		row.Topic, row.TopicID, row.ErrorCode = r.name, r.id, int16(r.code)
 		return row
 	}
-	row.Topic, row.TopicID, row.IsInternal = &topic.Name, topic.ID, meta.IsInternal(topic.Name)
+	row.Topic, row.TopicID, row.IsInternal = &topic.Name, topic.ID, metadata.IsInternal(topic.Name)
 	row.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(topic.Partitions))
 	for i := range topic.Partitions {
 		row.Partitions[i] = s.describePartition(topic, int32(i))
@@ -152,7 +152,7 @@ func (s *Server) describe(r metadataRow) kmsg.MetadataResponseTopic {
 
 // describePartition says who leads, by what this node knows, and which replicas are in sync. A partition without a leader tells
 // so by an error, so that clients that may choose a partition choose another one, and the rest wait.
-func (s *Server) describePartition(topic *meta.Topic, index int32) kmsg.MetadataResponseTopicPartition {
+func (s *Server) describePartition(topic *metadata.Topic, index int32) kmsg.MetadataResponseTopicPartition {
 	known := s.node.Leadership(topic, index)
 	p := kmsg.NewMetadataResponseTopicPartition()
 	p.Partition, p.Replicas, p.ISR = index, topic.Partitions[index].Replicas, known.InSync

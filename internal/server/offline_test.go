@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // A partition that is offline says so, and the other one of its topic is served as before.

@@ -3,8 +3,8 @@ package server
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/group"
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
 // offsetCommit answers OffsetCommit, version 1 to 10: partitions that do not exist have an error of their own, and the others are
@@ -15,7 +15,7 @@ func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
-	var offsets []group.Commit
+	var offsets []classic.Commit
 	var rows []*kmsg.OffsetCommitResponseTopicPartition // one for each of offsets
 	for i := range req.Topics {
 		asked, answered := &req.Topics[i], &resp.Topics[i]
@@ -33,15 +33,15 @@ func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
 				row.ErrorCode = int16(codeUnknownTopicOrPartition)
 			default:
 				rows = append(rows, row)
-				offsets = append(offsets, group.Commit{
-					Partition: group.Partition{Topic: known.Name, Index: p.Partition},
-					Offset:    group.Offset{TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata)},
+				offsets = append(offsets, classic.Commit{
+					Partition: classic.Partition{Topic: known.Name, Index: p.Partition},
+					Offset:    classic.Offset{TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata)},
 				})
 			}
 		}
 	}
 	if len(offsets) > 0 {
-		errs, err := s.groups.Commit(c.caller(), group.Membership{
+		errs, err := s.groups.Commit(c.caller(), classic.Membership{
 			Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 		}, offsets)
 		for i, row := range rows {
@@ -58,7 +58,7 @@ const topicIDOffsetsMin = 10
 
 // committed finds a topic that an offset is committed for, or the code for one that is not there. A node
 // that cannot confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
-func (f *finder) committed(version int16, name string, id [16]byte) (*meta.Topic, code) {
+func (f *finder) committed(version int16, name string, id [16]byte) (*metadata.Topic, code) {
 	if version >= topicIDOffsetsMin {
 		if topic := f.byID(id); topic != nil {
 			return topic, codeNone

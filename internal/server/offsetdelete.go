@@ -3,12 +3,12 @@ package server
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
 // offsetDelete answers OffsetDelete (KIP-496), version 0. Offsets of a topic that the group is subscribed to stay.
 func (s *Server) offsetDelete(c *call, req *kmsg.OffsetDeleteRequest) error {
-	var partitions []group.Partition
+	var partitions []classic.Partition
 	const response, topic, partition = 16, 16, 8 // more than the fixed parts of each
 	size := response
 	for i := range req.Topics {

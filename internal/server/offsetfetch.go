@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
 // offsetFetch answers OffsetFetch, version 1 to 10, for one group, or from version 8 on for several. What is not committed has the
@@ -77,8 +77,8 @@ func flatten(resp *kmsg.OffsetFetchResponse, group *kmsg.OffsetFetchResponseGrou
 
 // fetchOffsets answers for one group. A partition is told once, however often it is asked for: four bytes ask for all its metadata.
 func (s *Server) fetchOffsets(c *call, find *finder, asked *kmsg.OffsetFetchRequestGroup, answered *kmsg.OffsetFetchResponseGroup) {
-	var partitions []group.Partition
-	told := make(map[group.Partition]bool)
+	var partitions []classic.Partition
+	told := make(map[classic.Partition]bool)
 	for i := range asked.Topics {
 		t := &asked.Topics[i]
 		row := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
@@ -100,7 +100,7 @@ func (s *Server) fetchOffsets(c *call, find *finder, asked *kmsg.OffsetFetchRequ
 	}
 	all := asked.Topics == nil
 	if !all && partitions == nil {
-		partitions = []group.Partition{}
+		partitions = []classic.Partition{}
 	}
 	committed, err := s.currentOffsets(c, find, asked.Group, partitions)
 	switch {
@@ -126,16 +126,16 @@ func (s *Server) fetchOffsets(c *call, find *finder, asked *kmsg.OffsetFetchRequ
 
 // groupPartition names a partition to a coordinator. That looks the name up for each partition while other groups wait, so one
 // that is longer than any topic's is cut to one that is still too long.
-func groupPartition(topic string, index int32) group.Partition {
+func groupPartition(topic string, index int32) classic.Partition {
 	const tooLong = 256
-	return group.Partition{Topic: topic[:min(len(topic), tooLong)], Index: index}
+	return classic.Partition{Topic: topic[:min(len(topic), tooLong)], Index: index}
 }
 
 func uncommitted(partition int32, code code) kmsg.OffsetFetchResponseGroupTopicPartition {
 	return kmsg.OffsetFetchResponseGroupTopicPartition{Partition: partition, Offset: -1, LeaderEpoch: -1, Metadata: new(string), ErrorCode: int16(code)}
 }
 
-func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *group.Offset) {
+func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Offset) {
 	if o != nil && row.ErrorCode == int16(codeNone) {
 		row.Offset, row.LeaderEpoch, row.Metadata = o.Offset, o.LeaderEpoch, &o.Metadata
 	}
@@ -143,7 +143,7 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *group.Offse
 
 // currentOffsets returns a group's committed offsets, without those of deleted topics, even if a
 // topic of the same name exists again. find must be a confirmedFinder.
-func (s *Server) currentOffsets(c *call, find *finder, groupID string, partitions []group.Partition) ([]group.Committed, error) {
+func (s *Server) currentOffsets(c *call, find *finder, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
 	if find.unsure {
 		return nil, coordinator.ErrNotCoordinator
 	}
@@ -151,7 +151,7 @@ func (s *Server) currentOffsets(c *call, find *finder, groupID string, partition
 	if err != nil {
 		return nil, err
 	}
-	outdated := func(o group.Committed) bool {
+	outdated := func(o classic.Committed) bool {
 		topic := find.byName(o.Topic)
 		return o.Offset != nil && (topic == nil || topic.ID != o.Offset.TopicID)
 	}
@@ -171,7 +171,7 @@ func (s *Server) currentOffsets(c *call, find *finder, groupID string, partition
 }
 
 // offsetsByTopic makes rows of all offsets that there are, which come in the order of their topics.
-func (f *finder) offsetsByTopic(committed []group.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
+func (f *finder) offsetsByTopic(committed []classic.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
 	for _, o := range committed {
 		if o.Offset == nil {
 			continue

@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // offsetForLeaderEpoch answers OffsetForLeaderEpoch (KIP-101, KIP-320), version 2 to 4: where the records of a leader epoch end. A
@@ -45,8 +45,8 @@ func (s *Server) offsetForLeaderEpoch(c *call, req *kmsg.OffsetForLeaderEpochReq
 
 // epochEnd is the end of a leader epoch of a partition.
 type epochEnd struct {
-	topic  *meta.Topic // nil: it does not exist
-	unsure bool        // the topic may exist
+	topic  *metadata.Topic // nil: it does not exist
+	unsure bool            // the topic may exist
 	asked  *kmsg.OffsetForLeaderEpochRequestTopicPartition
 	code   code
 	epoch  int32

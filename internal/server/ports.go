@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/seglog"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Node is what the server needs of the node that it runs in. Its methods are called from many goroutines.
@@ -25,7 +25,7 @@ type Cluster interface {
 	// ClusterID is the cluster's id in the form that Kafka prints: 16 bytes, base64url without padding.
 	ClusterID() string
 	// Brokers are the nodes that clients can connect to, at the addresses that they advertise.
-	Brokers() []meta.Broker
+	Brokers() []metadata.Broker
 	// Up tells whether a node is up, as far as this one sees.
 	Up(node int32) bool
 	// Disk is where this node keeps its data.
@@ -76,42 +76,42 @@ type NewTopic struct {
 // Topics are the topics of the cluster, who leads their partitions, and the partitions that this node has.
 type Topics interface {
 	// Topics is a snapshot that does not change any more.
-	Topics() *meta.View
+	Topics() *metadata.View
 	// Refresh waits until Topics shows all that was committed when it was called, for about 2 s at most. An error says that
 	// this could not be learned: then what Topics does not show may exist.
 	Refresh(ctx context.Context) error
 	// Partition is false, with a nil Partition, when this node has no such partition or has not opened it yet.
 	Partition(topic [16]byte, index int32) (Partition, bool)
 	// Leadership is what this node knows of who leads a partition of a topic, wherever that is. It is cheap.
-	Leadership(topic *meta.Topic, partition int32) Leadership
+	Leadership(topic *metadata.Topic, partition int32) Leadership
 	// ElectLeader has the preferred leader of a partition, the first of its replicas, take over, and returns when it
 	// leads. Errors are ErrNoLeader, ErrElectionNotNeeded and ErrPreferredNotAvailable, or of ctx: then it may come to
 	// lead nevertheless.
-	ElectLeader(ctx context.Context, topic *meta.Topic, partition int32) error
+	ElectLeader(ctx context.Context, topic *metadata.Topic, partition int32) error
 	// CreateTopic returns when each partition of the new topic has a ready leader. With validateOnly it changes nothing,
 	// and what it returns has the partitions and replicas that the topic would have. Errors are those of package meta,
 	// or of ctx: then the topic may exist nevertheless, or soon.
-	CreateTopic(ctx context.Context, topic NewTopic, validateOnly bool) (*meta.Topic, error)
+	CreateTopic(ctx context.Context, topic NewTopic, validateOnly bool) (*metadata.Topic, error)
 	// OffsetsTopic returns the topic in which consumer groups are kept, which is created when there is none. Errors are as of
 	// CreateTopic.
-	OffsetsTopic(ctx context.Context) (*meta.Topic, error)
+	OffsetsTopic(ctx context.Context) (*metadata.Topic, error)
 	// DeleteTopic returns when the partitions of the topic on this node are closed; its files go later. It
 	// deletes the topic that it is given and no other one of the same name. Errors are meta.ErrUnknownTopic when it is
 	// gone already, those of package replica when it was not deleted now, or of ctx: then it may be deleted
 	// nevertheless, or soon.
-	DeleteTopic(ctx context.Context, topic *meta.Topic) error
+	DeleteTopic(ctx context.Context, topic *metadata.Topic) error
 	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. Errors
 	// are replica.ErrStopped and ctx's.
 	AwaitDeletions(ctx context.Context) error
 	// AlterTopic changes the settings of a topic, which are checked. It returns when the partitions here obey. Errors are those
 	// of package meta, or of ctx: then they may be changed nevertheless, or soon.
-	AlterTopic(ctx context.Context, topic *meta.Topic, change meta.Change) error
+	AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error
 	// AlterNodes is AlterTopic for the settings of a node, or of meta.AllNodes.
-	AlterNodes(ctx context.Context, node int32, change meta.Change) error
+	AlterNodes(ctx context.Context, node int32, change metadata.Change) error
 	// AddPartitions gives a topic more partitions, so that it has count, and returns when each new one has a ready leader.
 	// assignment has the nodes of the new ones' replicas, as in NewTopic; nil: the cluster chooses. With validateOnly it
 	// changes nothing. Errors are as of CreateTopic, and meta.ErrUnknownTopic.
-	AddPartitions(ctx context.Context, topic *meta.Topic, count int32, assignment [][]int32, validateOnly bool) error
+	AddPartitions(ctx context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error
 }
 
 // Partition is a replica of a partition on this node. Its methods are called from many goroutines.

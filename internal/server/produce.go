@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/budget"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // partitionsKept is the most partitions that a call may have to be used again.
@@ -32,7 +32,7 @@ type produceCall struct {
 	// lent is for the frame, and then for what the partitions keep of it: it is given back when all have answered.
 	// producing is for the call itself, and is given back when nobody uses it any more: users are the partitions, as one,
 	// and the writing goroutine, which may be done with the call long before them (timeout_ms).
-	lent, producing budget.Loan
+	lent, producing memlimit.Loan
 	users           atomic.Int32
 
 	topics     []producedTopic
@@ -45,7 +45,7 @@ type produceCall struct {
 
 // producedTopic is a topic of the request. It keeps no part of the frame.
 type producedTopic struct {
-	topic      *meta.Topic // nil: it does not exist
+	topic      *metadata.Topic // nil: it does not exist
 	name       string
 	id         [16]byte
 	partitions int
@@ -137,7 +137,7 @@ func (c *connection) produce(size int) error {
 	if err != nil {
 		return err
 	}
-	call.lent, f.lent = f.lent, budget.Loan{}
+	call.lent, f.lent = f.lent, memlimit.Loan{}
 	c.enqueue(call)
 	call.submit()
 	return nil
@@ -153,7 +153,7 @@ func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
 	if err != nil {
 		return nil, err
 	}
-	var producing budget.Loan
+	var producing memlimit.Loan
 	if entries := req.Topics + req.Partitions; entries > 2 {
 		var ok bool
 		if producing, ok = c.server.budgets.producing.Take(int64(entries)*producedBytes, c.aborted, nil); !ok {

@@ -3,10 +3,10 @@ package server
 import (
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 const (
@@ -94,8 +94,8 @@ func refuseRequest(req *wire.ProduceRequest) refusal {
 }
 
 // find looks the topic up, by name below version 13 and by id from there on, and keeps what the answer needs of it.
-func (t *producedTopic) find(topics *finder, version int16, asked wire.ProduceTopic) *meta.Topic {
-	var topic *meta.Topic
+func (t *producedTopic) find(topics *finder, version int16, asked wire.ProduceTopic) *metadata.Topic {
+	var topic *metadata.Topic
 	if version >= topicIDVersionMin {
 		topic = topics.byID(asked.ID)
 	} else {
@@ -111,7 +111,7 @@ func (t *producedTopic) find(topics *finder, version int16, asked wire.ProduceTo
 
 // partition checks the records for one partition, and prepares their submission or a refusal. What it returns refuses
 // the whole request.
-func (k *produceCheck) partition(i int, topic *meta.Topic, records []byte) (whole refusal) {
+func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (whole refusal) {
 	p := &k.call.partitions[i]
 	header, fault := batch.CheckProduce(records)
 	if fault.Class() == batch.ClassTransactional {
@@ -122,7 +122,7 @@ func (k *produceCheck) partition(i int, topic *meta.Topic, records []byte) (whol
 	case code != codeNone:
 		p.refusal = refused(k.missing(code, topic))
 	case k.again(partitionKey{topic.ID, p.index}, i, partition):
-	case meta.IsInternal(topic.Name):
+	case metadata.IsInternal(topic.Name):
 		p.refusal = refused(codeInvalidTopic, internalText)
 	case fault != batch.FaultNone:
 		p.refusal = refused(faultCode(fault), faultText(fault, header, len(records)))
@@ -144,7 +144,7 @@ func (k *produceCheck) partition(i int, topic *meta.Topic, records []byte) (whol
 }
 
 // missing is the code and the text for a partition that is not there.
-func (k *produceCheck) missing(c code, topic *meta.Topic) (code, string) {
+func (k *produceCheck) missing(c code, topic *metadata.Topic) (code, string) {
 	switch {
 	case c == codeNotLeaderOrFollower:
 		return c, replica.ErrNotLeader.Error()

@@ -5,10 +5,10 @@ import (
 	"math"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/dedupe"
-	"github.com/oncemq/oncemq/internal/seldom"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
 // decisionText tells a producer in one sentence what was expected, what came, and how much is missing.
@@ -46,7 +46,7 @@ func missing(from, to batch.Sequence) string {
 // those before it that were kept back.
 type refusedBatches struct {
 	mu      sync.Mutex
-	byCause map[refusalCause]*seldom.Line
+	byCause map[refusalCause]*loglimit.Line
 }
 
 // refusalCause tells refusals apart. There are few: codes, and reasons of decisions.
@@ -66,11 +66,11 @@ func (r *refusedBatches) note(c *connection, topic string, p *producedPartition,
 	cause := refusalCause{code(result.Code), p.ack.Decision.Reason}
 	r.mu.Lock()
 	if r.byCause == nil {
-		r.byCause = make(map[refusalCause]*seldom.Line)
+		r.byCause = make(map[refusalCause]*loglimit.Line)
 	}
 	lines := r.byCause[cause]
 	if lines == nil {
-		lines = &seldom.Line{Most: 1}
+		lines = &loglimit.Line{Most: 1}
 		r.byCause[cause] = lines
 	}
 	r.mu.Unlock()

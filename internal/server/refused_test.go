@@ -8,10 +8,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/dedupe"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/seldom"
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // A refusal says how much is missing, as a table that has stored some batches decides.
@@ -56,7 +56,7 @@ func TestRefusedBatchesInTheLog(t *testing.T) {
 		refuse(50, gap)
 		refuse(50, old)
 		refuse(50, replica.Ack{Err: replica.ErrNotLeader}) // a client finds its way
-		<-time.After(seldom.Interval)
+		<-time.After(loglimit.Interval)
 		refuse(50, gap)
 		got := strings.Join(h.lines.all(), "\n")
 		if got != `batch refused topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe similar=0

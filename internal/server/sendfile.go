@@ -7,7 +7,7 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/oncemq/oncemq/internal/seglog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // spliceBytesMin is how many bytes of one partition are worth system calls of their own. Fewer are copied into the response.

@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/meta"
-	"github.com/oncemq/oncemq/internal/replica"
-	"github.com/oncemq/oncemq/internal/seldom"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // Server answers Kafka requests for one node. It is made by New and holds no connection until Serve. It is a
@@ -41,7 +41,7 @@ type Server struct {
 	endChanges context.CancelFunc
 	// For the log: partitions that cannot be read or changed, connections that are refused, and those that are closed
 	// because of what they sent or did not take, or could not be accepted.
-	storage, refusals, closings, failures seldom.Line
+	storage, refusals, closings, failures loglimit.Line
 	refused                               refusedBatches
 }
 
@@ -78,7 +78,7 @@ func (s *Server) api(key wire.Key) (api, bool) {
 
 // storageFailed leaves a line in the log about a partition that could not be read or changed, but for what the partition
 // has told already: clients ask again and again, and each line would say the same.
-func (s *Server) storageFailed(what string, topic *meta.Topic, index int32, offset batch.Offset, err error) {
+func (s *Server) storageFailed(what string, topic *metadata.Topic, index int32, offset batch.Offset, err error) {
 	if _, known := codeOf(err); known || errors.Is(err, replica.ErrStopped) {
 		return
 	}

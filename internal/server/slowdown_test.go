@@ -9,8 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/budget"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // When partitions answer slowly, requests pile up to the bound and no further. Then producers wait, and nobody else; and
@@ -91,7 +91,7 @@ func TestTinyBudgets(t *testing.T) {
 		h := start(t, Config{QueuedRequestBytesMax: 1}, node)
 		defer h.stop()
 		kinds := &h.server.budgets
-		for _, b := range []*budget.Budget{&kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
+		for _, b := range []*memlimit.Budget{&kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
 			b.SetBound(1)
 		}
 		for k := range connections {
@@ -127,7 +127,7 @@ func TestTinyBudgets(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		for _, b := range []*budget.Budget{&kinds.produces, &kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
+		for _, b := range []*memlimit.Budget{&kinds.produces, &kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
 			if b.Lent() != 0 || b.Waiting() > 0 {
 				t.Errorf("%d bytes are still lent, %d wait", b.Lent(), b.Waiting())
 			}

@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/coordinator"
-	"github.com/oncemq/oncemq/internal/group"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
 // syncGroup answers SyncGroup, version 0 to 5, when the leader of the group has sent the assignment.
@@ -15,12 +15,12 @@ func (s *Server) syncGroup(c *call, req *kmsg.SyncGroupRequest) error {
 	for _, a := range req.GroupAssignment {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
-	synced := s.groups.Sync(c.patient(), &group.Sync{
-		Membership:   group.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation},
+	synced := s.groups.Sync(c.patient(), &classic.Sync{
+		Membership:   classic.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation},
 		ProtocolType: req.ProtocolType, Protocol: req.Protocol, Assignments: assignments,
 	})
 	if errors.Is(synced.Err, coordinator.ErrLoading) {
-		synced.Err = group.ErrRebalanceInProgress // Kafka's client gives up at the other code, and joins anew at this one
+		synced.Err = classic.ErrRebalanceInProgress // Kafka's client gives up at the other code, and joins anew at this one
 	}
 	const response = 32 // more than the fixed parts
 	size := response + len(synced.ProtocolType) + len(synced.Protocol) + len(synced.Assignment)

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/record"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/replica"
 )
 
 // timeSearch looks for a record by its timestamp. Which batch has one its log knows from the headers; that one is read and looked

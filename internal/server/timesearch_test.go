@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/replica"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // offsetAt asks partition 0 of topic "t" for the offset at a timestamp: code:offset@time/epoch.
@@ -54,13 +54,13 @@ func TestSearchByTime(t *testing.T) {
 		var log timed
 		ends := []int{0} // of batches
 		for range 1 + rng.IntN(12) {
-			b := rawkafka.Plain(make([][]byte, 1+rng.IntN(5))...)
+			b := rawclient.Plain(make([][]byte, 1+rng.IntN(5))...)
 			for range b.Records {
 				b.Times = append(b.Times, max(int64(len(log))*rng.Int64N(3)+rng.Int64N(20)-10, -1))
 			}
 			log = append(log, b.Times...)
 			ends = append(ends, len(log))
-			p.append(rawkafka.Codecs[rng.IntN(len(rawkafka.Codecs))].Compress(b.Bytes()))
+			p.append(rawclient.Codecs[rng.IntN(len(rawclient.Codecs))].Compress(b.Bytes()))
 		}
 		end := ends[rng.IntN(len(ends))]
 		start := rng.IntN(end + 1)
@@ -82,7 +82,7 @@ func TestSearchByTime(t *testing.T) {
 func TestSpecialTimestamps(t *testing.T) {
 	node := newFakeNode()
 	node.add("t", 1)
-	b := rawkafka.Plain(nil, nil, nil)
+	b := rawclient.Plain(nil, nil, nil)
 	b.Times = []int64{5, 9, 7}
 	node.at("t", 0).append(b.Bytes())
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
@@ -110,7 +110,7 @@ func TestSpecialTimestamps(t *testing.T) {
 // What cannot be read is an error of this partition, and no other harm.
 func TestSearchInDamagedBatches(t *testing.T) {
 	broken := plain(2, "")
-	broken[rawkafka.BatchHeaderSize+3]++
+	broken[rawclient.BatchHeaderSize+3]++
 	for name, x := range map[string]struct {
 		stored []byte
 		err    error

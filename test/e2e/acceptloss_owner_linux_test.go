@@ -9,14 +9,14 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // The offline commands leave only files that the broker's user can open. If the test runs as root,
 // the broker runs as another user.
 func TestOfflineCommandsKeepOwnerAndMode(t *testing.T) {
 	dir, uid, gid := t.TempDir(), os.Geteuid(), os.Getegid()
-	cfg := testbroker.Config{Data: dir + "/data", Set: quickGroups}
+	cfg := brokerproc.Config{Data: dir + "/data", Set: quickGroups}
 	if uid == 0 {
 		uid, gid = 65534, 65533
 		cfg.Through = []string{"setpriv", fmt.Sprint("--reuid=", uid), fmt.Sprint("--regid=", gid), "--clear-groups"}

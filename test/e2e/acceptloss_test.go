@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // numberedLines returns one line for each number from first up to, but not including, next.
@@ -25,13 +25,13 @@ func numberedLines(prefix string, first, next int) string {
 }
 
 // produceSingly writes each line to payments/0 as a batch of its own.
-func produceSingly(t *testing.T, b *testbroker.Broker, lines string) {
+func produceSingly(t *testing.T, b *brokerproc.Broker, lines string) {
 	t.Helper()
 	runKcatThrough(t, []byte(lines), "-P", "-b", b.Addr(), "-t", "payments", "-p", "0", "-X", "enable.idempotence=true", "-X", "batch.num.messages=1")
 }
 
 // readAsGroup returns what kcat reads from the committed offset of a group on.
-func readAsGroup(t *testing.T, b *testbroker.Broker, group string) string {
+func readAsGroup(t *testing.T, b *brokerproc.Broker, group string) string {
 	t.Helper()
 	out, _ := runKcatThrough(t, nil, "-b", b.Addr(), "-e", "-q", "-X", "auto.offset.reset=earliest", "-G", group, "payments")
 	return string(out)
@@ -98,7 +98,7 @@ func TestAcceptLossWithKcat(t *testing.T) {
 		{"at both ends", 10, []int{5, 10, 70, 90}, 10, 11, 70, "offset 10 and offset 70 to the end of the log (at least 30 records)\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+			b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 			produceSingly(t, b, numberedLines("old", 0, 100))
 			readAsGroup(t, b, "billing")
 			mustRun(t, b, "", "topic", "trim", "payments", "--before", fmt.Sprint(c.trim))
@@ -126,7 +126,7 @@ func TestAcceptLossWithKcat(t *testing.T) {
 // offsets. They work as printed, whatever the group is called.
 func TestAcceptLossInClusterPrintsResetCommands(t *testing.T) {
 	const group = "-bill ing's $(false)"
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Set: append([]string{"offsets.topic.num.partitions=2"}, quickGroups...)})
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: append([]string{"offsets.topic.num.partitions=2"}, quickGroups...)})
 	mustRun(t, c.Node(0), "", "topic", "create", "payments", "--replication-factor", "1")
 	produceSingly(t, c.Node(0), numberedLines("old", 0, 100))
 	readAsGroup(t, c.Node(0), group)

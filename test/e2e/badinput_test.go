@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const (
@@ -29,19 +29,19 @@ const (
 
 // put8, put16, put32 and put64 overwrite one field of a batch and make the checksum right again.
 func put8(at int, v uint8) func([]byte) []byte {
-	return func(b []byte) []byte { b[at] = v; rawkafka.Seal(b); return b }
+	return func(b []byte) []byte { b[at] = v; rawclient.Seal(b); return b }
 }
 
 func put16(at int, v uint16) func([]byte) []byte {
-	return func(b []byte) []byte { binary.BigEndian.PutUint16(b[at:], v); rawkafka.Seal(b); return b }
+	return func(b []byte) []byte { binary.BigEndian.PutUint16(b[at:], v); rawclient.Seal(b); return b }
 }
 
 func put32(at int, v uint32) func([]byte) []byte {
-	return func(b []byte) []byte { binary.BigEndian.PutUint32(b[at:], v); rawkafka.Seal(b); return b }
+	return func(b []byte) []byte { binary.BigEndian.PutUint32(b[at:], v); rawclient.Seal(b); return b }
 }
 
 func put64(at int, v uint64) func([]byte) []byte {
-	return func(b []byte) []byte { binary.BigEndian.PutUint64(b[at:], v); rawkafka.Seal(b); return b }
+	return func(b []byte) []byte { binary.BigEndian.PutUint64(b[at:], v); rawclient.Seal(b); return b }
 }
 
 // edits does several edits, one after the other.
@@ -67,48 +67,48 @@ var badBatches = []badBatch{
 	{"null records", func([]byte) []byte { return nil }, codeInvalidRecord},
 	{"empty records", func([]byte) []byte { return []byte{} }, codeInvalidRecord},
 	{"one byte", func(b []byte) []byte { return b[:1] }, codeCorrupt},
-	{"cut off inside the header", func(b []byte) []byte { return b[:rawkafka.BatchHeaderSize-1] }, codeCorrupt},
-	{"cut off after the header", func(b []byte) []byte { return b[:rawkafka.BatchHeaderSize] }, codeCorrupt},
+	{"cut off inside the header", func(b []byte) []byte { return b[:rawclient.BatchHeaderSize-1] }, codeCorrupt},
+	{"cut off after the header", func(b []byte) []byte { return b[:rawclient.BatchHeaderSize] }, codeCorrupt},
 	{"cut off by one byte", func(b []byte) []byte { return b[:len(b)-1] }, codeCorrupt},
-	{"magic 0", func(b []byte) []byte { b[rawkafka.FieldMagic] = 0; return b }, codeInvalidRecord},
-	{"magic 1", func(b []byte) []byte { b[rawkafka.FieldMagic] = 1; return b }, codeInvalidRecord},
-	{"magic 3", func(b []byte) []byte { b[rawkafka.FieldMagic] = 3; return b }, codeInvalidRecord},
-	{"magic 1 goes before a wrong length", func(b []byte) []byte { b[rawkafka.FieldMagic] = 1; return b[:20] }, codeInvalidRecord},
-	{"length beyond the end", put32(rawkafka.FieldBatchLength, 1<<20), codeCorrupt},
-	{"length of 2 GiB", put32(rawkafka.FieldBatchLength, 1<<31-1), codeCorrupt},
-	{"length below the header", put32(rawkafka.FieldBatchLength, 48), codeCorrupt},
-	{"length 0", put32(rawkafka.FieldBatchLength, 0), codeCorrupt},
-	{"negative length", put32(rawkafka.FieldBatchLength, minus1&0xffffffff), codeCorrupt},
-	{"wrong checksum", func(b []byte) []byte { b[rawkafka.FieldCRC]++; return b }, codeCorrupt},
+	{"magic 0", func(b []byte) []byte { b[rawclient.FieldMagic] = 0; return b }, codeInvalidRecord},
+	{"magic 1", func(b []byte) []byte { b[rawclient.FieldMagic] = 1; return b }, codeInvalidRecord},
+	{"magic 3", func(b []byte) []byte { b[rawclient.FieldMagic] = 3; return b }, codeInvalidRecord},
+	{"magic 1 goes before a wrong length", func(b []byte) []byte { b[rawclient.FieldMagic] = 1; return b[:20] }, codeInvalidRecord},
+	{"length beyond the end", put32(rawclient.FieldBatchLength, 1<<20), codeCorrupt},
+	{"length of 2 GiB", put32(rawclient.FieldBatchLength, 1<<31-1), codeCorrupt},
+	{"length below the header", put32(rawclient.FieldBatchLength, 48), codeCorrupt},
+	{"length 0", put32(rawclient.FieldBatchLength, 0), codeCorrupt},
+	{"negative length", put32(rawclient.FieldBatchLength, minus1&0xffffffff), codeCorrupt},
+	{"wrong checksum", func(b []byte) []byte { b[rawclient.FieldCRC]++; return b }, codeCorrupt},
 	{"a flipped bit in the payload", func(b []byte) []byte { b[len(b)-3] ^= 4; return b }, codeCorrupt},
-	{"a flipped bit in the sequence", func(b []byte) []byte { b[rawkafka.FieldBaseSequence+3] ^= 1; return b }, codeCorrupt},
+	{"a flipped bit in the sequence", func(b []byte) []byte { b[rawclient.FieldBaseSequence+3] ^= 1; return b }, codeCorrupt},
 	{"a byte behind the batch", func(b []byte) []byte { return append(b, 0) }, codeInvalidRecord},
 	{"two batches", func(b []byte) []byte { return append(b, b...) }, codeInvalidRecord},
-	{"base offset 5", func(b []byte) []byte { b[rawkafka.FieldBaseOffset+7] = 5; return b }, codeInvalidRecord},
+	{"base offset 5", func(b []byte) []byte { b[rawclient.FieldBaseOffset+7] = 5; return b }, codeInvalidRecord},
 	{"base offset -1", func(b []byte) []byte { binary.BigEndian.PutUint64(b, minus1); return b }, codeInvalidRecord},
-	{"count above delta + 1", put32(rawkafka.FieldCount, 4), codeInvalidRecord},
-	{"count below delta + 1", put32(rawkafka.FieldCount, 2), codeInvalidRecord},
-	{"count 0, delta -1", edits(put32(rawkafka.FieldCount, 0), put32(rawkafka.FieldLastOffsetDelta, minus1&0xffffffff)), codeInvalidRecord},
-	{"count -1, delta -2", edits(put32(rawkafka.FieldCount, minus1&0xffffffff), put32(rawkafka.FieldLastOffsetDelta, 1<<32-2)), codeInvalidRecord},
-	{"count wraps", edits(put32(rawkafka.FieldCount, 1<<31), put32(rawkafka.FieldLastOffsetDelta, 1<<31-1)), codeInvalidRecord},
-	{"control batch", put16(rawkafka.FieldAttributes, rawkafka.AttributeControl), codeInvalidRecord},
-	{"transactional batch", put16(rawkafka.FieldAttributes, rawkafka.AttributeTransactional), codeTransactionalDenied},
-	{"claims log append time", put16(rawkafka.FieldAttributes, rawkafka.AttributeLogAppendTime), codeInvalidTimestamp},
-	{"producer id without an epoch", put16(rawkafka.FieldProducerEpoch, minus1&0xffff), codeInvalidRecord},
-	{"producer id with a negative epoch", put16(rawkafka.FieldProducerEpoch, 1<<15), codeInvalidRecord},
-	{"producer id without a sequence", put32(rawkafka.FieldBaseSequence, minus1&0xffffffff), codeInvalidRecord},
-	{"producer id with a negative sequence", put32(rawkafka.FieldBaseSequence, 1<<31), codeInvalidRecord},
-	{"epoch and sequence without a producer id", put64(rawkafka.FieldProducerID, minus1), codeInvalidRecord},
-	{"epoch without producer id and sequence", edits(put64(rawkafka.FieldProducerID, minus1), put32(rawkafka.FieldBaseSequence, minus1&0xffffffff)), codeInvalidRecord},
-	{"producer id -2", put64(rawkafka.FieldProducerID, minus1-1), codeInvalidRecord},
-	{"a record with the offset of another", put8(rawkafka.BatchHeaderSize+3, 2), codeInvalidRecord},
-	{"a record longer than the batch", put8(rawkafka.BatchHeaderSize, 0x7e), codeInvalidRecord},
-	{"a value longer than its record", put8(rawkafka.BatchHeaderSize+5, 0x7e), codeInvalidRecord},
-	{"compressed by name only", put16(rawkafka.FieldAttributes, 1), codeInvalidRecord},
-	{"a wrong record, compressed", edits(put8(rawkafka.BatchHeaderSize+3, 2), rawkafka.Codecs[1].Compress), codeInvalidRecord},
-	{"a record too few, compressed", edits(put32(rawkafka.FieldCount, 4), put32(rawkafka.FieldLastOffsetDelta, 3), rawkafka.Codecs[5].Compress), codeInvalidRecord},
+	{"count above delta + 1", put32(rawclient.FieldCount, 4), codeInvalidRecord},
+	{"count below delta + 1", put32(rawclient.FieldCount, 2), codeInvalidRecord},
+	{"count 0, delta -1", edits(put32(rawclient.FieldCount, 0), put32(rawclient.FieldLastOffsetDelta, minus1&0xffffffff)), codeInvalidRecord},
+	{"count -1, delta -2", edits(put32(rawclient.FieldCount, minus1&0xffffffff), put32(rawclient.FieldLastOffsetDelta, 1<<32-2)), codeInvalidRecord},
+	{"count wraps", edits(put32(rawclient.FieldCount, 1<<31), put32(rawclient.FieldLastOffsetDelta, 1<<31-1)), codeInvalidRecord},
+	{"control batch", put16(rawclient.FieldAttributes, rawclient.AttributeControl), codeInvalidRecord},
+	{"transactional batch", put16(rawclient.FieldAttributes, rawclient.AttributeTransactional), codeTransactionalDenied},
+	{"claims log append time", put16(rawclient.FieldAttributes, rawclient.AttributeLogAppendTime), codeInvalidTimestamp},
+	{"producer id without an epoch", put16(rawclient.FieldProducerEpoch, minus1&0xffff), codeInvalidRecord},
+	{"producer id with a negative epoch", put16(rawclient.FieldProducerEpoch, 1<<15), codeInvalidRecord},
+	{"producer id without a sequence", put32(rawclient.FieldBaseSequence, minus1&0xffffffff), codeInvalidRecord},
+	{"producer id with a negative sequence", put32(rawclient.FieldBaseSequence, 1<<31), codeInvalidRecord},
+	{"epoch and sequence without a producer id", put64(rawclient.FieldProducerID, minus1), codeInvalidRecord},
+	{"epoch without producer id and sequence", edits(put64(rawclient.FieldProducerID, minus1), put32(rawclient.FieldBaseSequence, minus1&0xffffffff)), codeInvalidRecord},
+	{"producer id -2", put64(rawclient.FieldProducerID, minus1-1), codeInvalidRecord},
+	{"a record with the offset of another", put8(rawclient.BatchHeaderSize+3, 2), codeInvalidRecord},
+	{"a record longer than the batch", put8(rawclient.BatchHeaderSize, 0x7e), codeInvalidRecord},
+	{"a value longer than its record", put8(rawclient.BatchHeaderSize+5, 0x7e), codeInvalidRecord},
+	{"compressed by name only", put16(rawclient.FieldAttributes, 1), codeInvalidRecord},
+	{"a wrong record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), rawclient.Codecs[1].Compress), codeInvalidRecord},
+	{"a record too few, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), rawclient.Codecs[5].Compress), codeInvalidRecord},
 	{"a bomb", func([]byte) []byte {
-		return rawkafka.Codecs[1].Compress(rawkafka.Plain(make([]byte, 130<<20)).Bytes())
+		return rawclient.Codecs[1].Compress(rawclient.Plain(make([]byte, 130<<20)).Bytes())
 	}, codeInvalidRecord},
 }
 
@@ -130,9 +130,9 @@ func TestBadBatches(t *testing.T) {
 	for i, bad := range badBatches {
 		t.Run(bad.name, func(t *testing.T) {
 			records := payloads(bad.name, 3)
-			fresh := rawkafka.Idempotent(newProducerID(t, c), 0, 0, records...).Bytes()
+			fresh := rawclient.Idempotent(newProducerID(t, c), 0, 0, records...).Bytes()
 			refuse(bad.edit(slices.Clone(fresh)), bad.code)
-			raw := rawkafka.Idempotent(id, 0, batch.Sequence(3*i), records...).Bytes()
+			raw := rawclient.Idempotent(id, 0, batch.Sequence(3*i), records...).Bytes()
 			refuse(bad.edit(slices.Clone(raw)), bad.code)
 			mustStore(t, c, topic, raw, batch.Offset(len(log)))
 			log = append(log, records...)
@@ -147,10 +147,10 @@ func TestBadProduceRequests(t *testing.T) {
 	topic := newTopic(t, c, 2)
 	id := newProducerID(t, c)
 	first, second := payloads("first", 3), payloads("second", 2)
-	raw := rawkafka.Idempotent(id, 0, 0, first...).Bytes()
+	raw := rawclient.Idempotent(id, 0, 0, first...).Bytes()
 	answers := func(req *kmsg.ProduceRequest) []kmsg.ProduceResponseTopicPartition {
 		t.Helper()
-		a, err := rawkafka.Roundtrip[*kmsg.ProduceResponse](c, req)
+		a, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,13 +172,13 @@ func TestBadProduceRequests(t *testing.T) {
 			}
 		}
 	}
-	request := func(version int16, topic rawkafka.Topic, partition int32) *kmsg.ProduceRequest {
-		return rawkafka.ProduceRequest(version, topic, partition, raw)
+	request := func(version int16, topic rawclient.Topic, partition int32) *kmsg.ProduceRequest {
+		return rawclient.ProduceRequest(version, topic, partition, raw)
 	}
-	refused("unknown topic", request(9, rawkafka.Topic{Name: "nobody-made-it"}, 0), codeUnknownTopic)
+	refused("unknown topic", request(9, rawclient.Topic{Name: "nobody-made-it"}, 0), codeUnknownTopic)
 	refused("unknown partition", request(9, topic, 2), codeUnknownTopic)
 	refused("negative partition", request(9, topic, -1), codeUnknownTopic)
-	refused("unknown topic id", request(13, rawkafka.Topic{ID: [16]byte{1, 2, 3}}, 0), codeUnknownTopicID)
+	refused("unknown topic id", request(13, rawclient.Topic{ID: [16]byte{1, 2, 3}}, 0), codeUnknownTopicID)
 	refused("unknown partition of a topic id", request(13, topic, 7), codeUnknownTopic)
 	for _, acks := range []int16{2, -2, 32767} {
 		req := request(9, topic, 0)
@@ -202,7 +202,7 @@ func TestBadProduceRequests(t *testing.T) {
 	req := request(9, topic, 1)
 	large := req.Topics[0].Partitions[0]
 	large.Partition = 0
-	large.Records = rawkafka.Idempotent(id, 0, 0, bytes.Repeat([]byte("x"), maxMessageBytes)).Bytes()
+	large.Records = rawclient.Idempotent(id, 0, 0, bytes.Repeat([]byte("x"), maxMessageBytes)).Bytes()
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, large)
 	got := answers(req)
 	if len(got) != 2 || got[0].Partition != 1 || got[0].ErrorCode != 0 || got[0].BaseOffset != 0 {
@@ -214,19 +214,19 @@ func TestBadProduceRequests(t *testing.T) {
 
 	// Nothing of all this left a trace: both partitions go on where they were.
 	mustStore(t, c, topic, raw, 0)
-	mustStore(t, c, topic, rawkafka.Idempotent(id, 0, 3, second...).Bytes(), 3)
-	mustHoldAt(t, c, rawkafka.FetchVersion, topic, 0, append(slices.Clone(first), second...))
-	mustHoldAt(t, c, rawkafka.FetchVersion, topic, 1, first)
+	mustStore(t, c, topic, rawclient.Idempotent(id, 0, 3, second...).Bytes(), 3)
+	mustHoldAt(t, c, rawclient.FetchVersion, topic, 0, append(slices.Clone(first), second...))
+	mustHoldAt(t, c, rawclient.FetchVersion, topic, 1, first)
 }
 
 // A batch may have exactly max.message.bytes, header included.
 func TestSizeLimit(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
-	overhead := len(rawkafka.Plain(bytes.Repeat([]byte("x"), 1<<19)).Bytes()) - 1<<19 // lengths from 2^13 to 2^20 take 3 bytes
+	overhead := len(rawclient.Plain(bytes.Repeat([]byte("x"), 1<<19)).Bytes()) - 1<<19 // lengths from 2^13 to 2^20 take 3 bytes
 	largest := bytes.Repeat([]byte("x"), maxMessageBytes-overhead)
-	mustStore(t, c, topic, rawkafka.Plain(largest).Bytes(), 0)
-	if a := produce(t, c, topic, rawkafka.Plain(append(largest, 'x')).Bytes()); a.Code != codeTooLarge {
+	mustStore(t, c, topic, rawclient.Plain(largest).Bytes(), 0)
+	if a := produce(t, c, topic, rawclient.Plain(append(largest, 'x')).Bytes()); a.Code != codeTooLarge {
 		t.Errorf("one byte above max.message.bytes was answered with code %d, want %d", a.Code, codeTooLarge)
 	}
 	mustHold(t, c, topic, [][]byte{largest})
@@ -238,27 +238,27 @@ func TestAcksZero(t *testing.T) {
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)
-	unanswered := func(c *rawkafka.Client, raw []byte) {
+	unanswered := func(c *rawclient.Client, raw []byte) {
 		t.Helper()
-		req := rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, raw)
+		req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
 		req.Acks = 0
 		if err := c.SendUnanswered(req); err != nil {
 			t.Fatal(err)
 		}
 	}
 	records := payloads("silent", 3)
-	raw := rawkafka.Idempotent(id, 0, 0, records...).Bytes()
+	raw := rawclient.Idempotent(id, 0, 0, records...).Bytes()
 	unanswered(c, raw)
 	unanswered(c, raw) // a retry
 	// The next answer on this connection is that of the next request, and its batch stands behind the silent one.
 	more := payloads("answered", 1)
-	mustStore(t, c, topic, rawkafka.Idempotent(id, 0, 3, more...).Bytes(), 3)
+	mustStore(t, c, topic, rawclient.Idempotent(id, 0, 3, more...).Bytes(), 3)
 	log := append(slices.Clone(records), more...)
 	mustHold(t, c, topic, log)
 
 	for name, bad := range map[string][]byte{
-		"out of order": rawkafka.Idempotent(id, 0, 9, more...).Bytes(),
-		"bad checksum": func() []byte { b := slices.Clone(raw); b[rawkafka.FieldCRC]++; return b }(),
+		"out of order": rawclient.Idempotent(id, 0, 9, more...).Bytes(),
+		"bad checksum": func() []byte { b := slices.Clone(raw); b[rawclient.FieldCRC]++; return b }(),
 		"no records":   nil,
 	} {
 		broken := dial(t, b)
@@ -280,7 +280,7 @@ func TestBadTopics(t *testing.T) {
 		topic.Topic, topic.NumPartitions, topic.ReplicationFactor = freshName(), 1, 1
 		edit(&topic)
 		req.Topics = append(req.Topics, topic)
-		a, err := rawkafka.Roundtrip[*kmsg.CreateTopicsResponse](c, req)
+		a, err := rawclient.Roundtrip[*kmsg.CreateTopicsResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -318,7 +318,7 @@ func TestBadTopics(t *testing.T) {
 		topic := kmsg.NewMetadataRequestTopic()
 		topic.Topic = &name
 		req.Topics = append(req.Topics, topic)
-		a, err := rawkafka.Roundtrip[*kmsg.MetadataResponse](c, req)
+		a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}

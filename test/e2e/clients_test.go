@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // roundTrips is how many records each client sends and reads back.
@@ -69,7 +69,7 @@ func TestKcatRoundTrip(t *testing.T) {
 	}
 }
 
-func newFranz(t *testing.T, b *testbroker.Broker, opts ...kgo.Opt) *kgo.Client {
+func newFranz(t *testing.T, b *brokerproc.Broker, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Addr()))...)
 	if err != nil {
@@ -107,7 +107,7 @@ func franzProduce(t *testing.T, client *kgo.Client, topic string, n int, value f
 }
 
 // franzConsume reads n records of partition 0 and demands that each is what was sent.
-func franzConsume(t *testing.T, b *testbroker.Broker, topic string, n int, value func(int) []byte) {
+func franzConsume(t *testing.T, b *brokerproc.Broker, topic string, n int, value func(int) []byte) {
 	t.Helper()
 	client := newFranz(t, b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)

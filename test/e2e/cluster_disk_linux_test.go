@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // strace is the path of that program.
@@ -34,7 +34,7 @@ func TestAnsweredFromTheDisks(t *testing.T) {
 	traces := t.TempDir()
 	path := func(node int) string { return filepath.Join(traces, fmt.Sprintf("node-%d", node+1)) }
 	tracer := strace(t)
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Through: func(node int) []string {
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Through: func(node int) []string {
 		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "300", "-o", path(node),
 			"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
 	}})
@@ -52,13 +52,13 @@ func TestAnsweredFromTheDisks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn := rawkafka.New(tcp, rawkafka.Options{Timeout: patience})
+		conn := rawclient.New(tcp, rawclient.Options{Timeout: patience})
 		defer conn.Close()
 		s.client = tcp.LocalAddr().String()
 		for i := range batches {
 			text := fmt.Sprintf("[payment %d with %d]", i, minInSync)
 			s.payloads = append(s.payloads, text)
-			if a := produce(t, conn, topic, rawkafka.Plain([]byte(text)).Bytes()); a.Code != 0 {
+			if a := produce(t, conn, topic, rawclient.Plain([]byte(text)).Bytes()); a.Code != 0 {
 				t.Fatalf("answer %+v", a)
 			}
 		}
@@ -198,7 +198,7 @@ func TestSlowDiskOfAFollower(t *testing.T) {
 		batches    = 100
 	)
 	tracer := strace(t)
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Through: func(node int) []string {
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Through: func(node int) []string {
 		if node != slow {
 			return nil
 		}
@@ -206,7 +206,7 @@ func TestSlowDiskOfAFollower(t *testing.T) {
 			"-e", fmt.Sprintf("inject=fdatasync:delay_exit=%d", late.Microseconds())}
 	}})
 	for _, minInSync := range []string{"1", "2"} {
-		var topic rawkafka.Topic
+		var topic rawclient.Topic
 		leader := slow
 		for leader == slow {
 			topic = replicatedTopic(t, c, map[string]string{"min.insync.replicas": minInSync})

@@ -8,16 +8,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A producer for each message (fluent/fluent-plugin-kafka issue 406), on three nodes: each leader remembers just those that the first
 // one has kept at the cap, a steady producer sees no error at any of them, and one that was forgotten may go on.
 func TestEvictionsAcrossLeaders(t *testing.T) {
 	const limit, most = "producer.id.max.per.partition", 40
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3,
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3,
 		Set: []string{leadersStay, fmt.Sprintf("%s=%d", limit, most), "producer.id.eviction.min.age.ms=4"}})
 	steady := newProducerOnCluster(t, c)
 	var offsets []batch.Offset // of its batches
@@ -64,7 +64,7 @@ func (p *producer) remembered() (ids []batch.ProducerID) {
 	p.t.Helper()
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: p.topic.Name, Partitions: []int32{p.partition}}}
-	answer, err := rawkafka.Roundtrip[*kmsg.DescribeProducersResponse](p.c, req)
+	answer, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](p.c, req)
 	if err != nil || answer.Topics[0].Partitions[0].ErrorCode != 0 {
 		p.t.Fatalf("describe the producers: %+v, %v", answer, err)
 	}

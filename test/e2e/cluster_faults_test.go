@@ -10,13 +10,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // followerOf is a node that does not lead a topic's partition, nor is among the others.
-func followerOf(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, others ...int) int {
+func followerOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, others ...int) int {
 	t.Helper()
 	leader := leaderOf(t, c, topic)
 	for node := range c.Nodes() {
@@ -30,15 +30,15 @@ func followerOf(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, other
 
 // impatiently sends a batch to a node, over a connection of its own, and hangs up when no answer comes in a moment. None may
 // come.
-func impatiently(t *testing.T, c *testbroker.Cluster, node int, topic rawkafka.Topic, raw []byte) {
+func impatiently(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.Topic, raw []byte) {
 	t.Helper()
 	const requestTimeout = 200 * time.Millisecond
-	conn, err := rawkafka.Dial(c.Addr(node), rawkafka.Options{Timeout: requestTimeout})
+	conn, err := rawclient.Dial(c.Addr(node), rawclient.Options{Timeout: requestTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if a, err := conn.Produce(rawkafka.ProduceVersion, topic, 0, raw); err == nil {
+	if a, err := conn.Produce(rawclient.ProduceVersion, topic, 0, raw); err == nil {
 		t.Fatalf("the batch was answered with code %d offset %d, and not all replicas have it", a.Code, a.Base)
 	}
 }
@@ -47,7 +47,7 @@ func impatiently(t *testing.T, c *testbroker.Cluster, node int, topic rawkafka.T
 // longer than the client waits, and the client sends the payment again, twice. Without idempotence it is there three times.
 // With it, once, and the retry gets the first one's offset: from the same leader, and when that was killed before the retry
 // came, from the next.
-func slowFollowerAndLostAnswer(t *testing.T, c *testbroker.Cluster) {
+func slowFollowerAndLostAnswer(t *testing.T, c *brokerproc.Cluster) {
 	for _, scene := range []struct {
 		name       string
 		idempotent bool
@@ -62,7 +62,7 @@ func slowFollowerAndLostAnswer(t *testing.T, c *testbroker.Cluster) {
 		p := newClusterProducer(t, c, topic)
 		payment := p.next(1)[0]
 		if !scene.idempotent {
-			payment = rawkafka.Plain(p.log[0]).Bytes()
+			payment = rawclient.Plain(p.log[0]).Bytes()
 		}
 		leader, slow := leaderOf(t, c, topic), followerOf(t, c, topic)
 		if err := c.Node(slow).Pause(); err != nil {
@@ -100,7 +100,7 @@ func slowFollowerAndLostAnswer(t *testing.T, c *testbroker.Cluster) {
 }
 
 // awaitEnd waits until a node says that a partition ends at an offset.
-func awaitEnd(t *testing.T, c *testbroker.Cluster, node int, topic rawkafka.Topic, end batch.Offset) {
+func awaitEnd(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.Topic, end batch.Offset) {
 	t.Helper()
 	conn := dialNode(t, c, node)
 	eventually(t, func() (bool, string) {
@@ -112,7 +112,7 @@ func awaitEnd(t *testing.T, c *testbroker.Cluster, node int, topic rawkafka.Topi
 // A run of duplicates after leadership had moved (AutoMQ/automq issue 437): five batches are in flight, and behind the second
 // answer the leader is killed, or hands over. All five, sent again to the next leader, are answered with success, those that
 // were answered before with their offsets, and stand there once.
-func pipelineAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
+func pipelineAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
 	topic := replicatedTopic(t, c, nil)
 	p := newClusterProducer(t, c, topic)
 	for round, change := range []func(leader int){
@@ -164,7 +164,7 @@ func pipelineAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
 // A client asked the one node it knew for a producer id, the node was cut off from the others, and the client asked for ever
 // or gave up (confluentinc/confluent-kafka-python issue 1335, Apache Kafka KAFKA-14417). Right is: an id, or 14, soon. A
 // client that knows only this node delivers everything once when the node is back.
-func idFromANodeThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
+func idFromANodeThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
 	const soon = 5 * time.Second
 	topic := replicatedTopic(t, c, nil)
 	cutOff := leaderOf(t, c, topic)
@@ -176,7 +176,7 @@ func idFromANodeThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
 			req := kmsg.NewPtrInitProducerIDRequest()
 			req.Version, req.ProducerID, req.ProducerEpoch = version, -1, -1
 			begun := time.Now()
-			a, err := rawkafka.Roundtrip[*kmsg.InitProducerIDResponse](dialNode(t, c, node), req)
+			a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](dialNode(t, c, node), req)
 			took := time.Since(begun)
 			switch {
 			case err != nil:
@@ -213,7 +213,7 @@ func idFromANodeThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
 
 // A follower that is away drags nobody down (redpanda-data/redpanda issue 9718): while it is frozen every batch is stored,
 // with acks=all, also where two replicas must have it; and when it is back it catches up.
-func frozenFollower(t *testing.T, c *testbroker.Cluster) {
+func frozenFollower(t *testing.T, c *brokerproc.Cluster) {
 	const soon = 2 * time.Second // far below the time in which a frozen node is given up
 	for _, minInSync := range []string{"1", "2"} {
 		topic := replicatedTopic(t, c, map[string]string{"min.insync.replicas": minInSync})
@@ -241,7 +241,7 @@ func frozenFollower(t *testing.T, c *testbroker.Cluster) {
 
 // A node that is behind does not say of a topic that it does not know that there is none: while it cannot ask, the answer
 // is one that clients repeat.
-func nodeThatIsBehind(t *testing.T, c *testbroker.Cluster) {
+func nodeThatIsBehind(t *testing.T, c *brokerproc.Cluster) {
 	const behind = 2
 	c.Links.Isolate(behind)
 	defer c.Links.Heal(behind)
@@ -252,7 +252,7 @@ func nodeThatIsBehind(t *testing.T, c *testbroker.Cluster) {
 	conn := dialNode(t, c, behind)
 	wants := func(what string, err error, code int16) {
 		t.Helper()
-		if e, ok := errors.AsType[*rawkafka.CodeError](err); !ok || e.Code != code {
+		if e, ok := errors.AsType[*rawclient.CodeError](err); !ok || e.Code != code {
 			t.Errorf("%s: got %v, want code %d", what, err, code)
 		}
 	}
@@ -260,7 +260,7 @@ func nodeThatIsBehind(t *testing.T, c *testbroker.Cluster) {
 	wants("metadata", err, codeLeaderNotAvailable)
 	wants("delete", conn.DeleteTopic(topic.Name), codeTimedOut)
 	p := newClusterProducer(t, c, topic)
-	answer, err := conn.Produce(rawkafka.ProduceVersion, topic, 0, p.next(1)[0])
+	answer, err := conn.Produce(rawclient.ProduceVersion, topic, 0, p.next(1)[0])
 	if err != nil || answer.Code != codeNotLeader {
 		t.Errorf("produce: %+v, %v", answer, err)
 	}

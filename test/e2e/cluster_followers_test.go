@@ -8,14 +8,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A slow follower drags nobody down (redpanda-data/redpanda issue 9718): while all that is sent to it arrives a quarter of a
 // second late, and slowly, what is stored with acks=all takes as long as before, also where two replicas must have it. The
 // times are compared with those of the same minute, in turns.
-func slowFollower(t *testing.T, c *testbroker.Cluster) {
+func slowFollower(t *testing.T, c *brokerproc.Cluster) {
 	const (
 		late          = 250 * time.Millisecond
 		rounds, count = 4, 50
@@ -27,7 +27,7 @@ func slowFollower(t *testing.T, c *testbroker.Cluster) {
 		slow := followerOf(t, c, topic)
 		var took [2][]time.Duration // healthy, slow
 		for range rounds {
-			for i, condition := range []testbroker.Condition{{}, {Delay: late, BytesPerSecond: 1 << 20}} {
+			for i, condition := range []brokerproc.Condition{{}, {Delay: late, BytesPerSecond: 1 << 20}} {
 				c.Links.Slow(slow, condition)
 				for range count {
 					begun := time.Now()
@@ -60,7 +60,7 @@ func quantile(all []time.Duration, percent int) time.Duration {
 // is: while a replica catches up over slow ways, the others go on at half of their pace at least and under the same leader; and
 // whoever asks that it lead while it is far behind is refused, or it leads soon.
 func TestFollowerFarBehind(t *testing.T) {
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Links: true, Set: []string{"replica.lag.time.max.ms=1000"}})
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Links: true, Set: []string{"replica.lag.time.max.ms=1000"}})
 	topic := replicatedTopic(t, c, nil)
 	behind := preferred(t, c, topic)
 	l := newLoad(t, c, topic, 1)
@@ -78,7 +78,7 @@ func TestFollowerFarBehind(t *testing.T) {
 }
 
 // farBehind has a node come back, over slow ways at first.
-func farBehind(t *testing.T, l *load, topic rawkafka.Topic, behind, leader int) {
+func farBehind(t *testing.T, l *load, topic rawclient.Topic, behind, leader int) {
 	t.Helper()
 	const (
 		unwritable = 5 * time.Second
@@ -91,7 +91,7 @@ func farBehind(t *testing.T, l *load, topic rawkafka.Topic, behind, leader int) 
 	}
 	alone := rate()
 
-	l.c.Links.Slow(behind, testbroker.Condition{BytesPerSecond: slow})
+	l.c.Links.Slow(behind, brokerproc.Condition{BytesPerSecond: slow})
 	if err := l.c.Start(behind); err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func farBehind(t *testing.T, l *load, topic rawkafka.Topic, behind, leader int) 
 }
 
 // preferred is the node of the first replica of a topic's partition 0.
-func preferred(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic) int {
+func preferred(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) int {
 	t.Helper()
 	answer := metadataOf(c, 0, topic.Name)
 	if answer == nil {
@@ -142,7 +142,7 @@ func preferred(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic) int {
 }
 
 // leaderAndTerm is who leads partition 0, and since which term, by what a node says.
-func leaderAndTerm(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, node int) (leader int, term int32) {
+func leaderAndTerm(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, node int) (leader int, term int32) {
 	t.Helper()
 	var p kmsg.MetadataResponseTopicPartition
 	eventually(t, func() (bool, string) {
@@ -158,7 +158,7 @@ func leaderAndTerm(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, no
 }
 
 // inSync waits until a node says that so many replicas of partition 0 are in sync.
-func inSync(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, node, replicas int) {
+func inSync(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, node, replicas int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		answer := metadataOf(c, node, topic.Name)

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // One node of three has a full disk (redpanda-data/redpanda issues 24492 and 2166): each has a small file system of its own, and
@@ -22,7 +22,7 @@ func TestOneFullDiskOfThree(t *testing.T) {
 		t.Fatalf("this needs unshare, and leave to mount in a user namespace (sysctl user.max_user_namespaces, or root): %v: %s", err, out)
 	}
 	mount := fmt.Sprintf(`mkdir "$3" && mount -t tmpfs -o size=%d small "$3" && exec "$0" "$@"`, diskBytes) // BINARY serve --data DIR
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "replica.lag.time.max.ms=1000"},
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "replica.lag.time.max.ms=1000"},
 		Through: func(int) []string { return []string{"unshare", "-Urm", "sh", "-c", mount} }})
 	topic := replicatedTopic(t, c, nil)
 	full := preferred(t, c, topic)

@@ -7,12 +7,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // topicOn creates a topic whose only replica is on a node, through that node.
-func topicOn(t *testing.T, c *testbroker.Cluster, node int, name string) rawkafka.Topic {
+func topicOn(t *testing.T, c *brokerproc.Cluster, node int, name string) rawclient.Topic {
 	t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version, req.TimeoutMillis = 7, int32(patience.Milliseconds())
@@ -20,14 +20,14 @@ func topicOn(t *testing.T, c *testbroker.Cluster, node int, name string) rawkafk
 		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{int32(node) + 1}}},
 	}}
-	response, err := rawkafka.Roundtrip[*kmsg.CreateTopicsResponse](dialNode(t, c, node), req)
+	response, err := rawclient.Roundtrip[*kmsg.CreateTopicsResponse](dialNode(t, c, node), req)
 	if err != nil || response.Topics[0].ErrorCode != 0 {
 		t.Fatalf("create %s on node %d: %+v, %v", name, node+1, response, err)
 	}
-	return rawkafka.Topic{Name: name, ID: response.Topics[0].TopicID}
+	return rawclient.Topic{Name: name, ID: response.Topics[0].TopicID}
 }
 
-func awaitReadiness(t *testing.T, b *testbroker.Broker, want int) {
+func awaitReadiness(t *testing.T, b *brokerproc.Broker, want int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		status, err := b.Probe(t.Context(), "/readyz")
@@ -40,14 +40,14 @@ func awaitReadiness(t *testing.T, b *testbroker.Broker, want int) {
 func TestMetadataAcrossBrokenLinks(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
-	write := func(node int, topic rawkafka.Topic) int16 {
+	write := func(node int, topic rawclient.Topic) int16 {
 		conn := dialNode(t, c, node)
-		return produce(t, conn, topic, rawkafka.Idempotent(newProducerID(t, conn), 0, 0, []byte("payment")).Bytes()).Code
+		return produce(t, conn, topic, rawclient.Idempotent(newProducerID(t, conn), 0, 0, []byte("payment")).Bytes()).Code
 	}
 	for _, link := range [][2]int{{0, 1}, {0, 2}} { // at least one of them is the metadata leader's
 		old := topicOn(t, c, link[1], freshName())
-		c.Links.Set(link[0], link[1], testbroker.Condition{Cut: true})
-		c.Links.Set(link[1], link[0], testbroker.Condition{Cut: true})
+		c.Links.Set(link[0], link[1], brokerproc.Condition{Cut: true})
+		c.Links.Set(link[1], link[0], brokerproc.Condition{Cut: true})
 		if err := dialNode(t, c, link[0]).DeleteTopic(old.Name); err != nil {
 			t.Fatal(err)
 		}

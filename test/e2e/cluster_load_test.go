@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // An internal error that left the broker as UNKNOWN_SERVER_ERROR while a partition moved made the Java client number its
@@ -68,18 +68,18 @@ func TestClusterUnderLoad(t *testing.T) {
 // load is clients of all kinds on a topic, and what they were told.
 type load struct {
 	t          *testing.T
-	c          *testbroker.Cluster
-	topic      rawkafka.Topic
+	c          *brokerproc.Cluster
+	topic      rawclient.Topic
 	partitions int32
 	stop       chan struct{}
 	running    sync.WaitGroup
 	progress   []*atomic.Int64 // of each client: answers with success
 	ended      []<-chan struct{}
 	stored     []*storedRecords
-	acked      []atomic.Int64             // of each partition: the offset behind all that was answered with success
-	notNow     []int16                    // the codes with which a batch may be put off
-	deleted    map[int32][]rawkafka.Batch // what partitions held below their log starts
-	deleting   atomic.Int64               // the offset below which records may be deleted
+	acked      []atomic.Int64              // of each partition: the offset behind all that was answered with success
+	notNow     []int16                     // the codes with which a batch may be put off
+	deleted    map[int32][]rawclient.Batch // what partitions held below their log starts
+	deleting   atomic.Int64                // the offset below which records may be deleted
 
 	mu    sync.Mutex
 	codes map[string]map[int16]int // by what was asked for
@@ -99,7 +99,7 @@ type storedRecords struct {
 }
 
 // newLoad has no clients yet. Those that it gets end with the test.
-func newLoad(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, partitions int32) *load {
+func newLoad(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, partitions int32) *load {
 	t.Helper()
 	l := &load{
 		t: t, c: c, topic: topic, partitions: partitions, stop: make(chan struct{}), acked: make([]atomic.Int64, partitions),
@@ -238,7 +238,7 @@ func (l *load) end() {
 			}
 			return leader >= 0, "no leader"
 		})
-		log, _, err := dialNode(l.t, l.c, leader).ReadLog(rawkafka.FetchVersion, l.topic, partition)
+		log, _, err := dialNode(l.t, l.c, leader).ReadLog(rawclient.FetchVersion, l.topic, partition)
 		if err != nil {
 			l.t.Fatal(err)
 		}
@@ -247,7 +247,7 @@ func (l *load) end() {
 }
 
 // judge compares a partition with what its clients were told.
-func (l *load) judge(partition int32, log []rawkafka.Batch) {
+func (l *load) judge(partition int32, log []rawclient.Batch) {
 	places := make(map[string][]batch.Offset)
 	texts := make(map[batch.Offset]string)
 	for _, b := range log {

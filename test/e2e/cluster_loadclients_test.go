@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // loadClient is one of the clients. The raw ones are at one node, and go on to the next when it does not serve them.
@@ -21,7 +21,7 @@ type loadClient struct {
 	*storedRecords
 	progress *atomic.Int64
 	node     int
-	conn     *rawkafka.Client
+	conn     *rawclient.Client
 	ticker   *time.Ticker // of one that sends at a pace
 	newest   [][]byte     // the last five batches of an idempotent one
 }
@@ -30,10 +30,10 @@ type loadClient struct {
 const answerWithin = 500 * time.Millisecond
 
 // at returns the connection to the node where this client is, or moves on.
-func (k *loadClient) at() *rawkafka.Client {
+func (k *loadClient) at() *rawclient.Client {
 	if k.conn == nil {
 		var err error
-		if k.conn, err = rawkafka.Dial(k.c.Addr(k.node), rawkafka.Options{Timeout: 2 * answerWithin}); err != nil {
+		if k.conn, err = rawclient.Dial(k.c.Addr(k.node), rawclient.Options{Timeout: 2 * answerWithin}); err != nil {
 			k.conn = nil
 			k.moveOn()
 		}
@@ -77,14 +77,14 @@ func (k *loadClient) success(text string, offset batch.Offset) {
 }
 
 // attempt sends batches in flight together and returns the answers, fewer when the connection ends.
-func (k *loadClient) attempt(raw [][]byte) (answers []rawkafka.ProduceAnswer) {
+func (k *loadClient) attempt(raw [][]byte) (answers []rawclient.ProduceAnswer) {
 	conn := k.at()
 	if conn == nil {
 		return nil
 	}
 	var reqs []kmsg.Request
 	for _, r := range raw {
-		req := rawkafka.ProduceRequest(rawkafka.ProduceVersion, k.topic, k.partition, r)
+		req := rawclient.ProduceRequest(rawclient.ProduceVersion, k.topic, k.partition, r)
 		req.TimeoutMillis = int32(answerWithin / time.Millisecond)
 		reqs = append(reqs, req)
 	}
@@ -99,7 +99,7 @@ func (k *loadClient) attempt(raw [][]byte) (answers []rawkafka.ProduceAnswer) {
 		}
 		answers = append(answers, a)
 	}
-	if len(answers) < len(raw) || slices.ContainsFunc(answers, func(a rawkafka.ProduceAnswer) bool { return a.Code != 0 }) {
+	if len(answers) < len(raw) || slices.ContainsFunc(answers, func(a rawclient.ProduceAnswer) bool { return a.Code != 0 }) {
 		k.moveOn()
 	}
 	return answers
@@ -124,7 +124,7 @@ func (k *loadClient) produce(batches, size int, every time.Duration) {
 		for i := range batch.Sequence(window) {
 			text := fmt.Sprintf("%s: %-*d", k.producer, size, sequence+i)
 			k.order = append(k.order, text)
-			raw = append(raw, rawkafka.Idempotent(id, 0, sequence+i, []byte(text)).Bytes())
+			raw = append(raw, rawclient.Idempotent(id, 0, sequence+i, []byte(text)).Bytes())
 		}
 		k.newest = raw
 		k.deliver()
@@ -176,7 +176,7 @@ func (k *loadClient) plain() {
 		text := fmt.Sprintf("%s: %d", k.producer, number)
 		k.order = append(k.order, text)
 		for stored := false; !stored && !k.t.Failed(); {
-			answers := k.attempt([][]byte{rawkafka.Plain([]byte(text)).Bytes()})
+			answers := k.attempt([][]byte{rawclient.Plain([]byte(text)).Bytes()})
 			if len(answers) == 0 {
 				k.doubt[text]++
 				continue
@@ -252,7 +252,7 @@ func (k *loadClient) consume() {
 		if next < start {
 			next = start // records were deleted
 		}
-		a, err := conn.Fetch(rawkafka.FetchVersion, k.topic, k.partition, next, answerWithin/5)
+		a, err := conn.Fetch(rawclient.FetchVersion, k.topic, k.partition, next, answerWithin/5)
 		if err != nil {
 			k.moveOn()
 			continue
@@ -298,7 +298,7 @@ func (k *loadClient) newID() batch.ProducerID {
 	}
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version, req.ProducerID, req.ProducerEpoch = 4, -1, -1
-	a, err := rawkafka.Roundtrip[*kmsg.InitProducerIDResponse](conn, req)
+	a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](conn, req)
 	if err != nil {
 		k.moveOn()
 		return -1

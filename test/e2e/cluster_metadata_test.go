@@ -9,8 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const codeNone = 0
@@ -18,7 +18,7 @@ const codeNone = 0
 // Any node answers any client: what was created or deleted through one node is known to each other one within a second, and no
 // node ever says of a topic whose creation was acknowledged that there is none. The second is promised by nodes that have
 // the machine for themselves; so it is demanded of most of the changes, and not of each.
-func metadataEverywhere(t *testing.T, c *testbroker.Cluster) {
+func metadataEverywhere(t *testing.T, c *brokerproc.Cluster) {
 	const (
 		changes     = 12
 		knownWithin = time.Second
@@ -60,7 +60,7 @@ func metadataEverywhere(t *testing.T, c *testbroker.Cluster) {
 }
 
 // awaitEverywhere asks all nodes of a topic until what each says is as wanted, and returns how long that took.
-func awaitEverywhere(t *testing.T, c *testbroker.Cluster, what, name string, wanted func(*kmsg.MetadataResponse) bool) time.Duration {
+func awaitEverywhere(t *testing.T, c *brokerproc.Cluster, what, name string, wanted func(*kmsg.MetadataResponse) bool) time.Duration {
 	t.Helper()
 	begun := time.Now()
 	for node := range c.Nodes() {
@@ -79,7 +79,7 @@ func awaitEverywhere(t *testing.T, c *testbroker.Cluster, what, name string, wan
 // A node that was frozen while a topic was created and another one deleted is asked of them while it is frozen still: the
 // first thing that it says when it goes on is true, or that it does not know yet. It never says that there is no such topic of
 // one that was there all the time, or that was created before it was asked.
-func topicsOfAFrozenNode(t *testing.T, c *testbroker.Cluster) {
+func topicsOfAFrozenNode(t *testing.T, c *brokerproc.Cluster) {
 	const frozen, other = 1, 0
 	for range 3 {
 		before := replicatedTopic(t, c, nil)
@@ -94,14 +94,14 @@ func topicsOfAFrozenNode(t *testing.T, c *testbroker.Cluster) {
 		p := newClusterProducer(t, c, created)
 		p.again(t, len(p.next(1)), frozen) // it exists, and holds a record
 		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.requests(p.sent)[0],
-			rawkafka.FetchRequest(rawkafka.FetchVersion, created, 0, 0, 0))
+			rawclient.FetchRequest(rawclient.FetchVersion, created, 0, 0, 0))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Node(frozen).Resume(); err != nil {
 			t.Fatal(err)
 		}
-		for _, topic := range []rawkafka.Topic{created, before} {
+		for _, topic := range []rawclient.Topic{created, before} {
 			answer, err := conn.Receive()
 			if err != nil {
 				t.Fatal(err)
@@ -118,7 +118,7 @@ func topicsOfAFrozenNode(t *testing.T, c *testbroker.Cluster) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := rawkafka.FetchAnswerOf(answer); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
+		if a, err := rawclient.FetchAnswerOf(answer); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
 			t.Errorf("a node that was frozen answers a fetch with %+v, %v", a, err)
 		}
 		awaitWhole(t, c, created)
@@ -136,7 +136,7 @@ func metadataRequest(topic string) kmsg.Request {
 }
 
 // Who leads is known everywhere within a second of the moment at which one node knows it, when the leader before has ended.
-func leadersEverywhere(t *testing.T, c *testbroker.Cluster) {
+func leadersEverywhere(t *testing.T, c *brokerproc.Cluster) {
 	const knownWithin = time.Second
 	topic := replicatedTopic(t, c, nil)
 	var took []time.Duration

@@ -14,16 +14,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // Here are the parts of the field reports that need more than one node: what the tests in fieldreports_*_test.go show of one
 // node holds across changes of leaders too.
 
 // newProducerOnCluster returns a producer on partition 0 of a topic of its own, at its leader.
-func newProducerOnCluster(t *testing.T, c *testbroker.Cluster) *producer {
+func newProducerOnCluster(t *testing.T, c *brokerproc.Cluster) *producer {
 	t.Helper()
 	topic := replicatedTopic(t, c, nil)
 	p := &producer{t: t, id: newProducerID(t, dialNode(t, c, 0)), ledger: &ledger{topic: topic}}
@@ -32,11 +32,11 @@ func newProducerOnCluster(t *testing.T, c *testbroker.Cluster) *producer {
 }
 
 // follow goes to the node that leads, and waits until it serves.
-func (p *producer) follow(c *testbroker.Cluster, away ...int) (leader int) {
+func (p *producer) follow(c *brokerproc.Cluster, away ...int) (leader int) {
 	p.t.Helper()
 	eventually(p.t, func() (bool, string) {
 		leader = leaderOf(p.t, c, p.topic, away...)
-		conn, err := rawkafka.Dial(c.Addr(leader), rawkafka.Options{Timeout: patience})
+		conn, err := rawclient.Dial(c.Addr(leader), rawclient.Options{Timeout: patience})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -61,9 +61,9 @@ func (p *producer) gapAtNewLeader(epoch batch.Epoch, sequence batch.Sequence) {
 }
 
 // leaderChanges are ways in which a leadership ends. The producer is at the next leader then.
-var leaderChanges = []func(*producer, *testbroker.Cluster){leaderKilled, handedOver, allKilled}
+var leaderChanges = []func(*producer, *brokerproc.Cluster){leaderKilled, handedOver, allKilled}
 
-func leaderKilled(p *producer, c *testbroker.Cluster) {
+func leaderKilled(p *producer, c *brokerproc.Cluster) {
 	leader := p.follow(c)
 	if err := c.Node(leader).Kill(); err != nil {
 		p.t.Fatal(err)
@@ -75,7 +75,7 @@ func leaderKilled(p *producer, c *testbroker.Cluster) {
 }
 
 // handedOver waits until all nodes are well, and has the first replica lead.
-func handedOver(p *producer, c *testbroker.Cluster) {
+func handedOver(p *producer, c *brokerproc.Cluster) {
 	const notNeeded = 84
 	awaitWhole(p.t, c, p.topic)
 	if err := dialNode(p.t, c, 0).ElectPreferredLeader(p.topic, p.partition); err != nil && codeOf(err) != notNeeded {
@@ -84,7 +84,7 @@ func handedOver(p *producer, c *testbroker.Cluster) {
 	p.follow(c)
 }
 
-func allKilled(p *producer, c *testbroker.Cluster) {
+func allKilled(p *producer, c *brokerproc.Cluster) {
 	for node := range c.Nodes() {
 		if err := c.Node(node).Kill(); err != nil {
 			p.t.Fatal(err)
@@ -102,7 +102,7 @@ func allKilled(p *producer, c *testbroker.Cluster) {
 // A producer that raises its epoch by itself (redpanda-data/redpanda pulls 22687 and 22757) does so at the next leader as well:
 // the new epoch begins at 0 and nowhere else, and the old one stays fenced. And a producer outlives its records (Apache Kafka
 // KAFKA-7190) also where another one leads: when all of them are deleted it goes on at the next offset, with its retries.
-func producerAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
+func producerAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	epoch := batch.Epoch(0)
 	p.store(0, 0, 5)
@@ -144,7 +144,7 @@ func producerAcrossLeaders(t *testing.T, c *testbroker.Cluster) {
 
 // The Java client writes on at the next leader while five batches wait for the answers of the last one. They get their offsets when
 // they come again, also where a third one leads by then.
-func windowThatIsOutrun(t *testing.T, c *testbroker.Cluster) {
+func windowThatIsOutrun(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	for sequence := range batch.Sequence(30) {
 		if sequence == 6 || sequence == 20 {
@@ -164,7 +164,7 @@ func windowThatIsOutrun(t *testing.T, c *testbroker.Cluster) {
 // "Timed out" is not "not stored" (twmb/franz-go issue 1217): while no other node has a batch, it and its retries are answered
 // with a code that clients repeat, soon, and never with success, and nobody can read it. When the others are back the retry
 // gets the one offset.
-func timedOutWithoutAMajority(t *testing.T, c *testbroker.Cluster) {
+func timedOutWithoutAMajority(t *testing.T, c *brokerproc.Cluster) {
 	// The machine may have other work: each answer must come soon, and the quickest of those that time out on time.
 	const within, onTime, soon = time.Second, 2 * time.Second, 5 * time.Second
 	p := newProducerOnCluster(t, c)
@@ -184,7 +184,7 @@ func timedOutWithoutAMajority(t *testing.T, c *testbroker.Cluster) {
 		req := p.request(p.bytes(0, 1, 1))
 		req.TimeoutMillis = int32(within / time.Millisecond)
 		begun := time.Now()
-		answer, err := rawkafka.Roundtrip[*kmsg.ProduceResponse](p.c, req)
+		answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](p.c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,7 +195,7 @@ func timedOutWithoutAMajority(t *testing.T, c *testbroker.Cluster) {
 		if !slices.Contains(notNow, code) || took > soon {
 			t.Errorf("try %d without a majority is answered with code %d after %v", try, code, took)
 		}
-		if f, err := p.c.Fetch(rawkafka.FetchVersion, p.topic, 0, 1, 0); err != nil || f.Code == 0 && (len(f.Batches) > 0 || f.HighWatermark > 1) {
+		if f, err := p.c.Fetch(rawclient.FetchVersion, p.topic, 0, 1, 0); err != nil || f.Code == 0 && (len(f.Batches) > 0 || f.HighWatermark > 1) {
 			t.Errorf("what no majority has is read: %+v, %v", f, err)
 		}
 	}
@@ -227,7 +227,7 @@ func timedOutWithoutAMajority(t *testing.T, c *testbroker.Cluster) {
 // A pipeline of five that reaches a node that has just lost leadership (confluentinc/librdkafka issue 4953): all five are
 // answered with NOT_LEADER_OR_FOLLOWER, or as in doubt, so that no client has a reason to raise its epoch, and stored at the next
 // leader. Once the node knows that it leads no more, nothing is in doubt: it says NOT_LEADER_OR_FOLLOWER five times.
-func pipelineToAnOldLeader(t *testing.T, c *testbroker.Cluster) {
+func pipelineToAnOldLeader(t *testing.T, c *brokerproc.Cluster) {
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	for range 3 {
 		old := leaderOf(t, c, p.topic)
@@ -279,7 +279,7 @@ func pipelineToAFollower(t *testing.T, p *clusterProducer, old int) {
 // A leader that was frozen, and goes on when another one has led for long, answers what was asked of it meanwhile: it says
 // nothing that is not true any more. The end is where it is, or not known there; what lies above its own end is not out
 // of range; and a producer that went on elsewhere is neither out of order nor fenced.
-func questionsToAFrozenLeader(t *testing.T, c *testbroker.Cluster) {
+func questionsToAFrozenLeader(t *testing.T, c *brokerproc.Cluster) {
 	const notAvailable = 78
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	old := leaderOf(t, c, p.topic)
@@ -298,8 +298,8 @@ func questionsToAFrozenLeader(t *testing.T, c *testbroker.Cluster) {
 			t.Errorf("the end is %d, and a leader of old says %d, %v", end, got, err)
 		}
 	})
-	newest := rawkafka.ProduceRequest(rawkafka.ProduceVersion, p.topic, 0, p.sent[end-1])
-	err := conn.SendAll(newest, rawkafka.FetchRequest(rawkafka.FetchVersion, p.topic, 0, end, 0))
+	newest := rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, 0, p.sent[end-1])
+	err := conn.SendAll(newest, rawclient.FetchRequest(rawclient.FetchVersion, p.topic, 0, end, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -313,7 +313,7 @@ func questionsToAFrozenLeader(t *testing.T, c *testbroker.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f, err := rawkafka.FetchAnswerOf(answer); err != nil || f.Code != 0 && f.Code != codeNotLeader {
+	if f, err := rawclient.FetchAnswerOf(answer); err != nil || f.Code != 0 && f.Code != codeNotLeader {
 		t.Errorf("a fetch at the end is answered with %+v, %v", f, err)
 	}
 	asked.Wait()
@@ -323,7 +323,7 @@ func questionsToAFrozenLeader(t *testing.T, c *testbroker.Cluster) {
 
 // What a leader that is cut off has written alone is cut off its log: nobody has read it, at its offsets stands what the next
 // leader stored, and its producer's retry is stored behind that, once.
-func tailThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
+func tailThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	other := p.beside()
 	p.store(0, 0, 3)
@@ -334,7 +334,7 @@ func tailThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
 	if err := alone.SendAll(p.request(p.bytes(0, 3, 2)), p.request(p.bytes(0, 5, 1))); err != nil {
 		t.Fatal(err)
 	}
-	if f, err := dialNode(t, c, old).Fetch(rawkafka.FetchVersion, p.topic, 0, 3, 100*time.Millisecond); err != nil || len(f.Batches) > 0 {
+	if f, err := dialNode(t, c, old).Fetch(rawclient.FetchVersion, p.topic, 0, 3, 100*time.Millisecond); err != nil || len(f.Batches) > 0 {
 		t.Errorf("what only one node has is read: %+v, %v", f, err)
 	}
 	other.follow(c, old)
@@ -368,7 +368,7 @@ func tailThatIsCutOff(t *testing.T, c *testbroker.Cluster) {
 
 // The second batch reached a brand-new partition first, and the first was lost (Apache Kafka KAFKA-15591): clients at all nodes
 // have topics created by producing to them. Each topic is created once, and holds all records, once and in order.
-func franzIntoNewTopicsOfThree(t *testing.T, c *testbroker.Cluster) {
+func franzIntoNewTopicsOfThree(t *testing.T, c *brokerproc.Cluster) {
 	const rounds, records = 12, 6
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
@@ -403,8 +403,8 @@ func franzIntoNewTopicsOfThree(t *testing.T, c *testbroker.Cluster) {
 		t.Error(<-failed)
 	}
 	for _, name := range names {
-		topic := rawkafka.Topic{Name: name}
-		log, _, err := dialNode(t, c, leaderOf(t, c, topic)).ReadLog(rawkafka.FetchVersion, topic, 0)
+		topic := rawclient.Topic{Name: name}
+		log, _, err := dialNode(t, c, leaderOf(t, c, topic)).ReadLog(rawclient.FetchVersion, topic, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -426,7 +426,7 @@ func franzIntoNewTopicsOfThree(t *testing.T, c *testbroker.Cluster) {
 
 // A damaged index kept a broker from starting (liftbridge-io/liftbridge issue 411): a node of three that is killed, and loses
 // what can be derived from the log, comes back by itself, leads, and answers the retries.
-func derivedFilesOfOneNode(t *testing.T, c *testbroker.Cluster) {
+func derivedFilesOfOneNode(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	for i := range batch.Sequence(8) {
 		p.store(0, i, 1)

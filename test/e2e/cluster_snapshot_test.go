@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // leadersStay is the setting with which no leadership goes back to a first replica unless that is asked for.
@@ -22,7 +22,7 @@ const leadersStay = "auto.leader.rebalance.enable=false"
 // the follower catch up, and learn of that producer. When it leads, it answers the last five batches with their old offsets.
 func TestSnapshotUnderLoad(t *testing.T) {
 	const segmentBytes = 64 << 10
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "log.retention.check.interval.ms=100"}})
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "log.retention.check.interval.ms=100"}})
 	topic := replicatedTopic(t, c, map[string]string{"segment.bytes": fmt.Sprint(segmentBytes), "retention.ms": "-1"})
 	away := preferred(t, c, topic)
 	l := newLoad(t, c, topic, 1)
@@ -73,12 +73,12 @@ func TestSnapshotUnderLoad(t *testing.T) {
 // deleteRecords deletes what partition 0 holds now, and keeps a copy to judge.
 func (l *load) deleteRecords(away int) {
 	l.t.Helper()
-	var log []rawkafka.Batch
+	var log []rawclient.Batch
 	eventually(l.t, func() (bool, string) {
 		conn := dialNode(l.t, l.c, leaderOf(l.t, l.c, l.topic, away))
 		var err error
 		if log == nil {
-			log, _, err = conn.ReadLog(rawkafka.FetchVersion, l.topic, 0)
+			log, _, err = conn.ReadLog(rawclient.FetchVersion, l.topic, 0)
 		}
 		if err == nil {
 			end := log[len(log)-1].NextOffset()
@@ -87,7 +87,7 @@ func (l *load) deleteRecords(away int) {
 		}
 		return err == nil, fmt.Sprint(err)
 	})
-	l.deleted = map[int32][]rawkafka.Batch{0: log}
+	l.deleted = map[int32][]rawclient.Batch{0: log}
 }
 
 // inSegments reports whether any segment in a data directory holds a text.

@@ -12,17 +12,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // mustServe demands that the cluster stores a batch.
-func mustServe(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, away ...int) {
+func mustServe(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, away ...int) {
 	t.Helper()
 	var id batch.ProducerID = -1
 	eventually(t, func() (bool, string) {
-		conn, err := rawkafka.Dial(c.Addr(leaderOf(t, c, topic, away...)), rawkafka.Options{Timeout: 5 * time.Second})
+		conn, err := rawclient.Dial(c.Addr(leaderOf(t, c, topic, away...)), rawclient.Options{Timeout: 5 * time.Second})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -32,13 +32,13 @@ func mustServe(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, away .
 				return false, err.Error()
 			}
 		}
-		a, err := conn.Produce(rawkafka.ProduceVersion, topic, 0, rawkafka.Idempotent(id, 0, 0, []byte("still here")).Bytes())
+		a, err := conn.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(id, 0, 0, []byte("still here")).Bytes())
 		return err == nil && a.Code == 0, fmt.Sprintf("code %d (%s), %v", a.Code, a.Text, err)
 	})
 }
 
 // awaitOutput waits until a process has printed a text.
-func awaitOutput(t *testing.T, b *testbroker.Broker, text string) {
+func awaitOutput(t *testing.T, b *brokerproc.Broker, text string) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		return strings.Contains(b.Output(), text), fmt.Sprintf("%q is not printed:\n%s", text, lastLines(b.Output(), 20))
@@ -46,7 +46,7 @@ func awaitOutput(t *testing.T, b *testbroker.Broker, text string) {
 }
 
 // mustEnd waits for a process that must not come up: with this exit code, and a text that says why.
-func mustEnd(t *testing.T, b *testbroker.Broker, code int, text string) {
+func mustEnd(t *testing.T, b *brokerproc.Broker, code int, text string) {
 	t.Helper()
 	got, err := waitExit(t, b)
 	if err != nil {
@@ -60,7 +60,7 @@ func mustEnd(t *testing.T, b *testbroker.Broker, code int, text string) {
 
 // A node whose data directory was emptied has forgotten what it voted for and what it has on disk: it must not come back as
 // who it was. The others go on, and it comes back with its data.
-func emptiedDirectory(t *testing.T, c *testbroker.Cluster) {
+func emptiedDirectory(t *testing.T, c *brokerproc.Cluster) {
 	topic := replicatedTopic(t, c, nil)
 	for node := range c.Nodes() {
 		data := c.Config(node).Data
@@ -82,7 +82,7 @@ func emptiedDirectory(t *testing.T, c *testbroker.Cluster) {
 
 // Noise at the peer port, a node with another list of founders, and nodes of another cluster are refused with a line that says
 // so, on both sides where both can read, and the cluster goes on.
-func strangersAtThePeerPort(t *testing.T, c *testbroker.Cluster) {
+func strangersAtThePeerPort(t *testing.T, c *brokerproc.Cluster) {
 	topic := replicatedTopic(t, c, nil)
 	for _, noise := range []string{
 		"GET / HTTP/1.1\r\nHost: x\r\n\r\n", strings.Repeat("\x00", 100), strings.Repeat("\xff", 100), "\x7f", "\x16\x03\x01\x02\x00",
@@ -100,11 +100,11 @@ func strangersAtThePeerPort(t *testing.T, c *testbroker.Cluster) {
 	awaitOutput(t, c.Node(0), "refused a connection to the peer port")
 	mustServe(t, c, topic)
 
-	addr, err := testbroker.FreeAddr()
+	addr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, err := testbroker.Start(testbroker.Config{
+	other, err := brokerproc.Start(brokerproc.Config{
 		Binary: oncemq(t), Data: filepath.Join(t.TempDir(), "data"), Peer: addr, Founders: []string{addr, c.Config(0).Peer},
 	})
 	if err != nil {
@@ -116,7 +116,7 @@ func strangersAtThePeerPort(t *testing.T, c *testbroker.Cluster) {
 	mustServe(t, c, topic)
 	terminate(t, other)
 
-	foreign, err := testbroker.StartCluster(testbroker.ClusterConfig{Binary: oncemq(t), Dir: t.TempDir(), Nodes: 3})
+	foreign, err := brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: oncemq(t), Dir: t.TempDir(), Nodes: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func strangersAtThePeerPort(t *testing.T, c *testbroker.Cluster) {
 }
 
 // dialPeer opens a connection to the peer port of a node, past the links.
-func dialPeer(t *testing.T, c *testbroker.Cluster, node int) net.Conn {
+func dialPeer(t *testing.T, c *brokerproc.Cluster, node int) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", c.Config(node).Peer)
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const (
@@ -30,13 +30,13 @@ func TestCluster(t *testing.T) {
 	c := startCluster(t, 3)
 	for _, part := range []struct {
 		name string
-		test func(*testing.T, *testbroker.Cluster)
+		test func(*testing.T, *brokerproc.Cluster)
 	}{
 		{"any node serves any client", anyNodeServes},
 		{"metadata everywhere", metadataEverywhere},
 		{"leaders everywhere", leadersEverywhere},
 		{"descriptions", descriptions},
-		{"transactions", func(t *testing.T, c *testbroker.Cluster) {
+		{"transactions", func(t *testing.T, c *brokerproc.Cluster) {
 			for node := range c.Nodes() {
 				refusesTransactions(t, c.Node(node))
 			}
@@ -75,16 +75,16 @@ func lastLines(text string, n int) string {
 }
 
 // startCluster starts nodes with links between them. At the end of the test all must stop with 0.
-func startCluster(t *testing.T, n int) *testbroker.Cluster {
+func startCluster(t *testing.T, n int) *brokerproc.Cluster {
 	t.Helper()
-	return startClusterAs(t, testbroker.ClusterConfig{Nodes: n, Links: true})
+	return startClusterAs(t, brokerproc.ClusterConfig{Nodes: n, Links: true})
 }
 
 // startClusterAs is startCluster with more to say.
-func startClusterAs(t *testing.T, cfg testbroker.ClusterConfig) *testbroker.Cluster {
+func startClusterAs(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
 	t.Helper()
 	cfg.Binary, cfg.Dir = oncemq(t), t.TempDir()
-	c, err := testbroker.StartCluster(cfg)
+	c, err := brokerproc.StartCluster(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func startClusterAs(t *testing.T, cfg testbroker.ClusterConfig) *testbroker.Clus
 }
 
 // allEnded reports whether the test has ended all nodes itself.
-func allEnded(c *testbroker.Cluster) bool {
+func allEnded(c *brokerproc.Cluster) bool {
 	for i := range c.Nodes() {
 		if !c.Node(i).Ended() {
 			return false
@@ -115,7 +115,7 @@ func allEnded(c *testbroker.Cluster) bool {
 }
 
 // awaitNodes waits until all nodes are ready, and each has met all others: a majority is enough to be ready.
-func awaitNodes(t *testing.T, c *testbroker.Cluster) {
+func awaitNodes(t *testing.T, c *brokerproc.Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -125,7 +125,7 @@ func awaitNodes(t *testing.T, c *testbroker.Cluster) {
 	for node := range c.Nodes() {
 		conn := dial(t, c.Node(node))
 		eventually(t, func() (bool, string) {
-			answer, err := rawkafka.Roundtrip[*kmsg.DescribeClusterResponse](conn, kmsg.NewPtrDescribeClusterRequest())
+			answer, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](conn, kmsg.NewPtrDescribeClusterRequest())
 			return err == nil && len(answer.Brokers) == c.Nodes(), fmt.Sprintf("node %d misses others", node+1)
 		})
 	}
@@ -147,14 +147,14 @@ func eventually(t *testing.T, holds func() (ok bool, what string)) {
 	}
 }
 
-func dialNode(t *testing.T, c *testbroker.Cluster, node int) *rawkafka.Client {
+func dialNode(t *testing.T, c *brokerproc.Cluster, node int) *rawclient.Client {
 	t.Helper()
 	return dial(t, c.Node(node))
 }
 
 // metadataOf is what a node says of the cluster and a topic within a second; nil when it does not.
-func metadataOf(c *testbroker.Cluster, node int, topic string) *kmsg.MetadataResponse {
-	conn, err := rawkafka.Dial(c.Addr(node), rawkafka.Options{Timeout: time.Second})
+func metadataOf(c *brokerproc.Cluster, node int, topic string) *kmsg.MetadataResponse {
+	conn, err := rawclient.Dial(c.Addr(node), rawclient.Options{Timeout: time.Second})
 	if err != nil {
 		return nil
 	}
@@ -167,7 +167,7 @@ func metadataOf(c *testbroker.Cluster, node int, topic string) *kmsg.MetadataRes
 }
 
 // nodeOf is the node of a broker id in an answer, -1 when there is none.
-func nodeOf(c *testbroker.Cluster, answer *kmsg.MetadataResponse, id int32) int {
+func nodeOf(c *brokerproc.Cluster, answer *kmsg.MetadataResponse, id int32) int {
 	for _, b := range answer.Brokers {
 		if b.NodeID == id {
 			return slices.Index(c.Addrs(), net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
@@ -178,7 +178,7 @@ func nodeOf(c *testbroker.Cluster, answer *kmsg.MetadataResponse, id int32) int 
 
 // leaderOf waits until a node says who leads partition 0 of a topic, and it is none of those that are away, which are not
 // asked either.
-func leaderOf(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, away ...int) (leader int) {
+func leaderOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, away ...int) (leader int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		for node := range c.Nodes() {
@@ -200,7 +200,7 @@ func leaderOf(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic, away ..
 }
 
 // awaitWhole waits until all nodes say the same of a topic, and all its replicas are in sync.
-func awaitWhole(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic) {
+func awaitWhole(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) {
 	t.Helper()
 	awaitNodes(t, c)
 	eventually(t, func() (bool, string) {
@@ -254,7 +254,7 @@ func differs(a, b *kmsg.MetadataResponse) string {
 }
 
 // replicatedTopic creates a topic of one partition with three replicas, and waits until it is whole.
-func replicatedTopic(t *testing.T, c *testbroker.Cluster, settings map[string]string) rawkafka.Topic {
+func replicatedTopic(t *testing.T, c *brokerproc.Cluster, settings map[string]string) rawclient.Topic {
 	t.Helper()
 	topic, err := dialNode(t, c, int(topics.Load())%c.Nodes()).CreateReplicatedTopic(freshName(), 1, 3, settings)
 	if err != nil {
@@ -266,14 +266,14 @@ func replicatedTopic(t *testing.T, c *testbroker.Cluster, settings map[string]st
 
 // clusterProducer is an idempotent producer of batches of one record on partition 0, whose batch n has the sequence n.
 type clusterProducer struct {
-	c     *testbroker.Cluster
-	topic rawkafka.Topic
+	c     *brokerproc.Cluster
+	topic rawclient.Topic
 	id    batch.ProducerID
 	sent  [][]byte // the batches
 	log   [][]byte // their records
 }
 
-func newClusterProducer(t *testing.T, c *testbroker.Cluster, topic rawkafka.Topic) *clusterProducer {
+func newClusterProducer(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) *clusterProducer {
 	t.Helper()
 	return &clusterProducer{c: c, topic: topic, id: newProducerID(t, dialNode(t, c, 0))}
 }
@@ -283,7 +283,7 @@ func (p *clusterProducer) next(n int) (raw [][]byte) {
 	for range n {
 		sequence := batch.Sequence(len(p.sent))
 		payload := fmt.Appendf(nil, "payment %d", sequence)
-		p.sent = append(p.sent, rawkafka.Idempotent(p.id, 0, sequence, payload).Bytes())
+		p.sent = append(p.sent, rawclient.Idempotent(p.id, 0, sequence, payload).Bytes())
 		p.log = append(p.log, payload)
 	}
 	return p.sent[len(p.sent)-n:]
@@ -292,7 +292,7 @@ func (p *clusterProducer) next(n int) (raw [][]byte) {
 func (p *clusterProducer) requests(raw [][]byte) []kmsg.Request {
 	var reqs []kmsg.Request
 	for _, r := range raw {
-		reqs = append(reqs, rawkafka.ProduceRequest(rawkafka.ProduceVersion, p.topic, 0, r))
+		reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, 0, r))
 	}
 	return reqs
 }
@@ -304,7 +304,7 @@ func (p *clusterProducer) again(t *testing.T, n int, away ...int) {
 	t.Helper()
 	first := len(p.sent) - n
 	eventually(t, func() (bool, string) {
-		conn, err := rawkafka.Dial(p.c.Addr(leaderOf(t, p.c, p.topic, away...)), rawkafka.Options{Timeout: 5 * time.Second})
+		conn, err := rawclient.Dial(p.c.Addr(leaderOf(t, p.c, p.topic, away...)), rawclient.Options{Timeout: 5 * time.Second})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -336,7 +336,7 @@ func (p *clusterProducer) again(t *testing.T, n int, away ...int) {
 var notNow = []int16{codeNotLeader, codeTimedOut, codeNotEnoughReplicas, codeCutOff}
 
 // store sends a new batch to the leader, which must store it at once.
-func (p *clusterProducer) store(t *testing.T, conn *rawkafka.Client) {
+func (p *clusterProducer) store(t *testing.T, conn *rawclient.Client) {
 	t.Helper()
 	raw := p.next(1)[0]
 	mustStore(t, conn, p.topic, raw, batch.Offset(len(p.sent)-1))
@@ -350,7 +350,7 @@ func (p *clusterProducer) mustHold(t *testing.T) {
 
 // A topic that was created at one node is soon known at all of them, with the same leader; kcat and franz-go produce and
 // consume whichever node they are told of.
-func anyNodeServes(t *testing.T, c *testbroker.Cluster) {
+func anyNodeServes(t *testing.T, c *brokerproc.Cluster) {
 	const knownWithin = 5 * time.Second // a second is promised of a machine that has nothing else to do
 	for node := range c.Nodes() {
 		topic, err := dialNode(t, c, node).CreateReplicatedTopic(freshName(), 4, 3, nil)

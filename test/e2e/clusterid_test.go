@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 func TestClusterIDPinsTheDataDirectory(t *testing.T) {
@@ -18,7 +18,7 @@ func TestClusterIDPinsTheDataDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	created := regexp.MustCompile(`created a new cluster.* cluster=(\S+) data=` + regexp.QuoteMeta(data))
-	b := ownBroker(t, testbroker.Config{Data: data})
+	b := ownBroker(t, brokerproc.Config{Data: data})
 	terminate(t, b)
 	match := created.FindStringSubmatch(b.Output())
 	if match == nil {
@@ -46,7 +46,7 @@ func TestClusterIDPinsTheDataDirectory(t *testing.T) {
 		t.Errorf("rejected starts changed files:\n%s\nbefore:\n%s", after, before)
 	}
 
-	b = ownBroker(t, testbroker.Config{Data: data, Through: []string{"env", "ONCEMQ_CLUSTER_ID=" + id}})
+	b = ownBroker(t, brokerproc.Config{Data: data, Through: []string{"env", "ONCEMQ_CLUSTER_ID=" + id}})
 	if code, out := runToEnd(t, append(serveArgs(t, data), "--cluster-id", id)...); code != exitInUse {
 		t.Errorf("second process: exit code %d, %q; want %d", code, out, exitInUse)
 	}

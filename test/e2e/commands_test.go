@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // Exit codes of the commands that are clients.
@@ -35,7 +35,7 @@ type ended struct {
 }
 
 // client runs a command against a broker until it ends.
-func client(t *testing.T, b *testbroker.Broker, stdin io.Reader, args ...string) ended {
+func client(t *testing.T, b *brokerproc.Broker, stdin io.Reader, args ...string) ended {
 	t.Helper()
 	var stdout bytes.Buffer
 	e := clientTo(t, b, stdin, &stdout, args...)
@@ -43,7 +43,7 @@ func client(t *testing.T, b *testbroker.Broker, stdin io.Reader, args ...string)
 	return e
 }
 
-func clientTo(t *testing.T, b *testbroker.Broker, stdin io.Reader, stdout io.Writer, args ...string) ended {
+func clientTo(t *testing.T, b *brokerproc.Broker, stdin io.Reader, stdout io.Writer, args ...string) ended {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
@@ -61,7 +61,7 @@ func clientTo(t *testing.T, b *testbroker.Broker, stdin io.Reader, stdout io.Wri
 }
 
 // mustRun is client for a command that must end with 0. It returns what it printed.
-func mustRun(t *testing.T, b *testbroker.Broker, stdin string, args ...string) string {
+func mustRun(t *testing.T, b *brokerproc.Broker, stdin string, args ...string) string {
 	t.Helper()
 	e := client(t, b, strings.NewReader(stdin), args...)
 	if e.code != 0 {
@@ -70,7 +70,7 @@ func mustRun(t *testing.T, b *testbroker.Broker, stdin string, args ...string) s
 	return e.stdout
 }
 
-func createTopic(t *testing.T, b *testbroker.Broker, partitions int) string {
+func createTopic(t *testing.T, b *brokerproc.Broker, partitions int) string {
 	t.Helper()
 	name := freshName()
 	mustRun(t, b, "", "topic", "create", name, "-p", fmt.Sprint(partitions))
@@ -85,7 +85,7 @@ type running struct {
 	stdout, stderr *bufio.Reader
 }
 
-func start(t *testing.T, b *testbroker.Broker, args ...string) *running {
+func start(t *testing.T, b *brokerproc.Broker, args ...string) *running {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	cmd := exec.CommandContext(ctx, oncemq(t), append(args, "-b", b.Addr())...)
@@ -205,7 +205,7 @@ func TestMillionRecords(t *testing.T) {
 }
 
 func TestTopicCommands(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	if out := mustRun(t, b, "", "topic", "list"); out != "" {
 		t.Errorf("a new broker lists %q", out)
 	}
@@ -317,7 +317,7 @@ func TestProducersCommand(t *testing.T) {
 func TestCompletion(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	nobody, err := testbroker.FreeAddr()
+	nobody, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -487,7 +487,7 @@ func TestConsumeFollows(t *testing.T) {
 
 // A broker that is killed and comes back does not end a consumer, nor make it print a record twice.
 func TestConsumeOverRestart(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "before\n", "produce", topic)
 	r := start(t, b, "consume", topic)
@@ -512,7 +512,7 @@ func TestCommandErrors(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 3)
 	single := createTopic(t, b, 1)
-	nobody, err := testbroker.FreeAddr()
+	nobody, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

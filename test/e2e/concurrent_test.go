@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // The same batch over 32 connections at once: one copy, 32 equal answers. 50 times; the first is also the first that
@@ -19,15 +19,15 @@ func TestSameBatchOverManyConnections(t *testing.T) {
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)
-	var clients []*rawkafka.Client
+	var clients []*rawclient.Client
 	for range connections {
 		clients = append(clients, dial(t, b))
 	}
 	var log [][]byte
 	for round := range rounds {
 		records := payloads(fmt.Sprintf("round %d", round), perBatch)
-		raw := rawkafka.Idempotent(id, 0, batch.Sequence(round*perBatch), records...).Bytes()
-		req := rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, raw)
+		raw := rawclient.Idempotent(id, 0, batch.Sequence(round*perBatch), records...).Bytes()
+		req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
 		var frames [connections][]byte
 		for i, client := range clients {
 			frames[i], _ = client.Frame(req) // encoded before the start, so that the writes meet
@@ -56,7 +56,7 @@ func TestSameBatchOverManyConnections(t *testing.T) {
 }
 
 // answerTo reads the next frame as the answer to a flexible produce.
-func answerTo(t *testing.T, c *rawkafka.Client, req *kmsg.ProduceRequest) rawkafka.ProduceAnswer {
+func answerTo(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) rawclient.ProduceAnswer {
 	t.Helper()
 	frame, err := c.ReceiveFrame()
 	if err != nil {
@@ -69,7 +69,7 @@ func answerTo(t *testing.T, c *rawkafka.Client, req *kmsg.ProduceRequest) rawkaf
 	if err := answer.ReadFrom(frame[5:]); err != nil { // correlation id and no tagged fields
 		t.Fatal(err)
 	}
-	a, err := rawkafka.ProduceAnswerOf(answer)
+	a, err := rawclient.ProduceAnswerOf(answer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,8 +87,8 @@ func TestFivePipelined(t *testing.T) {
 		var bases []batch.Offset
 		for i := range 5 {
 			records := payloads(fmt.Sprintf("round %d batch %d", round, i), 1+i)
-			raw := rawkafka.Idempotent(id, 0, batch.Sequence(len(log)), records...).Bytes()
-			reqs = append(reqs, rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, raw))
+			raw := rawclient.Idempotent(id, 0, batch.Sequence(len(log)), records...).Bytes()
+			reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw))
 			bases = append(bases, batch.Offset(len(log)))
 			log = append(log, records...)
 		}
@@ -100,7 +100,7 @@ func TestFivePipelined(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := rawkafka.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceAnswerOf(answer)
 			if err != nil {
 				t.Fatal(err)
 			}

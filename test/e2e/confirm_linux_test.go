@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // openPTY returns both ends of a new pseudo-terminal.
@@ -38,7 +38,7 @@ func openPTY(t *testing.T) (user, terminal *os.File) {
 
 // Destructive commands ask on the terminal on stdin, wherever their output goes.
 func TestDestructiveCommandsAskWhenOutputIsRedirected(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	mustRun(t, b, "", "topic", "create", "a")
 	mustRun(t, b, "", "group", "reset", "g", "--topic", "a", "--to", "0", "--execute")
 	mustRun(t, b, "", "group", "reset", "h", "--topic", "a", "--to", "0", "--execute")

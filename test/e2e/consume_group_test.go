@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // numbered returns one line for each number in [from, to).
@@ -22,7 +22,7 @@ func numbered(prefix string, from, to int) string {
 }
 
 // awaitCommit waits until a group has committed offset in some partition.
-func awaitCommit(t *testing.T, b *testbroker.Broker, group string, offset int) {
+func awaitCommit(t *testing.T, b *brokerproc.Broker, group string, offset int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		out := client(t, b, nil, "group", "describe", group, "--json").stdout
@@ -32,7 +32,7 @@ func awaitCommit(t *testing.T, b *testbroker.Broker, group string, offset int) {
 
 // Whatever --offset says, records that arrive between two runs of a group are read by the second.
 func TestGroupCommitsItsStartingOffsets(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	for _, c := range []struct{ first, second, want string }{
 		{"-o end -e", "-o end", "a3 a4 b0 b1"},
 		{"-o -1 -e", "-o -1", "a3 a4 b0 b1"},
@@ -61,7 +61,7 @@ func TestGroupCommitsItsStartingOffsets(t *testing.T) {
 }
 
 func TestGroupBelowTheLogStartResumesThere(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, numbered("", 0, 10), "produce", topic)
 	mustRun(t, b, "", "consume", topic, "-G", topic, "-c", "4")
@@ -79,7 +79,7 @@ func TestGroupBelowTheLogStartResumesThere(t *testing.T) {
 // A consumer detects by the leader epoch that the log was truncated and has grown again, whether it
 // was stopped or running at the time.
 func TestConsumerDetectsLogTruncation(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	mustRun(t, b, "", "topic", "create", "a")
 	mustRun(t, b, numbered("kept", 0, 5), "produce", "a")
 	mustRun(t, b, numbered("doomed", 5, 10), "produce", "a")

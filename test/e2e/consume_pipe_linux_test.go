@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // The next run of a group starts at the first record that the reader of a pipe did not take in full.
 func TestGroupCommitsOnlyWhatThePipeReaderTook(t *testing.T) {
 	const total = 30_000 // more than a pipe holds
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, numbered("", 0, total), "produce", topic)
 	for i, c := range []struct {
@@ -51,7 +51,7 @@ func TestGroupCommitsOnlyWhatThePipeReaderTook(t *testing.T) {
 // only, and the group resumes at the first one that was not read.
 func TestSignalEndsAConsumerBlockedOnItsPipe(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	all := numbered("", 0, 50_000)
 	mustRun(t, b, all, "produce", topic)
@@ -75,7 +75,7 @@ func TestSignalEndsAConsumerBlockedOnItsPipe(t *testing.T) {
 // A member that keeps its partition in a rebalance does not print again what is still in its pipe.
 func TestRebalanceDoesNotRepeatUnreadRecords(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	const total = 5000 // more than the reader buffers, and less than a pipe holds
 	mustRun(t, b, numbered("", 0, total), "produce", topic)

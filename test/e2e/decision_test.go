@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const (
@@ -22,16 +22,16 @@ const (
 // table is one producer on one partition, and the log that its batches must have led to.
 type table struct {
 	t              *testing.T
-	c              *rawkafka.Client
+	c              *rawclient.Client
 	produceVersion int16
-	topic          rawkafka.Topic
+	topic          rawclient.Topic
 	id             batch.ProducerID
 	sent           int
 	log            [][]byte // what the partition must hold
 }
 
 // send sends a batch whose payloads nothing else has, so that the log shows whether it was written.
-func (w *table) send(epoch batch.Epoch, sequence batch.Sequence, count, payloadSize int) (rawkafka.ProduceAnswer, [][]byte) {
+func (w *table) send(epoch batch.Epoch, sequence batch.Sequence, count, payloadSize int) (rawclient.ProduceAnswer, [][]byte) {
 	w.t.Helper()
 	w.sent++
 	var records [][]byte
@@ -39,7 +39,7 @@ func (w *table) send(epoch batch.Epoch, sequence batch.Sequence, count, payloadS
 		p := fmt.Appendf(nil, "batch %d record %d ", w.sent, i)
 		records = append(records, append(p, bytes.Repeat([]byte("."), max(0, payloadSize-len(p)))...))
 	}
-	raw := rawkafka.Idempotent(w.id, epoch, sequence, records...).Bytes()
+	raw := rawclient.Idempotent(w.id, epoch, sequence, records...).Bytes()
 	a, err := w.c.Produce(w.produceVersion, w.topic, 0, raw)
 	if err != nil {
 		w.t.Fatal(err)
@@ -72,7 +72,7 @@ func (w *table) refused(epoch batch.Epoch, sequence batch.Sequence, count int, c
 	w.expect("must be refused", epoch, sequence, count, a, code, noOffset)
 }
 
-func (w *table) expect(what string, epoch batch.Epoch, sequence batch.Sequence, count int, a rawkafka.ProduceAnswer, code int16, base batch.Offset) {
+func (w *table) expect(what string, epoch batch.Epoch, sequence batch.Sequence, count int, a rawclient.ProduceAnswer, code int16, base batch.Offset) {
 	w.t.Helper()
 	if a.Code != code || a.Base != base {
 		w.t.Fatalf("epoch %d sequence %d, %d records, %s: answered code %d offset %d (%s), want code %d offset %d",
@@ -218,14 +218,14 @@ func TestAttemptTable(t *testing.T) {
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	log := payloads("before", 40)
-	mustStore(t, c, topic, rawkafka.Plain(log...).Bytes(), 0)
+	mustStore(t, c, topic, rawclient.Plain(log...).Bytes(), 0)
 	id := newProducerID(t, c)
 
 	// Attempt 1: stored at 40 to 42; the answer is lost with the connection.
 	invoice := payloads("charge of 40.00", 3)
-	attempt := rawkafka.Idempotent(id, 0, 0, invoice...).Bytes()
+	attempt := rawclient.Idempotent(id, 0, 0, invoice...).Bytes()
 	lost := dial(t, b)
-	if err := lost.Send(rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, attempt)); err != nil {
+	if err := lost.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, attempt)); err != nil {
 		t.Fatal(err)
 	}
 	awaitHighWatermark(t, c, topic, 40, 43)
@@ -243,23 +243,23 @@ func TestAttemptTable(t *testing.T) {
 
 	// Attempt 3, the next batch: stored at 43 and 44.
 	next := payloads("next", 2)
-	mustStore(t, c, topic, rawkafka.Idempotent(id, 0, 3, next...).Bytes(), 43)
+	mustStore(t, c, topic, rawclient.Idempotent(id, 0, 3, next...).Bytes(), 43)
 	log = append(log, next...)
 	mustHold(t, c, topic, log)
 
 	// The same three attempts without a producer id: three charges for one invoice.
 	without := newTopic(t, c, 1)
 	for i := range 3 {
-		mustStore(t, c, without, rawkafka.Plain(invoice...).Bytes(), batch.Offset(3*i))
+		mustStore(t, c, without, rawclient.Plain(invoice...).Bytes(), batch.Offset(3*i))
 	}
 	mustHold(t, c, without, slices.Concat(invoice, invoice, invoice))
 }
 
 // awaitHighWatermark waits until partition 0, which ends at from now, ends at end or later.
-func awaitHighWatermark(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, from, end batch.Offset) {
+func awaitHighWatermark(t *testing.T, c *rawclient.Client, topic rawclient.Topic, from, end batch.Offset) {
 	t.Helper()
 	for {
-		a, err := c.Fetch(rawkafka.FetchVersion, topic, 0, from, patience) // the broker waits until there is data
+		a, err := c.Fetch(rawclient.FetchVersion, topic, 0, from, patience) // the broker waits until there is data
 		if err != nil {
 			t.Fatal(err)
 		}

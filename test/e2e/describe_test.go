@@ -9,22 +9,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
-	"github.com/oncemq/oncemq/internal/wire"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // One node describes itself as three do.
 func TestDescriptionsOfOneNode(t *testing.T) {
-	descriptions(t, startClusterAs(t, testbroker.ClusterConfig{Nodes: 1}))
+	descriptions(t, startClusterAs(t, brokerproc.ClusterConfig{Nodes: 1}))
 }
 
 // What tools ask to describe a cluster is answered truly, through franz-go's admin client.
-func descriptions(t *testing.T, c *testbroker.Cluster) {
+func descriptions(t *testing.T, c *brokerproc.Cluster) {
 	for _, part := range []struct {
 		name string
-		test func(*testing.T, *testbroker.Cluster, *kadm.Client)
+		test func(*testing.T, *brokerproc.Cluster, *kadm.Client)
 	}{
 		{"producers", describedProducers},
 		{"log directories", describedLogDirs},
@@ -44,7 +44,7 @@ func descriptions(t *testing.T, c *testbroker.Cluster) {
 }
 
 // everywhere creates a topic with a replica on each node, and waits until each knows the leaders.
-func everywhere(t *testing.T, c *testbroker.Cluster, partitions int32) rawkafka.Topic {
+func everywhere(t *testing.T, c *brokerproc.Cluster, partitions int32) rawclient.Topic {
 	t.Helper()
 	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), partitions, int16(c.Nodes()), nil)
 	if err != nil {
@@ -58,7 +58,7 @@ func everywhere(t *testing.T, c *testbroker.Cluster, partitions int32) rawkafka.
 }
 
 // The leader of a partition tells what it remembers of a producer, and to our own command also the window.
-func describedProducers(t *testing.T, c *testbroker.Cluster, admin *kadm.Client) {
+func describedProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
 	topic := everywhere(t, c, 1)
 	leader, _ := leaderAndTerm(t, c, topic, 0)
 	conn := dialNode(t, c, leader)
@@ -82,7 +82,7 @@ func describedProducers(t *testing.T, c *testbroker.Cluster, admin *kadm.Client)
 		req := kmsg.NewPtrDescribeProducersRequest()
 		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic.Name, Partitions: []int32{0}}}
 		wire.WantProducerWindows(req)
-		answer, err := rawkafka.Roundtrip[*kmsg.DescribeProducersResponse](dialNode(t, c, node), req)
+		answer, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](dialNode(t, c, node), req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -100,11 +100,11 @@ func describedProducers(t *testing.T, c *testbroker.Cluster, admin *kadm.Client)
 }
 
 // Each node tells the size of its own replicas, and of the disk.
-func describedLogDirs(t *testing.T, c *testbroker.Cluster, admin *kadm.Client) {
+func describedLogDirs(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
 	topic := everywhere(t, c, 1)
 	leader, _ := leaderAndTerm(t, c, topic, 0)
 	payload := make([]byte, 100_000)
-	mustStore(t, dialNode(t, c, leader), topic, rawkafka.Plain(payload).Bytes(), 0)
+	mustStore(t, dialNode(t, c, leader), topic, rawclient.Plain(payload).Bytes(), 0)
 	var only kadm.TopicsSet
 	only.Add(topic.Name, 0)
 	for _, set := range []kadm.TopicsSet{nil, only} {
@@ -131,7 +131,7 @@ func describedLogDirs(t *testing.T, c *testbroker.Cluster, admin *kadm.Client) {
 	}
 	req := kmsg.NewPtrDescribeLogDirsRequest()
 	req.Version = 4
-	answer, err := rawkafka.Roundtrip[*kmsg.DescribeLogDirsResponse](dialNode(t, c, 0), req)
+	answer, err := rawclient.Roundtrip[*kmsg.DescribeLogDirsResponse](dialNode(t, c, 0), req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func describedLogDirs(t *testing.T, c *testbroker.Cluster, admin *kadm.Client) {
 }
 
 // A large topic is described page by page, and each page goes on where the one before ended.
-func describedPartitions(t *testing.T, c *testbroker.Cluster, _ *kadm.Client) {
+func describedPartitions(t *testing.T, c *brokerproc.Cluster, _ *kadm.Client) {
 	const partitions = 7
 	topic := everywhere(t, c, partitions)
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
@@ -149,7 +149,7 @@ func describedPartitions(t *testing.T, c *testbroker.Cluster, _ *kadm.Client) {
 	req.ResponsePartitionLimit = 3
 	var seen []int32
 	for len(seen) < partitions {
-		answer, err := rawkafka.Roundtrip[*kmsg.DescribeTopicPartitionsResponse](dialNode(t, c, len(seen)%c.Nodes()), req)
+		answer, err := rawclient.Roundtrip[*kmsg.DescribeTopicPartitionsResponse](dialNode(t, c, len(seen)%c.Nodes()), req)
 		if err != nil || len(answer.Topics) != 1 || answer.Topics[0].ErrorCode != codeNone || answer.Topics[0].TopicID != topic.ID {
 			t.Fatalf("%+v, %v", answer, err)
 		}
@@ -171,20 +171,20 @@ func describedPartitions(t *testing.T, c *testbroker.Cluster, _ *kadm.Client) {
 }
 
 // Replicas do not move.
-func describedReassignments(t *testing.T, _ *testbroker.Cluster, admin *kadm.Client) {
+func describedReassignments(t *testing.T, _ *brokerproc.Cluster, admin *kadm.Client) {
 	if moving, err := admin.ListPartitionReassignments(t.Context(), nil); err != nil || len(moving) > 0 {
 		t.Errorf("%+v, %v", moving, err)
 	}
 }
 
 // brokersOf counts the nodes that one takes for up, and the others, which it tells of on demand, as fenced.
-func brokersOf(t *testing.T, c *testbroker.Cluster, node int) (up, down int) {
+func brokersOf(t *testing.T, c *brokerproc.Cluster, node int) (up, down int) {
 	t.Helper()
 	for _, fenced := range []bool{false, true} {
 		up, down = 0, 0
 		req := kmsg.NewPtrDescribeClusterRequest()
 		req.Version, req.IncludeFencedBrokers = 2, fenced
-		answer, err := rawkafka.Roundtrip[*kmsg.DescribeClusterResponse](dialNode(t, c, node), req)
+		answer, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](dialNode(t, c, node), req)
 		if err != nil || answer.ErrorCode != codeNone || len(answer.ClusterID) != 22 || answer.ControllerID < 1 {
 			t.Fatalf("%+v, %v", answer, err)
 		}
@@ -202,7 +202,7 @@ func brokersOf(t *testing.T, c *testbroker.Cluster, node int) (up, down int) {
 	return up, down
 }
 
-func awaitBrokers(t *testing.T, c *testbroker.Cluster, node, wantUp int) {
+func awaitBrokers(t *testing.T, c *brokerproc.Cluster, node, wantUp int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		up, down := brokersOf(t, c, node)
@@ -211,10 +211,10 @@ func awaitBrokers(t *testing.T, c *testbroker.Cluster, node, wantUp int) {
 }
 
 // A leader is killed: the others miss it, and the next one tells where its epoch has ended.
-func describedFailure(t *testing.T, c *testbroker.Cluster, admin *kadm.Client) {
+func describedFailure(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
 	topic := everywhere(t, c, 1)
 	old, epoch := leaderAndTerm(t, c, topic, 0)
-	mustStore(t, dialNode(t, c, old), topic, rawkafka.Plain(payloads("a", 3)...).Bytes(), 0)
+	mustStore(t, dialNode(t, c, old), topic, rawclient.Plain(payloads("a", 3)...).Bytes(), 0)
 	awaitBrokers(t, c, old, c.Nodes())
 	if err := c.Node(old).Kill(); err != nil {
 		t.Fatal(err)
@@ -230,7 +230,7 @@ func describedFailure(t *testing.T, c *testbroker.Cluster, admin *kadm.Client) {
 	awaitNodes(t, c)
 	awaitBrokers(t, c, leader, c.Nodes())
 	leader, now := leaderAndTerm(t, c, topic, leader)
-	mustStore(t, dialNode(t, c, leader), topic, rawkafka.Plain(payloads("b", 2)...).Bytes(), 3)
+	mustStore(t, dialNode(t, c, leader), topic, rawclient.Plain(payloads("b", 2)...).Bytes(), 3)
 	for asked, want := range map[int32]string{epoch: fmt.Sprintf("%d@3", epoch), now - 1: fmt.Sprintf("%d@3", epoch), now: fmt.Sprintf("%d@5", now), now + 1: "-1@-1"} {
 		var req kadm.OffsetForLeaderEpochRequest
 		req.Add(topic.Name, 0, asked)

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // Every example in a help text works as it stands, when they are pasted one after the other.
 func TestHelpExamples(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	for _, command := range []string{"topic create", "produce", "consume", "topic list", "topic describe", "producers", "topic alter",
 		"group list", "group describe", "group reset", "group delete", "topic trim", "topic delete"} {
 		code, help := runToEnd(t, append([]string{"help"}, strings.Fields(command)...)...)
@@ -32,7 +32,7 @@ func TestHelpExamples(t *testing.T) {
 
 // shell returns a command that runs line in bash with pipefail. The line may use oncemq, which
 // connects to b, and jq, which need not be installed.
-func shell(t *testing.T, b *testbroker.Broker, line string) *exec.Cmd {
+func shell(t *testing.T, b *brokerproc.Broker, line string) *exec.Cmd {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	t.Cleanup(cancel)
@@ -42,7 +42,7 @@ func shell(t *testing.T, b *testbroker.Broker, line string) *exec.Cmd {
 }
 
 // paste runs a shell line that must succeed.
-func paste(t *testing.T, b *testbroker.Broker, line string) {
+func paste(t *testing.T, b *brokerproc.Broker, line string) {
 	t.Helper()
 	cmd := shell(t, b, line)
 	var said strings.Builder

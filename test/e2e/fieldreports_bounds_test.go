@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A batch larger than the broker takes was split by its client without end, or all of its messages failed; the pieces of
@@ -20,12 +20,12 @@ import (
 // came, and each partition of a request by itself.
 func TestBatchThenItsHalves(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
 	p := newProducerOn(t, b)
 	fill := bytes.Repeat([]byte("x"), 1000)
 	halves := [][]byte{fill, fill, fill, fill, fill}
 	raw := func(sequence batch.Sequence, records ...[]byte) []byte {
-		return rawkafka.Idempotent(p.id, 0, sequence, records...).Bytes()
+		return rawclient.Idempotent(p.id, 0, sequence, records...).Bytes()
 	}
 	tooLarge := raw(0, slices.Repeat([][]byte{bytes.Repeat(fill, 2)}, 10)...)
 	for range 2 {
@@ -41,7 +41,7 @@ func TestBatchThenItsHalves(t *testing.T) {
 	p.records = append(halves, halves...)
 
 	// 5 KB that inflate to 1 MB, 1.2 KB at a time.
-	packed := rawkafka.Codecs[1].Compress(raw(10, slices.Repeat([][]byte{bytes.Repeat(fill, 100)}, 10)...))
+	packed := rawclient.Codecs[1].Compress(raw(10, slices.Repeat([][]byte{bytes.Repeat(fill, 100)}, 10)...))
 	if len(packed) > 10_000 {
 		t.Fatalf("the compressed batch has %d bytes", len(packed))
 	}
@@ -50,11 +50,11 @@ func TestBatchThenItsHalves(t *testing.T) {
 	}
 	// The limit in a request for two partitions.
 	topic := newTopic(t, p.c, 2)
-	req := rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, tooLarge)
+	req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, tooLarge)
 	other := req.Topics[0].Partitions[0]
 	other.Partition, other.Records = 1, raw(0, halves...)
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, other)
-	answer, err := rawkafka.Roundtrip[*kmsg.ProduceResponse](p.c, req)
+	answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](p.c, req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestBatchThenItsHalves(t *testing.T) {
 // stored once, and both clients go on.
 func TestTooLargeThroughClients(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
 	values := [][]byte{[]byte("before"), bytes.Repeat([]byte("x"), 20_000), []byte("between"), bytes.Repeat([]byte("y"), 30_000), []byte("after")}
 	stored := [][]byte{values[0], values[2], values[4]}
 	t.Run("franz-go", func(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A broker had the sequence counted before the record was on disk; the write failed, the retry was called a duplicate, and
@@ -23,7 +23,7 @@ import (
 // killed at each step of a batch's way.
 func TestKilledOnTheWayToTheDisk(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
 	sequence := batch.Sequence(0)
 	for _, moment := range []struct {
@@ -64,7 +64,7 @@ func TestKilledOnTheWayToTheDisk(t *testing.T) {
 	p.store(0, sequence, 1)
 }
 
-func mustSend(t *testing.T, c *rawkafka.Client, raw []byte) {
+func mustSend(t *testing.T, c *rawclient.Client, raw []byte) {
 	t.Helper()
 	if err := c.SendRaw(raw); err != nil {
 		t.Fatal(err)
@@ -86,11 +86,11 @@ func TestWriteCutShort(t *testing.T) {
 		p := newProducerOn(t, b)
 		raw := func(sequence batch.Sequence) []byte {
 			payload := fmt.Appendf(nil, "payload %d ", sequence)
-			return rawkafka.Idempotent(p.id, 0, sequence, append(payload, bytes.Repeat([]byte("."), size)...)).Bytes()
+			return rawclient.Idempotent(p.id, 0, sequence, append(payload, bytes.Repeat([]byte("."), size)...)).Bytes()
 		}
 		sequence := batch.Sequence(0)
 		for ; sequence < 10_000; sequence++ {
-			a, err := p.c.Produce(rawkafka.ProduceVersion, p.topic, 0, raw(sequence))
+			a, err := p.c.Produce(rawclient.ProduceVersion, p.topic, 0, raw(sequence))
 			if err != nil {
 				break
 			}
@@ -101,12 +101,12 @@ func TestWriteCutShort(t *testing.T) {
 		if code, err := waitExit(t, b); err != nil || code == 0 {
 			t.Fatalf("after batch %d of %d bytes the broker ended with code %d, %v, want a failure:\n%s", sequence, size, code, err, b.Output())
 		}
-		b = ownBroker(t, testbroker.Config{Data: b.Config().Data})
+		b = ownBroker(t, brokerproc.Config{Data: b.Config().Data})
 		p.c = dial(t, b)
 		for _, s := range []batch.Sequence{sequence, sequence, sequence + 1, sequence - 1} {
 			mustStore(t, p.c, p.topic, raw(s), batch.Offset(s))
 		}
-		log, end, err := p.c.ReadLog(rawkafka.FetchVersion, p.topic, 0)
+		log, end, err := p.c.ReadLog(rawclient.FetchVersion, p.topic, 0)
 		if err != nil || end != batch.Offset(sequence+2) {
 			t.Fatalf("the log ends at %d, %v, want %d", end, err, sequence+2)
 		}
@@ -121,11 +121,11 @@ func TestWriteCutShort(t *testing.T) {
 // And its third part: whatever a batch is refused for before it is appended, its sequence is still free.
 func TestRefusedBatchUsesNoSequence(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
 	p := newProducerOn(t, b)
 	sequence := batch.Sequence(0)
 	for _, bad := range append(badBatches, badBatch{"too large", func(b []byte) []byte {
-		return rawkafka.Idempotent(p.id, 0, sequence, bytes.Repeat([]byte("x"), 20_000), nil, nil).Bytes()
+		return rawclient.Idempotent(p.id, 0, sequence, bytes.Repeat([]byte("x"), 20_000), nil, nil).Bytes()
 	}, codeTooLarge}) {
 		raw := bad.edit(p.bytes(0, sequence, 3))
 		if a := produce(t, p.c, p.topic, raw); a.Code != bad.code || a.Base != noOffset {
@@ -143,7 +143,7 @@ func TestRefusedBatchUsesNoSequence(t *testing.T) {
 // makes the file anew, says so, and remembers of records and producers what it did before.
 func TestDerivedFilesAreMadeAnew(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: []string{"log.segment.entries=16", "disk.reserve.bytes=4096"}})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"log.segment.entries=16", "disk.reserve.bytes=4096"}})
 	p := newProducerOn(t, b)
 	for i := range batch.Sequence(56) {
 		p.store(0, 2*i, 2)
@@ -166,7 +166,7 @@ func TestDerivedFilesAreMadeAnew(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				b := ownBroker(t, testbroker.Config{Data: data, Set: b.Config().Set})
+				b := ownBroker(t, brokerproc.Config{Data: data, Set: b.Config().Set})
 				p := &producer{t: t, c: dial(t, b), id: p.id, ledger: &ledger{topic: p.topic, records: slices.Clone(p.records)}}
 				for i := batch.Sequence(51); i < 56; i++ {
 					p.again(0, 2*i, 2, batch.Offset(2*i))
@@ -241,17 +241,17 @@ func derivedFiles(t *testing.T, data string) map[string][]string {
 // left clients hanging (redpanda-data/redpanda issues 24492, 2166, 4465 and 13611). Right is: below the low-water mark a new
 // batch is refused with KAFKA_STORAGE_ERROR, which clients retry, before anything of it is written; all else goes on,
 // retries of stored batches included; and the refused batch is stored once when there is room again. What a disk that is
-// really full does is shown by `go run ./campaign/full`, and with kills between by `go run ./campaign/kill --disk 64`.
+// really full does is shown by `go run ./test/chaos/diskfull`, and with kills between by `go run ./test/chaos/crash --disk 64`.
 func TestNoRoomOnTheDisk(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir() + "/data"
-	b := ownBroker(t, testbroker.Config{Data: data})
+	b := ownBroker(t, brokerproc.Config{Data: data})
 	p := newProducerOn(t, b)
 	p.store(0, 0, 3)
 	p.store(0, 3, 2)
 	terminate(t, b)
 
-	b = ownBroker(t, testbroker.Config{Data: data, Set: []string{"disk.low.water.bytes=" + fmt.Sprint(1<<50)}})
+	b = ownBroker(t, brokerproc.Config{Data: data, Set: []string{"disk.low.water.bytes=" + fmt.Sprint(1<<50)}})
 	p.c = dial(t, b)
 	stranger := p.beside()
 	for range 2 {
@@ -273,7 +273,7 @@ func TestNoRoomOnTheDisk(t *testing.T) {
 	metadata := kmsg.NewPtrMetadataRequest()
 	metadata.Version = 9
 	metadata.Topics = []kmsg.MetadataRequestTopic{{Topic: &p.topic.Name}}
-	if a, err := rawkafka.Roundtrip[*kmsg.MetadataResponse](p.c, metadata); err != nil || a.Topics[0].ErrorCode != 0 || a.Topics[0].Partitions[0].ErrorCode != 0 {
+	if a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](p.c, metadata); err != nil || a.Topics[0].ErrorCode != 0 || a.Topics[0].Partitions[0].ErrorCode != 0 {
 		t.Errorf("metadata: %+v, %v", a, err)
 	}
 	if start, err := p.c.DeleteRecords(p.topic, 0, 3); err != nil || start != 3 {
@@ -282,7 +282,7 @@ func TestNoRoomOnTheDisk(t *testing.T) {
 	p.mustHold(t, p.c, 3)
 	terminate(t, b)
 
-	b = ownBroker(t, testbroker.Config{Data: data})
+	b = ownBroker(t, brokerproc.Config{Data: data})
 	p.c, stranger.c = dial(t, b), dial(t, b)
 	p.store(0, 5, 1)
 	p.again(0, 5, 1, 5)

@@ -13,9 +13,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // flood is how many producers come once each. A million takes some minutes.
@@ -44,8 +44,8 @@ type flooded struct {
 	name, limit string
 	minAge      int // ms
 	producers   int
-	forgotten   int            // of the first producers, at least
-	quiet       rawkafka.Topic // nobody writes to it
+	forgotten   int             // of the first producers, at least
+	quiet       rawclient.Topic // nobody writes to it
 
 	left    atomic.Int64 // producers that did not come yet
 	refused atomic.Int64 // batches for which there was no room at first
@@ -54,7 +54,7 @@ type flooded struct {
 const floodedPartitions, floodConnections = 4, 16
 
 func (f *flooded) run(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: []string{
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{
 		f.limit, fmt.Sprintf("producer.id.eviction.min.age.ms=%d", f.minAge), "producer.id.expiration.check.interval.ms=10",
 		"log.segment.entries=4096"}})
 	c := dial(t, b)
@@ -63,8 +63,8 @@ func (f *flooded) run(t *testing.T) {
 	var firsts []batch.ProducerID // the first one of each partition
 	for partition := range int32(floodedPartitions) {
 		firsts = append(firsts, newProducerID(t, c))
-		raw := rawkafka.Idempotent(firsts[partition], 0, 0, []byte("first")).Bytes()
-		if a, err := c.Produce(rawkafka.ProduceVersion, topic, partition, raw); err != nil || a.Code != 0 {
+		raw := rawclient.Idempotent(firsts[partition], 0, 0, []byte("first")).Bytes()
+		if a, err := c.Produce(rawclient.ProduceVersion, topic, partition, raw); err != nil || a.Code != 0 {
 			t.Fatalf("the first batch: %+v, %v", a, err)
 		}
 	}
@@ -102,17 +102,17 @@ func (f *flooded) run(t *testing.T) {
 }
 
 // goesOn sends a batch that only a partition takes that has forgotten the producer, and reports whether it does.
-func (f *flooded) goesOn(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, partition int32, id batch.ProducerID) (forgotten bool) {
+func (f *flooded) goesOn(t *testing.T, c *rawclient.Client, topic rawclient.Topic, partition int32, id batch.ProducerID) (forgotten bool) {
 	t.Helper()
-	raw := rawkafka.Idempotent(id, 0, 77, []byte("goes on")).Bytes()
-	send := func() rawkafka.ProduceAnswer {
-		a, err := c.Produce(rawkafka.ProduceVersion, topic, partition, raw)
+	raw := rawclient.Idempotent(id, 0, 77, []byte("goes on")).Bytes()
+	send := func() rawclient.ProduceAnswer {
+		a, err := c.Produce(rawclient.ProduceVersion, topic, partition, raw)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return a
 	}
-	var first rawkafka.ProduceAnswer
+	var first rawclient.ProduceAnswer
 	waiting := &producer{t: t, c: c, ledger: &ledger{topic: f.quiet}}
 	waiting.until("there is room for one more producer", func() bool {
 		first = send()
@@ -128,7 +128,7 @@ func (f *flooded) goesOn(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic,
 }
 
 // come lets so many producers come and go, and returns the broker's resident bytes.
-func (f *flooded) come(t *testing.T, b *testbroker.Broker, topic rawkafka.Topic, producers int) int64 {
+func (f *flooded) come(t *testing.T, b *brokerproc.Broker, topic rawclient.Topic, producers int) int64 {
 	t.Helper()
 	const together = 50
 	f.left.Store(int64(producers))
@@ -153,15 +153,15 @@ func (f *flooded) come(t *testing.T, b *testbroker.Broker, topic rawkafka.Topic,
 }
 
 // oneShots makes so many producers, which send one batch each, again as long as there is no room for them.
-func (f *flooded) oneShots(c *rawkafka.Client, topic rawkafka.Topic, partition int32, n int) error {
+func (f *flooded) oneShots(c *rawclient.Client, topic rawclient.Topic, partition int32, n int) error {
 	var reqs []kmsg.Request
 	for range n {
 		id, _, err := c.InitProducerID()
 		if err != nil {
 			return err
 		}
-		raw := rawkafka.Idempotent(id, 0, 0, []byte("only one")).Bytes()
-		reqs = append(reqs, rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, partition, raw))
+		raw := rawclient.Idempotent(id, 0, 0, []byte("only one")).Bytes()
+		reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, raw))
 	}
 	for begun := time.Now(); len(reqs) > 0; {
 		if err := c.SendAll(reqs...); err != nil {
@@ -173,7 +173,7 @@ func (f *flooded) oneShots(c *rawkafka.Client, topic rawkafka.Topic, partition i
 			if err != nil {
 				return err
 			}
-			a, err := rawkafka.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceAnswerOf(answer)
 			if err != nil || a.Code != 0 && a.Code != codeNotEnoughReplicas || a.Code != 0 && time.Since(begun) > patience {
 				return fmt.Errorf("a producer's only batch: code %d (%s), %w", a.Code, a.Text, err)
 			}
@@ -183,7 +183,7 @@ func (f *flooded) oneShots(c *rawkafka.Client, topic rawkafka.Topic, partition i
 		}
 		f.refused.Add(int64(len(again)))
 		if reqs = again; len(again) > 0 {
-			if _, err := c.Fetch(rawkafka.FetchVersion, f.quiet, 0, 0, pace); err != nil {
+			if _, err := c.Fetch(rawclient.FetchVersion, f.quiet, 0, 0, pace); err != nil {
 				return err
 			}
 		}
@@ -194,15 +194,15 @@ func (f *flooded) oneShots(c *rawkafka.Client, topic rawkafka.Topic, partition i
 // steadyProducer sends one batch after the other to partition 0.
 type steadyProducer struct {
 	t     *testing.T
-	c     *rawkafka.Client
-	topic rawkafka.Topic
+	c     *rawclient.Client
+	topic rawclient.Topic
 	id    batch.ProducerID
 	sent  batch.Sequence
 	bases []batch.Offset
 }
 
 func (s *steadyProducer) raw(sequence batch.Sequence) []byte {
-	return rawkafka.Idempotent(s.id, 0, sequence, fmt.Append(nil, "steady ", sequence)).Bytes()
+	return rawclient.Idempotent(s.id, 0, sequence, fmt.Append(nil, "steady ", sequence)).Bytes()
 }
 
 func (s *steadyProducer) run(stop <-chan struct{}) {
@@ -217,7 +217,7 @@ func (s *steadyProducer) run(stop <-chan struct{}) {
 			return
 		default:
 		}
-		a, err := s.c.Produce(rawkafka.ProduceVersion, s.topic, 0, s.raw(s.sent))
+		a, err := s.c.Produce(rawclient.ProduceVersion, s.topic, 0, s.raw(s.sent))
 		if err != nil || a.Code != 0 {
 			s.t.Errorf("batch %d of the steady producer: %+v, %v", s.sent, a, err)
 			return
@@ -227,7 +227,7 @@ func (s *steadyProducer) run(stop <-chan struct{}) {
 }
 
 // recognised demands the original offsets of the last batches.
-func (s *steadyProducer) recognised(c *rawkafka.Client) {
+func (s *steadyProducer) recognised(c *rawclient.Client) {
 	s.t.Helper()
 	for back := batch.Sequence(1); back <= min(inFlightMax, s.sent); back++ {
 		mustStore(s.t, c, s.topic, s.raw(s.sent-back), s.bases[s.sent-back])

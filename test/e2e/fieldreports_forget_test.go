@@ -12,9 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // pace is how long the broker may let a request wait that is repeated until something has happened.
@@ -27,7 +27,7 @@ func (p *producer) until(what string, try func() bool) {
 		if time.Since(begun) > patience {
 			p.t.Fatalf("%s: not within %v", what, patience)
 		}
-		if _, err := p.c.Fetch(rawkafka.FetchVersion, p.topic, p.partition, p.next(), pace); err != nil {
+		if _, err := p.c.Fetch(rawclient.FetchVersion, p.topic, p.partition, p.next(), pace); err != nil {
 			p.t.Fatal(err)
 		}
 	}
@@ -61,7 +61,7 @@ var shortMemory = []string{"producer.id.expiration.ms=1200", "producer.id.expira
 // forgotten goes on where it was, and is remembered again from there, retries included.
 func TestIdleProducerComesBack(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: shortMemory})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: shortMemory})
 	t.Run("raw", func(t *testing.T) {
 		t.Parallel()
 		older := newProducerOn(t, b)
@@ -154,7 +154,7 @@ func pipeToKcat(t *testing.T, args ...string) (in interface {
 // KAFKA-7693). To begin that high a producer must be one that the partition may have forgotten: here for want of room.
 func TestSequenceWraps(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data",
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data",
 		Set: []string{"producer.id.max.per.partition=2", "producer.id.eviction.min.age.ms=0"}})
 	// atTheEnd returns a producer that is known to a partition with these batches.
 	atTheEnd := func(sequence batch.Sequence, n int) *producer {
@@ -221,7 +221,7 @@ func TestProducerOutlivesItsRecords(t *testing.T) {
 	} {
 		t.Run(way.name, func(t *testing.T) {
 			t.Parallel()
-			b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: way.set})
+			b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: way.set})
 			stranger := newProducerOn(t, b)
 			p := stranger.beside()
 			p.store(0, 0, 5)
@@ -251,7 +251,7 @@ func TestProducerOutlivesItsRecords(t *testing.T) {
 			p.store(0, sequence, 1)
 			p.refused(0, 0, 5, codeOutOfOrder) // beyond the window now
 			way.empty(p)
-			if f, err := p.c.Fetch(rawkafka.FetchVersion, p.topic, 0, p.next()-1, 0); err != nil || f.Code != codeOffsetOutOfRange {
+			if f, err := p.c.Fetch(rawclient.FetchVersion, p.topic, 0, p.next()-1, 0); err != nil || f.Code != codeOffsetOutOfRange {
 				t.Errorf("a fetch below the log start: %+v, %v, want code %d", f, err, codeOffsetOutOfRange)
 			}
 			if _, err := p.c.DeleteRecords(p.topic, 0, p.next()+1); codeOf(err) != codeOffsetOutOfRange {
@@ -261,7 +261,7 @@ func TestProducerOutlivesItsRecords(t *testing.T) {
 	}
 	t.Run("and forgotten at last", func(t *testing.T) {
 		t.Parallel()
-		b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: shortMemory})
+		b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: shortMemory})
 		older := newProducerOn(t, b)
 		second := older.beside()
 		p := older.beside()
@@ -281,7 +281,7 @@ func TestProducerOutlivesItsRecords(t *testing.T) {
 // The same, when it is the size of the log that its oldest segments are deleted for.
 func TestProducerOutlivesItsSegments(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data",
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data",
 		Set: []string{"log.retention.ms=-1", "log.segment.bytes=65536", "log.retention.bytes=65536", "log.retention.check.interval.ms=10"}})
 	p := newProducerOn(t, b)
 	p.store(0, 0, 1)

@@ -8,17 +8,17 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A second consumer joined and never got partitions: it was taken for silent while it waited, or the group waited on for a member that
 // had gone, or JoinGroup v0, which has no rebalance timeout, was given none (nisshi-io/nisshi issue 625, redpanda-data/redpanda issue
 // 3300, kafka4beam/brod pull 465, streamnative/kop pull 380). Right is: the first member hears 27, both are told the next generation
-// and one leader, and when the second dies the first has all partitions again a session later. `go run ./conformance` does it with
+// and one leader, and when the second dies the first has all partitions again a session later. `go run ./test/conformance` does it with
 // different clients in one group.
 func TestSecondConsumerGetsPartitions(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir(), Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: quickGroups})
 	for _, version := range []int16{0, 5} {
 		t.Run(fmt.Sprint("v", version), func(t *testing.T) {
 			c, group := dial(t, b), freshName()
@@ -67,17 +67,17 @@ func TestSecondConsumerGetsPartitions(t *testing.T) {
 // rawMember is a member of a group on a connection of its own. An assignment is one byte for each partition.
 type rawMember struct {
 	t          *testing.T
-	c          *rawkafka.Client
+	c          *rawclient.Client
 	version    int16 // of JoinGroup
 	group, id  string
-	topic      rawkafka.Topic
+	topic      rawclient.Topic
 	session    time.Duration
 	generation int32
 }
 
 func askAs[A kmsg.Response](m *rawMember, req kmsg.Request) A {
 	m.t.Helper()
-	a, err := rawkafka.Roundtrip[A](m.c, req)
+	a, err := rawclient.Roundtrip[A](m.c, req)
 	noError(m.t, err)
 	return a
 }
@@ -141,7 +141,7 @@ func (m *rawMember) awaitRebalance() {
 
 // consume reads a partition to its end, commits that, and returns what the group has committed then.
 func (m *rawMember) consume(partition int32) int64 {
-	_, end, err := m.c.ReadLog(rawkafka.FetchVersion, m.topic, partition)
+	_, end, err := m.c.ReadLog(rawclient.FetchVersion, m.topic, partition)
 	noError(m.t, err)
 	askAs[*kmsg.OffsetCommitResponse](m, &kmsg.OffsetCommitRequest{
 		Version: 2, Group: m.group, Generation: m.generation, MemberID: m.id,

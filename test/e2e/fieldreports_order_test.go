@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // The second batch of a new producer came to a new topic before the first, which had met a broker that did not know the
@@ -23,7 +23,7 @@ import (
 // whether the partition is new, used, or was used before a restart.
 func TestSecondBatchComesFirst(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	first := newProducerOn(t, b)
 	early := func(p *producer) {
 		t.Helper()
@@ -53,7 +53,7 @@ func TestPipelineIntoANewTopic(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	for range 40 {
-		p := &producer{t: t, c: dial(t, b), id: newProducerID(t, c), ledger: &ledger{topic: rawkafka.Topic{Name: freshName()}}}
+		p := &producer{t: t, c: dial(t, b), id: newProducerID(t, c), ledger: &ledger{topic: rawclient.Topic{Name: freshName()}}}
 		created := make(chan error, 1)
 		go func() {
 			_, err := c.CreateTopic(p.topic.Name, 1)
@@ -93,7 +93,7 @@ func TestFranzIntoNewTopics(t *testing.T) {
 	ledgers := make([]*ledger, rounds)
 	failed := make(chan error, rounds*records)
 	for i := range ledgers {
-		l := &ledger{topic: rawkafka.Topic{Name: freshName()}}
+		l := &ledger{topic: rawclient.Topic{Name: freshName()}}
 		for j := range records {
 			value := fmt.Appendf(nil, "record %d %s", j, strings.Repeat(".", 700))
 			l.records = append(l.records, value)
@@ -135,8 +135,8 @@ func TestPipelineKeepsItsOrder(t *testing.T) {
 		for i := range 5 {
 			size := []int{large, small}[(i+round)%2]
 			who := rng.IntN(2) // two producers, each on a partition of its own
-			raw := rawkafka.Idempotent(ids[who], 0, batch.Sequence(ends[who]), fill[:size], fill[:small]).Bytes()
-			reqs = append(reqs, rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, int32(who), raw))
+			raw := rawclient.Idempotent(ids[who], 0, batch.Sequence(ends[who]), fill[:size], fill[:small]).Bytes()
+			reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, int32(who), raw))
 			bases = append(bases, ends[who])
 			ends[who] += 2
 		}
@@ -150,7 +150,7 @@ func TestPipelineKeepsItsOrder(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if a, err := rawkafka.ProduceAnswerOf(answer); err != nil || a.Code != 0 || a.Base != base {
+			if a, err := rawclient.ProduceAnswerOf(answer); err != nil || a.Code != 0 || a.Base != base {
 				t.Fatalf("round %d batch %d: %+v, %v, want offset %d", round, i, a, err, base)
 			}
 		}
@@ -162,21 +162,21 @@ func TestPipelineKeepsItsOrder(t *testing.T) {
 	// A fetch that waits is answered before the produce behind it.
 	const wait = 200 * time.Millisecond
 	begun := time.Now()
-	fetch := rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 2, 0, wait)
-	if err := c.SendAll(fetch, rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 2, rawkafka.Plain(fill[:small]).Bytes())); err != nil {
+	fetch := rawclient.FetchRequest(rawclient.FetchVersion, topic, 2, 0, wait)
+	if err := c.SendAll(fetch, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 2, rawclient.Plain(fill[:small]).Bytes())); err != nil {
 		t.Fatal(err)
 	}
 	answer, err := c.Receive()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f, err := rawkafka.FetchAnswerOf(answer); err != nil || f.Code != 0 || len(f.Batches) != 0 || time.Since(begun) < wait {
+	if f, err := rawclient.FetchAnswerOf(answer); err != nil || f.Code != 0 || len(f.Batches) != 0 || time.Since(begun) < wait {
 		t.Errorf("a fetch from an empty partition: %+v, %v after %v, want nothing after %v", f, err, time.Since(begun), wait)
 	}
 	if answer, err = c.Receive(); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := rawkafka.ProduceAnswerOf(answer); err != nil || a.Code != 0 || a.Base != 0 {
+	if a, err := rawclient.ProduceAnswerOf(answer); err != nil || a.Code != 0 || a.Base != 0 {
 		t.Errorf("the produce behind it: %+v, %v", a, err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const (
@@ -30,7 +30,7 @@ func TestPolls(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
-	versions, err := rawkafka.Roundtrip[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest())
+	versions, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func TestPolls(t *testing.T) {
 	var polls sync.WaitGroup
 	for version := versions.ApiKeys[i].MinVersion; version <= versions.ApiKeys[i].MaxVersion; version++ {
 		topic := newTopic(t, c, 1)
-		mustStore(t, c, topic, rawkafka.Plain(payloads("x", 10)...).Bytes(), 0)
+		mustStore(t, c, topic, rawclient.Plain(payloads("x", 10)...).Bytes(), 0)
 		consumer, producer := dial(t, b), dial(t, b)
 		polls.Go(func() {
 			poll := func(from batch.Offset, wait time.Duration, code int16, records int) time.Duration {
@@ -68,7 +68,7 @@ func TestPolls(t *testing.T) {
 			time.AfterFunc(pollFor/2, func() {
 				defer close(answered)
 				sent <- time.Now()
-				if a, err := producer.Produce(rawkafka.ProduceVersion, topic, 0, rawkafka.Plain([]byte("late")).Bytes()); err != nil || a.Code != 0 {
+				if a, err := producer.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Plain([]byte("late")).Bytes()); err != nil || a.Code != 0 {
 					t.Errorf("v%d: %+v, %v", version, a, err)
 				}
 			})

@@ -13,10 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/lossy"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A broker that knew only the last sequence of a producer answered OUT_OF_ORDER_SEQUENCE_NUMBER to a retry of a stored
@@ -25,7 +25,7 @@ import (
 // over any connection, after a lost answer and after a kill; an older one is refused and not stored.
 func TestRetryOfEachOfTheLastFive(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
 	for i := range 5 {
 		p.store(0, batch.Sequence(3*i), 3)
@@ -38,17 +38,17 @@ func TestRetryOfEachOfTheLastFive(t *testing.T) {
 	p.mustHold(t, p.c, 0)
 
 	// The sixth one's answer is lost on its way.
-	proxy, err := lossy.Start(lossy.Options{Broker: b.Addr(), Rates: lossy.Rates{lossy.SwallowCut: 1}})
+	proxy, err := faultproxy.Start(faultproxy.Options{Broker: b.Addr(), Rates: faultproxy.Rates{faultproxy.SwallowCut: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer proxy.Close()
-	bad, err := rawkafka.Dial(proxy.Addr(), rawkafka.Options{Timeout: patience})
+	bad, err := rawclient.Dial(proxy.Addr(), rawclient.Options{Timeout: patience})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer bad.Close()
-	if a, err := bad.Produce(rawkafka.ProduceVersion, p.topic, 0, p.bytes(0, 15, 3)); err == nil {
+	if a, err := bad.Produce(rawclient.ProduceVersion, p.topic, 0, p.bytes(0, 15, 3)); err == nil {
 		t.Fatalf("an answer came through: %+v", a)
 	}
 	p.stored(0, 15, 3)
@@ -107,7 +107,7 @@ func TestTimedOutLeavesItOpen(t *testing.T) {
 	b := sharedBroker(t)
 	p := newProducerOn(t, b)
 	const connections, rounds = 8, 60
-	var retries []*rawkafka.Client
+	var retries []*rawclient.Client
 	for range connections {
 		retries = append(retries, dial(t, b))
 	}
@@ -120,7 +120,7 @@ func TestTimedOutLeavesItOpen(t *testing.T) {
 			done.Go(func() {
 				req := p.request(p.bytes(0, round, 1))
 				req.TimeoutMillis = 0
-				answer, err := rawkafka.Roundtrip[*kmsg.ProduceResponse](c, req)
+				answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 				if err != nil {
 					t.Error(err)
 					return
@@ -133,7 +133,7 @@ func TestTimedOutLeavesItOpen(t *testing.T) {
 				case a.ErrorCode != 0 || a.BaseOffset != int64(base):
 					t.Errorf("round %d: answered code %d offset %d, want %d, or 0 and %d", round, a.ErrorCode, a.BaseOffset, codeTimedOut, base)
 				default:
-					f, err := c.Fetch(rawkafka.FetchVersion, p.topic, 0, base, 0)
+					f, err := c.Fetch(rawclient.FetchVersion, p.topic, 0, base, 0)
 					if err != nil || f.HighWatermark <= base || len(f.Batches) == 0 {
 						t.Errorf("round %d: answered with offset %d, which cannot be read: %+v, %v", round, base, f, err)
 					}
@@ -155,7 +155,7 @@ func TestTimedOutLeavesItOpen(t *testing.T) {
 // once, or not; and what comes later goes on.
 func TestCallersThatLosePatience(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
 	client := newFranz(t, b, kgo.DefaultProduceTopic(topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.ProduceRequestTimeout(200*time.Millisecond), kgo.RequestTimeoutOverhead(200*time.Millisecond),
@@ -198,7 +198,7 @@ func TestCallersThatLosePatience(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	log, _, err := dial(t, b).ReadLog(rawkafka.FetchVersion, topic, 0)
+	log, _, err := dial(t, b).ReadLog(rawclient.FetchVersion, topic, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -240,7 +240,7 @@ func TestPipelineBehindAFailedBatch(t *testing.T) {
 			good = append(good, p.request(slices.Clone(raw)))
 			switch {
 			case i == failed:
-				raw[rawkafka.FieldCRC]++
+				raw[rawclient.FieldCRC]++
 				want[i] = codeCorrupt
 			case i > failed:
 				want[i] = codeOutOfOrder
@@ -282,7 +282,7 @@ func TestPipelineBehindAFailedBatch(t *testing.T) {
 // near as one node comes: to a pipeline it says "not now" for all of it, or nothing, and never that the order is wrong.
 func TestPipelineAcrossAStop(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
 	for round := range 12 {
 		first := batch.Sequence(p.next())
@@ -313,7 +313,7 @@ func TestPipelineAcrossAStop(t *testing.T) {
 func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset, answers int, moment func()) error {
 	defer moment()
 	try := func() (stored int, err error) {
-		c, err := rawkafka.Dial(addr, rawkafka.Options{Timeout: patience})
+		c, err := rawclient.Dial(addr, rawclient.Options{Timeout: patience})
 		if err != nil {
 			return 0, nil // it is down
 		}
@@ -329,7 +329,7 @@ func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset
 			if err != nil {
 				return 0, nil
 			}
-			a, err := rawkafka.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceAnswerOf(answer)
 			switch want := base + batch.Offset(i); {
 			case err != nil:
 				return 0, err
@@ -355,7 +355,7 @@ func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset
 // a stop and after a kill.
 func TestProducerRaisesItsEpoch(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
 	p.store(0, 0, 5)
 	for epoch := range batch.Epoch(4) {

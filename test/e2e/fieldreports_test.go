@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // The tests of the files fieldreports_*_test.go each begin with a fault that somebody met in a system of this kind and
@@ -25,7 +25,7 @@ const (
 
 // ledger is one partition and all that must be in it, by offset.
 type ledger struct {
-	topic     rawkafka.Topic
+	topic     rawclient.Topic
 	partition int32
 	records   [][]byte
 }
@@ -33,12 +33,12 @@ type ledger struct {
 func (l *ledger) next() batch.Offset { return batch.Offset(len(l.records)) }
 
 // mustHold reads the partition: from the offset start, where it must begin, it must hold what the ledger says.
-func (l *ledger) mustHold(t *testing.T, c *rawkafka.Client, start batch.Offset) {
+func (l *ledger) mustHold(t *testing.T, c *rawclient.Client, start batch.Offset) {
 	t.Helper()
 	if logStart, _, err := c.Offsets(l.topic, l.partition); err != nil || logStart != start {
 		t.Fatalf("the log starts at %d, %v, want %d", logStart, err, start)
 	}
-	log, end, err := c.ReadLog(rawkafka.FetchVersion, l.topic, l.partition)
+	log, end, err := c.ReadLog(rawclient.FetchVersion, l.topic, l.partition)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,13 +63,13 @@ func (l *ledger) mustHold(t *testing.T, c *rawkafka.Client, start batch.Offset) 
 // asking for it again sends the same bytes.
 type producer struct {
 	t  *testing.T
-	c  *rawkafka.Client
+	c  *rawclient.Client
 	id batch.ProducerID
 	*ledger
 }
 
 // newProducerOn returns a producer with an id of its own on partition 0 of a topic of its own.
-func newProducerOn(t *testing.T, b *testbroker.Broker) *producer {
+func newProducerOn(t *testing.T, b *brokerproc.Broker) *producer {
 	t.Helper()
 	c := dial(t, b)
 	return &producer{t: t, c: c, id: newProducerID(t, c), ledger: &ledger{topic: newTopic(t, c, 1)}}
@@ -86,16 +86,16 @@ func (p *producer) payloads(epoch batch.Epoch, sequence batch.Sequence, n int) [
 }
 
 func (p *producer) bytes(epoch batch.Epoch, sequence batch.Sequence, n int) []byte {
-	return rawkafka.Idempotent(p.id, epoch, sequence, p.payloads(epoch, sequence, n)...).Bytes()
+	return rawclient.Idempotent(p.id, epoch, sequence, p.payloads(epoch, sequence, n)...).Bytes()
 }
 
 func (p *producer) request(raw []byte) *kmsg.ProduceRequest {
-	return rawkafka.ProduceRequest(rawkafka.ProduceVersion, p.topic, p.partition, raw)
+	return rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, p.partition, raw)
 }
 
-func (p *producer) send(epoch batch.Epoch, sequence batch.Sequence, n int) rawkafka.ProduceAnswer {
+func (p *producer) send(epoch batch.Epoch, sequence batch.Sequence, n int) rawclient.ProduceAnswer {
 	p.t.Helper()
-	a, err := p.c.Produce(rawkafka.ProduceVersion, p.topic, p.partition, p.bytes(epoch, sequence, n))
+	a, err := p.c.Produce(rawclient.ProduceVersion, p.topic, p.partition, p.bytes(epoch, sequence, n))
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -135,14 +135,14 @@ func (p *producer) refused(epoch batch.Epoch, sequence batch.Sequence, n int, co
 }
 
 // answers receives the answers to n produces.
-func (p *producer) answers(n int) (all []rawkafka.ProduceAnswer) {
+func (p *producer) answers(n int) (all []rawclient.ProduceAnswer) {
 	p.t.Helper()
 	for range n {
 		answer, err := p.c.Receive()
 		if err != nil {
 			p.t.Fatal(err)
 		}
-		a, err := rawkafka.ProduceAnswerOf(answer)
+		a, err := rawclient.ProduceAnswerOf(answer)
 		if err != nil {
 			p.t.Fatal(err)
 		}
@@ -152,7 +152,7 @@ func (p *producer) answers(n int) (all []rawkafka.ProduceAnswer) {
 }
 
 // codes are the error codes of answers.
-func codes(answers []rawkafka.ProduceAnswer) (all []int16) {
+func codes(answers []rawclient.ProduceAnswer) (all []int16) {
 	for _, a := range answers {
 		all = append(all, a.Code)
 	}
@@ -160,7 +160,7 @@ func codes(answers []rawkafka.ProduceAnswer) (all []int16) {
 }
 
 // restarted ends a broker with a signal and starts another one in its place.
-func restarted(t *testing.T, b *testbroker.Broker, sig syscall.Signal) *testbroker.Broker {
+func restarted(t *testing.T, b *brokerproc.Broker, sig syscall.Signal) *brokerproc.Broker {
 	t.Helper()
 	if err := b.Signal(sig); err != nil {
 		t.Fatal(err)

@@ -12,20 +12,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // layout is a way to send four records with the timestamps 2, 4, 6 and 8.
 type layout struct {
 	name    string
 	batches [][]int64 // their timestamps
-	codec   rawkafka.Codec
+	codec   rawclient.Codec
 }
 
 func layouts() (all []layout) {
-	for _, codec := range rawkafka.Codecs {
+	for _, codec := range rawclient.Codecs {
 		all = append(all,
 			layout{"four batches, " + codec.Name, [][]int64{{2}, {4}, {6}, {8}}, codec},
 			layout{"two batches, " + codec.Name, [][]int64{{2, 4, 6}, {8}}, codec},
@@ -34,11 +34,11 @@ func layouts() (all []layout) {
 	return all
 }
 
-func (l layout) send(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic) {
+func (l layout) send(t *testing.T, c *rawclient.Client, topic rawclient.Topic) {
 	t.Helper()
 	next := 0
 	for _, times := range l.batches {
-		b := rawkafka.Plain(payloads(l.name, len(times))...)
+		b := rawclient.Plain(payloads(l.name, len(times))...)
 		b.Times = times
 		mustStore(t, c, topic, l.codec.Compress(b.Bytes()), batch.Offset(next))
 		next += len(times)
@@ -46,9 +46,9 @@ func (l layout) send(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic) {
 }
 
 // offsetAt asks for the offset at a timestamp: offset@time.
-func offsetAt(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, timestamp int64) string {
+func offsetAt(t *testing.T, c *rawclient.Client, topic rawclient.Topic, timestamp int64) string {
 	t.Helper()
-	a, err := rawkafka.Roundtrip[*kmsg.ListOffsetsResponse](c, rawkafka.ListOffsetsRequest(7, topic, 0, timestamp))
+	a, err := rawclient.Roundtrip[*kmsg.ListOffsetsResponse](c, rawclient.ListOffsetsRequest(7, topic, 0, timestamp))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,15 +64,15 @@ func offsetAt(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, timestamp 
 // record that is as new or newer, however the records are packed; and none is no error.
 func TestOffsetsByTime(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	c := dial(t, b)
 	empty := newTopic(t, c, 1)
-	topics := make(map[string]rawkafka.Topic)
+	topics := make(map[string]rawclient.Topic)
 	for _, l := range layouts() {
 		topics[l.name] = newTopic(t, c, 1)
 		l.send(t, c, topics[l.name])
 	}
-	check := func(name string, topic rawkafka.Topic, want map[int64]string) {
+	check := func(name string, topic rawclient.Topic, want map[int64]string) {
 		t.Helper()
 		for timestamp, place := range want {
 			if got := offsetAt(t, c, topic, timestamp); got != place {
@@ -134,15 +134,15 @@ func TestOffsetsByTimeThroughClients(t *testing.T) {
 // A record that is too far ahead or behind is refused, unless it is stored already: then a limit that came later changes nothing.
 func TestTimestampLimits(t *testing.T) {
 	t.Parallel()
-	config := testbroker.Config{Data: t.TempDir() + "/data"}
+	config := brokerproc.Config{Data: t.TempDir() + "/data"}
 	b := ownBroker(t, config)
 	p := newProducerOn(t, b)
 	now := time.Now().UnixMilli()
 	const hour = 3_600_000
 	raw := func(sequence batch.Sequence, times ...int64) []byte {
-		b := rawkafka.Idempotent(p.id, 0, sequence, make([][]byte, len(times))...)
+		b := rawclient.Idempotent(p.id, 0, sequence, make([][]byte, len(times))...)
 		b.Times = times
-		return rawkafka.Codecs[int(sequence)%len(rawkafka.Codecs)].Compress(b.Bytes())
+		return rawclient.Codecs[int(sequence)%len(rawclient.Codecs)].Compress(b.Bytes())
 	}
 	send := func(raw []byte, code int16, base batch.Offset) {
 		t.Helper()

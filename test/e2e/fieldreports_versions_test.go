@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const apiVersionsKey = 18
@@ -41,7 +41,7 @@ func TestNewerApiVersions(t *testing.T) {
 		for known := range read.ApiKeys[0].MaxVersion + 1 {
 			req := kmsg.NewPtrApiVersionsRequest()
 			req.Version, req.ClientSoftwareName, req.ClientSoftwareVersion = known, "x", "1"
-			a, err := rawkafka.Roundtrip[*kmsg.ApiVersionsResponse](c, req)
+			a, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](c, req)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -61,7 +61,7 @@ func TestNewerApiVersions(t *testing.T) {
 func TestAdvertisedVersionsAreServed(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
-	versions, err := rawkafka.Roundtrip[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest())
+	versions, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestAdvertisedVersionsAreServed(t *testing.T) {
 
 // filling is how a request is filled in.
 type filling struct {
-	topic    rawkafka.Topic
+	topic    rawclient.Topic
 	lists    bool // lists have an element
 	nullable bool // what may be null is not
 }
@@ -132,7 +132,7 @@ func (f filling) fillOne(v reflect.Value) {
 }
 
 // answersExactly sends a request; the answer must be what its version is when it is written again.
-func answersExactly(c *rawkafka.Client, req kmsg.Request) error {
+func answersExactly(c *rawclient.Client, req kmsg.Request) error {
 	frame, correlation := c.Frame(req)
 	if err := c.SendRaw(frame); err != nil {
 		return err

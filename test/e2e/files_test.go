@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A broker that may open few files survives whoever asks for many: a topic that is too large, more topics than fit, and
@@ -28,7 +28,7 @@ func TestFewFiles(t *testing.T) {
 	if _, err := c.CreateTopic(freshName(), files); codeOf(err) != codeInvalidPartitions {
 		t.Errorf("create a topic of %d partitions: %v", files, err)
 	}
-	var topics []rawkafka.Topic
+	var topics []rawclient.Topic
 	for range files {
 		topic, err := c.CreateTopic(freshName(), 1)
 		if codeOf(err) == codeInvalidPartitions {
@@ -46,7 +46,7 @@ func TestFewFiles(t *testing.T) {
 	auto.Version, auto.AllowAutoTopicCreation = 12, true
 	name := freshName()
 	auto.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	if a, err := rawkafka.Roundtrip[*kmsg.MetadataResponse](c, auto); err != nil || a.Topics[0].ErrorCode != codeInvalidPartitions {
+	if a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](c, auto); err != nil || a.Topics[0].ErrorCode != codeInvalidPartitions {
 		t.Errorf("create a topic by asking for it: %+v, %v", a, err)
 	}
 	for range files {
@@ -57,7 +57,7 @@ func TestFewFiles(t *testing.T) {
 		defer nc.Close()
 	}
 	for i, topic := range topics {
-		mustStore(t, c, topic, rawkafka.Plain(fmt.Appendf(nil, "%d", i)).Bytes(), 0)
+		mustStore(t, c, topic, rawclient.Plain(fmt.Appendf(nil, "%d", i)).Bytes(), 0)
 	}
 	terminate(t, b)
 	b = startBinary(t, few, b.Config().Data)
@@ -68,9 +68,9 @@ func TestFewFiles(t *testing.T) {
 }
 
 // startBinary starts a broker from another binary than the one under test.
-func startBinary(t *testing.T, binary, data string) *testbroker.Broker {
+func startBinary(t *testing.T, binary, data string) *brokerproc.Broker {
 	t.Helper()
-	b, err := testbroker.Start(testbroker.Config{Binary: binary, Data: data})
+	b, err := brokerproc.Start(brokerproc.Config{Binary: binary, Data: data})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ func startBinary(t *testing.T, binary, data string) *testbroker.Broker {
 }
 
 func codeOf(err error) int16 {
-	if e, ok := err.(*rawkafka.CodeError); ok {
+	if e, ok := err.(*rawclient.CodeError); ok {
 		return e.Code
 	}
 	return 0

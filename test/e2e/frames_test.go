@@ -11,9 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // frame is a request with a length field that may lie about what follows.
@@ -33,7 +33,7 @@ func sized(b []byte) []byte { return frame(uint32(len(b)), b...) }
 
 // Frames that lie, are cut off or are garbage close their connection, and only that one.
 func TestLyingFrames(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	steady := dial(t, b) // opened before, used throughout
 	topic, target := newTopic(t, steady, 1), newTopic(t, steady, 1)
 	id := newProducerID(t, steady)
@@ -41,13 +41,13 @@ func TestLyingFrames(t *testing.T) {
 	stillServes := func(t *testing.T) {
 		t.Helper()
 		payload := fmt.Appendf(nil, "record %d", len(log))
-		mustStore(t, steady, topic, rawkafka.Idempotent(id, 0, batch.Sequence(len(log)), payload).Bytes(), batch.Offset(len(log)))
+		mustStore(t, steady, topic, rawclient.Idempotent(id, 0, batch.Sequence(len(log)), payload).Bytes(), batch.Offset(len(log)))
 		log = append(log, payload)
 		newProducerID(t, dial(t, b)) // a new connection works as well
 	}
 	hugeArray := []byte{0xff, 0xff, 0, 0, 0, 0, 0x75, 0x30, 0x7f, 0xff, 0xff, 0xff}              // acks, timeout, 2^31-1 topics
 	hugeCompactArray := []byte{0, 0xff, 0xff, 0, 0, 0x75, 0x30, 0xff, 0xff, 0xff, 0xff, 0x0f, 0} // the same, flexible
-	whole, _ := steady.Frame(rawkafka.ProduceRequest(rawkafka.ProduceVersion, target, 0, rawkafka.Plain([]byte("never")).Bytes()))
+	whole, _ := steady.Frame(rawclient.ProduceRequest(rawclient.ProduceVersion, target, 0, rawclient.Plain([]byte("never")).Bytes()))
 	frames := map[string][]byte{
 		"length of 2 GiB":             frame(1<<31-1, requestHeader(0, 9, 0)...),
 		"negative length":             frame(1<<31, requestHeader(0, 9, 0)...),
@@ -135,9 +135,9 @@ func TestMixedPipeline(t *testing.T) {
 		metadata.Version = 9
 		id := kmsg.NewPtrInitProducerIDRequest()
 		id.Version = 2
-		raw := rawkafka.Plain(fmt.Appendf(nil, "%d", i)).Bytes()
-		reqs = append(reqs, rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, raw), metadata,
-			rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, batch.Offset(i), 0), id)
+		raw := rawclient.Plain(fmt.Appendf(nil, "%d", i)).Bytes()
+		reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw), metadata,
+			rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(i), 0), id)
 	}
 	if err := c.SendAll(reqs...); err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestMixedPipeline(t *testing.T) {
 				t.Errorf("answer %d: %+v", i, p)
 			}
 		case *kmsg.FetchResponse: // the produce before it on this connection is answered, so its record is there
-			f, err := rawkafka.FetchAnswerOf(a)
+			f, err := rawclient.FetchAnswerOf(a)
 			if err != nil || len(f.Batches) != 1 || f.Batches[0].BaseOffset != batch.Offset(i/4) {
 				t.Errorf("answer %d: %+v, %v", i, f, err)
 			}

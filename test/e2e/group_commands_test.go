@@ -11,21 +11,21 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // A group goes on where it was, and where it is told to, whichever node is asked.
 func TestGroupCommands(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			groupCommands(t, startClusterAs(t, testbroker.ClusterConfig{Nodes: nodes, Set: quickGroups}))
+			groupCommands(t, startClusterAs(t, brokerproc.ClusterConfig{Nodes: nodes, Set: quickGroups}))
 		})
 	}
 }
 
-func groupCommands(t *testing.T, c *testbroker.Cluster) {
+func groupCommands(t *testing.T, c *brokerproc.Cluster) {
 	turn := 0
-	next := func() *testbroker.Broker { turn++; return c.Node(turn % c.Nodes()) }
+	next := func() *brokerproc.Broker { turn++; return c.Node(turn % c.Nodes()) }
 	topic := createTopic(t, next(), 2)
 	group := "group-of-" + topic
 	mustRun(t, next(), "a0\na1\na2\n", "produce", topic, "-p", "0")
@@ -69,7 +69,7 @@ func groupCommands(t *testing.T, c *testbroker.Cluster) {
 
 // While a group has members, nobody else changes its offsets; when one leaves, another goes on behind what it printed.
 func TestGroupWithMembers(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "0\n", "produce", topic)
 	first := start(t, b, "consume", topic, "-G", topic)
@@ -129,7 +129,7 @@ func TestGroupWithMembers(t *testing.T) {
 
 // A group is shown whatever its members use it for.
 func TestGroupOfAnotherProtocol(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	newFranz(t, b, kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.GroupProtocol("connect"), kgo.ClientID("worker"))
 	eventually(t, func() (bool, string) {
@@ -147,7 +147,7 @@ func TestGroupOfAnotherProtocol(t *testing.T) {
 // What a killed consumer has printed may be printed again, but nothing is left out.
 func TestGroupMemberKilled(t *testing.T) {
 	t.Parallel() // most of it is waiting for the group to miss the killed one
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	r := start(t, b, "consume", topic, "-G", topic)
 	printed := make(map[string]bool)

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // groupParts is how many partitions the topics of these tests have.
@@ -30,7 +30,7 @@ var quickGroups = []string{"group.initial.rebalance.delay.ms=100", "group.min.se
 // consumers are the members of a consumer group that reads one topic, and what they have got together.
 type consumers struct {
 	t            *testing.T
-	brokers      *testbroker.Cluster
+	brokers      *brokerproc.Cluster
 	topic, group string
 	session      time.Duration
 	admin        *kadm.Client
@@ -51,7 +51,7 @@ type consumer struct {
 	assigned map[int32]bool
 }
 
-func newConsumers(t *testing.T, brokers *testbroker.Cluster, session time.Duration) *consumers {
+func newConsumers(t *testing.T, brokers *brokerproc.Cluster, session time.Duration) *consumers {
 	t.Helper()
 	g := &consumers{
 		t: t, brokers: brokers, topic: freshName(), group: freshName(), session: session,
@@ -254,7 +254,7 @@ func (g *consumers) watch() (stop func()) {
 // A group of three divides the partitions among its members, those who come, go and are killed included. Each record comes, and
 // none twice while everybody leaves in order; a new run of the group goes on where the last one has ended.
 func TestConsumerGroup(t *testing.T) {
-	g := newConsumers(t, startClusterAs(t, testbroker.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Second)
+	g := newConsumers(t, startClusterAs(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Second)
 	stop := g.watch()
 	defer stop()
 	a, b, c := g.join(""), g.join(""), g.join("instance-c")
@@ -292,7 +292,7 @@ func TestConsumerGroup(t *testing.T) {
 
 // kcat, which is librdkafka, reads in a group and goes on where it was.
 func TestKcatGroup(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir(), Set: quickGroups})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: quickGroups})
 	topic := freshName()
 	for _, records := range []string{"one\ntwo\n", "three\n"} {
 		runKcat(t, []byte(records), "-P", "-b", b.Addr(), "-t", topic)
@@ -305,7 +305,7 @@ func TestKcatGroup(t *testing.T) {
 
 // The broker is killed again and again while a group reads and commits.
 func TestConsumerGroupThroughKills(t *testing.T) {
-	brokers := startClusterAs(t, testbroker.ClusterConfig{Nodes: 1, Set: quickGroups})
+	brokers := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join("")}
 	g.divided(members, 3, 3)
@@ -324,7 +324,7 @@ func TestConsumerGroupThroughKills(t *testing.T) {
 // The coordinator of a group is killed. Another node goes on with the same members in the same generation, and no committed offset
 // goes back.
 func TestConsumerGroupThroughFailover(t *testing.T) {
-	brokers := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Set: quickGroups})
+	brokers := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: quickGroups})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join(""), g.join("")}
 	g.divided(members, 2, 2, 2)

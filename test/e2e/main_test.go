@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // patience bounds every wait for the broker. It is long because other work may share the machine, and costs nothing
@@ -42,7 +42,7 @@ func runTests(m *testing.M) (code int) {
 }
 
 // buildOnce builds the binary for the first test that needs it.
-var buildOnce = sync.OnceValues(func() (string, error) { return testbroker.Build(context.Background(), workDir) })
+var buildOnce = sync.OnceValues(func() (string, error) { return brokerproc.Build(context.Background(), workDir) })
 
 // oncemq returns the path of the binary.
 func oncemq(t *testing.T) string {
@@ -55,8 +55,8 @@ func oncemq(t *testing.T) string {
 }
 
 // shared is the broker that most tests use. It is started by the first of them.
-var shared = sync.OnceValues(func() (*testbroker.Broker, error) {
-	return launch(testbroker.Config{Data: filepath.Join(workDir, "shared")})
+var shared = sync.OnceValues(func() (*brokerproc.Broker, error) {
+	return launch(brokerproc.Config{Data: filepath.Join(workDir, "shared")})
 })
 
 var sharedStarted atomic.Bool
@@ -81,7 +81,7 @@ func stopShared() error {
 	return nil
 }
 
-func sharedBroker(t *testing.T) *testbroker.Broker {
+func sharedBroker(t *testing.T) *brokerproc.Broker {
 	t.Helper()
 	sharedStarted.Store(true)
 	b, err := shared()
@@ -92,12 +92,12 @@ func sharedBroker(t *testing.T) *testbroker.Broker {
 }
 
 // launch starts a broker, on free ports where cfg names none, and waits until it is ready.
-func launch(cfg testbroker.Config) (*testbroker.Broker, error) {
+func launch(cfg brokerproc.Config) (*brokerproc.Broker, error) {
 	var err error
 	if cfg.Binary, err = buildOnce(); err != nil {
 		return nil, err
 	}
-	b, err := testbroker.Start(cfg)
+	b, err := brokerproc.Start(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func launch(cfg testbroker.Config) (*testbroker.Broker, error) {
 }
 
 // ownBroker starts a broker for one test. At the end of the test it must stop with 0, unless the test ended it.
-func ownBroker(t *testing.T, cfg testbroker.Config) *testbroker.Broker {
+func ownBroker(t *testing.T, cfg brokerproc.Config) *brokerproc.Broker {
 	t.Helper()
 	b, err := launch(cfg)
 	if err != nil {
@@ -128,7 +128,7 @@ func ownBroker(t *testing.T, cfg testbroker.Config) *testbroker.Broker {
 }
 
 // terminate stops a broker with SIGTERM, which must end it with 0.
-func terminate(t *testing.T, b *testbroker.Broker) {
+func terminate(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -143,9 +143,9 @@ func terminate(t *testing.T, b *testbroker.Broker) {
 	}
 }
 
-func dial(t *testing.T, b *testbroker.Broker) *rawkafka.Client {
+func dial(t *testing.T, b *brokerproc.Broker) *rawclient.Client {
 	t.Helper()
-	c, err := rawkafka.Dial(b.Addr(), rawkafka.Options{Timeout: patience})
+	c, err := rawclient.Dial(b.Addr(), rawclient.Options{Timeout: patience})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ var topics atomic.Int64
 // freshName returns the name of a topic that does not exist yet.
 func freshName() string { return fmt.Sprintf("topic-%d", topics.Add(1)) }
 
-func newTopic(t *testing.T, c *rawkafka.Client, partitions int32) rawkafka.Topic {
+func newTopic(t *testing.T, c *rawclient.Client, partitions int32) rawclient.Topic {
 	t.Helper()
 	topic, err := c.CreateTopic(freshName(), partitions)
 	if err != nil {
@@ -167,7 +167,7 @@ func newTopic(t *testing.T, c *rawkafka.Client, partitions int32) rawkafka.Topic
 	return topic
 }
 
-func newProducerID(t *testing.T, c *rawkafka.Client) batch.ProducerID {
+func newProducerID(t *testing.T, c *rawclient.Client) batch.ProducerID {
 	t.Helper()
 	id, epoch, err := c.InitProducerID()
 	if err != nil {
@@ -180,9 +180,9 @@ func newProducerID(t *testing.T, c *rawkafka.Client) batch.ProducerID {
 }
 
 // produce sends one batch to partition 0 and returns the answer.
-func produce(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, records []byte) rawkafka.ProduceAnswer {
+func produce(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records []byte) rawclient.ProduceAnswer {
 	t.Helper()
-	a, err := c.Produce(rawkafka.ProduceVersion, topic, 0, records)
+	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, records)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func produce(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, records []b
 }
 
 // mustStore sends one batch to partition 0; it must be stored at base.
-func mustStore(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, records []byte, base batch.Offset) {
+func mustStore(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records []byte, base batch.Offset) {
 	t.Helper()
 	if a := produce(t, c, topic, records); a.Code != 0 || a.Base != base {
 		t.Fatalf("the batch was answered with code %d (%s) and offset %d, want 0 and %d", a.Code, a.Text, a.Base, base)
@@ -207,12 +207,12 @@ func payloads(name string, n int) [][]byte {
 }
 
 // mustHold reads partition 0 from its beginning: it must hold exactly these payloads, offset by offset from 0 on.
-func mustHold(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic, want [][]byte) {
+func mustHold(t *testing.T, c *rawclient.Client, topic rawclient.Topic, want [][]byte) {
 	t.Helper()
-	mustHoldAt(t, c, rawkafka.FetchVersion, topic, 0, want)
+	mustHoldAt(t, c, rawclient.FetchVersion, topic, 0, want)
 }
 
-func mustHoldAt(t *testing.T, c *rawkafka.Client, fetchVersion int16, topic rawkafka.Topic, partition int32, want [][]byte) {
+func mustHoldAt(t *testing.T, c *rawclient.Client, fetchVersion int16, topic rawclient.Topic, partition int32, want [][]byte) {
 	t.Helper()
 	log, end, err := c.ReadLog(fetchVersion, topic, partition)
 	if err != nil {

@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A hundred connections that claim frames of 100 MiB, and send a part of them, cost bounded memory.
@@ -18,16 +18,16 @@ func TestClaimedFramesCostBoundedMemory(t *testing.T) {
 		sent        = 256 << 10
 		peakMax     = 128 << 20 // what was sent is 25 MiB, what was claimed 10 GiB
 	)
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	steady := dial(t, b)
 	topic := newTopic(t, steady, 1)
 	idle, _, err := b.Memory()
 	if err != nil {
 		t.Fatal(err)
 	}
-	raw := rawkafka.Plain(bytes.Repeat([]byte("x"), sent)).Bytes()
-	req := rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, 0, raw)
-	var claims []*rawkafka.Client
+	raw := rawclient.Plain(bytes.Repeat([]byte("x"), sent)).Bytes()
+	req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
+	var claims []*rawclient.Client
 	for range connections {
 		c := dial(t, b)
 		part, _ := c.Frame(req)
@@ -38,7 +38,7 @@ func TestClaimedFramesCostBoundedMemory(t *testing.T) {
 		claims = append(claims, c)
 	}
 	for i := range 100 { // the broker serves the others meanwhile
-		mustStore(t, steady, topic, rawkafka.Plain([]byte("x")).Bytes(), batch.Offset(i))
+		mustStore(t, steady, topic, rawclient.Plain([]byte("x")).Bytes(), batch.Offset(i))
 	}
 	for _, c := range claims {
 		if err := c.Close(); err != nil {

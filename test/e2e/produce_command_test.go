@@ -13,8 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // What -v prints is where consume finds the records, and records with the same key are in the same partition.
@@ -126,7 +126,7 @@ func TestProduceProperties(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	lines := strings.Repeat(strings.Repeat("x", 100)+"\n", 100)
-	stored := func(args ...string) ([]rawkafka.Batch, ended) {
+	stored := func(args ...string) ([]rawclient.Batch, ended) {
 		t.Helper()
 		topic := newTopic(t, c, 1)
 		e := client(t, b, strings.NewReader(lines), append([]string{"produce", topic.Name}, args...)...)
@@ -135,7 +135,7 @@ func TestProduceProperties(t *testing.T) {
 		}
 		// acks=0 ends when the records are sent: reading them back waits for their storage.
 		mustRun(t, b, "", "consume", topic.Name, "-c", "100")
-		answer, err := c.Fetch(rawkafka.FetchVersion, topic, 0, 0, 0)
+		answer, err := c.Fetch(rawclient.FetchVersion, topic, 0, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -158,11 +158,11 @@ func TestProduceProperties(t *testing.T) {
 	for i, name := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		topic := newTopic(t, c, 1)
 		mustRun(t, b, lines, "produce", topic.Name, "-X", "compression.type="+name)
-		answer, err := rawkafka.Roundtrip[*kmsg.FetchResponse](c, rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, 0, 0))
+		answer, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, 0, 0))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := answer.Topics[0].Partitions[0].RecordBatches[rawkafka.FieldAttributes+1] & 7; got != byte(i) {
+		if got := answer.Topics[0].Partitions[0].RecordBatches[rawclient.FieldAttributes+1] & 7; got != byte(i) {
 			t.Errorf("compression.type=%s: codec %d, want %d", name, got, i)
 		}
 		if out := mustRun(t, b, "", "consume", topic.Name, "-e"); out != lines {
@@ -200,7 +200,7 @@ func TestProduceInterrupted(t *testing.T) {
 }
 
 // pauseBroker stops the broker's process until the function that it returns is called.
-func pauseBroker(t *testing.T, b *testbroker.Broker) (resume func()) {
+func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 	t.Helper()
 	if err := b.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -215,7 +215,7 @@ func pauseBroker(t *testing.T, b *testbroker.Broker) (resume func()) {
 // Ctrl-C while the broker does not answer: the command waits for the answers. When they come all is well; a second
 // Ctrl-C gives them up.
 func TestProduceInterruptedWhileWaiting(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	for _, giveUp := range []bool{false, true} {
 		topic := createTopic(t, b, 1)
 		r := start(t, b, "produce", topic, "-v")
@@ -252,7 +252,7 @@ func TestProduceInterruptedWhileWaiting(t *testing.T) {
 
 // The broker is killed and comes back while lines stream through: each is stored once, in order.
 func TestProduceOverRestart(t *testing.T) {
-	cfg := testbroker.Config{Data: t.TempDir() + "/data"}
+	cfg := brokerproc.Config{Data: t.TempDir() + "/data"}
 	b := ownBroker(t, cfg)
 	topic := createTopic(t, b, 1)
 	r := start(t, b, "produce", topic, "-v")
@@ -297,7 +297,7 @@ func TestProduceOverRestart(t *testing.T) {
 
 // The broker goes and does not come back: delivery.timeout.ms ends the wait, and the text says what is not known.
 func TestProduceWithoutBroker(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
 	r := start(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=1000", "-X", "request.timeout.ms=500")
 	r.write("first\n")

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // endless is input without an end, one line again and again, which tells when enough was taken.
@@ -52,7 +52,7 @@ func produceEndless(t *testing.T, length int) {
 		peakMax       = 128 << 20 // all of that twice over, for what the garbage collector has not found yet, and the rest
 	)
 	held := min(bufferedLines*length, bufferMemory)
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
 	r := start(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=2000", "-X", "request.timeout.ms=500")
 	r.write("first\n")

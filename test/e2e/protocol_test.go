@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const codeOffsetOutOfRange = 1
@@ -25,7 +25,7 @@ func TestInitProducerID(t *testing.T) {
 		t.Helper()
 		req := kmsg.NewPtrInitProducerIDRequest()
 		req.Version, req.ProducerID, req.ProducerEpoch = version, id, epoch
-		a, err := rawkafka.Roundtrip[*kmsg.InitProducerIDResponse](c, req)
+		a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +66,7 @@ func TestMetadata(t *testing.T) {
 		t.Helper()
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version, req.AllowAutoTopicCreation, req.Topics = version, create, topics
-		a, err := rawkafka.Roundtrip[*kmsg.MetadataResponse](c, req)
+		a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func TestMetadata(t *testing.T) {
 	if len(a.Topics) != 1 || a.Topics[0].ErrorCode != 0 || len(a.Topics[0].Partitions) != 1 {
 		t.Fatalf("to be created: %+v, want one partition, ready", a.Topics)
 	}
-	mustStore(t, c, rawkafka.Topic{Name: name}, rawkafka.Plain([]byte("x")).Bytes(), 0)
+	mustStore(t, c, rawclient.Topic{Name: name}, rawclient.Plain([]byte("x")).Bytes(), 0)
 }
 
 // A fetch at the end of the log waits, and answers as soon as there is something.
@@ -127,7 +127,7 @@ func TestLongPollWakesOnProduce(t *testing.T) {
 	c, reader := dial(t, b), dial(t, b)
 	topic := newTopic(t, c, 1)
 	begun := time.Now()
-	a, err := reader.Fetch(rawkafka.FetchVersion, topic, 0, 0, 50*time.Millisecond)
+	a, err := reader.Fetch(rawclient.FetchVersion, topic, 0, 0, 50*time.Millisecond)
 	if err != nil || a.Code != 0 || len(a.Batches) != 0 {
 		t.Fatalf("fetch from an empty log: %+v, %v", a, err)
 	}
@@ -137,7 +137,7 @@ func TestLongPollWakesOnProduce(t *testing.T) {
 	for i := range 20 {
 		const maxWait = 25 * time.Second
 		begun := time.Now()
-		if err := reader.Send(rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, batch.Offset(i), maxWait)); err != nil {
+		if err := reader.Send(rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(i), maxWait)); err != nil {
 			t.Fatal(err)
 		}
 		// Some requests on another connection give the fetch the time to come to rest.
@@ -147,12 +147,12 @@ func TestLongPollWakesOnProduce(t *testing.T) {
 			}
 		}
 		payload := fmt.Appendf(nil, "wake %d", i)
-		mustStore(t, c, topic, rawkafka.Plain(payload).Bytes(), batch.Offset(i))
+		mustStore(t, c, topic, rawclient.Plain(payload).Bytes(), batch.Offset(i))
 		answer, err := reader.Receive()
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := rawkafka.FetchAnswerOf(answer)
+		a, err := rawclient.FetchAnswerOf(answer)
 		if err != nil || a.Code != 0 || len(a.Batches) != 1 || !bytes.Equal(a.Batches[0].Records[0], payload) {
 			t.Fatalf("the waiting fetch got %+v, %v, want %q", a, err, payload)
 		}
@@ -169,19 +169,19 @@ func TestFetchLimits(t *testing.T) {
 	const batches, perBatch = 10, 10
 	size := 0
 	for i := range batches {
-		raw := rawkafka.Plain(payloads(fmt.Sprintf("batch %d", i), perBatch)...).Bytes()
+		raw := rawclient.Plain(payloads(fmt.Sprintf("batch %d", i), perBatch)...).Bytes()
 		size = len(raw)
 		mustStore(t, c, topic, raw, batch.Offset(i*perBatch))
 	}
-	fetch := func(from int64, maxBytes, partitionMaxBytes int32) rawkafka.FetchAnswer {
+	fetch := func(from int64, maxBytes, partitionMaxBytes int32) rawclient.FetchAnswer {
 		t.Helper()
-		req := rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, batch.Offset(from), 0)
+		req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(from), 0)
 		req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = maxBytes, partitionMaxBytes
-		answer, err := rawkafka.Roundtrip[*kmsg.FetchResponse](c, req)
+		answer, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := rawkafka.FetchAnswerOf(answer)
+		a, err := rawclient.FetchAnswerOf(answer)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +225,7 @@ func TestFetchLimits(t *testing.T) {
 func TestListOffsets(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
-	mustStore(t, c, topic, rawkafka.Plain(payloads("x", 7)...).Bytes(), 0)
+	mustStore(t, c, topic, rawclient.Plain(payloads("x", 7)...).Bytes(), 0)
 	for version := range int16(12) {
 		for timestamp, want := range map[int64]int64{-1: 7, -2: 0, 1_700_000_000_000: -1} {
 			req := kmsg.NewPtrListOffsetsRequest()
@@ -234,7 +234,7 @@ func TestListOffsets(t *testing.T) {
 			rt.Topic, rp.Timestamp, rp.MaxNumOffsets = topic.Name, timestamp, 1
 			rt.Partitions = append(rt.Partitions, rp)
 			req.Topics = append(req.Topics, rt)
-			a, err := rawkafka.Roundtrip[*kmsg.ListOffsetsResponse](c, req)
+			a, err := rawclient.Roundtrip[*kmsg.ListOffsetsResponse](c, req)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -261,10 +261,10 @@ func TestListOffsets(t *testing.T) {
 
 // Clients are told the advertised address, not the one that the broker listens on.
 func TestAdvertisedAddress(t *testing.T) {
-	c := dial(t, ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data", Advertise: "broker-1.example.com:19092"}))
+	c := dial(t, ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Advertise: "broker-1.example.com:19092"}))
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = 12
-	a, err := rawkafka.Roundtrip[*kmsg.MetadataResponse](c, req)
+	a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](c, req)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/history"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // After a stop in good order and after a kill alike: all data at its offsets, the last five batches of each producer
@@ -29,7 +29,7 @@ func TestRestart(t *testing.T) {
 		{"SIGTERM again", syscall.SIGTERM, 0},
 	}
 	data := t.TempDir() + "/data"
-	b := ownBroker(t, testbroker.Config{Data: data})
+	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)
 	ids := []batch.ProducerID{newProducerID(t, dial(t, b)), newProducerID(t, dial(t, b))}
 	given := slices.Clone(ids)
@@ -40,12 +40,12 @@ func TestRestart(t *testing.T) {
 	}
 	var batches [2][]stored // of each producer, all of them
 	var next [2]batch.Sequence
-	produceSome := func(c *rawkafka.Client, round, n int) {
+	produceSome := func(c *rawclient.Client, round, n int) {
 		t.Helper()
 		for i := range n {
 			p := i % 2
 			records := payloads(fmt.Sprintf("round %d batch %d", round, i), 1+i%3)
-			raw := rawkafka.Idempotent(ids[p], 0, next[p], records...).Bytes()
+			raw := rawclient.Idempotent(ids[p], 0, next[p], records...).Bytes()
 			base := batch.Offset(len(log))
 			mustStore(t, c, topic, raw, base)
 			batches[p] = append(batches[p], stored{raw, base})
@@ -62,7 +62,7 @@ func TestRestart(t *testing.T) {
 		if code, err := waitExit(t, b); err != nil || code != stop.code {
 			t.Fatalf("%s ended the broker with code %d, %v, want %d:\n%s", stop.name, code, err, stop.code, b.Output())
 		}
-		b = ownBroker(t, testbroker.Config{Data: data})
+		b = ownBroker(t, brokerproc.Config{Data: data})
 		c := dial(t, b)
 		if !bytes.Equal(readRaw(t, c, topic), before) {
 			t.Errorf("after %s the log reads other bytes than before", stop.name)
@@ -77,7 +77,7 @@ func TestRestart(t *testing.T) {
 			if a := produce(t, c, topic, all[len(all)-6].raw); a.Code != codeOutOfOrder {
 				t.Errorf("after %s a batch beyond the window was answered with code %d, want %d", stop.name, a.Code, codeOutOfOrder)
 			}
-			gap := rawkafka.Idempotent(ids[p], 0, next[p]+1, []byte("gap")).Bytes()
+			gap := rawclient.Idempotent(ids[p], 0, next[p]+1, []byte("gap")).Bytes()
 			if a := produce(t, c, topic, gap); a.Code != codeOutOfOrder {
 				t.Errorf("after %s a batch behind a gap was answered with code %d, want %d", stop.name, a.Code, codeOutOfOrder)
 			}
@@ -95,7 +95,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-func waitExit(t *testing.T, b *testbroker.Broker) (int, error) {
+func waitExit(t *testing.T, b *brokerproc.Broker) (int, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -103,9 +103,9 @@ func waitExit(t *testing.T, b *testbroker.Broker) (int, error) {
 }
 
 // readRaw returns the stored bytes of partition 0, all batches together.
-func readRaw(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic) []byte {
+func readRaw(t *testing.T, c *rawclient.Client, topic rawclient.Topic) []byte {
 	t.Helper()
-	log, _, err := c.ReadLog(rawkafka.FetchVersion, topic, 0)
+	log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,9 +118,9 @@ func readRaw(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic) []byte {
 
 // A broker comes back at the address that its clients know, although connections were open when it stopped.
 func TestRestartAtTheSameAddress(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
-	mustStore(t, dial(t, b), topic, rawkafka.Plain([]byte("x")).Bytes(), 0)
+	mustStore(t, dial(t, b), topic, rawclient.Plain([]byte("x")).Bytes(), 0)
 	open := dial(t, b)
 	terminate(t, b)
 	if err := open.AwaitClose(); err != nil {
@@ -133,7 +133,7 @@ func TestRestartAtTheSameAddress(t *testing.T) {
 type writer struct {
 	name   int32
 	id     batch.ProducerID
-	topic  rawkafka.Topic
+	topic  rawclient.Topic
 	log    *history.History
 	number int64
 	last   []written // the last batches, at most inFlightMax
@@ -149,7 +149,7 @@ const inFlightMax = 5
 func (w *writer) next() written {
 	value := history.AppendPayload(nil, history.Value{Producer: w.name, Number: w.number}, 200)
 	s := written{
-		raw: rawkafka.Idempotent(w.id, 0, batch.Sequence(w.number), value).Bytes(),
+		raw: rawclient.Idempotent(w.id, 0, batch.Sequence(w.number), value).Bytes(),
 		id:  w.log.Invoke(w.name, w.number, 1),
 	}
 	w.number++
@@ -159,16 +159,16 @@ func (w *writer) next() written {
 	return s
 }
 
-func (w *writer) send(c *rawkafka.Client, s written) error {
-	return c.Send(rawkafka.ProduceRequest(rawkafka.ProduceVersion, w.topic, 0, s.raw))
+func (w *writer) send(c *rawclient.Client, s written) error {
+	return c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, w.topic, 0, s.raw))
 }
 
-func (w *writer) receive(c *rawkafka.Client, s written) error {
+func (w *writer) receive(c *rawclient.Client, s written) error {
 	answer, err := c.Receive()
 	if err != nil {
 		return err
 	}
-	a, err := rawkafka.ProduceAnswerOf(answer)
+	a, err := rawclient.ProduceAnswerOf(answer)
 	if err == nil && a.Code != 0 {
 		err = fmt.Errorf("error code %d %s", a.Code, a.Text)
 	}
@@ -179,7 +179,7 @@ func (w *writer) receive(c *rawkafka.Client, s written) error {
 }
 
 // load writes until the connection breaks. It calls underWay after the hundredth answer, or at the end.
-func (w *writer) load(c *rawkafka.Client, underWay func()) {
+func (w *writer) load(c *rawclient.Client, underWay func()) {
 	underWay = sync.OnceFunc(underWay)
 	defer underWay()
 	received := 0
@@ -203,7 +203,7 @@ func (w *writer) load(c *rawkafka.Client, underWay func()) {
 // SIGTERM while four producers write: the broker ends with 0, what it acknowledged is there, and what it left
 // unanswered is, after the retry, there once.
 func TestStopUnderLoad(t *testing.T) {
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
 	log := history.New()
 	var writers []*writer
@@ -220,7 +220,7 @@ func TestStopUnderLoad(t *testing.T) {
 		underWay.Wait()
 		terminate(t, b)
 		ended.Wait()
-		b = ownBroker(t, testbroker.Config{Data: b.Config().Data})
+		b = ownBroker(t, brokerproc.Config{Data: b.Config().Data})
 		for _, w := range writers {
 			c := dial(t, b)
 			for _, s := range w.last {
@@ -230,7 +230,7 @@ func TestStopUnderLoad(t *testing.T) {
 			}
 		}
 	}
-	batches, end, err := dial(t, b).ReadLog(rawkafka.FetchVersion, topic, 0)
+	batches, end, err := dial(t, b).ReadLog(rawclient.FetchVersion, topic, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,9 +17,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const sendfileBytes = "oncemq_fetched_sendfile_bytes_total"
@@ -31,7 +31,7 @@ func noError(t testing.TB, err error) {
 }
 
 // metric is the value of one without labels.
-func metric(t testing.TB, b *testbroker.Broker, name string) (value float64) {
+func metric(t testing.TB, b *brokerproc.Broker, name string) (value float64) {
 	t.Helper()
 	answer, err := http.Get("http://" + b.Config().HTTP + "/metrics")
 	noError(t, err)
@@ -44,13 +44,13 @@ func metric(t testing.TB, b *testbroker.Broker, name string) (value float64) {
 }
 
 // storeNoise stores batches of one random record each, and returns how many bytes they have.
-func storeNoise(t testing.TB, c *rawkafka.Client, topic rawkafka.Topic, partition int32, batches, size int) (stored int) {
+func storeNoise(t testing.TB, c *rawclient.Client, topic rawclient.Topic, partition int32, batches, size int) (stored int) {
 	t.Helper()
 	noise, value := rand.NewChaCha8([32]byte{byte(partition)}), make([]byte, size)
 	for range batches {
 		_, _ = noise.Read(value)
-		raw := rawkafka.Plain(value).Bytes()
-		noError(t, c.Send(rawkafka.ProduceRequest(rawkafka.ProduceVersion, topic, partition, raw)))
+		raw := rawclient.Plain(value).Bytes()
+		noError(t, c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, raw)))
 		noError(t, c.ReceiveStored())
 		stored += len(raw)
 	}
@@ -58,8 +58,8 @@ func storeNoise(t testing.TB, c *rawkafka.Client, topic rawkafka.Topic, partitio
 }
 
 // fetchOfAll asks for all that the first partitions of a topic have.
-func fetchOfAll(version int16, topic rawkafka.Topic, partitions int) *kmsg.FetchRequest {
-	req := rawkafka.FetchRequest(version, topic, 0, 0, 0)
+func fetchOfAll(version int16, topic rawclient.Topic, partitions int) *kmsg.FetchRequest {
+	req := rawclient.FetchRequest(version, topic, 0, 0, 0)
 	req.MaxBytes = 50 << 20
 	asked := slices.Repeat(req.Topics[0].Partitions, partitions)
 	for i := range asked {
@@ -73,12 +73,12 @@ func fetchOfAll(version int16, topic rawkafka.Topic, partitions int) *kmsg.Fetch
 // several segments, and with partitions between that are small, empty and unknown.
 func TestSendfileAnswersAsReading(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir(), Set: []string{"log.segment.bytes=1048576"}})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{"log.segment.bytes=1048576"}})
 	c := dial(t, b)
 	topic := newTopic(t, c, 4)
 	large := storeNoise(t, c, topic, 0, 30, 100_000) + storeNoise(t, c, topic, 3, 1, 70_000)
 	storeNoise(t, c, topic, 1, 3, 100)
-	answers := func(b *testbroker.Broker, wantSent int) (all [][]byte) {
+	answers := func(b *brokerproc.Broker, wantSent int) (all [][]byte) {
 		c := dial(t, b)
 		for version := int16(4); version <= 17; version++ {
 			frame, _ := c.Frame(fetchOfAll(version, topic, 5))
@@ -101,7 +101,7 @@ func TestSendfileAnswersAsReading(t *testing.T) {
 }
 
 // largeSegments are the files of a broker's logs that have more than 64 KiB.
-func largeSegments(t *testing.T, b *testbroker.Broker) (names []string) {
+func largeSegments(t *testing.T, b *brokerproc.Broker) (names []string) {
 	t.Helper()
 	noError(t, filepath.Walk(b.Config().Data, func(name string, info os.FileInfo, err error) error {
 		if err == nil && filepath.Ext(name) == ".log" && info.Size() > 64<<10 {
@@ -116,7 +116,7 @@ func largeSegments(t *testing.T, b *testbroker.Broker) (names []string) {
 // the connection, and never other bytes.
 func TestSendfileToASlowClient(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir()})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	stored := storeNoise(t, c, topic, 0, 30, 1_000_000) // more than sockets hold
@@ -148,16 +148,16 @@ func TestSendfileToASlowClient(t *testing.T) {
 // A fresh batch that is not where the index has it is not sent.
 func TestSendfileLooksAtTheHeader(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir()})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	stored := storeNoise(t, c, topic, 0, 1, 100_000)
 	name := largeSegments(t, b)[0]
 	content, err := os.ReadFile(name)
 	noError(t, err)
-	content[len(content)-stored+rawkafka.FieldBaseOffset+7]++
+	content[len(content)-stored+rawclient.FieldBaseOffset+7]++
 	noError(t, os.WriteFile(name, content, 0))
-	if a, err := c.Fetch(rawkafka.FetchVersion, topic, 0, 0, 0); err != nil || a.Code != 56 {
+	if a, err := c.Fetch(rawclient.FetchVersion, topic, 0, 0, 0); err != nil || a.Code != 56 {
 		t.Errorf("code %d, %v", a.Code, err)
 	}
 }
@@ -173,17 +173,17 @@ func BenchmarkFetch(b *testing.B) {
 }
 
 func benchmarkFetch(b *testing.B, restart bool, batches int) {
-	start := func(cfg testbroker.Config) (*testbroker.Broker, *rawkafka.Client) {
+	start := func(cfg brokerproc.Config) (*brokerproc.Broker, *rawclient.Client) {
 		broker, err := launch(cfg)
 		noError(b, err)
 		b.Cleanup(func() { noError(b, broker.Kill()) })
-		c, err := rawkafka.Dial(broker.Addr(), rawkafka.Options{})
+		c, err := rawclient.Dial(broker.Addr(), rawclient.Options{})
 		noError(b, err)
 		b.Cleanup(func() { noError(b, c.Close()) })
 		return broker, c
 	}
 	const all = 4096
-	broker, c := start(testbroker.Config{Data: b.TempDir()})
+	broker, c := start(brokerproc.Config{Data: b.TempDir()})
 	topic, err := c.CreateTopic("fetched", 1)
 	noError(b, err)
 	size := storeNoise(b, c, topic, 0, all, 64<<10) / all * batches
@@ -194,9 +194,9 @@ func benchmarkFetch(b *testing.B, restart bool, batches int) {
 	b.SetBytes(int64(size))
 	before := metric(b, broker, "process_cpu_seconds_total")
 	for from := 0; b.Loop(); from = (from + batches) % all {
-		req := rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, batch.Offset(from), 0)
+		req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(from), 0)
 		req.MaxBytes = int32(size)
-		_, err := rawkafka.Roundtrip[*kmsg.FetchResponse](c, req)
+		_, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, req)
 		noError(b, err)
 	}
 	b.ReportMetric((metric(b, broker, "process_cpu_seconds_total")-before)/metric(b, broker, "oncemq_fetched_bytes_total")*(1<<30), "broker-s/GiB")

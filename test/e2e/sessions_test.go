@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // franz-go keeps a fetch session for a topic of many partitions of which a few get records at a time, with limits that a response
@@ -63,11 +63,11 @@ func TestFranzSession(t *testing.T) {
 }
 
 // beginSession begins a fetch session over a partition, and returns its id.
-func beginSession(t *testing.T, c *rawkafka.Client, topic rawkafka.Topic) int32 {
+func beginSession(t *testing.T, c *rawclient.Client, topic rawclient.Topic) int32 {
 	t.Helper()
-	req := rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, batch.Offset(0), 0)
+	req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(0), 0)
 	req.SessionEpoch = 0
-	a, err := rawkafka.Roundtrip[*kmsg.FetchResponse](c, req)
+	a, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, req)
 	if err != nil || a.ErrorCode != 0 {
 		t.Fatalf("%+v, %v", a, err)
 	}

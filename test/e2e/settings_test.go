@@ -12,10 +12,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/setting"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // proof is a value of a setting, and what shows on a broker that it counts: show fails the test unless that is so.
@@ -28,9 +28,9 @@ type proof struct {
 // shown is a broker on which one setting has the value of a proof.
 type shown struct {
 	t     *testing.T
-	c     *rawkafka.Client
-	b     *testbroker.Broker
-	topic rawkafka.Topic
+	c     *rawclient.Client
+	b     *brokerproc.Broker
+	topic rawclient.Topic
 }
 
 // often has the broker look often for what is to be deleted or forgotten.
@@ -42,7 +42,7 @@ var proofs = map[string]proof{
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version, req.AllowAutoTopicCreation = 9, true
 		req.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("wanted")}}
-		a, err := rawkafka.Roundtrip[*kmsg.MetadataResponse](s.c, req)
+		a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](s.c, req)
 		s.must(err == nil && a.Topics[0].ErrorCode == 3, "%+v, %v", a, err)
 	}},
 	"connections.max.idle.ms": {"100", nil, func(s *shown) { s.must(s.c.AwaitClose() == nil, "the connection stays") }},
@@ -62,7 +62,7 @@ var proofs = map[string]proof{
 	}},
 	"fetch.max.bytes": {"1024", nil, func(s *shown) {
 		s.send(3, 500, time.Now())
-		a, err := s.c.Fetch(rawkafka.FetchVersion, s.topic, 0, 0, 0)
+		a, err := s.c.Fetch(rawclient.FetchVersion, s.topic, 0, 0, 0)
 		s.must(err == nil && len(a.Batches) == 1, "%d batches, %v", len(a.Batches), err)
 	}},
 	"group.initial.rebalance.delay.ms": {"700", nil, func(s *shown) {
@@ -83,9 +83,9 @@ var proofs = map[string]proof{
 		s.must(one.ErrorCode == 26 && two.ErrorCode == 0, "%+v, then %+v", one, two)
 	}},
 	"log.message.compressed.check.enable": {"false", nil, func(s *shown) { // the bytes inside are no gzip
-		raw := rawkafka.Plain([]byte("x")).Bytes()
-		raw[rawkafka.FieldAttributes+1] |= 1
-		rawkafka.Seal(raw)
+		raw := rawclient.Plain([]byte("x")).Bytes()
+		raw[rawclient.FieldAttributes+1] |= 1
+		rawclient.Seal(raw)
 		mustStore(s.t, s.c, s.topic, raw, 0)
 	}},
 	"log.message.timestamp.after.max.ms":  {"60000", nil, func(s *shown) { s.untimely(time.Now().Add(2 * time.Minute)) }},
@@ -105,7 +105,7 @@ var proofs = map[string]proof{
 	"log.segment.bytes":   {"65536", nil, func(s *shown) { s.send(4, 40_000, time.Now()); s.segments(4) }},
 	"log.segment.entries": {"16", nil, func(s *shown) { s.send(40, 10, time.Now()); s.segments(3) }},
 	"max.connections": {"1", nil, func(s *shown) {
-		further, err := rawkafka.Dial(s.b.Addr(), rawkafka.Options{Timeout: patience})
+		further, err := rawclient.Dial(s.b.Addr(), rawclient.Options{Timeout: patience})
 		s.must(err == nil && further.AwaitClose() == nil, "a further connection stays: %v", err)
 	}},
 	"max.incremental.fetch.session.cache.slots": {"1", nil, func(s *shown) {
@@ -113,11 +113,11 @@ var proofs = map[string]proof{
 		s.must(first > 0 && second == 0, "sessions %d and %d", first, second)
 	}},
 	"message.max.bytes": {"2000", nil, func(s *shown) {
-		a := produce(s.t, s.c, s.topic, rawkafka.Plain(make([]byte, 2000)).Bytes())
+		a := produce(s.t, s.c, s.topic, rawclient.Plain(make([]byte, 2000)).Bytes())
 		s.must(a.Code == 10, "%+v", a)
 	}},
 	"min.insync.replicas": {"2", nil, func(s *shown) {
-		a := produce(s.t, s.c, s.topic, rawkafka.Plain([]byte("x")).Bytes())
+		a := produce(s.t, s.c, s.topic, rawclient.Plain([]byte("x")).Bytes())
 		s.must(a.Code == 19, "%+v", a)
 	}},
 	"num.partitions": {"3", nil, func(s *shown) {
@@ -148,19 +148,19 @@ var proofs = map[string]proof{
 	"producer.id.max.per.node":                 {"1", nil, (*shown).crowded},
 	"producer.id.max.per.partition":            {"1", nil, (*shown).crowded},
 	"socket.request.max.bytes": {"2000", nil, func(s *shown) {
-		err := s.c.Send(rawkafka.ProduceRequest(rawkafka.ProduceVersion, s.topic, 0, rawkafka.Plain(make([]byte, 3000)).Bytes()))
+		err := s.c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, s.topic, 0, rawclient.Plain(make([]byte, 3000)).Bytes()))
 		s.must(err == nil && s.c.AwaitClose() == nil, "the connection stays, %v", err)
 	}},
 }
 
 // provenBy are tests of packages, for what one broker cannot show from outside.
 var provenBy = map[string]string{
-	"auto.leader.rebalance.enable":            "internal/node/handover_test.go:TestBalanceAsSet",
-	"leader.imbalance.check.interval.seconds": "internal/node/handover_test.go:TestBalanceAsSet",
-	"offsets.retention.check.interval.ms":     "internal/coordinator/coordinator_test.go:TestDeletedTopics",
-	"offsets.retention.minutes":               "internal/coordinator/coordinator_test.go:TestOffsetsExpire",
+	"auto.leader.rebalance.enable":            "internal/cluster/node/handover_test.go:TestBalanceAsSet",
+	"leader.imbalance.check.interval.seconds": "internal/cluster/node/handover_test.go:TestBalanceAsSet",
+	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
+	"offsets.retention.minutes":               "internal/consumergroup/coordinator/coordinator_test.go:TestOffsetsExpire",
 	"queued.max.request.bytes":                "internal/server/slowdown_test.go:TestSlowPartitionsSlowProducersDown",
-	"replica.lag.time.max.ms":                 "internal/replica/several_test.go:TestClusterShrinks",
+	"replica.lag.time.max.ms":                 "internal/replication/replica/several_test.go:TestClusterShrinks",
 }
 
 func (s *shown) must(holds bool, format string, args ...any) {
@@ -174,7 +174,7 @@ func (s *shown) must(holds bool, format string, args ...any) {
 func (s *shown) send(batches, size int, at time.Time) {
 	s.t.Helper()
 	for i := range batches {
-		b := rawkafka.Plain(make([]byte, size))
+		b := rawclient.Plain(make([]byte, size))
 		b.Timestamp = at.UnixMilli()
 		mustStore(s.t, s.c, s.topic, b.Bytes(), batch.Offset(i))
 	}
@@ -183,7 +183,7 @@ func (s *shown) send(batches, size int, at time.Time) {
 // untimely wants a record of that time to be refused.
 func (s *shown) untimely(at time.Time) {
 	s.t.Helper()
-	b := rawkafka.Plain([]byte("x"))
+	b := rawclient.Plain([]byte("x"))
 	b.Timestamp = at.UnixMilli()
 	a := produce(s.t, s.c, s.topic, b.Bytes())
 	s.must(a.Code == 32, "%+v", a)
@@ -208,8 +208,8 @@ func (s *shown) segments(n int) {
 }
 
 // first sends the first batch of a producer.
-func (s *shown) first(id batch.ProducerID) rawkafka.ProduceAnswer {
-	return produce(s.t, s.c, s.topic, rawkafka.Idempotent(id, 0, 0, []byte("first")).Bytes())
+func (s *shown) first(id batch.ProducerID) rawclient.ProduceAnswer {
+	return produce(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("first")).Bytes())
 }
 
 // forgotten waits until a batch is not recognised any more.
@@ -237,7 +237,7 @@ func (s *shown) describedOf(kind kmsg.ConfigResourceType, resource, name string)
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = 4
 	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kind, ResourceName: resource, ConfigNames: []string{name}}}
-	a, err := rawkafka.Roundtrip[*kmsg.DescribeConfigsResponse](s.c, req)
+	a, err := rawclient.Roundtrip[*kmsg.DescribeConfigsResponse](s.c, req)
 	s.must(err == nil && len(a.Resources) == 1 && len(a.Resources[0].Configs) == 1, "%+v, %v", a, err)
 	return *a.Resources[0].Configs[0].Value
 }
@@ -247,7 +247,7 @@ func (s *shown) offsetsTopic(code int16) string {
 	s.t.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version, req.CoordinatorKey = 2, "g"
-	a, err := rawkafka.Roundtrip[*kmsg.FindCoordinatorResponse](s.c, req)
+	a, err := rawclient.Roundtrip[*kmsg.FindCoordinatorResponse](s.c, req)
 	s.must(err == nil && a.ErrorCode == code, "%+v, %v", a, err)
 	return "__consumer_offsets"
 }
@@ -260,7 +260,7 @@ func (s *shown) join(session int32) *kmsg.JoinGroupResponse {
 	req.Version, req.Group, req.ProtocolType, req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 3, "g", "consumer", session, session
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	for {
-		a, err := rawkafka.Roundtrip[*kmsg.JoinGroupResponse](s.c, req)
+		a, err := rawclient.Roundtrip[*kmsg.JoinGroupResponse](s.c, req)
 		s.must(err == nil, "%v", err)
 		if a.ErrorCode != codeCoordinatorLoading {
 			return a
@@ -277,7 +277,7 @@ func (s *shown) commit(text string) int16 {
 	partitions := []kmsg.OffsetCommitRequestTopicPartition{{Metadata: &text}}
 	req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: s.topic.Name, Partitions: partitions}}
 	for {
-		a, err := rawkafka.Roundtrip[*kmsg.OffsetCommitResponse](s.c, req)
+		a, err := rawclient.Roundtrip[*kmsg.OffsetCommitResponse](s.c, req)
 		s.must(err == nil, "%v", err)
 		if code := a.Topics[0].Partitions[0].ErrorCode; code != codeCoordinatorLoading {
 			return code
@@ -286,13 +286,13 @@ func (s *shown) commit(text string) int16 {
 }
 
 // alter sets one setting, and returns the code and the text.
-func alter(t *testing.T, c *rawkafka.Client, kind kmsg.ConfigResourceType, resource, name, value string) (int16, string) {
+func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, resource, name, value string) (int16, string) {
 	t.Helper()
 	req, row := kmsg.NewPtrIncrementalAlterConfigsRequest(), kmsg.NewIncrementalAlterConfigsRequestResource()
 	req.Version, row.ResourceType, row.ResourceName = 1, kind, resource
 	row.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}
 	req.Resources = append(req.Resources, row)
-	a, err := rawkafka.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](c, req)
+	a, err := rawclient.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](c, req)
 	if err != nil || len(a.Resources) != 1 {
 		t.Fatalf("%+v, %v", a, err)
 	}
@@ -306,10 +306,10 @@ func alter(t *testing.T, c *rawkafka.Client, kind kmsg.ConfigResourceType, resou
 // one that there is.
 func TestEverySettingCounts(t *testing.T) {
 	ofTopic := map[string]string{}
-	for _, s := range setting.Topics() {
+	for _, s := range settings.Topics() {
 		ofTopic[s.Instead] = s.Name
 	}
-	for _, row := range setting.All() {
+	for _, row := range settings.All() {
 		if !row.Effective() {
 			continue
 		}
@@ -349,7 +349,7 @@ func (p proof) try(t *testing.T, name string, told []string, set func(*shown)) {
 				assignments = append(assignments, a)
 			}
 		}
-		b := ownBroker(t, testbroker.Config{Data: t.TempDir(), Set: assignments})
+		b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: assignments})
 		s := &shown{t: t, b: b, c: dial(t, b)}
 		var err error
 		if s.topic, err = s.c.CreateTopic(freshName(), 1); codeOf(err) == 56 {
@@ -375,19 +375,19 @@ func TestEverySettingElseIsRefused(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
-	refused := func(kind kmsg.ConfigResourceType, resource string, s setting.Setting) {
+	refused := func(kind kmsg.ConfigResourceType, resource string, s settings.Setting) {
 		t.Helper()
 		other := s.Default + "1"
 		if code, text := alter(t, c, kind, resource, s.Name, other); code != 40 || !strings.Contains(text, s.Help) {
 			t.Errorf("%s=%s: code %d, %s", s.Name, other, code, text)
 		}
 	}
-	for _, s := range setting.Brokers() {
+	for _, s := range settings.Brokers() {
 		if !s.Effective() {
 			refused(kmsg.ConfigResourceTypeBroker, "1", s)
 		}
 	}
-	for _, s := range setting.Topics() {
+	for _, s := range settings.Topics() {
 		if s.Effective() {
 			continue
 		}

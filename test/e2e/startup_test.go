@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // Exit codes of the binary.
@@ -46,7 +46,7 @@ func serveArgs(t *testing.T, data string) []string {
 	t.Helper()
 	args := []string{"serve", "--data", data}
 	for _, flag := range []string{"--listen", "--http"} {
-		addr, err := testbroker.FreeAddr()
+		addr, err := brokerproc.FreeAddr()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,9 +124,9 @@ func TestProbes(t *testing.T) {
 // that whatever changes is the second one's doing.
 func TestDirectoryInUse(t *testing.T) {
 	data := t.TempDir() + "/data"
-	b := ownBroker(t, testbroker.Config{Data: data})
+	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)
-	mustStore(t, dial(t, b), topic, rawkafka.Plain([]byte("x")).Bytes(), 0)
+	mustStore(t, dial(t, b), topic, rawclient.Plain([]byte("x")).Bytes(), 0)
 	if err := b.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
@@ -149,9 +149,9 @@ func TestDirectoryInUse(t *testing.T) {
 // A data directory of a newer format is refused, and nothing in it is touched.
 func TestNewerFormat(t *testing.T) {
 	data := t.TempDir() + "/data"
-	b := ownBroker(t, testbroker.Config{Data: data})
+	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)
-	mustStore(t, dial(t, b), topic, rawkafka.Plain([]byte("x")).Bytes(), 0)
+	mustStore(t, dial(t, b), topic, rawclient.Plain([]byte("x")).Bytes(), 0)
 	terminate(t, b)
 	states, err := filepath.Glob(filepath.Join(data, "state-*"))
 	if err != nil || len(states) != 1 {
@@ -179,7 +179,7 @@ func TestNewerFormat(t *testing.T) {
 	if err := os.WriteFile(states[0], original, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	mustHold(t, dial(t, ownBroker(t, testbroker.Config{Data: data})), topic, [][]byte{[]byte("x")})
+	mustHold(t, dial(t, ownBroker(t, brokerproc.Config{Data: data})), topic, [][]byte{[]byte("x")})
 }
 
 // setFormat writes another format, and the oldest one whose readers understand it, into the first record of a state

@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // await waits until a path answers with a status.
-func await(t *testing.T, b *testbroker.Broker, path string, want int) {
+func await(t *testing.T, b *brokerproc.Broker, path string, want int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -37,18 +37,18 @@ func await(t *testing.T, b *testbroker.Broker, path string, want int) {
 
 // stopping returns a broker that was told to stop and waits for a client that does not read its answer, which is more
 // than the sockets hold.
-func stopping(t *testing.T) (*testbroker.Broker, net.Conn) {
+func stopping(t *testing.T) (*brokerproc.Broker, net.Conn) {
 	t.Helper()
-	b := ownBroker(t, testbroker.Config{Data: t.TempDir() + "/data"})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	mega := bytes.Repeat([]byte{'x'}, 1_000_000)
 	for range 30 {
-		if a := produce(t, c, topic, rawkafka.Plain(mega).Bytes()); a.Code != 0 {
+		if a := produce(t, c, topic, rawclient.Plain(mega).Bytes()); a.Code != 0 {
 			t.Fatalf("error code %d %s", a.Code, a.Text)
 		}
 	}
-	req := rawkafka.FetchRequest(rawkafka.FetchVersion, topic, 0, 0, 0)
+	req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, 0, 0)
 	req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = 30_000_000, 30_000_000
 	reader, err := net.DialTimeout("tcp", b.Addr(), patience)
 	if err != nil {

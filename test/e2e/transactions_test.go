@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // A client that wants transactions is told at once that there are none and what to do, whatever it asks first.
@@ -21,7 +21,7 @@ func TestTransactionsAreRefusedAtOnce(t *testing.T) { refusesTransactions(t, sha
 // whatToDo is in every text about transactions.
 const whatToDo = "no transactions: remove transactional.id"
 
-func refusesTransactions(t *testing.T, b *testbroker.Broker) {
+func refusesTransactions(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()
 	begun := time.Now()
 	refusesTransactionalIDs(t, dial(t, b))
@@ -41,14 +41,14 @@ func refusesTransactions(t *testing.T, b *testbroker.Broker) {
 	}
 }
 
-func refusesTransactionalIDs(t *testing.T, c *rawkafka.Client) {
+func refusesTransactionalIDs(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	for version := range int16(6) {
 		req := kmsg.NewPtrInitProducerIDRequest()
 		req.Version = version
 		req.TransactionalID = kmsg.StringPtr("payments-1")
 		req.TransactionTimeoutMillis = 60_000
-		a, err := rawkafka.Roundtrip[*kmsg.InitProducerIDResponse](c, req)
+		a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,12 +71,12 @@ func refusesTransactionalIDs(t *testing.T, c *rawkafka.Client) {
 }
 
 // findCoordinator asks for the coordinator of transactions.
-func findCoordinator(t *testing.T, c *rawkafka.Client, version int16) (code int16, text string) {
+func findCoordinator(t *testing.T, c *rawclient.Client, version int16) (code int16, text string) {
 	t.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version, req.CoordinatorType, req.CoordinatorKey = version, 1, "payments-1"
 	req.CoordinatorKeys = []string{"payments-1"}
-	a, err := rawkafka.Roundtrip[*kmsg.FindCoordinatorResponse](c, req)
+	a, err := rawclient.Roundtrip[*kmsg.FindCoordinatorResponse](c, req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,24 +95,24 @@ func findCoordinator(t *testing.T, c *rawkafka.Client, version int16) (code int1
 }
 
 // Batches of a transaction are refused by the request's transactional id and by their own bit, at each version that has batches.
-func refusesTransactionalBatches(t *testing.T, c *rawkafka.Client) {
+func refusesTransactionalBatches(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	topic := newTopic(t, c, 1)
-	plain := rawkafka.Plain([]byte("paid")).Bytes()
+	plain := rawclient.Plain([]byte("paid")).Bytes()
 	marked := slices.Clone(plain)
-	marked[rawkafka.FieldAttributes+1] |= rawkafka.AttributeTransactional
-	rawkafka.Seal(marked)
+	marked[rawclient.FieldAttributes+1] |= rawclient.AttributeTransactional
+	rawclient.Seal(marked)
 	for version := int16(3); version <= 13; version++ {
 		for _, records := range [][]byte{plain, marked} {
-			req := rawkafka.ProduceRequest(version, topic, 0, records)
+			req := rawclient.ProduceRequest(version, topic, 0, records)
 			if &records[0] == &plain[0] {
 				req.TransactionID = kmsg.StringPtr("payments-1")
 			}
-			answer, err := rawkafka.Roundtrip[*kmsg.ProduceResponse](c, req)
+			answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := rawkafka.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceAnswerOf(answer)
 			if err != nil || a.Code != codeTransactionalDenied || version >= 8 && !strings.Contains(a.Text, whatToDo) {
 				t.Errorf("Produce v%d: %+v, %v", version, a, err)
 			}
@@ -124,9 +124,9 @@ func refusesTransactionalBatches(t *testing.T, c *rawkafka.Client) {
 }
 
 // What only transactions need is not advertised, and whoever asks for it all the same finds the connection closed.
-func refusesTransactionAPIs(t *testing.T, b *testbroker.Broker) {
+func refusesTransactionAPIs(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()
-	versions, err := rawkafka.Roundtrip[*kmsg.ApiVersionsResponse](dial(t, b), kmsg.NewPtrApiVersionsRequest())
+	versions, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](dial(t, b), kmsg.NewPtrApiVersionsRequest())
 	if err != nil {
 		t.Fatal(err)
 	}

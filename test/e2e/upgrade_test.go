@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/testbroker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // firstRelease is the commit of the first release. The test needs a clone that has it.
@@ -32,12 +32,12 @@ func buildFirstRelease(t *testing.T) string {
 // node serves admin requests, producers and consumer groups, retention works, and nothing is lost.
 func TestRollbackAndUpgrade(t *testing.T) {
 	released := buildFirstRelease(t)
-	c := startClusterAs(t, testbroker.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
 	kept := replicatedTopic(t, c, nil)
 	for step, binary := range []string{released, released, released, oncemq(t), oncemq(t), oncemq(t)} {
 		node := step % 3
 		terminate(t, c.Node(node))
-		if err := c.StartWith(node, func(cfg *testbroker.Config) { cfg.Binary = binary }); err != nil {
+		if err := c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }); err != nil {
 			t.Fatal(err)
 		}
 		awaitWhole(t, c, kept)
@@ -56,7 +56,7 @@ func TestRollbackAndUpgrade(t *testing.T) {
 }
 
 // expireAndDelete takes a topic with a partition led by each node through its life, by way of one node.
-func expireAndDelete(t *testing.T, c *testbroker.Cluster, node int) {
+func expireAndDelete(t *testing.T, c *brokerproc.Cluster, node int) {
 	t.Helper()
 	b := c.Node(node)
 	topic, err := dial(t, b).CreateReplicatedTopic("brief", 3, 3, nil)
@@ -70,7 +70,7 @@ func expireAndDelete(t *testing.T, c *testbroker.Cluster, node int) {
 	for partition := range int32(3) {
 		eventually(t, func() (bool, string) {
 			for _, address := range c.Addrs() {
-				conn, err := rawkafka.Dial(address, rawkafka.Options{Timeout: time.Second})
+				conn, err := rawclient.Dial(address, rawclient.Options{Timeout: time.Second})
 				if err != nil {
 					continue
 				}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/batch"
-	"github.com/oncemq/oncemq/internal/rawkafka"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const (
@@ -38,7 +38,7 @@ func (t topicRef) version(firstByID int16) int16 {
 // roundtrip sends a request to a node. sent is false if there was no connection; the response is
 // nil if none came.
 func (c *cluster) roundtrip(to nodeID, req kmsg.Request) (resp kmsg.Response, sent bool) {
-	var client *rawkafka.Client
+	var client *rawclient.Client
 	c.mu.Lock()
 	if n := len(c.idle[to]); n > 0 {
 		client, c.idle[to] = c.idle[to][n-1], c.idle[to][:n-1]
@@ -49,7 +49,7 @@ func (c *cluster) roundtrip(to nodeID, req kmsg.Request) (resp kmsg.Response, se
 		if err != nil {
 			return nil, false
 		}
-		client = rawkafka.New(conn, rawkafka.Options{Timeout: clientTimeout})
+		client = rawclient.New(conn, rawclient.Options{Timeout: clientTimeout})
 	}
 	if client.Send(req) != nil {
 		client.Close()
@@ -220,9 +220,9 @@ func (c *cluster) newRecord(producer batch.ProducerID, sequence batch.Sequence, 
 // produce sends a record with acks=all.
 func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op {
 	o := &op{kind: produce, node: to, topic: t.name, id: t.id, partition: partition, value: r.value, timestamp: r.timestamp}
-	b := rawkafka.Idempotent(r.producer, 0, r.sequence, strconv.AppendInt(nil, r.value, 10))
+	b := rawclient.Idempotent(r.producer, 0, r.sequence, strconv.AppendInt(nil, r.value, 10))
 	b.Timestamp = c.began.Add(r.timestamp).UnixMilli()
-	req := rawkafka.ProduceRequest(t.version(13), rawkafka.Topic{Name: t.name, ID: t.id}, partition, b.Bytes())
+	req := rawclient.ProduceRequest(t.version(13), rawclient.Topic{Name: t.name, ID: t.id}, partition, b.Bytes())
 	req.TimeoutMillis = millis(produceTimeout)
 	return send(c, o, req, func(r *kmsg.ProduceResponse) {
 		o.code, o.offset = r.Topics[0].Partitions[0].ErrorCode, r.Topics[0].Partitions[0].BaseOffset
@@ -232,15 +232,15 @@ func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op 
 // readLog fetches a whole partition of the incarnation t.id.
 func (c *cluster) readLog(to nodeID, t topicRef, partition int32) *op {
 	o := &op{kind: fetch, node: to, topic: t.name, id: t.id, partition: partition, final: c.settled.Load(), code: noResponse}
-	topic := rawkafka.Topic{Name: t.name, ID: t.id}
-	resp, _ := c.roundtrip(to, rawkafka.ListOffsetsRequest(7, topic, partition, -2))
+	topic := rawclient.Topic{Name: t.name, ID: t.id}
+	resp, _ := c.roundtrip(to, rawclient.ListOffsetsRequest(7, topic, partition, -2))
 	earliest, ok := resp.(*kmsg.ListOffsetsResponse)
 	if !ok || earliest.Topics[0].Partitions[0].ErrorCode != 0 {
 		return o
 	}
 	o.offset = earliest.Topics[0].Partitions[0].Offset
-	return send(c, o, rawkafka.FetchRequest(13, topic, partition, batch.Offset(o.offset), 0), func(r *kmsg.FetchResponse) {
-		got, err := rawkafka.FetchAnswerOf(r)
+	return send(c, o, rawclient.FetchRequest(13, topic, partition, batch.Offset(o.offset), 0), func(r *kmsg.FetchResponse) {
+		got, err := rawclient.FetchAnswerOf(r)
 		if err != nil {
 			c.fail("fetch from %s/%d on %v: %v", t.name, partition, to, err)
 			return

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/node"
-	"github.com/oncemq/oncemq/internal/rawkafka"
-	"github.com/oncemq/oncemq/internal/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // nodeID is a broker id.
@@ -91,7 +91,7 @@ type cluster struct {
 
 	mu      sync.Mutex
 	history history
-	idle    map[nodeID][]*rawkafka.Client
+	idle    map[nodeID][]*rawclient.Client
 }
 
 // startCluster starts all nodes. It must be called in a bubble, and close at the end.
@@ -99,7 +99,7 @@ func startCluster(seed uint64, settings staticSettings) *cluster {
 	c := &cluster{
 		net: newNetwork(), machines: map[nodeID]*machine{}, began: time.Now(),
 		random: &lockedRandom{source: rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)})},
-		idle:   map[nodeID][]*rawkafka.Client{},
+		idle:   map[nodeID][]*rawclient.Client{},
 	}
 	for _, id := range nodes {
 		c.machines[id] = &machine{disk: memfs.New()}

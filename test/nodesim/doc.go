@@ -8,7 +8,7 @@
 //
 //	go test ./test/nodesim                                             # scenarios and a few seeds
 //	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
-//	go run ./campaign/sim --planted --only nodes:                      # planted bugs must be found
+//	go run ./test/sim --planted --only nodes:                      # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
 // runs to recur. The checker accepts every outcome that some legal schedule explains.

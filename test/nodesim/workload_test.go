@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/batch"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 const (

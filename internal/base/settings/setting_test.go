@@ -1,0 +1,266 @@
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+)
+
+func TestDefaults(t *testing.T) {
+	want := Values{
+		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
+		LeaderBalance: true, LeaderBalanceInterval: 5 * time.Minute, MessageBytes: 1048588, MinInSync: 1, ReplicaLagMax: 30 * time.Second, Replication: -1,
+		NumPartitions: 1, ProducerEvictionMinAge: 15 * time.Minute, ProducerExpiration: 24 * time.Hour, ProducerExpiryInterval: 10 * time.Minute,
+		ProducersPerNode: 2_000_000, ProducersPerPartition: 100_000, QueuedRequestBytes: 256 << 20, RequestBytes: 100 << 20,
+		Retention: 7 * 24 * time.Hour, RetentionBytes: -1, RetentionInterval: 5 * time.Minute, SegmentAge: 7 * 24 * time.Hour,
+		GroupInitialDelay: 3 * time.Second, GroupSessionMax: 30 * time.Minute, GroupSessionMin: 6 * time.Second, GroupSize: math.MaxInt32,
+		OffsetMetadataBytes: 4096, OffsetsInterval: 10 * time.Minute, OffsetsPartitions: 50, OffsetsReplication: -1,
+		OffsetsRetention: 7 * 24 * time.Hour, OffsetsSegmentBytes: 100 << 20,
+		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
+	}
+	if got, err := Parse(nil); err != nil || got != want {
+		t.Errorf("defaults are %+v, %v,\nwant         %+v", got, err, want)
+	}
+}
+
+// Each setting fills a field of its own, but for those that say the same in another unit, and changes no other.
+func TestEachSettingHasItsField(t *testing.T) {
+	filledBy := make(map[string]string)
+	for _, s := range table {
+		value := fmt.Sprint(max(s.Min, 1))
+		if s.Type == boolean {
+			value = "false"
+		}
+		got, err := Parse([]string{s.Name + "=" + value})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var changed []string
+		is, was := reflect.ValueOf(got), reflect.ValueOf(Defaults())
+		for i := range is.NumField() {
+			if !is.Field(i).Equal(was.Field(i)) {
+				changed = append(changed, is.Type().Field(i).Name)
+			}
+		}
+		if value == s.Default {
+			continue // num.partitions
+		}
+		if len(changed) != 1 {
+			t.Fatalf("%s=%s changes %v", s.Name, value, changed)
+		}
+		begin := s.Name[:strings.LastIndexByte(s.Name, '.')]
+		if before, ok := filledBy[changed[0]]; ok && before != begin {
+			t.Errorf("%s changes %s, as %s does", s.Name, changed[0], before)
+		}
+		filledBy[changed[0]] = begin
+	}
+}
+
+func TestTable(t *testing.T) {
+	for _, all := range [][]Setting{table, brokers, topics} {
+		if !slices.IsSortedFunc(all, func(a, b Setting) int { return cmp.Or(strings.Compare(a.Name, b.Name), 1) }) {
+			t.Errorf("the names are not in order, or one is there twice")
+		}
+	}
+	for _, s := range slices.Concat(brokers, topics) {
+		if s.Help == "" || strings.Contains(s.Help, "|") {
+			t.Errorf("%s: the help text %q cannot stand in a table", s.Name, s.Help)
+		}
+		if _, known := find(brokers, s.Instead); !known && s.Instead != "" {
+			t.Errorf("%s: there is no %s", s.Name, s.Instead)
+		}
+		if s.put == nil && s.Check(s.Default) != nil {
+			t.Errorf("%s: the default %q is not possible", s.Name, s.Default)
+		}
+	}
+	for _, s := range table {
+		if s.Type != boolean && (s.Min < -1 || s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
+			t.Errorf("%s: the bounds %d to %d", s.Name, s.Min, s.Max)
+		}
+		if !strings.Contains(Help(), "  "+s.Name+"="+s.Default+"\n      "+s.Help+"\n") {
+			t.Errorf("%s is not in the help text", s.Name)
+		}
+	}
+}
+
+func TestPrecedence(t *testing.T) {
+	for _, c := range []struct {
+		given           string
+		retention, roll time.Duration
+	}{
+		{"log.retention.hours=2", 2 * time.Hour, 168 * time.Hour},
+		{"log.retention.minutes=3 log.retention.hours=2", 3 * time.Minute, 168 * time.Hour},
+		{"log.retention.ms=4 log.retention.hours=2 log.retention.minutes=3", 4 * time.Millisecond, 168 * time.Hour},
+		{"log.retention.hours=2 log.retention.ms=-1", -1, 168 * time.Hour},
+		{"log.retention.hours=-1 log.retention.minutes=5", 5 * time.Minute, 168 * time.Hour},
+		{"log.retention.hours=-1", -1, 168 * time.Hour},
+		{"log.roll.ms=5 log.roll.hours=6", 168 * time.Hour, 5 * time.Millisecond},
+		{"log.roll.hours=6", 168 * time.Hour, 6 * time.Hour},
+	} {
+		if v, err := Parse(strings.Fields(c.given)); err != nil || v.Retention != c.retention || v.SegmentAge != c.roll {
+			t.Errorf("%s: retention %v, roll %v, %v", c.given, v.Retention, v.SegmentAge, err)
+		}
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for given, want := range map[string]string{
+		"num.partitions":                       `"num.partitions" is not NAME=VALUE`,
+		"":                                     `"" is not NAME=VALUE`,
+		"=1":                                   "did you mean",
+		"num.partition=1":                      "num.partition is not a setting: did you mean num.partitions?",
+		"retention.ms=1":                       "did you mean log.retention.ms?",
+		"num.partitions=0":                     "num.partitions=0: a whole number from 1 to 10000 is wanted",
+		"num.partitions=10001":                 "from 1 to 10000 is wanted",
+		"num.partitions=":                      "num.partitions=: a whole number",
+		"num.partitions=one":                   "num.partitions=one: a whole number",
+		"num.partitions=1.0":                   "a whole number",
+		"num.partitions=99999999999999999999":  "a whole number",
+		"log.retention.ms=0":                   "log.retention.ms=0: a whole number from 1 to 3153600000000 is wanted, or -1",
+		"log.retention.ms=-2":                  "to 3153600000000 is wanted, or -1",
+		"log.retention.ms=9223372036854775807": "to 3153600000000 is wanted, or -1",
+		"log.retention.bytes=0":                "or -1",
+		"auto.create.topics.enable=yes":        "auto.create.topics.enable=yes: true or false is wanted",
+		"unclean.leader.election.enable=true":  `only "false" is possible: a replica that lacks`,
+		"unclean.leader.election.enable=x":     `only "false" is possible`,
+		"ssl.protocol=SSLv3":                   `ssl.protocol=SSLv3: only "TLSv1.3" is possible: there is no TLS yet`,
+		"num.io.threads=9":                     `only "8" is possible`,
+		"default.replication.factor=0":         "or -1",
+		"default.replication.factor=32768":     "from 1 to 32767 is wanted, or -1",
+		"min.insync.replicas=0":                "from 1 to 32767 is wanted",
+		"max.connections=1 max.connections=1":  "max.connections is set twice",
+	} {
+		list := strings.Fields(given)
+		if given == "" {
+			list = []string{""}
+		}
+		if v, err := Parse(list); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %+v, %v, want an error with %q", given, v, err, want)
+		}
+	}
+	if v, err := Parse([]string{" num.partitions = 7 ", "auto.create.topics.enable=FALSE", "unclean.leader.election.enable=false"}); err != nil || v.NumPartitions != 7 || v.AutoCreateTopics {
+		t.Errorf("blanks and capitals: %+v, %v", v, err)
+	}
+}
+
+// Whatever an operator writes, what is taken is within the bounds, and no duration can overflow in nanoseconds.
+func TestParseKeepsBounds(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		s := rapid.SampledFrom(table).Draw(t, "setting")
+		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max)).Draw(t, "value")
+		v, err := Parse([]string{fmt.Sprintf("%s=%d", s.Name, n)})
+		within := s.Type != boolean && n >= s.Min && n <= s.Max && (s.Min >= 0 || n != 0)
+		if (err == nil) != within {
+			t.Fatalf("%s=%d, allowed %s: %v", s.Name, n, s.Allowed(), err)
+		}
+		if err != nil {
+			return
+		}
+		fields := reflect.ValueOf(v)
+		for i := range fields.NumField() {
+			name, field := fields.Type().Field(i).Name, fields.Field(i)
+			if d, ok := field.Interface().(time.Duration); ok && (d < -1 || d > longest*time.Millisecond) {
+				t.Fatalf("%s=%d makes %s %v", s.Name, n, name, d)
+			}
+		}
+	})
+}
+
+func TestDistance(t *testing.T) {
+	for _, d := range []struct {
+		a, b string
+		want int
+	}{{"", "", 0}, {"abc", "", 3}, {"", "ab", 2}, {"kitten", "sitting", 3}, {"acks", "acks", 0}, {"ab", "ba", 2}} {
+		if got := distance(d.a, d.b); got != d.want {
+			t.Errorf("distance of %q and %q: %d, want %d", d.a, d.b, got, d.want)
+		}
+	}
+}
+
+// What clients are told that counts is what counts, wherever a setting is set and in whatever unit.
+func TestLayers(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		layers, own := Layers{}, map[string]string{}
+		set := func(from []Setting, into map[string]string, label string) {
+			for range rapid.IntRange(0, 4).Draw(t, label) {
+				s := rapid.SampledFrom(from).Draw(t, "setting")
+				value := s.Default
+				if s.put != nil && s.Type != boolean {
+					value = fmt.Sprint(rapid.Int64Range(max(s.Min, 1), min(s.Max, 1<<20)).Draw(t, "value"))
+				}
+				into[s.Name] = value
+			}
+		}
+		changeable := slices.DeleteFunc(All(), func(s Setting) bool { return !s.Dynamic })
+		for source := FromNode; source < FromDefault; source++ {
+			layers[source] = map[string]string{}
+			if from := table; source == FromStart {
+				set(from, layers[source], "at the start")
+			} else {
+				set(changeable, layers[source], "later")
+			}
+		}
+		set(topics, own, "of the topic")
+		v := Defaults().With(layers[FromStart]).With(layers[FromCluster]).With(layers[FromNode])
+		for _, s := range table {
+			if values := layers.Of(s); s.put != nil && unit(s.Name) == 1 {
+				if told := v.With(map[string]string{s.Name: values[0].In(s)}); told != v {
+					t.Fatalf("%s: told %+v, is %+v", s.Name, values, v)
+				}
+			}
+		}
+		v = v.OfTopic(own)
+		for _, s := range topics {
+			if told := v.OfTopic(map[string]string{s.Name: layers.OfTopic(s, own)[0].In(s)}); told != v {
+				t.Fatalf("topic's %s: told %+v, is %+v", s.Name, layers.OfTopic(s, own), v)
+			}
+		}
+	})
+}
+
+func TestValuesInOrder(t *testing.T) {
+	layers := Layers{
+		FromNode: {"log.retention.ms": "7"}, FromCluster: {"log.retention.ms": "8"},
+		FromStart: {"log.retention.hours": "2", "log.retention.minutes": "3"},
+	}
+	s, err := Topic("retention.ms")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var told []string
+	for _, v := range layers.OfTopic(s, map[string]string{"retention.ms": "6"}) {
+		told = append(told, fmt.Sprintf("%d:%s=%s=%s", v.Source, v.Name, v.Text, v.In(s)))
+	}
+	want := "1:retention.ms=6=6 2:log.retention.ms=7=7 3:log.retention.ms=8=8 " +
+		"4:log.retention.minutes=3=180000 4:log.retention.hours=2=7200000 5:log.retention.hours=168=604800000"
+	if got := strings.Join(told, " "); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	if _, err := Topic("retention.m"); err == nil || !strings.Contains(err.Error(), "did you mean retention.ms?") {
+		t.Error(err)
+	}
+}
+
+// What somebody may have meant is told, and nothing that is merely the least different.
+func TestSuggest(t *testing.T) {
+	names := []string{"acks", "flush.ms", "linger.ms", "log.retention.ms", "max.in.flight.requests.per.connection", "max.request.size"}
+	for name, want := range map[string]string{
+		"ack": "acks", "linger": "linger.ms", "LINGER.MS": "linger.ms", "retention.ms": "log.retention.ms",
+		"max.in.flight": "max.in.flight.requests.per.connection", "max.request.bytes": "max.request.size",
+		"foo": "", "nope": "", "x": "", "ssl.keystore.location": "",
+	} {
+		if want != "" {
+			want = ": did you mean " + want + "?"
+		}
+		if got := Suggest(name, names); got != want {
+			t.Errorf("%s: %q, want %q", name, got, want)
+		}
+	}
+}

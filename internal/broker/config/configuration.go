@@ -1,0 +1,172 @@
+// Package config finds out what a broker is told: by flags, by environment variables and by a file, in this order,
+// else its defaults count.
+//
+// Invariants:
+//
+//  1. All places know the same keys: the flags by their names, and the settings of package setting as broker.NAME. The
+//     environment variable of a key is the key in capitals behind ONCEMQ_, with _ for each dot and hyphen.
+//  2. A key that nobody knows, and a value of a wrong type, is an error that names the place and the key, and for an unknown
+//     key the nearest known one. Nothing is ignored.
+//  3. What one place says counts instead of what places after it say of the same thing, be it in another unit.
+//
+// The path of a value: command line, environment, file -> Load -> the flags' variables, and Settings.
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// The flags that are no keys: File says where the file is, and is a variable as well; Set takes settings; Check shows the
+// result.
+const (
+	File  = "config"
+	Set   = "set"
+	Check = "check-config"
+)
+
+// settings is what the keys of settings begin with.
+const settingsTable = "broker."
+
+// Configuration is what a broker is told, and where.
+type Configuration struct {
+	flags *pflag.FlagSet
+	told  layer
+}
+
+// layer is what one place says, or several together, by key.
+type layer map[string]told
+
+// told is a value, as a flag would take it, and what to call the place where it stands.
+type told struct{ value, place string }
+
+// Load sets the flags that the command line does not, by what the environment (NAME=VALUE each) and the file say. An error is
+// a mistake in what was told, or that of readFile.
+func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Configuration, error) {
+	c := &Configuration{flags: flags, told: layer{}}
+	command, err := c.commandLine()
+	if err != nil {
+		return nil, err
+	}
+	variables, err := c.environment(environment)
+	if err != nil {
+		return nil, err
+	}
+	file, err := c.file(command, variables, readFile)
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range []layer{file, variables, command} {
+		c.overlay(l)
+	}
+	for _, key := range slices.Sorted(maps.Keys(c.told)) {
+		if _, set := command[key]; set || strings.HasPrefix(key, settingsTable) {
+			continue
+		}
+		if err := flags.Set(key, c.told[key].value); err != nil {
+			return nil, fmt.Errorf("%s: %q is no %s", c.told[key].place, c.told[key].value, flags.Lookup(key).Value.Type())
+		}
+	}
+	return c, nil
+}
+
+// Place is what to call the place that says the value of a flag, for an error about it.
+func (c *Configuration) Place(flag string) string {
+	if t, ok := c.told[flag]; ok {
+		return t.place
+	}
+	return "--" + flag
+}
+
+// Settings are the broker's settings that are told, by name.
+func (c *Configuration) Settings() (map[string]string, error) {
+	var assignments []string
+	for key, t := range c.told {
+		if name, ok := strings.CutPrefix(key, settingsTable); ok {
+			assignments = append(assignments, name+"="+t.value)
+		}
+	}
+	return settings.Read(assignments)
+}
+
+// commandLine is what the command line says.
+func (c *Configuration) commandLine() (layer, error) {
+	l := layer{}
+	c.flags.Visit(func(f *pflag.Flag) {
+		if f.Name != Set {
+			l[f.Name] = told{f.Value.String(), "--" + f.Name}
+		}
+	})
+	assignments, err := c.flags.GetStringArray(Set)
+	if err == nil {
+		_, err = settings.Parse(assignments)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--%s: %w", Set, err)
+	}
+	for _, a := range assignments {
+		name, value, _ := settings.Cut(a)
+		l[settingsTable+name] = told{value, "--" + Set}
+	}
+	return l, nil
+}
+
+// overlay adds a layer that counts before all that are there.
+func (c *Configuration) overlay(l layer) {
+	same := map[string]bool{}
+	for key := range l {
+		same[quantity(key)] = true
+	}
+	maps.DeleteFunc(c.told, func(key string, _ told) bool { return same[quantity(key)] })
+	maps.Copy(c.told, l)
+}
+
+// quantity is a key without the unit of time in which its value is: those that differ in nothing else say the same thing.
+func quantity(key string) string {
+	for _, unit := range []string{".ms", ".seconds", ".minutes", ".hours"} {
+		if q, ok := strings.CutSuffix(key, unit); ok {
+			return q
+		}
+	}
+	return key
+}
+
+// check looks at a value of a key that is told in a place other than the command line.
+func (c *Configuration) check(key string, t told) error {
+	name, ok := strings.CutPrefix(key, settingsTable)
+	if !ok {
+		return nil // Load sets the flag
+	}
+	if _, err := settings.Parse([]string{name + "=" + t.value}); err != nil {
+		return fmt.Errorf("%s: %w", t.place, err)
+	}
+	return nil
+}
+
+// keys are all keys, those of the flags first.
+func (c *Configuration) keys() []string {
+	var keys []string
+	c.flags.VisitAll(func(f *pflag.Flag) {
+		if !slices.Contains([]string{File, Set, Check, "json", "help"}, f.Name) {
+			keys = append(keys, f.Name)
+		}
+	})
+	for _, s := range settings.All() {
+		keys = append(keys, settingsTable+s.Name)
+	}
+	return keys
+}
+
+// errUnknown says that a key is not known, and which one it is most like.
+func errUnknown(place, key string, known []string) error {
+	return fmt.Errorf("%s: %s is not known%s", place, key, settings.Suggest(key, known))
+}
+
+var errNoFile = errors.New("no name of a file")

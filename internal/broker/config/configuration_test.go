@@ -1,0 +1,205 @@
+package config
+
+import (
+	"fmt"
+	"io/fs"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	setting "github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// flagSet has a flag of each type that a broker's flags have.
+func flagSet() *pflag.FlagSet {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.String("listen", "here:1", "")
+	flags.String("peer-listen", "", "")
+	flags.StringSlice("founders", nil, "")
+	flags.Bool("pprof", false, "")
+	flags.StringArray(Set, nil, "")
+	flags.String(File, "", "")
+	flags.Bool(Check, false, "")
+	return flags
+}
+
+// load has a configuration of a command line, an environment and a file, the words of the first two divided by blanks.
+func load(t *testing.T, command, environment, file string) (*Configuration, *pflag.FlagSet, error) {
+	t.Helper()
+	flags := flagSet()
+	if err := flags.Parse(strings.Fields(command)); err != nil {
+		t.Fatal(err)
+	}
+	c, err := Load(flags, strings.Fields(environment), func(name string) ([]byte, error) {
+		if name != "f.toml" {
+			return nil, fs.ErrNotExist
+		}
+		return []byte(file), nil
+	})
+	return c, flags, err
+}
+
+func TestPrecedence(t *testing.T) {
+	const file = `
+listen = "file:1"
+peer-listen = "file:2"
+founders = ["a:1", "b:1"]
+pprof = true
+[broker]
+num.partitions = 2
+"message.max.bytes" = 2000
+min.insync.replicas = "2"
+auto.create.topics.enable = false
+`
+	c, flags, err := load(t, "--listen flag:1 --set num.partitions=4", "HOME=/ ONCEMQ_CONFIG=f.toml ONCEMQ_LISTEN=variable:1 "+
+		"ONCEMQ_PEER_LISTEN=variable:2 ONCEMQ_BROKER_NUM_PARTITIONS=3 ONCEMQ_BROKER_MESSAGE_MAX_BYTES=3000 ONCEMQ_FOUNDERS=", file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for flag, want := range map[string]string{"listen": "flag:1", "peer-listen": "variable:2", "founders": "[a:1,b:1]", "pprof": "true"} {
+		if got := flags.Lookup(flag).Value.String(); got != want {
+			t.Errorf("%s is %s, want %s", flag, got, want)
+		}
+	}
+	for flag, want := range map[string]string{"listen": "--listen", "peer-listen": "ONCEMQ_PEER_LISTEN", "founders": "f.toml: founders", "http": "--http"} {
+		if got := c.Place(flag); got != want {
+			t.Errorf("%s comes from %s, want %s", flag, got, want)
+		}
+	}
+	settings, err := c.Settings()
+	if v := setting.Defaults().With(settings); err != nil || v.NumPartitions != 4 || v.MessageBytes != 3000 || v.MinInSync != 2 || v.AutoCreateTopics {
+		t.Errorf("%v, %v", settings, err)
+	}
+}
+
+// A time that one place says in hours counts before one that a later place says in milliseconds.
+func TestPrecedenceOfUnits(t *testing.T) {
+	for _, c := range []struct {
+		command, environment string
+		want                 time.Duration
+	}{
+		{"--config f.toml", "", time.Second},
+		{"--config f.toml", "ONCEMQ_BROKER_LOG_RETENTION_HOURS=3", 3 * time.Hour},
+		{"--config f.toml --set log.retention.minutes=2", "ONCEMQ_BROKER_LOG_RETENTION_MS=7", 2 * time.Minute},
+		{"--set log.retention.hours=2 --set log.retention.ms=5", "ONCEMQ_BROKER_LOG_RETENTION_MS=7", 5 * time.Millisecond},
+	} {
+		told, _, err := load(t, c.command, c.environment, "[broker.log]\nretention.ms = 1000\nretention.hours = 9")
+		if err != nil {
+			t.Fatal(err)
+		}
+		resolved, err := told.Settings()
+		if v := setting.Defaults().With(resolved); err != nil || v.Retention != c.want {
+			t.Errorf("%s, %s: %v, %v, want %v", c.command, c.environment, v.Retention, err, c.want)
+		}
+	}
+}
+
+// Settings that differ in the unit alone are those that fill the same field.
+func TestQuantity(t *testing.T) {
+	fields := map[string]string{}
+	for _, s := range setting.All() {
+		if s.Max == 0 {
+			continue
+		}
+		v, err := setting.Parse([]string{fmt.Sprintf("%s=%d", s.Name, max(s.Min, 1)+1)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		changed := ""
+		for i := range reflect.TypeFor[setting.Values]().NumField() {
+			if !reflect.ValueOf(v).Field(i).Equal(reflect.ValueOf(setting.Defaults()).Field(i)) {
+				changed = reflect.TypeOf(v).Field(i).Name
+			}
+		}
+		if before, ok := fields[changed]; ok && before != quantity(s.Name) {
+			t.Errorf("%s and %s fill %s", s.Name, before, changed)
+		}
+		fields[changed] = quantity(s.Name)
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for _, c := range []struct{ command, environment, file, want string }{
+		{"", "ONCEMQ_LISTENN=x", "", "environment: ONCEMQ_LISTENN is not known: did you mean ONCEMQ_LISTEN?"},
+		{"", "ONCEMQ_SET=a=b", "", "environment: ONCEMQ_SET is not known"},
+		{"", "ONCEMQ_PPROF=perhaps", "", `ONCEMQ_PPROF: "perhaps" is no bool`},
+		{"", "ONCEMQ_BROKER_NUM_PARTITION=1", "", "did you mean ONCEMQ_BROKER_NUM_PARTITIONS?"},
+		{"", "ONCEMQ_BROKER_NUM_PARTITIONS=x", "", "ONCEMQ_BROKER_NUM_PARTITIONS: num.partitions=x: a whole number"},
+		{"--set num.partitions=0", "", "", "--set: num.partitions=0: a whole number"},
+		{"--set num.partitions=1 --set num.partitions=1", "", "", "--set: num.partitions is set twice"},
+		{"--config else.toml", "", "", "--config: file does not exist"},
+		{"", "ONCEMQ_CONFIG=else.toml", "", "ONCEMQ_CONFIG: file does not exist"},
+		{"--config=", "", "", "--config: no name of a file"},
+		{"--config f.toml", "", "a = 1\nb =", "f.toml:2:"},
+		{"--config f.toml", "", "peer_listen = ''", "f.toml: peer_listen is not known: did you mean peer-listen?"},
+		{"--config f.toml", "", "config = 'f.toml'", "f.toml: config is not known"},
+		{"--config f.toml", "", "set = ['num.partitions=1']", "f.toml: set is not known"},
+		{"--config f.toml", "", "num.partitions = 1", "f.toml: num.partitions is not known: did you mean broker.num.partitions?"},
+		{"--config f.toml", "", "[broker]\nnum.partition = 1", "f.toml: broker.num.partition is not known: did you mean broker.num.partitions?"},
+		{"--config f.toml", "", "[broker]\nnum.partitions = 0", "f.toml: broker.num.partitions: num.partitions=0: a whole number"},
+		{"--config f.toml", "", "[broker]\nnum.partitions = 1.5", "broker.num.partitions: a whole number, true, false or a text in quotes is wanted, 1.5 came"},
+		{"--config f.toml", "", "[broker]\nnum.partitions = 1\n'num.partitions' = 1", "f.toml: broker.num.partitions is there twice"},
+		{"--config f.toml", "", "listen = 9092", "f.toml: listen: a text in quotes is wanted, 9092 came"},
+		{"--config f.toml", "", "pprof = 'true'", "f.toml: pprof: true or false is wanted, \"true\" came"},
+		{"--config f.toml", "", "founders = 'a:1'", "f.toml: founders: a list of texts in quotes is wanted, \"a:1\" came"},
+		{"--config f.toml", "", "founders = ['a:1', 2]", "f.toml: founders: a list of texts in quotes is wanted"},
+		{"--config f.toml", "", "broker = 1", "f.toml: broker is not known"},
+	} {
+		if _, _, err := load(t, c.command, c.environment, c.file); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s, %s, %q: %v, want an error with %q", c.command, c.environment, c.file, err, c.want)
+		}
+	}
+}
+
+// What Kubernetes makes up for services called oncemq and oncemq-broker is no mistake of anybody, and none of our variables
+// looks like it.
+func TestServiceLinks(t *testing.T) {
+	for _, service := range []string{"ONCEMQ", "ONCEMQ_BROKER"} {
+		for _, end := range []string{
+			"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=9092", "SERVICE_PORT_KAFKA=9092", "PORT=tcp://10.0.0.1:9092",
+			"PORT_9092_TCP=tcp://10.0.0.1:9092", "PORT_9092_TCP_PROTO=tcp", "PORT_9092_TCP_PORT=9092", "PORT_9092_TCP_ADDR=10.0.0.1",
+		} {
+			if _, _, err := load(t, "", service+"_"+end, ""); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	seen := map[string]bool{}
+	for _, key := range (&Configuration{flags: flagSet()}).keys() {
+		if v := Variable(key); seen[v] || serviceLink.MatchString(v) || v == Bootstrap {
+			t.Errorf("%s: the variable %s means something else, too", key, v)
+		}
+		seen[Variable(key)] = true
+	}
+}
+
+// What is shown is a file that says the same.
+func TestShown(t *testing.T) {
+	first, _, err := load(t, "--config f.toml --set log.retention.hours=2", "ONCEMQ_LISTEN=\"quoted\"\\:1", "founders=['a:1','b:1']\nbroker.log.retention.ms=9")
+	if err != nil {
+		t.Fatal(err)
+	}
+	shown := first.String()
+	for _, want := range []string{"# ONCEMQ_LISTEN\n", "founders = ['a:1', 'b:1']", "# f.toml: founders\n", "pprof = false", "# default\n", "log.retention.hours = 2 ", "# --set\n"} {
+		if !strings.Contains(shown, want) {
+			t.Errorf("%q is not in\n%s", want, shown)
+		}
+	}
+	second, _, err := load(t, "--config f.toml", "", shown)
+	if err != nil {
+		t.Fatalf("%v in\n%s", err, shown)
+	}
+	values := func(shown string) (all []string) {
+		for line := range strings.Lines(shown) {
+			value, _, _ := strings.Cut(line, " # ")
+			all = append(all, strings.TrimSpace(value))
+		}
+		return all
+	}
+	if again := second.String(); !reflect.DeepEqual(values(again), values(shown)) {
+		t.Errorf("read back it is\n%s\nwas\n%s", again, shown)
+	}
+}

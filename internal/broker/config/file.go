@@ -1,0 +1,112 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+)
+
+// file is what the file says; nothing without one. The file is named by the flag, or else by the variable.
+func (c *Configuration) file(command, variables layer, read func(string) ([]byte, error)) (layer, error) {
+	named, ok := command[File]
+	if !ok {
+		named, ok = variables[File]
+	}
+	if !ok {
+		return nil, nil
+	}
+	if named.value == "" {
+		return nil, fmt.Errorf("%s: %w", named.place, errNoFile)
+	}
+	content, err := read(named.value)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", named.place, err)
+	}
+	var table map[string]any
+	if err := toml.Unmarshal(content, &table); err != nil {
+		if at, ok := errors.AsType[*toml.DecodeError](err); ok {
+			line, column := at.Position()
+			return nil, fmt.Errorf("%s:%d:%d: %w", named.value, line, column, err)
+		}
+		return nil, fmt.Errorf("%s: %w", named.value, err)
+	}
+	l := layer{}
+	return l, c.take(l, named.value, "", table)
+}
+
+// take adds what a table of the file says to l. Its keys begin with path. A setting may be written as one key in quotes, or
+// without: its dots make tables of tables then.
+func (c *Configuration) take(l layer, file, path string, table map[string]any) error {
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		key := path + name
+		if inner, ok := table[name].(map[string]any); ok {
+			if err := c.take(l, file, key+".", inner); err != nil {
+				return err
+			}
+			continue
+		}
+		if known := c.keys(); !slices.Contains(known, key) {
+			return errUnknown(file, key, known)
+		}
+		place := file + ": " + key
+		if _, twice := l[key]; twice {
+			return fmt.Errorf("%s is there twice", place)
+		}
+		value, wanted := c.text(key, table[name])
+		if wanted != "" {
+			return fmt.Errorf("%s: %s is wanted, %#v came", place, wanted, table[name])
+		}
+		l[key] = told{value, place}
+		if err := c.check(key, l[key]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// text is a value of the file as a flag would take it, or says which type is wanted instead.
+func (c *Configuration) text(key string, value any) (text, wanted string) {
+	kind := "setting"
+	if !strings.HasPrefix(key, settingsTable) {
+		kind = c.flags.Lookup(key).Value.Type()
+	}
+	switch v := value.(type) {
+	case string:
+		if kind == "string" || kind == "setting" {
+			return v, ""
+		}
+	case int64:
+		if kind == "setting" {
+			return strconv.FormatInt(v, 10), ""
+		}
+	case bool:
+		if kind == "bool" || kind == "setting" {
+			return strconv.FormatBool(v), ""
+		}
+	case []any:
+		if list, ok := texts(v); ok && kind == "stringSlice" {
+			return strings.Join(list, ","), ""
+		}
+	}
+	return "", map[string]string{
+		"string": "a text in quotes", "bool": "true or false", "stringSlice": "a list of texts in quotes",
+		"setting": "a whole number, true, false or a text in quotes",
+	}[kind]
+}
+
+// texts are the elements of a list, if all of them are text.
+func texts(list []any) (all []string, ok bool) {
+	for _, v := range list {
+		text, ok := v.(string)
+		if !ok {
+			return nil, false
+		}
+		all = append(all, text)
+	}
+	return all, true
+}

@@ -1,0 +1,92 @@
+package config
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+	"github.com/spf13/pflag"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// Value is what holds for a key, and the place that says so.
+type Value struct {
+	Key   string `json:"key"`
+	Value any    `json:"value"`
+	Place string `json:"source"`
+}
+
+// Values are the whole configuration, the flags first. What has neither a value nor a default is left out.
+func (c *Configuration) Values() []Value {
+	var values []Value
+	for _, key := range c.keys() {
+		if f := c.flags.Lookup(key); f != nil {
+			t, ok := c.told[key]
+			if !ok {
+				t.place = "default"
+			}
+			if ok || f.DefValue != "" && f.DefValue != "[]" {
+				values = append(values, Value{key, flagValue(f), t.place})
+			}
+		}
+	}
+	said := map[string]bool{}
+	for key := range c.told {
+		said[quantity(key)] = true
+	}
+	for _, s := range settings.All() {
+		key := settingsTable + s.Name
+		if t, ok := c.told[key]; ok {
+			values = append(values, Value{key, settingValue(t.value), t.place})
+		} else if s.Default != "" && !said[quantity(key)] {
+			values = append(values, Value{key, settingValue(s.Default), "default"})
+		}
+	}
+	return values
+}
+
+// String is Values as a file that says the same, with the place of each value behind it.
+func (c *Configuration) String() string {
+	var flags, broker strings.Builder
+	for _, v := range c.Values() {
+		if name, ok := strings.CutPrefix(v.Key, settingsTable); ok {
+			line(&broker, name, v.Value, v.Place)
+		} else {
+			line(&flags, v.Key, v.Value, v.Place)
+		}
+	}
+	return flags.String() + "\n[" + strings.TrimSuffix(settingsTable, ".") + "]\n" + broker.String()
+}
+
+func line(b *strings.Builder, key string, value any, place string) {
+	assignment, err := toml.Marshal(map[string]any{"": value})
+	if err != nil {
+		panic(fmt.Sprintf("configuration: %s = %v: %v", key, value, err)) // texts, numbers and lists of texts can be written
+	}
+	_, text, _ := strings.Cut(strings.TrimSpace(string(assignment)), "=")
+	fmt.Fprintf(b, "%-60s # %s\n", key+" ="+text, place)
+}
+
+// flagValue is the value of a flag in the type that the file has it in.
+func flagValue(f *pflag.Flag) any {
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		return list.GetSlice()
+	}
+	if f.Value.Type() == "bool" {
+		return f.Value.String() == "true"
+	}
+	return f.Value.String()
+}
+
+// settingValue is the value of a setting in the plainest type that the file can have it in.
+func settingValue(text string) any {
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return n
+	}
+	if on, err := settings.Boolean(text); err == nil {
+		return on
+	}
+	return text
+}

@@ -1,0 +1,45 @@
+package offsetspec
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestParseRange(t *testing.T) {
+	const begin, end = 10, 20
+	for text, want := range map[string]int64{
+		"": 10, "beginning": 10, "earliest": 10, "end": 20, "latest": 20, "0": 10, "10": 10, "15": 15, "20": 20, "25": 25,
+		"-1": 19, "-10": 10, "-11": 10, "-9223372036854775807": 10, "-0": 10, "9223372036854775807": 9223372036854775807,
+		"s@0": 17, "s@-1h e@-10m": 17, "e@-10m -1": 19,
+	} {
+		if r, err := ParseRange(strings.Fields(text), time.Now()); err != nil || r.Wanted(begin, end, 17) != want {
+			t.Errorf("%s: %d, %v, want %d", text, r.Wanted(begin, end, 17), err, want)
+		}
+	}
+	for _, text := range []string{"middle", "1.5", "--1", "9223372036854775808", "-9223372036854775808", "stored", "s@", "e@", "s@1 1", "e@1 e@2", "@1"} {
+		if r, err := ParseRange(strings.Fields(text), time.Now()); err == nil {
+			t.Errorf("%q was taken for %+v", text, r)
+		}
+	}
+}
+
+func TestParseTime(t *testing.T) {
+	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.Local)
+	for text, want := range map[string]time.Time{
+		"0": time.UnixMilli(0), "1700000000123": time.UnixMilli(1700000000123),
+		"-15m": now.Add(-15 * time.Minute), "-1h30m": now.Add(-90 * time.Minute), "-0s": now,
+		"2026-02-28": time.Date(2026, 2, 28, 0, 0, 0, 0, time.Local), "2026-02-28T23:59": time.Date(2026, 2, 28, 23, 59, 0, 0, time.Local),
+		"2026-02-28T23:59:58": time.Date(2026, 2, 28, 23, 59, 58, 0, time.Local), "2026-02-28T23:59:58.5Z": time.Date(2026, 2, 28, 23, 59, 58, 5e8, time.UTC),
+		"2026-02-28T23:59:58+01:00": time.Date(2026, 2, 28, 22, 59, 58, 0, time.UTC),
+	} {
+		if got, err := parseTime(text, now); err != nil || !got.Equal(want) {
+			t.Errorf("%s: %v, %v, want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "-", "-5", "15m", "--5m", "yesterday", "2026-02-30", "12:00", "1.5"} {
+		if got, err := parseTime(text, now); err == nil {
+			t.Errorf("%q was taken for %v", text, got)
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package recordfmt
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Format says how a record is printed.
+type Format struct {
+	json  bool
+	parts []part
+}
+
+// part is literal bytes, or when verb is not 0 a piece of the record.
+type part struct {
+	verb    byte
+	literal []byte
+}
+
+// verbs are the letters that may follow a % besides % itself. They are kcat's.
+const verbs = "tpokKsSRTh"
+
+// Values prints each value and the delimiter, and before them, unless separator is nil, the key and the separator.
+func Values(separator, delimiter []byte) *Format {
+	f := new(Format)
+	if separator != nil {
+		f.parts = append(f.parts, part{verb: 'k'}, part{literal: separator})
+	}
+	f.parts = append(f.parts, part{verb: 's'}, part{literal: delimiter})
+	return f
+}
+
+// JSON prints one object a line.
+func JSON() *Format { return &Format{json: true} }
+
+// ParseFormat reads a text with verbs and escapes. An error is a mistake in asking.
+func ParseFormat(text string) (*Format, error) {
+	f := new(Format)
+	var literal []byte
+	end := func() {
+		if len(literal) > 0 {
+			f.parts = append(f.parts, part{literal: literal})
+			literal = nil
+		}
+	}
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			b, length, err := escaped(text[i:])
+			if err != nil {
+				return nil, err
+			}
+			literal = append(literal, b)
+			i += length - 1
+		case c != '%':
+			literal = append(literal, c)
+		case i+1 == len(text):
+			return nil, errors.New("a % at the end stands for nothing: write %%")
+		case text[i+1] == '%':
+			literal = append(literal, '%')
+			i++
+		case strings.IndexByte(verbs, text[i+1]) >= 0:
+			end()
+			f.parts = append(f.parts, part{verb: text[i+1]})
+			i++
+		default:
+			r, _ := utf8.DecodeRuneInString(text[i+1:])
+			return nil, fmt.Errorf("%%%c stands for nothing: there are %%t %%p %%o %%k %%s %%T %%h %%K %%S %%R and %%%%", r)
+		}
+	}
+	end()
+	if !slices.ContainsFunc(f.parts, func(p part) bool { return p.verb != 0 }) {
+		return nil, fmt.Errorf("%q prints nothing of a record: %%s is its value, %%k its key (--json prints all of it)", text)
+	}
+	return f, nil
+}
+
+// Append appends a record as it is printed.
+func (f *Format) Append(dst []byte, r *kgo.Record) []byte {
+	if f.json {
+		return appendJSON(dst, r)
+	}
+	for i := range f.parts {
+		dst = f.parts[i].append(dst, r)
+	}
+	return dst
+}
+
+func (p *part) append(dst []byte, r *kgo.Record) []byte {
+	switch p.verb {
+	case 0:
+		return append(dst, p.literal...)
+	case 't':
+		return append(dst, r.Topic...)
+	case 'p':
+		return strconv.AppendInt(dst, int64(r.Partition), 10)
+	case 'o':
+		return strconv.AppendInt(dst, r.Offset, 10)
+	case 'k':
+		return append(dst, r.Key...)
+	case 'K':
+		return strconv.AppendInt(dst, length(r.Key), 10)
+	case 's':
+		return append(dst, r.Value...)
+	case 'S':
+		return strconv.AppendInt(dst, length(r.Value), 10)
+	case 'R':
+		return binary.BigEndian.AppendUint32(dst, uint32(int32(length(r.Value))))
+	case 'T':
+		return strconv.AppendInt(dst, r.Timestamp.UnixMilli(), 10)
+	default: // 'h'
+		for i, h := range r.Headers {
+			if i > 0 {
+				dst = append(dst, ',')
+			}
+			dst = append(append(append(dst, h.Key...), '='), h.Value...)
+		}
+		return dst
+	}
+}
+
+// length is -1 for null, which is not the same as empty.
+func length(b []byte) int64 {
+	if b == nil {
+		return -1
+	}
+	return int64(len(b))
+}

@@ -1,0 +1,200 @@
+package recordfmt
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+)
+
+// envelope is a record as JSON, with the field names that kcat -J has.
+type envelope struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	// TimestampType is "create" for the producer's time and "logappend" for the broker's.
+	TimestampType string `json:"tstype"`
+	Timestamp     int64  `json:"ts"`                // milliseconds since 1970
+	Headers       []data `json:"headers,omitempty"` // name, value, name, value, ...
+	Key           data   `json:"key"`
+	Payload       data   `json:"payload"`
+}
+
+// data is null, a string, or for bytes that are no UTF-8 text {"base64": "..."}: so nothing is lost.
+type data []byte
+
+// MarshalJSON implements json.Marshaler.
+func (d data) MarshalJSON() ([]byte, error) {
+	switch {
+	case d == nil:
+		return []byte("null"), nil
+	case utf8.Valid(d):
+		return MarshalLine(string(d))
+	default:
+		return json.Marshal(map[string]string{"base64": base64.StdEncoding.EncodeToString(d)})
+	}
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (d *data) UnmarshalJSON(text []byte) error {
+	switch text[0] {
+	case 'n':
+		*d = nil
+		return nil
+	case '"':
+		var s string
+		err := json.Unmarshal(text, &s)
+		*d = []byte(s)
+		return err
+	}
+	var encoded map[string][]byte
+	if err := json.Unmarshal(text, &encoded); err != nil || len(encoded) != 1 || encoded["base64"] == nil {
+		return errors.New(`a key, a payload and a header are strings, null or {"base64": "..."}`)
+	}
+	*d = encoded["base64"]
+	return nil
+}
+
+// MarshalLine is json.Marshal without the escapes that are for HTML, and with a line feed at the end.
+func MarshalLine(v any) ([]byte, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	err := e.Encode(v)
+	return b.Bytes(), err
+}
+
+func appendJSON(dst []byte, r *kgo.Record) []byte {
+	e := envelope{
+		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, TimestampType: "create", Timestamp: r.Timestamp.UnixMilli(),
+		Key: r.Key, Payload: r.Value,
+	}
+	if r.Attrs.TimestampType() == 1 {
+		e.TimestampType = "logappend"
+	}
+	for _, h := range r.Headers {
+		e.Headers = append(e.Headers, data(h.Key), h.Value)
+	}
+	text, err := MarshalLine(e)
+	invariant.Check(err == nil, "encode a record, which is text and numbers, as JSON: %v", err)
+	return append(dst, text...)
+}
+
+// received is an envelope that is read. Of where the record was before, only Partition can be used.
+type received struct {
+	Topic, Partition, Offset, TSType, Broker json.RawMessage
+
+	TS      *int64          `json:"ts"`
+	Headers []data          `json:"headers"`
+	Key     data            `json:"key"`
+	Payload json.RawMessage `json:"payload"` // nil: missing, which is not the same as null
+}
+
+// parseJSON reads what appendJSON writes. Without a time the record is of now.
+func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
+	if !utf8.Valid(line) {
+		return errors.New(`JSON is UTF-8 text: other bytes are written {"base64": "..."}`)
+	}
+	if escape := unpaired(line); escape != "" {
+		return fmt.Errorf("%s is half a character: it cannot be sent unchanged", escape)
+	}
+	var e received
+	decoder := json.NewDecoder(bytes.NewReader(line))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(&e)
+	if err == nil {
+		if _, end := decoder.Token(); !errors.Is(end, io.EOF) {
+			err = errors.New("something follows the object")
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%s (an object has payload, and if wanted key, headers and ts)", fault(err))
+	}
+	if len(e.Headers)%2 != 0 {
+		return errors.New("headers are names and values in turn: the last value is missing")
+	}
+	if keepPartition {
+		n, err := strconv.ParseUint(string(e.Partition), 10, 31)
+		if err != nil {
+			return errors.New("partition is missing or not a partition number")
+		}
+		r.Partition = int32(n)
+	}
+	return e.record(r)
+}
+
+// fault puts the decoder's words into those of a person who knows no Go.
+func fault(err error) string {
+	switch wrong, _ := errors.AsType[*json.UnmarshalTypeError](err); {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), wrong != nil && wrong.Field == "":
+		return "not a whole JSON object"
+	case wrong != nil:
+		return fmt.Sprintf("%s cannot be of type %s", wrong.Field, wrong.Value)
+	}
+	return strings.TrimPrefix(err.Error(), "json: ")
+}
+
+func (e *received) record(r *kgo.Record) error {
+	if e.Payload == nil {
+		return errors.New("no payload: null is written \"payload\": null")
+	}
+	if err := json.Unmarshal(e.Payload, (*data)(&r.Value)); err != nil {
+		return err
+	}
+	r.Key = e.Key
+	if e.TS != nil {
+		r.Timestamp = time.UnixMilli(*e.TS)
+	}
+	for i := 0; i < len(e.Headers); i += 2 {
+		if e.Headers[i] == nil {
+			return errors.New("a header without a name")
+		}
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(e.Headers[i]), Value: e.Headers[i+1]})
+	}
+	return nil
+}
+
+// unpaired returns the first \u escape that is one half of a surrogate pair without the other: a JSON decoder puts
+// another character in its place.
+func unpaired(line []byte) string {
+	for {
+		at := bytes.IndexByte(line, '\\')
+		if at < 0 || at+1 == len(line) {
+			return ""
+		}
+		line = line[at:]
+		first, ok := escapedUnit(line)
+		switch {
+		case !ok:
+			line = line[2:]
+		case !utf16.IsSurrogate(first):
+			line = line[6:]
+		default:
+			second, _ := escapedUnit(line[6:])
+			if utf16.DecodeRune(first, second) == utf8.RuneError {
+				return string(line[:6])
+			}
+			line = line[12:]
+		}
+	}
+}
+
+// escapedUnit reads \uXXXX.
+func escapedUnit(text []byte) (rune, bool) {
+	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(string(text[2:6]), 16, 16)
+	return rune(n), err == nil
+}

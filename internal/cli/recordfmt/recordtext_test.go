@@ -1,0 +1,218 @@
+package recordfmt
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"pgregory.net/rapid"
+)
+
+var errTooLong = errors.New("too long")
+
+// TestVectors runs testdata. print shows what formats, one a line, make of a record that is written as JSON; parse shows
+// as JSON what becomes of a line, which may be written as a Go string.
+func TestVectors(t *testing.T) {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			var out strings.Builder
+			switch d.Cmd {
+			case "print":
+				record, formats, _ := strings.Cut(d.Input, "\n")
+				r := &kgo.Record{Topic: "payments", Partition: 3, Offset: 41}
+				if err := parseJSON([]byte(record), r, false); err != nil {
+					t.Fatalf("%s: %v", d.Pos, err)
+				}
+				for format := range strings.SplitSeq(formats, "\n") {
+					f, err := ParseFormat(format)
+					if err != nil {
+						fmt.Fprintf(&out, "error: %v\n", err)
+						continue
+					}
+					fmt.Fprintf(&out, "%q\n", f.Append(nil, r))
+				}
+			case "parse":
+				text := d.Input
+				if unquoted, err := strconv.Unquote(text); err == nil {
+					text = unquoted
+				}
+				r := new(kgo.Record)
+				in := input(d)
+				if err := in.Parse([]byte(text), r); err != nil {
+					return fmt.Sprintf("error: %v\n", err)
+				}
+				if r.Timestamp.IsZero() {
+					r.Timestamp = time.UnixMilli(0)
+				}
+				out.Write(JSON().Append(nil, r))
+			}
+			return out.String()
+		})
+	})
+}
+
+// input reads the arguments of parse.
+func input(d *datadriven.TestData) (in Input) {
+	for _, arg := range d.CmdArgs {
+		switch arg.Key {
+		case "json":
+			in.JSON = true
+		case "null":
+			in.EmptyIsNull = true
+		case "key":
+			in.Key = []byte(arg.Vals[0])
+		case "separator":
+			in.Separator = []byte(arg.Vals[0])
+		}
+	}
+	return in
+}
+
+func anyBytes(name string, t *rapid.T) []byte {
+	return rapid.OneOf(rapid.Just([]byte(nil)), rapid.SliceOf(rapid.Byte()), rapid.Custom(func(t *rapid.T) []byte { return []byte(rapid.String().Draw(t, "text")) })).Draw(t, name)
+}
+
+// Whatever a record has, its JSON is one line, and of that line comes the same record.
+func TestJSONIsLossless(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		want := &kgo.Record{Key: anyBytes("key", t), Value: anyBytes("value", t), Timestamp: time.UnixMilli(rapid.Int64Range(-1, 1<<53).Draw(t, "time"))}
+		for range rapid.IntRange(0, 3).Draw(t, "headers") {
+			want.Headers = append(want.Headers, kgo.RecordHeader{Key: string(anyBytes("name", t)), Value: anyBytes("header", t)})
+		}
+		line := JSON().Append(nil, want)
+		if strings.IndexByte(string(line), '\n') != len(line)-1 {
+			t.Fatalf("not one line: %q", line)
+		}
+		got := new(kgo.Record)
+		if err := (&Input{JSON: true}).Parse(line, got); err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+		same := func(a, b []byte) bool { return (a == nil) == (b == nil) && string(a) == string(b) }
+		if !same(got.Key, want.Key) || !same(got.Value, want.Value) || !got.Timestamp.Equal(want.Timestamp) ||
+			!slices.EqualFunc(got.Headers, want.Headers, func(a, b kgo.RecordHeader) bool { return a.Key == b.Key && same(a.Value, b.Value) }) {
+			t.Fatalf("%s came back as %s", line, JSON().Append(nil, got))
+		}
+	})
+}
+
+// What is no JSON, or no record, is an error and no panic. (The fuzz engine goes on from here.)
+func FuzzParse(f *testing.F) {
+	f.Add([]byte(`{"payload":"a","key":{"base64":"AP8="},"headers":["a",null],"ts":1}`))
+	f.Add([]byte(`{"payload":"\ud83d\ude00 \ud83d"}`))
+	f.Fuzz(func(t *testing.T, line []byte) {
+		r := new(kgo.Record)
+		if (&Input{JSON: true}).Parse(line, r) != nil {
+			return
+		}
+		again := new(kgo.Record)
+		text := JSON().Append(nil, r)
+		if err := (&Input{JSON: true}).Parse(text, again); err != nil || string(JSON().Append(nil, again)) != string(text) {
+			t.Errorf("%q became %s, and that %v", line, text, err)
+		}
+	})
+}
+
+func TestUnescape(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", ":": ":", `\t`: "\t", `\n\r\\`: "\n\r\\", `\x00\xfF.`: "\x00\xff.", "é": "é", `a\tb`: "a\tb",
+	} {
+		if got, err := Unescape(text); err != nil || string(got) != want {
+			t.Errorf("%s: %q, %v, want %q", text, got, err, want)
+		}
+	}
+	for _, text := range []string{`\`, `a\`, `\q`, `\x`, `\x1`, `\xg0`, `\x+1`, `\N`} {
+		if got, err := Unescape(text); err == nil {
+			t.Errorf("%s was taken for %q", text, got)
+		}
+	}
+	if _, err := ParseSeparator(""); err == nil {
+		t.Error("an empty separator was taken")
+	}
+}
+
+// split collects the lines of blocks.
+func split(delimiter string, limit int, blocks ...string) (lines []string, err error) {
+	s := &Splitter{Delimiter: []byte(delimiter), Max: limit, TooLong: func() error { return errTooLong }}
+	s.Line = func(line []byte) error {
+		lines = append(lines, string(line))
+		return nil
+	}
+	for _, b := range blocks {
+		if err := s.Write([]byte(b)); err != nil {
+			return lines, err
+		}
+	}
+	return lines, s.End()
+}
+
+func TestSplitter(t *testing.T) {
+	for _, c := range []struct {
+		blocks string // divided by |
+		want   string // divided by |; empty: no line
+		err    error
+	}{
+		{"", "", nil},
+		{"a", "a", nil},
+		{"a\n", "a", nil},
+		{"a\n\nb\n", "a||b", nil},
+		{"a\r\nb", "a\r|b", nil},
+		{"a|b|c\nd|\n|e", "abc|d|e", nil},
+		{"12345\n", "12345", nil},
+		{"123|45|\n", "12345", nil},
+		{"x\n123456\ny\n", "x", errTooLong},
+		{"x\n123|456", "x", errTooLong},
+		{"123456", "", errTooLong},
+	} {
+		lines, err := split("\n", 5, strings.Split(c.blocks, "|")...)
+		if strings.Join(lines, "|") != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%q: %q, %v, want %q, %v", c.blocks, lines, err, c.want, c.err)
+		}
+	}
+	if lines, err := split("\n", 5, "\n"); err != nil || !slices.Equal(lines, []string{""}) {
+		t.Errorf("an empty line: %q, %v", lines, err)
+	}
+}
+
+// However the input comes in blocks, the lines are the same.
+func TestSplitterBlocks(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		text := rapid.StringMatching(`[a\n]{0,40}`).Draw(t, "text")
+		var blocks []string
+		for rest := text; rest != ""; {
+			n := rapid.IntRange(1, len(rest)).Draw(t, "length")
+			blocks, rest = append(blocks, rest[:n]), rest[n:]
+		}
+		want := strings.Split(text, "\n")
+		if want[len(want)-1] == "" {
+			want = want[:len(want)-1]
+		}
+		if lines, err := split("\n", 40, blocks...); err != nil || !slices.Equal(lines, want) {
+			t.Fatalf("%q: %q, %v, want %q", blocks, lines, err, want)
+		}
+	})
+}
+
+// A delimiter of several bytes may lie in two blocks, and an empty one ends nothing.
+func TestSplitterDelimiters(t *testing.T) {
+	for _, c := range []struct{ delimiter, blocks, want string }{
+		{"=>", "a=>b=|>c>=|=>=", "a|b|c>=|="}, {"aab", "aaa|b", "a"}, {"\x00", "a\n\x00|b\x00", "a\n|b"}, {"", "a\n|b\n", "a\nb\n"}, {"", "", ""},
+	} {
+		if lines, err := split(c.delimiter, 5, strings.Split(c.blocks, "|")...); err != nil || strings.Join(lines, "|") != c.want {
+			t.Errorf("%q at %q: %q, %v, want %q", c.blocks, c.delimiter, lines, err, c.want)
+		}
+	}
+	for _, blocks := range []string{"123456=>", "123456|", "12345=|6"} {
+		if lines, err := split("=>", 5, strings.Split(blocks, "|")...); !errors.Is(err, errTooLong) {
+			t.Errorf("%q: %q, %v", blocks, lines, err)
+		}
+	}
+	if lines, err := split("", 5, "123", "456"); !errors.Is(err, errTooLong) {
+		t.Errorf("all in one: %q, %v", lines, err)
+	}
+}

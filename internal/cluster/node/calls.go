@@ -1,0 +1,56 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// The methods that nodes call on each other. Integers are big-endian. The first release has only
+// methods 1 to 3, so callers of the others must handle isUnsupported.
+const (
+	// callPropose has the metadata leader apply a command. The request is the command as package
+	// meta encodes it, the response a proposed.
+	callPropose = 1
+	// callConfirm asks the metadata leader for its commit index (ReadIndex). The request is empty,
+	// the response a proposed.
+	callConfirm = 2
+	// callTransfer asks a leader to transfer a partition's leadership; see transfer.go.
+	callTransfer = 3
+	// callProposeOnce is callPropose with deduplication. The request is the index for
+	// replica.Metadata.ProposeOnce as u64, then the command.
+	callProposeOnce = 4
+	// callRelay asks a node to pass a call on. The request is the target node as u32 (toLeader: the
+	// metadata leader), the method as u8, then that method's request.
+	callRelay = 5
+	// callRaftChunk carries a part of a large message of the metadata group. The request is the
+	// sending node, the part's offset and the message's size, each as u32, then the bytes.
+	callRaftChunk = 6
+	// callStatus asks for a node's statusReport. The request is a metadata index as u64, which the
+	// node waits a moment to apply.
+	callStatus = 7
+)
+
+const (
+	// callPatience is the timeout of one call.
+	callPatience = 3 * time.Second
+	// callPause is the backoff after a failed call to the metadata leader.
+	callPause = 50 * time.Millisecond
+)
+
+var errMalformedCall = errors.New("malformed peer request")
+
+// unsupportedText is how every release ends the error for a method that it does not know.
+func unsupportedText(method uint8) string {
+	return fmt.Sprintf("calls method %d, which this version does not have", method)
+}
+
+// isUnsupported reports whether a call failed because the node that was to serve it runs a version
+// without the method. The call had no effect then.
+func isUnsupported(err error, method uint8) bool {
+	remote, ok := errors.AsType[*transport.RemoteError](err)
+	return ok && strings.HasSuffix(remote.Text, unsupportedText(method))
+}

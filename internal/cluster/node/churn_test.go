@@ -1,0 +1,117 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// Whatever is done to topics and settings at the same time, and whoever is away meanwhile: in the end all nodes agree, each
+// partition has a leader, each replica obeys what the metadata says, and no file and no room is taken by what is gone.
+func TestChurn(t *testing.T) {
+	for seed := range uint64(8) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, []int{1, 3}[seed%2])
+				defer c.stopAll()
+				churn(t, c, rand.New(rand.NewPCG(seed, 7)))
+				time.Sleep(2 * time.Minute)
+				compare(t, c)
+			})
+		})
+	}
+}
+
+// churn leaves all nodes running.
+func churn(t *testing.T, c *crew, rng *rand.Rand) {
+	c.change = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
+	count := len(c.nodes)
+	for range 12 {
+		away := -1
+		if rng.IntN(3) > 0 {
+			away = rng.IntN(count)
+			if rng.IntN(2) == 0 {
+				c.stop(away)
+			} else {
+				c.kill(away)
+			}
+			if count == 1 {
+				c.startAll()
+				away = -1
+			}
+		}
+		var all sync.WaitGroup
+		for range 6 {
+			at, name, kind, value, long := rng.IntN(count), fmt.Sprintf("t%d", rng.IntN(2)), rng.IntN(6), rng.IntN(9), rng.IntN(3)
+			if at == away {
+				at = (at + 1) % count
+			}
+			n := c.nodes[at]
+			all.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), []time.Duration{time.Millisecond, 30 * time.Millisecond, 20 * time.Second}[long])
+				defer cancel()
+				topic, ok := n.Topics().ByName(name)
+				switch {
+				case kind == 0:
+					_ = n.AlterNodes(ctx, int32(value%4), set(map[string]string{"message.max.bytes": fmt.Sprint(2000 + value)}))
+				case !ok:
+					_, _ = n.CreateTopic(ctx, newTopic(name, int32(1+value%3), int16(1+value%count)), false)
+				case kind == 1:
+					_ = n.DeleteTopic(ctx, topic)
+				case kind == 2:
+					_ = n.AlterTopic(ctx, topic, set(map[string]string{"max.message.bytes": fmt.Sprint(3000 + value)}))
+				default:
+					_ = n.AddPartitions(ctx, topic, int32(len(topic.Partitions)+1+value%2), nil, false)
+				}
+			})
+		}
+		all.Wait()
+		if away >= 0 {
+			if err := c.start(away); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// compare checks each node against the metadata that it shows itself.
+func compare(t *testing.T, c *crew) {
+	for i, n := range c.nodes {
+		if err := n.refresh(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		here, view := 0, n.Topics()
+		for _, topic := range view.All() {
+			want := *partitionSettings(n.cfg.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).OfTopic(topic.Settings))
+			for p := range topic.Partitions {
+				if l := n.Leadership(topic, int32(p)); !l.Ready {
+					t.Errorf("node %d: %s/%d has no leader", i+1, topic.Name, p)
+				}
+				placed, ok := n.placer.find(topic.ID, int32(p))
+				if !ok || *placed.settings.Load() != want {
+					t.Errorf("node %d: %s/%d obeys others", i+1, topic.Name, p)
+				}
+			}
+			here += n.countHere(replicasOf(topic))
+		}
+		if left := n.room.free(); left != n.cfg.PartitionsMax-here {
+			t.Errorf("node %d: room for %d, and %d here of %d", i+1, left, here, n.cfg.PartitionsMax)
+		}
+		if files, err := n.env.FS.List(n.groupsDir()); err != nil || len(files) != here+1 {
+			t.Errorf("node %d: %d groups, %v, and %d here", i+1, len(files), err, here)
+		}
+	}
+}
+
+func replicasOf(topic *metadata.Topic) (all [][]int32) {
+	for _, p := range topic.Partitions {
+		all = append(all, p.Replicas)
+	}
+	return all
+}

@@ -1,0 +1,77 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+)
+
+// Errors of Open when Config.ClusterID is set. The data directory was neither created nor changed.
+var (
+	// ErrNoCluster means that the data directory is missing or holds no cluster.
+	ErrNoCluster = errors.New("data directory is missing or empty")
+	// ErrWrongCluster means that the data directory belongs to another cluster.
+	ErrWrongCluster = errors.New("data directory belongs to another cluster")
+)
+
+// checkClusterID verifies that the data directory belongs to Config.ClusterID, if that is set. It
+// only reads, so the mount point of an unmounted volume stays empty.
+func (n *Node) checkClusterID() error {
+	if n.cfg.ClusterID == "" {
+		return nil
+	}
+	stored, err := n.readClusterID()
+	switch {
+	case err != nil:
+		return fmt.Errorf("read the cluster id in %s: %w", n.cfg.Dir, err)
+	case stored == [16]byte{}:
+		return fmt.Errorf("%w: expected cluster %s in %s; check that the volume is mounted, "+
+			"or start without --cluster-id to create a new cluster", ErrNoCluster, n.cfg.ClusterID, n.absoluteDir())
+	case bootstrap.ClusterName(stored) != n.cfg.ClusterID:
+		return fmt.Errorf("%w: expected cluster %s in %s, found %s",
+			ErrWrongCluster, n.cfg.ClusterID, n.absoluteDir(), bootstrap.ClusterName(stored))
+	}
+	return nil
+}
+
+// readClusterID returns the cluster id in the data directory, or zero if there is none.
+func (n *Node) readClusterID() (id [16]byte, err error) {
+	// Without the lock, a running broker's writes to the state file could look like corruption.
+	err = n.lockExisting()
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, raftlog.ErrNoState) {
+		// A founder stores the cluster id before it creates its state file.
+		return bootstrap.ReadCluster(n.env.FS, n.cfg.Dir)
+	}
+	if err != nil {
+		return id, err
+	}
+	state, _, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
+	if err == nil {
+		id = state.Node().Cluster
+	}
+	if n.lock != nil {
+		err = errors.Join(err, n.lock.Close())
+		n.lock = nil
+	}
+	return id, err
+}
+
+// logClusterCreated logs a warning, because an unmounted volume looks exactly like a first start.
+func (n *Node) logClusterCreated() {
+	n.env.Logger.Warn("created a new cluster in an empty data directory",
+		"cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID(), "nodes", max(1, len(n.cfg.Founders)),
+		"hint", "restart with --cluster-id="+n.ClusterID()+" to reject an empty or wrong data directory")
+}
+
+// absoluteDir returns the data directory for messages, where a relative path would hide a wrong
+// working directory.
+func (n *Node) absoluteDir() string {
+	if dir, err := filepath.Abs(n.cfg.Dir); err == nil {
+		return dir
+	}
+	return n.cfg.Dir
+}

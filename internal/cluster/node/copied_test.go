@@ -1,0 +1,52 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// A second process on a copy of a node's data directory ends with a clear error before it is ready, and the cluster does not
+// feel it: the one that runs keeps its place.
+func TestCopiedDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 3, 3))
+		leader := c.leader(topic, 0)
+		id := producerID(t, c.nodes[leader])
+		e := env(t, c.fs[leader].(*memfs.FS).KillClone(), 0)
+		e.Dial = c.wires.dialer("elsewhere")
+		fatal := make(chan error, 1)
+		e.Fatal = func(err error) { fatal <- err }
+		cfg := config
+		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.wires.listen("elsewhere")
+		ctx, cancel := context.WithCancel(t.Context())
+		opened := make(chan error, 1)
+		go func() {
+			_, err := Open(ctx, e, cfg)
+			opened <- err
+		}()
+		for i := range int32(20) {
+			if a := produceAt(t, c.nodes[leader], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+				t.Errorf("batch %d: %+v", i, a)
+			}
+			time.Sleep(500 * time.Millisecond)
+		}
+		if err := <-fatal; !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "copied") {
+			t.Errorf("the second process ended with %v", err)
+		}
+		cancel()
+		if err := <-opened; !errors.Is(err, context.Canceled) {
+			t.Errorf("it was ready: %v", err)
+		}
+		if now := c.leader(topic, 0); now != leader {
+			t.Errorf("the leader has changed from %d to %d", leader+1, now+1)
+		}
+		c.stopAll()
+	})
+}

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// clockSkewMax is the largest difference between wall clocks that is neither logged nor corrected.
+// It is well above the error of the measurement, which is the latency of one response.
+const clockSkewMax = 10 * time.Second
+
+// Drift describes how a node's clock and settings differ from this node's.
+type Drift struct {
+	Node int32
+	// ClockSkew is how far its wall clock is ahead of this node's.
+	ClockSkew time.Duration
+	// DifferingSettings are the sorted names of the retention and expiration settings that it was
+	// started with and that differ from this node's.
+	DifferingSettings []string
+}
+
+// expirySettings returns the settings by which a node deletes data, as setting.Values.With reads them.
+func expirySettings(v *settings.Values) map[string]string {
+	format := func(n int64) string { return strconv.FormatInt(max(n, -1), 10) }
+	retention := v.Retention.Milliseconds()
+	if v.Retention < 0 {
+		retention = -1
+	}
+	return map[string]string{
+		"log.retention.ms":          format(retention),
+		"log.retention.bytes":       format(v.RetentionBytes),
+		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
+		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
+		// Eviction protects the leader's memory and needs no majority; a difference is only reported.
+		"producer.id.eviction.min.age.ms": format(v.ProducerEvictionMinAge.Milliseconds()),
+		"producer.id.max.per.node":        format(int64(v.ProducersPerNode)),
+		"producer.id.max.per.partition":   format(int64(v.ProducersPerPartition)),
+	}
+}
+
+func (n *Node) compare(node transport.NodeID, status peerStatus) Drift {
+	v := Drift{Node: int32(node), ClockSkew: status.clock().Sub(n.env.Clock.Now()).Round(time.Millisecond)}
+	own := expirySettings(&n.cfg.Settings)
+	for _, name := range slices.Sorted(maps.Keys(own)) {
+		if status.Settings[name] != own[name] {
+			v.DifferingSettings = append(v.DifferingSettings, name)
+		}
+	}
+	return v
+}
+
+func (n *Node) drift() []Drift {
+	all := []Drift{{Node: n.NodeID()}}
+	for _, p := range n.cluster.peers {
+		if status, ok := n.peers.recent(p.ID); ok {
+			all = append(all, n.compare(p.ID, status))
+		}
+	}
+	return all
+}
+
+// logDifferences logs what has changed between a peer and this node since the comparison that it
+// returned before.
+func (n *Node) logDifferences(before Drift, node transport.NodeID, status peerStatus) Drift {
+	now, logger := n.compare(node, status), n.env.Logger
+	switch was, is := before.ClockSkew.Abs() > clockSkewMax, now.ClockSkew.Abs() > clockSkewMax; {
+	case is && !was:
+		logger.Warn("wall clock differs from a peer's", "peer", node, "peer_ahead_by", now.ClockSkew)
+	case was && !is:
+		logger.Info("wall clock matches a peer's again", "peer", node)
+	}
+	own := expirySettings(&n.cfg.Settings)
+	for _, name := range now.DifferingSettings {
+		if !slices.Contains(before.DifferingSettings, name) {
+			logger.Warn("setting differs from a peer's",
+				"peer", node, "setting", name, "value", own[name], "peer_value", status.Settings[name])
+		}
+	}
+	if len(before.DifferingSettings) > 0 && len(now.DifferingSettings) == 0 {
+		logger.Info("settings match a peer's again", "peer", node)
+	}
+	return now
+}
+
+// ClusterTime returns this node's wall clock, or the median of the nodes' clocks if that is more
+// than 10 s away. Of an even number of clocks the later one counts, so that what is stamped with it
+// expires late rather than early. It does not block.
+func (n *Node) ClusterTime() time.Time {
+	own := n.env.Clock.Now()
+	clocks := []int64{own.UnixMilli()}
+	for _, p := range n.cluster.peers {
+		if status, ok := n.peers.recent(p.ID); ok {
+			clocks = append(clocks, status.clock().UnixMilli())
+		}
+	}
+	slices.Sort(clocks)
+	if median := time.UnixMilli(clocks[len(clocks)/2]); median.Sub(own).Abs() > clockSkewMax {
+		return median
+	}
+	return own
+}

@@ -1,0 +1,95 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/replica"
+)
+
+// fenceDelay is how long after a commit all leases that predate it have expired. The margin allows
+// for clocks that run at different rates.
+const fenceDelay = leaseDuration + leaseDuration/10
+
+// anyTopic stands for all names, and is not a valid name itself.
+const anyTopic = ""
+
+// recentDeletions records when this node applied topic deletions, by the monotonic clock. A deletion
+// is committed before it is applied, so no node accepts writes to the topic fenceDelay later.
+type recentDeletions struct {
+	mu     sync.Mutex
+	byName map[string]time.Time
+	// snapshot is when the metadata was last read from a snapshot, which may include any deletion.
+	snapshot time.Time
+}
+
+func (d *recentDeletions) note(name string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.byName == nil {
+		d.byName = make(map[string]time.Time)
+	}
+	now := monotonicNow()
+	d.byName[name], d.byName[anyTopic] = now, now
+}
+
+func (d *recentDeletions) noteSnapshot() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.snapshot = monotonicNow()
+}
+
+// prune drops the deletions that no lease can predate.
+func (d *recentDeletions) prune() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.byName, func(_ string, applied time.Time) bool { return elapsed(applied) > fenceDelay })
+}
+
+// fencedAt returns the time from which no lease predates the deletions of a name.
+func (d *recentDeletions) fencedAt(name string) time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	applied := d.byName[name]
+	if d.snapshot.After(applied) {
+		applied = d.snapshot
+	}
+	return applied.Add(fenceDelay)
+}
+
+// AwaitDeletions waits until no node accepts writes to any topic that Topics shows as deleted. That
+// takes up to 5.5 s while a node is unreachable. Errors are ctx's and replica.ErrStopped.
+func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
+
+// awaitDeletion waits until each peer has applied the deletions of a name, or its lease has expired.
+// Peers of the first release hold no lease and are not waited for.
+func (n *Node) awaitDeletion(ctx context.Context, name string) error {
+	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.several() {
+		return nil
+	}
+	remaining := -elapsed(n.deletions.fencedAt(name))
+	if remaining <= 0 {
+		return nil
+	}
+	expired := time.NewTimer(remaining)
+	defer expired.Stop()
+	index := n.metadata.Applied()
+	for {
+		applied, changed := n.peers.haveApplied(index)
+		if applied {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-expired.C:
+			return nil
+		case <-n.running.Done():
+			return replica.ErrStopped
+		case <-ctx.Done():
+			return fmt.Errorf("%w: an unreachable node may still accept writes to a deleted topic", context.Cause(ctx))
+		}
+	}
+}

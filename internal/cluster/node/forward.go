@@ -1,0 +1,328 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// forwardingMax limits the commands that a node forwards at a time, so that they cannot use up
+	// the calls that the leader serves for this node: the lease needs one.
+	forwardingMax = 8
+	// hedgeDelay is how long a call to the metadata leader is pending before it is also sent
+	// through another node.
+	hedgeDelay = 300 * time.Millisecond
+)
+
+// errNoLeader: raft0 has no leader that this node knows of.
+var errNoLeader = errors.New("the cluster has no leader at the moment: a majority of its nodes is needed")
+
+// errSeveralRoutes marks the error of one copy of a call whose other copies may have taken effect.
+var errSeveralRoutes = errors.New("the call was sent by several routes")
+
+// proposed is what raft0's leader answers. Fields that are not known are passed over, so that versions mix.
+type proposed struct {
+	// Index is where the leader's raft0 stood when it answered: what it says is true of every node that has come so far.
+	Index uint64 `json:"index"`
+	// Refusal is the number in refusals of the reason for which the command was refused, 0: it was not; Text tells why.
+	Refusal     int    `json:"refusal,omitempty"`
+	Text        string `json:"text,omitempty"`
+	StartNumber uint32 `json:"start_number,omitempty"`
+	// Unknown stands for replica.ErrOutcomeUnknown, in the response to a callProposeOnce.
+	Unknown bool `json:"unknown,omitempty"`
+}
+
+// refusals are the reasons of refused commands by their numbers between nodes, which never change. 0 is none, and 1 any
+// that has no number.
+var refusals = []error{
+	nil, errors.New("refused"),
+	metadata.ErrTopicExists, metadata.ErrUnknownTopic, metadata.ErrInvalidName, metadata.ErrInvalidPartitions, metadata.ErrInvalidReplication,
+	metadata.ErrInvalidTopicID, metadata.ErrInvalidNode, metadata.ErrInvalidCluster, metadata.ErrClusterExists, metadata.ErrNoCluster,
+	metadata.ErrStartNumbersUsedUp, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
+}
+
+// refused is a refusal as another node told it.
+type refused struct {
+	kind error
+	text string
+}
+
+func (r *refused) Error() string { return r.text }
+func (r *refused) Unwrap() error { return r.kind }
+
+func (p *proposed) refuse(err error) {
+	if err == nil {
+		return
+	}
+	p.Refusal, p.Text = 1, err.Error()
+	for i, kind := range refusals[2:] {
+		if errors.Is(err, kind) {
+			p.Refusal = i + 2
+		}
+	}
+}
+
+func (p *proposed) refusal() error {
+	switch {
+	case p.Refusal == 0:
+		return nil
+	case p.Refusal < 0 || p.Refusal >= len(refusals):
+		return &refused{refusals[1], p.Text}
+	}
+	return &refused{refusals[p.Refusal], p.Text}
+}
+
+// propose has the metadata leader apply a command, and waits until this node's View shows the
+// result; Result.Topic is not set. It retries until ctx ends. After an error the command may have
+// been applied, but it never takes effect twice.
+func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result, error) {
+	if !n.cluster.several() {
+		return n.metadata.Propose(ctx, c)
+	}
+	f := forwarded{command: c, encoded: metadata.Encode(c)}
+	var response proposed
+	err := n.retryAtLeader(ctx, func(ctx context.Context) (err error) {
+		response, err = n.attempt(ctx, &f)
+		return err
+	})
+	if err != nil {
+		return metadata.Result{}, err
+	}
+	if response.Unknown {
+		return metadata.Result{}, replica.ErrOutcomeUnknown
+	}
+	result := metadata.Result{StartNumber: response.StartNumber, Refused: response.refusal()}
+	if _, deletes := c.(*metadata.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Refused, metadata.ErrUnknownTopic) {
+		result.Refused = nil // an earlier attempt has deleted it
+	}
+	return result, nil
+}
+
+// forwarded is a command and the state of its retries.
+type forwarded struct {
+	command metadata.Command
+	encoded []byte
+	// after is a commit index that was confirmed before the first attempt; 0: none yet.
+	after seglog.Index
+	// attempts counts those that may have reached a leader's log.
+	attempts int
+}
+
+// repeatable reports whether applying the command again is harmless. Package meta recognizes a
+// repeat of every command but a change of settings, which would undo the changes in between.
+func (f *forwarded) repeatable() bool {
+	switch f.command.(type) {
+	case *metadata.AlterTopic, *metadata.AlterNodes:
+		return false
+	}
+	return true
+}
+
+// attempt sends a command to the metadata leader once.
+func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
+	if f.after == 0 {
+		if err := n.Refresh(ctx); err != nil {
+			return proposed{}, err
+		}
+		f.after = n.metadata.Applied()
+	}
+	if n.MetadataLeader() != transport.NodeID(n.NodeID()) {
+		select {
+		case n.forwarding <- struct{}{}:
+			defer func() { <-n.forwarding }()
+		case <-ctx.Done():
+			return proposed{}, context.Cause(ctx)
+		}
+	}
+	f.attempts++
+	request := append(binary.BigEndian.AppendUint64(nil, uint64(f.after)), f.encoded...)
+	response, err := n.callMetadata(ctx, callProposeOnce, request)
+	switch {
+	case isUnsupported(err, callProposeOnce): // the leader runs a version that cannot deduplicate
+		if (f.attempts > 1 || errors.Is(err, errSeveralRoutes)) && !f.repeatable() {
+			return proposed{Unknown: true}, nil
+		}
+		return n.callMetadata(ctx, callPropose, f.encoded)
+	case err == nil && response.Unknown && f.repeatable():
+		f.after = 0
+		return proposed{}, replica.ErrOutcomeUnknown
+	}
+	return response, err
+}
+
+// refresh waits until this node's View shows everything that was committed when refresh was
+// called, and extends the lease.
+func (n *Node) refresh(ctx context.Context) error {
+	if !n.cluster.several() {
+		return nil
+	}
+	return n.retryAtLeader(ctx, func(ctx context.Context) error {
+		asked := monotonicNow()
+		_, err := n.callMetadata(ctx, callConfirm, nil)
+		if err == nil {
+			n.lease.extend(asked)
+		}
+		return err
+	})
+}
+
+// retryAtLeader repeats an attempt until it succeeds or ctx ends.
+func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) error) error {
+	for {
+		err := attempt(ctx)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error()) // the last attempt may say no, but not those before it
+		case <-n.running.Done():
+			return fmt.Errorf("%w: %s", replica.ErrStopped, err.Error())
+		case <-time.After(callPause):
+		}
+	}
+}
+
+// MetadataLeader returns the node that leads the metadata group; 0 if none is known.
+func (n *Node) MetadataLeader() transport.NodeID {
+	return transport.NodeOf(n.metadata.Leadership().Leader)
+}
+
+// callMetadata calls the metadata leader, and waits until this node has applied everything that the
+// leader had applied when it responded.
+func (n *Node) callMetadata(ctx context.Context, method uint8, body []byte) (proposed, error) {
+	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	defer cancel()
+	var response proposed
+	reply, err := n.callLeader(ctx, method, body)
+	if err != nil {
+		return response, err
+	}
+	if err := json.Unmarshal(reply, &response); err != nil {
+		return response, fmt.Errorf("response of the metadata leader: %w", err)
+	}
+	return response, n.metadata.Await(ctx, seglog.Index(response.Index))
+}
+
+// callLeader sends a call to the metadata leader by each route in turn, and returns the first
+// success. It tries the next route as soon as one fails or is slow, and gives up when the leader
+// changes: a frozen leader would never respond.
+func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
+	leader := n.MetadataLeader()
+	if leader == transport.NodeID(n.NodeID()) {
+		return n.serveAsLeader(ctx, method, body)
+	}
+	type result struct {
+		reply []byte
+		err   error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	defer cancel()
+	routes := n.routesToLeader(leader, method, body)
+	results := make(chan result, len(routes))
+	check := time.NewTicker(callPause)
+	defer check.Stop()
+	var hedgeAt time.Time
+	for pending, err := 0, errNoLeader; ; {
+		if len(routes) > 0 && (pending == 0 || !monotonicNow().Before(hedgeAt)) {
+			r := routes[0]
+			routes, pending, hedgeAt = routes[1:], pending+1, monotonicNow().Add(hedgeDelay)
+			calls.Go(func() {
+				reply, err := n.cluster.transport.Call(ctx, r.node, r.method, r.body)
+				results <- result{reply, err}
+			})
+		}
+		if pending == 0 {
+			return nil, err
+		}
+		select {
+		case r := <-results:
+			switch unsupported := isUnsupported(r.err, method); {
+			case unsupported && len(routes) < cap(results)-1:
+				return nil, fmt.Errorf("%w: %w", errSeveralRoutes, r.err)
+			case unsupported || r.err == nil:
+				return r.reply, r.err
+			}
+			pending, err = pending-1, r.err
+		case <-check.C:
+			if now := n.MetadataLeader(); now != leader && now != 0 {
+				return nil, errNoLeader
+			}
+		}
+	}
+}
+
+// route is a call that reaches the metadata leader.
+type route struct {
+	node   transport.NodeID
+	method uint8
+	body   []byte
+}
+
+// routesToLeader returns the direct call, if the leader is known, and then one through each other
+// connected node. A callPropose has a single route, since the leader would apply each copy.
+func (n *Node) routesToLeader(leader transport.NodeID, method uint8, body []byte) []route {
+	var routes []route
+	if leader != 0 {
+		routes = append(routes, route{leader, method, body})
+	}
+	if method == callPropose {
+		return routes
+	}
+	relayed := relayRequest(toLeader, method, body)
+	for _, p := range n.cluster.peers {
+		if p.ID != leader && n.cluster.transport.Connected(p.ID) {
+			routes = append(routes, route{p.ID, callRelay, relayed})
+		}
+	}
+	return routes
+}
+
+// serveAsLeader serves a callConfirm, callPropose or callProposeOnce. It fails unless this node
+// leads the metadata group.
+func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
+	var result metadata.Result
+	var err error
+	if method == callConfirm {
+		err = n.metadata.Confirm(ctx)
+	} else {
+		result, err = n.serveProposal(ctx, method, body)
+	}
+	unknown := errors.Is(err, replica.ErrOutcomeUnknown)
+	if err != nil && !unknown {
+		return nil, err
+	}
+	response := proposed{Index: uint64(n.metadata.Applied()), StartNumber: result.StartNumber, Unknown: unknown}
+	response.refuse(result.Refused)
+	return json.Marshal(response)
+}
+
+func (n *Node) serveProposal(ctx context.Context, method uint8, body []byte) (metadata.Result, error) {
+	var after seglog.Index
+	if method == callProposeOnce {
+		if len(body) < 8 {
+			return metadata.Result{}, errMalformedCall
+		}
+		after, body = seglog.Index(binary.BigEndian.Uint64(body)), body[8:]
+	}
+	c, err := metadata.Decode(body)
+	if err != nil {
+		return metadata.Result{}, err
+	}
+	if method == callPropose {
+		return n.metadata.Propose(ctx, c)
+	}
+	return n.metadata.ProposeOnce(ctx, c, after)
+}

@@ -1,0 +1,202 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+)
+
+// GiveUpPlan describes what GiveUp does to a partition and its consumer groups.
+type GiveUpPlan struct {
+	Partition GroupInspection
+	// Groups are the consumer groups whose committed offset is outside the kept records, by name.
+	Groups []AffectedGroup
+	// GroupsComplete reports that this node holds the only replica of every partition of
+	// __consumer_offsets and could read it. Otherwise Groups may be incomplete or outdated.
+	GroupsComplete bool
+
+	clamps []offsetsWrite
+}
+
+// AffectedGroup is a consumer group that would skip records unless its committed offset moves.
+type AffectedGroup struct {
+	Name              string
+	Committed, Resume batch.Offset
+	// Clamped reports that GiveUp commits Resume. It cannot if the group's partition of
+	// __consumer_offsets is replicated; the operator must then reset the offset.
+	Clamped bool
+}
+
+// offsetsWrite is the batches to append to one partition of __consumer_offsets.
+type offsetsWrite struct {
+	topic     *metadata.Topic
+	partition int32
+	batches   [][]byte
+}
+
+// GiveUp removes the corruption from a partition with one replica; see raftlog.GiveUp. It passes
+// the plan to confirm, and executes that plan if confirm returns nil. The directory stays locked in
+// between. Of env it uses FS and Boot.
+//
+// It changes nothing if the partition does not exist (meta.ErrUnknownTopic), is not corrupt, has
+// several replicas or cannot be repaired, or if the metadata is corrupt (ErrDamage). After any
+// other error or a crash, repeat the call unless Inspect finds the partition sound.
+func GiveUp(env Env, dir, topic string, partition int32, confirm func(GiveUpPlan) error) (GiveUpPlan, error) {
+	n := &Node{env: env, cfg: Config{Dir: dir}}
+	plan, err := n.giveUp(topic, partition, confirm)
+	if n.state != nil {
+		err = errors.Join(err, n.state.Close())
+	}
+	if n.lock != nil {
+		err = errors.Join(err, n.lock.Close())
+	}
+	if err != nil {
+		return plan, fmt.Errorf("%s/%d in %s: %w", topic, partition, dir, classify(err))
+	}
+	return plan, nil
+}
+
+func (n *Node) giveUp(name string, partition int32, confirm func(GiveUpPlan) error) (GiveUpPlan, error) {
+	view, err := n.lockAndReadMetadata()
+	if err != nil {
+		return GiveUpPlan{}, err
+	}
+	topic, ok := view.ByName(name)
+	if !ok || partition < 0 || int(partition) >= len(topic.Partitions) {
+		return GiveUpPlan{}, metadata.ErrUnknownTopic
+	}
+	plan, err := n.planGiveUp(view, topic, partition)
+	if err == nil {
+		err = confirm(plan)
+	}
+	if err != nil {
+		return plan, err
+	}
+	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
+	if err != nil {
+		return plan, err
+	}
+	n.use(state, report.SameBoot)
+	// The offsets go first: once the log is repaired, a repeated call finds nothing left to do.
+	for _, w := range plan.clamps {
+		if err := raftlog.AppendBatches(n.partitionConfig(w.topic, w.partition), w.batches); err != nil {
+			return plan, fmt.Errorf("clamp committed offsets in %s/%d: %w", w.topic.Name, w.partition, err)
+		}
+	}
+	empty := dedupe.New(topic.Rules, 0)
+	empty.MarkEverything()
+	return plan, raftlog.GiveUp(n.partitionConfig(topic, partition), empty.AppendTo(nil))
+}
+
+// lockAndReadMetadata locks the directory and returns its metadata without changing anything else.
+// The metadata may lag behind the cluster's, but the replicas of a partition never change.
+func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
+	err := n.lockExisting()
+	if err == nil && n.lock == nil {
+		n.lock, err = n.takeLock()
+	}
+	if err != nil {
+		return nil, err
+	}
+	state, report, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
+	if err != nil {
+		return nil, err
+	}
+	n.use(state, report.SameBoot)
+	if err := n.readFounders(); err != nil {
+		return nil, err
+	}
+	// readTopics stops silently at corruption, and would return outdated metadata.
+	if err := raftlog.Inspect(n.metadataConfig()).Problem; err != nil {
+		return nil, fmt.Errorf("read the metadata: %w", err)
+	}
+	return n.readTopics()
+}
+
+func (n *Node) planGiveUp(view *metadata.View, topic *metadata.Topic, partition int32) (GiveUpPlan, error) {
+	if replicas := topic.Partitions[partition].Replicas; !n.holdsOnlyReplica(topic, partition) {
+		return GiveUpPlan{}, fmt.Errorf("the partition has replicas on nodes %v, not only on this node", replicas)
+	}
+	plan := GiveUpPlan{Partition: n.inspectPartition(topic, partition)}
+	switch p := plan.Partition; {
+	case !p.Salvageable && p.Opens && len(p.Findings) == 0:
+		return plan, errors.New("the partition is not corrupt")
+	case !p.Salvageable:
+		return plan, fmt.Errorf("the partition cannot be repaired: %s", cmp.Or(p.Why, "see `oncemq check-data`"))
+	}
+	offsets, ok := view.ByName(metadata.OffsetsTopic)
+	if !ok || offsets.ID == topic.ID {
+		// In a cluster, the topic may have been created while this node was down.
+		plan.GroupsComplete = ok || len(n.cluster.founders) <= 1
+		return plan, nil
+	}
+	plan.GroupsComplete = true
+	for index := range int32(len(offsets.Partitions)) {
+		if err := n.planClamps(&plan, offsets, index); err != nil {
+			return plan, err
+		}
+	}
+	slices.SortFunc(plan.Groups, func(a, b AffectedGroup) int { return cmp.Compare(a.Name, b.Name) })
+	return plan, nil
+}
+
+func (n *Node) holdsOnlyReplica(t *metadata.Topic, partition int32) bool {
+	return slices.Equal(t.Partitions[partition].Replicas, []int32{n.NodeID()})
+}
+
+// planClamps adds the affected groups of one partition of __consumer_offsets to the plan.
+func (n *Node) planClamps(plan *GiveUpPlan, offsets *metadata.Topic, index int32) error {
+	cfg, writable := n.partitionConfig(offsets, index), n.holdsOnlyReplica(offsets, index)
+	if _, born := n.state.Group(cfg.Identity.Group); !born { // on other nodes, or still empty
+		plan.GroupsComplete = plan.GroupsComplete && writable
+		return nil
+	}
+	found := raftlog.Inspect(cfg)
+	if found.Salvageable {
+		return fmt.Errorf("%s/%d is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first", offsets.Name, index)
+	}
+	readable := found.Problem == nil && len(found.Log.Findings) == 0 && (writable || found.Unfinished == "")
+	if plan.GroupsComplete = plan.GroupsComplete && writable && readable; !readable {
+		return nil
+	}
+	p := plan.Partition
+	commits := classic.NewCommits(classic.Partition{Topic: p.Topic, Index: p.Partition}, p.TopicID)
+	if err := replayCommits(cfg, found.LogStart, commits); err != nil {
+		return fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
+	}
+	write, kept := offsetsWrite{topic: offsets, partition: index}, p.Loss.Kept()
+	// A group below the old log start was out of range before, and is left to auto.offset.reset.
+	for _, c := range commits.Clamp(int64(p.LogStart), int64(kept.First), int64(kept.Next)) {
+		plan.Groups = append(plan.Groups, AffectedGroup{c.Group, batch.Offset(c.From), batch.Offset(c.To), writable})
+		b := record.Append(make([]byte, batch.HeaderSize), 0, c.Record.Key, c.Record.Value)
+		batch.PutHeader(b, 1, c.Committed)
+		write.batches = append(write.batches, b)
+	}
+	if writable && len(write.batches) > 0 {
+		plan.clamps = append(plan.clamps, write)
+	}
+	return nil
+}
+
+// replayCommits reads a partition of __consumer_offsets as its coordinator would.
+func replayCommits(cfg raftlog.Config, logStart batch.Offset, commits *classic.Commits) error {
+	return raftlog.ReadBatches(cfg, func(b []byte, h batch.Header) error {
+		if h.NextOffset() <= logStart || h.Codec() != 0 {
+			return nil
+		}
+		for r, err := range record.All(b[batch.HeaderSize:], h) {
+			if err == nil {
+				commits.Replay(classic.Record{Key: r.Key, Value: r.Value})
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,309 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// leading counts the partitions of a topic that a node leads, by its own word.
+func leading(n *Node, topic *metadata.Topic) int {
+	count := 0
+	for i := range topic.Partitions {
+		if p, ok := n.Partition(topic.ID, int32(i)); ok && p.Leadership().Leader == n.replicaID() {
+			count++
+		}
+	}
+	return count
+}
+
+// awaitInSync waits until so many Raft groups have a leader that counts all nodes as in sync. The
+// table of leaders cannot tell: it lists all replicas while the leader is unknown.
+func (c *crew) awaitInSync(groups int) {
+	c.t.Helper()
+	becomes(c.t, "all replicas in sync", func() bool {
+		inSync := 0
+		for _, n := range c.nodes {
+			for _, r := range n.members.all() {
+				if l := r.Leadership(); l.Ready && len(l.InSync) == len(c.nodes) {
+					inSync++
+				}
+			}
+		}
+		return inSync == groups
+	})
+}
+
+// A node that is to stop hands over what it leads, raft0 too, and nobody waits for an election.
+func TestDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(1, newTopic("many", 9, 3))
+		for i, n := range c.nodes {
+			c.awaitInSync(len(topic.Partitions) + 1)
+			n.Drain(t.Context())
+			if led := leading(n, topic); led > 0 {
+				t.Errorf("node %d leads %d partitions when it has drained", i+1, led)
+			}
+			if n.metadata.Leadership().Leader == n.replicaID() {
+				t.Errorf("node %d leads raft0 when it has drained", i+1)
+			}
+			start := time.Now()
+			c.stop(i)
+			for p := range topic.Partitions {
+				c.leader(topic, int32(p))
+			}
+			if took := time.Since(start); took > 300*time.Millisecond {
+				t.Errorf("leaders after %v", took)
+			}
+			if err := c.start(i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.awaitInSync(len(topic.Partitions) + 1)
+		c.stopAll()
+	})
+}
+
+// Nodes that all stop at the same time do not hand leaderships to each other for long.
+func TestAllDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 9, 3))
+		for i := range topic.Partitions {
+			c.leader(topic, int32(i))
+		}
+		start := time.Now()
+		var all sync.WaitGroup
+		for _, n := range c.nodes {
+			all.Go(func() { n.Drain(t.Context()) })
+		}
+		all.Wait()
+		if took := time.Since(start); took > 2*time.Second {
+			t.Errorf("drained after %v", took)
+		}
+		c.stopAll()
+	})
+}
+
+// A node whose successors are connected and do nothing drains for 6 s at most, as it is told, and closes soon after that.
+func TestDrainToFrozenSuccessors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 9, 3))
+		for i := range topic.Partitions {
+			c.leader(topic, int32(i))
+		}
+		thaw := c.wires.freeze(c.founders[1], c.founders[2])
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+		c.nodes[0].Drain(ctx)
+		cancel()
+		drained := time.Now()
+		if took := drained.Sub(start); took > 6*time.Second+100*time.Millisecond {
+			t.Errorf("drained after %v", took)
+		}
+		c.stop(0)
+		if took := time.Since(drained); took > 3*time.Second {
+			t.Errorf("closed after %v", took)
+		}
+		thaw()
+		c.stopAll()
+	})
+}
+
+// A node that drains alone waits for nobody.
+func TestDrainWithoutSuccessors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 3, 3))
+		for i := range topic.Partitions {
+			c.leader(topic, int32(i))
+		}
+		c.kill(1)
+		c.kill(2)
+		start := time.Now()
+		c.nodes[0].Drain(t.Context())
+		if took := time.Since(start); took > 5*time.Second {
+			t.Errorf("drained after %v", took)
+		}
+		c.stop(0)
+	})
+}
+
+// The preferred replica leads again when it is asked for on any node, and some seconds after its node is back.
+func TestPreferredLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 1, 3))
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		preferred := int(topic.Partitions[0].Replicas[0]) - 1
+		if leader := c.leader(topic, 0); leader != preferred {
+			if err := c.nodes[leader].ElectLeader(ctx, topic, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := c.nodes[preferred].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrElectionNotNeeded) {
+			t.Errorf("an election that is not needed: %v", err)
+		}
+		for _, asked := range []int{0, 1, 2, -1} {
+			c.kill(preferred)
+			next := c.leader(topic, 0)
+			if next == preferred {
+				t.Fatal("a killed node leads")
+			}
+			if err := c.nodes[next].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrPreferredNotAvailable) && err != nil {
+				t.Errorf("the preferred node is away: %v", err)
+			}
+			if err := c.start(preferred); err != nil {
+				t.Fatal(err)
+			}
+			if asked >= 0 {
+				becomes(t, "the preferred one is in sync", func() bool {
+					l := c.nodes[asked].Leadership(topic, 0)
+					return l.Ready && len(l.InSync) == 3
+				})
+				if err := c.nodes[asked].ElectLeader(ctx, topic, 0); err != nil && !errors.Is(err, ErrElectionNotNeeded) {
+					t.Errorf("elect on node %d: %v", asked+1, err)
+				}
+			}
+			if took := becomes(t, "the preferred one leads", func() bool {
+				return c.nodes[0].Leadership(topic, 0).Leader == int32(preferred)+1
+			}); asked < 0 && took > settleTime+2*time.Second {
+				t.Errorf("balanced after %v", took)
+			}
+		}
+		c.stopAll()
+	})
+}
+
+// Who leads instead of the preferred replica gives the leadership back at the next look, as often as is set, or never.
+func TestBalanceAsSet(t *testing.T) {
+	for interval, want := range map[time.Duration]bool{time.Minute: true, 20 * time.Minute: false, 0: false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := form(t, 3)
+			defer c.stopAll()
+			c.change = func(cfg *Config) {
+				cfg.Settings.LeaderBalance, cfg.Settings.LeaderBalanceInterval = interval > 0, max(interval, time.Minute)
+			}
+			c.stopAll()
+			c.startAll()
+			topic := c.create(0, newTopic("payments", 1, 3))
+			preferred := topic.Partitions[0].Replicas[0]
+			time.Sleep(2 * settleTime)
+			leader := c.nodes[c.leader(topic, 0)]
+			if err := leader.transfer(seglog.GroupID(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Minute)
+			if back := c.leader(topic, 0)+1 == int(preferred); back != want {
+				t.Errorf("every %v: the preferred replica leads again: %v", interval, back)
+			}
+		})
+	}
+}
+
+// A damaged replica is quarantined, and its partition serves.
+func TestDamagedReplicaOfSeveral(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 1, 3))
+		id := producerID(t, c.nodes[0])
+		leader := c.leader(topic, 0)
+		for i := range int32(5) {
+			if a := produceAt(t, c.nodes[leader], topic, 0, id, i); a.Err != nil {
+				t.Fatal(a.Err)
+			}
+		}
+		c.stop(leader)
+		log := filesOf(t, c.fs[leader], 1, ".log")[0]
+		change(t, c.fs[leader], log, func(b []byte) []byte {
+			b[lastBatch(b)+batch.HeaderSize] ^= 1
+			return b
+		})
+		if err := c.start(leader); err != nil {
+			t.Fatal(err)
+		}
+		next := c.leader(topic, 0)
+		if next == leader {
+			t.Fatal("the damaged replica leads")
+		}
+		for i := range int32(10) {
+			if a := produceAt(t, c.nodes[next], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+				t.Errorf("batch %d: %+v", i, a)
+			}
+		}
+		if a := produceAt(t, c.nodes[leader], topic, 0, id, 10); !errors.Is(a.Err, replica.ErrOffline) {
+			t.Errorf("the damaged replica answers %+v", a)
+		}
+		c.stopAll()
+	})
+}
+
+// A preferred leader whose disk is full does not take over. To ask for it, and again and again, keeps no producer waiting.
+func TestPreferredLeaderWithAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 1, 3))
+		id := producerID(t, c.nodes[0])
+		preferred := c.leader(topic, 0)
+		c.nodes[preferred].space.meet(nil)
+		becomes(t, "another one leads", func() bool { return c.leader(topic, 0) != preferred })
+		leader := c.nodes[c.leader(topic, 0)]
+		becomes(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
+		// The deadline falls within ElectLeader's last try, while the disk still counts as full.
+		ctx, cancel := context.WithTimeout(t.Context(), electTries*transferPatience-transferPatience/2)
+		defer cancel()
+		elected := make(chan error, 1)
+		go func() { elected <- leader.ElectLeader(ctx, topic, 0) }()
+		for i := int32(0); ctx.Err() == nil; i++ {
+			start := time.Now()
+			if a := produceAt(t, leader, topic, 0, id, i); a.Err != nil || time.Since(start) > 50*time.Millisecond {
+				t.Errorf("batch %d after %v: %+v", i, time.Since(start), a)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		if err := <-elected; !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the election ends with %v", err)
+		}
+		c.stopAll()
+	})
+}
+
+// A preferred replica that is in sync and does not take over, here for its full disk, is refused within 5 s.
+func TestPreferredLeaderDeclines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		topic := c.create(0, newTopic("payments", 1, 3))
+		defer c.stopAll()
+		preferred := int(topic.Partitions[0].Replicas[0]) - 1
+		const capacity = 100 << 20
+		disk := c.fs[preferred].(*memfs.FS)
+		disk.SetCapacity(capacity)
+		free, _, err := disk.Space("/")
+		if err != nil {
+			t.Fatal(err)
+		}
+		ballast, err := disk.Create("/ballast")
+		if err != nil || errors.Join(ballast.Allocate(free-config.Settings.DiskLowWaterBytes/2), ballast.Close()) != nil {
+			t.Fatal("the disk is not filled")
+		}
+		pass(time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if err := c.nodes[c.leader(topic, 0)].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrPreferredNotAvailable) || !strings.Contains(err.Error(), "does not take over") {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,86 @@
+package node
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// host is the node as one replica sees it.
+type host struct {
+	node   *Node
+	group  seglog.GroupID
+	logger *slog.Logger // names the partition
+
+	mu   sync.Mutex
+	said map[string]bool // the damage that was logged, at most damagesSaid
+}
+
+// damagesSaid is how many different places of damage in one partition the log tells.
+const damagesSaid = 100
+
+var _ replica.Host = (*host)(nil)
+
+// DiskFull implements replica.Host.
+func (h *host) DiskFull() bool { return h.node.space.diskFull() }
+
+// MetadataStale implements replica.Host. The lease is read first: a lease that was renewed after
+// the topic's deletion implies a View that shows the deletion, while the replica may still be open.
+func (h *host) MetadataStale() bool {
+	n := h.node
+	return n.cluster.several() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
+}
+
+// ProducerExpirationMin implements replica.Host.
+func (h *host) ProducerExpirationMin() time.Duration {
+	return time.Duration(h.node.producerExpirationMin.Load())
+}
+
+// Background implements replica.Host.
+func (h *host) Background(job func()) { h.node.jobs.add(job) }
+
+// ReserveProducer implements replica.Host.
+func (h *host) ReserveProducer() bool {
+	for {
+		have := h.node.producers.Load()
+		if have >= int64(h.node.cfg.Settings.ProducersPerNode) {
+			return false
+		}
+		if h.node.producers.CompareAndSwap(have, have+1) {
+			return true
+		}
+	}
+}
+
+// CountProducers implements replica.Host.
+func (h *host) CountProducers(n int) { h.node.producers.Add(int64(n)) }
+
+// Forgot implements replica.Host.
+func (h *host) Forgot(n int, evicted bool) {
+	if evicted {
+		h.node.evicted.Add(int64(n))
+	} else {
+		h.node.expired.Add(int64(n))
+	}
+}
+
+// Damaged implements replica.Host. A client that asks for damaged records again and again makes one line for each place.
+func (h *host) Damaged(err error) {
+	text := err.Error()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.said[text] || len(h.said) == damagesSaid {
+		return
+	}
+	if h.said == nil {
+		h.said = make(map[string]bool)
+	}
+	h.said[text] = true
+	h.logger.Error("stored data is damaged", "error", err)
+}
+
+// Led implements replica.Host.
+func (h *host) Led(l replica.Leadership) { h.node.leaders.led(h.group, l) }

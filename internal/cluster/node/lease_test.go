@@ -1,0 +1,297 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+)
+
+// roles waits until the nodes know each other, and returns the places of the metadata leader and of
+// its two followers.
+func (c *crew) roles() (leader, follower, third int) {
+	c.t.Helper()
+	pass(2 * statusInterval)
+	leader = int(c.nodes[0].MetadataLeader()) - 1
+	return leader, (leader + 1) % 3, (leader + 2) % 3
+}
+
+// createOn creates a topic of one partition with replicas at these places, the leader first.
+func (c *crew) createOn(name string, settings map[string]string, places ...int) *metadata.Topic {
+	c.t.Helper()
+	var replicas []int32
+	for _, i := range places {
+		replicas = append(replicas, int32(i)+1)
+	}
+	return c.create(places[0], NewTopic{Name: name, Assignment: [][]int32{replicas}, Settings: settings})
+}
+
+// linkFaults are the ways in which the link between a follower and the metadata leader fails.
+var linkFaults = map[string]func(c *crew, leader, follower string){
+	"to the leader":   func(c *crew, leader, follower string) { c.wires.hold(follower, leader) },
+	"from the leader": func(c *crew, leader, follower string) { c.wires.hold(leader, follower) },
+	"both ways": func(c *crew, leader, follower string) {
+		c.wires.hold(follower, leader)
+		c.wires.hold(leader, follower)
+	},
+}
+
+// A node whose link to the metadata leader fails keeps its lease, follows the metadata and changes
+// it, all through the third node.
+func TestMetadataIsRelayed(t *testing.T) {
+	for name, fail := range linkFaults {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, 3)
+				defer c.stopAll()
+				leader, follower, _ := c.roles()
+				topic := c.createOn("payments", nil, follower)
+				fail(c, c.founders[leader], c.founders[follower])
+				change := metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}
+				if err := c.nodes[leader].AlterTopic(t.Context(), topic, change); err != nil {
+					t.Fatal(err)
+				}
+				for elapsed := time.Duration(0); elapsed < 30*time.Second; elapsed += 10 * time.Millisecond {
+					if pass(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() {
+						t.Fatalf("the lease expired %v after the link failed", elapsed)
+					}
+				}
+				if got := c.sees(follower, "payments").Settings["retention.ms"]; got != "-1" {
+					t.Errorf("retention.ms = %q, want -1", got)
+				}
+				c.createOn("orders", nil, follower)
+				if got := c.nodes[leader].MetadataLeader(); got != transport.NodeID(leader+1) {
+					t.Errorf("metadata leader = %d, want %d as before", got, leader+1)
+				}
+			})
+		})
+	}
+}
+
+// A node that has missed a lot gets large appends, or a snapshot, through the third node in chunks.
+func TestLargeMetadataIsRelayed(t *testing.T) {
+	for _, segmentEntries := range []int{1 << 20, 4} {
+		t.Run(fmt.Sprintf("%d entries a segment", segmentEntries), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, 3)
+				defer c.stopAll()
+				c.stopAll()
+				c.change = func(cfg *Config) { cfg.Settings.SegmentEntries = segmentEntries }
+				c.startAll()
+				leader, follower, _ := c.roles()
+				c.stop(follower)
+				large := metadata.Settings{}
+				for i := range 100 {
+					large[fmt.Sprint("setting", i)] = strings.Repeat("x", 1000)
+				}
+				for i := range 12 {
+					c.createOn(fmt.Sprint("topic", i), large, leader)
+				}
+				pass(11 * time.Minute) // the leader keeps its log for 10
+				c.createOn("last", nil, leader)
+				linkFaults["both ways"](c, c.founders[leader], c.founders[follower])
+				if err := c.start(follower); err != nil {
+					t.Fatal(err)
+				}
+				if got := len(c.nodes[follower].Topics().All()); got != 13 {
+					t.Errorf("%d topics, want 13", got)
+				}
+				fromSnapshot := len(filesOf(t, c.fs[follower], raft0, ".log")) > 0 &&
+					!strings.HasSuffix(filesOf(t, c.fs[follower], raft0, ".log")[0], "00000002.log")
+				if want := segmentEntries == 4; fromSnapshot != want {
+					t.Errorf("log begins at a snapshot: %t, want %t", fromSnapshot, want)
+				}
+			})
+		})
+	}
+}
+
+func TestChunksOutOfOrderAreRejected(t *testing.T) {
+	var r relay
+	for i, step := range []struct {
+		offset, size int
+		chunk, want  string
+		fails        bool
+	}{
+		{offset: 2, size: 4, chunk: "cd", fails: true},
+		{offset: 0, size: 4, chunk: "ab"},
+		{offset: 0, size: 3, chunk: "x"}, // the sender starts over
+		{offset: 1, size: 3, chunk: "yz", want: "xyz"},
+		{offset: 3, size: 4, chunk: "d", fails: true},
+		{offset: 0, size: 1, chunk: "ab", fails: true},
+	} {
+		got, err := r.addChunk(1, step.offset, step.size, []byte(step.chunk))
+		if string(got) != step.want || (err != nil) != step.fails {
+			t.Errorf("step %d: %q, %v", i, got, err)
+		}
+	}
+}
+
+// Losing the metadata leader, by a crash or a freeze, never interrupts the others' leases.
+func TestLeaseOutlastsMetadataFailover(t *testing.T) {
+	for name, lose := range map[string]func(c *crew, leader int) (undo func()){
+		"killed": func(c *crew, leader int) func() { c.kill(leader); return func() {} },
+		"frozen": func(c *crew, leader int) func() { return c.wires.freeze(c.founders[leader]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, 3)
+				defer c.stopAll()
+				leader, follower, third := c.roles()
+				defer lose(c, leader)()
+				for range 2000 {
+					if pass(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() || !c.nodes[third].MetadataCurrent() {
+						t.Fatal("a lease expired")
+					}
+				}
+			})
+		})
+	}
+}
+
+func deleteAndFence(ctx context.Context, n *Node, topic *metadata.Topic) error {
+	return errors.Join(n.DeleteTopic(ctx, topic), n.AwaitDeletions(ctx))
+}
+
+// When the deletion of a topic, or the creation of its successor, has been acknowledged, an isolated
+// node accepts no more writes to it, not even in the moment when it rejoins.
+func TestDeletionFencesAnIsolatedNode(t *testing.T) {
+	for name, replace := range map[string]func(c *crew, i int, topic *metadata.Topic){
+		"deletion": func(c *crew, i int, topic *metadata.Topic) {
+			if err := deleteAndFence(c.t.Context(), c.nodes[i], topic); err != nil {
+				c.t.Fatal(err)
+			}
+		},
+		"creation after a deletion that timed out": func(c *crew, i int, topic *metadata.Topic) {
+			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+			defer cancel()
+			if err := deleteAndFence(ctx, c.nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
+				c.t.Fatalf("deletion: %v, want a timeout", err)
+			}
+			c.createOn(topic.Name, nil, i)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, 3)
+				defer c.stopAll()
+				leader, follower, _ := c.roles()
+				n, topic := c.nodes[follower], c.createOn("payments", nil, follower)
+				id := producerID(t, n)
+				c.wires.cut(c.founders[follower])
+				if a := produceAt(t, n, topic, 0, id, 0); a.Err != nil {
+					t.Fatalf("within the lease: %v", a.Err)
+				}
+				replace(c, leader, topic)
+				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, replica.ErrNotLeader) || n.Vitals().MetadataCurrent {
+					t.Errorf("write to the deleted topic: %+v", a)
+				}
+				c.wires.join(c.founders[follower])
+				becomes(t, "a new lease", n.MetadataCurrent)
+				if h := (&host{node: n, group: 1}); !h.MetadataStale() {
+					t.Error("a replica of the deleted topic that is still open would accept writes")
+				}
+			})
+		})
+	}
+}
+
+// Deleting and creating a topic again waits for no lease while all nodes respond.
+func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		defer c.stopAll()
+		c.roles()
+		for i := range 6 {
+			start := time.Now()
+			if err := deleteAndFence(t.Context(), c.nodes[i%3], c.createOn("payments", nil, i%3)); err != nil {
+				t.Fatal(err)
+			}
+			for _, n := range c.nodes {
+				if _, exists := n.Topics().ByName("payments"); exists {
+					t.Errorf("node %d still has the topic", n.NodeID())
+				}
+			}
+			if took := time.Since(start); took >= statusInterval {
+				t.Errorf("round %d took %v of virtual time", i, took)
+			}
+		}
+	})
+}
+
+// A change of settings whose first attempt is held up in the network, in either direction, does not
+// undo a later change.
+func TestForwardedChangeIsAppliedOnce(t *testing.T) {
+	for name, fail := range linkFaults {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, 3)
+				defer c.stopAll()
+				leader, follower, _ := c.roles()
+				topic := c.createOn("payments", nil, leader)
+				set := func(value string) metadata.Change {
+					return metadata.Change{Set: metadata.Settings{"retention.ms": value}}
+				}
+				n, command := c.nodes[follower], &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: set("1000")}
+				c.sees(follower, topic.Name)
+				f := forwarded{command: command, encoded: metadata.Encode(command), after: n.metadata.Applied()}
+				fail(c, c.founders[leader], c.founders[follower])
+				first := make(chan struct{})
+				go func() {
+					defer close(first)
+					_, _ = n.attempt(t.Context(), &f) // may time out
+				}()
+				becomes(t, "the first change", func() bool { return c.sees(leader, topic.Name).Settings["retention.ms"] == "1000" })
+				if err := c.nodes[leader].AlterTopic(t.Context(), topic, set("-1")); err != nil {
+					t.Fatal(err)
+				}
+				c.wires.hold(c.founders[leader], c.founders[follower])()
+				c.wires.hold(c.founders[follower], c.founders[leader])()
+				<-first
+				c.kill(leader) // the retry goes to another leader
+				err := n.retryAtLeader(t.Context(), func(ctx context.Context) error {
+					_, err := n.attempt(ctx, &f)
+					return err
+				})
+				if got := c.sees(follower, topic.Name).Settings["retention.ms"]; err != nil || got != "-1" {
+					t.Errorf("after the retry: retention.ms = %s, %v; want -1", got, err)
+				}
+			})
+		})
+	}
+}
+
+// The first release reports an unknown method with this text.
+func TestUnsupportedMethodIsRecognized(t *testing.T) {
+	err := &transport.RemoteError{Text: "node 2 calls method 4, which this version does not have"}
+	if !isUnsupported(err, callProposeOnce) || isUnsupported(err, callRelay) || isUnsupported(transport.ErrNotConnected, callProposeOnce) {
+		t.Error("the error of another method, or another error, counts as unsupported")
+	}
+}
+
+// Peer requests that are too short, or that would relay a call twice, fail.
+func TestMalformedCallsAreRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		defer c.stopAll()
+		for method, bodies := range map[uint8][][]byte{
+			callProposeOnce: {nil, make([]byte, 7)},
+			callStatus:      {nil},
+			callRaftChunk:   {make([]byte, 11), make([]byte, 12), {0, 0, 0, 2, 0, 0, 0, 0, 255, 0, 0, 0}},
+			callRelay:       {make([]byte, 4), relayRequest(3, callRelay, nil), relayRequest(toLeader, callPropose, nil)},
+		} {
+			for _, body := range bodies {
+				if _, err := (peering{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, errMalformedCall) {
+					t.Errorf("method %d, body %x: %v", method, body, err)
+				}
+			}
+		}
+	})
+}

@@ -1,0 +1,178 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// statusInterval is how often each peer is asked for its status, and how long a peer waits for
+	// the requested metadata index before it responds anyway.
+	statusInterval = time.Second
+	// statusTimeout is the timeout of a callStatus.
+	statusTimeout = 2 * time.Second
+	// statusAgeMax is how long a status is used after it was received.
+	statusAgeMax = 10 * time.Second
+)
+
+// statusReport is the response to a callStatus. Unknown fields are ignored, so versions can mix.
+type statusReport struct {
+	// Applied is the last metadata entry that the node has applied.
+	Applied seglog.Index `json:"applied"`
+	// Clock is the node's wall clock in milliseconds since 1970.
+	Clock int64 `json:"clock"`
+	// Settings are the node's expirySettings.
+	Settings map[string]string `json:"settings"`
+	// Connected are the peers that the node can send to.
+	Connected []transport.NodeID `json:"connected"`
+}
+
+// peerStatus is the latest response of a peer.
+type peerStatus struct {
+	statusReport
+	received time.Time // by the monotonic clock; zero if there was no response yet
+	// legacy is set if the peer runs the first release, which reports nothing.
+	legacy bool
+}
+
+// clock estimates the peer's wall clock now. A step of the local wall clock does not affect it.
+func (s peerStatus) clock() time.Time { return time.UnixMilli(s.Clock).Add(elapsed(s.received)) }
+
+// peerStatuses holds the latest status of every peer.
+type peerStatuses struct {
+	wakers map[transport.NodeID]chan struct{} // of each watchPeer; the map does not change
+
+	mu      sync.Mutex
+	latest  map[transport.NodeID]peerStatus
+	awaited seglog.Index  // the highest index that haveApplied was asked for
+	changed chan struct{} // closed at the next response; nil if nobody waits
+}
+
+func (p *peerStatuses) init(peers []transport.Peer) {
+	p.wakers, p.latest = make(map[transport.NodeID]chan struct{}), make(map[transport.NodeID]peerStatus)
+	for _, other := range peers {
+		p.wakers[other.ID] = make(chan struct{}, 1)
+	}
+}
+
+// wake has a peer asked at once.
+func (p *peerStatuses) wake(node transport.NodeID) { signal(p.wakers[node]) }
+
+func (p *peerStatuses) record(node transport.NodeID, status peerStatus) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.latest[node] = status
+	if p.changed != nil {
+		close(p.changed)
+		p.changed = nil
+	}
+}
+
+// recent returns a peer's report; ok is false if there is none that is recent.
+func (p *peerStatuses) recent(node transport.NodeID) (status peerStatus, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	status = p.latest[node]
+	return status, !status.legacy && elapsed(status.received) <= statusAgeMax
+}
+
+// haveApplied reports whether all peers have applied a metadata index. If not, it has them asked,
+// and returns a channel that is closed at the next response.
+func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := true
+	for node := range p.wakers {
+		status := p.latest[node]
+		// A peer that was legacy some time ago may have been upgraded, and hold a lease.
+		if status.Applied >= index || status.legacy && elapsed(status.received) <= statusTimeout {
+			continue
+		}
+		all = false
+		if index > p.awaited {
+			p.wake(node)
+		}
+	}
+	p.awaited = max(p.awaited, index)
+	if p.changed == nil {
+		p.changed = make(chan struct{})
+	}
+	return all, p.changed
+}
+
+func (p *peerStatuses) awaitedIndex() seglog.Index {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.awaited
+}
+
+// watchPeer asks a peer for its status until the node is closed, and logs how it differs.
+func (n *Node) watchPeer(node transport.NodeID) {
+	var logged Drift
+	n.repeat(statusInterval, n.peers.wakers[node], func() {
+		status, err := n.askStatus(n.running, node, n.peers.awaitedIndex())
+		if err != nil {
+			return
+		}
+		n.peers.record(node, status)
+		if !status.legacy {
+			logged = n.logDifferences(logged, node, status)
+		}
+	})
+}
+
+// askStatus calls a peer, which first waits up to statusInterval to apply a metadata index.
+func (n *Node) askStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	reply, err := n.cluster.transport.Call(ctx, node, callStatus, binary.BigEndian.AppendUint64(nil, uint64(index)))
+	status := peerStatus{received: monotonicNow(), legacy: isUnsupported(err, callStatus)}
+	if status.legacy {
+		return status, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(reply, &status.statusReport)
+	}
+	if err != nil {
+		return peerStatus{}, fmt.Errorf("status of node %d: %w", node, err)
+	}
+	return status, nil
+}
+
+func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
+	if len(body) < 8 {
+		return nil, errMalformedCall
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusInterval)
+	defer cancel()
+	_ = n.metadata.Await(ctx, seglog.Index(binary.BigEndian.Uint64(body))) // the report shows how far it got
+	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
+	for _, p := range n.cluster.peers {
+		if n.cluster.transport.Connected(p.ID) {
+			report.Connected = append(report.Connected, p.ID)
+		}
+	}
+	return json.Marshal(report)
+}
+
+// relayFor returns a node that can pass messages on to a peer that this node is not connected to.
+func (n *Node) relayFor(target transport.NodeID) (via transport.NodeID, ok bool) {
+	if n.cluster.transport.Connected(target) {
+		return 0, false
+	}
+	for _, p := range n.cluster.peers {
+		status, recent := n.peers.recent(p.ID)
+		if recent && slices.Contains(status.Connected, target) && n.cluster.transport.Connected(p.ID) {
+			return p.ID, true
+		}
+	}
+	return 0, false
+}

@@ -1,0 +1,189 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// When the link between two nodes is down, a third node relays their calls to the metadata leader
+// and the messages of the metadata group. The messages of partitions are not relayed.
+
+const (
+	// toLeader, as the target of a callRelay, is the metadata leader that the relaying node knows.
+	toLeader transport.NodeID = 0
+	// relayChunkBytes is the largest Raft message that is relayed in one piece.
+	relayChunkBytes = 256 << 10
+	// relayMessageMax limits a relayed Raft message. It is above the size of the largest metadata
+	// snapshot that the limit on partitions allows with ordinary names and settings.
+	relayMessageMax = 256 << 20
+)
+
+// relay is the state of the large Raft messages that are relayed in chunks.
+type relay struct {
+	mu       sync.Mutex
+	sending  map[transport.NodeID]bool   // the targets with a message in flight: one each
+	received map[transport.NodeID][]byte // by sender, the chunks so far
+}
+
+// metadataPeers sends the messages of the metadata group.
+type metadataPeers struct{ node *Node }
+
+// Send implements replica.Peers.
+func (p metadataPeers) Send(group seglog.GroupID, messages []*pb.Message) {
+	n := p.node
+	for i, m := range messages {
+		via, relayed := n.relayFor(targetOf(m))
+		if !relayed || !n.relayMessage(via, m) {
+			n.cluster.transport.Send(group, messages[i:i+1]) // which reports what it drops
+		}
+	}
+}
+
+func targetOf(m *pb.Message) transport.NodeID { return transport.NodeOf(seglog.ReplicaID(m.GetTo())) }
+
+// relayMessage sends a Raft message through another node without blocking, and reports whether it
+// took the message. Raft retries what is lost afterwards.
+func (n *Node) relayMessage(via transport.NodeID, m *pb.Message) bool {
+	target, snapshot := targetOf(m), m.GetType() == pb.MsgSnap
+	chunked := snapshot || proto.Size(m) > relayChunkBytes
+	if chunked && !n.relay.beginSending(target) {
+		return false
+	}
+	encoded, err := proto.Marshal(m)
+	if !chunked {
+		return err == nil && n.cluster.transport.Tell(via, tellRaftMessage, encoded)
+	}
+	// The ticking goroutines outlive the metadata replica, so this cannot race with their Wait.
+	n.ticking.Go(func() {
+		if err == nil {
+			err = n.sendChunks(via, target, encoded)
+		}
+		n.relay.endSending(target)
+		if snapshot {
+			peering{n}.SnapshotSent(raft0, seglog.ReplicaID(m.GetTo()), err == nil)
+		}
+	})
+	return true
+}
+
+func (r *relay) beginSending(target transport.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.sending[target] {
+		return false
+	}
+	if r.sending == nil {
+		r.sending = make(map[transport.NodeID]bool)
+	}
+	r.sending[target] = true
+	return true
+}
+
+func (r *relay) endSending(target transport.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.sending, target)
+}
+
+func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
+	offset := 0
+	for chunk := range slices.Chunk(encoded, relayChunkBytes) {
+		var request []byte
+		for _, field := range []int{int(n.NodeID()), offset, len(encoded)} {
+			request = binary.BigEndian.AppendUint32(request, uint32(field))
+		}
+		ctx, cancel := context.WithTimeout(n.running, callPatience)
+		_, err := n.cluster.transport.Call(ctx, via, callRelay, relayRequest(target, callRaftChunk, append(request, chunk...)))
+		cancel()
+		if err != nil {
+			return err
+		}
+		offset += len(chunk)
+	}
+	return nil
+}
+
+// receiveRelayed delivers an encoded Raft message, or passes it on if it is for another node.
+func (n *Node) receiveRelayed(encoded []byte) {
+	m := new(pb.Message)
+	if !n.governs.Load() || proto.Unmarshal(encoded, m) != nil {
+		return
+	}
+	if target := targetOf(m); target != transport.NodeID(n.NodeID()) {
+		n.cluster.transport.Tell(target, tellRaftMessage, encoded)
+		return
+	}
+	peering{n}.Message(transport.NodeOf(seglog.ReplicaID(m.GetFrom())), raft0, m)
+}
+
+func (n *Node) serveRaftChunk(body []byte) error {
+	if len(body) < 12 {
+		return errMalformedCall
+	}
+	sender, offset, size := binary.BigEndian.Uint32(body), binary.BigEndian.Uint32(body[4:]), binary.BigEndian.Uint32(body[8:])
+	if !slices.Contains(n.cluster.founders, int32(sender)) || size > relayMessageMax {
+		return errMalformedCall
+	}
+	encoded, err := n.relay.addChunk(transport.NodeID(sender), int(offset), int(size), body[12:])
+	if encoded != nil {
+		n.receiveRelayed(encoded)
+	}
+	return err
+}
+
+// addChunk returns the whole message after its last chunk, else nil.
+func (r *relay) addChunk(sender transport.NodeID, offset, size int, chunk []byte) ([]byte, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	message := r.received[sender]
+	delete(r.received, sender)
+	if offset == 0 {
+		message = nil
+	}
+	if offset != len(message) || offset+len(chunk) > size {
+		return nil, errors.New("chunk of a relayed message is out of order")
+	}
+	if message = append(message, chunk...); len(message) == size {
+		return message, nil
+	}
+	if r.received == nil {
+		r.received = make(map[transport.NodeID][]byte)
+	}
+	r.received[sender] = message
+	return nil, nil
+}
+
+// relayRequest encodes the request of a callRelay.
+func relayRequest(target transport.NodeID, method uint8, body []byte) []byte {
+	return append(append(binary.BigEndian.AppendUint32(nil, uint32(target)), method), body...)
+}
+
+// serveRelay passes a call on over the direct link, so a call takes at most two hops.
+func (n *Node) serveRelay(ctx context.Context, body []byte) ([]byte, error) {
+	if len(body) < 5 {
+		return nil, errMalformedCall
+	}
+	target, method, request := transport.NodeID(binary.BigEndian.Uint32(body)), body[4], body[5:]
+	switch {
+	case target == toLeader && (method == callConfirm || method == callProposeOnce):
+		switch target = n.MetadataLeader(); target {
+		case 0:
+			return nil, errNoLeader
+		case transport.NodeID(n.NodeID()):
+			return n.serveAsLeader(ctx, method, request)
+		}
+	case method != callRaftChunk:
+		return nil, fmt.Errorf("%w: method %d is not relayed", errMalformedCall, method)
+	}
+	return n.cluster.transport.Call(ctx, target, method, request)
+}

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// removalBatch is the maximum number of Raft groups that share the syncs of one removal job.
+const removalBatch = 256
+
+// removal queues the Raft groups of deleted topics for the removal of their files. It uses one
+// background worker at a time and yields it after each batch, so snapshots are still written.
+//
+// Before a batch is removed, the metadata group's commit index is recorded in the state file. Every
+// start applies the metadata up to that index before it opens a partition, so it never sees these
+// groups as live again. That makes their tombstones unnecessary.
+type removal struct {
+	mu        sync.Mutex
+	groups    []seglog.GroupID
+	running   bool             // a job is queued or running
+	postponed []seglog.GroupID // waiting for disk space: a removal starts with a write
+	committed seglog.Index     // a metadata index at or after every topic deletion of this run
+}
+
+// noteDeletion records a metadata index that covers a topic deletion. The metadata group's loop
+// calls it before the placer learns of the deletion, which is before Metadata.Applied advances.
+func (r *removal) noteDeletion(applied seglog.Index) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.committed = applied
+}
+
+// remove queues closed Raft groups for removal.
+func (n *Node) remove(groups ...seglog.GroupID) {
+	r := &n.removal
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.groups = append(r.groups, groups...)
+	if !r.running && len(r.groups) > 0 {
+		r.running = true
+		n.jobs.add(n.removeNext)
+	}
+}
+
+// removeNext removes one batch and schedules the next.
+func (n *Node) removeNext() {
+	r := &n.removal
+	r.mu.Lock()
+	groups := slices.Clone(r.groups[:min(len(r.groups), removalBatch)])
+	r.groups = r.groups[len(groups):]
+	committed := max(r.committed, n.metadata.Applied())
+	r.mu.Unlock()
+
+	var postponed []seglog.GroupID
+	for i, err := range n.removeGroups(groups, committed) {
+		switch {
+		case err == nil, errors.Is(err, context.Canceled):
+		case isFull(err):
+			n.space.meet(err)
+			postponed = append(postponed, groups[i])
+		default:
+			n.env.Logger.Error("cannot remove the files of a deleted topic; the next start tries again",
+				"dir", n.groupConfig(groups[i], [16]byte{}, -1).Dir, "error", err)
+		}
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.postponed = append(r.postponed, postponed...)
+	if r.running = len(r.groups) > 0; r.running {
+		n.jobs.add(n.removeNext)
+	}
+}
+
+// removeGroups deletes Raft groups and returns one result for each. committed is a metadata index
+// that covers the deletion of their topics.
+func (n *Node) removeGroups(groups []seglog.GroupID, committed seglog.Index) []error {
+	if _, err := n.state.SetCommit(raft0, committed); err != nil {
+		return slices.Repeat([]error{err}, len(groups))
+	}
+	configs := make([]raftlog.Config, len(groups))
+	for i, g := range groups {
+		configs[i] = n.groupConfig(g, [16]byte{}, -1)
+	}
+	errs := raftlog.DeleteGroups(n.running, configs)
+	for i, g := range groups {
+		if errs[i] == nil {
+			n.state.ReleaseTombstone(g)
+		}
+	}
+	return errs
+}
+
+// resumeRemoval retries the removals that failed because the disk was full.
+func (n *Node) resumeRemoval() {
+	n.removal.mu.Lock()
+	postponed := n.removal.postponed
+	n.removal.postponed = nil
+	n.removal.mu.Unlock()
+	n.remove(postponed...)
+}

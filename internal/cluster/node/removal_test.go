@@ -1,0 +1,197 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// restartWatched starts node 1 on disk and fails if the start logs an error, creates a replica of
+// the deleted topic, or leaves its files behind.
+func restartWatched(t *testing.T, c *crew, disk *memfs.FS, deleted *metadata.Topic) {
+	t.Helper()
+	c.logs = make([]strings.Builder, len(c.nodes))
+	c.fs[0] = errfs.Wrap(disk, onOp(func(op errfs.Op) {
+		for _, p := range deleted.Partitions {
+			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(seglog.GroupID(p.Group))) {
+				t.Errorf("deleted replica %s is created", op.Path)
+			}
+		}
+	}))
+	if err := c.start(0); err != nil {
+		t.Fatal(err)
+	}
+	becomes(t, "only the live partition has files", func() bool { return len(groupDirs(t, disk)) == 1 })
+	c.leader(c.sees(0, "stays"), 0)
+	c.stop(0)
+	if log := c.logs[0].String(); strings.Contains(log, "level=ERROR") {
+		t.Errorf("the start logged an error:\n%s", log)
+	}
+}
+
+// deleteOffline removes a topic's replicas from a stopped node without recording the metadata
+// commit index, as older versions do.
+func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
+	t.Helper()
+	n := &Node{env: env(t, disk, 0), cfg: config}
+	state, report, err := raftlog.OpenState(disk, config.Dir, n.env.Boot)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.use(state, report.SameBoot)
+	var configs []raftlog.Config
+	for p := range topic.Partitions {
+		configs = append(configs, n.partitionConfig(topic, int32(p)))
+	}
+	if err := errors.Join(errors.Join(raftlog.DeleteGroups(t.Context(), configs)...), state.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// padMetadata appends more than one Raft message of commands to the metadata log, so that a node
+// which catches up applies the entries before and after them in separate steps.
+func padMetadata(t *testing.T, n *Node) {
+	t.Helper()
+	change := set(map[string]string{"padding": strings.Repeat("x", 600<<10)})
+	for range 3 {
+		if err := n.AlterTopic(t.Context(), &metadata.Topic{Name: "absent"}, change); !errors.Is(err, metadata.ErrUnknownTopic) {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A node that restarts applies a topic's creation before it learns of the deletion.
+func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
+	for _, history := range []string{"intact", "removed without a commit index", "never created"} {
+		t.Run(history, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := form(t, 3)
+				defer c.stopAll()
+				c.create(0, newTopic("stays", 1, 3))
+				if history == "never created" {
+					c.stop(0)
+				}
+				gone := c.create(1, newTopic("gone", 3, 3))
+				if history != "never created" {
+					becomes(t, "node 1 has the replicas", func() bool { return len(groupDirs(t, c.fs[0])) == 4 })
+					synctest.Wait()
+					c.stop(0)
+				}
+				padMetadata(t, c.nodes[1])
+				deleteTopic(t, c.nodes[1], "gone")
+				if history == "removed without a commit index" {
+					deleteOffline(t, c.fs[0], gone)
+				}
+				restartWatched(t, c, c.fs[0].(*memfs.FS), gone)
+			})
+		})
+	}
+}
+
+// The machine crashes before each disk operation of a topic deletion. If a replica is no longer
+// intact, the recorded commit index covers the deletion: this is what protects the replica once
+// its tombstone is dropped, also after a rollback to an older version.
+func TestCrashDuringRemoval(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		t.Run(fmt.Sprint(count), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { crashDuringRemoval(t, count) })
+		})
+	}
+}
+
+func crashDuringRemoval(t *testing.T, count int) {
+	c := form(t, count)
+	defer c.stopAll()
+	c.create(0, newTopic("stays", 1, int16(count)))
+	gone := c.create(0, newTopic("gone", 2, int16(count)))
+	c.stop(0)
+
+	mem, rng := c.fs[0].(*memfs.FS), rand.New(rand.NewPCG(1, 2))
+	var mu sync.Mutex
+	var crashes []*memfs.FS
+	armed := false
+	arm := func(on bool) { mu.Lock(); defer mu.Unlock(); armed = on }
+	c.fs[0] = errfs.Wrap(mem, onOp(func(op errfs.Op) {
+		mu.Lock()
+		defer mu.Unlock()
+		if armed && op.Kind != errfs.OpSpace {
+			crashes = append(crashes, mem.CrashClone([]int{0, 50, 100}[len(crashes)%3], rng))
+		}
+	}))
+	if err := c.start(0); err != nil {
+		t.Fatal(err)
+	}
+	arm(true)
+	deleteTopic(t, c.nodes[0], "gone")
+	deletedAt := c.nodes[0].metadata.Applied()
+	awaitRemoval(t, c.nodes[0])
+	arm(false)
+	crashes = append(crashes, mem.CrashClone(0, rng))
+	c.stop(0)
+
+	begun := 0
+	for i, disk := range crashes {
+		state, _, err := raftlog.ReadState(disk, config.Dir, [16]byte{1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if state.HasReplica(seglog.GroupID(gone.Partitions[0].Group)) && state.HasReplica(seglog.GroupID(gone.Partitions[1].Group)) {
+			continue
+		}
+		begun++
+		if metadata, _ := state.Group(raft0); metadata.Commit < deletedAt {
+			t.Fatalf("crash %d: commit index %d, want at least %d", i, metadata.Commit, deletedAt)
+		}
+		if count == 1 { // in a cluster, going back to an earlier disk would lose acknowledged entries
+			c.boots[0] = 1
+			restartWatched(t, c, disk, gone)
+		}
+	}
+	if begun < 10 {
+		t.Errorf("only %d of %d crashes happened during the removal", begun, len(crashes))
+	}
+	restartWatched(t, c, mem, gone)
+}
+
+// Deleted partitions leave the state file at its next rewrite, whether they were deleted in this
+// run or in an earlier one.
+func TestTombstonesAreDropped(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		fs := memfs.New()
+		n := open(t, fs, 1)
+		stays := seglog.GroupID(create(t, n, "stays", 1).Partitions[0].Group)
+		create(t, n, "gone", removalBatch+1)
+		deleteTopic(t, n, "gone")
+		awaitRemoval(t, n)
+		if restart {
+			closeNode(t, n)
+			n = open(t, fs, 1)
+			awaitRemoval(t, n)
+		}
+		for term := range uint64(20_000) { // more than 1 MiB of records forces a rewrite
+			if _, err := n.state.SetVote(stays, 100+term, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if groups := n.state.Groups(); len(groups) != 2 {
+			t.Errorf("restart %t: the state file has %d groups, want 2", restart, len(groups))
+		}
+		closeNode(t, n)
+		n = open(t, fs, 1)
+		if left := groupDirs(t, fs); len(left) != 1 {
+			t.Errorf("restart %t: %d directories, want 1", restart, len(left))
+		}
+		closeNode(t, n)
+	}
+}

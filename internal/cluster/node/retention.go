@@ -1,0 +1,98 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+)
+
+var errNoMajority = errors.New("fewer than a majority of the nodes responded")
+
+// ledPartition is a partition that this node leads, and its log at the start of a retention check.
+type ledPartition struct {
+	topic   [16]byte
+	index   int32
+	replica *replica.Partition
+	extent  replica.LogExtent
+}
+
+// applyRetention deletes the records that the leader and a majority of the replicas consider
+// expired. The logs are read before the metadata is confirmed, so a record that was written after a
+// change of settings is never judged by the old ones.
+func (n *Node) applyRetention() {
+	n.doChores(replica.Retain) // rolling and removing segments must not wait for other nodes
+	led := n.ledPartitions()
+	if len(led) == 0 {
+		return
+	}
+	p, err := n.takePoll(n.running)
+	if err != nil {
+		n.env.Logger.Debug("retention check skipped", "error", err)
+		return
+	}
+	for _, l := range led {
+		topic, exists := p.view.ByID(l.topic)
+		if !exists {
+			continue
+		}
+		voters := topic.Partitions[l.index].Replicas
+		if len(voters) == 1 { // its node must not decide alone either
+			voters = n.governors()
+		}
+		limit, ok := agree(p, voters, func(v voter) batch.Offset {
+			return l.extent.ExpiredBefore(partitionSettings(v.settings.OfTopic(topic.Settings)), v.now)
+		})
+		if ok && limit > l.replica.Status().LogStart {
+			l.replica.ApplyRetention(limit)
+		}
+	}
+}
+
+func (n *Node) ledPartitions() []ledPartition {
+	var led []ledPartition
+	for _, topic := range n.Topics().All() {
+		for index := range int32(len(topic.Partitions)) {
+			if r, here := n.Partition(topic.ID, index); here {
+				if extent, leads := r.Extent(); leads {
+					led = append(led, ledPartition{topic.ID, index, r, extent})
+				}
+			}
+		}
+	}
+	return led
+}
+
+// expireProducers has all partitions expire the producers that are idle for longer than the
+// producer.id.expiration.ms of this node and of a majority of the nodes.
+func (n *Node) expireProducers() {
+	if n.cluster.several() {
+		expiration := time.Duration(math.MaxInt64)
+		if p, err := n.takePoll(n.running); err == nil {
+			// Negated, since a shorter time expires more.
+			if agreed, ok := agree(p, n.governors(), func(v voter) time.Duration { return -v.settings.ProducerExpiration }); ok {
+				expiration = -agreed
+			}
+		}
+		n.producerExpirationMin.Store(int64(expiration))
+	}
+	n.doChores(replica.Expire)
+}
+
+// OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and
+// offsets.retention.minutes of this node and of a majority of the nodes. It asks the peers and waits
+// at most 4 s. After an error nothing may be expired.
+func (n *Node) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
+	p, err := n.takePoll(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	cutoff, ok := agree(p, n.governors(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	if !ok {
+		return time.Time{}, errNoMajority
+	}
+	return time.UnixMilli(cutoff), nil
+}

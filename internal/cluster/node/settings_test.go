@@ -1,0 +1,246 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// obeyed are the settings of a topic's first partition on a node, nil when it has none.
+func obeyed(n *Node, topic *metadata.Topic) *replica.Settings {
+	t, ok := n.placer.find(topic.ID, 0)
+	if !ok {
+		return nil
+	}
+	return t.settings.Load()
+}
+
+func set(assignments map[string]string) metadata.Change { return metadata.Change{Set: assignments} }
+
+// What is set while the nodes run reaches every replica on every node, counts in Kafka's order, and stays: over a restart, and
+// for a node that was away so long that it gets a snapshot of raft0.
+func TestSettingsWhileNodesRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		defer c.stopAll()
+		c.change = func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
+		c.stopAll()
+		c.startAll()
+		topic := c.create(0, newTopic("payments", 2, 3))
+		sizes := func(want ...int) {
+			t.Helper()
+			for i, n := range c.nodes {
+				becomes(t, fmt.Sprintf("%d on node %d", want[i], i+1), func() bool {
+					s := obeyed(n, topic)
+					return s != nil && s.MaxMessageBytes == want[i]
+				})
+			}
+		}
+		alter := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		sizes(5000, 5000, 5000)
+		alter(c.nodes[1].AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})))
+		sizes(4000, 4000, 4000)
+		alter(c.nodes[0].AlterNodes(t.Context(), 3, set(map[string]string{"message.max.bytes": "3000"})))
+		sizes(4000, 4000, 3000)
+		c.stop(2)
+		for i := range 100 {
+			alter(c.nodes[i%2].AlterTopic(t.Context(), topic, set(map[string]string{"max.message.bytes": fmt.Sprint(2000 - i)})))
+		}
+		alter(c.start(2))
+		sizes(1901, 1901, 1901)
+		leader := c.nodes[c.leader(topic, 0)]
+		answer := make(done, 1)
+		submit(t, leader, topic, submissionOf(t, 1<<40, 0, answer, string(make([]byte, 1900))))
+		if a := <-answer; !errors.Is(a.Err, replica.ErrTooLarge) {
+			t.Errorf("a batch above the topic's max.message.bytes: %+v", a)
+		}
+		c.stopAll()
+		c.startAll()
+		sizes(1901, 1901, 1901)
+		alter(c.nodes[2].AlterTopic(t.Context(), topic, metadata.Change{Replace: true}))
+		sizes(4000, 4000, 3000)
+		alter(c.nodes[2].AlterNodes(t.Context(), 3, metadata.Change{Unset: []string{"message.max.bytes"}}))
+		alter(c.nodes[2].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}))
+		sizes(5000, 5000, 5000)
+	})
+}
+
+// Any node adds partitions to a topic, each of which has a leader then; of many that want the same at the same time one does it.
+func TestAddPartitions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := form(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, newTopic("payments", 2, 3))
+		var all sync.WaitGroup
+		for i := range 9 {
+			all.Go(func() {
+				err := c.nodes[i%3].AddPartitions(t.Context(), topic, 5, nil, false)
+				if err != nil && !errors.Is(err, metadata.ErrInvalidPartitions) {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		if err := c.nodes[2].AddPartitions(t.Context(), topic, 6, [][]int32{{2, 3, 1}}, false); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 2 {
+			if i == 1 {
+				c.stopAll()
+				c.startAll()
+			}
+			grown := c.sees(1, "payments")
+			if len(grown.Partitions) != 6 || grown.Partitions[5].Replicas[0] != 2 {
+				t.Fatalf("%+v", grown)
+			}
+			for p := range grown.Partitions {
+				leader := c.nodes[c.leader(grown, int32(p))]
+				if a := produceAt(t, leader, grown, int32(p), 1<<40, int32(i)); a.Err != nil || int(a.Base) != i {
+					t.Errorf("partition %d: %+v", p, a)
+				}
+			}
+		}
+		if err := c.nodes[1].DeleteTopic(t.Context(), c.sees(1, "payments")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(30 * time.Second)
+		for i, n := range c.nodes {
+			if left, err := n.env.FS.List(n.groupsDir()); err != nil || len(left) != 1 {
+				t.Errorf("node %d has still the groups %v, %v", i+1, left, err)
+			}
+		}
+	})
+}
+
+func TestAddPartitionsRefusals(t *testing.T) {
+	bounded := config
+	bounded.PartitionsMax = 6
+	n := openWith(t, memfs.New(), bounded)
+	defer closeNode(t, n)
+	topic, other := create(t, n, "payments", 3), create(t, n, "other", 1)
+	for _, c := range []struct {
+		topic      *metadata.Topic
+		count      int32
+		assignment [][]int32
+		want       error
+	}{
+		{topic, 3, nil, metadata.ErrInvalidPartitions},
+		{topic, 2, nil, metadata.ErrInvalidPartitions},
+		{topic, -1, nil, metadata.ErrInvalidPartitions},
+		{topic, metadata.PartitionsPerTopicMax + 1, nil, metadata.ErrInvalidPartitions},
+		{topic, 6, nil, metadata.ErrInvalidPartitions}, // the node has room for two
+		{topic, 5, [][]int32{{1}}, metadata.ErrInvalidAssignment},
+		{topic, 4, [][]int32{}, metadata.ErrInvalidAssignment},
+		{topic, 4, [][]int32{{}}, metadata.ErrInvalidAssignment},
+		{topic, 4, [][]int32{{2}}, metadata.ErrInvalidAssignment},
+		{topic, 4, [][]int32{{1, 2}}, metadata.ErrInvalidAssignment},
+		{&metadata.Topic{Name: "payments"}, 4, nil, metadata.ErrUnknownTopic},
+		{topic, 5, nil, nil},
+	} {
+		for _, validateOnly := range []bool{true, false} {
+			if err := n.AddPartitions(t.Context(), c.topic, c.count, c.assignment, validateOnly); !errors.Is(err, c.want) {
+				t.Errorf("%d partitions on %v: %v, want %v", c.count, c.assignment, err, c.want)
+			}
+		}
+	}
+	if err := n.AddPartitions(t.Context(), other, 2, nil, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
+		t.Errorf("more than there is room for: %v", err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := n.AddPartitions(ended, other, 2, nil, false); !errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+}
+
+// A producer that lived through the deletion of a topic goes on where it was, also on a partition that the new topic gets only
+// later; a new producer has to begin at the beginning there.
+func TestAddedPartitionAfterADeletion(t *testing.T) {
+	n := open(t, memfs.New(), 1)
+	defer closeNode(t, n)
+	old := create(t, n, "payments", 2)
+	alive, err := n.NextProducerID()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a := produceAt(t, n, old, 1, alive, 0); a.Err != nil {
+		t.Fatal(a.Err)
+	}
+	if err := n.DeleteTopic(t.Context(), old); err != nil {
+		t.Fatal(err)
+	}
+	topic := create(t, n, "payments", 1)
+	if err := n.takeStartNumber(t.Context()); err != nil { // as after a restart
+		t.Fatal(err)
+	}
+	late, err := n.NextProducerID()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.AddPartitions(t.Context(), topic, 2, nil, false); err != nil {
+		t.Fatal(err)
+	}
+	if a := produceAt(t, n, topic, 1, alive, 1); a.Err != nil || a.Base != 0 {
+		t.Errorf("a producer that lived through it: %+v", a)
+	}
+	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, replica.ErrRefused) {
+		t.Errorf("the second batch of a new producer: %+v", a)
+	}
+}
+
+// What happened to settings and topics one after the other reaches a node at once when it reads the log at its start.
+func TestGrownTopicBehindSettingsOfNodes(t *testing.T) {
+	files := memfs.New()
+	n := open(t, files, 1)
+	if err := n.AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})); err != nil {
+		t.Fatal(err)
+	}
+	topic := create(t, n, "payments", 1)
+	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {
+		t.Fatal(err)
+	}
+	closeNode(t, n)
+	n = open(t, files, 1)
+	defer closeNode(t, n)
+	grown, _ := n.Topics().ByName("payments")
+	if a := produceAt(t, n, grown, 2, 1<<40, 0); a.Err != nil {
+		t.Error(a.Err)
+	}
+}
+
+// Of two who add the same partitions at the same time the second changes nothing, and takes no room.
+func TestSamePartitionsAddedTwice(t *testing.T) {
+	n := open(t, memfs.New(), 1)
+	defer closeNode(t, n)
+	topic := create(t, n, "payments", 1)
+	second, err := n.planPartitions(topic, 2, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.AddPartitions(t.Context(), topic, 2, nil, false); err != nil {
+		t.Fatal(err)
+	}
+	free := n.room.free()
+	if err := n.orderPartitions(t.Context(), second.ID, second.Partitions, second); err != nil {
+		t.Fatal(err)
+	}
+	if now := n.room.free(); now != free {
+		t.Errorf("room for %d partitions, and %d before", now, free)
+	}
+	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {
+		t.Errorf("afterwards: %v", err)
+	}
+}

@@ -1,0 +1,97 @@
+package classic
+
+import (
+	"fmt"
+	"testing"
+)
+
+// manyMembers makes a Stable group of n members, each assigned a few bytes.
+func manyMembers(tb testing.TB, g *Groups, name string, n int) []Membership {
+	members := make([]Membership, 0, n)
+	for i := range n {
+		g.Join(1, &Join{
+			Group: name, ClientID: fmt.Sprintf("client-%d", i), SessionTimeout: 45_000, RebalanceTimeout: 300_000, ProtocolType: consumer,
+			Protocols: []Protocol{{"range", subscribing("orders")}, {"cooperative-sticky", subscribing("orders")}},
+		}, func(a Joined) {
+			if a.Err == nil {
+				members = append(members, Membership{Group: name, Member: a.Member, Generation: a.Generation})
+			}
+		})
+	}
+	for range 2 { // the first time others have come meanwhile
+		g.Advance(g.Deadline())
+	}
+	assignments := map[string][]byte{}
+	for _, m := range members {
+		assignments[m.Member] = make([]byte, 40)
+	}
+	assigned := 0
+	for i := range members {
+		s := &Sync{Membership: members[len(members)-1-i]}
+		if i == n-1 {
+			s.Assignments = assignments
+		}
+		g.Sync(1, s, func(a Synced) { assigned += len(a.Assignment) })
+	}
+	if len(members) != n || assigned != 40*n {
+		tb.Fatalf("%d members, %d bytes assigned", len(members), assigned)
+	}
+	return members
+}
+
+func busyGroups() *Groups {
+	g := newGroups()
+	g.settings.InitialRebalanceDelay = 3000
+	return g
+}
+
+// BenchmarkRebalance takes members from their first Join to the end of their sessions: the time for one is to be the same in
+// groups of any size.
+func BenchmarkRebalance(b *testing.B) {
+	for _, n := range []int{10, 100, 1000, 10_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			for b.Loop() {
+				g := busyGroups()
+				manyMembers(b, g, "g", n)
+				g.Advance(1_000_000)
+				if g.groups["g"].state != Empty {
+					b.Fatal("there are members")
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(n), "ns/member")
+		})
+	}
+}
+
+func BenchmarkHeartbeat(b *testing.B) {
+	g := busyGroups()
+	members := manyMembers(b, g, "g", 10_000)
+	b.ReportAllocs()
+	i, now := 0, Time(5000)
+	for b.Loop() {
+		i, now = (i+1)%len(members), now+Time(i&1)
+		g.Advance(now)
+		g.Heartbeat(now, members[i], func(err error) {
+			if err != nil {
+				b.Fatal(err)
+			}
+		})
+	}
+}
+
+func BenchmarkCommit(b *testing.B) {
+	g := busyGroups()
+	members := manyMembers(b, g, "g", 1000)
+	b.ReportAllocs()
+	i := 0
+	for b.Loop() {
+		i++
+		offsets := []Commit{{Partition{"orders", int32(i % 1000)}, Offset{Offset: int64(i), LeaderEpoch: 1}}}
+		g.Commit(5000, members[i%1000], offsets, func(errs []error) {
+			if errs[0] != nil {
+				b.Fatal(errs[0])
+			}
+		})
+		g.Take()
+	}
+}

@@ -1,0 +1,213 @@
+package classic
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+func join(g *Groups, now Time, j Join) (answered Joined) {
+	if j.SessionTimeout == 0 {
+		j.SessionTimeout = 10_000
+	}
+	if j.ProtocolType == "" {
+		j.ProtocolType, j.Protocols = consumer, []Protocol{{"range", subscribing("t")}}
+	}
+	g.Join(now, &j, func(a Joined) { answered = a })
+	return answered
+}
+
+func TestIDsAreBounded(t *testing.T) {
+	g := newGroups()
+	first := join(g, 1, Join{Group: "first", NeedID: true}).Member
+	for i := range pendingMax {
+		join(g, 1, Join{Group: fmt.Sprintf("g%d", i), NeedID: true})
+	}
+	if what := check(g); what != "" {
+		t.Fatal(what)
+	}
+	if len(g.groups) != pendingMax || g.groups["first"] != nil {
+		t.Fatalf("%d groups", len(g.groups))
+	}
+	if a := join(g, 1, Join{Group: "first", Member: first}); a.Err != ErrUnknownMember {
+		t.Fatalf("%+v", a)
+	}
+	g.Advance(10_001)
+	if len(g.groups) > 0 || g.pending.len() > 0 || len(g.Take()) > 0 {
+		t.Fatalf("%d groups, %d ids", len(g.groups), g.pending.len())
+	}
+}
+
+func TestNamesAreBounded(t *testing.T) {
+	g := newGroups()
+	long := strings.Repeat("x", nameMax+1)
+	protocols := func(names ...string) (all []Protocol) {
+		for _, name := range names {
+			all = append(all, Protocol{Name: name})
+		}
+		return all
+	}
+	for name, j := range map[string]Join{
+		"group":          {Group: long},
+		"no group":       {},
+		"client":         {Group: "g", ClientID: long},
+		"instance":       {Group: "g", Instance: &long},
+		"protocol type":  {Group: "g", ProtocolType: long, Protocols: protocols("a")},
+		"protocol":       {Group: "g", ProtocolType: "x", Protocols: protocols(long)},
+		"no protocol":    {Group: "g", ProtocolType: "x"},
+		"protocol twice": {Group: "g", ProtocolType: "x", Protocols: protocols("a", "b", "a")},
+	} {
+		if a := join(g, 1, j); a.Err != ErrInvalidGroupID && a.Err != ErrInconsistentProtocol || len(g.groups) > 0 {
+			t.Errorf("%s: %+v", name, a)
+		}
+	}
+	g.Commit(1, Membership{Group: long, Generation: -1}, make([]Commit, 2), func(errs []error) {
+		if errs[0] != ErrInvalidGroupID || errs[1] != ErrInvalidGroupID || len(g.groups) > 0 {
+			t.Errorf("%v", errs)
+		}
+	})
+	exact := long[1:]
+	if a := join(g, 1, Join{Group: exact, ClientID: exact, Instance: &exact, ProtocolType: exact, Protocols: protocols(exact)}); a.Err != nil {
+		t.Fatal(a.Err)
+	}
+	g.Commit(1, Membership{Group: exact, Generation: -1}, make([]Commit, 1), func(errs []error) {
+		if errs[0] != ErrUnknownMember {
+			t.Error(errs)
+		}
+	})
+	if again := newGroups(); again.Replay(g.Take()[0]) != nil || len(again.groups[exact].members.order) != 1 {
+		t.Fatal("the record is damaged")
+	}
+}
+
+func TestSessionsAreBounded(t *testing.T) {
+	for session, want := range map[Millis]error{5999: ErrInvalidSessionTimeout, 6000: nil, 30 * 60_000: nil, 30*60_000 + 1: ErrInvalidSessionTimeout} {
+		g := newGroups()
+		if a := join(g, 1, Join{Group: "g", SessionTimeout: session}); a.Err != want || check(g) != "" {
+			t.Errorf("a session of %d ms: %v %s", session, a.Err, check(g))
+		}
+	}
+}
+
+// What members bring and what their leader assigns fit into a record.
+func TestMembersAreBounded(t *testing.T) {
+	g := newGroups()
+	large := Join{Group: "g", ProtocolType: "x", Protocols: []Protocol{{"p", make([]byte, memberBytesMax)}}}
+	if a := join(g, 1, large); a.Err != ErrGroupFull || len(g.groups) > 0 {
+		t.Fatalf("%v", a.Err)
+	}
+	large.Protocols[0].Metadata = large.Protocols[0].Metadata[sizeOf(&large)-memberBytesMax:]
+	a := join(g, 1, large)
+	if a.Err != nil {
+		t.Fatal(a.Err)
+	}
+	if a := join(g, 1, Join{Group: "g", ProtocolType: "x", Protocols: []Protocol{{"p", nil}}}); a.Err != ErrGroupFull || g.groups["g"].state != CompletingRebalance {
+		t.Fatalf("%v", a.Err)
+	}
+	me := Membership{Group: "g", Member: a.Member, Generation: 1}
+	for i, want := range []error{ErrGroupFull, nil} {
+		g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{a.Member: make([]byte, memberBytesMax+1-i)}}, func(s Synced) {
+			if s.Err != want {
+				t.Errorf("%d bytes: %v", memberBytesMax+1-i, s.Err)
+			}
+		})
+	}
+	for _, r := range g.Take() {
+		if len(r.Value) > 2*memberBytesMax+1000 {
+			t.Errorf("a record of %d bytes", len(r.Value))
+		}
+	}
+}
+
+func TestStateIsBounded(t *testing.T) {
+	g := newGroups()
+	commit := func(group string, index int32) (err error) {
+		g.Commit(1, Membership{Group: group, Generation: -1}, []Commit{{Partition{"t", index}, Offset{}}}, func(errs []error) { err = errs[0] })
+		return err
+	}
+	if err := commit("g", 0); err != nil {
+		t.Fatal(err)
+	}
+	g.bytes += crowdedBytes - g.held()
+	for index := range int32(2) { // the second one finds all full
+		if err := commit("g", 2+index); err != nil != (index == 1) {
+			t.Errorf("partition %d: %v", 2+index, err)
+		}
+	}
+	for _, err := range []error{commit("g", 1), commit("h", 0), join(g, 1, Join{Group: "h"}).Err} {
+		if err != ErrNoRoom {
+			t.Errorf("%v", err)
+		}
+	}
+	for _, err := range []error{commit("g", 0), join(g, 1, Join{Group: "g"}).Err} {
+		if err != nil {
+			t.Errorf("what is there does not go on: %v", err)
+		}
+	}
+}
+
+func TestCommitsAreBounded(t *testing.T) {
+	name := strings.Repeat("x", nameMax)
+	fit := int(commitBytesMax / offsetBytes(name, Partition{}, offset{}))
+	for n, want := range map[int]error{fit: nil, fit + 1: ErrCommitTooLarge} {
+		g := newGroups()
+		g.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, n), func(errs []error) {
+			if errs[0] != want || errs[n-1] != want || (len(g.records) > 0) != (want == nil) {
+				t.Errorf("%d offsets: %v, %d records", n, errs[0], len(g.records))
+			}
+		})
+	}
+}
+
+// In whichever way a client makes the state grow, that ends with ErrNoRoom, at about the bound by the heap's own account, and a group
+// that was there before still commits.
+func TestEveryGrowthEnds(t *testing.T) {
+	commit := func(g *Groups, group string, index, metadata int) (err error) {
+		c := Commit{Partition{"t", int32(index)}, Offset{Metadata: strings.Repeat("m", metadata)}}
+		g.Commit(1, Membership{Group: group, Generation: -1}, []Commit{c}, func(errs []error) { err = errs[0] })
+		return err
+	}
+	heap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	much := make([]byte, 500<<10)
+	const known = 400 // groups with 100 offsets, which are there before
+	for name, grow := range map[string]func(g *Groups, i int) error{
+		"groups":   func(g *Groups, i int) error { return commit(g, fmt.Sprint("new", i), 0, 0) },
+		"metadata": func(g *Groups, i int) error { return commit(g, fmt.Sprint(i%known), i/known, 4096) },
+		"member ids": func(g *Groups, i int) error {
+			return join(g, 1, Join{Group: fmt.Sprintf("%*d", nameMax, i), ClientID: string(much[:nameMax]), NeedID: true}).Err
+		},
+		"protocols that are not chosen": func(g *Groups, i int) error {
+			return join(g, 1, Join{Group: fmt.Sprint(i), ProtocolType: "x", Protocols: []Protocol{{"a", nil}, {"b", much}}}).Err
+		},
+		"assignments": func(g *Groups, i int) (err error) {
+			a := join(g, 1, Join{Group: fmt.Sprint(i)})
+			me := Membership{Group: fmt.Sprint(i), Member: a.Member, Generation: a.Generation}
+			g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{a.Member: much}}, func(s Synced) { err = cmp.Or(a.Err, s.Err) })
+			return err
+		},
+	} {
+		before, g := heap(), newGroups()
+		g.settings.OffsetMetadataMax = 4096
+		for i := range 100 * known {
+			_ = commit(g, fmt.Sprint(i%known), i/known, 0)
+		}
+		for i := 0; grow(g, i) != ErrNoRoom; i++ {
+			if g.Take(); i > 100_000 {
+				t.Fatalf("%s: no end", name)
+			}
+		}
+		if taken := heap() - before; taken > stateBytesMax*9/4 {
+			t.Errorf("%s: %d MiB", name, taken>>20)
+		}
+		if err := commit(g, fmt.Sprint(known-1), 0, 0); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

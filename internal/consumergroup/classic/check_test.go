@@ -1,0 +1,120 @@
+package classic
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// check recounts everything that Groups keeps beside the members and offsets themselves; "" when all is right.
+func check(g *Groups) string {
+	bytes, brought, pending := int64(0), int64(0), map[*group]int{}
+	for m := range g.pending.all() {
+		pending[m.group]++
+		brought += int64(m.size)
+		if g.groups[m.group.name] != m.group || m.session.place == 0 {
+			return fmt.Sprintf("the id %s is for a group that is gone, or for ever", m.id)
+		}
+	}
+	if g.pending.len() > pendingMax {
+		return "too many ids"
+	}
+	for name, gr := range g.groups {
+		if what := gr.check(); what != "" || gr.pending != pending[gr] || name != gr.name {
+			return fmt.Sprintf("group %s (%s): %s; %d ids, counted %d", name, gr.state, what, gr.pending, pending[gr])
+		}
+		if !slices.Contains(g.names, name) {
+			return "a group is not listed"
+		}
+		brought += int64(gr.size)
+		if gr.record != nil {
+			bytes += int64(len(name) + len(gr.record))
+		}
+		for _, p := range gr.partitions() {
+			bytes += offsetBytes(name, p, gr.offsets[p.Topic][p.Index])
+		}
+	}
+	if len(g.names) > 2*len(g.groups)+1001 {
+		return fmt.Sprintf("%d names of %d groups", len(g.names), len(g.groups))
+	}
+	if bytes != g.bytes || brought != g.brought {
+		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.bytes, g.brought, bytes, brought)
+	}
+	for i, x := range g.timers {
+		if x.place != i+1 || x.due < x.at || x.at < g.timers[max(i-1, 0)/2].at {
+			return "the timers are in disorder"
+		}
+	}
+	return ""
+}
+
+func (gr *group) check() string {
+	joining, size, supported, instances := 0, 0, map[string]int{}, map[string]*member{}
+	for m := range gr.members.all() {
+		size += m.size
+		for _, p := range m.protocols {
+			supported[p.Name]++
+		}
+		if m.instance != nil {
+			if instances[*m.instance] != nil {
+				return "two members of one instance"
+			}
+			instances[*m.instance] = m
+		}
+		waits := m.joining != nil || m.syncing != nil
+		switch {
+		case gr.members.byID[m.id] != m || m.group != gr:
+			return "a member is not where it belongs"
+		case m.rebalanceTimeout <= 0:
+			return m.id + " has no time to join"
+		case m.session.place == 0 && (!waits || m.isNew):
+			return m.id + " may be silent for ever"
+		case m.joining != nil && gr.state != PreparingRebalance || m.syncing != nil && gr.state != CompletingRebalance:
+			return m.id + " waits for nothing"
+		}
+		if m.joining != nil {
+			joining++
+		}
+	}
+	if len(gr.members.order) > 2*gr.members.len()+16 {
+		return fmt.Sprintf("%d places for %d members", len(gr.members.order), gr.members.len())
+	}
+	shared := gr.members.len() == 0
+	for _, n := range supported {
+		shared = shared || n == gr.members.len()
+	}
+	rebalances := gr.state == PreparingRebalance || gr.state == CompletingRebalance
+	switch {
+	case joining != gr.joining || size != gr.size || !maps.Equal(supported, gr.supported) || !maps.Equal(instances, gr.instances):
+		return fmt.Sprintf("counted %d that join, %d bytes, protocols %v, instances %v", joining, size, supported, instances)
+	case !shared:
+		return "no protocol in common"
+	case gr.leader == nil != (gr.members.len() == 0) || gr.leader != nil && gr.members.byID[gr.leader.id] != gr.leader:
+		return "the leader is no member"
+	case gr.members.len() == 0 && gr.state != Empty && gr.state != PreparingRebalance, gr.members.len() > 0 && gr.state == Empty:
+		return "the state is wrong"
+	case rebalances && gr.phase.place == 0:
+		return "the rebalance has no end"
+	case gr.initialEnd != 0 && gr.state != PreparingRebalance:
+		return "the first join phase is over and is not"
+	}
+	return ""
+}
+
+// live returns all that Live writes.
+func live(g *Groups) []Record {
+	var all []Record
+	for next := ""; ; {
+		next = g.Live(next, func(r Record) bool { all = append(all, r); return len(all)%3 != 0 })
+		if next == "" {
+			return all
+		}
+	}
+}
+
+func equalRecords(a, b []Record) bool {
+	return slices.EqualFunc(a, b, func(a, b Record) bool {
+		return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) && (a.Value == nil) == (b.Value == nil)
+	})
+}

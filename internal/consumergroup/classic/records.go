@@ -1,0 +1,252 @@
+package classic
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sort"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Record is one record of __consumer_offsets in Kafka's format; a nil Value deletes what the key names.
+type Record struct{ Key, Value []byte }
+
+// The versions that Apache Kafka 4.4 writes. A key's version says what the record is: up to offsetKeyVersion an offset, then a
+// group.
+const (
+	offsetKeyVersion   = 1
+	groupKeyVersion    = 2
+	offsetValueVersion = 4
+	groupValueVersion  = 3
+	valueVersionMax    = 4 // that can be read
+)
+
+// Take returns the records that the calls since the last Take have made, in order.
+func (g *Groups) Take() []Record {
+	records := g.records
+	g.records = nil
+	return records
+}
+
+// Replay takes over a record of the log. An error means that this record is damaged or of an unknown kind: it is skipped, and
+// loses only itself.
+func (g *Groups) Replay(r Record) error {
+	if version := versionOf(r.Value); r.Value != nil && (version < 0 || version > valueVersionMax) {
+		return fmt.Errorf("a record with a value of version %d", version)
+	}
+	switch version := versionOf(r.Key); {
+	case version >= 0 && version <= offsetKeyVersion:
+		return g.replayOffset(r)
+	case version == groupKeyVersion:
+		return g.replayGroup(r)
+	default:
+		return fmt.Errorf("a record with a key of version %d", version)
+	}
+}
+
+// versionOf returns what keys and values begin with; -1: nothing.
+func versionOf(b []byte) int16 {
+	if len(b) < 2 {
+		return -1
+	}
+	return int16(binary.BigEndian.Uint16(b))
+}
+
+func (g *Groups) replayOffset(r Record) error {
+	var key kmsg.OffsetCommitKey
+	if err := key.ReadFrom(r.Key); err != nil {
+		return fmt.Errorf("the key of an offset: %w", err)
+	}
+	p := Partition{key.Topic, key.Partition}
+	if r.Value == nil {
+		if gr := g.groups[key.Group]; gr != nil {
+			g.take(gr, p)
+			g.dropUnused(gr)
+		}
+		return nil
+	}
+	var value kmsg.OffsetCommitValue
+	if err := value.ReadFrom(r.Value); err != nil {
+		return fmt.Errorf("an offset of group %q: %w", key.Group, err)
+	}
+	if value.Version < 3 {
+		value.LeaderEpoch = -1
+	}
+	g.put(g.group(key.Group), p, offset{
+		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata},
+		stamp{wall: Timestamp(value.CommitTimestamp)},
+	})
+	return nil
+}
+
+func (g *Groups) replayGroup(r Record) error {
+	var key kmsg.GroupMetadataKey
+	if err := key.ReadFrom(r.Key); err != nil {
+		return fmt.Errorf("the key of a group: %w", err)
+	}
+	if r.Value == nil {
+		if gr := g.groups[key.Group]; gr != nil {
+			g.reset(gr)
+			g.dropUnused(gr)
+		}
+		return nil
+	}
+	var value kmsg.GroupMetadataValue
+	if err := value.ReadFrom(r.Value); err != nil {
+		return fmt.Errorf("group %q: %w", key.Group, err)
+	}
+	if err := checkGroup(&value); err != nil {
+		return fmt.Errorf("group %q: %w", key.Group, err)
+	}
+	gr := g.group(key.Group)
+	g.reset(gr)
+	g.setRecord(gr, r.Value)
+	gr.since, gr.generation, gr.protocolType = stamp{wall: Timestamp(value.CurrentStateTimestamp)}, value.Generation, value.ProtocolType
+	if len(value.Members) == 0 {
+		return nil
+	}
+	gr.state, gr.protocol = CompletingRebalance, *value.Protocol
+	for _, v := range value.Members {
+		m := &member{
+			group: gr, id: v.MemberID, instance: v.InstanceID, clientID: v.ClientID, clientHost: v.ClientHost,
+			sessionTimeout: Millis(v.SessionTimeoutMillis), rebalanceTimeout: Millis(v.RebalanceTimeoutMillis),
+			protocols: []Protocol{{gr.protocol, v.Subscription}}, assignment: v.Assignment,
+		}
+		if m.rebalanceTimeout <= 0 {
+			m.rebalanceTimeout = m.sessionTimeout
+		}
+		m.size = sizeOf(&Join{ClientID: m.clientID, ClientHost: m.clientHost, Instance: m.instance, Protocols: m.protocols})
+		g.admit(m)
+		if value.Leader != nil && m.id == *value.Leader {
+			gr.leader = m
+		}
+		if len(m.assignment) > 0 {
+			gr.state = Stable
+		}
+	}
+	return nil
+}
+
+// checkGroup refuses what no coordinator has written.
+func checkGroup(v *kmsg.GroupMetadataValue) error {
+	if v.Generation < 0 {
+		return fmt.Errorf("generation %d", v.Generation)
+	}
+	if len(v.Members) > 0 && (v.ProtocolType == "" || v.Protocol == nil) {
+		return errors.New("members without a protocol")
+	}
+	ids, instances := map[string]bool{}, map[string]bool{}
+	for _, m := range v.Members {
+		if m.MemberID == "" || ids[m.MemberID] || m.InstanceID != nil && instances[*m.InstanceID] {
+			return fmt.Errorf("member %q is there twice, or has no name", m.MemberID)
+		}
+		if m.SessionTimeoutMillis <= 0 {
+			return fmt.Errorf("member %q has a session of %d ms", m.MemberID, m.SessionTimeoutMillis)
+		}
+		ids[m.MemberID] = true
+		if m.InstanceID != nil {
+			instances[*m.InstanceID] = true
+		}
+	}
+	return nil
+}
+
+// reset forgets what the log says of a group, but not its offsets. Its members, if any, are of the log too: no session runs.
+func (g *Groups) reset(gr *group) {
+	g.setRecord(gr, nil)
+	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = Empty, unknownStamp, 0, "", ""
+	g.brought -= int64(gr.size)
+	gr.members, gr.leader, gr.size = roster{}, nil, 0
+	clear(gr.instances)
+	clear(gr.supported)
+}
+
+// dropGroup removes a group without members and offsets, here and in the log. Member ids that were given out for it stay good.
+func (g *Groups) dropGroup(gr *group) {
+	if gr.record != nil {
+		g.records = append(g.records, Record{Key: groupKey(gr.name)})
+	}
+	g.reset(gr)
+	g.dropUnused(gr)
+}
+
+// write enters the group as it is now into the log.
+func (g *Groups) write(gr *group) {
+	value := kmsg.GroupMetadataValue{
+		Version: groupValueVersion, ProtocolType: gr.protocolType, Generation: gr.generation, CurrentStateTimestamp: int64(gr.since.wall),
+		Members: make([]kmsg.GroupMetadataValueMember, 0, gr.members.len()),
+	}
+	if gr.leader != nil {
+		value.Protocol, value.Leader = &gr.protocol, &gr.leader.id
+	}
+	for m := range gr.members.all() {
+		value.Members = append(value.Members, kmsg.GroupMetadataValueMember{
+			MemberID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
+			RebalanceTimeoutMillis: int32(m.rebalanceTimeout), SessionTimeoutMillis: int32(m.sessionTimeout),
+			Subscription: m.metadata(gr.protocol), Assignment: m.assignment,
+		})
+	}
+	g.setRecord(gr, value.AppendTo(make([]byte, 0, 64+gr.size)))
+	g.records = append(g.records, Record{groupKey(gr.name), gr.record})
+}
+
+// setRecord notes what the log has for a group.
+func (g *Groups) setRecord(gr *group, value []byte) {
+	if gr.record != nil {
+		g.bytes -= int64(len(gr.name) + len(gr.record))
+	}
+	if gr.record = value; value != nil {
+		g.bytes += int64(len(gr.name) + len(gr.record))
+	}
+}
+
+func groupKey(group string) []byte {
+	return (&kmsg.GroupMetadataKey{Version: groupKeyVersion, Group: group}).AppendTo(make([]byte, 0, 4+len(group)))
+}
+
+func offsetKey(group string, p Partition) []byte {
+	return (&kmsg.OffsetCommitKey{Version: offsetKeyVersion, Group: group, Topic: p.Topic, Partition: p.Index}).
+		AppendTo(make([]byte, 0, 10+len(group)+len(p.Topic)))
+}
+
+func offsetRecord(group string, p Partition, o offset) Record {
+	value := kmsg.OffsetCommitValue{
+		Version: offsetValueVersion, Offset: o.Offset.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
+		CommitTimestamp: int64(o.committed.wall), TopicID: o.TopicID,
+	}
+	return Record{offsetKey(group, p), value.AppendTo(make([]byte, 0, 48+len(o.Metadata)))}
+}
+
+// offsetBytes is about how large a record is.
+func offsetBytes(group string, p Partition, o offset) int64 {
+	return int64(50 + len(group) + len(p.Topic) + len(o.Metadata))
+}
+
+// Live calls record for the records that hold all of the state of one group after the other, beginning with the group named from,
+// or where it would be (empty: with the first), until record returns false, which is asked between groups only; it returns the
+// group that comes next, empty when there are no more. With it the log is written anew in pieces while the state moves on: each
+// piece goes into the log after what Take has given up to then, so Take comes first.
+func (g *Groups) Live(from string, record func(Record) bool) (next string) {
+	g.sortNames()
+	more := true
+	for _, name := range g.names[sort.SearchStrings(g.names, from):] {
+		gr := g.groups[name]
+		if gr == nil {
+			continue
+		}
+		if !more {
+			return name
+		}
+		if gr.record != nil {
+			more = record(Record{groupKey(name), gr.record})
+		}
+		for _, p := range gr.partitions() {
+			more = record(offsetRecord(name, p, gr.offsets[p.Topic][p.Index]))
+		}
+	}
+	return ""
+}
+
+// Bytes is about how large the records of Live would be.
+func (g *Groups) Bytes() int64 { return g.bytes }

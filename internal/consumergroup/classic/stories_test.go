@@ -1,0 +1,394 @@
+package classic
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// TestStories runs the stories in testdata. Clients have names; each remembers the member id, generation and instance of its last
+// Join, and uses them until the story says member=, generation= or instance=. Time begins at 0s.
+//
+//	new [delay=3s] [size=N] [retention=1h]    a coordinator without groups
+//	join CLIENT [type=consumer] [protocols=(range,sticky)] [topics=(t,u)] [instance=I] [member=ID] [session=10s] [rebalance=60s]
+//	    [v3]                                  without NeedID
+//	    [v8]                                  without CanSkip
+//	sync CLIENT [CLIENT=ASSIGNMENT…]          with assignments it is the leader
+//	heartbeat CLIENT                          leave CLIENT…                   evict INSTANCE…
+//	commit CLIENT TOPIC/PARTITION=OFFSET…     the client "nobody" has no membership
+//	committed, list, describe, delete         delete-offsets TOPIC/PARTITION          forget TOPIC [id=N]
+//	restart CLIENT                            it forgets its member id
+//	pass 10s                                  time goes by
+//	failover [lose=N]                         another coordinator reads the log, without the last N records
+//
+// The group is "g" unless group= names another one. What is printed are the answers, also those to earlier requests, and the
+// records for the log.
+func TestStories(t *testing.T) {
+	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
+		s := &story{}
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			s.t, s.d = t, d
+			s.out.Reset()
+			s.run()
+			s.take()
+			return s.out.String()
+		})
+	})
+}
+
+type story struct {
+	t *testing.T
+	d *datadriven.TestData
+
+	groups   *Groups
+	settings Settings
+	ids      int
+	now      Time
+	expiry   Time // of the next call of Expire
+	log      []Record
+	clients  map[string]*client
+	out      strings.Builder
+}
+
+// client is what a client knows of itself.
+type client struct {
+	member     string
+	instance   *string
+	generation int32
+}
+
+func (s *story) run() {
+	switch s.d.Cmd {
+	case "new":
+		s.settings = Settings{
+			SessionTimeoutMin: 6000, SessionTimeoutMax: 30 * 60_000, InitialRebalanceDelay: s.millis("delay", 0),
+			MaxSize: int(s.number("size", 1000)), OffsetMetadataMax: 20, OffsetsRetention: s.millis("retention", 7*24*3600_000),
+		}
+		s.ids = 0
+		s.clients, s.now, s.log = map[string]*client{"nobody": {generation: -1}}, 1, nil
+		s.restart()
+	case "failover":
+		s.log = s.log[:len(s.log)-int(s.number("lose", 0))]
+		s.restart()
+	case "pass":
+		s.pass(s.now + Time(s.parse(s.d.CmdArgs[0].Key)))
+	case "join":
+		s.join()
+	case "sync":
+		s.sync()
+	case "heartbeat":
+		name, _ := s.client()
+		s.groups.Heartbeat(s.now, s.membership(), func(err error) { s.say("%s: %s", name, show(err)) })
+	case "leave", "evict":
+		s.leave()
+	case "restart":
+		_, c := s.client()
+		c.member, c.generation = "", -1
+	default:
+		s.offsets()
+	}
+}
+
+// expiryInterval is how often a story calls Expire.
+const expiryInterval = 10 * 60_000
+
+func (s *story) pass(until Time) {
+	for {
+		due := min(cmp.Or(s.groups.Deadline(), s.expiry), s.expiry)
+		if due > until {
+			s.now = until
+			return
+		}
+		s.now = max(s.now, due)
+		if s.now == s.expiry {
+			s.groups.Expire(s.now, Timestamp(s.now)-Timestamp(s.settings.OffsetsRetention))
+			s.expiry += expiryInterval
+		}
+		s.groups.Advance(s.now)
+		s.take()
+	}
+}
+
+func (s *story) restart() {
+	s.expiry = s.now + expiryInterval
+	s.groups = New(s.settings, func() string { s.ids++; return strconv.Itoa(s.ids) }, func() Timestamp { return Timestamp(s.now) })
+	for _, r := range s.log {
+		if err := s.groups.Replay(r); err != nil {
+			s.d.Fatalf(s.t, "%v", err)
+		}
+	}
+	s.groups.Begin(s.now)
+}
+
+func (s *story) join() {
+	name, c := s.client()
+	topics := strings.Split(s.text("topics", "t"), ",")
+	j := &Join{
+		Group: s.text("group", "g"), Member: s.text("member", c.member), ClientID: name, ClientHost: "/" + name,
+		SessionTimeout: s.millis("session", 10_000), RebalanceTimeout: s.millis("rebalance", 60_000),
+		ProtocolType: s.text("type", "consumer"), NeedID: !s.d.HasArg("v3"), CanSkip: !s.d.HasArg("v8"),
+	}
+	if instance := s.text("instance", ""); instance != "" {
+		c.instance = &instance
+	}
+	j.Instance = c.instance
+	for _, p := range strings.Split(s.text("protocols", "range"), ",") {
+		j.Protocols = append(j.Protocols, Protocol{p, subscribing(topics...)})
+	}
+	s.groups.Join(s.now, j, func(a Joined) {
+		if a.Err != nil {
+			if a.Err == ErrMemberIDRequired {
+				c.member = a.Member
+			}
+			s.say("%s: %s (%q)", name, show(a.Err), a.Member)
+			return
+		}
+		c.member, c.generation = a.Member, a.Generation
+		text := fmt.Sprintf("%s: joined as %s, generation %d, %s %s, leader %s", name, a.Member, a.Generation, a.ProtocolType, a.Protocol, a.Leader)
+		for i, m := range a.Members {
+			text += fmt.Sprintf("%s %s", map[bool]string{true: ", members"}[i == 0], m.Member)
+			if !slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return p.Name == a.Protocol }) || len(m.Metadata) == 0 {
+				text += " without metadata"
+			}
+		}
+		if a.SkipAssignment {
+			text += ", keep the assignment"
+		}
+		s.say("%s", text)
+	})
+}
+
+func (s *story) sync() {
+	name, _ := s.client()
+	r := &Sync{Membership: s.membership(), Assignments: map[string][]byte{}}
+	for _, arg := range s.d.CmdArgs[1:] {
+		switch arg.Key {
+		case "group", "member", "generation":
+		case "protocol":
+			r.Protocol = &arg.Vals[0]
+		case "type":
+			r.ProtocolType = &arg.Vals[0]
+		default:
+			r.Assignments[s.named(arg.Key).member] = []byte(arg.Vals[0])
+		}
+	}
+	s.groups.Sync(s.now, r, func(a Synced) {
+		if a.Err != nil {
+			s.say("%s: %s", name, show(a.Err))
+			return
+		}
+		s.say("%s: assigned %q, %s %s", name, a.Assignment, a.ProtocolType, a.Protocol)
+	})
+}
+
+func (s *story) leave() {
+	var leaving []Leaving
+	for _, arg := range s.d.CmdArgs {
+		switch {
+		case arg.Key == "group":
+		case s.d.Cmd == "evict":
+			leaving = append(leaving, Leaving{Instance: &arg.Key})
+		default:
+			c := s.named(arg.Key)
+			leaving = append(leaving, Leaving{Member: c.member, Instance: c.instance})
+			defer func() { c.member = "" }()
+		}
+	}
+	s.groups.Leave(s.now, s.text("group", "g"), leaving, func(members []error, err error) {
+		if err != nil {
+			s.say("%s", show(err))
+		}
+		for i, err := range members {
+			s.say("%s: %s", s.d.CmdArgs[i].Key, show(err))
+		}
+	})
+}
+
+// offsets carries out the commands about offsets and about whole groups.
+func (s *story) offsets() {
+	group := s.text("group", "g")
+	each := func(partitions []error, err error) {
+		if err != nil {
+			s.say("%s", show(err))
+		}
+		for _, err := range partitions {
+			s.say("%s", show(err))
+		}
+	}
+	switch s.d.Cmd {
+	case "commit":
+		var offsets []Commit
+		for _, arg := range s.d.CmdArgs[1:] {
+			if !strings.Contains(arg.Key, "/") {
+				continue
+			}
+			n, err := strconv.Atoi(arg.Vals[0])
+			if err != nil {
+				s.d.Fatalf(s.t, "%v", err)
+			}
+			offsets = append(offsets, Commit{partition(arg.Key), Offset{
+				TopicID: [16]byte{byte(s.number("id", 0))}, Offset: int64(n), LeaderEpoch: -1, Metadata: s.text("metadata", ""),
+			}})
+		}
+		s.groups.Commit(s.now, s.membership(), offsets, func(partitions []error) { each(partitions, nil) })
+	case "committed":
+		s.groups.Committed(group, nil, func(all []Committed) {
+			for _, c := range all {
+				s.say("%s/%d: %d", c.Topic, c.Index, c.Offset.Offset)
+			}
+		})
+	case "delete-offsets":
+		s.groups.DeleteOffsets(s.now, group, []Partition{partition(s.d.CmdArgs[0].Key)}, each)
+	case "forget":
+		s.groups.Forget(s.now, s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))})
+	case "delete":
+		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
+	case "list":
+		s.groups.List(func(all []Listed) {
+			for _, l := range all {
+				s.say("%s: %s %s", l.Group, l.ProtocolType, l.State)
+			}
+		})
+	case "describe":
+		s.groups.Describe(group, func(d *Description) {
+			if d == nil {
+				s.say("none")
+				return
+			}
+			s.say("%s %s %s", d.ProtocolType, d.Protocol, d.State)
+			for _, m := range d.Members {
+				s.say("%s of %s at %s: %d bytes, assigned %q", m.Member, m.ClientID, m.ClientHost, len(m.Metadata), m.Assignment)
+			}
+		})
+	default:
+		s.d.Fatalf(s.t, "unknown command")
+	}
+}
+
+// take prints and keeps what is for the log.
+func (s *story) take() {
+	if s.groups == nil {
+		return
+	}
+	for _, r := range s.groups.Take() {
+		s.log = append(s.log, r)
+		s.say("log: %s", showRecord(r))
+	}
+}
+
+func (s *story) say(format string, args ...any) {
+	if s.d.Cmd == "pass" {
+		fmt.Fprintf(&s.out, "%v ", time.Duration(s.now-1)*time.Millisecond)
+	}
+	fmt.Fprintf(&s.out, format+"\n", args...)
+}
+
+func (s *story) client() (string, *client) {
+	return s.d.CmdArgs[0].Key, s.named(s.d.CmdArgs[0].Key)
+}
+
+func (s *story) named(name string) *client {
+	if s.clients[name] == nil {
+		s.clients[name] = &client{generation: -1}
+	}
+	return s.clients[name]
+}
+
+func (s *story) membership() Membership {
+	_, c := s.client()
+	return Membership{
+		Group: s.text("group", "g"), Member: s.text("member", c.member), Instance: c.instance,
+		Generation: int32(s.number("generation", int64(c.generation))),
+	}
+}
+
+func (s *story) text(key, otherwise string) string {
+	for _, arg := range s.d.CmdArgs {
+		if arg.Key == key {
+			return strings.Join(arg.Vals, ",")
+		}
+	}
+	return otherwise
+}
+
+func (s *story) number(key string, otherwise int64) int64 {
+	text := s.text(key, "")
+	if text == "" {
+		return otherwise
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		s.d.Fatalf(s.t, "%v", err)
+	}
+	return n
+}
+
+func (s *story) millis(key string, otherwise Millis) Millis {
+	if text := s.text(key, ""); text != "" {
+		return s.parse(text)
+	}
+	return otherwise
+}
+
+func (s *story) parse(text string) Millis {
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		s.d.Fatalf(s.t, "%v", err)
+	}
+	return Millis(d.Milliseconds())
+}
+
+func show(err error) string {
+	if err == nil {
+		return "ok"
+	}
+	return err.Error()
+}
+
+func partition(text string) Partition {
+	topic, index, _ := strings.Cut(text, "/")
+	n, _ := strconv.Atoi(index)
+	return Partition{topic, int32(n)}
+}
+
+// subscribing is the metadata of a consumer.
+func subscribing(topics ...string) []byte {
+	b := binary.BigEndian.AppendUint32([]byte{0, 1}, uint32(len(topics)))
+	for _, topic := range topics {
+		b = append(binary.BigEndian.AppendUint16(b, uint16(len(topic))), topic...)
+	}
+	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data, and nothing owned
+}
+
+func showRecord(r Record) string {
+	if versionOf(r.Key) <= offsetKeyVersion {
+		key, value := kmsg.NewOffsetCommitKey(), kmsg.NewOffsetCommitValue()
+		if key.ReadFrom(r.Key) != nil || r.Value != nil && value.ReadFrom(r.Value) != nil {
+			return "damaged"
+		}
+		if r.Value == nil {
+			return fmt.Sprintf("%s %s/%d gone", key.Group, key.Topic, key.Partition)
+		}
+		return fmt.Sprintf("%s %s/%d at %d", key.Group, key.Topic, key.Partition, value.Offset)
+	}
+	key, value := kmsg.NewGroupMetadataKey(), kmsg.NewGroupMetadataValue()
+	if key.ReadFrom(r.Key) != nil || r.Value != nil && value.ReadFrom(r.Value) != nil {
+		return "damaged"
+	}
+	if r.Value == nil {
+		return key.Group + " gone"
+	}
+	text := fmt.Sprintf("%s generation %d", key.Group, value.Generation)
+	for _, m := range value.Members {
+		text += fmt.Sprintf(", %s=%q", m.MemberID, m.Assignment)
+	}
+	return text
+}

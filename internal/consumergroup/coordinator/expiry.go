@@ -1,0 +1,48 @@
+package coordinator
+
+import (
+	"math"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+)
+
+// expiring schedules offset expiry. Each round asks the node for a new cutoff, outside the shard's
+// goroutine. One round runs at a time.
+type expiring struct {
+	due   classic.Time
+	found chan cutoffResult
+}
+
+type cutoffResult struct {
+	cutoff time.Time
+	err    error
+}
+
+// scheduleExpiry sets the time of the next round.
+func (s *shard) scheduleExpiry() {
+	s.expiring.due = s.c.time() + classic.Time(s.c.config.Groups.ExpiryInterval())
+}
+
+// askCutoff starts a round, unless there is nothing that could expire.
+func (s *shard) askCutoff() {
+	if s.groups.Len() == 0 {
+		s.scheduleExpiry()
+		return
+	}
+	s.expiring.due = math.MaxInt64
+	s.c.tasks.Go(func() {
+		cutoff, err := s.c.node.OffsetExpiryCutoff(s.ctx)
+		s.expiring.found <- cutoffResult{cutoff, err}
+	})
+}
+
+// expire ends a round.
+func (s *shard) expire(result cutoffResult) {
+	s.scheduleExpiry()
+	if result.err != nil {
+		s.c.log.Debug("offset expiry postponed", "partition", s.place.index, "error", result.err)
+		return
+	}
+	s.groups.Expire(s.c.time(), classic.Timestamp(result.cutoff.UnixMilli()))
+}

@@ -1,0 +1,438 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/replica"
+)
+
+// cluster is a few nodes with a replica each of __consumer_offsets, which has one partition, in memory. What is committed is there
+// for all of them; who leads, and who knows it, is the test's doing.
+type cluster struct {
+	t     *testing.T
+	rng   dice
+	lines *lines
+
+	mu       sync.Mutex
+	state    *metadata.State
+	log      []byte
+	batches  []placed // those before start included
+	start    batch.Offset
+	next     batch.Offset
+	term     batch.Term
+	leader   *fakeNode
+	late     time.Duration // the longest that a commit takes
+	held     bool          // nothing is committed
+	fail     error         // of every append
+	judging  bool          // the next append is refused, when judged says so: that takes longer than to store another
+	judged   func()
+	nodes    []*fakeNode
+	trimming chan struct{} // when set, DeleteRecords waits for it
+}
+
+type placed struct {
+	header batch.Header
+	at     int
+}
+
+// fakeNode is a node and its replica. What it believes of its leadership may be out of date.
+type fakeNode struct {
+	*cluster
+	groups   *Coordinator
+	skew     time.Duration  // of its wall clock
+	stale    *metadata.View // if set, the node is cut off from the metadata and from its peers' clocks
+	believes replica.Status
+	pending  []*replica.Submission // accepted, not committed
+	watchers map[replica.Watcher]struct{}
+	changed  chan struct{}
+	learned  chan struct{} // closed when the replica learns that it leads no more
+}
+
+// retention is offsets.retention.minutes of the majority.
+const retention = 3 * time.Hour
+
+var groupSettings = classic.Settings{
+	SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 100, OffsetMetadataMax: 4096,
+	OffsetsRetention: classic.Millis(retention.Milliseconds()), OffsetsInterval: 600_000,
+}
+
+// within runs a test on n nodes in a bubble.
+func within(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t, rng: dice{rng: rand.New(rand.NewPCG(1, 2))}, lines: &lines{}, state: metadata.New()}
+		c.apply(&metadata.Cluster{ID: metadata.ID{1}, FirstStartNumber: 1})
+		c.apply(&metadata.Start{Node: 1, Nonce: metadata.ID{1}, Host: "h", Port: 1})
+		c.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: metadata.ID{9}, Partitions: [][]int32{{1}}})
+		c.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{8}, Partitions: [][]int32{{1}, {1}}})
+		config.Groups = groupSettings
+		if config.SweepInterval == 0 {
+			config.SweepInterval = time.Hour
+		}
+		for range n {
+			node := &fakeNode{cluster: c, watchers: make(map[replica.Watcher]struct{}), changed: make(chan struct{})}
+			node.groups = New(config, node, &c.rng, slog.New(c.lines), node.now)
+			c.nodes = append(c.nodes, node)
+		}
+		for _, node := range c.nodes {
+			node.groups.Start()
+		}
+		defer func() {
+			for _, node := range c.nodes {
+				node.groups.Close()
+			}
+		}()
+		test(t, c)
+	})
+}
+
+// pass lets time pass in the bubble.
+func pass(d time.Duration) { time.Sleep(d) }
+
+// dice are random numbers for any goroutine.
+type dice struct {
+	mu  sync.Mutex
+	rng *rand.Rand
+}
+
+func (d *dice) upTo(n int) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.rng.IntN(n + 1)
+}
+
+// Read implements io.Reader.
+func (d *dice) Read(b []byte) (int, error) {
+	for i := range b {
+		b[i] = byte(d.upTo(255))
+	}
+	return len(b), nil
+}
+
+func (c *cluster) apply(command metadata.Command) {
+	if result, err := c.state.Apply(metadata.Encode(command)); err != nil || result.Refused != nil {
+		c.t.Fatal(err, result.Refused)
+	}
+}
+
+// set changes what commits, appends and deletions do.
+func (c *cluster) set(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change()
+}
+
+// size is how many bytes there are from the log start on.
+func (c *cluster) size() (bytes int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range c.batches {
+		if b.header.NextOffset() > c.start {
+			bytes += b.header.Size
+		}
+	}
+	return bytes
+}
+
+// elect makes a node the leader in a new term. Of what the one before has accepted, some may be in its log. The others learn of it
+// later.
+func (c *cluster) elect(n *fakeNode, inherited int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.leader != nil {
+		for _, s := range c.leader.pending[:min(inherited, len(c.leader.pending))] {
+			c.append(s)
+		}
+	}
+	c.term++
+	c.leader = n
+	if n.learned != nil {
+		n.depose()
+	}
+	n.learned = make(chan struct{})
+	n.believes = replica.Status{Ready: true, Term: c.term}
+	n.update()
+	close(n.changed)
+	n.changed = make(chan struct{})
+}
+
+// learn tells a node that it leads no more.
+func (n *fakeNode) learn() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.learned != nil && (n.leader != n || n.believes.Term != n.term) {
+		n.depose()
+	}
+}
+
+func (n *fakeNode) depose() {
+	n.believes.Ready = false
+	close(n.learned)
+	n.learned = nil
+	for _, s := range n.pending {
+		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrCutOff})
+	}
+	n.pending = nil
+	n.wake()
+}
+
+// update has the leader know what is committed.
+func (n *fakeNode) update() {
+	n.believes.LogStart, n.believes.HighWatermark, n.believes.NextOffset = n.start, n.next, n.next
+	n.wake()
+}
+
+func (n *fakeNode) wake() {
+	for w := range n.watchers {
+		w.Changed()
+	}
+	clear(n.watchers)
+}
+
+// append puts a batch into the log of all.
+func (c *cluster) append(s *replica.Submission) {
+	b := slices.Clone(s.Batch)
+	batch.SetPlace(b, c.next, c.term)
+	h, err := batch.CheckStored(b)
+	if err != nil {
+		c.t.Error(err)
+	}
+	c.batches = append(c.batches, placed{h, len(c.log)})
+	c.log = append(c.log, b...)
+	c.next = h.NextOffset()
+}
+
+// commit commits the oldest batch of the leader.
+func (c *cluster) commit() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := c.leader
+	if len(n.pending) == 0 {
+		return
+	}
+	s := n.pending[0]
+	n.pending = n.pending[1:]
+	base := c.next
+	c.append(s)
+	n.update()
+	s.Done.Done(replica.Ack{Base: base})
+}
+
+func (n *fakeNode) Topics() *metadata.View {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return cmp.Or(n.stale, n.state.View())
+}
+
+func (n *fakeNode) Refresh(context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.stale != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// now is the node's wall clock, without a monotonic reading.
+func (n *fakeNode) now() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return time.Now().Round(0).Add(n.skew)
+}
+
+func (n *fakeNode) ClusterTime() time.Time {
+	var clocks []time.Time
+	for _, node := range n.nodes {
+		clocks = append(clocks, node.now())
+	}
+	slices.SortFunc(clocks, time.Time.Compare)
+	return clocks[len(clocks)/2]
+}
+
+func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
+	cutoff := n.ClusterTime().Add(-retention)
+	return cutoff, n.Refresh(ctx)
+}
+
+// restart replaces the node's coordinator and elects the node.
+func (n *fakeNode) restart() {
+	n.groups.Close()
+	n.groups = New(n.groups.config, n, &n.rng, slog.New(n.lines), n.now)
+	n.groups.Start()
+	n.elect(n, 0)
+	synctest.Wait()
+}
+
+func (n *fakeNode) Partition(topic [16]byte, _ int32) (Partition, bool) {
+	return n, topic == metadata.ID{9}
+}
+
+func (n *fakeNode) Changed() <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.changed
+}
+
+func (n *fakeNode) Status() replica.Status {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.believes
+}
+
+func (n *fakeNode) Submit(s *replica.Submission) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	s.Done.Taken()
+	switch {
+	case !n.believes.Ready || s.Term != n.believes.Term:
+		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrNotLeader})
+		return nil
+	case n.fail != nil:
+		s.Done.Done(replica.Ack{Base: -1, Err: n.fail})
+		return nil
+	}
+	if n.judging {
+		n.judging, n.judged = false, func() { s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrTimestamp}) }
+		return nil
+	}
+	n.pending = append(n.pending, s)
+	if n.leader == n && !n.held {
+		time.AfterFunc(time.Duration(n.rng.upTo(int(n.late))), n.commit)
+	}
+	return nil
+}
+
+func (n *fakeNode) Confirm(ctx context.Context) error {
+	n.mu.Lock()
+	leads, learned := n.leader == n && n.believes.Ready, n.learned
+	n.mu.Unlock()
+	if leads || learned == nil {
+		if leads {
+			return nil
+		}
+		return replica.ErrNotLeader
+	}
+	select {
+	case <-learned:
+		return replica.ErrNotLeader
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (n *fakeNode) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
+	n.mu.Lock()
+	trimming := n.trimming
+	n.mu.Unlock()
+	if trimming != nil {
+		select {
+		case <-trimming:
+		case <-ctx.Done():
+			return -1, ctx.Err()
+		}
+	}
+	if err := n.Confirm(ctx); err != nil {
+		return -1, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.start = max(n.start, before)
+	n.update()
+	return n.start, nil
+}
+
+func (n *fakeNode) Read(dst []byte, from batch.Offset, maxBytes int, _ bool) ([]byte, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !n.believes.Ready {
+		return dst, replica.ErrNotLeader
+	}
+	for _, b := range n.batches {
+		if h := b.header; h.NextOffset() > from && h.NextOffset() <= n.believes.HighWatermark && (len(dst) == 0 || len(dst)+h.Size <= maxBytes) {
+			dst = append(dst, n.log[b.at:b.at+h.Size]...)
+		}
+	}
+	return dst, nil
+}
+
+func (n *fakeNode) Watch(w replica.Watcher) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.watchers[w] = struct{}{}
+}
+
+func (n *fakeNode) Unwatch(w replica.Watcher) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.watchers, w)
+}
+
+// commitOffset commits an offset as somebody who is no member.
+func (n *fakeNode) commitOffset(groupID string, offset int64) error {
+	return n.commitToTopic(groupID, metadata.ID{8}, offset)
+}
+
+// commitToTopic is commitOffset for the topic "t" with a given id.
+func (n *fakeNode) commitToTopic(groupID string, id metadata.ID, offset int64) error {
+	rows, err := n.groups.Commit(Caller{}, classic.Membership{Group: groupID, Generation: -1}, []classic.Commit{{
+		Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: id, Offset: offset, LeaderEpoch: -1},
+	}})
+	if err == nil {
+		err = rows[0]
+	}
+	return err
+}
+
+// committed is the offset of a group; -1: none.
+func (n *fakeNode) committed(groupID string) (int64, error) {
+	rows, err := n.groups.Committed(Caller{}, groupID, []classic.Partition{{Topic: "t"}})
+	if err != nil || rows[0].Offset == nil {
+		return -1, err
+	}
+	return rows[0].Offset.Offset, nil
+}
+
+// lines is a log handler that keeps what is worth a line.
+type lines struct {
+	mu   sync.Mutex
+	kept []string
+}
+
+func (l *lines) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
+func (l *lines) WithAttrs([]slog.Attr) slog.Handler               { return l }
+func (l *lines) WithGroup(string) slog.Handler                    { return l }
+
+func (l *lines) Handle(_ context.Context, r slog.Record) error {
+	line := r.Message
+	r.Attrs(func(a slog.Attr) bool {
+		line += fmt.Sprintf(" %s=%v", a.Key, a.Value)
+		return true
+	})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.kept = append(l.kept, line)
+	return nil
+}
+
+func (l *lines) with(text string) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, line := range l.kept {
+		if strings.Contains(line, text) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,100 @@
+package coordinator
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+)
+
+var errUnreadable = errors.New("the log cannot be read")
+
+// loadBytes is how much of the log is read at a time.
+const loadBytes = 1 << 20
+
+// load replays the log, from its start to the high watermark. When the partition is ready all of earlier terms is below that, and in
+// this term nobody else writes.
+func (s *shard) load() error {
+	status := s.partition.Status()
+	if !status.Ready || status.Term != s.term {
+		return ErrNotCoordinator
+	}
+	var unread unreadable
+	var buffer []byte
+	for at := status.LogStart; at < status.HighWatermark; {
+		var err error
+		if buffer, err = s.partition.Read(buffer[:0], at, loadBytes, true); err != nil {
+			return fmt.Errorf("%w: offset %d: %w", errUnreadable, at, err)
+		}
+		if len(buffer) == 0 {
+			return fmt.Errorf("%w: there is nothing at offset %d", errUnreadable, at)
+		}
+		s.rewriting.grow(len(buffer))
+		for rest := buffer; len(rest) > 0; {
+			h, ok := batch.ParseHeader(rest)
+			if !ok || h.Size < batch.HeaderSize || h.Size > len(rest) {
+				return fmt.Errorf("%w: no batch at offset %d", errUnreadable, at)
+			}
+			s.replay(rest[:h.Size], h, &unread)
+			rest, at = rest[h.Size:], h.NextOffset()
+		}
+		if s.ctx.Err() != nil {
+			return errStopping
+		}
+	}
+	if unread.records > 0 {
+		s.c.skipped.Add(unread.records)
+		s.c.log.Error("records of consumer groups are damaged, or of an unknown kind, and were skipped", "topic", metadata.OffsetsTopic,
+			"partition", s.place.index, "records", unread.records, "first", int64(unread.first), "error", unread.err)
+	}
+	s.c.loads.Add(1)
+	now := s.c.time()
+	s.groups.Begin(now)
+	s.sweeping.due = now
+	s.scheduleExpiry()
+	return nil
+}
+
+// unreadable are the records that were skipped.
+type unreadable struct {
+	records int64
+	first   batch.Offset
+	err     error // of the first
+}
+
+func (u *unreadable) note(at batch.Offset, err error) {
+	if u.records++; u.records == 1 {
+		u.first, u.err = at, err
+	}
+}
+
+// replay takes over the records of a batch. Their bytes are copied, since the buffer is used again.
+func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
+	if h.Codec() != 0 {
+		unread.note(h.BaseOffset, fmt.Errorf("compressed with codec %d", h.Codec()))
+		return
+	}
+	at := h.BaseOffset
+	for r, err := range record.All(append([]byte(nil), b[batch.HeaderSize:]...), h) {
+		if err == nil {
+			at = r.Offset
+			err = s.groups.Replay(classic.Record{Key: r.Key, Value: r.Value})
+		}
+		if err != nil {
+			unread.note(at, err)
+		}
+	}
+}
+
+// encode makes a record batch of the first n records, of about batchBytes.
+func encode(records []classic.Record, milliseconds int64) (b []byte, h batch.Header, n int) {
+	b = make([]byte, batch.HeaderSize, batch.HeaderSize+1024)
+	for n < len(records) && len(b) < batchBytes {
+		b = record.Append(b, int32(n), records[n].Key, records[n].Value)
+		n++
+	}
+	return b, batch.PutHeader(b, int32(n), milliseconds), n
+}

@@ -1,0 +1,92 @@
+package dedupe
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// TestAppendRemembered: while producers come and go, and the table grows and shrinks around them, those who stay are listed
+// exactly once, as they are.
+func TestAppendRemembered(t *testing.T) {
+	for seed := range uint64(40) {
+		rng := rand.New(rand.NewPCG(seed, seed))
+		table, base := New(RulesVersion, 0), batch.Offset(0)
+		add := func(id batch.ProducerID) {
+			table.Record(batch.Stamp{ID: id, First: 0, Last: 4}, base)
+			base += 5
+		}
+		stay, others := rng.IntN(3*rememberedAtOnce), rng.IntN(5*rememberedAtOnce)
+		for i := range stay {
+			add(batch.ProducerID(i))
+		}
+		come := func() {
+			for i := range others {
+				add(batch.ProducerID(1<<32 + i))
+			}
+		}
+		there := seed%2 == 0
+		if there {
+			come()
+		}
+		var list []Remembered
+		calls := 0
+		for from := uint64(0); ; {
+			if list, from = table.AppendRemembered(list, from); from == 0 {
+				break
+			}
+			if calls++; calls > 20 {
+				t.Fatalf("seed %d: no end", seed)
+			}
+			if there = !there; there {
+				come()
+				continue
+			}
+			for i := range others {
+				table.Forget([]Forgotten{{ID: batch.ProducerID(1<<32 + i), NextSequence: 5}})
+			}
+		}
+		SortRemembered(list)
+		for i := range stay {
+			r := &list[i]
+			first, last, at := r.Batch(0)
+			if r.ID != batch.ProducerID(i) || r.Epoch() != 0 || r.LastSequence() != 4 || r.Clock() != -1 || r.Batches() != 1 ||
+				first != 0 || last != 4 || at != batch.Offset(5*i) {
+				t.Fatalf("seed %d: place %d of %d holds %+v", seed, i, len(list), *r)
+			}
+		}
+		if len(list) > stay && list[stay].ID < 1<<32 {
+			t.Fatalf("seed %d: producer %d twice", seed, list[stay].ID)
+		}
+	}
+}
+
+// A large table is copied in parts, so that its goroutine goes on in between.
+func TestRememberedComesInParts(t *testing.T) {
+	table := New(RulesVersion, 0)
+	for i := range 3 * rememberedAtOnce {
+		table.Record(batch.Stamp{ID: batch.ProducerID(i)}, batch.Offset(i))
+	}
+	if list, next := table.AppendRemembered(nil, 0); len(list) > rememberedAtOnce || next == 0 {
+		t.Errorf("%d producers at once, and then %d", len(list), next)
+	}
+}
+
+// A copy decides as the table did, whatever the table records afterwards.
+func TestRememberedBelow(t *testing.T) {
+	table, first := New(RulesVersion, 0), batch.Stamp{ID: 7}
+	table.Record(first, 10)
+	table.Record(batch.Stamp{ID: 7, First: 1, Last: 1}, 20)
+	for id, offset := range map[batch.ProducerID]batch.Offset{7: 20, 8: 21, -1: 21} {
+		if r, ok := table.RememberedBelow(id, offset); ok {
+			t.Errorf("producer %d below %d: %+v", id, offset, r)
+		}
+	}
+	r, ok := table.RememberedBelow(7, 21)
+	want := table.Decide(first)
+	table.Record(batch.Stamp{ID: 7, Epoch: 1}, 30)
+	if !ok || r.ID != 7 || r.Decide(first) != want {
+		t.Errorf("%+v, %v does not decide %+v", r, ok, want)
+	}
+}

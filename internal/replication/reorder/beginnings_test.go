@@ -1,0 +1,57 @@
+package reorder
+
+import (
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+)
+
+// A note concerns what lies behind it in the same incarnation, and stands for a while.
+func TestNotesOfBeginnings(t *testing.T) {
+	stamp := func(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence) batch.Stamp {
+		return batch.Stamp{ID: id, Epoch: epoch, First: first, Last: first}
+	}
+	var b Beginnings
+	now := time.Now()
+	taken := func(s batch.Stamp) bool {
+		d := dedupe.Decision{Verdict: dedupe.Append, Reason: dedupe.FirstContactForgotten}
+		b.Judge(&d, s, now)
+		return d.Verdict == dedupe.Append
+	}
+	b.Note(batch.Stamp{ID: -1}, now)
+	b.Note(stamp(7, 0, 5), now)
+	b.Note(stamp(7, 0, 6), now.Add(time.Minute)) // behind the first: it changes nothing
+	if len(b.notes) != 1 || taken(stamp(7, 0, 6)) || !taken(stamp(7, 0, 5)) || !taken(stamp(7, 0, 4)) || !taken(stamp(7, 1, 6)) || !taken(stamp(8, 0, 6)) {
+		t.Fatalf("notes %v", b.notes)
+	}
+	b.Note(stamp(7, 0, 3), now) // one that was lost on its way comes after all
+	if taken(stamp(7, 0, 5)) || taken(stamp(7, 0, 4)) || !taken(stamp(7, 0, 3)) {
+		t.Fatalf("notes %v", b.notes)
+	}
+	now = now.Add(beginningKept - 1)
+	if taken(stamp(7, 0, 4)) {
+		t.Fatal("the note is gone too soon")
+	}
+	if now = now.Add(1); !taken(stamp(7, 0, 4)) || len(b.notes) != 0 {
+		t.Fatal("the note stands for ever")
+	}
+	b.Note(stamp(7, 0, 5), now)
+	if b.Stored(stamp(7, 0, 4)); taken(stamp(7, 0, 6)) { // one before it, of another leader
+		t.Fatal("the note is gone, and nobody has stored its batch")
+	}
+	if b.Stored(stamp(7, 0, 5)); !taken(stamp(7, 0, 6)) {
+		t.Fatal("the note stands, and its batch is stored")
+	}
+	for id := range batch.ProducerID(beginningsMax) {
+		b.Note(stamp(id, 0, 5), now)
+	}
+	b.Note(stamp(0, 0, 5), now) // is noted already
+	if len(b.notes) != beginningsMax || taken(stamp(0, 0, 6)) {
+		t.Fatalf("%d notes", len(b.notes))
+	}
+	if b.Note(stamp(beginningsMax, 0, 5), now); len(b.notes) != 1 || taken(stamp(beginningsMax, 0, 6)) {
+		t.Fatalf("%d notes after one too many", len(b.notes))
+	}
+}

@@ -1,0 +1,112 @@
+package reorder
+
+import (
+	"math"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+)
+
+// heir is as much of a partition as an Inheritance needs.
+type heir struct {
+	Inheritance
+	table *dedupe.Table
+	next  batch.Offset
+	now   time.Time
+}
+
+func newHeir() *heir { return &heir{table: dedupe.New(dedupe.RulesVersion, 0), now: time.Now()} }
+
+func nth(id batch.ProducerID, n int) batch.Stamp {
+	return batch.Stamp{ID: id, First: batch.Sequence(2 * n), Last: batch.Sequence(2*n + 1)}
+}
+
+func (h *heir) apply(term batch.Term, s batch.Stamp) {
+	h.Begin(term, h.next, h.now)
+	h.Keep(h.table, s.ID)
+	h.table.Record(s, h.next)
+	h.next += 2
+}
+
+// original is the offset that a retry is answered with, -1 when it is refused.
+func (h *heir) original(s batch.Stamp) batch.Offset {
+	d := h.table.Decide(s)
+	h.Judge(&d, s, h.table, h.next, h.now)
+	return d.Base
+}
+
+// Held against a list of all batches: recognised are the last five, and the last five before each change of term unless the producer
+// has caught up; no others, none that is cut differently, and none from before the producer was forgotten.
+func TestInheritanceAgainstTheWholeLog(t *testing.T) {
+	type stored struct {
+		term batch.Term
+		base batch.Offset
+	}
+	for seed := range uint64(200) {
+		rng, h, term := rand.New(rand.NewPCG(seed, 0)), newHeir(), batch.Term(1)
+		var logs [3][]stored
+		var caughtUp [3]batch.Term
+		for range 300 {
+			if rng.IntN(40) == 0 {
+				term++
+			}
+			id := batch.ProducerID(rng.IntN(len(logs)))
+			if rng.IntN(60) == 0 {
+				list := []dedupe.Forgotten{{ID: id, NextSequence: nth(id, len(logs[id])).First}}
+				h.table.Forget(list)
+				h.Forgotten(list)
+				logs[id] = nil
+			}
+			log := append(logs[id], stored{term, h.next})
+			logs[id] = log
+			h.apply(term, nth(id, len(log)-1))
+			n, want := rng.IntN(len(log)), batch.Offset(-1)
+			if n+5 >= len(log) || log[n+5].term != log[n].term && caughtUp[id] != term {
+				want = log[n].base
+			}
+			if n == len(log)-1 {
+				caughtUp[id] = term
+			}
+			half := nth(id, n)
+			half.Last--
+			if got := h.original(nth(id, n)); got != want || h.original(half) != -1 {
+				t.Fatalf("seed %d: batch %d of %v is at %d, want %d; its half at %d", seed, n, log, got, want, h.original(half))
+			}
+		}
+	}
+}
+
+func TestInheritanceIsBounded(t *testing.T) {
+	h := newHeir()
+	for n := range 6 {
+		for id := range batch.ProducerID(inheritedMax + 1) {
+			h.apply(batch.Term(min(n+1, 2)), nth(id, n))
+		}
+	}
+	expect := func(when string, id batch.ProducerID, want batch.Offset) {
+		t.Helper()
+		if got := h.original(nth(id, 0)); got != want {
+			t.Errorf("%s: the first batch of producer %d is at %d, want %d", when, id, got, want)
+		}
+	}
+	expect("the oldest window", 0, -1)
+	h.next = 2 + math.MaxInt32
+	expect("before the sequences can come round", 1, 2)
+	h.next++
+	expect("when they can", 1, -1)
+
+	for id := range batch.ProducerID(inheritedMax + 1) {
+		h.original(nth(id, 5))
+	}
+	h.now = h.now.Add(successionLasts - 1)
+	h.Expire(h.now)
+	expect("caught up", inheritedMax-1, -1)
+	expect("one too many has caught up", inheritedMax, 2*inheritedMax)
+	h.now = h.now.Add(1)
+	expect("after the succession", inheritedMax, -1)
+	h.Begin(3, h.next, h.now)
+	expect("in the next one", inheritedMax, -1)
+}

@@ -1,0 +1,41 @@
+package reorder
+
+import (
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+)
+
+// A succession is bounded in time and in what it notes.
+func TestSuccessionIsBounded(t *testing.T) {
+	var u Succession
+	now := time.Now()
+	doubts := func(id batch.ProducerID, expected batch.Sequence) bool {
+		d := dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
+		return u.Doubts(d, batch.Stamp{ID: id, First: 9, Last: 9}, now)
+	}
+	if doubts(0, 1) {
+		t.Fatal("a leader that follows nobody has doubts")
+	}
+	u = Succeed(now)
+	for id := range batch.ProducerID(doubtedMax + 1) {
+		if got := doubts(id, 1); got != (id < doubtedMax) {
+			t.Fatalf("producer %d is doubted: %v", id, got)
+		}
+	}
+	begun := now
+	for _, step := range []struct {
+		at       time.Duration
+		expected batch.Sequence
+		want     bool
+	}{
+		{DoubtLasts - 1, 1, true}, {DoubtLasts, 1, false}, {time.Minute, 1, false},
+		{successionLasts - 1, 2, true}, {successionLasts, 3, false},
+	} {
+		if now = begun.Add(step.at); doubts(0, step.expected) != step.want {
+			t.Errorf("not so: %+v", step)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+)
+
+// Producers is what a partition remembers of its producers. Nobody may change it: others have it too.
+type Producers struct {
+	List []dedupe.Remembered // ascending by id
+	// LogTime is the partition's time in milliseconds, with which the clocks in the list are to be compared.
+	LogTime int64
+}
+
+// survey has the loop look at all producers, a part of them a turn, so that it goes on meanwhile with what it has to do. One look
+// is taken at a time, and all who ask before it begins share it: however many ask, it does not become more.
+type survey struct {
+	mu   sync.Mutex
+	busy bool  // the loop looks, or is going to
+	next *look // for those who have asked since it began; nil: nobody
+
+	// Of the loop.
+	current *look
+	from    uint64
+}
+
+type look struct {
+	taken     chan struct{} // closed when the rest is there
+	sort      sync.Once
+	producers Producers
+	err       error
+}
+
+// Producers returns what the partition remembers of its producers, each as it was at a moment after the call, all batches
+// counted in that were committed before. Errors: ErrNotLeader, ErrOffline, ErrStopped, and that of a ctx that ends first.
+func (p *Partition) Producers(ctx context.Context) (Producers, error) {
+	if p.loop == nil {
+		return Producers{}, p.offline()
+	}
+	l := p.survey.join(p.Status().Producers, func() bool { return p.loop.box.post(p.look) })
+	if l == nil {
+		return Producers{}, ErrStopped
+	}
+	select {
+	case <-l.taken:
+	case <-ctx.Done():
+		return Producers{}, context.Cause(ctx)
+	}
+	if l.err != nil {
+		return Producers{}, l.err
+	}
+	l.sort.Do(func() { dedupe.SortRemembered(l.producers.List) })
+	return l.producers, nil
+}
+
+// join returns the next look, which has room for so many producers, so that the loop need not make it; nil: the loop takes
+// none any more.
+func (s *survey) join(producers int, post func() bool) *look {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.next == nil && (s.busy || post()) {
+		s.busy, s.next = true, &look{taken: make(chan struct{}), producers: Producers{List: make([]dedupe.Remembered, 0, producers)}}
+	}
+	return s.next
+}
+
+// begin makes the next look the current one; false: there is none.
+func (s *survey) begin() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.current, s.next = s.next, nil
+	s.busy = s.current != nil
+	return s.busy
+}
+
+// look looks at a part of the producers, in the loop.
+func (p *Partition) look(now time.Time) {
+	s := &p.survey
+	if s.current == nil && !s.begin() {
+		return
+	}
+	l := s.current
+	if l.err = p.core.refusal(); l.err == nil {
+		l.producers.List, s.from = p.core.table.AppendRemembered(l.producers.List, s.from)
+	}
+	if l.err != nil || s.from == 0 {
+		l.producers.LogTime = p.core.logTime(now)
+		s.current, s.from = nil, 0
+		close(l.taken)
+	}
+	for !p.loop.box.post(p.look) && (s.current != nil || s.begin()) {
+		s.current.err = ErrStopped
+		close(s.current.taken)
+		s.current = nil
+	}
+}

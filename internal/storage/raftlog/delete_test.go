@@ -1,0 +1,181 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// diskWithGroups returns a disk with the closed groups 0 to last.
+func diskWithGroups(t *testing.T, last seglog.GroupID) *memfs.FS {
+	t.Helper()
+	mem := newStateFS(t)
+	state := createState(t, mem)
+	for g := range last + 1 {
+		must(t, newLog(t, mem, state, g).Close())
+	}
+	must(t, errors.Join(state.Close(), mem.SyncDir(".")))
+	return mem
+}
+
+// configsUpTo returns the configurations of groups 1 to last.
+func configsUpTo(disk vfs.FS, state *StateFile, last seglog.GroupID) (configs []Config) {
+	for g := range last {
+		configs = append(configs, logConfig(disk, state, g+1))
+	}
+	return configs
+}
+
+func forceRewrite(t *testing.T, s *StateFile) {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rewrite()
+	must(t, s.err)
+}
+
+func TestDeleteGroupsSharesSyncs(t *testing.T) {
+	syncs := 0
+	disk := errfs.Wrap(diskWithGroups(t, 20), hook(func(op errfs.Op) {
+		if op.Kind == errfs.OpSyncData || op.Kind == errfs.OpSyncDir {
+			syncs++
+		}
+	}))
+	state, _ := openState(t, disk, boot1)
+	syncs = 0
+	must(t, errors.Join(DeleteGroups(t.Context(), configsUpTo(disk, state, 20))...))
+	if left, _ := disk.List("groups"); syncs != 3 || len(left) != 1 {
+		t.Errorf("%d syncs and directories %v, want 3 syncs and only group 0", syncs, left)
+	}
+}
+
+// A group that fails, or is not reached before ctx ends, keeps its intent. The others are deleted.
+func TestDeleteGroupsReportsEachGroup(t *testing.T) {
+	disk := errfs.Wrap(diskWithGroups(t, 4), injectEachIf(func(op errfs.Op) error {
+		if op.Kind == errfs.OpRemove && strings.HasPrefix(op.Path, logConfig(nil, nil, 2).Dir) {
+			return fs.ErrPermission
+		}
+		return nil
+	}))
+	state, _ := openState(t, disk, boot1)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	configs := configsUpTo(disk, state, 4)
+	errs := append(DeleteGroups(t.Context(), configs[:3]), DeleteGroups(canceled, configs[3:])...)
+	for i, want := range []error{nil, fs.ErrPermission, nil, context.Canceled} {
+		if !errors.Is(errs[i], want) {
+			t.Errorf("group %d: error %v, want %v", i+1, errs[i], want)
+		}
+		state.ReleaseTombstone(seglog.GroupID(i + 1))
+	}
+	forceRewrite(t, state)
+	if got := state.deleting(); !slices.Equal(got, []seglog.GroupID{2, 4}) || len(state.Groups()) != 3 {
+		t.Errorf("deleting %v of groups %v, want 2 and 4 of 0, 2 and 4", got, state.Groups())
+	}
+}
+
+// A crash before any operation of a batch deletion and of the rewrite that drops its tombstones
+// leaves each group intact or with an intent or without files. Unless all are intact, the record
+// that was written before the deletion is durable.
+func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
+	const last, commit = 3, 7
+	mem := diskWithGroups(t, last)
+	rng := rand.New(rand.NewPCG(1, 2))
+	dropped := false
+	check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+		state, _ := openState(t, disk, boot)
+		configs := configsUpTo(disk, state, last)
+		for _, cfg := range configs {
+			g := cfg.Identity.Group
+			if state.HasReplica(g) {
+				l, _, err := OpenGroup(cfg)
+				must(t, err)
+				must(t, l.Close())
+				continue
+			}
+			if other, _ := state.Group(0); other.Commit != commit {
+				t.Fatalf("before %v: group %d is deleted, but the earlier record is lost", op, g)
+			}
+			known, born := state.Group(g)
+			if _, err := disk.List(cfg.Dir); !known.Live && !errors.Is(err, fs.ErrNotExist) {
+				t.Fatalf("before %v: group %d is gone, but its directory exists", op, g)
+			}
+			dropped = dropped || !born
+		}
+		must(t, errors.Join(DeleteGroups(t.Context(), configs)...))
+		if left, _ := disk.List("groups"); len(left) != 1 || len(state.deleting()) > 0 {
+			t.Fatalf("before %v: directories %v and intents %v are left", op, left, state.deleting())
+		}
+	}
+	var mu sync.Mutex
+	var checks []func()
+	crash := func(op errfs.Op) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, percent := range []int{0, 30, 70, 100} {
+			disk := mem.CrashClone(percent, rng)
+			checks = append(checks, func() { check(disk, boot2, op) })
+		}
+		disk := mem.KillClone()
+		checks = append(checks, func() { check(disk, boot1, op) })
+	}
+	disk := errfs.Wrap(mem, hook(crash))
+	state, _ := openState(t, disk, boot1)
+	_, err := state.SetCommit(0, commit)
+	must(t, err)
+	must(t, errors.Join(DeleteGroups(t.Context(), configsUpTo(disk, state, last))...))
+	for g := range seglog.GroupID(last + 1) {
+		state.ReleaseTombstone(g) // group 0 is live and stays
+	}
+	forceRewrite(t, state)
+	_, err = state.SetMark(1, seglog.Floor{Index: 2, Segment: 2}) // a late recovery point is ignored
+	must(t, err)
+	crash(errfs.Op{Path: "the end"})
+	for _, check := range checks {
+		check()
+	}
+	if got := state.Groups(); !dropped || !slices.Equal(got, []seglog.GroupID{0}) {
+		t.Errorf("groups = %v, dropped on disk = %t; want only group 0", got, dropped)
+	}
+}
+
+// The state file and its table do not grow with the number of groups that were ever deleted.
+func TestReleasedTombstonesDoNotAccumulate(t *testing.T) {
+	mem := newStateFS(t)
+	must(t, mem.MkdirAll("groups"))
+	state := createState(t, mem)
+	const groups = 20_000
+	for g := seglog.GroupID(1); g <= groups; g++ {
+		must(t, state.Birth(g, logReplica, 1))
+		cfg := logConfig(mem, state, g)
+		cfg.Dir = "groups/none"
+		must(t, deleteOne(cfg))
+		state.ReleaseTombstone(g)
+	}
+	if kept := len(state.Groups()); kept > groups/4 || state.end > stateRewriteMin {
+		t.Errorf("%d groups and %d bytes are kept", kept, state.end)
+	}
+}
+
+// deleting returns the groups that have a delete intent, ascending.
+func (s *StateFile) deleting() []seglog.GroupID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var groups []seglog.GroupID
+	for _, g := range s.table.groupIDs() {
+		if s.table.intents[g].record.intent == intentDelete {
+			groups = append(groups, g)
+		}
+	}
+	return groups
+}

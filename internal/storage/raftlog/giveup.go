@@ -1,0 +1,217 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// badSuffix is appended to the name of a snapshot that is kept only for the operator.
+const badSuffix = ".bad"
+
+// GiveUp removes the corruption from the log of a partition with one replica, at the cost of
+// Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
+// unusable snapshots in .bad files. The log start is preserved or raised.
+//
+// If the end of the log is removed, an entry of KindMarkEverything follows what is left, because an
+// unknown producer may have written the lost batches. empty is the body of a snapshot without
+// producers in which everything is marked; it is used if no valid snapshot fits the kept entries.
+//
+// After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
+func GiveUp(cfg Config, empty []byte) error {
+	if err := giveUp(cfg, empty); err != nil {
+		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
+	}
+	return nil
+}
+
+func giveUp(cfg Config, empty []byte) error {
+	i := Inspect(cfg)
+	switch {
+	case i.Problem == nil && !i.Salvageable:
+		return errors.New("it is not damaged")
+	case !i.Salvageable:
+		return i.Problem
+	}
+	if err := i.carryOut(cfg, empty); err != nil {
+		return err
+	}
+	return Inspect(cfg).Problem
+}
+
+// carryOut executes the plan. The log start is made durable, in the snapshots and the intent,
+// before any file that records it is set aside.
+func (i *Inspection) carryOut(cfg Config, empty []byte) error {
+	s := i.salvage
+	if err := setBasesAside(cfg, i.unusableBase); err != nil {
+		return err
+	}
+	if s.fresh {
+		s.base.Body = empty
+		if err := WriteBase(cfg.FS, cfg.Dir, s.base); err != nil {
+			return err
+		}
+	}
+	if err := i.raiseLogStart(cfg); err != nil {
+		return err
+	}
+	// Before the intent clears the durable mark: without the mark, corruption in the last segment
+	// would pass for a torn write after a power loss, and hide the run that follows it.
+	if err := seglog.BeginSegment(cfg.segments(), s.run); err != nil {
+		return err
+	}
+	if s.from > 0 {
+		if err := beginGiveUp(cfg, s.from, i.Loss.Kept().First); err != nil {
+			return err
+		}
+	}
+	if s.cutsHead {
+		if err := seglog.AbandonBefore(cfg.segments(), s.run.First); err != nil {
+			return err
+		}
+	}
+	if s.from == 0 {
+		return nil
+	}
+	return carryOutGiveUp(cfg, s.from)
+}
+
+// unusableBase reports whether a snapshot inside the kept run would keep the group from opening.
+// Snapshots after the run are set aside with their entries, under the intent.
+func (i *Inspection) unusableBase(index seglog.Index) bool {
+	s := i.salvage
+	if index < s.base.Index || index == s.base.Index && !s.fresh || index >= s.run.Next {
+		return false
+	}
+	b, ok := i.goodBase(index)
+	return !ok || index+1 != s.run.Next || b.NextOffset != s.run.NextOffset || b.Term != s.run.LastTerm
+}
+
+// setBasesAside durably renames the snapshots that which selects.
+func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
+	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	if err != nil {
+		return err
+	}
+	for _, index := range indexes {
+		if !which(index) {
+			continue
+		}
+		path := basePath(cfg.Dir, index)
+		if err := cfg.FS.Rename(path, path+badSuffix); err != nil {
+			return fmt.Errorf("set base snapshot aside: %w", err)
+		}
+	}
+	return cfg.FS.SyncDir(cfg.Dir)
+}
+
+// raiseLogStart rewrites the snapshots of the kept run whose log start is below that run. Otherwise
+// OpenGroup would report missing segments.
+func (i *Inspection) raiseLogStart(cfg Config) error {
+	s := i.salvage
+	for _, b := range i.Bases {
+		stays := b.Problem == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableBase(b.Index)
+		if !stays || b.base.LogStart >= s.run.FirstOffset || b.base.NextOffset < s.run.FirstOffset {
+			continue
+		}
+		base, err := checkedBase(cfg, b.Index)
+		if err == nil {
+			base.LogStart = s.run.FirstOffset
+			err = WriteBase(cfg.FS, cfg.Dir, base)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// beginGiveUp records the intent to remove the entries from index from on. The record carries the
+// log start in its otherwise unused term field, because the entry that set it may be among them.
+func beginGiveUp(cfg Config, from seglog.Index, logStart batch.Offset) error {
+	group := cfg.Identity.Group
+	begin := stateRecord{recordType: recordIntent, group: group, intent: intentGiveUp, index: from, term: uint64(logStart)}
+	if begun, unfinished := cfg.State.unfinished(group); unfinished && begun != begin {
+		// The log was corrupted further since an interrupted attempt.
+		if err := cfg.State.finish(group, seglog.Floor{}); err != nil {
+			return err
+		}
+	}
+	return cfg.State.record(begin)
+}
+
+// logStartOfIntent returns the log start that beginGiveUp recorded.
+func logStartOfIntent(r stateRecord) batch.Offset { return batch.Offset(r.term) }
+
+// carryOutGiveUp executes the intent to remove the entries from index from on. It is idempotent.
+func carryOutGiveUp(cfg Config, from seglog.Index) error {
+	begun, _ := cfg.State.unfinished(cfg.Identity.Group)
+	if err := seglog.Abandon(cfg.segments(), from); err != nil {
+		return err
+	}
+	if err := setBasesAside(cfg, func(index seglog.Index) bool { return index >= from }); err != nil {
+		return err
+	}
+	segments, err := openRest(cfg)
+	if err != nil {
+		return err
+	}
+	err = appendClosingEntries(cfg, segments, logStartOfIntent(begun))
+	end := segments.End()
+	if err = errors.Join(err, segments.Close()); err != nil {
+		return err
+	}
+	return cfg.State.finish(cfg.Identity.Group, end)
+}
+
+// appendClosingEntries durably restores the log start and marks all producers as possibly expired.
+func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offset) error {
+	term, err := segments.Term(segments.LastIndex())
+	if err != nil {
+		return err
+	}
+	if err := rollToBase(cfg, segments); err != nil {
+		return err
+	}
+	var entries []seglog.Entry
+	if logStart = min(logStart, segments.NextOffset()); logStart > 0 {
+		payload := binary.BigEndian.AppendUint64(nil, uint64(logStart))
+		entries = append(entries, seglog.Entry{Kind: seglog.KindLogStart, Version: payloadVersion, Term: term, Data: payload})
+	}
+	entries = append(entries, seglog.Entry{Kind: seglog.KindMarkEverything, Version: payloadVersion, Term: term})
+	if err := segments.Append(entries); err != nil {
+		return err
+	}
+	return segments.Sync()
+}
+
+// rollToBase starts a segment for a snapshot at the end of the log, whose own segment was removed.
+func rollToBase(cfg Config, segments *seglog.Log) error {
+	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	if err == nil && slices.Contains(indexes, segments.LastIndex()) {
+		err = segments.Roll()
+	}
+	return err
+}
+
+// openRest opens the last remaining segment, or creates one after the newest snapshot. It ignores
+// the durable mark, which may name a segment that was replaced; Abandon has verified the entries.
+func openRest(cfg Config) (*seglog.Log, error) {
+	left, err := segmentNames(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if len(left) > 0 {
+		segments, _, err := seglog.Open(cfg.segments(), seglog.OpenOptions{SameBoot: cfg.SameBoot, From: left[len(left)-1]})
+		return segments, err
+	}
+	found, err := findBases(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return seglog.Create(cfg.segments(), found.newest.Index+1, found.newest.Term, found.newest.NextOffset)
+}

@@ -1,0 +1,196 @@
+package raftlog
+
+import (
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// salvage is the plan of GiveUp. A log cannot have gaps, so exactly one run of valid entries stays.
+type salvage struct {
+	run  seglog.Run
+	base Base // the snapshot from which the run is replayed
+	// fresh reports that no valid snapshot fits the run, so base must be written without producers.
+	fresh bool
+	// cutsHead reports that something before the run must be removed or repaired.
+	cutsHead bool
+	// from is the first entry to remove, or 0 if the end of the log stays as it is.
+	from seglog.Index
+}
+
+// plan decides whether GiveUp can repair the group, and what is lost.
+func (i *Inspection) plan(cfg Config) {
+	if !i.mayGiveUp(cfg) {
+		return
+	}
+	runs := i.candidateRuns(cfg)
+	begun, resuming := cfg.State.unfinished(cfg.Identity.Group)
+	if resuming {
+		runs = slices.DeleteFunc(runs, func(r seglog.Run) bool { return r.First > begun.index })
+	}
+	if len(runs) == 0 {
+		return
+	}
+	s := &i.salvage
+	i.chooseRun(cfg, runs)
+	segments := i.Log.Segments
+	s.cutsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.LogStart
+	i.Loss = i.loss()
+	if resuming {
+		s.from = min(s.run.Next, begun.index)
+	} else if i.Loss.Truncates || i.mustReplaceEnd() {
+		s.from = s.run.Next
+	}
+	i.Salvageable = true
+}
+
+// mayGiveUp reports whether the group is a partition with one replica whose only problem is its
+// log. Both the metadata, through Config.Birth, and every valid snapshot must list a single voter:
+// removing entries from one of several replicas would let it diverge from the others.
+func (i *Inspection) mayGiveUp(cfg Config) bool {
+	replicated := func(b BaseInspection) bool { return b.Problem == nil && !b.base.Members.single() }
+	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
+	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
+		(i.Unfinished == "" || i.Unfinished == intentNames[intentGiveUp]) &&
+		(cfg.Birth == nil || cfg.Birth.Members.single()) && !slices.ContainsFunc(i.Bases, replicated) &&
+		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, isForeign)
+}
+
+// single reports whether the group has one voter and no other member.
+func (m Members) single() bool {
+	return len(m.Voters) == 1 && len(m.Learners)+len(m.Outgoing)+len(m.LearnersNext) == 0
+}
+
+// isForeign reports whether a finding is a file that belongs to no log.
+func isForeign(f seglog.Finding) bool {
+	_, ok := parseSegmentName(strings.Replace(filepath.Base(f.File), ".idx", segmentSuffix, 1))
+	return f.Index == 0 && !ok && filepath.Ext(f.File) != ""
+}
+
+// candidateRuns returns the runs of the log, followed by an empty run for the newest snapshot if
+// the log does not reach it.
+func (i *Inspection) candidateRuns(cfg Config) []seglog.Run {
+	runs, segments := slices.Clone(i.Log.Runs), i.Log.Segments
+	newest, ok := i.goodBase(i.newestGood())
+	if birth := cfg.Birth; !ok && birth != nil && (len(segments) == 0 || segments[0].First == birth.Index+1) {
+		newest, ok = *birth, true
+	}
+	if ok && (len(runs) == 0 || runs[len(runs)-1].Next <= newest.Index) {
+		runs = append(runs, emptyRunAfter(newest))
+	}
+	return runs
+}
+
+func emptyRunAfter(b Base) seglog.Run {
+	return seglog.Run{
+		First: b.Index + 1, Next: b.Index + 1, FirstOffset: b.NextOffset, NextOffset: b.NextOffset,
+		PreviousTerm: b.Term, LastTerm: b.Term,
+	}
+}
+
+// chooseRun selects the run to keep and its snapshot. It prefers the run of the newest usable
+// snapshot, whose producer state is exact, but skips runs that hold only deleted records.
+func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
+	s := &i.salvage
+	k := len(runs) - 1
+	for ; k > 0; k-- {
+		if b, ok := i.baseIn(cfg, runs[k]); ok && slices.ContainsFunc(i.Log.Segments, b.fits) {
+			break
+		}
+	}
+	for k < len(runs)-1 && runs[k].NextOffset <= max(i.LogStart, runs[k].FirstOffset) {
+		k++
+	}
+	s.run = runs[k]
+	if s.run.NextOffset < i.LogStart { // nothing valid reaches the log start: begin again there
+		s.run = emptyRunAfter(Base{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.LogStart})
+	}
+	base, ok := i.baseIn(cfg, s.run)
+	if !ok {
+		base = Base{
+			Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: s.run.First - 1, Term: s.run.PreviousTerm,
+			Members:  Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
+			LogStart: s.run.FirstOffset, NextOffset: s.run.FirstOffset,
+		}
+	}
+	s.base, s.fresh = base, !ok
+	if first, ok := i.baseAtStart(cfg, s.run); ok {
+		s.run.PreviousTerm = first.Term
+	}
+}
+
+// baseIn returns the newest valid snapshot from which a run can be replayed.
+func (i *Inspection) baseIn(cfg Config, run seglog.Run) (Base, bool) {
+	for _, b := range slices.Backward(i.Bases) {
+		inside := run.First <= b.Index && b.Index < run.Next
+		if b.Problem == nil && inside && slices.ContainsFunc(i.Log.Segments, b.base.fits) {
+			return b.base, true
+		}
+	}
+	return i.baseAtStart(cfg, run)
+}
+
+// baseAtStart returns the valid snapshot of the state just before a run, if there is one.
+func (i *Inspection) baseAtStart(cfg Config, run seglog.Run) (Base, bool) {
+	b, ok := i.goodBase(run.First - 1)
+	if birth := cfg.Birth; !ok && birth != nil && birth.Index+1 == run.First {
+		b, ok = *birth, true
+	}
+	termFits := b.Term == run.PreviousTerm || !run.AtHeader && b.Term < run.PreviousTerm
+	return b, ok && termFits && b.NextOffset == run.FirstOffset
+}
+
+// goodBase returns the snapshot at an index, without its body, if it is valid.
+func (i *Inspection) goodBase(index seglog.Index) (Base, bool) {
+	for _, b := range i.Bases {
+		if b.Index == index && b.Problem == nil {
+			return b.base, true
+		}
+	}
+	return Base{}, false
+}
+
+// newestGood returns the index of the newest valid snapshot, or 0 if there is none.
+func (i *Inspection) newestGood() seglog.Index {
+	for _, b := range slices.Backward(i.Bases) {
+		if b.Problem == nil {
+			return b.Index
+		}
+	}
+	return 0
+}
+
+// knownNext returns the index after the last entry that is known to have been in the log.
+func (i *Inspection) knownNext() seglog.Index {
+	return max(i.Log.Next, i.State.Commit+1, i.newestGood()+1)
+}
+
+// loss compares the kept run with everything that is known of the log.
+func (i *Inspection) loss() Loss {
+	s := i.salvage
+	newest, _ := i.goodBase(i.newestGood())
+	loss := Loss{
+		Head: OffsetRange{i.LogStart, max(i.LogStart, s.run.FirstOffset)},
+		Tail: OffsetRange{s.run.NextOffset, max(s.run.NextOffset, i.Log.NextOffset, newest.NextOffset)},
+	}
+	// A snapshot or a durable mark can name a later segment that is missing, and may have had entries.
+	marked := func(g seglog.SegmentInfo) bool { return g.First == i.State.Mark.Segment }
+	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.fits) ||
+		i.State.Mark.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, marked)
+	loss.Truncates = loss.Tail.Len() > 0 || i.knownNext() > s.run.Next || !i.Log.EndsClean || lostSegment ||
+		!s.run.AtHeader && s.run.Next == s.run.First
+	return loss
+}
+
+// mustReplaceEnd reports whether the end of the log needs the intent although no entry is lost
+// there: to mark the producers, to replace the durable mark, or to drop an unusable snapshot.
+func (i *Inspection) mustReplaceEnd() bool {
+	s, mark := i.salvage, i.State.Mark
+	return s.fresh || !s.cutsHead || s.base.Index != i.newestGood() ||
+		!s.run.AtHeader && s.base.Index < s.run.First ||
+		mark.Segment < s.run.First && mark.Index >= s.run.First ||
+		slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.Index == 0 || f.Index > s.run.First })
+}

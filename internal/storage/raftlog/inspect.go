@@ -1,0 +1,195 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Inspection is what Inspect found.
+type Inspection struct {
+	// State is what the state file has of the group.
+	State GroupState
+	// Unfinished names what a crash has interrupted, and the next start carries out before it opens the group: "truncate",
+	// "install", "delete" or "give up". "": nothing.
+	Unfinished string
+	// Bases are the base snapshots, oldest first.
+	Bases []BaseInspection
+	// Log is all of the log, read to the last byte. A finding before the newest good base does not always keep the group from
+	// being opened: it is met by whoever reads that place.
+	Log seglog.Inspection
+	// LogStart is the highest log start in any valid snapshot or entry.
+	LogStart batch.Offset
+	// Problem is why OpenGroup would fail, nil when it would not.
+	Problem error
+	// Salvageable says that there is damage, and that GiveUp removes it; Loss is what that takes away.
+	Salvageable bool
+	Loss        Loss
+
+	salvage salvage // when it is Salvageable
+}
+
+// BaseInspection is one base snapshot.
+type BaseInspection struct {
+	Index   seglog.Index
+	Path    string
+	Problem error // nil: it is good
+
+	base Base
+}
+
+// Loss describes what GiveUp discards. Records below the log start were already deleted and do not
+// count.
+type Loss struct {
+	// Head is lost from the beginning of the log, and Tail from its end. Either can be empty. If
+	// the last entries cannot be read, more records than Tail counts may follow it.
+	Head, Tail OffsetRange
+	// Truncates reports that the end of the log is removed, even if Tail counts no record: new
+	// records get offsets from Tail.First on.
+	Truncates bool
+}
+
+// OffsetRange is the offsets from First up to, but not including, Next.
+type OffsetRange struct{ First, Next batch.Offset }
+
+// Len returns the number of offsets.
+func (r OffsetRange) Len() int64 { return int64(r.Next - r.First) }
+
+// Kept returns the offsets that the log serves afterwards.
+func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
+
+// First returns the first lost offset, or the log start if no record is lost.
+func (l Loss) First() batch.Offset {
+	if l.Head.Len() == 0 && l.Truncates {
+		return l.Tail.First
+	}
+	return l.Head.First
+}
+
+// Records returns the number of records that are known to be lost.
+func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
+
+var intentNames = map[intent]string{
+	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentGiveUp: "give up",
+}
+
+// Inspect reads a group that is not open and says what OpenGroup would find. It changes nothing; the state file may be
+// one of ReadState.
+func Inspect(cfg Config) Inspection {
+	var i Inspection
+	known, born := cfg.State.Group(cfg.Identity.Group)
+	i.State = known
+	begun, unfinished := cfg.State.unfinished(cfg.Identity.Group)
+	if unfinished {
+		i.Unfinished = intentNames[begun.intent]
+	}
+	if !born || !known.Live {
+		i.Problem = errors.New("no replica of the group lives here")
+		return i
+	}
+	if unfinished && begun.intent == intentInstall {
+		// What is there of a log goes, whatever it is like; all hangs on the base snapshot that takes its place.
+		_, i.Problem = arrived(cfg, begun.index)
+		return i
+	}
+	if i.Problem = i.readAll(cfg); i.Problem != nil {
+		return i
+	}
+	if unfinished && begun.intent == intentGiveUp {
+		i.LogStart = max(i.LogStart, logStartOfIntent(begun))
+	}
+	found, err := findBases(cfg)
+	if err == nil {
+		err = i.judge(cfg, found.newest)
+	}
+	if i.Problem = err; err != nil || len(i.Log.Findings) > 0 {
+		i.plan(cfg)
+	}
+	return i
+}
+
+// readAll reads the base snapshots and the log.
+func (i *Inspection) readAll(cfg Config) error {
+	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	if err != nil {
+		return err
+	}
+	for _, index := range indexes {
+		base, err := checkedBase(cfg, index)
+		if base.Body = nil; err == nil {
+			i.LogStart = max(i.LogStart, base.LogStart)
+		}
+		i.Bases = append(i.Bases, BaseInspection{Index: index, Path: basePath(cfg.Dir, index), Problem: err, base: base})
+	}
+	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{Floor: i.State.Mark, SameBoot: cfg.SameBoot})
+	i.LogStart = max(i.LogStart, i.Log.LogStart)
+	return err
+}
+
+// judge finds out what OpenGroup would say if base were the newest that is good.
+func (i *Inspection) judge(cfg Config, base Base) error {
+	found := findings{term: base.Term, logStart: base.LogStart}
+	log, err := inspectFrom(cfg, base, func(e seglog.Entry) error {
+		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
+		return nil
+	})
+	if err == nil {
+		err = firstFinding(log)
+	}
+	if err != nil {
+		return err
+	}
+	found.segments, found.last = log.Segments, endOf(log.Segments)
+	return judge(cfg.Dir, base, i.State, found)
+}
+
+// firstFinding returns the first corruption in a log as a *seglog.DamageError, or nil.
+func firstFinding(log seglog.Inspection) error {
+	if len(log.Findings) == 0 {
+		return nil
+	}
+	f := log.Findings[0]
+	return &seglog.DamageError{File: f.File, Position: f.Position, Detail: f.Detail}
+}
+
+// inspectFrom inspects the log as OpenGroup would read it if base were the newest that is good. It visits the entries
+// behind base, in order, up to the end or to damage.
+func inspectFrom(cfg Config, base Base, visit func(seglog.Entry) error) (seglog.Inspection, error) {
+	known, _ := cfg.State.Group(cfg.Identity.Group)
+	next := base.Index + 1
+	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
+		Floor: known.Mark, SameBoot: cfg.SameBoot, From: next,
+		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
+			if index != next { // it lies behind damage
+				return nil
+			}
+			next++
+			return visit(e)
+		},
+	})
+}
+
+// ReadGroup reads a group that is not open and changes nothing: it returns the newest good base snapshot and calls visit
+// with the entries behind it, in order, as far as they are whole: of a batch with its header only, of a frame with the whole
+// payload. An entry is valid during the call; an error of visit ends the reading. The state file may be one of ReadState.
+func ReadGroup(cfg Config, visit func(seglog.Entry) error) (Base, error) {
+	found, err := findBases(cfg)
+	if err == nil {
+		_, err = inspectFrom(cfg, found.newest, visit)
+	}
+	if err != nil {
+		return Base{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+	}
+	return found.newest, nil
+}
+
+// endOf returns the index of the last entry in segments.
+func endOf(segments []seglog.SegmentInfo) seglog.Index {
+	if len(segments) == 0 {
+		return 0
+	}
+	last := segments[len(segments)-1]
+	return last.First + seglog.Index(last.Entries) - 1
+}

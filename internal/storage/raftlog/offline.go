@@ -1,0 +1,63 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// ReadBatches calls visit with every batch in the segments of a Raft group that is not open, in
+// order, including those below the log start and those that are not committed. The bytes are valid
+// during the call. It changes nothing, and returns a *seglog.DamageError if the log is corrupt.
+func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
+	known, _ := cfg.State.Group(cfg.Identity.Group)
+	log, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{
+		Floor: known.Mark, SameBoot: cfg.SameBoot, WholeBatches: true,
+		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+			if e.Kind != seglog.KindBatch {
+				return nil
+			}
+			return visit(e.Data, h)
+		},
+	})
+	if err == nil {
+		err = firstFinding(log)
+	}
+	if err != nil {
+		return fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+	}
+	return nil
+}
+
+// AppendBatches durably appends batches without a producer ID to a Raft group that is not open,
+// and sets their offsets and terms. It rejects a group with several members: only a single voter
+// commits everything in its log when it starts. A crash leaves a prefix of the batches.
+func AppendBatches(cfg Config, batches [][]byte) error {
+	l, _, err := OpenGroup(cfg)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(l.appendBatches(batches), l.Close()); err != nil {
+		return fmt.Errorf("append to group %d: %w", l.group, asFull(err))
+	}
+	return nil
+}
+
+func (l *Log) appendBatches(batches [][]byte) error {
+	if !l.base.Members.single() {
+		return errors.New("the group has several replicas")
+	}
+	term, err := l.segments.Term(l.segments.LastIndex())
+	if err != nil {
+		return err
+	}
+	for _, b := range batches {
+		batch.SetPlace(b, l.segments.NextOffset(), term)
+		if err := l.segments.Append([]seglog.Entry{{Kind: seglog.KindBatch, Term: term, Data: b}}); err != nil {
+			return err
+		}
+	}
+	return l.segments.Sync()
+}

@@ -1,6 +1,0 @@
-//go:build !linux
-
-package testbroker
-
-// AwaitStopped returns at once: the process may go on for a moment.
-func AwaitStopped(int) error { return nil }

@@ -1,0 +1,77 @@
+package rawclient
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/snappy"
+	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
+)
+
+// Codec is a way to compress the records of a batch.
+type Codec struct {
+	Name       string
+	Attributes uint16
+	Pack       func(plain []byte) []byte
+}
+
+// Codecs are all ways in which clients send records. Snappy has two: librdkafka and the Go clients send one block, the Java
+// client sends several in the framing of its library.
+var Codecs = []Codec{
+	{"none", 0, func(plain []byte) []byte { return plain }},
+	{"gzip", 1, func(plain []byte) []byte {
+		return written(plain, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
+	}},
+	{"snappy", 2, func(plain []byte) []byte { return snappy.Encode(nil, plain) }},
+	{"snappy-xerial", 2, xerial},
+	{"lz4", 3, func(plain []byte) []byte {
+		return written(plain, func(w io.Writer) io.WriteCloser { return lz4.NewWriter(w) })
+	}},
+	{"zstd", 4, func(plain []byte) []byte {
+		return written(plain, func(w io.Writer) io.WriteCloser {
+			encoder, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
+			if err != nil {
+				panic(err) // the option is wrong
+			}
+			return encoder
+		})
+	}},
+}
+
+// Compress returns a batch with its records compressed.
+func (c Codec) Compress(raw []byte) []byte {
+	packed := append(bytes.Clone(raw[:BatchHeaderSize]), c.Pack(raw[BatchHeaderSize:])...)
+	binary.BigEndian.PutUint16(packed[FieldAttributes:], c.Attributes)
+	binary.BigEndian.PutUint32(packed[FieldBatchLength:], uint32(len(packed)-FieldLeaderEpoch))
+	Seal(packed)
+	return packed
+}
+
+func written(plain []byte, to func(io.Writer) io.WriteCloser) []byte {
+	var b bytes.Buffer
+	w := to(&b)
+	_, err := w.Write(plain)
+	if err == nil {
+		err = w.Close()
+	}
+	if err != nil {
+		panic(err) // a buffer takes everything
+	}
+	return b.Bytes()
+}
+
+// xerial is the framing of the Java library for snappy: blocks of 32 KiB.
+func xerial(plain []byte) []byte {
+	packed := []byte("\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01")
+	for len(plain) > 0 {
+		n := min(len(plain), 32<<10)
+		block := snappy.Encode(nil, plain[:n])
+		packed = binary.BigEndian.AppendUint32(packed, uint32(len(block)))
+		packed = append(packed, block...)
+		plain = plain[n:]
+	}
+	return packed
+}

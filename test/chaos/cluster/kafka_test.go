@@ -1,0 +1,108 @@
+package main
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/test/internal/scripted"
+)
+
+func newKafkaTestCampaign(t *testing.T) *campaign {
+	t.Helper()
+	c := newTestCampaign(t)
+	c.cfg.kafka = true
+	c.Tolerate()
+	return c
+}
+
+func TestKafkaFlags(t *testing.T) {
+	if cfg, err := parseFlags([]string{"--kafka"}); err != nil || !cfg.kafka {
+		t.Errorf("%+v, %v", cfg, err)
+	}
+	if _, err := parseFlags([]string{"--kafka", "--binary", "oncemq"}); err == nil {
+		t.Error("--binary was accepted beside --kafka")
+	}
+}
+
+// Without the programs that it needs the campaign says so.
+func TestKafkaIsMissing(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	t.Setenv("TMPDIR", t.TempDir())
+	var out strings.Builder
+	err := run(t.Context(), config{kafka: true, nodes: 3, partitions: 1, producers: 1}, &out)
+	if err == nil || !strings.Contains(err.Error(), "java (17 or later) and mvn are needed for Apache Kafka") {
+		t.Errorf("%v", err)
+	}
+}
+
+// A producer of which the first batch was answered and the second was not goes on after each answer as a client would: with
+// the same batches, or as another producer. Nothing is a violation, and the refusals are counted.
+func TestKafkaRefuses(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		answers []kmsg.Response
+		counted refusal
+		err     error
+		anew    bool
+	}{
+		{"a stored batch is out of order", []kmsg.Response{scripted.Produced(45, -1)}, refusal{45, knownStored}, errWrong, true},
+		{"one in doubt is", []kmsg.Response{scripted.Produced(0, 0), scripted.Produced(45, -1)}, refusal{45, knownSent}, errWrong, true},
+		{"the id is unknown", []kmsg.Response{scripted.Produced(59, -1)}, refusal{59, knownStored}, errWrong, true},
+		{"no such topic now", []kmsg.Response{scripted.Produced(3, -1), scripted.Produced(6, -1)}, refusal{3, knownStored}, errAgain, false},
+		{"its disk", []kmsg.Response{scripted.Produced(56, -1), scripted.Produced(6, -1)}, refusal{56, knownStored}, errAgain, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c := newKafkaTestCampaign(t)
+			p := c.producers[0]
+			p.begin(4, 0)
+			if err := p.stored(p.newBatch(), 0); err != nil {
+				t.Fatal(err)
+			}
+			p.newBatch().tries = 1
+			conn, _ := scripted.Answering(t, test.answers...)
+			if err := p.confirm(conn); !errors.Is(err, test.err) {
+				t.Errorf("error %v, want %v", err, test.err)
+			}
+			if len(c.refusals) != 1 || c.refusals[test.counted] != 1 {
+				t.Errorf("counted %v, want %v", c.refusals, test.counted)
+			}
+			if anew := p.id == -1 && len(p.recent) == 0 && p.name == anotherName; anew != test.anew {
+				t.Errorf("begins anew: %v, want %v", anew, test.anew)
+			}
+			noted(t, c, "")
+		})
+	}
+}
+
+// Another offset for a retry is counted by the checker, and the run goes on.
+func TestKafkaContradictsItself(t *testing.T) {
+	c := newKafkaTestCampaign(t)
+	p := c.producers[0]
+	p.begin(4, 0)
+	s := p.newBatch()
+	if err := p.stored(s, 0); err != nil {
+		t.Error(err)
+	}
+	if err := p.stored(s, 9); !errors.Is(err, errWrong) || p.id != -1 {
+		t.Errorf("%v, id %d", err, p.id)
+	}
+	p.at.History.Read(history.Read{})
+	if p.at.History.Judge().Contradicted == 0 || len(c.Findings()) != 1 {
+		t.Errorf("%v, %v", p.at.History.Judge(), c.Findings())
+	}
+	noted(t, c, "")
+}
+
+func TestRefusals(t *testing.T) {
+	r := refusals{{45, knownStored}: 14, {45, knownNothing}: 1, {-77, knownProbe}: 2}
+	const want = "batches of probes answered -77 (UNKNOWN_SERVER_ERROR): 2\n" +
+		"batches that were sent for the first time answered 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 1\n" +
+		"valid retries of batches whose success had been answered answered 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 14\n"
+	if got := r.String(); got != want {
+		t.Errorf("printed\n%swant\n%s", got, want)
+	}
+}

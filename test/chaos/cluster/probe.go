@@ -1,0 +1,180 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stage"
+)
+
+const (
+	// probeEvery is the pace of a probe.
+	probeEvery = 20 * time.Millisecond
+	// probeWithin bounds the wait for one answer: a node that is frozen costs the probe so much each time.
+	probeWithin = 200 * time.Millisecond
+)
+
+// probe stores one record after the other in a partition and notes when each was stored: how long the partition is away is
+// how long nothing was. A record is sent again, to all nodes at once, until it is stored: as the same batch of one producer,
+// so that it is there once.
+type probe struct {
+	c     *campaign
+	at    *stage.Partition
+	name  int32
+	id    batch.ProducerID
+	next  int64
+	home  int                 // the node that stored the last one, or nobody
+	conns []*rawclient.Client // one to each node, or nil
+	// refused: by Apache Kafka, for good; it is gone on with another id.
+	refused atomic.Bool
+
+	mu        sync.Mutex
+	successes []time.Time // in their order
+}
+
+func newProbe(c *campaign, partition int) *probe {
+	return &probe{
+		c: c, at: c.Partitions[partition], name: int32(probeName + partition), id: -1,
+		home: nobody, conns: make([]*rawclient.Client, c.nodes.Nodes()),
+	}
+}
+
+// run probes until stop is closed or ctx ends. What was sent last is stored before that, unless ctx ends.
+func (p *probe) run(ctx context.Context, stop <-chan struct{}) {
+	defer p.hangUp()
+	p.identify(ctx)
+	ticker := time.NewTicker(probeEvery)
+	defer ticker.Stop()
+	for {
+		p.storeOne(ctx)
+		select {
+		case <-ticker.C:
+		case <-stop:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// identify sees to a producer id.
+func (p *probe) identify(ctx context.Context) {
+	for p.id == -1 && ctx.Err() == nil {
+		for node := range p.conns {
+			if p.id == -1 {
+				p.id, _, _ = p.c.askForID(ctx, node)
+			}
+		}
+		p.c.Pause(ctx)
+	}
+}
+
+// storeOne sends one record until it is stored.
+func (p *probe) storeOne(ctx context.Context) {
+	value := history.AppendPayload(nil, history.Value{Producer: p.name, Number: p.next}, history.PayloadSizeMin)
+	raw := rawclient.Idempotent(p.id, 0, batch.Sequence(p.next), value).Bytes()
+	id := p.at.History.Invoke(p.name, p.next, 1)
+	p.next++
+	p.refused.Store(false) // by one node while another one stored it
+	for ctx.Err() == nil {
+		if p.home != nobody && p.attempt(p.home, raw, id) {
+			return
+		}
+		if p.home = p.everywhere(raw, id); p.home != nobody {
+			return
+		}
+		if p.refused.Swap(false) {
+			p.beginAnew(ctx)
+			return
+		}
+		select {
+		case <-p.c.Violated():
+			return
+		default:
+			p.c.Pause(ctx)
+		}
+	}
+}
+
+// everywhere sends a batch to all nodes at once and returns one that has stored it, or nobody.
+func (p *probe) everywhere(raw []byte, id history.SendID) int {
+	stored := make([]bool, len(p.conns))
+	var attempts sync.WaitGroup
+	for node := range p.conns {
+		attempts.Go(func() { stored[node] = p.attempt(node, raw, id) })
+	}
+	attempts.Wait()
+	return slices.Index(stored, true)
+}
+
+// attempt sends a batch to one node and reports whether it is stored.
+func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
+	conn := p.conns[node]
+	if conn == nil {
+		var err error
+		if conn, err = rawclient.Dial(p.c.nodes.Addr(node), rawclient.Options{Timeout: probeWithin}); err != nil {
+			return false
+		}
+		p.conns[node] = conn
+	}
+	a, err := conn.Produce(produceVersion, p.at.Topic, p.at.Index, raw)
+	if err != nil {
+		_ = conn.Close()
+		p.conns[node] = nil
+		return false
+	}
+	switch a.Code {
+	case 0:
+		p.at.History.Stored(id, a.Base)
+		p.success(time.Now())
+		return true
+	case stage.CodeNotLeader, stage.CodeTimedOut, stage.CodeNotEnoughReplicas, stage.CodeCutOff:
+	default:
+		if p.c.cfg.kafka {
+			p.refusedByKafka(a.Code)
+			return false
+		}
+		p.c.Violate("probe, node %d, %v: error code %d %s to a batch that is right", node+1, p.at, a.Code, a.Text)
+	}
+	return false
+}
+
+func (p *probe) hangUp() {
+	for _, conn := range p.conns {
+		if conn != nil {
+			_ = conn.Close()
+		}
+	}
+}
+
+func (p *probe) success(at time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.successes = append(p.successes, at)
+}
+
+// away returns the longest time between two successes, of which the first is before to and the second after from. What is
+// before from counts only when the partition could have been there then: away counts from floor on, when that is later. It
+// forgets the successes that no later call needs. begun is when it was stored last before.
+func (p *probe) away(floor, from, to time.Time) (longest time.Duration, begun time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	first, _ := slices.BinarySearchFunc(p.successes, from, time.Time.Compare)
+	for i := max(first, 1); i < len(p.successes) && p.successes[i-1].Before(to); i++ {
+		last := p.successes[i-1]
+		if last.Before(floor) {
+			last = floor
+		}
+		if d := p.successes[i].Sub(last); d > longest {
+			longest, begun = d, last
+		}
+	}
+	p.successes = slices.Delete(p.successes, 0, max(first-1, 0))
+	return longest, begun
+}

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os/exec"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/test/internal/program"
+)
+
+const (
+	programBatchRecords, programBatchBytes = 20, 4096
+	// saidMax is how many characters are kept of what a program says beside its answers.
+	saidMax = 16 << 10
+)
+
+// programs are how they are made, by the names that --clients knows.
+var programs = map[string]func(ctx context.Context, dir string) (program.Command, error){"sarama": program.Sarama, "java": program.Java}
+
+// foreigner is a client that is a program of its own. It produces to the second topic.
+type foreigner struct {
+	c       *campaign
+	title   string
+	command program.Command
+	name    int32 // in the history
+
+	mu     sync.Mutex
+	sent   []foreignRecord // by number
+	number []int64         // of the next value of each partition
+	open   int             // of sent, without an answer
+	oldest int             // the first of sent without an answer; len(sent) when there is none
+}
+
+type foreignRecord struct {
+	partition int // of the campaign
+	id        history.SendID
+	at        time.Time
+	answered  bool
+}
+
+// run produces until stop is closed, and returns when everything is answered.
+func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
+	for {
+		f.mu.Lock()
+		f.sent, f.open, f.oldest, f.number = nil, 0, 0, make([]int64, f.c.cfg.partitions)
+		f.mu.Unlock()
+		err := f.runOnce(ctx, stop)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		f.c.Violate("%s: %v", f.title, err)
+		select {
+		case <-stop:
+			return
+		default:
+		}
+		if !f.c.cfg.kafka {
+			return
+		}
+		f.name += anotherName
+	}
+}
+
+func (f *foreigner) runOnce(ctx context.Context, stop <-chan struct{}) error {
+	args := f.command(program.Options{
+		Brokers: strings.Join(f.c.nodes.Addrs(), ","), Topic: f.c.Partitions[f.c.cfg.partitions].Topic.Name, ClientID: f.title,
+		AnswerWithin: clientWithin, MetadataEvery: metadataEvery, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
+	})
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	said := &beginning{}
+	cmd.Stderr = said
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return fmt.Errorf("open a pipe: %w", err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return fmt.Errorf("open a pipe: %w", err)
+	}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	var writing sync.WaitGroup
+	writing.Go(func() { f.write(ctx, stop, in) })
+	wrong := f.read(out)
+	if wrong != nil {
+		_ = cmd.Process.Kill() // nobody reads what it says, and it would wait for that
+	}
+	writing.Wait()
+	if err := cmd.Wait(); err != nil && wrong == nil {
+		wrong = fmt.Errorf("ended: %w: %s", err, said)
+	}
+	if f.open > 0 && wrong == nil {
+		wrong = fmt.Errorf("%d records were never answered", f.open)
+	}
+	return wrong
+}
+
+func (f *foreigner) write(ctx context.Context, stop <-chan struct{}, in io.WriteCloser) {
+	rng := rand.New(rand.NewPCG(f.c.cfg.seed, uint64(f.name)))
+	f.c.bursts(ctx, stop, func() bool {
+		var lines []byte
+		for range clientBurst {
+			partition := rng.IntN(f.c.cfg.partitions)
+			lines = fmt.Appendf(lines, "%d %x\n", partition, f.invoke(partition))
+		}
+		_, err := in.Write(lines)
+		return err == nil
+	})
+	_ = in.Close()
+}
+
+// invoke notes the next record for a partition of the topic, and returns its value.
+func (f *foreigner) invoke(partition int) []byte {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	v := history.Value{Producer: f.name, Number: f.number[partition]}
+	f.number[partition]++
+	of := f.c.cfg.partitions + partition
+	f.sent = append(f.sent, foreignRecord{partition: of, id: f.c.Partitions[of].History.Invoke(v.Producer, v.Number, 1), at: time.Now()})
+	f.open++
+	return history.AppendPayload(nil, v, kcatPayload)
+}
+
+func (f *foreigner) read(out io.Reader) error {
+	lines := bufio.NewScanner(out)
+	for lines.Scan() {
+		if err := f.answered(lines.Text()); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
+}
+
+var errGaveUp = errors.New("gave up a record")
+
+// answered notes what a line says of a record.
+func (f *foreigner) answered(line string) error {
+	number, offset, failure, ok := program.Answer(line)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !ok || number < 0 || number >= int64(len(f.sent)) || f.sent[number].answered {
+		return fmt.Errorf("%q: that is no answer that is waited for", line)
+	}
+	if failure != "" {
+		return fmt.Errorf("%w: %s", errGaveUp, failure)
+	}
+	s := &f.sent[number]
+	s.answered = true
+	f.open--
+	for f.oldest < len(f.sent) && f.sent[f.oldest].answered {
+		f.oldest++
+	}
+	if h := f.c.Partitions[s.partition].History; offset >= 0 {
+		h.Stored(s.id, batch.Offset(offset))
+	} else {
+		h.Acknowledged(s.id)
+	}
+	return nil
+}
+
+// mustGoOn notes a violation when a record has waited too long: these clients try for ever, and say nothing of what they are told.
+func (f *foreigner) mustGoOn(now time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.oldest == len(f.sent) {
+		return
+	}
+	if s := f.sent[f.oldest]; now.Sub(s.at) > f.c.patience {
+		f.c.Violate("%s, %v: no answer to a record of %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
+	}
+}
+
+// beginning keeps the first saidMax bytes of what is written to it.
+type beginning struct{ text strings.Builder }
+
+func (b *beginning) Write(p []byte) (int, error) {
+	b.text.Write(p[:min(len(p), max(saidMax-b.text.Len(), 0))])
+	return len(p), nil
+}
+
+func (b *beginning) String() string { return b.text.String() }

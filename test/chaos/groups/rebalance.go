@@ -1,0 +1,203 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stage"
+)
+
+// session is the longest that a broker allows by default: members say that they live only by what they commit.
+const session = 30 * time.Minute
+
+// group is a consumer group. While it rebalances one goroutine speaks for all its members; after that only offsets change.
+type group struct {
+	name       string
+	formedAt   string // HOST:PORT of its first coordinator
+	generation int32
+	members    []*member // the leader first
+	offsets    [partitions]offset
+}
+
+type member struct {
+	conn *rawclient.Client
+	id   string
+}
+
+func newGroup(name string) *group {
+	g := &group{name: name}
+	for i := range g.offsets {
+		g.offsets[i].sure, g.offsets[i].sent = -1, -1
+	}
+	return g
+}
+
+// rebalance takes all groups through three generations. Each step is taken by all of them at once.
+func (c *campaign) rebalance(ctx context.Context) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil) // closes the connections
+	for _, step := range []struct {
+		name string
+		take func(*group) error
+	}{
+		{"all members have joined", func(g *group) error { return g.grow(ctx, c.members) }},
+		{"the leader has left", func(g *group) error { return g.loseLeader(ctx) }},
+		{"a new member has joined", func(g *group) error { return g.grow(ctx, 1) }},
+	} {
+		begun := time.Now()
+		var groups sync.WaitGroup
+		for _, g := range c.all {
+			groups.Go(func() {
+				if err := step.take(g); err != nil {
+					fail(fmt.Errorf("%s, when %s: %w", g.name, step.name, err))
+				}
+			})
+		}
+		if groups.Wait(); ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		fmt.Fprintf(c.out, "%s: all groups are stable after %.2f s, without an error\n", step.name, time.Since(begun).Seconds())
+	}
+	return nil
+}
+
+// grow adds members. All get their ids before the first one joins, so that the group waits for them: it is one rebalance.
+func (g *group) grow(ctx context.Context, by int) error {
+	old := g.members
+	for range by {
+		conn, _, err := stage.DialTo(ctx, g.formedAt, patience)
+		if err != nil {
+			return err
+		}
+		a, err := rawclient.Roundtrip[*kmsg.JoinGroupResponse](conn, g.join(""))
+		if err != nil {
+			return err
+		}
+		if a.ErrorCode != kerr.MemberIDRequired.Code {
+			return fmt.Errorf("a member without an id is answered with code %d", a.ErrorCode)
+		}
+		g.members = append(g.members, &member{conn, a.MemberID})
+	}
+	for _, m := range g.members[len(old):] {
+		if err := m.conn.Send(g.join(m.id)); err != nil {
+			return err
+		}
+	}
+	return g.rejoin(ctx, old)
+}
+
+func (g *group) loseLeader(ctx context.Context) error {
+	leader := g.members[0]
+	g.members = g.members[1:]
+	a, err := rawclient.Roundtrip[*kmsg.LeaveGroupResponse](leader.conn, &kmsg.LeaveGroupRequest{Version: 1, Group: g.name, MemberID: leader.id})
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(kerr.ErrorForCode(a.ErrorCode), leader.conn.Close()); err != nil {
+		return fmt.Errorf("leave: %w", err)
+	}
+	return g.rejoin(ctx, g.members)
+}
+
+// rejoin has members join again when a heartbeat tells them to, and completes the rebalance.
+func (g *group) rejoin(ctx context.Context, members []*member) error {
+	for _, m := range members {
+		err := persist(ctx, func() error {
+			a, err := rawclient.Roundtrip[*kmsg.HeartbeatResponse](m.conn, g.heartbeat(m))
+			switch {
+			case err != nil:
+				return err
+			case a.ErrorCode == 0: // who joins has another connection, and may come later
+				return fmt.Errorf("%w: no rebalance", errNotNow)
+			case a.ErrorCode != kerr.RebalanceInProgress.Code:
+				return fmt.Errorf("heartbeat: %w", kerr.ErrorForCode(a.ErrorCode))
+			}
+			return m.conn.Send(g.join(m.id))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if err := g.awaitGeneration(); err != nil {
+		return err
+	}
+	return g.assign()
+}
+
+// awaitGeneration takes the answers to JoinGroup: all name the next generation and one leader, who alone is told of all members.
+func (g *group) awaitGeneration() error {
+	g.generation++
+	leader := ""
+	for i, m := range g.members {
+		answer, err := m.conn.Receive()
+		if err != nil {
+			return fmt.Errorf("join: %w", err)
+		}
+		a, told := answer.(*kmsg.JoinGroupResponse), 0
+		if i == 0 {
+			leader = a.LeaderID
+		}
+		if m.id == leader {
+			g.members[0], g.members[i], told = m, g.members[0], len(g.members)
+		}
+		if a.ErrorCode != 0 || a.Generation != g.generation || a.LeaderID != leader || len(a.Members) != told {
+			return fmt.Errorf("join: code %d, generation %d, leader %s, %d members; want 0, %d, %s, %d",
+				a.ErrorCode, a.Generation, a.LeaderID, len(a.Members), g.generation, leader, told)
+		}
+	}
+	if g.members[0].id != leader {
+		return fmt.Errorf("join: the leader %s is no member", leader)
+	}
+	return nil
+}
+
+// assign has the leader give each member something of its own, which that one must get.
+func (g *group) assign() error {
+	assignments := make([]kmsg.SyncGroupRequestGroupAssignment, len(g.members))
+	for i, m := range g.members {
+		share := kmsg.ConsumerMemberAssignment{UserData: fmt.Append(nil, m.id, g.generation)}
+		if i < partitions {
+			share.Topics = []kmsg.ConsumerMemberAssignmentTopic{{Topic: topic, Partitions: []int32{int32(i)}}}
+		}
+		assignments[i].MemberID, assignments[i].MemberAssignment = m.id, share.AppendTo(nil)
+	}
+	for i, m := range g.members {
+		req := &kmsg.SyncGroupRequest{Version: 5, Group: g.name, Generation: g.generation, MemberID: m.id}
+		if i == 0 {
+			req.GroupAssignment = assignments
+		}
+		if err := m.conn.Send(req); err != nil {
+			return fmt.Errorf("sync: %w", err)
+		}
+	}
+	for i, m := range g.members {
+		answer, err := m.conn.Receive()
+		if err != nil {
+			return fmt.Errorf("sync: %w", err)
+		}
+		if a, want := answer.(*kmsg.SyncGroupResponse), assignments[i].MemberAssignment; a.ErrorCode != 0 || !bytes.Equal(a.MemberAssignment, want) {
+			return fmt.Errorf("sync: code %d and %q, want 0 and %q", a.ErrorCode, a.MemberAssignment, want)
+		}
+	}
+	return nil
+}
+
+func (g *group) join(id string) *kmsg.JoinGroupRequest {
+	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{topic}}
+	return &kmsg.JoinGroupRequest{
+		Version: 9, Group: g.name, MemberID: id, SessionTimeoutMillis: int32(session.Milliseconds()), RebalanceTimeoutMillis: int32(session.Milliseconds()),
+		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
+	}
+}
+
+func (g *group) heartbeat(m *member) *kmsg.HeartbeatRequest {
+	return &kmsg.HeartbeatRequest{Version: 4, Group: g.name, Generation: g.generation, MemberID: m.id}
+}

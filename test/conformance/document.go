@@ -1,0 +1,69 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+)
+
+// The marks between which a document has what a run has written.
+const (
+	documentBegin = "<!-- written by go run ./test/conformance --all --write docs/compatibility.md -->\n"
+	documentEnd   = "<!-- end -->\n"
+)
+
+// writeTables puts what the clients have shown into a document.
+func writeTables(path string, results []result) error {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return fmt.Errorf("read the document: %w", err)
+	}
+	before, rest, begins := strings.Cut(string(content), documentBegin)
+	_, after, ends := strings.Cut(rest, documentEnd)
+	if !begins || !ends {
+		return fmt.Errorf("%s has no place between %q and %q", path, documentBegin, documentEnd)
+	}
+	text := before + documentBegin + tables(results) + documentEnd + after
+	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+		return fmt.Errorf("write the document: %w", err)
+	}
+	return nil
+}
+
+func tables(results []result) string {
+	var t strings.Builder
+	t.WriteString("| client |")
+	for _, s := range script {
+		fmt.Fprintf(&t, " %s |", s.name)
+	}
+	fmt.Fprintf(&t, "\n|%s\n", strings.Repeat("---|", 1+len(script)))
+	for _, r := range results {
+		fmt.Fprintf(&t, "| %s %s |", r.client, r.version)
+		for _, err := range r.steps {
+			word := "yes"
+			if errors.Is(err, errUnsupported) {
+				word = "–"
+			} else if err != nil {
+				word = "no"
+			}
+			fmt.Fprintf(&t, " %s |", word)
+		}
+		t.WriteString("\n")
+	}
+	t.WriteString("\n")
+	for _, r := range results {
+		for i, err := range r.steps {
+			if err != nil && err != errUnsupported { // there is more to say
+				fmt.Fprintf(&t, "- %s, %s: %v\n", r.client, script[i].name, err)
+			}
+		}
+	}
+	t.WriteString("\nWhat a producer with a `transactional.id` says, and how soon:\n\n| client | after | text |\n|---|---|---|\n")
+	for _, r := range results {
+		if r.said != "" {
+			fmt.Fprintf(&t, "| %s | %d ms | %s |\n", r.client, r.after.Milliseconds(), r.said)
+		}
+	}
+	return t.String()
+}

@@ -1,0 +1,227 @@
+// Command franz is github.com/twmb/franz-go for `go run ./test/conformance`.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
+)
+
+var codecs = map[string]kgo.CompressionCodec{
+	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
+	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+}
+
+// client has the library's settings as they are, but for AlwaysRetryEOF: by default it takes a connection that ends before
+// its first answer for one that needs TLS, and gives up.
+func client(opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(os.Args[1]), kgo.AlwaysRetryEOF())...)
+}
+
+func main() {
+	ctx := context.Background()
+	cl, err := client()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "franz:", err)
+		os.Exit(1)
+	}
+	defer cl.Close()
+	admin := kadm.NewClient(cl)
+	var member *kgo.Client // of a group
+	dialogue.Serve(map[string]dialogue.Command{
+		"version": dialogue.Version("github.com/twmb/franz-go"),
+		"create": func(args []string) ([]string, error) {
+			_, err := admin.CreateTopic(ctx, int32(dialogue.Number(args[1])), -1, nil, args[0])
+			return nil, err
+		},
+		"produce": func(args []string) ([]string, error) {
+			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3])
+		},
+		"read": func(args []string) ([]string, error) {
+			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
+		},
+		"offset": func(args []string) ([]string, error) {
+			return offset(ctx, admin, args[0], int32(dialogue.Number(args[1])), args[2])
+		},
+		"join": func(args []string) (_ []string, err error) {
+			member, err = join(args[0], args[1])
+			return nil, err
+		},
+		"poll": func([]string) ([]string, error) { return poll(ctx, member) },
+		"commit": func([]string) ([]string, error) {
+			defer member.AllowRebalance()
+			return nil, member.CommitUncommittedOffsets(ctx)
+		},
+		"leave": func([]string) ([]string, error) {
+			member.CloseAllowingRebalance()
+			return nil, nil
+		},
+		"group": func(args []string) ([]string, error) { return group(ctx, admin, args[0]) },
+		"forget": func(args []string) ([]string, error) {
+			_, err := admin.DeleteGroup(ctx, args[0])
+			return nil, err
+		},
+		"describe": func(args []string) ([]string, error) { return describe(ctx, admin, args[0]) },
+		"setting":  func(args []string) ([]string, error) { return setting(ctx, admin, args[0], args[1]) },
+		"set": func(args []string) ([]string, error) {
+			rows, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: args[1], Value: &args[2]}}, args[0])
+			for _, row := range rows {
+				err = errors.Join(err, row.Err)
+			}
+			return nil, err
+		},
+		"grow": func(args []string) ([]string, error) {
+			rows, err := admin.UpdatePartitions(ctx, int(dialogue.Number(args[1])), args[0])
+			return nil, errors.Join(err, rows.Error())
+		},
+		"trim": func(args []string) ([]string, error) {
+			var before kadm.Offsets
+			before.Add(kadm.Offset{Topic: args[0], Partition: int32(dialogue.Number(args[1])), At: dialogue.Number(args[2])})
+			rows, err := admin.DeleteRecords(ctx, before)
+			return nil, errors.Join(err, rows.Error())
+		},
+		"delete": func(args []string) ([]string, error) {
+			rows, err := admin.DeleteTopics(ctx, args[0])
+			return nil, errors.Join(err, rows.Error())
+		},
+		"transact": func(args []string) ([]string, error) { return nil, transact(ctx, args[0], args[1]) },
+	})
+}
+
+func produce(ctx context.Context, topic string, partition int32, codec kgo.CompressionCodec, path string) error {
+	values, err := dialogue.Values(path)
+	if err != nil {
+		return err
+	}
+	cl, err := client(kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codec))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	for some := range slices.Chunk(values, dialogue.FlushEvery) {
+		var records []*kgo.Record
+		for _, value := range some {
+			records = append(records, &kgo.Record{Value: []byte(value), Partition: partition})
+		}
+		if err := cl.ProduceSync(ctx, records...).FirstErr(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func read(ctx context.Context, topic string, partition int32, from int64, count int) (answer []string, err error) {
+	cl, err := client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}}))
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	for len(answer) < count {
+		fetches := cl.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			return answer, err
+		}
+		for _, r := range fetches.Records() {
+			answer = append(answer, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
+		}
+	}
+	return answer[:count], nil
+}
+
+func offset(ctx context.Context, admin *kadm.Client, topic string, partition int32, at string) ([]string, error) {
+	var rows kadm.ListedOffsets
+	var err error
+	switch at {
+	case "earliest":
+		rows, err = admin.ListStartOffsets(ctx, topic)
+	case "latest":
+		rows, err = admin.ListEndOffsets(ctx, topic)
+	default:
+		rows, err = admin.ListOffsetsAfterMilli(ctx, dialogue.Number(at), topic)
+	}
+	row, _ := rows.Lookup(topic, partition)
+	return []string{fmt.Sprint(row.Offset)}, errors.Join(err, row.Err)
+}
+
+// join lets no other member have the partitions between a poll and the commit. Among its like it rebalances cooperatively, as
+// by default; range is what it has in common with other clients.
+func join(group, topic string) (*kgo.Client, error) {
+	return client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.SessionTimeout(dialogue.SessionTimeout), kgo.HeartbeatInterval(dialogue.HeartbeatInterval),
+		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
+}
+
+func poll(ctx context.Context, member *kgo.Client) (answer []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, dialogue.PollWithin)
+	defer cancel()
+	fetches := member.PollFetches(ctx)
+	for _, r := range fetches.Records() {
+		answer = append(answer, fmt.Sprintf("%d %d %s", r.Partition, r.Offset, r.Value))
+	}
+	if err := fetches.Err(); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+		return answer, err
+	}
+	return answer, nil
+}
+
+func group(ctx context.Context, admin *kadm.Client, name string) (answer []string, err error) {
+	groups, err := admin.DescribeGroups(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	offsets, err := admin.FetchOffsets(ctx, name)
+	for _, row := range offsets.Sorted() {
+		answer = append(answer, fmt.Sprintf("%d %d", row.Partition, row.At))
+	}
+	return append([]string{groups[name].State}, answer...), errors.Join(err, groups[name].Err)
+}
+
+func describe(ctx context.Context, admin *kadm.Client, topic string) (answer []string, err error) {
+	topics, err := admin.ListTopics(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range topics[topic].Partitions.Sorted() {
+		answer = append(answer, fmt.Sprintf("%d %d", p.Partition, p.Leader))
+	}
+	return answer, topics[topic].Err
+}
+
+func setting(ctx context.Context, admin *kadm.Client, topic, name string) ([]string, error) {
+	rows, err := admin.DescribeTopicConfigs(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	row, err := rows.On(topic, nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range row.Configs {
+		if c.Key == name {
+			return []string{c.MaybeValue()}, row.Err
+		}
+	}
+	return nil, errors.Join(row.Err, fmt.Errorf("no setting %s", name))
+}
+
+func transact(ctx context.Context, topic, id string) error {
+	cl, err := client(kgo.TransactionalID(id), kgo.DefaultProduceTopic(topic))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := cl.BeginTransaction(); err != nil {
+		return fmt.Errorf("begin: %w", err)
+	}
+	if err := cl.ProduceSync(ctx, kgo.StringRecord("never")).FirstErr(); err != nil {
+		return fmt.Errorf("produce: %w", err)
+	}
+	return cl.EndTransaction(ctx, kgo.TryCommit)
+}

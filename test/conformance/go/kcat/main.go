@@ -1,0 +1,127 @@
+// Command kcat is the kcat that is installed, and the librdkafka in it, for `go run ./test/conformance`. It has no admin calls.
+package main
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
+)
+
+func main() {
+	var m *member
+	dialogue.Serve(map[string]dialogue.Command{
+		"version": func([]string) ([]string, error) { return version() },
+		// What a service does by waiting for answers, the size of the batches does here: all records come at once. By default
+		// librdkafka waits for up to 10 s before it connects again.
+		"produce": func(args []string) ([]string, error) {
+			return kcat("-P", "-E", "-t", args[0], "-p", args[1], "-z", args[2], "-X", "enable.idempotence=true",
+				"-X", "batch.num.messages="+strconv.Itoa(dialogue.FlushEvery), "-X", "reconnect.backoff.max.ms=500", "-l", args[3])
+		},
+		"read": func(args []string) ([]string, error) {
+			return kcat("-C", "-t", args[0], "-p", args[1], "-o", args[2], "-c", args[3], "-f", `%o %T %s\n`)
+		},
+		"offset": func(args []string) ([]string, error) { return offset(args[0], args[1], args[2]) },
+		// kcat commits by itself, every 5 s and when it ends.
+		"join": func(args []string) (_ []string, err error) {
+			m, err = join(args[0], args[1])
+			return nil, err
+		},
+		"poll":  func([]string) ([]string, error) { return dialogue.Poll(m.lines), nil },
+		"leave": func([]string) ([]string, error) { return m.leave() },
+		"transact": func(args []string) ([]string, error) {
+			return kcat("-P", "-t", args[0], "-X", "transactional.id="+args[1], "-l", os.DevNull)
+		},
+	})
+}
+
+// kcat runs it and returns the lines that it prints. What it says beside them is the error, also when its status is 0.
+func kcat(args ...string) ([]string, error) {
+	cmd := exec.Command("kcat", append([]string{"-q", "-b", os.Args[1]}, args...)...)
+	var said strings.Builder
+	cmd.Stderr = &said
+	out, err := cmd.Output()
+	if err != nil {
+		_, text, _ := strings.Cut(said.String(), "% ERROR: ") // before it is what librdkafka logs
+		err = fmt.Errorf("%w: %s", err, text)
+	}
+	return strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")[:strings.Count(string(out), "\n")], err
+}
+
+// offset asks with -Q, whose answer is "TOPIC [PARTITION] offset OFFSET".
+func offset(topic, partition, at string) ([]string, error) {
+	if special := map[string]string{"earliest": "-2", "latest": "-1"}[at]; special != "" {
+		at = special
+	}
+	lines, err := kcat("-Q", "-t", topic+":"+partition+":"+at)
+	if err != nil {
+		return nil, err
+	}
+	_, offset, found := strings.Cut(lines[0], " offset ")
+	if !found {
+		return nil, errors.New(lines[0])
+	}
+	return []string{offset}, nil
+}
+
+// version reads "Version 1.7.1 (JSON, ..., librdkafka 2.0.2 builtin.features=...)".
+func version() ([]string, error) {
+	out, err := exec.Command("kcat", "-V").Output()
+	if err != nil {
+		return nil, err
+	}
+	var kcat, librdkafka string
+	words := strings.Fields(string(out))
+	for i, word := range words[:len(words)-1] {
+		switch word {
+		case "Version":
+			kcat = words[i+1]
+		case "librdkafka":
+			librdkafka = words[i+1]
+		}
+	}
+	return []string{kcat + " with librdkafka " + librdkafka}, nil
+}
+
+// member is a kcat that is one of a group.
+type member struct {
+	cmd   *exec.Cmd
+	lines chan string
+}
+
+func join(group, topic string) (*member, error) {
+	m := &member{lines: make(chan string)}
+	m.cmd = exec.Command("kcat", "-q", "-u", "-b", os.Args[1], "-X", "auto.offset.reset=earliest",
+		"-X", fmt.Sprint("session.timeout.ms=", dialogue.SessionTimeout.Milliseconds()),
+		"-X", fmt.Sprint("heartbeat.interval.ms=", dialogue.HeartbeatInterval.Milliseconds()),
+		"-f", `%p %o %s\n`, "-G", group, topic)
+	m.cmd.Stderr = os.Stderr
+	out, err := m.cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			m.lines <- lines.Text()
+		}
+		close(m.lines)
+	}()
+	return m, m.cmd.Start()
+}
+
+// leave returns what came since the last poll.
+func (m *member) leave() (last []string, err error) {
+	if err := m.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		return nil, err
+	}
+	for line := range m.lines {
+		last = append(last, line)
+	}
+	return last, m.cmd.Wait()
+}

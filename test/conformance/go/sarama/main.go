@@ -1,0 +1,270 @@
+// Command sarama is github.com/IBM/sarama for `go run ./test/conformance`.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/IBM/sarama"
+
+	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
+)
+
+var codecs = map[string]sarama.CompressionCodec{
+	"none": sarama.CompressionNone, "gzip": sarama.CompressionGZIP, "snappy": sarama.CompressionSnappy,
+	"lz4": sarama.CompressionLZ4, "zstd": sarama.CompressionZSTD,
+}
+
+// idempotent has the library's settings as they are, but for what it demands of an idempotent producer, and for the number of
+// retries: by default it gives up after three.
+func idempotent() *sarama.Config {
+	cfg := sarama.NewConfig()
+	cfg.Version = sarama.MaxVersion
+	cfg.Net.MaxOpenRequests = 1
+	cfg.Producer.Idempotent = true
+	cfg.Producer.RequiredAcks = sarama.WaitForAll
+	cfg.Producer.Retry.Max = 100
+	cfg.Producer.Partitioner = sarama.NewManualPartitioner
+	cfg.Producer.Return.Successes = true
+	return cfg
+}
+
+func main() {
+	cfg := sarama.NewConfig()
+	cfg.Version = sarama.MaxVersion
+	cl, err := sarama.NewClient(os.Args[1:2], cfg)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "sarama:", err)
+		os.Exit(1)
+	}
+	admin, err := sarama.NewClusterAdminFromClient(cl)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "sarama:", err)
+		os.Exit(1)
+	}
+	var m *member
+	dialogue.Serve(map[string]dialogue.Command{
+		"version": dialogue.Version("github.com/IBM/sarama"),
+		"create": func(args []string) ([]string, error) {
+			detail := &sarama.TopicDetail{NumPartitions: int32(dialogue.Number(args[1])), ReplicationFactor: -1}
+			return nil, admin.CreateTopic(args[0], detail, false)
+		},
+		"produce": func(args []string) ([]string, error) {
+			return nil, produce(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3])
+		},
+		"read": func(args []string) ([]string, error) {
+			return read(cl, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
+		},
+		"offset": func(args []string) ([]string, error) {
+			at, special := map[string]int64{"earliest": sarama.OffsetOldest, "latest": sarama.OffsetNewest}[args[2]]
+			if !special {
+				at = dialogue.Number(args[2])
+			}
+			offset, err := cl.GetOffset(args[0], int32(dialogue.Number(args[1])), at)
+			return []string{fmt.Sprint(offset)}, err
+		},
+		"join": func(args []string) (_ []string, err error) {
+			m, err = join(args[0], args[1])
+			return nil, err
+		},
+		"poll":     func([]string) ([]string, error) { return m.poll(), nil },
+		"commit":   func([]string) ([]string, error) { return nil, m.commit() },
+		"leave":    func([]string) ([]string, error) { return nil, m.group.Close() },
+		"group":    func(args []string) ([]string, error) { return group(admin, args[0]) },
+		"forget":   func(args []string) ([]string, error) { return nil, admin.DeleteConsumerGroup(args[0]) },
+		"describe": func(args []string) ([]string, error) { return describe(admin, args[0]) },
+		"setting": func(args []string) ([]string, error) {
+			resource := &sarama.ConfigResource{Type: sarama.TopicResource, Name: args[0], ConfigNames: args[1:2]}
+			results, err := admin.DescribeConfigs([]*sarama.ConfigResource{resource}, sarama.DescribeConfigsOptions{})
+			if err != nil {
+				return nil, err
+			}
+			if len(results) != 1 || len(results[0].Configs) != 1 {
+				return nil, fmt.Errorf("not one setting %s: %+v", args[1], results)
+			}
+			return []string{results[0].Configs[0].Value}, nil
+		},
+		"set": func(args []string) ([]string, error) {
+			return nil, admin.IncrementalAlterConfig(sarama.TopicResource, args[0], map[string]sarama.IncrementalAlterConfigsEntry{
+				args[1]: {Operation: sarama.IncrementalAlterConfigsOperationSet, Value: &args[2]}}, false)
+		},
+		"grow": func(args []string) ([]string, error) {
+			return nil, admin.CreatePartitions(args[0], int32(dialogue.Number(args[1])), nil, false)
+		},
+		"trim": func(args []string) ([]string, error) {
+			return nil, admin.DeleteRecords(args[0], map[int32]int64{int32(dialogue.Number(args[1])): dialogue.Number(args[2])})
+		},
+		"delete":   func(args []string) ([]string, error) { return nil, admin.DeleteTopic(args[0]) },
+		"transact": func(args []string) ([]string, error) { return nil, transact(args[0], args[1]) },
+	})
+}
+
+// makerAttempts is how often a producer is tried to be made: sarama asks for its producer id once, whatever the settings for
+// retries say, and that answer may be lost.
+const makerAttempts = 20
+
+func produce(topic string, partition int32, codec sarama.CompressionCodec, path string) error {
+	values, err := dialogue.Values(path)
+	if err != nil {
+		return err
+	}
+	cfg := idempotent()
+	cfg.Producer.Compression = codec
+	producer, err := sarama.NewSyncProducer(os.Args[1:2], cfg)
+	for attempt := 1; err != nil && attempt < makerAttempts; attempt++ {
+		producer, err = sarama.NewSyncProducer(os.Args[1:2], cfg)
+	}
+	if err != nil {
+		return fmt.Errorf("make a producer: %w", err)
+	}
+	defer producer.Close()
+	for some := range slices.Chunk(values, dialogue.FlushEvery) {
+		var messages []*sarama.ProducerMessage
+		for _, value := range some {
+			messages = append(messages, &sarama.ProducerMessage{Topic: topic, Partition: partition, Value: sarama.StringEncoder(value)})
+		}
+		if err := producer.SendMessages(messages); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func read(cl sarama.Client, topic string, partition int32, from int64, count int) (answer []string, err error) {
+	consumer, err := sarama.NewConsumerFromClient(cl)
+	if err != nil {
+		return nil, err
+	}
+	records, err := consumer.ConsumePartition(topic, partition, from)
+	if err != nil {
+		return nil, err
+	}
+	defer records.AsyncClose()
+	for len(answer) < count {
+		r := <-records.Messages()
+		answer = append(answer, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
+	}
+	return answer, nil
+}
+
+// member is one of a group. sarama hands its records to a goroutine for each partition, in sessions: one ends when other members
+// come or go.
+type member struct {
+	group   sarama.ConsumerGroup
+	records chan delivery
+	polled  []delivery
+}
+
+type delivery struct {
+	session sarama.ConsumerGroupSession
+	record  *sarama.ConsumerMessage
+}
+
+func join(group, topic string) (*member, error) {
+	cfg := sarama.NewConfig()
+	cfg.Version = sarama.MaxVersion
+	cfg.Consumer.Offsets.Initial = sarama.OffsetOldest
+	cfg.Consumer.Offsets.AutoCommit.Enable = false
+	cfg.Consumer.Group.Session.Timeout, cfg.Consumer.Group.Heartbeat.Interval = dialogue.SessionTimeout, dialogue.HeartbeatInterval
+	consumer, err := sarama.NewConsumerGroup(os.Args[1:2], group, cfg)
+	if err != nil {
+		return nil, err
+	}
+	m := &member{group: consumer, records: make(chan delivery)}
+	go func() {
+		for !errors.Is(err, sarama.ErrClosedConsumerGroup) {
+			if err = consumer.Consume(context.Background(), []string{topic}, m); err != nil {
+				fmt.Fprintln(os.Stderr, "sarama:", err)
+			}
+		}
+	}()
+	return m, nil
+}
+
+func (m *member) Setup(sarama.ConsumerGroupSession) error   { return nil }
+func (m *member) Cleanup(sarama.ConsumerGroupSession) error { return nil }
+
+func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+	for record := range claim.Messages() {
+		select {
+		case m.records <- delivery{session, record}:
+		case <-session.Context().Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+func (m *member) poll() (answer []string) {
+	m.polled = dialogue.Poll(m.records)
+	for _, d := range m.polled {
+		answer = append(answer, fmt.Sprintf("%d %d %s", d.record.Partition, d.record.Offset, d.record.Value))
+	}
+	return answer
+}
+
+func (m *member) commit() error {
+	for _, d := range m.polled {
+		d.session.MarkMessage(d.record, "")
+	}
+	for _, d := range m.polled[max(0, len(m.polled)-1):] {
+		d.session.Commit()
+		return d.session.Context().Err() // it does not say more
+	}
+	return nil
+}
+
+func group(admin sarama.ClusterAdmin, name string) (answer []string, err error) {
+	groups, err := admin.DescribeConsumerGroups([]string{name})
+	if err != nil {
+		return nil, err
+	}
+	offsets, err := admin.ListConsumerGroupOffsets(name, nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, partitions := range offsets.Blocks {
+		for partition, row := range partitions {
+			answer = append(answer, fmt.Sprintf("%d %d", partition, row.Offset))
+		}
+	}
+	slices.Sort(answer)
+	return append([]string{groups[0].State}, answer...), nil
+}
+
+func describe(admin sarama.ClusterAdmin, topic string) (answer []string, err error) {
+	topics, err := admin.DescribeTopics([]string{topic})
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range topics {
+		if t.Err != sarama.ErrNoError {
+			return nil, t.Err
+		}
+		slices.SortFunc(t.Partitions, func(a, b *sarama.PartitionMetadata) int { return int(a.ID - b.ID) })
+		for _, p := range t.Partitions {
+			answer = append(answer, fmt.Sprintf("%d %d", p.ID, p.Leader))
+		}
+	}
+	return answer, nil
+}
+
+func transact(topic, id string) error {
+	cfg := idempotent()
+	cfg.Producer.Transaction.ID = id
+	producer, err := sarama.NewSyncProducer(os.Args[1:2], cfg)
+	if err != nil {
+		return fmt.Errorf("make a producer: %w", err)
+	}
+	defer producer.Close()
+	if err := producer.BeginTxn(); err != nil {
+		return fmt.Errorf("begin: %w", err)
+	}
+	if _, _, err := producer.SendMessage(&sarama.ProducerMessage{Topic: topic, Value: sarama.StringEncoder("never")}); err != nil {
+		return fmt.Errorf("produce: %w", err)
+	}
+	return producer.CommitTxn()
+}

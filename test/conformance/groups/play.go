@@ -1,0 +1,263 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+const (
+	// quiet is how long nothing comes when all answers to a command are there.
+	quiet = 400 * time.Millisecond
+	// waitMax is how long a member may wait for the others.
+	waitMax = 2 * time.Minute
+)
+
+// player plays one story after the other.
+type player struct {
+	broker  string // HOST:PORT
+	run     string // begins the names of groups, so that a broker can be asked twice
+	story   int
+	members map[string]*member
+	answers chan answer
+}
+
+// member is what a member of a group knows of itself.
+type member struct {
+	name, id   string
+	instance   *string
+	generation int32
+}
+
+type answer struct {
+	to   string // a member
+	read func() string
+	err  error
+}
+
+// play gives all commands of the stories to a broker, and returns the stories with the answers that came.
+func play(ctx context.Context, broker, stories string) (string, error) {
+	p := &player{broker: broker, run: strconv.FormatInt(time.Now().UnixNano(), 36), answers: make(chan answer, 100)}
+	if err := p.prepare(ctx); err != nil {
+		return "", err
+	}
+	var out strings.Builder
+	for line := range strings.Lines(stories) {
+		if line[0] == '\t' {
+			continue
+		}
+		out.WriteString(line)
+		if line == "\n" || line[0] == '#' {
+			continue
+		}
+		if err := p.command(ctx, parse(line)); err != nil {
+			return "", fmt.Errorf("%s: %w", strings.TrimSpace(line), err)
+		}
+		told, err := p.collect(ctx)
+		if err != nil {
+			return "", fmt.Errorf("%s: %w", strings.TrimSpace(line), err)
+		}
+		for _, text := range told {
+			fmt.Fprintf(&out, "\t%s\n", text)
+		}
+	}
+	return out.String(), nil
+}
+
+// prepare makes the topics, and waits until groups are coordinated.
+func (p *player) prepare(ctx context.Context) error {
+	create := kmsg.NewPtrCreateTopicsRequest()
+	create.Version, create.TimeoutMillis = 5, 30_000
+	for _, name := range []string{"t", "u"} {
+		topic := kmsg.NewCreateTopicsRequestTopic()
+		topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, 2, 1
+		create.Topics = append(create.Topics, topic)
+	}
+	if _, err := p.ask(create); err != nil {
+		return err
+	}
+	for ready := 0; ready < 5; {
+		if err := pause(ctx, quiet); err != nil {
+			return err
+		}
+		find := kmsg.NewPtrFindCoordinatorRequest()
+		find.Version, find.CoordinatorKey = 2, "g"
+		if _, err := p.ask(find); err != nil {
+			return err
+		}
+		heartbeat := kmsg.NewPtrHeartbeatRequest()
+		heartbeat.Version, heartbeat.Group = 4, fmt.Sprint("g", ready) // several partitions of __consumer_offsets
+		r, err := p.ask(heartbeat)
+		if err != nil {
+			return err
+		}
+		if r.(*kmsg.HeartbeatResponse).ErrorCode == kerr.UnknownMemberID.Code {
+			ready++
+		}
+	}
+	return nil
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// ask sends a request over a connection of its own, and waits for the answer.
+func (p *player) ask(r kmsg.Request) (kmsg.Response, error) {
+	c, err := rawclient.Dial(p.broker, rawclient.Options{Timeout: waitMax})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	if err := c.Send(r); err != nil {
+		return nil, err
+	}
+	return c.Receive()
+}
+
+// send sends a request, and does not wait. read makes a line of the answer, and is called when the command is over.
+func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string) {
+	go func() {
+		a, err := p.ask(r)
+		p.answers <- answer{to: to, read: func() string { return read(a) }, err: err}
+	}()
+}
+
+// collect returns what comes until nothing comes any more, by the names of those who are answered.
+func (p *player) collect(ctx context.Context) (told []string, err error) {
+	for {
+		select {
+		case a := <-p.answers:
+			if a.err != nil {
+				return nil, a.err
+			}
+			told = append(told, a.to+": "+a.read())
+		case <-time.After(quiet):
+			slices.Sort(told)
+			return told, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// command is one line of a story.
+type command struct {
+	name  string
+	words []string
+	set   map[string]string
+}
+
+func parse(line string) command {
+	words := strings.Fields(line)
+	c := command{name: words[0], set: map[string]string{}}
+	for _, word := range words[1:] {
+		if key, value, ok := strings.Cut(word, "="); ok {
+			c.set[key] = value
+		} else {
+			c.words = append(c.words, word)
+		}
+	}
+	return c
+}
+
+func (c command) text(key, otherwise string) string {
+	if value, ok := c.set[key]; ok {
+		return value
+	}
+	return otherwise
+}
+
+func (c command) millis(key string, otherwise time.Duration) int32 {
+	if d, err := time.ParseDuration(c.set[key]); err == nil {
+		otherwise = d
+	}
+	return int32(otherwise.Milliseconds())
+}
+
+func (p *player) member(name string) *member {
+	if p.members[name] == nil {
+		p.members[name] = &member{name: name, generation: -1}
+	}
+	return p.members[name]
+}
+
+// command has a member, or an operator, do something.
+func (p *player) command(ctx context.Context, c command) error {
+	group := fmt.Sprintf("%s-%d-%s", p.run, p.story, c.text("group", "g"))
+	switch c.name {
+	case "new":
+		p.story++
+		p.members = map[string]*member{}
+		return nil
+	case "pass":
+		d, err := time.ParseDuration(c.words[0])
+		if err != nil {
+			return fmt.Errorf("how long? %w", err)
+		}
+		return pause(ctx, d)
+	case "leave", "evict":
+		p.leave(c, group)
+		return nil
+	case "committed", "describe", "delete", "delete-offsets":
+		p.administer(c, group)
+		return nil
+	}
+	if len(c.words) == 0 {
+		return errors.New("whose command is it?")
+	}
+	m := *p.member(c.words[0])
+	if generation, err := strconv.Atoi(c.text("generation", "")); err == nil {
+		m.generation = int32(generation)
+	}
+	switch c.name {
+	case "join":
+		p.join(c, group)
+	case "restart":
+		p.member(m.name).id, p.member(m.name).generation = "", -1
+	case "sync":
+		p.sync(c, group, m)
+	case "heartbeat":
+		r := kmsg.NewPtrHeartbeatRequest()
+		r.Version, r.Group, r.Generation, r.MemberID, r.InstanceID = 4, group, m.generation, m.id, m.instance
+		p.send(m.name, r, func(a kmsg.Response) string { return code(a.(*kmsg.HeartbeatResponse).ErrorCode) })
+	case "commit":
+		p.commit(c, group, m)
+	default:
+		return errors.New("unknown command")
+	}
+	return nil
+}
+
+// code names an error as Kafka does.
+func code(n int16) string {
+	if err := kerr.ErrorForCode(n); err != nil {
+		return err.(*kerr.Error).Message
+	}
+	return "ok"
+}
+
+// subscription is the metadata of a consumer.
+func subscription(topics string) []byte {
+	names := strings.Split(topics, ",")
+	b := binary.BigEndian.AppendUint32([]byte{0, 1}, uint32(len(names)))
+	for _, name := range names {
+		b = append(binary.BigEndian.AppendUint16(b, uint16(len(name))), name...)
+	}
+	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data, and nothing owned
+}

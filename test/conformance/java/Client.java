@@ -1,0 +1,173 @@
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Properties;
+import java.util.Scanner;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import org.apache.kafka.clients.admin.*;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+/** Apache Kafka's own client for `go run ./test/conformance`, whose documentation says what is asked and answered. */
+class Client {
+  static final int FLUSH_EVERY = 100;
+
+  final String broker;
+  final Admin admin;
+  final KafkaConsumer<String, String> consumer;
+  KafkaConsumer<String, String> member; // of a group
+
+  Client(String broker) {
+    this.broker = broker;
+    this.admin = Admin.create(properties());
+    this.consumer = new KafkaConsumer<>(properties(), new StringDeserializer(), new StringDeserializer());
+  }
+
+  public static void main(String[] args) {
+    Client client = new Client(args[0]);
+    Scanner lines = new Scanner(System.in);
+    while (lines.hasNextLine()) {
+      String last = "ok";
+      try {
+        client.answer(lines.nextLine().split(" ")).forEach(System.out::println);
+      } catch (UnsupportedOperationException e) {
+        last = "unsupported";
+      } catch (Exception e) {
+        Throwable cause = e instanceof ExecutionException ? e.getCause() : e;
+        last = "error " + cause.toString().replaceAll("\\s+", " ");
+      }
+      System.out.println(last);
+    }
+  }
+
+  List<String> answer(String[] line) throws Exception {
+    String topic = line.length > 1 ? line[1] : null;
+    switch (line[0]) {
+      case "version" -> {
+        Properties version = new Properties();
+        version.load(Admin.class.getResourceAsStream("/kafka/kafka-version.properties"));
+        return List.of(version.getProperty("version"));
+      }
+      case "create" ->
+          admin.createTopics(List.of(new NewTopic(topic, Integer.parseInt(line[2]), (short) -1))).all().get();
+      case "produce" -> produce(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])));
+      case "read" -> {
+        return read(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]), Integer.parseInt(line[4]));
+      }
+      case "offset" -> {
+        return List.of("" + offset(new TopicPartition(topic, Integer.parseInt(line[2])), line[3]));
+      }
+      case "join" -> {
+        member = new KafkaConsumer<>(properties("group.id", line[1], "auto.offset.reset", "earliest", "enable.auto.commit", "false",
+            "session.timeout.ms", "6000", "heartbeat.interval.ms", "1000"), new StringDeserializer(), new StringDeserializer());
+        member.subscribe(List.of(line[2]));
+      }
+      case "poll" -> {
+        List<String> answer = new ArrayList<>();
+        member.poll(Duration.ofSeconds(1)).forEach(r -> answer.add(r.partition() + " " + r.offset() + " " + r.value()));
+        return answer;
+      }
+      case "commit" -> member.commitSync();
+      case "leave" -> member.close();
+      case "group" -> {
+        List<String> answer = new ArrayList<>();
+        admin.listConsumerGroupOffsets(line[1]).partitionsToOffsetAndMetadata().get()
+            .forEach((partition, committed) -> answer.add(partition.partition() + " " + committed.offset()));
+        answer.sort(null);
+        answer.add(0, admin.describeConsumerGroups(List.of(line[1])).all().get().get(line[1]).state().toString());
+        return answer;
+      }
+      case "forget" -> admin.deleteConsumerGroups(List.of(line[1])).all().get();
+      case "describe" -> {
+        return admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().stream()
+            .map(p -> p.partition() + " " + p.leader().id()).toList();
+      }
+      case "setting" -> {
+        return List.of(admin.describeConfigs(List.of(resource(topic))).all().get().get(resource(topic)).get(line[2]).value());
+      }
+      case "set" -> {
+        AlterConfigOp op = new AlterConfigOp(new ConfigEntry(line[2], line[3]), AlterConfigOp.OpType.SET);
+        admin.incrementalAlterConfigs(Map.of(resource(topic), List.of(op))).all().get();
+      }
+      case "grow" -> admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(Integer.parseInt(line[2])))).all().get();
+      case "trim" -> {
+        TopicPartition partition = new TopicPartition(topic, Integer.parseInt(line[2]));
+        admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(Long.parseLong(line[3])))).all().get();
+      }
+      case "delete" -> admin.deleteTopics(List.of(topic)).all().get();
+      case "transact" -> transact(topic, line[2]);
+      default -> throw new UnsupportedOperationException();
+    }
+    return List.of();
+  }
+
+  /** All other settings are the library's: its producer is idempotent by default. */
+  Properties properties(String... more) {
+    Properties p = new Properties();
+    p.put("bootstrap.servers", broker);
+    for (int i = 0; i < more.length; i += 2) {
+      p.put(more[i], more[i + 1]);
+    }
+    return p;
+  }
+
+  KafkaProducer<String, String> producer(String... more) {
+    return new KafkaProducer<>(properties(more), new StringSerializer(), new StringSerializer());
+  }
+
+  void produce(String topic, int partition, String codec, List<String> values) throws Exception {
+    try (KafkaProducer<String, String> producer = producer("compression.type", codec)) {
+      for (int from = 0; from < values.size(); from += FLUSH_EVERY) {
+        List<Future<RecordMetadata>> answers = new ArrayList<>();
+        for (String value : values.subList(from, Math.min(from + FLUSH_EVERY, values.size()))) {
+          answers.add(producer.send(new ProducerRecord<>(topic, partition, null, value)));
+        }
+        for (Future<RecordMetadata> answer : answers) {
+          answer.get();
+        }
+      }
+    }
+  }
+
+  List<String> read(TopicPartition partition, long from, int count) {
+    List<String> answer = new ArrayList<>();
+    consumer.assign(List.of(partition));
+    consumer.seek(partition, from);
+    while (answer.size() < count) {
+      consumer.poll(Duration.ofSeconds(1)).forEach(r -> answer.add(r.offset() + " " + r.timestamp() + " " + r.value()));
+    }
+    return answer.subList(0, count);
+  }
+
+  long offset(TopicPartition partition, String at) throws Exception {
+    OffsetSpec spec = switch (at) {
+      case "earliest" -> OffsetSpec.earliest();
+      case "latest" -> OffsetSpec.latest();
+      default -> OffsetSpec.forTimestamp(Long.parseLong(at));
+    };
+    return admin.listOffsets(Map.of(partition, spec)).partitionResult(partition).get().offset();
+  }
+
+  static ConfigResource resource(String topic) {
+    return new ConfigResource(ConfigResource.Type.TOPIC, topic);
+  }
+
+  void transact(String topic, String id) throws Exception {
+    try (KafkaProducer<String, String> producer = producer("transactional.id", id)) {
+      producer.initTransactions();
+      producer.beginTransaction();
+      producer.send(new ProducerRecord<>(topic, "never")).get();
+      producer.commitTransaction();
+    }
+  }
+}

@@ -1,0 +1,131 @@
+// kafkajs for `go run ./test/conformance`.
+import { createRequire } from 'node:module'
+import zlib from 'node:zlib'
+import { promisify } from 'node:util'
+import { lz4Compress, lz4Decompress, snappyCompress, snappyDecompress } from '@platformatic/wasm-utils'
+import kafkajs from 'kafkajs'
+import { broker, Handover, serve, values } from './dialogue.js'
+
+// kafkajs leaves all codecs but gzip to others.
+const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
+const codec = (compress, decompress) => () => ({ compress: async ({ buffer }) => compress(buffer), decompress: async (buffer) => decompress(buffer) })
+CompressionCodecs[CompressionTypes.Snappy] = codec(snappyCompress, snappyDecompress)
+CompressionCodecs[CompressionTypes.LZ4] = codec(lz4Compress, lz4Decompress)
+CompressionCodecs[CompressionTypes.ZSTD] = codec(promisify(zlib.zstdCompress), promisify(zlib.zstdDecompress))
+const codecs = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy, lz4: CompressionTypes.LZ4, zstd: CompressionTypes.ZSTD }
+
+const kafka = new kafkajs.Kafka({ brokers: [broker], logLevel: kafkajs.logLevel.WARN })
+const admin = kafka.admin()
+await admin.connect()
+let member // of a group
+let handover
+
+// connect tries more than once: kafkajs asks for its producer id only once, whatever the settings for retries say, and that answer
+// may be lost.
+async function connect(producer, attempts = 20) {
+  try {
+    await producer.connect()
+  } catch (error) {
+    if (attempts === 1) throw error
+    await connect(producer, attempts - 1)
+  }
+}
+
+// produce needs more retries than the usual five.
+async function produce(topic, partition, codec, path) {
+  const producer = kafka.producer({ idempotent: true, maxInFlightRequests: 1, retry: { retries: 100, maxRetryTime: 500 } })
+  await connect(producer)
+  for (const some of values(path)) {
+    const messages = some.map((value) => ({ value, partition: Number(partition) }))
+    await producer.send({ topic, compression: codecs[codec], messages })
+  }
+  await producer.disconnect()
+}
+
+// read needs a group, too: kafkajs has no other consumers.
+async function read(topic, partition, offset, count) {
+  const consumer = kafka.consumer({ groupId: `${topic}-${partition}-${offset}` })
+  await consumer.connect()
+  await consumer.subscribe({ topic })
+  const records = []
+  await new Promise((full, failed) => {
+    const eachMessage = async ({ partition: from, message }) => {
+      if (from === Number(partition)) records.push(`${message.offset} ${message.timestamp} ${message.value}`)
+      if (records.length === Number(count)) full()
+    }
+    consumer.run({ autoCommit: false, eachMessage }).catch(failed)
+    consumer.seek({ topic, partition: Number(partition), offset })
+  })
+  await consumer.disconnect()
+  return records.slice(0, count)
+}
+
+async function offset(topic, partition, at) {
+  const offsets = await (isNaN(at) ? admin.fetchTopicOffsets(topic) : admin.fetchTopicOffsetsByTimestamp(topic, Number(at)))
+  const row = offsets.find((row) => row.partition === Number(partition))
+  return [at === 'earliest' ? row.low : row.offset]
+}
+
+async function join(groupId, topic) {
+  member = kafka.consumer({ groupId, sessionTimeout: 6000, heartbeatInterval: 1000 })
+  handover = new Handover()
+  await member.connect()
+  await member.subscribe({ topic, fromBeginning: true })
+  const eachBatch = ({ batch, resolveOffset, commitOffsetsIfNecessary, uncommittedOffsets }) =>
+    handover.deliver(batch.messages.map((message) => `${batch.partition} ${message.offset} ${message.value}`), async () => {
+      for (const message of batch.messages) resolveOffset(message.offset)
+      await commitOffsetsIfNecessary(uncommittedOffsets())
+    })
+  await member.run({ autoCommit: false, eachBatchAutoResolve: false, eachBatch })
+}
+
+async function group(name) {
+  const { groups } = await admin.describeGroups([name])
+  const offsets = await admin.fetchOffsets({ groupId: name })
+  const committed = offsets.flatMap(({ partitions }) => partitions.map(({ partition, offset }) => `${partition} ${offset}`))
+  return [groups[0].state, ...committed.sort()]
+}
+
+async function describe(topic) {
+  const { topics } = await admin.fetchTopicMetadata({ topics: [topic] })
+  return topics[0].partitions.sort((a, b) => a.partitionId - b.partitionId).map((row) => `${row.partitionId} ${row.leader}`)
+}
+
+async function setting(topic, name) {
+  const { resources } = await admin.describeConfigs({ resources: [{ type: ConfigResourceTypes.TOPIC, name: topic, configNames: [name] }] })
+  return [resources[0].configEntries[0].configValue]
+}
+
+async function transact(topic, transactionalId) {
+  const producer = kafka.producer({ transactionalId, idempotent: true, maxInFlightRequests: 1 })
+  await producer.connect()
+  const transaction = await producer.transaction()
+  await transaction.send({ topic, messages: [{ value: 'never' }] })
+  await transaction.commit()
+  await producer.disconnect()
+}
+
+serve({
+  version: () => [createRequire(import.meta.url)('kafkajs/package.json').version],
+  create: async (topic, partitions) => void (await admin.createTopics({ topics: [{ topic, numPartitions: Number(partitions) }] })),
+  produce,
+  read,
+  offset,
+  join,
+  poll: () => handover.poll(),
+  commit: () => handover.commit(),
+  leave: async () => {
+    handover.end()
+    await member.disconnect()
+  },
+  group,
+  forget: async (name) => void (await admin.deleteGroups([name])),
+  describe,
+  setting,
+  set: async (topic, name, value) =>
+    void (await admin.alterConfigs({ resources: [{ type: ConfigResourceTypes.TOPIC, name: topic, configEntries: [{ name, value }] }] })),
+  grow: (topic, count) => admin.createPartitions({ topicPartitions: [{ topic, count: Number(count) }] }),
+  trim: (topic, partition, offset) => admin.deleteTopicRecords({ topic, partitions: [{ partition: Number(partition), offset }] }),
+  delete: (topic) => admin.deleteTopics({ topics: [topic] }),
+  transact,
+})

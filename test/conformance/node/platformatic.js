@@ -1,0 +1,114 @@
+// @platformatic/kafka for `go run ./test/conformance`.
+import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes, Producer } from '@platformatic/kafka'
+import { broker, serve, values } from './dialogue.js'
+
+const base = { clientId: 'conformance', bootstrapBrokers: [broker] }
+const admin = new Admin(base)
+let member // of a group
+let stream
+let polled = []
+
+// produce has the library's settings, but for the number of retries: by default it gives up after three.
+async function produce(topic, partition, compression, path) {
+  const producer = new Producer({ ...base, idempotent: true, retries: 100, retryDelay: 50 })
+  for (const some of values(path)) {
+    const messages = some.map((value) => ({ topic, partition: Number(partition), value: Buffer.from(value) }))
+    await producer.send({ messages, compression })
+  }
+  await producer.close()
+}
+
+// read needs a group, too, although it commits nothing.
+async function read(topic, partition, offset, count) {
+  const consumer = new Consumer({ ...base, groupId: `${topic}-${partition}-${offset}` })
+  const offsets = [{ topic, partition: Number(partition), offset: BigInt(offset) }]
+  const records = []
+  for await (const record of await consumer.consume({ topics: [topic], mode: 'manual', offsets, autocommit: false })) {
+    if (record.partition === Number(partition)) records.push(`${record.offset} ${record.timestamp} ${record.value}`)
+    if (records.length === Number(count)) break
+  }
+  await consumer.close(true)
+  return records
+}
+
+async function offset(topic, partition, at) {
+  const timestamp = { earliest: -2n, latest: -1n }[at] ?? BigInt(at)
+  const found = await admin.listOffsets({ topics: [{ name: topic, partitions: [{ partitionIndex: Number(partition), timestamp }] }] })
+  return [found[0].partitions[0].offset]
+}
+
+async function join(groupId, topic) {
+  member = new Consumer({ ...base, groupId, sessionTimeout: 6000, heartbeatInterval: 1000 })
+  stream = await member.consume({ topics: [topic], mode: 'committed', fallbackMode: 'earliest', autocommit: false })
+  stream.on('readable', () => {}) // without a listener it fetches nothing
+}
+
+async function poll() {
+  polled = []
+  for (let waited = 0; polled.length === 0 && waited < 1000; waited += 50) {
+    for (let record; polled.length < 500 && (record = stream.read()); ) polled.push(record)
+    if (polled.length === 0) await sleep(50)
+  }
+  return polled.map((record) => `${record.partition} ${record.offset} ${record.value}`)
+}
+
+async function commit() {
+  const last = new Map(polled.map((record) => [record.partition, record]))
+  const offsets = [...last.values()].map(({ topic, partition, offset, leaderEpoch }) => ({ topic, partition, offset: offset + 1n, leaderEpoch }))
+  if (polled.some((record) => record.metadata.consumer.generationId !== member.generationId)) throw new Error('the members have changed')
+  if (offsets.length > 0) await member.commit({ offsets })
+}
+
+async function group(name) {
+  const groups = await admin.describeGroups({ groups: [name] })
+  const [{ topics }] = await admin.listConsumerGroupOffsets({ groups: [name] })
+  const committed = topics.flatMap(({ partitions }) => partitions.map((row) => `${row.partitionIndex} ${row.committedOffset}`))
+  return [groups.get(name).state, ...committed.sort()]
+}
+
+async function describe(topic) {
+  const { topics } = await admin.metadata({ topics: [topic], autocreateTopics: false, forceUpdate: true })
+  return topics.get(topic).partitions.map((row, i) => `${i} ${row.leader}`)
+}
+
+async function setting(topic, name) {
+  const resource = { resourceType: ConfigResourceTypes.TOPIC, resourceName: topic, configurationKeys: [name] }
+  return [(await admin.describeConfigs({ resources: [resource] }))[0].configs[0].value]
+}
+
+async function set(topic, name, value) {
+  const configs = [{ name, configOperation: IncrementalAlterConfigOperationTypes.SET, value }]
+  await admin.incrementalAlterConfigs({ resources: [{ resourceType: ConfigResourceTypes.TOPIC, resourceName: topic, configs }] })
+}
+
+async function transact(topic, transactionalId) {
+  const producer = new Producer({ ...base, transactionalId, idempotent: true })
+  const transaction = await producer.beginTransaction()
+  await transaction.send({ messages: [{ topic, value: Buffer.from('never') }] })
+  await transaction.commit()
+  await producer.close()
+}
+
+serve({
+  version: () => [JSON.parse(readFileSync(new URL('node_modules/@platformatic/kafka/package.json', import.meta.url))).version],
+  create: async (topic, partitions) => void (await admin.createTopics({ topics: [topic], partitions: Number(partitions) })),
+  produce,
+  read,
+  offset,
+  join,
+  poll,
+  commit,
+  leave: () => member.close(true),
+  group,
+  forget: async (name) => void (await admin.deleteGroups({ groups: [name] })),
+  describe,
+  setting,
+  set,
+  grow: (name, count) => admin.createPartitions({ topics: [{ name, count: Number(count), assignments: null }] }),
+  trim: async (name, partition, offset) =>
+    void (await admin.deleteRecords({ topics: [{ name, partitions: [{ partition: Number(partition), offset: BigInt(offset) }] }] })),
+  delete: (topic) => admin.deleteTopics({ topics: [topic] }),
+  transact,
+})

@@ -1,0 +1,127 @@
+"""confluent-kafka, which is librdkafka, for `go run ./test/conformance`."""
+
+import sys
+
+import confluent_kafka
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicCollection, TopicPartition
+from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic,
+                                   OffsetSpec)
+from dialogue import serve, values
+
+broker = {"bootstrap.servers": sys.argv[1]}
+admin = AdminClient(broker)
+consumer = Consumer({**broker, "group.id": "unused"})
+member = None  # of a group
+
+
+def create(topic, partitions):
+    admin.create_topics([NewTopic(topic, int(partitions))])[topic].result()
+
+
+def produce(topic, partition, codec, path):
+    # By default librdkafka waits for up to 10 s before it connects again.
+    producer = Producer({**broker, "enable.idempotence": True, "compression.type": codec, "reconnect.backoff.max.ms": 500})
+    errors = []
+    for some in values(path):
+        for value in some:
+            producer.produce(topic, value, partition=int(partition), on_delivery=lambda error, _: error and errors.append(error))
+        producer.flush()
+        if errors:
+            raise RuntimeError(errors[0])
+
+
+def read(topic, partition, start, count):
+    consumer.assign([TopicPartition(topic, int(partition), int(start))])
+    records = []
+    while len(records) < int(count):
+        records += taken(consumer, int(count) - len(records), 60)
+    return [f"{r.offset()} {r.timestamp()[1]} {r.value().decode()}" for r in records]
+
+
+def taken(consumer, most, within):
+    records = consumer.consume(most, within)
+    for r in records:
+        if r.error():
+            raise RuntimeError(r.error())
+    return records
+
+
+def offset(topic, partition, at):
+    partition = TopicPartition(topic, int(partition))
+    special = {"earliest": OffsetSpec.earliest(), "latest": OffsetSpec.latest()}
+    spec = special.get(at) or OffsetSpec.for_timestamp(int(at))
+    return [admin.list_offsets({partition: spec})[partition].result().offset]
+
+
+def join(group, topic):
+    global member
+    member = Consumer({**broker, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
+                       "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000})
+    # With on_revoke the members change only while one polls, and not between that and the commit.
+    member.subscribe([topic], on_revoke=lambda *_: None)
+
+
+def poll():
+    return [f"{r.partition()} {r.offset()} {r.value().decode()}" for r in taken(member, 500, 1)]
+
+
+def commit():
+    if any(partition.offset >= 0 for partition in member.position(member.assignment())):
+        member.commit(asynchronous=False)
+
+
+def group(name):
+    offsets = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)])[name].result().topic_partitions
+    state = admin.describe_consumer_groups([name])[name].result().state.name.title()
+    return [state, *sorted(f"{committed.partition} {committed.offset}" for committed in offsets)]
+
+
+def describe(topic):
+    found = admin.describe_topics(TopicCollection([topic]))[topic].result()
+    return [f"{partition.id} {partition.leader.id}" for partition in sorted(found.partitions, key=lambda p: p.id)]
+
+
+def setting(topic, name):
+    resource = ConfigResource(ConfigResource.Type.TOPIC, topic)
+    return [admin.describe_configs([resource])[resource].result()[name].value]
+
+
+def change(topic, name, value):
+    entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
+    resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
+    admin.incremental_alter_configs([resource])[resource].result()
+
+
+def trim(topic, partition, before):
+    for answer in admin.delete_records([TopicPartition(topic, int(partition), int(before))]).values():
+        answer.result()
+
+
+def transact(topic, id):
+    producer = Producer({**broker, "transactional.id": id})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(topic, "never")
+    producer.commit_transaction()
+
+
+serve({
+    "version": lambda: [f"{confluent_kafka.__version__} with librdkafka {confluent_kafka.libversion()[0]}"],
+    "create": create,
+    "produce": produce,
+    "read": read,
+    "offset": offset,
+    "join": join,
+    "poll": poll,
+    "commit": commit,
+    "leave": lambda: member.close(),
+    "group": group,
+    "forget": lambda name: admin.delete_consumer_groups([name])[name].result(),
+    "describe": describe,
+    "setting": setting,
+    "set": change,
+    "grow": lambda topic, partitions: admin.create_partitions([NewPartitions(topic, int(partitions))])[topic].result(),
+    "trim": trim,
+    "delete": lambda topic: admin.delete_topics([topic])[topic].result(),
+    "transact": transact,
+})

@@ -1,0 +1,99 @@
+"""kafka-python for `go run ./test/conformance`."""
+
+import sys
+
+import kafka
+from dialogue import serve, values
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
+from kafka.admin import ConfigResource
+
+broker = sys.argv[1]
+admin = KafkaAdminClient(bootstrap_servers=broker)
+consumer = KafkaConsumer(bootstrap_servers=broker)
+member = None  # of a group
+
+
+def create(topic, partitions):
+    admin.create_topics({topic: {"num_partitions": int(partitions)}})
+
+
+def produce(topic, partition, codec, path):
+    with KafkaProducer(bootstrap_servers=broker, compression_type=None if codec == "none" else codec) as producer:
+        for some in values(path):
+            for answer in [producer.send(topic, value.encode(), partition=int(partition)) for value in some]:
+                answer.get()
+
+
+def read(topic, partition, start, count):
+    at = TopicPartition(topic, int(partition))
+    consumer.assign([at])
+    consumer.seek(at, int(start))
+    records = []
+    while len(records) < int(count):
+        records += consumer.poll(timeout_ms=1000).get(at, [])
+    return [f"{r.offset} {r.timestamp} {r.value.decode()}" for r in records[: int(count)]]
+
+
+def offset(topic, partition, at):
+    partition = TopicPartition(topic, int(partition))
+    if at == "earliest":
+        return [consumer.beginning_offsets([partition])[partition]]
+    if at == "latest":
+        return [consumer.end_offsets([partition])[partition]]
+    return [consumer.offsets_for_times({partition: int(at)})[partition].offset]
+
+
+def join(group, topic):
+    global member
+    member = KafkaConsumer(topic, bootstrap_servers=broker, group_id=group, auto_offset_reset="earliest",
+                           enable_auto_commit=False, session_timeout_ms=6000, heartbeat_interval_ms=1000)
+
+
+def poll():
+    records = sum(member.poll(timeout_ms=1000).values(), [])
+    return [f"{r.partition} {r.offset} {r.value.decode()}" for r in records]
+
+
+def group(name):
+    offsets = admin.list_group_offsets(name)[name]
+    state = admin.describe_groups([name])[name]["group_state"]
+    return [state, *sorted(f"{partition.partition} {committed.offset}" for partition, committed in offsets.items())]
+
+
+def describe(topic):
+    partitions = admin.describe_topics([topic])[0]["partitions"]
+    return [f"{p['partition_index']} {p['leader_id']}" for p in sorted(partitions, key=lambda p: p["partition_index"])]
+
+
+def setting(topic, name):
+    return [admin.describe_configs([ConfigResource("topic", topic)], config_filter="all")["topic"][topic][name]["value"]]
+
+
+def transact(topic, id):
+    with KafkaProducer(bootstrap_servers=broker, transactional_id=id) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send(topic, b"never").get()
+        producer.commit_transaction()
+
+
+serve({
+    "version": lambda: [kafka.__version__],
+    "create": create,
+    "produce": produce,
+    "read": read,
+    "offset": offset,
+    "join": join,
+    "poll": poll,
+    "commit": lambda: member.commit(),
+    "leave": lambda: member.close(),
+    "group": group,
+    "forget": lambda name: admin.delete_groups([name]) and None,
+    "describe": describe,
+    "setting": setting,
+    "set": lambda topic, name, value: admin.alter_configs([ConfigResource("topic", topic, {name: value})]) and None,
+    "grow": lambda topic, partitions: admin.create_partitions({topic: int(partitions)}) and None,
+    "trim": lambda topic, partition, before: admin.delete_records({TopicPartition(topic, int(partition)): int(before)}) and None,
+    "delete": lambda topic: admin.delete_topics([topic]) and None,
+    "transact": transact,
+})

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+)
+
+// result is what one client has shown.
+type result struct {
+	client, version string
+	steps           []error // as in script
+	took            []time.Duration
+	said            string // of transactions
+	after           time.Duration
+	remarks         string // what its programs have said beside their answers
+}
+
+func run(ctx context.Context, cfg config, out io.Writer) (err error) {
+	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
+	if err != nil {
+		return fmt.Errorf("find the module: %w", err)
+	}
+	dir, err := os.MkdirTemp("", "oncemq-conformance-")
+	if err != nil {
+		return fmt.Errorf("make a working directory: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	lib := ""
+	if cfg.tools || cfg.kafka {
+		if lib, err = apachekafka.Collect(ctx, filepath.Join(dir, "kafka")); err != nil {
+			return err
+		}
+	}
+	t, err := startTarget(ctx, cfg, dir, lib)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, t.stop()) }()
+	module := strings.TrimSpace(string(root))
+	if len(cfg.clients) > 0 {
+		err = runClients(ctx, cfg, t, module, dir, out)
+	}
+	if cfg.tools {
+		err = errors.Join(err, runTools(ctx, t, module, dir, lib, out))
+	}
+	if cfg.kgo {
+		err = errors.Join(err, runKgo(ctx, t, module, out))
+	}
+	return err
+}
+
+// runClients makes all programs, so that what is missing is known at once, and runs one after the other. It says what went wrong.
+func runClients(ctx context.Context, cfg config, t *target, root, dir string, out io.Writer) error {
+	commands := make(map[string][]string)
+	for _, name := range cfg.clients {
+		var err error
+		if commands[name], err = find(name).prepare(ctx, root, dir); err != nil {
+			return err
+		}
+	}
+	var results []result
+	failed := 0
+	for _, name := range cfg.clients {
+		begun := time.Now()
+		r, err := runClient(ctx, t, name, commands[name], dir)
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		fmt.Fprintf(out, "%s %s, %.1f s\n", name, r.version, time.Since(begun).Seconds())
+		before := failed
+		for i, err := range r.steps {
+			verdict := "ok"
+			if err != nil {
+				verdict = err.Error()
+			}
+			if err != nil && !errors.Is(err, errUnsupported) {
+				verdict = "FAILED: " + verdict
+				failed++
+			}
+			fmt.Fprintf(out, "  %s: %s, %.1f s\n", script[i].name, verdict, r.took[i].Seconds())
+		}
+		if failed > before {
+			fmt.Fprint(out, r.remarks)
+		}
+		results = append(results, r)
+	}
+	if cfg.write != "" {
+		if err := writeTables(cfg.write, results); err != nil {
+			return err
+		}
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d steps failed against %s", failed, t.name)
+	}
+	return runMixed(ctx, t, commands, dir, out)
+}
+
+// runMixed has the usual clients, as far as they are among the commands, share one group. They are as many as a topic has partitions.
+func runMixed(ctx context.Context, t *target, commands map[string][]string, dir string, out io.Writer) error {
+	names := slices.DeleteFunc(clientNames(false), func(name string) bool { return commands[name] == nil })
+	if len(names) < 2 {
+		return nil
+	}
+	var others []func() (*program, error)
+	for _, name := range names[1:] {
+		others = append(others, t.starter(ctx, commands[name]))
+	}
+	begun := time.Now()
+	s, err := newSession(t, "mixed", t.starter(ctx, commands[names[0]]), dir)
+	if err != nil {
+		return err
+	}
+	err = s.mix(others)
+	if remarks := s.close(); err != nil {
+		return fmt.Errorf("%s in one group: %w\n%s", strings.Join(names, ", "), err, remarks)
+	}
+	fmt.Fprintf(out, "%s in one group: ok, %.1f s\n", strings.Join(names, ", "), time.Since(begun).Seconds())
+	return nil
+}
+
+// starter returns what starts a client's program against the target.
+func (t *target) starter(ctx context.Context, command []string) func() (*program, error) {
+	return func() (*program, error) { return startProgram(ctx, command, t.bootstrap) }
+}
+
+func newSession(t *target, name string, start func() (*program, error), dir string) (*session, error) {
+	p, err := start()
+	if err != nil {
+		return nil, err
+	}
+	return &session{program: p, start: start, target: t, client: name, topic: fmt.Sprintf("%s-%d", name, time.Now().Unix()), dir: dir}, nil
+}
+
+// close ends all programs, and returns what they have said beside their answers.
+func (s *session) close() (remarks string) {
+	if s.group != nil {
+		s.group.disband()
+	}
+	return s.remarks + s.stop()
+}
+
+// runClient does the script with one client, whose program is a command.
+func runClient(ctx context.Context, t *target, name string, command []string, dir string) (r result, err error) {
+	s, err := newSession(t, name, t.starter(ctx, command), dir)
+	if err != nil {
+		return r, err
+	}
+	s.values = valuesOf(name)
+	defer func() {
+		if r.remarks = s.close(); err != nil {
+			err = fmt.Errorf("%w\n%s", err, r.remarks)
+		}
+	}()
+	version, err := s.ask(answerWithin, "version")
+	if err != nil {
+		return r, err
+	}
+	r = result{client: name, version: strings.Join(version, " ")}
+	for _, step := range script {
+		begun := time.Now()
+		r.steps = append(r.steps, step.do(s))
+		r.took = append(r.took, time.Since(begun))
+	}
+	r.said, r.after = s.said, s.after
+	return r, nil
+}

@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+//go:embed tools.txt
+var toolsScript string
+
+// toolClasses are what Kafka's own shell scripts start, below org.apache.kafka.tools.
+var toolClasses = map[string]string{
+	"kafka-broker-api-versions": "BrokerApiVersionsCommand",
+	"kafka-cluster":             "ClusterTool",
+	"kafka-configs":             "ConfigCommand",
+	"kafka-console-consumer":    "consumer.ConsoleConsumer",
+	"kafka-console-producer":    "ConsoleProducer",
+	"kafka-consumer-groups":     "consumer.group.ConsumerGroupCommand",
+	"kafka-consumer-perf-test":  "ConsumerPerformance",
+	"kafka-delete-records":      "DeleteRecordsCommand",
+	"kafka-get-offsets":         "GetOffsetShell",
+	"kafka-leader-election":     "LeaderElectionCommand",
+	"kafka-log-dirs":            "LogDirsCommand",
+	"kafka-producer-perf-test":  "ProducerPerformance",
+	"kafka-topics":              "TopicCommand",
+	"kafka-transactions":        "TransactionsCommand",
+	"kafka-verifiable-consumer": "VerifiableConsumer",
+	"kafka-verifiable-producer": "VerifiableProducer",
+}
+
+// stackTrace is what Java tells a programmer.
+var stackTrace = regexp.MustCompile(`^(\tat |Caused by: )`)
+
+// toolCall is one command of tools.txt.
+type toolCall struct {
+	command string
+	input   []string
+	output  strings.Builder // a regular expression
+}
+
+// parseTools reads tools.txt.
+func parseTools(text string) (calls []*toolCall) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimSuffix(line, "\n")
+		if command, ok := strings.CutPrefix(line, "$ "); ok {
+			calls = append(calls, &toolCall{command: command})
+			continue
+		}
+		if line == "" || strings.HasPrefix(line, "#") {
+			continue
+		}
+		call := calls[len(calls)-1]
+		if input, ok := strings.CutPrefix(line, "< "); ok {
+			call.input = append(call.input, input)
+		} else if line == "..." {
+			call.output.WriteString(`(?:.*\n)*?`)
+		} else {
+			call.output.WriteString("(?:" + line + `)\n`)
+		}
+	}
+	return calls
+}
+
+// toolbox runs the tools: all in one JVM, whose start would cost more than they do.
+type toolbox struct {
+	*program
+	java   []string // with what all need
+	broker string   // HOST:PORT
+	input  string   // path
+}
+
+// alone are the tools that do their last work when their JVM ends, and so need one of their own.
+var alone = []string{"kafka-console-producer", "kafka-verifiable-consumer", "kafka-verifiable-producer"}
+
+// runTools does all that tools.txt says.
+func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writer) error {
+	b := toolbox{broker: t.bootstrap, input: filepath.Join(dir, "input"),
+		java: []string{"java", "-Dorg.apache.logging.log4j.level=OFF", "-cp", filepath.Join(lib, "*")}}
+	var err error
+	if b.program, err = startProgram(ctx, append(b.java, filepath.Join(root, "test", "conformance", "java", "Tools.java")), ""); err != nil {
+		return err
+	}
+	failed := 0
+	for _, call := range parseTools(toolsScript) {
+		begun := time.Now()
+		verdict := "ok"
+		if err := b.check(ctx, call); err != nil {
+			failed++
+			verdict = "FAILED: " + err.Error()
+		}
+		fmt.Fprintf(out, "%s: %.1f s, %s\n", call.command, time.Since(begun).Seconds(), verdict)
+	}
+	if said := b.stop(); failed > 0 {
+		return fmt.Errorf("%d commands failed against %s\n%s", failed, t.name, said)
+	}
+	return nil
+}
+
+// check runs a command and demands the output that the script has.
+func (b toolbox) check(ctx context.Context, call *toolCall) error {
+	if err := os.WriteFile(b.input, []byte(strings.Join(call.input, "\n")), 0o644); err != nil {
+		return fmt.Errorf("write the input: %w", err)
+	}
+	words := strings.Fields(strings.NewReplacer("BROKER", b.broker, "INPUT", b.input).Replace(call.command))
+	class, args := "org.apache.kafka.tools."+toolClasses[words[0]], words[1:]
+	var lines []string
+	var err error
+	if slices.Contains(alone, words[0]) {
+		lines, err = b.runAlone(ctx, class, args)
+	} else {
+		lines, err = b.ask(answerWithin, strings.Join(append([]string{class, b.input}, args...), "\t"))
+	}
+	var got strings.Builder
+	for _, line := range lines {
+		if line = strings.TrimPrefix(line, " "); !stackTrace.MatchString(line) {
+			fmt.Fprintln(&got, line)
+		}
+	}
+	if err != nil {
+		fmt.Fprintln(&got, err)
+	}
+	if !regexp.MustCompile(`^(?:` + call.output.String() + `)$`).MatchString(got.String()) {
+		return fmt.Errorf("it printed\n%swhere this was expected:\n%s", got.String(), call.output.String())
+	}
+	return nil
+}
+
+func (b toolbox) runAlone(ctx context.Context, class string, args []string) ([]string, error) {
+	input, err := os.Open(b.input)
+	if err != nil {
+		return nil, fmt.Errorf("open the input: %w", err)
+	}
+	defer input.Close()
+	command := slices.Concat(b.java, []string{class}, args)
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Stdin = input
+	out, err := cmd.CombinedOutput()
+	return strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' }), err
+}
