@@ -87,7 +87,7 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 	t := &target{name: "OnceMQ", bootstrap: proxy.Addr(), proxy: proxy, metrics: "http://" + broker.Config().HTTP + "/metrics"}
 	t.stop = func() error {
 		var ended error
-		if broker.Ended() {
+		if broker.Exited() {
 			ended = fmt.Errorf("the broker ended by itself:\n%s", broker.Output())
 		}
 		return errors.Join(ended, broker.Kill(), proxy.Close())

@@ -19,7 +19,7 @@ func TestOfflineCommandsKeepOwnerAndMode(t *testing.T) {
 	cfg := brokerproc.Config{Data: dir + "/data", Set: quickGroups}
 	if uid == 0 {
 		uid, gid = 65534, 65533
-		cfg.Through = []string{"setpriv", fmt.Sprint("--reuid=", uid), fmt.Sprint("--regid=", gid), "--clear-groups"}
+		cfg.Wrapper = []string{"setpriv", fmt.Sprint("--reuid=", uid), fmt.Sprint("--regid=", gid), "--clear-groups"}
 		if err := errors.Join(os.Chown(dir, uid, gid), os.Chmod(filepath.Dir(dir), 0o711), os.Chmod(filepath.Dir(oncemq(t)), 0o711)); err != nil {
 			t.Fatal(err)
 		}

@@ -34,7 +34,7 @@ func TestAnsweredFromTheDisks(t *testing.T) {
 	traces := t.TempDir()
 	path := func(node int) string { return filepath.Join(traces, fmt.Sprintf("node-%d", node+1)) }
 	tracer := strace(t)
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Through: func(node int) []string {
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
 		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "300", "-o", path(node),
 			"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
 	}})
@@ -198,7 +198,7 @@ func TestSlowDiskOfAFollower(t *testing.T) {
 		batches    = 100
 	)
 	tracer := strace(t)
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Through: func(node int) []string {
+	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
 		if node != slow {
 			return nil
 		}

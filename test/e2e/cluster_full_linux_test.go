@@ -23,7 +23,7 @@ func TestOneFullDiskOfThree(t *testing.T) {
 	}
 	mount := fmt.Sprintf(`mkdir "$3" && mount -t tmpfs -o size=%d small "$3" && exec "$0" "$@"`, diskBytes) // BINARY serve --data DIR
 	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "replica.lag.time.max.ms=1000"},
-		Through: func(int) []string { return []string{"unshare", "-Urm", "sh", "-c", mount} }})
+		Wrapper: func(int) []string { return []string{"unshare", "-Urm", "sh", "-c", mount} }})
 	topic := replicatedTopic(t, c, nil)
 	full := preferred(t, c, topic)
 	l := newLoad(t, c, topic, 1)

@@ -356,7 +356,7 @@ func tailThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
 	if err := c.Node(p.follow(c)).Kill(); err != nil { // the one that was cut off may lead now
 		t.Fatal(err)
 	}
-	gone := slices.IndexFunc([]int{0, 1, 2}, func(node int) bool { return c.Node(node).Ended() })
+	gone := slices.IndexFunc([]int{0, 1, 2}, func(node int) bool { return c.Node(node).Exited() })
 	p.follow(c, gone)
 	p.again(0, 3, 2, 7)
 	p.mustHold(t, p.c, 0)

@@ -107,7 +107,7 @@ func startClusterAs(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Clus
 // allEnded reports whether the test has ended all nodes itself.
 func allEnded(c *brokerproc.Cluster) bool {
 	for i := range c.Nodes() {
-		if !c.Node(i).Ended() {
+		if !c.Node(i).Exited() {
 			return false
 		}
 	}

@@ -46,7 +46,7 @@ func TestClusterIDPinsTheDataDirectory(t *testing.T) {
 		t.Errorf("rejected starts changed files:\n%s\nbefore:\n%s", after, before)
 	}
 
-	b = ownBroker(t, brokerproc.Config{Data: data, Through: []string{"env", "ONCEMQ_CLUSTER_ID=" + id}})
+	b = ownBroker(t, brokerproc.Config{Data: data, Wrapper: []string{"env", "ONCEMQ_CLUSTER_ID=" + id}})
 	if code, out := runToEnd(t, append(serveArgs(t, data), "--cluster-id", id)...); code != exitInUse {
 		t.Errorf("second process: exit code %d, %q; want %d", code, out, exitInUse)
 	}

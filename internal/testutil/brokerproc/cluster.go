@@ -21,7 +21,7 @@ type ClusterConfig struct {
 	Links bool
 	Set   []string // broker settings of all nodes, NAME=VALUE
 	// Through says what a node is run through; see Config. nil: nothing.
-	Through func(node int) []string
+	Wrapper func(node int) []string
 }
 
 // Cluster is several nodes on loopback ports. A node that is started again has the data directory and the addresses that it
@@ -42,8 +42,8 @@ func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 	var peers []string
 	for i := range cfg.Nodes {
 		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set}
-		if cfg.Through != nil {
-			node.Through = cfg.Through(i)
+		if cfg.Wrapper != nil {
+			node.Wrapper = cfg.Wrapper(i)
 		}
 		addrs := []*string{&node.Kafka, &node.HTTP, &node.Peer}
 		if cfg.Nodes == 1 {
@@ -139,11 +139,11 @@ func (c *Cluster) Addrs() []string {
 }
 
 // Start starts a node that has ended, and does not wait until it is ready.
-func (c *Cluster) Start(i int) error { return c.StartThrough(i, c.configs[i].Through) }
+func (c *Cluster) Start(i int) error { return c.StartWithWrapper(i, c.configs[i].Wrapper) }
 
 // StartThrough is Start with another command to run the node through, for this run only; see Config.
-func (c *Cluster) StartThrough(i int, through []string) error {
-	return c.StartWith(i, func(cfg *Config) { cfg.Through = through })
+func (c *Cluster) StartWithWrapper(i int, wrapper []string) error {
+	return c.StartWith(i, func(cfg *Config) { cfg.Wrapper = wrapper })
 }
 
 // StartWith is Start with a changed configuration, for this run only.

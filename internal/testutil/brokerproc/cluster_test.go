@@ -193,7 +193,7 @@ func TestPause(t *testing.T) {
 	if err := b.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	if b.Ended() {
+	if b.Exited() {
 		t.Error("a process that is frozen has ended")
 	}
 	if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", b.PID())); err == nil && !strings.Contains(string(stat), ") T ") {
@@ -205,7 +205,7 @@ func TestPause(t *testing.T) {
 	if err := b.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Kill(); err != nil || !b.Ended() {
+	if err := b.Kill(); err != nil || !b.Exited() {
 		t.Errorf("a frozen process cannot be killed: %v", err)
 	}
 }

@@ -228,7 +228,7 @@ func (t *trial) elect(ctx context.Context, refusal *kerr.Error) error {
 
 // restart kills the follower if it runs, starts it through a command, and waits until it is ready.
 func (t *trial) restart(ctx context.Context, through ...string) error {
-	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.nodes.StartThrough(t.follower, through)); err != nil {
+	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.nodes.StartWithWrapper(t.follower, through)); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleWithin)

@@ -108,7 +108,7 @@ type Config struct {
 	PeerAdvertise string
 	// Through is a command, with its arguments, that is given the binary and its arguments and runs it in its own place, as
 	// `strace -D` does: the process that it started as is the broker's. nil: none.
-	Through []string
+	Wrapper []string
 	Output  io.Writer // gets a copy of what the process prints, or nil
 }
 
@@ -147,7 +147,7 @@ func Start(cfg Config) (*Broker, error) {
 		}
 	}
 	b := &Broker{cfg: cfg, done: make(chan struct{})}
-	command := slices.Concat(cfg.Through, []string{cfg.Binary}, cfg.arguments())
+	command := slices.Concat(cfg.Wrapper, []string{cfg.Binary}, cfg.arguments())
 	b.cmd = exec.Command(command[0], command[1:]...)
 	var out io.Writer = &b.output
 	if cfg.Output != nil {
@@ -238,7 +238,7 @@ func (b *Broker) Pause() error {
 func (b *Broker) Resume() error { return b.Signal(syscall.SIGCONT) }
 
 // Ended reports whether the process has ended.
-func (b *Broker) Ended() bool {
+func (b *Broker) Exited() bool {
 	select {
 	case <-b.done:
 		return true
