@@ -97,7 +97,7 @@ func (c *connection) producers(ctx context.Context, topic string, partition int3
 	}
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{partition}}}
-	wire.WantProducerWindows(req)
+	wire.RequestProducerWindows(req)
 	answer, err := req.RequestWith(ctx, c.client.Broker(int(leader)))
 	if err != nil {
 		return nil, err

@@ -44,7 +44,7 @@ func (c groupCollector) Describe(to chan<- *prometheus.Desc) {
 func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	over := make(chan struct{})
 	defer time.AfterFunc(surveyMax, func() { close(over) }).Stop()
-	s, v := sink(to), c.groups.Vitals(coordinator.Caller{Stopping: over}, listedMax)
+	s, v := sink(to), c.groups.Stats(coordinator.Caller{Stopping: over}, listedMax)
 	for state, n := range v.Groups {
 		s.put(groups, n, state)
 	}

@@ -25,7 +25,7 @@ func (s *Server) describeProducers(c *call, req *kmsg.DescribeProducersRequest) 
 	find := s.finder(ctx)
 	const response, topic, partition, producer = 16, 16, 64, 40 // more than the fixed parts of each
 	size, bytes := response, producer
-	if wire.WantsProducerWindows(req) {
+	if wire.RequestsProducerWindows(req) {
 		bytes += wire.ProducerWindowBytes
 	}
 	var asked []crowd
@@ -53,7 +53,7 @@ func (s *Server) describeProducers(c *call, req *kmsg.DescribeProducersRequest) 
 			topic.Topic = req.Topics[i].Topic
 			topic.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
-				topic.Partitions[j] = asked[j].row(ctx, wire.WantsProducerWindows(req))
+				topic.Partitions[j] = asked[j].row(ctx, wire.RequestsProducerWindows(req))
 			}
 			asked = asked[len(topic.Partitions):]
 		}
@@ -129,7 +129,7 @@ func (a *crowd) row(ctx context.Context, windows bool) kmsg.DescribeProducersRes
 }
 
 // appendWindow appends the window of a producer as of a log time.
-func appendWindow(dst []byte, r *dedupe.Remembered, logTime int64) []byte {
+func appendWindow(dst []byte, r *dedupe.ProducerState, logTime int64) []byte {
 	var batches [wire.WindowMax]wire.WindowBatch
 	for i := range r.Batches() {
 		batches[i].First, batches[i].Last, batches[i].Base = r.Batch(i)

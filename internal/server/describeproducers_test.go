@@ -21,17 +21,17 @@ func (p *fakePartition) remember(n int) {
 	table.SetClock(1_700_000_000_000)
 	for id := range batch.ProducerID(n) {
 		for k := range batch.Sequence(7) {
-			table.Record(batch.Stamp{ID: id, Epoch: 2, First: 10 * k, Last: 10*k + 9}, base)
+			table.Record(batch.Identity{ID: id, Epoch: 2, First: 10 * k, Last: 10*k + 9}, base)
 			base += 10
 		}
 	}
 	var producers replica.Producers
 	for next := uint64(0); ; {
-		if producers.List, next = table.AppendRemembered(producers.List, next); next == 0 {
+		if producers.List, next = table.AppendProducerStates(producers.List, next); next == 0 {
 			break
 		}
 	}
-	dedupe.SortRemembered(producers.List)
+	dedupe.SortProducerStates(producers.List)
 	producers.LogTime = table.Clock() + 90_000
 	p.producers = producers
 	p.set(func(s *replica.Status) { s.Producers = n })
@@ -41,7 +41,7 @@ func describeProducersOf(windows bool, topic string, partitions ...int32) *kmsg.
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: partitions}}
 	if windows {
-		wire.WantProducerWindows(req)
+		wire.RequestProducerWindows(req)
 	}
 	return req
 }

@@ -123,7 +123,7 @@ var errorCodes = []struct {
 	{classic.ErrGroupFull, codeGroupMaxSizeReached},
 	{classic.ErrFencedInstance, codeFencedInstanceID},
 	{classic.ErrGroupSubscribed, codeGroupSubscribedToTopic},
-	{classic.ErrNoRoom, codeCoordinatorNotAvailable},
+	{classic.ErrStateLimit, codeCoordinatorNotAvailable},
 	{context.DeadlineExceeded, codeRequestTimedOut},
 	{context.Canceled, codeRequestTimedOut},
 }
@@ -182,7 +182,7 @@ func faultText(f batch.Fault, h batch.Header, size int) string {
 }
 
 // decisionCode is the code of a batch that the partition decided not to store.
-func decisionCode(v dedupe.Verdict) (code, bool) {
+func decisionCode(v dedupe.Outcome) (code, bool) {
 	switch v {
 	case dedupe.Fenced:
 		return codeInvalidProducerEpoch, true
@@ -200,8 +200,8 @@ func ackCode(ack replica.Ack, h batch.Header) (code, string, bool) {
 	case ack.Err == nil:
 		return codeNone, "", true
 	case errors.Is(ack.Err, replica.ErrRefused):
-		c, ok := decisionCode(ack.Decision.Verdict)
-		return c, decisionText(ack.Decision, h.Stamp()), ok
+		c, ok := decisionCode(ack.Decision.Outcome)
+		return c, decisionText(ack.Decision, h.Identity()), ok
 	case errors.Is(ack.Err, replica.ErrStopped):
 		return codeUnknownServerError, "", false
 	case errors.Is(ack.Err, replica.ErrTooLarge):

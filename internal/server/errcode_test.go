@@ -166,17 +166,17 @@ func TestEveryFaultHasACode(t *testing.T) {
 
 func TestEveryDecisionHasACodeAndAText(t *testing.T) {
 	last(t, dedupe.OutOfOrder+1)
-	last(t, dedupe.FirstContactNotZero+1)
-	for v := dedupe.Verdict(0); v <= dedupe.OutOfOrder; v++ {
-		want := map[dedupe.Verdict]code{dedupe.Fenced: 47, dedupe.OutOfOrder: 45}[v]
+	last(t, dedupe.UnknownProducerNotFromZero+1)
+	for v := dedupe.Outcome(0); v <= dedupe.OutOfOrder; v++ {
+		want := map[dedupe.Outcome]code{dedupe.Fenced: 47, dedupe.OutOfOrder: 45}[v]
 		got, ok := decisionCode(v)
 		if ok != (want != 0) || ok && got != want {
 			t.Errorf("%s: code %d, %v", v, got, ok)
 		}
 	}
 	seen := make(map[string]dedupe.Reason)
-	for r := dedupe.NoProducer; r <= dedupe.FirstContactNotZero; r++ {
-		text := decisionText(dedupe.Decision{Reason: r, Expected: 33, SeenEpoch: 55}, batch.Stamp{ID: 11, Epoch: 22, First: 44, Last: 46})
+	for r := dedupe.NoProducer; r <= dedupe.UnknownProducerNotFromZero; r++ {
+		text := decisionText(dedupe.Decision{Reason: r, Expected: 33, SeenEpoch: 55}, batch.Identity{ID: 11, Epoch: 22, First: 44, Last: 46})
 		if !strings.HasSuffix(text, "(producer 11, epoch 22)") || strings.Contains(text, "%!") {
 			t.Errorf("%s: %q", r, text)
 		}
@@ -202,13 +202,13 @@ func TestAckCodes(t *testing.T) {
 		ok   bool
 	}{
 		{replica.Ack{}, 0, true},
-		{replica.Ack{Decision: dedupe.Decision{Verdict: dedupe.Duplicate}}, 0, true},
+		{replica.Ack{Decision: dedupe.Decision{Outcome: dedupe.Duplicate}}, 0, true},
 		{replica.Ack{Err: replica.ErrStopped}, -1, false},
 		{replica.Ack{Err: fmt.Errorf("%w: %w", replica.ErrStopped, errDisk)}, -1, false},
 		{replica.Ack{Err: errDisk}, -1, false},
 		{replica.Ack{Err: replica.ErrRefused}, -1, false}, // refused without a verdict
-		{replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Verdict: dedupe.Append}}, -1, false},
-		{replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Verdict: dedupe.Fenced}}, 47, true},
+		{replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
+		{replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
 		{replica.Ack{Err: fmt.Errorf("%w: %w", replica.ErrNotLeader, errDisk)}, 6, true},
 		{replica.Ack{Err: replica.ErrOffline}, 56, true},
 		{replica.Ack{Err: fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas)}, 19, true},

@@ -481,7 +481,7 @@ func (p *fakePartition) finish(n int) {
 		if p.verdict != nil {
 			ack = p.verdict(s.Header)
 		}
-		if ack.Err == nil && ack.Decision.Verdict != dedupe.Duplicate {
+		if ack.Err == nil && ack.Decision.Outcome != dedupe.Duplicate {
 			p.place(s.Batch)
 		}
 		// What the frame holds from here on is not this batch any more.
@@ -497,7 +497,7 @@ func (p *fakePartition) finish(n int) {
 // place appends a batch; the caller holds the lock.
 func (p *fakePartition) place(b []byte) {
 	b = slices.Clone(b)
-	batch.SetPlace(b, p.status.NextOffset, p.status.Term)
+	batch.SetOffsetAndTerm(b, p.status.NextOffset, p.status.Term)
 	h, err := batch.CheckStored(b)
 	if err != nil {
 		panic(err)

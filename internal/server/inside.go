@@ -24,15 +24,15 @@ const (
 // waits for it. As many run at once as there are processors, which more could not make faster, so that what they take is
 // bounded: some 8 MiB each. A batch that needs more waits for its turn among its like, so bombs keep one processor busy at most.
 type inflaters struct {
-	usual chan *record.Inflater
+	usual chan *record.Decompressor
 	large *sync.Mutex
 }
 
 func newInflaters() inflaters {
 	n := runtime.GOMAXPROCS(0)
-	f := inflaters{usual: make(chan *record.Inflater, n), large: new(sync.Mutex)}
+	f := inflaters{usual: make(chan *record.Decompressor, n), large: new(sync.Mutex)}
 	for range n {
-		f.usual <- record.NewInflater(inflatedUsually)
+		f.usual <- record.NewDecompressor(inflatedUsually)
 	}
 	return f
 }
@@ -42,8 +42,8 @@ func (f *inflaters) inflate(b []byte, h batch.Header, use func(plain []byte) err
 	if h.Codec() == 0 {
 		return use(b[batch.HeaderSize:])
 	}
-	attempt := func(inflater *record.Inflater) error {
-		plain, err := inflater.Inflate(h, b[batch.HeaderSize:])
+	attempt := func(inflater *record.Decompressor) error {
+		plain, err := inflater.Decompress(h, b[batch.HeaderSize:])
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (f *inflaters) inflate(b []byte, h batch.Header, use func(plain []byte) err
 	}
 	f.large.Lock()
 	defer f.large.Unlock()
-	if err = attempt(record.NewInflater(inflatedMost)); errors.Is(err, record.ErrTooLarge) {
+	if err = attempt(record.NewDecompressor(inflatedMost)); errors.Is(err, record.ErrTooLarge) {
 		return fmt.Errorf("%w: more than %d bytes, which clients do not read", err, inflatedMost)
 	}
 	return err

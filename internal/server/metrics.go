@@ -20,17 +20,17 @@ type judgement struct{ verdict, cause string }
 
 // decided are the judgements that the decision makes.
 var decided = [...]judgement{
-	dedupe.NoProducer:            {"stored", "no_producer"},
-	dedupe.FirstContact:          {"stored", "first_contact"},
-	dedupe.FirstContactForgotten: {"stored", "first_contact_forgotten"},
-	dedupe.NextInSequence:        {"stored", "next_in_sequence"},
-	dedupe.NewEpoch:              {"stored", "new_epoch"},
-	dedupe.InWindow:              {"duplicate", "in_window"},
-	dedupe.OldEpoch:              {"fenced", "old_epoch"},
-	dedupe.Gap:                   {"out_of_order", "gap"},
-	dedupe.Stale:                 {"out_of_order", "stale"},
-	dedupe.EpochNotFromZero:      {"out_of_order", "epoch_not_from_zero"},
-	dedupe.FirstContactNotZero:   {"out_of_order", "first_contact_not_zero"},
+	dedupe.NoProducer:                  {"stored", "no_producer"},
+	dedupe.UnknownProducer:             {"stored", "first_contact"},
+	dedupe.UnknownProducerMaybeExpired: {"stored", "first_contact_forgotten"},
+	dedupe.NextInSequence:              {"stored", "next_in_sequence"},
+	dedupe.NewEpoch:                    {"stored", "new_epoch"},
+	dedupe.InWindow:                    {"duplicate", "in_window"},
+	dedupe.OldEpoch:                    {"fenced", "old_epoch"},
+	dedupe.Gap:                         {"out_of_order", "gap"},
+	dedupe.Stale:                       {"out_of_order", "stale"},
+	dedupe.EpochNotFromZero:            {"out_of_order", "epoch_not_from_zero"},
+	dedupe.UnknownProducerNotFromZero:  {"out_of_order", "first_contact_not_zero"},
 }
 
 // undecided are the judgements of batches that failed with an error of package replica. What is postponed was not stored, and
@@ -114,7 +114,7 @@ func (m *metrics) judged(h *batch.Header, ack *replica.Ack) {
 	switch {
 	case ack.Err == nil:
 		m.decided[ack.Decision.Reason].Inc()
-		if ack.Decision.Verdict != dedupe.Duplicate {
+		if ack.Decision.Outcome != dedupe.Duplicate {
 			m.storedRecords.Add(float64(h.Count))
 			m.storedBytes.Add(float64(h.Size))
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // decisionText tells a producer in one sentence what was expected, what came, and how much is missing.
-func decisionText(d dedupe.Decision, s batch.Stamp) string {
+func decisionText(d dedupe.Decision, s batch.Identity) string {
 	text := ""
 	switch d.Reason {
 	case dedupe.OldEpoch:
@@ -22,7 +22,7 @@ func decisionText(d dedupe.Decision, s batch.Stamp) string {
 	case dedupe.EpochNotFromZero:
 		text = fmt.Sprintf("expected sequence %d, got %d: %s, since epoch %d, which follows epoch %d, begins at 0",
 			d.Expected, s.First, missing(d.Expected, s.First), s.Epoch, d.SeenEpoch)
-	case dedupe.FirstContactNotZero:
+	case dedupe.UnknownProducerNotFromZero:
 		text = fmt.Sprintf("expected sequence %d, got %d: %s, since the producer is new to this partition",
 			d.Expected, s.First, missing(d.Expected, s.First))
 	case dedupe.Stale:

@@ -81,7 +81,7 @@ func describedProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client)
 	for node := range c.Nodes() {
 		req := kmsg.NewPtrDescribeProducersRequest()
 		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic.Name, Partitions: []int32{0}}}
-		wire.WantProducerWindows(req)
+		wire.RequestProducerWindows(req)
 		answer, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](dialNode(t, c, node), req)
 		if err != nil {
 			t.Fatal(err)

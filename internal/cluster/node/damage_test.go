@@ -144,7 +144,7 @@ func TestDamagedPartition(t *testing.T) {
 	if a := produce(t, n, damaged, id+1<<32, 17); a.Err != nil || a.Base != 4 {
 		t.Errorf("after giving up a new producer begins in the middle: %+v", a)
 	}
-	if a := produce(t, n, damaged, id, 3); a.Err != nil || a.Base != 3 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := produce(t, n, damaged, id, 3); a.Err != nil || a.Base != 3 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("retry of a batch that is there: %+v", a)
 	}
 	if len(filesOf(t, fs, 1, ".cut")) == 0 {

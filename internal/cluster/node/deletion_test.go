@@ -111,7 +111,7 @@ func TestDeleteTopic(t *testing.T) {
 	if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 4, Replication: -1}, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
 		t.Fatalf("there is room for more partitions than there may be: %v", err)
 	}
-	if a := produce(t, n, stays, id, 0); a.Err != nil || a.Base != 0 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := produce(t, n, stays, id, 0); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry on the topic that stays: %+v", a)
 	}
 	if all := n.Topics().All(); len(all) != 1 || len(groupDirs(t, fs)) != 1 {
@@ -456,7 +456,7 @@ func (l life) check(t *testing.T, fs *memfs.FS, when string) {
 		t.Fatalf("%s: %+v of %+v", when, p.Status(), l)
 	}
 	for i := max(0, l.batches-4); i < l.batches; i++ {
-		if a := produce(t, n, topic, l.id, l.each*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Verdict != dedupe.Duplicate {
+		if a := produce(t, n, topic, l.id, l.each*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Outcome != dedupe.Duplicate {
 			t.Fatalf("%s: retry of batch %d of %+v: %+v", when, i, l, a)
 		}
 	}

@@ -104,7 +104,7 @@ func TestDiskFillsUp(t *testing.T) {
 		for round := range 3 {
 			checkSpace(t, mem, 100<<10)
 			for i := range batch.Sequence(5) {
-				if a := await(t, send(t, n, topic, id, next-1-i)); a.Err != nil || a.Base != batch.Offset(next-1-i) || a.Decision.Verdict != dedupe.Duplicate {
+				if a := await(t, send(t, n, topic, id, next-1-i)); a.Err != nil || a.Base != batch.Offset(next-1-i) || a.Decision.Outcome != dedupe.Duplicate {
 					t.Fatalf("round %d: retry of batch %d: %+v", round, next-1-i, a)
 				}
 			}

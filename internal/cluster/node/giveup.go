@@ -92,7 +92,7 @@ func (n *Node) giveUp(name string, partition int32, confirm func(GiveUpPlan) err
 		}
 	}
 	empty := dedupe.New(topic.Rules, 0)
-	empty.MarkEverything()
+	empty.RaiseAllWatermarks()
 	return plan, raftlog.GiveUp(n.partitionConfig(topic, partition), empty.AppendTo(nil))
 }
 

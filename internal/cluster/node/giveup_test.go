@@ -105,7 +105,7 @@ func TestGiveUpBelowLogStartKeepsLiveRecords(t *testing.T) {
 		if got, offsets := readAll(t, n, topic); !bytes.Equal(got, want) {
 			t.Errorf("corrupt offset %d: the partition serves %v", nth, offsets)
 		}
-		if a := produce(t, n, topic, id, count-1); a.Err != nil || a.Decision.Verdict != dedupe.Duplicate {
+		if a := produce(t, n, topic, id, count-1); a.Err != nil || a.Decision.Outcome != dedupe.Duplicate {
 			t.Errorf("corrupt offset %d: retry = %+v", nth, a)
 		}
 		if a := produce(t, n, topic, id, count); a.Err != nil || a.Base != count {

@@ -85,7 +85,7 @@ func (n *Node) tellRows(to transport.NodeID, rows []groupRow) bool {
 			body = rows[0].appendTo(body)
 			rows = rows[1:]
 		}
-		if !n.cluster.transport.Tell(to, tellLeaders, body) {
+		if !n.cluster.transport.Notify(to, tellLeaders, body) {
 			return false
 		}
 	}

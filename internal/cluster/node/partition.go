@@ -133,7 +133,7 @@ func isUnreadable(err error) bool {
 
 func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Logger) (*replica.Partition, error) {
 	t := j.topic.topic
-	if !dedupe.KnowsRules(t.Rules) { // a newer version created the topic
+	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("begin with rules %d: %w", t.Rules, dedupe.ErrUnknownRules)
 	}
 	cfg := n.partitionConfig(t, j.partition)

@@ -64,7 +64,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 		return alone, nil
 	}
 	err := identity.Found(ctx, func(ctx context.Context, address string, question []byte) ([]byte, error) {
-		return transport.Ask(ctx, n.env.Dial, address, question)
+		return transport.BootstrapQuery(ctx, n.env.Dial, address, question)
 	})
 	return raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}, err
 }
@@ -229,7 +229,7 @@ func (p peering) Superseded(by transport.NodeID, reason string) {
 }
 
 // Told implements peer.Handler. A kind that this version does not know is of a newer one, and nothing that matters to it.
-func (p peering) Told(from transport.NodeID, kind uint8, body []byte) {
+func (p peering) Notified(from transport.NodeID, kind uint8, body []byte) {
 	switch kind {
 	case tellLeaders:
 		p.node.heard(uint32(from), body)

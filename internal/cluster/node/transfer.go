@@ -237,7 +237,7 @@ func (n *Node) Drain(ctx context.Context) {
 	}
 	n.draining.Store(true)
 	for _, p := range n.cluster.peers {
-		n.cluster.transport.Tell(p.ID, tellLeaving, nil) // one that misses it hands back what it is given, at worst
+		n.cluster.transport.Notify(p.ID, tellLeaving, nil) // one that misses it hands back what it is given, at worst
 	}
 	ctx, cancel := context.WithTimeout(ctx, drainMax)
 	defer cancel()

@@ -57,7 +57,7 @@ type Handler interface {
 	// once.
 	Superseded(by NodeID, reason string)
 	// Told hands over what another node gave to Transport.Tell. The calls for one node come in the order of its calls.
-	Told(from NodeID, kind uint8, body []byte)
+	Notified(from NodeID, kind uint8, body []byte)
 	// Call answers another node's Transport.Call. It runs on a goroutine of its own, at most 64 at a time for one node.
 	// The context ends when the caller does not wait any more. The reply has at most 4 MiB.
 	Call(ctx context.Context, from NodeID, method uint8, body []byte) ([]byte, error)

@@ -27,7 +27,7 @@ func breakConnections(t *testing.T, random *rand.Rand) {
 	snapshots := 0
 	for i := range uint64(rounds) {
 		a.transport.Send(1, []*pb.Message{appOf(1, 2, i, make([]byte, random.IntN(300*kib))), testMessage(pb.MsgAppResp, 1, 2, i)})
-		a.transport.Tell(2, byte(i), nil)
+		a.transport.Notify(2, byte(i), nil)
 		if random.IntN(4) == 0 {
 			snapshots++
 			a.transport.Send(seglog.GroupID(100+i), []*pb.Message{snapOf(1, 2, make([]byte, random.IntN(mib)))})
@@ -170,7 +170,7 @@ func TestMessagesThatAreTooLarge(t *testing.T) {
 	if e := a.await(t, "sent"); e.ok {
 		t.Error("a snapshot that is too large was sent")
 	}
-	if a.transport.Tell(2, 1, make([]byte, tellMax+1)) {
+	if a.transport.Notify(2, 1, make([]byte, tellMax+1)) {
 		t.Error("a word that is too large was taken")
 	}
 	a.transport.Send(1, []*pb.Message{appOf(1, 2, 3, block[:40*mib], block[:40*mib])})

@@ -170,7 +170,7 @@ func TestTooManyStrangers(t *testing.T) {
 		began := time.Now()
 		a.await(t, "up")
 		b.await(t, "up")
-		if got, err := Ask(t.Context(), w.dialer(9), b.address, []byte("room?")); err != nil || string(got) != "answer to room?" {
+		if got, err := BootstrapQuery(t.Context(), w.dialer(9), b.address, []byte("room?")); err != nil || string(got) != "answer to room?" {
 			t.Errorf("answered: %q, %v", got, err)
 		}
 		if took := time.Since(began); took > time.Second {
@@ -198,7 +198,7 @@ func TestTooManyQuestions(t *testing.T) {
 		answers := make(chan error, 3*answersMax)
 		for range cap(answers) {
 			go func() {
-				_, err := Ask(t.Context(), w.dialer(1), address, []byte("who?"))
+				_, err := BootstrapQuery(t.Context(), w.dialer(1), address, []byte("who?"))
 				answers <- err
 			}()
 		}
@@ -229,7 +229,7 @@ func TestFounding(t *testing.T) {
 		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
 		ask := func(question string) {
 			t.Helper()
-			if got, err := Ask(t.Context(), w.dialer(1), b.address, []byte(question)); err != nil || string(got) != "answer to "+question {
+			if got, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, []byte(question)); err != nil || string(got) != "answer to "+question {
 				t.Errorf("%q was answered %q, %v", question, got, err)
 			}
 		}
@@ -247,10 +247,10 @@ func TestFounding(t *testing.T) {
 		}
 		ask("and now?")
 		ask(strings.Repeat("?", questionMax-len("answer to ")))
-		if _, err := Ask(t.Context(), w.dialer(1), b.address, make([]byte, questionMax+1)); !errors.Is(err, ErrTooLarge) {
+		if _, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, make([]byte, questionMax+1)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("a question that is too large: %v", err)
 		}
-		if _, err := Ask(t.Context(), w.dialer(1), b.address, make([]byte, questionMax)); err == nil {
+		if _, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, make([]byte, questionMax)); err == nil {
 			t.Error("an answer that is too large has come")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -258,7 +258,7 @@ func TestFounding(t *testing.T) {
 		w.mu.Lock()
 		w.listeners["mute"] = &pipeListener{conns: make(chan net.Conn, 1), done: make(chan struct{})}
 		w.mu.Unlock()
-		if _, err := Ask(ctx, w.dialer(1), "mute", nil); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := BootstrapQuery(ctx, w.dialer(1), "mute", nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("nobody answers: %v", err)
 		}
 		closeAll(a, b)
@@ -279,7 +279,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 	c := newWire(false).newNode(t, 3, "127.0.0.1:0")
 	c.listener.Close()
 	c.join()
-	if c.transport.Tell(1, 1, nil) {
+	if c.transport.Notify(1, 1, nil) {
 		t.Error("a listener that is closed has joined")
 	}
 }

@@ -50,7 +50,7 @@ func (c *connection) receive(f frame) error {
 		if len(f.head) != 1 {
 			return errMessage
 		}
-		c.p.t.config.Handler.Told(c.p.id, f.head[0], f.payload)
+		c.p.t.config.Handler.Notified(c.p.id, f.head[0], f.payload)
 	case kindCall:
 		return c.receiveCall(f.head, f.payload)
 	case kindCancel:

@@ -280,7 +280,7 @@ func (t *Transport) welcome(nc net.Conn, in *frameReader, h hello) (*connection,
 
 // Ask sends a question to the node that listens at an address, whether it has joined a cluster or not, and returns its
 // answer. Both have at most 64 KiB. A nil dial is TCP. The context ends the attempt.
-func Ask(ctx context.Context, dial func(ctx context.Context, address string) (net.Conn, error), address string, question []byte) ([]byte, error) {
+func BootstrapQuery(ctx context.Context, dial func(ctx context.Context, address string) (net.Conn, error), address string, question []byte) ([]byte, error) {
 	if len(question) > questionMax {
 		return nil, ErrTooLarge
 	}

@@ -58,7 +58,7 @@ func (r *recorder) Down(node NodeID) { r.events <- event{what: "down", node: nod
 func (r *recorder) Superseded(by NodeID, _ string) {
 	r.events <- event{what: "superseded", node: by}
 }
-func (r *recorder) Told(from NodeID, kind uint8, body []byte) {
+func (r *recorder) Notified(from NodeID, kind uint8, body []byte) {
 	r.events <- event{what: "told", node: from, kind: kind, body: body}
 }
 func (r *recorder) Call(ctx context.Context, from NodeID, method uint8, body []byte) ([]byte, error) {

@@ -174,7 +174,7 @@ func TestLyingLength(t *testing.T) {
 type nobody struct{ Handler }
 
 func (nobody) Message(NodeID, seglog.GroupID, *pb.Message) {}
-func (nobody) Told(NodeID, uint8, []byte)                  {}
+func (nobody) Notified(NodeID, uint8, []byte)              {}
 func (nobody) Superseded(NodeID, string)                   {}
 
 // Whatever comes: nothing panics, memory is bounded by what has come, and what is accepted is encoded to the same bytes.

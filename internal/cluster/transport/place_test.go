@@ -71,7 +71,7 @@ func TestProcessThatLostItsPlace(t *testing.T) {
 		second.join()
 		a.await(t, "down")
 		time.Sleep(2 * time.Second)
-		second.transport.Tell(1, 7, nil)
+		second.transport.Notify(1, 7, nil)
 		a.await(t, "told")
 		thaw()
 		b.await(t, "superseded")

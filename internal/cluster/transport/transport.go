@@ -121,7 +121,7 @@ func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 // Tell sends a message to another node's Handler.Told. The body, of at most 1 MiB, must not change any more. It returns
 // false, and nothing is sent, when there is no connection, or too much waits for it already. Of what it took, what has not
 // arrived when the connection is lost is lost too.
-func (t *Transport) Tell(node NodeID, kind uint8, body []byte) bool {
+func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
 	p := t.peers[node]
 	if p == nil || len(body) > tellMax {
 		return false

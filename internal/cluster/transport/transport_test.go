@@ -46,7 +46,7 @@ func TestOrderOnEachConnection(t *testing.T) {
 			payload = [][]byte{make([]byte, random.IntN(2000))}
 		}
 		a.transport.Send(1, []*pb.Message{appOf(1, 2, i, payload...), testMessage(pb.MsgAppResp, 1, 2, i)})
-		if !a.transport.Tell(2, byte(i), []byte{byte(i >> 8)}) {
+		if !a.transport.Notify(2, byte(i), []byte{byte(i >> 8)}) {
 			t.Fatal("a word was not taken")
 		}
 	}
@@ -222,7 +222,7 @@ func TestUnreachableIsToldSeldom(t *testing.T) {
 		if count["unreachable"] < 9 || count["unreachable"] > 11 || count["sent"] != 2000 {
 			t.Errorf("told: %v", count)
 		}
-		if a.transport.Tell(2, 1, nil) || a.transport.Connected(2) || a.transport.Connected(9) {
+		if a.transport.Notify(2, 1, nil) || a.transport.Connected(2) || a.transport.Connected(9) {
 			t.Error("a node that is not there counts as connected")
 		}
 		closeAll(a)

@@ -92,6 +92,6 @@ func BenchmarkCommit(b *testing.B) {
 				b.Fatal(errs[0])
 			}
 		})
-		g.Take()
+		g.TakeRecords()
 	}
 }

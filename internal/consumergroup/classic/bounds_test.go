@@ -35,7 +35,7 @@ func TestIDsAreBounded(t *testing.T) {
 		t.Fatalf("%+v", a)
 	}
 	g.Advance(10_001)
-	if len(g.groups) > 0 || g.pending.len() > 0 || len(g.Take()) > 0 {
+	if len(g.groups) > 0 || g.pending.len() > 0 || len(g.TakeRecords()) > 0 {
 		t.Fatalf("%d groups, %d ids", len(g.groups), g.pending.len())
 	}
 }
@@ -77,7 +77,7 @@ func TestNamesAreBounded(t *testing.T) {
 			t.Error(errs)
 		}
 	})
-	if again := newGroups(); again.Replay(g.Take()[0]) != nil || len(again.groups[exact].members.order) != 1 {
+	if again := newGroups(); again.Replay(g.TakeRecords()[0]) != nil || len(again.groups[exact].members.order) != 1 {
 		t.Fatal("the record is damaged")
 	}
 }
@@ -114,7 +114,7 @@ func TestMembersAreBounded(t *testing.T) {
 			}
 		})
 	}
-	for _, r := range g.Take() {
+	for _, r := range g.TakeRecords() {
 		if len(r.Value) > 2*memberBytesMax+1000 {
 			t.Errorf("a record of %d bytes", len(r.Value))
 		}
@@ -137,7 +137,7 @@ func TestStateIsBounded(t *testing.T) {
 		}
 	}
 	for _, err := range []error{commit("g", 1), commit("h", 0), join(g, 1, Join{Group: "h"}).Err} {
-		if err != ErrNoRoom {
+		if err != ErrStateLimit {
 			t.Errorf("%v", err)
 		}
 	}
@@ -198,8 +198,8 @@ func TestEveryGrowthEnds(t *testing.T) {
 		for i := range 100 * known {
 			_ = commit(g, fmt.Sprint(i%known), i/known, 0)
 		}
-		for i := 0; grow(g, i) != ErrNoRoom; i++ {
-			if g.Take(); i > 100_000 {
+		for i := 0; grow(g, i) != ErrStateLimit; i++ {
+			if g.TakeRecords(); i > 100_000 {
 				t.Fatalf("%s: no end", name)
 			}
 		}

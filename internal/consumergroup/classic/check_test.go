@@ -106,7 +106,7 @@ func (gr *group) check() string {
 func live(g *Groups) []Record {
 	var all []Record
 	for next := ""; ; {
-		next = g.Live(next, func(r Record) bool { all = append(all, r); return len(all)%3 != 0 })
+		next = g.LiveRecords(next, func(r Record) bool { all = append(all, r); return len(all)%3 != 0 })
 		if next == "" {
 			return all
 		}

@@ -137,7 +137,7 @@ func (w *world) fatalf(format string, args ...any) {
 
 func (w *world) start() {
 	w.groups = w.replay(w.log)
-	w.groups.Begin(w.now)
+	w.groups.FinishReplay(w.now)
 }
 
 func (w *world) replay(log []Record) *Groups {
@@ -203,7 +203,7 @@ func (w *world) order() {
 
 // settle sends off the records that were made, with the answers that wait for them.
 func (w *world) settle() {
-	if records := w.groups.Take(); len(records) > 0 {
+	if records := w.groups.TakeRecords(); len(records) > 0 {
 		w.way = append(w.way, sent{records: records})
 	}
 	if len(w.way) > 0 {
@@ -252,7 +252,7 @@ func (w *world) rewrite() {
 		w.from, w.after = len(w.log), ""
 	}
 	var piece []Record
-	w.after = w.groups.Live(w.after, func(r Record) bool { piece = append(piece, r); return false })
+	w.after = w.groups.LiveRecords(w.after, func(r Record) bool { piece = append(piece, r); return false })
 	w.way = append(w.way, sent{records: piece, piece: true})
 	w.pieces++
 	w.complete = w.after == ""

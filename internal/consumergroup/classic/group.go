@@ -53,7 +53,7 @@ var (
 	ErrNonEmptyGroup         = errors.New("the group has members")                             // 68
 	ErrGroupNotFound         = errors.New("there is no such group")                            // 69
 	ErrGroupSubscribed       = errors.New("the group is subscribed to the topic")              // 86
-	ErrNoRoom                = errors.New("the coordinator has no room for more")              // 15: asked again, by when some may have expired
+	ErrStateLimit            = errors.New("the coordinator has no room for more")              // 15: asked again, by when some may have expired
 )
 
 const (
@@ -147,7 +147,7 @@ func New(settings Settings, newID func() string, wallClock func() Timestamp) *Gr
 }
 
 // Begin ends the replay: each member's session begins anew.
-func (g *Groups) Begin(now Time) {
+func (g *Groups) FinishReplay(now Time) {
 	for _, gr := range g.sorted() {
 		for m := range gr.members.all() {
 			g.renew(now, m)

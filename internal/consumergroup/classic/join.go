@@ -108,7 +108,7 @@ func (g *Groups) check(j *Join) error {
 	case j.ProtocolType == "" || len(j.ProtocolType) > nameMax || len(j.Protocols) == 0:
 		return ErrInconsistentProtocol
 	case g.held() > stateBytesMax || g.held() > crowdedBytes && g.groups[j.Group] == nil:
-		return ErrNoRoom
+		return ErrStateLimit
 	}
 	names := make(map[string]bool, len(j.Protocols))
 	for _, p := range j.Protocols {

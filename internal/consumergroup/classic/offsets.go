@@ -54,7 +54,7 @@ func (g *Groups) Commit(now Time, m Membership, offsets []Commit, answer func(pa
 		case len(c.Metadata) > g.settings.OffsetMetadataMax:
 			errs[i] = ErrMetadataTooLarge
 		case !g.hasRoomFor(m.Group, c):
-			errs[i] = ErrNoRoom
+			errs[i] = ErrStateLimit
 		default:
 			o := offset{c.Offset, committed}
 			g.put(g.group(m.Group), c.Partition, o)
@@ -225,7 +225,7 @@ func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, ans
 }
 
 // Forget removes the offsets of a topic that was deleted, in all groups: those that were committed with exactly this id.
-func (g *Groups) Forget(_ Time, topic string, id [16]byte) {
+func (g *Groups) DeleteTopicOffsets(_ Time, topic string, id [16]byte) {
 	for _, gr := range g.sorted() {
 		for _, p := range gr.partitionsOf(topic) {
 			if gr.offsets[topic][p.Index].TopicID == id {

@@ -23,7 +23,7 @@ const (
 )
 
 // Take returns the records that the calls since the last Take have made, in order.
-func (g *Groups) Take() []Record {
+func (g *Groups) TakeRecords() []Record {
 	records := g.records
 	g.records = nil
 	return records
@@ -227,7 +227,7 @@ func offsetBytes(group string, p Partition, o offset) int64 {
 // or where it would be (empty: with the first), until record returns false, which is asked between groups only; it returns the
 // group that comes next, empty when there are no more. With it the log is written anew in pieces while the state moves on: each
 // piece goes into the log after what Take has given up to then, so Take comes first.
-func (g *Groups) Live(from string, record func(Record) bool) (next string) {
+func (g *Groups) LiveRecords(from string, record func(Record) bool) (next string) {
 	g.sortNames()
 	more := true
 	for _, name := range g.names[sort.SearchStrings(g.names, from):] {

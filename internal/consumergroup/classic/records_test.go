@@ -96,7 +96,7 @@ func TestKafkaGroups(t *testing.T) {
 				t.Fatalf("version %d: %v", version, err)
 			}
 		}
-		g.Begin(1)
+		g.FinishReplay(1)
 		if what := check(g); what != "" {
 			t.Errorf("version %d: %s", version, what)
 		}
@@ -109,7 +109,7 @@ func TestKafkaGroups(t *testing.T) {
 			t.Errorf("version %d: %+v", version, a)
 		}
 		g.write(gr)
-		if written := g.Take()[0]; version == 3 && hex.EncodeToString(written.Key)+hex.EncodeToString(written.Value) != kafkaGroupKey+value {
+		if written := g.TakeRecords()[0]; version == 3 && hex.EncodeToString(written.Key)+hex.EncodeToString(written.Value) != kafkaGroupKey+value {
 			t.Errorf("written is %x %x", written.Key, written.Value)
 		}
 	}
@@ -174,7 +174,7 @@ func TestReplayTakes(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	g.Begin(1)
+	g.FinishReplay(1)
 	if what := check(g); what != "" || len(live(g)) != 2 {
 		t.Errorf("%s, %d records", what, len(live(g)))
 	}
@@ -189,7 +189,7 @@ func TestLivePieces(t *testing.T) {
 	}
 	var written []string
 	piece := func(from string, more bool) string {
-		return g.Live(from, func(r Record) bool { written = append(written, showRecord(r)); return more })
+		return g.LiveRecords(from, func(r Record) bool { written = append(written, showRecord(r)); return more })
 	}
 	if next := piece("", false); next != "a" || len(written) != 2 {
 		t.Fatalf("next is %s: %q", next, written)
@@ -253,7 +253,7 @@ func FuzzReplay(f *testing.F) {
 		}
 		for now := Time(1); now < 1<<45; now *= 2 {
 			if now == 1 {
-				g.Begin(now)
+				g.FinishReplay(now)
 			}
 			g.Advance(now)
 			g.Expire(now, Timestamp(now))

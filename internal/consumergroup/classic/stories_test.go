@@ -125,7 +125,7 @@ func (s *story) restart() {
 			s.d.Fatalf(s.t, "%v", err)
 		}
 	}
-	s.groups.Begin(s.now)
+	s.groups.FinishReplay(s.now)
 }
 
 func (s *story) join() {
@@ -248,7 +248,7 @@ func (s *story) offsets() {
 	case "delete-offsets":
 		s.groups.DeleteOffsets(s.now, group, []Partition{partition(s.d.CmdArgs[0].Key)}, each)
 	case "forget":
-		s.groups.Forget(s.now, s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))})
+		s.groups.DeleteTopicOffsets(s.now, s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))})
 	case "delete":
 		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
 	case "list":
@@ -278,7 +278,7 @@ func (s *story) take() {
 	if s.groups == nil {
 		return
 	}
-	for _, r := range s.groups.Take() {
+	for _, r := range s.groups.TakeRecords() {
 		s.log = append(s.log, r)
 		s.say("log: %s", showRecord(r))
 	}

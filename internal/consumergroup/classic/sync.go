@@ -41,7 +41,7 @@ func (g *Groups) Sync(now Time, s *Sync, answer func(Synced)) {
 		g.renew(now, m)
 		answer(gr.synced(m))
 	case m == gr.leader && g.held() > stateBytesMax:
-		answer(Synced{Err: ErrNoRoom})
+		answer(Synced{Err: ErrStateLimit})
 	case m == gr.leader && !gr.assign(s.Assignments):
 		answer(Synced{Err: ErrGroupFull})
 	default:

@@ -440,7 +440,7 @@ func TestVitalsAreBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if v := n.groups.Vitals(Caller{}, 2); len(v.Listed) != 2 || v.Listed[0].Group != "b" || len(v.Committed) != 2 || v.Unlisted != 2 {
+		if v := n.groups.Stats(Caller{}, 2); len(v.Listed) != 2 || v.Listed[0].Group != "b" || len(v.Committed) != 2 || v.Unlisted != 2 {
 			t.Errorf("%+v", v)
 		}
 	})

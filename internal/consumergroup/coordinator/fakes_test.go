@@ -204,7 +204,7 @@ func (n *fakeNode) wake() {
 // append puts a batch into the log of all.
 func (c *cluster) append(s *replica.Submission) {
 	b := slices.Clone(s.Batch)
-	batch.SetPlace(b, c.next, c.term)
+	batch.SetOffsetAndTerm(b, c.next, c.term)
 	h, err := batch.CheckStored(b)
 	if err != nil {
 		c.t.Error(err)

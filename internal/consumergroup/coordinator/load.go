@@ -52,7 +52,7 @@ func (s *shard) load() error {
 	}
 	s.c.loads.Add(1)
 	now := s.c.time()
-	s.groups.Begin(now)
+	s.groups.FinishReplay(now)
 	s.sweeping.due = now
 	s.scheduleExpiry()
 	return nil

@@ -48,7 +48,7 @@ func (s *shard) rewrite() []classic.Record {
 	}
 	var piece []classic.Record
 	size := 0
-	r.next = s.groups.Live(r.next, func(one classic.Record) bool {
+	r.next = s.groups.LiveRecords(r.next, func(one classic.Record) bool {
 		piece = append(piece, one)
 		size += len(one.Key) + len(one.Value)
 		return size < batchBytes

@@ -218,7 +218,7 @@ func (s *shard) hold(a answer) { s.held = append(s.held, a) }
 // settle sends the records off that were made, with the answers that wait for them.
 func (s *shard) settle() error {
 	if len(s.way) < wayMax {
-		s.enqueue(s.groups.Take(), false)
+		s.enqueue(s.groups.TakeRecords(), false)
 		s.enqueue(s.rewrite(), true)
 		if n := len(s.way); n > 0 {
 			s.way[n-1].answers = append(s.way[n-1].answers, s.held...)

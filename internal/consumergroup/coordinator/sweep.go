@@ -69,7 +69,7 @@ func (s *shard) topics() map[topic]struct{} {
 func (s *shard) forget(result sweepResult) {
 	now := s.c.time()
 	for _, t := range result.gone {
-		s.groups.Forget(now, t.name, t.id)
+		s.groups.DeleteTopicOffsets(now, t.name, t.id)
 	}
 	s.sweeping.due = now + classic.Time(s.c.config.SweepInterval.Milliseconds())
 	if s.sweeping.refreshed = s.sweeping.refreshed || result.err == nil; !s.sweeping.refreshed {

@@ -7,7 +7,7 @@ import (
 )
 
 // Vitals are what a coordinator tells of itself.
-type Vitals struct {
+type Stats struct {
 	// Groups is how many groups it has, by their states.
 	Groups map[string]int64
 	// Loads is how often it has read the groups of a partition from the log, Skipped how many records it could not understand
@@ -30,8 +30,8 @@ type GroupOffset struct {
 
 // Vitals returns them, with at most so many offsets and as many groups. Partitions that are being loaded, or lost at the moment, are
 // left out.
-func (c *Coordinator) Vitals(caller Caller, offsetsMax int) Vitals {
-	v := Vitals{
+func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
+	v := Stats{
 		Groups: map[string]int64{classic.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, classic.Stable: 0},
 		Loads:  c.loads.Load(), Skipped: c.skipped.Load(),
 	}
@@ -40,7 +40,7 @@ func (c *Coordinator) Vitals(caller Caller, offsetsMax int) Vitals {
 			continue
 		}
 		room := offsetsMax - len(v.Committed)
-		here, err := askShard(s, caller, func(Vitals) bool { return false }, func(g *classic.Groups, _ classic.Time, answer func(Vitals)) { answer(survey(g, room)) })
+		here, err := askShard(s, caller, func(Stats) bool { return false }, func(g *classic.Groups, _ classic.Time, answer func(Stats)) { answer(survey(g, room)) })
 		if err != nil {
 			continue
 		}
@@ -55,10 +55,10 @@ func (c *Coordinator) Vitals(caller Caller, offsetsMax int) Vitals {
 }
 
 // survey tells of the groups of one partition.
-func survey(g *classic.Groups, offsetsMax int) Vitals {
+func survey(g *classic.Groups, offsetsMax int) Stats {
 	var groups []classic.Listed
 	g.List(func(all []classic.Listed) { groups = all })
-	v := Vitals{Groups: make(map[string]int64)}
+	v := Stats{Groups: make(map[string]int64)}
 	for _, one := range groups {
 		v.Groups[one.State]++
 		if utf8.ValidString(one.Group) {

@@ -79,31 +79,31 @@ func TestCheckProduceAccepts(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*kmsg.RecordBatch)
-		stamp  Stamp
+		stamp  Identity
 	}{
-		{"a producer's batch", func(*kmsg.RecordBatch) {}, Stamp{7, 0, 10, 12}},
+		{"a producer's batch", func(*kmsg.RecordBatch) {}, Identity{7, 0, 10, 12}},
 		{"no producer", func(b *kmsg.RecordBatch) {
 			b.ProducerID, b.ProducerEpoch, b.FirstSequence = -1, -1, -1
-		}, Stamp{-1, -1, -1, -1}},
+		}, Identity{-1, -1, -1, -1}},
 		{"no producer, as franz-go and sarama send it", func(b *kmsg.RecordBatch) {
 			b.ProducerID, b.ProducerEpoch, b.FirstSequence = -1, -1, 0
-		}, Stamp{-1, -1, -1, -1}},
+		}, Identity{-1, -1, -1, -1}},
 		{"one record, every field at its lowest", func(b *kmsg.RecordBatch) {
 			b.NumRecords, b.LastOffsetDelta, b.ProducerID, b.FirstSequence = 1, 0, 0, 0
-		}, Stamp{0, 0, 0, 0}},
-		{"no bytes of records", func(b *kmsg.RecordBatch) { b.Records = nil }, Stamp{7, 0, 10, 12}},
-		{"zstd", func(b *kmsg.RecordBatch) { b.Attributes = 4 }, Stamp{7, 0, 10, 12}},
-		{"a leader epoch means nothing", func(b *kmsg.RecordBatch) { b.PartitionLeaderEpoch = 9 }, Stamp{7, 0, 10, 12}},
+		}, Identity{0, 0, 0, 0}},
+		{"no bytes of records", func(b *kmsg.RecordBatch) { b.Records = nil }, Identity{7, 0, 10, 12}},
+		{"zstd", func(b *kmsg.RecordBatch) { b.Attributes = 4 }, Identity{7, 0, 10, 12}},
+		{"a leader epoch means nothing", func(b *kmsg.RecordBatch) { b.PartitionLeaderEpoch = 9 }, Identity{7, 0, 10, 12}},
 		{"timestamps are not judged", func(b *kmsg.RecordBatch) {
 			b.FirstTimestamp, b.MaxTimestamp = math.MaxInt64, math.MinInt64
-		}, Stamp{7, 0, 10, 12}},
+		}, Identity{7, 0, 10, 12}},
 		{"the sequence wraps inside", func(b *kmsg.RecordBatch) {
 			b.FirstSequence, b.LastOffsetDelta, b.NumRecords = math.MaxInt32-10, 20, 21
-		}, Stamp{7, 0, math.MaxInt32 - 10, 9}},
+		}, Identity{7, 0, math.MaxInt32 - 10, 9}},
 		{"every field at its highest", func(b *kmsg.RecordBatch) {
 			b.ProducerID, b.ProducerEpoch, b.FirstSequence = math.MaxInt64, math.MaxInt16, math.MaxInt32
 			b.NumRecords, b.LastOffsetDelta = math.MaxInt32, math.MaxInt32-1
-		}, Stamp{math.MaxInt64, math.MaxInt16, math.MaxInt32, math.MaxInt32 - 2}},
+		}, Identity{math.MaxInt64, math.MaxInt16, math.MaxInt32, math.MaxInt32 - 2}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := sent()
@@ -114,7 +114,7 @@ func TestCheckProduceAccepts(t *testing.T) {
 			if fault != FaultNone || fault.Class() != ClassNone || h.Size != len(data) {
 				t.Fatalf("%v, size %d of %d", fault, h.Size, len(data))
 			}
-			if got := h.Stamp(); got != c.stamp {
+			if got := h.Identity(); got != c.stamp {
 				t.Errorf("stamp %+v, want %+v", got, c.stamp)
 			}
 			last := Offset(b.LastOffsetDelta)
@@ -271,7 +271,7 @@ func TestCheckProduceAllocatesNothing(t *testing.T) {
 func TestSetPlace(t *testing.T) {
 	data := seal(sent())
 	before := bytes.Clone(data)
-	SetPlace(data, 1_000_000_007, 42)
+	SetOffsetAndTerm(data, 1_000_000_007, 42)
 	h, err := CheckStored(data)
 	if err != nil {
 		t.Fatal(err)
@@ -280,17 +280,17 @@ func TestSetPlace(t *testing.T) {
 		h.Term != 42 {
 		t.Errorf("got %+v", h)
 	}
-	SetPlace(data[:HeaderSize], MaxBaseOffset, math.MaxInt32)
-	SetPlace(data[:HeaderSize], 0, math.MaxInt32)
+	SetOffsetAndTerm(data[:HeaderSize], MaxBaseOffset, math.MaxInt32)
+	SetOffsetAndTerm(data[:HeaderSize], 0, math.MaxInt32)
 	copy(before[atTerm:], data[atTerm:atMagic])
 	if !bytes.Equal(data, before) {
 		t.Error("other fields changed")
 	}
 	for _, f := range []func(){
-		func() { SetPlace(data[:HeaderSize-1], 0, 1) },
-		func() { SetPlace(data, -1, 1) },
-		func() { SetPlace(data, MaxBaseOffset+1, 1) },
-		func() { SetPlace(data, 0, math.MaxInt32+1) },
+		func() { SetOffsetAndTerm(data[:HeaderSize-1], 0, 1) },
+		func() { SetOffsetAndTerm(data, -1, 1) },
+		func() { SetOffsetAndTerm(data, MaxBaseOffset+1, 1) },
+		func() { SetOffsetAndTerm(data, 0, math.MaxInt32+1) },
 	} {
 		func() {
 			defer func() {

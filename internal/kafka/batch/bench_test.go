@@ -35,6 +35,6 @@ func BenchmarkCheckProduce(b *testing.B) {
 func BenchmarkSetPlace(b *testing.B) {
 	data := seal(sent())
 	for b.Loop() {
-		SetPlace(data, 12, 3)
+		SetOffsetAndTerm(data, 12, 3)
 	}
 }

@@ -39,13 +39,13 @@ func checkPromise(t *testing.T, data []byte) {
 		}
 		return
 	}
-	s := h.Stamp()
+	s := h.Identity()
 	if h.Size != len(data) || h.Count < 1 || h.NextOffset() != Offset(h.Count) ||
 		(s.ID < 0) != (s.First < 0) || (s.ID < 0) != (s.Last < 0) {
 		t.Fatalf("passed with %+v, stamp %+v, %d bytes", h, s, len(data))
 	}
 	stored := append(bytes.Clone(data), "more"...)
-	SetPlace(stored, 12, 3)
+	SetOffsetAndTerm(stored, 12, 3)
 	if _, err := CheckStored(stored); err != nil {
 		t.Fatal(err)
 	}

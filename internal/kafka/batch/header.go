@@ -73,7 +73,7 @@ type Header struct {
 }
 
 // Stamp is what a producer says of a batch so that a retry can be told from a new batch (KIP-98).
-type Stamp struct {
+type Identity struct {
 	// ID is -1, and the other fields too, for a batch without a producer.
 	ID    ProducerID
 	Epoch Epoch
@@ -119,11 +119,11 @@ func (h Header) NextOffset() Offset { return h.LastOffset() + 1 }
 func (h Header) Codec() int8 { return int8(h.Attributes & codecMask) }
 
 // Stamp returns what the producer says of the batch. The header must have passed CheckProduce or CheckStored.
-func (h Header) Stamp() Stamp {
+func (h Header) Identity() Identity {
 	if h.ProducerID < 0 {
-		return Stamp{ID: -1, Epoch: -1, First: -1, Last: -1}
+		return Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	}
-	return Stamp{
+	return Identity{
 		ID:    h.ProducerID,
 		Epoch: h.ProducerEpoch,
 		First: h.BaseSequence,
@@ -139,7 +139,7 @@ func AddSequence(s Sequence, n int32) Sequence {
 // SetPlace writes where a batch stands in the log into its header: the offset of its first record, and the term of
 // the leader that appends it. The CRC covers neither field and stays right. b is changed in place and must hold at
 // least a header; base must be from 0 to MaxBaseOffset, and term fit a signed 32-bit leader epoch.
-func SetPlace(b []byte, base Offset, term Term) {
+func SetOffsetAndTerm(b []byte, base Offset, term Term) {
 	if len(b) < HeaderSize || base < 0 || base > MaxBaseOffset || term > math.MaxInt32 {
 		invariant.Bug("place a batch of %d bytes at offset %d, term %d", len(b), base, term)
 	}

@@ -42,11 +42,11 @@ func BenchmarkInflate(b *testing.B) {
 		b.Run(codec.Name, func(b *testing.B) {
 			packed := codec.Compress(raw)
 			h, _ := batch.ParseHeader(packed)
-			f := NewInflater(8 << 20)
+			f := NewDecompressor(8 << 20)
 			b.SetBytes(int64(len(raw)))
 			b.ReportAllocs()
 			for b.Loop() {
-				plain, err := f.Inflate(h, packed[batch.HeaderSize:])
+				plain, err := f.Decompress(h, packed[batch.HeaderSize:])
 				if err != nil || len(plain) != len(raw)-batch.HeaderSize {
 					b.Fatal(err)
 				}

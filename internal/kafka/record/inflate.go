@@ -36,7 +36,7 @@ const roomKept = 2 << 20
 var ErrTooLarge = errors.New("the records are too large when they are inflated")
 
 // Inflater inflates the records of one batch at a time. It keeps its decoders, and some room, for the next batch.
-type Inflater struct {
+type Decompressor struct {
 	most int
 	room []byte
 
@@ -47,11 +47,11 @@ type Inflater struct {
 }
 
 // NewInflater returns one that inflates to most bytes and no further. It takes memory as batches need it.
-func NewInflater(most int) *Inflater { return &Inflater{most: most} }
+func NewDecompressor(most int) *Decompressor { return &Decompressor{most: most} }
 
 // Inflate returns the records of a batch as they were before they were compressed; packed are its bytes behind the header. The
 // result is valid until the next call; without compression it is packed itself. Errors are ErrTooLarge and those of the codec.
-func (f *Inflater) Inflate(h batch.Header, packed []byte) ([]byte, error) {
+func (f *Decompressor) Decompress(h batch.Header, packed []byte) ([]byte, error) {
 	if h.Codec() == codecNone {
 		return packed, nil
 	}
@@ -68,7 +68,7 @@ func (f *Inflater) Inflate(h batch.Header, packed []byte) ([]byte, error) {
 	return plain, nil
 }
 
-func (f *Inflater) inflate(codec int8, packed []byte) ([]byte, error) {
+func (f *Decompressor) inflate(codec int8, packed []byte) ([]byte, error) {
 	f.packed.Reset(packed)
 	defer f.packed.Reset(nil)
 	switch codec {
@@ -93,7 +93,7 @@ func (f *Inflater) inflate(codec int8, packed []byte) ([]byte, error) {
 }
 
 // read reads all of r.
-func (f *Inflater) read(r io.Reader) ([]byte, error) {
+func (f *Decompressor) read(r io.Reader) ([]byte, error) {
 	for plain := f.room; ; {
 		if len(plain) == cap(plain) {
 			plain = slices.Grow(plain, min(max(len(plain), 64<<10), f.most+1-len(plain)))
@@ -111,7 +111,7 @@ func (f *Inflater) read(r io.Reader) ([]byte, error) {
 	}
 }
 
-func (f *Inflater) unzstd(packed []byte) (plain []byte, err error) {
+func (f *Decompressor) unzstd(packed []byte) (plain []byte, err error) {
 	if f.zstd == nil {
 		if f.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 			zstd.WithDecoderMaxWindow(WindowMax), zstd.WithDecoderMaxMemory(uint64(f.most))); err != nil {
@@ -129,7 +129,7 @@ func (f *Inflater) unzstd(packed []byte) (plain []byte, err error) {
 // length in 4 bytes. Other clients send one block and nothing else. No block can begin like this.
 var xerial = []byte("\x82SNAPPY\x00")
 
-func (f *Inflater) unsnap(packed []byte) ([]byte, error) {
+func (f *Decompressor) unsnap(packed []byte) ([]byte, error) {
 	if !bytes.HasPrefix(packed, xerial) {
 		return f.appendBlock(f.room, packed)
 	}
@@ -151,7 +151,7 @@ func (f *Inflater) unsnap(packed []byte) ([]byte, error) {
 	return plain, nil
 }
 
-func (f *Inflater) appendBlock(plain, block []byte) ([]byte, error) {
+func (f *Decompressor) appendBlock(plain, block []byte) ([]byte, error) {
 	n, err := snappy.DecodedLen(block)
 	if err != nil {
 		return nil, err

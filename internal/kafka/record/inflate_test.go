@@ -14,8 +14,8 @@ import (
 )
 
 // inflated inflates what a codec has packed.
-func inflated(f *Inflater, codec rawclient.Codec, packed []byte) ([]byte, error) {
-	return f.Inflate(batch.Header{Attributes: int16(codec.Attributes)}, packed)
+func inflated(f *Decompressor, codec rawclient.Codec, packed []byte) ([]byte, error) {
+	return f.Decompress(batch.Header{Attributes: int16(codec.Attributes)}, packed)
 }
 
 // Every codec gives back what was packed, whatever it was, and whatever the Inflater did before.
@@ -26,7 +26,7 @@ func TestInflate(t *testing.T) {
 		noise[i] = byte(rng.Uint32())
 	}
 	const room = 8 << 20
-	f := NewInflater(room)
+	f := NewDecompressor(room)
 	for range 2 {
 		for _, plain := range [][]byte{nil, []byte("a"), noise, make([]byte, room), noise[:70_000], bytes.Repeat([]byte(`{"id":17,"state":"paid"}`), 20_000)} {
 			for _, codec := range rawclient.Codecs {
@@ -45,7 +45,7 @@ func TestBombs(t *testing.T) {
 	zeros := make([]byte, 64<<20)
 	for _, codec := range rawclient.Codecs[1:] {
 		t.Run(codec.Name, func(t *testing.T) {
-			f := NewInflater(room)
+			f := NewDecompressor(room)
 			for _, size := range []int{room + 1, room + 1000, 2 * room, 3*room + 77, len(zeros)} {
 				if got, err := inflated(f, codec, codec.Pack(zeros[:size])); !errors.Is(err, ErrTooLarge) {
 					t.Errorf("%d of %d bytes, %v", len(got), size, err)
@@ -77,18 +77,18 @@ func TestZstdWithLargeWindow(t *testing.T) {
 	if err := h.Decode(b.Bytes()); err != nil || h.WindowSize != WindowMax {
 		t.Fatalf("%+v, %v", h, err)
 	}
-	if _, err := NewInflater(8<<20).Inflate(batch.Header{Attributes: codecZstd}, b.Bytes()); !errors.Is(err, ErrTooLarge) {
+	if _, err := NewDecompressor(8<<20).Decompress(batch.Header{Attributes: codecZstd}, b.Bytes()); !errors.Is(err, ErrTooLarge) {
 		t.Error(err)
 	}
-	f := NewInflater(WindowMax)
-	got, err := f.Inflate(batch.Header{Attributes: codecZstd}, b.Bytes())
+	f := NewDecompressor(WindowMax)
+	got, err := f.Decompress(batch.Header{Attributes: codecZstd}, b.Bytes())
 	if err != nil || string(got) != "paymentpaymentpayment" || cap(f.room) > 1<<20 {
 		t.Errorf("%q, %v, room for %d bytes", got, err, cap(f.room))
 	}
 }
 
 func TestInflateRefuses(t *testing.T) {
-	f := NewInflater(8 << 20)
+	f := NewDecompressor(8 << 20)
 	plain := bytes.Repeat([]byte("some text, "), 10_000)
 	for _, codec := range rawclient.Codecs[1:] {
 		packed := codec.Pack(plain)
@@ -100,7 +100,7 @@ func TestInflateRefuses(t *testing.T) {
 			}
 		}
 	}
-	if _, err := f.Inflate(batch.Header{Attributes: 5}, nil); err == nil {
+	if _, err := f.Decompress(batch.Header{Attributes: 5}, nil); err == nil {
 		t.Error("codec 5 is known")
 	}
 }
@@ -114,7 +114,7 @@ func FuzzInflate(f *testing.F) {
 		f.Add(uint8(i), codec.Pack(make([]byte, 1<<18)))
 	}
 	const room = 8 << 20
-	inflater := NewInflater(room)
+	inflater := NewDecompressor(room)
 	f.Fuzz(func(t *testing.T, which uint8, packed []byte) {
 		i := int(which) % len(next)
 		codec := rawclient.Codecs[i]

@@ -41,10 +41,10 @@ type WindowBatch struct {
 
 // WantProducerWindows has the answer to a request carry the producers' windows, which only OnceMQ knows. A client that divides
 // requests among brokers, as franz-go does, loses it on the way: the request has to be addressed to the leader.
-func WantProducerWindows(req *kmsg.DescribeProducersRequest) { req.UnknownTags.Set(windowsTag, nil) }
+func RequestProducerWindows(req *kmsg.DescribeProducersRequest) { req.UnknownTags.Set(windowsTag, nil) }
 
 // WantsProducerWindows tells whether a request does.
-func WantsProducerWindows(req *kmsg.DescribeProducersRequest) bool {
+func RequestsProducerWindows(req *kmsg.DescribeProducersRequest) bool {
 	wants := false
 	req.UnknownTags.Each(func(tag uint32, _ []byte) { wants = wants || tag == windowsTag })
 	return wants

@@ -20,7 +20,7 @@ func filled(n int) (*Table, []batch.ProducerID) {
 	base := batch.Offset(0)
 	for k := range batch.Sequence(windowMax) {
 		for _, id := range ids {
-			t.Record(batch.Stamp{ID: id, First: 10 * k, Last: 10*k + 9}, base)
+			t.Record(batch.Identity{ID: id, First: 10 * k, Last: 10*k + 9}, base)
 			base += 10
 		}
 	}
@@ -31,11 +31,11 @@ func filled(n int) (*Table, []batch.ProducerID) {
 const stampCount = 1 << 16
 
 // stampsFor returns batches of randomly chosen producers, so that a large table is not met in the cache.
-func stampsFor(ids []batch.ProducerID, first batch.Sequence) []batch.Stamp {
+func stampsFor(ids []batch.ProducerID, first batch.Sequence) []batch.Identity {
 	rng := rand.New(rand.NewPCG(1, 2))
-	stamps := make([]batch.Stamp, stampCount)
+	stamps := make([]batch.Identity, stampCount)
 	for i := range stamps {
-		stamps[i] = batch.Stamp{ID: ids[rng.IntN(len(ids))], First: first, Last: first + 9}
+		stamps[i] = batch.Identity{ID: ids[rng.IntN(len(ids))], First: first, Last: first + 9}
 	}
 	return stamps
 }
@@ -43,17 +43,17 @@ func stampsFor(ids []batch.ProducerID, first batch.Sequence) []batch.Stamp {
 func BenchmarkDecide(b *testing.B) {
 	for _, n := range []int{1, 1000, 1_000_000} {
 		table, ids := filled(n)
-		head := NewHead(table)
+		head := NewPendingState(table)
 		for _, c := range []struct {
 			name  string
 			first batch.Sequence
-			want  Verdict
+			want  Outcome
 		}{{"append", 50, Append}, {"duplicate", 20, Duplicate}} {
 			stamps := stampsFor(ids, c.first)
 			b.Run(fmt.Sprintf("table/producers=%d/%s", n, c.name), func(b *testing.B) {
 				b.ReportAllocs()
 				for i := 0; b.Loop(); i++ {
-					if table.Decide(stamps[i%stampCount]).Verdict != c.want {
+					if table.Decide(stamps[i%stampCount]).Outcome != c.want {
 						b.Fatal("another verdict than the benchmark is about")
 					}
 				}
@@ -61,7 +61,7 @@ func BenchmarkDecide(b *testing.B) {
 			b.Run(fmt.Sprintf("head/producers=%d/%s", n, c.name), func(b *testing.B) {
 				b.ReportAllocs()
 				for i := 0; b.Loop(); i++ {
-					if head.Decide(stamps[i%stampCount]).Verdict != c.want {
+					if head.Decide(stamps[i%stampCount]).Outcome != c.want {
 						b.Fatal("another verdict than the benchmark is about")
 					}
 				}
@@ -73,15 +73,15 @@ func BenchmarkDecide(b *testing.B) {
 // BenchmarkDecideForgetting is a decision on a head while other producers are being forgotten.
 func BenchmarkDecideForgetting(b *testing.B) {
 	table, ids := filled(1000)
-	head := NewHead(table)
+	head := NewPendingState(table)
 	for i := range batch.ProducerID(100) {
-		table.Record(batch.Stamp{ID: 1<<40 + i}, 1<<40)
-		head.Forget([]Forgotten{{ID: 1<<40 + i, NextSequence: 1}})
+		table.Record(batch.Identity{ID: 1<<40 + i}, 1<<40)
+		head.Expire([]ExpiredProducer{{ID: 1<<40 + i, NextSequence: 1}})
 	}
 	stamps := stampsFor(ids, 50)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		if head.Decide(stamps[i%stampCount]).Verdict != Append {
+		if head.Decide(stamps[i%stampCount]).Outcome != Append {
 			b.Fatal("not in order")
 		}
 	}
@@ -90,10 +90,10 @@ func BenchmarkDecideForgetting(b *testing.B) {
 // BenchmarkRecord is a batch on its way through a leader: decided, proposed, decided again, applied.
 func BenchmarkRecord(b *testing.B) {
 	table, ids := filled(1000)
-	head := NewHead(table)
-	stamps := make([]batch.Stamp, len(ids))
+	head := NewPendingState(table)
+	stamps := make([]batch.Identity, len(ids))
 	for i, id := range ids {
-		stamps[i] = batch.Stamp{ID: id, First: 50, Last: 59}
+		stamps[i] = batch.Identity{ID: id, First: 50, Last: 59}
 	}
 	base := batch.Offset(1 << 40)
 	b.ReportAllocs()
@@ -101,7 +101,7 @@ func BenchmarkRecord(b *testing.B) {
 	for b.Loop() {
 		s := &stamps[i%len(stamps)]
 		i++
-		if head.Decide(*s).Verdict != Append {
+		if head.Decide(*s).Outcome != Append {
 			b.Fatal("not in order")
 		}
 		head.Record(*s, base)
@@ -161,8 +161,8 @@ func BenchmarkSnapshot(b *testing.B) {
 // BenchmarkIdle looks for producers to forget: among many that all could be, and where nobody was idle for so long.
 func BenchmarkIdle(b *testing.B) {
 	table, _ := filled(100_000)
-	head := NewHead(table)
-	for _, most := range []int{1, 100, ForgottenMax} {
+	head := NewPendingState(table)
+	for _, most := range []int{1, 100, MaxExpiredPerEntry} {
 		b.Run(fmt.Sprintf("producers=100000/most=%d", most), func(b *testing.B) {
 			for b.Loop() {
 				if len(head.Idle(table.Clock(), most)) != most {
@@ -195,10 +195,10 @@ func BenchmarkClone(b *testing.B) {
 // BenchmarkAppendRemembered is how long a partition stands still at a time while its producers are described.
 func BenchmarkAppendRemembered(b *testing.B) {
 	table, _ := filled(100_000)
-	list := make([]Remembered, 0, 100_000)
+	list := make([]ProducerState, 0, 100_000)
 	from := uint64(0)
 	for b.Loop() {
-		if list, from = table.AppendRemembered(list, from); from == 0 {
+		if list, from = table.AppendProducerStates(list, from); from == 0 {
 			list = list[:0]
 		}
 	}

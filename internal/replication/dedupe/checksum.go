@@ -10,10 +10,10 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Checksum is the same for tables with the same canonical bytes (AppendTo): the sum of the CRC-32C of all that stands before the
 // count of producers, and of the CRC-32C of each producer. A sum needs no order, and so nothing is sorted. It looks at every producer.
-func (t *Table) Checksum() uint64 { return NewHead(t).Checksum() }
+func (t *Table) Checksum() uint64 { return NewPendingState(t).Checksum() }
 
 // Checksum is that of the table as it will be when all proposals are applied.
-func (h *Head) Checksum() uint64 {
+func (h *PendingState) Checksum() uint64 {
 	b := appendFront(nil, h.table.rules, h.Clock(), h.marks)
 	sum := uint64(crc32.Checksum(b, castagnoli))
 	add := func(id batch.ProducerID, p *producer) {

@@ -25,7 +25,7 @@ func BenchmarkChecksum(b *testing.B) {
 	table := New(RulesVersion, 0)
 	for i := range windowMax * producers {
 		sequence := batch.Sequence(i / producers)
-		table.Record(batch.Stamp{ID: batch.ProducerID(i % producers), First: sequence, Last: sequence}, batch.Offset(i))
+		table.Record(batch.Identity{ID: batch.ProducerID(i % producers), First: sequence, Last: sequence}, batch.Offset(i))
 	}
 	for b.Loop() {
 		table.Checksum()

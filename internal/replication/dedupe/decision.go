@@ -4,12 +4,12 @@ import "github.com/oncemq/oncemq/internal/kafka/batch"
 
 // Verdict is what is to be done with a batch. The zero value is no verdict, so that a Decision that nobody made
 // cannot be read as "store it".
-type Verdict uint8
+type Outcome uint8
 
 // The verdicts, with the answer that the producer gets.
 const (
 	// Append: the batch is new and in order; store it.
-	Append Verdict = iota + 1
+	Append Outcome = iota + 1
 	// Duplicate: the batch is stored already; answer success with the original offset, store nothing.
 	Duplicate
 	// Fenced: the producer was replaced by a newer incarnation (INVALID_PRODUCER_EPOCH, 47).
@@ -24,7 +24,7 @@ var verdicts = [...]string{
 }
 
 // String is the verdict's name.
-func (v Verdict) String() string { return verdicts[v] }
+func (v Outcome) String() string { return verdicts[v] }
 
 // Reason is why a verdict was given. The set is closed; each reason belongs to one verdict.
 type Reason uint8
@@ -34,10 +34,10 @@ const (
 	// NoProducer (Append): the batch carries no producer id, nothing is checked or remembered.
 	NoProducer Reason = iota
 	// FirstContact (Append): the producer is not known here and begins at sequence 0.
-	FirstContact
+	UnknownProducer
 	// FirstContactForgotten (Append): the producer is not known here and does not begin at 0, but the partition
 	// may have forgotten it. Whether this batch is a retry of a stored one cannot be known.
-	FirstContactForgotten
+	UnknownProducerMaybeExpired
 	// NextInSequence (Append): the batch begins where the last one ended.
 	NextInSequence
 	// NewEpoch (Append): a newer incarnation of the producer begins at sequence 0.
@@ -54,21 +54,21 @@ const (
 	// EpochNotFromZero (OutOfOrder): a newer incarnation must begin at sequence 0.
 	EpochNotFromZero
 	// FirstContactNotZero (OutOfOrder): a producer that this partition never knew must begin at sequence 0.
-	FirstContactNotZero
+	UnknownProducerNotFromZero
 )
 
 var reasons = [...]string{
-	NoProducer:            "NoProducer",
-	FirstContact:          "FirstContact",
-	FirstContactForgotten: "FirstContactForgotten",
-	NextInSequence:        "NextInSequence",
-	NewEpoch:              "NewEpoch",
-	InWindow:              "InWindow",
-	OldEpoch:              "OldEpoch",
-	Gap:                   "Gap",
-	Stale:                 "Stale",
-	EpochNotFromZero:      "EpochNotFromZero",
-	FirstContactNotZero:   "FirstContactNotZero",
+	NoProducer:                  "NoProducer",
+	UnknownProducer:             "FirstContact",
+	UnknownProducerMaybeExpired: "FirstContactForgotten",
+	NextInSequence:              "NextInSequence",
+	NewEpoch:                    "NewEpoch",
+	InWindow:                    "InWindow",
+	OldEpoch:                    "OldEpoch",
+	Gap:                         "Gap",
+	Stale:                       "Stale",
+	EpochNotFromZero:            "EpochNotFromZero",
+	UnknownProducerNotFromZero:  "FirstContactNotZero",
 }
 
 // String is the reason's name.
@@ -76,7 +76,7 @@ func (r Reason) String() string { return reasons[r] }
 
 // Decision is the answer to "may this batch be stored?".
 type Decision struct {
-	Verdict Verdict
+	Outcome Outcome
 	Reason  Reason
 	// Base and Last are the offsets of the first and of the last record of the original. -1 unless Duplicate.
 	Base, Last batch.Offset
@@ -89,5 +89,5 @@ type Decision struct {
 
 // AddsProducer reports whether recording the batch makes the partition remember one producer more.
 func (d Decision) AddsProducer() bool {
-	return d.Verdict == Append && (d.Reason == FirstContact || d.Reason == FirstContactForgotten)
+	return d.Outcome == Append && (d.Reason == UnknownProducer || d.Reason == UnknownProducerMaybeExpired)
 }

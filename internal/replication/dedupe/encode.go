@@ -73,7 +73,7 @@ func Parse(src []byte) (*Table, error) {
 		return nil, r.fail("table header cut off")
 	}
 	rules := r.u16()
-	if !KnowsRules(rules) {
+	if !SupportsRules(rules) {
 		return nil, fmt.Errorf("parse producer table of rules %d: %w", rules, ErrUnknownRules)
 	}
 	t := New(rules, 0)

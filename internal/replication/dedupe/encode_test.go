@@ -16,12 +16,12 @@ import (
 func sample() *Table {
 	t := New(RulesVersion, 2)
 	t.SetClock(1000)
-	t.Record(batch.Stamp{ID: 3<<32 | 9, Epoch: 1, First: 0, Last: 4}, 10)
-	t.Forget([]Forgotten{{ID: 3<<32 | 9, Epoch: 1, NextSequence: 5}})
-	t.Record(batch.Stamp{ID: 7, Epoch: 258, First: maxSequence, Last: 1}, 15)
+	t.Record(batch.Identity{ID: 3<<32 | 9, Epoch: 1, First: 0, Last: 4}, 10)
+	t.Expire([]ExpiredProducer{{ID: 3<<32 | 9, Epoch: 1, NextSequence: 5}})
+	t.Record(batch.Identity{ID: 7, Epoch: 258, First: maxSequence, Last: 1}, 15)
 	t.SetClock(2000)
-	t.Record(batch.Stamp{ID: 3<<32 | 8, Epoch: 2, First: 0, Last: 0}, 20)
-	t.Record(batch.Stamp{ID: 7, Epoch: 258, First: 2, Last: 2}, 21)
+	t.Record(batch.Identity{ID: 3<<32 | 8, Epoch: 2, First: 0, Last: 0}, 20)
+	t.Record(batch.Identity{ID: 7, Epoch: 258, First: 2, Last: 2}, 21)
 	return t
 }
 
@@ -129,7 +129,7 @@ func TestParseRefusesEveryOtherLength(t *testing.T) {
 func TestParseSaysWhatIsWrong(t *testing.T) {
 	table := New(RulesVersion, 0)
 	for i := range batch.Sequence(windowMax) {
-		table.Record(batch.Stamp{ID: 7, First: 10 * i, Last: 10*i + 9}, batch.Offset(10*i))
+		table.Record(batch.Identity{ID: 7, First: 10 * i, Last: 10*i + 9}, batch.Offset(10*i))
 	}
 	data := table.AppendTo(nil)
 	atProducer := len(data) - producerBytes - windowMax*batchBytes

@@ -14,38 +14,38 @@ import (
 
 // TestForgottenLayout pins the bytes: they are in the log.
 func TestForgottenLayout(t *testing.T) {
-	list := []Forgotten{{ID: 3<<32 | 9, Epoch: 258, NextSequence: maxSequence}, {ID: 7}}
+	list := []ExpiredProducer{{ID: 3<<32 | 9, Epoch: 258, NextSequence: maxSequence}, {ID: 7}}
 	const want = "00000002" + "0000000300000009" + "0102" + "7fffffff" + "0000000000000007" + "0000" + "00000000"
-	data := AppendForgotten([]byte("x"), list)
+	data := AppendExpired([]byte("x"), list)
 	if got := hex.EncodeToString(data[1:]); data[0] != 'x' || got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	if got, err := ParseForgotten(data[1:]); err != nil || !slices.Equal(got, list) {
+	if got, err := ParseExpired(data[1:]); err != nil || !slices.Equal(got, list) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
 
 func TestForgottenRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		list := make([]Forgotten, rapid.SampledFrom([]int{1, 2, 3, ForgottenMax - 1, ForgottenMax}).Draw(t, "length"))
+		list := make([]ExpiredProducer, rapid.SampledFrom([]int{1, 2, 3, MaxExpiredPerEntry - 1, MaxExpiredPerEntry}).Draw(t, "length"))
 		for i := range min(len(list), 20) {
-			list[i] = Forgotten{
+			list[i] = ExpiredProducer{
 				ID:           batch.ProducerID(rapid.Int64Range(0, math.MaxInt64).Draw(t, "id")),
 				Epoch:        batch.Epoch(rapid.Int16Range(0, math.MaxInt16).Draw(t, "epoch")),
 				NextSequence: batch.Sequence(rapid.Int32Range(0, math.MaxInt32).Draw(t, "next")),
 			}
 		}
-		data := AppendForgotten(nil, list)
-		got, err := ParseForgotten(data)
+		data := AppendExpired(nil, list)
+		got, err := ParseExpired(data)
 		if err != nil || !slices.Equal(got, list) {
 			t.Fatalf("%+v, %v", got, err)
 		}
 		for _, cut := range []int{0, 3, 4, len(data) - 1} {
-			if _, err := ParseForgotten(data[:cut]); err == nil {
+			if _, err := ParseExpired(data[:cut]); err == nil {
 				t.Fatalf("%d of %d bytes were read", cut, len(data))
 			}
 		}
-		if _, err := ParseForgotten(append(data, 0)); err == nil {
+		if _, err := ParseExpired(append(data, 0)); err == nil {
 			t.Fatal("a byte behind the list was not noticed")
 		}
 	})
@@ -68,16 +68,16 @@ func TestParseForgottenRefuses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if list, err := ParseForgotten(data); err == nil {
+		if list, err := ParseExpired(data); err == nil {
 			t.Errorf("%s: read as %+v", name, list)
 		} else {
 			t.Log(err)
 		}
 	}
-	data := AppendForgotten(nil, make([]Forgotten, ForgottenMax))
+	data := AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry))
 	data = append(data, make([]byte, forgottenBytes)...)
 	data[3]++
-	if _, err := ParseForgotten(data); err == nil {
+	if _, err := ParseExpired(data); err == nil {
 		t.Error("one more than allowed was not noticed")
 	}
 }
@@ -86,7 +86,7 @@ func TestParseForgottenRefuses(t *testing.T) {
 func TestParseForgottenTakesLittleMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := ParseForgotten([]byte{0, 0, 0x10, 0, 0}); err == nil { // ForgottenMax
+	if _, err := ParseExpired([]byte{0, 0, 0x10, 0, 0}); err == nil { // ForgottenMax
 		t.Error("the count was believed")
 	}
 	runtime.ReadMemStats(&after)
@@ -97,19 +97,19 @@ func TestParseForgottenTakesLittleMemory(t *testing.T) {
 
 // FuzzParseForgotten: whatever is accepted is written as the same bytes, and can be applied to any table.
 func FuzzParseForgotten(f *testing.F) {
-	f.Add(AppendForgotten(nil, []Forgotten{{ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}, {ID: 7, Epoch: 258, NextSequence: 3}}))
-	f.Add(AppendForgotten(nil, make([]Forgotten, ForgottenMax)))
+	f.Add(AppendExpired(nil, []ExpiredProducer{{ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}, {ID: 7, Epoch: 258, NextSequence: 3}}))
+	f.Add(AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry)))
 	f.Add([]byte{0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		list, err := ParseForgotten(data)
+		list, err := ParseExpired(data)
 		if err != nil {
 			return
 		}
-		if got := AppendForgotten(nil, list); !bytes.Equal(got, data) {
+		if got := AppendExpired(nil, list); !bytes.Equal(got, data) {
 			t.Fatalf("read %x, wrote %x", data, got)
 		}
 		table := sample()
-		table.Forget(list)
+		table.Expire(list)
 		if err := table.Check(); err != nil {
 			t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ import (
 // A Head is good for one term of leadership: proposals of another leader pass it by. A leader that steps down drops
 // it, with all its proposals, and one that has applied the first entry of a new term makes a new one. Without proposals
 // it is right whatever is applied to the table. It belongs to the goroutine of its Table.
-type Head struct {
+type PendingState struct {
 	table   *Table
 	clock   int64
 	touched byID[touched]
@@ -47,28 +47,28 @@ type touched struct {
 }
 
 // NewHead returns a head over t without any proposal.
-func NewHead(t *Table) *Head {
-	return &Head{table: t, clock: -1, marks: &t.marks, oldest: math.MinInt64}
+func NewPendingState(t *Table) *PendingState {
+	return &PendingState{table: t, clock: -1, marks: &t.marks, oldest: math.MinInt64}
 }
 
 // Clock is the newest log time in milliseconds, proposed or applied; -1 before the first clock entry.
-func (h *Head) Clock() int64 { return max(h.clock, h.table.Clock()) }
+func (h *PendingState) Clock() int64 { return max(h.clock, h.table.Clock()) }
 
 // SetClock notes a proposed clock entry. As in a Table, an earlier time changes nothing.
-func (h *Head) SetClock(ms int64) { h.clock = max(h.clock, ms) }
+func (h *PendingState) SetClock(ms int64) { h.clock = max(h.clock, ms) }
 
 // Producers is the number of producers that are remembered, every proposal counted in.
-func (h *Head) Producers() int { return h.table.Producers() + h.ahead }
+func (h *PendingState) Producers() int { return h.table.Producers() + h.ahead }
 
 // Decide judges a batch as Table.Decide does, with every proposal counted in. It changes nothing and allocates
 // nothing.
-func (h *Head) Decide(s batch.Stamp) (d Decision) {
+func (h *PendingState) Decide(s batch.Identity) (d Decision) {
 	decide(h.find(s), h.marks, s, &d)
 	return d
 }
 
 // find returns what is known of the producer of a batch, nil when that is nothing or the batch has none.
-func (h *Head) find(s batch.Stamp) *producer {
+func (h *PendingState) find(s batch.Identity) *producer {
 	if p := h.touched.get(s.ID); p != nil {
 		checkStamp(s)
 		if p.n == 0 {
@@ -81,7 +81,7 @@ func (h *Head) find(s batch.Stamp) *producer {
 
 // Record notes a batch that Raft has accepted as a proposal and that will be stored at base. The verdict on it must
 // be Append, and base must lie above all that is known of its producer. A batch without a producer leaves no trace.
-func (h *Head) Record(s batch.Stamp, base batch.Offset) {
+func (h *PendingState) Record(s batch.Identity, base batch.Offset) {
 	if s.ID < 0 {
 		return
 	}
@@ -104,7 +104,7 @@ func (h *Head) Record(s batch.Stamp, base batch.Offset) {
 
 // Applied says that the oldest of this producer's proposals was just recorded in the table. The batch must have
 // been noted with Record; one without a producer never was, and is passed over.
-func (h *Head) Applied(s batch.Stamp) {
+func (h *PendingState) Applied(s batch.Identity) {
 	if s.ID < 0 {
 		return
 	}
@@ -119,7 +119,7 @@ func (h *Head) Applied(s batch.Stamp) {
 	h.applied(s.ID, p)
 }
 
-func (h *Head) applied(id batch.ProducerID, p *touched) {
+func (h *PendingState) applied(id batch.ProducerID, p *touched) {
 	if p.pending--; p.pending == 0 {
 		h.touched.remove(id)
 	}
@@ -127,7 +127,7 @@ func (h *Head) applied(id batch.ProducerID, p *touched) {
 
 // Forget notes a proposed expire or evict entry: every producer in the list is gone, and marked. The list must be what
 // Idle returned, or a part of it, and no proposal that names one of them may have been noted since.
-func (h *Head) Forget(list []Forgotten) {
+func (h *PendingState) Expire(list []ExpiredProducer) {
 	for i, f := range list {
 		p := h.table.producers.get(f.ID)
 		if p == nil || p.epoch != f.Epoch || p.next() != f.NextSequence || h.touched.get(f.ID) != nil {
@@ -147,7 +147,7 @@ func (h *Head) Forget(list []Forgotten) {
 }
 
 // ForgetApplied says that the oldest entry noted with Forget was just applied to the table; list is its.
-func (h *Head) ForgetApplied(list []Forgotten) {
+func (h *PendingState) ExpireApplied(list []ExpiredProducer) {
 	for _, f := range list {
 		p := h.touched.get(f.ID)
 		if p == nil {

@@ -16,13 +16,13 @@ import (
 type leader struct {
 	floor            uint32
 	table            *Table
-	head             *Head
+	head             *PendingState
 	applied, pending []modelEvent
 }
 
 func newLeader(floor uint32) *leader {
 	table := New(RulesVersion, floor)
-	return &leader{floor: floor, table: table, head: NewHead(table)}
+	return &leader{floor: floor, table: table, head: NewPendingState(table)}
 }
 
 // propose notes an entry on the head.
@@ -36,7 +36,7 @@ func (l *leader) note(e modelEvent) {
 	case e.clock != nil:
 		l.head.SetClock(*e.clock)
 	case e.forget != nil:
-		l.head.Forget(e.forget)
+		l.head.Expire(e.forget)
 	default:
 		l.head.Record(e.stamp, e.base)
 	}
@@ -51,7 +51,7 @@ func (l *leader) apply() {
 	case e.isBatch():
 		l.head.Applied(e.stamp)
 	case e.forget != nil:
-		l.head.ForgetApplied(e.forget)
+		l.head.ExpireApplied(e.forget)
 	}
 }
 
@@ -63,7 +63,7 @@ func (l *leader) follow(e modelEvent) {
 
 // withdraw takes back all proposals but the oldest so many.
 func (l *leader) withdraw(kept int) {
-	l.pending, l.head = l.pending[:kept], NewHead(l.table)
+	l.pending, l.head = l.pending[:kept], NewPendingState(l.table)
 	for _, e := range l.pending {
 		l.note(e)
 	}
@@ -103,9 +103,9 @@ func (l *leader) onTheirWay() map[batch.ProducerID]bool {
 }
 
 // idle is whom Idle has to return in state, which is that of the whole log, and the clock of the first.
-func (l *leader) idle(state modelState, before int64, most int) (list []Forgotten, oldest int64) {
+func (l *leader) idle(state modelState, before int64, most int) (list []ExpiredProducer, oldest int64) {
 	type candidate struct {
-		Forgotten
+		ExpiredProducer
 		at int64
 	}
 	var all []candidate
@@ -113,7 +113,7 @@ func (l *leader) idle(state modelState, before int64, most int) (list []Forgotte
 	for id, known := range state.known {
 		newest := known[len(known)-1]
 		if !named[id] {
-			all = append(all, candidate{Forgotten{id, newest.stamp.Epoch, modelNext(known)}, newest.at})
+			all = append(all, candidate{ExpiredProducer{id, newest.stamp.Epoch, modelNext(known)}, newest.at})
 		}
 	}
 	slices.SortFunc(all, func(a, b candidate) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.ID, b.ID)) })
@@ -123,7 +123,7 @@ func (l *leader) idle(state modelState, before int64, most int) (list []Forgotte
 	}
 	for _, c := range all {
 		if c.at <= before && len(list) < most {
-			list = append(list, c.Forgotten)
+			list = append(list, c.ExpiredProducer)
 		}
 	}
 	return list, oldest
@@ -175,7 +175,7 @@ func headProgram(t *rapid.T) {
 		}
 		switch rapid.SampledFrom(steps).Draw(t, "step") {
 		case "propose":
-			if s := drawStamp(t, state); l.head.Decide(s).Verdict == Append {
+			if s := drawStamp(t, state); l.head.Decide(s).Outcome == Append {
 				l.propose(modelEvent{stamp: s, base: l.next()})
 			}
 		case "clock":
@@ -213,7 +213,7 @@ func headProgram(t *rapid.T) {
 }
 
 // drawIdle asks the head for idle producers and returns some of them.
-func drawIdle(t *rapid.T, l *leader, state modelState) []Forgotten {
+func drawIdle(t *rapid.T, l *leader, state modelState) []ExpiredProducer {
 	before := rapid.Int64Range(-2, 1000).Draw(t, "before")
 	most := rapid.IntRange(-1, 4).Draw(t, "most")
 	got := l.head.Idle(before, most)
@@ -236,24 +236,24 @@ func TestIdleOfMany(t *testing.T) {
 	const seed = 7
 	rng := rand.New(rand.NewPCG(seed, seed))
 	l := newLeader(0)
-	for i := range ForgottenMax + 300 {
+	for i := range MaxExpiredPerEntry + 300 {
 		if rng.IntN(10) == 0 {
 			now := int64(i)
 			l.follow(modelEvent{clock: &now})
 		}
-		l.follow(modelEvent{stamp: batch.Stamp{ID: batch.ProducerID(rng.Uint32())}, base: batch.Offset(i)})
+		l.follow(modelEvent{stamp: batch.Identity{ID: batch.ProducerID(rng.Uint32())}, base: batch.Offset(i)})
 	}
 	l.propose(modelEvent{forget: l.head.Idle(50, 3)})
 	for _, e := range slices.Clone(l.applied[100:200]) {
 		if e.isBatch() {
-			s := batch.Stamp{ID: e.stamp.ID, First: 1, Last: 1}
+			s := batch.Identity{ID: e.stamp.ID, First: 1, Last: 1}
 			l.propose(modelEvent{stamp: s, base: l.next()})
 		}
 	}
 	state := l.whole()
-	for _, most := range []int{1, 2, 3, 64, 65, 1000, ForgottenMax - 1, ForgottenMax, ForgottenMax + 1, math.MaxInt} {
+	for _, most := range []int{1, 2, 3, 64, 65, 1000, MaxExpiredPerEntry - 1, MaxExpiredPerEntry, MaxExpiredPerEntry + 1, math.MaxInt} {
 		for _, before := range []int64{100, 2000, math.MaxInt64} {
-			want, _ := l.idle(state, before, min(most, ForgottenMax))
+			want, _ := l.idle(state, before, min(most, MaxExpiredPerEntry))
 			if got := l.head.Idle(before, most); !slices.Equal(got, want) {
 				t.Errorf("seed %d: idle since %d, at most %d: %d producers, %d wanted", seed, before, most, len(got), len(want))
 			}
@@ -266,12 +266,12 @@ func TestIdleAtTheExtremes(t *testing.T) {
 	for _, clock := range []int64{-1, 0, math.MaxInt64} {
 		table := New(RulesVersion, 0)
 		table.SetClock(clock)
-		table.Record(batch.Stamp{ID: 0}, 0)
-		head := NewHead(table)
+		table.Record(batch.Identity{ID: 0}, 0)
+		head := NewPendingState(table)
 		if got := head.OldestClock(); got != clock {
 			t.Errorf("oldest clock %d, want %d", got, clock)
 		}
-		if got := head.Idle(clock, 1); !slices.Equal(got, []Forgotten{{NextSequence: 1}}) {
+		if got := head.Idle(clock, 1); !slices.Equal(got, []ExpiredProducer{{NextSequence: 1}}) {
 			t.Errorf("idle since %d: %+v", clock, got)
 		}
 		if got := head.Idle(clock-1, 1); clock > -1 && len(got) > 0 {
@@ -285,7 +285,7 @@ func TestHeadMarksAreBounded(t *testing.T) {
 	const seed = 8
 	l := newLeader(0)
 	for _, start := range rand.New(rand.NewPCG(seed, seed)).Perm(1300) {
-		s := batch.Stamp{ID: batch.ProducerID(start)<<32 | 5}
+		s := batch.Identity{ID: batch.ProducerID(start)<<32 | 5}
 		l.follow(modelEvent{stamp: s, base: l.next()})
 	}
 	check := func() {
@@ -296,7 +296,7 @@ func TestHeadMarksAreBounded(t *testing.T) {
 		state := l.whole()
 		for start := range batch.ProducerID(1301) {
 			for counter := range batch.ProducerID(7) {
-				s := batch.Stamp{ID: start<<32 | counter, First: 1, Last: 1}
+				s := batch.Identity{ID: start<<32 | counter, First: 1, Last: 1}
 				if got, want := l.head.Decide(s), state.decide(s); got != want {
 					t.Fatalf("seed %d: decide %+v: %+v, the model says %+v", seed, s, got, want)
 				}
@@ -320,8 +320,8 @@ func TestHeadMarksAreBounded(t *testing.T) {
 // TestHeadIsBounded: a head takes memory for what is on its way, and gives it back.
 func TestHeadIsBounded(t *testing.T) {
 	table, ids := filled(20_000)
-	head := NewHead(table)
-	stamp := func(id batch.ProducerID) batch.Stamp { return batch.Stamp{ID: id, First: 50, Last: 59} }
+	head := NewPendingState(table)
+	stamp := func(id batch.ProducerID) batch.Identity { return batch.Identity{ID: id, First: 50, Last: 59} }
 	for round := range batch.Offset(3) {
 		for i, id := range ids[:10_000] {
 			s := stamp(id)
@@ -329,9 +329,9 @@ func TestHeadIsBounded(t *testing.T) {
 			head.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10)
 		}
 	}
-	list := head.Idle(math.MaxInt64, ForgottenMax)
-	head.Forget(list)
-	if n := len(head.touched.slots); head.touched.n != 10_000+ForgottenMax || n > 4*head.touched.n {
+	list := head.Idle(math.MaxInt64, MaxExpiredPerEntry)
+	head.Expire(list)
+	if n := len(head.touched.slots); head.touched.n != 10_000+MaxExpiredPerEntry || n > 4*head.touched.n {
 		t.Errorf("%d producers in %d slots", head.touched.n, n)
 	}
 	for round := range batch.Offset(3) {
@@ -342,12 +342,12 @@ func TestHeadIsBounded(t *testing.T) {
 			head.Applied(s)
 		}
 	}
-	table.Forget(list)
-	head.ForgetApplied(list)
+	table.Expire(list)
+	head.ExpireApplied(list)
 	if n := len(head.touched.slots); head.touched.n != 0 || n >= shrinkMin || head.marks != &table.marks {
 		t.Errorf("%d producers in %d slots, marks of its own: %v", head.touched.n, n, head.marks != &table.marks)
 	}
-	if head.Producers() != 20_000-ForgottenMax || table.Producers() != head.Producers() {
+	if head.Producers() != 20_000-MaxExpiredPerEntry || table.Producers() != head.Producers() {
 		t.Errorf("%d producers, %d in the table", head.Producers(), table.Producers())
 	}
 }

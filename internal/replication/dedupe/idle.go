@@ -9,7 +9,7 @@ import (
 // idle is a producer that no proposal touches.
 type idle struct {
 	clock int64 // log time of its last batch
-	Forgotten
+	ExpiredProducer
 }
 
 // compareIdle orders producers by the time of their last batch, those of the same time by id.
@@ -23,14 +23,14 @@ func compareIdle(a, b idle) int {
 //
 // Idle looks at every producer, unless an earlier look has shown that nobody has been idle for so long. So ask for many
 // at once rather than for one many times.
-func (h *Head) Idle(before int64, most int) []Forgotten {
+func (h *PendingState) Idle(before int64, most int) []ExpiredProducer {
 	if before < h.oldest || most < 1 {
 		return nil
 	}
-	found := h.look(before, min(most, ForgottenMax))
-	list := make([]Forgotten, len(found))
+	found := h.look(before, min(most, MaxExpiredPerEntry))
+	list := make([]ExpiredProducer, len(found))
 	for i, f := range found {
-		list[i] = f.Forgotten
+		list[i] = f.ExpiredProducer
 	}
 	return list
 }
@@ -39,7 +39,7 @@ func (h *Head) Idle(before int64, most int) []Forgotten {
 // the last look at all producers has found it (the first call looks). Since then it may have become later, never
 // earlier, and the next call of Idle that could find somebody puts it right. It is the table's clock when all producers
 // have proposals on their way, and math.MaxInt64 when the table knows none.
-func (h *Head) OldestClock() int64 {
+func (h *PendingState) OldestClock() int64 {
 	if h.table.Producers() == 0 {
 		return math.MaxInt64
 	}
@@ -51,7 +51,7 @@ func (h *Head) OldestClock() int64 {
 
 // look goes through all producers that no proposal touches. It returns the first of them in the order of compareIdle,
 // at most so many, whose last batch has the time before or an earlier one, and sets h.oldest.
-func (h *Head) look(before int64, most int) []idle {
+func (h *PendingState) look(before int64, most int) []idle {
 	// Producers with a proposal on their way need no look: their last batch follows all clock entries of the table.
 	h.oldest = h.table.clock
 	var found []idle
@@ -63,7 +63,7 @@ func (h *Head) look(before int64, most int) []idle {
 			continue
 		}
 		h.oldest = min(h.oldest, p.clock)
-		f := idle{p.clock, Forgotten{ID: id, Epoch: p.epoch, NextSequence: p.next()}}
+		f := idle{p.clock, ExpiredProducer{ID: id, Epoch: p.epoch, NextSequence: p.next()}}
 		if p.clock > before || compareIdle(f, bound) > 0 {
 			continue
 		}

@@ -16,10 +16,10 @@ type model struct {
 
 // modelEvent is one entry of the log: a batch unless one of the others is set.
 type modelEvent struct {
-	stamp      batch.Stamp
+	stamp      batch.Identity
 	base       batch.Offset
 	clock      *int64
-	forget     []Forgotten
+	forget     []ExpiredProducer
 	everything bool
 }
 
@@ -75,7 +75,7 @@ func (m *model) state() modelState {
 	return s
 }
 
-func (s *modelState) forget(f Forgotten) {
+func (s *modelState) forget(f ExpiredProducer) {
 	known := s.known[f.ID]
 	if len(known) == 0 || known[0].stamp.Epoch != f.Epoch || modelNext(known) != f.NextSequence {
 		return
@@ -104,7 +104,7 @@ func (s *modelState) marked(id batch.ProducerID) bool {
 	return start < s.floor || ok && counter <= highest
 }
 
-func (s *modelState) decide(b batch.Stamp) Decision {
+func (s *modelState) decide(b batch.Identity) Decision {
 	if b.ID < 0 {
 		return Decision{Append, NoProducer, -1, -1, -1, -1}
 	}
@@ -112,11 +112,11 @@ func (s *modelState) decide(b batch.Stamp) Decision {
 	if len(known) == 0 {
 		switch {
 		case b.First == 0:
-			return Decision{Append, FirstContact, -1, -1, 0, -1}
+			return Decision{Append, UnknownProducer, -1, -1, 0, -1}
 		case s.marked(b.ID):
-			return Decision{Append, FirstContactForgotten, -1, -1, 0, -1}
+			return Decision{Append, UnknownProducerMaybeExpired, -1, -1, 0, -1}
 		default:
-			return Decision{OutOfOrder, FirstContactNotZero, -1, -1, 0, -1}
+			return Decision{OutOfOrder, UnknownProducerNotFromZero, -1, -1, 0, -1}
 		}
 	}
 	seen, next := known[0].stamp.Epoch, modelNext(known)

@@ -46,38 +46,38 @@ func distance(from, to batch.Sequence) uint32 { return (uint32(to) - uint32(from
 // decide judges a batch of a producer whose window is not empty, lines 1 to 4 and 6 of the rule, and writes the
 // decision into d. A Decision that is returned from function to function is copied each time, which cost more than
 // the judgement.
-func (p *producer) decide(s batch.Stamp, d *Decision) {
+func (p *producer) decide(s batch.Identity, d *Decision) {
 	next := p.next()
 	*d = Decision{Base: -1, Last: -1, Expected: next, SeenEpoch: p.epoch}
 	if s.Epoch != p.epoch {
 		switch {
 		case s.Epoch < p.epoch:
-			d.Verdict, d.Reason, d.Expected = Fenced, OldEpoch, -1
+			d.Outcome, d.Reason, d.Expected = Fenced, OldEpoch, -1
 		case s.First == 0:
-			d.Verdict, d.Reason, d.Expected = Append, NewEpoch, 0
+			d.Outcome, d.Reason, d.Expected = Append, NewEpoch, 0
 		default:
-			d.Verdict, d.Reason, d.Expected = OutOfOrder, EpochNotFromZero, 0
+			d.Outcome, d.Reason, d.Expected = OutOfOrder, EpochNotFromZero, 0
 		}
 		return
 	}
 	for i, last := range p.last[:min(p.n, windowMax)] {
 		if last == s.Last && p.firstOf(i) == s.First {
-			d.Verdict, d.Reason, d.Base, d.Last = Duplicate, InWindow, p.base[i], p.lastOffset(i)
+			d.Outcome, d.Reason, d.Base, d.Last = Duplicate, InWindow, p.base[i], p.lastOffset(i)
 			return
 		}
 	}
 	switch {
 	case s.First == next:
-		d.Verdict, d.Reason = Append, NextInSequence
+		d.Outcome, d.Reason = Append, NextInSequence
 	case distance(next, s.First) <= math.MaxInt32/2:
-		d.Verdict, d.Reason = OutOfOrder, Gap
+		d.Outcome, d.Reason = OutOfOrder, Gap
 	default:
-		d.Verdict, d.Reason = OutOfOrder, Stale
+		d.Outcome, d.Reason = OutOfOrder, Stale
 	}
 }
 
 // record remembers a batch for which the verdict was Append, stored at base at the log time clock.
-func (p *producer) record(s batch.Stamp, base batch.Offset, clock int64) {
+func (p *producer) record(s batch.Identity, base batch.Offset, clock int64) {
 	if s.Epoch != p.epoch {
 		p.n = 0
 	}
@@ -112,7 +112,7 @@ func (p *producer) check(id batch.ProducerID) error {
 }
 
 // checkStamp panics unless s is one that a batch check let pass.
-func checkStamp(s batch.Stamp) {
+func checkStamp(s batch.Identity) {
 	if s.Epoch < 0 || s.First < 0 || s.Last < 0 || distance(s.First, s.Last) == math.MaxInt32 {
 		invariant.Bug("decide unchecked: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
 	}

@@ -15,13 +15,13 @@ var someIDs = []batch.ProducerID{0, 1, 2, 7 << 32, 7<<32 | 1, 7<<32 | math.MaxUi
 const maxSequence = batch.Sequence(math.MaxInt32)
 
 // drawStamp draws a batch that is likely to matter: next in sequence, a retry, near either, or anything.
-func drawStamp(t *rapid.T, state modelState) batch.Stamp {
+func drawStamp(t *rapid.T, state modelState) batch.Identity {
 	if rapid.IntRange(0, 19).Draw(t, "without producer") == 0 {
-		return batch.Stamp{ID: -1, Epoch: -1, First: -1, Last: -1}
+		return batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	}
 	id := rapid.SampledFrom(someIDs).Draw(t, "id")
 	known := state.known[id]
-	s := batch.Stamp{ID: id}
+	s := batch.Identity{ID: id}
 	if len(known) > 0 {
 		s.Epoch = known[0].stamp.Epoch
 		s.First = modelNext(known)
@@ -51,13 +51,13 @@ func drawStamp(t *rapid.T, state modelState) batch.Stamp {
 }
 
 // length is the number of offsets that a batch takes.
-func length(s batch.Stamp) batch.Offset { return batch.Offset(distance(s.First, s.Last)) + 1 }
+func length(s batch.Identity) batch.Offset { return batch.Offset(distance(s.First, s.Last)) + 1 }
 
 // drawForget lists producers to forget, some of them with fields that are not right.
-func drawForget(t *rapid.T, state modelState) []Forgotten {
-	list := []Forgotten{}
+func drawForget(t *rapid.T, state modelState) []ExpiredProducer {
+	list := []ExpiredProducer{}
 	for _, id := range rapid.SliceOfN(rapid.SampledFrom(someIDs), 0, 3).Draw(t, "forget") {
-		f := Forgotten{ID: id}
+		f := ExpiredProducer{ID: id}
 		if known := state.known[id]; len(known) > 0 {
 			f.Epoch, f.NextSequence = known[0].stamp.Epoch, modelNext(known)
 		}
@@ -91,9 +91,9 @@ func (e modelEvent) apply(t *Table) {
 	case e.clock != nil:
 		t.SetClock(*e.clock)
 	case e.forget != nil:
-		t.Forget(e.forget)
+		t.Expire(e.forget)
 	case e.everything:
-		t.MarkEverything()
+		t.RaiseAllWatermarks()
 	default:
 		t.Record(e.stamp, e.base)
 	}
@@ -124,7 +124,7 @@ func tableProgram(t *rapid.T) {
 			if !bytes.Equal(before, table.AppendTo(nil)) {
 				t.Fatalf("decide %+v changed the table", s)
 			}
-			if got.Verdict == Append {
+			if got.Outcome == Append {
 				e := modelEvent{stamp: s, base: next}
 				e.apply(table)
 				m.events = append(m.events, e)

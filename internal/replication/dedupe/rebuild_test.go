@@ -60,7 +60,7 @@ func (l *life) forget(t *rapid.T, idle int64, most int) int {
 	if len(list) == 0 {
 		return 0
 	}
-	list, err := ParseForgotten(AppendForgotten(nil, list))
+	list, err := ParseExpired(AppendExpired(nil, list))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,12 +69,12 @@ func (l *life) forget(t *rapid.T, idle int64, most int) int {
 }
 
 // produce brings a batch: a producer too many makes room for itself, or is sent away.
-func (l *life) produce(t *rapid.T, s batch.Stamp) {
+func (l *life) produce(t *rapid.T, s batch.Identity) {
 	d := l.head.Decide(s)
 	if d.AddsProducer() && l.head.Producers() >= lifeProducersMax && l.forget(t, lifeEvictionAge, 2) == 0 {
 		return
 	}
-	if d.Verdict == Append {
+	if d.Outcome == Append {
 		l.propose(modelEvent{stamp: s, base: l.next()})
 	}
 }
@@ -117,13 +117,13 @@ func (l *life) restart(t *rapid.T) {
 		t.Fatal(err)
 	}
 	maps.DeleteFunc(l.bases, func(at int, _ []byte) bool { return at > from })
-	l.leader = &leader{table: table, head: NewHead(table), applied: slices.Clone(log[:from])}
+	l.leader = &leader{table: table, head: NewPendingState(table), applied: slices.Clone(log[:from])}
 	clear(l.clones)
 	for _, e := range log[from:] {
 		l.follow(e)
 		l.reached()
 	}
-	l.head = NewHead(table)
+	l.head = NewPendingState(table)
 }
 
 // step is one step of a life.
@@ -138,7 +138,7 @@ func (l *life) step(t *rapid.T) {
 	case "time":
 		l.now += rapid.Int64Range(1, 50).Draw(t, "time")
 	case "expire":
-		l.forget(t, lifeExpiration, ForgottenMax)
+		l.forget(t, lifeExpiration, MaxExpiredPerEntry)
 	case "apply":
 		l.applySome(rapid.IntRange(1, 8).Draw(t, "entries"))
 	case "roll":

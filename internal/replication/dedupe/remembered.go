@@ -9,40 +9,40 @@ import (
 )
 
 // Remembered is a copy of what a table remembers of one producer.
-type Remembered struct {
+type ProducerState struct {
 	ID       batch.ProducerID
 	producer producer
 }
 
 // Epoch is that of the producer's last batch.
-func (r *Remembered) Epoch() batch.Epoch { return r.producer.epoch }
+func (r *ProducerState) Epoch() batch.Epoch { return r.producer.epoch }
 
 // Clock is the log time of the clock entry before the last batch, in milliseconds.
-func (r *Remembered) Clock() int64 { return r.producer.clock }
+func (r *ProducerState) Clock() int64 { return r.producer.clock }
 
 // LastSequence is that of the last record of the last batch.
-func (r *Remembered) LastSequence() batch.Sequence { return r.producer.last[r.producer.n-1] }
+func (r *ProducerState) LastSequence() batch.Sequence { return r.producer.last[r.producer.n-1] }
 
 // Batches is how many batches are remembered, 1 to 5.
-func (r *Remembered) Batches() int { return int(r.producer.n) }
+func (r *ProducerState) Batches() int { return int(r.producer.n) }
 
 // Batch is number i of them, the oldest first: the sequences of its first and its last record, and the offset of its first.
-func (r *Remembered) Batch(i int) (first, last batch.Sequence, base batch.Offset) {
+func (r *ProducerState) Batch(i int) (first, last batch.Sequence, base batch.Offset) {
 	return r.producer.firstOf(i), r.producer.last[i], r.producer.base[i]
 }
 
 // Decide judges a batch of this producer as the table would have when the copy was made.
-func (r *Remembered) Decide(s batch.Stamp) (d Decision) {
+func (r *ProducerState) Decide(s batch.Identity) (d Decision) {
 	r.producer.decide(s, &d)
 	return d
 }
 
 // RememberedBelow returns what the table remembers of a producer, if it knows it and its last batch begins below an offset.
-func (t *Table) RememberedBelow(id batch.ProducerID, offset batch.Offset) (Remembered, bool) {
+func (t *Table) ProducerStateBelow(id batch.ProducerID, offset batch.Offset) (ProducerState, bool) {
 	if p := t.producers.get(id); p != nil && p.base[p.n-1] < offset {
-		return Remembered{id, *p}, true
+		return ProducerState{id, *p}, true
 	}
-	return Remembered{}, false
+	return ProducerState{}, false
 }
 
 // rememberedAtOnce is about how many producers one call of AppendRemembered copies. It takes some tenths of a millisecond.
@@ -54,16 +54,16 @@ const rememberedAtOnce = 4096
 //
 // The order is that of the hashes. SortRemembered has to put it right before anybody outside sees it, since who knows the
 // order can choose ids that collide.
-func (t *Table) AppendRemembered(list []Remembered, from uint64) (_ []Remembered, next uint64) {
+func (t *Table) AppendProducerStates(list []ProducerState, from uint64) (_ []ProducerState, next uint64) {
 	to := from + math.MaxUint64/uint64(t.producers.n/rememberedAtOnce+1)
 	if to < from {
 		to = math.MaxUint64
 	}
-	t.producers.between(from, to, func(id batch.ProducerID, p *producer) { list = append(list, Remembered{id, *p}) })
+	t.producers.between(from, to, func(id batch.ProducerID, p *producer) { list = append(list, ProducerState{id, *p}) })
 	return list, to + 1
 }
 
 // SortRemembered orders a list by id.
-func SortRemembered(list []Remembered) {
-	slices.SortFunc(list, func(a, b Remembered) int { return cmp.Compare(a.ID, b.ID) })
+func SortProducerStates(list []ProducerState) {
+	slices.SortFunc(list, func(a, b ProducerState) int { return cmp.Compare(a.ID, b.ID) })
 }

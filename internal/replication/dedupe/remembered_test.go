@@ -14,7 +14,7 @@ func TestAppendRemembered(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, seed))
 		table, base := New(RulesVersion, 0), batch.Offset(0)
 		add := func(id batch.ProducerID) {
-			table.Record(batch.Stamp{ID: id, First: 0, Last: 4}, base)
+			table.Record(batch.Identity{ID: id, First: 0, Last: 4}, base)
 			base += 5
 		}
 		stay, others := rng.IntN(3*rememberedAtOnce), rng.IntN(5*rememberedAtOnce)
@@ -30,10 +30,10 @@ func TestAppendRemembered(t *testing.T) {
 		if there {
 			come()
 		}
-		var list []Remembered
+		var list []ProducerState
 		calls := 0
 		for from := uint64(0); ; {
-			if list, from = table.AppendRemembered(list, from); from == 0 {
+			if list, from = table.AppendProducerStates(list, from); from == 0 {
 				break
 			}
 			if calls++; calls > 20 {
@@ -44,10 +44,10 @@ func TestAppendRemembered(t *testing.T) {
 				continue
 			}
 			for i := range others {
-				table.Forget([]Forgotten{{ID: batch.ProducerID(1<<32 + i), NextSequence: 5}})
+				table.Expire([]ExpiredProducer{{ID: batch.ProducerID(1<<32 + i), NextSequence: 5}})
 			}
 		}
-		SortRemembered(list)
+		SortProducerStates(list)
 		for i := range stay {
 			r := &list[i]
 			first, last, at := r.Batch(0)
@@ -66,26 +66,26 @@ func TestAppendRemembered(t *testing.T) {
 func TestRememberedComesInParts(t *testing.T) {
 	table := New(RulesVersion, 0)
 	for i := range 3 * rememberedAtOnce {
-		table.Record(batch.Stamp{ID: batch.ProducerID(i)}, batch.Offset(i))
+		table.Record(batch.Identity{ID: batch.ProducerID(i)}, batch.Offset(i))
 	}
-	if list, next := table.AppendRemembered(nil, 0); len(list) > rememberedAtOnce || next == 0 {
+	if list, next := table.AppendProducerStates(nil, 0); len(list) > rememberedAtOnce || next == 0 {
 		t.Errorf("%d producers at once, and then %d", len(list), next)
 	}
 }
 
 // A copy decides as the table did, whatever the table records afterwards.
 func TestRememberedBelow(t *testing.T) {
-	table, first := New(RulesVersion, 0), batch.Stamp{ID: 7}
+	table, first := New(RulesVersion, 0), batch.Identity{ID: 7}
 	table.Record(first, 10)
-	table.Record(batch.Stamp{ID: 7, First: 1, Last: 1}, 20)
+	table.Record(batch.Identity{ID: 7, First: 1, Last: 1}, 20)
 	for id, offset := range map[batch.ProducerID]batch.Offset{7: 20, 8: 21, -1: 21} {
-		if r, ok := table.RememberedBelow(id, offset); ok {
+		if r, ok := table.ProducerStateBelow(id, offset); ok {
 			t.Errorf("producer %d below %d: %+v", id, offset, r)
 		}
 	}
-	r, ok := table.RememberedBelow(7, 21)
+	r, ok := table.ProducerStateBelow(7, 21)
 	want := table.Decide(first)
-	table.Record(batch.Stamp{ID: 7, Epoch: 1}, 30)
+	table.Record(batch.Identity{ID: 7, Epoch: 1}, 30)
 	if !ok || r.ID != 7 || r.Decide(first) != want {
 		t.Errorf("%+v, %v does not decide %+v", r, ok, want)
 	}

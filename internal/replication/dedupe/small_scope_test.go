@@ -41,13 +41,13 @@ func around(before, behind int32) []batch.Sequence {
 }
 
 // stamps returns every batch of the world.
-func (w world) stamps() []batch.Stamp {
-	var all []batch.Stamp
+func (w world) stamps() []batch.Identity {
+	var all []batch.Identity
 	for _, id := range w.ids {
 		for epoch := range w.epochs {
 			for _, first := range w.firsts {
 				for delta := range w.lengths {
-					all = append(all, batch.Stamp{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, delta)})
+					all = append(all, batch.Identity{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, delta)})
 				}
 			}
 		}
@@ -89,7 +89,7 @@ func TestEveryScriptOfATable(t *testing.T) {
 
 type tableScripts struct {
 	world
-	all     []batch.Stamp
+	all     []batch.Identity
 	model   *model
 	scripts int
 }
@@ -105,13 +105,13 @@ func (v *tableScripts) visit(t *testing.T, table *Table, next batch.Offset, step
 	if err := table.Check(); err != nil {
 		t.Fatalf("after %+v: %v", v.model.events, err)
 	}
-	var appended []batch.Stamp
+	var appended []batch.Identity
 	for _, s := range v.all {
 		got := table.Decide(s)
 		if want := state.decide(s); got != want {
 			t.Fatalf("after %+v: decide %+v: %+v, the model says %+v", v.model.events, s, got, want)
 		}
-		if got.Verdict == Append {
+		if got.Outcome == Append {
 			appended = append(appended, s)
 		}
 	}
@@ -140,15 +140,15 @@ func (v *tableScripts) entriesThatCount(table *Table, state modelState) []modelE
 	for _, id := range v.ids {
 		known := state.known[id]
 		if len(known) == 0 {
-			table.Forget([]Forgotten{{ID: id}})
+			table.Expire([]ExpiredProducer{{ID: id}})
 			continue
 		}
-		right := Forgotten{ID: id, Epoch: known[0].stamp.Epoch, NextSequence: modelNext(known)}
+		right := ExpiredProducer{ID: id, Epoch: known[0].stamp.Epoch, NextSequence: modelNext(known)}
 		epoch, sequence := right, right
 		epoch.Epoch++
 		sequence.NextSequence = batch.AddSequence(right.NextSequence, math.MaxInt32)
-		table.Forget([]Forgotten{epoch, sequence})
-		list = append(list, modelEvent{forget: []Forgotten{right}})
+		table.Expire([]ExpiredProducer{epoch, sequence})
+		list = append(list, modelEvent{forget: []ExpiredProducer{right}})
 	}
 	if table.marks.floor != floorAll {
 		list = append(list, modelEvent{everything: true})
@@ -209,7 +209,7 @@ const (
 
 type headScripts struct {
 	world
-	all     []batch.Stamp
+	all     []batch.Identity
 	script  []leaderStep
 	scripts int
 }
@@ -228,7 +228,7 @@ func (v *headScripts) visit(t *testing.T, steps int) {
 		if got != want {
 			t.Fatalf("after %v: decide %+v: %+v, the model says %+v", v.script, s, got, want)
 		}
-		if got.Verdict == Append {
+		if got.Outcome == Append {
 			following = append(following, leaderStep{propose: &modelEvent{stamp: s, base: l.next()}})
 		}
 	}

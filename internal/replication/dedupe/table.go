@@ -12,7 +12,7 @@ import (
 const RulesVersion uint16 = 1
 
 // KnowsRules reports whether this build can decide by that version.
-func KnowsRules(version uint16) bool { return version == RulesVersion }
+func SupportsRules(version uint16) bool { return version == RulesVersion }
 
 // Table is what one partition remembers of its producers: a function of the partition's committed entries and of
 // nothing else. It is not safe for concurrent use.
@@ -26,7 +26,7 @@ type Table struct {
 // New returns the table of a partition at birth. rules must be known (KnowsRules). Every producer id whose start
 // number is below floor is marked: it may have been forgotten, and may begin at any sequence.
 func New(rules uint16, floor uint32) *Table {
-	if !KnowsRules(rules) {
+	if !SupportsRules(rules) {
 		invariant.Bug("make a table with rules %d, this build knows %d", rules, RulesVersion)
 	}
 	return &Table{rules: rules, clock: -1, marks: marks{floor: floor}}
@@ -37,7 +37,7 @@ func (t *Table) Rules() uint16 { return t.rules }
 
 // SetRules applies a rules entry. It fails, and changes nothing, when this build does not know the version.
 func (t *Table) SetRules(version uint16) error {
-	if !KnowsRules(version) {
+	if !SupportsRules(version) {
 		return fmt.Errorf("set rules %d: %w", version, ErrUnknownRules)
 	}
 	t.rules = version
@@ -64,13 +64,13 @@ func (t *Table) Clone() *Table {
 
 // Decide judges a batch by the rule in the package comment. It changes nothing and allocates nothing. s must come
 // from a batch that passed its check (batch.CheckProduce or batch.CheckStored).
-func (t *Table) Decide(s batch.Stamp) (d Decision) {
+func (t *Table) Decide(s batch.Identity) (d Decision) {
 	decide(t.find(s), &t.marks, s, &d)
 	return d
 }
 
 // find returns what is remembered of the producer of a batch, nil when that is nothing or the batch has none.
-func (t *Table) find(s batch.Stamp) *producer {
+func (t *Table) find(s batch.Identity) *producer {
 	if s.ID < 0 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (t *Table) find(s batch.Stamp) *producer {
 }
 
 // decide writes into d the decision on a batch of whose producer p is remembered; nil is nothing.
-func decide(p *producer, m *marks, s batch.Stamp, d *Decision) {
+func decide(p *producer, m *marks, s batch.Identity, d *Decision) {
 	if p != nil {
 		p.decide(s, d)
 	} else {
@@ -89,23 +89,23 @@ func decide(p *producer, m *marks, s batch.Stamp, d *Decision) {
 
 // decideUnknown writes into d the decision on a batch without a producer, or of one that is not known: line 5 of
 // the rule.
-func (m *marks) decideUnknown(s batch.Stamp, d *Decision) {
-	*d = Decision{Verdict: Append, Base: -1, Last: -1, SeenEpoch: -1}
+func (m *marks) decideUnknown(s batch.Identity, d *Decision) {
+	*d = Decision{Outcome: Append, Base: -1, Last: -1, SeenEpoch: -1}
 	switch {
 	case s.ID < 0:
 		d.Reason, d.Expected = NoProducer, -1
 	case s.First == 0:
-		d.Reason = FirstContact
+		d.Reason = UnknownProducer
 	case m.covers(s.ID):
-		d.Reason = FirstContactForgotten
+		d.Reason = UnknownProducerMaybeExpired
 	default:
-		d.Verdict, d.Reason = OutOfOrder, FirstContactNotZero
+		d.Outcome, d.Reason = OutOfOrder, UnknownProducerNotFromZero
 	}
 }
 
 // Record remembers a batch that is stored at base. The verdict on it must be Append, and base must lie above all
 // that is remembered of its producer. A batch without a producer leaves no trace.
-func (t *Table) Record(s batch.Stamp, base batch.Offset) {
+func (t *Table) Record(s batch.Identity, base batch.Offset) {
 	if s.ID < 0 {
 		return
 	}
@@ -119,12 +119,12 @@ func (t *Table) Record(s batch.Stamp, base batch.Offset) {
 
 // mustAppend panics unless a batch, of whose producer p is remembered, may be stored at base. Whoever records it
 // has asked before, so anything else is a bug; it is stopped before it leaves a trace.
-func mustAppend(p *producer, m *marks, s batch.Stamp, base batch.Offset) {
+func mustAppend(p *producer, m *marks, s batch.Identity, base batch.Offset) {
 	var d Decision
 	decide(p, m, s, &d)
-	if d.Verdict != Append {
+	if d.Outcome != Append {
 		invariant.Bug("record producer %d epoch %d sequences %d to %d: %v, %v",
-			s.ID, s.Epoch, s.First, s.Last, d.Verdict, d.Reason)
+			s.ID, s.Epoch, s.First, s.Last, d.Outcome, d.Reason)
 	}
 	if base < 0 || base > batch.MaxBaseOffset || p != nil && base <= p.lastOffset(int(p.n)-1) {
 		invariant.Bug("record producer %d epoch %d sequences %d to %d at offset %d, which is taken or none",
@@ -134,7 +134,7 @@ func mustAppend(p *producer, m *marks, s batch.Stamp, base batch.Offset) {
 
 // Forget applies an expire or evict entry. A producer is dropped, and marked, only when all three fields of its
 // line are still right: one that has written since was not idle after all, and leaves no mark either.
-func (t *Table) Forget(list []Forgotten) {
+func (t *Table) Expire(list []ExpiredProducer) {
 	for _, f := range list {
 		p := t.producers.get(f.ID)
 		if p == nil || p.epoch != f.Epoch || p.next() != f.NextSequence {
@@ -147,7 +147,7 @@ func (t *Table) Forget(list []Forgotten) {
 
 // MarkEverything applies a mark-everything entry: the partition's history is lost, so from now on every producer id
 // may have been forgotten. What is remembered stays.
-func (t *Table) MarkEverything() { t.marks = marks{floor: floorAll} }
+func (t *Table) RaiseAllWatermarks() { t.marks = marks{floor: floorAll} }
 
 // Check returns an error that names the first invariant of the package comment that does not hold.
 func (t *Table) Check() error {

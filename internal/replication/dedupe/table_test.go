@@ -13,16 +13,16 @@ import (
 
 func TestDecideAllocatesNothing(t *testing.T) {
 	table := New(RulesVersion, 3)
-	stamp := batch.Stamp{ID: 7 << 32, Epoch: 1, First: 0, Last: 4}
+	stamp := batch.Identity{ID: 7 << 32, Epoch: 1, First: 0, Last: 4}
 	table.Record(stamp, 0)
-	head := NewHead(table)
-	proposed := batch.Stamp{ID: 8 << 32, Epoch: 1, First: 0, Last: 4}
+	head := NewPendingState(table)
+	proposed := batch.Identity{ID: 8 << 32, Epoch: 1, First: 0, Last: 4}
 	head.Record(proposed, 5)
-	forgotten := batch.Stamp{ID: 8<<32 | 1, Epoch: 1, First: 0, Last: 4}
+	forgotten := batch.Identity{ID: 8<<32 | 1, Epoch: 1, First: 0, Last: 4}
 	table.Record(forgotten, 10)
-	head.Forget([]Forgotten{{ID: forgotten.ID, Epoch: 1, NextSequence: 5}})
-	for _, base := range []batch.Stamp{stamp, proposed, forgotten, {ID: 8<<32 | 2}, {ID: 1}, {ID: 9 << 32}, {ID: -1, Epoch: -1, First: -1, Last: -1}} {
-		for _, s := range []batch.Stamp{
+	head.Expire([]ExpiredProducer{{ID: forgotten.ID, Epoch: 1, NextSequence: 5}})
+	for _, base := range []batch.Identity{stamp, proposed, forgotten, {ID: 8<<32 | 2}, {ID: 1}, {ID: 9 << 32}, {ID: -1, Epoch: -1, First: -1, Last: -1}} {
+		for _, s := range []batch.Identity{
 			base, {ID: base.ID, Epoch: 1, First: 5, Last: 5}, {ID: base.ID, Epoch: 1, First: 9, Last: 9},
 			{ID: base.ID, Epoch: 0}, {ID: base.ID, Epoch: 2}, {ID: base.ID, Epoch: 2, First: 1, Last: 1},
 		} {
@@ -47,8 +47,8 @@ func TestMarksAreBounded(t *testing.T) {
 	}
 	for _, start := range rng.Perm(1300) {
 		id := batch.ProducerID(start)<<32 | batch.ProducerID(rng.IntN(3))
-		step(modelEvent{stamp: batch.Stamp{ID: id}, base: base})
-		step(modelEvent{forget: []Forgotten{{ID: id, NextSequence: 1}}})
+		step(modelEvent{stamp: batch.Identity{ID: id}, base: base})
+		step(modelEvent{forget: []ExpiredProducer{{ID: id, NextSequence: 1}}})
 		base++
 	}
 	state := m.state()
@@ -67,7 +67,7 @@ func TestMarksAreBounded(t *testing.T) {
 	}
 	for start := range batch.ProducerID(1302) {
 		for counter := range batch.ProducerID(4) {
-			s := batch.Stamp{ID: start<<32 | counter, First: 1, Last: 1}
+			s := batch.Identity{ID: start<<32 | counter, First: 1, Last: 1}
 			if got, want := table.Decide(s), state.decide(s); got != want {
 				t.Fatalf("seed %d: decide %+v: %+v, the model says %+v", seed, s, got, want)
 			}
@@ -79,11 +79,11 @@ func TestMarksAreBounded(t *testing.T) {
 func TestCloneIsIndependent(t *testing.T) {
 	change := func(table *Table) {
 		table.SetClock(3000)
-		table.Record(batch.Stamp{ID: 7, Epoch: 258, First: 3, Last: 3}, 30) // known
-		table.Record(batch.Stamp{ID: 3<<32 | 10}, 31)                       // new
-		table.Forget([]Forgotten{{ID: 3<<32 | 10, NextSequence: 1}})        // raises a mark
-		table.Record(batch.Stamp{ID: 4 << 32}, 32)
-		table.Forget([]Forgotten{{ID: 4 << 32, NextSequence: 1}, {ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}}) // adds one
+		table.Record(batch.Identity{ID: 7, Epoch: 258, First: 3, Last: 3}, 30) // known
+		table.Record(batch.Identity{ID: 3<<32 | 10}, 31)                       // new
+		table.Expire([]ExpiredProducer{{ID: 3<<32 | 10, NextSequence: 1}})     // raises a mark
+		table.Record(batch.Identity{ID: 4 << 32}, 32)
+		table.Expire([]ExpiredProducer{{ID: 4 << 32, NextSequence: 1}, {ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}}) // adds one
 	}
 	want := sample().AppendTo(nil)
 	for name, pick := range map[string]func(one, other *Table) (changed, left *Table){
@@ -106,15 +106,15 @@ func TestCloneIsIndependent(t *testing.T) {
 // TestProposalsDoNotTouchTheTable: a producer enters the overlay once, and the table's memory of it is not touched.
 func TestProposalsDoNotTouchTheTable(t *testing.T) {
 	table := New(RulesVersion, 0)
-	table.Record(batch.Stamp{ID: 7, Last: 4}, 0)
+	table.Record(batch.Identity{ID: 7, Last: 4}, 0)
 	before := table.AppendTo(nil)
-	head := NewHead(table)
+	head := NewPendingState(table)
 	head.SetClock(5)
-	head.Record(batch.Stamp{ID: 7, First: 5, Last: 5}, 5)
-	head.Record(batch.Stamp{ID: 7, Epoch: 1}, 6)
-	head.Record(batch.Stamp{ID: 8}, 7)
-	head.Record(batch.Stamp{ID: -1, Epoch: -1, First: -1, Last: -1}, 8)
-	head.Applied(batch.Stamp{ID: -1, Epoch: -1, First: -1, Last: -1})
+	head.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 5)
+	head.Record(batch.Identity{ID: 7, Epoch: 1}, 6)
+	head.Record(batch.Identity{ID: 8}, 7)
+	head.Record(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, 8)
+	head.Applied(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1})
 	if head.touched.n != 2 {
 		t.Errorf("%d producers in the overlay", head.touched.n)
 	}
@@ -137,34 +137,34 @@ func TestRules(t *testing.T) {
 func TestBugs(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		do   func(*Table, *Head)
+		do   func(*Table, *PendingState)
 	}{
-		{"unknown rules", func(*Table, *Head) { New(RulesVersion+1, 0) }},
-		{"record a duplicate", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 7, Last: 4}, 20) }},
-		{"record a gap", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 7, First: 6, Last: 6}, 20) }},
-		{"record a first gap", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 8, First: 1, Last: 1}, 20) }},
-		{"record at a taken offset", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 7, First: 5, Last: 5}, 14) }},
-		{"record a new epoch there", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 7, Epoch: 1}, 14) }},
-		{"record at a negative offset", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 8}, -1) }},
-		{"record at too high an offset", func(t *Table, _ *Head) { t.Record(batch.Stamp{ID: 8}, batch.MaxBaseOffset+1) }},
-		{"propose a duplicate", func(_ *Table, h *Head) { h.Record(batch.Stamp{ID: 7, Last: 4}, 20) }},
-		{"propose at a taken offset", func(_ *Table, h *Head) { h.Record(batch.Stamp{ID: 7, First: 5, Last: 5}, 14) }},
-		{"negative epoch", func(t *Table, _ *Head) { t.Decide(batch.Stamp{ID: 7, Epoch: -1}) }},
-		{"negative first sequence", func(t *Table, _ *Head) { t.Decide(batch.Stamp{ID: 7, First: -1}) }},
-		{"negative last sequence", func(_ *Table, h *Head) { h.Decide(batch.Stamp{ID: 8, Last: -1}) }},
-		{"all sequences at once", func(_ *Table, h *Head) { h.Decide(batch.Stamp{ID: 8, First: 5, Last: 4}) }},
-		{"applied, not proposed", func(_ *Table, h *Head) { h.Applied(batch.Stamp{ID: 7, Last: 4}) }},
-		{"forget who is not known", func(_ *Table, h *Head) { h.Forget([]Forgotten{{ID: 8}}) }},
-		{"forget another epoch", func(_ *Table, h *Head) { h.Forget([]Forgotten{{ID: 7, Epoch: 1, NextSequence: 5}}) }},
-		{"forget another sequence", func(_ *Table, h *Head) { h.Forget([]Forgotten{{ID: 7, NextSequence: 4}}) }},
-		{"forgotten, not proposed", func(_ *Table, h *Head) { h.ForgetApplied([]Forgotten{{ID: 7, NextSequence: 5}}) }},
-		{"forget nobody", func(*Table, *Head) { AppendForgotten(nil, nil) }},
-		{"forget too many at once", func(*Table, *Head) { AppendForgotten(nil, make([]Forgotten, ForgottenMax+1)) }},
+		{"unknown rules", func(*Table, *PendingState) { New(RulesVersion+1, 0) }},
+		{"record a duplicate", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
+		{"record a gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 6, Last: 6}, 20) }},
+		{"record a first gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20) }},
+		{"record at a taken offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
+		{"record a new epoch there", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Epoch: 1}, 14) }},
+		{"record at a negative offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, -1) }},
+		{"record at too high an offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, batch.MaxBaseOffset+1) }},
+		{"propose a duplicate", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
+		{"propose at a taken offset", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
+		{"negative epoch", func(t *Table, _ *PendingState) { t.Decide(batch.Identity{ID: 7, Epoch: -1}) }},
+		{"negative first sequence", func(t *Table, _ *PendingState) { t.Decide(batch.Identity{ID: 7, First: -1}) }},
+		{"negative last sequence", func(_ *Table, h *PendingState) { h.Decide(batch.Identity{ID: 8, Last: -1}) }},
+		{"all sequences at once", func(_ *Table, h *PendingState) { h.Decide(batch.Identity{ID: 8, First: 5, Last: 4}) }},
+		{"applied, not proposed", func(_ *Table, h *PendingState) { h.Applied(batch.Identity{ID: 7, Last: 4}) }},
+		{"forget who is not known", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 8}}) }},
+		{"forget another epoch", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 7, Epoch: 1, NextSequence: 5}}) }},
+		{"forget another sequence", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 7, NextSequence: 4}}) }},
+		{"forgotten, not proposed", func(_ *Table, h *PendingState) { h.ExpireApplied([]ExpiredProducer{{ID: 7, NextSequence: 5}}) }},
+		{"forget nobody", func(*Table, *PendingState) { AppendExpired(nil, nil) }},
+		{"forget too many at once", func(*Table, *PendingState) { AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry+1)) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			table := New(RulesVersion, 0)
-			table.Record(batch.Stamp{ID: 7, Last: 4}, 10)
-			head, before := NewHead(table), table.AppendTo(nil)
+			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
+			head, before := NewPendingState(table), table.AppendTo(nil)
 			defer func() {
 				if text, _ := recover().(string); !strings.HasPrefix(text, "BUG: ") {
 					t.Errorf("got %q", text)
@@ -180,24 +180,27 @@ func TestBugs(t *testing.T) {
 
 // TestForgetBugs: nobody is forgotten who has a proposal on its way.
 func TestForgetBugs(t *testing.T) {
-	f := Forgotten{ID: 7, NextSequence: 5}
-	for name, do := range map[string]func(*Table, *Head){
-		"a batch":               func(_ *Table, h *Head) { h.Record(batch.Stamp{ID: 7, First: 5, Last: 5}, 15); h.Forget([]Forgotten{f}) },
-		"an entry that forgets": func(_ *Table, h *Head) { h.Forget([]Forgotten{f}); h.Forget([]Forgotten{f}) },
-		"the same entry":        func(_ *Table, h *Head) { h.Forget([]Forgotten{f, f}) },
-		"a batch that is new here": func(_ *Table, h *Head) {
-			h.Record(batch.Stamp{ID: 8}, 15)
-			h.Forget([]Forgotten{{ID: 8, NextSequence: 1}})
+	f := ExpiredProducer{ID: 7, NextSequence: 5}
+	for name, do := range map[string]func(*Table, *PendingState){
+		"a batch": func(_ *Table, h *PendingState) {
+			h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 15)
+			h.Expire([]ExpiredProducer{f})
 		},
-		"more applied than noted": func(t *Table, h *Head) {
-			h.Forget([]Forgotten{f})
-			h.ForgetApplied([]Forgotten{f})
-			h.ForgetApplied([]Forgotten{f})
+		"an entry that forgets": func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f}); h.Expire([]ExpiredProducer{f}) },
+		"the same entry":        func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f, f}) },
+		"a batch that is new here": func(_ *Table, h *PendingState) {
+			h.Record(batch.Identity{ID: 8}, 15)
+			h.Expire([]ExpiredProducer{{ID: 8, NextSequence: 1}})
 		},
-		"applied after it was gone": func(t *Table, h *Head) {
-			h.Forget([]Forgotten{f})
-			h.ForgetApplied([]Forgotten{f})
-			h.Applied(batch.Stamp{ID: 7})
+		"more applied than noted": func(t *Table, h *PendingState) {
+			h.Expire([]ExpiredProducer{f})
+			h.ExpireApplied([]ExpiredProducer{f})
+			h.ExpireApplied([]ExpiredProducer{f})
+		},
+		"applied after it was gone": func(t *Table, h *PendingState) {
+			h.Expire([]ExpiredProducer{f})
+			h.ExpireApplied([]ExpiredProducer{f})
+			h.Applied(batch.Identity{ID: 7})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -207,8 +210,8 @@ func TestForgetBugs(t *testing.T) {
 				}
 			}()
 			table := New(RulesVersion, 0)
-			table.Record(batch.Stamp{ID: 7, Last: 4}, 10)
-			do(table, NewHead(table))
+			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
+			do(table, NewPendingState(table))
 		})
 	}
 }
@@ -216,9 +219,9 @@ func TestForgetBugs(t *testing.T) {
 // TestAddsProducer: exactly the decisions after which the table has one more.
 func TestAddsProducer(t *testing.T) {
 	table := New(RulesVersion, 3)
-	table.Record(batch.Stamp{ID: 5 << 32, Epoch: 1, Last: 4}, 0)
+	table.Record(batch.Identity{ID: 5 << 32, Epoch: 1, Last: 4}, 0)
 	seen := map[Reason]bool{}
-	for _, s := range []batch.Stamp{
+	for _, s := range []batch.Identity{
 		{ID: -1, Epoch: -1, First: -1, Last: -1},
 		{ID: 5<<32 | 1}, {ID: 1 << 32, First: 5, Last: 5}, {ID: 5<<32 | 1, First: 5, Last: 5},
 		{ID: 5 << 32, Epoch: 1, First: 5, Last: 5}, {ID: 5 << 32, Epoch: 1, Last: 4}, {ID: 5 << 32},
@@ -227,7 +230,7 @@ func TestAddsProducer(t *testing.T) {
 	} {
 		d := table.Decide(s)
 		after := table.Clone()
-		if d.Verdict == Append {
+		if d.Outcome == Append {
 			after.Record(s, 5)
 		}
 		if got, want := d.AddsProducer(), after.Producers() > table.Producers(); got != want {
@@ -235,7 +238,7 @@ func TestAddsProducer(t *testing.T) {
 		}
 		seen[d.Reason] = true
 	}
-	if len(seen) != int(FirstContactNotZero)+1 {
+	if len(seen) != int(UnknownProducerNotFromZero)+1 {
 		t.Errorf("not every reason was met: %v", seen)
 	}
 }
@@ -272,8 +275,8 @@ func TestCheck(t *testing.T) {
 			table := New(RulesVersion, 3)
 			table.marks.list = []mark{{start: 5}, {start: 6}}
 			table.SetClock(10)
-			table.Record(batch.Stamp{ID: 7 << 32, Last: 4}, 0)
-			table.Record(batch.Stamp{ID: 7 << 32, First: 5, Last: 9}, 5)
+			table.Record(batch.Identity{ID: 7 << 32, Last: 4}, 0)
+			table.Record(batch.Identity{ID: 7 << 32, First: 5, Last: 9}, 5)
 			if err := table.Check(); err != nil {
 				t.Fatal(err)
 			}
@@ -290,11 +293,11 @@ func TestCheck(t *testing.T) {
 // TestHighestOffset: the last place at which any batch could stand is one.
 func TestHighestOffset(t *testing.T) {
 	table := New(RulesVersion, 0)
-	table.Record(batch.Stamp{ID: 7, Last: maxSequence - 1}, batch.MaxBaseOffset)
+	table.Record(batch.Identity{ID: 7, Last: maxSequence - 1}, batch.MaxBaseOffset)
 	if _, err := Parse(table.AppendTo(nil)); err != nil {
 		t.Error(err)
 	}
-	d := table.Decide(batch.Stamp{ID: 7, Last: maxSequence - 1})
+	d := table.Decide(batch.Identity{ID: 7, Last: maxSequence - 1})
 	if d.Last != batch.MaxBaseOffset+batch.Offset(maxSequence)-1 {
 		t.Errorf("last offset %d", d.Last)
 	}
@@ -306,10 +309,10 @@ func TestNames(t *testing.T) {
 	for v := range OutOfOrder + 1 {
 		seen[v.String()] = true
 	}
-	for r := range FirstContactNotZero + 1 {
+	for r := range UnknownProducerNotFromZero + 1 {
 		seen[r.String()] = true
 	}
-	if len(seen) != int(OutOfOrder)+1+int(FirstContactNotZero)+1 || seen[""] {
+	if len(seen) != int(OutOfOrder)+1+int(UnknownProducerNotFromZero)+1 || seen[""] {
 		t.Errorf("names: %v", seen)
 	}
 }

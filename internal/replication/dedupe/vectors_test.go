@@ -77,10 +77,10 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 		ms := int64(number(t, d, d.CmdArgs[0].Key))
 		s.entry(modelEvent{clock: &ms})
 	case "forget":
-		list := []Forgotten{}
+		list := []ExpiredProducer{}
 		for line := range strings.Lines(d.Input) {
 			words := strings.Fields(line)
-			list = append(list, Forgotten{
+			list = append(list, ExpiredProducer{
 				ID:           producerID(t, d, words[0]),
 				Epoch:        batch.Epoch(number(t, d, strings.TrimPrefix(words[1], "e"))),
 				NextSequence: batch.Sequence(number(t, d, strings.TrimPrefix(words[2], "next="))),
@@ -114,7 +114,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 func (s *story) lead(t *testing.T, d *datadriven.TestData) (out string, ok bool) {
 	switch d.Cmd {
 	case "lead":
-		s.leader = &leader{floor: s.model.floor, table: s.table, head: NewHead(s.table), applied: slices.Clone(s.model.events)}
+		s.leader = &leader{floor: s.model.floor, table: s.table, head: NewPendingState(s.table), applied: slices.Clone(s.model.events)}
 		s.headEnd = s.end
 	case "propose-clock":
 		ms := int64(number(t, d, d.CmdArgs[0].Key))
@@ -169,12 +169,12 @@ func (s *story) batch(t *testing.T, d *datadriven.TestData, words []string) stri
 		}
 		end = &s.headEnd
 	}
-	stamp, size := batch.Stamp{ID: -1, Epoch: -1, First: -1, Last: -1}, batch.Offset(0)
+	stamp, size := batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, batch.Offset(0)
 	if words[0] == "none" {
 		size = batch.Offset(number(t, d, words[1]))
 	} else {
 		first, last, _ := strings.Cut(words[2], "..")
-		stamp = batch.Stamp{
+		stamp = batch.Identity{
 			ID:    producerID(t, d, words[0]),
 			Epoch: batch.Epoch(number(t, d, strings.TrimPrefix(words[1], "e"))),
 			First: batch.Sequence(number(t, d, first)),
@@ -193,7 +193,7 @@ func (s *story) batch(t *testing.T, d *datadriven.TestData, words []string) stri
 	if decision != state.decide(stamp) {
 		d.Fatalf(t, "%v: %+v, the model says %+v", words, decision, state.decide(stamp))
 	}
-	if !records || decision.Verdict != Append {
+	if !records || decision.Outcome != Append {
 		return describe(decision, -1)
 	}
 	e := modelEvent{stamp: stamp, base: *end}
@@ -210,8 +210,8 @@ func (s *story) apply(t *testing.T, d *datadriven.TestData) string {
 	for range n {
 		e := s.leader.pending[0]
 		if e.isBatch() {
-			if got := s.table.Decide(e.stamp); got.Verdict != Append {
-				d.Fatalf(t, "apply %+v: %v, %v", e.stamp, got.Verdict, got.Reason)
+			if got := s.table.Decide(e.stamp); got.Outcome != Append {
+				d.Fatalf(t, "apply %+v: %v, %v", e.stamp, got.Outcome, got.Reason)
 			}
 			s.end = e.base + length(e.stamp)
 		}
@@ -223,15 +223,15 @@ func (s *story) apply(t *testing.T, d *datadriven.TestData) string {
 
 // describe prints a decision; base is where the batch was recorded, -1 when it was not.
 func describe(d Decision, base batch.Offset) string {
-	line := fmt.Sprintf("%v %v", d.Verdict, d.Reason)
+	line := fmt.Sprintf("%v %v", d.Outcome, d.Reason)
 	switch {
-	case d.Verdict == Append && base >= 0:
+	case d.Outcome == Append && base >= 0:
 		line += fmt.Sprintf(" at %d", base)
-	case d.Verdict == Duplicate:
+	case d.Outcome == Duplicate:
 		line += fmt.Sprintf(" of %d..%d", d.Base, d.Last)
-	case d.Verdict == Fenced:
+	case d.Outcome == Fenced:
 		line += fmt.Sprintf(", epoch %d seen", d.SeenEpoch)
-	case d.Verdict == OutOfOrder:
+	case d.Outcome == OutOfOrder:
 		line += fmt.Sprintf(", %d expected", d.Expected)
 	}
 	return line

@@ -37,7 +37,7 @@ type beginning struct {
 }
 
 // Note notes a refused batch that is, or may be, its producer's first one here.
-func (b *Beginnings) Note(s batch.Stamp, now time.Time) {
+func (b *Beginnings) Note(s batch.Identity, now time.Time) {
 	if s.ID < 0 {
 		return
 	}
@@ -52,21 +52,21 @@ func (b *Beginnings) Note(s batch.Stamp, now time.Time) {
 }
 
 // Judge turns the decision that a batch may be its producer's beginning into a gap if the noted beginning lies before it.
-func (b *Beginnings) Judge(d *dedupe.Decision, s batch.Stamp, now time.Time) {
+func (b *Beginnings) Judge(d *dedupe.Decision, s batch.Identity, now time.Time) {
 	if noted, ok := b.find(s, now); ok && behind(noted.first, s.First) {
-		d.Verdict, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, noted.first
+		d.Outcome, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, noted.first
 	}
 }
 
 // Drop ends a note: a batch of this producer is on its way into the log.
-func (b *Beginnings) Drop(s batch.Stamp) {
+func (b *Beginnings) Drop(s batch.Identity) {
 	if len(b.notes) > 0 {
 		delete(b.notes, incarnation{s.ID, s.Epoch})
 	}
 }
 
 // Stored ends a note at or before a batch that is applied: another leader may have stored what was refused here.
-func (b *Beginnings) Stored(s batch.Stamp) {
+func (b *Beginnings) Stored(s batch.Identity) {
 	if len(b.notes) == 0 {
 		return
 	}
@@ -78,13 +78,13 @@ func (b *Beginnings) Stored(s batch.Stamp) {
 
 // Forgotten ends the notes of what these producers had stored. A late copy of such a batch may have been refused here, and nobody
 // sends it again: the batch that is due would be refused for a gap that there is not.
-func (b *Beginnings) Forgotten(list []dedupe.Forgotten) {
+func (b *Beginnings) Forgotten(list []dedupe.ExpiredProducer) {
 	for _, f := range list {
-		b.Stored(batch.Stamp{ID: f.ID, Epoch: f.Epoch, First: batch.AddSequence(f.NextSequence, math.MaxInt32)})
+		b.Stored(batch.Identity{ID: f.ID, Epoch: f.Epoch, First: batch.AddSequence(f.NextSequence, math.MaxInt32)})
 	}
 }
 
-func (b *Beginnings) find(s batch.Stamp, now time.Time) (beginning, bool) {
+func (b *Beginnings) find(s batch.Identity, now time.Time) (beginning, bool) {
 	key := incarnation{s.ID, s.Epoch}
 	noted, ok := b.notes[key]
 	if ok && now.Sub(noted.refused) >= beginningKept {

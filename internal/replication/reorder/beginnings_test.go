@@ -10,17 +10,17 @@ import (
 
 // A note concerns what lies behind it in the same incarnation, and stands for a while.
 func TestNotesOfBeginnings(t *testing.T) {
-	stamp := func(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence) batch.Stamp {
-		return batch.Stamp{ID: id, Epoch: epoch, First: first, Last: first}
+	stamp := func(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence) batch.Identity {
+		return batch.Identity{ID: id, Epoch: epoch, First: first, Last: first}
 	}
 	var b Beginnings
 	now := time.Now()
-	taken := func(s batch.Stamp) bool {
-		d := dedupe.Decision{Verdict: dedupe.Append, Reason: dedupe.FirstContactForgotten}
+	taken := func(s batch.Identity) bool {
+		d := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.UnknownProducerMaybeExpired}
 		b.Judge(&d, s, now)
-		return d.Verdict == dedupe.Append
+		return d.Outcome == dedupe.Append
 	}
-	b.Note(batch.Stamp{ID: -1}, now)
+	b.Note(batch.Identity{ID: -1}, now)
 	b.Note(stamp(7, 0, 5), now)
 	b.Note(stamp(7, 0, 6), now.Add(time.Minute)) // behind the first: it changes nothing
 	if len(b.notes) != 1 || taken(stamp(7, 0, 6)) || !taken(stamp(7, 0, 5)) || !taken(stamp(7, 0, 4)) || !taken(stamp(7, 1, 6)) || !taken(stamp(8, 0, 6)) {

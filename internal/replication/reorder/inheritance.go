@@ -23,7 +23,7 @@ type Inheritance struct {
 	term     batch.Term
 	from     batch.Offset // of the first batch of the term
 	until    time.Time
-	windows  []dedupe.Remembered // oldest first
+	windows  []dedupe.ProducerState // oldest first
 	caughtUp map[batch.ProducerID]struct{}
 }
 
@@ -47,7 +47,7 @@ func (h *Inheritance) Keep(table *dedupe.Table, id batch.ProducerID) {
 	if h.from == 0 {
 		return
 	}
-	if w, ok := table.RememberedBelow(id, h.from); ok {
+	if w, ok := table.ProducerStateBelow(id, h.from); ok {
 		if len(h.windows) == inheritedMax {
 			h.windows = h.windows[1:]
 		}
@@ -56,7 +56,7 @@ func (h *Inheritance) Keep(table *dedupe.Table, id batch.ProducerID) {
 }
 
 // Forgotten drops the windows of producers that an applied entry forgets: their sequences may name other batches from now on.
-func (h *Inheritance) Forgotten(list []dedupe.Forgotten) {
+func (h *Inheritance) Forgotten(list []dedupe.ExpiredProducer) {
 	if len(h.windows) == 0 {
 		return
 	}
@@ -64,7 +64,7 @@ func (h *Inheritance) Forgotten(list []dedupe.Forgotten) {
 	for _, f := range list {
 		gone[f.ID] = true
 	}
-	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.Remembered) bool { return gone[w.ID] })
+	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.ProducerState) bool { return gone[w.ID] })
 }
 
 // Judge turns the decision on a stale batch into Duplicate when the batch is in an inherited window; its original is applied then.
@@ -72,8 +72,8 @@ func (h *Inheritance) Forgotten(list []dedupe.Forgotten) {
 //
 // A producer repeats its batches in order. One that has repeated its newest to this leader has caught up: nothing of it lies
 // elsewhere, and the window of five is all that counts for it.
-func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Stamp, table *dedupe.Table, next batch.Offset, now time.Time) {
-	if d.Verdict == dedupe.Append || h.from == 0 || !now.Before(h.until) {
+func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
+	if d.Outcome == dedupe.Append || h.from == 0 || !now.Before(h.until) {
 		return
 	}
 	switch _, caughtUp := h.caughtUp[s.ID]; {
@@ -81,9 +81,9 @@ func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Stamp, table *dedupe.Tab
 	case d.Reason == dedupe.Stale:
 		// After 2^31 records the sequences may have come round, and name another batch.
 		if old, ok := h.find(s, table); ok && next-old.Base <= math.MaxInt32 {
-			d.Verdict, d.Reason, d.Base, d.Last = old.Verdict, old.Reason, old.Base, old.Last
+			d.Outcome, d.Reason, d.Base, d.Last = old.Outcome, old.Reason, old.Base, old.Last
 		}
-	case d.Verdict == dedupe.Duplicate && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < inheritedMax:
+	case d.Outcome == dedupe.Duplicate && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < inheritedMax:
 		if h.caughtUp == nil {
 			h.caughtUp = make(map[batch.ProducerID]struct{})
 		}
@@ -93,13 +93,13 @@ func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Stamp, table *dedupe.Tab
 
 // find looks for the original of a batch, in the newest window first. That one is still in the table while the batches that have
 // moved the head's window on are not applied.
-func (h *Inheritance) find(s batch.Stamp, table *dedupe.Table) (dedupe.Decision, bool) {
-	if d := table.Decide(s); d.Verdict == dedupe.Duplicate && d.Base < h.from {
+func (h *Inheritance) find(s batch.Identity, table *dedupe.Table) (dedupe.Decision, bool) {
+	if d := table.Decide(s); d.Outcome == dedupe.Duplicate && d.Base < h.from {
 		return d, true
 	}
 	for i := range slices.Backward(h.windows) {
 		if w := &h.windows[i]; w.ID == s.ID {
-			if d := w.Decide(s); d.Verdict == dedupe.Duplicate {
+			if d := w.Decide(s); d.Outcome == dedupe.Duplicate {
 				return d, true
 			}
 		}

@@ -20,11 +20,11 @@ type heir struct {
 
 func newHeir() *heir { return &heir{table: dedupe.New(dedupe.RulesVersion, 0), now: time.Now()} }
 
-func nth(id batch.ProducerID, n int) batch.Stamp {
-	return batch.Stamp{ID: id, First: batch.Sequence(2 * n), Last: batch.Sequence(2*n + 1)}
+func nth(id batch.ProducerID, n int) batch.Identity {
+	return batch.Identity{ID: id, First: batch.Sequence(2 * n), Last: batch.Sequence(2*n + 1)}
 }
 
-func (h *heir) apply(term batch.Term, s batch.Stamp) {
+func (h *heir) apply(term batch.Term, s batch.Identity) {
 	h.Begin(term, h.next, h.now)
 	h.Keep(h.table, s.ID)
 	h.table.Record(s, h.next)
@@ -32,7 +32,7 @@ func (h *heir) apply(term batch.Term, s batch.Stamp) {
 }
 
 // original is the offset that a retry is answered with, -1 when it is refused.
-func (h *heir) original(s batch.Stamp) batch.Offset {
+func (h *heir) original(s batch.Identity) batch.Offset {
 	d := h.table.Decide(s)
 	h.Judge(&d, s, h.table, h.next, h.now)
 	return d.Base
@@ -55,8 +55,8 @@ func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 			}
 			id := batch.ProducerID(rng.IntN(len(logs)))
 			if rng.IntN(60) == 0 {
-				list := []dedupe.Forgotten{{ID: id, NextSequence: nth(id, len(logs[id])).First}}
-				h.table.Forget(list)
+				list := []dedupe.ExpiredProducer{{ID: id, NextSequence: nth(id, len(logs[id])).First}}
+				h.table.Expire(list)
 				h.Forgotten(list)
 				logs[id] = nil
 			}

@@ -34,7 +34,7 @@ type PutOff struct {
 type sequences struct{ lowest, highest batch.Sequence }
 
 // Note notes a batch that is refused for a reason that passes, and is no success.
-func (o *PutOff) Note(s batch.Stamp, now time.Time) {
+func (o *PutOff) Note(s batch.Identity, now time.Time) {
 	if s.ID < 0 {
 		return
 	}
@@ -55,8 +55,8 @@ func (o *PutOff) Note(s batch.Stamp, now time.Time) {
 
 // Outruns reports whether a batch is out of order only because of batches before it that were put off, the one that must
 // come next among them. It is put off, too, then.
-func (o *PutOff) Outruns(d dedupe.Decision, s batch.Stamp, now time.Time) bool {
-	if d.Verdict != dedupe.OutOfOrder || d.Reason == dedupe.Stale {
+func (o *PutOff) Outruns(d dedupe.Decision, s batch.Identity, now time.Time) bool {
+	if d.Outcome != dedupe.OutOfOrder || d.Reason == dedupe.Stale {
 		return false
 	}
 	o.age(now)
@@ -69,7 +69,7 @@ func (o *PutOff) Outruns(d dedupe.Decision, s batch.Stamp, now time.Time) bool {
 }
 
 // Drop ends a note when the last of its batches is on its way into the log.
-func (o *PutOff) Drop(s batch.Stamp) {
+func (o *PutOff) Drop(s batch.Identity) {
 	if len(o.young)+len(o.old) == 0 {
 		return
 	}
@@ -100,7 +100,7 @@ func (o *PutOff) age(now time.Time) {
 	o.young, o.began = make(map[incarnation]*sequences), now
 }
 
-func (r *sequences) reach(s batch.Stamp) {
+func (r *sequences) reach(s batch.Identity) {
 	if behind(r.highest, s.Last) {
 		r.highest = s.Last
 	}

@@ -10,16 +10,16 @@ import (
 
 // Notes are bounded in number and in time.
 func TestNotesOfWhatWasPutOff(t *testing.T) {
-	stamp := func(id batch.ProducerID, first batch.Sequence) batch.Stamp {
-		return batch.Stamp{ID: id, First: first, Last: batch.AddSequence(first, 1)}
+	stamp := func(id batch.ProducerID, first batch.Sequence) batch.Identity {
+		return batch.Identity{ID: id, First: first, Last: batch.AddSequence(first, 1)}
 	}
 	gap := func(expected batch.Sequence) dedupe.Decision {
-		return dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
+		return dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
 	}
 	var o PutOff
 	now := time.Now()
 	o.Drop(stamp(7, 5))
-	o.Note(batch.Stamp{ID: -1}, now)
+	o.Note(batch.Identity{ID: -1}, now)
 	if o.Outruns(gap(5), stamp(7, 7), now) {
 		t.Fatal("put off without a note")
 	}
@@ -28,7 +28,7 @@ func TestNotesOfWhatWasPutOff(t *testing.T) {
 	if !o.Outruns(gap(3), stamp(7, 5), now) || !o.Outruns(gap(6), stamp(7, 7), now) || o.Outruns(gap(3), stamp(7, 3), now) {
 		t.Fatalf("notes %v", o.young)
 	}
-	if stale := (dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Stale, Expected: 6}); o.Outruns(stale, stamp(7, 4), now) {
+	if stale := (dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Stale, Expected: 6}); o.Outruns(stale, stamp(7, 4), now) {
 		t.Fatal("what is behind is put off")
 	}
 	if o.Drop(stamp(7, 5)); len(o.young) != 1 { // 7 and 8 were put off, too

@@ -41,9 +41,9 @@ func Succeed(now time.Time) Succession {
 
 // Doubts reports whether a batch is to be put off because one before it may have gone to an earlier leader. A producer that may
 // have been forgotten is put off only once: most likely its batch is in order, and some clients try no more than four times.
-func (u *Succession) Doubts(d dedupe.Decision, s batch.Stamp, now time.Time) bool {
-	gap := d.Reason == dedupe.Gap || d.Reason == dedupe.FirstContactNotZero
-	if !gap && d.Reason != dedupe.FirstContactForgotten || !now.Before(u.until) {
+func (u *Succession) Doubts(d dedupe.Decision, s batch.Identity, now time.Time) bool {
+	gap := d.Reason == dedupe.Gap || d.Reason == dedupe.UnknownProducerNotFromZero
+	if !gap && d.Reason != dedupe.UnknownProducerMaybeExpired || !now.Before(u.until) {
 		return false
 	}
 	key := incarnation{s.ID, s.Epoch}

@@ -13,8 +13,8 @@ func TestSuccessionIsBounded(t *testing.T) {
 	var u Succession
 	now := time.Now()
 	doubts := func(id batch.ProducerID, expected batch.Sequence) bool {
-		d := dedupe.Decision{Verdict: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
-		return u.Doubts(d, batch.Stamp{ID: id, First: 9, Last: 9}, now)
+		d := dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: expected}
+		return u.Doubts(d, batch.Identity{ID: id, First: 9, Last: 9}, now)
 	}
 	if doubts(0, 1) {
 		t.Fatal("a leader that follows nobody has doubts")

@@ -162,7 +162,7 @@ const firstEver seglog.Index = 2
 // lead implements machine: all that was stored is applied, and nothing is on its way.
 func (p *partitionCore) lead() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term are in flight when a leader begins to serve")
-	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
+	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
 	p.clockApplied = p.now
 	if p.several() && p.firstOwn > firstEver {
 		p.succession = reorder.Succeed(p.now)
@@ -172,7 +172,7 @@ func (p *partitionCore) lead() {
 
 // follow implements machine. What Raft has accepted may still be committed, so it stays in flight.
 func (p *partitionCore) follow() {
-	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
+	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
 	p.settle()
 	p.overturn(0, ErrNotLeader)
 	p.endInheritors(fmt.Errorf("%w: on how many replicas it is stored is not known", ErrCutOff))
@@ -197,7 +197,7 @@ func (p *partitionCore) parse(body []byte) (any, error) { return dedupe.Parse(bo
 func (p *partitionCore) install(now time.Time, b raftlog.Base, parsed any) {
 	p.table = parsed.(*dedupe.Table)
 	p.high, p.logStart, p.retained = b.NextOffset, b.LogStart, p.log.Segments().FirstOffset()
-	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
+	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
 	p.clockApplied, p.inherited, p.segmentClock = now, p.table.Clock(), -1
 	p.beginnings, p.inheritance = reorder.Beginnings{}, reorder.Inheritance{} // the entries that would have ended them are never applied here
 	p.startMoved, p.health.diverged = true, false

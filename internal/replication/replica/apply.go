@@ -44,9 +44,9 @@ func (p *partitionCore) applyBatch(now time.Time, e *pb.Entry) error {
 	if h.BaseOffset != p.high {
 		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.high)}
 	}
-	stamp := h.Stamp()
-	if d := p.table.Decide(stamp); d.Verdict != dedupe.Append {
-		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Verdict, d.Reason)}
+	stamp := h.Identity()
+	if d := p.table.Decide(stamp); d.Outcome != dedupe.Append {
+		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
 	if p.several() {
 		p.inheritance.Begin(batch.Term(e.GetTerm()), h.BaseOffset, now)
@@ -80,11 +80,11 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 			p.inherited = p.table.Clock()
 		}
 	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:
-		list, err := dedupe.ParseForgotten(c.Payload)
+		list, err := dedupe.ParseExpired(c.Payload)
 		if err != nil {
 			return fmt.Errorf("%w: %w", newer(), err)
 		}
-		p.table.Forget(list)
+		p.table.Expire(list)
 		p.beginnings.Forgotten(list)
 		p.inheritance.Forgotten(list)
 	case c.Kind == seglog.KindLogStart && number >= 0:
@@ -96,7 +96,7 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 	case c.Kind == seglog.KindChecksum && len(c.Payload) == 8:
 		p.compare(now, uint64(number))
 	case c.Kind == seglog.KindMarkEverything && len(c.Payload) == 0:
-		p.table.MarkEverything()
+		p.table.RaiseAllWatermarks()
 	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
 		if err := p.table.SetRules(binary.BigEndian.Uint16(c.Payload)); err != nil {
 			return fmt.Errorf("%w: %w", ErrNewerLog, err)
@@ -120,7 +120,7 @@ func (p *partitionCore) land(f *inFlight) {
 		if c.forget != nil {
 			p.host.Forgot(len(c.forget), c.kind == seglog.KindEvict)
 			if leads {
-				p.head.ForgetApplied(c.forget)
+				p.head.ExpireApplied(c.forget)
 			}
 		}
 		if c.applied != nil {

@@ -26,11 +26,11 @@ func openMarked(t *testing.T, change func(*Settings)) *stack {
 }
 
 // awaitsBeginning reports whether what comes behind a batch would not be taken as its producer's beginning.
-func awaitsBeginning(c *partitionCore, s batch.Stamp) bool {
-	d := dedupe.Decision{Verdict: dedupe.Append}
+func awaitsBeginning(c *partitionCore, s batch.Identity) bool {
+	d := dedupe.Decision{Outcome: dedupe.Append}
 	s.First = batch.AddSequence(s.Last, 1)
 	c.beginnings.Judge(&d, s, time.Time{})
-	return d.Verdict != dedupe.Append
+	return d.Outcome != dedupe.Append
 }
 
 // refusedBeginning has the first batch of a producer refused for a reason that has passed when the second one comes. The
@@ -49,12 +49,12 @@ func refusedBeginning(t *testing.T, s *stack, first, again, second []byte, reaso
 		s.clock.advance(2 * reorder.PutOffKept)
 	}
 	h, _ := batch.ParseHeader(first)
-	if a := s.produce(second); !errors.Is(a.Err, ErrRefused) || a.Decision.Verdict != dedupe.OutOfOrder ||
+	if a := s.produce(second); !errors.Is(a.Err, ErrRefused) || a.Decision.Outcome != dedupe.OutOfOrder ||
 		a.Decision.Reason != dedupe.Gap || a.Decision.Expected != h.BaseSequence {
 		t.Fatalf("the second batch: %+v", a)
 	}
 	s.accepted(again)
-	if awaitsBeginning(s.partition.core, h.Stamp()) {
+	if awaitsBeginning(s.partition.core, h.Identity()) {
 		t.Error("the note stands")
 	}
 	s.accepted(second)
@@ -120,13 +120,13 @@ func TestNoBeginningOfWhatIsStored(t *testing.T) {
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.answers = c.answers[:0]
 		c.firstOwn = own
-		if awaitsBeginning(c, h.Stamp()) {
+		if awaitsBeginning(c, h.Identity()) {
 			t.Error("it is noted")
 		}
-		c.beginnings.Note(h.Stamp(), now)
+		c.beginnings.Note(h.Identity(), now)
 	})
 	s.accepted(next(7, 6)) // applied
-	if awaitsBeginning(s.partition.core, h.Stamp()) {
+	if awaitsBeginning(s.partition.core, h.Identity()) {
 		t.Error("the note stands after a batch behind it is applied")
 	}
 }
@@ -184,7 +184,7 @@ func TestRetryWhileOffline(t *testing.T) {
 		s.partition.loop.check(broken)
 		c.answers = c.answers[:0] // its bytes are not of the mailbox
 	})
-	if a := s.produce(applied); a.Err != nil || a.Base != base || a.Decision.Verdict != dedupe.Duplicate {
+	if a := s.produce(applied); a.Err != nil || a.Base != base || a.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("a batch that is applied: %+v", a)
 	}
 	if a := s.produce(under); !errors.Is(a.Err, ErrStopped) || !errors.Is(a.Err, broken) || a.Base != -1 {
@@ -238,7 +238,7 @@ func TestStoredBatchIsNoBeginning(t *testing.T) {
 			c.run()
 		}
 		put := next.submit(batchOf(7, 0, batches, 1, []byte("x")), -1)
-		if ack := next.produce(batchOf(7, 0, batches, 1, []byte("x"))); ack.Decision.Reason != dedupe.FirstContactForgotten || ack.Err != nil {
+		if ack := next.produce(batchOf(7, 0, batches, 1, []byte("x"))); ack.Decision.Reason != dedupe.UnknownProducerMaybeExpired || ack.Err != nil {
 			t.Errorf("after a late copy of batch %d: %+v", late, ack)
 		}
 		doubted(t, put.ack)

@@ -60,13 +60,13 @@ func crowdedCore(n int) *partitionCore {
 	offset := batch.Offset(0)
 	for k := range batch.Sequence(5) {
 		for id := range batch.ProducerID(n) {
-			table.Record(batch.Stamp{ID: id, First: k, Last: k}, offset)
+			table.Record(batch.Identity{ID: id, First: k, Last: k}, offset)
 			offset++
 		}
 	}
 	settings := testSettings()
 	settings.ProducersMax = n
-	return &partitionCore{core: &core{}, table: table, head: dedupe.NewHead(table), settings: settings, host: &testHost{}, high: offset}
+	return &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, high: offset}
 }
 
 // BenchmarkCut is how long the loop stands still where a segment begins; bytes/producer is what the copy takes until it is
@@ -113,14 +113,14 @@ func BenchmarkExpire(b *testing.B) {
 		p.clockApplied = now.Add(-time.Hour)
 		b.Run(fmt.Sprint("none/producers=", n), func(b *testing.B) {
 			for b.Loop() {
-				if len(p.head.Idle(0, dedupe.ForgottenMax)) > 0 {
+				if len(p.head.Idle(0, dedupe.MaxExpiredPerEntry)) > 0 {
 					b.Fatal("somebody is idle")
 				}
 			}
 		})
 		b.Run(fmt.Sprint("all/producers=", n), func(b *testing.B) {
 			for b.Loop() {
-				if len(p.head.Idle(p.idleBefore(now, time.Minute), dedupe.ForgottenMax)) != dedupe.ForgottenMax {
+				if len(p.head.Idle(p.idleBefore(now, time.Minute), dedupe.MaxExpiredPerEntry)) != dedupe.MaxExpiredPerEntry {
 					b.Fatal("not all are idle")
 				}
 			}

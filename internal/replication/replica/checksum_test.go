@@ -12,7 +12,7 @@ import (
 func (c *cluster) diverge(leader, wrong *clusterNode) {
 	leader.stored(batchOf(7, 0, 0, 1, []byte("x")))
 	c.wantDiverged()
-	wrong.p.core.table.Record(batch.Stamp{ID: 666}, 0)
+	wrong.p.core.table.Record(batch.Identity{ID: 666}, 0)
 	c.pass(clockIntervalMax)
 	leader.stored(batchOf(7, 0, 1, 1, []byte("x")))
 }

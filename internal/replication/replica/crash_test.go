@@ -258,7 +258,7 @@ func (b *book) check(s *stack) {
 			if inWindow := i >= p.sure && i <= newest && i > newest-5 && l.stamp.Epoch == p.lines[newest].stamp.Epoch; !inWindow {
 				continue
 			}
-			if a := s.produce(l.bytes()); a.Err != nil || a.Decision.Verdict != dedupe.Duplicate || l.base >= 0 && a.Base != l.base {
+			if a := s.produce(l.bytes()); a.Err != nil || a.Decision.Outcome != dedupe.Duplicate || l.base >= 0 && a.Base != l.base {
 				s.t.Errorf("producer %d: retry of batch %d, answered with %d: %+v", id, i, l.base, a)
 			}
 		}

@@ -33,7 +33,7 @@ type inFlight struct {
 	term    batch.Term
 	base    batch.Offset // of a command: the offset that the next batch has
 	next    batch.Offset // after its last record; of a command the same as base
-	stamp   batch.Stamp
+	stamp   batch.Identity
 	own     answer
 	retries []answer
 	// owed are the bytes that the mailbox holds for a batch that is answered: all of it until it is applied, then what it
@@ -46,7 +46,7 @@ type inFlight struct {
 type command struct {
 	kind     seglog.Kind
 	clock    int64
-	forget   []dedupe.Forgotten
+	forget   []dedupe.ExpiredProducer
 	logStart batch.Offset
 	// applied runs when the entry is applied; nil: nothing is to be done.
 	applied func()

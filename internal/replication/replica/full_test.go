@@ -27,7 +27,7 @@ func TestFullDiskRefuses(t *testing.T) {
 			t.Fatalf("answer %+v", a)
 		}
 	}
-	if a := s.produce(next(7, 0)); a.Err != nil || a.Base != 0 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := s.produce(next(7, 0)); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("a retry: %+v", a)
 	}
 	if last := s.log.Segments().LastIndex(); last != before || s.host.counted() != 1 {

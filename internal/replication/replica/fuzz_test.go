@@ -20,7 +20,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(raftlog.EncodeCommand(seglog.KindClock, binary.BigEndian.AppendUint64(nil, 1_790_000_000_000)), []byte{})
 	f.Add(raftlog.EncodeCommand(seglog.KindClock, nil), make([]byte, batch.HeaderSize))
 	f.Add(raftlog.EncodeCommand(seglog.KindExpire, make([]byte, 18)), []byte{})
-	forget := dedupe.AppendForgotten(nil, []dedupe.Forgotten{{ID: 7, NextSequence: 3}})
+	forget := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 3}})
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), raftlog.EncodeCommand(seglog.KindEvict, forget))
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), raftlog.EncodeCommand(seglog.KindLogStart, binary.BigEndian.AppendUint64(nil, 2)))
 	f.Add(raftlog.EncodeCommand(seglog.KindMarkEverything, nil), raftlog.EncodeCommand(seglog.KindRules, []byte{0, 1}))
@@ -29,7 +29,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(batchOf(-1, -1, -1, 2, nil), batchOf(8, 1, 0, 1, nil))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewHead(table), settings: testSettings()}
+		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings()}
 		for k, data := range [][]byte{first, second} {
 			if _, isCommand := raftlog.DecodeCommand(data); !isCommand {
 				if data = storedHeader(data, p.high); data == nil {
@@ -66,6 +66,6 @@ func storedHeader(data []byte, at batch.Offset) []byte {
 		return nil
 	}
 	header := append([]byte{}, data[:batch.HeaderSize]...)
-	batch.SetPlace(header, at, 1)
+	batch.SetOffsetAndTerm(header, at, 1)
 	return header
 }

@@ -34,7 +34,7 @@ func TestHungLeaderHandsOver(t *testing.T) {
 	if !p.ended() || !errors.Is(p.ack.Err, ErrCutOff) {
 		t.Fatalf("the one who waits: %v %+v", p.ended(), p.ack)
 	}
-	if a := next.produce(sequence(1)); a.Err != nil || a.Base != 1 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := next.produce(sequence(1)); a.Err != nil || a.Base != 1 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("its retry: %+v", a)
 	}
 	term := next.p.Status().Term

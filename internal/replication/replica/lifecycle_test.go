@@ -122,7 +122,7 @@ func closeWhileFlushing(t *testing.T) {
 	wait(t, "the second batch", b.taken)
 	// What is applied next does not follow the rule; the loop waits for the disk and looks at the table afterwards.
 	h, _ := batch.ParseHeader(batchOf(7, 0, 0, 1, nil))
-	s.do(func(time.Time) { s.partition.core.table.Record(h.Stamp(), 0) })
+	s.do(func(time.Time) { s.partition.core.table.Record(h.Identity(), 0) })
 	second := gate.shut()
 	first()
 	for _, p := range []*pending{a, b} {
@@ -383,9 +383,9 @@ func TestFirstFailureStays(t *testing.T) {
 func TestAppliedAtAnotherOffset(t *testing.T) {
 	for at := range batch.Offset(3) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewHead(table), high: 1}
+		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 1}
 		b := batchOf(7, 0, 0, 1, nil)
-		batch.SetPlace(b, at, 1)
+		batch.SetOffsetAndTerm(b, at, 1)
 		err := p.apply(time.Time{}, &pb.Entry{Index: new(uint64(2)), Data: b})
 		if _, mismatch := errors.AsType[*MismatchError](err); mismatch != (at != 1) || mismatch && (p.high != 1 || table.Producers() != 0) {
 			t.Errorf("at offset %d: %v, high watermark %d", at, err, p.high)

@@ -30,7 +30,7 @@ type partitionCore struct {
 
 	// table is a function of the committed entries alone; head is table plus own proposals.
 	table *dedupe.Table
-	head  *dedupe.Head
+	head  *dedupe.PendingState
 	// high is the offset after the last applied batch, next the one after the last proposed.
 	high, next batch.Offset
 	// logStart is that of the newest log start entry that is applied, starting of the newest that is proposed: the
@@ -83,7 +83,7 @@ func newPartitionCore(id seglog.ReplicaID, cfg Config) (*partitionCore, error) {
 	p := &partitionCore{
 		host:         cfg.Host,
 		table:        table,
-		head:         dedupe.NewHead(table),
+		head:         dedupe.NewPendingState(table),
 		high:         base.NextOffset,
 		next:         segments.NextOffset(),
 		logStart:     base.LogStart,
@@ -120,7 +120,7 @@ func (p *partitionCore) produce(now time.Time, subs []*Submission) {
 	p.now = now
 	for _, s := range subs {
 		if stale && p.ready() {
-			p.postpone(now, s, p.head.Decide(s.Header.Stamp()).Verdict != dedupe.Duplicate, errStaleMetadata)
+			p.postpone(now, s, p.head.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
 			continue
 		}
 		p.admit(now, s, full)
@@ -133,10 +133,10 @@ func (p *partitionCore) produce(now time.Time, subs []*Submission) {
 // batch, true as it may be: a client that hears of a full disk for one batch and of a gap for those behind it would
 // take the gap for a loss.
 func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
-	stamp := s.Header.Stamp()
+	stamp := s.Header.Identity()
 	reason := p.refusal()
 	if reason != nil && !p.served() { // what the head would say may be wrong
-		p.postpone(now, s, p.table.Decide(stamp).Verdict != dedupe.Duplicate, reason) // else another leader has stored it
+		p.postpone(now, s, p.table.Decide(stamp).Outcome != dedupe.Duplicate, reason) // else another leader has stored it
 		return
 	}
 	if s.Term != 0 && s.Term != p.term {
@@ -149,7 +149,7 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 		p.beginnings.Judge(&d, stamp, now)
 	}
 	switch {
-	case d.Verdict == dedupe.Duplicate:
+	case d.Outcome == dedupe.Duplicate:
 		p.repeat(s, d)
 		return
 	case reason != nil: // offline
@@ -176,7 +176,7 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 		}
 		p.refuse(s, Ack{Err: errElsewhere})
 		return
-	case d.Verdict != dedupe.Append:
+	case d.Outcome != dedupe.Append:
 		p.verdict(s, Ack{Decision: d, Err: ErrRefused})
 		return
 	case d.AddsProducer():
@@ -186,7 +186,7 @@ func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
 		p.postpone(now, s, d.AddsProducer(), reason)
 		return
 	}
-	if d.Reason == dedupe.FirstContactForgotten {
+	if d.Reason == dedupe.UnknownProducerMaybeExpired {
 		p.resumed++
 	}
 	p.stageBatch(now, s, stamp, d)
@@ -223,7 +223,7 @@ func (p *partitionCore) repeat(s *Submission, d dedupe.Decision) {
 
 // postpone refuses a batch for a reason that passes; begins: it may be its producer's beginning.
 func (p *partitionCore) postpone(now time.Time, s *Submission, begins bool, reason error) {
-	stamp := s.Header.Stamp()
+	stamp := s.Header.Identity()
 	if begins {
 		p.beginnings.Note(stamp, now)
 	}
@@ -232,7 +232,7 @@ func (p *partitionCore) postpone(now time.Time, s *Submission, begins bool, reas
 }
 
 // comesAgain notes a batch that was taken back, or not judged in the end: it may be its producer's beginning.
-func (p *partitionCore) comesAgain(stamp batch.Stamp) {
+func (p *partitionCore) comesAgain(stamp batch.Identity) {
 	p.beginnings.Note(stamp, p.now)
 	p.putOff.Note(stamp, p.now)
 }
@@ -244,12 +244,12 @@ func (p *partitionCore) refuse(s *Submission, ack Ack) {
 }
 
 // stageBatch gives the batch its place in the log.
-func (p *partitionCore) stageBatch(now time.Time, s *Submission, stamp batch.Stamp, d dedupe.Decision) {
+func (p *partitionCore) stageBatch(now time.Time, s *Submission, stamp batch.Identity, d dedupe.Decision) {
 	p.stageClock(now)
 	p.beginnings.Drop(stamp)
 	p.putOff.Drop(stamp)
 	base := p.next
-	batch.SetPlace(s.Batch, base, p.term)
+	batch.SetOffsetAndTerm(s.Batch, base, p.term)
 	p.staged = append(p.staged, s)
 	p.stage(s.Batch, inFlight{
 		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, stamp: stamp,
@@ -278,7 +278,7 @@ func (p *partitionCore) note(f *inFlight) {
 	case c.kind == seglog.KindLogStart:
 		p.starting = c.logStart
 	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
-		p.head.Forget(c.forget)
+		p.head.Expire(c.forget)
 		p.beginnings.Forgotten(c.forget)
 	}
 }
@@ -317,7 +317,7 @@ func (p *partitionCore) withdraw(reason error) {
 			p.endDeletions(reason)
 		}
 	}
-	p.head, p.next, p.starting = dedupe.NewHead(p.table), p.high, p.logStart
+	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
 	p.flight.eachAhead(p.note)
 }
 

@@ -33,7 +33,7 @@ func TestAppendAndRetry(t *testing.T) {
 	if a := s.produce(batchOf(7, 0, 3, 2, []byte("de"))); a.Err != nil || a.Base != 3 {
 		t.Fatalf("second batch: %+v", a)
 	}
-	if a := s.produce(first); a.Err != nil || a.Base != 0 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := s.produce(first); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry of the first batch: %+v", a)
 	}
 	if a := s.produce(batchOf(7, 0, 9, 1, []byte("gap"))); !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != dedupe.Gap || a.Base != -1 {
@@ -393,7 +393,7 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	term, err := log.Term(last)
 	must(t, err)
 	b := batchOf(7, 0, 5, 1, []byte("gap"))
-	batch.SetPlace(b, 1, term)
+	batch.SetOffsetAndTerm(b, 1, term)
 	must(t, log.Append([]seglog.Entry{{Kind: seglog.KindBatch, Term: term, Data: b}}))
 	must(t, log.Sync())
 	must(t, log.Close())
@@ -436,7 +436,7 @@ func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 	if after := fmt.Sprintf("%+v", core.status()); after != before {
 		t.Fatalf("status %s, before %s", after, before)
 	}
-	if d := core.head.Decide(h.Stamp()); d.Verdict != dedupe.Append {
+	if d := core.head.Decide(h.Identity()); d.Outcome != dedupe.Append {
 		t.Fatalf("the dropped batch is remembered: %+v", d)
 	}
 }
@@ -545,7 +545,7 @@ func checkHistory(t *testing.T, s *stack, history map[batch.ProducerID][]retaine
 		from := max(0, len(list)-8)
 		for i := max(from, len(list)-5); i < len(list); i++ {
 			if list[i].acked && i >= storedEnd(list)-5 {
-				if a := s.produce(list[i].bytes); a.Err != nil || a.Base != list[i].base || a.Decision.Verdict != dedupe.Duplicate {
+				if a := s.produce(list[i].bytes); a.Err != nil || a.Base != list[i].base || a.Decision.Outcome != dedupe.Duplicate {
 					t.Fatalf("producer %d: retry of batch %d stored at %d: %+v", id, i, list[i].base, a)
 				}
 			}

@@ -82,12 +82,12 @@ func (p *partitionCore) forget(now time.Time, kind seglog.Kind, idle time.Durati
 		return
 	}
 	c := command{kind: kind, forget: list}
-	if rest := most - len(list); len(list) == dedupe.ForgottenMax && rest > 0 {
+	if rest := most - len(list); len(list) == dedupe.MaxExpiredPerEntry && rest > 0 {
 		c.applied = func() {
 			p.due = append(p.due, func(now time.Time) { p.forget(now, kind, idle, rest) })
 		}
 	}
-	p.stageCommand(dedupe.AppendForgotten(nil, list), c)
+	p.stageCommand(dedupe.AppendExpired(nil, list), c)
 	p.send()
 }
 
@@ -96,10 +96,10 @@ func (p *partitionCore) forget(now time.Time, kind seglog.Kind, idle time.Durati
 // how old the oldest is.
 func (p *partitionCore) makeRoom(now time.Time) error {
 	if over := p.head.Producers() - p.settings.ProducersMax; over >= 0 {
-		most := min(over+max(p.settings.ProducersMax/roomShare, 1), dedupe.ForgottenMax)
+		most := min(over+max(p.settings.ProducersMax/roomShare, 1), dedupe.MaxExpiredPerEntry)
 		list := p.head.Idle(p.idleBefore(now, p.settings.ProducerEvictionMinAge), most)
 		if len(list) > 0 {
-			p.stageCommand(dedupe.AppendForgotten(nil, list), command{kind: seglog.KindEvict, forget: list})
+			p.stageCommand(dedupe.AppendExpired(nil, list), command{kind: seglog.KindEvict, forget: list})
 			p.count()
 		}
 		if len(list) <= over {

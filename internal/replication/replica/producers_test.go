@@ -27,7 +27,7 @@ func next(id batch.ProducerID, first batch.Sequence) []byte {
 func (s *stack) accepted(b []byte) batch.Offset {
 	s.t.Helper()
 	a := s.produce(b)
-	if a.Err != nil || a.Decision.Verdict == dedupe.Duplicate {
+	if a.Err != nil || a.Decision.Outcome == dedupe.Duplicate {
 		s.t.Fatalf("answer %+v", a)
 	}
 	return a.Base
@@ -38,7 +38,7 @@ func (s *stack) remembered(b []byte) bool {
 	s.t.Helper()
 	h, _ := batch.ParseHeader(b)
 	known := false
-	s.do(func(time.Time) { known = s.partition.core.head.Decide(h.Stamp()).Verdict == dedupe.Duplicate })
+	s.do(func(time.Time) { known = s.partition.core.head.Decide(h.Identity()).Outcome == dedupe.Duplicate })
 	return known
 }
 
@@ -65,13 +65,13 @@ func TestExpire(t *testing.T) {
 	if kinds := s.kinds(); len(kinds) != before || kinds[before-1] != seglog.KindExpire {
 		t.Fatalf("entries %v", kinds)
 	}
-	if a := s.produce(next(8, 5)); !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != dedupe.FirstContactNotZero {
+	if a := s.produce(next(8, 5)); !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != dedupe.UnknownProducerNotFromZero {
 		t.Fatalf("a producer above the mark begins in the middle: %+v", a)
 	}
 	if a := s.produce(next(7, 1)); a.Err != nil {
 		t.Fatalf("the idle producer comes back: %+v", a)
 	}
-	if a := s.produce(next(7, 1)); a.Err != nil || a.Base != 3 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := s.produce(next(7, 1)); a.Err != nil || a.Base != 3 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("a retry of it: %+v", a)
 	}
 	if a := s.produce(next(6, 5)); a.Err != nil {
@@ -120,9 +120,9 @@ func TestExpireMany(t *testing.T) {
 	setSegmentBytes(t, 1<<20)
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(1000)
-	const many = 2*dedupe.ForgottenMax + 17
+	const many = 2*dedupe.MaxExpiredPerEntry + 17
 	for id := range batch.ProducerID(many) {
-		table.Record(batch.Stamp{ID: id}, batch.Offset(id))
+		table.Record(batch.Identity{ID: id}, batch.Offset(id))
 	}
 	s := openFilesWith(t, memfs.New(), 1, raftlog.Base{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
 	defer s.close()
@@ -136,9 +136,9 @@ func TestExpireMany(t *testing.T) {
 	if st := s.partition.Status(); st.OldestIdle != 25*time.Hour || st.Producers != many {
 		t.Fatalf("status %+v", st)
 	}
-	s.partition.EvictIdle(time.Hour, dedupe.ForgottenMax+10)
+	s.partition.EvictIdle(time.Hour, dedupe.MaxExpiredPerEntry+10)
 	s.settle()
-	if n := s.host.counted(); n != many-dedupe.ForgottenMax-10 {
+	if n := s.host.counted(); n != many-dedupe.MaxExpiredPerEntry-10 {
 		t.Fatalf("%d are left", n)
 	}
 	s.housekeep(Expire)
@@ -208,10 +208,10 @@ func TestFloodAtTheCap(t *testing.T) {
 	table.SetClock(1000)
 	const many = 50_000
 	for id := range batch.ProducerID(many) {
-		table.Record(batch.Stamp{ID: id}, batch.Offset(id))
+		table.Record(batch.Identity{ID: id}, batch.Offset(id))
 	}
 	p := &partitionCore{
-		core: &core{}, table: table, head: dedupe.NewHead(table), settings: testSettings(), host: &testHost{}, counted: many,
+		core: &core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
 	}
 	p.settings.ProducersMax = many
 	now := time.Now()
@@ -236,7 +236,7 @@ func TestFloodAtTheCap(t *testing.T) {
 	}
 	for range many / roomShare {
 		must(t, p.makeRoom(now))
-		p.head.Record(batch.Stamp{ID: batch.ProducerID(p.head.Producers() + 1<<40)}, batch.Offset(p.head.Producers()))
+		p.head.Record(batch.Identity{ID: batch.ProducerID(p.head.Producers() + 1<<40)}, batch.Offset(p.head.Producers()))
 	}
 	if len(p.entries) != 1 {
 		t.Fatalf("%d entries to let in as many as the first made room for", len(p.entries))
@@ -439,8 +439,8 @@ func TestApplyCommands(t *testing.T) {
 		{seglog.KindClock, number(5), nil},
 		{seglog.KindClock, number(-1), ErrNewerLog},
 		{seglog.KindClock, nil, ErrNewerLog},
-		{seglog.KindExpire, dedupe.AppendForgotten(nil, []dedupe.Forgotten{{ID: 7, NextSequence: 1}}), nil},
-		{seglog.KindEvict, dedupe.AppendForgotten(nil, []dedupe.Forgotten{{ID: 7, NextSequence: 1}}), nil},
+		{seglog.KindExpire, dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}}), nil},
+		{seglog.KindEvict, dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}}), nil},
 		{seglog.KindEvict, []byte{0, 0, 0, 1}, ErrNewerLog},
 		{seglog.KindLogStart, number(1), nil},
 		{seglog.KindLogStart, number(math.MinInt64), ErrNewerLog},
@@ -451,8 +451,8 @@ func TestApplyCommands(t *testing.T) {
 		{99, nil, ErrNewerLog},
 	} {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		table.Record(batch.Stamp{ID: 7}, 0)
-		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewHead(table), high: 1, settings: testSettings()}
+		table.Record(batch.Identity{ID: 7}, 0)
+		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 1, settings: testSettings()}
 		before := table.AppendTo(nil)
 		data := raftlog.EncodeCommand(c.kind, c.payload)
 		for version := range 2 {
@@ -472,7 +472,7 @@ func TestApplyCommands(t *testing.T) {
 // A log start entry that an earlier leader has proposed later than a higher one moves nothing back.
 func TestLogStartDoesNotGoBack(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
-	p := &partitionCore{core: &core{}, table: table, head: dedupe.NewHead(table), high: 9, settings: testSettings()}
+	p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 9, settings: testSettings()}
 	for i, c := range []struct{ to, want int64 }{{5, 5}, {3, 5}, {0, 5}, {9, 9}} {
 		payload := binary.BigEndian.AppendUint64(nil, uint64(c.to))
 		must(t, p.apply(time.Now(), entryOf(uint64(i+2), raftlog.EncodeCommand(seglog.KindLogStart, payload))))
@@ -485,17 +485,17 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 // Each forgetting entry leaves its mark, a mark-everything entry all of them.
 func TestMarksOfEntries(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
-	table.Record(batch.Stamp{ID: 7}, 0)
-	p := &partitionCore{core: &core{}, table: table, head: dedupe.NewHead(table), high: 1, settings: testSettings()}
-	stranger := batch.Stamp{ID: 1 << 40, First: 9, Last: 9}
-	forget := dedupe.AppendForgotten(nil, []dedupe.Forgotten{{ID: 7, NextSequence: 1}})
+	table.Record(batch.Identity{ID: 7}, 0)
+	p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 1, settings: testSettings()}
+	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}
+	forget := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})
 	must(t, p.apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, forget))))
-	if table.Producers() != 0 || p.head.Decide(batch.Stamp{ID: 6, First: 3, Last: 3}).Verdict != dedupe.Append ||
-		p.head.Decide(stranger).Verdict != dedupe.OutOfOrder {
+	if table.Producers() != 0 || p.head.Decide(batch.Identity{ID: 6, First: 3, Last: 3}).Outcome != dedupe.Append ||
+		p.head.Decide(stranger).Outcome != dedupe.OutOfOrder {
 		t.Fatal("an expire entry")
 	}
 	must(t, p.apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindMarkEverything, nil))))
-	if p.head.Decide(stranger).Verdict != dedupe.Append {
+	if p.head.Decide(stranger).Outcome != dedupe.Append {
 		t.Fatal("a mark-everything entry")
 	}
 }

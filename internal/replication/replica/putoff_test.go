@@ -115,7 +115,7 @@ func TestClusterPutOffByACut(t *testing.T) {
 	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
 	doubted(t, old.produce(goneOn))
 	c.pass(reorder.DoubtLasts)
-	refusedFor(t, old.produce(goneOn), dedupe.FirstContactNotZero)
+	refusedFor(t, old.produce(goneOn), dedupe.UnknownProducerNotFromZero)
 }
 
 // The first batch of a producer that may have been forgotten is cut off: what comes behind it is not taken as the beginning.
@@ -187,7 +187,7 @@ func TestPutOffIsNoExcuse(t *testing.T) {
 	refusedFor(t, s.produce(batchOf(7, 1, 1, 1, []byte("x"))), dedupe.Stale)
 	refusedFor(t, s.produce(batchOf(7, 0, 1, 1, []byte("x"))), dedupe.OldEpoch)
 	refusedFor(t, s.produce(batchOf(7, 2, 10, 1, []byte("x"))), dedupe.EpochNotFromZero)
-	refusedFor(t, s.produce(batchOf(8, 0, 3, 1, []byte("x"))), dedupe.FirstContactNotZero)
+	refusedFor(t, s.produce(batchOf(8, 0, 3, 1, []byte("x"))), dedupe.UnknownProducerNotFromZero)
 	outrun(t, s.produce(batchOf(7, 1, 10, 1, []byte("x"))))
 	if a := s.produce(batchOf(7, 1, 7, 2, make([]byte, testMaxMessageBytes))); !errors.Is(a.Err, ErrTooLarge) {
 		t.Fatalf("%+v", a)

@@ -44,23 +44,23 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 		if h.BaseOffset != r.next {
 			return fmt.Errorf("batch at offset %d, expected %d", h.BaseOffset, r.next)
 		}
-		if d := r.table.Decide(h.Stamp()); d.Verdict != dedupe.Append {
-			return fmt.Errorf("batch at offset %d: %v, %v", h.BaseOffset, d.Verdict, d.Reason)
+		if d := r.table.Decide(h.Identity()); d.Outcome != dedupe.Append {
+			return fmt.Errorf("batch at offset %d: %v, %v", h.BaseOffset, d.Outcome, d.Reason)
 		}
-		r.table.Record(h.Stamp(), h.BaseOffset)
+		r.table.Record(h.Identity(), h.BaseOffset)
 		r.next = h.NextOffset()
 	case seglog.KindClock:
 		r.table.SetClock(int64(number))
 	case seglog.KindExpire, seglog.KindEvict:
-		var list []dedupe.Forgotten
+		var list []dedupe.ExpiredProducer
 		for at := 4; at < len(e.Data); at += 14 {
-			list = append(list, dedupe.Forgotten{
+			list = append(list, dedupe.ExpiredProducer{
 				ID:           batch.ProducerID(binary.BigEndian.Uint64(e.Data[at:])),
 				Epoch:        batch.Epoch(binary.BigEndian.Uint16(e.Data[at+8:])),
 				NextSequence: batch.Sequence(binary.BigEndian.Uint32(e.Data[at+10:])),
 			})
 		}
-		r.table.Forget(list)
+		r.table.Expire(list)
 	case seglog.KindLogStart:
 		r.logStart = max(r.logStart, batch.Offset(number))
 	case seglog.KindEmpty:

@@ -73,19 +73,19 @@ type replay struct {
 
 	open   map[*scripted]bool
 	held   int
-	recent []batch.Stamp
+	recent []batch.Identity
 }
 
 type acceptedEntry struct {
 	index seglog.Index
 	batch bool
 	rest  []byte // behind the place, which the partition writes
-	stamp batch.Stamp
+	stamp batch.Identity
 	base  batch.Offset
 	next  batch.Offset
 	clock int64 // -1: none
 	// forget and logStart: 0 for none.
-	forget   []dedupe.Forgotten
+	forget   []dedupe.ExpiredProducer
 	logStart batch.Offset
 }
 
@@ -96,7 +96,7 @@ func (a acceptedEntry) replay(t *dedupe.Table) {
 	case a.clock >= 0:
 		t.SetClock(a.clock)
 	case a.forget != nil:
-		t.Forget(a.forget)
+		t.Expire(a.forget)
 	}
 }
 
@@ -259,7 +259,7 @@ func (r *replay) produce(drops bool) {
 			r.t.Fatalf("bad test batch: %v", fault)
 		}
 		s.want = second.Decide(stamp)
-		switch s.want.Verdict {
+		switch s.want.Outcome {
 		case dedupe.Append:
 			s.base, s.next, s.dropped = at, h.NextOffset()+at, drops
 			second.Record(stamp, at)
@@ -288,7 +288,7 @@ func (r *replay) produce(drops bool) {
 // compare demands that Raft has accepted the batches that are to be stored, and no others.
 func (r *replay) compare(all []*scripted, accepted []acceptedEntry) {
 	for _, s := range all {
-		if s.want.Verdict != dedupe.Append || s.dropped {
+		if s.want.Outcome != dedupe.Append || s.dropped {
 			continue
 		}
 		if len(accepted) > 0 && !accepted[0].batch {
@@ -305,10 +305,10 @@ func (r *replay) compare(all []*scripted, accepted []acceptedEntry) {
 }
 
 // draw makes a batch of one of six producers: mostly the next one, else a retry, a gap, an overlap, another epoch.
-func (r *replay) draw(second *dedupe.Table) (batch.Stamp, int32) {
+func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 	n := int32(r.rng.IntN(3) + 1)
 	if r.rng.IntN(20) == 0 {
-		return batch.Stamp{ID: -1, Epoch: -1, First: -1, Last: -1}, n
+		return batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, n
 	}
 	if back := min(len(r.recent), 12); back > 0 && r.rng.IntN(5) == 0 {
 		s := r.recent[len(r.recent)-1-r.rng.IntN(back)]
@@ -317,9 +317,9 @@ func (r *replay) draw(second *dedupe.Table) (batch.Stamp, int32) {
 		}
 	}
 	id := batch.ProducerID(r.rng.IntN(3)) | batch.ProducerID(r.rng.IntN(2))<<32
-	seen := second.Decide(batch.Stamp{ID: id, Epoch: 0, First: 0, Last: 0}).SeenEpoch
+	seen := second.Decide(batch.Identity{ID: id, Epoch: 0, First: 0, Last: 0}).SeenEpoch
 	epoch := max(seen, 0)
-	first := second.Decide(batch.Stamp{ID: id, Epoch: epoch, First: 1 << 30, Last: 1 << 30}).Expected
+	first := second.Decide(batch.Identity{ID: id, Epoch: epoch, First: 1 << 30, Last: 1 << 30}).Expected
 	switch k := r.rng.IntN(100); {
 	case seen < 0 && id>>32 == 0: // begins just below the wrap
 		first = 1<<31 - 1 - batch.Sequence(r.rng.IntN(20))
@@ -332,7 +332,7 @@ func (r *replay) draw(second *dedupe.Table) (batch.Stamp, int32) {
 	case k < 20:
 		epoch = max(epoch-1, 0)
 	}
-	return batch.Stamp{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n-1)}, n
+	return batch.Identity{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n-1)}, n
 }
 
 // advance takes out of the core what it has to say, and holds its answers against what was expected.
@@ -389,7 +389,7 @@ func (r *replay) read(e *pb.Entry) acceptedEntry {
 			a.logStart = batch.Offset(binary.BigEndian.Uint64(c.Payload))
 		default:
 			var err error
-			a.forget, err = dedupe.ParseForgotten(c.Payload)
+			a.forget, err = dedupe.ParseExpired(c.Payload)
 			must(r.t, err)
 		}
 	} else if len(e.GetData()) > 0 {
@@ -398,7 +398,7 @@ func (r *replay) read(e *pb.Entry) acceptedEntry {
 		if h.BaseOffset != r.next || uint64(h.Term) != e.GetTerm() {
 			r.t.Fatalf("batch for offset %d, term %d in an entry of term %d behind offset %d", h.BaseOffset, h.Term, e.GetTerm(), r.next)
 		}
-		a.batch, a.rest, a.stamp, a.base, a.next = true, e.GetData()[16:], h.Stamp(), h.BaseOffset, h.NextOffset()
+		a.batch, a.rest, a.stamp, a.base, a.next = true, e.GetData()[16:], h.Identity(), h.BaseOffset, h.NextOffset()
 	}
 	return a
 }
@@ -421,7 +421,7 @@ func (r *replay) judge(s *scripted) {
 		r.t.Fatalf("stored at %d, log start %d, answered %+v", s.base, r.core.logStart, s.ack)
 	case s.next > r.durable:
 		r.t.Fatalf("answered for offset %d to %d, on disk is all below %d", s.base, s.next, r.durable)
-	case s.want.Verdict == dedupe.Duplicate && s.ack.Decision != s.want:
+	case s.want.Outcome == dedupe.Duplicate && s.ack.Decision != s.want:
 		r.t.Fatalf("decided %+v, answered %+v", s.want, s.ack)
 	}
 }
@@ -503,13 +503,13 @@ func (r *replay) compareBase(a acceptedEntry) {
 }
 
 func (r *replay) probe(id batch.ProducerID) {
-	d := r.whole.Decide(batch.Stamp{ID: id, Epoch: 0, First: 1, Last: 1})
+	d := r.whole.Decide(batch.Identity{ID: id, Epoch: 0, First: 1, Last: 1})
 	for epoch := max(d.SeenEpoch-1, 0); epoch <= d.SeenEpoch+1; epoch++ {
-		next := max(r.whole.Decide(batch.Stamp{ID: id, Epoch: epoch, First: 1 << 30, Last: 1 << 30}).Expected, 0)
+		next := max(r.whole.Decide(batch.Identity{ID: id, Epoch: epoch, First: 1 << 30, Last: 1 << 30}).Expected, 0)
 		for back := int32(-18); back <= 2; back++ {
 			first := batch.AddSequence(next, back&(1<<31-1))
 			for n := range int32(3) {
-				s := batch.Stamp{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n)}
+				s := batch.Identity{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n)}
 				if got, want := r.core.head.Decide(s), r.whole.Decide(s); got != want {
 					r.t.Fatalf("%+v: the head decides %+v, a replay of the log %+v", s, got, want)
 				}

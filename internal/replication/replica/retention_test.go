@@ -130,7 +130,7 @@ func TestRetentionByTime(t *testing.T) {
 	if kinds := s.kinds(); len(kinds) != before || len(s.files(".log")) != 1 {
 		t.Fatalf("entries %v of nothing to do", kinds)
 	}
-	if a := s.produce(batchOf(7, 0, 11, 1, nil)); a.Base != end-1 || a.LogStart != end || a.Decision.Verdict != dedupe.Duplicate {
+	if a := s.produce(batchOf(7, 0, 11, 1, nil)); a.Base != end-1 || a.LogStart != end || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("a retry of what is gone: %+v", a)
 	}
 	if got := s.fill(7, 12, 1); got != end+1 {
@@ -266,7 +266,7 @@ func TestDeleteRecords(t *testing.T) {
 			}
 		}
 		for _, b := range [][]byte{batchOf(7, 0, 9, 1, nil), batchOf(8, 0, 40, 1, nil)} {
-			if a := s.produce(b); !errors.Is(a.Err, ErrRefused) || a.Decision.Verdict != dedupe.OutOfOrder {
+			if a := s.produce(b); !errors.Is(a.Err, ErrRefused) || a.Decision.Outcome != dedupe.OutOfOrder {
 				t.Fatalf("answer %+v", a)
 			}
 		}

@@ -19,7 +19,7 @@ import (
 
 // line is one batch that a client has sent.
 type line struct {
-	stamp batch.Stamp
+	stamp batch.Identity
 	n     int32
 	key   string // its records: no other batch has them
 	at    time.Time
@@ -249,7 +249,7 @@ func (d *scriptDone) Done(a Ack) {
 	d.c.mu.Lock()
 	defer d.c.mu.Unlock()
 	if d.duplicate >= 0 {
-		if a.Err == nil && (a.Base != d.duplicate || a.Decision.Verdict != dedupe.Duplicate) {
+		if a.Err == nil && (a.Base != d.duplicate || a.Decision.Outcome != dedupe.Duplicate) {
 			d.c.t.Errorf("retry of %q, stored at %d: %+v", d.key, d.duplicate, a)
 		}
 		return
@@ -300,7 +300,7 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 	defer c.mu.Unlock()
 	c.keys++
 	d.key = fmt.Sprintf("<%d>%s", c.keys, bytes.Repeat([]byte("."), c.rng.IntN(900)))
-	l := line{stamp: batch.Stamp{ID: -1, Epoch: -1, First: -1, Last: -1}, n: int32(c.rng.IntN(4) + 1), key: d.key, at: c.clock.Now(), base: -1}
+	l := line{stamp: batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, n: int32(c.rng.IntN(4) + 1), key: d.key, at: c.clock.Now(), base: -1}
 	ids := slices.Sorted(maps.Keys(c.book.producers))
 	k := c.rng.IntN(100)
 	switch {
@@ -312,7 +312,7 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 		c.ids += batch.ProducerID(c.rng.IntN(2)+1) | batch.ProducerID(c.rng.IntN(10)/9)<<32
 		d.id = c.ids
 		c.book.producers[d.id] = &producerBook{}
-		l.stamp = batch.Stamp{ID: d.id}
+		l.stamp = batch.Identity{ID: d.id}
 		fresh[d.id] = true
 	default:
 		d.id = ids[max(len(ids)-1-c.rng.IntN(8), 0)]
@@ -321,7 +321,7 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 		}
 		p := c.book.producers[d.id]
 		if len(p.lines) == 0 { // it was refused
-			l.stamp = batch.Stamp{ID: d.id}
+			l.stamp = batch.Identity{ID: d.id}
 		} else if newest := p.lines[len(p.lines)-1]; k < 35 && c.retry(d, p) {
 			return d.bytesOf(p), true
 		} else if l.stamp = newest.stamp; k < 40 && newest.base >= 0 { // with nothing in doubt

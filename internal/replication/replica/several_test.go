@@ -23,7 +23,7 @@ func TestClusterElectsAndStores(t *testing.T) {
 			t.Fatalf("batch %d is stored at %d", i, base)
 		}
 	}
-	if a := l.produce(batchOf(7, 0, 19, 1, []byte("x"))); a.Err != nil || a.Base != 19 || a.Decision.Verdict != dedupe.Duplicate {
+	if a := l.produce(batchOf(7, 0, 19, 1, []byte("x"))); a.Err != nil || a.Base != 19 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry: %+v", a)
 	}
 	a, _ := c.others(l)
@@ -53,7 +53,7 @@ func TestClusterFailover(t *testing.T) {
 		t.Errorf("a new leader after %v", took)
 	}
 	for i := range 5 {
-		if a := next.produce(batchOf(7, 0, batch.Sequence(i), 1, []byte("x"))); a.Err != nil || int(a.Base) != i || a.Decision.Verdict != dedupe.Duplicate {
+		if a := next.produce(batchOf(7, 0, batch.Sequence(i), 1, []byte("x"))); a.Err != nil || int(a.Base) != i || a.Decision.Outcome != dedupe.Duplicate {
 			t.Fatalf("retry %d: %+v", i, a)
 		}
 	}
@@ -95,7 +95,7 @@ func TestClusterCutOff(t *testing.T) {
 	if base := next.stored(sequence(1)); base != 4 {
 		t.Fatalf("the retry is stored at %d", base)
 	}
-	if a := next.produce(batchOf(8, 0, 0, 3, []byte("of another producer"))); a.Err != nil || a.Base != 5 || a.Decision.Verdict == dedupe.Duplicate {
+	if a := next.produce(batchOf(8, 0, 0, 3, []byte("of another producer"))); a.Err != nil || a.Base != 5 || a.Decision.Outcome == dedupe.Duplicate {
 		t.Fatalf("what only the old leader's disk had, with acks=1: %+v", a)
 	}
 }
@@ -128,7 +128,7 @@ func TestClusterInheritsTheTail(t *testing.T) {
 		t.Fatalf("node %d leads without the tail of node %d", next.n, a.n)
 	}
 	for i := range 5 {
-		if got := next.produce(sequence(i)); got.Err != nil || got.Base != batch.Offset(i) || got.Decision.Verdict != dedupe.Duplicate {
+		if got := next.produce(sequence(i)); got.Err != nil || got.Base != batch.Offset(i) || got.Decision.Outcome != dedupe.Duplicate {
 			t.Fatalf("retry of batch %d: %+v", i, got)
 		}
 	}
@@ -157,7 +157,7 @@ func TestClusterDeposedAndBack(t *testing.T) {
 	c.pass(time.Second)
 	next.p.Transfer(replicaOf(old.n))
 	c.until("the old leader leads again", func() bool { return old.p.Status().Ready })
-	if got := old.produce(sequence(1)); got.Err != nil || got.Base != 1 || got.Decision.Verdict != dedupe.Duplicate {
+	if got := old.produce(sequence(1)); got.Err != nil || got.Base != 1 || got.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry: %+v", got)
 	}
 	if base := old.stored(sequence(2)); base != 2 {
@@ -199,7 +199,7 @@ func TestClusterMinInSync(t *testing.T) {
 	}
 	slow.frozen = false
 	c.until("the answer", inherited.ended)
-	if inherited.ack.Err != nil || inherited.ack.Base != 1 || inherited.ack.Decision.Verdict != dedupe.Duplicate {
+	if inherited.ack.Err != nil || inherited.ack.Base != 1 || inherited.ack.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("%+v", inherited.ack)
 	}
 }

@@ -196,7 +196,7 @@ func (o outage) comesBack(t *testing.T, away int) {
 	l := c.leader()
 	p := l.submit(o.sent, -1)
 	c.until("an answer", p.ended)
-	if p.ack.Err != nil || p.ack.Base != o.base || p.ack.Decision.Verdict != dedupe.Duplicate {
+	if p.ack.Err != nil || p.ack.Base != o.base || p.ack.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("answered with offset %d before the power cut, and without node %d behind it: %+v", o.base, away+1, p.ack)
 	}
 	for _, n := range c.nodes {

@@ -22,7 +22,7 @@ func doubted(t *testing.T, a Ack) {
 // Five batches went to a leader that is cut off, and reach the next one, at once or much later, without any one of them. Those
 // behind it are neither out of order nor a beginning: they come again, behind it.
 func TestClusterBatchLiesWithTheOldLeader(t *testing.T) {
-	for name, first := range map[string]batch.Stamp{"known": {ID: 7, First: 1}, "new": {ID: 100 << 32}, "forgotten": {ID: 8, First: 50}} {
+	for name, first := range map[string]batch.Identity{"known": {ID: 7, First: 1}, "new": {ID: 100 << 32}, "forgotten": {ID: 8, First: 50}} {
 		for i := range 8 {
 			missing, later := batch.Sequence(i/2), time.Duration(i%2)*time.Minute
 			t.Run(fmt.Sprintf("%s/%d/%v", name, missing, later), func(t *testing.T) {

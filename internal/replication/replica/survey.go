@@ -10,7 +10,7 @@ import (
 
 // Producers is what a partition remembers of its producers. Nobody may change it: others have it too.
 type Producers struct {
-	List []dedupe.Remembered // ascending by id
+	List []dedupe.ProducerState // ascending by id
 	// LogTime is the partition's time in milliseconds, with which the clocks in the list are to be compared.
 	LogTime int64
 }
@@ -52,7 +52,7 @@ func (p *Partition) Producers(ctx context.Context) (Producers, error) {
 	if l.err != nil {
 		return Producers{}, l.err
 	}
-	l.sort.Do(func() { dedupe.SortRemembered(l.producers.List) })
+	l.sort.Do(func() { dedupe.SortProducerStates(l.producers.List) })
 	return l.producers, nil
 }
 
@@ -62,7 +62,7 @@ func (s *survey) join(producers int, post func() bool) *look {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil && (s.busy || post()) {
-		s.busy, s.next = true, &look{taken: make(chan struct{}), producers: Producers{List: make([]dedupe.Remembered, 0, producers)}}
+		s.busy, s.next = true, &look{taken: make(chan struct{}), producers: Producers{List: make([]dedupe.ProducerState, 0, producers)}}
 	}
 	return s.next
 }
@@ -84,7 +84,7 @@ func (p *Partition) look(now time.Time) {
 	}
 	l := s.current
 	if l.err = p.core.refusal(); l.err == nil {
-		l.producers.List, s.from = p.core.table.AppendRemembered(l.producers.List, s.from)
+		l.producers.List, s.from = p.core.table.AppendProducerStates(l.producers.List, s.from)
 	}
 	if l.err != nil || s.from == 0 {
 		l.producers.LogTime = p.core.logTime(now)

@@ -13,7 +13,7 @@ import (
 // them lost with its leader, or with the process before it is on the disk, the batch might be in order after all.
 type verdict struct {
 	answer    answer
-	stamp     batch.Stamp
+	stamp     batch.Identity
 	index     seglog.Index // of the last entry on its way at the decision
 	confirmed bool
 }
@@ -23,7 +23,7 @@ type verdict struct {
 func (p *partitionCore) verdict(s *Submission, ack Ack) {
 	s.Done.Taken()
 	ack.Base = -1
-	v := &verdict{answer: answerTo(s, ack), stamp: s.Header.Stamp(), index: p.last + seglog.Index(len(p.entries))}
+	v := &verdict{answer: answerTo(s, ack), stamp: s.Header.Identity(), index: p.last + seglog.Index(len(p.entries))}
 	p.verdicts = append(p.verdicts, v)
 	p.confirm(func(err error) {
 		if v.confirmed = err == nil; !v.confirmed {

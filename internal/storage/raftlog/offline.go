@@ -54,7 +54,7 @@ func (l *Log) appendBatches(batches [][]byte) error {
 		return err
 	}
 	for _, b := range batches {
-		batch.SetPlace(b, l.segments.NextOffset(), term)
+		batch.SetOffsetAndTerm(b, l.segments.NextOffset(), term)
 		if err := l.segments.Append([]seglog.Entry{{Kind: seglog.KindBatch, Term: term, Data: b}}); err != nil {
 			return err
 		}

@@ -54,7 +54,7 @@ func storedBatch(base batch.Offset, term batch.Term, payload string) []byte {
 	binary.BigEndian.PutUint16(b[51:], ^uint16(0))
 	binary.BigEndian.PutUint32(b[53:], ^uint32(0))
 	binary.BigEndian.PutUint32(b[57:], 1)
-	batch.SetPlace(b, base, term)
+	batch.SetOffsetAndTerm(b, base, term)
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }

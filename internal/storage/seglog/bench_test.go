@@ -58,7 +58,7 @@ func benchmarkAppendSync(b *testing.B, size, batches int) {
 	offset := batch.Offset(0)
 	appendSync := func() {
 		for i := range entries {
-			batch.SetPlace(entries[i].Data, offset, 1)
+			batch.SetOffsetAndTerm(entries[i].Data, offset, 1)
 			offset++
 		}
 		must(b, l.Append(entries))

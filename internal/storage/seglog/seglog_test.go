@@ -47,7 +47,7 @@ func makeBatch(base batch.Offset, term batch.Term, records int, size int, timest
 	}
 	binary.BigEndian.PutUint32(b[57:], uint32(records))
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
-	batch.SetPlace(b, base, term)
+	batch.SetOffsetAndTerm(b, base, term)
 	return b
 }
 

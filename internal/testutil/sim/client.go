@@ -249,7 +249,7 @@ func (c *producer) answered(a *attempt, ack replica.Ack) {
 func outcome(ack replica.Ack) string {
 	switch {
 	case ack.Err == nil:
-		return "answer: " + ack.Decision.Verdict.String()
+		return "answer: " + ack.Decision.Outcome.String()
 	case errors.Is(ack.Err, replica.ErrRefused):
 		return "answer: " + ack.Decision.Reason.String()
 	default:
@@ -332,9 +332,9 @@ func (c *producer) refused(a *attempt, d dedupe.Decision) {
 	current := slices.Contains(c.open, s) || slices.Contains(c.recent, s)
 	remembered := s.answered && current && c.sent-s.place <= pipeline
 	due := !s.answered && (a.sure || len(c.open) > 0 && c.open[0] == s)
-	if !c.idempotent || current && (due || remembered || d.Verdict == dedupe.Fenced) {
+	if !c.idempotent || current && (due || remembered || d.Outcome == dedupe.Fenced) {
 		c.world.fail("group %d: batch %d of producer %d epoch %d was refused though it was due: %v, %v, expected %d",
-			c.spec.group, s.place, c.number, c.epoch, d.Verdict, d.Reason, d.Expected)
+			c.spec.group, s.place, c.number, c.epoch, d.Outcome, d.Reason, d.Expected)
 		return
 	}
 	c.failed(s)

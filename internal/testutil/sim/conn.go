@@ -114,7 +114,7 @@ func (a *attempt) Done(ack replica.Ack) {
 	a.done, a.ack = true, ack
 	if ack.Err == nil {
 		w.checkStored(a)
-		if ack.Decision.Verdict == dedupe.Duplicate && !a.send.answered && a.producer.spec.ledger.inherited[ack.Base] {
+		if ack.Decision.Outcome == dedupe.Duplicate && !a.send.answered && a.producer.spec.ledger.inherited[ack.Base] {
 			w.counts[inheritedAnswered]++
 		}
 	}

@@ -146,12 +146,12 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 	if err != nil || !partition {
 		return fmt.Errorf("batch in a log of %T: %w", l.machine, err)
 	}
-	d := t.Decide(h.Stamp())
-	if h.Term != e.Term || h.BaseOffset != l.high || h.Size != len(e.Data) || d.Verdict != dedupe.Append {
+	d := t.Decide(h.Identity())
+	if h.Term != e.Term || h.BaseOffset != l.high || h.Size != len(e.Data) || d.Outcome != dedupe.Append {
 		return fmt.Errorf("term %d, offset %d, %d bytes, %v %v; it is an entry of term %d, of %d bytes, and offset %d is next",
-			h.Term, h.BaseOffset, h.Size, d.Verdict, d.Reason, e.Term, len(e.Data), l.high)
+			h.Term, h.BaseOffset, h.Size, d.Outcome, d.Reason, e.Term, len(e.Data), l.high)
 	}
-	t.Record(h.Stamp(), h.BaseOffset)
+	t.Record(h.Identity(), h.BaseOffset)
 	if e.Term < l.term {
 		l.inherited[h.BaseOffset] = true
 	}
@@ -171,11 +171,11 @@ func (t *table) command(e seglog.Entry) error {
 			return fmt.Errorf("checksum %x, the log comes to %x", said, t.Checksum())
 		}
 	case seglog.KindExpire, seglog.KindEvict:
-		list, err := dedupe.ParseForgotten(e.Data)
+		list, err := dedupe.ParseExpired(e.Data)
 		if err != nil {
 			return err
 		}
-		t.Forget(list)
+		t.Expire(list)
 		t.forgotten += len(list)
 	default:
 		return fmt.Errorf("kind %d", e.Kind)
