@@ -1,0 +1,158 @@
+package command
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+)
+
+func acceptLossCommand() *cobra.Command {
+	var confirm string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "accept-loss DIR TOPIC/PARTITION",
+		Short: "Discard the corrupt part of a partition",
+		Long: `Bring a corrupt partition back into service by discarding the corrupt records together with the
+records before or after them. Those records were acknowledged and stay lost. Corruption below the
+log start costs no record, and deleted records stay deleted. The partition must have one replica,
+and no broker may use the directory. On a single node, prefer restoring a backup.
+
+The command prints every range of offsets that would be lost and asks for a confirmation that names
+the first one; a script passes it with --confirm. The discarded data stays next to the log in .cut
+and .bad files, which no broker reads. New files get the owner of their directory.
+
+Consumer groups: if the end of the log is lost, new records reuse its offsets, and a group that has
+committed a later offset would skip them. The command names the groups whose offset is outside the
+kept records and moves it to the nearest kept one. If __consumer_offsets is replicated it cannot;
+it prints the "oncemq group reset" commands to run instead. Stop the consumers of the partition
+first, and start them again when their offsets are right.
+
+Producers: one whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next
+batch. One that the partition no longer knows continues, but its retries are not deduplicated.
+
+Exit codes: 0 done; 1 not confirmed, or failed; 2 wrong usage; 3 a broker uses the directory;
+4 it is of a newer format; 5 the state file or the metadata is corrupt, which this cannot repair.`,
+		Example: `  oncemq accept-loss /var/lib/oncemq payments/0
+  oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 2 || args[0] == "" {
+				return fmt.Errorf("name a data directory and a partition: %s (--help tells more)", cmd.UseLine())
+			}
+			_, _, err := parsePartition(args[1])
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&confirm, "confirm", "", "the `WORDS` that the command asks for")
+	jsonFlag(cmd, &asJSON, printJSON)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		endAtSignal()
+		return failed(acceptLoss(environment(), args[0], args[1], confirm, asJSON))
+	}
+	return cmd
+}
+
+// parsePartition reads TOPIC/PARTITION.
+func parsePartition(text string) (topic string, partition int32, err error) {
+	topic, number, ok := strings.Cut(text, "/")
+	n, err := strconv.ParseInt(number, 10, 32)
+	if !ok || err != nil || topic == "" || n < 0 {
+		return "", 0, fmt.Errorf("%q is not TOPIC/PARTITION", text)
+	}
+	return topic, int32(n), nil
+}
+
+var errNotConfirmed = errors.New("not confirmed: nothing was changed")
+
+func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
+	out := env.Out
+	if asJSON {
+		env.Out = env.Err // what a person is shown and asked
+	}
+	topic, partition, err := parsePartition(name)
+	if err != nil {
+		return err
+	}
+	found, err := inspect(env, dir)
+	if err != nil {
+		return err
+	}
+	if err := checkRepairable(found, topic, partition); err != nil {
+		return err
+	}
+	surroundings, err := storage()
+	if err != nil {
+		return err
+	}
+	plan, err := node.GiveUp(surroundings, dir, topic, partition, func(plan node.GiveUpPlan) error {
+		return confirmLoss(env, plan, confirm)
+	})
+	if err != nil {
+		return err
+	}
+	result := acceptedLossOf(plan)
+	if asJSON {
+		return cli.PrintJSON(out, result)
+	}
+	_, err = io.WriteString(out, result.String())
+	return err
+}
+
+// confirmLoss shows a plan and returns an error unless the operator confirms it.
+func confirmLoss(env cli.Env, plan node.GiveUpPlan, confirm string) (err error) {
+	p := checkedPartitionOf(plan.Partition, false)
+	if _, err := io.WriteString(env.Out, p.String()+acceptedLossOf(plan).preview()); err != nil {
+		return err
+	}
+	words := fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From)
+	if confirm == "" {
+		if confirm, err = ask(env, words); err != nil {
+			return err
+		}
+	}
+	if confirm != words {
+		return fmt.Errorf("%w; the words are: %s", errNotConfirmed, words)
+	}
+	return nil
+}
+
+// checkRepairable explains why accept-loss does not apply to a partition, or returns nil.
+func checkRepairable(c checked, topic string, partition int32) error {
+	if len(c.Damage) > 0 {
+		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrDamage, c.Directory, c.Damage[0])
+	}
+	for _, p := range c.Partitions {
+		switch {
+		case p.Topic != topic || p.Partition != partition:
+		case p.Sound:
+			return fmt.Errorf("%s is sound: there is nothing to give up", p.name())
+		case p.Lost == nil:
+			return fmt.Errorf("%s cannot be repaired (`oncemq check-data` shows the corruption): %s", p.name(), p.Advice)
+		default:
+			return nil
+		}
+	}
+	return fmt.Errorf("there is no partition %s/%d in %s", topic, partition, c.Directory)
+}
+
+// ask has a person type words.
+func ask(env cli.Env, words string) (string, error) {
+	if !env.InTerminal {
+		return "", fmt.Errorf("%w; give the words with --confirm '%s'", errNotConfirmed, words)
+	}
+	if _, err := fmt.Fprintf(env.Prompt, "Type the words between the quotation marks to go on: %q\n> ", words); err != nil {
+		return "", err
+	}
+	line, err := bufio.NewReader(env.In).ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", fmt.Errorf("read the answer: %w", err)
+	}
+	return strings.TrimSpace(line), nil
+}

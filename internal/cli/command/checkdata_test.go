@@ -1,0 +1,385 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+const producerID = 77
+
+// store stores a batch of one record, and returns the answer.
+func store(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceAnswer {
+	t.Helper()
+	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(id, 0, sequence, []byte(value)).Bytes())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// dataWith makes a data directory with a topic of two partitions, and four records in the first.
+func dataWith(t *testing.T) (dir string, topic rawclient.Topic) {
+	t.Helper()
+	dir = filepath.Join(t.TempDir(), "data")
+	serving(t, dir, func(c *rawclient.Client, _ string) {
+		var err error
+		if topic, err = c.CreateTopic("payments", 2); err != nil {
+			t.Fatal(err)
+		}
+		for i := range batch.Sequence(4) {
+			if a := store(t, c, topic, producerID, i, fmt.Sprintf("the record %d", i)); a.Code != 0 {
+				t.Fatalf("error code %d", a.Code)
+			}
+		}
+	})
+	return dir, topic
+}
+
+// spoil changes a byte of a record that is stored somewhere below dir, and returns the file.
+func spoil(t *testing.T, dir, record string) (file string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		if at := bytes.Index(content, []byte(record)); at >= 0 {
+			content[at] ^= 1
+			file = path
+			return os.WriteFile(path, content, 0o600)
+		}
+		return err
+	})
+	if err != nil || file == "" {
+		t.Fatalf("%q was not found: %v", record, err)
+	}
+	return file
+}
+
+// fingerprint is a hash over all files below dir.
+func fingerprint(t *testing.T, dir string) [sha256.Size]byte {
+	t.Helper()
+	sum := sha256.New()
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		fmt.Fprintf(sum, "%s %d ", path, len(content))
+		sum.Write(content)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return [sha256.Size]byte(sum.Sum(nil))
+}
+
+func TestCheckData(t *testing.T) {
+	dir, _ := dataWith(t)
+	before := fingerprint(t, dir)
+	var out bytes.Buffer
+	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"payments/0: sound\n    offsets 0 to 3; ", "payments/1: sound\n    no records, the next offset is 0; "} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("printed is\n%s\nwant in it %q", out.String(), want)
+		}
+	}
+	if fingerprint(t, dir) != before {
+		t.Error("the check changed something")
+	}
+
+	file := spoil(t, dir, "the record 2")
+	before = fingerprint(t, dir)
+	out.Reset()
+	err := checkData(cli.Env{Out: &out}, dir, false)
+	if code := exitCode(failed(err)); code != exitDamage || !strings.Contains(fmt.Sprint(err), "1 of 2 partitions") {
+		t.Errorf("damage ends with code %d, %v", code, err)
+	}
+	for _, want := range []string{
+		"payments/0: DAMAGED, cannot be opened\n", "    damage: " + file + ", byte ", "payments/1: sound\n",
+		"    accept-loss would lose: offset 2 to the end of the log (at least 2 records)\n    accept-loss would keep: offsets 0 to 1\n",
+	} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("printed is\n%s\nwant in it %q", out.String(), want)
+		}
+	}
+	out.Reset()
+	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, node.ErrDamage) {
+		t.Errorf("damage as JSON: %v", err)
+	}
+	var c checked
+	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
+		t.Fatal(err)
+	}
+	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound ||
+		!reflect.DeepEqual(c.Partitions[0].Lost, &lost{2, 2, []lostRange{{2, 2, true}}, 0, 2}) || c.Partitions[0].Damage[0].File != file {
+		t.Errorf("printed is %s", out.String())
+	}
+	if fingerprint(t, dir) != before {
+		t.Error("the check changed something")
+	}
+}
+
+// What cannot be checked is not touched.
+func TestCheckDataRefuses(t *testing.T) {
+	nothing := t.TempDir()
+	for _, dir := range []string{nothing, filepath.Join(nothing, "missing")} {
+		if err := checkData(cli.Env{Out: io.Discard}, dir, false); err == nil || exitCode(failed(err)) != exitFailure {
+			t.Errorf("%s: %v", dir, err)
+		}
+	}
+	if list, err := os.ReadDir(nothing); err != nil || len(list) != 0 {
+		t.Errorf("the check left %v, %v", list, err)
+	}
+	dir := filepath.Join(t.TempDir(), "data")
+	serving(t, dir, func(c *rawclient.Client, _ string) {
+		if _, err := c.CreateTopic("payments", 1); err != nil { // the broker is ready then
+			t.Fatal(err)
+		}
+		if err := checkData(cli.Env{Out: io.Discard}, dir, false); exitCode(failed(err)) != exitInUse {
+			t.Errorf("in use: %v", err)
+		}
+		if err := acceptLoss(cli.Env{}, dir, "payments/0", "lose", false); exitCode(failed(err)) != exitInUse {
+			t.Errorf("in use: %v", err)
+		}
+	})
+}
+
+// Damage of what the whole node needs is told as such, and nothing else can be done about it.
+func TestCheckDataOfDamagedNode(t *testing.T) {
+	dir, _ := dataWith(t)
+	file := spoil(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
+	var out bytes.Buffer
+	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitDamage {
+		t.Errorf("%v", err)
+	}
+	if !strings.Contains(out.String(), "DAMAGED, no broker can start: ") || !strings.Contains(out.String(), file) {
+		t.Errorf("printed is\n%s", out.String())
+	}
+	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", "lose payments/0 from 0", false); exitCode(failed(err)) != exitDamage {
+		t.Errorf("accept-loss: %v", err)
+	}
+}
+
+// One node of several is never told to go back to a backup, and does not miss the partitions of the others.
+func TestCheckDataOfOneNodeOfThree(t *testing.T) {
+	members := three(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	client, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
+	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	if _, err := admin.CreateTopic(ctx, 3, 1, nil, "t"); err != nil {
+		t.Fatal(err)
+	}
+	await(ctx, t, admin, led)
+	if _, err := admin.CreateTopic(ctx, 1, 3, map[string]*string{"min.insync.replicas": new("3")}, "payments"); err != nil {
+		t.Fatal(err)
+	}
+	for _, value := range []string{"the first record", "the second record"} {
+		if err := client.ProduceSync(ctx, &kgo.Record{Topic: "payments", Value: []byte(value)}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range members {
+		m.end(t)
+	}
+	dir := members[0].o.data
+	spoil(t, dir, "the first record")
+	var out bytes.Buffer
+	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrDamage) || !strings.Contains(out.String(), neverAlone) {
+		t.Errorf("%v, printed is\n%s", err, &out)
+	}
+	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
+		if !strings.Contains(text, "the other replicas go on") || strings.Contains(text, "restore a backup") || strings.Contains(text, "not made yet") {
+			t.Errorf("said is\n%s", text)
+		}
+	}
+}
+
+func TestAcceptLoss(t *testing.T) {
+	dir, topic := dataWith(t)
+	spoil(t, dir, "the record 2")
+	before := fingerprint(t, dir)
+	const words = "lose payments/0 from 2"
+	for _, c := range []struct {
+		what, name, confirm, typed string
+		terminal                   bool
+		want                       string
+	}{
+		{"a script without words", "payments/0", "", words + "\n", false, "--confirm '" + words + "'"},
+		{"wrong words", "payments/0", "lose payments/0 from 1", "", false, "the words are: " + words},
+		{"wrong words typed", "payments/0", "", "yes\n", true, "the words are: " + words},
+		{"nothing typed", "payments/0", "", "", true, "not confirmed"},
+		{"a sound partition", "payments/1", "lose payments/1 from 0", "", false, "payments/1 is sound"},
+		{"no such partition", "payments/2", "lose payments/2 from 0", "", false, "there is no partition payments/2"},
+		{"no such topic", "orders/0", "lose orders/0 from 0", "", false, "there is no partition orders/0"},
+	} {
+		var out bytes.Buffer
+		err := acceptLoss(cli.Env{In: strings.NewReader(c.typed), InTerminal: c.terminal, Out: &out, Prompt: &out}, dir, c.name, c.confirm, false)
+		if code := exitCode(failed(err)); code != exitFailure || !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%s: code %d, %v, want %q", c.what, code, err, c.want)
+		}
+		if fingerprint(t, dir) != before {
+			t.Fatalf("%s: something was changed", c.what)
+		}
+	}
+	var out bytes.Buffer
+	if err := acceptLoss(cli.Env{In: strings.NewReader(words + "\n"), InTerminal: true, Out: &out, Prompt: &out}, dir, "payments/0", "", false); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(out.String(), "would lose: offset 2 to the end of the log (at least 2 records)\n") ||
+		!strings.HasSuffix(out.String(), "payments/0 is repaired; lost: offset 2 to the end of the log (at least 2 records)\n") {
+		t.Errorf("printed is\n%s", out.String())
+	}
+	if err := checkData(cli.Env{Out: io.Discard}, dir, false); err != nil {
+		t.Errorf("afterwards: %v", err)
+	}
+	serving(t, dir, func(c *rawclient.Client, _ string) {
+		const stranger = 78
+		for _, step := range []struct {
+			what     string
+			id       batch.ProducerID
+			sequence batch.Sequence
+			code     int16
+			base     batch.Offset
+		}{
+			{"a batch that is left, again", producerID, 1, 0, 1},
+			{"a batch behind the lost ones", producerID, 4, 45, -1},
+			{"a producer of which nothing is known, anywhere", stranger, 100, 0, 2},
+			{"a batch that is lost, again", producerID, 2, 0, 3},
+		} {
+			if a := store(t, c, topic, step.id, step.sequence, fmt.Sprintf("the record %d", step.sequence)); a.Code != step.code || a.Base != step.base {
+				t.Errorf("%s: code %d, offset %d, want %d, %d", step.what, a.Code, a.Base, step.code, step.base)
+			}
+		}
+		var stored []string
+		log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0)
+		for _, b := range log {
+			stored = append(stored, string(b.Records[0]))
+		}
+		if want := []string{"the record 0", "the record 1", "the record 100", "the record 2"}; err != nil || !slices.Equal(stored, want) {
+			t.Errorf("the log is %q, %v, want %q", stored, err, want)
+		}
+	})
+}
+
+// Damage in an old segment is met by whoever reads it, not by a start. Giving it up costs the old records only.
+func TestOldDamage(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	var topic rawclient.Topic
+	const records, segmentBytes = 20, "log.segment.bytes=65536"
+	serving(t, dir, func(c *rawclient.Client, _ string) {
+		var err error
+		if topic, err = c.CreateTopic("payments", 1); err != nil {
+			t.Fatal(err)
+		}
+		for i := range batch.Sequence(records) {
+			if a := store(t, c, topic, producerID, i, fmt.Sprintf("the record %d. ", i)+strings.Repeat("x", 20_000)); a.Code != 0 {
+				t.Fatalf("error code %d", a.Code)
+			}
+		}
+	}, segmentBytes)
+	spoil(t, dir, "the record 1. ")
+	var out bytes.Buffer
+	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitDamage {
+		t.Errorf("%v", err)
+	}
+	c, err := inspect(cli.Env{}, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := c.Partitions[0]
+	if !p.Opens || p.Sound || p.End != records || p.Lost == nil || p.Lost.Records >= records/2 || !strings.Contains(out.String(), "can be opened, but") {
+		t.Fatalf("printed is\n%s", out.String())
+	}
+	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", fmt.Sprintf("lose payments/0 from %d", p.Lost.From), false); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
+		t.Errorf("afterwards: %v\n%s", err, out.String())
+	}
+	serving(t, dir, func(c *rawclient.Client, _ string) {
+		begin, end, err := c.Offsets(topic, 0)
+		if err != nil || int64(begin) != p.Lost.From+p.Lost.Records || end != records {
+			t.Errorf("the partition has offsets %d to %d, %v; lost are %v", begin, end, err, p.Lost)
+		}
+		if log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0); err != nil || len(log) != int(end-begin) {
+			t.Errorf("%d batches can be read, %v", len(log), err)
+		}
+		if a := store(t, c, topic, producerID, records, "goes on"); a.Code != 0 || a.Base != records {
+			t.Errorf("the next batch: code %d, offset %d", a.Code, a.Base)
+		}
+	}, segmentBytes)
+}
+
+// Whoever watches a check sees how much of the logs was read, at the end all.
+func TestCheckProgress(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	serving(t, dir, func(c *rawclient.Client, _ string) {
+		topic, err := c.CreateTopic("payments", 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		store(t, c, topic, producerID, 0, strings.Repeat("x", 100_000))
+	})
+	surroundings, err := storage()
+	if err != nil {
+		t.Fatal(err)
+	}
+	files := lookAt(surroundings.FS, dir)
+	surroundings.FS = files
+	if got := files.progress(time.Second); got != "0 bytes, 0 bytes/s" {
+		t.Errorf("before: %s", got)
+	}
+	if _, err := node.Inspect(surroundings, dir); err != nil {
+		t.Fatal(err)
+	}
+	if got := files.progress(time.Second); files.sum != files.whole || files.whole < 100_000 || !strings.HasSuffix(got, ", 100 %, 0 s left") {
+		t.Errorf("afterwards: %s, %d of %d bytes", got, files.sum, files.whole)
+	}
+}
+
+func TestParsePartition(t *testing.T) {
+	if topic, partition, err := parsePartition("a.b-c/12"); err != nil || topic != "a.b-c" || partition != 12 {
+		t.Errorf("%s, %d, %v", topic, partition, err)
+	}
+	for _, text := range []string{"", "a", "a/", "/0", "a/-1", "a/x", "a/0/0", "a/2147483648"} {
+		if topic, partition, err := parsePartition(text); err == nil {
+			t.Errorf("%q was taken for %s/%d", text, topic, partition)
+		}
+	}
+}
+
+func TestShellQuote(t *testing.T) {
+	for name, want := range map[string]string{
+		"billing.v-2": "billing.v-2", "": "''", "a b;$(c)": "'a b;$(c)'", "it's": `'it'\''s'`, "\x1b[\n": `$'\x1b\x5b\x0a'`, "\xff": `$'\xff'`,
+	} {
+		if got := shellQuote(name); got != want {
+			t.Errorf("shellQuote(%q) = %s, want %s", name, got, want)
+		}
+	}
+}

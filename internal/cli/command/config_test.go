@@ -1,0 +1,143 @@
+package command
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+func configurationDocument(t *testing.T) string {
+	t.Helper()
+	document, err := os.ReadFile("../../../docs/configuration.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(document)
+}
+
+// TestConfigurationDocument: docs/configuration.md has each flag of serve with its default, and no other.
+func TestConfigurationDocument(t *testing.T) {
+	document := configurationDocument(t)
+	flags := serveCommand().Flags()
+	written := map[string]bool{}
+	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)(?: [A-Z:=]+)?` \\| (.*?) \\|").FindAllStringSubmatch(document, -1) {
+		name, value := row[1], row[2]
+		written[name] = true
+		f := flags.Lookup(name)
+		if f == nil {
+			t.Errorf("docs/configuration.md has a flag --%s that serve does not have", name)
+			continue
+		}
+		want := "`" + f.DefValue + "`"
+		switch name {
+		case "advertise":
+			want = "as `--listen`"
+		case "peer-advertise":
+			want = "as `--peer-listen`"
+		case "set", "peer-listen", "founders", "rack", "config", "cluster-id":
+			want = "none"
+		}
+		if value != want {
+			t.Errorf("docs/configuration.md has %s as the default of --%s, the command %s", value, name, want)
+		}
+	}
+	for _, usage := range regexp.MustCompile(`(?m)^ +--([a-z-]+)`).FindAllStringSubmatch(flags.FlagUsages(), -1) {
+		if !written[usage[1]] {
+			t.Errorf("docs/configuration.md does not have the flag --%s", usage[1])
+		}
+	}
+}
+
+// TestSettingsDocument: docs/configuration.md has the tables of settings, word for word.
+func TestSettingsDocument(t *testing.T) {
+	ofTopic := map[string]string{}
+	for _, s := range settings.Topics() {
+		ofTopic[s.Instead] = s.Name
+	}
+	var effective, fixed strings.Builder
+	for _, s := range settings.All() {
+		value, later := "–", "–"
+		if s.Default != "" {
+			value = "`" + s.Default + "`"
+		}
+		if topic, ok := ofTopic[s.Name]; ok && s.Dynamic {
+			later = "`" + topic + "`"
+		} else if s.Dynamic {
+			later = "yes"
+		}
+		fmt.Fprintf(&effective, "| `%s` | %s | %s | %s | %s |\n", s.Name, value, s.Allowed(), later, s.Help)
+	}
+	names := map[string][]string{}
+	for _, s := range slices.Concat(settings.Brokers(), settings.Topics()) {
+		if !s.Effective() && !slices.Contains(names[s.Help], s.Name) {
+			names[s.Help] = append(names[s.Help], s.Name)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(names)) {
+		fmt.Fprintf(&fixed, "| %s | %s |\n", reason, strings.Join(names[reason], ", "))
+	}
+	for head, want := range map[string]string{
+		"| setting | default | allowed | while it runs | meaning |\n|---|---|---|---|---|\n": effective.String(),
+		"| why | settings |\n|---|---|\n": fixed.String(),
+	} {
+		_, table, _ := strings.Cut(configurationDocument(t), head)
+		table, _, _ = strings.Cut(table, "\n\n")
+		if table+"\n" != want {
+			t.Errorf("docs/configuration.md has\n%s\nthe table of settings is\n%s", table, want)
+		}
+	}
+	if help := serveCommand().Long; !strings.HasSuffix(help, settings.Help()) {
+		t.Error("the help text of serve does not have the settings")
+	}
+}
+
+// A bound that another package has as well is the same there.
+func TestSettingBounds(t *testing.T) {
+	for _, s := range settings.All() {
+		if s.Name == "num.partitions" && s.Max != metadata.PartitionsPerTopicMax {
+			t.Errorf("%s goes up to %d, a topic to %d partitions", s.Name, s.Max, metadata.PartitionsPerTopicMax)
+		}
+	}
+}
+
+// The configuration is shown as it results from all places, and nothing is started.
+func TestConfigurationIsShown(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "oncemq.toml")
+	if err := os.WriteFile(file, []byte("data = '"+filepath.Join(dir, "data")+"'\nlog-level = 'debug'\n[broker]\nnum.partitions = 3\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("ONCEMQ_CONFIG", file)
+	t.Setenv("ONCEMQ_LOG_LEVEL", "warn")
+	show := func() (string, error) {
+		var out strings.Builder
+		cmd := serveCommand()
+		cmd.SilenceErrors, cmd.SilenceUsage = true, true
+		cmd.SetOut(&out)
+		cmd.SetArgs([]string{"--rack", "r1", "--check-config"})
+		err := cmd.ExecuteContext(t.Context())
+		return out.String(), err
+	}
+	shown, err := show()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{`data = .*data' +# .*toml: data`, `log-level = 'warn' +# ONCEMQ_LOG_LEVEL`, `rack = 'r1' +# --rack`, `num.partitions = 3 +# .*toml: broker.num.partitions`} {
+		if !regexp.MustCompile("(?m)^" + want + "$").MatchString(shown) {
+			t.Errorf("%q is not in\n%s", want, shown)
+		}
+	}
+	mustNotExist(t, filepath.Join(dir, "data"))
+	t.Setenv("ONCEMQ_HTTP", "nowhere")
+	if _, err := show(); exitCode(err) != exitUsage || !strings.HasPrefix(err.Error(), `ONCEMQ_HTTP: "nowhere" is not HOST:PORT`) {
+		t.Errorf("a wrong address in the environment: %v", err)
+	}
+}

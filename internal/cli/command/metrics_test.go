@@ -1,0 +1,203 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// get asks the console of a broker.
+func get(t *testing.T, url string) (status int, body string) {
+	t.Helper()
+	answer, err := http.Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	content, err := io.ReadAll(answer.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return answer.StatusCode, string(content)
+}
+
+// TestMetrics: a broker that has stored, recognised and refused something tells so, and docs/metrics.md has each of its metrics
+// word for word, and no other.
+func TestMetrics(t *testing.T) {
+	console, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	servingWith(t, serveOptions{data: t.TempDir(), http: console, profiles: true}, func(c *rawclient.Client, _ string) {
+		produceEachWay(t, c)
+		commitOffset(t, c)
+		_, text := get(t, "http://"+console+"/metrics")
+		for _, want := range []string{
+			`oncemq_batches_total{cause="first_contact",verdict="stored"} 1`,
+			`oncemq_batches_total{cause="next_in_sequence",verdict="stored"} 0`,
+			`oncemq_batches_total{cause="in_window",verdict="duplicate"} 1`,
+			`oncemq_batches_total{cause="gap",verdict="out_of_order"} 1`,
+			`oncemq_stored_records_total 2`,
+			`oncemq_fetched_records_total 2`,
+			`oncemq_producer_ids_total 1`,
+			`oncemq_producers 1`,
+			`oncemq_connections 1`,
+			`oncemq_produce_requests_waiting 0`,
+			`oncemq_request_errors_total{api="Produce",error="OUT_OF_ORDER_SEQUENCE_NUMBER"} 1`,
+			`oncemq_request_errors_total{api="CreateTopics",error="TOPIC_ALREADY_EXISTS"} 1`,
+			`oncemq_request_duration_seconds_count{api="Produce"} 3`,
+			`oncemq_partitions_led 4`,
+			`oncemq_leaderships_total 4`,
+			`oncemq_partitions_under_replicated 0`,
+			`oncemq_partitions_without_leader 0`,
+			`kafka_brokers 1`,
+			`kafka_topic_partitions{topic="t"} 3`,
+			`kafka_topic_partition_current_offset{partition="1",topic="t"} 2`,
+			`kafka_topic_partition_oldest_offset{partition="1",topic="t"} 0`,
+			`kafka_topic_partition_in_sync_replica{partition="1",topic="t"} 1`,
+			`oncemq_groups{state="Empty"} 1`,
+			`oncemq_group_loads_total 1`,
+			`kafka_consumergroup_current_offset{consumergroup="g",partition="1",topic="t"} 2`,
+			`kafka_consumergroup_lag{consumergroup="g",partition="1",topic="t"} 0`,
+			`kafka_consumergroup_members{consumergroup="g"} 0`,
+		} {
+			if !strings.Contains(text, "\n"+want+"\n") {
+				t.Errorf("/metrics does not have %s", want)
+			}
+		}
+		if t.Failed() {
+			t.Log(text)
+		}
+		checkMetricsDocument(t, text)
+		if status, body := get(t, "http://"+console+"/debug/pprof/goroutine?debug=1"); status != http.StatusOK || !strings.Contains(body, "goroutine profile") {
+			t.Errorf("profiles: %d, %s", status, body)
+		}
+	}, "offsets.topic.num.partitions=1")
+}
+
+// A coordinator tells the lag where it has a replica, be it a follower, and nowhere else.
+func TestLagInACluster(t *testing.T) {
+	members := three(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	client, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
+	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	if _, err := admin.CreateTopic(ctx, 3, 2, nil, "t"); err != nil {
+		t.Fatal(err)
+	}
+	var offsets kadm.Offsets
+	for i := range int32(12) {
+		if err := client.ProduceSync(ctx, &kgo.Record{Topic: "t", Partition: i % 3}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		offsets.AddOffset("t", i%3, 1, -1)
+	}
+	await(ctx, t, admin, func(kadm.Metadata) bool { return admin.CommitAllOffsets(ctx, "g", offsets) == nil })
+	await(ctx, t, admin, func(kadm.Metadata) bool {
+		var lags []string
+		for _, m := range members {
+			_, text := get(t, "http://"+m.o.http+"/metrics")
+			for _, found := range regexp.MustCompile(`\nkafka_consumergroup_lag\S+ (.*)`).FindAllStringSubmatch(text, -1) {
+				lags = append(lags, found[1])
+			}
+		}
+		return slices.Equal(lags, []string{"3", "3"}) // each node has two of the three partitions
+	})
+	for _, m := range members {
+		m.end(t)
+	}
+}
+
+// produceEachWay stores a batch in the second of the three partitions of a topic t, sends it again, leaves one out, and reads it.
+func produceEachWay(t *testing.T, c *rawclient.Client) {
+	t.Helper()
+	topic, err := c.CreateTopic("t", 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.CreateTopic("t", 3); err == nil {
+		t.Fatal("a topic is made twice")
+	}
+	id, epoch, err := c.InitProducerID()
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := rawclient.Idempotent(id, epoch, 0, []byte("a"), []byte("b"))
+	for _, b := range []rawclient.Batch{first, first, rawclient.Idempotent(id, epoch, 7, []byte("c"))} {
+		if _, err := c.Produce(9, topic, 1, b.Bytes()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, _, err := c.ReadLog(12, topic, 1); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// commitOffset commits the offset 2 for a group g.
+func commitOffset(t *testing.T, c *rawclient.Client) {
+	t.Helper()
+	find := kmsg.NewPtrFindCoordinatorRequest()
+	find.Version, find.CoordinatorKey = 2, "g"
+	if a, err := rawclient.Roundtrip[*kmsg.FindCoordinatorResponse](c, find); err != nil || a.ErrorCode != 0 {
+		t.Fatalf("%+v, %v", a, err)
+	}
+	commit := kmsg.NewPtrOffsetCommitRequest()
+	commit.Version, commit.Group, commit.Generation = 7, "g", -1
+	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 2}}}}
+	for code := int16(14); code == 14; { // the groups are being loaded
+		a, err := rawclient.Roundtrip[*kmsg.OffsetCommitResponse](c, commit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if code = a.Topics[0].Partitions[0].ErrorCode; code != 0 && code != 14 {
+			t.Fatalf("commit: code %d", code)
+		}
+	}
+}
+
+// checkMetricsDocument holds docs/metrics.md against what a broker says. The metrics of the Go client are described there as
+// a whole.
+func checkMetricsDocument(t *testing.T, text string) {
+	t.Helper()
+	kinds, labels := map[string]string{}, map[string][]string{}
+	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllStringSubmatch(text, -1) {
+		kinds[m[1]] = m[2]
+	}
+	for _, m := range regexp.MustCompile(`(?m)^(\w+)\{(.*)\} `).FindAllStringSubmatch(text, -1) {
+		name := regexp.MustCompile(`_(bucket|sum|count)$`).ReplaceAllString(m[1], "")
+		for _, l := range regexp.MustCompile(`(\w+)="`).FindAllStringSubmatch(m[2], -1) {
+			if l[1] != "le" && !slices.Contains(labels[name], "`"+l[1]+"`") {
+				labels[name] = append(labels[name], "`"+l[1]+"`")
+			}
+		}
+	}
+	var want strings.Builder
+	for _, m := range regexp.MustCompile(`(?m)^# HELP (\w+) (.*)$`).FindAllStringSubmatch(text, -1) {
+		if !strings.HasPrefix(m[1], "go_") && !strings.HasPrefix(m[1], "process_") {
+			fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", m[1], kinds[m[1]], strings.Join(labels[m[1]], ", "), m[2])
+		}
+	}
+	document, err := os.ReadFile("../../../docs/metrics.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, _ := strings.Cut(string(document), "| metric | type | labels | meaning |\n|---|---|---|---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	if strings.TrimSpace(table) != strings.TrimSpace(want.String()) {
+		t.Errorf("docs/metrics.md has\n%s\nthe broker has\n%s", table, want.String())
+	}
+}

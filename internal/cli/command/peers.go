@@ -1,0 +1,97 @@
+package command
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+)
+
+// foundersMax bounds the founders: all of them keep the cluster's metadata, and each change of it goes to all.
+const foundersMax = 7
+
+// peerOptions are the flags that make a node one of several. None of them is set of a node that is a cluster of its own.
+type peerOptions struct {
+	listen, advertise string
+	founders          []string
+}
+
+// check finds mistakes that can be seen from here, and returns the options with advertise set: the entry of this node among
+// the founders. place is where the value of a flag was told.
+func (o peerOptions) check(place func(flag string) string) (peerOptions, error) {
+	switch {
+	case o.listen == "" && o.advertise == "" && o.founders == nil: // an empty list is a mistake
+		return o, nil
+	case o.listen == "":
+		return o, fmt.Errorf("%s: say where the other nodes can connect, as HOST:PORT", place("peer-listen"))
+	case len(o.founders) == 0:
+		return o, fmt.Errorf("%s: name the nodes that found the cluster, this one among them, as HOST:PORT,HOST:PORT,HOST:PORT", place("founders"))
+	}
+	if _, port, err := splitAddress(o.listen); err != nil {
+		return o, fmt.Errorf("%s: %w", place("peer-listen"), err)
+	} else if port == 0 {
+		return o, fmt.Errorf("%s: %q has port 0, and the other nodes could not know which one it is", place("peer-listen"), o.listen)
+	}
+	o.founders = slices.Clone(o.founders)
+	for i, founder := range o.founders { // "a:1, b:1" is a list that people write
+		o.founders[i] = strings.TrimSpace(founder)
+	}
+	if len(o.founders) > foundersMax {
+		return o, fmt.Errorf("%s: %d nodes, at most %d can found a cluster", place("founders"), len(o.founders), foundersMax)
+	}
+	for i, founder := range o.founders {
+		if err := checkPeer(founder); err != nil {
+			return o, fmt.Errorf("%s: %w", place("founders"), err)
+		}
+		if slices.Contains(o.founders[:i], founder) {
+			return o, fmt.Errorf("%s: %s is named twice", place("founders"), founder)
+		}
+	}
+	flag := "peer-advertise"
+	if o.advertise == "" {
+		flag, o.advertise = "peer-listen", o.listen
+	}
+	if !slices.Contains(o.founders, o.advertise) {
+		return o, fmt.Errorf("%s: %s, which %s says is this node, is not among %s (--peer-advertise says which one it is)",
+			place("founders"), o.advertise, place(flag), strings.Join(o.founders, ","))
+	}
+	return o, nil
+}
+
+// checkPeer says why other nodes could not connect to an address.
+func checkPeer(address string) error {
+	host, port, err := splitAddress(address)
+	switch {
+	case err != nil:
+		return err
+	case port == 0:
+		return fmt.Errorf("%q has port 0", address)
+	}
+	if err := metadata.CheckHost(host); err != nil {
+		return fmt.Errorf("%q: %w", address, err)
+	}
+	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
+		return fmt.Errorf("%q is no address that others can connect to", address)
+	}
+	return nil
+}
+
+// join makes the node of a configuration one of several, if it is to be that. The listener is the node's from then on.
+func (o peerOptions) join(cfg *node.Config, logger *slog.Logger) error {
+	if o.listen == "" {
+		return nil
+	}
+	if len(o.founders) == 2 {
+		logger.Warn("a cluster of two nodes is away when either of them is; one of three goes on without one", "founders", o.founders)
+	}
+	l, err := listen("peer-listen", o.listen)
+	if err != nil {
+		return err
+	}
+	cfg.PeerListener, cfg.PeerAddress, cfg.Founders = l, o.advertise, o.founders
+	return nil
+}

@@ -1,0 +1,14 @@
+package command
+
+import "golang.org/x/sys/unix"
+
+// pipeState implements cli.PipeState. On the write end macOS reports the unread bytes as the file
+// size, and only while the reader has the pipe open.
+func pipeState(fd int) (unread int64, closed bool) {
+	var stat unix.Stat_t
+	err := unix.Fstat(fd, &stat)
+	if closed = readerClosed(fd); closed || err != nil {
+		return unknownUnread, closed
+	}
+	return stat.Size, false
+}

@@ -1,0 +1,13 @@
+package command
+
+import "golang.org/x/sys/unix"
+
+// pipeState implements cli.PipeState. Linux keeps the unread bytes after the reader has closed.
+func pipeState(fd int) (unread int64, closed bool) {
+	closed = readerClosed(fd)                       // first, so that the count of a closed pipe is final
+	n, err := unix.IoctlGetUint32(fd, unix.TIOCINQ) // FIONREAD
+	if err != nil {
+		return unknownUnread, closed
+	}
+	return int64(n), closed
+}

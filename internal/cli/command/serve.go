@@ -1,0 +1,334 @@
+package command
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+type serveOptions struct {
+	data, listen, advertise, http, rack string
+	clusterID                           string
+	peers                               peerOptions
+	log                                 logOptions
+	profiles                            bool
+	settings                            map[string]string // by name, checked
+}
+
+const serveHelp = `Run a broker. Kafka clients reach it on --listen; GET /livez and GET /readyz on --http say
+whether it lives and whether it is ready, GET /metrics has figures for Prometheus. SIGTERM or
+Ctrl-C stops it: what it leads is handed over to other nodes, requests in flight are answered,
+everything is on disk, and the exit code is 0.
+
+Without --founders the broker is a cluster of its own.
+
+The first start creates a cluster and logs its id. Pass that id as --cluster-id from then on,
+so that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
+
+Several nodes
+  Three nodes keep each record on three disks and go on when one of them is away; five go on
+  without two. Start each with the same list of founders, in the same order:
+
+    host a:  oncemq serve --listen a:9092 --peer-listen a:9192 --founders a:9192,b:9192,c:9192
+    host b:  oncemq serve --listen b:9092 --peer-listen b:9192 --founders a:9192,b:9192,c:9192
+    host c:  oncemq serve --listen c:9092 --peer-listen c:9192 --founders a:9192,b:9192,c:9192
+
+  The first time they wait for each other, and when all are there they are one cluster, once
+  and for ever. Later a node starts with the same flags and data directory and is itself again;
+  one whose directory was emptied is refused. A node is the founder that --peer-listen names;
+  where it listens on another address than the others use, --peer-advertise says which one it
+  is. There is no TLS and no authentication between nodes: keep --peer-listen inside a trusted
+  network.
+
+Exit codes: 1 failure, 2 usage, or founders or a cluster id that are not those of the data directory,
+3 data directory, or a copy of it, in use by another process, 4 data directory of a newer format,
+5 data directory corrupt in a place that all partitions need, or emptied; with --cluster-id
+also missing or empty.
+
+Configuration
+  What a flag does not say, an environment variable can: ONCEMQ_ and the flag in capitals, such
+  as ONCEMQ_PEER_LISTEN; and then a TOML file, named by --config or ONCEMQ_CONFIG:
+
+    listen = "0.0.0.0:9092"
+    founders = ["a:9192", "b:9192", "c:9192"]
+    [broker]
+    log.retention.hours = 720
+
+  A flag counts before a variable, that before the file, and that before the default. What is
+  not known is an error in all three places. --check-config shows what results, and from where.
+
+Settings
+  --set NAME=VALUE takes the broker settings of Kafka that there are, and a few of our own; so do
+  variables such as ONCEMQ_BROKER_LOG_RETENTION_HOURS, and [broker] in the file. A setting that is
+  not known, or not within its bounds, is an error. The defaults:
+
+`
+
+func serveCommand() *cobra.Command {
+	var o serveOptions
+	var check, asJSON bool
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a broker",
+		Long:  serveHelp + settings.Help(),
+		Example: `  oncemq serve
+  oncemq serve --data /var/lib/oncemq --listen 0.0.0.0:9092 --advertise broker1.example.com:9092
+  oncemq serve --set log.retention.hours=720 --set message.max.bytes=4194304`,
+		Args: noArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			told, err := config.Load(cmd.Flags(), os.Environ(), readConfiguration)
+			if err != nil {
+				return err
+			}
+			if err := o.take(told); err != nil {
+				return err
+			}
+			switch {
+			case check && asJSON:
+				return failed(cli.PrintJSON(cmd.OutOrStdout(), told.Values()...))
+			case asJSON:
+				return errors.New("--json goes with --check-config; for a log in JSON there is --log-format json")
+			case check:
+				_, err := fmt.Fprint(cmd.OutOrStdout(), told)
+				return failed(err)
+			}
+			return failed(serve(cmd.Context(), o))
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; made when it does not exist")
+	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a missing, empty or foreign data directory is then an error")
+	flags.StringVar(&o.listen, "listen", "127.0.0.1:9092", "address for Kafka clients to connect to")
+	flags.StringVar(&o.advertise, "advertise", "", "address that clients are told to connect to (default: --listen, with this machine's name in place of a wildcard)")
+	flags.StringVar(&o.http, "http", "127.0.0.1:9644", "address for /livez, /readyz and /metrics")
+	flags.BoolVar(&o.profiles, "pprof", false, "serve profiles of the process on --http, under /debug/pprof/")
+	flags.StringVar(&o.peers.listen, "peer-listen", "", "address for the other nodes of the cluster to connect to")
+	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "this node's entry among the founders (default: --peer-listen)")
+	flags.StringSliceVar(&o.peers.founders, "founders", nil, "the nodes that found the cluster, this one among them, `HOST:PORT[,...]`; the same on all")
+	flags.StringVar(&o.rack, "rack", "", "`NAME` of the place where this node stands; the replicas of a partition are spread over the places")
+	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on standard error: text or json")
+	flags.StringVar(&o.log.level, "log-level", "info", "lowest `LEVEL` that is logged: debug, info, warn or error")
+	flags.StringArray(config.Set, nil, "a broker setting, `NAME=VALUE`; may be repeated")
+	flags.String(config.File, "", "TOML `FILE` with what neither a flag nor an environment variable says")
+	flags.BoolVar(&check, config.Check, false, "print the whole configuration and where each value comes from, and start nothing")
+	jsonFlag(cmd, &asJSON, "with --check-config: "+printJSON)
+	completeSetting(cmd, config.Set, settings.Brokers(), "=")
+	completeWord(cmd, "log-format", "text", "json")
+	completeWord(cmd, "log-level", "debug", "info", "warn", "error")
+	return cmd
+}
+
+// configurationBytesMax bounds the file of --config.
+const configurationBytesMax = 1 << 20
+
+func readConfiguration(name string) ([]byte, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	content, err := io.ReadAll(io.LimitReader(file, configurationBytesMax+1))
+	if err == nil && len(content) > configurationBytesMax {
+		err = fmt.Errorf("%s has more than %d bytes", name, configurationBytesMax)
+	}
+	return content, err
+}
+
+// take finds mistakes in what was told, before anything is touched, and takes over what the flags do not hold.
+func (o *serveOptions) take(told *config.Configuration) (err error) {
+	if err := o.check(told.Place); err != nil {
+		return err
+	}
+	if o.peers, err = o.peers.check(told.Place); err != nil {
+		return err
+	}
+	if err := o.log.check(told.Place); err != nil {
+		return err
+	}
+	o.settings, err = told.Settings()
+	return err
+}
+
+// check finds mistakes in the flags. place is where the value of a flag was told.
+func (o *serveOptions) check(place func(flag string) string) error {
+	for _, f := range []struct{ flag, address string }{
+		{"listen", o.listen}, {"http", o.http}, {"advertise", o.advertise},
+	} {
+		if f.flag == "advertise" && f.address == "" {
+			continue
+		}
+		host, _, err := splitAddress(f.address)
+		if err == nil && host != "" {
+			err = metadata.CheckHost(host)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", place(f.flag), err)
+		}
+	}
+	if err := metadata.CheckRack(o.rack); err != nil {
+		return fmt.Errorf("%s: %w", place("rack"), err)
+	}
+	if o.clusterID != "" {
+		if err := bootstrap.CheckClusterName(o.clusterID); err != nil {
+			return fmt.Errorf("%s: %w", place("cluster-id"), err)
+		}
+	}
+	if o.data == "" {
+		return fmt.Errorf("%s: no directory", place("data"))
+	}
+	return nil
+}
+
+// advertised is the address that clients are told. What --advertise leaves open comes from the listener.
+func (o serveOptions) advertised(listener net.Addr) (host string, port int32, err error) {
+	address := o.advertise
+	if address == "" {
+		address = o.listen
+	}
+	if host, port, err = splitAddress(address); err != nil {
+		return "", 0, err
+	}
+	if port == 0 {
+		_, port, err = splitAddress(listener.String())
+	}
+	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+		if host, err = os.Hostname(); err != nil {
+			err = fmt.Errorf("find this machine's name (set --advertise instead): %w", err)
+		}
+	}
+	return host, port, err
+}
+
+func splitAddress(address string) (host string, port int32, err error) {
+	host, text, err := net.SplitHostPort(address)
+	if err != nil {
+		return "", 0, fmt.Errorf("%q is not HOST:PORT", address)
+	}
+	n, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return "", 0, fmt.Errorf("%q has no port from 0 to 65535", address)
+	}
+	return host, int32(n), nil
+}
+
+// listen opens the address of a flag.
+func listen(flag, address string) (net.Listener, error) {
+	listener, err := net.Listen("tcp", address)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("--%s: %s is taken by another process: end that one, or name another port", flag, address)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--%s: %w", flag, err)
+	}
+	return listener, nil
+}
+
+// serve runs a broker until ctx ends.
+func serve(ctx context.Context, o serveOptions) (err error) {
+	start := time.Now()
+	defer keepHeapFloor()()
+	logger := o.log.logger(os.Stderr)
+	boot, err := broker.BootID()
+	if err != nil {
+		return err
+	}
+	files, err := divideFiles()
+	if err != nil {
+		return err
+	}
+	warnOfConnections(settings.Defaults().With(o.settings).Connections, files.connections, logger)
+	kafka, err := listen("listen", o.listen)
+	if err != nil {
+		return err
+	}
+	defer kafka.Close() // for the ends before Serve, which closes it
+	host, port, err := o.advertised(kafka.Addr())
+	if err != nil {
+		return err
+	}
+	ready := readiness{logger: logger, founders: len(o.peers.founders)}
+	web, err := listen("http", o.http)
+	if err != nil {
+		return err
+	}
+	metrics := httpserver.NewMetrics(version, revision())
+	defer httpserver.Serve(web, httpserver.Handler(ready.serves, metrics, o.profiles), logger).Close()
+
+	cfg := node.Config{
+		Dir: o.data, ClusterID: o.clusterID, Host: host, Port: port, Rack: o.rack,
+		PartitionsMax: files.partitions, OpenFiles: files.data,
+	}
+	if err := o.peers.join(&cfg, logger); err != nil {
+		return err
+	}
+	b, err := broker.Open(ctx, node.Env{
+		FS: vfs.Timed(vfs.OS(), time.Now, metrics.Synced), Clock: wallClock{}, Random: rand.Reader, Logger: logger, Boot: boot, Fatal: dieOf(logger),
+	}, broker.Config{Node: cfg, Settings: o.settings, Listen: o.listen, ConnectionsMax: files.connections})
+	if errors.Is(err, context.Canceled) {
+		logger.Info("stopped before it was ready", "reason", err)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.Close()) }()
+	n := b.Node
+	ready.node = n
+	metrics.AddNode(n)
+	metrics.AddGroups(b.Groups, n)
+	metrics.Add(b.Server)
+	logger.Info("ready", "kafka", kafka.Addr().String(), "advertised", net.JoinHostPort(host, strconv.Itoa(int(port))),
+		"http", web.Addr().String(), "data", o.data, "node", n.NodeID(), "cluster", n.ClusterID(), "after", time.Since(start).Round(time.Millisecond))
+	ready.become(true)
+	return b.Serve(ctx, kafka, func() {
+		ready.become(false)
+		logger.Info("stopping")
+	})
+}
+
+// warnOfConnections says when fewer connections are possible than somebody has asked for.
+func warnOfConnections(asked, possible int, logger *slog.Logger) {
+	if possible < asked && asked != settings.Defaults().Connections {
+		logger.Warn("max.connections is lowered: the process may open too few files (ulimit -n)", "max.connections", possible)
+	}
+}
+
+// dieOf returns what ends the process when a write or sync has failed. What is on disk is unknown then, and only reading
+// it back at the next start can tell; anything that this process did or said from here on could be wrong. So it could when
+// another process runs as this node.
+func dieOf(logger *slog.Logger) func(error) {
+	return func(err error) {
+		if errors.Is(err, node.ErrSuperseded) {
+			logger.Error("the process ends, since another one runs as this node: start only one of them, with the data directory that is not the copy",
+				"error", err)
+			os.Exit(exitInUse)
+		}
+		logger.Error("storage failed; the process ends so that nothing is answered that may not be on disk", "error", err)
+		os.Exit(exitFailure)
+	}
+}
+
+// wallClock is the machine's clock.
+type wallClock struct{}
+
+func (wallClock) Now() time.Time { return time.Now() }

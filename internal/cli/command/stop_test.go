@@ -1,0 +1,51 @@
+package command
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A node whose cluster has no majority stops at once: there is nobody to hand over to, and a request that waits for a majority
+// is answered with a timeout first.
+func TestStopWithoutAMajority(t *testing.T) {
+	members := three(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
+	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	members[1].end(t)
+	members[2].end(t)
+	waiting, other := dial(t, members[0].o.listen, members[0].ended), dial(t, members[0].o.listen, members[0].ended)
+	create := kmsg.NewPtrCreateTopicsRequest()
+	create.Version, create.TimeoutMillis = 5, 60_000
+	topic := kmsg.NewCreateTopicsRequestTopic()
+	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = "t", 1, 3
+	create.Topics = append(create.Topics, topic)
+	if err := waiting.Send(create); err != nil {
+		t.Fatal(err)
+	}
+	for range 20 { // until it is read
+		if _, err := other.Metadata(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	began := time.Now()
+	members[0].stop()
+	response, err := waiting.Receive()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {
+		t.Errorf("the request that waits is answered with %d", code)
+	}
+	members[0].end(t)
+	if took := time.Since(began); took > 3*time.Second {
+		t.Errorf("stopped after %v", took)
+	}
+}

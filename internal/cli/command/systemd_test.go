@@ -1,0 +1,30 @@
+package command
+
+import (
+	"net"
+	"path/filepath"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// systemd hears when the broker is ready, and when it stops.
+func TestSystemdIsTold(t *testing.T) {
+	address := filepath.Join(t.TempDir(), "notify")
+	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: address, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer manager.Close()
+	t.Setenv("NOTIFY_SOCKET", address)
+	hear := func(want string) {
+		t.Helper()
+		message := make([]byte, 64)
+		n, err := manager.Read(message)
+		if err != nil || string(message[:n]) != want {
+			t.Errorf("%q, %v, want %q", message[:n], err, want)
+		}
+	}
+	serving(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })
+	hear("STOPPING=1")
+}

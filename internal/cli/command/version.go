@@ -1,0 +1,58 @@
+package command
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/cli"
+)
+
+// version and commit are set when a release is built: see packaging/build.
+var version, commit = "dev", ""
+
+func versionCommand() *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "version",
+		Short: "Print the version of this binary",
+		Args:  noArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if asJSON {
+				return failed(cli.PrintJSON(cmd.OutOrStdout(), map[string]string{
+					"version": version, "revision": revision(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+				}))
+			}
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), binary())
+			return err
+		},
+	}
+	jsonFlag(cmd, &asJSON, printJSON)
+	return cmd
+}
+
+// binary says what this binary is, on one line.
+func binary() string {
+	return fmt.Sprintf("oncemq %s (%s), %s, %s/%s", version, revision(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+}
+
+// revision is the commit that the binary was built from, with a plus when there were changes beside it.
+func revision() string {
+	if commit != "" {
+		return commit
+	}
+	from, changes := "commit unknown", ""
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch {
+			case s.Key == "vcs.revision":
+				from = s.Value
+			case s.Key == "vcs.modified" && s.Value == "true":
+				changes = "+"
+			}
+		}
+	}
+	return from + changes
+}
