@@ -27,7 +27,7 @@ const (
 )
 
 // Config is the static configuration of a broker.
-type Config struct {
+type CoreConfig struct {
 	// Node configures the node. Open derives Node.Settings from Settings.
 	Node node.Config
 	// Settings are the static broker settings by name. The caller has validated them.
@@ -39,7 +39,7 @@ type Config struct {
 }
 
 // Broker is an open broker. It owns its parts, which are exported for metrics and health checks.
-type Broker struct {
+type Core struct {
 	Node   *node.Node
 	Groups *coordinator.Coordinator
 	Server *server.Server
@@ -47,7 +47,7 @@ type Broker struct {
 
 // Open opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
 // not served before Serve. The caller must call Close.
-func Open(ctx context.Context, env node.Env, cfg Config) (*Broker, error) {
+func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
@@ -57,7 +57,7 @@ func Open(ctx context.Context, env node.Env, cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
-	b := &Broker{Node: n}
+	b := &Core{Node: n}
 	b.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
 	b.Groups.Start()
 	b.Server, err = server.New(cfg.serverConfig(n.NodeID()), serverNode{n, dir}, b.Groups, env.Logger, env.Clock.Now)
@@ -70,7 +70,7 @@ func Open(ctx context.Context, env node.Env, cfg Config) (*Broker, error) {
 // Serve serves Kafka clients on l, which it closes. When ctx ends it calls stopping, transfers
 // this node's leaderships while clients are still served and told the new leaders, and returns
 // once the requests in flight have their responses.
-func (b *Broker) Serve(ctx context.Context, l net.Listener, stopping func()) error {
+func (b *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error {
 	serving, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	drained := make(chan struct{})
@@ -92,7 +92,7 @@ func (b *Broker) Serve(ctx context.Context, l net.Listener, stopping func()) err
 }
 
 // Close closes the group coordinator and then the node. Serve must have returned.
-func (b *Broker) Close() error {
+func (b *Core) Close() error {
 	b.Groups.Close()
 	return b.Node.Close()
 }

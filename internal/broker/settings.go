@@ -12,7 +12,7 @@ import (
 )
 
 // serverConfig returns the configuration of the request handlers of the node with this id.
-func (c *Config) serverConfig(node int32) server.Config {
+func (c *CoreConfig) serverConfig(node int32) server.Config {
 	config := serverSettings(c.Node.Settings)
 	config.Told = c.staticConfig(node)
 	if c.ConnectionsMax > 0 {
@@ -48,7 +48,7 @@ func groupsConfig(v settings.Values) coordinator.Config {
 
 // staticConfig returns what DescribeConfigs reports as static: the given settings, those that are
 // flags here, and the default replication factor, which clients use for their own topics.
-func (c *Config) staticConfig(node int32) map[string]string {
+func (c *CoreConfig) staticConfig(node int32) map[string]string {
 	id := strconv.Itoa(int(node))
 	replication := strconv.Itoa(min(max(len(c.Node.Founders), 1), 3))
 	static := map[string]string{

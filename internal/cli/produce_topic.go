@@ -39,7 +39,7 @@ func (p *production) loadTopic(ctx context.Context, c *connection) error {
 	if strings.Contains(value("cleanup.policy"), "delete") {
 		p.retentionMs, _ = strconv.ParseInt(value("retention.ms"), 10, 64)
 	}
-	if limit, err := settings.Integer(value("max.message.bytes"), 512, 1<<30); err == nil {
+	if limit, err := settings.ParseInt(value("max.message.bytes"), 512, 1<<30); err == nil {
 		p.o.Properties.fitBatches(int32(limit))
 	}
 	return nil

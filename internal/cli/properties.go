@@ -63,7 +63,7 @@ type property struct {
 // milliseconds makes a property of a duration. The bounds are the client's where they are narrower than Kafka's.
 func milliseconds(field func(*ProducerProperties) *time.Duration, low, high int64) func(*ProducerProperties, string) error {
 	return func(p *ProducerProperties, value string) error {
-		n, err := settings.Integer(value, low, high)
+		n, err := settings.ParseInt(value, low, high)
 		*field(p) = time.Duration(n) * time.Millisecond
 		return err
 	}
@@ -73,12 +73,12 @@ func milliseconds(field func(*ProducerProperties) *time.Duration, low, high int6
 var properties = []property{
 	{"acks", "all", "all: answered when it is safe; 1: when the leader has it; 0: not answered", setAcks},
 	{"batch.size", "1048588", "bytes of the largest batch; unlike in Kafka also of the largest record", func(p *ProducerProperties, value string) error {
-		n, err := settings.Integer(value, 512, 1<<30)
+		n, err := settings.ParseInt(value, 512, 1<<30)
 		p.batchBytes = int32(n)
 		return err
 	}},
 	{"buffer.memory", "33554432", "bytes of records that wait for an answer; then reading waits", func(p *ProducerProperties, value string) error {
-		n, err := settings.Integer(value, 1, math.MaxInt)
+		n, err := settings.ParseInt(value, 1, math.MaxInt)
 		p.bufferBytes = int(n)
 		return err
 	}},
@@ -95,18 +95,18 @@ var properties = []property{
 	{"delivery.timeout.ms", "120000", "a record without an answer has failed after this", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.deliveryTimeout }, 1000, math.MaxInt32)},
 	{"enable.idempotence", "true", "what the client sends again is not stored again", func(p *ProducerProperties, value string) (err error) {
-		p.idempotence, err = settings.Boolean(value)
+		p.idempotence, err = settings.ParseBool(value)
 		return err
 	}},
 	{"linger.ms", "5", "how long a batch waits for more records", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.linger }, 0, 60_000)},
 	{"max.in.flight.requests.per.connection", "5", "requests without an answer; always 5 with idempotence", func(p *ProducerProperties, value string) error {
-		n, err := settings.Integer(value, 1, math.MaxInt32)
+		n, err := settings.ParseInt(value, 1, math.MaxInt32)
 		p.inFlight = int(n)
 		return err
 	}},
 	{"max.request.size", "104857600", "bytes of the largest request", func(p *ProducerProperties, value string) error {
-		n, err := settings.Integer(value, 1024, 1<<30)
+		n, err := settings.ParseInt(value, 1024, 1<<30)
 		p.requestBytes = int32(n)
 		return err
 	}},
@@ -115,7 +115,7 @@ var properties = []property{
 	{"request.timeout.ms", "30000", "how long the broker may take to answer", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.requestTimeout }, 100, math.MaxInt32)},
 	{"retries", "2147483647", "how often a record is sent again", func(p *ProducerProperties, value string) error {
-		n, err := settings.Integer(value, 0, math.MaxInt32)
+		n, err := settings.ParseInt(value, 0, math.MaxInt32)
 		p.retries = int(n)
 		return err
 	}},

@@ -44,7 +44,7 @@ func NewMetrics(version, revision string) *Metrics {
 }
 
 // Synced takes note of how long a sync took.
-func (m *Metrics) Synced(took time.Duration) { m.syncs.Observe(took.Seconds()) }
+func (m *Metrics) ObserveFsync(took time.Duration) { m.syncs.Observe(took.Seconds()) }
 
 // Add adds figures.
 func (m *Metrics) Add(c ...prometheus.Collector) { m.registry.MustRegister(c...) }

@@ -223,7 +223,7 @@ func (a *alteration) set(name string, value *string) {
 // checked returns the value that is set, without blanks around it. The error is for a person.
 func checked(s settings.Setting, value string) (string, error) {
 	value = strings.TrimSpace(value)
-	if err := s.Check(value); err != nil {
+	if err := s.Validate(value); err != nil {
 		return "", fmt.Errorf("%s=%.100s: %w", s.Name, value, err)
 	}
 	return value, nil

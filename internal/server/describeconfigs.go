@@ -107,7 +107,7 @@ func (s *Server) layers(view *metadata.View) settings.Layers {
 	return settings.Layers{
 		settings.FromNode:    view.Settings(s.node.NodeID()),
 		settings.FromCluster: view.Settings(metadata.AllNodes),
-		settings.FromStart:   s.config.Told,
+		settings.FromStatic:  s.config.Told,
 	}
 }
 
@@ -135,7 +135,7 @@ type describer struct {
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
 	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, topics: settings.Topics()}
 	for _, s := range d.topics {
-		d.common = append(d.common, d.row(s, layers.OfTopic(s, nil), false))
+		d.common = append(d.common, d.row(s, layers.ResolveTopic(s, nil), false))
 	}
 	return d
 }
@@ -150,9 +150,9 @@ func (d *describer) rows(on configured, names []string) []config {
 		switch _, set := d.layers[settings.FromCluster][s.Name]; {
 		case names != nil && !slices.Contains(names, s.Name):
 		case on.node != metadata.AllNodes:
-			rows = append(rows, d.row(s, d.layers.Of(s), !s.Dynamic))
+			rows = append(rows, d.row(s, d.layers.Resolve(s), !s.Dynamic))
 		case set: // of all nodes together nothing else is told, as in Kafka
-			rows = append(rows, d.row(s, settings.Layers{settings.FromCluster: d.layers[settings.FromCluster]}.Of(s)[:1], false))
+			rows = append(rows, d.row(s, settings.Layers{settings.FromCluster: d.layers[settings.FromCluster]}.Resolve(s)[:1], false))
 		}
 	}
 	return rows
@@ -167,7 +167,7 @@ func (d *describer) ofTopic(own map[string]string, names []string) []config {
 		switch _, set := own[s.Name]; {
 		case names != nil && !slices.Contains(names, s.Name):
 		case set:
-			rows = append(rows, d.row(s, d.layers.OfTopic(s, own), false))
+			rows = append(rows, d.row(s, d.layers.ResolveTopic(s, own), false))
 		default:
 			rows = append(rows, d.common[i])
 		}
@@ -184,7 +184,7 @@ func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bo
 		row.Value = new(string) // one without words
 	}
 	if len(values) > 0 {
-		value := values[0].In(s)
+		value := values[0].TextFor(s)
 		row.Value, row.Source = &value, kmsg.ConfigSource(values[0].Source)
 		row.IsDefault = values[0].Source == settings.FromDefault
 	}

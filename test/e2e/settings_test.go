@@ -307,9 +307,9 @@ func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, reso
 func TestEverySettingCounts(t *testing.T) {
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
-		ofTopic[s.Instead] = s.Name
+		ofTopic[s.Fallback] = s.Name
 	}
-	for _, row := range settings.All() {
+	for _, row := range settings.Supported() {
 		if !row.Effective() {
 			continue
 		}

@@ -72,7 +72,7 @@ type machine struct {
 // process is one run of a broker.
 type process struct {
 	host      *host
-	broker    atomic.Pointer[broker.Broker] // nil until it is open
+	broker    atomic.Pointer[broker.Core] // nil until it is open
 	poweredOn atomic.Bool
 	stop      context.CancelFunc
 	done      chan struct{}
@@ -130,7 +130,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 		FS: m.disk, Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
 		Logger: c.logger(id), Fatal: fatal,
 	}
-	cfg := broker.Config{Settings: settings.byName(), Listen: id.kafkaAddress(), Node: node.Config{
+	cfg := broker.CoreConfig{Settings: settings.byName(), Listen: id.kafkaAddress(), Node: node.Config{
 		Dir: "/data", Host: id.String(), Port: 9092,
 		PeerAddress: id.peerAddress(), PeerListener: p.host.listen(id.peerAddress()),
 	}}
@@ -139,7 +139,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	}
 	c.running.Go(func() {
 		defer close(p.done)
-		b, err := broker.Open(ctx, env, cfg)
+		b, err := broker.OpenCore(ctx, env, cfg)
 		if fatal(err); err != nil {
 			return
 		}

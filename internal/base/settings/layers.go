@@ -65,7 +65,7 @@ func listed(reasons []reason) (list []Setting) {
 func following(brokers []Setting) (list []Setting) {
 	for _, f := range followers {
 		s, _ := find(brokers, f.broker)
-		s.Name, s.Instead = f.name, f.broker
+		s.Name, s.Fallback = f.name, f.broker
 		list = append(list, s)
 	}
 	return list
@@ -111,7 +111,7 @@ const (
 	FromTopic   Source = 1 + iota // set for the topic
 	FromNode                      // set for the node while it ran
 	FromCluster                   // set for all nodes while they ran
-	FromStart                     // told to the node at its start
+	FromStatic                    // told to the node at its start
 	FromDefault
 )
 
@@ -129,10 +129,10 @@ type Value struct {
 
 // Of returns the values of a setting of brokers in the order in which they count, the default last. There is none when nobody
 // has set it and it has no default.
-func (l Layers) Of(s Setting) []Value {
+func (l Layers) Resolve(s Setting) []Value {
 	chain := []Setting{s}
-	for s.Instead != "" {
-		s, _ = find(brokers, s.Instead)
+	for s.Fallback != "" {
+		s, _ = find(brokers, s.Fallback)
 		chain = append(chain, s)
 	}
 	var values []Value
@@ -150,19 +150,19 @@ func (l Layers) Of(s Setting) []Value {
 }
 
 // OfTopic is Of for a setting of topics; own are those that the topic has of its own.
-func (l Layers) OfTopic(s Setting, own map[string]string) []Value {
+func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	var values []Value
 	if text, set := own[s.Name]; set {
 		values = append(values, Value{s.Name, text, FromTopic})
 	}
-	if followed, ok := find(brokers, s.Instead); ok {
-		return append(values, l.Of(followed)...)
+	if followed, ok := find(brokers, s.Fallback); ok {
+		return append(values, l.Resolve(followed)...)
 	}
 	return append(values, Value{s.Name, s.Default, FromDefault})
 }
 
 // In returns the text of a value in the unit of a setting that has it.
-func (v Value) In(s Setting) string {
+func (v Value) TextFor(s Setting) string {
 	from, to := unit(v.Name), unit(s.Name)
 	n, err := strconv.ParseInt(v.Text, 10, 64)
 	if from == to || err != nil || n < 0 {

@@ -88,12 +88,12 @@ func mustSet(s Setting, v *Values) {
 // Parse reads assignments of the form NAME=VALUE; what none of them names has its default. An error is a mistake in
 // asking, and says what would be right.
 func Parse(assignments []string) (Values, error) {
-	given, err := Read(assignments)
+	given, err := ParseMap(assignments)
 	return Defaults().With(given), err
 }
 
 // Read is Parse for who wants the texts, by name.
-func Read(assignments []string) (map[string]string, error) {
+func ParseMap(assignments []string) (map[string]string, error) {
 	given := make(map[string]string)
 	for _, a := range assignments {
 		name, value, err := Cut(a)
@@ -107,7 +107,7 @@ func Read(assignments []string) (map[string]string, error) {
 		if _, twice := given[name]; twice {
 			return nil, fmt.Errorf("%s is set twice", name)
 		}
-		if err := s.Check(value); err != nil {
+		if err := s.Validate(value); err != nil {
 			return nil, fmt.Errorf("%s=%s: %w", name, value, err)
 		}
 		given[name] = value
@@ -120,7 +120,7 @@ func Read(assignments []string) (map[string]string, error) {
 func (v Values) With(set map[string]string) Values { return v.with(table, set) }
 
 // OfTopic returns the values that a topic has which has settings of its own.
-func (v Values) OfTopic(set map[string]string) Values {
+func (v Values) ForTopic(set map[string]string) Values {
 	if len(set) == 0 {
 		return v
 	}
@@ -148,7 +148,7 @@ func Cut(assignment string) (name, value string, err error) {
 }
 
 // Integer reads a whole number from low to high. The error says that this is wanted.
-func Integer(value string, low, high int64) (int64, error) {
+func ParseInt(value string, low, high int64) (int64, error) {
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || n < low || n > high {
 		return 0, fmt.Errorf("a whole number from %d to %d is wanted", low, high)
@@ -157,7 +157,7 @@ func Integer(value string, low, high int64) (int64, error) {
 }
 
 // Boolean reads true or false, in letters of any case.
-func Boolean(value string) (bool, error) {
+func ParseBool(value string) (bool, error) {
 	switch {
 	case strings.EqualFold(value, "true"):
 		return true, nil

@@ -73,10 +73,10 @@ func TestTable(t *testing.T) {
 		if s.Help == "" || strings.Contains(s.Help, "|") {
 			t.Errorf("%s: the help text %q cannot stand in a table", s.Name, s.Help)
 		}
-		if _, known := find(brokers, s.Instead); !known && s.Instead != "" {
-			t.Errorf("%s: there is no %s", s.Name, s.Instead)
+		if _, known := find(brokers, s.Fallback); !known && s.Fallback != "" {
+			t.Errorf("%s: there is no %s", s.Name, s.Fallback)
 		}
-		if s.put == nil && s.Check(s.Default) != nil {
+		if s.put == nil && s.Validate(s.Default) != nil {
 			t.Errorf("%s: the default %q is not possible", s.Name, s.Default)
 		}
 	}
@@ -198,28 +198,28 @@ func TestLayers(t *testing.T) {
 				into[s.Name] = value
 			}
 		}
-		changeable := slices.DeleteFunc(All(), func(s Setting) bool { return !s.Dynamic })
+		changeable := slices.DeleteFunc(Supported(), func(s Setting) bool { return !s.Dynamic })
 		for source := FromNode; source < FromDefault; source++ {
 			layers[source] = map[string]string{}
-			if from := table; source == FromStart {
+			if from := table; source == FromStatic {
 				set(from, layers[source], "at the start")
 			} else {
 				set(changeable, layers[source], "later")
 			}
 		}
 		set(topics, own, "of the topic")
-		v := Defaults().With(layers[FromStart]).With(layers[FromCluster]).With(layers[FromNode])
+		v := Defaults().With(layers[FromStatic]).With(layers[FromCluster]).With(layers[FromNode])
 		for _, s := range table {
-			if values := layers.Of(s); s.put != nil && unit(s.Name) == 1 {
-				if told := v.With(map[string]string{s.Name: values[0].In(s)}); told != v {
+			if values := layers.Resolve(s); s.put != nil && unit(s.Name) == 1 {
+				if told := v.With(map[string]string{s.Name: values[0].TextFor(s)}); told != v {
 					t.Fatalf("%s: told %+v, is %+v", s.Name, values, v)
 				}
 			}
 		}
-		v = v.OfTopic(own)
+		v = v.ForTopic(own)
 		for _, s := range topics {
-			if told := v.OfTopic(map[string]string{s.Name: layers.OfTopic(s, own)[0].In(s)}); told != v {
-				t.Fatalf("topic's %s: told %+v, is %+v", s.Name, layers.OfTopic(s, own), v)
+			if told := v.ForTopic(map[string]string{s.Name: layers.ResolveTopic(s, own)[0].TextFor(s)}); told != v {
+				t.Fatalf("topic's %s: told %+v, is %+v", s.Name, layers.ResolveTopic(s, own), v)
 			}
 		}
 	})
@@ -228,15 +228,15 @@ func TestLayers(t *testing.T) {
 func TestValuesInOrder(t *testing.T) {
 	layers := Layers{
 		FromNode: {"log.retention.ms": "7"}, FromCluster: {"log.retention.ms": "8"},
-		FromStart: {"log.retention.hours": "2", "log.retention.minutes": "3"},
+		FromStatic: {"log.retention.hours": "2", "log.retention.minutes": "3"},
 	}
 	s, err := Topic("retention.ms")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var told []string
-	for _, v := range layers.OfTopic(s, map[string]string{"retention.ms": "6"}) {
-		told = append(told, fmt.Sprintf("%d:%s=%s=%s", v.Source, v.Name, v.Text, v.In(s)))
+	for _, v := range layers.ResolveTopic(s, map[string]string{"retention.ms": "6"}) {
+		told = append(told, fmt.Sprintf("%d:%s=%s=%s", v.Source, v.Name, v.Text, v.TextFor(s)))
 	}
 	want := "1:retention.ms=6=6 2:log.retention.ms=7=7 3:log.retention.ms=8=8 " +
 		"4:log.retention.minutes=3=180000 4:log.retention.hours=2=7200000 5:log.retention.hours=168=604800000"

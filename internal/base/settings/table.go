@@ -48,7 +48,7 @@ type Setting struct {
 	// Dynamic: it can be changed while brokers run. What topics have always can.
 	Dynamic bool
 	// Instead is the setting of brokers that counts where this one is not set; "": none.
-	Instead string
+	Fallback string
 	// Help is one line that says what the setting does, or why it does nothing.
 	Help string
 
@@ -162,7 +162,7 @@ var table = []Setting{
 }
 
 // All are the settings of brokers that have an effect, in order of their names.
-func All() []Setting { return slices.Clone(table) }
+func Supported() []Setting { return slices.Clone(table) }
 
 // Effective says whether the setting has an effect here, and so other values than its default.
 func (s Setting) Effective() bool { return s.put != nil }
@@ -182,7 +182,7 @@ func (s Setting) Allowed() string {
 }
 
 // Check says what is wrong with a value.
-func (s Setting) Check(value string) error { return s.set(&Values{}, value) }
+func (s Setting) Validate(value string) error { return s.set(&Values{}, value) }
 
 func (s Setting) set(v *Values, value string) error {
 	if s.put == nil {
@@ -192,7 +192,7 @@ func (s Setting) set(v *Values, value string) error {
 		return nil
 	}
 	if s.Type == boolean {
-		on, err := Boolean(value)
+		on, err := ParseBool(value)
 		n := int64(0)
 		if on {
 			n = 1
@@ -202,7 +202,7 @@ func (s Setting) set(v *Values, value string) error {
 		}
 		return err
 	}
-	n, err := Integer(value, s.Min, s.Max)
+	n, err := ParseInt(value, s.Min, s.Max)
 	switch {
 	case n == 0 && s.Min == -1: // or err, which would speak of 0 as well
 		return fmt.Errorf("a whole number from 1 to %d is wanted, or -1", s.Max)

@@ -27,16 +27,16 @@ import (
 // The flags that are no keys: File says where the file is, and is a variable as well; Set takes settings; Check shows the
 // result.
 const (
-	File  = "config"
-	Set   = "set"
-	Check = "check-config"
+	FileFlag  = "config"
+	SetFlag   = "set"
+	CheckFlag = "check-config"
 )
 
 // settings is what the keys of settings begin with.
 const settingsTable = "broker."
 
 // Configuration is what a broker is told, and where.
-type Configuration struct {
+type Config struct {
 	flags *pflag.FlagSet
 	told  layer
 }
@@ -49,8 +49,8 @@ type told struct{ value, place string }
 
 // Load sets the flags that the command line does not, by what the environment (NAME=VALUE each) and the file say. An error is
 // a mistake in what was told, or that of readFile.
-func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Configuration, error) {
-	c := &Configuration{flags: flags, told: layer{}}
+func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Config, error) {
+	c := &Config{flags: flags, told: layer{}}
 	command, err := c.commandLine()
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 }
 
 // Place is what to call the place that says the value of a flag, for an error about it.
-func (c *Configuration) Place(flag string) string {
+func (c *Config) Source(flag string) string {
 	if t, ok := c.told[flag]; ok {
 		return t.place
 	}
@@ -86,40 +86,40 @@ func (c *Configuration) Place(flag string) string {
 }
 
 // Settings are the broker's settings that are told, by name.
-func (c *Configuration) Settings() (map[string]string, error) {
+func (c *Config) Settings() (map[string]string, error) {
 	var assignments []string
 	for key, t := range c.told {
 		if name, ok := strings.CutPrefix(key, settingsTable); ok {
 			assignments = append(assignments, name+"="+t.value)
 		}
 	}
-	return settings.Read(assignments)
+	return settings.ParseMap(assignments)
 }
 
 // commandLine is what the command line says.
-func (c *Configuration) commandLine() (layer, error) {
+func (c *Config) commandLine() (layer, error) {
 	l := layer{}
 	c.flags.Visit(func(f *pflag.Flag) {
-		if f.Name != Set {
+		if f.Name != SetFlag {
 			l[f.Name] = told{f.Value.String(), "--" + f.Name}
 		}
 	})
-	assignments, err := c.flags.GetStringArray(Set)
+	assignments, err := c.flags.GetStringArray(SetFlag)
 	if err == nil {
 		_, err = settings.Parse(assignments)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("--%s: %w", Set, err)
+		return nil, fmt.Errorf("--%s: %w", SetFlag, err)
 	}
 	for _, a := range assignments {
 		name, value, _ := settings.Cut(a)
-		l[settingsTable+name] = told{value, "--" + Set}
+		l[settingsTable+name] = told{value, "--" + SetFlag}
 	}
 	return l, nil
 }
 
 // overlay adds a layer that counts before all that are there.
-func (c *Configuration) overlay(l layer) {
+func (c *Config) overlay(l layer) {
 	same := map[string]bool{}
 	for key := range l {
 		same[quantity(key)] = true
@@ -139,7 +139,7 @@ func quantity(key string) string {
 }
 
 // check looks at a value of a key that is told in a place other than the command line.
-func (c *Configuration) check(key string, t told) error {
+func (c *Config) check(key string, t told) error {
 	name, ok := strings.CutPrefix(key, settingsTable)
 	if !ok {
 		return nil // Load sets the flag
@@ -151,14 +151,14 @@ func (c *Configuration) check(key string, t told) error {
 }
 
 // keys are all keys, those of the flags first.
-func (c *Configuration) keys() []string {
+func (c *Config) keys() []string {
 	var keys []string
 	c.flags.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains([]string{File, Set, Check, "json", "help"}, f.Name) {
+		if !slices.Contains([]string{FileFlag, SetFlag, CheckFlag, "json", "help"}, f.Name) {
 			keys = append(keys, f.Name)
 		}
 	})
-	for _, s := range settings.All() {
+	for _, s := range settings.Supported() {
 		keys = append(keys, settingsTable+s.Name)
 	}
 	return keys

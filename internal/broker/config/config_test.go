@@ -20,14 +20,14 @@ func flagSet() *pflag.FlagSet {
 	flags.String("peer-listen", "", "")
 	flags.StringSlice("founders", nil, "")
 	flags.Bool("pprof", false, "")
-	flags.StringArray(Set, nil, "")
-	flags.String(File, "", "")
-	flags.Bool(Check, false, "")
+	flags.StringArray(SetFlag, nil, "")
+	flags.String(FileFlag, "", "")
+	flags.Bool(CheckFlag, false, "")
 	return flags
 }
 
 // load has a configuration of a command line, an environment and a file, the words of the first two divided by blanks.
-func load(t *testing.T, command, environment, file string) (*Configuration, *pflag.FlagSet, error) {
+func load(t *testing.T, command, environment, file string) (*Config, *pflag.FlagSet, error) {
 	t.Helper()
 	flags := flagSet()
 	if err := flags.Parse(strings.Fields(command)); err != nil {
@@ -65,7 +65,7 @@ auto.create.topics.enable = false
 		}
 	}
 	for flag, want := range map[string]string{"listen": "--listen", "peer-listen": "ONCEMQ_PEER_LISTEN", "founders": "f.toml: founders", "http": "--http"} {
-		if got := c.Place(flag); got != want {
+		if got := c.Source(flag); got != want {
 			t.Errorf("%s comes from %s, want %s", flag, got, want)
 		}
 	}
@@ -100,7 +100,7 @@ func TestPrecedenceOfUnits(t *testing.T) {
 // Settings that differ in the unit alone are those that fill the same field.
 func TestQuantity(t *testing.T) {
 	fields := map[string]string{}
-	for _, s := range setting.All() {
+	for _, s := range setting.Supported() {
 		if s.Max == 0 {
 			continue
 		}
@@ -168,11 +168,11 @@ func TestServiceLinks(t *testing.T) {
 		}
 	}
 	seen := map[string]bool{}
-	for _, key := range (&Configuration{flags: flagSet()}).keys() {
-		if v := Variable(key); seen[v] || serviceLink.MatchString(v) || v == Bootstrap {
+	for _, key := range (&Config{flags: flagSet()}).keys() {
+		if v := EnvName(key); seen[v] || serviceLink.MatchString(v) || v == BootstrapEnv {
 			t.Errorf("%s: the variable %s means something else, too", key, v)
 		}
-		seen[Variable(key)] = true
+		seen[EnvName(key)] = true
 	}
 }
 

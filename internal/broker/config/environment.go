@@ -9,10 +9,10 @@ import (
 const prefix = "ONCEMQ_"
 
 // Bootstrap is the variable that takes the place of --bootstrap in the commands that are clients. A broker may have it, too.
-const Bootstrap = prefix + "BOOTSTRAP"
+const BootstrapEnv = prefix + "BOOTSTRAP"
 
 // Variable is the environment variable of a key.
-func Variable(key string) string {
+func EnvName(key string) string {
 	return prefix + strings.NewReplacer(".", "_", "-", "_").Replace(strings.ToUpper(key))
 }
 
@@ -21,17 +21,17 @@ func Variable(key string) string {
 var serviceLink = regexp.MustCompile(`^ONCEMQ_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)?)$`)
 
 // environment is what the environment says.
-func (c *Configuration) environment(all []string) (layer, error) {
-	byVariable := map[string]string{Variable(File): File}
-	known := []string{Variable(File)}
+func (c *Config) environment(all []string) (layer, error) {
+	byVariable := map[string]string{EnvName(FileFlag): FileFlag}
+	known := []string{EnvName(FileFlag)}
 	for _, key := range c.keys() {
-		byVariable[Variable(key)] = key
-		known = append(known, Variable(key))
+		byVariable[EnvName(key)] = key
+		known = append(known, EnvName(key))
 	}
 	l := layer{}
 	for _, v := range all {
 		name, value, _ := strings.Cut(v, "=")
-		if !strings.HasPrefix(name, prefix) || name == Bootstrap || serviceLink.MatchString(name) {
+		if !strings.HasPrefix(name, prefix) || name == BootstrapEnv || serviceLink.MatchString(name) {
 			continue
 		}
 		key, ok := byVariable[name]

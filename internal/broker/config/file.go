@@ -12,10 +12,10 @@ import (
 )
 
 // file is what the file says; nothing without one. The file is named by the flag, or else by the variable.
-func (c *Configuration) file(command, variables layer, read func(string) ([]byte, error)) (layer, error) {
-	named, ok := command[File]
+func (c *Config) file(command, variables layer, read func(string) ([]byte, error)) (layer, error) {
+	named, ok := command[FileFlag]
 	if !ok {
-		named, ok = variables[File]
+		named, ok = variables[FileFlag]
 	}
 	if !ok {
 		return nil, nil
@@ -41,7 +41,7 @@ func (c *Configuration) file(command, variables layer, read func(string) ([]byte
 
 // take adds what a table of the file says to l. Its keys begin with path. A setting may be written as one key in quotes, or
 // without: its dots make tables of tables then.
-func (c *Configuration) take(l layer, file, path string, table map[string]any) error {
+func (c *Config) take(l layer, file, path string, table map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		key := path + name
 		if inner, ok := table[name].(map[string]any); ok {
@@ -70,7 +70,7 @@ func (c *Configuration) take(l layer, file, path string, table map[string]any) e
 }
 
 // text is a value of the file as a flag would take it, or says which type is wanted instead.
-func (c *Configuration) text(key string, value any) (text, wanted string) {
+func (c *Config) text(key string, value any) (text, wanted string) {
 	kind := "setting"
 	if !strings.HasPrefix(key, settingsTable) {
 		kind = c.flags.Lookup(key).Value.Type()

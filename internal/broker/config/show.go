@@ -13,13 +13,13 @@ import (
 
 // Value is what holds for a key, and the place that says so.
 type Value struct {
-	Key   string `json:"key"`
-	Value any    `json:"value"`
-	Place string `json:"source"`
+	Key    string `json:"key"`
+	Value  any    `json:"value"`
+	Source string `json:"source"`
 }
 
 // Values are the whole configuration, the flags first. What has neither a value nor a default is left out.
-func (c *Configuration) Values() []Value {
+func (c *Config) Values() []Value {
 	var values []Value
 	for _, key := range c.keys() {
 		if f := c.flags.Lookup(key); f != nil {
@@ -36,7 +36,7 @@ func (c *Configuration) Values() []Value {
 	for key := range c.told {
 		said[quantity(key)] = true
 	}
-	for _, s := range settings.All() {
+	for _, s := range settings.Supported() {
 		key := settingsTable + s.Name
 		if t, ok := c.told[key]; ok {
 			values = append(values, Value{key, settingValue(t.value), t.place})
@@ -48,13 +48,13 @@ func (c *Configuration) Values() []Value {
 }
 
 // String is Values as a file that says the same, with the place of each value behind it.
-func (c *Configuration) String() string {
+func (c *Config) String() string {
 	var flags, broker strings.Builder
 	for _, v := range c.Values() {
 		if name, ok := strings.CutPrefix(v.Key, settingsTable); ok {
-			line(&broker, name, v.Value, v.Place)
+			line(&broker, name, v.Value, v.Source)
 		} else {
-			line(&flags, v.Key, v.Value, v.Place)
+			line(&flags, v.Key, v.Value, v.Source)
 		}
 	}
 	return flags.String() + "\n[" + strings.TrimSuffix(settingsTable, ".") + "]\n" + broker.String()
@@ -85,7 +85,7 @@ func settingValue(text string) any {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return n
 	}
-	if on, err := settings.Boolean(text); err == nil {
+	if on, err := settings.ParseBool(text); err == nil {
 		return on
 	}
 	return text

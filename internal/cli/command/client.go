@@ -67,8 +67,8 @@ func isTerminal(f *os.File) bool {
 
 // brokersFlag adds -b.
 func brokersFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().StringP("bootstrap", "b", cmp.Or(os.Getenv(config.Bootstrap), cli.DefaultBroker),
-		"brokers to begin with, `HOST:PORT[,...]`; "+config.Bootstrap+" changes the default")
+	return cmd.Flags().StringP("bootstrap", "b", cmp.Or(os.Getenv(config.BootstrapEnv), cli.DefaultBroker),
+		"brokers to begin with, `HOST:PORT[,...]`; "+config.BootstrapEnv+" changes the default")
 }
 
 // jsonFlag adds --json.

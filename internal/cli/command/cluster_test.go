@@ -53,13 +53,13 @@ func three(t *testing.T) []*member {
 			t.Fatal(err)
 		}
 	}
-	settings, err := settings.Read([]string{"disk.reserve.bytes=4096", "min.insync.replicas=2"})
+	settings, err := settings.ParseMap([]string{"disk.reserve.bytes=4096", "min.insync.replicas=2"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var members []*member
 	for i := range 3 {
-		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.check((&config.Configuration{}).Place)
+		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.check((&config.Config{}).Source)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -60,10 +60,10 @@ func TestConfigurationDocument(t *testing.T) {
 func TestSettingsDocument(t *testing.T) {
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
-		ofTopic[s.Instead] = s.Name
+		ofTopic[s.Fallback] = s.Name
 	}
 	var effective, fixed strings.Builder
-	for _, s := range settings.All() {
+	for _, s := range settings.Supported() {
 		value, later := "–", "–"
 		if s.Default != "" {
 			value = "`" + s.Default + "`"
@@ -101,7 +101,7 @@ func TestSettingsDocument(t *testing.T) {
 
 // A bound that another package has as well is the same there.
 func TestSettingBounds(t *testing.T) {
-	for _, s := range settings.All() {
+	for _, s := range settings.Supported() {
 		if s.Name == "num.partitions" && s.Max != metadata.PartitionsPerTopicMax {
 			t.Errorf("%s goes up to %d, a topic to %d partitions", s.Name, s.Max, metadata.PartitionsPerTopicMax)
 		}

@@ -70,7 +70,7 @@ func TestOwnEntryAmongTheFounders(t *testing.T) {
 		{peerOptions{listen: "a:9192", founders: three[:1]}, "a:9192"},
 		{peerOptions{listen: "a:9192", founders: []string{"b:9192", " a:9192 "}}, "a:9192"},
 	} {
-		if o, err := x.o.check((&config.Configuration{}).Place); err != nil || o.advertise != x.want {
+		if o, err := x.o.check((&config.Config{}).Source); err != nil || o.advertise != x.want {
 			t.Errorf("%+v: %q, %v", x.o, o.advertise, err)
 		}
 	}

@@ -128,11 +128,11 @@ func serveCommand() *cobra.Command {
 	flags.StringVar(&o.rack, "rack", "", "`NAME` of the place where this node stands; the replicas of a partition are spread over the places")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on standard error: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "lowest `LEVEL` that is logged: debug, info, warn or error")
-	flags.StringArray(config.Set, nil, "a broker setting, `NAME=VALUE`; may be repeated")
-	flags.String(config.File, "", "TOML `FILE` with what neither a flag nor an environment variable says")
-	flags.BoolVar(&check, config.Check, false, "print the whole configuration and where each value comes from, and start nothing")
+	flags.StringArray(config.SetFlag, nil, "a broker setting, `NAME=VALUE`; may be repeated")
+	flags.String(config.FileFlag, "", "TOML `FILE` with what neither a flag nor an environment variable says")
+	flags.BoolVar(&check, config.CheckFlag, false, "print the whole configuration and where each value comes from, and start nothing")
 	jsonFlag(cmd, &asJSON, "with --check-config: "+printJSON)
-	completeSetting(cmd, config.Set, settings.Brokers(), "=")
+	completeSetting(cmd, config.SetFlag, settings.Brokers(), "=")
 	completeWord(cmd, "log-format", "text", "json")
 	completeWord(cmd, "log-level", "debug", "info", "warn", "error")
 	return cmd
@@ -155,14 +155,14 @@ func readConfiguration(name string) ([]byte, error) {
 }
 
 // take finds mistakes in what was told, before anything is touched, and takes over what the flags do not hold.
-func (o *serveOptions) take(told *config.Configuration) (err error) {
-	if err := o.check(told.Place); err != nil {
+func (o *serveOptions) take(told *config.Config) (err error) {
+	if err := o.check(told.Source); err != nil {
 		return err
 	}
-	if o.peers, err = o.peers.check(told.Place); err != nil {
+	if o.peers, err = o.peers.check(told.Source); err != nil {
 		return err
 	}
-	if err := o.log.check(told.Place); err != nil {
+	if err := o.log.check(told.Source); err != nil {
 		return err
 	}
 	o.settings, err = told.Settings()
@@ -281,9 +281,9 @@ func serve(ctx context.Context, o serveOptions) (err error) {
 	if err := o.peers.join(&cfg, logger); err != nil {
 		return err
 	}
-	b, err := broker.Open(ctx, node.Env{
-		FS: vfs.Timed(vfs.OS(), time.Now, metrics.Synced), Clock: wallClock{}, Random: rand.Reader, Logger: logger, Boot: boot, Fatal: dieOf(logger),
-	}, broker.Config{Node: cfg, Settings: o.settings, Listen: o.listen, ConnectionsMax: files.connections})
+	b, err := broker.OpenCore(ctx, node.Env{
+		FS: vfs.Timed(vfs.OS(), time.Now, metrics.ObserveFsync), Clock: wallClock{}, Random: rand.Reader, Logger: logger, Boot: boot, Fatal: dieOf(logger),
+	}, broker.CoreConfig{Node: cfg, Settings: o.settings, Listen: o.listen, ConnectionsMax: files.connections})
 	if errors.Is(err, context.Canceled) {
 		logger.Info("stopped before it was ready", "reason", err)
 		return nil

@@ -42,7 +42,7 @@ func TestAdvertisedAddressIsChecked(t *testing.T) {
 		"two words:9092": false, "münchen:9092": false, strings.Repeat("n", 256) + ":9092": false, "tab\t:1": false,
 	} {
 		o := serveOptions{data: "data", listen: "127.0.0.1:0", http: "127.0.0.1:0", advertise: address}
-		if err := o.check((&config.Configuration{}).Place); (err == nil) != ok {
+		if err := o.check((&config.Config{}).Source); (err == nil) != ok {
 			t.Errorf("--advertise %q: %v", address, err)
 		}
 	}
@@ -64,7 +64,7 @@ func serving(t *testing.T, dir string, do func(c *rawclient.Client, addr string)
 // servingWith runs a broker with options while do runs; where it listens is not one of them.
 func servingWith(t *testing.T, o serveOptions, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
-	settings, err := settings.Read(append(assignments, "disk.reserve.bytes=4096")) // the directory is compared as a whole
+	settings, err := settings.ParseMap(append(assignments, "disk.reserve.bytes=4096")) // the directory is compared as a whole
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -88,7 +88,7 @@ func compare(t *testing.T, c *crew) {
 		}
 		here, view := 0, n.Topics()
 		for _, topic := range view.All() {
-			want := *partitionSettings(n.cfg.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).OfTopic(topic.Settings))
+			want := *partitionSettings(n.cfg.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).ForTopic(topic.Settings))
 			for p := range topic.Partitions {
 				if l := n.Leadership(topic, int32(p)); !l.Ready {
 					t.Errorf("node %d: %s/%d has no leader", i+1, topic.Name, p)

@@ -44,7 +44,7 @@ func (n *Node) applyRetention() {
 			voters = n.governors()
 		}
 		limit, ok := agree(p, voters, func(v voter) batch.Offset {
-			return l.extent.ExpiredBefore(partitionSettings(v.settings.OfTopic(topic.Settings)), v.now)
+			return l.extent.ExpiredBefore(partitionSettings(v.settings.ForTopic(topic.Settings)), v.now)
 		})
 		if ok && limit > l.replica.Status().LogStart {
 			l.replica.ApplyRetention(limit)

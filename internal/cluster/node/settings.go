@@ -31,7 +31,7 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 
 // changed takes note of a topic that is created or changed. It is called from raft0's loop.
 func (n *Node) changed(t *metadata.Topic) {
-	n.placer.add(t, partitionSettings(n.settings().OfTopic(t.Settings)))
+	n.placer.add(t, partitionSettings(n.settings().ForTopic(t.Settings)))
 }
 
 // partitionSettings are what a partition obeys whose topic has these settings.
