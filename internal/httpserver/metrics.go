@@ -134,12 +134,12 @@ func one(is bool) int64 {
 
 // Collect implements prometheus.Collector.
 func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
-	s, v := sink(to), c.node.Vitals()
+	s, v := sink(to), c.node.Stats()
 	s.put(producers, v.Producers)
 	s.put(producersMax, v.ProducersMax)
 	s.put(forgotten, v.Expired, "expired")
 	s.put(forgotten, v.Evicted, "evicted")
-	s.put(leaderships, v.Won)
+	s.put(leaderships, v.ElectionsWon)
 	s.put(diskFree, v.DiskFree)
 	s.put(diskSize, v.DiskSize)
 	s.put(diskFull, one(v.DiskFull))

@@ -120,7 +120,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"meta.ErrInvalidCluster":          {metadata.ErrInvalidCluster, none},
 		"meta.ErrClusterExists":           {metadata.ErrClusterExists, none},
 		"meta.ErrNoCluster":               {metadata.ErrNoCluster, none},
-		"meta.ErrStartNumbersUsedUp":      {metadata.ErrStartNumbersUsedUp, none},
+		"meta.ErrStartNumbersUsedUp":      {metadata.ErrProducerIDBlocksExhausted, none},
 	}
 	declared := slices.Concat(declaredErrors(t, "replication/replica"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server"))
 	slices.Sort(declared)

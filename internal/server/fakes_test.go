@@ -49,14 +49,14 @@ type fakeNode struct {
 
 func newFakeNode() *fakeNode {
 	n := &fakeNode{state: metadata.New(), partitions: make(map[partitionKey]*fakePartition), nextID: 1 << 32}
-	n.apply(&metadata.Cluster{ID: metadata.ID{1}, FirstStartNumber: 1})
-	n.apply(&metadata.Start{Node: fakeNodeID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
+	n.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
+	n.apply(&metadata.RegisterNode{Node: fakeNodeID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
 	return n
 }
 
 func (n *fakeNode) apply(c metadata.Command) {
-	if result, err := n.state.Apply(metadata.Encode(c)); err != nil || result.Refused != nil {
-		panic(errors.Join(err, result.Refused))
+	if result, err := n.state.Apply(metadata.Encode(c)); err != nil || result.Rejected != nil {
+		panic(errors.Join(err, result.Rejected))
 	}
 }
 
@@ -110,7 +110,7 @@ func (n *fakeNode) Disk() Disk { return Disk{Dir: "/data", Usable: 5, Total: 9} 
 func (n *fakeNode) join(id int32, rack string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.apply(&metadata.Start{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
+	n.apply(&metadata.RegisterNode{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
 }
 
 // lead says who leads a partition; -1: nobody.
@@ -310,7 +310,7 @@ func (n *fakeNode) change(c metadata.Command) error {
 		return n.changeErr
 	}
 	result, err := n.state.Apply(metadata.Encode(c))
-	return errors.Join(err, result.Refused)
+	return errors.Join(err, result.Rejected)
 }
 
 func (n *fakeNode) AwaitDeletions(context.Context) error {
@@ -343,7 +343,7 @@ func (n *fakeNode) DeleteTopic(ctx context.Context, topic *metadata.Topic) error
 		}
 		delete(n.partitions, key)
 	}
-	return errors.Join(err, result.Refused)
+	return errors.Join(err, result.Rejected)
 }
 
 // fakePartition is a partition in memory. It answers at once, from a goroutine of its own, unless it is held.

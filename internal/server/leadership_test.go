@@ -21,7 +21,7 @@ import (
 // the table says, and not ready.
 func threeNodes() *fakeNode {
 	node := newFakeNode()
-	node.apply(&metadata.Start{Node: fakeNodeID, Nonce: metadata.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})
+	node.apply(&metadata.RegisterNode{Node: fakeNodeID, Nonce: metadata.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})
 	node.join(8, "")
 	node.join(9, strings.Repeat("r", 255))
 	node.mu.Lock()

@@ -91,7 +91,7 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	if err != nil {
 		return err
 	}
-	plan, err := node.GiveUp(surroundings, dir, topic, partition, func(plan node.GiveUpPlan) error {
+	plan, err := node.DiscardCorrupt(surroundings, dir, topic, partition, func(plan node.DiscardPlan) error {
 		return confirmLoss(env, plan, confirm)
 	})
 	if err != nil {
@@ -106,7 +106,7 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 }
 
 // confirmLoss shows a plan and returns an error unless the operator confirms it.
-func confirmLoss(env cli.Env, plan node.GiveUpPlan, confirm string) (err error) {
+func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) (err error) {
 	p := checkedPartitionOf(plan.Partition, false)
 	if _, err := io.WriteString(env.Out, p.String()+acceptedLossOf(plan).preview()); err != nil {
 		return err
@@ -126,7 +126,7 @@ func confirmLoss(env cli.Env, plan node.GiveUpPlan, confirm string) (err error) 
 // checkRepairable explains why accept-loss does not apply to a partition, or returns nil.
 func checkRepairable(c checked, topic string, partition int32) error {
 	if len(c.Damage) > 0 {
-		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrDamage, c.Directory, c.Damage[0])
+		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrCorrupt, c.Directory, c.Damage[0])
 	}
 	for _, p := range c.Partitions {
 		switch {

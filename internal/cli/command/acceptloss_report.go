@@ -27,7 +27,7 @@ type affectedGroup struct {
 	Command   string `json:"command,omitempty"` // unless Clamped
 }
 
-func acceptedLossOf(plan node.GiveUpPlan) acceptedLoss {
+func acceptedLossOf(plan node.DiscardPlan) acceptedLoss {
 	p := plan.Partition
 	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: lostOf(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
 	for _, g := range plan.Groups {

@@ -188,10 +188,10 @@ func checkedOf(dir string, found node.Inspection) checked {
 			}
 			continue
 		}
-		c.Partitions = append(c.Partitions, checkedPartitionOf(g, found.Several))
+		c.Partitions = append(c.Partitions, checkedPartitionOf(g, found.MultiNode))
 	}
 	c.Sound = c.verdict() == nil
-	if !c.Sound && found.Several {
+	if !c.Sound && found.MultiNode {
 		c.Notes = append(c.Notes, neverAlone)
 	}
 	return c
@@ -199,7 +199,7 @@ func checkedOf(dir string, found node.Inspection) checked {
 
 func checkedPartitionOf(g node.GroupInspection, severalNodes bool) checkedPartition {
 	p := checkedPartition{
-		Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.Why,
+		Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.OpenError,
 		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Damage: []damage{}, TornBytes: g.TornBytes,
 		Unfinished: append([]string{}, g.Unfinished...), Notes: append([]string{}, g.Warnings...),
 	}
@@ -293,9 +293,9 @@ func (c checked) verdict() error {
 	}
 	switch {
 	case len(c.Damage) > 0:
-		return fmt.Errorf("%w: no broker can start on %s", node.ErrDamage, c.Directory)
+		return fmt.Errorf("%w: no broker can start on %s", node.ErrCorrupt, c.Directory)
 	case damaged > 0:
-		return fmt.Errorf("%w: %d of %d partitions", node.ErrDamage, damaged, len(c.Partitions))
+		return fmt.Errorf("%w: %d of %d partitions", node.ErrCorrupt, damaged, len(c.Partitions))
 	}
 	return nil
 }

@@ -128,7 +128,7 @@ func TestCheckData(t *testing.T) {
 		}
 	}
 	out.Reset()
-	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, node.ErrDamage) {
+	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, node.ErrCorrupt) {
 		t.Errorf("damage as JSON: %v", err)
 	}
 	var c checked
@@ -210,7 +210,7 @@ func TestCheckDataOfOneNodeOfThree(t *testing.T) {
 	dir := members[0].o.data
 	spoil(t, dir, "the first record")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrDamage) || !strings.Contains(out.String(), neverAlone) {
+	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrCorrupt) || !strings.Contains(out.String(), neverAlone) {
 		t.Errorf("%v, printed is\n%s", err, &out)
 	}
 	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {

@@ -127,7 +127,7 @@ func exitCode(err error) int {
 		return exitInUse
 	case errors.Is(err, node.ErrNewerFormat):
 		return exitNewer
-	case errors.Is(err, node.ErrDamage), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster):
+	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster):
 		return exitDamage
 	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage

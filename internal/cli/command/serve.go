@@ -189,7 +189,7 @@ func (o *serveOptions) check(place func(flag string) string) error {
 		return fmt.Errorf("%s: %w", place("rack"), err)
 	}
 	if o.clusterID != "" {
-		if err := bootstrap.CheckClusterName(o.clusterID); err != nil {
+		if err := bootstrap.CheckClusterID(o.clusterID); err != nil {
 			return fmt.Errorf("%s: %w", place("cluster-id"), err)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 )
 
 // CheckClusterName returns an error unless name is a cluster id as ClusterName formats it.
-func CheckClusterName(name string) error {
+func CheckClusterID(name string) error {
 	id, err := base64.RawURLEncoding.DecodeString(name)
-	if err != nil || len(id) != 16 || ClusterName([16]byte(id)) != name {
+	if err != nil || len(id) != 16 || FormatClusterID([16]byte(id)) != name {
 		return fmt.Errorf("invalid cluster id %q: must be the 22 characters that the broker logs at startup", name)
 	}
 	return nil
@@ -20,7 +20,7 @@ func CheckClusterName(name string) error {
 
 // ReadCluster returns the cluster id in a founder's identity file, or zero if there is no such file
 // or no cluster yet. It changes nothing. Errors are those of OpenIdentity.
-func ReadCluster(fsys vfs.FS, dir string) ([16]byte, error) {
+func ReadClusterID(fsys vfs.FS, dir string) ([16]byte, error) {
 	record, err := readIdentity(fsys, dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

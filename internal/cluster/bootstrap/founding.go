@@ -25,7 +25,7 @@ const (
 )
 
 // Ask puts one question to the node at an address and returns its answer.
-type Ask func(ctx context.Context, address string, question []byte) ([]byte, error)
+type RequestFunc func(ctx context.Context, address string, question []byte) ([]byte, error)
 
 // foundingAnswer is an answer: who the answering node is, or why it does not answer.
 type foundingAnswer struct {
@@ -53,7 +53,7 @@ func (h *heard) only(disk metadata.ID) bool {
 
 // Answer answers a question of another founder, or what may not be one. It waits for the disk while the cluster is being
 // written. Question and answer have at most 64 KiB.
-func (i *Identity) Answer(question []byte) []byte {
+func (i *Identity) HandleRequest(question []byte) []byte {
 	asker, err := decodeQuestion(question)
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -153,10 +153,10 @@ func (i *Identity) decodeAnswer(b []byte, node uint32) (*identityRecord, error) 
 // Found returns once the cluster is founded and this node knows it, durably: at once when it was founded before. It asks
 // again after 50 ms to 1 s, as long as ctx allows, and logs what it waits for: whenever that changes, and again after 10 s or a little more. After a full disk
 // (vfs.IsFull) it may be called again. Errors: ErrEmptied; those of the file system; ctx's cause.
-func (i *Identity) Found(ctx context.Context, ask Ask) error {
+func (i *Identity) Bootstrap(ctx context.Context, ask RequestFunc) error {
 	pause := foundingPauseMin
 	logged, since := "", time.Duration(0)
-	for !i.Founded() {
+	for !i.Bootstrapped() {
 		answers := i.askAll(ctx, ask)
 		waiting, err := i.decide(answers)
 		if err != nil {
@@ -197,7 +197,7 @@ type told struct {
 }
 
 // askAll asks all others once, at the same time.
-func (i *Identity) askAll(ctx context.Context, ask Ask) []told {
+func (i *Identity) askAll(ctx context.Context, ask RequestFunc) []told {
 	i.mu.Lock()
 	i.heard = heard{}
 	question := mustMarshal(i.record)
@@ -262,10 +262,10 @@ func (i *Identity) takeOver(from *identityRecord) (waiting string, err error) {
 	case from.Disks[own.Node-1] != own.Disk:
 		return "", fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory: a node that has lost its "+
 			"data cannot come back under its old identity, since it has forgotten what it voted for and stored",
-			ErrEmptied, i.cfg.Dir, ClusterName(from.Cluster), own.Node)
+			ErrEmptied, i.cfg.Dir, FormatClusterID(from.Cluster), own.Node)
 	case own.Node == 1:
 		return "", fmt.Errorf("%w: %s has lost what it knew: node %d knows cluster %s, which this directory has founded",
-			ErrEmptied, i.cfg.Dir, from.Node, ClusterName(from.Cluster))
+			ErrEmptied, i.cfg.Dir, from.Node, FormatClusterID(from.Cluster))
 	case !i.heard.only(from.Disks[0]):
 		return "founder 1 was started anew meanwhile", nil
 	}
@@ -283,4 +283,4 @@ func mustMarshal(v any) []byte {
 }
 
 // ClusterName is a cluster's id as Kafka prints it: 22 characters of URL-safe base64.
-func ClusterName(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
+func FormatClusterID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }

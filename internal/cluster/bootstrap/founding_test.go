@@ -132,7 +132,7 @@ func (f *founders) ask(ctx context.Context, address string, question []byte) ([]
 	if err := sleep(ctx, f.rng.pause(20*time.Millisecond, "way to "+what)); err != nil {
 		return nil, err
 	}
-	answer := i.Answer(question)
+	answer := i.HandleRequest(question)
 	if f.rng.below(100, "answer of "+what) < f.loss {
 		return nil, errLost
 	}
@@ -150,14 +150,14 @@ func TestFounding(t *testing.T) {
 		var all sync.WaitGroup
 		for _, i := range nodes {
 			all.Go(func() {
-				if err := i.Found(t.Context(), f.ask); err != nil {
+				if err := i.Bootstrap(t.Context(), f.ask); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		all.Wait()
 		for at, i := range nodes {
-			if i.Cluster() != nodes[0].Cluster() || i.Cluster() == [16]byte{} || i.Node() != uint32(at+1) || !i.Founded() {
+			if i.Cluster() != nodes[0].Cluster() || i.Cluster() == [16]byte{} || i.Node() != uint32(at+1) || !i.Bootstrapped() {
 				t.Errorf("node %d: cluster %x, first one's %x", i.Node(), i.Cluster(), nodes[0].Cluster())
 			}
 			for _, peer := range i.Peers() {
@@ -225,10 +225,10 @@ func (l *founderLife) run(ctx context.Context, crashes int, mayEmpty bool) (*Ide
 		}
 		i, err := l.founders.start(fs, l.self)
 		if err == nil {
-			err = i.Found(running, l.founders.ask)
+			err = i.Bootstrap(running, l.founders.ask)
 		}
 		kill()
-		if i != nil && i.Founded() {
+		if i != nil && i.Bootstrapped() {
 			l.known.add(l.self, i.Cluster())
 		}
 		if errors.Is(err, ErrEmptied) || err == nil && !restart || ctx.Err() != nil {
@@ -275,7 +275,7 @@ func foundWithCrashes(t *testing.T, seed uint64) {
 		all.Go(func() {
 			if i, err := l.run(ctx, crashes, mayEmpty && self == emptied); err != nil && !mayEmpty {
 				t.Errorf("%s: %v", self, err)
-			} else if err == nil && !i.Founded() {
+			} else if err == nil && !i.Bootstrapped() {
 				t.Errorf("%s does not know the cluster", self)
 			}
 		})
@@ -293,7 +293,7 @@ func founded(t *testing.T, f *founders, disks []*memfs.FS) {
 	for at, self := range three {
 		i := f.mustStart(disks[at], self)
 		all.Go(func() {
-			if err := i.Found(t.Context(), f.ask); err != nil {
+			if err := i.Bootstrap(t.Context(), f.ask); err != nil {
 				t.Error(err)
 			}
 		})
@@ -310,9 +310,9 @@ func TestEmptiedDisk(t *testing.T) {
 				disks := []*memfs.FS{memfs.New(), memfs.New(), memfs.New()}
 				founded(t, f, disks)
 				i := f.mustStart(memfs.New(), self)
-				err := i.Found(t.Context(), f.ask)
+				err := i.Bootstrap(t.Context(), f.ask)
 				want := fmt.Sprintf("knows node %d with another data directory", at+1)
-				if !errors.Is(err, ErrEmptied) || !strings.Contains(err.Error(), want) || i.Founded() {
+				if !errors.Is(err, ErrEmptied) || !strings.Contains(err.Error(), want) || i.Bootstrapped() {
 					t.Errorf("got %v, want ErrEmptied that %s", err, want)
 				}
 				if !strings.Contains(f.log.String(), "a founder was refused") {
@@ -334,8 +334,8 @@ func TestFirstFounderWaitsForAll(t *testing.T) {
 		i := f.mustStart(memfs.New(), three[0])
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		if err := i.Found(ctx, f.ask); !errors.Is(err, context.DeadlineExceeded) || i.Founded() {
-			t.Errorf("got %v, founded: %t", err, i.Founded())
+		if err := i.Bootstrap(ctx, f.ask); !errors.Is(err, context.DeadlineExceeded) || i.Bootstrapped() {
+			t.Errorf("got %v, founded: %t", err, i.Bootstrapped())
 		}
 		if n := strings.Count(f.log.String(), "waiting for the founders"); n < 200 || n > 363 {
 			t.Errorf("in an hour it is said %d times what is waited for", n)
@@ -361,7 +361,7 @@ func TestFoundersDiffer(t *testing.T) {
 		defer cancel()
 		for _, i := range f.alive {
 			all.Go(func() {
-				if err := i.Found(ctx, f.ask); !errors.Is(err, context.DeadlineExceeded) {
+				if err := i.Bootstrap(ctx, f.ask); !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("node %d: %v", i.Node(), err)
 				}
 			})
@@ -387,7 +387,7 @@ func TestFirstFounderStartedAnew(t *testing.T) {
 	first := f.mustStart(memfs.New(), three[0])
 	second := f.mustStart(memfs.New(), three[1])
 	f.mustStart(memfs.New(), three[2])
-	if err := first.Found(t.Context(), f.ask); err != nil {
+	if err := first.Bootstrap(t.Context(), f.ask); err != nil {
 		t.Fatal(err)
 	}
 	emptied := memfs.New()
@@ -400,11 +400,11 @@ func TestFirstFounderStartedAnew(t *testing.T) {
 			return f.ask(ctx, address, question)
 		}
 		stale = false
-		answer := first.Answer(question)
+		answer := first.HandleRequest(question)
 		anew := f.mustStart(emptied, three[0])
-		return answer, anew.Found(ctx, f.ask)
+		return answer, anew.Bootstrap(ctx, f.ask)
 	}
-	if err := second.Found(t.Context(), ask); err != nil {
+	if err := second.Bootstrap(t.Context(), ask); err != nil {
 		t.Fatal(err)
 	}
 	if second.Cluster() == first.Cluster() {
@@ -422,7 +422,7 @@ func TestAnswerAfterFailedWrite(t *testing.T) {
 		second.failed = errLost
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := f.alive[three[0]].Found(ctx, f.ask); !errors.Is(err, context.DeadlineExceeded) {
+		if err := f.alive[three[0]].Bootstrap(ctx, f.ask); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the cluster is founded: %v", err)
 		}
 	})
@@ -449,7 +449,7 @@ func TestQuestionsAndAnswersOfNobody(t *testing.T) {
 		{change(second.record, func(r *identityRecord) { r.Node = 1 }), "two nodes are started as founder 1"},
 		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "the lists of founders differ"},
 	} {
-		_, err := second.decodeAnswer(first.Answer(c.question), 1)
+		_, err := second.decodeAnswer(first.HandleRequest(c.question), 1)
 		if err == nil || !strings.Contains(err.Error(), "it refuses") || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%.100q: got %v, want %s", c.question, err, c.want)
 		}
@@ -481,7 +481,7 @@ func TestFirstFounderForgets(t *testing.T) {
 		f.mustStart(disks[0], three[0])
 		earlier := disks[0].KillClone()
 		founded(t, f, disks)
-		if err := f.mustStart(earlier, three[0]).Found(t.Context(), f.ask); !errors.Is(err, ErrEmptied) {
+		if err := f.mustStart(earlier, three[0]).Bootstrap(t.Context(), f.ask); !errors.Is(err, ErrEmptied) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -503,11 +503,11 @@ func TestFoundingOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	fs.SetCapacity(4096)
-	if err := i.Found(t.Context(), f.ask); !vfs.IsFull(err) || i.Founded() {
+	if err := i.Bootstrap(t.Context(), f.ask); !vfs.IsFull(err) || i.Bootstrapped() {
 		t.Fatalf("founded with %v", err)
 	}
 	fs.SetCapacity(0)
-	if err := i.Found(t.Context(), f.ask); err != nil || !i.Founded() || len(i.Peers()) > 0 {
+	if err := i.Bootstrap(t.Context(), f.ask); err != nil || !i.Bootstrapped() || len(i.Peers()) > 0 {
 		t.Fatal(err)
 	}
 }
@@ -518,7 +518,7 @@ func FuzzFounding(f *testing.F) {
 	first, second := n.mustStart(memfs.New(), three[0]), n.mustStart(memfs.New(), three[1])
 	question := mustMarshal(second.record)
 	f.Add(question)
-	f.Add(first.Answer(question))
+	f.Add(first.HandleRequest(question))
 	f.Add([]byte(`{"version":1,"refused":"no"}`))
 	f.Add([]byte(`{"version":2}`))
 	f.Add(binary.BigEndian.AppendUint64(nil, 1))
@@ -526,7 +526,7 @@ func FuzzFounding(f *testing.F) {
 		if r, err := decodeQuestion(b); err == nil && (r.check() != nil || len(b) > identityBytesMax) {
 			t.Errorf("accepted %q", b)
 		}
-		if _, err := first.decodeAnswer(first.Answer(b), 1); err != nil && !strings.Contains(err.Error(), "it refuses") {
+		if _, err := first.decodeAnswer(first.HandleRequest(b), 1); err != nil && !strings.Contains(err.Error(), "it refuses") {
 			t.Errorf("an answer of its own cannot be read: %v", err)
 		}
 		if r, err := first.decodeAnswer(b, 2); err == nil && (r.Node != 2 || r.check() != nil) {

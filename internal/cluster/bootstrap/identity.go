@@ -31,7 +31,7 @@ var (
 	// ErrEmptied: this data directory is empty, but the cluster exists and knows this node with another one.
 	ErrEmptied = errors.New("data directory was emptied")
 	// ErrDamage: the identity, or the state file beside it, is not what was stored.
-	ErrDamage = errors.New("data directory is damaged")
+	ErrCorrupt = errors.New("data directory is damaged")
 	// ErrNewerFormat: the identity was written by a newer version.
 	ErrNewerFormat = errors.New("data directory is of a newer format")
 )
@@ -172,9 +172,9 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 		return nil, fmt.Errorf("%w: %s belongs to founder %d of %s; it was started as %s of %s", ErrFounders,
 			cfg.Dir, record.Node, listed(record.Founders), cfg.Self, listed(cfg.Founders))
 	case used && !record.founded():
-		return nil, fmt.Errorf("%w: %s has a state file, but its identity does not know the cluster", ErrDamage, cfg.Dir)
+		return nil, fmt.Errorf("%w: %s has a state file, but its identity does not know the cluster", ErrCorrupt, cfg.Dir)
 	case !used && record.Started:
-		return nil, fmt.Errorf("%w: %s has lost its state file, and with it the votes of this node", ErrDamage, cfg.Dir)
+		return nil, fmt.Errorf("%w: %s has lost its state file, and with it the votes of this node", ErrCorrupt, cfg.Dir)
 	}
 	i.record = *record
 	if err := vfs.SyncUpwards(cfg.FS, cfg.Dir); err != nil { // a process that was killed may have left the renaming undurable
@@ -185,7 +185,7 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 
 // CheckAlone fails with ErrFounders when a data directory has the identity of a founder, and so cannot be used without the
 // list of founders; or with the errors of OpenIdentity.
-func CheckAlone(fsys vfs.FS, dir string) error {
+func CheckStandalone(fsys vfs.FS, dir string) error {
 	record, err := readIdentity(fsys, dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -211,7 +211,7 @@ func ReadFounders(fsys vfs.FS, dir string) ([]string, error) {
 }
 
 // Founded says whether the cluster is founded: before that Cluster is zero and Peers has no disks.
-func (i *Identity) Founded() bool {
+func (i *Identity) Bootstrapped() bool {
 	r := i.read()
 	return r.founded()
 }
@@ -243,7 +243,7 @@ func (i *Identity) Peers() []Founder {
 
 // NoteStarted takes note, durably, that the state file of this node is made and durable. From then on a data directory
 // without one is damaged: a node that has forgotten its votes must not vote again. It is a bug before Founded.
-func (i *Identity) NoteStarted() error {
+func (i *Identity) MarkStarted() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.record.Started {
@@ -333,20 +333,20 @@ func encodeIdentity(r *identityRecord) []byte {
 func decodeIdentity(name string, b []byte) (*identityRecord, error) {
 	end := bytes.IndexByte(b, '\n') + 1
 	if end == 0 || string(b[end:]) != fmt.Sprintf("%08x\n", crc32.Checksum(b[:end], castagnoli)) {
-		return nil, fmt.Errorf("%w: the checksum of %s is wrong", ErrDamage, name)
+		return nil, fmt.Errorf("%w: the checksum of %s is wrong", ErrCorrupt, name)
 	}
 	var record identityRecord
 	if err := decodeVersioned(b[:end], &record); err != nil {
 		if errors.Is(err, errNewerVersion) {
 			return nil, fmt.Errorf("%w: %s: %w", ErrNewerFormat, name, err)
 		}
-		return nil, fmt.Errorf("%w: %s: %w", ErrDamage, name, err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrCorrupt, name, err)
 	}
 	if err := record.check(); err != nil {
-		return nil, fmt.Errorf("%w: %s: %w", ErrDamage, name, err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrCorrupt, name, err)
 	}
 	if record.founded() && record.Disks[record.Node-1] != record.Disk {
-		return nil, fmt.Errorf("%w: %s: the cluster knows another disk", ErrDamage, name)
+		return nil, fmt.Errorf("%w: %s: the cluster knows another disk", ErrCorrupt, name)
 	}
 	return &record, nil
 }

@@ -50,10 +50,10 @@ func TestFoundersAndDirectory(t *testing.T) {
 	if _, err := OpenIdentity(f.config(memfs.New(), "h:1", many(FoundersMax))); err != nil {
 		t.Error(err)
 	}
-	if err := CheckAlone(several, "var/data"); !errors.Is(err, ErrFounders) {
+	if err := CheckStandalone(several, "var/data"); !errors.Is(err, ErrFounders) {
 		t.Errorf("alone: %v", err)
 	}
-	if err := errors.Join(CheckAlone(alone, "var/data"), CheckAlone(memfs.New(), "var/data")); err != nil {
+	if err := errors.Join(CheckStandalone(alone, "var/data"), CheckStandalone(memfs.New(), "var/data")); err != nil {
 		t.Error(err)
 	}
 }
@@ -102,7 +102,7 @@ func TestIdentityDamage(t *testing.T) {
 	for at := range whole {
 		for _, b := range [][]byte{whole[:at], append(append([]byte(nil), whole[:at]...), append([]byte{whole[at] ^ 1}, whole[at+1:]...)...)} {
 			setIdentityFile(t, fs, b)
-			if _, err := f.start(fs, three[0]); !errors.Is(err, ErrDamage) {
+			if _, err := f.start(fs, three[0]); !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("%q: %v", b, err)
 			}
 		}
@@ -116,12 +116,12 @@ func TestIdentityDamage(t *testing.T) {
 		want   error
 	}{
 		{func(r *identityRecord) { r.Version = 2 }, ErrNewerFormat},
-		{func(r *identityRecord) { r.Version = 0 }, ErrDamage},
-		{func(r *identityRecord) { r.Node = 4 }, ErrDamage},
-		{func(r *identityRecord) { r.Disk = metadata.ID{} }, ErrDamage},
-		{func(r *identityRecord) { r.Started = true }, ErrDamage},
-		{func(r *identityRecord) { r.Cluster = metadata.ID{1} }, ErrDamage},
-		{func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, []metadata.ID{{1}, {2}, {3}} }, ErrDamage},
+		{func(r *identityRecord) { r.Version = 0 }, ErrCorrupt},
+		{func(r *identityRecord) { r.Node = 4 }, ErrCorrupt},
+		{func(r *identityRecord) { r.Disk = metadata.ID{} }, ErrCorrupt},
+		{func(r *identityRecord) { r.Started = true }, ErrCorrupt},
+		{func(r *identityRecord) { r.Cluster = metadata.ID{1} }, ErrCorrupt},
+		{func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, []metadata.ID{{1}, {2}, {3}} }, ErrCorrupt},
 	} {
 		changed := *record
 		c.change(&changed)
@@ -141,16 +141,16 @@ func TestStateLost(t *testing.T) {
 		blank := identityFile(t, fs)
 		f.mustStart(memfs.New(), three[1])
 		f.mustStart(memfs.New(), three[2])
-		if err := i.Found(t.Context(), f.ask); err != nil {
+		if err := i.Bootstrap(t.Context(), f.ask); err != nil {
 			t.Fatal(err)
 		}
 		f.mustStart(fs, three[0]) // the state file was not made yet
 		for range 2 {
-			if err := i.NoteStarted(); err != nil {
+			if err := i.MarkStarted(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrDamage) {
+		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("without a state file: %v", err)
 		}
 		state, err := fs.Create("var/data/state-0000000000000001")
@@ -162,7 +162,7 @@ func TestStateLost(t *testing.T) {
 		}
 		f.mustStart(fs, three[0])
 		setIdentityFile(t, fs, blank)
-		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrDamage) {
+		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("without the cluster: %v", err)
 		}
 	})

@@ -14,32 +14,32 @@ import (
 
 // body is the State as JSON, in the base snapshot of raft0. Lists are in the order of the State's.
 type body struct {
-	Cluster         ID          `json:"cluster"`
-	NextStartNumber uint32      `json:"next_start_number"`
-	NextGroup       uint64      `json:"next_group"`
-	Nodes           []bodyNode  `json:"nodes"`
-	Topics          []bodyTopic `json:"topics"`
+	Cluster             ID          `json:"cluster"`
+	NextProducerIDBlock uint32      `json:"next_start_number"`
+	NextGroup           uint64      `json:"next_group"`
+	Nodes               []bodyNode  `json:"nodes"`
+	Topics              []bodyTopic `json:"topics"`
 	// Settings are those of the nodes by id, 0: of all.
 	Settings map[int32]Settings `json:"settings,omitempty"`
 	bodyDeletions
 }
 
 type bodyNode struct {
-	ID          int32  `json:"id"`
-	Host        string `json:"host"`
-	Port        int32  `json:"port"`
-	Nonce       ID     `json:"nonce"`
-	StartNumber uint32 `json:"start_number"`
-	Rack        string `json:"rack,omitempty"`
+	ID              int32  `json:"id"`
+	Host            string `json:"host"`
+	Port            int32  `json:"port"`
+	Nonce           ID     `json:"nonce"`
+	ProducerIDBlock uint32 `json:"start_number"`
+	Rack            string `json:"rack,omitempty"`
 }
 
 type bodyTopic struct {
-	Name       string          `json:"name"`
-	ID         ID              `json:"id"`
-	Rules      uint16          `json:"rules"`
-	Floor      uint32          `json:"floor"`
-	Settings   Settings        `json:"settings,omitempty"`
-	Partitions []bodyPartition `json:"partitions"`
+	Name        string          `json:"name"`
+	ID          ID              `json:"id"`
+	Rules       uint16          `json:"rules"`
+	ExpiryFloor uint32          `json:"floor"`
+	Settings    Settings        `json:"settings,omitempty"`
+	Partitions  []bodyPartition `json:"partitions"`
 }
 
 type bodyPartition struct {
@@ -50,17 +50,17 @@ type bodyPartition struct {
 // AppendTo appends the state in the form in which Parse reads it. Equal states append equal bytes.
 func (s *State) AppendTo(dst []byte) []byte {
 	b := body{
-		Cluster:         s.view.cluster,
-		NextStartNumber: s.nextStart,
-		NextGroup:       s.nextGroup,
-		Nodes:           make([]bodyNode, len(s.nodes)),
-		Topics:          []bodyTopic{}, // not null when there is none
-		Settings:        s.view.settings,
-		bodyDeletions:   s.bodyDeletions(),
+		Cluster:             s.view.cluster,
+		NextProducerIDBlock: s.nextStart,
+		NextGroup:           s.nextGroup,
+		Nodes:               make([]bodyNode, len(s.nodes)),
+		Topics:              []bodyTopic{}, // not null when there is none
+		Settings:            s.view.settings,
+		bodyDeletions:       s.bodyDeletions(),
 	}
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
-		b.Nodes[i] = bodyNode{ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, StartNumber: n.start, Rack: broker.Rack}
+		b.Nodes[i] = bodyNode{ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, ProducerIDBlock: n.start, Rack: broker.Rack}
 	}
 	for _, t := range s.view.All() {
 		partitions := make([]bodyPartition, len(t.Partitions))
@@ -68,7 +68,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 			partitions[j] = bodyPartition(p)
 		}
 		b.Topics = append(b.Topics, bodyTopic{
-			Name: t.Name, ID: t.ID, Rules: t.Rules, Floor: t.Floor, Settings: t.Settings, Partitions: partitions,
+			Name: t.Name, ID: t.ID, Rules: t.Rules, ExpiryFloor: t.ExpiryFloor, Settings: t.Settings, Partitions: partitions,
 		})
 	}
 	text, err := json.Marshal(b)
@@ -95,15 +95,15 @@ func Parse(src []byte) (*State, error) {
 func (b *body) state() (*State, error) {
 	s := New()
 	if b.Cluster == (ID{}) {
-		if b.NextStartNumber != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() {
+		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() {
 			return nil, errors.New("there are nodes, topics, settings, deletions or numbers without a cluster")
 		}
 		return s, nil
 	}
-	if b.NextStartNumber == 0 || b.NextStartNumber > StartNumberMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
-		return nil, fmt.Errorf("next start number %d, next group %d", b.NextStartNumber, b.NextGroup)
+	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
+		return nil, fmt.Errorf("next start number %d, next group %d", b.NextProducerIDBlock, b.NextGroup)
 	}
-	s.view.cluster, s.nextStart, s.nextGroup = b.Cluster, b.NextStartNumber, b.NextGroup
+	s.view.cluster, s.nextStart, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
 	if err := s.addNodes(b.Nodes); err != nil {
 		return nil, err
 	}
@@ -140,11 +140,11 @@ func (s *State) addNodes(nodes []bodyNode) error {
 		if n.ID <= previous {
 			return fmt.Errorf("node %d behind node %d", n.ID, previous)
 		}
-		if other, used := starts[n.StartNumber]; used || n.StartNumber == 0 || n.StartNumber >= s.nextStart || n.Nonce == (ID{}) {
-			return fmt.Errorf("node %d has start number %d (node %d: %t), next is %d", n.ID, n.StartNumber, other, used, s.nextStart)
+		if other, used := starts[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.nextStart || n.Nonce == (ID{}) {
+			return fmt.Errorf("node %d has start number %d (node %d: %t), next is %d", n.ID, n.ProducerIDBlock, other, used, s.nextStart)
 		}
-		starts[n.StartNumber], previous = n.ID, n.ID
-		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, start: n.StartNumber})
+		starts[n.ProducerIDBlock], previous = n.ID, n.ID
+		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, start: n.ProducerIDBlock})
 		s.view.brokers = append(s.view.brokers, broker)
 	}
 	return nil
@@ -180,7 +180,7 @@ func (s *State) readTopic(b *bodyTopic) (*Topic, error) {
 		return nil, err
 	}
 	s.partitions += n
-	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, Floor: b.Floor, Settings: b.Settings, Partitions: make([]Partition, n)}
+	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ExpiryFloor: b.ExpiryFloor, Settings: b.Settings, Partitions: make([]Partition, n)}
 	for i, p := range b.Partitions {
 		if err := s.checkReplicas(p.Replicas); err != nil {
 			return nil, fmt.Errorf("partition %d: %w", i, err)

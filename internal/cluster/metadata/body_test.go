@@ -46,7 +46,7 @@ func TestParseBounds(t *testing.T) {
 	readable(t, "a group too many", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387905`, 1), false)
 
 	for n := int32(2); n <= NodesMax; n++ {
-		apply(t, s, &Start{Node: n, Nonce: number(uint64(n)), Host: "h", Port: 1})
+		apply(t, s, &RegisterNode{Node: n, Nonce: number(uint64(n)), Host: "h", Port: 1})
 	}
 	text := string(s.AppendTo(nil))
 	readable(t, "all nodes", text, true)
@@ -80,8 +80,8 @@ func TestParseBoundsPartitions(t *testing.T) {
 		"one too many of all topics":         {append(full, topic(200, PartitionsMax+1, 1)), PartitionsMax + 2, false},
 		"one too many at one of many topics": {append(full[:5:5], topic(100, 5*PartitionsPerTopicMax+1, PartitionsPerTopicMax+1)), 6*PartitionsPerTopicMax + 2, false},
 	} {
-		b := body{Cluster: ID{1}, NextStartNumber: 2, NextGroup: c.nextGroup, Topics: c.topics}
-		b.Nodes = []bodyNode{{ID: 1, Host: "h", Port: 1, Nonce: ID{1}, StartNumber: 1}}
+		b := body{Cluster: ID{1}, NextProducerIDBlock: 2, NextGroup: c.nextGroup, Topics: c.topics}
+		b.Nodes = []bodyNode{{ID: 1, Host: "h", Port: 1, Nonce: ID{1}, ProducerIDBlock: 1}}
 		if _, err := b.state(); (err == nil) != c.want {
 			t.Errorf("%s: %v", what, err)
 		}

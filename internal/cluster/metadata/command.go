@@ -49,16 +49,16 @@ const (
 
 // Cluster is the first command of a cluster: it is born. A second one is refused with ErrClusterExists, so that
 // several nodes may propose it at the same time.
-type Cluster struct {
+type CreateCluster struct {
 	ID ID `json:"id"`
 	// FirstStartNumber is the start number that the first Start gets, drawn at random from 1 to
 	// FirstStartNumberMax by the proposer: a cluster that is made anew at the same place must not give out the
 	// producer ids of the one before it, for clients may outlive that.
-	FirstStartNumber uint32 `json:"first_start_number"`
+	FirstProducerIDBlock uint32 `json:"first_start_number"`
 }
 
 // Start gives a node a new start number and takes note of its address.
-type Start struct {
+type RegisterNode struct {
 	Node int32 `json:"node"` // from 1 upwards
 	// Nonce is drawn anew for each number wanted. A proposal whose outcome is unknown is repeated with the same
 	// nonce: however often it is applied before the node's next nonce, it gets one number.
@@ -80,7 +80,7 @@ type CreateTopic struct {
 	// Rules is the version of the decision rules with which the partitions begin.
 	Rules uint16 `json:"rules"`
 	// Floor: partitions begin with all start numbers below it marked as possibly forgotten.
-	Floor uint32 `json:"floor"`
+	ExpiryFloor uint32 `json:"floor"`
 	// AfterDeletion: a topic of this name was deleted not long ago, and producers may have lived through it. The
 	// partitions begin with every start number marked that was given out before this command is applied.
 	AfterDeletion bool `json:"after_deletion"`
@@ -127,8 +127,8 @@ type AddPartitions struct {
 	Partitions [][]int32 `json:"partitions"`
 }
 
-func (*Cluster) commandType() uint16       { return typeCluster }
-func (*Start) commandType() uint16         { return typeStart }
+func (*CreateCluster) commandType() uint16 { return typeCluster }
+func (*RegisterNode) commandType() uint16  { return typeStart }
 func (*CreateTopic) commandType() uint16   { return typeCreateTopic }
 func (*DeleteTopic) commandType() uint16   { return typeDeleteTopic }
 func (*AlterTopic) commandType() uint16    { return typeAlterTopic }
@@ -153,9 +153,9 @@ func Decode(b []byte) (Command, error) {
 	var c Command
 	switch t := binary.BigEndian.Uint16(b); t {
 	case typeCluster:
-		c = &Cluster{}
+		c = &CreateCluster{}
 	case typeStart:
-		c = &Start{}
+		c = &RegisterNode{}
 	case typeCreateTopic:
 		c = &CreateTopic{}
 	case typeDeleteTopic:

@@ -100,8 +100,8 @@ func TestDeletedNamesAreBounded(t *testing.T) {
 		made(t, s, "again", more, 1) // the id of the newest deletion that is not remembered
 		r, err := s.Apply(Encode(&CreateTopic{Name: "again-2", ID: number(more + 1), Partitions: [][]int32{{1}}}))
 		must(t, err)
-		if !errors.Is(r.Refused, ErrInvalidTopicID) {
-			t.Fatalf("the id of the oldest deletion that is remembered: %v", r.Refused)
+		if !errors.Is(r.Rejected, ErrInvalidTopicID) {
+			t.Fatalf("the id of the oldest deletion that is remembered: %v", r.Rejected)
 		}
 	}
 }
@@ -200,8 +200,8 @@ func TestDeletionGivesPartitionsBack(t *testing.T) {
 	made(t, s, "c", 3, 1)
 	r, err := s.Apply(Encode(&CreateTopic{Name: "more", ID: number(4), Partitions: [][]int32{{1}}}))
 	must(t, err)
-	if !errors.Is(r.Refused, ErrInvalidPartitions) {
-		t.Fatalf("one partition too many: %v", r.Refused)
+	if !errors.Is(r.Rejected, ErrInvalidPartitions) {
+		t.Fatalf("one partition too many: %v", r.Rejected)
 	}
 }
 
@@ -212,8 +212,8 @@ func TestDeletingManyPartitionsIsCheap(t *testing.T) {
 	command, before := Encode(&DeleteTopic{Name: "a", ID: number(1)}), *s
 	if n := testing.AllocsPerRun(3, func() {
 		*s = before
-		if r, err := s.Apply(command); err != nil || r.Refused != nil {
-			t.Fatal(err, r.Refused)
+		if r, err := s.Apply(command); err != nil || r.Rejected != nil {
+			t.Fatal(err, r.Rejected)
 		}
 	}); n > 100 {
 		t.Errorf("%v allocations", n)
@@ -340,8 +340,8 @@ func BenchmarkDeleteBeside10000Topics(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		*s = before
-		if r, err := s.Apply(command); err != nil || r.Refused != nil {
-			b.Fatal(err, r.Refused)
+		if r, err := s.Apply(command); err != nil || r.Rejected != nil {
+			b.Fatal(err, r.Rejected)
 		}
 	}
 }

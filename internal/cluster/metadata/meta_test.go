@@ -92,16 +92,16 @@ func (s story) number(key string, otherwise uint64) uint64 {
 func (s story) command() Command {
 	switch s.d.Cmd {
 	case "cluster":
-		return &Cluster{ID: number(s.number("id", 0)), FirstStartNumber: uint32(s.number("first", 0))}
+		return &CreateCluster{ID: number(s.number("id", 0)), FirstProducerIDBlock: uint32(s.number("first", 0))}
 	case "start":
-		return &Start{
+		return &RegisterNode{
 			Node: int32(s.number("node", 0)), Nonce: number(s.number("nonce", 0)),
 			Host: s.text("host", "h"), Port: int32(s.number("port", 9092)), Rack: s.text("rack", ""),
 		}
 	case "create":
 		return &CreateTopic{
 			Name: s.text("name", ""), ID: number(s.number("id", 0)), Partitions: s.partitions(),
-			Rules: uint16(s.number("rules", 1)), Floor: uint32(s.number("floor", 0)),
+			Rules: uint16(s.number("rules", 1)), ExpiryFloor: uint32(s.number("floor", 0)),
 			AfterDeletion: s.number("after", 0) > 0, DeletedSince: int64(s.number("since", 0)),
 			Settings: s.change().Set,
 		}
@@ -165,20 +165,20 @@ func outcome(r Result, err error) string {
 		return fmt.Sprintf("unexpected error: %v\n", err)
 	case err != nil:
 		return fmt.Sprintf("error: %v\n", err)
-	case r.Refused != nil:
-		return fmt.Sprintf("refused: %v\n", r.Refused)
+	case r.Rejected != nil:
+		return fmt.Sprintf("refused: %v\n", r.Rejected)
 	case r.Topic != nil:
 		return "topic " + showTopic(r.Topic)
 	case r.Deleted != nil:
 		return "deleted " + showTopic(r.Deleted)
-	case r.StartNumber != 0:
-		return fmt.Sprintf("start number %d\n", r.StartNumber)
+	case r.ProducerIDBlock != 0:
+		return fmt.Sprintf("start number %d\n", r.ProducerIDBlock)
 	}
 	return "ok\n"
 }
 
 func showTopic(t *Topic) string {
-	text := fmt.Sprintf("%s %x rules=%d floor=%d", t.Name, t.ID, t.Rules, t.Floor)
+	text := fmt.Sprintf("%s %x rules=%d floor=%d", t.Name, t.ID, t.Rules, t.ExpiryFloor)
 	if len(t.Settings) > 0 {
 		text += fmt.Sprintf(" %v", t.Settings)
 	}
@@ -262,9 +262,9 @@ func TestCompareNames(t *testing.T) {
 func randomCommand(rng *rand.Rand, v *View) Command {
 	switch rng.IntN(20) {
 	case 0:
-		return &Cluster{ID: number(rng.Uint64N(3)), FirstStartNumber: rng.Uint32N(5)}
+		return &CreateCluster{ID: number(rng.Uint64N(3)), FirstProducerIDBlock: rng.Uint32N(5)}
 	case 1, 2, 3, 4:
-		return &Start{Node: rng.Int32N(6), Nonce: number(rng.Uint64N(40)), Host: "h", Port: 1 + rng.Int32N(9)}
+		return &RegisterNode{Node: rng.Int32N(6), Nonce: number(rng.Uint64N(40)), Host: "h", Port: 1 + rng.Int32N(9)}
 	case 5, 6:
 		d := &DeleteTopic{Name: "a", ID: number(rng.Uint64N(1000)), Time: rng.Int64N(1000)}
 		if all := v.All(); len(all) > 0 {
@@ -290,7 +290,7 @@ func randomCommand(rng *rand.Rand, v *View) Command {
 			Name: t.Name, ID: t.ID, From: len(t.Partitions) - rng.IntN(4)/3, Partitions: [][]int32{{1 + rng.Int32N(5)}, {1}}[:rng.IntN(3)],
 		}
 	}
-	c := &CreateTopic{ID: number(rng.Uint64N(1000)), Rules: 1, Floor: rng.Uint32N(3), AfterDeletion: rng.IntN(3) == 0}
+	c := &CreateTopic{ID: number(rng.Uint64N(1000)), Rules: 1, ExpiryFloor: rng.Uint32N(3), AfterDeletion: rng.IntN(3) == 0}
 	for range 1 + rng.IntN(3) {
 		c.Name += string("ab._"[rng.IntN(4)])
 	}
@@ -307,7 +307,7 @@ func TestDeterminism(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		one, two := New(), New()
-		starts, groups := map[uint32]Start{}, map[uint64]ID{}
+		starts, groups := map[uint32]RegisterNode{}, map[uint64]ID{}
 		var views []*View
 		var shown []string
 		for step := range 400 {
@@ -321,7 +321,7 @@ func TestDeterminism(t *testing.T) {
 			if outcome(r, nil) != outcome(again, nil) || !bytes.Equal(text, two.AppendTo(nil)) {
 				t.Fatalf("seed %d step %d: %+v\n%s\n%s\nthen\n%s\n%s", seed, step, c, outcome(r, nil), outcome(again, nil), text, two.AppendTo(nil))
 			}
-			if r.Refused != nil && !bytes.Equal(before, text) {
+			if r.Rejected != nil && !bytes.Equal(before, text) {
 				t.Fatalf("seed %d step %d: %+v is refused and changes the state", seed, step, c)
 			}
 			if rng.IntN(10) == 0 {
@@ -331,12 +331,12 @@ func TestDeterminism(t *testing.T) {
 					t.Fatalf("seed %d: %d partitions counted after a restart, %d before", seed, two.partitions, one.partitions)
 				}
 			}
-			if r.StartNumber != 0 {
-				start := *c.(*Start)
-				if first, given := starts[r.StartNumber]; given && (first.Node != start.Node || first.Nonce != start.Nonce) {
-					t.Fatalf("seed %d step %d: start number %d for %+v and %+v", seed, step, r.StartNumber, first, start)
+			if r.ProducerIDBlock != 0 {
+				start := *c.(*RegisterNode)
+				if first, given := starts[r.ProducerIDBlock]; given && (first.Node != start.Node || first.Nonce != start.Nonce) {
+					t.Fatalf("seed %d step %d: start number %d for %+v and %+v", seed, step, r.ProducerIDBlock, first, start)
 				}
-				starts[r.StartNumber] = start
+				starts[r.ProducerIDBlock] = start
 			}
 			if r.Topic != nil {
 				checkTopic(t, one.View(), r.Topic)
@@ -466,8 +466,8 @@ func TestBodyIsCanonical(t *testing.T) {
 func newCluster(t testing.TB) *State {
 	t.Helper()
 	s := New()
-	apply(t, s, &Cluster{ID: number(1), FirstStartNumber: 1})
-	apply(t, s, &Start{Node: 1, Nonce: number(1), Host: "h", Port: 1})
+	apply(t, s, &CreateCluster{ID: number(1), FirstProducerIDBlock: 1})
+	apply(t, s, &RegisterNode{Node: 1, Nonce: number(1), Host: "h", Port: 1})
 	return s
 }
 
@@ -475,7 +475,7 @@ func apply(t testing.TB, s *State, c Command) Result {
 	t.Helper()
 	r, err := s.Apply(Encode(c))
 	must(t, err)
-	must(t, r.Refused)
+	must(t, r.Rejected)
 	return r
 }
 
@@ -487,7 +487,7 @@ func TestBounds(t *testing.T) {
 		id++
 		r, err := s.Apply(Encode(&CreateTopic{Name: fmt.Sprint("t", id), ID: number(id), Partitions: partitions(n)}))
 		must(t, err)
-		return r.Refused
+		return r.Rejected
 	}
 	if err := create(PartitionsPerTopicMax + 1); !errors.Is(err, ErrInvalidPartitions) {
 		t.Fatalf("too many partitions: %v", err)
@@ -500,27 +500,27 @@ func TestBounds(t *testing.T) {
 	must(t, create(1))
 
 	for n := int32(2); n <= NodesMax; n++ {
-		apply(t, s, &Start{Node: n, Nonce: number(uint64(n)), Host: "h", Port: 1})
+		apply(t, s, &RegisterNode{Node: n, Nonce: number(uint64(n)), Host: "h", Port: 1})
 	}
-	r, err := s.Apply(Encode(&Start{Node: NodesMax + 1, Nonce: number(1), Host: "h", Port: 1}))
+	r, err := s.Apply(Encode(&RegisterNode{Node: NodesMax + 1, Nonce: number(1), Host: "h", Port: 1}))
 	must(t, err)
-	if !errors.Is(r.Refused, ErrInvalidNode) || !strings.Contains(r.Refused.Error(), fmt.Sprintf("would be number %d,", NodesMax+1)) {
-		t.Fatalf("one node too many: %v", r.Refused)
+	if !errors.Is(r.Rejected, ErrInvalidNode) || !strings.Contains(r.Rejected.Error(), fmt.Sprintf("would be number %d,", NodesMax+1)) {
+		t.Fatalf("one node too many: %v", r.Rejected)
 	}
 }
 
 func TestStartNumbersUsedUp(t *testing.T) {
 	text := string(newCluster(t).AppendTo(nil))
-	text = strings.Replace(text, `"next_start_number":2`, fmt.Sprintf(`"next_start_number":%d`, StartNumberMax), 1)
+	text = strings.Replace(text, `"next_start_number":2`, fmt.Sprintf(`"next_start_number":%d`, ProducerIDBlockMax), 1)
 	s, err := Parse([]byte(text))
 	must(t, err)
-	if r := apply(t, s, &Start{Node: 1, Nonce: number(2), Host: "h", Port: 1}); r.StartNumber != StartNumberMax {
-		t.Fatalf("start number %d", r.StartNumber)
+	if r := apply(t, s, &RegisterNode{Node: 1, Nonce: number(2), Host: "h", Port: 1}); r.ProducerIDBlock != ProducerIDBlockMax {
+		t.Fatalf("start number %d", r.ProducerIDBlock)
 	}
-	r, err := s.Apply(Encode(&Start{Node: 1, Nonce: number(3), Host: "h", Port: 1}))
+	r, err := s.Apply(Encode(&RegisterNode{Node: 1, Nonce: number(3), Host: "h", Port: 1}))
 	must(t, err)
-	if !errors.Is(r.Refused, ErrStartNumbersUsedUp) {
-		t.Fatalf("refused: %v", r.Refused)
+	if !errors.Is(r.Rejected, ErrProducerIDBlocksExhausted) {
+		t.Fatalf("refused: %v", r.Rejected)
 	}
 	// That state is still one that can be read.
 	_, err = Parse(s.AppendTo(nil))
@@ -530,7 +530,7 @@ func TestStartNumbersUsedUp(t *testing.T) {
 // A base snapshot that no commands could have made is refused.
 func TestParseRefuses(t *testing.T) {
 	s := newCluster(t)
-	apply(t, s, &Start{Node: 2, Nonce: number(2), Host: "h", Port: 1})
+	apply(t, s, &RegisterNode{Node: 2, Nonce: number(2), Host: "h", Port: 1})
 	apply(t, s, &CreateTopic{Name: "a", ID: number(7), Partitions: [][]int32{{1}, {1}}})
 	apply(t, s, &CreateTopic{Name: "b", ID: number(8), Partitions: [][]int32{{1}}})
 	good := string(s.AppendTo(nil))
@@ -594,7 +594,7 @@ func TestProducerIDs(t *testing.T) {
 			t.Fatalf("id %d behind the last one", id)
 		}
 	}
-	for _, used := range []uint32{3, 2, 0, StartNumberMax + 1} {
+	for _, used := range []uint32{3, 2, 0, ProducerIDBlockMax + 1} {
 		func() {
 			defer func() {
 				if text := fmt.Sprint(recover()); !strings.HasPrefix(text, "BUG: ") {
@@ -604,8 +604,8 @@ func TestProducerIDs(t *testing.T) {
 			ids.Use(used)
 		}()
 	}
-	ids.Use(StartNumberMax)
-	if id, ok := ids.Next(); !ok || id != StartNumberMax<<32 {
+	ids.Use(ProducerIDBlockMax)
+	if id, ok := ids.Next(); !ok || id != ProducerIDBlockMax<<32 {
 		t.Fatalf("id %d (%t)", id, ok)
 	}
 }
@@ -680,7 +680,7 @@ func FuzzApply(f *testing.F) {
 			t.Fatalf("error %v", err)
 		}
 		text := s.AppendTo(nil)
-		if (err != nil || r.Refused != nil) && !bytes.Equal(before, text) {
+		if (err != nil || r.Rejected != nil) && !bytes.Equal(before, text) {
 			t.Fatalf("a refused command changed the state to %s", text)
 		}
 		parsed, err := Parse(text)
@@ -748,8 +748,8 @@ func BenchmarkCreateBeside10000Topics(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		*s = before
-		if r, err := s.Apply(command); err != nil || r.Refused != nil {
-			b.Fatal(err, r.Refused)
+		if r, err := s.Apply(command); err != nil || r.Rejected != nil {
+			b.Fatal(err, r.Rejected)
 		}
 	}
 }

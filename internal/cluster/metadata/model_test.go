@@ -40,21 +40,21 @@ func newModel() *model {
 
 // apply returns what Apply has to.
 func (m *model) apply(command Command) Result {
-	if c, ok := command.(*Cluster); ok {
+	if c, ok := command.(*CreateCluster); ok {
 		switch {
 		case m.cluster != ID{}:
-			return Result{Refused: ErrClusterExists}
-		case c.ID == ID{} || c.FirstStartNumber == 0:
-			return Result{Refused: ErrInvalidCluster}
+			return Result{Rejected: ErrClusterExists}
+		case c.ID == ID{} || c.FirstProducerIDBlock == 0:
+			return Result{Rejected: ErrInvalidCluster}
 		}
-		m.cluster, m.nextStart = c.ID, c.FirstStartNumber
+		m.cluster, m.nextStart = c.ID, c.FirstProducerIDBlock
 		return Result{}
 	}
 	if m.cluster == (ID{}) {
-		return Result{Refused: ErrNoCluster}
+		return Result{Rejected: ErrNoCluster}
 	}
 	switch c := command.(type) {
-	case *Start:
+	case *RegisterNode:
 		return m.start(c)
 	case *CreateTopic:
 		return m.create(c)
@@ -66,16 +66,16 @@ func (m *model) apply(command Command) Result {
 				return Result{Deleted: t}
 			}
 		}
-		return Result{Refused: ErrUnknownTopic}
+		return Result{Rejected: ErrUnknownTopic}
 	case *AlterNodes:
 		if _, known := m.nodes[c.Node]; !known && c.Node != 0 {
-			return Result{Refused: ErrInvalidNode}
+			return Result{Rejected: ErrInvalidNode}
 		}
 		after, refused := change(m.settings[c.Node], c.Change)
 		if refused == nil {
 			m.settings[c.Node] = after
 		}
-		return Result{Refused: refused}
+		return Result{Rejected: refused}
 	case *AlterTopic:
 		return m.replace(c.Name, c.ID, func(t *Topic) (refused error) {
 			t.Settings, refused = change(t.Settings, c.Change)
@@ -93,13 +93,13 @@ func (m *model) replace(name string, id ID, change func(*Topic) error) Result {
 		if t.Name == name && t.ID == id {
 			changed := *t
 			if refused := change(&changed); refused != nil {
-				return Result{Refused: refused}
+				return Result{Rejected: refused}
 			}
 			m.topics[i] = &changed
 			return Result{Topic: &changed}
 		}
 	}
-	return Result{Refused: ErrUnknownTopic}
+	return Result{Rejected: ErrUnknownTopic}
 }
 
 // change tells a Change one name after the other.
@@ -144,12 +144,12 @@ func (m *model) grow(t *Topic, c *AddPartitions) error {
 	return nil
 }
 
-func (m *model) start(c *Start) Result {
+func (m *model) start(c *RegisterNode) Result {
 	if n, ok := m.nodes[c.Node]; ok && n.nonce == c.Nonce {
-		return Result{StartNumber: n.start}
+		return Result{ProducerIDBlock: n.start}
 	}
 	if c.Node < 1 || c.Nonce == (ID{}) {
-		return Result{Refused: ErrInvalidNode}
+		return Result{Rejected: ErrInvalidNode}
 	}
 	at := fmt.Sprintf("%d=%s:%d", c.Node, c.Host, c.Port)
 	if c.Rack != "" {
@@ -157,7 +157,7 @@ func (m *model) start(c *Start) Result {
 	}
 	m.nodes[c.Node] = modelNode{c.Nonce, m.nextStart, at}
 	m.nextStart++
-	return Result{StartNumber: m.nextStart - 1}
+	return Result{ProducerIDBlock: m.nextStart - 1}
 }
 
 func (m *model) create(c *CreateTopic) Result {
@@ -193,9 +193,9 @@ func (m *model) create(c *CreateTopic) Result {
 		}
 	}
 	if refused != nil {
-		return Result{Refused: refused}
+		return Result{Rejected: refused}
 	}
-	t := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, Floor: c.Floor, Settings: c.Settings}
+	t := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
 	after := c.AfterDeletion
 	for i := len(m.deleted) - 1; i >= 0; i-- {
 		if d := m.deleted[i]; d.topic.Name == c.Name {
@@ -203,8 +203,8 @@ func (m *model) create(c *CreateTopic) Result {
 			break
 		}
 	}
-	if after && m.nextStart > c.Floor {
-		t.Floor = m.nextStart
+	if after && m.nextStart > c.ExpiryFloor {
+		t.ExpiryFloor = m.nextStart
 	}
 	for _, replicas := range c.Partitions {
 		t.Partitions = append(t.Partitions, Partition{Group: m.nextGroup, Replicas: replicas})
@@ -296,9 +296,9 @@ func drawCommand(t *rapid.T, m *model) Command {
 		"cluster", "start", "create", "create", "create", "create", "delete", "delete", "alter", "alter", "nodes", "grow", "grow",
 	}).Draw(t, "command") {
 	case "cluster":
-		return &Cluster{ID: id(), FirstStartNumber: rapid.Uint32Range(0, 3).Draw(t, "first")}
+		return &CreateCluster{ID: id(), FirstProducerIDBlock: rapid.Uint32Range(0, 3).Draw(t, "first")}
 	case "start":
-		return &Start{Node: rapid.Int32Range(0, 3).Draw(t, "node"), Nonce: id(), Host: "h",
+		return &RegisterNode{Node: rapid.Int32Range(0, 3).Draw(t, "node"), Nonce: id(), Host: "h",
 			Port: rapid.Int32Range(1, 2).Draw(t, "port"), Rack: rapid.SampledFrom([]string{"", "a", "b c"}).Draw(t, "rack")}
 	case "delete":
 		name, id := topic()
@@ -316,7 +316,7 @@ func drawCommand(t *rapid.T, m *model) Command {
 		Name: rapid.SampledFrom(names).Draw(t, "name"), ID: number(rapid.Uint64Range(0, 200).Draw(t, "topic id")),
 		Partitions:    assignment(),
 		Rules:         1,
-		Floor:         rapid.Uint32Range(0, 5).Draw(t, "floor"),
+		ExpiryFloor:   rapid.Uint32Range(0, 5).Draw(t, "floor"),
 		AfterDeletion: rapid.IntRange(0, 3).Draw(t, "after deletion") == 0,
 		DeletedSince:  rapid.Int64Range(-5, 1000).Draw(t, "deleted since"),
 		Settings:      rapid.MapOfN(rapid.Just("x"), rapid.SampledFrom([]string{"1", "\n"}), 0, 1).Draw(t, "settings"),
@@ -341,10 +341,10 @@ func stateProgram(t *rapid.T) {
 			t.Fatal(err)
 		}
 		want := m.apply(c)
-		if !errors.Is(got.Refused, want.Refused) || (got.Refused == nil) != (want.Refused == nil) {
-			t.Fatalf("%+v: refused %v, the model says %v", c, got.Refused, want.Refused)
+		if !errors.Is(got.Rejected, want.Rejected) || (got.Rejected == nil) != (want.Rejected == nil) {
+			t.Fatalf("%+v: refused %v, the model says %v", c, got.Rejected, want.Rejected)
 		}
-		if got.Refused == nil && outcome(got, nil) != outcome(want, nil) {
+		if got.Rejected == nil && outcome(got, nil) != outcome(want, nil) {
 			t.Fatalf("%+v: %s, the model says %s", c, outcome(got, nil), outcome(want, nil))
 		}
 		parsed, err := Parse(s.AppendTo(nil))

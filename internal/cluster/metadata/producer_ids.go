@@ -25,7 +25,7 @@ const leftBits = 33
 // Use begins with the ids of a start number, which is higher than any used before, and drops what was left of the old
 // one.
 func (p *ProducerIDs) Use(startNumber uint32) {
-	invariant.Check(startNumber <= StartNumberMax, "start number %d is too high", startNumber)
+	invariant.Check(startNumber <= ProducerIDBlockMax, "start number %d is too high", startNumber)
 	next := uint64(startNumber)<<leftBits | idsPerStart
 	for {
 		old := p.state.Load()

@@ -29,7 +29,7 @@ type Change struct {
 }
 
 // On returns what the change makes of settings. The error is an ErrInvalidSetting.
-func (c Change) On(old Settings) (Settings, error) {
+func (c Change) Apply(old Settings) (Settings, error) {
 	changed := Settings{}
 	if !c.Replace {
 		maps.Copy(changed, old)
@@ -70,7 +70,7 @@ func (s *State) applyAlterTopic(c *AlterTopic) (*Topic, error) {
 		return nil, err
 	}
 	changed := *topic
-	if changed.Settings, err = c.Change.On(topic.Settings); err != nil {
+	if changed.Settings, err = c.Change.Apply(topic.Settings); err != nil {
 		return nil, fmt.Errorf("topic %q: %w", c.Name, err)
 	}
 	s.view = s.view.without(topic).with(&changed)
@@ -81,7 +81,7 @@ func (s *State) applyAlterNodes(c *AlterNodes) error {
 	if c.Node != AllNodes && !s.knows(c.Node) {
 		return fmt.Errorf("%w: node %d is not known", ErrInvalidNode, c.Node)
 	}
-	changed, err := c.Change.On(s.view.settings[c.Node])
+	changed, err := c.Change.Apply(s.view.settings[c.Node])
 	if err != nil {
 		return err
 	}

@@ -12,9 +12,9 @@ import (
 const (
 	// FirstStartNumberMax is the highest start number that a cluster may begin with: below 2^20, so that producer
 	// ids stay below 2^53, where JavaScript counts exactly, for the first million starts.
-	FirstStartNumberMax = 1<<20 - 1
+	FirstProducerIDBlockMax = 1<<20 - 1
 	// StartNumberMax is the last start number: a producer id is a positive int64.
-	StartNumberMax = 1<<31 - 1
+	ProducerIDBlockMax = 1<<31 - 1
 	// NodesMax is the number of nodes that may ever have started.
 	NodesMax = 1024
 	// PartitionsPerTopicMax is the largest number of partitions of a topic.
@@ -28,27 +28,27 @@ const (
 
 // The reasons for which a command is refused. Results wrap them, with a text for people.
 var (
-	ErrTopicExists        = errors.New("topic already exists")          // Kafka code 36
-	ErrUnknownTopic       = errors.New("unknown topic")                 // 3
-	ErrInvalidName        = errors.New("invalid topic name")            // 17
-	ErrInvalidPartitions  = errors.New("invalid number of partitions")  // 37
-	ErrInvalidReplication = errors.New("invalid replication factor")    // 38
-	ErrInvalidAssignment  = errors.New("invalid replica assignment")    // 39
-	ErrInvalidSetting     = errors.New("invalid setting")               // 40
-	ErrInvalidTopicID     = errors.New("invalid topic id")              // the proposer's mistake
-	ErrInvalidNode        = errors.New("invalid node")                  // the same
-	ErrInvalidCluster     = errors.New("invalid cluster")               // the same
-	ErrClusterExists      = errors.New("cluster already exists")        // somebody else made it
-	ErrNoCluster          = errors.New("cluster does not exist yet")    // its first command is missing
-	ErrStartNumbersUsedUp = errors.New("all start numbers are used up") // after two thousand million starts
+	ErrTopicExists               = errors.New("topic already exists")          // Kafka code 36
+	ErrUnknownTopic              = errors.New("unknown topic")                 // 3
+	ErrInvalidName               = errors.New("invalid topic name")            // 17
+	ErrInvalidPartitions         = errors.New("invalid number of partitions")  // 37
+	ErrInvalidReplication        = errors.New("invalid replication factor")    // 38
+	ErrInvalidAssignment         = errors.New("invalid replica assignment")    // 39
+	ErrInvalidSetting            = errors.New("invalid setting")               // 40
+	ErrInvalidTopicID            = errors.New("invalid topic id")              // the proposer's mistake
+	ErrInvalidNode               = errors.New("invalid node")                  // the same
+	ErrInvalidCluster            = errors.New("invalid cluster")               // the same
+	ErrClusterExists             = errors.New("cluster already exists")        // somebody else made it
+	ErrNoCluster                 = errors.New("cluster does not exist yet")    // its first command is missing
+	ErrProducerIDBlocksExhausted = errors.New("all start numbers are used up") // after two thousand million starts
 )
 
 // Result is what a command did. It is the same on every node.
 type Result struct {
 	// Refused says why the command changed nothing; nil when it was carried out.
-	Refused error
+	Rejected error
 	// StartNumber is the node's, for a Start.
-	StartNumber uint32
+	ProducerIDBlock uint32
 	// Topic is the new one, for a CreateTopic, or the one that an earlier application of this command made; for an AlterTopic
 	// or AddPartitions the topic as it is now.
 	Topic *Topic
@@ -93,49 +93,49 @@ func (s *State) Apply(command []byte) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if c, ok := decoded.(*Cluster); ok {
-		return Result{Refused: s.applyCluster(c)}, nil
+	if c, ok := decoded.(*CreateCluster); ok {
+		return Result{Rejected: s.applyCluster(c)}, nil
 	}
 	if s.nextStart == 0 {
-		return Result{Refused: ErrNoCluster}, nil
+		return Result{Rejected: ErrNoCluster}, nil
 	}
 	var result Result
 	switch c := decoded.(type) {
-	case *Start:
-		result.StartNumber, result.Refused = s.applyStart(c)
+	case *RegisterNode:
+		result.ProducerIDBlock, result.Rejected = s.applyStart(c)
 	case *CreateTopic:
-		result.Topic, result.Refused = s.applyCreateTopic(c)
+		result.Topic, result.Rejected = s.applyCreateTopic(c)
 	case *DeleteTopic:
-		result.Deleted, result.Refused = s.applyDeleteTopic(c)
+		result.Deleted, result.Rejected = s.applyDeleteTopic(c)
 	case *AlterTopic:
-		result.Topic, result.Refused = s.applyAlterTopic(c)
+		result.Topic, result.Rejected = s.applyAlterTopic(c)
 	case *AlterNodes:
-		if result.Refused = s.applyAlterNodes(c); result.Refused == nil {
+		if result.Rejected = s.applyAlterNodes(c); result.Rejected == nil {
 			result.Nodes = s.view
 		}
 	case *AddPartitions:
-		result.Topic, result.Refused = s.applyAddPartitions(c)
+		result.Topic, result.Rejected = s.applyAddPartitions(c)
 	}
 	return result, nil
 }
 
-func (s *State) applyCluster(c *Cluster) error {
+func (s *State) applyCluster(c *CreateCluster) error {
 	if s.nextStart != 0 {
 		return ErrClusterExists
 	}
 	if c.ID == (ID{}) {
 		return fmt.Errorf("%w: id 0", ErrInvalidCluster)
 	}
-	if c.FirstStartNumber == 0 || c.FirstStartNumber > FirstStartNumberMax {
-		return fmt.Errorf("%w: first start number %d, allowed are 1 to %d", ErrInvalidCluster, c.FirstStartNumber, FirstStartNumberMax)
+	if c.FirstProducerIDBlock == 0 || c.FirstProducerIDBlock > FirstProducerIDBlockMax {
+		return fmt.Errorf("%w: first start number %d, allowed are 1 to %d", ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
 	}
 	next := *s.view
 	next.cluster = c.ID
-	s.view, s.nextStart = &next, c.FirstStartNumber
+	s.view, s.nextStart = &next, c.FirstProducerIDBlock
 	return nil
 }
 
-func (s *State) applyStart(c *Start) (uint32, error) {
+func (s *State) applyStart(c *RegisterNode) (uint32, error) {
 	at, known := slices.BinarySearchFunc(s.nodes, c.Node, func(n node, id int32) int { return cmp.Compare(n.id, id) })
 	if known && s.nodes[at].nonce == c.Nonce {
 		return s.nodes[at].start, nil
@@ -149,8 +149,8 @@ func (s *State) applyStart(c *Start) (uint32, error) {
 		return 0, fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)
 	case !known && len(s.nodes) == NodesMax:
 		return 0, fmt.Errorf("%w: node %d would be number %d, allowed are %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)
-	case s.nextStart > StartNumberMax:
-		return 0, ErrStartNumbersUsedUp
+	case s.nextStart > ProducerIDBlockMax:
+		return 0, ErrProducerIDBlocksExhausted
 	}
 	next := *s.view
 	next.brokers = slices.Clone(next.brokers)
@@ -235,13 +235,13 @@ func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
 	if err := c.Settings.check(); err != nil {
 		return nil, fmt.Errorf("topic %q: %w", c.Name, err)
 	}
-	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, Floor: c.Floor, Settings: c.Settings}
+	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
 	if err := s.addPartitions(topic, c.Partitions); err != nil {
 		return nil, err
 	}
 	deleted, ok := s.view.DeletedAt(c.Name)
 	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
-		topic.Floor = max(topic.Floor, s.nextStart)
+		topic.ExpiryFloor = max(topic.ExpiryFloor, s.nextStart)
 	}
 	s.view = s.view.with(topic)
 	return topic, nil

@@ -21,8 +21,8 @@ type Topic struct {
 	Partitions []Partition // by number
 	// Rules is the version of the decision rules, and Floor the first start number that is not marked, with which
 	// the partitions are born.
-	Rules uint16
-	Floor uint32
+	Rules       uint16
+	ExpiryFloor uint32
 	// Settings are those that the topic has of its own; the others are as the brokers are set.
 	Settings Settings
 }

@@ -426,7 +426,7 @@ func TestInspectANodeOfSeveral(t *testing.T) {
 		}
 		log := filesOf(t, c.fs[0], 1, ".log")[0]
 		change(t, c.fs[0], log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		if lost, err := GiveUp(env(t, c.fs[0], 0), config.Dir, "payments", 0, confirmed); err == nil {
+		if lost, err := DiscardCorrupt(env(t, c.fs[0], 0), config.Dir, "payments", 0, confirmed); err == nil {
 			t.Errorf("a replica of several is cut: %+v", lost)
 		}
 	})

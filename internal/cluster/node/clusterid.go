@@ -31,9 +31,9 @@ func (n *Node) checkClusterID() error {
 	case stored == [16]byte{}:
 		return fmt.Errorf("%w: expected cluster %s in %s; check that the volume is mounted, "+
 			"or start without --cluster-id to create a new cluster", ErrNoCluster, n.cfg.ClusterID, n.absoluteDir())
-	case bootstrap.ClusterName(stored) != n.cfg.ClusterID:
+	case bootstrap.FormatClusterID(stored) != n.cfg.ClusterID:
 		return fmt.Errorf("%w: expected cluster %s in %s, found %s",
-			ErrWrongCluster, n.cfg.ClusterID, n.absoluteDir(), bootstrap.ClusterName(stored))
+			ErrWrongCluster, n.cfg.ClusterID, n.absoluteDir(), bootstrap.FormatClusterID(stored))
 	}
 	return nil
 }
@@ -44,7 +44,7 @@ func (n *Node) readClusterID() (id [16]byte, err error) {
 	err = n.lockExisting()
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, raftlog.ErrNoState) {
 		// A founder stores the cluster id before it creates its state file.
-		return bootstrap.ReadCluster(n.env.FS, n.cfg.Dir)
+		return bootstrap.ReadClusterID(n.env.FS, n.cfg.Dir)
 	}
 	if err != nil {
 		return id, err

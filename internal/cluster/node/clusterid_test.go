@@ -61,12 +61,12 @@ func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 			FS: e.FS, Dir: config.Dir, Random: e.Random, Self: c.founders[0], Founders: c.founders, Logger: e.Logger,
 		})
 		if err == nil {
-			err = identity.Found(t.Context(), nil)
+			err = identity.Bootstrap(t.Context(), nil)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.change = func(cfg *Config) { cfg.ClusterID = bootstrap.ClusterName(identity.Cluster()) }
+		c.change = func(cfg *Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
 		c.startAll()
 		c.stopAll()
 	})

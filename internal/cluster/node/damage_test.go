@@ -176,11 +176,11 @@ func testGiveUp(t *testing.T, fs vfs.FS, file string, position int) {
 		topic     string
 		partition int32
 	}{{"whole", 0}, {"damaged", 1}, {"damaged", -1}, {"none", 0}} {
-		if _, err := GiveUp(e, config.Dir, c.topic, c.partition, confirmed); err == nil || (c.topic != "whole") != errors.Is(err, metadata.ErrUnknownTopic) {
+		if _, err := DiscardCorrupt(e, config.Dir, c.topic, c.partition, confirmed); err == nil || (c.topic != "whole") != errors.Is(err, metadata.ErrUnknownTopic) {
 			t.Errorf("give up %s/%d: %v", c.topic, c.partition, err)
 		}
 	}
-	lost, err := GiveUp(e, config.Dir, "damaged", 0, confirmed)
+	lost, err := DiscardCorrupt(e, config.Dir, "damaged", 0, confirmed)
 	if err != nil || lost.Partition.Loss.First() != 4 || lost.Partition.Loss.Records() != 1 {
 		t.Fatalf("given up: %+v, %v", lost, err)
 	}
@@ -285,14 +285,14 @@ func TestDamagedMetadata(t *testing.T) {
 			filled(t, fs, config)
 			c.do(t, fs)
 			before := listing(t, fs, config.Dir)
-			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrDamage) {
+			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("opened with %v, want ErrDamage", err)
 			}
 			found, err := Inspect(env(t, fs, 1), config.Dir)
 			if err != nil || len(found.Problems) != 1 {
 				t.Errorf("inspection: %+v, %v", found.Problems, err)
 			}
-			if _, err := GiveUp(env(t, fs, 1), config.Dir, "damaged", 0, confirmed); !errors.Is(err, ErrDamage) {
+			if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "damaged", 0, confirmed); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("GiveUp = %v, want ErrDamage", err)
 			}
 			if after := listing(t, fs, config.Dir); after != before {
@@ -454,7 +454,7 @@ func TestInspectCopy(t *testing.T) {
 		if _, err := Inspect(env(t, fs, 1), dir); err == nil {
 			t.Errorf("%s is inspected", dir)
 		}
-		if _, err := GiveUp(env(t, fs, 1), dir, "damaged", 0, confirmed); err == nil {
+		if _, err := DiscardCorrupt(env(t, fs, 1), dir, "damaged", 0, confirmed); err == nil {
 			t.Errorf("%s is given up", dir)
 		}
 	}

@@ -178,7 +178,7 @@ func TestDeletedInTheFuture(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer closeNode(t, n)
-	if topic := create(t, n, "payments", 1); topic.Floor == 0 {
+	if topic := create(t, n, "payments", 1); topic.ExpiryFloor == 0 {
 		t.Error("no start number is marked")
 	}
 }
@@ -255,8 +255,8 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 			if deleted[made.Name] {
 				again++
 			}
-			if deleted[made.Name] != (made.Floor > 0) {
-				t.Errorf("%s is created behind its deletion: %v, its floor is %d", made.Name, deleted[made.Name], made.Floor)
+			if deleted[made.Name] != (made.ExpiryFloor > 0) {
+				t.Errorf("%s is created behind its deletion: %v, its floor is %d", made.Name, deleted[made.Name], made.ExpiryFloor)
 			}
 		}
 		return err

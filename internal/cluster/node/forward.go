@@ -48,7 +48,7 @@ var refusals = []error{
 	nil, errors.New("refused"),
 	metadata.ErrTopicExists, metadata.ErrUnknownTopic, metadata.ErrInvalidName, metadata.ErrInvalidPartitions, metadata.ErrInvalidReplication,
 	metadata.ErrInvalidTopicID, metadata.ErrInvalidNode, metadata.ErrInvalidCluster, metadata.ErrClusterExists, metadata.ErrNoCluster,
-	metadata.ErrStartNumbersUsedUp, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
+	metadata.ErrProducerIDBlocksExhausted, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
 }
 
 // refused is a refusal as another node told it.
@@ -101,9 +101,9 @@ func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result
 	if response.Unknown {
 		return metadata.Result{}, replica.ErrOutcomeUnknown
 	}
-	result := metadata.Result{StartNumber: response.StartNumber, Refused: response.refusal()}
-	if _, deletes := c.(*metadata.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Refused, metadata.ErrUnknownTopic) {
-		result.Refused = nil // an earlier attempt has deleted it
+	result := metadata.Result{ProducerIDBlock: response.StartNumber, Rejected: response.refusal()}
+	if _, deletes := c.(*metadata.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Rejected, metadata.ErrUnknownTopic) {
+		result.Rejected = nil // an earlier attempt has deleted it
 	}
 	return result, nil
 }
@@ -304,8 +304,8 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 	if err != nil && !unknown {
 		return nil, err
 	}
-	response := proposed{Index: uint64(n.metadata.Applied()), StartNumber: result.StartNumber, Unknown: unknown}
-	response.refuse(result.Refused)
+	response := proposed{Index: uint64(n.metadata.Applied()), StartNumber: result.ProducerIDBlock, Unknown: unknown}
+	response.refuse(result.Rejected)
 	return json.Marshal(response)
 }
 

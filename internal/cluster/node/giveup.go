@@ -15,7 +15,7 @@ import (
 )
 
 // GiveUpPlan describes what GiveUp does to a partition and its consumer groups.
-type GiveUpPlan struct {
+type DiscardPlan struct {
 	Partition GroupInspection
 	// Groups are the consumer groups whose committed offset is outside the kept records, by name.
 	Groups []AffectedGroup
@@ -49,7 +49,7 @@ type offsetsWrite struct {
 // It changes nothing if the partition does not exist (meta.ErrUnknownTopic), is not corrupt, has
 // several replicas or cannot be repaired, or if the metadata is corrupt (ErrDamage). After any
 // other error or a crash, repeat the call unless Inspect finds the partition sound.
-func GiveUp(env Env, dir, topic string, partition int32, confirm func(GiveUpPlan) error) (GiveUpPlan, error) {
+func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
 	plan, err := n.giveUp(topic, partition, confirm)
 	if n.state != nil {
@@ -64,14 +64,14 @@ func GiveUp(env Env, dir, topic string, partition int32, confirm func(GiveUpPlan
 	return plan, nil
 }
 
-func (n *Node) giveUp(name string, partition int32, confirm func(GiveUpPlan) error) (GiveUpPlan, error) {
+func (n *Node) giveUp(name string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
 	view, err := n.lockAndReadMetadata()
 	if err != nil {
-		return GiveUpPlan{}, err
+		return DiscardPlan{}, err
 	}
 	topic, ok := view.ByName(name)
 	if !ok || partition < 0 || int(partition) >= len(topic.Partitions) {
-		return GiveUpPlan{}, metadata.ErrUnknownTopic
+		return DiscardPlan{}, metadata.ErrUnknownTopic
 	}
 	plan, err := n.planGiveUp(view, topic, partition)
 	if err == nil {
@@ -121,16 +121,16 @@ func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 	return n.readTopics()
 }
 
-func (n *Node) planGiveUp(view *metadata.View, topic *metadata.Topic, partition int32) (GiveUpPlan, error) {
+func (n *Node) planGiveUp(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {
 	if replicas := topic.Partitions[partition].Replicas; !n.holdsOnlyReplica(topic, partition) {
-		return GiveUpPlan{}, fmt.Errorf("the partition has replicas on nodes %v, not only on this node", replicas)
+		return DiscardPlan{}, fmt.Errorf("the partition has replicas on nodes %v, not only on this node", replicas)
 	}
-	plan := GiveUpPlan{Partition: n.inspectPartition(topic, partition)}
+	plan := DiscardPlan{Partition: n.inspectPartition(topic, partition)}
 	switch p := plan.Partition; {
 	case !p.Salvageable && p.Opens && len(p.Findings) == 0:
 		return plan, errors.New("the partition is not corrupt")
 	case !p.Salvageable:
-		return plan, fmt.Errorf("the partition cannot be repaired: %s", cmp.Or(p.Why, "see `oncemq check-data`"))
+		return plan, fmt.Errorf("the partition cannot be repaired: %s", cmp.Or(p.OpenError, "see `oncemq check-data`"))
 	}
 	offsets, ok := view.ByName(metadata.OffsetsTopic)
 	if !ok || offsets.ID == topic.ID {
@@ -153,7 +153,7 @@ func (n *Node) holdsOnlyReplica(t *metadata.Topic, partition int32) bool {
 }
 
 // planClamps adds the affected groups of one partition of __consumer_offsets to the plan.
-func (n *Node) planClamps(plan *GiveUpPlan, offsets *metadata.Topic, index int32) error {
+func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int32) error {
 	cfg, writable := n.partitionConfig(offsets, index), n.holdsOnlyReplica(offsets, index)
 	if _, born := n.state.Group(cfg.Identity.Group); !born { // on other nodes, or still empty
 		plan.GroupsComplete = plan.GroupsComplete && writable

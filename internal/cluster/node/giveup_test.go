@@ -24,7 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func confirmed(GiveUpPlan) error { return nil }
+func confirmed(DiscardPlan) error { return nil }
 
 // fillAndTrim writes count single-record batches of one producer and moves the log start.
 func fillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Sequence, start batch.Offset) batch.ProducerID {
@@ -78,7 +78,7 @@ func TestGiveUpRejectsReplicatedPartition(t *testing.T) {
 			if err != nil || found.Groups[1].Opens || found.Groups[1].Salvageable {
 				t.Errorf("corrupt %v: Inspect = %+v, %v", suffixes, found.Groups, err)
 			}
-			if _, err := GiveUp(env(t, fs, 0), config.Dir, "payments", 0, confirmed); err == nil || listing(t, fs, config.Dir) != before {
+			if _, err := DiscardCorrupt(env(t, fs, 0), config.Dir, "payments", 0, confirmed); err == nil || listing(t, fs, config.Dir) != before {
 				t.Errorf("corrupt %v: GiveUp = %v, or files were changed", suffixes, err)
 			}
 		}
@@ -97,7 +97,7 @@ func TestGiveUpBelowLogStartKeepsLiveRecords(t *testing.T) {
 	for nth := range start {
 		fs := mem.KillClone()
 		corruptBatch(t, fs, topic, nth)
-		plan, err := GiveUp(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
+		plan, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates {
 			t.Fatalf("corrupt offset %d: loss = %+v, %v", nth, loss, err)
 		}
@@ -198,13 +198,13 @@ func TestGiveUpClampsCommittedOffsets(t *testing.T) {
 			crashes = append(crashes, crash{mem.KillClone(), 1}, crash{mem.CrashClone(50, rng), 2})
 		}
 	}))
-	plan, err := GiveUp(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
+	plan, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
 	want := []AffectedGroup{{"at-02", 2, 3, true}, {"at-08", 8, 7, true}, {"at-09", 9, 7, true}, {"at-10", 10, 7, true}}
 	if err != nil || !slices.Equal(plan.Groups, want) || !plan.GroupsComplete {
 		t.Fatalf("plan = %+v, %v, want groups %v", plan, err, want)
 	}
 	for i, c := range append(crashes, crash{mem.CrashClone(0, rng), 2}) {
-		_, err := GiveUp(env(t, c.fs, c.boot), config.Dir, "payments", 0, confirmed)
+		_, err := DiscardCorrupt(env(t, c.fs, c.boot), config.Dir, "payments", 0, confirmed)
 		if err != nil && !strings.Contains(err.Error(), "not corrupt") {
 			t.Fatalf("crash %d: %v", i, err)
 		}
@@ -225,12 +225,12 @@ func TestGiveUpWithCorruptOffsetsTopic(t *testing.T) {
 	corruptBatch(t, fs, topic, 5)
 	corruptBatch(t, fs, &metadata.Topic{Partitions: []metadata.Partition{{Group: 3}}}, 22) // after the groups in names
 	before := listing(t, fs, config.Dir)
-	_, err := GiveUp(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
+	_, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
 	if err == nil || !strings.Contains(err.Error(), "__consumer_offsets/0 is corrupt too") || listing(t, fs, config.Dir) != before {
 		t.Fatalf("GiveUp = %v, or files were changed", err)
 	}
 	for _, name := range []string{metadata.OffsetsTopic, "payments"} {
-		if _, err := GiveUp(env(t, fs, 1), config.Dir, name, 0, confirmed); err != nil {
+		if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, name, 0, confirmed); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -257,7 +257,7 @@ func TestGiveUpBelowLogStartKeepsCommittedOffsets(t *testing.T) {
 	}
 	closeNode(t, n)
 	corruptBatch(t, fs, offsets, 2)
-	if _, err := GiveUp(env(t, fs, 1), config.Dir, offsets.Name, 0, confirmed); err != nil {
+	if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, offsets.Name, 0, confirmed); err != nil {
 		t.Fatal(err)
 	}
 	n = open(t, fs, 1)
@@ -275,7 +275,7 @@ func TestGiveUpHoldsLockDuringConfirmation(t *testing.T) {
 	if err := fs.Remove(config.Dir + "/" + lockName); err != nil {
 		t.Fatal(err)
 	}
-	_, err := GiveUp(env(t, fs, 1), config.Dir, "payments", 0, func(GiveUpPlan) error {
+	_, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, func(DiscardPlan) error {
 		_, err := Open(t.Context(), env(t, fs, 1), config)
 		return err
 	})

@@ -21,7 +21,7 @@ type Inspection struct {
 	Cluster string // as Node.ClusterID
 	Node    int32
 	// Several says that the cluster has other nodes. It is known with a damaged state file too.
-	Several bool
+	MultiNode bool
 	// Problems keep the whole node from starting: damage of the state file or of raft0.
 	Problems []string
 	// Warnings are what an operator should know, and a start reports.
@@ -42,18 +42,18 @@ type GroupInspection struct {
 	// Deleted: the topic was deleted, and the next start removes the files.
 	Deleted bool
 	// Opens says that a start would open the group; else Why says why not.
-	Opens bool
-	Why   string
+	Opens     bool
+	OpenError string
 	// Findings are the damage in the log, in its order: also what a start does not read, and only meets when it is read.
 	Findings []seglog.Finding
 	// Salvageable reports that GiveUp can remove the corruption, at the cost of Loss.
 	Salvageable bool
 	Loss        raftlog.Loss
 	// LogStart is the first offset that is not deleted, and Next follows the last one.
-	LogStart, Next  batch.Offset
-	Segments, Bases int
-	Bytes           int64 // of the segments
-	TornBytes       int64 // of a bad end that a start would cut off
+	LogStart, Next      batch.Offset
+	Segments, Snapshots int
+	Bytes               int64 // of the segments
+	TornBytes           int64 // of a bad end that a start would cut off
 	// Unfinished is what a crash has interrupted, and the next start ends: "delete", "truncate", "give up".
 	Unfinished []string
 	// Warnings are damage of files that are made anew: base snapshots that are passed over, wrong or missing indexes.
@@ -80,7 +80,7 @@ func (n *Node) inspect() (Inspection, error) {
 		return result, err
 	}
 	unread := n.readFounders()
-	result.Several = len(n.cluster.founders) > 1
+	result.MultiNode = len(n.cluster.founders) > 1
 	state, report, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
 	if isDamage(err) {
 		result.Problems = []string{err.Error()}
@@ -103,7 +103,7 @@ func (n *Node) inspect() (Inspection, error) {
 	}
 	own := n.inspectGroup(n.metadataConfig())
 	result.Groups = []GroupInspection{own}
-	for _, problem := range []string{own.Why, textOf(err)} {
+	for _, problem := range []string{own.OpenError, textOf(err)} {
 		if problem != "" && len(result.Problems) == 0 {
 			result.Problems = []string{"raft0: " + problem}
 		}
@@ -216,10 +216,10 @@ func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspect
 func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	found := raftlog.Inspect(cfg)
 	result := GroupInspection{Group: cfg.Identity.Group, Dir: within(cfg.Identity.Group)}
-	result.Opens, result.Why = found.Problem == nil, textOf(found.Problem)
+	result.Opens, result.OpenError = found.Problem == nil, textOf(found.Problem)
 	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
-	result.Segments, result.Bases = len(found.Log.Segments), len(found.Bases)
+	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Bases)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	for _, s := range found.Log.Segments {
 		result.Bytes += s.Bytes

@@ -190,7 +190,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 					t.Fatalf("within the lease: %v", a.Err)
 				}
 				replace(c, leader, topic)
-				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, replica.ErrNotLeader) || n.Vitals().MetadataCurrent {
+				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, replica.ErrNotLeader) || n.Stats().MetadataCurrent {
 					t.Errorf("write to the deleted topic: %+v", a)
 				}
 				c.wires.join(c.founders[follower])

@@ -65,9 +65,9 @@ func (n *Node) startRun(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		result, err := n.propose(ctx, &metadata.Cluster{ID: n.state.Node().Cluster, FirstStartNumber: first})
-		if err == nil && !errors.Is(result.Refused, metadata.ErrClusterExists) {
-			err = result.Refused
+		result, err := n.propose(ctx, &metadata.CreateCluster{ID: n.state.Node().Cluster, FirstProducerIDBlock: first})
+		if err == nil && !errors.Is(result.Rejected, metadata.ErrClusterExists) {
+			err = result.Rejected
 		}
 		if err != nil {
 			return fmt.Errorf("found the cluster: %w", err)
@@ -83,22 +83,22 @@ func (n *Node) drawFirstStartNumber() (uint32, error) {
 		if _, err := io.ReadFull(n.env.Random, b[:]); err != nil {
 			return 0, fmt.Errorf("draw the first start number: %w", err)
 		}
-		if number := binary.BigEndian.Uint32(b[:]) & metadata.FirstStartNumberMax; number > 0 {
+		if number := binary.BigEndian.Uint32(b[:]) & metadata.FirstProducerIDBlockMax; number > 0 {
 			return number, nil
 		}
 	}
 }
 
 func (n *Node) takeStartNumber(ctx context.Context) error {
-	start := metadata.Start{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack}
+	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack}
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
 		return fmt.Errorf("draw a nonce: %w", err)
 	}
 	result, err := n.propose(ctx, &start)
-	if err = errors.Join(err, result.Refused); err != nil {
+	if err = errors.Join(err, result.Rejected); err != nil {
 		return fmt.Errorf("get a start number: %w", err)
 	}
-	n.ids.Use(result.StartNumber)
+	n.ids.Use(result.ProducerIDBlock)
 	return nil
 }
 

@@ -69,8 +69,8 @@ func TestTopicOfNewerRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.RulesVersion + 1}
-	if result, err := n.metadata.Propose(t.Context(), newer); err != nil || result.Refused != nil {
-		t.Fatal(err, result.Refused)
+	if result, err := n.metadata.Propose(t.Context(), newer); err != nil || result.Rejected != nil {
+		t.Fatal(err, result.Rejected)
 	}
 	if err := <-fatal; !errors.Is(err, dedupe.ErrUnknownRules) {
 		t.Errorf("fatal: %v, want ErrUnknownRules", err)

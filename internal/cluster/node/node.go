@@ -33,7 +33,7 @@ var (
 	// ErrSuperseded: another process runs as this node, on a copy of its data directory most likely.
 	ErrSuperseded = errors.New("another process runs as this node")
 	// ErrDamage: something in the directory is damaged; nothing was changed.
-	ErrDamage = errors.New("data directory is damaged")
+	ErrCorrupt = errors.New("data directory is damaged")
 )
 
 // flushers is how many groups are written and synced at the same time: the file system merges what syncs in parallel.
@@ -323,7 +323,7 @@ func (n *Node) openState(ctx context.Context) error {
 		return fmt.Errorf("look for groups: %w", err)
 	}
 	if len(groups) > 0 {
-		return fmt.Errorf("%w: %s holds groups, but %s has no state file", ErrDamage, n.groupsDir(), n.cfg.Dir)
+		return fmt.Errorf("%w: %s holds groups, but %s has no state file", ErrCorrupt, n.groupsDir(), n.cfg.Dir)
 	}
 	return n.found(ctx)
 }
@@ -423,8 +423,8 @@ func classify(err error) error {
 	if isNewer(err) {
 		return fmt.Errorf("%w: %w", ErrNewerFormat, err)
 	}
-	if isDamage(err) && !errors.Is(err, ErrDamage) {
-		return fmt.Errorf("%w: %w", ErrDamage, err)
+	if isDamage(err) && !errors.Is(err, ErrCorrupt) {
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return err
 }
@@ -435,7 +435,7 @@ func isNewer(err error) bool {
 }
 
 func isDamage(err error) bool {
-	return errors.Is(err, ErrDamage) || errors.Is(err, bootstrap.ErrDamage) || isA[*raftlog.StateDamageError](err) || isA[*raftlog.BaseDamageError](err) ||
+	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) || isA[*raftlog.StateDamageError](err) || isA[*raftlog.BaseDamageError](err) ||
 		isA[*seglog.DamageError](err) || isA[*seglog.IdentityError](err)
 }
 

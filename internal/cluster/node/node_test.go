@@ -145,7 +145,7 @@ func TestFoundAndRestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first>>32 < 1 || first>>32 > metadata.FirstStartNumberMax {
+	if first>>32 < 1 || first>>32 > metadata.FirstProducerIDBlockMax {
 		t.Fatalf("first producer id %x", first)
 	}
 	for i := range batch.Sequence(7) {
@@ -263,7 +263,7 @@ func TestLostStateFileIsDamage(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrDamage) {
+	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("groups without a state file: %v", err)
 	}
 }

@@ -158,7 +158,7 @@ func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Log
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	switch known, born := n.state.Group(cfg.Identity.Group); {
 	case born && !known.Live:
-		return nil, fmt.Errorf("%w: the state file says that the replica in %s was removed", ErrDamage, cfg.Dir)
+		return nil, fmt.Errorf("%w: the state file says that the replica in %s was removed", ErrCorrupt, cfg.Dir)
 	case !born:
 		if err := raftlog.CreateGroup(cfg, *cfg.Birth); err != nil {
 			return nil, err
@@ -166,7 +166,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	}
 	log, report, err := raftlog.OpenGroup(cfg)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w: the state file has a record of it: %w", ErrDamage, err)
+		err = fmt.Errorf("%w: the state file has a record of it: %w", ErrCorrupt, err)
 	}
 	if err != nil {
 		return nil, err
@@ -239,7 +239,7 @@ func votersOn(nodes []int32) []uint64 {
 // partitionConfig is the configuration of a partition's group.
 func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
-	cfg.Birth = birth(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.Floor).AppendTo(nil))
+	cfg.Birth = birth(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
 	return cfg
 }
 

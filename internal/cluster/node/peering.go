@@ -34,7 +34,7 @@ func (c *cluster) several() bool { return len(c.peers) > 0 }
 // without founders must not have been one.
 func (n *Node) openIdentity() error {
 	if len(n.cfg.Founders) == 0 {
-		return bootstrap.CheckAlone(n.env.FS, n.cfg.Dir)
+		return bootstrap.CheckStandalone(n.env.FS, n.cfg.Dir)
 	}
 	if n.cfg.PeerListener == nil {
 		return fmt.Errorf("%w: there is no listener for the other ones", bootstrap.ErrFounders)
@@ -49,7 +49,7 @@ func (n *Node) openIdentity() error {
 		return err
 	}
 	n.cluster.identity = identity
-	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.env.Logger, identity.Answer)
+	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.env.Logger, identity.HandleRequest)
 	return nil
 }
 
@@ -63,7 +63,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 		}
 		return alone, nil
 	}
-	err := identity.Found(ctx, func(ctx context.Context, address string, question []byte) ([]byte, error) {
+	err := identity.Bootstrap(ctx, func(ctx context.Context, address string, question []byte) ([]byte, error) {
 		return transport.BootstrapQuery(ctx, n.env.Dial, address, question)
 	})
 	return raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}, err
@@ -86,8 +86,8 @@ func (n *Node) confirmIdentity() error {
 // checkIdentity demands that the state file is that of a founder, and takes over from him who the others are.
 func (n *Node) checkIdentity(identity *bootstrap.Identity) error {
 	if own := n.state.Node(); own.Cluster != identity.Cluster() || own.Node != identity.Node() {
-		return fmt.Errorf("%w: the state file in %s is of node %d of cluster %s, its identity is node %d of cluster %s", ErrDamage,
-			n.cfg.Dir, own.Node, bootstrap.ClusterName(own.Cluster), identity.Node(), bootstrap.ClusterName(identity.Cluster()))
+		return fmt.Errorf("%w: the state file in %s is of node %d of cluster %s, its identity is node %d of cluster %s", ErrCorrupt,
+			n.cfg.Dir, own.Node, bootstrap.FormatClusterID(own.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
 	}
 	n.cluster.founders = []int32{int32(identity.Node())}
 	n.cluster.peers = nil
@@ -96,7 +96,7 @@ func (n *Node) checkIdentity(identity *bootstrap.Identity) error {
 		n.cluster.founders = append(n.cluster.founders, int32(f.Node))
 	}
 	slices.Sort(n.cluster.founders)
-	return identity.NoteStarted()
+	return identity.MarkStarted()
 }
 
 // joinPeers lets the other nodes in and connects to them. From then on messages may arrive, for replicas that are not open

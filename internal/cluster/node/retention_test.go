@@ -135,7 +135,7 @@ func TestOneNodeDrifts(t *testing.T) {
 			if off := time.Since(n.ClusterTime()); off.Abs() > time.Second {
 				t.Errorf("clock ahead by %v: cluster time is off by %v", ahead, off)
 			}
-			drift := c.nodes[1].Vitals().Drift[1]
+			drift := c.nodes[1].Stats().Drift[1]
 			if drift.Node != 1 || (drift.ClockSkew-ahead).Abs() > time.Second || !slices.Equal(drift.DifferingSettings, []string{"offsets.retention.minutes"}) {
 				t.Errorf("clock ahead by %v: %+v", ahead, drift)
 			}

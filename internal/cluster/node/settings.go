@@ -69,7 +69,7 @@ func (n *Node) alter(ctx context.Context, command metadata.Command) error {
 		return err
 	}
 	result, err := n.propose(ctx, command)
-	return cmp.Or(err, result.Refused)
+	return cmp.Or(err, result.Rejected)
 }
 
 // AddPartitions gives a topic, as a View had it, more partitions, so that it has count, and returns when each new one has a

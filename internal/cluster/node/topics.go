@@ -277,7 +277,7 @@ func (n *Node) orderPartitions(ctx context.Context, topic metadata.ID, partition
 			}
 		})
 	}
-	return cmp.Or(err, result.Refused)
+	return cmp.Or(err, result.Rejected)
 }
 
 // decided says whether it is known what became of a command that makes partitions: those that it has made have their room by now,
@@ -324,7 +324,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 		return err
 	}
 	result, err := n.propose(ctx, &metadata.DeleteTopic{Name: topic.Name, ID: topic.ID, Time: n.ClusterTime().UnixMilli()})
-	if err = cmp.Or(err, result.Refused); err != nil {
+	if err = cmp.Or(err, result.Rejected); err != nil {
 		return err
 	}
 	for {

@@ -1,13 +1,13 @@
 package node
 
 // Vitals are figures of a node at one moment. Those that are counted are counted from the node's start on.
-type Vitals struct {
+type Stats struct {
 	// Producers are remembered by the partitions here, at most ProducersMax.
 	Producers, ProducersMax int64
 	// Expired and Evicted producers were forgotten by partitions that are, or were, led here.
 	Expired, Evicted int64
 	// Won is how often a replica here has become its partition's leader.
-	Won int64
+	ElectionsWon int64
 	// DiskFree bytes of DiskSize can be written on the disk of the data directory; both are 0 when it does not tell. DiskFull
 	// says that new batches are refused for want of room, and Parked how many partitions wait for room with what was accepted.
 	DiskFree, DiskSize int64
@@ -20,15 +20,15 @@ type Vitals struct {
 }
 
 // Vitals reads the figures. It asks the file system.
-func (n *Node) Vitals() Vitals {
-	v := Vitals{
+func (n *Node) Stats() Stats {
+	v := Stats{
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(),
 		DiskFull: n.space.diskFull(), Parked: n.flushers.Parked(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(),
 	}
 	n.leaders.mu.Lock()
-	v.Won = n.leaders.won
+	v.ElectionsWon = n.leaders.won
 	n.leaders.mu.Unlock()
 	if free, size, err := n.env.FS.Space(n.cfg.Dir); err == nil {
 		v.DiskFree, v.DiskSize = free, size

@@ -73,8 +73,8 @@ var groupSettings = classic.Settings{
 func within(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, rng: dice{rng: rand.New(rand.NewPCG(1, 2))}, lines: &lines{}, state: metadata.New()}
-		c.apply(&metadata.Cluster{ID: metadata.ID{1}, FirstStartNumber: 1})
-		c.apply(&metadata.Start{Node: 1, Nonce: metadata.ID{1}, Host: "h", Port: 1})
+		c.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
+		c.apply(&metadata.RegisterNode{Node: 1, Nonce: metadata.ID{1}, Host: "h", Port: 1})
 		c.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: metadata.ID{9}, Partitions: [][]int32{{1}}})
 		c.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{8}, Partitions: [][]int32{{1}, {1}}})
 		config.Groups = groupSettings
@@ -122,8 +122,8 @@ func (d *dice) Read(b []byte) (int, error) {
 }
 
 func (c *cluster) apply(command metadata.Command) {
-	if result, err := c.state.Apply(metadata.Encode(command)); err != nil || result.Refused != nil {
-		c.t.Fatal(err, result.Refused)
+	if result, err := c.state.Apply(metadata.Encode(command)); err != nil || result.Rejected != nil {
+		c.t.Fatal(err, result.Rejected)
 	}
 }
 

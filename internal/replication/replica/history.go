@@ -39,7 +39,7 @@ func newCommandHistory(since seglog.Index) commandHistory {
 }
 
 func (h *commandHistory) record(digest commandDigest, index seglog.Index, result metadata.Result) {
-	applied := appliedCommand{digest: digest, index: index, refused: result.Refused, startNumber: result.StartNumber}
+	applied := appliedCommand{digest: digest, index: index, refused: result.Rejected, startNumber: result.ProducerIDBlock}
 	h.order, h.latest[digest] = append(h.order, applied), applied
 	if len(h.order) <= historyMax {
 		return
@@ -55,7 +55,7 @@ func (h *commandHistory) record(digest commandDigest, index seglog.Index, result
 // found is false only if it certainly was not.
 func (h *commandHistory) lookUp(digest commandDigest, after seglog.Index) (o outcome, found bool) {
 	if applied, ok := h.latest[digest]; ok && applied.index > after {
-		return outcome{result: metadata.Result{Refused: applied.refused, StartNumber: applied.startNumber}}, true
+		return outcome{result: metadata.Result{Rejected: applied.refused, ProducerIDBlock: applied.startNumber}}, true
 	}
 	if after < h.since {
 		return outcome{err: ErrOutcomeUnknown}, true

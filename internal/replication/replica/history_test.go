@@ -13,12 +13,12 @@ func TestCommandHistory(t *testing.T) {
 	h := newCommandHistory(1)
 	digest := func(i int) commandDigest { return commandDigest{byte(i), byte(i >> 8)} }
 	for i := 2; i < historyMax+12; i++ {
-		h.record(digest(i), seglog.Index(i), metadata.Result{StartNumber: uint32(i)})
+		h.record(digest(i), seglog.Index(i), metadata.Result{ProducerIDBlock: uint32(i)})
 	}
 	if len(h.order) != historyMax || len(h.latest) != historyMax {
 		t.Errorf("%d commands in order, %d by digest; want %d", len(h.order), len(h.latest), historyMax)
 	}
-	if o, found := h.lookUp(digest(20), 5); !found || o.err != nil || o.result.StartNumber != 20 {
+	if o, found := h.lookUp(digest(20), 5); !found || o.err != nil || o.result.ProducerIDBlock != 20 {
 		t.Errorf("remembered command: %+v, %t", o, found)
 	}
 	if o, found := h.lookUp(digest(20), 20); found {
@@ -35,7 +35,7 @@ func TestCommandHistory(t *testing.T) {
 // Retries make one entry, whether the original is in flight, applied, or applied by an earlier leader.
 func TestRetriedCommandIsProposedOnce(t *testing.T) {
 	c := newMetadataCluster(t)
-	c.apply(&metadata.Cluster{ID: testIdentity.Cluster, FirstStartNumber: 100})
+	c.apply(&metadata.CreateCluster{ID: testIdentity.Cluster, FirstProducerIDBlock: 100})
 	set := func(value string) metadata.Command {
 		return &metadata.AlterNodes{Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": value}}}
 	}

@@ -119,8 +119,8 @@ func (s *metadataStack) held() int {
 	return s.metadata.loop.box.held
 }
 
-func startCommand(nonce uint32) *metadata.Start {
-	c := &metadata.Start{Node: 1, Host: "localhost", Port: 9092}
+func startCommand(nonce uint32) *metadata.RegisterNode {
+	c := &metadata.RegisterNode{Node: 1, Host: "localhost", Port: 9092}
 	binary.BigEndian.PutUint32(c.Nonce[:], nonce+1)
 	return c
 }
@@ -133,12 +133,12 @@ func topicCommand(n int) *metadata.CreateTopic {
 func (s *metadataStack) found() {
 	s.t.Helper()
 	must(s.t, s.metadata.Opened(s.t.Context()))
-	_, err := s.metadata.Propose(s.t.Context(), &metadata.Cluster{ID: testIdentity.Cluster, FirstStartNumber: 100})
+	_, err := s.metadata.Propose(s.t.Context(), &metadata.CreateCluster{ID: testIdentity.Cluster, FirstProducerIDBlock: 100})
 	must(s.t, err)
 	first, err := s.metadata.Propose(s.t.Context(), startCommand(0))
 	must(s.t, err)
-	if first.StartNumber != 100 {
-		s.t.Fatalf("first start number %d", first.StartNumber)
+	if first.ProducerIDBlock != 100 {
+		s.t.Fatalf("first start number %d", first.ProducerIDBlock)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestProposersHearOfTheirOwn(t *testing.T) {
 	propose := func(n int) {
 		all.Go(func() {
 			result, err := s.metadata.Propose(t.Context(), topicCommand(n))
-			if err != nil || result.Refused != nil || result.Topic == nil || result.Topic.Name != fmt.Sprint("topic-", n) {
+			if err != nil || result.Rejected != nil || result.Topic == nil || result.Topic.Name != fmt.Sprint("topic-", n) {
 				t.Errorf("topic %d: %+v, %v", n, result, err)
 				return
 			}
@@ -172,7 +172,7 @@ func TestProposersHearOfTheirOwn(t *testing.T) {
 	}
 	open()
 	all.Wait()
-	if again, err := s.metadata.Propose(t.Context(), &metadata.CreateTopic{ID: metadata.ID{99}, Name: "topic-3", Rules: 1, Partitions: [][]int32{{1}}}); err != nil || !errors.Is(again.Refused, metadata.ErrTopicExists) {
+	if again, err := s.metadata.Propose(t.Context(), &metadata.CreateTopic{ID: metadata.ID{99}, Name: "topic-3", Rules: 1, Partitions: [][]int32{{1}}}); err != nil || !errors.Is(again.Rejected, metadata.ErrTopicExists) {
 		t.Fatalf("a second topic of one name: %+v, %v", again, err)
 	}
 	waitFor(t, func() bool { return s.held() == 0 })
@@ -184,8 +184,8 @@ func TestProposersHearOfTheirOwn(t *testing.T) {
 	if again := s.told(); !slices.Equal(again, told) {
 		t.Errorf("told of %v at a restart, before of %v", again, told)
 	}
-	if next, err := s.metadata.Propose(t.Context(), startCommand(1)); err != nil || next.StartNumber != 101 {
-		t.Fatalf("the next start number is %d, %v", next.StartNumber, err)
+	if next, err := s.metadata.Propose(t.Context(), startCommand(1)); err != nil || next.ProducerIDBlock != 101 {
+		t.Fatalf("the next start number is %d, %v", next.ProducerIDBlock, err)
 	}
 	s.close()
 }
@@ -279,13 +279,13 @@ func TestDeletedTopics(t *testing.T) {
 	}
 	propose(topicCommand(1))
 	propose(topicCommand(2))
-	if r := propose(&metadata.DeleteTopic{Name: "topic-1", ID: topicCommand(1).ID, Time: 7}); r.Refused != nil || r.Deleted == nil {
+	if r := propose(&metadata.DeleteTopic{Name: "topic-1", ID: topicCommand(1).ID, Time: 7}); r.Rejected != nil || r.Deleted == nil {
 		t.Fatalf("%+v", r)
 	}
 	if _, shown := s.metadata.View().ByName("topic-1"); shown {
 		t.Fatal("a deleted topic is shown")
 	}
-	if r := propose(&metadata.DeleteTopic{Name: "topic-1", ID: topicCommand(1).ID, Time: 8}); !errors.Is(r.Refused, metadata.ErrUnknownTopic) {
+	if r := propose(&metadata.DeleteTopic{Name: "topic-1", ID: topicCommand(1).ID, Time: 8}); !errors.Is(r.Rejected, metadata.ErrUnknownTopic) {
 		t.Fatalf("%+v", r)
 	}
 	want := []string{"topic-1", "topic-2", "-topic-1"}

@@ -135,7 +135,7 @@ func (c *metadataCluster) apply(command metadata.Command) {
 	p, err := c.leader().m.Begin(command)
 	must(c.t, err)
 	c.until("the outcome", func() bool { return len(p.done) > 0 })
-	if o := <-p.done; o.err != nil || o.result.Refused != nil {
+	if o := <-p.done; o.err != nil || o.result.Rejected != nil {
 		c.t.Fatalf("%+v: %+v", command, o)
 	}
 }
@@ -144,7 +144,7 @@ func (c *metadataCluster) apply(command metadata.Command) {
 // for too long gets a base snapshot, and tells its node of the topics that came and went meanwhile.
 func TestMetadataOfThree(t *testing.T) {
 	c := newMetadataCluster(t)
-	c.apply(&metadata.Cluster{ID: testIdentity.Cluster, FirstStartNumber: 100})
+	c.apply(&metadata.CreateCluster{ID: testIdentity.Cluster, FirstProducerIDBlock: 100})
 	c.apply(startCommand(0))
 	c.apply(topicCommand(0))
 	old := c.leader()

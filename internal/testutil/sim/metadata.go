@@ -73,7 +73,7 @@ func (m *metadataModel) act() {
 	to := p.replicas[0]
 	switch _, born := to.metadata.View().Cluster(); {
 	case !born:
-		m.propose(to, &metadata.Cluster{ID: clusterID, FirstStartNumber: 7}, func(metadata.Result, error) {})
+		m.propose(to, &metadata.CreateCluster{ID: clusterID, FirstProducerIDBlock: 7}, func(metadata.Result, error) {})
 	case len(to.metadata.View().Brokers()) < len(m.nodes) || w.chance(300):
 		m.start(to)
 	case len(m.topics) > 0 && w.chance(300):
@@ -95,7 +95,7 @@ func (m *metadataModel) propose(to *member, c metadata.Command, ended func(metad
 	w.calls.begin(to.process, 2*time.Second, func(ctx context.Context) {
 		result, err = to.metadata.Propose(ctx, c)
 	}, func() {
-		w.trace.add(w.now, "raft0: %T at %d: %v, %v", c, to.process.node.id, result.Refused, err)
+		w.trace.add(w.now, "raft0: %T at %d: %v, %v", c, to.process.node.id, result.Rejected, err)
 		ended(result, err)
 	})
 }
@@ -103,15 +103,15 @@ func (m *metadataModel) propose(to *member, c metadata.Command, ended func(metad
 // start asks for a start number for a node, as one that was just started does.
 func (m *metadataModel) start(to *member) {
 	nonce := m.mint()
-	c := &metadata.Start{Node: int32(m.nodes[m.world.rng.IntN(len(m.nodes))]), Nonce: nonce, Host: "localhost", Port: 9092}
+	c := &metadata.RegisterNode{Node: int32(m.nodes[m.world.rng.IntN(len(m.nodes))]), Nonce: nonce, Host: "localhost", Port: 9092}
 	m.propose(to, c, func(r metadata.Result, err error) {
 		if err != nil {
 			return
 		}
-		if owner, given := m.numbers[r.StartNumber]; r.Refused != nil || given && owner != nonce {
-			m.world.fail("start number %d is given to %x and to %x, %v", r.StartNumber, owner, nonce, r.Refused)
+		if owner, given := m.numbers[r.ProducerIDBlock]; r.Rejected != nil || given && owner != nonce {
+			m.world.fail("start number %d is given to %x and to %x, %v", r.ProducerIDBlock, owner, nonce, r.Rejected)
 		}
-		m.numbers[r.StartNumber] = nonce
+		m.numbers[r.ProducerIDBlock] = nonce
 		m.world.counts["start numbers"]++
 	})
 }
@@ -135,11 +135,11 @@ func (m *metadataModel) create(to *member, t *topic) {
 		if err != nil {
 			return
 		}
-		if r.Refused != nil && !t.deleting {
-			m.world.fail("topic %s is refused: %v", t.create.Name, r.Refused)
+		if r.Rejected != nil && !t.deleting {
+			m.world.fail("topic %s is refused: %v", t.create.Name, r.Rejected)
 			return
 		}
-		t.created = t.created || r.Refused == nil
+		t.created = t.created || r.Rejected == nil
 		m.world.counts["topics"]++
 		m.shown(to.metadata.View(), t, gone, "the node that answered for it")
 	})
