@@ -494,7 +494,7 @@ func TestFoundingOnFullDisk(t *testing.T) {
 	setFile(t, fs, "ballast", make([]byte, 4096))
 	fs.SetCapacity(4096)
 	cfg := f.config(fs, "h:1", []string{"h:1"})
-	if _, err := OpenIdentity(cfg); !vfs.IsFull(err) {
+	if _, err := OpenIdentity(cfg); !vfs.IsDiskFull(err) {
 		t.Fatalf("opened with %v", err)
 	}
 	fs.SetCapacity(0)
@@ -503,7 +503,7 @@ func TestFoundingOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	fs.SetCapacity(4096)
-	if err := i.Bootstrap(t.Context(), f.ask); !vfs.IsFull(err) || i.Bootstrapped() {
+	if err := i.Bootstrap(t.Context(), f.ask); !vfs.IsDiskFull(err) || i.Bootstrapped() {
 		t.Fatalf("founded with %v", err)
 	}
 	fs.SetCapacity(0)

@@ -177,7 +177,7 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 		return nil, fmt.Errorf("%w: %s has lost its state file, and with it the votes of this node", ErrCorrupt, cfg.Dir)
 	}
 	i.record = *record
-	if err := vfs.SyncUpwards(cfg.FS, cfg.Dir); err != nil { // a process that was killed may have left the renaming undurable
+	if err := vfs.SyncDirAndParents(cfg.FS, cfg.Dir); err != nil { // a process that was killed may have left the renaming undurable
 		return nil, err
 	}
 	return i, nil
@@ -275,7 +275,7 @@ func (i *Identity) create(node uint32) error {
 	if err := i.write(record); err != nil {
 		return err
 	}
-	return vfs.SyncUpwards(i.cfg.FS, i.cfg.Dir)
+	return vfs.SyncDirAndParents(i.cfg.FS, i.cfg.Dir)
 }
 
 // draw draws an id that is not zero.

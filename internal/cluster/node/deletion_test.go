@@ -273,7 +273,7 @@ func TestUnknownGroupIsLeftAlone(t *testing.T) {
 	n := open(t, fs, 1)
 	create(t, n, "payments", 1)
 	cfg := n.groupConfig(77, [16]byte{1}, 0)
-	cfg.Birth = birth(cfg.Identity, []uint64{uint64(cfg.Identity.Replica)}, dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil))
+	cfg.InitialSnapshot = birth(cfg.Identity, []uint64{uint64(cfg.Identity.Replica)}, dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil))
 	made, err := n.openGroup(cfg, n.env.Logger)
 	if err = errors.Join(err, made.Close()); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 func TestMoreFilesThanMayBeOpen(t *testing.T) {
 	for _, bound := range []int{8, 1000} {
 		mem := memfs.New()
-		scarce := errfs.NewScarce(mem, 48)
+		scarce := errfs.NewFileLimit(mem, 48)
 		cfg := small()
 		cfg.OpenFiles = bound
 		n := openWith(t, scarce, cfg)

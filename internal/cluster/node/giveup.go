@@ -93,7 +93,7 @@ func (n *Node) giveUp(name string, partition int32, confirm func(DiscardPlan) er
 	}
 	empty := dedupe.New(topic.Rules, 0)
 	empty.RaiseAllWatermarks()
-	return plan, raftlog.GiveUp(n.partitionConfig(topic, partition), empty.AppendTo(nil))
+	return plan, raftlog.DiscardCorrupt(n.partitionConfig(topic, partition), empty.AppendTo(nil))
 }
 
 // lockAndReadMetadata locks the directory and returns its metadata without changing anything else.
@@ -115,7 +115,7 @@ func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 		return nil, err
 	}
 	// readTopics stops silently at corruption, and would return outdated metadata.
-	if err := raftlog.Inspect(n.metadataConfig()).Problem; err != nil {
+	if err := raftlog.Inspect(n.metadataConfig()).Err; err != nil {
 		return nil, fmt.Errorf("read the metadata: %w", err)
 	}
 	return n.readTopics()
@@ -163,7 +163,7 @@ func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int3
 	if found.Salvageable {
 		return fmt.Errorf("%s/%d is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first", offsets.Name, index)
 	}
-	readable := found.Problem == nil && len(found.Log.Findings) == 0 && (writable || found.Unfinished == "")
+	readable := found.Err == nil && len(found.Log.Findings) == 0 && (writable || found.PendingIntent == "")
 	if plan.GroupsComplete = plan.GroupsComplete && writable && readable; !readable {
 		return nil
 	}

@@ -216,10 +216,10 @@ func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspect
 func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	found := raftlog.Inspect(cfg)
 	result := GroupInspection{Group: cfg.Identity.Group, Dir: within(cfg.Identity.Group)}
-	result.Opens, result.OpenError = found.Problem == nil, textOf(found.Problem)
+	result.Opens, result.OpenError = found.Err == nil, textOf(found.Err)
 	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
-	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Bases)
+	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	for _, s := range found.Log.Segments {
 		result.Bytes += s.Bytes
@@ -228,15 +228,15 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 		result.Warnings = append(result.Warnings, fmt.Sprintf(
 			"an entry that moved the log start is unreadable: deleted records before offset %d may be served again", limit))
 	}
-	if found.Unfinished != "" {
-		result.Unfinished = []string{found.Unfinished}
+	if found.PendingIntent != "" {
+		result.Unfinished = []string{found.PendingIntent}
 	}
-	for _, b := range found.Bases {
-		if b.Problem != nil {
-			result.Warnings = append(result.Warnings, b.Problem.Error())
+	for _, b := range found.Snapshots {
+		if b.Err != nil {
+			result.Warnings = append(result.Warnings, b.Err.Error())
 		}
 	}
-	for _, name := range found.Log.WrongIndexes {
+	for _, name := range found.Log.InvalidIndexes {
 		result.Warnings = append(result.Warnings, name+" is missing or does not agree with its segment: it is made anew")
 	}
 	return result

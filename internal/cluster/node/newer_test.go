@@ -47,12 +47,12 @@ func TestNewerBase(t *testing.T) {
 
 func changeBase(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte) {
 	t.Helper()
-	base, err := raftlog.ReadBase(fs, filepath.Join(dir, "00000000000000000002.base"))
+	base, err := raftlog.ReadSnapshot(fs, filepath.Join(dir, "00000000000000000002.base"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	base.Body = change(base.Body)
-	if err := raftlog.WriteBase(fs, dir, base); err != nil {
+	if err := raftlog.WriteSnapshot(fs, dir, base); err != nil {
 		t.Fatal(err)
 	}
 }

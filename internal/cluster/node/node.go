@@ -154,7 +154,7 @@ type Node struct {
 // it waits until all founders are there, the first time, and later until a majority of them is.
 func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	if cfg.OpenFiles > 0 {
-		env.FS = vfs.Bounded(env.FS, cfg.OpenFiles)
+		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, metadata.PartitionsMax)
 	n := &Node{env: env, cfg: cfg, forwarding: make(chan struct{}, forwardingMax), retentionWanted: make(chan struct{}, 1)}
@@ -310,8 +310,8 @@ func (n *Node) openState(ctx context.Context) error {
 	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
 	if err == nil {
 		n.use(state, report.SameBoot)
-		if report.CutBytes > 0 {
-			n.env.Logger.Info("cut a torn end off the state file", "bytes", report.CutBytes)
+		if report.TruncatedBytes > 0 {
+			n.env.Logger.Info("cut a torn end off the state file", "bytes", report.TruncatedBytes)
 		}
 		return n.confirmIdentity()
 	}
@@ -333,7 +333,7 @@ func (n *Node) found(ctx context.Context) error {
 	if err := n.env.FS.MkdirAll(n.groupsDir()); err != nil {
 		return fmt.Errorf("make directory for groups: %w", err)
 	}
-	if err := vfs.SyncUpwards(n.env.FS, n.cfg.Dir); err != nil {
+	if err := vfs.SyncDirAndParents(n.env.FS, n.cfg.Dir); err != nil {
 		return err
 	}
 	identity, err := n.newIdentity(ctx)
@@ -435,11 +435,11 @@ func isNewer(err error) bool {
 }
 
 func isDamage(err error) bool {
-	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) || isA[*raftlog.StateDamageError](err) || isA[*raftlog.BaseDamageError](err) ||
-		isA[*seglog.DamageError](err) || isA[*seglog.IdentityError](err)
+	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) || isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
+		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err)
 }
 
-func isFull(err error) bool { return errors.Is(err, raftlog.ErrFull) || vfs.IsFull(err) }
+func isFull(err error) bool { return errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err) }
 
 func isA[E error](err error) bool {
 	_, ok := errors.AsType[E](err)

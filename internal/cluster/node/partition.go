@@ -160,7 +160,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	case born && !known.Live:
 		return nil, fmt.Errorf("%w: the state file says that the replica in %s was removed", ErrCorrupt, cfg.Dir)
 	case !born:
-		if err := raftlog.CreateGroup(cfg, *cfg.Birth); err != nil {
+		if err := raftlog.CreateGroup(cfg, *cfg.InitialSnapshot); err != nil {
 			return nil, err
 		}
 	}
@@ -177,23 +177,23 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 
 // reportOpening tells what opening a group has put right, or is going to: each file in a line.
 func reportOpening(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger *slog.Logger) {
-	if r.CutBytes > 0 {
-		logger.Warn("cut a torn end off the log", "bytes", r.CutBytes, "saved_as", r.CutFile)
+	if r.TruncatedBytes > 0 {
+		logger.Warn("cut a torn end off the log", "bytes", r.TruncatedBytes, "saved_as", r.QuarantineFile)
 	}
-	for _, name := range r.Indexes {
+	for _, name := range r.RebuiltIndexes {
 		logger.Warn("an index was missing or wrong and is made anew", "file", name)
 	}
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}
-	for _, damage := range r.BadBases {
+	for _, damage := range r.CorruptSnapshots {
 		name := damage.Path
 		if name == cfg.Dir {
-			name = file(cfg.Birth.Index + 1) // there is none at all: this one is missed
+			name = file(cfg.InitialSnapshot.Index + 1) // there is none at all: this one is missed
 		}
 		logger.Warn("a base snapshot is damaged or missing and is made anew", "file", name, "error", damage.Detail)
 		bad[name] = true
 	}
-	for _, first := range log.WantBases() {
+	for _, first := range log.MissingSnapshots() {
 		if name := file(first); !bad[name] {
 			logger.Info("a base snapshot is missing and is made", "file", name)
 		}
@@ -202,8 +202,8 @@ func reportOpening(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logge
 
 // birth is the base snapshot that a group begins with; voters are its replicas, ascending, and body is the state in it. It
 // follows from what raft0 knows, that of raft0 from who founded the cluster: all replicas have the same.
-func birth(id seglog.Identity, voters []uint64, body []byte) *raftlog.Base {
-	return &raftlog.Base{
+func birth(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
+	return &raftlog.Snapshot{
 		Cluster: id.Cluster, Group: id.Group,
 		Index: 1, Term: 1,
 		Members: raftlog.Members{Voters: voters},
@@ -214,7 +214,7 @@ func birth(id seglog.Identity, voters []uint64, body []byte) *raftlog.Base {
 // metadataConfig is the configuration of raft0.
 func (n *Node) metadataConfig() raftlog.Config {
 	cfg := n.groupConfig(raft0, [16]byte{}, -1)
-	cfg.Birth = birth(cfg.Identity, votersOn(n.governors()), metadata.New().AppendTo(nil))
+	cfg.InitialSnapshot = birth(cfg.Identity, votersOn(n.governors()), metadata.New().AppendTo(nil))
 	return cfg
 }
 
@@ -239,7 +239,7 @@ func votersOn(nodes []int32) []uint64 {
 // partitionConfig is the configuration of a partition's group.
 func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
-	cfg.Birth = birth(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
+	cfg.InitialSnapshot = birth(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
 	return cfg
 }
 

@@ -194,7 +194,7 @@ func (p *partitionCore) cutOff(from seglog.Index) {
 func (p *partitionCore) parse(body []byte) (any, error) { return dedupe.Parse(body) }
 
 // install implements machine.
-func (p *partitionCore) install(now time.Time, b raftlog.Base, parsed any) {
+func (p *partitionCore) install(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
 	p.high, p.logStart, p.retained = b.NextOffset, b.LogStart, p.log.Segments().FirstOffset()
 	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart

@@ -95,7 +95,7 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 		p.startMoved = true
 	case c.Kind == seglog.KindChecksum && len(c.Payload) == 8:
 		p.compare(now, uint64(number))
-	case c.Kind == seglog.KindMarkEverything && len(c.Payload) == 0:
+	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
 		p.table.RaiseAllWatermarks()
 	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
 		if err := p.table.SetRules(binary.BigEndian.Uint16(c.Payload)); err != nil {

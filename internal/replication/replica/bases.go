@@ -21,8 +21,8 @@ const (
 // When it overflows, because segments are begun faster than their base snapshots are written or because the disk is full,
 // the oldest leaves it: its segment goes without, and can only be removed together with the one before it.
 type stock struct {
-	frame raftlog.Base // what all base snapshots of the group have in common
-	bases []unwritten  // ascending
+	frame raftlog.Snapshot // what all base snapshots of the group have in common
+	bases []unwritten      // ascending
 	bytes int
 }
 
@@ -32,13 +32,13 @@ type unwritten struct {
 	state state
 }
 
-func newStock(frame raftlog.Base) *stock {
+func newStock(frame raftlog.Snapshot) *stock {
 	frame.Body = nil
 	return &stock{frame: frame}
 }
 
 // restart drops all: the log was replaced by a base snapshot.
-func (s *stock) restart(frame raftlog.Base) {
+func (s *stock) restart(frame raftlog.Snapshot) {
 	*s = *newStock(frame)
 }
 
@@ -77,7 +77,7 @@ func (s *stock) giveBack(u unwritten) {
 
 // base is the snapshot as it goes to the disk; b has what all of the group have in common. Encoding takes its time: it is
 // called outside of the loop.
-func (u unwritten) base(b raftlog.Base) raftlog.Base {
+func (u unwritten) base(b raftlog.Snapshot) raftlog.Snapshot {
 	b.Index, b.Term = u.index, u.term
 	b.LogStart, b.NextOffset = u.state.logStart, u.state.nextOffset
 	b.Body = u.state.body.AppendTo(make([]byte, 0, u.state.size))
@@ -138,7 +138,7 @@ func (k *keeper) retry() { k.failed, k.sweep = 0, true }
 
 func (k *keeper) write(u unwritten) {
 	frame := k.stock.frame // an install may change it while the job runs
-	k.run(func() error { return k.log.AddBase(u.base(frame)) }, func(err error) {
+	k.run(func() error { return k.log.AddSnapshot(u.base(frame)) }, func(err error) {
 		if err != nil {
 			k.logger.Warn("base snapshot was not written; it is tried again later", "index", u.index, "error", err)
 			k.stock.giveBack(u)
@@ -179,7 +179,7 @@ func (k *keeper) run(job func() error, ended func(error)) {
 func droppable(log *raftlog.Log, start batch.Offset, needed seglog.Index) (seglog.Index, bool) {
 	segments := log.Segments().Segments()
 	for i := len(segments) - 1; i > 0; i-- {
-		if s := segments[i]; s.FirstOffset <= start && s.First <= needed && log.HasBase(s.First) {
+		if s := segments[i]; s.FirstOffset <= start && s.First <= needed && log.HasSnapshot(s.First) {
 			return s.First, true
 		}
 	}

@@ -58,8 +58,8 @@ func TestBases(t *testing.T) {
 	// A restart begins with the newest, and makes none anew.
 	before := read(t, fs, s.files(".base"))
 	s = openStack(t, fs, 1)
-	if n := len(s.partition.core.stock.bases); s.log.Base().Index+1 != newest(s).First || n != 0 {
-		t.Fatalf("begun with base %d, the newest segment is %d, %d are to be written", s.log.Base().Index, newest(s).First, n)
+	if n := len(s.partition.core.stock.bases); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
+		t.Fatalf("begun with base %d, the newest segment is %d, %d are to be written", s.log.LoadedSnapshot().Index, newest(s).First, n)
 	}
 	s.settle()
 	s.close()

@@ -20,7 +20,7 @@ import (
 // openMarked opens a partition that may have forgotten every producer below start number 100.
 func openMarked(t *testing.T, change func(*Settings)) *stack {
 	t.Helper()
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Base{Body: dedupe.New(dedupe.RulesVersion, 100).AppendTo(nil)})
+	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 100).AppendTo(nil)})
 	change(s.settings)
 	return s.opened()
 }

@@ -102,7 +102,7 @@ func (n *clusterNode) start() {
 	identity.Replica = replicaOf(n.n)
 	cfg := raftlog.Config{FS: n.fs, Dir: "data/groups/7", Identity: identity, State: state, SameBoot: true, SegmentBytes: segmentBytes}
 	if _, born := state.Group(testGroup); !born {
-		base := raftlog.Base{Body: dedupe.New(dedupe.RulesVersion, n.c.forgotten).AppendTo(nil)}
+		base := raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, n.c.forgotten).AppendTo(nil)}
 		base.Cluster, base.Group, base.Index, base.Term = identity.Cluster, testGroup, 1, 1
 		for v := 1; v <= 3; v++ {
 			base.Members.Voters = append(base.Members.Voters, uint64(replicaOf(v)))

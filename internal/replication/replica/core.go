@@ -37,7 +37,7 @@ type machine interface {
 	replicated()
 	// parse reads the body of a base snapshot, without any effect; install makes what parse returned the state.
 	parse(body []byte) (any, error)
-	install(now time.Time, b raftlog.Base, parsed any)
+	install(now time.Time, b raftlog.Snapshot, parsed any)
 }
 
 // state is what a base snapshot says of a state machine, as it was when it was taken.
@@ -104,8 +104,8 @@ const (
 )
 
 func newCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m machine) (*core, error) {
-	base := log.Base()
-	defer log.ReleaseBase()
+	base := log.LoadedSnapshot()
+	defer log.ReleaseSnapshotBody()
 	var node *raft.RawNode
 	storage := &storage{Log: log}
 	err := storage.guard(func() (err error) {
@@ -124,7 +124,7 @@ func newCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m machi
 		appliedTerm: base.Term,
 		last:        log.Segments().LastIndex(),
 		stagedLast:  log.Segments().LastIndex(),
-		boundaries:  log.WantBases(),
+		boundaries:  log.MissingSnapshots(),
 		stock:       newStock(base),
 	}, nil
 }
@@ -137,7 +137,7 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Co
 		ElectionTick:              electionTicks,
 		HeartbeatTick:             heartbeatTicks,
 		Storage:                   log,
-		Applied:                   uint64(log.Base().Index),
+		Applied:                   uint64(log.LoadedSnapshot().Index),
 		AsyncStorageWrites:        true,
 		MaxSizePerMsg:             maxMessageBytes,
 		MaxInflightMsgs:           maxInflight,

@@ -343,13 +343,13 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 		must(t, err)
 		must(t, file.Close())
 	}
-	bases := map[seglog.Index]raftlog.Base{}
+	bases := map[seglog.Index]raftlog.Snapshot{}
 	for name, content := range fs.bases {
-		b, err := raftlog.DecodeBase(name, content)
+		b, err := raftlog.DecodeSnapshot(name, content)
 		must(t, err)
 		bases[b.Index] = b
 	}
-	r := rebuildFrom(t, raftlog.Base{Index: 1, Term: 1, Body: newborn().Body})
+	r := rebuildFrom(t, raftlog.Snapshot{Index: 1, Term: 1, Body: newborn().Body})
 	compare := func() {
 		if b, is := bases[r.index]; is {
 			delete(bases, r.index)

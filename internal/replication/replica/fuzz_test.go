@@ -23,7 +23,7 @@ func FuzzApply(f *testing.F) {
 	forget := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 3}})
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), raftlog.EncodeCommand(seglog.KindEvict, forget))
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), raftlog.EncodeCommand(seglog.KindLogStart, binary.BigEndian.AppendUint64(nil, 2)))
-	f.Add(raftlog.EncodeCommand(seglog.KindMarkEverything, nil), raftlog.EncodeCommand(seglog.KindRules, []byte{0, 1}))
+	f.Add(raftlog.EncodeCommand(seglog.KindRaiseWatermarks, nil), raftlog.EncodeCommand(seglog.KindRules, []byte{0, 1}))
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), batchOf(7, 0, 3, 1, []byte("next")))
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), batchOf(7, 0, 4, 1, []byte("gap")))
 	f.Add(batchOf(-1, -1, -1, 2, nil), batchOf(8, 1, 0, 1, nil))

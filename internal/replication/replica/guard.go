@@ -129,8 +129,8 @@ func (c *core) judgeSnapshot(s *pb.Snapshot) error {
 }
 
 // baseOf returns the base snapshot that a snapshot holds. Its body aliases the snapshot.
-func (c *core) baseOf(s *pb.Snapshot) (raftlog.Base, error) {
-	b, err := raftlog.DecodeBase("received", s.GetData())
+func (c *core) baseOf(s *pb.Snapshot) (raftlog.Snapshot, error) {
+	b, err := raftlog.DecodeSnapshot("received", s.GetData())
 	if err != nil {
 		return b, err
 	}

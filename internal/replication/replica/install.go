@@ -12,7 +12,7 @@ import (
 
 // coming is a base snapshot that the writer installs in place of the log.
 type coming struct {
-	base   raftlog.Base
+	base   raftlog.Snapshot
 	parsed any
 	// behind are the entries that follow it and were staged meanwhile: the ring takes them when it stands at the base.
 	behind [][]*pb.Entry
@@ -41,7 +41,7 @@ func (c *core) installed(now time.Time, s *pb.Snapshot) {
 	c.coming = nil
 	b := arrived.base
 	c.log.Restored(b)
-	c.log.ReleaseBase()
+	c.log.ReleaseSnapshotBody()
 	for _, entries := range arrived.behind {
 		c.log.Staged(entries)
 	}

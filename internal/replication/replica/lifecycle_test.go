@@ -310,7 +310,7 @@ func TestMailboxBound(t *testing.T) {
 func TestLogTimeGoesOnFromTheBase(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(5000)
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Base{Body: table.AppendTo(nil)}).opened()
+	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: table.AppendTo(nil)}).opened()
 	defer s.close()
 	must(t, s.produce(batchOf(7, 0, 0, 1, []byte("a"))).Err)
 	if got := s.clocks(); len(got) != 0 {
@@ -395,7 +395,7 @@ func TestAppliedAtAnotherOffset(t *testing.T) {
 
 // A partition whose log begins at a later offset says so in every answer.
 func TestAnswersNameTheLogStart(t *testing.T) {
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Base{LogStart: 5, NextOffset: 5, Body: newborn().Body}).opened()
+	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: 5, NextOffset: 5, Body: newborn().Body}).opened()
 	defer s.close()
 	for _, what := range []string{"batch", "retry"} {
 		if a := s.produce(batchOf(7, 0, 0, 3, nil)); a.Base != 5 || a.LogStart != 5 || a.Err != nil {

@@ -148,7 +148,7 @@ func (l *loop[S]) finish() {
 // the responses that let its entries be applied. Messages of other replicas come before what is proposed: they may
 // say that this one does not lead any more.
 func (l *loop[S]) turn(in *mail[S]) {
-	if l.failed(in.failure); raftlog.IsDamage(in.failure) {
+	if l.failed(in.failure); raftlog.IsCorruption(in.failure) {
 		l.host.Damaged(in.failure)
 	}
 	now := l.clock.Now()

@@ -108,7 +108,7 @@ func (m *mailbox[S]) release(size int) {
 }
 
 // Carried implements raftlog.Sink. The slices are the caller's again on return.
-func (m *mailbox[S]) Carried(responses []*pb.Message, rolled []seglog.Index) {
+func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.waiting.responses = append(m.waiting.responses, responses...)

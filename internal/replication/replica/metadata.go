@@ -262,7 +262,7 @@ type ended struct {
 }
 
 func newMetadataCore(id seglog.ReplicaID, cfg Config) (*metadataCore, error) {
-	base := cfg.Log.Base()
+	base := cfg.Log.LoadedSnapshot()
 	state, err := metadata.Parse(base.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read base snapshot of raft0 at index %d: %w", base.Index, err)
@@ -378,7 +378,7 @@ func (m *metadataCore) drop(at int, reason error) {
 func (m *metadataCore) parse(body []byte) (any, error) { return metadata.Parse(body) }
 
 // install implements machine. What the entries would have told, the difference between the two states tells.
-func (m *metadataCore) install(_ time.Time, b raftlog.Base, parsed any) {
+func (m *metadataCore) install(_ time.Time, b raftlog.Snapshot, parsed any) {
 	m.history, m.restored = newCommandHistory(b.Index), true
 	before := m.state.View()
 	m.state = parsed.(*metadata.State)

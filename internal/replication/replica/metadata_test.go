@@ -51,7 +51,7 @@ func openMetadataFiles(t *testing.T, fs vfs.FS) *metadataStack {
 		Identity: seglog.Identity{Cluster: testIdentity.Cluster, Replica: testReplica, Partition: -1},
 	}
 	if _, born := state.Group(0); !born {
-		must(t, raftlog.CreateGroup(cfg, raftlog.Base{
+		must(t, raftlog.CreateGroup(cfg, raftlog.Snapshot{
 			Cluster: testIdentity.Cluster, Index: 1, Term: 1,
 			Members: raftlog.Members{Voters: []uint64{uint64(testReplica)}}, Body: metadata.New().AppendTo(nil),
 		}))

@@ -74,7 +74,7 @@ type partitionCore struct {
 }
 
 func newPartitionCore(id seglog.ReplicaID, cfg Config) (*partitionCore, error) {
-	base := cfg.Log.Base()
+	base := cfg.Log.LoadedSnapshot()
 	table, err := dedupe.Parse(base.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read base snapshot at index %d: %w", base.Index, err)
@@ -107,7 +107,7 @@ func newPartitionCore(id seglog.ReplicaID, cfg Config) (*partitionCore, error) {
 func (p *partitionCore) obey(s *Settings) {
 	p.settings, p.inherited = s, p.head.Clock()
 	if s.SegmentBytes > 0 {
-		p.log.Segments().LimitSegments(s.SegmentBytes)
+		p.log.Segments().SetSegmentBytes(s.SegmentBytes)
 	}
 	p.followers.demand(s.MinInSync, s.LagMax)
 	p.measure()

@@ -124,7 +124,7 @@ func TestExpireMany(t *testing.T) {
 	for id := range batch.ProducerID(many) {
 		table.Record(batch.Identity{ID: id}, batch.Offset(id))
 	}
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Base{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
+	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
 	defer s.close()
 	if n := s.host.counted(); n != many {
 		t.Fatalf("the node counts %d of the %d that were there", n, many)
@@ -445,8 +445,8 @@ func TestApplyCommands(t *testing.T) {
 		{seglog.KindLogStart, number(1), nil},
 		{seglog.KindLogStart, number(math.MinInt64), ErrNewerLog},
 		{seglog.KindLogStart, number(2), &MismatchError{}},
-		{seglog.KindMarkEverything, nil, nil},
-		{seglog.KindMarkEverything, []byte{0}, ErrNewerLog},
+		{seglog.KindRaiseWatermarks, nil, nil},
+		{seglog.KindRaiseWatermarks, []byte{0}, ErrNewerLog},
 		{seglog.KindCommand, []byte{0}, ErrNewerLog},
 		{99, nil, ErrNewerLog},
 	} {
@@ -494,7 +494,7 @@ func TestMarksOfEntries(t *testing.T) {
 		p.head.Decide(stranger).Outcome != dedupe.OutOfOrder {
 		t.Fatal("an expire entry")
 	}
-	must(t, p.apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindMarkEverything, nil))))
+	must(t, p.apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindRaiseWatermarks, nil))))
 	if p.head.Decide(stranger).Outcome != dedupe.Append {
 		t.Fatal("a mark-everything entry")
 	}

@@ -23,7 +23,7 @@ type rebuilt struct {
 }
 
 // rebuildFrom begins with a base snapshot.
-func rebuildFrom(t testing.TB, b raftlog.Base) *rebuilt {
+func rebuildFrom(t testing.TB, b raftlog.Snapshot) *rebuilt {
 	t.Helper()
 	table, err := dedupe.Parse(b.Body)
 	must(t, err)
@@ -71,7 +71,7 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 }
 
 // differs says in what the state differs from a base snapshot at its place, "" in nothing.
-func (r *rebuilt) differs(b raftlog.Base) string {
+func (r *rebuilt) differs(b raftlog.Snapshot) string {
 	if r.index != b.Index || r.term != b.Term || r.logStart != b.LogStart || r.next != b.NextOffset {
 		return fmt.Sprintf("base is at index %d term %d log start %d next offset %d, rebuilt is %d %d %d %d",
 			b.Index, b.Term, b.LogStart, b.NextOffset, r.index, r.term, r.logStart, r.next)
@@ -87,11 +87,11 @@ func (r *rebuilt) differs(b raftlog.Base) string {
 func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	t.Helper()
 	cfg := stackConfig(fsys, nil, true)
-	bases := map[seglog.Index]raftlog.Base{}
-	indexes, err := raftlog.ListBases(fsys, cfg.Dir)
+	bases := map[seglog.Index]raftlog.Snapshot{}
+	indexes, err := raftlog.ListSnapshots(fsys, cfg.Dir)
 	must(t, err)
 	for _, index := range indexes {
-		b, err := raftlog.ReadBase(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)))
+		b, err := raftlog.ReadSnapshot(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)))
 		must(t, err)
 		bases[index] = b
 	}
@@ -124,9 +124,9 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 }
 
 // base is the state of a partition that is closed, as its base snapshot would be.
-func (s *stack) base() raftlog.Base {
+func (s *stack) base() raftlog.Snapshot {
 	p := s.partition.core
-	return raftlog.Base{
+	return raftlog.Snapshot{
 		Index: p.applied, Term: p.appliedTerm, LogStart: p.logStart, NextOffset: p.high, Body: p.table.AppendTo(nil),
 	}
 }

@@ -141,7 +141,7 @@ func (s *scripted) Done(a Ack) {
 
 func newReplay(t *testing.T, seed uint64) *replay {
 	r := &replay{t: t, rng: rand.New(rand.NewPCG(seed, 2)), now: time.UnixMilli(1_790_000_000_000), open: make(map[*scripted]bool)}
-	base := raftlog.Base{Body: r.fresh().AppendTo(nil)}
+	base := raftlog.Snapshot{Body: r.fresh().AppendTo(nil)}
 	r.files = openFilesWith(t, memfs.New(), 1, base)
 	r.files.settings.ProducerExpiration, r.files.settings.ProducerEvictionMinAge = 40*time.Second, 15*time.Second
 	r.whole, r.table = r.fresh(), r.fresh()

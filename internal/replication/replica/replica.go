@@ -159,7 +159,7 @@ func (p *Partition) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 		return nil
 	}
 	ranges, err := p.locate(from, maxBytes, false)
-	if err != nil || slices.ContainsFunc(ranges, func(r seglog.Range) bool { return !r.InPlace() }) {
+	if err != nil || slices.ContainsFunc(ranges, func(r seglog.Range) bool { return !r.HeaderMatches() }) {
 		return nil
 	}
 	return ranges
@@ -251,7 +251,7 @@ func (p *Partition) readError(from batch.Offset, err error) error {
 		}
 		return ErrNotLeader // a snapshot has taken the place of the log, so another replica leads
 	}
-	if _, damaged := errors.AsType[*seglog.DamageError](err); !damaged {
+	if _, damaged := errors.AsType[*seglog.CorruptionError](err); !damaged {
 		return err
 	}
 	p.host.Damaged(err)
@@ -294,7 +294,7 @@ func (p *Partition) admit(now time.Time, submissions []*Submission) {
 	if p.fresh.Due(now) {
 		end := p.log.NextOffset()
 		p.mu.Lock()
-		p.fresh.Note(now, end)
+		p.fresh.Record(now, end)
 		p.mu.Unlock()
 	}
 	p.core.produce(now, submissions)

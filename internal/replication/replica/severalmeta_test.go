@@ -53,7 +53,7 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 			Identity: seglog.Identity{Cluster: testIdentity.Cluster, Replica: replicaOf(n), Partition: -1},
 		}
 		voters := []uint64{uint64(replicaOf(1)), uint64(replicaOf(2)), uint64(replicaOf(3))}
-		must(t, raftlog.CreateGroup(cfg, raftlog.Base{
+		must(t, raftlog.CreateGroup(cfg, raftlog.Snapshot{
 			Cluster: testIdentity.Cluster, Index: 1, Term: 1, Members: raftlog.Members{Voters: voters}, Body: metadata.New().AppendTo(nil),
 		}))
 		node.log, _, err = raftlog.OpenGroup(cfg)

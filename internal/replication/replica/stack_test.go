@@ -195,7 +195,7 @@ func openFiles(t testing.TB, fs vfs.FS, boot byte) *stack {
 }
 
 // openFilesWith opens the files of a partition that is born, if need be, with the offsets and the table of a base.
-func openFilesWith(t testing.TB, fs vfs.FS, boot byte, base raftlog.Base) *stack {
+func openFilesWith(t testing.TB, fs vfs.FS, boot byte, base raftlog.Snapshot) *stack {
 	t.Helper()
 	state, log, err := openLog(fs, boot, base)
 	must(t, err)
@@ -207,12 +207,12 @@ func newStack(t testing.TB, fs vfs.FS, state *raftlog.StateFile, log *raftlog.Lo
 }
 
 // newborn is the base snapshot of a partition that remembers nobody.
-func newborn() raftlog.Base {
-	return raftlog.Base{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil)}
+func newborn() raftlog.Snapshot {
+	return raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil)}
 }
 
 // openLog opens the files; it closes what it has opened when it returns an error.
-func openLog(fs vfs.FS, boot byte, base raftlog.Base) (_ *raftlog.StateFile, _ *raftlog.Log, err error) {
+func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile, _ *raftlog.Log, err error) {
 	if err := errors.Join(fs.MkdirAll("data/groups"), fs.SyncDir("data"), fs.SyncDir(".")); err != nil {
 		return nil, nil, err
 	}

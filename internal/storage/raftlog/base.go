@@ -67,7 +67,7 @@ func (m Members) confState() *pb.ConfState {
 }
 
 // Base is a base snapshot: the state of a group just behind the entry Index, which need not be in the log any more.
-type Base struct {
+type Snapshot struct {
 	Cluster [16]byte
 	Group   seglog.GroupID
 	Index   seglog.Index // from 1 upwards
@@ -81,17 +81,17 @@ type Base struct {
 }
 
 // BaseDamageError says that a base snapshot cannot be read, and with it the group cannot be opened.
-type BaseDamageError struct {
+type SnapshotCorruptionError struct {
 	Path   string
 	Detail string
 }
 
-func (e *BaseDamageError) Error() string {
+func (e *SnapshotCorruptionError) Error() string {
 	return fmt.Sprintf("base snapshot %s is damaged: %s", e.Path, e.Detail)
 }
 
 // check returns what is wrong with the values of a base.
-func (b Base) check() error {
+func (b Snapshot) check() error {
 	if b.Index == 0 || b.Index+1 == 0 || b.LogStart < 0 || b.NextOffset < b.LogStart {
 		return fmt.Errorf("index %d, log start %d, next offset %d", b.Index, b.LogStart, b.NextOffset)
 	}
@@ -113,7 +113,7 @@ func (b Base) check() error {
 	return nil
 }
 
-func (b Base) kind() byte {
+func (b Snapshot) kind() byte {
 	if b.Group == 0 {
 		return baseRaft0
 	}
@@ -121,7 +121,7 @@ func (b Base) kind() byte {
 }
 
 // AppendTo appends the bytes of the base snapshot. It is a bug if they would be refused by DecodeBase.
-func (b Base) AppendTo(dst []byte) []byte {
+func (b Snapshot) AppendTo(dst []byte) []byte {
 	if err := b.check(); err != nil {
 		invariant.Bug("base snapshot of group %d: %v", b.Group, err)
 	}
@@ -160,10 +160,10 @@ func baseCRC(b []byte) uint32 {
 
 // DecodeBase reads what AppendTo wrote; the body aliases b. path goes into the errors: *BaseDamageError, or
 // *NewerFormatError.
-func DecodeBase(path string, b []byte) (Base, error) {
+func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	be := binary.BigEndian
-	damaged := func(format string, args ...any) (Base, error) {
-		return Base{}, &BaseDamageError{Path: path, Detail: fmt.Sprintf(format, args...)}
+	damaged := func(format string, args ...any) (Snapshot, error) {
+		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
 	}
 	if len(b) < baseHeaderSize || string(b[:8]) != baseMagic {
 		return damaged("it does not begin with %q", baseMagic)
@@ -176,9 +176,9 @@ func DecodeBase(path string, b []byte) (Base, error) {
 	}
 	if format := be.Uint16(b[16:]); format != baseFormat {
 		detail := fmt.Sprintf("base snapshot has format %d, known is %d", format, baseFormat)
-		return Base{}, &NewerFormatError{File: path, Position: 16, Detail: detail}
+		return Snapshot{}, &NewerFormatError{File: path, Position: 16, Detail: detail}
 	}
-	base := Base{
+	base := Snapshot{
 		Group: seglog.GroupID(be.Uint64(b[36:])),
 		Index: seglog.Index(be.Uint64(b[44:])),
 		Term:  batch.Term(be.Uint32(b[52:])),
@@ -230,7 +230,7 @@ func basePath(dir string, index seglog.Index) string {
 
 // WriteBase writes a base snapshot into the directory of its group, durable with its name on return. One that is there
 // already is replaced. After a crash it is there whole or not at all.
-func WriteBase(fsys vfs.FS, dir string, base Base) error {
+func WriteSnapshot(fsys vfs.FS, dir string, base Snapshot) error {
 	path := basePath(dir, base.Index)
 	file, err := writeDurable(fsys, dir, path, base.AppendTo(nil))
 	if err == nil {
@@ -244,21 +244,21 @@ func WriteBase(fsys vfs.FS, dir string, base Base) error {
 
 // ReadBase reads a base snapshot and checks that it is the one that its name says. Errors: *BaseDamageError,
 // *NewerFormatError, and those of the file system.
-func ReadBase(fsys vfs.FS, path string) (Base, error) {
+func ReadSnapshot(fsys vfs.FS, path string) (Snapshot, error) {
 	file, err := fsys.Open(path)
 	if err != nil {
-		return Base{}, fmt.Errorf("read base snapshot: %w", err)
+		return Snapshot{}, fmt.Errorf("read base snapshot: %w", err)
 	}
 	b, err := readBounded(file, path)
 	if err = errors.Join(err, file.Close()); err != nil {
-		return Base{}, fmt.Errorf("read base snapshot %s: %w", path, err)
+		return Snapshot{}, fmt.Errorf("read base snapshot %s: %w", path, err)
 	}
-	base, err := DecodeBase(path, b)
+	base, err := DecodeSnapshot(path, b)
 	if err != nil {
-		return Base{}, err
+		return Snapshot{}, err
 	}
 	if index, ok := parseBaseName(filepath.Base(path)); !ok || index != base.Index {
-		return Base{}, &BaseDamageError{Path: path, Detail: fmt.Sprintf("it stands at index %d", base.Index)}
+		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it stands at index %d", base.Index)}
 	}
 	return base, nil
 }
@@ -269,17 +269,17 @@ func readBounded(file vfs.File, path string) ([]byte, error) {
 		return nil, err
 	}
 	if size > baseBytesMax {
-		return nil, &BaseDamageError{Path: path, Detail: fmt.Sprintf("it has %d bytes", size)}
+		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it has %d bytes", size)}
 	}
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); n < len(b) {
-		return nil, &BaseDamageError{Path: path, Detail: fmt.Sprintf("it cannot be read: %v", err)}
+		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it cannot be read: %v", err)}
 	}
 	return b, nil
 }
 
 // ListBases returns the indexes of the base snapshots in a group's directory, ascending. Other files are left out.
-func ListBases(fsys vfs.FS, dir string) ([]seglog.Index, error) {
+func ListSnapshots(fsys vfs.FS, dir string) ([]seglog.Index, error) {
 	names, err := fsys.List(dir)
 	if err != nil {
 		return nil, fmt.Errorf("list base snapshots: %w", err)

@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func testBases() []Base {
-	return []Base{
+func testBases() []Snapshot {
+	return []Snapshot{
 		{
 			Cluster: [16]byte{0xc1, 15: 0xc2}, Group: 3, Index: 1, Term: 1,
 			Members: Members{Voters: []uint64{1<<32 | 1}},
@@ -66,13 +66,13 @@ func TestBaseComesBack(t *testing.T) {
 		if !bytes.HasPrefix(b, prefix) {
 			t.Fatal("AppendTo does not append")
 		}
-		got, err := DecodeBase("x", b[len(prefix):])
+		got, err := DecodeSnapshot("x", b[len(prefix):])
 		must(t, err)
 		if !reflect.DeepEqual(got, base) {
 			t.Fatalf("decoded %+v, want %+v", got, base)
 		}
-		must(t, WriteBase(mem, stateDir, base))
-		got, err = ReadBase(mem, basePath(stateDir, base.Index))
+		must(t, WriteSnapshot(mem, stateDir, base))
+		got, err = ReadSnapshot(mem, basePath(stateDir, base.Index))
 		must(t, err)
 		if !reflect.DeepEqual(got, base) {
 			t.Fatalf("read %+v, want %+v", got, base)
@@ -86,7 +86,7 @@ func TestBaseComesBack(t *testing.T) {
 		must(t, err)
 		must(t, f.Close())
 	}
-	indexes, err := ListBases(mem, stateDir)
+	indexes, err := ListSnapshots(mem, stateDir)
 	must(t, err)
 	if !slices.Equal(indexes, want) {
 		t.Fatalf("listed %v, want %v", indexes, want)
@@ -113,18 +113,18 @@ func TestBaseEveryByteFlipped(t *testing.T) {
 			for _, mask := range []byte{0x01, 0x80, 0xff} {
 				flipped := slices.Clone(b)
 				flipped[i] ^= mask
-				_, err := DecodeBase("g/1.base", flipped)
-				if damage, ok := errors.AsType[*BaseDamageError](err); !ok || damage.Path != "g/1.base" {
+				_, err := DecodeSnapshot("g/1.base", flipped)
+				if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || damage.Path != "g/1.base" {
 					t.Fatalf("byte %d ^ %#x: %v", i, mask, err)
 				}
 			}
 		}
 		for n := range b {
-			if _, err := DecodeBase("x", b[:n]); err == nil {
+			if _, err := DecodeSnapshot("x", b[:n]); err == nil {
 				t.Fatalf("the first %d bytes are taken for a base", n)
 			}
 		}
-		if _, err := DecodeBase("x", append(slices.Clone(b), 0)); err == nil {
+		if _, err := DecodeSnapshot("x", append(slices.Clone(b), 0)); err == nil {
 			t.Fatal("a byte too much is not found")
 		}
 	}
@@ -133,14 +133,14 @@ func TestBaseEveryByteFlipped(t *testing.T) {
 // Values that nobody writes are refused although their CRC is right, and it is a bug to write them.
 func TestBaseThatNobodyWrites(t *testing.T) {
 	good := testBases()[1]
-	for name, change := range map[string]func(*Base){
-		"index 0":          func(b *Base) { b.Index = 0 },
-		"last index":       func(b *Base) { b.Index = 1<<64 - 1 },
-		"no voter":         func(b *Base) { b.Members.Voters = nil },
-		"replica id 0":     func(b *Base) { b.Members.Learners = []uint64{0} },
-		"not ascending":    func(b *Base) { b.Members.Outgoing = []uint64{2, 2} },
-		"below start":      func(b *Base) { b.NextOffset = b.LogStart - 1 },
-		"negative offsets": func(b *Base) { b.LogStart, b.NextOffset = -2, -1 },
+	for name, change := range map[string]func(*Snapshot){
+		"index 0":          func(b *Snapshot) { b.Index = 0 },
+		"last index":       func(b *Snapshot) { b.Index = 1<<64 - 1 },
+		"no voter":         func(b *Snapshot) { b.Members.Voters = nil },
+		"replica id 0":     func(b *Snapshot) { b.Members.Learners = []uint64{0} },
+		"not ascending":    func(b *Snapshot) { b.Members.Outgoing = []uint64{2, 2} },
+		"below start":      func(b *Snapshot) { b.NextOffset = b.LogStart - 1 },
+		"negative offsets": func(b *Snapshot) { b.LogStart, b.NextOffset = -2, -1 },
 	} {
 		base := good
 		change(&base)
@@ -156,15 +156,15 @@ func TestBaseThatNobodyWrites(t *testing.T) {
 	} {
 		b := good.AppendTo(nil)
 		change(b)
-		if _, err := DecodeBase("x", sealBase(b)); err == nil {
+		if _, err := DecodeSnapshot("x", sealBase(b)); err == nil {
 			t.Errorf("%s is not found", name)
-		} else if _, ok := errors.AsType[*BaseDamageError](err); !ok {
+		} else if _, ok := errors.AsType[*SnapshotCorruptionError](err); !ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	b := good.AppendTo(nil)
 	b[17] = 2
-	_, err := DecodeBase("x", sealBase(b))
+	_, err := DecodeSnapshot("x", sealBase(b))
 	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
 		t.Errorf("format 2: %v", err)
 	}
@@ -184,11 +184,11 @@ func sealBase(b []byte) []byte {
 
 func TestReadBaseUnderAnotherName(t *testing.T) {
 	mem := newStateFS(t)
-	must(t, WriteBase(mem, stateDir, testBases()[0]))
+	must(t, WriteSnapshot(mem, stateDir, testBases()[0]))
 	other := basePath(stateDir, 8)
 	must(t, mem.Rename(basePath(stateDir, 1), other))
-	_, err := ReadBase(mem, other)
-	if damage, ok := errors.AsType[*BaseDamageError](err); !ok || !strings.Contains(damage.Detail, "index 1") {
+	_, err := ReadSnapshot(mem, other)
+	if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(damage.Detail, "index 1") {
 		t.Fatalf("error %v", err)
 	}
 }
@@ -200,26 +200,26 @@ func TestBaseEveryCrash(t *testing.T) {
 	newer := older
 	newer.Body = bytes.Repeat([]byte("new"), 5000)
 	mem := newStateFS(t)
-	must(t, WriteBase(mem, stateDir, older))
+	must(t, WriteSnapshot(mem, stateDir, older))
 	rng := rand.New(rand.NewPCG(1, 1))
 	crashes := 0
 	judge := func(errfs.Op) {
 		for _, percent := range []int{0, 30, 70, 100} {
 			crashes++
 			clone := mem.CrashClone(percent, rng)
-			got, err := ReadBase(clone, basePath(stateDir, 1))
+			got, err := ReadSnapshot(clone, basePath(stateDir, 1))
 			must(t, err)
 			if !reflect.DeepEqual(got, older) && !reflect.DeepEqual(got, newer) {
 				t.Fatal("neither the old base nor the new one")
 			}
-			must(t, WriteBase(clone, stateDir, newer)) // in spite of left-overs
+			must(t, WriteSnapshot(clone, stateDir, newer)) // in spite of left-overs
 		}
 	}
-	must(t, WriteBase(errfs.Wrap(mem, hook(judge)), stateDir, newer))
+	must(t, WriteSnapshot(errfs.Wrap(mem, hook(judge)), stateDir, newer))
 	if crashes < 20 {
 		t.Fatalf("only %d crashes", crashes)
 	}
-	got, err := ReadBase(mem.CrashClone(0, nil), basePath(stateDir, 1))
+	got, err := ReadSnapshot(mem.CrashClone(0, nil), basePath(stateDir, 1))
 	must(t, err)
 	if !reflect.DeepEqual(got, newer) {
 		t.Fatal("the base is not durable when WriteBase returns")
@@ -233,12 +233,12 @@ func TestBaseEveryError(t *testing.T) {
 			mem := newStateFS(t)
 			injector := errfs.OnIndex(n, failure)
 			faulty := errfs.Wrap(mem, injector)
-			err := WriteBase(faulty, stateDir, base)
+			err := WriteSnapshot(faulty, stateDir, base)
 			if err == nil {
-				_, err = ReadBase(faulty, basePath(stateDir, 1))
+				_, err = ReadSnapshot(faulty, basePath(stateDir, 1))
 			}
 			if err == nil {
-				_, err = ListBases(faulty, stateDir)
+				_, err = ListSnapshots(faulty, stateDir)
 			}
 			if !injector.Reached() {
 				must(t, err)
@@ -247,8 +247,8 @@ func TestBaseEveryError(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), stateDir) {
 				t.Fatalf("%s: error %v", injector, err)
 			}
-			must(t, WriteBase(mem, stateDir, base))
-			_, err = ReadBase(mem, basePath(stateDir, 1))
+			must(t, WriteSnapshot(mem, stateDir, base))
+			_, err = ReadSnapshot(mem, basePath(stateDir, 1))
 			must(t, err)
 		}
 	}
@@ -260,11 +260,11 @@ func FuzzDecodeBase(f *testing.F) {
 	}
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if base, err := DecodeBase("x", b); err == nil && !bytes.Equal(base.AppendTo(nil), b) {
+		if base, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(base.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the bytes")
 		}
 		b = sealBase(slices.Clone(b))
-		if base, err := DecodeBase("x", b); err == nil && !bytes.Equal(base.AppendTo(nil), b) {
+		if base, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(base.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the sealed bytes")
 		}
 	})
@@ -274,14 +274,14 @@ func FuzzDecodeBase(f *testing.F) {
 func TestReadBaseIsBounded(t *testing.T) {
 	mem := memfs.New()
 	must(t, mem.MkdirAll(stateDir))
-	must(t, WriteBase(mem, stateDir, testBases()[0]))
+	must(t, WriteSnapshot(mem, stateDir, testBases()[0]))
 	path := basePath(stateDir, 1)
 	f, err := mem.Open(path)
 	must(t, err)
 	must(t, f.WriteVAt([][]byte{{0xff, 0xff, 0xff, 0xff}}, 8))
 	must(t, f.Close())
-	_, err = ReadBase(mem, path)
-	if damage, ok := errors.AsType[*BaseDamageError](err); !ok || !strings.Contains(fmt.Sprint(damage), path) {
+	_, err = ReadSnapshot(mem, path)
+	if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(fmt.Sprint(damage), path) {
 		t.Fatalf("error %v", err)
 	}
 }

@@ -93,7 +93,7 @@ func (s *baseSet) close() {
 
 // WantBases returns the first indexes of those segments behind Base that have no base snapshot, ascending. The replay passes
 // each of these places.
-func (l *Log) WantBases() []seglog.Index {
+func (l *Log) MissingSnapshots() []seglog.Index {
 	var want []seglog.Index
 	for _, s := range l.segments.Segments() {
 		if s.First > l.base.Index && !l.bases.has(s.First-1) {
@@ -104,13 +104,13 @@ func (l *Log) WantBases() []seglog.Index {
 }
 
 // HasBase says whether the segment that begins with first has a base snapshot. Any goroutine may call it.
-func (l *Log) HasBase(first seglog.Index) bool { return l.bases.has(first - 1) }
+func (l *Log) HasSnapshot(first seglog.Index) bool { return l.bases.has(first - 1) }
 
 // AddBase makes b the base snapshot of the segment that begins behind b.Index, durable on return. It is a bug if b is not
 // the state there. After an error the log is as it was, and the call may be repeated; but seglog.ErrSync, of the
 // directory, is final, and the log's Writer meets it, too. A segment that is gone needs none any more: it was dropped, cut off
 // with its entries, or a snapshot took the place of the log. Any goroutine may call it.
-func (l *Log) AddBase(b Base) error {
+func (l *Log) AddSnapshot(b Snapshot) error {
 	if err := l.bases.begin(); err != nil {
 		return fmt.Errorf("add base snapshot at index %d of group %d: %w", b.Index, l.group, err)
 	}
@@ -122,7 +122,7 @@ func (l *Log) AddBase(b Base) error {
 	}
 	invariant.Check(b.fits(segments[at]), "base snapshot of group %d at index %d, term %d, next offset %d: the segment there begins with %+v",
 		l.group, b.Index, b.Term, b.NextOffset, segments[at])
-	if err := WriteBase(l.cfg.FS, l.cfg.Dir, b); err != nil {
+	if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, b); err != nil {
 		if errors.Is(err, seglog.ErrSync) {
 			l.segments.Fail(err)
 		}
@@ -153,7 +153,7 @@ func (l *Log) dropBefore(first seglog.Index) error {
 	if first < l.segments.FirstIndex() {
 		return nil
 	}
-	if !l.HasBase(first) {
+	if !l.HasSnapshot(first) {
 		return errors.New("the segment that begins there has no base snapshot")
 	}
 	l.bases.remove(func(index seglog.Index) bool { return index < first-1 })
@@ -209,7 +209,7 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 		if l.bases.oldest() != oldest {
 			continue // DropBefore has removed it meanwhile
 		}
-		if _, damaged := errors.AsType[*BaseDamageError](err); !damaged ||
+		if _, damaged := errors.AsType[*SnapshotCorruptionError](err); !damaged ||
 			!l.bases.remove(func(index seglog.Index) bool { return index == oldest }) {
 			return nil, fmt.Errorf("read the oldest base snapshot of group %d: %w", l.group, err)
 		}
@@ -217,12 +217,12 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 }
 
 // first returns the base as that of the first segment of a log: nothing that is before it can be read.
-func (b Base) first() Base {
+func (b Snapshot) first() Snapshot {
 	b.LogStart = b.NextOffset
 	return b
 }
 
-func (b Base) snapshot() *pb.Snapshot {
+func (b Snapshot) snapshot() *pb.Snapshot {
 	return &pb.Snapshot{
 		Data: b.AppendTo(nil),
 		Metadata: &pb.SnapshotMetadata{
@@ -242,28 +242,28 @@ func (l *Log) compacted(verb string, i uint64, err error) error {
 }
 
 // checkedBase reads the base snapshot at an index and checks that it is the group's.
-func checkedBase(cfg Config, index seglog.Index) (Base, error) {
+func checkedBase(cfg Config, index seglog.Index) (Snapshot, error) {
 	path := basePath(cfg.Dir, index)
-	base, err := ReadBase(cfg.FS, path)
+	base, err := ReadSnapshot(cfg.FS, path)
 	if err == nil && (base.Cluster != cfg.Identity.Cluster || base.Group != cfg.Identity.Group) {
-		err = &BaseDamageError{Path: path, Detail: fmt.Sprintf("it belongs to cluster %x group %d", base.Cluster, base.Group)}
+		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it belongs to cluster %x group %d", base.Cluster, base.Group)}
 	}
 	return base, err
 }
 
 // foundBases is what the directory of a group has.
 type foundBases struct {
-	newest  Base               // good
-	indexes []seglog.Index     // up to the newest, ascending
-	bad     []*BaseDamageError // what is wrong with those above it, the newest first
-	lost    bool               // newest is not in the directory: it is that of the birth
+	newest  Snapshot                   // good
+	indexes []seglog.Index             // up to the newest, ascending
+	bad     []*SnapshotCorruptionError // what is wrong with those above it, the newest first
+	lost    bool                       // newest is not in the directory: it is that of the birth
 }
 
 // findBases looks for the newest base snapshot that is good. When none is, that of the birth does, if it is known and the log
 // has all that came behind it.
 func findBases(cfg Config) (foundBases, error) {
 	var found foundBases
-	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
 		return found, err
 	}
@@ -273,22 +273,22 @@ func findBases(cfg Config) (foundBases, error) {
 			found.indexes = indexes[:n]
 			return found, nil
 		}
-		damage, damaged := errors.AsType[*BaseDamageError](err)
+		damage, damaged := errors.AsType[*SnapshotCorruptionError](err)
 		if !damaged {
 			return found, err
 		}
 		found.bad = append(found.bad, damage)
 	}
 	if len(indexes) == 0 {
-		found.bad = append(found.bad, &BaseDamageError{Path: cfg.Dir, Detail: "the group has no base snapshot"})
+		found.bad = append(found.bad, &SnapshotCorruptionError{Path: cfg.Dir, Detail: "the group has no base snapshot"})
 	}
-	if cfg.Birth != nil {
+	if cfg.InitialSnapshot != nil {
 		segments, err := segmentNames(cfg)
 		if err != nil {
 			return found, err
 		}
-		if len(segments) == 0 || segments[0] == cfg.Birth.Index+1 {
-			found.newest, found.indexes, found.lost = *cfg.Birth, []seglog.Index{cfg.Birth.Index}, true
+		if len(segments) == 0 || segments[0] == cfg.InitialSnapshot.Index+1 {
+			found.newest, found.indexes, found.lost = *cfg.InitialSnapshot, []seglog.Index{cfg.InitialSnapshot.Index}, true
 			return found, nil
 		}
 	}

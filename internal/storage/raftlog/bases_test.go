@@ -63,19 +63,19 @@ func TestEachByteOfABaseFlipped(t *testing.T) {
 		disk := mem.KillClone()
 		must(t, disk.Remove(c.path(newest, baseSuffix)))
 		writeFile(t, disk, c.path(newest, baseSuffix), b)
-		l := c.reopen(t, disk, func(r Report) bool { return len(r.BadBases) == 1 })
-		if l.Base().Index != firsts[1]-1 || !slices.Equal(l.WantBases(), []seglog.Index{newest}) || l.HasBase(newest) {
-			t.Fatalf("base at %d, wanted %v", l.Base().Index, l.WantBases())
+		l := c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 })
+		if l.LoadedSnapshot().Index != firsts[1]-1 || !slices.Equal(l.MissingSnapshots(), []seglog.Index{newest}) || l.HasSnapshot(newest) {
+			t.Fatalf("base at %d, wanted %v", l.LoadedSnapshot().Index, l.MissingSnapshots())
 		}
 		c.checkLog(t, l)
-		must(t, l.AddBase(c.base(newest-1)))
-		if len(l.WantBases()) > 0 || !l.HasBase(newest) {
+		must(t, l.AddSnapshot(c.base(newest-1)))
+		if len(l.MissingSnapshots()) > 0 || !l.HasSnapshot(newest) {
 			t.Fatal("it is still wanted")
 		}
 		must(t, l.Close())
-		l = c.reopen(t, disk, func(r Report) bool { return len(r.BadBases) == 0 })
-		if l.Base().Index != newest-1 {
-			t.Fatalf("made anew, and opened from %d", l.Base().Index)
+		l = c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 0 })
+		if l.LoadedSnapshot().Index != newest-1 {
+			t.Fatalf("made anew, and opened from %d", l.LoadedSnapshot().Index)
 		}
 		c.checkLog(t, l)
 		must(t, l.Close())
@@ -124,13 +124,13 @@ func TestBasesThatArePassedOver(t *testing.T) {
 	path := c.path(newest, baseSuffix)
 	unreadable := errfs.Wrap(mem.KillClone(), errfs.PathSuffix(filepath.Base(path), errfs.On(errfs.OpRead, errfs.EIO)))
 	must(t, c.reopen(t, unreadable, func(r Report) bool {
-		return len(r.BadBases) == 1 && strings.Contains(r.BadBases[0].Error(), path)
+		return len(r.CorruptSnapshots) == 1 && strings.Contains(r.CorruptSnapshots[0].Error(), path)
 	}).Close())
-	for _, change := range []func(*Base){func(b *Base) { b.Group++ }, func(b *Base) { b.Cluster[3]++ }} {
+	for _, change := range []func(*Snapshot){func(b *Snapshot) { b.Group++ }, func(b *Snapshot) { b.Cluster[3]++ }} {
 		disk, other := mem.KillClone(), c.base(newest-1)
 		change(&other)
-		must(t, WriteBase(disk, c.cfg.Dir, other))
-		must(t, c.reopen(t, disk, func(r Report) bool { return len(r.BadBases) == 1 }).Close())
+		must(t, WriteSnapshot(disk, c.cfg.Dir, other))
+		must(t, c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 }).Close())
 	}
 	disk := mem.KillClone()
 	newer := c.base(newest - 1).AppendTo(nil)
@@ -165,17 +165,17 @@ func TestNoBaseIsGood(t *testing.T) {
 		cfg.FS, cfg.State = disk, state
 		before := filesOf(t, disk, cfg.Dir)
 		_, _, err := OpenGroup(cfg)
-		if damage, ok := errors.AsType[*BaseDamageError](err); !ok || !strings.HasPrefix(damage.Path, cfg.Dir) {
+		if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.HasPrefix(damage.Path, cfg.Dir) {
 			t.Fatalf("%s: %v", how, err)
 		}
 		if after := filesOf(t, disk, cfg.Dir); fmt.Sprint(after) != fmt.Sprint(before) {
 			t.Fatalf("%s: files were changed", how)
 		}
-		cfg.Birth = new(c.base(1))
+		cfg.InitialSnapshot = new(c.base(1))
 		l, report, err := OpenGroup(cfg)
 		must(t, err)
-		if len(report.BadBases) == 0 || !slices.Equal(l.WantBases(), c.firsts()[1:]) {
-			t.Fatalf("%s: %+v, wanted %v", how, report, l.WantBases())
+		if len(report.CorruptSnapshots) == 0 || !slices.Equal(l.MissingSnapshots(), c.firsts()[1:]) {
+			t.Fatalf("%s: %+v, wanted %v", how, report, l.MissingSnapshots())
 		}
 		c.checkLog(t, l)
 		must(t, l.Close())
@@ -205,7 +205,7 @@ func TestStorageGoesBackToTheOldestBase(t *testing.T) {
 		snapshot, err := l.Snapshot()
 		must(t, err)
 		m := snapshot.GetMetadata()
-		base, err := DecodeBase("snapshot", snapshot.GetData())
+		base, err := DecodeSnapshot("snapshot", snapshot.GetData())
 		must(t, err)
 		if base.LogStart != base.NextOffset {
 			t.Fatalf("the log of who takes the snapshot starts at %d, not at %d", base.LogStart, base.NextOffset)
@@ -225,17 +225,17 @@ func TestStorageGoesBackToTheOldestBase(t *testing.T) {
 		}
 		c.checkLog(t, l)
 	}
-	if l.Base().Index != firsts[3]-1 {
-		t.Fatalf("newest base at %d", l.Base().Index)
+	if l.LoadedSnapshot().Index != firsts[3]-1 {
+		t.Fatalf("newest base at %d", l.LoadedSnapshot().Index)
 	}
 	check(1)
 	must(t, l.DropBefore(firsts[1]))
 	check(firsts[1] - 1)
 	must(t, l.DropBefore(firsts[1])) // again
 	check(firsts[1] - 1)
-	l.ReleaseBase()
-	if l.Base().Body != nil || l.Base().Index != firsts[3]-1 {
-		t.Fatalf("released: %+v", l.Base())
+	l.ReleaseSnapshotBody()
+	if l.LoadedSnapshot().Body != nil || l.LoadedSnapshot().Index != firsts[3]-1 {
+		t.Fatalf("released: %+v", l.LoadedSnapshot())
 	}
 	l.base.Body = c.stages[l.base.Index-1].body // for checkLog
 
@@ -257,22 +257,22 @@ func TestChangesOfBasesAreChecked(t *testing.T) {
 	if err := l.DropBefore(firsts[1] + 1); err == nil || !strings.Contains(err.Error(), "no base snapshot") {
 		t.Fatalf("drop before an entry in the middle: %v", err)
 	}
-	must(t, l.AddBase(c.base(firsts[1]))) // in the middle of a segment: the one that began there was cut off
-	if l.HasBase(firsts[1] + 1) {
+	must(t, l.AddSnapshot(c.base(firsts[1]))) // in the middle of a segment: the one that began there was cut off
+	if l.HasSnapshot(firsts[1] + 1) {
 		t.Fatal("a base without a segment")
 	}
 	wrong := c.base(firsts[2] - 1)
 	wrong.NextOffset++
 	l, c.log = c.reopen(t, mem.KillClone(), func(Report) bool { return true }), nil
-	bug(t, "a base of another offset", func() { _ = l.AddBase(wrong) })
+	bug(t, "a base of another offset", func() { _ = l.AddSnapshot(wrong) })
 	l = c.reopen(t, mem.KillClone(), func(Report) bool { return true })
 	must(t, l.DropBefore(firsts[2]))
-	must(t, l.AddBase(c.base(firsts[1]-1))) // it comes too late
-	if l.HasBase(firsts[1]) {
+	must(t, l.AddSnapshot(c.base(firsts[1]-1))) // it comes too late
+	if l.HasSnapshot(firsts[1]) {
 		t.Fatal("a segment that is gone has a base")
 	}
 	must(t, l.Close())
-	for name, err := range map[string]error{"add": l.AddBase(c.base(firsts[2] - 1)), "drop": l.DropBefore(firsts[2])} {
+	for name, err := range map[string]error{"add": l.AddSnapshot(c.base(firsts[2] - 1)), "drop": l.DropBefore(firsts[2])} {
 		if !errors.Is(err, fs.ErrClosed) {
 			t.Errorf("%s after close: %v", name, err)
 		}
@@ -335,7 +335,7 @@ func TestMissingSegments(t *testing.T) {
 		cfg := c.cfg
 		cfg.FS, cfg.State = test.disk, state
 		l, _, err := OpenGroup(cfg)
-		if _, damage := errors.AsType[*seglog.DamageError](err); damage == test.good || err != nil && !damage {
+		if _, damage := errors.AsType[*seglog.CorruptionError](err); damage == test.good || err != nil && !damage {
 			t.Fatalf("%s: %v", test.name, err)
 		}
 		if err == nil {
@@ -363,7 +363,7 @@ func TestDropBesideTheLoop(t *testing.T) {
 	others.Go(func() {
 		for range 3 {
 			for _, first := range firsts {
-				if err := l.AddBase(c.base(first - 1)); err != nil {
+				if err := l.AddSnapshot(c.base(first - 1)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -406,15 +406,15 @@ func TestAddBaseOnFullDisk(t *testing.T) {
 			must(t, mem.Remove(c.path(first, baseSuffix)))
 			c.log.bases.remove(func(index seglog.Index) bool { return index == first-1 })
 			armed = true
-			err := c.log.AddBase(c.base(first - 1))
-			if err == nil || errors.Is(err, ErrFull) != vfs.IsFull(err) || c.log.HasBase(first) {
+			err := c.log.AddSnapshot(c.base(first - 1))
+			if err == nil || errors.Is(err, ErrDiskFull) != vfs.IsDiskFull(err) || c.log.HasSnapshot(first) {
 				t.Fatalf("%v %s: %v", failure, kind, err)
 			}
-			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, baseSuffix))+temporarySuffix]; left && vfs.IsFull(err) {
+			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, baseSuffix))+temporarySuffix]; left && vfs.IsDiskFull(err) {
 				t.Fatalf("%v %s: a part of it is left on the full disk", failure, kind)
 			}
 			armed = false
-			must(t, c.log.AddBase(c.base(first-1)))
+			must(t, c.log.AddSnapshot(c.base(first-1)))
 			must(t, c.close())
 		}
 	}

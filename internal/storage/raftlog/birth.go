@@ -22,14 +22,14 @@ const unusedBytesMax = seglog.HeaderBytes
 //
 // After ErrFull the call may be repeated, unless the state file knows the group by now (StateFile.Group): then its birth is
 // going to be completed with the next record of any group, and it can be opened.
-func CreateGroup(cfg Config, base Base) error {
+func CreateGroup(cfg Config, base Snapshot) error {
 	if err := createGroup(cfg, base); err != nil {
 		return fmt.Errorf("create group %d: %w", cfg.Identity.Group, asFull(err))
 	}
 	return nil
 }
 
-func createGroup(cfg Config, base Base) error {
+func createGroup(cfg Config, base Snapshot) error {
 	known, born := cfg.State.Group(cfg.Identity.Group)
 	invariant.Check(!born || !known.Live, "group %d is born twice", cfg.Identity.Group)
 	if err := removeUnborn(cfg); err != nil {
@@ -38,7 +38,7 @@ func createGroup(cfg Config, base Base) error {
 	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
 		return err
 	}
-	if err := WriteBase(cfg.FS, cfg.Dir, base); err != nil {
+	if err := WriteSnapshot(cfg.FS, cfg.Dir, base); err != nil {
 		return err
 	}
 	segments, err := seglog.Create(cfg.segments(), base.Index+1, base.Term, base.NextOffset)
@@ -51,7 +51,7 @@ func createGroup(cfg Config, base Base) error {
 	if err := cfg.FS.SyncDir(filepath.Dir(cfg.Dir)); err != nil {
 		return err
 	}
-	return cfg.State.Birth(cfg.Identity.Group, cfg.Identity.Replica, uint64(base.Term))
+	return cfg.State.CreateReplica(cfg.Identity.Group, cfg.Identity.Replica, uint64(base.Term))
 }
 
 // removeUnborn removes what an earlier attempt has left. The directory is synced when the base is in it.
@@ -90,7 +90,7 @@ func checkUnused(fsys vfs.FS, path string) error {
 		return err
 	}
 	if size > unusedBytesMax {
-		return &seglog.DamageError{File: path, Position: unusedBytesMax, Detail: "it holds entries, and the state file has no record of its replica"}
+		return &seglog.CorruptionError{File: path, Position: unusedBytesMax, Detail: "it holds entries, and the state file has no record of its replica"}
 	}
 	return nil
 }

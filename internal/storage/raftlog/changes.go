@@ -14,7 +14,7 @@ import (
 type change struct {
 	after int          // so many entries of the flush are to be in the log before
 	cut   seglog.Index // the entries from it on are to go; 0: none
-	base  *Base        // all is to go, and the log to begin anew behind it; nil: not so
+	base  *Snapshot    // all is to go, and the log to begin anew behind it; nil: not so
 }
 
 // gather takes from flushing what is to be written and answered.
@@ -59,8 +59,8 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 }
 
 // baseOf returns the base snapshot that a snapshot of Raft is.
-func (w *Writer) baseOf(s *pb.Snapshot) Base {
-	base, err := DecodeBase("in a snapshot", s.GetData())
+func (w *Writer) baseOf(s *pb.Snapshot) Snapshot {
+	base, err := DecodeSnapshot("in a snapshot", s.GetData())
 	meta, identity := s.GetMetadata(), w.log.cfg.Identity
 	invariant.Check(err == nil, "a snapshot of group %d was not verified: %v", w.log.group, err)
 	invariant.Check(base.Cluster == identity.Cluster && base.Group == identity.Group &&

@@ -57,8 +57,8 @@ func TestDamageEndsOneGroup(t *testing.T) {
 			must(t, file.Close())
 		}
 		carry(w, storageAppend(3, 0, 33, entry(3, 3, nil)))
-		_, damage := errors.AsType[*seglog.DamageError](told.failed)
-		if !damage || !IsDamage(told.failed) || !slices.Equal(told.answered, []uint64{2, 3, 4}) {
+		_, damage := errors.AsType[*seglog.CorruptionError](told.failed)
+		if !damage || !IsCorruption(told.failed) || !slices.Equal(told.answered, []uint64{2, 3, 4}) {
 			t.Fatalf("unreadable %t: %v, %v", unreadable, told, told.failed)
 		}
 		carry(w, storageAppend(4, 0, 34))
@@ -77,7 +77,7 @@ func TestDamageEndsOneGroup(t *testing.T) {
 				t.Fatalf("the log ends at %d", l.Segments().LastIndex())
 			}
 			must(t, l.Close())
-		} else if _, damage := errors.AsType[*seglog.DamageError](err); !damage {
+		} else if _, damage := errors.AsType[*seglog.CorruptionError](err); !damage {
 			t.Fatalf("opened again: %v", err)
 		}
 	}
@@ -85,12 +85,12 @@ func TestDamageEndsOneGroup(t *testing.T) {
 
 // A sync or a write that fails is fatal, whatever else is wrong; so is what nobody knows.
 func TestIsDamage(t *testing.T) {
-	damage := &seglog.DamageError{File: "f"}
+	damage := &seglog.CorruptionError{File: "f"}
 	for err, want := range map[error]bool{
-		damage: true, &seglog.FormatError{}: true, &BaseDamageError{}: true, errors.Join(errors.New("flush"), damage): true,
-		errors.Join(seglog.ErrSync, damage): false, seglog.ErrSync: false, syscall.EIO: false, &StateDamageError{}: false,
+		damage: true, &seglog.FormatError{}: true, &SnapshotCorruptionError{}: true, errors.Join(errors.New("flush"), damage): true,
+		errors.Join(seglog.ErrSync, damage): false, seglog.ErrSync: false, syscall.EIO: false, &StateCorruptionError{}: false,
 	} {
-		if IsDamage(err) != want {
+		if IsCorruption(err) != want {
 			t.Errorf("%v: %t", err, !want)
 		}
 	}

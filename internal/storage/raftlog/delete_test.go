@@ -138,7 +138,7 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 		state.ReleaseTombstone(g) // group 0 is live and stays
 	}
 	forceRewrite(t, state)
-	_, err = state.SetMark(1, seglog.Floor{Index: 2, Segment: 2}) // a late recovery point is ignored
+	_, err = state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 2, Segment: 2}) // a late recovery point is ignored
 	must(t, err)
 	crash(errfs.Op{Path: "the end"})
 	for _, check := range checks {
@@ -156,7 +156,7 @@ func TestReleasedTombstonesDoNotAccumulate(t *testing.T) {
 	state := createState(t, mem)
 	const groups = 20_000
 	for g := seglog.GroupID(1); g <= groups; g++ {
-		must(t, state.Birth(g, logReplica, 1))
+		must(t, state.CreateReplica(g, logReplica, 1))
 		cfg := logConfig(mem, state, g)
 		cfg.Dir = "groups/none"
 		must(t, deleteOne(cfg))

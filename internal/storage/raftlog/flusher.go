@@ -21,23 +21,23 @@ const (
 
 // ErrFull says that the disk has no room for what was to be written. Nothing is broken: the call may be repeated when there
 // is room, and goes on where it stopped.
-var ErrFull = errors.New("disk is full")
+var ErrDiskFull = errors.New("disk is full")
 
 // asFull wraps ErrFull around an error that says that the disk is full. A sync that finds no room is none of these: what
 // it leaves on the disk is unknown.
 func asFull(err error) error {
-	if vfs.IsFull(err) && !errors.Is(err, seglog.ErrSync) {
-		return fmt.Errorf("%w: %w", ErrFull, err)
+	if vfs.IsDiskFull(err) && !errors.Is(err, seglog.ErrSync) {
+		return fmt.Errorf("%w: %w", ErrDiskFull, err)
 	}
 	return err
 }
 
 // IsDamage says whether an error of a Writer is that the files of its group are not what was written, or cannot be read. They
 // were found so before anything was changed, and the other groups have no part in it. Any goroutine may call it.
-func IsDamage(err error) bool {
-	_, log := errors.AsType[*seglog.DamageError](err)
+func IsCorruption(err error) bool {
+	_, log := errors.AsType[*seglog.CorruptionError](err)
 	_, format := errors.AsType[*seglog.FormatError](err)
-	_, base := errors.AsType[*BaseDamageError](err)
+	_, base := errors.AsType[*SnapshotCorruptionError](err)
 	return (log || format || base) && !errors.Is(err, seglog.ErrSync)
 }
 
@@ -100,7 +100,7 @@ func (f *Flushers) Step() bool {
 
 // WriteMarks writes the durable marks that wait, which otherwise happens once in a while. It is for flushers without
 // goroutines, and for one caller at a time.
-func (f *Flushers) WriteMarks() {
+func (f *Flushers) WriteRecoveryPoints() {
 	invariant.Check(f.stepped, "flushers that run by themselves write their marks")
 	if err := f.markers.write(); err != nil {
 		f.events.Fatal(err)
@@ -118,7 +118,7 @@ func (f *Flushers) Close() {
 	if f.stepped {
 		for f.Step() {
 		}
-		f.WriteMarks()
+		f.WriteRecoveryPoints()
 		return
 	}
 	f.done.Wait()
@@ -201,7 +201,7 @@ func (f *Flushers) take() *Writer {
 // settle decides what becomes of a writer after a flush, and tells those who are to know.
 func (f *Flushers) settle(w *Writer, err error) {
 	f.mu.Lock()
-	switch full := errors.Is(err, ErrFull); {
+	switch full := errors.Is(err, ErrDiskFull); {
 	case err == nil:
 		clear(w.flushing)
 		w.flushing = w.flushing[:0]
@@ -216,7 +216,7 @@ func (f *Flushers) settle(w *Writer, err error) {
 		defer f.events.Full(err) // when it can be found in parked, so that a Retry out of it finds it
 	default:
 		w.become(writerBroken)
-		if !full && !IsDamage(err) {
+		if !full && !IsCorruption(err) {
 			defer f.events.Fatal(err)
 		}
 		defer w.sink.Failed(err)

@@ -28,7 +28,7 @@ type sink struct {
 	failed  func(error)
 }
 
-func (s sink) Carried(responses []*pb.Message, _ []seglog.Index) { s.carried(responses) }
+func (s sink) Flushed(responses []*pb.Message, _ []seglog.Index) { s.carried(responses) }
 func (s sink) Failed(err error)                                  { s.failed(err) }
 
 func fatalIn(t testing.TB) Events {
@@ -75,7 +75,7 @@ func TestMarksNeverRunAhead(t *testing.T) {
 	cfg.State, cfg.SegmentBytes = state, 1500
 	must(t, mem.MkdirAll("groups"))
 	must(t, mem.SyncDir("/"))
-	must(t, CreateGroup(cfg, Base{
+	must(t, CreateGroup(cfg, Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: 1, Index: 1, Term: 1,
 		Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 	}))
@@ -83,7 +83,7 @@ func TestMarksNeverRunAhead(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 
-	f = &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.Floor{}}}
+	f = &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	w := f.NewWriter(l, sink{func(responses []*pb.Message) {
 		if n := len(responses); n > 0 {
 			answered = seglog.Index(responses[n-1].GetIndex())
@@ -108,8 +108,8 @@ func TestMarksNeverRunAhead(t *testing.T) {
 		}
 		must(t, w.carry(messages))
 	}
-	if s, _ := state.Group(1); s.Mark.Segment == 2 || checks < 100 {
-		t.Fatalf("mark %+v after %d checks", s.Mark, checks)
+	if s, _ := state.Group(1); s.RecoveryPoint.Segment == 2 || checks < 100 {
+		t.Fatalf("mark %+v after %d checks", s.RecoveryPoint, checks)
 	}
 	f = nil
 }
@@ -126,8 +126,8 @@ func TestMarksAreLazy(t *testing.T) {
 		mark := func(want seglog.Index) {
 			t.Helper()
 			synctest.Wait()
-			if s, _ := state.Group(1); s.Mark.Index != want {
-				t.Fatalf("mark %+v, want index %d", s.Mark, want)
+			if s, _ := state.Group(1); s.RecoveryPoint.Index != want {
+				t.Fatalf("mark %+v, want index %d", s.RecoveryPoint, want)
 			}
 		}
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
@@ -310,7 +310,7 @@ func TestNothingWithEntriesIsMadeAnew(t *testing.T) {
 	before, err := fs.List("groups/b")
 	must(t, err)
 	err = CreateGroup(logConfig(fs, state, 1), l.base)
-	damage, ok := errors.AsType[*seglog.DamageError](err)
+	damage, ok := errors.AsType[*seglog.CorruptionError](err)
 	if !ok || !strings.Contains(damage.File, "groups/b/") {
 		t.Fatalf("a group with entries is made anew: %v", err)
 	}
@@ -328,7 +328,7 @@ func TestTermsEnd(t *testing.T) {
 		_, err := state.SetVote(1, term, uint64(logReplica))
 		must(t, err)
 		l, _, err := OpenGroup(logConfig(fs, state, 1))
-		_, refused := errors.AsType[*seglog.DamageError](err)
+		_, refused := errors.AsType[*seglog.CorruptionError](err)
 		if want := term >= 1<<31-1; refused != want {
 			t.Fatalf("term %d: %v", term, err)
 		}
@@ -346,7 +346,7 @@ func TestBirthEveryCrash(t *testing.T) {
 		must(t, mem.MkdirAll("groups"))
 		must(t, mem.SyncDir("/"))
 		state := createState(t, mem)
-		base := Base{
+		base := Snapshot{
 			Cluster: [16]byte{1}, Group: 1, Index: 1, Term: 1,
 			Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 		}
@@ -466,7 +466,7 @@ func TestMarkAndBootDecide(t *testing.T) {
 		size, err := file.Size()
 		must(t, err)
 		if c.marked {
-			_, err := state.SetMark(1, seglog.Floor{Index: 4, Segment: 2, Position: uint32(size)})
+			_, err := state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 4, Segment: 2, Position: uint32(size)})
 			must(t, err)
 		}
 		second := int64(len(storedBatch(1, 2, "second")))
@@ -476,7 +476,7 @@ func TestMarkAndBootDecide(t *testing.T) {
 		cfg := logConfig(fs, state, 1)
 		cfg.SameBoot = c.sameBoot
 		l, report, err := OpenGroup(cfg)
-		if _, damage := errors.AsType[*seglog.DamageError](err); damage != c.damage {
+		if _, damage := errors.AsType[*seglog.CorruptionError](err); damage != c.damage {
 			t.Errorf("%+v: %v", c, err)
 		}
 		if err == nil {
@@ -504,7 +504,7 @@ func TestNewestBaseCounts(t *testing.T) {
 	must(t, l.segments.Append([]seglog.Entry{{Kind: seglog.KindBatch, Term: 2, Data: storedBatch(1, 2, "second")}}))
 	must(t, l.segments.Sync())
 	cfg := logConfig(fs, state, 1)
-	must(t, l.AddBase(Base{
+	must(t, l.AddSnapshot(Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: 1, Index: 3, Term: 2, NextOffset: 1,
 		Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("later"),
 	}))
@@ -517,8 +517,8 @@ func TestNewestBaseCounts(t *testing.T) {
 		l, _, err := OpenGroup(cfg)
 		must(t, err)
 		hard, _, _ := l.InitialState()
-		if string(l.Base().Body) != "later" || hard.GetCommit() != uint64(commit) {
-			t.Errorf("base %+v, %v", l.Base(), hard)
+		if string(l.LoadedSnapshot().Body) != "later" || hard.GetCommit() != uint64(commit) {
+			t.Errorf("base %+v, %v", l.LoadedSnapshot(), hard)
 		}
 		if first, _ := l.FirstIndex(); first != 2 {
 			t.Errorf("first index %d", first)

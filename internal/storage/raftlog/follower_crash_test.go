@@ -141,7 +141,7 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent,
 	must(t, err)
 	begun, unfinished := state.unfinished(1)
 	cfg.State, cfg.SameBoot = state, report.SameBoot
-	if i := Inspect(cfg); i.Problem != nil || i.Salvageable || i.Unfinished != intentNames[begun.intent] {
+	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[begun.intent] {
 		t.Fatalf("inspected: %+v", i)
 	}
 	l, _, err := OpenGroup(cfg)
@@ -162,14 +162,14 @@ func TestBasesBesideAnInstall(t *testing.T) {
 		}
 		c.applied = c.now.last()
 		c.log.Applied(c.applied)
-		var bases []Base
+		var bases []Snapshot
 		for _, s := range c.log.Segments().Segments()[1:] {
 			bases = append(bases, c.base(c.now, s.First-1))
 		}
 		var background sync.WaitGroup
 		background.Go(func() {
 			for _, b := range bases {
-				if err := c.log.AddBase(b); err != nil {
+				if err := c.log.AddSnapshot(b); err != nil {
 					t.Error(err)
 				}
 			}

@@ -85,9 +85,9 @@ func newFollowerScript(t testing.TB, seed uint64, mem *memfs.FS, fsys vfs.FS) *f
 	return c
 }
 
-func (c *followerScript) base(b branch, index seglog.Index) Base {
+func (c *followerScript) base(b branch, index seglog.Index) Snapshot {
 	s := b.at(index)
-	return Base{
+	return Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
 		Members:  Members{Voters: []uint64{uint64(logReplica), uint64(logReplica) + 1<<32, uint64(logReplica) + 2<<32}},
 		LogStart: s.logStart, NextOffset: s.nextOffset, Body: s.body,
@@ -108,7 +108,7 @@ func (c *followerScript) open(boot [16]byte) error {
 	if err := state.FinishRecovery(); err != nil {
 		return errors.Join(err, log.Close(), state.Close())
 	}
-	c.cfg, c.log, c.begun = cfg, log, log.WantBases()
+	c.cfg, c.log, c.begun = cfg, log, log.MissingSnapshots()
 	c.flush = NewFlushers(0, state, Events{
 		Fatal: func(err error) { c.failed = err },
 		Full: func(error) {
@@ -128,7 +128,7 @@ func (c *followerScript) close() error {
 	return errors.Join(c.failed, c.log.Close(), c.cfg.State.Close())
 }
 
-func (c *followerScript) Carried(responses []*pb.Message, rolled []seglog.Index) {
+func (c *followerScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	c.begun = append(c.begun, rolled...)
 	c.answers = append(c.answers, responses...)
 }
@@ -145,14 +145,14 @@ func (c *followerScript) step(boot [16]byte) error {
 	case 7:
 		return c.drop()
 	case 8:
-		c.flush.WriteMarks()
+		c.flush.WriteRecoveryPoints()
 		return c.failed
 	case 9:
 		if err := c.close(); err != nil {
 			return err
 		}
 		for {
-			if err := c.open(boot); !errors.Is(err, ErrFull) {
+			if err := c.open(boot); !errors.Is(err, ErrDiskFull) {
 				return err
 			}
 			c.onFull()
@@ -163,7 +163,7 @@ func (c *followerScript) step(boot [16]byte) error {
 // write submits a few messages, and has them carried out.
 func (c *followerScript) write() error {
 	low, applied := c.now.last(), c.applied
-	var restored []Base
+	var restored []Snapshot
 	c.answers, c.expected, c.answering = nil, nil, false
 	for range c.rng.IntN(3) + 1 {
 		if c.rng.IntN(5) == 0 {
@@ -198,7 +198,7 @@ func (c *followerScript) write() error {
 		c.log.Restored(b)
 		c.applied = b.Index
 		first, err := c.log.FirstIndex()
-		if got := c.log.Base(); err != nil || seglog.Index(first) <= b.Index || got.Index != b.Index || c.log.Segments().FirstIndex() <= b.Index {
+		if got := c.log.LoadedSnapshot(); err != nil || seglog.Index(first) <= b.Index || got.Index != b.Index || c.log.Segments().FirstIndex() <= b.Index {
 			return fmt.Errorf("restored at %d: the log begins with %d, %v", b.Index, first, err)
 		}
 	}
@@ -234,7 +234,7 @@ func (c *followerScript) checkAnswers() error {
 }
 
 // snapshot returns a snapshot behind all that is applied, of a log that this replica does not know, and makes it the log.
-func (c *followerScript) snapshot(applied seglog.Index) Base {
+func (c *followerScript) snapshot(applied seglog.Index) Snapshot {
 	c.installs++
 	leader := c.now.before(applied + 1)
 	for range c.rng.IntN(8) + 1 {
@@ -303,11 +303,11 @@ func (c *followerScript) apply() error {
 			continue
 		}
 		for {
-			err := c.log.AddBase(c.base(c.now, first-1))
+			err := c.log.AddSnapshot(c.base(c.now, first-1))
 			if err == nil {
 				break
 			}
-			if !errors.Is(err, ErrFull) {
+			if !errors.Is(err, ErrDiskFull) {
 				return err
 			}
 			c.onFull()
@@ -320,7 +320,7 @@ func (c *followerScript) apply() error {
 // drop drops what is below the log start.
 func (c *followerScript) drop() error {
 	for _, s := range slices.Backward(c.log.Segments().Segments()) {
-		if c.log.HasBase(s.First) && s.First-1 <= c.applied && s.FirstOffset <= c.now.at(c.applied).logStart {
+		if c.log.HasSnapshot(s.First) && s.First-1 <= c.applied && s.FirstOffset <= c.now.at(c.applied).logStart {
 			c.dropped = s.First
 			return c.log.DropBefore(s.First)
 		}
@@ -336,15 +336,15 @@ func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) 
 	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 	l, found, err := OpenGroup(cfg)
 	must(t, err)
-	if len(found.BadBases) > 0 {
-		t.Fatalf("bad bases: %v", found.BadBases)
+	if len(found.CorruptSnapshots) > 0 {
+		t.Fatalf("bad bases: %v", found.CorruptSnapshots)
 	}
 	if _, unfinished := state.unfinished(1); unfinished {
 		t.Fatal("an intent was not carried out")
 	}
 	is := c.whichLog(t, l)
-	for _, first := range l.WantBases() {
-		must(t, l.AddBase(c.base(is, first-1)))
+	for _, first := range l.MissingSnapshots() {
+		must(t, l.AddSnapshot(c.base(is, first-1)))
 	}
 	hard, _, err := l.InitialState()
 	must(t, err)
@@ -383,7 +383,7 @@ func (c *followerScript) whichLog(t testing.TB, l *Log) branch {
 // differs says how an open log is not what is possible, "" when it is.
 func (c *followerScript) differs(l *Log, p possible) string {
 	first, last := l.Segments().FirstIndex(), l.Segments().LastIndex()
-	base := l.Base()
+	base := l.LoadedSnapshot()
 	switch {
 	case last < p.low || last > p.last() || first <= p.first:
 		return fmt.Sprintf("from %d to %d, at least %d", p.first, p.last(), p.low)

@@ -89,7 +89,7 @@ func (e *events) events() Events {
 	return Events{
 		Fatal: func(err error) { e.t.Errorf("fatal: %v", err) },
 		Full: func(err error) {
-			if !errors.Is(err, ErrFull) || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "group") {
+			if !errors.Is(err, ErrDiskFull) || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "group") {
 				e.t.Errorf("full: %v", err)
 			}
 			e.mu.Lock()
@@ -117,7 +117,7 @@ type collector struct {
 	failed   error
 }
 
-func (c *collector) Carried(responses []*pb.Message, rolled []seglog.Index) {
+func (c *collector) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rolled = append(c.rolled, rolled...)
@@ -258,7 +258,7 @@ func TestCloseWhileParked(t *testing.T) {
 				if s.String() != want || f.Parked() != 0 {
 					t.Fatalf("%v, want %s", s, want)
 				}
-				if s.failed != nil && !errors.Is(s.failed, ErrFull) {
+				if s.failed != nil && !errors.Is(s.failed, ErrDiskFull) {
 					t.Fatalf("failed: %v", s.failed)
 				}
 				must(t, l.Close())
@@ -345,13 +345,13 @@ func TestRollMeetsFullDisk(t *testing.T) {
 		l, _, err := OpenGroup(cfg)
 		must(t, err)
 		armed = true
-		f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.Floor{}}}
+		f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 		s := &collector{}
 		w := f.NewWriter(l, s)
 		w.flushing = []*pb.Message{
 			storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)), storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "a"))), nil,
 		}
-		for err = w.flush(); errors.Is(err, ErrFull); err = w.flush() {
+		for err = w.flush(); errors.Is(err, ErrDiskFull); err = w.flush() {
 			if len(s.answered)+len(s.rolled) > 0 {
 				t.Fatalf("write %d: answered before all is written: %v", n, s)
 			}

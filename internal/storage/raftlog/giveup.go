@@ -22,7 +22,7 @@ const badSuffix = ".bad"
 // producers in which everything is marked; it is used if no valid snapshot fits the kept entries.
 //
 // After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
-func GiveUp(cfg Config, empty []byte) error {
+func DiscardCorrupt(cfg Config, empty []byte) error {
 	if err := giveUp(cfg, empty); err != nil {
 		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
 	}
@@ -32,15 +32,15 @@ func GiveUp(cfg Config, empty []byte) error {
 func giveUp(cfg Config, empty []byte) error {
 	i := Inspect(cfg)
 	switch {
-	case i.Problem == nil && !i.Salvageable:
+	case i.Err == nil && !i.Salvageable:
 		return errors.New("it is not damaged")
 	case !i.Salvageable:
-		return i.Problem
+		return i.Err
 	}
 	if err := i.carryOut(cfg, empty); err != nil {
 		return err
 	}
-	return Inspect(cfg).Problem
+	return Inspect(cfg).Err
 }
 
 // carryOut executes the plan. The log start is made durable, in the snapshots and the intent,
@@ -52,7 +52,7 @@ func (i *Inspection) carryOut(cfg Config, empty []byte) error {
 	}
 	if s.fresh {
 		s.base.Body = empty
-		if err := WriteBase(cfg.FS, cfg.Dir, s.base); err != nil {
+		if err := WriteSnapshot(cfg.FS, cfg.Dir, s.base); err != nil {
 			return err
 		}
 	}
@@ -70,7 +70,7 @@ func (i *Inspection) carryOut(cfg Config, empty []byte) error {
 		}
 	}
 	if s.cutsHead {
-		if err := seglog.AbandonBefore(cfg.segments(), s.run.First); err != nil {
+		if err := seglog.DiscardCorruptBefore(cfg.segments(), s.run.First); err != nil {
 			return err
 		}
 	}
@@ -93,7 +93,7 @@ func (i *Inspection) unusableBase(index seglog.Index) bool {
 
 // setBasesAside durably renames the snapshots that which selects.
 func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
-	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -113,15 +113,15 @@ func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
 // OpenGroup would report missing segments.
 func (i *Inspection) raiseLogStart(cfg Config) error {
 	s := i.salvage
-	for _, b := range i.Bases {
-		stays := b.Problem == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableBase(b.Index)
+	for _, b := range i.Snapshots {
+		stays := b.Err == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableBase(b.Index)
 		if !stays || b.base.LogStart >= s.run.FirstOffset || b.base.NextOffset < s.run.FirstOffset {
 			continue
 		}
 		base, err := checkedBase(cfg, b.Index)
 		if err == nil {
 			base.LogStart = s.run.FirstOffset
-			err = WriteBase(cfg.FS, cfg.Dir, base)
+			err = WriteSnapshot(cfg.FS, cfg.Dir, base)
 		}
 		if err != nil {
 			return err
@@ -137,7 +137,7 @@ func beginGiveUp(cfg Config, from seglog.Index, logStart batch.Offset) error {
 	begin := stateRecord{recordType: recordIntent, group: group, intent: intentGiveUp, index: from, term: uint64(logStart)}
 	if begun, unfinished := cfg.State.unfinished(group); unfinished && begun != begin {
 		// The log was corrupted further since an interrupted attempt.
-		if err := cfg.State.finish(group, seglog.Floor{}); err != nil {
+		if err := cfg.State.finish(group, seglog.RecoveryPoint{}); err != nil {
 			return err
 		}
 	}
@@ -150,7 +150,7 @@ func logStartOfIntent(r stateRecord) batch.Offset { return batch.Offset(r.term) 
 // carryOutGiveUp executes the intent to remove the entries from index from on. It is idempotent.
 func carryOutGiveUp(cfg Config, from seglog.Index) error {
 	begun, _ := cfg.State.unfinished(cfg.Identity.Group)
-	if err := seglog.Abandon(cfg.segments(), from); err != nil {
+	if err := seglog.DiscardCorrupt(cfg.segments(), from); err != nil {
 		return err
 	}
 	if err := setBasesAside(cfg, func(index seglog.Index) bool { return index >= from }); err != nil {
@@ -182,7 +182,7 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 		payload := binary.BigEndian.AppendUint64(nil, uint64(logStart))
 		entries = append(entries, seglog.Entry{Kind: seglog.KindLogStart, Version: payloadVersion, Term: term, Data: payload})
 	}
-	entries = append(entries, seglog.Entry{Kind: seglog.KindMarkEverything, Version: payloadVersion, Term: term})
+	entries = append(entries, seglog.Entry{Kind: seglog.KindRaiseWatermarks, Version: payloadVersion, Term: term})
 	if err := segments.Append(entries); err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 
 // rollToBase starts a segment for a snapshot at the end of the log, whose own segment was removed.
 func rollToBase(cfg Config, segments *seglog.Log) error {
-	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err == nil && slices.Contains(indexes, segments.LastIndex()) {
 		err = segments.Roll()
 	}

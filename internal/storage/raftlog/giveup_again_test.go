@@ -16,7 +16,7 @@ import (
 func givenUp(t *testing.T, cfg Config, what string) *Log {
 	t.Helper()
 	for n := range 2 {
-		if err := GiveUp(cfg, []byte(emptyBody)); err != nil && !strings.Contains(err.Error(), "not damaged") {
+		if err := DiscardCorrupt(cfg, []byte(emptyBody)); err != nil && !strings.Contains(err.Error(), "not damaged") {
 			t.Errorf("%s: give up, call %d: %v", what, n+1, err)
 		}
 	}
@@ -60,7 +60,7 @@ func TestGiveUpKeepsLogStart(t *testing.T) {
 	disk := mem.KillClone()
 	spoil(t, disk, c.path(second, ".log"), 96+61+10)
 	l := givenUp(t, (&patient{groupScript: c, disk: disk}).on(t, disk, boot1), "log start")
-	if first, start := l.Segments().FirstOffset(), l.Base().LogStart; start != first {
+	if first, start := l.Segments().FirstOffset(), l.LoadedSnapshot().LogStart; start != first {
 		t.Errorf("the log begins with offset %d, and the base snapshot has log start %d", first, start)
 	}
 }
@@ -133,7 +133,7 @@ func TestGiveUpOfAllIsEndedLater(t *testing.T) {
 			ends = append(ends, end{mem.KillClone(), boot1, op}, end{mem.CrashClone(50, rng), boot2, op})
 		}
 	})), boot1)
-	must(t, GiveUp(cfg, []byte(emptyBody)))
+	must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
 	for _, e := range ends {
 		t.Run("", func(t *testing.T) {
 			cfg := p.on(t, e.disk, e.boot)

@@ -12,7 +12,7 @@ import (
 // salvage is the plan of GiveUp. A log cannot have gaps, so exactly one run of valid entries stays.
 type salvage struct {
 	run  seglog.Run
-	base Base // the snapshot from which the run is replayed
+	base Snapshot // the snapshot from which the run is replayed
 	// fresh reports that no valid snapshot fits the run, so base must be written without producers.
 	fresh bool
 	// cutsHead reports that something before the run must be removed or repaired.
@@ -51,11 +51,11 @@ func (i *Inspection) plan(cfg Config) {
 // log. Both the metadata, through Config.Birth, and every valid snapshot must list a single voter:
 // removing entries from one of several replicas would let it diverge from the others.
 func (i *Inspection) mayGiveUp(cfg Config) bool {
-	replicated := func(b BaseInspection) bool { return b.Problem == nil && !b.base.Members.single() }
+	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.base.Members.single() }
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
 	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
-		(i.Unfinished == "" || i.Unfinished == intentNames[intentGiveUp]) &&
-		(cfg.Birth == nil || cfg.Birth.Members.single()) && !slices.ContainsFunc(i.Bases, replicated) &&
+		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentGiveUp]) &&
+		(cfg.InitialSnapshot == nil || cfg.InitialSnapshot.Members.single()) && !slices.ContainsFunc(i.Snapshots, replicated) &&
 		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, isForeign)
 }
 
@@ -75,7 +75,7 @@ func isForeign(f seglog.Finding) bool {
 func (i *Inspection) candidateRuns(cfg Config) []seglog.Run {
 	runs, segments := slices.Clone(i.Log.Runs), i.Log.Segments
 	newest, ok := i.goodBase(i.newestGood())
-	if birth := cfg.Birth; !ok && birth != nil && (len(segments) == 0 || segments[0].First == birth.Index+1) {
+	if birth := cfg.InitialSnapshot; !ok && birth != nil && (len(segments) == 0 || segments[0].First == birth.Index+1) {
 		newest, ok = *birth, true
 	}
 	if ok && (len(runs) == 0 || runs[len(runs)-1].Next <= newest.Index) {
@@ -84,7 +84,7 @@ func (i *Inspection) candidateRuns(cfg Config) []seglog.Run {
 	return runs
 }
 
-func emptyRunAfter(b Base) seglog.Run {
+func emptyRunAfter(b Snapshot) seglog.Run {
 	return seglog.Run{
 		First: b.Index + 1, Next: b.Index + 1, FirstOffset: b.NextOffset, NextOffset: b.NextOffset,
 		PreviousTerm: b.Term, LastTerm: b.Term,
@@ -106,11 +106,11 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	}
 	s.run = runs[k]
 	if s.run.NextOffset < i.LogStart { // nothing valid reaches the log start: begin again there
-		s.run = emptyRunAfter(Base{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.LogStart})
+		s.run = emptyRunAfter(Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.LogStart})
 	}
 	base, ok := i.baseIn(cfg, s.run)
 	if !ok {
-		base = Base{
+		base = Snapshot{
 			Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: s.run.First - 1, Term: s.run.PreviousTerm,
 			Members:  Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
 			LogStart: s.run.FirstOffset, NextOffset: s.run.FirstOffset,
@@ -123,10 +123,10 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 }
 
 // baseIn returns the newest valid snapshot from which a run can be replayed.
-func (i *Inspection) baseIn(cfg Config, run seglog.Run) (Base, bool) {
-	for _, b := range slices.Backward(i.Bases) {
+func (i *Inspection) baseIn(cfg Config, run seglog.Run) (Snapshot, bool) {
+	for _, b := range slices.Backward(i.Snapshots) {
 		inside := run.First <= b.Index && b.Index < run.Next
-		if b.Problem == nil && inside && slices.ContainsFunc(i.Log.Segments, b.base.fits) {
+		if b.Err == nil && inside && slices.ContainsFunc(i.Log.Segments, b.base.fits) {
 			return b.base, true
 		}
 	}
@@ -134,9 +134,9 @@ func (i *Inspection) baseIn(cfg Config, run seglog.Run) (Base, bool) {
 }
 
 // baseAtStart returns the valid snapshot of the state just before a run, if there is one.
-func (i *Inspection) baseAtStart(cfg Config, run seglog.Run) (Base, bool) {
+func (i *Inspection) baseAtStart(cfg Config, run seglog.Run) (Snapshot, bool) {
 	b, ok := i.goodBase(run.First - 1)
-	if birth := cfg.Birth; !ok && birth != nil && birth.Index+1 == run.First {
+	if birth := cfg.InitialSnapshot; !ok && birth != nil && birth.Index+1 == run.First {
 		b, ok = *birth, true
 	}
 	termFits := b.Term == run.PreviousTerm || !run.AtHeader && b.Term < run.PreviousTerm
@@ -144,19 +144,19 @@ func (i *Inspection) baseAtStart(cfg Config, run seglog.Run) (Base, bool) {
 }
 
 // goodBase returns the snapshot at an index, without its body, if it is valid.
-func (i *Inspection) goodBase(index seglog.Index) (Base, bool) {
-	for _, b := range i.Bases {
-		if b.Index == index && b.Problem == nil {
+func (i *Inspection) goodBase(index seglog.Index) (Snapshot, bool) {
+	for _, b := range i.Snapshots {
+		if b.Index == index && b.Err == nil {
 			return b.base, true
 		}
 	}
-	return Base{}, false
+	return Snapshot{}, false
 }
 
 // newestGood returns the index of the newest valid snapshot, or 0 if there is none.
 func (i *Inspection) newestGood() seglog.Index {
-	for _, b := range slices.Backward(i.Bases) {
-		if b.Problem == nil {
+	for _, b := range slices.Backward(i.Snapshots) {
+		if b.Err == nil {
 			return b.Index
 		}
 	}
@@ -177,9 +177,9 @@ func (i *Inspection) loss() Loss {
 		Tail: OffsetRange{s.run.NextOffset, max(s.run.NextOffset, i.Log.NextOffset, newest.NextOffset)},
 	}
 	// A snapshot or a durable mark can name a later segment that is missing, and may have had entries.
-	marked := func(g seglog.SegmentInfo) bool { return g.First == i.State.Mark.Segment }
+	marked := func(g seglog.SegmentInfo) bool { return g.First == i.State.RecoveryPoint.Segment }
 	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.fits) ||
-		i.State.Mark.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, marked)
+		i.State.RecoveryPoint.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, marked)
 	loss.Truncates = loss.Tail.Len() > 0 || i.knownNext() > s.run.Next || !i.Log.EndsClean || lostSegment ||
 		!s.run.AtHeader && s.run.Next == s.run.First
 	return loss
@@ -188,7 +188,7 @@ func (i *Inspection) loss() Loss {
 // mustReplaceEnd reports whether the end of the log needs the intent although no entry is lost
 // there: to mark the producers, to replace the durable mark, or to drop an unusable snapshot.
 func (i *Inspection) mustReplaceEnd() bool {
-	s, mark := i.salvage, i.State.Mark
+	s, mark := i.salvage, i.State.RecoveryPoint
 	return s.fresh || !s.cutsHead || s.base.Index != i.newestGood() ||
 		!s.run.AtHeader && s.base.Index < s.run.First ||
 		mark.Segment < s.run.First && mark.Index >= s.run.First ||

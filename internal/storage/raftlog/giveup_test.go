@@ -64,29 +64,29 @@ func (p *patient) treat(t *testing.T, disk *memfs.FS, boot [16]byte, what string
 	i := p.inspect(t, disk, boot)
 	probe := disk.KillClone()
 	l, _, err := OpenGroup(p.on(t, probe, boot))
-	if (err == nil) != (i.Problem == nil) {
-		t.Fatalf("%s: inspected: %v, opened: %v", what, i.Problem, err)
+	if (err == nil) != (i.Err == nil) {
+		t.Fatalf("%s: inspected: %v, opened: %v", what, i.Err, err)
 	}
 	if err == nil {
 		must(t, l.Close())
-	} else if found, ok := errors.AsType[*seglog.DamageError](err); ok {
+	} else if found, ok := errors.AsType[*seglog.CorruptionError](err); ok {
 		listed := slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.File == found.File })
-		if said, ok := errors.AsType[*seglog.DamageError](i.Problem); !ok || said.File != found.File && !listed {
-			t.Fatalf("%s: inspected: %v, opened: %v", what, i.Problem, err)
+		if said, ok := errors.AsType[*seglog.CorruptionError](i.Err); !ok || said.File != found.File && !listed {
+			t.Fatalf("%s: inspected: %v, opened: %v", what, i.Err, err)
 		}
 	}
 	cfg := p.on(t, disk, boot)
-	if i.Problem == nil && len(i.Log.Findings) == 0 {
-		if err := GiveUp(cfg, nil); err == nil || !strings.Contains(err.Error(), "not damaged") {
+	if i.Err == nil && len(i.Log.Findings) == 0 {
+		if err := DiscardCorrupt(cfg, nil); err == nil || !strings.Contains(err.Error(), "not damaged") {
 			t.Fatalf("%s: given up although nothing is damaged: %v", what, err)
 		}
 		return "healthy"
 	}
 	if !i.Salvageable {
-		t.Fatalf("%s: not salvageable: %v", what, i.Problem)
+		t.Fatalf("%s: not salvageable: %v", what, i.Err)
 	}
 	before := sizeOf(t, disk, cfg.Dir, ".log", ".cut")
-	must(t, GiveUp(cfg, []byte(emptyBody)))
+	must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
 	if after := sizeOf(t, disk, cfg.Dir, ".log", ".cut"); after < before {
 		t.Fatalf("%s: of %d bytes of log %d are left", what, before, after)
 	}
@@ -106,7 +106,7 @@ func sizeOf(t testing.TB, disk *memfs.FS, dir string, suffixes ...string) (size 
 // checkTreated opens a group that was given up in part.
 func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string) string {
 	t.Helper()
-	if after := Inspect(cfg); after.Problem != nil || after.Salvageable || after.Unfinished != "" {
+	if after := Inspect(cfg); after.Err != nil || after.Salvageable || after.PendingIntent != "" {
 		t.Fatalf("%s: after giving up: %+v", what, after)
 	}
 	l, _, err := OpenGroup(cfg)
@@ -133,7 +133,7 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 	if last < p.last() && !loss.Truncates || loss.Tail.Next > p.stages[len(p.stages)-1].nextOffset {
 		t.Fatalf("%s: %d of %d entries are left, but the announced loss is %+v", what, last, p.last(), loss)
 	}
-	base := l.Base()
+	base := l.LoadedSnapshot()
 	s := stage{body: base.Body, nextOffset: base.NextOffset, logStart: base.LogStart}
 	if string(base.Body) == emptyBody {
 		result += ", forgotten"
@@ -149,7 +149,7 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 // lastOriginal returns the index of the last entry that GiveUp did not append.
 func (p *patient) lastOriginal(l *Log) seglog.Index {
 	last := l.segments.LastIndex()
-	if e, err := l.segments.Entry(last); err != nil || e.Kind != seglog.KindMarkEverything {
+	if e, err := l.segments.Entry(last); err != nil || e.Kind != seglog.KindRaiseWatermarks {
 		return last
 	}
 	if l.logStart > 0 {
@@ -257,7 +257,7 @@ func TestGiveUpWhatIsMissingAtTheEnd(t *testing.T) {
 		disk := p.disk.KillClone()
 		state, _ := openState(t, disk, boot1)
 		if what == "mark" {
-			_, err := state.SetMark(1, seglog.Floor{Index: p.last() + beyond, Segment: p.firsts[2], Position: 1 << 20})
+			_, err := state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: p.last() + beyond, Segment: p.firsts[2], Position: 1 << 20})
 			must(t, err)
 		} else {
 			_, err := state.SetCommit(1, p.last()+beyond)
@@ -295,7 +295,7 @@ func TestGiveUpEveryCrash(t *testing.T) {
 			t.Helper()
 			cfg := p.on(t, disk, boot)
 			if i := Inspect(cfg); i.Salvageable {
-				must(t, GiveUp(cfg, []byte(emptyBody)))
+				must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
 			}
 			l, _, err := OpenGroup(cfg)
 			if err != nil {
@@ -314,7 +314,7 @@ func TestGiveUpEveryCrash(t *testing.T) {
 			check(mem.KillClone(), boot1, op)
 		}
 		cfg := p.on(t, errfs.Wrap(mem, hook(judge)), boot1)
-		must(t, GiveUp(cfg, []byte(emptyBody)))
+		must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
 		p.checkTreated(t, cfg, loss, c.name)
 		check(mem.CrashClone(0, nil), boot2, errfs.Op{Path: "the end"})
 	}
@@ -366,7 +366,7 @@ func TestGiveUpEveryError(t *testing.T) {
 					return nil
 				})), boot1)
 				armed = true
-				err := GiveUp(cfg, []byte(emptyBody))
+				err := DiscardCorrupt(cfg, []byte(emptyBody))
 				if !injector.Reached() {
 					must(t, err)
 					break
@@ -377,7 +377,7 @@ func TestGiveUpEveryError(t *testing.T) {
 				disk := mem.KillClone()
 				cfg = p.on(t, disk, boot1)
 				if Inspect(cfg).Salvageable {
-					must(t, GiveUp(cfg, []byte(emptyBody)))
+					must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
 				}
 				l, _, err := OpenGroup(cfg)
 				if err != nil {
@@ -399,14 +399,14 @@ func TestGiveUpRefuses(t *testing.T) {
 			for _, first := range p.firsts {
 				base := p.base(first - 1)
 				base.Members.Voters = []uint64{1, 2, uint64(logReplica)}
-				must(t, WriteBase(disk, cfg.Dir, base))
+				must(t, WriteSnapshot(disk, cfg.Dir, base))
 			}
 		},
 		"a learner": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			for _, first := range p.firsts {
 				base := p.base(first - 1)
 				base.Members.Learners = []uint64{9}
-				must(t, WriteBase(disk, cfg.Dir, base))
+				must(t, WriteSnapshot(disk, cfg.Dir, base))
 			}
 		},
 		"three replicas in the metadata, and no valid snapshot": func(t *testing.T, disk *memfs.FS, cfg *Config) {
@@ -414,15 +414,15 @@ func TestGiveUpRefuses(t *testing.T) {
 				spoil(t, disk, p.path(first, baseSuffix), 20)
 			}
 			must(t, disk.Remove(p.path(p.firsts[0], ".log")))
-			cfg.Birth = new(p.base(1))
-			cfg.Birth.Members.Voters = []uint64{1, 2, uint64(logReplica)}
+			cfg.InitialSnapshot = new(p.base(1))
+			cfg.InitialSnapshot.Members.Voters = []uint64{1, 2, uint64(logReplica)}
 		},
 		"another replica's": func(t *testing.T, disk *memfs.FS, cfg *Config) { cfg.Identity.Replica++ },
 		"lost vote": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			must(t, cfg.State.Close())
 			must(t, disk.Remove(stateDir+"/"+stateName(1)))
 			cfg.State = createState(t, disk)
-			must(t, cfg.State.Birth(1, logReplica, 1))
+			must(t, cfg.State.CreateReplica(1, logReplica, 1))
 		},
 		"a strange file": func(t *testing.T, disk *memfs.FS, cfg *Config) { writeFile(t, disk, cfg.Dir+"/2.log", []byte("x")) },
 	} {
@@ -431,8 +431,8 @@ func TestGiveUpRefuses(t *testing.T) {
 		change(t, disk, &cfg)
 		before := fmt.Sprint(filesOf(t, disk, cfg.Dir))
 		i := Inspect(cfg)
-		if err := GiveUp(cfg, nil); i.Salvageable || i.Problem == nil || err == nil {
-			t.Errorf("%s: %+v, %v", name, i.Problem, err)
+		if err := DiscardCorrupt(cfg, nil); i.Salvageable || i.Err == nil || err == nil {
+			t.Errorf("%s: %+v, %v", name, i.Err, err)
 		}
 		if fmt.Sprint(filesOf(t, disk, cfg.Dir)) != before {
 			t.Errorf("%s: files were changed", name)
@@ -440,7 +440,7 @@ func TestGiveUpRefuses(t *testing.T) {
 	}
 	raft0 := p.on(t, damaged.KillClone(), boot1)
 	raft0.Identity.Group = 0
-	if i := Inspect(raft0); i.Problem == nil || i.Salvageable {
+	if i := Inspect(raft0); i.Err == nil || i.Salvageable {
 		t.Errorf("raft0: %+v", i)
 	}
 }

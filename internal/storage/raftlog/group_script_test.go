@@ -69,9 +69,9 @@ func newGroupScript(t testing.TB, seed uint64, mem *memfs.FS, fs vfs.FS) *groupS
 }
 
 // base is the base snapshot that stands at an index.
-func (c *groupScript) base(index seglog.Index) Base {
+func (c *groupScript) base(index seglog.Index) Snapshot {
 	s := c.stages[index-1]
-	return Base{
+	return Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
 		Members: Members{Voters: []uint64{uint64(logReplica)}}, LogStart: s.logStart, NextOffset: s.nextOffset, Body: s.body,
 	}
@@ -112,12 +112,12 @@ func (c *groupScript) open(boot [16]byte) error {
 		return errors.Join(err, log.Close(), state.Close())
 	}
 	c.cfg, c.log, c.rolled = cfg, log, nil
-	c.flush = &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.Floor{}}}
+	c.flush = &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	c.w = c.flush.NewWriter(log, c)
 	return nil
 }
 
-func (c *groupScript) Carried(responses []*pb.Message, rolled []seglog.Index) {
+func (c *groupScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	c.rolled = append(c.rolled, rolled...)
 	for _, m := range responses {
 		c.answered = max(c.answered, seglog.Index(m.GetIndex()))
@@ -134,7 +134,7 @@ func (c *groupScript) close() error {
 func (c *groupScript) repeat(call func() error) error {
 	for {
 		err := call()
-		if !errors.Is(err, ErrFull) {
+		if !errors.Is(err, ErrDiskFull) {
 			return err
 		}
 		c.full++
@@ -206,7 +206,7 @@ func (c *groupScript) put(t testing.TB, data []byte) {
 func (c *groupScript) roll(t testing.TB) {
 	t.Helper()
 	must(t, c.w.carry([]*pb.Message{nil}))
-	must(t, c.log.AddBase(c.base(c.last())))
+	must(t, c.log.AddSnapshot(c.base(c.last())))
 	c.based = append(c.based, c.last()+1)
 }
 
@@ -234,8 +234,8 @@ func (c *groupScript) entry() *pb.Entry {
 // addBase makes the base snapshot of a segment, if one has none.
 func (c *groupScript) addBase() error {
 	for _, s := range c.log.Segments().Segments() {
-		if !c.log.HasBase(s.First) && s.First > c.dropped && c.rng.IntN(2) == 0 {
-			err := c.repeat(func() error { return c.log.AddBase(c.base(s.First - 1)) })
+		if !c.log.HasSnapshot(s.First) && s.First > c.dropped && c.rng.IntN(2) == 0 {
+			err := c.repeat(func() error { return c.log.AddSnapshot(c.base(s.First - 1)) })
 			if err == nil {
 				c.based = append(c.based, s.First)
 			}
@@ -248,7 +248,7 @@ func (c *groupScript) addBase() error {
 // drop drops what is below the log start.
 func (c *groupScript) drop() error {
 	for _, s := range slices.Backward(c.log.Segments().Segments()) {
-		if c.log.HasBase(s.First) && s.FirstOffset <= c.stages[c.answered-1].logStart && s.First > c.first {
+		if c.log.HasSnapshot(s.First) && s.FirstOffset <= c.stages[c.answered-1].logStart && s.First > c.first {
 			c.first, c.applied = s.First, c.answered
 			if err := c.log.DropBefore(s.First); err != nil {
 				return err
@@ -287,8 +287,8 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 	l, found, err := OpenGroup(cfg)
 	must(t, err)
-	if len(found.BadBases) > 0 {
-		t.Fatalf("bad bases: %v", found.BadBases)
+	if len(found.CorruptSnapshots) > 0 {
+		t.Fatalf("bad bases: %v", found.CorruptSnapshots)
 	}
 	last := c.checkLog(t, l)
 	first, _ := l.FirstIndex()
@@ -297,14 +297,14 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 		t.Fatalf("first index %d, segments from %d, dropped %d to %d", first, l.Segments().FirstIndex(), c.dropped, c.first)
 	}
 	for _, s := range l.Segments().Segments() {
-		if slices.Contains(c.based, s.First) && !l.HasBase(s.First) {
+		if slices.Contains(c.based, s.First) && !l.HasSnapshot(s.First) {
 			t.Fatalf("the base of segment %d is gone", s.First)
 		}
 	}
-	for _, first := range l.WantBases() {
-		must(t, l.AddBase(c.base(first-1)))
+	for _, first := range l.MissingSnapshots() {
+		must(t, l.AddSnapshot(c.base(first-1)))
 	}
-	f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.Floor{}}}
+	f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	hard, _, err := l.InitialState()
 	must(t, err)
 	term := hard.GetTerm() + 1
@@ -314,7 +314,7 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	must(t, l.Close())
 	l, _, err = OpenGroup(cfg)
 	must(t, err)
-	want := slices.DeleteFunc(l.WantBases(), func(first seglog.Index) bool { return first == last+1 }) // the segment of next
+	want := slices.DeleteFunc(l.MissingSnapshots(), func(first seglog.Index) bool { return first == last+1 }) // the segment of next
 	if len(want) > 0 || l.Segments().LastIndex() != last+1 {
 		t.Fatalf("opened again: wants %v, ends at %d", want, l.Segments().LastIndex())
 	}
@@ -329,7 +329,7 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 	if last < c.answered || last > c.last() {
 		t.Fatalf("the log ends at %d, answered was %d, written %d", last, c.answered, c.last())
 	}
-	base := l.Base()
+	base := l.LoadedSnapshot()
 	if want := c.base(base.Index); !bytes.Equal(base.Body, want.Body) || base.NextOffset != want.NextOffset || base.LogStart != want.LogStart {
 		t.Fatalf("base %+v, want %+v", base, want)
 	}

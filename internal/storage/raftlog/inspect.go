@@ -14,16 +14,16 @@ type Inspection struct {
 	State GroupState
 	// Unfinished names what a crash has interrupted, and the next start carries out before it opens the group: "truncate",
 	// "install", "delete" or "give up". "": nothing.
-	Unfinished string
+	PendingIntent string
 	// Bases are the base snapshots, oldest first.
-	Bases []BaseInspection
+	Snapshots []SnapshotInspection
 	// Log is all of the log, read to the last byte. A finding before the newest good base does not always keep the group from
 	// being opened: it is met by whoever reads that place.
 	Log seglog.Inspection
 	// LogStart is the highest log start in any valid snapshot or entry.
 	LogStart batch.Offset
 	// Problem is why OpenGroup would fail, nil when it would not.
-	Problem error
+	Err error
 	// Salvageable says that there is damage, and that GiveUp removes it; Loss is what that takes away.
 	Salvageable bool
 	Loss        Loss
@@ -32,12 +32,12 @@ type Inspection struct {
 }
 
 // BaseInspection is one base snapshot.
-type BaseInspection struct {
-	Index   seglog.Index
-	Path    string
-	Problem error // nil: it is good
+type SnapshotInspection struct {
+	Index seglog.Index
+	Path  string
+	Err   error // nil: it is good
 
-	base Base
+	base Snapshot
 }
 
 // Loss describes what GiveUp discards. Records below the log start were already deleted and do not
@@ -83,18 +83,18 @@ func Inspect(cfg Config) Inspection {
 	i.State = known
 	begun, unfinished := cfg.State.unfinished(cfg.Identity.Group)
 	if unfinished {
-		i.Unfinished = intentNames[begun.intent]
+		i.PendingIntent = intentNames[begun.intent]
 	}
 	if !born || !known.Live {
-		i.Problem = errors.New("no replica of the group lives here")
+		i.Err = errors.New("no replica of the group lives here")
 		return i
 	}
 	if unfinished && begun.intent == intentInstall {
 		// What is there of a log goes, whatever it is like; all hangs on the base snapshot that takes its place.
-		_, i.Problem = arrived(cfg, begun.index)
+		_, i.Err = arrived(cfg, begun.index)
 		return i
 	}
-	if i.Problem = i.readAll(cfg); i.Problem != nil {
+	if i.Err = i.readAll(cfg); i.Err != nil {
 		return i
 	}
 	if unfinished && begun.intent == intentGiveUp {
@@ -104,7 +104,7 @@ func Inspect(cfg Config) Inspection {
 	if err == nil {
 		err = i.judge(cfg, found.newest)
 	}
-	if i.Problem = err; err != nil || len(i.Log.Findings) > 0 {
+	if i.Err = err; err != nil || len(i.Log.Findings) > 0 {
 		i.plan(cfg)
 	}
 	return i
@@ -112,7 +112,7 @@ func Inspect(cfg Config) Inspection {
 
 // readAll reads the base snapshots and the log.
 func (i *Inspection) readAll(cfg Config) error {
-	indexes, err := ListBases(cfg.FS, cfg.Dir)
+	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -121,15 +121,15 @@ func (i *Inspection) readAll(cfg Config) error {
 		if base.Body = nil; err == nil {
 			i.LogStart = max(i.LogStart, base.LogStart)
 		}
-		i.Bases = append(i.Bases, BaseInspection{Index: index, Path: basePath(cfg.Dir, index), Problem: err, base: base})
+		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: basePath(cfg.Dir, index), Err: err, base: base})
 	}
-	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{Floor: i.State.Mark, SameBoot: cfg.SameBoot})
+	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot})
 	i.LogStart = max(i.LogStart, i.Log.LogStart)
 	return err
 }
 
 // judge finds out what OpenGroup would say if base were the newest that is good.
-func (i *Inspection) judge(cfg Config, base Base) error {
+func (i *Inspection) judge(cfg Config, base Snapshot) error {
 	found := findings{term: base.Term, logStart: base.LogStart}
 	log, err := inspectFrom(cfg, base, func(e seglog.Entry) error {
 		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
@@ -151,16 +151,16 @@ func firstFinding(log seglog.Inspection) error {
 		return nil
 	}
 	f := log.Findings[0]
-	return &seglog.DamageError{File: f.File, Position: f.Position, Detail: f.Detail}
+	return &seglog.CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail}
 }
 
 // inspectFrom inspects the log as OpenGroup would read it if base were the newest that is good. It visits the entries
 // behind base, in order, up to the end or to damage.
-func inspectFrom(cfg Config, base Base, visit func(seglog.Entry) error) (seglog.Inspection, error) {
+func inspectFrom(cfg Config, base Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
 	next := base.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
-		Floor: known.Mark, SameBoot: cfg.SameBoot, From: next,
+		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: next,
 		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
 			if index != next { // it lies behind damage
 				return nil
@@ -174,13 +174,13 @@ func inspectFrom(cfg Config, base Base, visit func(seglog.Entry) error) (seglog.
 // ReadGroup reads a group that is not open and changes nothing: it returns the newest good base snapshot and calls visit
 // with the entries behind it, in order, as far as they are whole: of a batch with its header only, of a frame with the whole
 // payload. An entry is valid during the call; an error of visit ends the reading. The state file may be one of ReadState.
-func ReadGroup(cfg Config, visit func(seglog.Entry) error) (Base, error) {
+func ReadGroup(cfg Config, visit func(seglog.Entry) error) (Snapshot, error) {
 	found, err := findBases(cfg)
 	if err == nil {
 		_, err = inspectFrom(cfg, found.newest, visit)
 	}
 	if err != nil {
-		return Base{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+		return Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
 	}
 	return found.newest, nil
 }

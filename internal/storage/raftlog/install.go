@@ -20,7 +20,7 @@ func arrivedPath(dir string, index seglog.Index) string { return basePath(dir, i
 // its way. First b is on disk, under a name that means nothing yet, and all that was there is whole. From the intent on b is
 // what counts: a crash leaves the rest to the next OpenGroup. After ErrFull the call is to be repeated before anything else is
 // written: it goes on with the b that is on disk, and writes it again when it is not there any more, or not good.
-func (l *Log) install(b Base) error {
+func (l *Log) install(b Snapshot) error {
 	if err := l.bases.begin(); err != nil { // AddBase and DropBefore wait, and then find nothing that they could change
 		return err
 	}
@@ -53,7 +53,7 @@ func (l *Log) install(b Base) error {
 	if err := l.segments.Reset(b.Index+1, b.Term, b.NextOffset); err != nil {
 		return err
 	}
-	return l.cfg.State.finish(l.group, seglog.Floor{})
+	return l.cfg.State.finish(l.group, seglog.RecoveryPoint{})
 }
 
 // carryOutInstall does what the intent to begin the log anew behind an entry wants, as a whole, however much of it was done
@@ -76,34 +76,34 @@ func carryOutInstall(cfg Config, index seglog.Index) error {
 	if err := segments.Close(); err != nil {
 		return err
 	}
-	return cfg.State.finish(cfg.Identity.Group, seglog.Floor{})
+	return cfg.State.finish(cfg.Identity.Group, seglog.RecoveryPoint{})
 }
 
 // arrived reads the base snapshot of an install that was begun: it has its final name already, or not yet.
-func arrived(cfg Config, index seglog.Index) (Base, error) {
+func arrived(cfg Config, index seglog.Index) (Snapshot, error) {
 	base, err := decodeArrived(cfg, index)
 	if errors.Is(err, fs.ErrNotExist) {
 		base, err = checkedBase(cfg, index)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = &BaseDamageError{Path: basePath(cfg.Dir, index), Detail: "it is missing, and the log was about to begin with it"}
+		err = &SnapshotCorruptionError{Path: basePath(cfg.Dir, index), Detail: "it is missing, and the log was about to begin with it"}
 	}
 	return base, err
 }
 
-func decodeArrived(cfg Config, index seglog.Index) (Base, error) {
+func decodeArrived(cfg Config, index seglog.Index) (Snapshot, error) {
 	path := arrivedPath(cfg.Dir, index)
 	file, err := cfg.FS.Open(path)
 	if err != nil {
-		return Base{}, fmt.Errorf("read arrived base snapshot: %w", err)
+		return Snapshot{}, fmt.Errorf("read arrived base snapshot: %w", err)
 	}
 	b, err := readBounded(file, path)
 	if err = errors.Join(err, file.Close()); err != nil {
-		return Base{}, fmt.Errorf("read base snapshot %s: %w", path, err)
+		return Snapshot{}, fmt.Errorf("read base snapshot %s: %w", path, err)
 	}
-	base, err := DecodeBase(path, b)
+	base, err := DecodeSnapshot(path, b)
 	if err == nil && (base.Cluster != cfg.Identity.Cluster || base.Group != cfg.Identity.Group || base.Index != index) {
-		err = &BaseDamageError{Path: path, Detail: fmt.Sprintf(
+		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(
 			"it belongs to cluster %x group %d and stands at index %d", base.Cluster, base.Group, base.Index)}
 	}
 	return base, err
@@ -122,7 +122,7 @@ func takePlace(cfg Config, index seglog.Index) error {
 	if err := syncDir(cfg); err != nil {
 		return err
 	}
-	others, err := ListBases(cfg.FS, cfg.Dir)
+	others, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
 	}

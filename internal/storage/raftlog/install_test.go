@@ -17,9 +17,9 @@ import (
 type parkedInstall struct {
 	*followerScript
 	mem   *memfs.FS
-	bases []Base // of its segments, ascending
-	armed bool   // the snapshot is on its way
-	ended bool   // it is installed
+	bases []Snapshot // of its segments, ascending
+	armed bool       // the snapshot is on its way
+	ended bool       // it is installed
 }
 
 func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parkedInstall {
@@ -48,7 +48,7 @@ func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parke
 		p.bases = append(p.bases, p.base(p.now, s.First-1))
 	}
 	for _, b := range p.bases[:2] {
-		must(t, p.log.AddBase(b))
+		must(t, p.log.AddSnapshot(b))
 	}
 	return p
 }
@@ -57,9 +57,9 @@ func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parke
 func (p *parkedInstall) beside(t *testing.T, what int) {
 	t.Helper()
 	b := p.bases[min(what, len(p.bases)-1)]
-	err := p.log.AddBase(b)
-	for errors.Is(err, ErrFull) {
-		err = p.log.AddBase(b)
+	err := p.log.AddSnapshot(b)
+	for errors.Is(err, ErrDiskFull) {
+		err = p.log.AddSnapshot(b)
 	}
 	must(t, err)
 	err = p.log.DropBefore(b.Index + 1)
@@ -83,7 +83,7 @@ func (p *parkedInstall) install(t *testing.T) {
 	must(t, p.failed)
 	p.possible = p.possible[1:]
 	p.log.Restored(installed)
-	if _, err := ReadBase(p.mem, basePath(p.cfg.Dir, installed.Index)); err != nil {
+	if _, err := ReadSnapshot(p.mem, basePath(p.cfg.Dir, installed.Index)); err != nil {
 		t.Fatalf("the snapshot was answered, and is not on disk: %v", err)
 	}
 	if _, err := p.log.Snapshot(); err != nil {
@@ -173,12 +173,12 @@ func TestParkedInstallWritesAgainWhatIsLost(t *testing.T) {
 // No base snapshot is removed for one that is not there.
 func TestTakePlaceOfNothing(t *testing.T) {
 	p := newParkedInstall(t, 7, injectEachIf(func(errfs.Op) error { return nil }))
-	before, err := ListBases(p.mem, p.cfg.Dir)
+	before, err := ListSnapshots(p.mem, p.cfg.Dir)
 	must(t, err)
 	if err := takePlace(p.cfg, p.applied+seglog.Index(3)); err == nil {
 		t.Fatal("the place is taken")
 	}
-	after, err := ListBases(p.mem, p.cfg.Dir)
+	after, err := ListSnapshots(p.mem, p.cfg.Dir)
 	if must(t, err); len(after) != len(before) || len(before) < 3 {
 		t.Fatalf("bases were %v, are %v", before, after)
 	}

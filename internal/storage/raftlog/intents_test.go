@@ -76,7 +76,7 @@ func TestDeleteEveryCrash(t *testing.T) {
 			if _, _, err := OpenGroup(cfg); !errors.Is(err, fs.ErrNotExist) {
 				t.Fatalf("before %v: opened while it is being deleted: %v", op, err)
 			}
-			if i := Inspect(cfg); i.Unfinished != "delete" {
+			if i := Inspect(cfg); i.PendingIntent != "delete" {
 				t.Fatalf("before %v: inspection %+v", op, i)
 			}
 		}
@@ -134,7 +134,7 @@ func TestDeleteEveryError(t *testing.T) {
 			}
 			if err = deleteOne(cfg); err == nil {
 				deleted(t, mem, cfg.State)
-			} else if errors.Is(err, ErrFull) {
+			} else if errors.Is(err, ErrDiskFull) {
 				t.Fatalf("%s, called again: %v", injector, err)
 			}
 			disk := mem.KillClone()
@@ -206,8 +206,8 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		if last := c.checkLog(t, c.log); last != from-1 || len(c.log.ring) != int(last-c.log.applied) {
 			t.Fatalf("the log ends at %d with %d entries to apply", last, len(c.log.ring))
 		}
-		if known, _ := c.cfg.State.Group(1); known.Mark.Index >= from {
-			t.Fatalf("mark %+v", known.Mark)
+		if known, _ := c.cfg.State.Group(1); known.RecoveryPoint.Index >= from {
+			t.Fatalf("mark %+v", known.RecoveryPoint)
 		}
 		if _, unfinished := c.cfg.State.unfinished(1); unfinished {
 			t.Fatal("the intent is not done")
@@ -224,7 +224,7 @@ func TestIntentsThroughRewriting(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	for g := range seglog.GroupID(4) {
-		must(t, s.Birth(g, 70, 1))
+		must(t, s.CreateReplica(g, 70, 1))
 	}
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentTruncate, index: 9}))
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 2, intent: intentDelete}))
@@ -247,9 +247,9 @@ func TestIntentsThroughRewriting(t *testing.T) {
 		_ = s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentGiveUp, index: 9})
 	})
 	s.rewrite()
-	must(t, s.finish(1, seglog.Floor{})) // under its new sequence
+	must(t, s.finish(1, seglog.RecoveryPoint{})) // under its new sequence
 	openState(t, mem.KillClone(), boot1)
-	must(t, s.finish(1, seglog.Floor{}))                                                     // again
+	must(t, s.finish(1, seglog.RecoveryPoint{}))                                             // again
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDelete})) // takes the place of the other
 	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
 		t.Fatalf("to be deleted: %v", got)
@@ -285,13 +285,13 @@ func TestBirthOnFullDisk(t *testing.T) {
 			state := createState(t, fs)
 			armed = true
 			cfg := logConfig(fs, state, 1)
-			base := Base{
+			base := Snapshot{
 				Cluster: cfg.Identity.Cluster, Group: 1, Index: 1, Term: 1,
 				Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 			}
 			err := CreateGroup(cfg, base)
 			armed = false
-			if injector.Reached() && !errors.Is(err, ErrFull) {
+			if injector.Reached() && !errors.Is(err, ErrDiskFull) {
 				t.Fatalf("%s: %v", injector, err)
 			}
 			if _, born := state.Group(1); !born {
@@ -300,7 +300,7 @@ func TestBirthOnFullDisk(t *testing.T) {
 			}
 			l, _, err := OpenGroup(cfg)
 			must(t, err)
-			f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.Floor{}}}
+			f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 			s := &collector{}
 			must(t, f.NewWriter(l, s).carry([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
 			must(t, l.Close())

@@ -83,22 +83,22 @@ func (p *patient) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what stri
 	t.Helper()
 	i := p.inspect(t, disk, boot)
 	l, _, err := OpenGroup(p.on(t, disk.KillClone(), boot))
-	if (err == nil) != (i.Problem == nil) {
-		t.Errorf("%s: inspected: %v, opened: %v", what, i.Problem, err)
+	if (err == nil) != (i.Err == nil) {
+		t.Errorf("%s: inspected: %v, opened: %v", what, i.Err, err)
 	}
 	if err == nil {
 		must(t, l.Close())
 	}
 	switch {
-	case i.Problem == nil && len(i.Log.Findings) == 0:
+	case i.Err == nil && len(i.Log.Findings) == 0:
 		return "healthy"
 	case !i.Salvageable:
 		return "unsalvageable"
 	}
 	cfg := p.on(t, disk, boot)
-	gave := GiveUp(cfg, []byte(emptyBody))
+	gave := DiscardCorrupt(cfg, []byte(emptyBody))
 	if l, _, err = OpenGroup(cfg); err != nil || gave != nil {
-		t.Errorf("%s: given up for %v: %v, opened: %v", what, i.Problem, gave, err)
+		t.Errorf("%s: given up for %v: %v, opened: %v", what, i.Err, gave, err)
 		return "given up"
 	}
 	p.checkLoss(t, l, i.Loss, what)

@@ -20,7 +20,7 @@ type marker struct {
 	writing sync.Mutex // taken before mu: held while a mark is on its way from ends to the state file
 
 	mu   sync.Mutex
-	ends map[seglog.GroupID]seglog.Floor
+	ends map[seglog.GroupID]seglog.RecoveryPoint
 
 	first chan struct{} // capacity 1: ends is not empty any more
 	quit  chan struct{}
@@ -29,7 +29,7 @@ type marker struct {
 
 func (m *marker) init(state *StateFile, fatal func(error)) {
 	m.state, m.fatal = state, fatal
-	m.ends = make(map[seglog.GroupID]seglog.Floor)
+	m.ends = make(map[seglog.GroupID]seglog.RecoveryPoint)
 	m.first, m.quit = make(chan struct{}, 1), make(chan struct{})
 }
 
@@ -40,7 +40,7 @@ func (m *marker) stop() {
 }
 
 // later has the mark of group raised to end within markInterval.
-func (m *marker) later(group seglog.GroupID, end seglog.Floor) {
+func (m *marker) later(group seglog.GroupID, end seglog.RecoveryPoint) {
 	m.mu.Lock()
 	m.ends[group] = end
 	m.mu.Unlock()
@@ -73,7 +73,7 @@ func (m *marker) write() error {
 	m.mu.Unlock()
 	for _, group := range groups {
 		err := m.writeOne(group)
-		if errors.Is(err, ErrFull) {
+		if errors.Is(err, ErrDiskFull) {
 			m.wake()
 			return nil
 		}
@@ -94,8 +94,8 @@ func (m *marker) writeOne(group seglog.GroupID) error {
 	if !waits {
 		return nil
 	}
-	_, err := m.state.SetMark(group, end)
-	if errors.Is(err, ErrFull) {
+	_, err := m.state.SetRecoveryPoint(group, end)
+	if errors.Is(err, ErrDiskFull) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if _, newer := m.ends[group]; !newer {

@@ -97,7 +97,7 @@ func TestDropAfterKilledBase(t *testing.T) {
 		must(t, c.close())
 		must(t, c.open(boot1))
 		arm()
-		must(t, c.log.AddBase(c.base(second-1)))
+		must(t, c.log.AddSnapshot(c.base(second-1)))
 	})
 	if disk == nil {
 		t.Fatal("no kill")
@@ -121,7 +121,7 @@ func TestFailedSyncOfDirectoryIsFinal(t *testing.T) {
 	must(t, c.close())
 	must(t, c.open(boot1))
 	armed = true
-	if err := c.log.AddBase(c.base(c.firsts()[1] - 1)); !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
+	if err := c.log.AddSnapshot(c.base(c.firsts()[1] - 1)); !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("add base: %v", err)
 	}
 	armed = false

@@ -14,7 +14,7 @@ import (
 func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
 	log, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{
-		Floor: known.Mark, SameBoot: cfg.SameBoot, WholeBatches: true,
+		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, WholeBatches: true,
 		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind != seglog.KindBatch {
 				return nil

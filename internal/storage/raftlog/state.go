@@ -105,7 +105,7 @@ func (s *StateFile) Groups() []seglog.GroupID {
 
 // Birth records a new replica with the term that its base snapshot has and no vote, durable on return. The files of
 // the group must be durable before. Many births at once share their syncs.
-func (s *StateFile) Birth(g seglog.GroupID, replica seglog.ReplicaID, term uint64) error {
+func (s *StateFile) CreateReplica(g seglog.GroupID, replica seglog.ReplicaID, term uint64) error {
 	invariant.Check(term > 0, "birth of group %d with term 0", g)
 	return s.record(
 		stateRecord{recordType: recordReplica, group: g, replica: replica, life: replicaLive},
@@ -127,11 +127,11 @@ func (s *StateFile) SetCommit(g seglog.GroupID, index seglog.Index) (StatePositi
 
 // SetMark writes a group's durable mark: the caller has synced the log up to it. A mark that is not above the one
 // recorded changes nothing. It needs no sync: an older mark is still true.
-func (s *StateFile) SetMark(g seglog.GroupID, mark seglog.Floor) (StatePosition, error) {
+func (s *StateFile) SetRecoveryPoint(g seglog.GroupID, mark seglog.RecoveryPoint) (StatePosition, error) {
 	return s.append(markRecord(g, mark))
 }
 
-func markRecord(g seglog.GroupID, mark seglog.Floor) stateRecord {
+func markRecord(g seglog.GroupID, mark seglog.RecoveryPoint) stateRecord {
 	return stateRecord{
 		recordType: recordMark, group: g, index: mark.Index, segment: mark.Segment, position: mark.Position,
 	}
@@ -156,9 +156,9 @@ func (s *StateFile) record(records ...stateRecord) error {
 
 // finish records that the unfinished intent of a group is done, durable on return: were it carried out again later, it
 // would take away what was written since. mark is what is on disk then; its zero value: nothing new is known.
-func (s *StateFile) finish(g seglog.GroupID, mark seglog.Floor) error {
+func (s *StateFile) finish(g seglog.GroupID, mark seglog.RecoveryPoint) error {
 	records := []stateRecord{{recordType: recordDone, group: g}}
-	if mark != (seglog.Floor{}) {
+	if mark != (seglog.RecoveryPoint{}) {
 		records = append(records, markRecord(g, mark))
 	}
 	return s.record(records...)
@@ -250,7 +250,7 @@ func (s *StateFile) complete() error {
 		return s.err
 	}
 	err := s.file.WriteVAt([][]byte{s.buf}, s.end)
-	if vfs.IsFull(err) {
+	if vfs.IsDiskFull(err) {
 		return fmt.Errorf("append to state file %s: %w", s.name, asFull(err))
 	}
 	if err != nil {

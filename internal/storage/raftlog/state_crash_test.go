@@ -66,8 +66,8 @@ func (c *stateScript) call() error {
 	if !state.Live {
 		now[g] = groupRecord{GroupState: GroupState{Replica: state.Replica + 70, Live: true, Term: 1}}
 		c.history = append(c.history, now)
-		err := c.state.Birth(g, now[g].Replica, 1)
-		for errors.Is(err, ErrFull) { // it is going to be completed
+		err := c.state.CreateReplica(g, now[g].Replica, 1)
+		for errors.Is(err, ErrDiskFull) { // it is going to be completed
 			c.full(err)
 			err = c.state.record()
 		}
@@ -80,7 +80,7 @@ func (c *stateScript) call() error {
 	now[g] = state
 	c.history = append(c.history, now)
 	pos, err := call()
-	for errors.Is(err, ErrFull) {
+	for errors.Is(err, ErrDiskFull) {
 		c.full(err)
 		pos, err = call()
 	}
@@ -108,10 +108,10 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (State
 		return func() (StatePosition, error) { return c.state.SetCommit(g, commit) }
 	case 3:
 		if d := seglog.Index(c.rng.IntN(3)); d > 0 {
-			state.Mark = seglog.Floor{Index: state.Mark.Index + d, Segment: 2, Position: c.rng.Uint32()}
+			state.RecoveryPoint = seglog.RecoveryPoint{Index: state.RecoveryPoint.Index + d, Segment: 2, Position: c.rng.Uint32()}
 		}
-		mark := state.Mark
-		return func() (StatePosition, error) { return c.state.SetMark(g, mark) }
+		mark := state.RecoveryPoint
+		return func() (StatePosition, error) { return c.state.SetRecoveryPoint(g, mark) }
 	case 4:
 		record := c.chooseIntent(g, state)
 		return func() (StatePosition, error) { return c.state.append(record) }
@@ -134,10 +134,10 @@ func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRe
 		return stateRecord{recordType: recordDone, group: g}
 	}
 	state.intent.intent = []intent{intentTruncate, intentGiveUp}[c.rng.IntN(2)]
-	state.intent.index = 2 + seglog.Index(c.rng.IntN(int(state.Mark.Index)+3))
+	state.intent.index = 2 + seglog.Index(c.rng.IntN(int(state.RecoveryPoint.Index)+3))
 	state.Commit = min(state.Commit, state.intent.index-1)
-	if state.Mark.Index >= state.intent.index || state.Mark.Segment >= state.intent.index {
-		state.Mark = seglog.Floor{}
+	if state.RecoveryPoint.Index >= state.intent.index || state.RecoveryPoint.Segment >= state.intent.index {
+		state.RecoveryPoint = seglog.RecoveryPoint{}
 	}
 	return state.intent
 }
@@ -182,7 +182,7 @@ func (c *stateScript) checkCrash(t *testing.T, mem *memfs.FS, boot [16]byte, fro
 	must(t, s.file.Close())
 	before := stateBytes(t, mem)
 	s, report := openState(t, mem.CrashClone(c.luck.IntN(101), c.luck), boot)
-	if report.CutBytes != 0 || !maps.Equal(stateGroups(s), held) {
+	if report.TruncatedBytes != 0 || !maps.Equal(stateGroups(s), held) {
 		t.Fatalf("opening again: %+v, %v; first: %v", report, stateGroups(s), held)
 	}
 	if after := stateBytes(t, mem); !bytes.Equal(before, after) {
@@ -233,7 +233,7 @@ func TestStateEveryCrash(t *testing.T) {
 				c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
 			}
 			c.state = createState(t, errfs.Wrap(mem, hook(judge)))
-			must(t, c.state.Birth(0, 70, 1))
+			must(t, c.state.CreateReplica(0, 70, 1))
 			c.history = append(c.history, c.groups())
 			c.promised = 1
 			for range 60 {
@@ -258,7 +258,7 @@ func TestStateCrashInCreation(t *testing.T) {
 				s, err = CreateState(clone, stateDir, testNode, boot2)
 			}
 			must(t, err)
-			must(t, s.Birth(1, 70, 1))
+			must(t, s.CreateReplica(1, 70, 1))
 		}
 		// The process is killed; the next one finds the file under its name, although the name is not durable. Once
 		// it has opened it, the machine may go down.
@@ -297,7 +297,7 @@ func TestStateCrashInRewriting(t *testing.T) {
 		must(t, c.step())
 	}
 	for i := seglog.Index(1000); c.state.end < stateRewriteMin-2*recordSize(recordMark); i++ {
-		_, err := c.state.SetMark(1, seglog.Floor{Index: i, Segment: 2})
+		_, err := c.state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2})
 		must(t, err)
 	}
 	must(t, c.state.Sync(StatePosition(c.state.written)))
@@ -414,15 +414,15 @@ func TestStateEveryByteFlipped(t *testing.T) {
 				clone := newStateFS(t)
 				writeStateFile(t, clone, flipped)
 				s, report, err := OpenState(clone, stateDir, boot)
-				if _, damaged := errors.AsType[*StateDamageError](err); damaged {
+				if _, damaged := errors.AsType[*StateCorruptionError](err); damaged {
 					outcomes["damage"]++
 					continue
 				}
 				must(t, err) // a flipped byte is never a newer version: the CRC comes first
 				outcome, from := "harmless", len(c.history)-1
-				if report.CutBytes > 0 && boot == boot1 {
+				if report.TruncatedBytes > 0 && boot == boot1 {
 					outcome, from = "torn tail", len(c.history)-2
-				} else if report.CutBytes > 0 {
+				} else if report.TruncatedBytes > 0 {
 					outcome, from = "torn tail", proven
 				}
 				outcomes[outcome]++
@@ -444,7 +444,7 @@ func TestRewrittenFileIsProven(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	for g := range seglog.GroupID(5) {
-		must(t, s.Birth(g, 70, 1))
+		must(t, s.CreateReplica(g, 70, 1))
 	}
 	s.rewrite()
 	must(t, s.Close())
@@ -456,11 +456,11 @@ func TestRewrittenFileIsProven(t *testing.T) {
 		clone := newStateFS(t)
 		writeStateFile(t, clone, flipped)
 		s, report, err := OpenState(clone, stateDir, boot2)
-		if _, damaged := errors.AsType[*StateDamageError](err); damaged {
+		if _, damaged := errors.AsType[*StateCorruptionError](err); damaged {
 			continue
 		}
 		must(t, err)
-		if report.CutBytes != 0 || !maps.Equal(stateGroups(s), want) {
+		if report.TruncatedBytes != 0 || !maps.Equal(stateGroups(s), want) {
 			t.Fatalf("byte %d: %+v, %v", i, report, stateGroups(s))
 		}
 	}
@@ -486,8 +486,8 @@ func (c *stateScript) provenBy(t *testing.T, content []byte) int {
 func FuzzOpenState(f *testing.F) {
 	mem := newStateFS(f)
 	s := createState(f, mem)
-	must(f, s.Birth(1, 70, 1))
-	_, err := s.SetMark(1, seglog.Floor{Index: 3, Segment: 2})
+	must(f, s.CreateReplica(1, 70, 1))
+	_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 3, Segment: 2})
 	must(f, err)
 	file := s.file
 	b := make([]byte, s.end)
@@ -505,7 +505,7 @@ func FuzzOpenState(f *testing.F) {
 		for _, boot := range [][16]byte{boot1, boot2} {
 			s, _, err := OpenState(mem.KillClone(), stateDir, boot)
 			if err != nil {
-				_, damage := errors.AsType[*StateDamageError](err)
+				_, damage := errors.AsType[*StateCorruptionError](err)
 				_, newer := errors.AsType[*NewerFormatError](err)
 				if !damage && !newer {
 					t.Fatalf("unexpected error %v", err)
@@ -580,7 +580,7 @@ func TestSyncIsShared(t *testing.T) {
 	const groups = 30
 	for g := range seglog.GroupID(groups + 1) {
 		fsys.release <- struct{}{}
-		must(t, s.Birth(g, 70, 1))
+		must(t, s.CreateReplica(g, 70, 1))
 		<-fsys.started
 	}
 
@@ -621,7 +621,7 @@ func TestNoRewritingUnderSync(t *testing.T) {
 	}
 	s := createState(t, fsys)
 	<-fsys.started
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	<-fsys.started
 
 	pos, err := s.SetVote(1, 2, 70)
@@ -634,7 +634,7 @@ func TestNoRewritingUnderSync(t *testing.T) {
 	})
 	<-fsys.started
 	for i := seglog.Index(2); s.end < stateRewriteMin+1000; i++ {
-		if pos, err = s.SetMark(1, seglog.Floor{Index: i, Segment: 2}); err != nil {
+		if pos, err = s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -658,14 +658,14 @@ func TestStateConcurrently(t *testing.T) {
 	const workers, rounds = 8, 500
 	var done sync.WaitGroup
 	for w := range seglog.GroupID(workers) {
-		must(t, s.Birth(w, 70, 1))
+		must(t, s.CreateReplica(w, 70, 1))
 		done.Go(func() {
 			for round := range uint64(rounds) {
 				pos, err := s.SetVote(w, 2+round, 70)
 				for range 10 {
 					if err == nil {
 						state, _ := s.Group(w)
-						_, err = s.SetMark(w, seglog.Floor{Index: state.Mark.Index + 1, Segment: 2})
+						_, err = s.SetRecoveryPoint(w, seglog.RecoveryPoint{Index: state.RecoveryPoint.Index + 1, Segment: 2})
 					}
 				}
 				if err == nil && round%10 == 9 {
@@ -694,7 +694,7 @@ func TestStateConcurrently(t *testing.T) {
 
 func BenchmarkSetVote(b *testing.B) {
 	s := createState(b, newStateFS(b))
-	must(b, s.Birth(1, 70, 1))
+	must(b, s.CreateReplica(1, 70, 1))
 	b.ReportAllocs()
 	for term := uint64(2); b.Loop(); term++ {
 		if _, err := s.SetVote(1, term, 70); err != nil {
@@ -707,9 +707,9 @@ func BenchmarkOpenState(b *testing.B) {
 	mem := newStateFS(b)
 	s := createState(b, mem)
 	for g := range seglog.GroupID(10_000) {
-		must(b, s.Birth(g, 70, 1))
+		must(b, s.CreateReplica(g, 70, 1))
 		for i := seglog.Index(2); i < 8; i++ {
-			_, err := s.SetMark(g, seglog.Floor{Index: i, Segment: 2})
+			_, err := s.SetRecoveryPoint(g, seglog.RecoveryPoint{Index: i, Segment: 2})
 			must(b, err)
 		}
 	}

@@ -51,7 +51,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 		}
 	}
 	c.state = createState(t, errfs.Wrap(mem, injector))
-	for err := c.state.Birth(0, 70, 1); err != nil; err = c.state.record() {
+	for err := c.state.CreateReplica(0, 70, 1); err != nil; err = c.state.record() {
 		c.full(err)
 	}
 	c.history = append(c.history, c.groups())
@@ -66,7 +66,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 	}
 	must(t, c.state.Close())
 	s, report := openState(t, mem, boot1)
-	if report.CutBytes != 0 || !maps.Equal(stateGroups(s), c.history[len(c.history)-1]) {
+	if report.TruncatedBytes != 0 || !maps.Equal(stateGroups(s), c.history[len(c.history)-1]) {
 		t.Fatalf("%s: %+v, %v", injector, report, stateGroups(s))
 	}
 }
@@ -76,7 +76,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 func TestNoRoomForRewriting(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	attempts := 0
 	s.fs = errfs.Wrap(mem, hook(func(op errfs.Op) {
 		if op.Kind == errfs.OpCreate {
@@ -87,7 +87,7 @@ func TestNoRoomForRewriting(t *testing.T) {
 	grow := func(until func() bool) {
 		for ; !until(); next++ {
 			mem.SetCapacity((s.end + recordSize(recordMark) + 4095) / 4096 * 4096) // enough for this record
-			_, err := s.SetMark(1, seglog.Floor{Index: next, Segment: 2})
+			_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: next, Segment: 2})
 			must(t, err)
 		}
 	}
@@ -108,7 +108,7 @@ func TestNoRoomForRewriting(t *testing.T) {
 	must(t, s.Sync(StatePosition(s.written)))
 	mem.SetCapacity(0)
 	for s.generation == 1 {
-		_, err := s.SetMark(1, seglog.Floor{Index: next, Segment: 2})
+		_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: next, Segment: 2})
 		must(t, err)
 		next++
 	}
@@ -117,7 +117,7 @@ func TestNoRoomForRewriting(t *testing.T) {
 	}
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
-	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1, Mark: seglog.Floor{Index: next - 1, Segment: 2}})
+	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1, RecoveryPoint: seglog.RecoveryPoint{Index: next - 1, Segment: 2}})
 }
 
 // A record that a full disk has not let in is completed by whoever writes next, of any group, and before that in any case.
@@ -131,15 +131,15 @@ func TestUnfinishedRecordComesFirst(t *testing.T) {
 		return nil
 	})
 	s := createState(t, errfs.Wrap(mem, full))
-	if err := s.Birth(1, 70, 1); !errors.Is(err, ErrFull) {
+	if err := s.CreateReplica(1, 70, 1); !errors.Is(err, ErrDiskFull) {
 		t.Fatalf("birth on a full disk: %v", err)
 	}
-	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrFull) {
+	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
 		t.Fatalf("vote on a full disk: %v", err)
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1}) // the vote was refused
 	failing = false
-	must(t, s.Birth(2, 71, 1))
+	must(t, s.CreateReplica(2, 71, 1))
 	crashed, _ := openState(t, mem.CrashClone(0, nil), boot2)
 	wantGroup(t, crashed, 1, GroupState{Replica: 70, Live: true, Term: 1})
 	wantGroup(t, crashed, 2, GroupState{Replica: 71, Live: true, Term: 1})
@@ -155,18 +155,18 @@ func TestRewritingTakesUnfinishedRecordsAlong(t *testing.T) {
 		}
 		return nil
 	})))
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	failing = true
-	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrFull) {
+	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
 		t.Fatalf("vote on a full disk: %v", err)
 	}
 	s.rewrite() // there is room for a file
 	must(t, s.err)
 	failing = false
-	must(t, s.Birth(2, 71, 1))
+	must(t, s.CreateReplica(2, 71, 1))
 	must(t, s.Close())
 	s, report := openState(t, mem, boot1)
-	if report.CutBytes > 0 {
+	if report.TruncatedBytes > 0 {
 		t.Fatalf("report %+v", report)
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70})
@@ -177,26 +177,26 @@ func TestRewritingTakesUnfinishedRecordsAlong(t *testing.T) {
 func TestNewerMarkStays(t *testing.T) {
 	mem := newStateFS(t)
 	full := true
-	m := marker{ends: map[seglog.GroupID]seglog.Floor{}, first: make(chan struct{}, 1)}
+	m := marker{ends: map[seglog.GroupID]seglog.RecoveryPoint{}, first: make(chan struct{}, 1)}
 	m.state = createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
 		if op.Kind != errfs.OpWrite || op.Off < 500 || !full {
 			return nil
 		}
-		m.later(2, seglog.Floor{Index: 9, Segment: 2, Position: 900})
+		m.later(2, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 900})
 		return syscall.ENOSPC
 	})))
 	for g := range seglog.GroupID(3) {
-		must(t, m.state.Birth(g, 70, 1))
+		must(t, m.state.CreateReplica(g, 70, 1))
 	}
 	for g := range seglog.GroupID(3) {
-		m.later(g, seglog.Floor{Index: 5, Segment: 2, Position: 500})
+		m.later(g, seglog.RecoveryPoint{Index: 5, Segment: 2, Position: 500})
 	}
 	must(t, m.write())
 	full = false
 	must(t, m.write())
 	for g, want := range []seglog.Index{5, 5, 9} {
-		if s, _ := m.state.Group(seglog.GroupID(g)); s.Mark.Index != want {
-			t.Errorf("group %d: mark %+v", g, s.Mark)
+		if s, _ := m.state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
+			t.Errorf("group %d: mark %+v", g, s.RecoveryPoint)
 		}
 	}
 }
@@ -211,16 +211,16 @@ func (i injectEachIf) String() string           { return "each if" }
 func TestCloseOnFullDisk(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	var err error
 	s.file, err = errfs.Wrap(mem, errfs.On(errfs.OpWrite, errfs.ShortWrite(20, syscall.ENOSPC))).Open(s.name)
 	must(t, err)
-	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrFull) {
+	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
 		t.Fatalf("vote: %v", err)
 	}
 	must(t, s.Close())
 	s, report := openState(t, mem, boot1)
-	if report.CutBytes == 0 {
+	if report.TruncatedBytes == 0 {
 		t.Fatal("the part that was written is gone by itself")
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
@@ -257,8 +257,8 @@ func TestMarksOnFullDisk(t *testing.T) {
 		time.Sleep(2 * markInterval)
 		synctest.Wait()
 		for g, want := range []seglog.Index{3, 3, 2} {
-			if s, _ := state.Group(seglog.GroupID(g)); s.Mark.Index != want {
-				t.Errorf("group %d: mark %+v", g, s.Mark)
+			if s, _ := state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
+				t.Errorf("group %d: mark %+v", g, s.RecoveryPoint)
 			}
 		}
 	})
@@ -268,7 +268,7 @@ func TestMarksOnFullDisk(t *testing.T) {
 func TestReadState(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	s.rewrite()
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDelete}))
 	end := s.end
@@ -287,7 +287,7 @@ func TestReadState(t *testing.T) {
 	before := fmt.Sprint(filesOf(t, mem, stateDir))
 	r, report, err := ReadState(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
 	must(t, err)
-	if !report.SameBoot || report.CutBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []seglog.GroupID{1}) {
+	if !report.SameBoot || report.TruncatedBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []seglog.GroupID{1}) {
 		t.Fatalf("report %+v, node %+v, deleting %v", report, r.Node(), r.deleting())
 	}
 	wantGroup(t, r, 1, GroupState{Replica: 70, Live: true, Term: 1})

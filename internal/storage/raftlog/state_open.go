@@ -27,7 +27,7 @@ type StateReport struct {
 	SameBoot bool
 	// CutBytes is the length of the torn tail that was cut off: records that a crash left unfinished and nobody was
 	// promised.
-	CutBytes int64
+	TruncatedBytes int64
 }
 
 func stateName(generation uint64) string {
@@ -145,7 +145,7 @@ func (s *StateFile) read() (read stateContent, err error) {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
 	if read.size > stateBytesMax {
-		return read, &StateDamageError{File: s.name, Position: stateBytesMax, Detail: "the file is too long"}
+		return read, &StateCorruptionError{File: s.name, Position: stateBytesMax, Detail: "the file is too long"}
 	}
 	read.bytes = make([]byte, aligned(int(read.size)))
 	if n, err := s.file.ReadAt(read.bytes[:read.size], 0); n < int(read.size) {
@@ -157,7 +157,7 @@ func (s *StateFile) read() (read stateContent, err error) {
 	}
 	s.table, s.end, s.sum = read.table, read.end, read.sum
 	s.written, s.durable = read.last.sequence, read.last.sequence
-	read.report = StateReport{SameBoot: sameBoot(read.table), CutBytes: read.cut}
+	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.cut}
 	return read, nil
 }
 

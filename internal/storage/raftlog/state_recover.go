@@ -7,14 +7,14 @@ import (
 )
 
 // StateDamageError says that a state file cannot be believed: a vote may have been lost, so the node must not start.
-type StateDamageError struct {
+type StateCorruptionError struct {
 	File string
 	// Position is the byte at which reading ended.
 	Position int64
 	Detail   string
 }
 
-func (e *StateDamageError) Error() string {
+func (e *StateCorruptionError) Error() string {
 	return fmt.Sprintf("state file %s is damaged at byte %d: %s", e.File, e.Position, e.Detail)
 }
 
@@ -62,11 +62,11 @@ func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recov
 	r.last.durable = max(r.last.durable, durable)
 	if r.last.durable >= missing {
 		detail := fmt.Sprintf("record %d was on disk and is not valid", missing)
-		return r, &StateDamageError{File: file, Position: r.end, Detail: detail}
+		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
 	if behind && sameBoot(r.table) {
 		detail := fmt.Sprintf("record %d is not valid, but one behind it is, and the machine was not down", missing)
-		return r, &StateDamageError{File: file, Position: r.end, Detail: detail}
+		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
 	r.suspect = r.end
 	if unproven := r.last.sequence - r.last.durable; unproven <= uint64(len(starts)) && unproven > 0 {
@@ -98,13 +98,13 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 			return nil, &NewerFormatError{File: file, Position: r.end, Detail: newer.detail}
 		}
 		if err != nil {
-			return nil, &StateDamageError{File: file, Position: r.end, Detail: err.Error()}
+			return nil, &StateCorruptionError{File: file, Position: r.end, Detail: err.Error()}
 		}
 		starts = append(starts, r.end)
 		r.last, r.sum, r.end = at, sum, r.end+int64(size)
 	}
 	if len(starts) == 0 {
-		return nil, &StateDamageError{File: file, Detail: "the first record is not valid"}
+		return nil, &StateCorruptionError{File: file, Detail: "the first record is not valid"}
 	}
 	return starts, nil
 }

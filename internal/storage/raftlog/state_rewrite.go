@@ -23,7 +23,7 @@ func (s *StateFile) mustRewrite() bool {
 func (s *StateFile) rewrite() {
 	old, oldName := s.file, s.name
 	err := s.writeGeneration(s.generation + 1)
-	if errors.Is(err, ErrFull) {
+	if errors.Is(err, ErrDiskFull) {
 		s.postponed = s.end + stateRewriteMin
 		return
 	}
@@ -87,7 +87,7 @@ func writeDurable(fsys vfs.FS, dir, name string, content []byte) (vfs.File, erro
 		// Nothing uses the file yet, so a sync that found no room is no worse than a write. What a file system that
 		// is full still holds of the attempt is room that others need; else it goes with the next attempt.
 		err = errors.Join(asFull(err), file.Close())
-		if errors.Is(err, ErrFull) {
+		if errors.Is(err, ErrDiskFull) {
 			err = errors.Join(err, fsys.Remove(temporary))
 		}
 		return nil, err

@@ -18,7 +18,7 @@ type GroupState struct {
 	// Commit is a lower bound of Raft's commit index, recorded only where it is needed before a start; 0: none.
 	Commit seglog.Index
 	// Mark is the durable mark, a lower bound of what is on disk; its zero value: nothing is known.
-	Mark seglog.Floor
+	RecoveryPoint seglog.RecoveryPoint
 }
 
 // stateTable is what the records of a state file add up to. Writing and opening run the same records through apply,
@@ -71,7 +71,7 @@ func (t *stateTable) says(r stateRecord) bool {
 	case recordCommit:
 		return s.Live && r.index <= s.Commit
 	case recordMark:
-		return !s.Live || r.index <= s.Mark.Index
+		return !s.Live || r.index <= s.RecoveryPoint.Index
 	case recordIntent:
 		return t.intents[r.group].record == r
 	case recordDone:
@@ -168,8 +168,8 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		}
 		// Where the entry before the cut ends is not known, and no mark is always true. A mark from just after a roll names
 		// the entry before the cut, and a segment that goes with it.
-		if state.Mark.Index >= r.index || state.Mark.Segment >= r.index {
-			state.Mark = seglog.Floor{}
+		if state.RecoveryPoint.Index >= r.index || state.RecoveryPoint.Segment >= r.index {
+			state.RecoveryPoint = seglog.RecoveryPoint{}
 		}
 		state.Commit = min(state.Commit, r.index-1)
 		t.set(r.group, state)
@@ -178,7 +178,7 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 			return fmt.Errorf("group %d: intent to begin the log anew behind index %d", r.group, r.index)
 		}
 		// Before the intent is done the log is nothing but this: a segment with its header.
-		state.Mark = seglog.Floor{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
+		state.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
 		t.set(r.group, state)
 	case intentDelete:
 	default:
@@ -213,10 +213,10 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 		}
 		s.Commit = r.index
 	case recordMark:
-		if r.index <= s.Mark.Index {
-			return s, fmt.Errorf("durable mark falls from %d to %d", s.Mark.Index, r.index)
+		if r.index <= s.RecoveryPoint.Index {
+			return s, fmt.Errorf("durable mark falls from %d to %d", s.RecoveryPoint.Index, r.index)
 		}
-		s.Mark = seglog.Floor{Index: r.index, Segment: r.segment, Position: r.position}
+		s.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.segment, Position: r.position}
 	}
 	return s, nil
 }
@@ -246,7 +246,7 @@ func (s GroupState) size() int64 {
 	if s.Commit != 0 {
 		size += recordSize(recordCommit)
 	}
-	if s.Mark.Index != 0 {
+	if s.RecoveryPoint.Index != 0 {
 		size += recordSize(recordMark)
 	}
 	return size
@@ -283,7 +283,7 @@ func (t *stateTable) records() []stateRecord {
 		if s.Commit != 0 {
 			list = append(list, stateRecord{recordType: recordCommit, group: g, index: s.Commit})
 		}
-		if m := s.Mark; m.Index != 0 {
+		if m := s.RecoveryPoint; m.Index != 0 {
 			list = append(list, markRecord(g, m))
 		}
 		if begun, ok := t.intents[g]; ok {

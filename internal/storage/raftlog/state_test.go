@@ -87,12 +87,12 @@ func TestStateComesBack(t *testing.T) {
 		t.Fatalf("no directory: %v", err)
 	}
 	s := createState(t, mem)
-	must(t, s.Birth(4, 70, 1))
-	must(t, s.Birth(0, 71, 1))
+	must(t, s.CreateReplica(4, 70, 1))
+	must(t, s.CreateReplica(0, 71, 1))
 	synced(t, s)(s.SetVote(4, 2, 70))
 	synced(t, s)(s.SetCommit(4, 9))
-	mark := seglog.Floor{Index: 8, Segment: 2, Position: 1000}
-	synced(t, s)(s.SetMark(4, mark))
+	mark := seglog.RecoveryPoint{Index: 8, Segment: 2, Position: 1000}
+	synced(t, s)(s.SetRecoveryPoint(4, mark))
 	must(t, s.Close())
 	if err := s.Sync(1); !errors.Is(err, errStateClosed) {
 		t.Fatalf("sync of a closed file: %v", err)
@@ -115,7 +115,7 @@ func TestStateComesBack(t *testing.T) {
 		t.Fatalf("groups %s", got)
 	}
 	wantGroup(t, s, 0, GroupState{Replica: 71, Live: true, Term: 1})
-	wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70, Commit: 9, Mark: mark})
+	wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70, Commit: 9, RecoveryPoint: mark})
 	if _, ok := s.Group(5); ok {
 		t.Fatal("group 5 is known")
 	}
@@ -123,15 +123,15 @@ func TestStateComesBack(t *testing.T) {
 
 func TestStateNeverGoesBack(t *testing.T) {
 	s := createState(t, newStateFS(t))
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
-	synced(t, s)(s.SetMark(1, seglog.Floor{Index: 10, Segment: 2, Position: 3}))
+	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 10, Segment: 2, Position: 3}))
 	synced(t, s)(s.SetCommit(1, 10))
 
 	// Lower bounds that are no news write nothing.
 	end := s.end
-	synced(t, s)(s.SetMark(1, seglog.Floor{Index: 10, Segment: 11, Position: 100}))
-	synced(t, s)(s.SetMark(1, seglog.Floor{Index: 9, Segment: 2, Position: 2}))
+	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 10, Segment: 11, Position: 100}))
+	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 2}))
 	synced(t, s)(s.SetCommit(1, 3))
 	synced(t, s)(s.SetVote(1, 5, 70))
 	if s.end != end {
@@ -140,14 +140,14 @@ func TestStateNeverGoesBack(t *testing.T) {
 
 	bug(t, "older term", func() { _, _ = s.SetVote(1, 4, 0) })
 	s = createState(t, newStateFS(t))
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
 	bug(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
 	bug(t, "vote of nobody", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
 	bug(t, "second birth", func() {
 		s := createState(t, newStateFS(t))
-		must(t, s.Birth(1, 70, 1))
-		_ = s.Birth(1, 71, 1)
+		must(t, s.CreateReplica(1, 70, 1))
+		_ = s.CreateReplica(1, 71, 1)
 	})
 	bug(t, "sync of what is not written", func() { _ = createState(t, newStateFS(t)).Sync(1000) })
 }
@@ -157,7 +157,7 @@ func TestStateNeverGoesBack(t *testing.T) {
 func TestSameBootOnlyAfterRecovery(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 
 	mem = mem.CrashClone(100, nil)
 	for range 2 {
@@ -180,18 +180,18 @@ func TestBirthCutShort(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	end := s.end
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
 	cutFile(t, mem, end+recordSize(recordReplica)+40)
 
 	s, report := openState(t, mem, boot1)
-	if report.CutBytes == 0 || report.CutBytes > 40 {
+	if report.TruncatedBytes == 0 || report.TruncatedBytes > 40 {
 		t.Fatalf("report %+v", report)
 	}
 	if _, ok := s.Group(1); ok || len(s.Groups()) != 0 {
 		t.Fatal("a group without its first vote is known")
 	}
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
@@ -213,10 +213,10 @@ func TestHoleInFile(t *testing.T) {
 	fill := func(t *testing.T, syncEach bool) (*memfs.FS, int64) {
 		mem := newStateFS(t)
 		s := createState(t, mem)
-		must(t, s.Birth(1, 70, 1))
+		must(t, s.CreateReplica(1, 70, 1))
 		end := s.end
 		for i := seglog.Index(2); s.end < pages*4096; i++ {
-			pos, err := s.SetMark(1, seglog.Floor{Index: i, Segment: 2})
+			pos, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2})
 			must(t, err)
 			if syncEach {
 				must(t, s.Sync(pos))
@@ -233,20 +233,20 @@ func TestHoleInFile(t *testing.T) {
 	mem, _ := fill(t, true)
 	for _, boot := range [][16]byte{boot1, boot2} {
 		_, _, err := OpenState(mem, stateDir, boot)
-		if _, ok := errors.AsType[*StateDamageError](err); !ok {
+		if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
 			t.Fatalf("hole in what was synced: %v", err)
 		}
 	}
 	mem, _ = fill(t, false)
 	_, _, err := OpenState(mem, stateDir, boot1)
-	if _, ok := errors.AsType[*StateDamageError](err); !ok {
+	if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
 		t.Fatalf("hole without a machine crash: %v", err)
 	}
 	s, report := openState(t, mem, boot2)
-	if report.CutBytes < 4096 {
+	if report.TruncatedBytes < 4096 {
 		t.Fatalf("report %+v", report)
 	}
-	if state, ok := s.Group(1); !ok || state.Mark.Index == 0 {
+	if state, ok := s.Group(1); !ok || state.RecoveryPoint.Index == 0 {
 		t.Fatalf("group %+v", state)
 	}
 }
@@ -256,7 +256,7 @@ func TestHoleInFile(t *testing.T) {
 func TestVoteAfterFailedSync(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	pos, err := s.SetVote(1, 2, 70)
 	must(t, err)
 	mem.FailSync(syscall.EIO)
@@ -272,7 +272,7 @@ func TestVoteAfterFailedSync(t *testing.T) {
 
 	mem = mem.KillClone()
 	s, report := openState(t, mem, boot1)
-	if !report.SameBoot || report.CutBytes != 0 {
+	if !report.SameBoot || report.TruncatedBytes != 0 {
 		t.Fatalf("report %+v", report)
 	}
 	want := GroupState{Replica: 70, Live: true, Term: 2, Vote: 70}
@@ -284,7 +284,7 @@ func TestVoteAfterFailedSync(t *testing.T) {
 func TestFailedWriteStays(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
 	// The first write is that of opening, which writes the last records again.
 	second := errfs.OnIndex(1, errfs.ShortWrite(30, syscall.EIO))
@@ -301,7 +301,7 @@ func TestFailedWriteStays(t *testing.T) {
 		t.Fatalf("close: %v", err)
 	}
 	s, report := openState(t, mem, boot1)
-	if report.CutBytes == 0 || report.CutBytes > 30 {
+	if report.TruncatedBytes == 0 || report.TruncatedBytes > 30 {
 		t.Fatalf("report %+v", report)
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
@@ -345,7 +345,7 @@ func TestStateOfANewerVersion(t *testing.T) {
 				}
 				return
 			}
-			if state, ok := s.Group(1); ok && state.Mark != (seglog.Floor{}) {
+			if state, ok := s.Group(1); ok && state.RecoveryPoint != (seglog.RecoveryPoint{}) {
 				t.Fatalf("the intent did not take the mark back: %+v", state)
 			}
 		})
@@ -415,7 +415,7 @@ func TestStateThatNobodyWrites(t *testing.T) {
 			mem := newStateFS(t)
 			writeRecords(t, mem, test.records)
 			_, _, err := OpenState(mem, stateDir, boot1)
-			damage, isDamage := errors.AsType[*StateDamageError](err)
+			damage, isDamage := errors.AsType[*StateCorruptionError](err)
 			if isDamage == test.good || err != nil && !isDamage {
 				t.Fatalf("error %v", err)
 			}
@@ -456,7 +456,7 @@ func TestBrokenChain(t *testing.T) {
 			want := GroupState{Replica: 70, Live: true, Term: 1}
 			if test.name == "as it should be" {
 				want.Term = 2
-			} else if report.CutBytes == 0 {
+			} else if report.TruncatedBytes == 0 {
 				t.Fatal("nothing was cut")
 			}
 			wantGroup(t, s, 1, want)
@@ -468,7 +468,7 @@ func TestBrokenChain(t *testing.T) {
 func TestLeftOversAreRemoved(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.Birth(1, 70, 1))
+	must(t, s.CreateReplica(1, 70, 1))
 	s.rewrite()
 	must(t, s.err)
 	must(t, s.Close())

@@ -29,7 +29,7 @@ type Config struct {
 	SameBoot bool
 	// Birth is the base snapshot with which the group was born, nil when the caller does not know it. It is needed when no
 	// other is good, and the log still goes back to the birth.
-	Birth *Base
+	InitialSnapshot *Snapshot
 	// SegmentBytes and SegmentEntries bound a segment; 0 means the default of seglog.
 	SegmentBytes   int64
 	SegmentEntries int
@@ -41,7 +41,7 @@ type Log struct {
 	cfg      Config
 	segments *seglog.Log
 	group    seglog.GroupID
-	base     Base // see Base
+	base     Snapshot // see Base
 	bases    baseSet
 	hard     *pb.HardState // as recorded when the log was opened
 
@@ -60,7 +60,7 @@ type Report struct {
 	seglog.Report
 	// BadBases says what is wrong with the base snapshots that were passed over, the newest first. WantBases has their
 	// segments, and those of which there is none; that of the birth is made anew already.
-	BadBases []*BaseDamageError
+	CorruptSnapshots []*SnapshotCorruptionError
 }
 
 // OpenGroup opens a group's newest good base snapshot and its segments, and reads back those from the base on. The durable
@@ -90,17 +90,17 @@ func (l *Log) open() (Report, error) {
 		return Report{}, err
 	}
 	found, err := findBases(l.cfg)
-	report := Report{BadBases: found.bad}
+	report := Report{CorruptSnapshots: found.bad}
 	if err != nil {
 		return report, err
 	}
 	l.base, l.bases.indexes = found.newest, found.indexes
 	l.applied, l.behind, l.logStart = l.base.Index, l.base.Index, l.base.LogStart
 	l.segments, report.Report, err = seglog.Open(l.cfg.segments(), seglog.OpenOptions{
-		Floor:    recorded.Mark,
-		SameBoot: l.cfg.SameBoot,
-		From:     l.base.Index + 1,
-		Visit:    l.recovered,
+		RecoveryPoint: recorded.RecoveryPoint,
+		SameBoot:      l.cfg.SameBoot,
+		From:          l.base.Index + 1,
+		Visit:         l.recovered,
 	})
 	if err != nil {
 		if len(found.bad) > 0 {
@@ -115,7 +115,7 @@ func (l *Log) open() (Report, error) {
 		return report, err
 	}
 	if found.lost {
-		if err := WriteBase(l.cfg.FS, l.cfg.Dir, l.base); err != nil {
+		if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, l.base); err != nil {
 			return report, err
 		}
 	}
@@ -178,13 +178,13 @@ type findings struct {
 }
 
 // judge decides whether a group can be used whose segments and whose base are whole.
-func judge(dir string, base Base, recorded GroupState, f findings) error {
+func judge(dir string, base Snapshot, recorded GroupState, f findings) error {
 	damage := func(format string, args ...any) error {
-		return &seglog.DamageError{File: dir, Detail: fmt.Sprintf(format, args...)}
+		return &seglog.CorruptionError{File: dir, Detail: fmt.Sprintf(format, args...)}
 	}
 	switch {
 	case !slices.ContainsFunc(f.segments, base.fits):
-		return &BaseDamageError{Path: basePath(dir, base.Index), Detail: fmt.Sprintf(
+		return &SnapshotCorruptionError{Path: basePath(dir, base.Index), Detail: fmt.Sprintf(
 			"no segment begins behind entry %d of term %d with offset %d", base.Index, base.Term, base.NextOffset)}
 	case f.segments[0].FirstOffset > f.logStart:
 		return damage("the first segment begins with offset %d, but the log starts at %d: segments are missing",
@@ -200,16 +200,16 @@ func judge(dir string, base Base, recorded GroupState, f findings) error {
 }
 
 // fits says whether a segment begins where the base snapshot stands.
-func (b Base) fits(s seglog.SegmentInfo) bool {
+func (b Snapshot) fits(s seglog.SegmentInfo) bool {
 	return s.First == b.Index+1 && s.FirstOffset == b.NextOffset && s.PreviousTerm == b.Term
 }
 
 // Base returns the base snapshot that the group's state is to be rebuilt from: the newest one that was good when the log was
 // opened, or the last one that Restored was called with. Its Body belongs to the log, until ReleaseBase.
-func (l *Log) Base() Base { return l.base }
+func (l *Log) LoadedSnapshot() Snapshot { return l.base }
 
 // ReleaseBase gives the memory of the base snapshot's Body back. Base has none from then on.
-func (l *Log) ReleaseBase() { l.base.Body = nil }
+func (l *Log) ReleaseSnapshotBody() { l.base.Body = nil }
 
 // Segments returns the segment log, for readers; it is safe for concurrent use with one appender.
 func (l *Log) Segments() *seglog.Log { return l.segments }
@@ -339,7 +339,7 @@ func (l *Log) restoring(index seglog.Index, entries []*pb.Entry) {
 
 // Restored says that a response with the snapshot b came back from the writer: it is on disk, and the state of the group is
 // b's. Base is b from then on. Entries that were staged behind it stay in the ring.
-func (l *Log) Restored(b Base) {
+func (l *Log) Restored(b Snapshot) {
 	invariant.Check(b.Index > l.applied && b.Index <= l.behind, "group %d is restored at entry %d, applied is %d, %d is being installed",
 		l.group, b.Index, l.applied, l.behind)
 	l.base, l.applied = b, b.Index

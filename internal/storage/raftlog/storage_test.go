@@ -35,7 +35,7 @@ func newLog(t testing.TB, fs vfs.FS, state *StateFile, group seglog.GroupID) *Lo
 	t.Helper()
 	cfg := logConfig(fs, state, group)
 	must(t, fs.MkdirAll("groups"))
-	must(t, CreateGroup(cfg, Base{
+	must(t, CreateGroup(cfg, Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: group, Index: 1, Term: 1,
 		Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 	}))
@@ -79,7 +79,7 @@ func TestEntriesKeepTheirForm(t *testing.T) {
 		"batch":          entry(2, 3, storedBatch(5, 3, "payload")),
 		"command":        entry(2, 3, EncodeCommand(seglog.KindClock, []byte{1, 2, 3})),
 		"newer command":  entry(2, 3, []byte{0xff, 17, 0, 7, 1}),
-		"empty command":  entry(2, 3, EncodeCommand(seglog.KindMarkEverything, nil)),
+		"empty command":  entry(2, 3, EncodeCommand(seglog.KindRaiseWatermarks, nil)),
 		"conf change":    {Type: pb.EntryConfChange.Enum(), Index: new(uint64(2)), Term: new(uint64(3)), Data: []byte{9}},
 		"conf change v2": {Type: pb.EntryConfChangeV2.Enum(), Index: new(uint64(2)), Term: new(uint64(3)), Data: []byte{}},
 	} {
@@ -130,7 +130,7 @@ func TestStorageBoundsAndTerms(t *testing.T) {
 	}
 	snapshot, err := l.Snapshot()
 	must(t, err)
-	base, err := DecodeBase("snapshot", snapshot.GetData())
+	base, err := DecodeSnapshot("snapshot", snapshot.GetData())
 	if err != nil || snapshot.GetMetadata().GetIndex() != 1 || base.Index != 1 || string(base.Body) != "body" {
 		t.Errorf("snapshot %v, %v", snapshot, err)
 	}
@@ -218,7 +218,7 @@ func TestLostVoteIsDamage(t *testing.T) {
 	must(t, l.segments.Sync())
 	must(t, l.Close())
 	_, _, err := OpenGroup(logConfig(fs, state, 1))
-	if _, ok := errors.AsType[*seglog.DamageError](err); !ok {
+	if _, ok := errors.AsType[*seglog.CorruptionError](err); !ok {
 		t.Fatalf("a log of term 2 with a state file at term 1: %v", err)
 	}
 }
@@ -231,7 +231,7 @@ func TestCommittedBeyondTheEndIsDamage(t *testing.T) {
 	_, err := state.SetCommit(1, 7)
 	must(t, err)
 	_, _, err = OpenGroup(logConfig(fs, state, 1))
-	if _, ok := errors.AsType[*seglog.DamageError](err); !ok {
+	if _, ok := errors.AsType[*seglog.CorruptionError](err); !ok {
 		t.Fatalf("commit 7 in an empty log: %v", err)
 	}
 }
@@ -366,8 +366,8 @@ func TestGroupsKeepTheirOrder(t *testing.T) {
 	all.Wait()
 	f.Close()
 	for g := range seglog.GroupID(groups) {
-		if s, _ := state.Group(g + 1); s.Mark.Index != messages+1 {
-			t.Errorf("group %d: mark %+v after an orderly close", g, s.Mark)
+		if s, _ := state.Group(g + 1); s.RecoveryPoint.Index != messages+1 {
+			t.Errorf("group %d: mark %+v after an orderly close", g, s.RecoveryPoint)
 		}
 	}
 }

@@ -17,7 +17,7 @@ type Sink interface {
 	// segment is never in responses before the segment is in rolled. A segment may go again with the entries that are cut
 	// off; one that begins later with the same index is in rolled once more. responses is the writer's again when Carried
 	// returns.
-	Carried(responses []*pb.Message, rolled []seglog.Index)
+	Flushed(responses []*pb.Message, rolled []seglog.Index)
 	// Failed says that nothing is delivered any more: a write or sync has failed, which is fatal (Events); or, with ErrFull,
 	// the disk was still full when the writer was closed; or the group's own files are damaged (IsDamage), which nobody
 	// else is told.
@@ -149,7 +149,7 @@ func (w *Writer) flush() error {
 			return err
 		}
 	}
-	w.sink.Carried(w.responses, w.rolled())
+	w.sink.Flushed(w.responses, w.rolled())
 	clear(w.entries)
 	clear(w.responses)
 	w.gathered = false
@@ -200,12 +200,12 @@ func (w *Writer) rolled() []seglog.Index {
 func (w *Writer) mark() error {
 	end := w.log.segments.End()
 	if w.unmarked += w.size; w.unmarked >= markBytes {
-		_, err := w.flushers.state.SetMark(w.log.group, end)
+		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
 		if err == nil {
 			w.unmarked = 0
 			return nil
 		}
-		if !errors.Is(err, ErrFull) {
+		if !errors.Is(err, ErrDiskFull) {
 			return err
 		}
 	}

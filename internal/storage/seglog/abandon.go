@@ -18,7 +18,7 @@ import (
 // found no whole entries before from in their segment, and nothing was changed; a *FormatError and an *IdentityError
 // are as in Open. Whatever ends it, the call may be repeated; a part of a segment that was saved already is then saved
 // once more at most.
-func Abandon(cfg Config, from Index) error {
+func DiscardCorrupt(cfg Config, from Index) error {
 	cfg, err := cfg.withDefaults()
 	if err == nil {
 		err = abandon(cfg, from)
@@ -97,7 +97,7 @@ func openTo(cfg Config, first, from Index) (*segment, error) {
 
 // AbandonBefore takes all segments that begin before entry first out of a log, and keeps them in
 // side files. The log must not be open. After an error or a crash the call may be repeated.
-func AbandonBefore(cfg Config, first Index) error {
+func DiscardCorruptBefore(cfg Config, first Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	for _, name := range names {
 		if i, ok := parseName(name, logSuffix); ok && i < first && err == nil {

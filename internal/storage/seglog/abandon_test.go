@@ -51,7 +51,7 @@ func TestAbandon(t *testing.T) {
 			}
 		}
 		for range 2 {
-			must(t, Abandon(left.oneByOne(t, func(names []string) bool { return slices.Equal(names, storedNames[:len(names)]) }), from))
+			must(t, DiscardCorrupt(left.oneByOne(t, func(names []string) bool { return slices.Equal(names, storedNames[:len(names)]) }), from))
 			got := files(t, left.disk.CrashClone(0, nil), testDir)
 			for name := range got {
 				if !strings.HasSuffix(name, sideSuffix) {
@@ -63,7 +63,7 @@ func TestAbandon(t *testing.T) {
 			}
 		}
 		for _, sameBoot := range []bool{true, false} {
-			if report := left.opens(t, int(from-2), OpenOptions{SameBoot: sameBoot}); report.CutBytes != 0 {
+			if report := left.opens(t, int(from-2), OpenOptions{SameBoot: sameBoot}); report.TruncatedBytes != 0 {
 				t.Fatalf("from %d: %+v", from, report)
 			}
 		}
@@ -102,8 +102,8 @@ func sideOf(t testing.TB, s *stored, first Index, position int64) string {
 func TestAbandonAll(t *testing.T) {
 	for from := range Index(3) {
 		s := newStored(t).with(t, storedNames[1]+indexSuffix, nil)
-		must(t, Abandon(s.cfg, from))
-		must(t, Abandon(s.cfg, from))
+		must(t, DiscardCorrupt(s.cfg, from))
+		must(t, DiscardCorrupt(s.cfg, from))
 		if names, err := s.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 3 || len(s.sides(t)) != 3 {
 			t.Fatalf("left are %v, %v", names, err)
 		}
@@ -111,7 +111,7 @@ func TestAbandonAll(t *testing.T) {
 		must(t, err)
 		must(t, l.Append(s.entries))
 		must(t, l.Close())
-		must(t, Abandon(s.cfg, 2))
+		must(t, DiscardCorrupt(s.cfg, 2))
 		if names := s.sides(t); len(names) != 6 {
 			t.Fatalf("kept are %v", names)
 		}
@@ -125,14 +125,14 @@ func TestAbandonBefore(t *testing.T) {
 		bad := s.file(t, storedNames[0]+logSuffix)
 		bad[20] ^= 1
 		headless := s.with(t, storedNames[0]+logSuffix, bad)
-		refused[*DamageError](t, headless, OpenOptions{Floor: s.floor})
+		refused[*CorruptionError](t, headless, OpenOptions{RecoveryPoint: s.floor})
 		first := Index(2 + 8*k)
 		want := map[string]string{}
 		for _, name := range storedNames[:k] {
 			want[name+"-0-0.cut"] = string(headless.file(t, name+logSuffix))
 		}
 		for range 2 {
-			must(t, AbandonBefore(headless.oneByOne(t, func(names []string) bool {
+			must(t, DiscardCorruptBefore(headless.oneByOne(t, func(names []string) bool {
 				return slices.Equal(names, storedNames[3-len(names):])
 			}), first))
 			disk := headless.disk.CrashClone(0, nil)
@@ -146,7 +146,7 @@ func TestAbandonBefore(t *testing.T) {
 			}
 		}
 		if k > 0 {
-			l, _ := open(t, headless.cfg, OpenOptions{Floor: s.floor})
+			l, _ := open(t, headless.cfg, OpenOptions{RecoveryPoint: s.floor})
 			checkFrom(t, l, first, s.entries, newMaker(1).rng)
 		}
 	}
@@ -174,8 +174,8 @@ func TestAbandonRefuses(t *testing.T) {
 		"somebody else's":   {other, 12},
 	} {
 		before := files(t, tt.s.disk, testDir)
-		err := Abandon(tt.s.cfg, tt.from)
-		_, isDamage := errors.AsType[*DamageError](err)
+		err := DiscardCorrupt(tt.s.cfg, tt.from)
+		_, isDamage := errors.AsType[*CorruptionError](err)
 		_, isIdentity := errors.AsType[*IdentityError](err)
 		if !isDamage && !isIdentity || isIdentity != (what == "somebody else's") || !mapsEqual(before, files(t, tt.s.disk, testDir)) {
 			t.Errorf("%s: %v, or files were changed", what, err)
@@ -183,7 +183,7 @@ func TestAbandonRefuses(t *testing.T) {
 	}
 	// What comes later need not be anybody's, nor anything.
 	later := s.with(t, s.last+logSuffix, []byte("garbage")).with(t, "00000000000000000077.log", []byte{})
-	must(t, Abandon(later.cfg, 17))
+	must(t, DiscardCorrupt(later.cfg, 17))
 	later.opens(t, 15, OpenOptions{})
 	if names := later.sides(t); len(names) != 3 {
 		t.Errorf("kept are %v", names)
@@ -194,7 +194,7 @@ func TestAbandonRefuses(t *testing.T) {
 func TestAbandonAtGap(t *testing.T) {
 	s := newStored(t)
 	gap := s.with(t, storedNames[1]+logSuffix, nil)
-	must(t, Abandon(gap.cfg, 10))
+	must(t, DiscardCorrupt(gap.cfg, 10))
 	gap.opens(t, 8, OpenOptions{SameBoot: true})
 	if names := gap.sides(t); !slices.Equal(names, []string{s.last + "-0-0.cut"}) {
 		t.Errorf("kept are %v", names)
@@ -202,7 +202,7 @@ func TestAbandonAtGap(t *testing.T) {
 	// Zeros at the end are nothing to keep, and an index that names more than there is goes with it.
 	content := s.file(t, s.last+logSuffix)
 	zeros := s.with(t, s.last+logSuffix, append(bytes.Clone(content[:s.marks[3].Position]), make([]byte, 500)...))
-	must(t, Abandon(zeros.cfg, 21))
+	must(t, DiscardCorrupt(zeros.cfg, 21))
 	zeros.opens(t, 19, OpenOptions{SameBoot: true})
 	if names := zeros.sides(t); len(names) != 0 {
 		t.Errorf("kept are %v", names)
@@ -213,14 +213,14 @@ func TestAbandonAtGap(t *testing.T) {
 func TestUnfinishedSideFile(t *testing.T) {
 	s := newStored(t)
 	unfinished := s.with(t, s.last+"-300-0.cut.tmp", []byte("some"))
-	unfinished.opens(t, len(s.entries), OpenOptions{Floor: s.floor})
+	unfinished.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
 	if names, err := unfinished.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 6 {
 		t.Errorf("left are %v, %v", names, err)
 	}
 	at := parseRecord(s.file(t, s.last+indexSuffix)[3*recordSize:]).position
 	name := sideOf(t, s, 18, int64(at))
 	again := s.with(t, name+unfinishedSuffix, []byte("some"))
-	must(t, Abandon(again.cfg, 21))
+	must(t, DiscardCorrupt(again.cfg, 21))
 	if got := again.file(t, name); !bytes.Equal(got, s.file(t, s.last+logSuffix)[at:]) || len(again.sides(t)) != 1 {
 		t.Errorf("%s has %d bytes", name, len(got))
 	}
@@ -243,7 +243,7 @@ func FuzzAbandon(f *testing.F) {
 		}
 		fuzzed := s.with(t, name+logSuffix, append([]byte{}, content...))
 		before := files(t, fuzzed.disk, testDir)
-		if err := Abandon(fuzzed.cfg, Index(from)); err != nil {
+		if err := DiscardCorrupt(fuzzed.cfg, Index(from)); err != nil {
 			if !mapsEqual(before, files(t, fuzzed.disk, testDir)) {
 				t.Fatalf("%v, but files were changed", err)
 			}
@@ -256,7 +256,7 @@ func FuzzAbandon(f *testing.F) {
 				t.Fatalf("abandoned from %d on: segment %s is there: %v", from, name, isLeft)
 			}
 		}
-		must(t, Abandon(fuzzed.cfg, Index(from)))
+		must(t, DiscardCorrupt(fuzzed.cfg, Index(from)))
 		if !mapsEqual(after, files(t, fuzzed.disk, testDir)) {
 			t.Fatal("once more changes files")
 		}

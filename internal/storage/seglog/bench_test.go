@@ -175,7 +175,7 @@ func BenchmarkOpenFrom(b *testing.B) {
 		b.Run(fmt.Sprintf("%t", from > 0), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				l, _, err := Open(cfg, OpenOptions{Floor: floor, From: from})
+				l, _, err := Open(cfg, OpenOptions{RecoveryPoint: floor, From: from})
 				must(b, err)
 				must(b, l.Close())
 			}
@@ -198,7 +198,7 @@ func BenchmarkOpen(b *testing.B) {
 	b.SetBytes(total)
 	b.ReportAllocs()
 	for b.Loop() {
-		l, _, err := Open(cfg, OpenOptions{Floor: floor})
+		l, _, err := Open(cfg, OpenOptions{RecoveryPoint: floor})
 		if err != nil {
 			b.Fatal(err)
 		}

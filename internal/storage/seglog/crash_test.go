@@ -86,15 +86,15 @@ func (s *script) crash(disk *memfs.FS, sameBoot bool) {
 	s.t.Helper()
 	s.fs, s.cfg.FS = disk, disk
 	synced := s.last()
-	must(s.t, s.user.open(OpenOptions{Floor: s.mark, SameBoot: sameBoot, From: s.anyFrom()}))
+	must(s.t, s.user.open(OpenOptions{RecoveryPoint: s.mark, SameBoot: sameBoot, From: s.anyFrom()}))
 	if sameBoot && s.last() != synced {
 		s.t.Fatalf("the log ends with entry %d after a kill, it was %d", s.last(), synced)
 	}
 	l := s.log
 	mark, before := l.End(), files(s.t, disk, testDir)
-	for _, opt := range []OpenOptions{{Floor: mark}, {Floor: mark, SameBoot: true}, {Floor: s.mark, SameBoot: true}, {Floor: s.mark}} {
+	for _, opt := range []OpenOptions{{RecoveryPoint: mark}, {RecoveryPoint: mark, SameBoot: true}, {RecoveryPoint: s.mark, SameBoot: true}, {RecoveryPoint: s.mark}} {
 		again, report := open(s.t, s.cfg, opt)
-		if report.CutBytes != 0 || report.CutFile != "" || opt.Floor == mark && report.Rewritten != 0 {
+		if report.TruncatedBytes != 0 || report.QuarantineFile != "" || opt.RecoveryPoint == mark && report.RewrittenBytes != 0 {
 			s.t.Fatalf("the second recovery still has to do: %+v", report)
 		}
 		if !mapsEqual(before, files(s.t, disk, testDir)) {
@@ -103,8 +103,8 @@ func (s *script) crash(disk *memfs.FS, sameBoot bool) {
 		must(s.t, again.Close())
 	}
 	// What Open returns is durable.
-	lost, report := open(s.t, testConfig(disk.CrashClone(0, nil)), OpenOptions{Floor: mark})
-	if err := s.known.holdsIn(lost); err != nil || report.Rewritten != 0 {
+	lost, report := open(s.t, testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: mark})
+	if err := s.known.holdsIn(lost); err != nil || report.RewrittenBytes != 0 {
 		s.t.Fatalf("what was recovered was not on disk: %+v, %v", report, err)
 	}
 	must(s.t, lost.Close())
@@ -122,7 +122,7 @@ func TestEveryCrash(t *testing.T) {
 		w.user = newUser(t, seed, cfg)
 		must(t, w.close())
 		w.cfg.FS = errfs.Wrap(disk, w) // from here on each operation leaves clones of the disk
-		must(t, w.user.open(OpenOptions{Floor: w.mark}))
+		must(t, w.user.open(OpenOptions{RecoveryPoint: w.mark}))
 		for step := range 16 {
 			op := w.next()
 			switch { // the first ones remove several segments at once
@@ -210,7 +210,7 @@ func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 		return nil
 	})
 	recovered := func(disk *memfs.FS, cfg Config, sameBoot bool, what string) *Log {
-		l, err := c.recover(cfg, OpenOptions{Floor: c.mark, SameBoot: sameBoot, From: c.from})
+		l, err := c.recover(cfg, OpenOptions{RecoveryPoint: c.mark, SameBoot: sameBoot, From: c.from})
 		if err != nil {
 			t.Fatalf("%s, %s, from %d: %v", where, what, c.from, err)
 		}
@@ -233,7 +233,7 @@ func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 	must(t, l.Close())
 	after.entries = append(after.entries, some...)
 	after.synced, after.cut = after.last(), 0
-	l, err := after.recover(testConfig(c.disk.CrashClone(0, nil)), OpenOptions{Floor: c.mark, From: c.from})
+	l, err := after.recover(testConfig(c.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: c.mark, From: c.from})
 	if err != nil {
 		t.Fatalf("%s: what was appended after the recovery: %v", where, err)
 	}

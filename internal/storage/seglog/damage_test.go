@@ -21,7 +21,7 @@ func TestDamage(t *testing.T) {
 			changed[at] ^= []byte{1, 0x80, 0x55}[at%3]
 			damaged := s.with(t, name, changed)
 			for _, opt := range []OpenOptions{
-				{Floor: s.floor, SameBoot: true}, {Floor: s.floor, From: 18}, {SameBoot: true}, {From: 10}, {From: 18, SameBoot: true},
+				{RecoveryPoint: s.floor, SameBoot: true}, {RecoveryPoint: s.floor, From: 18}, {SameBoot: true}, {From: 10}, {From: 18, SameBoot: true},
 			} {
 				where := fmt.Sprintf("byte %d of %s, %+v", at, name, opt)
 				once := damaged.clone()
@@ -32,7 +32,7 @@ func TestDamage(t *testing.T) {
 					isDamage(t, err, testDir)
 					continue
 				}
-				if l.LastIndex() != 24 && opt.Floor != (Floor{}) || l.LastIndex() < 17 {
+				if l.LastIndex() != 24 && opt.RecoveryPoint != (RecoveryPoint{}) || l.LastIndex() < 17 {
 					t.Fatalf("%s: the log ends with entry %d", where, l.LastIndex())
 				}
 				if s.readsRight(t, l, where) {
@@ -93,7 +93,7 @@ func TestReadsCheck(t *testing.T) {
 		for at := 0; at < len(content); at += step() {
 			where := fmt.Sprintf("byte %d of %s", at, name)
 			once := s.clone()
-			l, _ := open(t, once.cfg, OpenOptions{Floor: s.floor})
+			l, _ := open(t, once.cfg, OpenOptions{RecoveryPoint: s.floor})
 			file, err := once.disk.Open(filepath.Join(testDir, name))
 			must(t, err)
 			_, err = file.WriteAt([]byte{content[at] ^ 0x55}, int64(at))
@@ -130,7 +130,7 @@ func holds(b []byte, entries []Entry, offset int64) bool {
 
 func isDamage(t *testing.T, err error, dir string) {
 	t.Helper()
-	damage, ok := errors.AsType[*DamageError](err)
+	damage, ok := errors.AsType[*CorruptionError](err)
 	if err != nil && (!ok || filepath.Dir(damage.File) != dir) {
 		t.Fatalf("got %v", err)
 	}

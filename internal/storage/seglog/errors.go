@@ -18,13 +18,13 @@ var (
 var errLate = fmt.Errorf("removed meanwhile: %w", ErrOutOfRange)
 
 // DamageError says that stored data is not what was stored there. No segment was changed.
-type DamageError struct {
+type CorruptionError struct {
 	File     string
 	Position int64 // in bytes, where the damage begins
 	Detail   string
 }
 
-func (e *DamageError) Error() string {
+func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("%s is damaged at byte %d: %s", e.File, e.Position, e.Detail)
 }
 

@@ -40,7 +40,7 @@ func failEach(t *testing.T, seed uint64, n int, kind errfs.Injector) bool {
 	f.user = newUser(t, seed, smallConfig(disk, seed))
 	must(t, f.close())
 	f.cfg.FS = errfs.Wrap(disk, injector)
-	f.try(operation{"open", func() error { return f.user.open(OpenOptions{Floor: f.mark, SameBoot: true}) }})
+	f.try(operation{"open", func() error { return f.user.open(OpenOptions{RecoveryPoint: f.mark, SameBoot: true}) }})
 	for range 16 {
 		f.try(f.next())
 		f.finish()
@@ -51,7 +51,7 @@ func failEach(t *testing.T, seed uint64, n int, kind errfs.Injector) bool {
 	if f.firstThen > 0 {
 		f.first = min(f.first, f.firstThen)
 	}
-	l, err := f.recover(testConfig(disk.CrashClone(0, nil)), OpenOptions{Floor: f.mark})
+	l, err := f.recover(testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: f.mark})
 	if err != nil {
 		t.Fatalf("%s, in the end: %v", f.where, err)
 	}
@@ -108,7 +108,7 @@ func (f *failing) try(op operation) {
 
 // reopenCut opens the log after an error that demands it.
 func (f *failing) reopenCut(where string) {
-	l, err := f.recover(f.cfg, OpenOptions{Floor: f.mark, SameBoot: true})
+	l, err := f.recover(f.cfg, OpenOptions{RecoveryPoint: f.mark, SameBoot: true})
 	if err != nil {
 		f.t.Fatalf("%s, opened anew: %v", where, err)
 	}
@@ -118,7 +118,7 @@ func (f *failing) reopenCut(where string) {
 // crash recovers what is left on a disk.
 func (f *failing) crash(disk *memfs.FS, sameBoot bool, where string) {
 	f.t.Helper()
-	l, err := f.recover(testConfig(disk), OpenOptions{Floor: f.mark, SameBoot: sameBoot})
+	l, err := f.recover(testConfig(disk), OpenOptions{RecoveryPoint: f.mark, SameBoot: sameBoot})
 	if err != nil {
 		f.t.Fatalf("%s, crash: %v", where, err)
 	}

@@ -53,7 +53,7 @@ func TestDiskFull(t *testing.T) {
 
 			// The process may end here, and the machine too.
 			for _, left := range []Config{testConfig(disk.KillClone()), testConfig(disk.CrashClone(50, m.rng))} {
-				again, _ := open(t, left, OpenOptions{Floor: mark, SameBoot: false})
+				again, _ := open(t, left, OpenOptions{RecoveryPoint: mark, SameBoot: false})
 				if got := all(t, again); !prefixOf(got, entries) {
 					t.Fatalf("%s: recovered %d entries that were not appended", injector, len(got))
 				}
@@ -62,9 +62,9 @@ func TestDiskFull(t *testing.T) {
 			check(t, l, entries, m.rng)
 			must(t, l.Sync())
 			must(t, l.Close())
-			again, report := open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
+			again, report := open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 			check(t, again, entries, m.rng)
-			if report.CutBytes != 0 || report.Rewritten != 0 {
+			if report.TruncatedBytes != 0 || report.RewrittenBytes != 0 {
 				t.Fatalf("%s: %+v", injector, report)
 			}
 		}
@@ -178,7 +178,7 @@ func TestOtherEntriesAfterFailedRoll(t *testing.T) {
 		must(t, l.Sync())
 		check(t, l, entries, m.rng)
 		must(t, l.Close())
-		again, _ := open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
+		again, _ := open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 		check(t, again, entries, m.rng)
 		must(t, again.Close())
 	}
@@ -210,12 +210,12 @@ func TestFailedSync(t *testing.T) {
 	entries = append(entries, some...)
 
 	disk = disk.KillClone()
-	l, report := open(t, testConfig(disk), OpenOptions{Floor: mark, SameBoot: true})
+	l, report := open(t, testConfig(disk), OpenOptions{RecoveryPoint: mark, SameBoot: true})
 	check(t, l, entries, m.rng)
-	if report.Rewritten == 0 {
+	if report.RewrittenBytes == 0 {
 		t.Fatalf("%+v", report)
 	}
-	l, _ = open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
+	l, _ = open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 	check(t, l, entries, m.rng)
 }
 
@@ -298,7 +298,7 @@ func TestSearchInDamagedIndex(t *testing.T) {
 // TestReadsAfterClose fail.
 func TestReadsAfterClose(t *testing.T) {
 	s := newStored(t)
-	l, _ := open(t, s.cfg, OpenOptions{Floor: s.floor})
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 	ranges, err := l.Locate(0, l.NextOffset(), 1000, true, nil)
 	must(t, err)
 	must(t, l.Close())

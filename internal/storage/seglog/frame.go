@@ -131,7 +131,7 @@ func parseFrame(b []byte) (frame, error) {
 func (k Kind) isEntry() bool {
 	switch k {
 	case KindEmpty, KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart,
-		KindMarkEverything, KindChecksum, KindCommand:
+		KindRaiseWatermarks, KindChecksum, KindCommand:
 		return true
 	}
 	return false

@@ -57,7 +57,7 @@ func (s *stored) readsTruth(t *testing.T, changed []byte, exact bool) {
 	altered := *s
 	altered.disk = s.disk.KillClone()
 	altered.cfg.FS = altered.disk
-	l, _ := open(t, altered.cfg, OpenOptions{Floor: s.floor, SameBoot: true})
+	l, _ := open(t, altered.cfg, OpenOptions{RecoveryPoint: s.floor, SameBoot: true})
 	file, err := altered.disk.Open(filepath.Join(testDir, sealedIndex)) // the file that the log has open, too
 	must(t, err)
 	must(t, file.Truncate(0))
@@ -180,7 +180,7 @@ func FuzzSegment(f *testing.F) {
 		end := l.End()
 		must(t, l.Close())
 		after := files(t, disk, testDir)
-		l, report := open(t, cfg, OpenOptions{Floor: end, SameBoot: sameBoot})
+		l, report := open(t, cfg, OpenOptions{RecoveryPoint: end, SameBoot: sameBoot})
 		if !reflect.DeepEqual(report, Report{Entries: len(entries)}) || !mapsEqual(after, files(t, disk, testDir)) {
 			t.Fatalf("opening again: %+v", report)
 		}

@@ -14,7 +14,7 @@ func TestHoleWithoutIndexIsKept(t *testing.T) {
 	changed[s.marks[2].Position+20] ^= 1
 	s = s.with(t, name, changed).with(t, s.last+indexSuffix, nil)
 	behind := changed[s.marks[3].Position:] // 4 whole entries
-	l, report, err := Open(s.cfg, OpenOptions{Floor: s.marks[2], SameBoot: true})
+	l, report, err := Open(s.cfg, OpenOptions{RecoveryPoint: s.marks[2], SameBoot: true})
 	if err != nil {
 		return // refused: right
 	}

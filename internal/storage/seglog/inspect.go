@@ -21,7 +21,7 @@ type Inspection struct {
 	// WrongIndexes are the index files that do not agree with their segments, or are missing, of the segments that were
 	// read. Open makes them anew when it reads the segment, which it always does when the file is missing; else whoever
 	// reads there has it made right.
-	WrongIndexes []string
+	InvalidIndexes []string
 	// Runs are the sequences of valid entries, in the order of the files.
 	Runs []Run
 	// EndsClean reports that only zeros follow the last run in its segment, and no segment after it.
@@ -91,7 +91,7 @@ func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 
 // foundHeadless reports a segment without a valid header. Its entries count only where its index
 // file names them, since nothing else shows that the file belongs to this log.
-func (r *recovery) foundHeadless(s *segment, damage *DamageError, before *place) error {
+func (r *recovery) foundHeadless(s *segment, damage *CorruptionError, before *place) error {
 	f := Finding{File: damage.File, Position: damage.Position, Detail: damage.Detail, Index: s.first, Offset: -1}
 	if before != nil {
 		f.Index, f.Offset = before.index, before.offset
@@ -112,7 +112,7 @@ func (r *recovery) broken(s *segment) bool {
 
 // surveyRest looks behind the damage for more of it, and for the end of the log.
 func (r *recovery) surveyRest() error {
-	r.survey.reach(r.opt.Floor.Index+1, 0)
+	r.survey.reach(r.opt.RecoveryPoint.Index+1, 0)
 	for k, s := range r.segments {
 		r.survey.reach(s.first, 0)
 		from := s.tail
@@ -207,7 +207,7 @@ func (r *recovery) inspection() (Inspection, error) {
 		}
 		i.Segments = append(i.Segments, info)
 		if r.wrongIndex[s.first] {
-			i.WrongIndexes = append(i.WrongIndexes, segmentName(r.cfg.Dir, s.first, indexSuffix))
+			i.InvalidIndexes = append(i.InvalidIndexes, segmentName(r.cfg.Dir, s.first, indexSuffix))
 		}
 	}
 	i.Findings = r.survey.findings

@@ -43,15 +43,15 @@ func (s *stored) inspected(t testing.TB, opt OpenOptions) Inspection {
 	}
 	if len(got.Findings) == 0 {
 		must(t, openErr)
-		if segments := l.Segments(); !slices.Equal(segments, got.Segments) || report.CutBytes != got.TornBytes {
+		if segments := l.Segments(); !slices.Equal(segments, got.Segments) || report.TruncatedBytes != got.TornBytes {
 			t.Fatalf("inspected %+v, opened %+v, %+v", got, segments, report)
 		}
 		must(t, l.Close())
 		return got
 	}
-	damage, ok := errors.AsType[*DamageError](openErr)
+	damage, ok := errors.AsType[*CorruptionError](openErr)
 	if !ok || !slices.ContainsFunc(got.Findings, func(f Finding) bool {
-		return DamageError{File: f.File, Position: f.Position, Detail: f.Detail} == *damage
+		return CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail} == *damage
 	}) {
 		t.Fatalf("found %+v, opened: %v", got.Findings, openErr)
 	}
@@ -83,8 +83,8 @@ func (s *stored) abandoned(t testing.TB, found Inspection, from Index) {
 		return
 	}
 	left := s.clone()
-	must(t, Abandon(left.cfg, first))
-	if err := Abandon(left.cfg, first); err != nil {
+	must(t, DiscardCorrupt(left.cfg, first))
+	if err := DiscardCorrupt(left.cfg, first); err != nil {
 		t.Fatalf("again: %v", err)
 	}
 	l, _, err := Open(left.cfg, OpenOptions{SameBoot: true, From: from})
@@ -132,21 +132,21 @@ func keepsAll(t testing.TB, before, after map[string]string) {
 func TestInspectWhole(t *testing.T) {
 	s := newStored(t)
 	for _, from := range []Index{0, 2, 10, 18} {
-		got := s.inspected(t, OpenOptions{Floor: s.floor, From: from})
-		if len(got.Findings) != 0 || len(got.Segments) != 3 || len(got.WrongIndexes) != 0 {
+		got := s.inspected(t, OpenOptions{RecoveryPoint: s.floor, From: from})
+		if len(got.Findings) != 0 || len(got.Segments) != 3 || len(got.InvalidIndexes) != 0 {
 			t.Errorf("from %d: %+v", from, got)
 		}
 	}
 	content := s.file(t, s.last+logSuffix)
 	torn := s.with(t, s.last+logSuffix, append(bytes.Clone(content), 1, 2, 3))
-	if got := torn.inspected(t, OpenOptions{Floor: s.floor}); got.TornBytes != 3 || len(got.Findings) != 0 {
+	if got := torn.inspected(t, OpenOptions{RecoveryPoint: s.floor}); got.TornBytes != 3 || len(got.Findings) != 0 {
 		t.Errorf("%+v", got)
 	}
 	// An index that disagrees inside is seen by those who read all.
 	idx := s.file(t, sealedIndex)
 	idx[2*recordSize+7] ^= 1
 	lying := s.with(t, sealedIndex, idx)
-	if got := lying.inspected(t, OpenOptions{}); !slices.Equal(got.WrongIndexes, []string{filepath.Join(testDir, sealedIndex)}) {
+	if got := lying.inspected(t, OpenOptions{}); !slices.Equal(got.InvalidIndexes, []string{filepath.Join(testDir, sealedIndex)}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -162,7 +162,7 @@ func TestInspectOneFinding(t *testing.T) {
 		changed := s.file(t, name+logSuffix)
 		changed[r.position+20] ^= 1
 		damaged := s.with(t, name+logSuffix, changed)
-		for _, opt := range []OpenOptions{{Floor: s.floor}, {Floor: s.floor, SameBoot: true}, {SameBoot: true}} {
+		for _, opt := range []OpenOptions{{RecoveryPoint: s.floor}, {RecoveryPoint: s.floor, SameBoot: true}, {SameBoot: true}} {
 			got := damaged.inspected(t, opt)
 			if len(got.Findings) != 1 {
 				t.Fatalf("entry %d, %+v: %+v", i, opt, got.Findings)
@@ -181,7 +181,7 @@ func TestInspectOneFinding(t *testing.T) {
 			}
 		}
 		// Without the index nothing behind it in its segment is known.
-		got := damaged.with(t, name+indexSuffix, nil).inspected(t, OpenOptions{Floor: s.floor})
+		got := damaged.with(t, name+indexSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: s.floor})
 		if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != i || f.LostEntries != int64(25-i) {
 			t.Fatalf("entry %d, no index: %+v", i, got.Findings)
 		}
@@ -203,7 +203,7 @@ func TestInspectSeveral(t *testing.T) {
 	damage(storedNames[2], 2)
 	want := []Index{3, 6, 10, 17, 20} // 7 is behind 6, and no more is known of it
 	var got []Index
-	found := s.inspected(t, OpenOptions{Floor: s.floor, SameBoot: true})
+	found := s.inspected(t, OpenOptions{RecoveryPoint: s.floor, SameBoot: true})
 	for _, f := range found.Findings {
 		got = append(got, f.Index)
 	}
@@ -235,7 +235,7 @@ func TestInspectHeaders(t *testing.T) {
 	for k, name := range storedNames {
 		content := s.file(t, name+logSuffix)
 		content[30] ^= 1
-		got := s.with(t, name+logSuffix, content).inspected(t, OpenOptions{Floor: s.floor})
+		got := s.with(t, name+logSuffix, content).inspected(t, OpenOptions{RecoveryPoint: s.floor})
 		first := Index(2 + 8*k)
 		at := placeOf(first, s.entries)
 		f := got.Findings[0]
@@ -256,23 +256,23 @@ func TestInspectMissing(t *testing.T) {
 	s := newStored(t)
 	end := placeOf(25, s.entries)
 	at := placeOf(10, s.entries)
-	got := s.with(t, storedNames[1]+logSuffix, nil).inspected(t, OpenOptions{Floor: s.floor})
+	got := s.with(t, storedNames[1]+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: s.floor})
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 10 || f.Offset != at.offset || f.LostOffsets != int64(end.offset-at.offset) {
 		t.Errorf("second segment: %+v", got.Findings)
 	}
-	got = s.with(t, s.last+logSuffix, nil).inspected(t, OpenOptions{Floor: s.floor})
+	got = s.with(t, s.last+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: s.floor})
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 18 || f.LostEntries != 7 || f.LostOffsets != 0 {
 		t.Errorf("last segment: %+v", got.Findings)
 	}
-	got = s.with(t, storedNames[0]+logSuffix, nil).inspected(t, OpenOptions{Floor: Floor{Index: 10, Segment: 2, Position: 200}})
+	got = s.with(t, storedNames[0]+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: RecoveryPoint{Index: 10, Segment: 2, Position: 200}})
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 0 || f.Offset != -1 {
 		t.Errorf("first segment: %+v", got.Findings)
 	}
-	got = s.with(t, "7.log", []byte{}).inspected(t, OpenOptions{Floor: s.floor, From: 3})
+	got = s.with(t, "7.log", []byte{}).inspected(t, OpenOptions{RecoveryPoint: s.floor, From: 3})
 	if len(got.Findings) != 2 || got.Findings[0].Index != 0 || got.Findings[1].Index != 0 {
 		t.Errorf("bad name, no segment to begin from: %+v", got.Findings)
 	}
-	got = s.inspected(t, OpenOptions{Floor: Floor{Index: 20, Segment: 18, Position: 111}})
+	got = s.inspected(t, OpenOptions{RecoveryPoint: RecoveryPoint{Index: 20, Segment: 18, Position: 111}})
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 20 || f.LostEntries != 5 {
 		t.Errorf("mark inside an entry: %+v", got.Findings)
 	}
@@ -305,7 +305,7 @@ func TestMangled(t *testing.T) {
 		}
 		opt := OpenOptions{SameBoot: rng.IntN(2) == 0, From: []Index{0, 0, 2, 10, 18, 5}[rng.IntN(6)]}
 		if rng.IntN(2) == 0 {
-			opt.Floor = s.marks[rng.IntN(len(s.marks))]
+			opt.RecoveryPoint = s.marks[rng.IntN(len(s.marks))]
 		}
 		if ok := t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			got := s.inspected(t, opt)
@@ -385,7 +385,7 @@ func FuzzInspect(f *testing.F) {
 		}
 		opt := OpenOptions{SameBoot: sameBoot, From: Index(from)}
 		if mark < 128 {
-			opt.Floor = s.marks[int(mark)%len(s.marks)]
+			opt.RecoveryPoint = s.marks[int(mark)%len(s.marks)]
 		}
 		s.with(t, name+logSuffix, append([]byte{}, content...)).with(t, name+indexSuffix, append([]byte{}, idx...)).inspected(t, opt)
 	})

@@ -170,8 +170,8 @@ func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 
 // meetFloor notes that the floor is where it can be: behind an entry or a header.
 func (r *recovery) meetFloor(s *segment, t tail) {
-	here := Floor{Index: s.first + Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
-	r.floorMet = r.floorMet || here == r.opt.Floor
+	here := RecoveryPoint{Index: s.first + Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
+	r.floorMet = r.floorMet || here == r.opt.RecoveryPoint
 }
 
 // judge decides whether the log may end as it does, and whether a bad end may be cut off.
@@ -179,7 +179,7 @@ func (r *recovery) judge() error {
 	if len(r.segments) == 0 || r.broken(r.segments[len(r.segments)-1]) {
 		return nil
 	}
-	floor, from, last := r.opt.Floor, r.segments[r.full].first, r.segments[len(r.segments)-1]
+	floor, from, last := r.opt.RecoveryPoint, r.segments[r.full].first, r.segments[len(r.segments)-1]
 	known := floor.Segment >= from
 	ends := "the log ends here"
 	if r.bad != nil {

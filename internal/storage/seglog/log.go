@@ -48,7 +48,7 @@ type appender struct {
 }
 
 // Floor is a durable mark: what is known to be on disk.
-type Floor struct {
+type RecoveryPoint struct {
 	Index    Index  // all entries up to and including this one; 0: none
 	Segment  Index  // first index of the segment that Position is in
 	Position uint32 // in bytes: everything before it, in this segment and the ones before, is on disk
@@ -169,7 +169,7 @@ func stageEntry(e *Entry, at place) (record, batch.Offset) {
 }
 
 // LimitSegments gives segments another size than Config.SegmentBytes, from the next Append on. It may be called at any time.
-func (l *Log) LimitSegments(bytes int64) { l.segmentBytes.Store(bytes) }
+func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
 
 // room returns how many of the entries go into the active segment. An empty segment has room for any entry; one whose
 // successor is begun has none: that one is named after the entry that made a roll necessary, which is the next one even
@@ -328,9 +328,9 @@ func (l *Log) Sync() error {
 }
 
 // End is the end of the log: after a Sync by the same caller, the durable mark.
-func (l *Log) End() Floor {
+func (l *Log) End() RecoveryPoint {
 	s := l.active()
-	return Floor{Index: s.next().index - 1, Segment: s.first, Position: uint32(s.tail.position)}
+	return RecoveryPoint{Index: s.next().index - 1, Segment: s.first, Position: uint32(s.tail.position)}
 }
 
 // Close closes the files, after a DropBefore that runs, or a read that makes an index right. It makes nothing durable. Reads that run meanwhile, and all

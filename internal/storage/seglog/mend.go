@@ -22,7 +22,7 @@ func (l *Log) attempt(read func() error) error {
 			}
 			continue
 		}
-		damage, ok := errors.AsType[*DamageError](err)
+		damage, ok := errors.AsType[*CorruptionError](err)
 		if !ok {
 			return err
 		}
@@ -37,7 +37,7 @@ func (l *Log) attempt(read func() error) error {
 // mend finds out whether damage that a read met is in the log or only in the index, which has no checksum: it reads the
 // sealed segment, and makes the index right as far as the log is whole. This happens once to a segment while the log is
 // open: what is met later is damage. It returns the segment, nil when there is no such one, and why that could not be done.
-func (l *Log) mend(damage *DamageError) (*segment, error) {
+func (l *Log) mend(damage *CorruptionError) (*segment, error) {
 	l.removal.Lock() // the segment stays, and is mended by one reader; the others wait
 	defer l.removal.Unlock()
 	v := l.view()
@@ -51,7 +51,7 @@ func (l *Log) mend(damage *DamageError) (*segment, error) {
 	}
 	s.reread = true
 	_, err := s.writeIndex(&window{})
-	if _, bad := errors.AsType[*DamageError](err); err != nil && !bad {
+	if _, bad := errors.AsType[*CorruptionError](err); err != nil && !bad {
 		s.unmended = fmt.Errorf("make index of %s right: %w", s.name, err)
 	}
 	return s, s.unmended

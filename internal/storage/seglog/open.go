@@ -14,7 +14,7 @@ import (
 // OpenOptions say what is known of the log besides its files.
 type OpenOptions struct {
 	// Floor is the last durable mark that was kept. Zero, or one below the first entry, means that none is known.
-	Floor Floor
+	RecoveryPoint RecoveryPoint
 	// From is the first index of the segment from which on everything is read, checked and visited; 0: all segments.
 	// What is before is known to have been on disk when that segment was begun (L4), and is opened only.
 	From Index
@@ -34,13 +34,13 @@ type Report struct {
 	Entries int // that were read: all from OpenOptions.From on
 	// CutBytes is the length of the bad end that was cut off, CutFile where it was copied to. There is no copy when it
 	// was a part of one entry: after the end of the process alone, when the file ends inside it and the index before it.
-	CutBytes int64
-	CutFile  string
+	TruncatedBytes int64
+	QuarantineFile string
 	// Indexes are the names of the index files that were missing, or did not agree with the log, and were made anew.
-	Indexes []string
+	RebuiltIndexes []string
 	// Rewritten is the number of bytes above the floor that were written again. 0: the log was closed with
 	// everything on disk, and the floor says so.
-	Rewritten int64
+	RewrittenBytes int64
 }
 
 // Open opens a log and reads all of it from OpenOptions.From on, checksums included. Damage is a *DamageError, a file
@@ -93,16 +93,16 @@ type recovery struct {
 	halfMade *segment // the newest, when its header is not whole
 	leftover []string // names of files that nothing belongs to
 
-	headless   map[Index]*DamageError // segments without a good header; Inspect goes on without them
-	wrongIndex map[Index]bool         // segments whose index file does not agree with the log
-	floorMet   bool                   // the floor is the end of an entry or of a header
-	bad        error                  // why the last segment does not end with its last valid entry
+	headless   map[Index]*CorruptionError // segments without a good header; Inspect goes on without them
+	wrongIndex map[Index]bool             // segments whose index file does not agree with the log
+	floorMet   bool                       // the floor is the end of an entry or of a header
+	bad        error                      // why the last segment does not end with its last valid entry
 }
 
 // found reports damage. The error ends an Open; there is none when Inspect goes on behind it.
 func (r *recovery) found(f Finding) error {
 	if r.survey == nil {
-		return &DamageError{File: f.File, Position: f.Position, Detail: f.Detail}
+		return &CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail}
 	}
 	r.survey.findings = append(r.survey.findings, f)
 	return nil
@@ -126,7 +126,7 @@ func (r *recovery) list() error {
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	r.wrongIndex, r.headless = map[Index]bool{}, map[Index]*DamageError{}
+	r.wrongIndex, r.headless = map[Index]bool{}, map[Index]*CorruptionError{}
 	exists := map[Index]bool{}
 	for _, name := range names {
 		isLog := strings.HasSuffix(name, logSuffix)
@@ -187,7 +187,7 @@ func (r *recovery) readHeaders() error {
 			}
 		}
 		err = s.located(0, err)
-		if damage, ok := errors.AsType[*DamageError](err); ok && r.survey != nil {
+		if damage, ok := errors.AsType[*CorruptionError](err); ok && r.survey != nil {
 			r.headless[s.first], err = damage, nil
 		}
 		if err != nil {

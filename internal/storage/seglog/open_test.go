@@ -25,9 +25,9 @@ type stored struct {
 	cfg     Config
 	disk    *memfs.FS
 	entries []Entry
-	floor   Floor // its end
+	floor   RecoveryPoint // its end
 	// marks has, for each entry of the last segment, the floor behind it; the first is that behind the header.
-	marks []Floor
+	marks []RecoveryPoint
 	last  string // name of the last segment without its ending
 }
 
@@ -51,7 +51,7 @@ func newStored(t testing.TB) *stored {
 		s.entries = append(s.entries, e)
 		must(t, l.Append([]Entry{e}))
 		if k == 15 {
-			s.marks = append(s.marks, Floor{Index: 17, Segment: 18, Position: headerSize})
+			s.marks = append(s.marks, RecoveryPoint{Index: 17, Segment: 18, Position: headerSize})
 		}
 		if k > 15 {
 			s.marks = append(s.marks, l.End())
@@ -123,7 +123,7 @@ func TestDamageBelowFloor(t *testing.T) {
 			changed[i] ^= 0x41
 			damaged := s.with(t, name, changed)
 			for _, sameBoot := range []bool{true, false} {
-				err := refused[*DamageError](t, damaged, OpenOptions{Floor: s.floor, SameBoot: sameBoot})
+				err := refused[*CorruptionError](t, damaged, OpenOptions{RecoveryPoint: s.floor, SameBoot: sameBoot})
 				if filepath.Base(err.File) != name || err.Position > int64(i) {
 					t.Fatalf("byte %d of %s: %v", i, name, err)
 				}
@@ -140,11 +140,11 @@ func TestDamageInSealedSegments(t *testing.T) {
 		for i := 0; i < len(content); i += 7 {
 			changed := bytes.Clone(content)
 			changed[i] ^= 1
-			refused[*DamageError](t, s.with(t, name, changed), OpenOptions{})
-			refused[*DamageError](t, s.with(t, name, content[:i]), OpenOptions{})
-			refused[*DamageError](t, s.with(t, name, content[:i]), OpenOptions{SameBoot: true})
+			refused[*CorruptionError](t, s.with(t, name, changed), OpenOptions{})
+			refused[*CorruptionError](t, s.with(t, name, content[:i]), OpenOptions{})
+			refused[*CorruptionError](t, s.with(t, name, content[:i]), OpenOptions{SameBoot: true})
 		}
-		s.with(t, name, append(content, 0, 0, 0)).opens(t, len(s.entries), OpenOptions{Floor: s.floor}) // zeros are an end
+		s.with(t, name, append(content, 0, 0, 0)).opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor}) // zeros are an end
 	}
 }
 
@@ -172,23 +172,23 @@ func TestTornTail(t *testing.T) {
 				again := *torn
 				again.disk = torn.disk.KillClone()
 				again.cfg.FS = again.disk
-				report := again.opens(t, 16+whole, OpenOptions{Floor: s.marks[0], SameBoot: sameBoot})
+				report := again.opens(t, 16+whole, OpenOptions{RecoveryPoint: s.marks[0], SameBoot: sameBoot})
 				cut := int64(size + len(tail) - int(s.marks[whole].Position))
 				left := append(bytes.Clone(content[:size]), tail...)[s.marks[whole].Position:]
 				if len(bytes.Trim(left, "\x00")) == 0 {
 					cut = 0 // zeros, and no bytes at all, are an end
 				}
 				partial := len(left) < prefixSize || lengthOrigin+int(int32(binary.BigEndian.Uint32(left[atLength:]))) > len(left)
-				if report.CutBytes != cut || (report.CutFile != "") != (cut > 0 && !(sameBoot && partial)) {
+				if report.TruncatedBytes != cut || (report.QuarantineFile != "") != (cut > 0 && !(sameBoot && partial)) {
 					t.Fatalf("%s: %+v, want %d bytes cut", where, report, cut)
 				}
-				if report.CutFile != "" {
+				if report.QuarantineFile != "" {
 					want := append(bytes.Clone(content[:size]), tail...)[s.marks[whole].Position:]
-					if got := readFile(t, again.disk, report.CutFile); !bytes.Equal(got, want) {
+					if got := readFile(t, again.disk, report.QuarantineFile); !bytes.Equal(got, want) {
 						t.Fatalf("%s: the side file has %d bytes, want %d", where, len(got), len(want))
 					}
 				}
-				refused[*DamageError](t, torn, OpenOptions{Floor: s.floor, SameBoot: sameBoot})
+				refused[*CorruptionError](t, torn, OpenOptions{RecoveryPoint: s.floor, SameBoot: sameBoot})
 			}
 		}
 	}
@@ -212,21 +212,21 @@ func TestHole(t *testing.T) {
 			if k == n-1 {
 				// The index may not have been written yet.
 				unnamed := holed.with(t, s.last+indexSuffix, s.file(t, s.last+indexSuffix)[:k*recordSize])
-				report := unnamed.opens(t, 16+k, OpenOptions{Floor: s.marks[k], SameBoot: true})
+				report := unnamed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
 				longer := i == start+9 // as if a write of more had been interrupted
-				if report.CutBytes != int64(end-start) || (report.CutFile == "") != longer {
+				if report.TruncatedBytes != int64(end-start) || (report.QuarantineFile == "") != longer {
 					t.Fatalf("%s: %+v", where, report)
 				}
-				if !longer && !bytes.Equal(readFile(t, unnamed.disk, report.CutFile), changed[start:]) {
+				if !longer && !bytes.Equal(readFile(t, unnamed.disk, report.QuarantineFile), changed[start:]) {
 					t.Fatalf("%s: the entry is not in the side file", where)
 				}
 			}
-			err := refused[*DamageError](t, holed, OpenOptions{Floor: s.marks[k], SameBoot: true})
+			err := refused[*CorruptionError](t, holed, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
 			if err.Position != int64(start) {
 				t.Fatalf("%s: %v", where, err)
 			}
-			report := holed.opens(t, 16+k, OpenOptions{Floor: s.marks[k]})
-			if got := readFile(t, holed.disk, report.CutFile); !bytes.Equal(got, changed[start:]) {
+			report := holed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k]})
+			if got := readFile(t, holed.disk, report.QuarantineFile); !bytes.Equal(got, changed[start:]) {
 				t.Fatalf("%s: the side file has %d bytes, want %d", where, len(got), len(changed)-start)
 			}
 			if got := holed.file(t, name); !bytes.Equal(got, content[:start]) {
@@ -251,12 +251,12 @@ func TestMissingEnd(t *testing.T) {
 			"one byte": content[:end+1],
 		} {
 			short := s.with(t, name, left)
-			err := refused[*DamageError](t, short, OpenOptions{Floor: s.marks[k], SameBoot: true})
+			err := refused[*CorruptionError](t, short, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
 			if err.Position != int64(end) || !strings.Contains(err.Detail, "was whole when") {
 				t.Fatalf("%d entries and %s: %v", k, what, err)
 			}
-			short.with(t, s.last+indexSuffix, idx[:(k+1)*recordSize-1]).opens(t, 16+k, OpenOptions{Floor: s.marks[k], SameBoot: true})
-			short.opens(t, 16+k, OpenOptions{Floor: s.marks[k]})
+			short.with(t, s.last+indexSuffix, idx[:(k+1)*recordSize-1]).opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
+			short.opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k]})
 			fields := []int{0, 11, 24} // offset, position, timestamp
 			if s.entries[16+k].Kind != KindEmpty {
 				fields = append(fields, 19) // term
@@ -266,7 +266,7 @@ func TestMissingEnd(t *testing.T) {
 				if other[k*recordSize+at] ^= 0x80; at == 12 {
 					binary.BigEndian.PutUint32(other[k*recordSize+at:], frameHeaderSize-1)
 				}
-				short.with(t, s.last+indexSuffix, other).opens(t, 16+k, OpenOptions{Floor: s.marks[k], SameBoot: true})
+				short.with(t, s.last+indexSuffix, other).opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
 			}
 		}
 	}
@@ -279,8 +279,8 @@ func TestHoleWithoutIndex(t *testing.T) {
 	changed := s.file(t, name)
 	changed[s.marks[2].Position+20] ^= 1
 	for _, idx := range [][]byte{nil, {}, bytes.Repeat([]byte{0xFF}, 10*recordSize), s.file(t, s.last+indexSuffix)[:3*recordSize-1]} {
-		report := s.with(t, name, changed).with(t, s.last+indexSuffix, idx).opens(t, 18, OpenOptions{Floor: s.marks[2], SameBoot: true})
-		if report.CutBytes != int64(len(changed))-int64(s.marks[2].Position) {
+		report := s.with(t, name, changed).with(t, s.last+indexSuffix, idx).opens(t, 18, OpenOptions{RecoveryPoint: s.marks[2], SameBoot: true})
+		if report.TruncatedBytes != int64(len(changed))-int64(s.marks[2].Position) {
 			t.Fatalf("%+v", report)
 		}
 	}
@@ -295,7 +295,7 @@ func TestSideFilesAreKept(t *testing.T) {
 	for i := range 3 {
 		changed := append(content[:s.marks[2].Position:s.marks[2].Position], byte(i), 2, 3)
 		s = s.with(t, name, changed)
-		kept = append(kept, s.opens(t, 18, OpenOptions{Floor: s.marks[2]}).CutFile)
+		kept = append(kept, s.opens(t, 18, OpenOptions{RecoveryPoint: s.marks[2]}).QuarantineFile)
 	}
 	for i, name := range kept {
 		if got := readFile(t, s.disk, name); !bytes.Equal(got, []byte{byte(i), 2, 3}) {
@@ -314,15 +314,15 @@ func TestSideFileThatFails(t *testing.T) {
 	for _, op := range []errfs.Kind{errfs.OpWrite, errfs.OpSyncData, errfs.OpClose} {
 		failing := *bad
 		failing.cfg.FS = errfs.Wrap(bad.disk, errfs.PathSuffix(".cut.tmp", errfs.On(op, errfs.ShortWrite(10, syscall.ENOSPC))))
-		if _, _, err := Open(failing.cfg, OpenOptions{Floor: s.marks[1]}); !errors.Is(err, syscall.ENOSPC) {
+		if _, _, err := Open(failing.cfg, OpenOptions{RecoveryPoint: s.marks[1]}); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("%s: %v", op, err)
 		}
 		if !mapsEqual(before, files(t, bad.disk, testDir)) {
 			t.Fatalf("%s: files are left, or changed", op)
 		}
 	}
-	report := bad.opens(t, 18, OpenOptions{Floor: s.marks[1]})
-	if got := readFile(t, bad.disk, report.CutFile); !bytes.Equal(got, content[s.marks[2].Position:]) {
+	report := bad.opens(t, 18, OpenOptions{RecoveryPoint: s.marks[1]})
+	if got := readFile(t, bad.disk, report.QuarantineFile); !bytes.Equal(got, content[s.marks[2].Position:]) {
 		t.Fatalf("the side file has %d bytes", len(got))
 	}
 }
@@ -345,8 +345,8 @@ func TestIndexIsMadeAnew(t *testing.T) {
 		}
 		for i, v := range variants {
 			changed := s.with(t, name, v)
-			report := changed.opens(t, len(s.entries), OpenOptions{Floor: s.floor})
-			if len(report.Indexes) != 1 || report.Indexes[0] != filepath.Join(testDir, name) {
+			report := changed.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
+			if len(report.RebuiltIndexes) != 1 || report.RebuiltIndexes[0] != filepath.Join(testDir, name) {
 				t.Fatalf("%s, variant %d: %+v", name, i, report)
 			}
 			if got := files(t, changed.disk, testDir); !mapsEqual(got, want) {
@@ -372,8 +372,8 @@ func TestHalfMadeSegment(t *testing.T) {
 	} {
 		for _, sameBoot := range []bool{true, false} {
 			half := s.with(t, newest, made).with(t, s.last+indexSuffix, []byte{})
-			refused[*DamageError](t, half, OpenOptions{Floor: s.marks[0], SameBoot: sameBoot}) // the header was on disk
-			half.opens(t, 16, OpenOptions{Floor: before, SameBoot: sameBoot})
+			refused[*CorruptionError](t, half, OpenOptions{RecoveryPoint: s.marks[0], SameBoot: sameBoot}) // the header was on disk
+			half.opens(t, 16, OpenOptions{RecoveryPoint: before, SameBoot: sameBoot})
 			names := slices.Sorted(maps.Keys(files(t, half.disk.CrashClone(0, nil), testDir)))
 			if len(names) != 4 {
 				t.Fatalf("%s, same boot %v: left are %v", name, sameBoot, names)
@@ -383,7 +383,7 @@ func TestHalfMadeSegment(t *testing.T) {
 	// The segment before it was durable when it was begun.
 	sealed := "00000000000000000010"
 	torn := s.file(t, sealed+logSuffix)
-	refused[*DamageError](t, s.with(t, newest, nil).with(t, s.last+indexSuffix, nil).with(t, newest, corrupt).
+	refused[*CorruptionError](t, s.with(t, newest, nil).with(t, s.last+indexSuffix, nil).with(t, newest, corrupt).
 		with(t, sealed+logSuffix, torn[:len(torn)-3]), OpenOptions{})
 	withZeros := func(n int) []byte { return append(make([]byte, n), content[n:]...) }
 	for name, made := range map[string][]byte{
@@ -397,7 +397,7 @@ func TestHalfMadeSegment(t *testing.T) {
 		for _, sameBoot := range []bool{true, false} {
 			half := s.with(t, newest, made)
 			for _, changed := range []*stored{half, half.with(t, s.last+indexSuffix, nil)} {
-				err := refused[*DamageError](t, changed, OpenOptions{Floor: before, SameBoot: sameBoot})
+				err := refused[*CorruptionError](t, changed, OpenOptions{RecoveryPoint: before, SameBoot: sameBoot})
 				if !strings.Contains(err.Detail, "was whole when") {
 					t.Errorf("%s: %v", name, err)
 				}
@@ -426,9 +426,9 @@ func TestCutIsDurable(t *testing.T) {
 			}
 			return nil
 		})
-		l, report := open(t, testConfig(errfs.Wrap(disk, watch)), OpenOptions{Floor: s.floor, SameBoot: sameBoot})
+		l, report := open(t, testConfig(errfs.Wrap(disk, watch)), OpenOptions{RecoveryPoint: s.floor, SameBoot: sameBoot})
 		must(t, l.Close())
-		if report.CutBytes != int64(len(bad)) {
+		if report.TruncatedBytes != int64(len(bad)) {
 			t.Errorf("%+v", report)
 		}
 		if got := files(t, disk.CrashClone(0, nil), testDir)[name]; got != string(content) {
@@ -447,8 +447,8 @@ func TestNewSegmentWithoutEntries(t *testing.T) {
 	must(t, err)
 	_, err = file.WriteAt(content[:headerSize], 0)
 	must(t, err)
-	floor := Floor{Index: 17, Segment: 10, Position: uint32(len(s.file(t, "00000000000000000010.log")))}
-	if report := fresh.opens(t, 16, OpenOptions{Floor: floor, SameBoot: true}); report.Rewritten != headerSize {
+	floor := RecoveryPoint{Index: 17, Segment: 10, Position: uint32(len(s.file(t, "00000000000000000010.log")))}
+	if report := fresh.opens(t, 16, OpenOptions{RecoveryPoint: floor, SameBoot: true}); report.RewrittenBytes != headerSize {
 		t.Errorf("%+v", report)
 	}
 	left := files(t, fresh.disk.CrashClone(0, nil), testDir)
@@ -462,7 +462,7 @@ func TestNewSegmentWithoutEntries(t *testing.T) {
 func TestFloor(t *testing.T) {
 	s := newStored(t)
 	end := s.floor
-	for name, floor := range map[string]Floor{
+	for name, floor := range map[string]RecoveryPoint{
 		"index beyond":     {end.Index + 1, end.Segment, end.Position + 50},
 		"position beyond":  {end.Index, end.Segment, end.Position + 50},
 		"position between": {end.Index, end.Segment, end.Position - 1},
@@ -472,7 +472,7 @@ func TestFloor(t *testing.T) {
 		"no such segment":  {12, 11, 200},
 	} {
 		for _, sameBoot := range []bool{true, false} {
-			t.Log(name, refused[*DamageError](t, s, OpenOptions{Floor: floor, SameBoot: sameBoot}))
+			t.Log(name, refused[*CorruptionError](t, s, OpenOptions{RecoveryPoint: floor, SameBoot: sameBoot}))
 		}
 	}
 	total := int64(0)
@@ -482,16 +482,16 @@ func TestFloor(t *testing.T) {
 		}
 	}
 	for name, tt := range map[string]struct {
-		floor     Floor
+		floor     RecoveryPoint
 		rewritten int64
 	}{
-		"none":           {Floor{}, total},
-		"before the log": {Floor{1, 1, 500}, total},
+		"none":           {RecoveryPoint{}, total},
+		"before the log": {RecoveryPoint{1, 1, 500}, total},
 		"header":         {s.marks[0], int64(end.Position) - headerSize},
 		"entry":          {s.marks[3], int64(end.Position - s.marks[3].Position)},
 		"end":            {end, 0},
 	} {
-		if report := s.opens(t, len(s.entries), OpenOptions{Floor: tt.floor}); report.Rewritten != tt.rewritten || report.CutBytes != 0 {
+		if report := s.opens(t, len(s.entries), OpenOptions{RecoveryPoint: tt.floor}); report.RewrittenBytes != tt.rewritten || report.TruncatedBytes != 0 {
 			t.Errorf("%s: %+v, want %d bytes rewritten", name, report, tt.rewritten)
 		}
 	}
@@ -507,7 +507,7 @@ func TestOtherIdentity(t *testing.T) {
 	} {
 		s := newStored(t)
 		change(&s.cfg.Identity)
-		err := refused[*IdentityError](t, s, OpenOptions{Floor: s.floor})
+		err := refused[*IdentityError](t, s, OpenOptions{RecoveryPoint: s.floor})
 		if err.Want != s.cfg.Identity || err.Got != testIdentity || !strings.Contains(err.Error(), "group 7 replica 3/5") {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -525,7 +525,7 @@ func TestNewerFormat(t *testing.T) {
 		f.payload = header[frameHeaderSize:]
 		f.putHeader(header)
 		changed := s.with(t, name+logSuffix, append(header, content[headerSize:]...))
-		if err := refused[*FormatError](t, changed, OpenOptions{Floor: s.floor}); !strings.Contains(err.Error(), "format 3, readable from format 2") {
+		if err := refused[*FormatError](t, changed, OpenOptions{RecoveryPoint: s.floor}); !strings.Contains(err.Error(), "format 3, readable from format 2") {
 			t.Error(err)
 		}
 	}
@@ -536,14 +536,14 @@ func TestNewerFormat(t *testing.T) {
 	must(t, err)
 	f.kind = 99
 	f.putHeader(content[start:])
-	format := refused[*FormatError](t, s.with(t, s.last+logSuffix, content), OpenOptions{Floor: s.marks[1]})
+	format := refused[*FormatError](t, s.with(t, s.last+logSuffix, content), OpenOptions{RecoveryPoint: s.marks[1]})
 	if format.Position != int64(start) || filepath.Base(format.File) != s.last+logSuffix {
 		t.Error(format)
 	}
 	// Behind a bad one it is a valid entry like any other: the bad one is no interrupted write.
 	content[s.marks[2].Position+1] ^= 1
-	refused[*DamageError](t, s.with(t, s.last+logSuffix, content).with(t, s.last+indexSuffix, s.indexWithKind(t, 3, 99)),
-		OpenOptions{Floor: s.marks[1], SameBoot: true})
+	refused[*CorruptionError](t, s.with(t, s.last+logSuffix, content).with(t, s.last+indexSuffix, s.indexWithKind(t, 3, 99)),
+		OpenOptions{RecoveryPoint: s.marks[1], SameBoot: true})
 }
 
 // indexWithKind returns the index of the last segment with another kind in record n, and without those behind it.
@@ -572,7 +572,7 @@ func TestHeaderThatNobodyWrites(t *testing.T) {
 		header := make([]byte, frameHeaderSize)
 		f.putHeader(header)
 		changed := s.with(t, name, append(append(header, f.payload...), content[headerSize:]...))
-		if err := refused[*DamageError](t, changed, OpenOptions{}); err.Position != 0 {
+		if err := refused[*CorruptionError](t, changed, OpenOptions{}); err.Position != 0 {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -592,32 +592,32 @@ func TestSegmentsDoNotMeet(t *testing.T) {
 		change(&f)
 		f.putHeader(content)
 		for _, from := range []Index{0, 18} {
-			err := refused[*DamageError](t, s.with(t, name, content), OpenOptions{From: from})
+			err := refused[*CorruptionError](t, s.with(t, name, content), OpenOptions{From: from})
 			if err.Position != 0 || filepath.Base(err.File) != name {
 				t.Errorf("%s, from %d: %v", what, from, err)
 			}
 		}
 	}
-	refused[*DamageError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{})
-	refused[*DamageError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{SameBoot: true})
+	refused[*CorruptionError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{})
+	refused[*CorruptionError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{SameBoot: true})
 }
 
 func TestOtherFiles(t *testing.T) {
 	s := newStored(t)
 	for _, name := range []string{"00000000000000000002.base", "notes.txt", "x.cut", "log", "idx"} {
-		s.with(t, name, []byte("x")).opens(t, len(s.entries), OpenOptions{Floor: s.floor})
+		s.with(t, name, []byte("x")).opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
 	}
 	for _, name := range []string{"2.log", "00000000000000000000.log", "copy of 00000000000000000002.log", ".idx", "x.idx"} {
-		refused[*DamageError](t, s.with(t, name, []byte("x")), OpenOptions{Floor: s.floor})
+		refused[*CorruptionError](t, s.with(t, name, []byte("x")), OpenOptions{RecoveryPoint: s.floor})
 	}
 	// An index file of a segment that was removed.
 	orphan := s.with(t, "00000000000000000001.idx", []byte("x"))
-	orphan.opens(t, len(s.entries), OpenOptions{Floor: s.floor})
+	orphan.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
 	if _, ok := files(t, orphan.disk, testDir)["00000000000000000001.idx"]; ok {
 		t.Error("an index file without a segment is still there")
 	}
 	empty := newDisk(t)
-	refused[*DamageError](t, &stored{cfg: testConfig(empty), disk: empty}, OpenOptions{})
+	refused[*CorruptionError](t, &stored{cfg: testConfig(empty), disk: empty}, OpenOptions{})
 }
 
 // TestVisitError ends Open, and nothing was changed.
@@ -645,7 +645,7 @@ func TestVisitError(t *testing.T) {
 // file has so many bytes.
 func TestBoundedMemory(t *testing.T) {
 	s := newStored(t)
-	l, _ := open(t, s.cfg, OpenOptions{Floor: s.floor})
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 	next := l.active().tail
 	must(t, l.Close())
 	const length = 100 << 20
@@ -664,7 +664,7 @@ func TestBoundedMemory(t *testing.T) {
 		must(t, file.Truncate(size))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		got, err := Inspect(lying.cfg, OpenOptions{Floor: s.floor, SameBoot: true}) // as Open, without the copy of the end
+		got, err := Inspect(lying.cfg, OpenOptions{RecoveryPoint: s.floor, SameBoot: true}) // as Open, without the copy of the end
 		runtime.ReadMemStats(&after)
 		if must(t, err); len(got.Findings) > 0 || got.TornBytes == 0 {
 			t.Errorf("%+v", got)
@@ -693,11 +693,11 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content, idx []byte, sameBoot bool, mark uint8) {
 		floor := s.marks[int(mark)%len(s.marks)]
 		if mark >= 128 {
-			floor = Floor{}
+			floor = RecoveryPoint{}
 		}
 		fuzzed := s.with(t, s.last+logSuffix, append([]byte{}, content...)).with(t, s.last+indexSuffix, append([]byte{}, idx...))
 		before := files(t, fuzzed.disk, testDir)
-		l, _, err := Open(fuzzed.cfg, OpenOptions{Floor: floor, SameBoot: sameBoot})
+		l, _, err := Open(fuzzed.cfg, OpenOptions{RecoveryPoint: floor, SameBoot: sameBoot})
 		if err != nil {
 			if !mapsEqual(before, files(t, fuzzed.disk, testDir)) {
 				t.Fatalf("%v, but files were changed", err)
@@ -714,7 +714,7 @@ func FuzzOpen(f *testing.F) {
 		if kept := after[s.last+logSuffix]; !strings.HasPrefix(string(content), kept) {
 			t.Fatal("what is left of the segment is not its beginning")
 		}
-		l, report := open(t, fuzzed.cfg, OpenOptions{Floor: end, SameBoot: sameBoot})
+		l, report := open(t, fuzzed.cfg, OpenOptions{RecoveryPoint: end, SameBoot: sameBoot})
 		if !reflect.DeepEqual(report, Report{Entries: len(entries)}) || !mapsEqual(after, files(t, fuzzed.disk, testDir)) {
 			t.Fatalf("opening again: %+v", report)
 		}

@@ -39,7 +39,7 @@ func TestFrom(t *testing.T) {
 			}
 			return nil
 		}))
-		l, report, err := Open(watched.cfg, OpenOptions{Floor: s.floor, From: from})
+		l, report, err := Open(watched.cfg, OpenOptions{RecoveryPoint: s.floor, From: from})
 		must(t, err)
 		must(t, l.Close())
 		if want := 25 - int(from); !reflect.DeepEqual(report, Report{Entries: want}) {
@@ -50,10 +50,10 @@ func TestFrom(t *testing.T) {
 				t.Errorf("from %d: %d reads of segment %s, %d of its index", from, log, name, idx)
 			}
 		}
-		for _, floor := range append(s.marks, Floor{}, Floor{Index: 9, Segment: 2, Position: 500}) {
+		for _, floor := range append(s.marks, RecoveryPoint{}, RecoveryPoint{Index: 9, Segment: 2, Position: 500}) {
 			for _, sameBoot := range []bool{false, true} {
 				clone := s.clone()
-				clone.opensFrom(t, OpenOptions{Floor: floor, From: max(from, 10), SameBoot: sameBoot})
+				clone.opensFrom(t, OpenOptions{RecoveryPoint: floor, From: max(from, 10), SameBoot: sameBoot})
 				if !mapsEqual(before, files(t, clone.disk, testDir)) {
 					t.Errorf("from %d: files were changed", from)
 				}
@@ -61,14 +61,14 @@ func TestFrom(t *testing.T) {
 		}
 	}
 	for _, from := range []Index{1, 3, 17, 19, 26} {
-		err := refused[*DamageError](t, s, OpenOptions{Floor: s.floor, From: from})
+		err := refused[*CorruptionError](t, s, OpenOptions{RecoveryPoint: s.floor, From: from})
 		if err.File != segmentName(testDir, from, logSuffix) {
 			t.Errorf("from %d: %v", from, err)
 		}
 	}
 	// The mark has its entry in a segment that begins later.
-	for _, floor := range []Floor{{Index: 20, Segment: 2, Position: 300}, {Index: 18, Segment: 10, Position: 300}} {
-		refused[*DamageError](t, s, OpenOptions{Floor: floor, From: 18})
+	for _, floor := range []RecoveryPoint{{Index: 20, Segment: 2, Position: 300}, {Index: 18, Segment: 10, Position: 300}} {
+		refused[*CorruptionError](t, s, OpenOptions{RecoveryPoint: floor, From: 18})
 	}
 }
 
@@ -84,7 +84,7 @@ func TestFromRewrites(t *testing.T) {
 	s := newStored(t)
 	size := func(k int) int64 { return int64(len(s.file(t, storedNames[k]+logSuffix))) }
 	for from, want := range map[Index]int64{0: size(0) + size(1) + size(2), 10: size(1) + size(2), 18: size(2)} {
-		if report := s.opensFrom(t, OpenOptions{From: from}); report.Rewritten != want {
+		if report := s.opensFrom(t, OpenOptions{From: from}); report.RewrittenBytes != want {
 			t.Errorf("from %d: %+v, want %d bytes rewritten", from, report, want)
 		}
 	}
@@ -118,7 +118,7 @@ func TestFromOlderIndex(t *testing.T) {
 		}
 		for i, v := range variants {
 			changed := s.with(t, name, v)
-			if report := changed.opensFrom(t, OpenOptions{Floor: s.floor, From: 18}); report.Entries != 7 {
+			if report := changed.opensFrom(t, OpenOptions{RecoveryPoint: s.floor, From: 18}); report.Entries != 7 {
 				t.Fatalf("%s, variant %d: %+v", name, i, report)
 			}
 			if got := files(t, changed.disk, testDir); !mapsEqual(got, want) {
@@ -141,10 +141,10 @@ func TestFromOlderDamage(t *testing.T) {
 			changed[at] ^= 0x41
 			damaged := s.with(t, name, changed)
 			if at < headerSize || endsWith(kind, at-start) {
-				refused[*DamageError](t, damaged, OpenOptions{Floor: s.floor, From: 18})
+				refused[*CorruptionError](t, damaged, OpenOptions{RecoveryPoint: s.floor, From: 18})
 				continue
 			}
-			l, _, err := Open(damaged.cfg, OpenOptions{Floor: s.floor, From: 18})
+			l, _, err := Open(damaged.cfg, OpenOptions{RecoveryPoint: s.floor, From: 18})
 			if inTimestamp := at >= start+35 && at < start+43; inTimestamp && err != nil {
 				continue // it is looked at whether it is above the one in the index
 			}
@@ -156,12 +156,12 @@ func TestFromOlderDamage(t *testing.T) {
 			"garbage": append(bytes.Clone(content), 1, 2, 3),
 			"longer":  append(bytes.Clone(content), content[headerSize:]...),
 		} {
-			t.Log(what, refused[*DamageError](t, s.with(t, name, changed), OpenOptions{Floor: s.floor, From: 18}))
+			t.Log(what, refused[*CorruptionError](t, s.with(t, name, changed), OpenOptions{RecoveryPoint: s.floor, From: 18}))
 		}
-		s.with(t, name, append(bytes.Clone(content), 0, 0, 0)).opensFrom(t, OpenOptions{Floor: s.floor, From: 18})
+		s.with(t, name, append(bytes.Clone(content), 0, 0, 0)).opensFrom(t, OpenOptions{RecoveryPoint: s.floor, From: 18})
 	}
 	for _, from := range []Index{0, 18} {
-		err := refused[*DamageError](t, s.with(t, storedNames[1]+logSuffix, nil), OpenOptions{Floor: s.floor, From: from})
+		err := refused[*CorruptionError](t, s.with(t, storedNames[1]+logSuffix, nil), OpenOptions{RecoveryPoint: s.floor, From: from})
 		if from == 0 && err.File != segmentName(testDir, 18, logSuffix) {
 			t.Errorf("from %d: %v", from, err)
 		}
@@ -194,7 +194,7 @@ func TestFromFarAway(t *testing.T) {
 	f.putHeader(content)
 	name := filepath.Base(segmentName("", f.index, logSuffix))
 	far := s.with(t, s.last+logSuffix, nil).with(t, s.last+indexSuffix, nil).with(t, name, content[:headerSize])
-	refused[*DamageError](t, far, OpenOptions{From: f.index})
+	refused[*CorruptionError](t, far, OpenOptions{From: f.index})
 }
 
 // TestFromHalfMade: the segment from which on the log is read was begun for good, or nothing could be known from there
@@ -202,12 +202,12 @@ func TestFromFarAway(t *testing.T) {
 func TestFromHalfMade(t *testing.T) {
 	s := newStored(t)
 	half := s.with(t, s.last+logSuffix, []byte{}).with(t, s.last+indexSuffix, nil)
-	refused[*DamageError](t, half, OpenOptions{From: 18})
+	refused[*CorruptionError](t, half, OpenOptions{From: 18})
 	half.clone().opens(t, 16, OpenOptions{From: 10})
 	// An index that has something in it was made after the header was on disk.
 	named := half.with(t, s.last+indexSuffix, []byte{0})
 	for _, sameBoot := range []bool{true, false} {
-		if err := refused[*DamageError](t, named, OpenOptions{From: 10, SameBoot: sameBoot}); !strings.Contains(err.Detail, "its index") {
+		if err := refused[*CorruptionError](t, named, OpenOptions{From: 10, SameBoot: sameBoot}); !strings.Contains(err.Detail, "its index") {
 			t.Error(err)
 		}
 	}

@@ -49,11 +49,11 @@ func (r *recovery) cut() error {
 		return fmt.Errorf("read segment %s: %w", s.name, err)
 	}
 	if !r.opt.SameBoot || r.wrongIndex[s.first] || !partial {
-		if r.report.CutFile, err = saveEnd(r.cfg, s, s.tail.position, size); err != nil {
+		if r.report.QuarantineFile, err = saveEnd(r.cfg, s, s.tail.position, size); err != nil {
 			return err
 		}
 	}
-	r.report.CutBytes = size - s.tail.position
+	r.report.TruncatedBytes = size - s.tail.position
 	return s.cutEnd()
 }
 
@@ -75,7 +75,7 @@ func (r *recovery) repairIndexes() error {
 			continue
 		}
 		name := segmentName(r.cfg.Dir, s.first, indexSuffix)
-		r.report.Indexes = append(r.report.Indexes, name)
+		r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
 		err := r.repairIndex(s, name)
 		if err == nil && k < len(r.segments)-1 {
 			err = s.syncIndex()
@@ -127,8 +127,8 @@ func (s *segment) writeIndex(w *window) (tail, error) {
 // when nothing is above the floor; but the names may be those of a process that ended between a removal, or a renaming,
 // and the sync of the directory.
 func (r *recovery) rewrite() error {
-	floor, last := r.opt.Floor, r.segments[len(r.segments)-1]
-	if floor == (Floor{Index: last.next().index - 1, Segment: last.first, Position: uint32(last.tail.position)}) {
+	floor, last := r.opt.RecoveryPoint, r.segments[len(r.segments)-1]
+	if floor == (RecoveryPoint{Index: last.next().index - 1, Segment: last.first, Position: uint32(last.tail.position)}) {
 		return r.cfg.syncDir()
 	}
 	for _, s := range r.segments[r.full:] {
@@ -142,7 +142,7 @@ func (r *recovery) rewrite() error {
 		if err := copyRange(s.file, start, s.tail.position, s.file, start); err != nil {
 			return fmt.Errorf("write segment %s again: %w", s.name, err)
 		}
-		r.report.Rewritten += s.tail.position - start
+		r.report.RewrittenBytes += s.tail.position - start
 		if err := s.sync(); err != nil {
 			return err
 		}

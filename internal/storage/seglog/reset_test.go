@@ -27,7 +27,7 @@ func TestReset(t *testing.T) {
 			must(t, err)
 			must(t, l.Reset(first, 9, 7000))
 			if l.FirstIndex() != first || l.LastIndex() != first-1 || l.FirstOffset() != 7000 || l.NextOffset() != 7000 ||
-				l.End() != (Floor{Index: first - 1, Segment: first, Position: HeaderBytes}) {
+				l.End() != (RecoveryPoint{Index: first - 1, Segment: first, Position: HeaderBytes}) {
 				t.Fatalf("%d: %+v", first, l.Segments())
 			}
 			if term, err := l.Term(first - 1); err != nil || term != 9 {
@@ -45,8 +45,8 @@ func TestReset(t *testing.T) {
 			}
 			must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 10}}))
 			must(t, l.Sync())
-			again, report := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
-			if again.LastIndex() != first || report.CutBytes != 0 {
+			again, report := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
+			if again.LastIndex() != first || report.TruncatedBytes != 0 {
 				t.Fatalf("opened again: %+v, %+v", again.Segments(), report)
 			}
 		}
@@ -67,7 +67,7 @@ func TestResetFails(t *testing.T) {
 			}
 			return injector.Inject(op)
 		}))
-		l, _ = open(t, s.cfg, OpenOptions{Floor: s.floor})
+		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 		must(t, l.Roll())
 		inject = true
 		err := l.Reset(12, 9, 7000)
@@ -90,7 +90,7 @@ func TestResetFails(t *testing.T) {
 		} else if again == nil {
 			must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 10}}))
 			must(t, l.Sync())
-			again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
+			again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 			if again.LastIndex() != 12 {
 				t.Fatalf("%s: opened again: %+v", injector, again.Segments())
 			}

@@ -86,7 +86,7 @@ func (m *maker) any(maxSize int) Entry {
 	case 0:
 		return m.frame(KindEmpty, 0)
 	case 1:
-		kinds := []Kind{KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart, KindMarkEverything, KindCommand}
+		kinds := []Kind{KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart, KindRaiseWatermarks, KindCommand}
 		return m.frame(kinds[m.rng.IntN(len(kinds))], m.rng.IntN(maxSize))
 	default:
 		return m.batch(1+m.rng.IntN(5), m.rng.IntN(maxSize))
@@ -373,7 +373,7 @@ func TestRoundTrip(t *testing.T) {
 			floor := l.End()
 			must(t, l.Close())
 			before := files(t, cfg.FS, testDir)
-			l, report := open(t, cfg, OpenOptions{Floor: floor})
+			l, report := open(t, cfg, OpenOptions{RecoveryPoint: floor})
 			check(t, l, entries, m.rng)
 			if !reflect.DeepEqual(report, Report{Entries: len(entries)}) || !mapsEqual(before, files(t, cfg.FS, testDir)) {
 				t.Fatalf("a log that was closed in order is repaired: %+v", report)

@@ -164,7 +164,7 @@ func (s *segment) close() error {
 
 // damage makes the error for what was found at a position of the segment.
 func (s *segment) damage(position int64, detail string) error {
-	return &DamageError{File: s.name, Position: position, Detail: detail}
+	return &CorruptionError{File: s.name, Position: position, Detail: detail}
 }
 
 // located gives errors of parsing bytes at a position the file and the position.

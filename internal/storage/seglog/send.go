@@ -23,7 +23,7 @@ type Freshness [2]struct {
 func (f *Freshness) Due(now time.Time) bool { return now.Sub(f[1].at) >= FreshFor/2 }
 
 // Note notes where the log ends (Log.NextOffset), as seen no earlier than now.
-func (f *Freshness) Note(now time.Time, end batch.Offset) {
+func (f *Freshness) Record(now time.Time, end batch.Offset) {
 	f[0] = f[1]
 	f[1].at, f[1].end = now, end
 }
@@ -43,7 +43,7 @@ func (r Range) Offsets() (first, next batch.Offset) { return r.first, r.next }
 
 // InPlace tells whether the batch that the index promises begins where the range does, by its header alone. When it is false, Read
 // says what is wrong.
-func (r Range) InPlace() bool {
+func (r Range) HeaderMatches() bool {
 	var header [batch.HeaderSize]byte
 	if readFull(r.segment.file, header[:], r.Position) != nil {
 		return false

@@ -165,7 +165,7 @@ func (v view) beginning(from Index) (int, *segment, error) {
 
 // asDamage makes an error of reading a segment one of its damage, unless it says what is wrong with it already.
 func (s *segment) asDamage(err error) error {
-	_, damage := errors.AsType[*DamageError](err)
+	_, damage := errors.AsType[*CorruptionError](err)
 	_, format := errors.AsType[*FormatError](err)
 	if err == nil || damage || format {
 		return err

@@ -21,7 +21,7 @@ import (
 // opened is a log with 23 entries in segments that begin with 2, 10 and 18.
 func opened(t testing.TB) (*Log, *stored) {
 	s := newStored(t)
-	l, _ := open(t, s.cfg, OpenOptions{Floor: s.floor})
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 	return l, s
 }
 
@@ -30,16 +30,16 @@ func TestRoll(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 2 { // the second time the active segment is empty
 		must(t, l.Roll())
-		if end := l.End(); end != (Floor{Index: 24, Segment: 25, Position: headerSize}) {
+		if end := l.End(); end != (RecoveryPoint{Index: 24, Segment: 25, Position: headerSize}) {
 			t.Fatalf("the log ends at %+v", end)
 		}
 		check(t, l, s.entries, rng)
 	}
-	again, report := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{Floor: l.End(), From: 25})
+	again, report := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End(), From: 25})
 	check(t, again, s.entries, rng)
 	// The index of a sealed segment is on disk too: else a start after the machine went down would have to read them all.
-	if slices.ContainsFunc(report.Indexes, func(name string) bool { return filepath.Base(name) != "00000000000000000025.idx" }) {
-		t.Errorf("made anew are %v", report.Indexes)
+	if slices.ContainsFunc(report.RebuiltIndexes, func(name string) bool { return filepath.Base(name) != "00000000000000000025.idx" }) {
+		t.Errorf("made anew are %v", report.RebuiltIndexes)
 	}
 	m := newMaker(1)
 	m.replace(s.entries)
@@ -63,7 +63,7 @@ func TestRollFails(t *testing.T) {
 				}
 				return injector.Inject(op)
 			}))
-			l, _ = open(t, s.cfg, OpenOptions{Floor: s.floor})
+			l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 			inject = true
 			err := l.Roll()
 			if !injector.Reached() {
@@ -118,7 +118,7 @@ func TestDropBefore(t *testing.T) {
 		if _, err := l.Read(nil, ranges); !errors.Is(err, ErrOutOfRange) || errors.Is(err, fs.ErrClosed) {
 			t.Fatalf("a read of what was dropped: %v", err)
 		}
-		again, _ := open(t, testConfig(s.disk.KillClone()), OpenOptions{Floor: s.floor, SameBoot: true})
+		again, _ := open(t, testConfig(s.disk.KillClone()), OpenOptions{RecoveryPoint: s.floor, SameBoot: true})
 		checkFrom(t, again, first, s.entries, rng)
 	}
 	must(t, l.Close())
@@ -141,7 +141,7 @@ func TestDropBeforeFails(t *testing.T) {
 			}
 			return injector.Inject(op)
 		}))
-		l, _ = open(t, s.cfg, OpenOptions{Floor: s.floor})
+		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 		inject = true
 		err := l.DropBefore(18)
 		inject = false
@@ -236,8 +236,8 @@ func TestTruncateSuffix(t *testing.T) {
 			t.Fatalf("from %d: the log ends at %+v", from, l.End())
 		}
 		for sameBoot, disk := range map[bool]vfs.FS{true: s.disk.KillClone(), false: s.disk.CrashClone(0, nil)} {
-			again, report := open(t, testConfig(disk), OpenOptions{Floor: l.End(), SameBoot: sameBoot, From: want})
-			if check(t, again, entries, rng); report.CutBytes != 0 || report.Rewritten != 0 {
+			again, report := open(t, testConfig(disk), OpenOptions{RecoveryPoint: l.End(), SameBoot: sameBoot, From: want})
+			if check(t, again, entries, rng); report.TruncatedBytes != 0 || report.RewrittenBytes != 0 {
 				t.Fatalf("from %d: %+v", from, report)
 			}
 		}
@@ -256,7 +256,7 @@ func TestTruncateSuffix(t *testing.T) {
 		must(t, l.Append(entries[l.LastIndex()-1:]))
 		check(t, l, entries, rng)
 		must(t, l.Sync())
-		again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
+		again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 		check(t, again, entries, rng)
 	}
 	l, _ := opened(t)
@@ -286,7 +286,7 @@ func TestTruncateAfterFailedWrite(t *testing.T) {
 				}
 				return nil
 			}))
-			l, _ = open(t, s.cfg, OpenOptions{Floor: s.floor})
+			l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 			m := newMaker(3)
 			m.replace(s.entries)
 			fail = true
@@ -301,13 +301,13 @@ func TestTruncateAfterFailedWrite(t *testing.T) {
 	l, s := opened(t)
 	must(t, l.Close())
 	s.cfg.FS = errfs.Wrap(s.disk, errfs.PathSuffix("25"+indexSuffix, errfs.On(errfs.OpCreate, errfs.ENOSPC)))
-	l, _ = open(t, s.cfg, OpenOptions{Floor: s.floor})
+	l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 	if err := l.Roll(); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(err)
 	}
 	must(t, l.TruncateSuffix(24))
 	must(t, l.Close())
-	again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{Floor: l.End()})
+	again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 	check(t, again, s.entries[:22], rand.New(rand.NewPCG(1, 1)))
 }
 
@@ -347,7 +347,7 @@ func TestTruncateIntoUnreadable(t *testing.T) {
 			}
 			return nil
 		}))
-		l, _ = open(t, s.cfg, OpenOptions{Floor: s.floor})
+		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 		before := files(t, s.disk, testDir)
 		on = true
 		err := l.TruncateSuffix(17)

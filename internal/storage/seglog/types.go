@@ -23,19 +23,19 @@ type Kind uint8
 
 // The kinds of entry. All but KindBatch are zero-width: they own a Raft index, but no offset.
 const (
-	KindBatch          Kind = 0
-	KindEmpty          Kind = 1 // the entry with which a new leader's term begins
-	KindConfChange     Kind = 2
-	KindConfChangeV2   Kind = 3
-	KindRules          Kind = 16
-	KindClock          Kind = 17
-	KindExpire         Kind = 18
-	KindEvict          Kind = 19
-	KindLogStart       Kind = 20
-	KindMarkEverything Kind = 21
-	KindChecksum       Kind = 22
-	KindCommand        Kind = 32 // raft0 only
-	kindHeader         Kind = 127
+	KindBatch           Kind = 0
+	KindEmpty           Kind = 1 // the entry with which a new leader's term begins
+	KindConfChange      Kind = 2
+	KindConfChangeV2    Kind = 3
+	KindRules           Kind = 16
+	KindClock           Kind = 17
+	KindExpire          Kind = 18
+	KindEvict           Kind = 19
+	KindLogStart        Kind = 20
+	KindRaiseWatermarks Kind = 21
+	KindChecksum        Kind = 22
+	KindCommand         Kind = 32 // raft0 only
+	kindHeader          Kind = 127
 )
 
 // Entry is one Raft entry in the form in which the log stores it.

@@ -25,8 +25,8 @@ type known struct {
 	synced  Index   // all up to here must be there
 	first   Index   // the log begins with a segment between these two
 	floor   Index
-	firsts  []Index // of segments that are there
-	mark    Floor   // a durable mark as it was kept
+	firsts  []Index       // of segments that are there
+	mark    RecoveryPoint // a durable mark as it was kept
 	// cut is where a TruncateSuffix or an Abandon began that has not come to its end: it has to be repeated. 0: none.
 	cut     Index
 	abandon bool
@@ -126,7 +126,7 @@ func (u *user) cutFrom(i, limit Index) {
 	u.cut = i
 	u.synced = min(u.synced, i-1)
 	if u.mark.Index >= i || u.mark.Segment >= limit {
-		u.mark = Floor{}
+		u.mark = RecoveryPoint{}
 	}
 	u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(first Index) bool { return first >= limit })
 }
@@ -181,12 +181,12 @@ func (u *user) abandonEnd(i Index) operation {
 		if i > u.first {
 			u.abandon = true
 			u.cutFrom(i, i)
-			if err := Abandon(u.cfg, i); err != nil {
+			if err := DiscardCorrupt(u.cfg, i); err != nil {
 				return err
 			}
 			u.wasCut()
 		}
-		return u.open(OpenOptions{Floor: u.mark, SameBoot: boot})
+		return u.open(OpenOptions{RecoveryPoint: u.mark, SameBoot: boot})
 	}}
 }
 
@@ -202,7 +202,7 @@ func (u *user) reopen() operation {
 				u.mark = end
 			}
 		}
-		return u.open(OpenOptions{Floor: u.mark, SameBoot: boot, From: from})
+		return u.open(OpenOptions{RecoveryPoint: u.mark, SameBoot: boot, From: from})
 	}}
 }
 
@@ -291,7 +291,7 @@ func (k *known) holdsIn(l *Log) error {
 // recover opens what a crash has left, as the packages above do: what was under way is done again.
 func (k *known) recover(cfg Config, opt OpenOptions) (*Log, error) {
 	if k.cut > 0 && k.abandon {
-		if err := Abandon(cfg, k.cut); err != nil {
+		if err := DiscardCorrupt(cfg, k.cut); err != nil {
 			return nil, err
 		}
 	}

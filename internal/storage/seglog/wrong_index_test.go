@@ -19,7 +19,7 @@ func TestUnreadableIndex(t *testing.T) {
 			s := newStored(t)
 			cfg := s.cfg
 			cfg.FS = errfs.Wrap(s.disk, errfs.PathSuffix(name, errfs.On(errfs.OpRead, errfs.Fail(syscall.EIO))))
-			l, _, err := Open(cfg, OpenOptions{Floor: s.floor, From: from, SameBoot: true})
+			l, _, err := Open(cfg, OpenOptions{RecoveryPoint: s.floor, From: from, SameBoot: true})
 			if err != nil {
 				t.Errorf("%s, from %d: %v", name, from, err)
 				continue
@@ -70,10 +70,10 @@ func TestReadsMendIndex(t *testing.T) {
 						continue // the timestamp, which no other read needs
 					}
 					once := s.with(t, name, changed)
-					l, report, err := Open(once.cfg, OpenOptions{Floor: s.floor, From: 18, SameBoot: true})
+					l, report, err := Open(once.cfg, OpenOptions{RecoveryPoint: s.floor, From: 18, SameBoot: true})
 					must(t, err)
 					if err := reads(l); err != nil {
-						t.Fatalf("byte %d of %s ^ %x, %s, made anew %v: %v", at, name, flip, way, report.Indexes, err)
+						t.Fatalf("byte %d of %s ^ %x, %s, made anew %v: %v", at, name, flip, way, report.RebuiltIndexes, err)
 					}
 					must(t, l.Close())
 				}
@@ -127,7 +127,7 @@ func fetchAll(l *Log, right storedBatches) error {
 func TestManyMendIndex(t *testing.T) {
 	s := newStored(t)
 	right := batchesOf(s.entries)
-	l, _ := open(t, s.cfg, OpenOptions{Floor: s.floor})
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
 	for _, name := range storedNames[:2] {
 		file, err := s.disk.Open(filepath.Join(testDir, name+indexSuffix))
 		must(t, err)
@@ -161,7 +161,7 @@ func TestBadSegmentIsReadOnce(t *testing.T) {
 		}
 		return nil
 	}))
-	l, _, err := Open(cfg, OpenOptions{Floor: s.floor, From: 18, SameBoot: true})
+	l, _, err := Open(cfg, OpenOptions{RecoveryPoint: s.floor, From: 18, SameBoot: true})
 	must(t, err)
 	counts := map[int]int{}
 	for range 20 {

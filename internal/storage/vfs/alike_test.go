@@ -25,8 +25,8 @@ func TestAlike(t *testing.T) {
 			newScript(t, vfs.OS(), t.TempDir(), seed),
 			newScript(t, mem, "/data", seed),
 			newScript(t, errfs.Wrap(wrapped, errfs.PathSuffix("no such name", errfs.EIO)), "/data", seed),
-			newScript(t, vfs.Bounded(memfs.New(), 1), "/data", seed),
-			newScript(t, vfs.Bounded(errfs.NewScarce(memfs.New(), 4), 1000), "/data", seed),
+			newScript(t, vfs.LimitOpenFiles(memfs.New(), 1), "/data", seed),
+			newScript(t, vfs.LimitOpenFiles(errfs.NewFileLimit(memfs.New(), 4), 1000), "/data", seed),
 		}
 		for step := range 300 {
 			want := scripts[0].step()

@@ -19,7 +19,7 @@ import (
 //  1. What was written through a handle is synced before the handle is closed: an error of the disk that came up in
 //     between would be told to nobody. It is what the next SyncData returns.
 //  2. A File whose name leads elsewhere, or nowhere, keeps its handle. Nobody else may rename or remove the files.
-func Bounded(inner FS, files int) FS {
+func LimitOpenFiles(inner FS, files int) FS {
 	b := &bounded{FS: inner, max: files, named: map[string][]*boundedFile{}, locked: map[string]bool{}}
 	b.unlocked.L = &b.mu
 	return b

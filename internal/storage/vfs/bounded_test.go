@@ -45,8 +45,8 @@ func read(t *testing.T, f vfs.File, n int) string {
 // be, plus those that are in use at the same time.
 func TestBounded(t *testing.T) {
 	const files, workers, bound = 50, 4, 8
-	inner := errfs.NewScarce(memfs.New(), 1<<30)
-	f := vfs.Bounded(inner, bound)
+	inner := errfs.NewFileLimit(memfs.New(), 1<<30)
+	f := vfs.LimitOpenFiles(inner, bound)
 	open := make([]vfs.File, files)
 	for i := range open {
 		var err error
@@ -92,7 +92,7 @@ func TestBounded(t *testing.T) {
 // the next one's that somebody asks for, and of that one only.
 func TestBoundedSyncs(t *testing.T) {
 	mem := memfs.New()
-	f := vfs.Bounded(mem, 1)
+	f := vfs.LimitOpenFiles(mem, 1)
 	first, err := f.Create("first")
 	mustDo(t, err)
 	mustDo(t, f.SyncDir("/"))
@@ -119,7 +119,7 @@ func TestBoundedSyncs(t *testing.T) {
 // TestBoundedNames: a file that was removed or replaced stays usable through the Files that are open, one that was renamed
 // is found again, and when a renaming fails nothing has changed.
 func TestBoundedNames(t *testing.T) {
-	f := vfs.Bounded(memfs.New(), 1)
+	f := vfs.LimitOpenFiles(memfs.New(), 1)
 	make1 := func(name string) vfs.File {
 		file, err := f.Create(name)
 		mustDo(t, err)
@@ -148,7 +148,7 @@ func TestBoundedNames(t *testing.T) {
 // TestBoundedOutOfFiles: when the system opens no further file, others are closed for it. When none can be closed, the error
 // is the system's; the wrapper is none the worse for it.
 func TestBoundedOutOfFiles(t *testing.T) {
-	f := vfs.Bounded(errfs.NewScarce(memfs.New(), 2), 1000)
+	f := vfs.LimitOpenFiles(errfs.NewFileLimit(memfs.New(), 2), 1000)
 	var files []vfs.File
 	for _, name := range []string{"a", "b", "c"} {
 		file, err := f.Create(name)
@@ -199,7 +199,7 @@ func TestBoundedSlowFileDoesNotBlockOthers(t *testing.T) {
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			s := stall{kind, make(chan struct{}), make(chan struct{})}
-			f := vfs.Bounded(errfs.Wrap(memfs.New(), s), 10)
+			f := vfs.LimitOpenFiles(errfs.Wrap(memfs.New(), s), 10)
 			file, err := f.Create("slow")
 			mustDo(t, err)
 			done := make(chan error)
@@ -216,7 +216,7 @@ func TestBoundedSlowFileDoesNotBlockOthers(t *testing.T) {
 
 // A File keeps its content while other goroutines replace and remove its name.
 func TestBoundedConcurrentNames(t *testing.T) {
-	f := vfs.Bounded(memfs.New(), 1)
+	f := vfs.LimitOpenFiles(memfs.New(), 1)
 	var all sync.WaitGroup
 	for worker := range 4 {
 		all.Go(func() {

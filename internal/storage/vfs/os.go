@@ -24,7 +24,7 @@ const (
 const vectorsMax = 1024
 
 // IsFull says whether an error means that the disk has no room, or that this user may take no more of it.
-func IsFull(err error) bool {
+func IsDiskFull(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 }
 

@@ -103,7 +103,7 @@ func (n *node) durable(spec *partition) (name string, size int64) {
 		return "", 0
 	}
 	recorded, _ := state.Group(spec.group)
-	mark := recorded.Mark
+	mark := recorded.RecoveryPoint
 	var files []string
 	for _, name := range names {
 		if ext := filepath.Ext(name); ext == ".base" || ext == ".log" {
@@ -176,7 +176,7 @@ func (w *world) reread(spec *partition) {
 
 // excused reports whether an error is damage of a replica that is rotten.
 func (m *member) excused(err error) bool {
-	return m.spec.rotten == m.process.node.id && raftlog.IsDamage(err)
+	return m.spec.rotten == m.process.node.id && raftlog.IsCorruption(err)
 }
 
 // replica returns the replica of a group on a node, nil when there is none that runs.

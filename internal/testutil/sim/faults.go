@@ -115,7 +115,7 @@ func (n *node) stop() {
 	}
 	p.flushers.Close()
 	errs = append(errs, p.state.Close())
-	if err := errors.Join(errs...); err != nil && !errors.Is(err, errSync) && !errors.Is(err, raftlog.ErrFull) {
+	if err := errors.Join(errs...); err != nil && !errors.Is(err, errSync) && !errors.Is(err, raftlog.ErrDiskFull) {
 		w.fail("node %d: close: %v", n.id, err)
 	}
 	if p.waiting > 0 {

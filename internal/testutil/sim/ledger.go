@@ -193,7 +193,7 @@ func number(payload []byte) int64 {
 
 // based compares a base snapshot with the second state; known is false when that has not come so far. Where a snapshot was
 // installed, records that the leader still has may be gone, so that the log starts later.
-func (l *ledger) based(b raftlog.Base) (known bool, err error) {
+func (l *ledger) based(b raftlog.Snapshot) (known bool, err error) {
 	if b.Index == 1 {
 		return true, nil
 	}

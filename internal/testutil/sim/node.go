@@ -102,7 +102,7 @@ func (n *node) start() {
 		p.marks()
 		p.retries()
 		p.wake()
-	case errors.Is(err, raftlog.ErrFull), errors.Is(err, errSync):
+	case errors.Is(err, raftlog.ErrDiskFull), errors.Is(err, errSync):
 		n.disk = n.disk.KillClone() // the process ends
 		w.after(w.between(100*time.Millisecond, time.Second), n.restart)
 	default:
@@ -141,7 +141,7 @@ func (p *process) open() error {
 			continue
 		}
 		log, err := p.openLog(spec, report.SameBoot)
-		if raftlog.IsDamage(err) && spec.rotten == n.id {
+		if raftlog.IsCorruption(err) && spec.rotten == n.id {
 			n.world.trace.add(n.world.now, "node %d group %d is out: %v", n.id, spec.group, err)
 			n.world.counts[rottenOut]++
 			continue
@@ -172,7 +172,7 @@ func (p *process) openLog(spec *partition, sameBoot bool) (*raftlog.Log, error) 
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
 	}
 	if _, born := p.state.Group(spec.group); !born {
-		base := raftlog.Base{
+		base := raftlog.Snapshot{
 			Cluster: clusterID, Group: spec.group, Index: 1, Term: 1, Members: raftlog.Members{Voters: spec.voters()},
 			Body: spec.ledger.newborn(),
 		}
@@ -242,7 +242,7 @@ func (p *process) tick() {
 func (p *process) marks() {
 	p.later(p.node.world.between(200*time.Millisecond, 1500*time.Millisecond), func() {
 		if !p.node.hung {
-			p.flushers.WriteMarks()
+			p.flushers.WriteRecoveryPoints()
 		}
 		p.marks()
 	})

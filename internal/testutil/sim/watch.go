@@ -131,7 +131,7 @@ func (m *member) unreadable(i seglog.Index, err error) {
 // watchBases compares the base snapshots on the disk that were not looked at yet. What a base covers is committed.
 func (m *member) watchBases() {
 	w, n := m.process.node.world, m.process.node
-	names, err := raftlog.ListBases(n.disk, m.spec.dir())
+	names, err := raftlog.ListSnapshots(n.disk, m.spec.dir())
 	if err != nil {
 		w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 		return
@@ -141,7 +141,7 @@ func (m *member) watchBases() {
 			continue
 		}
 		m.compare(i)
-		base, err := raftlog.ReadBase(n.disk, baseFile(m.spec.dir(), i))
+		base, err := raftlog.ReadSnapshot(n.disk, baseFile(m.spec.dir(), i))
 		if m.excused(err) {
 			m.watched.bases[i] = true
 			continue

@@ -138,7 +138,7 @@ func TestString(t *testing.T) {
 }
 
 func TestScarce(t *testing.T) {
-	f := errfs.NewScarce(memfs.New(), 2)
+	f := errfs.NewFileLimit(memfs.New(), 2)
 	a, err := f.Create("a")
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 
 // Scarce is a file system on which only so many files can be open at a time, as in a process with a low limit: one more
 // fails with EMFILE.
-type Scarce struct {
+type FileLimit struct {
 	vfs.FS
 	max int
 
@@ -19,22 +19,22 @@ type Scarce struct {
 }
 
 // NewScarce returns a file system on inner with at most max open files.
-func NewScarce(inner vfs.FS, max int) *Scarce { return &Scarce{FS: inner, max: max} }
+func NewFileLimit(inner vfs.FS, max int) *FileLimit { return &FileLimit{FS: inner, max: max} }
 
 // Open implements vfs.FS.
-func (s *Scarce) Open(name string) (vfs.File, error) { return s.file(name, s.FS.Open) }
+func (s *FileLimit) Open(name string) (vfs.File, error) { return s.file(name, s.FS.Open) }
 
 // Create implements vfs.FS.
-func (s *Scarce) Create(name string) (vfs.File, error) { return s.file(name, s.FS.Create) }
+func (s *FileLimit) Create(name string) (vfs.File, error) { return s.file(name, s.FS.Create) }
 
 // Files returns how many files are open, and how many were at the same time at most.
-func (s *Scarce) Files() (now, most int) {
+func (s *FileLimit) Files() (now, most int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open, s.most
 }
 
-func (s *Scarce) file(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
+func (s *FileLimit) file(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open == s.max {
@@ -51,7 +51,7 @@ func (s *Scarce) file(name string, open func(string) (vfs.File, error)) (vfs.Fil
 
 type scarceFile struct {
 	vfs.File
-	fs *Scarce
+	fs *FileLimit
 }
 
 func (f *scarceFile) Close() error {

@@ -26,7 +26,7 @@ func free(t *testing.T, f *memfs.FS) int64 {
 func full(t *testing.T, err error) {
 	t.Helper()
 	var pathErr *fs.PathError
-	if !vfs.IsFull(err) || !errors.As(err, &pathErr) {
+	if !vfs.IsDiskFull(err) || !errors.As(err, &pathErr) {
 		t.Fatalf("got %v, want ENOSPC with a name", err)
 	}
 }
