@@ -43,7 +43,7 @@ const internalText = "the topic is the brokers' own"
 // changeCode is the code of a change of the metadata that failed. When the node stops, or the metadata's leader was
 // deposed, it may be made nevertheless, which is what a timeout says.
 func changeCode(err error) code {
-	if errors.Is(err, replica.ErrStopped) || errors.Is(err, replica.ErrCutOff) {
+	if errors.Is(err, replica.ErrStopped) || errors.Is(err, replica.ErrLeadershipLost) {
 		return codeRequestTimedOut
 	}
 	code, _ := codeOf(err)

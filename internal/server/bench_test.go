@@ -37,12 +37,12 @@ type instantPartition struct {
 
 func (p *instantPartition) Submit(s *replica.Submission) error {
 	p.next++
-	s.Done.Taken()
+	s.Done.ReleaseBuffer()
 	s.Done.Done(replica.Ack{Base: p.next})
 	return nil
 }
 
-func (p *instantPartition) Confirm(context.Context) error { return nil }
+func (p *instantPartition) ReadIndex(context.Context) error { return nil }
 func (p *instantPartition) Status() replica.Status {
 	return replica.Status{Ready: true, Term: 2, HighWatermark: 10, NextOffset: 10}
 }

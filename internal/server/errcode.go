@@ -87,11 +87,11 @@ var errorCodes = []struct {
 	{replica.ErrTooLarge, codeMessageTooLarge},
 	{replica.ErrTimestamp, codeInvalidTimestamp},
 	{replica.ErrOffline, codeStorageError},
-	{replica.ErrDamaged, codeStorageError},
+	{replica.ErrCorrupt, codeStorageError},
 	{replica.ErrDiskFull, codeStorageError},
 	{replica.ErrTooManyProducers, codeNotEnoughReplicas},
 	{replica.ErrNotEnoughReplicas, codeNotEnoughReplicas},
-	{replica.ErrCutOff, codeNotEnoughAfterAppend},
+	{replica.ErrLeadershipLost, codeNotEnoughAfterAppend},
 	{replica.ErrOutOfRange, codeOffsetOutOfRange},
 	{metadata.ErrInvalidName, codeInvalidTopic},
 	{metadata.ErrTopicExists, codeTopicAlreadyExists},
@@ -199,7 +199,7 @@ func ackCode(ack replica.Ack, h batch.Header) (code, string, bool) {
 	switch {
 	case ack.Err == nil:
 		return codeNone, "", true
-	case errors.Is(ack.Err, replica.ErrRefused):
+	case errors.Is(ack.Err, replica.ErrRejected):
 		c, ok := decisionCode(ack.Decision.Outcome)
 		return c, decisionText(ack.Decision, h.Identity()), ok
 	case errors.Is(ack.Err, replica.ErrStopped):
@@ -208,7 +208,7 @@ func ackCode(ack replica.Ack, h batch.Header) (code, string, bool) {
 		return codeMessageTooLarge, fmt.Sprintf("%v, got %d: send smaller batches, or allow larger ones", ack.Err, h.Size), true
 	case errors.Is(ack.Err, replica.ErrDiskFull):
 		return codeStorageError, fmt.Sprintf("%v: nothing new is stored until there is room; delete records or topics, keep less (log.retention.*), or make the disk larger, and send this again", ack.Err), true
-	case errors.Is(ack.Err, replica.ErrCutOff):
+	case errors.Is(ack.Err, replica.ErrLeadershipLost):
 		return codeNotEnoughAfterAppend, fmt.Sprintf("%v: it is not known whether it is stored, and sending it again finds out", ack.Err), true
 	default:
 		c, ok := codeOf(ack.Err)
@@ -220,7 +220,7 @@ func ackCode(ack replica.Ack, h batch.Header) (code, string, bool) {
 // offset that does not exist. Who was cut off, as a leader that was deposed is, cannot know what has become of a change;
 // the new leader makes it anew.
 func readCode(err error) code {
-	if errors.Is(err, replica.ErrStopped) || errors.Is(err, replica.ErrCutOff) {
+	if errors.Is(err, replica.ErrStopped) || errors.Is(err, replica.ErrLeadershipLost) {
 		return codeNotLeaderOrFollower
 	}
 	if c, ok := codeOf(err); ok {

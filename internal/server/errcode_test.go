@@ -94,17 +94,17 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"replica.ErrTooLarge":             {replica.ErrTooLarge, 10},
 		"replica.ErrTimestamp":            {replica.ErrTimestamp, 32},
 		"replica.ErrOffline":              {replica.ErrOffline, 56},
-		"replica.ErrDamaged":              {replica.ErrDamaged, 56},
+		"replica.ErrDamaged":              {replica.ErrCorrupt, 56},
 		"replica.ErrDiskFull":             {replica.ErrDiskFull, 56},
 		"replica.ErrTooManyProducers":     {replica.ErrTooManyProducers, 19},
 		"replica.ErrNotEnoughReplicas":    {replica.ErrNotEnoughReplicas, 19},
-		"replica.ErrCutOff":               {replica.ErrCutOff, 20},
+		"replica.ErrCutOff":               {replica.ErrLeadershipLost, 20},
 		"replica.ErrOutcomeUnknown":       {replica.ErrOutcomeUnknown, 7},
 		"replica.ErrOutOfRange":           {replica.ErrOutOfRange, 1},
 		"server.ErrNoLeader":              {ErrNoLeader, 5},
 		"server.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},
 		"server.ErrPreferredNotAvailable": {ErrPreferredNotAvailable, 80},
-		"replica.ErrRefused":              {replica.ErrRefused, none},  // the decision's
+		"replica.ErrRefused":              {replica.ErrRejected, none}, // the decision's
 		"replica.ErrStopped":              {replica.ErrStopped, none},  // the connection is closed
 		"replica.ErrNewerLog":             {replica.ErrNewerLog, none}, // ends the process
 		"meta.ErrInvalidName":             {metadata.ErrInvalidName, 17},
@@ -206,13 +206,13 @@ func TestAckCodes(t *testing.T) {
 		{replica.Ack{Err: replica.ErrStopped}, -1, false},
 		{replica.Ack{Err: fmt.Errorf("%w: %w", replica.ErrStopped, errDisk)}, -1, false},
 		{replica.Ack{Err: errDisk}, -1, false},
-		{replica.Ack{Err: replica.ErrRefused}, -1, false}, // refused without a verdict
-		{replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
-		{replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
+		{replica.Ack{Err: replica.ErrRejected}, -1, false}, // refused without a verdict
+		{replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
+		{replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
 		{replica.Ack{Err: fmt.Errorf("%w: %w", replica.ErrNotLeader, errDisk)}, 6, true},
 		{replica.Ack{Err: replica.ErrOffline}, 56, true},
 		{replica.Ack{Err: fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas)}, 19, true},
-		{replica.Ack{Err: replica.ErrCutOff}, 20, true},
+		{replica.Ack{Err: replica.ErrLeadershipLost}, 20, true},
 		{replica.Ack{Err: fmt.Errorf("%w: no room", replica.ErrDiskFull)}, 56, true},
 		{replica.Ack{Err: fmt.Errorf("%w: 10 are remembered", replica.ErrTooManyProducers)}, 19, true},
 	} {

@@ -401,7 +401,7 @@ func (p *fakePartition) Submit(s *replica.Submission) error {
 	return nil
 }
 
-func (p *fakePartition) Confirm(ctx context.Context) error {
+func (p *fakePartition) ReadIndex(ctx context.Context) error {
 	p.mu.Lock()
 	confirm := p.confirm
 	p.mu.Unlock()
@@ -488,7 +488,7 @@ func (p *fakePartition) finish(n int) {
 		for i := range s.Batch {
 			s.Batch[i] = 0xdd
 		}
-		s.Done.Taken()
+		s.Done.ReleaseBuffer()
 		s.Done.Done(ack)
 	}
 	p.holding = slices.Delete(p.holding, 0, n)

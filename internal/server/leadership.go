@@ -54,7 +54,7 @@ func led(p Partition, epoch int32) (status replica.Status, code code) {
 
 // confirm has a leader confirm that it leads, and then looks once more; see leader.
 func (s *Server) confirm(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (replica.Status, code) {
-	if err := p.Confirm(ctx); err != nil {
+	if err := p.ReadIndex(ctx); err != nil {
 		return replica.Status{}, codeNotLeaderOrFollower
 	}
 	again, status, code := s.leader(topic, index, epoch)

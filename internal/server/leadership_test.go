@@ -297,7 +297,7 @@ func TestTrimsOutOfRangeAreConfirmed(t *testing.T) {
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 100))); got != "t/0:1@-1" {
 			t.Error(got)
 		}
-		p.trimErr = replica.ErrCutOff
+		p.trimErr = replica.ErrLeadershipLost
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 13))); got != "t/0:6@-1" {
 			t.Error(got)
 		}
@@ -344,7 +344,7 @@ func TestAcksAndReplicas(t *testing.T) {
 		p.held = false
 		p.mu.Unlock()
 		for err, want := range map[error]string{
-			fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas): "0:19@-1,-1", replica.ErrCutOff: "0:20@-1,-1",
+			fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas): "0:19@-1,-1", replica.ErrLeadershipLost: "0:20@-1,-1",
 		} {
 			p.mu.Lock()
 			p.verdict = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }

@@ -40,7 +40,7 @@ var undecided = []struct {
 	judgement
 }{
 	{replica.ErrTooLarge, judgement{"refused", "too_large"}},
-	{replica.ErrCutOff, judgement{"uncertain", "leadership_lost"}},
+	{replica.ErrLeadershipLost, judgement{"uncertain", "leadership_lost"}},
 	{replica.ErrStopped, judgement{"uncertain", "stopped"}},
 	{replica.ErrDiskFull, judgement{"postponed", "disk_full"}},
 	{replica.ErrTooManyProducers, judgement{"postponed", "too_many_producers"}},
@@ -118,7 +118,7 @@ func (m *metrics) judged(h *batch.Header, ack *replica.Ack) {
 			m.storedRecords.Add(float64(h.Count))
 			m.storedBytes.Add(float64(h.Size))
 		}
-	case errors.Is(ack.Err, replica.ErrRefused):
+	case errors.Is(ack.Err, replica.ErrRejected):
 		m.decided[ack.Decision.Reason].Inc()
 	default:
 		for _, u := range undecided {

@@ -36,7 +36,7 @@ func TestOffsetForLeaderEpoch(t *testing.T) {
 			expect(2, 6, 3, "3 -1@-1")
 			p.confirm = func(context.Context) error { return replica.ErrNotLeader }
 			expect(0, -1, 3, "6 -1@-1")
-			p.confirm, p.readErr = nil, replica.ErrDamaged
+			p.confirm, p.readErr = nil, replica.ErrCorrupt
 			expect(0, -1, 3, "56 -1@-1")
 			p.readErr = nil
 		}

@@ -128,7 +128,7 @@ type Partition interface {
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
 	// Confirm returns nil when this replica led and served at a moment after the call: what was committed then is in its
 	// Status. Errors are those of package replica, or of ctx.
-	Confirm(ctx context.Context) error
+	ReadIndex(ctx context.Context) error
 	// Producers is what the partition remembers of its producers, all counted in that was committed before the call. Nobody
 	// may change it. Errors are those of package replica, or of ctx.
 	Producers(ctx context.Context) (replica.Producers, error)

@@ -64,7 +64,7 @@ type producedPartition struct {
 }
 
 // Taken implements replica.Done.
-func (p *producedPartition) Taken() {
+func (p *producedPartition) ReleaseBuffer() {
 	p.call.frame.release()
 }
 
@@ -188,7 +188,7 @@ func (c *produceCall) submit() {
 			// The partition is closed, since its topic is deleted: it has not accepted this submission, and calls neither
 			// Taken nor Done. Whether it accepted the same batch before nobody can tell any more, and code 6 does not:
 			// clients ask where the partition is now. (When the node stops, partitions close after all connections.)
-			p.Taken()
+			p.ReleaseBuffer()
 			p.Done(replica.Ack{Base: -1, Err: replica.ErrNotLeader})
 		}
 	}

@@ -138,7 +138,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 			break
 		}
 		p.partition = partition
-		p.submission = replica.Submission{Batch: records, Header: header, Oldest: oldest, Acks: k.req.Acks, Done: p}
+		p.submission = replica.Submission{Batch: records, Header: header, MinTimestamp: oldest, Acks: k.req.Acks, Done: p}
 	}
 	return refusal{}
 }

@@ -361,8 +361,8 @@ func TestPartitionVerdicts(t *testing.T) {
 			text string
 		}{
 			"duplicate":    {replica.Ack{Base: 40, LogStart: 50, Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Base: 40, Last: 42}}, "0:0@40,50", ""},
-			"out of order": {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}, "0:45@-1,50", "expected sequence 4, got 7: 3 records before it are missing"},
-			"fenced":       {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("x: %w", replica.ErrRefused), Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}, "0:47@-1,50", "epoch 6"},
+			"out of order": {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}, "0:45@-1,50", "expected sequence 4, got 7: 3 records before it are missing"},
+			"fenced":       {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("x: %w", replica.ErrRejected), Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}, "0:47@-1,50", "epoch 6"},
 			"too large":    {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrTooLarge}, "0:10@-1,-1", "got 84: send smaller"},
 			"not leader":   {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrNotLeader}, "0:6@-1,-1", "leader"},
 			"offline":      {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: %w", replica.ErrOffline, errDisk)}, "0:56@-1,-1", errDisk.Error()},

@@ -51,8 +51,8 @@ func TestRefusedBatchesInTheLog(t *testing.T) {
 				ask[*kmsg.ProduceResponse](c, one(11, -1, records(3, 0, 7, 3, "")))
 			}
 		}
-		gap := replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}
-		old := replica.Ack{Err: replica.ErrRefused, Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}
+		gap := replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}
+		old := replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}
 		refuse(50, gap)
 		refuse(50, old)
 		refuse(50, replica.Ack{Err: replica.ErrNotLeader}) // a client finds its way

@@ -121,7 +121,7 @@ func TestSearchInDamagedBatches(t *testing.T) {
 		"a codec in name only":        {func() []byte { b := plain(1, ""); b[22] = 4; return seal(b) }(), nil, "87:-1@-1/-1", true},
 		"a bomb":                      {bomb(codec("gzip"), inflatedMost), nil, "87:-1@-1/-1", true},
 		"a disk that fails":           {plain(1, ""), errDisk, "56:-1@-1/-1", true},
-		"damage":                      {plain(1, ""), replica.ErrDamaged, "56:-1@-1/-1", false},
+		"damage":                      {plain(1, ""), replica.ErrCorrupt, "56:-1@-1/-1", false},
 		"a log start that has moved":  {plain(1, ""), replica.ErrOutOfRange, "78:-1@-1/-1", false},
 		"a leader that was deposed":   {plain(1, ""), replica.ErrNotLeader, "78:-1@-1/-1", false},
 		"a partition that is stopped": {plain(1, ""), replica.ErrStopped, "78:-1@-1/-1", false},

@@ -470,7 +470,7 @@ func TestDamageIsSaidOnce(t *testing.T) {
 	h := host{logger: said.logger()}
 	for range 3 {
 		for place := range damagesSaid + 5 {
-			h.Damaged(fmt.Errorf("byte %d", place))
+			h.ReportCorruption(fmt.Errorf("byte %d", place))
 		}
 	}
 	if got := said.count("level=ERROR"); got != damagesSaid {

@@ -150,7 +150,7 @@ func TestTopicIsMadeAgain(t *testing.T) {
 			if lived := wait < expiration; lived != (a.Err == nil) || lived && a.Base != 0 {
 				t.Fatalf("after %v: the producer goes on with %+v", wait, a)
 			}
-			if a := produce(t, n, made, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, replica.ErrRefused) {
+			if a := produce(t, n, made, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, replica.ErrRejected) {
 				t.Fatalf("after %v: a producer of a later start begins in the middle: %+v", wait, a)
 			}
 			deleteTopic(t, n, "payments")
@@ -414,7 +414,7 @@ func crashInLife(t *testing.T, at, percent int, rng *rand.Rand) bool {
 			t.Fatal(err)
 		}
 		note(func() { answered.logStart = start })
-		p.Housekeep(replica.Retain)
+		p.ScheduleMaintenance(replica.TaskRetention)
 	}
 	closeNode(t, n)
 	if left == nil {

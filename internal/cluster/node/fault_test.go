@@ -222,7 +222,7 @@ func (l *life) produce(t *testing.T, n *Node, topic *metadata.Topic, i batch.Seq
 			if want := batch.Offset(i - l.each*batch.Sequence(l.deletions)); a.Err == nil && a.Base != want {
 				t.Errorf("batch %d is answered with offset %d", i, a.Base)
 			}
-			if errors.Is(a.Err, replica.ErrRefused) {
+			if errors.Is(a.Err, replica.ErrRejected) {
 				t.Errorf("batch %d is refused: %+v", i, a.Decision)
 			}
 			return a.Err

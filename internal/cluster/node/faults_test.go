@@ -114,7 +114,7 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 			switch {
 			case a.Err == nil:
 				return a.Base, true
-			case errors.Is(a.Err, replica.ErrRefused):
+			case errors.Is(a.Err, replica.ErrRejected):
 				t.Errorf("producer %x, sequence %d: refused: %+v", s.id, sequence, a)
 				return 0, false
 			}

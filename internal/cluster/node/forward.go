@@ -211,7 +211,7 @@ func (n *Node) callMetadata(ctx context.Context, method uint8, body []byte) (pro
 	if err := json.Unmarshal(reply, &response); err != nil {
 		return response, fmt.Errorf("response of the metadata leader: %w", err)
 	}
-	return response, n.metadata.Await(ctx, seglog.Index(response.Index))
+	return response, n.metadata.WaitApplied(ctx, seglog.Index(response.Index))
 }
 
 // callLeader sends a call to the metadata leader by each route in turn, and returns the first
@@ -296,7 +296,7 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 	var result metadata.Result
 	var err error
 	if method == callConfirm {
-		err = n.metadata.Confirm(ctx)
+		err = n.metadata.ReadIndex(ctx)
 	} else {
 		result, err = n.serveProposal(ctx, method, body)
 	}

@@ -59,7 +59,7 @@ func (h *host) ReserveProducer() bool {
 func (h *host) CountProducers(n int) { h.node.producers.Add(int64(n)) }
 
 // Forgot implements replica.Host.
-func (h *host) Forgot(n int, evicted bool) {
+func (h *host) ProducersRemoved(n int, evicted bool) {
 	if evicted {
 		h.node.evicted.Add(int64(n))
 	} else {
@@ -68,7 +68,7 @@ func (h *host) Forgot(n int, evicted bool) {
 }
 
 // Damaged implements replica.Host. A client that asks for damaged records again and again makes one line for each place.
-func (h *host) Damaged(err error) {
+func (h *host) ReportCorruption(err error) {
 	text := err.Error()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -83,4 +83,4 @@ func (h *host) Damaged(err error) {
 }
 
 // Led implements replica.Host.
-func (h *host) Led(l replica.Leadership) { h.node.leaders.led(h.group, l) }
+func (h *host) LeadershipChanged(l replica.Leadership) { h.node.leaders.led(h.group, l) }

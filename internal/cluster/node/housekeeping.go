@@ -27,7 +27,7 @@ func (n *Node) keepHouse() {
 		case <-n.running.Done():
 			return
 		case <-retry.C:
-			n.doChores(replica.RetryBases)
+			n.doChores(replica.TaskRetrySnapshots)
 			n.retireLeaders()
 			n.deletions.prune()
 			n.resume()
@@ -61,10 +61,10 @@ func signal(c chan<- struct{}) {
 }
 
 // doChores asks every replica to do chores. It does not wait for any of them.
-func (n *Node) doChores(chores replica.Chore) {
-	n.metadata.Housekeep(chores)
+func (n *Node) doChores(chores replica.MaintenanceTask) {
+	n.metadata.ScheduleMaintenance(chores)
 	for _, p := range n.placer.replicas() {
-		p.Housekeep(chores)
+		p.ScheduleMaintenance(chores)
 	}
 }
 
@@ -92,7 +92,7 @@ func (r *reliever) relieve(n *Node, now time.Time) {
 	}
 	if !r.looked {
 		r.looked = true
-		n.doChores(replica.Expire)
+		n.doChores(replica.TaskExpireProducers)
 		return
 	}
 	minAge := n.settings().ProducerEvictionMinAge
@@ -114,7 +114,7 @@ func (r *reliever) relieve(n *Node, now time.Time) {
 
 // candidate is a partition that has producers to evict, as far as it tells.
 type candidate struct {
-	partition *replica.Partition
+	partition *replica.Replica
 	oldest    time.Duration // idle time of the least recently used one
 	producers int
 }

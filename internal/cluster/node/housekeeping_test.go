@@ -43,7 +43,7 @@ func TestProducersOfANode(t *testing.T) {
 		}
 		for i := range batch.ProducerID(20) { // they are remembered: a gap is noticed
 			id := first + 199 - i
-			if a := produce(t, n, topics[id%2^first%2], id, 7); !errors.Is(a.Err, replica.ErrRefused) {
+			if a := produce(t, n, topics[id%2^first%2], id, 7); !errors.Is(a.Err, replica.ErrRejected) {
 				t.Fatalf("one of the youngest producers, %d, is forgotten: %+v", i, a)
 			}
 		}

@@ -40,7 +40,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		replicaConfig.Peers = metadataPeers{n}
 	}
 	n.metadata, err = replica.OpenMetadata(cfg.Identity.Replica, replicaConfig,
-		replica.Audience{Topic: n.changed, Deleted: deleted, Nodes: n.obey, Snapshot: n.deletions.noteSnapshot})
+		replica.Listener{Topic: n.changed, Deleted: deleted, Nodes: n.obey, Snapshot: n.deletions.noteSnapshot})
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
@@ -49,7 +49,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		n.governs.Store(true)
 		n.tasks.Go(n.renewLease)
 	}
-	return n.metadata.Opened(ctx)
+	return n.metadata.WaitOpen(ctx)
 }
 
 // startRun gets this run's start number, and founds the cluster first, if it is new. Of several nodes that do so at the same

@@ -118,7 +118,7 @@ type Node struct {
 	deletions         recentDeletions
 	peers             peerStatuses
 	relay             relay
-	metadata          *replica.Metadata
+	metadata          *replica.Controller
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
 	// retentionWanted requests a retention check before the next regular one. Its capacity is 1.

@@ -87,7 +87,7 @@ func create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topi
 
 type done chan replica.Ack
 
-func (done) Taken()               {}
+func (done) ReleaseBuffer()       {}
 func (d done) Done(a replica.Ack) { d <- a }
 
 // submission is a batch of one record, of now. done gets its answer.

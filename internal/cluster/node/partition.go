@@ -81,14 +81,14 @@ func (n *Node) openSlot(j job) error {
 	if p == nil || err != nil {
 		return err
 	}
-	if err := p.Opened(n.running); isNewer(err) {
+	if err := p.WaitOpen(n.running); isNewer(err) {
 		return err
 	}
 	return nil // if it is offline, the replica itself has said why
 }
 
 // fill puts into the slot what there is for it: a replica, which is returned, or one that is offline from the beginning.
-func (n *Node) fill(s *slot, j job, logger *slog.Logger) (*replica.Partition, error) {
+func (n *Node) fill(s *slot, j job, logger *slog.Logger) (*replica.Replica, error) {
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if j.topic.deleted.Load() {
@@ -100,7 +100,7 @@ func (n *Node) fill(s *slot, j job, logger *slog.Logger) (*replica.Partition, er
 	case err == nil:
 		s.replica.Store(p)
 		if j.topic.settings.Load() != settings { // changed before anybody else could tell the replica
-			p.Obey(j.topic.settings.Load)
+			p.ApplyConfig(j.topic.settings.Load)
 		}
 		return p, nil
 	case isDamage(err) || isUnreadable(err):
@@ -131,7 +131,7 @@ func isUnreadable(err error) bool {
 	return ok && bad.Op == "read" && errors.Is(bad, syscall.EIO)
 }
 
-func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Logger) (*replica.Partition, error) {
+func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Logger) (*replica.Replica, error) {
 	t := j.topic.topic
 	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("begin with rules %d: %w", t.Rules, dedupe.ErrUnknownRules)
@@ -258,7 +258,7 @@ func (n *Node) replicaConfig(log *raftlog.Log, group seglog.GroupID, nodes []int
 func afterFunc(d time.Duration, f func()) { time.AfterFunc(d, f) }
 
 // Partition returns the replica of a partition; ok is false when there is no such partition or it is not open yet.
-func (n *Node) Partition(topic [16]byte, partition int32) (p *replica.Partition, ok bool) {
+func (n *Node) Partition(topic [16]byte, partition int32) (p *replica.Replica, ok bool) {
 	t, ok := n.placer.find(topic, partition)
 	if !ok {
 		return nil, false

@@ -194,7 +194,7 @@ func (p peering) Unreachable(node transport.NodeID) {
 	}
 	for _, r := range p.node.members.all() {
 		if r != relayed && r.Leadership().Leader == p.node.replicaID() {
-			r.Unreachable(uint32(node))
+			r.ReportUnreachable(uint32(node))
 		}
 	}
 }
@@ -202,7 +202,7 @@ func (p peering) Unreachable(node transport.NodeID) {
 // SnapshotSent implements peer.Handler.
 func (p peering) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
 	if r, known := p.node.members.of(group); known {
-		r.SnapshotSent(to, ok)
+		r.ReportSnapshot(to, ok)
 	}
 }
 
@@ -218,7 +218,7 @@ func (p peering) Down(node transport.NodeID) {
 	p.node.leaders.lost(uint32(node))
 	p.node.leaders.leaves(uint32(node), false) // and comes back as one that stays
 	for _, r := range p.node.members.all() {
-		r.Lost(uint32(node))
+		r.ReportNodeDown(uint32(node))
 	}
 }
 

@@ -153,7 +153,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusInterval)
 	defer cancel()
-	_ = n.metadata.Await(ctx, seglog.Index(binary.BigEndian.Uint64(body))) // the report shows how far it got
+	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body))) // the report shows how far it got
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
 	for _, p := range n.cluster.peers {
 		if n.cluster.transport.Connected(p.ID) {

@@ -57,7 +57,7 @@ type placed struct {
 
 // slot is where a partition's replica is.
 type slot struct {
-	replica atomic.Pointer[replica.Partition]
+	replica atomic.Pointer[replica.Replica]
 	// busy is held by the one worker that opens or closes the replica. A topic may be deleted while its creation is
 	// still being carried out: who closes waits for who opens.
 	busy sync.Mutex
@@ -129,7 +129,7 @@ func (t *placed) obey(settings *replica.Settings) {
 	}
 	for _, i := range t.here {
 		if r := t.slot(i).replica.Load(); r != nil {
-			r.Obey(t.settings.Load)
+			r.ApplyConfig(t.settings.Load)
 		}
 	}
 }
@@ -280,8 +280,8 @@ func (p *placer) all() []*placed {
 }
 
 // replicas returns the replicas that are open.
-func (p *placer) replicas() []*replica.Partition {
-	var list []*replica.Partition
+func (p *placer) replicas() []*replica.Replica {
+	var list []*replica.Replica
 	for _, t := range p.all() {
 		for _, i := range t.here {
 			if r := t.slot(i).replica.Load(); r != nil {

@@ -16,7 +16,7 @@ var errNoMajority = errors.New("fewer than a majority of the nodes responded")
 type ledPartition struct {
 	topic   [16]byte
 	index   int32
-	replica *replica.Partition
+	replica *replica.Replica
 	extent  replica.LogExtent
 }
 
@@ -24,7 +24,7 @@ type ledPartition struct {
 // expired. The logs are read before the metadata is confirmed, so a record that was written after a
 // change of settings is never judged by the old ones.
 func (n *Node) applyRetention() {
-	n.doChores(replica.Retain) // rolling and removing segments must not wait for other nodes
+	n.doChores(replica.TaskRetention) // rolling and removing segments must not wait for other nodes
 	led := n.ledPartitions()
 	if len(led) == 0 {
 		return
@@ -79,7 +79,7 @@ func (n *Node) expireProducers() {
 		}
 		n.producerExpirationMin.Store(int64(expiration))
 	}
-	n.doChores(replica.Expire)
+	n.doChores(replica.TaskExpireProducers)
 }
 
 // OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and

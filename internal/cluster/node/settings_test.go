@@ -196,7 +196,7 @@ func TestAddedPartitionAfterADeletion(t *testing.T) {
 	if a := produceAt(t, n, topic, 1, alive, 1); a.Err != nil || a.Base != 0 {
 		t.Errorf("a producer that lived through it: %+v", a)
 	}
-	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, replica.ErrRefused) {
+	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, replica.ErrRejected) {
 		t.Errorf("the second batch of a new producer: %+v", a)
 	}
 }

@@ -211,7 +211,7 @@ func (n *Node) awaitFounders(ctx context.Context, t NewTopic) error {
 		if len(brokers) >= len(n.cluster.founders) || n.checkReplicas(t, brokers) == nil {
 			return nil
 		}
-		if err := n.metadata.Await(ctx, applied+1); err != nil {
+		if err := n.metadata.WaitApplied(ctx, applied+1); err != nil {
 			return fmt.Errorf("%w: the cluster's nodes have not all started yet: %d of %d", err, len(brokers), len(n.cluster.founders))
 		}
 	}

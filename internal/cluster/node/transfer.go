@@ -108,7 +108,7 @@ func (n *Node) transfer(group seglog.GroupID, to int32) error {
 	if !slices.Contains(n.successors(r.Leadership()), to) {
 		return fmt.Errorf("%w: node %d", ErrPreferredNotAvailable, to)
 	}
-	r.Transfer(replicaOn(to))
+	r.TransferLeadership(replicaOn(to))
 	return nil
 }
 
@@ -142,7 +142,7 @@ func (n *Node) handOver(ctx context.Context, groups []led, width int) {
 		}
 		all.Go(func() {
 			defer func() { <-free }()
-			g.member.Transfer(replicaOn(g.to))
+			g.member.TransferLeadership(replicaOn(g.to))
 			patient, cancel := context.WithTimeout(ctx, transferPatience)
 			defer cancel()
 			n.awaitLoss(patient, g)

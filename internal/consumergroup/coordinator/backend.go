@@ -42,7 +42,7 @@ type Partition interface {
 	Submit(*replica.Submission) error
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
-	Confirm(ctx context.Context) error
+	ReadIndex(ctx context.Context) error
 	Watch(w replica.Watcher)
 	Unwatch(w replica.Watcher)
 	Status() replica.Status

@@ -182,7 +182,7 @@ func (n *fakeNode) depose() {
 	close(n.learned)
 	n.learned = nil
 	for _, s := range n.pending {
-		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrCutOff})
+		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrLeadershipLost})
 	}
 	n.pending = nil
 	n.wake()
@@ -294,7 +294,7 @@ func (n *fakeNode) Status() replica.Status {
 func (n *fakeNode) Submit(s *replica.Submission) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	s.Done.Taken()
+	s.Done.ReleaseBuffer()
 	switch {
 	case !n.believes.Ready || s.Term != n.believes.Term:
 		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrNotLeader})
@@ -314,7 +314,7 @@ func (n *fakeNode) Submit(s *replica.Submission) error {
 	return nil
 }
 
-func (n *fakeNode) Confirm(ctx context.Context) error {
+func (n *fakeNode) ReadIndex(ctx context.Context) error {
 	n.mu.Lock()
 	leads, learned := n.leader == n && n.believes.Ready, n.learned
 	n.mu.Unlock()
@@ -343,7 +343,7 @@ func (n *fakeNode) DeleteRecords(ctx context.Context, before batch.Offset) (batc
 			return -1, ctx.Err()
 		}
 	}
-	if err := n.Confirm(ctx); err != nil {
+	if err := n.ReadIndex(ctx); err != nil {
 		return -1, err
 	}
 	n.mu.Lock()

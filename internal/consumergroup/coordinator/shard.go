@@ -255,7 +255,7 @@ func (s *shard) submit() error {
 			return nil
 		}
 		err := s.partition.Submit(&replica.Submission{
-			Batch: b.batch, Header: b.header, Oldest: b.header.BaseTimestamp, Acks: -1, Term: s.term, Done: landing{s.landed, b.number},
+			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, Done: landing{s.landed, b.number},
 		})
 		if err != nil {
 			return err
@@ -273,7 +273,7 @@ type landing struct {
 }
 
 // Taken implements replica.Done.
-func (landing) Taken() {}
+func (landing) ReleaseBuffer() {}
 
 // Done implements replica.Done.
 func (l landing) Done(ack replica.Ack) { l.to <- landed{ack, l.number} }
@@ -319,7 +319,7 @@ func (s *shard) confirm() {
 		return
 	}
 	s.asked, s.unsure = s.unsure, nil
-	s.c.tasks.Go(func() { s.confirmed <- s.partition.Confirm(s.ctx) })
+	s.c.tasks.Go(func() { s.confirmed <- s.partition.ReadIndex(s.ctx) })
 }
 
 // conclude ends a round.

@@ -13,45 +13,45 @@ func TestNotesOfBeginnings(t *testing.T) {
 	stamp := func(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence) batch.Identity {
 		return batch.Identity{ID: id, Epoch: epoch, First: first, Last: first}
 	}
-	var b Beginnings
+	var b PendingFirstBatches
 	now := time.Now()
 	taken := func(s batch.Identity) bool {
 		d := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.UnknownProducerMaybeExpired}
-		b.Judge(&d, s, now)
+		b.Check(&d, s, now)
 		return d.Outcome == dedupe.Append
 	}
-	b.Note(batch.Identity{ID: -1}, now)
-	b.Note(stamp(7, 0, 5), now)
-	b.Note(stamp(7, 0, 6), now.Add(time.Minute)) // behind the first: it changes nothing
-	if len(b.notes) != 1 || taken(stamp(7, 0, 6)) || !taken(stamp(7, 0, 5)) || !taken(stamp(7, 0, 4)) || !taken(stamp(7, 1, 6)) || !taken(stamp(8, 0, 6)) {
-		t.Fatalf("notes %v", b.notes)
+	b.Add(batch.Identity{ID: -1}, now)
+	b.Add(stamp(7, 0, 5), now)
+	b.Add(stamp(7, 0, 6), now.Add(time.Minute)) // behind the first: it changes nothing
+	if len(b.entries) != 1 || taken(stamp(7, 0, 6)) || !taken(stamp(7, 0, 5)) || !taken(stamp(7, 0, 4)) || !taken(stamp(7, 1, 6)) || !taken(stamp(8, 0, 6)) {
+		t.Fatalf("notes %v", b.entries)
 	}
-	b.Note(stamp(7, 0, 3), now) // one that was lost on its way comes after all
+	b.Add(stamp(7, 0, 3), now) // one that was lost on its way comes after all
 	if taken(stamp(7, 0, 5)) || taken(stamp(7, 0, 4)) || !taken(stamp(7, 0, 3)) {
-		t.Fatalf("notes %v", b.notes)
+		t.Fatalf("notes %v", b.entries)
 	}
-	now = now.Add(beginningKept - 1)
+	now = now.Add(firstBatchTTL - 1)
 	if taken(stamp(7, 0, 4)) {
 		t.Fatal("the note is gone too soon")
 	}
-	if now = now.Add(1); !taken(stamp(7, 0, 4)) || len(b.notes) != 0 {
+	if now = now.Add(1); !taken(stamp(7, 0, 4)) || len(b.entries) != 0 {
 		t.Fatal("the note stands for ever")
 	}
-	b.Note(stamp(7, 0, 5), now)
-	if b.Stored(stamp(7, 0, 4)); taken(stamp(7, 0, 6)) { // one before it, of another leader
+	b.Add(stamp(7, 0, 5), now)
+	if b.Applied(stamp(7, 0, 4)); taken(stamp(7, 0, 6)) { // one before it, of another leader
 		t.Fatal("the note is gone, and nobody has stored its batch")
 	}
-	if b.Stored(stamp(7, 0, 5)); !taken(stamp(7, 0, 6)) {
+	if b.Applied(stamp(7, 0, 5)); !taken(stamp(7, 0, 6)) {
 		t.Fatal("the note stands, and its batch is stored")
 	}
-	for id := range batch.ProducerID(beginningsMax) {
-		b.Note(stamp(id, 0, 5), now)
+	for id := range batch.ProducerID(maxFirstBatches) {
+		b.Add(stamp(id, 0, 5), now)
 	}
-	b.Note(stamp(0, 0, 5), now) // is noted already
-	if len(b.notes) != beginningsMax || taken(stamp(0, 0, 6)) {
-		t.Fatalf("%d notes", len(b.notes))
+	b.Add(stamp(0, 0, 5), now) // is noted already
+	if len(b.entries) != maxFirstBatches || taken(stamp(0, 0, 6)) {
+		t.Fatalf("%d notes", len(b.entries))
 	}
-	if b.Note(stamp(beginningsMax, 0, 5), now); len(b.notes) != 1 || taken(stamp(beginningsMax, 0, 6)) {
-		t.Fatalf("%d notes after one too many", len(b.notes))
+	if b.Add(stamp(maxFirstBatches, 0, 5), now); len(b.entries) != 1 || taken(stamp(maxFirstBatches, 0, 6)) {
+		t.Fatalf("%d notes after one too many", len(b.entries))
 	}
 }

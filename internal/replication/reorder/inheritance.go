@@ -11,7 +11,7 @@ import (
 
 // inheritedMax is how many windows are kept, about 100 bytes each: at the bound the oldest goes. As many producers are noted as
 // caught up; the windows of others count on.
-const inheritedMax = 4096
+const maxWindows = 4096
 
 // Inheritance is the windows of producers as earlier leaders have left them.
 //
@@ -19,7 +19,7 @@ const inheritedMax = 4096
 // passes them on and is cut off; it hears of the next leader, and stores F to Z there; then its requests time out, and A comes
 // again. A is stored, and the window has long moved on. So a window is put aside when its producer first writes in a term. Every
 // replica does that, since yet another one may lead when A comes. The zero value keeps nothing.
-type Inheritance struct {
+type PriorTermWindows struct {
 	term     batch.Term
 	from     batch.Offset // of the first batch of the term
 	until    time.Time
@@ -28,27 +28,27 @@ type Inheritance struct {
 }
 
 // Begin says that the batches from an offset on are of a term. Only the first call for a term counts.
-func (h *Inheritance) Begin(term batch.Term, from batch.Offset, now time.Time) {
+func (h *PriorTermWindows) BeginTerm(term batch.Term, from batch.Offset, now time.Time) {
 	if term != h.term {
 		h.Expire(now)
-		*h = Inheritance{term: term, from: from, until: now.Add(successionLasts), windows: h.windows}
+		*h = PriorTermWindows{term: term, from: from, until: now.Add(failoverWindow), windows: h.windows}
 	}
 }
 
 // Expire gives up all that is kept when the term is so old that nothing comes back from an earlier leader any more.
-func (h *Inheritance) Expire(now time.Time) {
+func (h *PriorTermWindows) Expire(now time.Time) {
 	if !now.Before(h.until) {
-		*h = Inheritance{term: h.term}
+		*h = PriorTermWindows{term: h.term}
 	}
 }
 
 // Keep puts the window of a producer aside, if the batch that the table is about to record is its first one in the term.
-func (h *Inheritance) Keep(table *dedupe.Table, id batch.ProducerID) {
+func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
 	if h.from == 0 {
 		return
 	}
 	if w, ok := table.ProducerStateBelow(id, h.from); ok {
-		if len(h.windows) == inheritedMax {
+		if len(h.windows) == maxWindows {
 			h.windows = h.windows[1:]
 		}
 		h.windows = append(h.windows, w)
@@ -56,7 +56,7 @@ func (h *Inheritance) Keep(table *dedupe.Table, id batch.ProducerID) {
 }
 
 // Forgotten drops the windows of producers that an applied entry forgets: their sequences may name other batches from now on.
-func (h *Inheritance) Forgotten(list []dedupe.ExpiredProducer) {
+func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 	if len(h.windows) == 0 {
 		return
 	}
@@ -72,7 +72,7 @@ func (h *Inheritance) Forgotten(list []dedupe.ExpiredProducer) {
 //
 // A producer repeats its batches in order. One that has repeated its newest to this leader has caught up: nothing of it lies
 // elsewhere, and the window of five is all that counts for it.
-func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
+func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
 	if d.Outcome == dedupe.Append || h.from == 0 || !now.Before(h.until) {
 		return
 	}
@@ -83,7 +83,7 @@ func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Identity, table *dedupe.
 		if old, ok := h.find(s, table); ok && next-old.Base <= math.MaxInt32 {
 			d.Outcome, d.Reason, d.Base, d.Last = old.Outcome, old.Reason, old.Base, old.Last
 		}
-	case d.Outcome == dedupe.Duplicate && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < inheritedMax:
+	case d.Outcome == dedupe.Duplicate && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < maxWindows:
 		if h.caughtUp == nil {
 			h.caughtUp = make(map[batch.ProducerID]struct{})
 		}
@@ -93,7 +93,7 @@ func (h *Inheritance) Judge(d *dedupe.Decision, s batch.Identity, table *dedupe.
 
 // find looks for the original of a batch, in the newest window first. That one is still in the table while the batches that have
 // moved the head's window on are not applied.
-func (h *Inheritance) find(s batch.Identity, table *dedupe.Table) (dedupe.Decision, bool) {
+func (h *PriorTermWindows) find(s batch.Identity, table *dedupe.Table) (dedupe.Decision, bool) {
 	if d := table.Decide(s); d.Outcome == dedupe.Duplicate && d.Base < h.from {
 		return d, true
 	}

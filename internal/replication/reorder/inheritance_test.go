@@ -11,30 +11,32 @@ import (
 )
 
 // heir is as much of a partition as an Inheritance needs.
-type heir struct {
-	Inheritance
+type testPartition struct {
+	PriorTermWindows
 	table *dedupe.Table
 	next  batch.Offset
 	now   time.Time
 }
 
-func newHeir() *heir { return &heir{table: dedupe.New(dedupe.RulesVersion, 0), now: time.Now()} }
+func newTestPartition() *testPartition {
+	return &testPartition{table: dedupe.New(dedupe.RulesVersion, 0), now: time.Now()}
+}
 
 func nth(id batch.ProducerID, n int) batch.Identity {
 	return batch.Identity{ID: id, First: batch.Sequence(2 * n), Last: batch.Sequence(2*n + 1)}
 }
 
-func (h *heir) apply(term batch.Term, s batch.Identity) {
-	h.Begin(term, h.next, h.now)
-	h.Keep(h.table, s.ID)
+func (h *testPartition) apply(term batch.Term, s batch.Identity) {
+	h.BeginTerm(term, h.next, h.now)
+	h.Save(h.table, s.ID)
 	h.table.Record(s, h.next)
 	h.next += 2
 }
 
 // original is the offset that a retry is answered with, -1 when it is refused.
-func (h *heir) original(s batch.Identity) batch.Offset {
+func (h *testPartition) original(s batch.Identity) batch.Offset {
 	d := h.table.Decide(s)
-	h.Judge(&d, s, h.table, h.next, h.now)
+	h.Check(&d, s, h.table, h.next, h.now)
 	return d.Base
 }
 
@@ -46,7 +48,7 @@ func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 		base batch.Offset
 	}
 	for seed := range uint64(200) {
-		rng, h, term := rand.New(rand.NewPCG(seed, 0)), newHeir(), batch.Term(1)
+		rng, h, term := rand.New(rand.NewPCG(seed, 0)), newTestPartition(), batch.Term(1)
 		var logs [3][]stored
 		var caughtUp [3]batch.Term
 		for range 300 {
@@ -57,7 +59,7 @@ func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 			if rng.IntN(60) == 0 {
 				list := []dedupe.ExpiredProducer{{ID: id, NextSequence: nth(id, len(logs[id])).First}}
 				h.table.Expire(list)
-				h.Forgotten(list)
+				h.ProducersRemoved(list)
 				logs[id] = nil
 			}
 			log := append(logs[id], stored{term, h.next})
@@ -80,9 +82,9 @@ func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 }
 
 func TestInheritanceIsBounded(t *testing.T) {
-	h := newHeir()
+	h := newTestPartition()
 	for n := range 6 {
-		for id := range batch.ProducerID(inheritedMax + 1) {
+		for id := range batch.ProducerID(maxWindows + 1) {
 			h.apply(batch.Term(min(n+1, 2)), nth(id, n))
 		}
 	}
@@ -98,15 +100,15 @@ func TestInheritanceIsBounded(t *testing.T) {
 	h.next++
 	expect("when they can", 1, -1)
 
-	for id := range batch.ProducerID(inheritedMax + 1) {
+	for id := range batch.ProducerID(maxWindows + 1) {
 		h.original(nth(id, 5))
 	}
-	h.now = h.now.Add(successionLasts - 1)
+	h.now = h.now.Add(failoverWindow - 1)
 	h.Expire(h.now)
-	expect("caught up", inheritedMax-1, -1)
-	expect("one too many has caught up", inheritedMax, 2*inheritedMax)
+	expect("caught up", maxWindows-1, -1)
+	expect("one too many has caught up", maxWindows, 2*maxWindows)
 	h.now = h.now.Add(1)
-	expect("after the succession", inheritedMax, -1)
-	h.Begin(3, h.next, h.now)
-	expect("in the next one", inheritedMax, -1)
+	expect("after the succession", maxWindows, -1)
+	h.BeginTerm(3, h.next, h.now)
+	expect("in the next one", maxWindows, -1)
 }

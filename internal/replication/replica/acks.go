@@ -13,192 +13,192 @@ import (
 )
 
 // answer is an Ack on its way out.
-type answer struct {
-	done Done // nil: it is out
+type response struct {
+	done Completion // nil: it is out
 	ack  Ack
 	size int // bytes that the mailbox holds for it
 	// all: it waits for the commit and min.insync.replicas, else for the leader's disk.
 	all bool
 }
 
-func answerTo(s *Submission, ack Ack) answer {
-	return answer{done: s.Done, size: s.held(), ack: ack, all: s.Acks == -1}
+func responseTo(s *Submission, ack Ack) response {
+	return response{done: s.Done, size: s.held(), ack: ack, all: s.Acks == -1}
 }
 
 // inheritor is a retry of a batch that is applied and that nobody waits for any more: an earlier leader has stored it, or this
 // one when it was sent with other acks. It waits for an entry behind its original to be on enough replicas.
-type inheritor struct {
-	answer answer
-	index  seglog.Index
+type waitingRetry struct {
+	response response
+	index    seglog.Index
 }
 
 // wait has w wait for the batch at base, as long as a batch with w's acks would.
-func (p *partitionCore) wait(base batch.Offset, w answer) {
+func (p *partitionCore) wait(base batch.Offset, w response) {
 	f, onDisk := p.flight.find(base)
 	switch {
 	case f != nil && (w.all || !onDisk):
 		f.retries = append(f.retries, w)
 	case f != nil:
-		p.release(&w)
+		p.respond(&w)
 	default:
-		invariant.Check(base < p.high, "the original of a retry is neither applied nor on its way")
-		if w.all && p.followers.enough < p.applied {
-			p.inheritors = append(p.inheritors, inheritor{answer: w, index: p.applied})
+		invariant.Check(base < p.highWatermark, "the original of a retry is neither applied nor on its way")
+		if w.all && p.followers.minISRIndex < p.applied {
+			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.applied})
 			return
 		}
-		p.release(&w)
+		p.respond(&w)
 	}
 }
 
 // replicated implements machine.
-func (p *partitionCore) replicated() {
-	for f := p.flight.flushed(p.followers.flushed); f != nil; f = p.flight.flushed(p.followers.flushed) {
-		if !f.own.all && f.command == nil {
-			f.owed = f.own.size
+func (p *partitionCore) Replicated() {
+	for f := p.flight.nextFlushed(p.followers.flushed); f != nil; f = p.flight.nextFlushed(p.followers.flushed) {
+		if !f.response.all && f.command == nil {
+			f.heldBytes = f.response.size
 			if f.index <= p.applied {
-				f.owed = submissionBytes
+				f.heldBytes = submissionBytes
 			}
-			f.own.size -= f.owed
+			f.response.size -= f.heldBytes
 		}
-		f.each(func(w *answer) {
+		f.each(func(w *response) {
 			if !w.all {
-				p.release(w)
+				p.respond(w)
 			}
 		})
 	}
-	p.settle()
-	for len(p.inheritors) > 0 && p.followers.enough >= p.inheritors[0].index {
-		p.release(&p.inheritors[0].answer)
-		p.inheritors[0] = inheritor{}
-		p.inheritors = p.inheritors[1:]
+	p.releaseReplicated()
+	for len(p.waitingRetries) > 0 && p.followers.minISRIndex >= p.waitingRetries[0].index {
+		p.respond(&p.waitingRetries[0].response)
+		p.waitingRetries[0] = waitingRetry{}
+		p.waitingRetries = p.waitingRetries[1:]
 	}
 }
 
-func (p *partitionCore) endInheritors(reason error) {
-	for i := range p.inheritors {
-		p.end(&p.inheritors[i].answer, reason)
+func (p *partitionCore) failWaitingRetries(reason error) {
+	for i := range p.waitingRetries {
+		p.respondError(&p.waitingRetries[i].response, reason)
 	}
-	p.inheritors = nil
+	p.waitingRetries = nil
 }
 
 // settle answers for the entries that are applied and on enough replicas, and is done with those that nobody waits for. Of
 // those of a replica that has stepped down since, on how many they are is not known.
-func (p *partitionCore) settle() {
+func (p *partitionCore) releaseReplicated() {
 	for {
-		enough := p.followers.enough
-		if !p.served() {
-			enough = everything
+		enough := p.followers.minISRIndex
+		if !p.CaughtUp() {
+			enough = maxIndex
 		}
 		f, ok := p.flight.pop(enough)
 		if !ok {
 			return
 		}
-		p.freed += f.owed
-		sure := p.leads(&f) || p.followers.majority()
-		f.each(func(w *answer) {
+		p.freed += f.heldBytes
+		sure := p.stillLeads(&f) || p.followers.majoritySuffices()
+		f.each(func(w *response) {
 			if w.all && !sure {
-				p.end(w, fmt.Errorf("%w: on how many replicas it is stored is not known", ErrCutOff))
+				p.respondError(w, fmt.Errorf("%w: on how many replicas it is stored is not known", ErrLeadershipLost))
 				return
 			}
-			p.release(w)
+			p.respond(w)
 		})
 	}
 }
 
 // each visits the answers that wait for an entry.
-func (f *inFlight) each(visit func(*answer)) {
+func (f *inFlight) each(visit func(*response)) {
 	if f.command != nil {
 		return
 	}
-	visit(&f.own)
+	visit(&f.response)
 	for i := range f.retries {
 		visit(&f.retries[i])
 	}
 }
 
 // release answers, unless the answer is out.
-func (p *partitionCore) release(w *answer) {
+func (p *partitionCore) respond(w *response) {
 	if w.done == nil {
 		return
 	}
-	w.ack.LogStart = p.start()
-	p.answers = append(p.answers, *w)
+	w.ack.LogStart = p.LogStart()
+	p.responses = append(p.responses, *w)
 	w.done = nil
 }
 
 // end answers with an error, unless the answer is out.
-func (p *partitionCore) end(w *answer, reason error) {
+func (p *partitionCore) respondError(w *response, reason error) {
 	if w.done == nil {
 		return
 	}
-	w.ack = Ack{Base: -1, LogStart: p.start(), Err: reason}
-	p.answers = append(p.answers, *w)
+	w.ack = Ack{Base: -1, LogStart: p.LogStart(), Err: reason}
+	p.responses = append(p.responses, *w)
 	w.done = nil
 }
 
 // abandon ends those who wait for entries that will not be applied, or not here.
 func (p *partitionCore) abandon(entries []inFlight, reason error) {
 	for i := range entries {
-		p.freed += entries[i].owed
-		entries[i].each(func(w *answer) { p.end(w, reason) })
+		p.freed += entries[i].heldBytes
+		entries[i].each(func(w *response) { p.respondError(w, reason) })
 	}
 }
 
 // short says that too few replicas are in sync for a batch that waits for all of them.
-func (p *partitionCore) short(now time.Time, acks int16) error {
+func (p *partitionCore) checkMinISR(now time.Time, acks int16) error {
 	f := &p.followers
-	if acks != -1 || len(f.inSync) >= f.minInSync {
+	if acks != -1 || len(f.isr) >= f.minInSync {
 		return nil
 	}
-	if p.look(now); len(f.inSync) >= f.minInSync {
+	if p.UpdateISR(now); len(f.isr) >= f.minInSync {
 		return nil
 	}
-	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(f.inSync), f.minInSync)
+	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(f.isr), f.minInSync)
 }
 
 // firstEver is the entry with which the first leader of a group begins: its birth stands at index 1.
-const firstEver seglog.Index = 2
+const firstLeaderIndex seglog.Index = 2
 
 // lead implements machine: all that was stored is applied, and nothing is on its way.
-func (p *partitionCore) lead() {
+func (p *partitionCore) StartServing() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term are in flight when a leader begins to serve")
-	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
+	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.now
-	if p.several() && p.firstOwn > firstEver {
-		p.succession = reorder.Succeed(p.now)
-		p.inheritance.Begin(p.term, p.high, p.now)
+	if p.MultiVoter() && p.termStart > firstLeaderIndex {
+		p.failoverGrace = reorder.NewFailoverGrace(p.now)
+		p.priorWindows.BeginTerm(p.term, p.highWatermark, p.now)
 	}
 }
 
 // follow implements machine. What Raft has accepted may still be committed, so it stays in flight.
-func (p *partitionCore) follow() {
-	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
-	p.settle()
-	p.overturn(0, ErrNotLeader)
-	p.endInheritors(fmt.Errorf("%w: on how many replicas it is stored is not known", ErrCutOff))
-	p.endDeletions(ErrCutOff)
+func (p *partitionCore) StepDown() {
+	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.releaseReplicated()
+	p.cancelRejectionsAfter(0, ErrNotLeader)
+	p.failWaitingRetries(fmt.Errorf("%w: on how many replicas it is stored is not known", ErrLeadershipLost))
+	p.failDeletions(ErrLeadershipLost)
 }
 
 // cutOff implements machine.
-func (p *partitionCore) cutOff(from seglog.Index) {
-	gone := p.flight.cutOff(from)
+func (p *partitionCore) Truncate(from seglog.Index) {
+	gone := p.flight.truncate(from)
 	for i := range gone {
 		if f := &gone[i]; f.awaited() { // its producer sends it again
-			p.comesAgain(f.stamp)
+			p.expectRetry(f.id)
 		}
 	}
-	p.abandon(gone, ErrCutOff)
+	p.abandon(gone, ErrLeadershipLost)
 }
 
 // parse implements machine.
-func (p *partitionCore) parse(body []byte) (any, error) { return dedupe.Parse(body) }
+func (p *partitionCore) ParseSnapshot(body []byte) (any, error) { return dedupe.Parse(body) }
 
 // install implements machine.
-func (p *partitionCore) install(now time.Time, b raftlog.Snapshot, parsed any) {
+func (p *partitionCore) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
-	p.high, p.logStart, p.retained = b.NextOffset, b.LogStart, p.log.Segments().FirstOffset()
-	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
-	p.clockApplied, p.inherited, p.segmentClock = now, p.table.Clock(), -1
-	p.beginnings, p.inheritance = reorder.Beginnings{}, reorder.Inheritance{} // the entries that would have ended them are never applied here
+	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.log.Segments().FirstOffset()
+	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
+	p.firstBatches, p.priorWindows = reorder.PendingFirstBatches{}, reorder.PriorTermWindows{} // the entries that would have ended them are never applied here
 	p.startMoved, p.health.diverged = true, false
 }

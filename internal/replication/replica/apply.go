@@ -15,7 +15,7 @@ import (
 )
 
 // apply implements machine.
-func (p *partitionCore) apply(now time.Time, e *pb.Entry) error {
+func (p *partitionCore) Apply(now time.Time, e *pb.Entry) error {
 	c, isCommand := raftlog.DecodeCommand(e.GetData())
 	var err error
 	if isCommand {
@@ -26,13 +26,13 @@ func (p *partitionCore) apply(now time.Time, e *pb.Entry) error {
 	if err != nil {
 		return err
 	}
-	if f := p.flight.land(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
-		p.land(f)
-		if f.owed > submissionBytes { // Raft holds the batch no more
-			p.freed += f.owed - submissionBytes
-			f.owed = submissionBytes
+	if f := p.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
+		p.onApplied(f)
+		if f.heldBytes > submissionBytes { // Raft holds the batch no more
+			p.freed += f.heldBytes - submissionBytes
+			f.heldBytes = submissionBytes
 		}
-		p.settle()
+		p.releaseReplicated()
 	}
 	return nil
 }
@@ -41,21 +41,21 @@ func (p *partitionCore) apply(now time.Time, e *pb.Entry) error {
 func (p *partitionCore) applyBatch(now time.Time, e *pb.Entry) error {
 	h, ok := batch.ParseHeader(e.GetData())
 	invariant.Check(ok, "an entry without a batch header is applied")
-	if h.BaseOffset != p.high {
-		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.high)}
+	if h.BaseOffset != p.highWatermark {
+		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.highWatermark)}
 	}
-	stamp := h.Identity()
-	if d := p.table.Decide(stamp); d.Outcome != dedupe.Append {
+	id := h.Identity()
+	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
-	if p.several() {
-		p.inheritance.Begin(batch.Term(e.GetTerm()), h.BaseOffset, now)
-		p.inheritance.Keep(p.table, stamp.ID)
+	if p.MultiVoter() {
+		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), h.BaseOffset, now)
+		p.priorWindows.Save(p.table, id.ID)
 	}
-	p.table.Record(stamp, h.BaseOffset)
-	p.beginnings.Stored(stamp)
-	p.high = h.NextOffset()
-	p.next = max(p.next, p.high)
+	p.table.Record(id, h.BaseOffset)
+	p.firstBatches.Applied(id)
+	p.highWatermark = h.NextOffset()
+	p.next = max(p.next, p.highWatermark)
 	if p.segmentClock < 0 {
 		p.segmentClock = p.table.Clock()
 	}
@@ -76,8 +76,8 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 	switch {
 	case c.Kind == seglog.KindClock && number >= 0:
 		p.table.SetClock(number)
-		if p.clockApplied = now; !p.ready() {
-			p.inherited = p.table.Clock()
+		if p.clockApplied = now; !p.Ready() {
+			p.inheritedClock = p.table.Clock()
 		}
 	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:
 		list, err := dedupe.ParseExpired(c.Payload)
@@ -85,16 +85,16 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 			return fmt.Errorf("%w: %w", newer(), err)
 		}
 		p.table.Expire(list)
-		p.beginnings.Forgotten(list)
-		p.inheritance.Forgotten(list)
+		p.firstBatches.ProducersRemoved(list)
+		p.priorWindows.ProducersRemoved(list)
 	case c.Kind == seglog.KindLogStart && number >= 0:
-		if batch.Offset(number) > p.high {
-			return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", number, p.high)}
+		if batch.Offset(number) > p.highWatermark {
+			return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", number, p.highWatermark)}
 		}
 		p.logStart = max(p.logStart, batch.Offset(number))
 		p.startMoved = true
 	case c.Kind == seglog.KindChecksum && len(c.Payload) == 8:
-		p.compare(now, uint64(number))
+		p.verifyChecksum(now, uint64(number))
 	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
 		p.table.RaiseAllWatermarks()
 	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
@@ -109,18 +109,18 @@ func (p *partitionCore) applyCommand(now time.Time, c raftlog.Command) error {
 
 // land tells the head that an entry of this replica is applied. The head of a replica that has stepped down since knows
 // nothing of it.
-func (p *partitionCore) land(f *inFlight) {
-	leads := p.leads(f)
+func (p *partitionCore) onApplied(f *inFlight) {
+	leads := p.stillLeads(f)
 	switch c := f.command; {
 	case c == nil:
 		if leads {
-			p.head.Applied(f.stamp)
+			p.head.Applied(f.id)
 		}
 	default:
-		if c.forget != nil {
-			p.host.Forgot(len(c.forget), c.kind == seglog.KindEvict)
+		if c.remove != nil {
+			p.host.ProducersRemoved(len(c.remove), c.kind == seglog.KindEvict)
 			if leads {
-				p.head.ExpireApplied(c.forget)
+				p.head.ExpireApplied(c.remove)
 			}
 		}
 		if c.applied != nil {
@@ -130,14 +130,14 @@ func (p *partitionCore) land(f *inFlight) {
 }
 
 // leads reports whether the leader that proposed an entry still leads.
-func (p *partitionCore) leads(f *inFlight) bool { return p.firstOwn > 0 && f.term == p.term }
+func (p *partitionCore) stillLeads(f *inFlight) bool { return p.termStart > 0 && f.term == p.term }
 
 // cut implements machine.
-func (p *partitionCore) cut() state {
+func (p *partitionCore) Snapshot() Snapshot {
 	p.segmentClock = -1
-	return state{
-		logStart: p.logStart, nextOffset: p.high,
-		body: p.table.Clone(), size: tableBytes + p.table.Producers()*producerBytes,
+	return Snapshot{
+		LogStart: p.logStart, NextOffset: p.highWatermark,
+		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes,
 	}
 }
 

@@ -58,7 +58,7 @@ func TestBases(t *testing.T) {
 	// A restart begins with the newest, and makes none anew.
 	before := read(t, fs, s.files(".base"))
 	s = openStack(t, fs, 1)
-	if n := len(s.partition.core.stock.bases); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
+	if n := len(s.partition.sm.pendingSnapshots.queue); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
 		t.Fatalf("begun with base %d, the newest segment is %d, %d are to be written", s.log.LoadedSnapshot().Index, newest(s).First, n)
 	}
 	s.settle()
@@ -125,14 +125,14 @@ func TestBaseThatCannotBeWritten(t *testing.T) {
 		if n := len(s.files(".base")); n != have {
 			t.Fatalf("bases %v, written while that fails", s.files(".base"))
 		}
-		s.housekeep(RetryBases)
+		s.housekeep(TaskRetrySnapshots)
 		inject.off()
-		s.housekeep(Retain) // it is not tried again by itself
+		s.housekeep(TaskRetention) // it is not tried again by itself
 		if n := len(s.files(".base")); n != have {
 			t.Fatalf("bases %v, and nobody has said anything", s.files(".base"))
 		}
 		if err == syscall.ENOSPC {
-			s.housekeep(RetryBases)
+			s.housekeep(TaskRetrySnapshots)
 		} else {
 			s.roll()
 		}
@@ -144,48 +144,48 @@ func TestBaseThatCannotBeWritten(t *testing.T) {
 
 // What waits to be written is bounded, and the newest is in it.
 func TestStockIsBounded(t *testing.T) {
-	s := &stock{}
-	add := func(index seglog.Index, size int) { s.add(index, 1, state{size: size}) }
+	s := &pendingSnapshots{}
+	add := func(index seglog.Index, size int) { s.add(index, 1, Snapshot{Size: size}) }
 	check := func(want ...seglog.Index) {
 		t.Helper()
 		var have []seglog.Index
 		sum := 0
-		for _, b := range s.bases {
-			have, sum = append(have, b.index), sum+b.state.size
+		for _, b := range s.queue {
+			have, sum = append(have, b.index), sum+b.state.Size
 		}
 		if !slices.Equal(have, want) || sum != s.bytes {
 			t.Fatalf("stock of %v with %d bytes in %d, want %v", have, sum, s.bytes, want)
 		}
 	}
-	for i := range seglog.Index(2 * stockMax) {
+	for i := range seglog.Index(2 * maxPendingSnapshots) {
 		add(i+1, 10)
 	}
-	if len(s.bases) != stockMax || s.newest() != 2*stockMax {
-		t.Fatalf("%d in stock, the newest %d", len(s.bases), s.newest())
+	if len(s.queue) != maxPendingSnapshots || s.newest() != 2*maxPendingSnapshots {
+		t.Fatalf("%d in stock, the newest %d", len(s.queue), s.newest())
 	}
 	failed := s.take()
-	s.giveBack(failed)
-	if len(s.bases) != stockMax || s.take().index != failed.index {
+	s.requeue(failed)
+	if len(s.queue) != maxPendingSnapshots || s.take().index != failed.index {
 		t.Fatal("what was given back is not the oldest")
 	}
 	add(100, 0)
-	s.giveBack(failed) // there are as many newer ones
-	if len(s.bases) != stockMax || s.bases[0].index == failed.index {
+	s.requeue(failed) // there are as many newer ones
+	if len(s.queue) != maxPendingSnapshots || s.queue[0].index == failed.index {
 		t.Fatal("given back to a full stock")
 	}
-	add(101, stockBytesMax+1)
+	add(101, maxPendingSnapshotBytes+1)
 	check(101)
 	large := s.take()
 	check()
 	if s.newest() != 0 {
 		t.Fatalf("newest %d of none", s.newest())
 	}
-	s.giveBack(large)
+	s.requeue(large)
 	check(101)
-	add(102, stockBytesMax/2)
-	add(103, stockBytesMax/2)
+	add(102, maxPendingSnapshotBytes/2)
+	add(103, maxPendingSnapshotBytes/2)
 	check(102, 103)
-	s.giveBack(large)
+	s.requeue(large)
 	check(102, 103)
 	add(104, 1)
 	check(103, 104)
@@ -198,7 +198,7 @@ func TestBaseIsWrittenBeside(t *testing.T) {
 	s := openStack(t, gate, 1)
 	s.fill(7, 0, 3)
 	open := gate.shut()
-	s.do(func(time.Time) { s.partition.core.rollWanted = true })
+	s.do(func(time.Time) { s.partition.sm.rollRequested = true })
 	<-gate.held
 	s.fill(7, 3, 3)
 	ended := background(func() { must(t, s.partition.Close()) })
@@ -243,11 +243,11 @@ func TestFailedSyncOfDirectoryIsFatal(t *testing.T) {
 		default: // it has been told
 		}
 	})
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	s.fill(7, 0, 2)
 	s.settle()
 	inject.armed.Store(true)
-	s.do(func(time.Time) { s.partition.core.rollWanted = true })
+	s.do(func(time.Time) { s.partition.sm.rollRequested = true })
 	select {
 	case err := <-fatal:
 		if !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {

@@ -29,7 +29,7 @@ func openMarked(t *testing.T, change func(*Settings)) *stack {
 func awaitsBeginning(c *partitionCore, s batch.Identity) bool {
 	d := dedupe.Decision{Outcome: dedupe.Append}
 	s.First = batch.AddSequence(s.Last, 1)
-	c.beginnings.Judge(&d, s, time.Time{})
+	c.firstBatches.Check(&d, s, time.Time{})
 	return d.Outcome != dedupe.Append
 }
 
@@ -43,18 +43,18 @@ func refusedBeginning(t *testing.T, s *stack, first, again, second []byte, reaso
 	}
 	pass()
 	if reason == ErrDiskFull { // of late
-		if a := s.produce(second); a.Err != errOutrun {
+		if a := s.produce(second); a.Err != errGapAfterRejection {
 			t.Fatalf("the second batch a moment later: %+v", a)
 		}
-		s.clock.advance(2 * reorder.PutOffKept)
+		s.clock.advance(2 * reorder.RejectionTTL)
 	}
 	h, _ := batch.ParseHeader(first)
-	if a := s.produce(second); !errors.Is(a.Err, ErrRefused) || a.Decision.Outcome != dedupe.OutOfOrder ||
+	if a := s.produce(second); !errors.Is(a.Err, ErrRejected) || a.Decision.Outcome != dedupe.OutOfOrder ||
 		a.Decision.Reason != dedupe.Gap || a.Decision.Expected != h.BaseSequence {
 		t.Fatalf("the second batch: %+v", a)
 	}
 	s.accepted(again)
-	if awaitsBeginning(s.partition.core, h.Identity()) {
+	if awaitsBeginning(s.partition.sm, h.Identity()) {
 		t.Error("the note stands")
 	}
 	s.accepted(second)
@@ -86,18 +86,18 @@ func TestBeginningRefusedBeforeReady(t *testing.T) {
 	s := openMarked(t, func(*Settings) {})
 	b := next(7, 5)
 	s.do(func(now time.Time) { // as it is until the first entry of the term is applied
-		c := s.partition.core
-		own := c.firstOwn
-		c.firstOwn = c.applied + 1
+		c := s.partition.sm
+		own := c.termStart
+		c.termStart = c.applied + 1
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
-		c.answers = c.answers[:0] // its bytes are not of the mailbox
-		c.firstOwn = own
+		c.responses = c.responses[:0] // its bytes are not of the mailbox
+		c.termStart = own
 	})
-	if a := s.produce(next(7, 6)); a.Err != errOutrun {
+	if a := s.produce(next(7, 6)); a.Err != errGapAfterRejection {
 		t.Fatalf("the second batch a moment later: %+v", a)
 	}
-	s.clock.advance(2 * reorder.PutOffKept)
+	s.clock.advance(2 * reorder.RejectionTTL)
 	if a := s.produce(next(7, 6)); a.Decision.Reason != dedupe.Gap || a.Decision.Expected != 5 {
 		t.Fatalf("the second batch: %+v", a)
 	}
@@ -114,19 +114,19 @@ func TestNoBeginningOfWhatIsStored(t *testing.T) {
 	h, _ := batch.ParseHeader(b)
 	s.accepted(bytes.Clone(b))
 	s.do(func(now time.Time) {
-		c := s.partition.core
-		own := c.firstOwn
-		c.firstOwn = c.applied + 1
+		c := s.partition.sm
+		own := c.termStart
+		c.termStart = c.applied + 1
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
-		c.answers = c.answers[:0]
-		c.firstOwn = own
+		c.responses = c.responses[:0]
+		c.termStart = own
 		if awaitsBeginning(c, h.Identity()) {
 			t.Error("it is noted")
 		}
-		c.beginnings.Note(h.Identity(), now)
+		c.firstBatches.Add(h.Identity(), now)
 	})
 	s.accepted(next(7, 6)) // applied
-	if awaitsBeginning(s.partition.core, h.Identity()) {
+	if awaitsBeginning(s.partition.sm, h.Identity()) {
 		t.Error("the note stands after a batch behind it is applied")
 	}
 }
@@ -134,8 +134,8 @@ func TestNoBeginningOfWhatIsStored(t *testing.T) {
 // ignored is a Done that nobody waits for.
 type ignored struct{}
 
-func (ignored) Taken()   {}
-func (ignored) Done(Ack) {}
+func (ignored) ReleaseBuffer() {}
+func (ignored) Done(Ack)       {}
 
 // The log tells of producers that begin in the middle, once a minute at most, and of each of them once.
 func TestBeginningsInTheMiddleAreLogged(t *testing.T) {
@@ -177,12 +177,12 @@ func TestRetryWhileOffline(t *testing.T) {
 	base := s.accepted(applied)
 	broken := errors.New("input/output error")
 	s.do(func(now time.Time) {
-		c := s.partition.core
+		c := s.partition.sm
 		b := append([]byte(nil), under...)
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		s.partition.loop.check(broken)
-		c.answers = c.answers[:0] // its bytes are not of the mailbox
+		c.responses = c.responses[:0] // its bytes are not of the mailbox
 	})
 	if a := s.produce(applied); a.Err != nil || a.Base != base || a.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("a batch that is applied: %+v", a)
@@ -202,7 +202,7 @@ func TestOfflineHasNobodyIdle(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.accepted(next(7, 0))
 	s.clock.advance(time.Hour)
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if idle := s.partition.Status().OldestIdle; idle < 30*time.Minute {
 		t.Fatalf("idle for %v", idle)
 	}
@@ -227,13 +227,13 @@ func TestStoredBatchIsNoBeginning(t *testing.T) {
 		}
 		a, b := c.others(first)
 		for _, n := range []*clusterNode{a, b} {
-			n.p.core.settings.ProducerExpiration = time.Second
+			n.p.sm.settings.ProducerExpiration = time.Second
 			n.produce(batchOf(7, 0, late, 1, []byte("x")))
 		}
 		first.kill(true)
 		next := c.leader(first.n)
-		c.pass(2 * clockIntervalMax)
-		next.p.Housekeep(Expire)
+		c.pass(2 * maxClockInterval)
+		next.p.ScheduleMaintenance(TaskExpireProducers)
 		if applied {
 			c.run()
 		}

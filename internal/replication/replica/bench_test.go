@@ -66,7 +66,7 @@ func crowdedCore(n int) *partitionCore {
 	}
 	settings := testSettings()
 	settings.ProducersMax = n
-	return &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, high: offset}
+	return &partitionCore{Core: &Core{}, table: table, head: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, highWatermark: offset}
 }
 
 // BenchmarkCut is how long the loop stands still where a segment begins; bytes/producer is what the copy takes until it is
@@ -75,12 +75,12 @@ func BenchmarkCut(b *testing.B) {
 	for _, n := range []int{1000, 100_000, 1_000_000} {
 		b.Run(fmt.Sprint("producers=", n), func(b *testing.B) {
 			p := crowdedCore(n)
-			var kept state
+			var kept Snapshot
 			var before, after runtime.MemStats
 			runtime.GC()
 			runtime.ReadMemStats(&before)
 			for b.Loop() {
-				kept = p.cut()
+				kept = p.Snapshot()
 			}
 			b.StopTimer()
 			runtime.GC()
@@ -95,7 +95,7 @@ func BenchmarkCut(b *testing.B) {
 func BenchmarkBaseBody(b *testing.B) {
 	for _, n := range []int{100_000, 1_000_000} {
 		b.Run(fmt.Sprint("producers=", n), func(b *testing.B) {
-			body := crowdedCore(n).cut().body
+			body := crowdedCore(n).Snapshot().Body
 			size := 0
 			for b.Loop() {
 				size = len(body.AppendTo(nil))
@@ -128,7 +128,7 @@ func BenchmarkExpire(b *testing.B) {
 		b.Run(fmt.Sprint("refused/producers=", n), func(b *testing.B) {
 			early := p.clockApplied
 			for b.Loop() {
-				if p.makeRoom(early) == nil {
+				if p.admitProducer(early) == nil {
 					b.Fatal("there is room")
 				}
 			}

@@ -58,15 +58,15 @@ func (c *chaos) turn() {
 			}
 		}
 	case k < 49 && !n.stopped:
-		n.p.Transfer(replicaOf(c.rng.IntN(3) + 1))
+		n.p.TransferLeadership(replicaOf(c.rng.IntN(3) + 1))
 	case k < 52 && !n.stopped:
-		n.p.loop.box.post(func(time.Time) { n.p.core.rollWanted = true })
+		n.p.loop.box.post(func(time.Time) { n.p.sm.rollRequested = true })
 	case k < 54 && !n.stopped:
 		start := n.p.Status().HighWatermark - 5
-		n.p.loop.box.post(func(time.Time) { n.p.core.moveStart(start) })
-		housekeep(n.p, Retain)
+		n.p.loop.box.post(func(time.Time) { n.p.sm.proposeLogStart(start) })
+		housekeep(n.p, TaskRetention)
 	case k < 56 && !n.stopped:
-		n.p.Lost(uint32(c.rng.IntN(3) + 1))
+		n.p.ReportNodeDown(uint32(c.rng.IntN(3) + 1))
 	}
 	c.produce()
 	for range c.rng.IntN(4) {
@@ -132,12 +132,12 @@ func (c *chaos) judgeAnswer(q *question) {
 		if q.sequence == c.next[q.id] {
 			c.next[q.id]++
 		}
-	case errors.Is(err, ErrRefused):
+	case errors.Is(err, ErrRejected):
 		// True of an old one that was sent again and has left the window.
 		if q.ack.Decision.Reason == dedupe.Gap || q.sequence >= c.next[q.id] {
 			c.t.Fatalf("%q is refused with %+v, next is %d", key, q.ack.Decision, c.next[q.id])
 		}
-	case !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrCutOff) && !errors.Is(err, ErrNotEnoughReplicas):
+	case !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrLeadershipLost) && !errors.Is(err, ErrNotEnoughReplicas):
 		c.t.Fatalf("%q is answered %v", key, err)
 	}
 }

@@ -9,25 +9,25 @@ import (
 
 // compareEvery is the least time after a comparison that agreed. Each looks at all producers, and a replica that catches up applies the
 // checksums of days in seconds.
-const compareEvery = time.Second
+const minChecksumInterval = time.Second
 
 // stageChecksum tells the other replicas what the table is at this place of the log (invariant 17).
 func (p *partitionCore) stageChecksum() {
-	if p.several() {
+	if p.MultiVoter() {
 		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.head.Checksum()), command{kind: seglog.KindChecksum})
 	}
 }
 
 // compare applies a checksum entry. A difference does not say which of the two tables is wrong, so it takes nobody offline: the
 // entry of one wrong leader would end all right replicas, at each start again.
-func (p *partitionCore) compare(now time.Time, leaders uint64) {
-	if now.Sub(p.compared) < compareEvery && !p.health.diverged {
+func (p *partitionCore) verifyChecksum(now time.Time, leaderSum uint64) {
+	if now.Sub(p.compared) < minChecksumInterval && !p.health.diverged {
 		return
 	}
 	own := p.table.Checksum()
-	if own != leaders && !p.health.diverged {
+	if own != leaderSum && !p.health.diverged {
 		p.logger.Error("replica remembers its producers otherwise than the leader, and leads only if no other one does: see docs/operations.md",
-			"offset", int64(p.high), "producers", p.table.Producers(), "checksum", own, "leaders_checksum", leaders)
+			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leaders_checksum", leaderSum)
 	}
-	p.compared, p.health.diverged = now, own != leaders
+	p.compared, p.health.diverged = now, own != leaderSum
 }

@@ -12,8 +12,8 @@ import (
 func (c *cluster) diverge(leader, wrong *clusterNode) {
 	leader.stored(batchOf(7, 0, 0, 1, []byte("x")))
 	c.wantDiverged()
-	wrong.p.core.table.Record(batch.Identity{ID: 666}, 0)
-	c.pass(clockIntervalMax)
+	wrong.p.sm.table.Record(batch.Identity{ID: 666}, 0)
+	c.pass(maxClockInterval)
 	leader.stored(batchOf(7, 0, 1, 1, []byte("x")))
 }
 
@@ -52,7 +52,7 @@ func TestLeaderDiverges(t *testing.T) {
 	wrong.kill(true)
 	next := c.leader(wrong.n)
 	wrong.start()
-	c.pass(clockIntervalMax)
+	c.pass(maxClockInterval)
 	next.stored(batchOf(7, 0, 2, 1, []byte("x")))
 	c.wantDiverged()
 }
@@ -60,10 +60,10 @@ func TestLeaderDiverges(t *testing.T) {
 // What a replica finds when it replays the checksum of a wrong leader lasts only until the next one, however soon that comes.
 func TestDivergenceOfOldEndsInAReplay(t *testing.T) {
 	c := newCluster(t, 1, nil)
-	p, now := c.nodes[1].p.core, c.clock.Now()
-	p.compare(now, p.table.Checksum()+1)
+	p, now := c.nodes[1].p.sm, c.clock.Now()
+	p.verifyChecksum(now, p.table.Checksum()+1)
 	found := p.health.diverged
-	if p.compare(now, p.table.Checksum()); !found || p.health.diverged {
+	if p.verifyChecksum(now, p.table.Checksum()); !found || p.health.diverged {
 		t.Errorf("diverged: %v, and then %v", found, p.health.diverged)
 	}
 }

@@ -58,7 +58,7 @@ type clusterNode struct {
 	state    *raftlog.StateFile
 	flushers *raftlog.Flushers
 	log      *raftlog.Log
-	p        *Partition
+	p        *Replica
 	step     func() bool
 	jobs     []func()
 	// frozen: nothing is written there. stopped: nothing runs there.
@@ -139,7 +139,7 @@ func (n *clusterNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 		if copies == 0 || n.c.cut[[2]int{n.n, to}] {
 			copies = 0
 			if m.GetType() == pb.MsgSnap {
-				n.p.SnapshotSent(seglog.ReplicaID(m.GetTo()), false)
+				n.p.ReportSnapshot(seglog.ReplicaID(m.GetTo()), false)
 			}
 		}
 		for range copies {
@@ -156,7 +156,7 @@ func (n *clusterNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 func (n *clusterNode) Background(job func()) { n.jobs = append(n.jobs, job) }
 
 // Led implements Host.
-func (n *clusterNode) Led(l Leadership) { n.led = append(n.led, l) }
+func (n *clusterNode) LeadershipChanged(l Leadership) { n.led = append(n.led, l) }
 
 // deliver brings the messages that are due.
 func (c *cluster) deliver() (some bool) {
@@ -177,7 +177,7 @@ func (c *cluster) deliver() (some bool) {
 			c.nodes[p.to-1].p.Receive(p.m)
 		}
 		if from := c.nodes[p.from-1]; p.m.GetType() == pb.MsgSnap && !from.stopped {
-			from.p.SnapshotSent(seglog.ReplicaID(p.m.GetTo()), !lost)
+			from.p.ReportSnapshot(seglog.ReplicaID(p.m.GetTo()), !lost)
 		}
 	}
 	return len(due) > 0
@@ -248,7 +248,7 @@ func (c *cluster) until(what string, so func() bool) {
 		c.pass(100 * time.Millisecond)
 	}
 	for _, n := range c.nodes {
-		c.t.Logf("node %d: stopped %v, %+v, %+v", n.n, n.stopped, n.p.Status(), n.p.core.node.BasicStatus())
+		c.t.Logf("node %d: stopped %v, %+v, %+v", n.n, n.stopped, n.p.Status(), n.p.sm.node.BasicStatus())
 	}
 	c.t.Fatalf("%s: not within a minute", what)
 }
@@ -338,7 +338,7 @@ func (n *clusterNode) kill(tell bool) {
 	if tell {
 		for _, o := range n.c.nodes {
 			if !o.stopped {
-				o.p.Lost(uint32(n.n))
+				o.p.ReportNodeDown(uint32(n.n))
 			}
 		}
 	}
@@ -367,14 +367,14 @@ func (c *cluster) settle() {
 	}
 	c.until("level replicas", func() bool {
 		for _, n := range c.nodes {
-			if n.p.core.applied != l.p.core.applied {
+			if n.p.sm.applied != l.p.sm.applied {
 				return false
 			}
 		}
 		return true
 	})
 	for _, n := range c.nodes {
-		if !bytes.Equal(n.p.core.table.AppendTo(nil), l.p.core.table.AppendTo(nil)) || n.p.core.high != l.p.core.high {
+		if !bytes.Equal(n.p.sm.table.AppendTo(nil), l.p.sm.table.AppendTo(nil)) || n.p.sm.highWatermark != l.p.sm.highWatermark {
 			c.t.Errorf("nodes %d and %d remember different things", n.n, l.n)
 		}
 	}
@@ -385,7 +385,7 @@ func (c *cluster) settle() {
 		}
 	}
 	for _, n := range c.nodes {
-		if n.p.loop.box.held != 0 || !n.p.core.flight.empty() || len(n.p.core.inheritors) > 0 || len(n.p.core.verdicts) > 0 || len(n.p.loop.waiting) > 0 {
+		if n.p.loop.box.held != 0 || !n.p.sm.flight.empty() || len(n.p.sm.waitingRetries) > 0 || len(n.p.sm.rejections) > 0 || len(n.p.loop.waiting) > 0 {
 			c.t.Errorf("node %d holds %d bytes at the end", n.n, n.p.loop.box.held)
 		}
 		if len(n.damaged()) > 0 {

@@ -17,79 +17,79 @@ import (
 )
 
 // machine is what a group's committed entries add up to.
-type machine interface {
+type StateMachine interface {
 	// apply takes the next committed entry; of a batch, its Data is the header only. An error means that this
 	// replica cannot go on: the entry is written by a newer version, or the log and the rule do not agree.
-	apply(now time.Time, e *pb.Entry) error
+	Apply(now time.Time, e *pb.Entry) error
 	// cut is called where a segment ends, behind the entry applied last, and returns the state there. It must be quick.
-	cut() state
+	Snapshot() Snapshot
 	// start is the offset below which the group's log is not needed any more.
-	start() batch.Offset
+	LogStart() batch.Offset
 	// fail ends all who wait: what they wait for will not be known here.
-	fail(err error)
+	Fail(err error)
 	// lead is called when this replica has applied the first entry of its own term as leader: from now on it proposes.
-	lead()
+	StartServing()
 	// follow is called when a replica that led does not lead any more.
-	follow()
+	StepDown()
 	// cutOff says that the entries from index on that are not applied are gone from this replica's log.
-	cutOff(from seglog.Index)
+	Truncate(from seglog.Index)
 	// replicated is called when core.enough or core.flushed may have risen.
-	replicated()
+	Replicated()
 	// parse reads the body of a base snapshot, without any effect; install makes what parse returned the state.
-	parse(body []byte) (any, error)
-	install(now time.Time, b raftlog.Snapshot, parsed any)
+	ParseSnapshot(body []byte) (any, error)
+	Restore(now time.Time, b raftlog.Snapshot, parsed any)
 }
 
 // state is what a base snapshot says of a state machine, as it was when it was taken.
-type state struct {
-	logStart, nextOffset batch.Offset
+type Snapshot struct {
+	LogStart, NextOffset batch.Offset
 	// body writes the canonical bytes; it belongs to no goroutine. size is about how much memory it holds, in bytes.
-	body interface{ AppendTo(dst []byte) []byte }
-	size int
+	Body interface{ AppendTo(dst []byte) []byte }
+	Size int
 }
 
 // core drives one RawNode. It belongs to one goroutine.
-type core struct {
+type Core struct {
 	id      seglog.ReplicaID
 	voters  []uint64 // ascending
-	grouped bool     // it had several voters when it was opened
+	multi   bool     // it had several voters when it was opened
 	logger  *slog.Logger
 	node    *raft.RawNode
 	storage *storage // what node reads
 	log     *raftlog.Log
-	m       machine
+	sm      StateMachine
 
-	now      time.Time // of this turn
-	term     batch.Term
-	leader   seglog.ReplicaID // 0: unknown
-	firstOwn seglog.Index     // the first entry of its term as leader; 0: it does not lead
-	applied  seglog.Index
+	now       time.Time // of this turn
+	term      batch.Term
+	leader    seglog.ReplicaID // 0: unknown
+	termStart seglog.Index     // the first entry of its term as leader; 0: it does not lead
+	applied   seglog.Index
 	// last is the end of Raft's log, stored or on the way; stagedLast the same without what was proposed in this turn.
-	last, stagedLast seglog.Index
-	appliedTerm      batch.Term // of the entry applied
+	lastIndex, stagedLast seglog.Index
+	appliedTerm           batch.Term // of the entry applied
 	// boundaries are the first indexes of the segments that begin above applied, as far as known here, ascending: no more
 	// than the log has segments.
-	boundaries []seglog.Index
-	stock      *stock
+	boundaries       []seglog.Index
+	pendingSnapshots *pendingSnapshots
 
 	followers followers
 	election  election
 	health    health
-	reads     reads
-	coming    *coming // the base snapshot that is being installed; nil: none
+	reads     readRounds
+	incoming  *incomingSnapshot // the base snapshot that is being installed; nil: none
 
 	// out is what is to be sent to other replicas, after what runs when the turn is published.
-	out   []*pb.Message
-	after []func()
+	out          []*pb.Message
+	afterPublish []func()
 
 	// What the turn has made due: tasks for the next turn, one for each entry that was applied at most, the end of the
 	// active segment, a look for segments to remove.
-	due         []task
-	rollWanted  bool
-	sweepWanted bool
-	rolling     seglog.Index // first index of the segment that the writer was asked to end last
+	deferred       []task
+	rollRequested  bool
+	sweepRequested bool
+	rolling        seglog.Index // first index of the segment that the writer was asked to end last
 	// warned is when it was logged last that a message of another replica was dropped.
-	warned time.Time
+	lastWarning time.Time
 	// offline is why the replica cannot go on; nil while it can.
 	offline error
 }
@@ -103,7 +103,7 @@ const (
 	maxInflightBytes = 8 << 20
 )
 
-func newCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m machine) (*core, error) {
+func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m StateMachine) (*Core, error) {
 	base := log.LoadedSnapshot()
 	defer log.ReleaseSnapshotBody()
 	var node *raft.RawNode
@@ -115,17 +115,17 @@ func newCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m machi
 	if err != nil {
 		return nil, fmt.Errorf("start raft of replica %x: %w", uint64(id), err)
 	}
-	return &core{
-		id: id, voters: base.Members.Voters, logger: logger, node: node, storage: storage, log: log, m: m,
-		grouped:     len(base.Members.Voters) > 1,
-		followers:   newFollowers(id, base.Members.Voters),
-		term:        batch.Term(node.BasicStatus().GetTerm()),
-		applied:     base.Index,
-		appliedTerm: base.Term,
-		last:        log.Segments().LastIndex(),
-		stagedLast:  log.Segments().LastIndex(),
-		boundaries:  log.MissingSnapshots(),
-		stock:       newStock(base),
+	return &Core{
+		id: id, voters: base.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
+		multi:            len(base.Members.Voters) > 1,
+		followers:        newFollowers(id, base.Members.Voters),
+		term:             batch.Term(node.BasicStatus().GetTerm()),
+		applied:          base.Index,
+		appliedTerm:      base.Term,
+		lastIndex:        log.Segments().LastIndex(),
+		stagedLast:       log.Segments().LastIndex(),
+		boundaries:       log.MissingSnapshots(),
+		pendingSnapshots: newPendingSnapshots(base),
 	}, nil
 }
 
@@ -151,24 +151,24 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Co
 }
 
 // several reports whether the group has more than one voter.
-func (c *core) several() bool { return c.grouped }
+func (c *Core) MultiVoter() bool { return c.multi }
 
 // campaign makes a group of one leader: nothing else starts an election there, since it is not ticked. In a group of
 // several it asks the others.
-func (c *core) campaign() error {
+func (c *Core) campaign() error {
 	return c.storage.guard(c.node.Campaign)
 }
 
 // step takes the responses of storage messages that were carried out: its own, and those that go to other replicas.
-func (c *core) step(now time.Time, responses []*pb.Message) error {
+func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	for _, m := range responses {
 		if m.GetTo() != uint64(c.id) {
 			c.out = append(c.out, m)
 			continue
 		}
-		c.health.stored(m)
+		c.health.recordWrite(m)
 		if m.GetSnapshot() != nil {
-			c.installed(now, m.GetSnapshot())
+			c.finishInstall(now, m.GetSnapshot())
 		}
 		if err := c.storage.guard(func() error { return c.node.Step(m) }); err != nil {
 			return fmt.Errorf("step %s: %w", m.GetType(), err)
@@ -179,35 +179,35 @@ func (c *core) step(now time.Time, responses []*pb.Message) error {
 
 // propose hands entries to Raft, all or none. The caller's buffers are free when it returns: Raft has copied them.
 // The first entry's index is returned.
-func (c *core) propose(entries []*pb.Entry) (seglog.Index, error) {
+func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	proposal := &pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(c.id)), Entries: entries}
 	err := c.storage.guard(func() error { return c.node.Step(proposal) })
 	if err != nil {
 		return 0, err
 	}
-	first := c.last + 1
-	c.last += seglog.Index(len(entries))
+	first := c.lastIndex + 1
+	c.lastIndex += seglog.Index(len(entries))
 	return first, nil
 }
 
 // advance takes all that Raft is ready to say and applies what is committed. It returns the messages for the group's
 // writer, in order.
-func (c *core) advance(now time.Time) (store []*pb.Message, err error) {
+func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 	c.now = now
 	for {
-		if err := c.askReads(); err != nil {
+		if err := c.startReadRound(); err != nil {
 			return store, err
 		}
-		ready, more, err := c.take()
+		ready, more, err := c.takeReady()
 		if err != nil {
 			return store, err
 		}
 		if !more {
-			c.measure()
+			c.updateMatch()
 			return store, nil
 		}
 		c.observe(ready)
-		c.noteReads(ready.ReadStates)
+		c.recordReadStates(ready.ReadStates)
 		c.stage(ready)
 		for _, m := range ready.Messages {
 			switch m.GetTo() {
@@ -221,40 +221,40 @@ func (c *core) advance(now time.Time) (store []*pb.Message, err error) {
 					return store, err
 				}
 			default:
-				invariant.Check(c.several(), "message %s to %x from a group of one", m.GetType(), m.GetTo())
-				if !c.withheld(m) && !c.repeated(now, m) {
+				invariant.Check(c.MultiVoter(), "message %s to %x from a group of one", m.GetType(), m.GetTo())
+				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) {
 					c.out = append(c.out, m)
 				}
 			}
 		}
-		c.answerReads()
+		c.finishReadRound()
 	}
 }
 
 // stage takes note of what is on its way to the log. Entries that begin at or below its end replace those there.
-func (c *core) stage(ready raft.Ready) {
+func (c *Core) stage(ready raft.Ready) {
 	if !raft.IsEmptySnap(ready.Snapshot) {
-		c.announced(ready.Snapshot)
+		c.beginInstall(ready.Snapshot)
 	}
 	if len(ready.Entries) == 0 {
 		return
 	}
 	if first := seglog.Index(ready.Entries[0].GetIndex()); first <= c.stagedLast {
 		invariant.Check(first > c.applied, "applied entries are replaced from %d on, applied is %d", first, c.applied)
-		c.m.cutOff(first)
+		c.sm.Truncate(first)
 		c.rolling = 0 // the segment behind it may be gone
 	}
 	c.stagedLast = seglog.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
-	c.last, c.health.writing = c.stagedLast, c.stagedLast
-	if c.coming != nil {
-		c.coming.behind = append(c.coming.behind, ready.Entries)
+	c.lastIndex, c.health.writing = c.stagedLast, c.stagedLast
+	if c.incoming != nil {
+		c.incoming.following = append(c.incoming.following, ready.Entries)
 		return
 	}
 	c.log.Staged(ready.Entries)
 }
 
 // take takes what Raft has to say next.
-func (c *core) take() (ready raft.Ready, some bool, err error) {
+func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 	err = c.storage.guard(func() error {
 		if some = c.node.HasReady(); some {
 			c.log.BeginReady()
@@ -266,7 +266,7 @@ func (c *core) take() (ready raft.Ready, some bool, err error) {
 	return ready, some, err
 }
 
-func (c *core) apply(now time.Time, entries []*pb.Entry) error {
+func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 	for _, e := range entries {
 		index := seglog.Index(e.GetIndex())
 		invariant.Check(index == c.applied+1, "entries are applied out of order")
@@ -274,44 +274,44 @@ func (c *core) apply(now time.Time, entries []*pb.Entry) error {
 			return fmt.Errorf("apply entry %d of term %d: %w", index, e.GetTerm(), err)
 		}
 		c.applied, c.appliedTerm = index, batch.Term(e.GetTerm())
-		c.cross()
-		if index == c.firstOwn {
-			c.m.lead()
-			c.look(now)
+		c.snapshotAtBoundary()
+		if index == c.termStart {
+			c.sm.StartServing()
+			c.UpdateISR(now)
 		}
 	}
 	c.log.Applied(c.applied)
 	return nil
 }
 
-func (c *core) applyEntry(now time.Time, e *pb.Entry) error {
+func (c *Core) applyEntry(now time.Time, e *pb.Entry) error {
 	if e.GetType() != pb.EntryNormal {
 		return fmt.Errorf("%w: membership entry", ErrNewerLog)
 	}
 	if len(e.GetData()) == 0 {
 		return nil
 	}
-	return c.m.apply(now, e)
+	return c.sm.Apply(now, e)
 }
 
 // begun takes note of segments that were begun. None of their entries is applied yet. One that begins at or below another
 // has taken its place: the entries there were replaced.
-func (c *core) begun(firsts []seglog.Index) {
+func (c *Core) segmentsRolled(firsts []seglog.Index) {
 	for _, first := range firsts {
 		invariant.Check(first > c.applied, "segment %d is heard of when %d is applied", first, c.applied)
 		c.boundaries = slices.DeleteFunc(c.boundaries, func(known seglog.Index) bool { return known >= first })
 		c.boundaries = append(c.boundaries, first)
 	}
-	c.cross()
+	c.snapshotAtBoundary()
 }
 
 // rollDue reports whether the writer is to be asked to end the active segment: once for each, and not while it is empty,
 // since that does nothing.
-func (c *core) rollDue() bool {
-	if !c.rollWanted {
+func (c *Core) rollDue() bool {
+	if !c.rollRequested {
 		return false
 	}
-	c.rollWanted = false
+	c.rollRequested = false
 	segments := c.log.Segments().Segments()
 	active := segments[len(segments)-1]
 	if active.Entries == 0 || active.First == c.rolling {
@@ -323,24 +323,24 @@ func (c *core) rollDue() bool {
 
 // cross takes a snapshot of the state if a segment begins behind the entry applied last. One that was begun and then
 // removed, since its entries were replaced, needs none.
-func (c *core) cross() {
+func (c *Core) snapshotAtBoundary() {
 	if len(c.boundaries) == 0 || c.boundaries[0] != c.applied+1 {
 		return
 	}
 	first := c.boundaries[0]
 	c.boundaries = c.boundaries[1:]
-	if c.several() && !slices.ContainsFunc(c.log.Segments().Segments(), func(s seglog.SegmentInfo) bool { return s.First == first }) {
+	if c.MultiVoter() && !slices.ContainsFunc(c.log.Segments().Segments(), func(s seglog.SegmentInfo) bool { return s.First == first }) {
 		return
 	}
-	c.stock.add(c.applied, c.appliedTerm, c.m.cut())
+	c.pendingSnapshots.add(c.applied, c.appliedTerm, c.sm.Snapshot())
 }
 
 // refusal is why nothing can be proposed, or nil.
-func (c *core) refusal() error {
+func (c *Core) CheckReady() error {
 	switch {
 	case c.offline != nil:
 		return fmt.Errorf("%w: %w", ErrOffline, c.offline)
-	case !c.ready():
+	case !c.Ready():
 		return ErrNotLeader
 	default:
 		return nil
@@ -348,22 +348,22 @@ func (c *core) refusal() error {
 }
 
 // served reports whether the replica was ready once: then all that earlier leaders stored is applied.
-func (c *core) served() bool { return c.firstOwn > 0 && c.applied >= c.firstOwn }
+func (c *Core) CaughtUp() bool { return c.termStart > 0 && c.applied >= c.termStart }
 
 // ready reports whether the replica serves.
-func (c *core) ready() bool { return c.offline == nil && c.served() }
+func (c *Core) Ready() bool { return c.offline == nil && c.CaughtUp() }
 
 // takeOffline stops the core for good.
-func (c *core) takeOffline(err error) {
-	if c.offline = err; c.firstOwn > 0 && c.several() && err != ErrStopped {
-		c.summon(0)
+func (c *Core) takeOffline(err error) {
+	if c.offline = err; c.termStart > 0 && c.MultiVoter() && err != ErrStopped {
+		c.sendTimeoutNow(0)
 	}
-	c.m.fail(err)
-	c.endReads(c.gone())
+	c.sm.Fail(err)
+	c.failReads(c.OfflineError())
 }
 
 // gone is the error of those who ask a core that is offline.
-func (c *core) gone() error {
+func (c *Core) OfflineError() error {
 	if c.offline == ErrStopped {
 		return ErrStopped
 	}
@@ -372,7 +372,9 @@ func (c *core) gone() error {
 
 // settled reports that nothing is on its way: all that Raft accepted is applied, or never will be here. In a group of
 // several that depends on others, and is not waited for.
-func (c *core) settled() bool { return c.offline != nil || c.several() || c.applied == c.last }
+func (c *Core) settled() bool {
+	return c.offline != nil || c.MultiVoter() || c.applied == c.lastIndex
+}
 
 // ErrNewerLog: the log holds an entry that this version does not know.
 var ErrNewerLog = errors.New("log was written by a newer version")

@@ -206,7 +206,7 @@ func everyCrash(t *testing.T, seed uint64) {
 	checkRebuilt(t, c.s)
 	checkRecording(t, fs, c.s)
 	t.Logf("%d operations, %d producers, log from %d to %d, %d segments and %d bases are gone", operations,
-		len(c.book.producers), c.s.partition.core.logStart, c.s.partition.core.high, len(fs.gone), len(fs.bases)-len(c.s.files(".base")))
+		len(c.book.producers), c.s.partition.sm.logStart, c.s.partition.sm.highWatermark, len(fs.gone), len(fs.bases)-len(c.s.files(".base")))
 }
 
 // check opens what a crash has left.
@@ -220,7 +220,7 @@ func (k crash) check(t *testing.T) {
 	s := newStack(t, k.fs, state, log)
 	s.settings = scriptSettings()
 	s.start(s.noFatal)
-	if err := s.partition.Opened(t.Context()); err != nil {
+	if err := s.partition.WaitOpen(t.Context()); err != nil {
 		t.Errorf("open: %v", err)
 		return
 	}

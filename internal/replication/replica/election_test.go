@@ -21,22 +21,22 @@ func TestClusterSplitVote(t *testing.T) {
 		old.stored(sequence(0))
 		old.kill(false)
 		a, b := c.others(old)
-		split := a.p.core.term + 1
+		split := a.p.sm.term + 1
 		for _, n := range []*clusterNode{a, b} {
-			must(t, n.p.core.node.ForgetLeader())
-			must(t, n.p.core.campaign())
+			must(t, n.p.sm.node.ForgetLeader())
+			must(t, n.p.sm.campaign())
 			n.p.Tick()
 		}
-		if c.run(); a.p.core.term != split || b.p.core.term != split || a.p.core.leader != 0 {
+		if c.run(); a.p.sm.term != split || b.p.sm.term != split || a.p.sm.leader != 0 {
 			t.Fatalf("the vote is not split: %+v, %+v", a.p.Status(), b.p.Status())
 		}
 		c.lose = func(p packet) bool {
 			b.frozen = b.frozen || slowDisk && p.m.GetType() == pb.MsgVote
 			return false
 		}
-		withoutTicks(3 * campaignStep)
+		withoutTicks(3 * campaignStagger)
 		b.frozen, c.lose = false, nil
-		if c.run(); !a.p.Status().Ready || a.p.core.term != split+1 {
+		if c.run(); !a.p.Status().Ready || a.p.sm.term != split+1 {
 			t.Fatalf("slow disk %v: %+v, %+v", slowDisk, a.p.Status(), b.p.Status())
 		}
 	}

@@ -80,15 +80,15 @@ func TestEpochEnd(t *testing.T) {
 				l = c.leader()
 			case 1:
 				a, _ := c.others(l)
-				l.p.Transfer(replicaOf(a.n))
+				l.p.TransferLeadership(replicaOf(a.n))
 				c.pass(time.Second)
 				l = c.leader()
 			case 2:
 				to := batch.Offset(c.rng.IntN(next + 1))
-				l.p.loop.box.post(func(time.Time) { l.p.core.moveStart(to) })
-				c.pass(feedMax)
+				l.p.loop.box.post(func(time.Time) { l.p.sm.proposeLogStart(to) })
+				c.pass(catchUpTimeout)
 				l = c.leader()
-				housekeep(l.p, Retain)
+				housekeep(l.p, TaskRetention)
 				c.run()
 			}
 			now := l.p.Status()
@@ -126,10 +126,10 @@ func TestSubmissionOfOneTerm(t *testing.T) {
 		t.Fatalf("in its term: %+v", a)
 	}
 	next, _ := c.others(old)
-	old.p.Transfer(replicaOf(next.n))
+	old.p.TransferLeadership(replicaOf(next.n))
 	c.until("the other one leads", func() bool { return next.p.Status().Ready })
 	next.stored(sequence(0))
-	next.p.Transfer(replicaOf(old.n))
+	next.p.TransferLeadership(replicaOf(old.n))
 	c.until("the first one leads again", func() bool { return old.p.Status().Ready })
 	if a := within(term); !errors.Is(a.Err, ErrNotLeader) {
 		t.Fatalf("in a later term: %+v", a)

@@ -20,7 +20,7 @@ import (
 //
 // It is bounded: batches and retries by the bytes that the mailbox holds for each; clock entries, since each goes in front
 // of a batch; expire and evict entries, since nobody is named by two of them at once; and there is one log start entry.
-type flight struct {
+type inFlightQueue struct {
 	// queue[first:] are the entries, queue[first:applied] the applied ones, queue[first:staged] the proposed ones. Those
 	// before onDisk are on this leader's disk as far as heard of.
 	queue                          []inFlight
@@ -29,24 +29,24 @@ type flight struct {
 
 // inFlight is a batch, or a command.
 type inFlight struct {
-	index   seglog.Index // 0: staged
-	term    batch.Term
-	base    batch.Offset // of a command: the offset that the next batch has
-	next    batch.Offset // after its last record; of a command the same as base
-	stamp   batch.Identity
-	own     answer
-	retries []answer
+	index    seglog.Index // 0: staged
+	term     batch.Term
+	base     batch.Offset // of a command: the offset that the next batch has
+	next     batch.Offset // after its last record; of a command the same as base
+	id       batch.Identity
+	response response
+	retries  []response
 	// owed are the bytes that the mailbox holds for a batch that is answered: all of it until it is applied, then what it
 	// costs here, for as long as it stands behind one that is waited for.
-	owed    int
-	command *command // nil: a batch
+	heldBytes int
+	command   *command // nil: a batch
 }
 
 // command is a zero-width entry of this leader: of the fields clock, forget and logStart it has the one of its kind.
 type command struct {
 	kind     seglog.Kind
 	clock    int64
-	forget   []dedupe.ExpiredProducer
+	remove   []dedupe.ExpiredProducer
 	logStart batch.Offset
 	// applied runs when the entry is applied; nil: nothing is to be done.
 	applied func()
@@ -54,7 +54,7 @@ type command struct {
 
 // stage adds an entry that goes into the next proposal. When there is no room at the end and more than half of the queue
 // is behind us, the rest moves to the front, so that a partition that is never idle does not grow its queue for ever.
-func (f *flight) stage(b inFlight) {
+func (f *inFlightQueue) stage(b inFlight) {
 	if len(f.queue) == cap(f.queue) && f.first > len(f.queue)/2 {
 		n := copy(f.queue, f.queue[f.first:])
 		clear(f.queue[n:])
@@ -65,7 +65,7 @@ func (f *flight) stage(b inFlight) {
 }
 
 // proposed says that Raft has accepted all that is staged, from index first on, in a term.
-func (f *flight) proposed(first seglog.Index, term batch.Term) {
+func (f *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
 	for ; f.staged < len(f.queue); f.staged++ {
 		f.queue[f.staged].index, f.queue[f.staged].term = first, term
 		first++
@@ -73,19 +73,19 @@ func (f *flight) proposed(first seglog.Index, term batch.Term) {
 }
 
 // withdraw removes what is staged and returns it.
-func (f *flight) withdraw() []inFlight { return f.cut(f.staged) }
+func (f *inFlightQueue) withdraw() []inFlight { return f.removeFrom(f.staged) }
 
 // cutOff removes what is proposed from an index on and not applied, and returns it.
-func (f *flight) cutOff(from seglog.Index) []inFlight {
+func (f *inFlightQueue) truncate(from seglog.Index) []inFlight {
 	waiting := f.queue[f.applied:f.staged]
 	at := f.applied + sort.Search(len(waiting), func(i int) bool { return waiting[i].index >= from })
 	if at == f.staged {
 		return nil
 	}
-	return f.cut(at)
+	return f.removeFrom(at)
 }
 
-func (f *flight) cut(at int) []inFlight {
+func (f *inFlightQueue) removeFrom(at int) []inFlight {
 	gone := slices.Clone(f.queue[at:])
 	clear(f.queue[at:])
 	f.queue = f.queue[:at]
@@ -94,7 +94,7 @@ func (f *flight) cut(at int) []inFlight {
 }
 
 // find returns the batch at base, nil when it is not here, and whether it is on this leader's disk.
-func (f *flight) find(base batch.Offset) (b *inFlight, onDisk bool) {
+func (f *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
 	waiting := f.queue[f.first:]
 	i := sort.Search(len(waiting), func(i int) bool { return waiting[i].next > base })
 	if i == len(waiting) || waiting[i].base != base {
@@ -104,7 +104,7 @@ func (f *flight) find(base batch.Offset) (b *inFlight, onDisk bool) {
 }
 
 // land takes note that an entry is applied, and returns it. An entry that an earlier leader proposed is not here.
-func (f *flight) land(index seglog.Index, term batch.Term) *inFlight {
+func (f *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFlight {
 	if f.applied == f.staged || f.queue[f.applied].index != index {
 		return nil
 	}
@@ -115,7 +115,7 @@ func (f *flight) land(index seglog.Index, term batch.Term) *inFlight {
 }
 
 // pop removes the oldest entry if it is applied, and not above enough or nobody waits for it.
-func (f *flight) pop(enough seglog.Index) (inFlight, bool) {
+func (f *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
 	if f.first == f.applied || f.queue[f.first].index > enough && f.queue[f.first].awaited() {
 		return inFlight{}, false
 	}
@@ -130,7 +130,7 @@ func (f *flight) pop(enough seglog.Index) (inFlight, bool) {
 }
 
 // flushed returns the next entry that is on this leader's disk, which holds all up to end, each once; nil for none.
-func (f *flight) flushed(end seglog.Index) *inFlight {
+func (f *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
 	if f.onDisk == f.staged || f.queue[f.onDisk].index > end {
 		return nil
 	}
@@ -141,16 +141,16 @@ func (f *flight) flushed(end seglog.Index) *inFlight {
 // awaited reports whether an answer waits for the entry.
 func (f *inFlight) awaited() bool {
 	waits := false
-	f.each(func(w *answer) { waits = waits || w.done != nil })
+	f.each(func(w *response) { waits = waits || w.done != nil })
 	return waits
 }
 
 // eachAhead visits all that are not applied, in log order.
-func (f *flight) eachAhead(visit func(*inFlight)) {
+func (f *inFlightQueue) eachUnapplied(visit func(*inFlight)) {
 	for i := range f.queue[f.applied:] {
 		visit(&f.queue[f.applied+i])
 	}
 }
 
 // empty reports whether there is none.
-func (f *flight) empty() bool { return f.first == len(f.queue) }
+func (f *inFlightQueue) empty() bool { return f.first == len(f.queue) }

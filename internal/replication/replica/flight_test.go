@@ -9,19 +9,19 @@ import (
 
 // A queue that is never empty keeps its order and does not grow.
 func TestFlightThatNeverLands(t *testing.T) {
-	var f flight
+	var f inFlightQueue
 	const pending = 10
 	landed := seglog.Index(0)
 	for i := range batch.Offset(10_000) {
-		f.stage(inFlight{base: i, next: i + 1, own: answer{size: int(i)}})
+		f.stage(inFlight{base: i, next: i + 1, response: response{size: int(i)}})
 		if i%3 == 0 { // the others are proposed together with the next
 			continue
 		}
 		f.proposed(seglog.Index(f.queue[f.staged].base)+1, 1)
-		join(t, &f, i, answer{size: -1})
+		join(t, &f, i, response{size: -1})
 		for len(f.queue)-f.first > pending {
 			b, ok := pop(&f, landed+1)
-			if !ok || b.base != batch.Offset(landed) || b.own.size != int(landed) || len(b.retries) != 0 && b.retries[0].size != -1 {
+			if !ok || b.base != batch.Offset(landed) || b.response.size != int(landed) || len(b.retries) != 0 && b.retries[0].size != -1 {
 				t.Fatalf("popped %+v, %v; want base %d", b, ok, landed)
 			}
 			landed++
@@ -34,7 +34,7 @@ func TestFlightThatNeverLands(t *testing.T) {
 		t.Fatalf("queue has room for %d, with %d in flight", c, pending)
 	}
 	seen := landed
-	f.eachAhead(func(b *inFlight) {
+	f.eachUnapplied(func(b *inFlight) {
 		if b.base != batch.Offset(seen) {
 			t.Fatalf("visited base %d, want %d", b.base, seen)
 		}
@@ -43,12 +43,12 @@ func TestFlightThatNeverLands(t *testing.T) {
 }
 
 func TestFlightWithdraw(t *testing.T) {
-	var f flight
-	f.stage(inFlight{base: 0, next: 1, own: answer{size: 1}})
+	var f inFlightQueue
+	f.stage(inFlight{base: 0, next: 1, response: response{size: 1}})
 	f.proposed(7, 1)
-	f.stage(inFlight{base: 1, next: 2, own: answer{size: 2}})
-	join(t, &f, 1, answer{size: 3})
-	if w := f.withdraw(); len(w) != 1 || w[0].own.size != 2 || len(w[0].retries) != 1 || w[0].retries[0].size != 3 {
+	f.stage(inFlight{base: 1, next: 2, response: response{size: 2}})
+	join(t, &f, 1, response{size: 3})
+	if w := f.withdraw(); len(w) != 1 || w[0].response.size != 2 || len(w[0].retries) != 1 || w[0].retries[0].size != 3 {
 		t.Fatalf("withdrawn %+v", w)
 	}
 	if b, ok := pop(&f, 7); !ok || b.base != 0 {
@@ -57,7 +57,7 @@ func TestFlightWithdraw(t *testing.T) {
 }
 
 // join adds a retry of the batch at base.
-func join(t *testing.T, f *flight, base batch.Offset, w answer) {
+func join(t *testing.T, f *inFlightQueue, base batch.Offset, w response) {
 	t.Helper()
 	b, _ := f.find(base)
 	if b == nil {
@@ -67,8 +67,8 @@ func join(t *testing.T, f *flight, base batch.Offset, w answer) {
 }
 
 // pop has an entry land, and removes it.
-func pop(f *flight, index seglog.Index) (inFlight, bool) {
-	if f.land(index, 1) == nil {
+func pop(f *inFlightQueue, index seglog.Index) (inFlight, bool) {
+	if f.markApplied(index, 1) == nil {
 		return inFlight{}, false
 	}
 	return f.pop(index)

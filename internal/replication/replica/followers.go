@@ -14,14 +14,14 @@ import (
 
 const (
 	// lagMaxDefault is replica.lag.time.max.ms where Settings do not say.
-	lagMaxDefault = 30 * time.Second
+	defaultMaxLag = 30 * time.Second
 	// feedMax is how long segments are kept for a voter whose log does not grow.
-	feedMax = 10 * time.Minute
+	catchUpTimeout = 10 * time.Minute
 	// An append is not sent again before a way of carryRate bytes a second has had the time to carry it, and repeatAfter more.
-	carryRate   = 1 << 20
-	repeatAfter = 100 * time.Millisecond
+	minLinkRate = 1 << 20
+	resendDelay = 100 * time.Millisecond
 	// everything is an index that no log reaches.
-	everything = seglog.Index(math.MaxUint64)
+	maxIndex = seglog.Index(math.MaxUint64)
 )
 
 // noTime is a moment that never comes.
@@ -29,31 +29,31 @@ var noTime time.Time
 
 // followers is what a leader knows of the others' logs.
 type followers struct {
-	lagMax    time.Duration
+	maxLag    time.Duration
 	minInSync int
 
 	// flushed is the end of this leader's log on its disk, enough the last entry that is on as many replicas as
 	// min.insync.replicas asks for: everything, when the majority that commits an entry is enough.
-	flushed, enough seglog.Index
+	flushed, minISRIndex seglog.Index
 	// inSync are the replicas in sync, ascending. It is never changed in place.
-	inSync []seglog.ReplicaID
+	isr []seglog.ReplicaID
 
-	peers []peerLog    // of the voters, ascending, this one included
-	end   seglog.Index // of this log at the last tick
-	match []seglog.Index
+	peers           []peerProgress // of the voters, ascending, this one included
+	lastIndexAtTick seglog.Index   // of this log at the last tick
+	match           []seglog.Index
 }
 
 // peerLog is what a leader knows of one voter.
-type peerLog struct {
+type peerProgress struct {
 	id   uint64
 	next seglog.Index // the first entry that it may still have to be sent
 	// level is when it had all that the log held one tick before, active when it was level or its log has grown; zero: never.
-	level, active time.Time
+	caughtUpAt, activeAt time.Time
 	// seen is when it had answered lately; zero: never.
-	seen  time.Time
-	match seglog.Index
+	seenAt time.Time
+	match  seglog.Index
 	// gone: its process is, and nothing was heard of it since.
-	gone bool
+	down bool
 	// sent is the append with entries that was sent last, and not reported as dropped.
 	sent sentAppend
 }
@@ -65,46 +65,48 @@ type sentAppend struct {
 }
 
 func newFollowers(id seglog.ReplicaID, voters []uint64) followers {
-	f := followers{lagMax: lagMaxDefault, inSync: []seglog.ReplicaID{id}}
-	f.of(voters)
+	f := followers{maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}}
+	f.setVoters(voters)
 	return f
 }
 
 // demand sets what is asked of the replicas in sync. On how many an entry is has to be measured then.
-func (f *followers) demand(minInSync int, lagMax time.Duration) {
-	f.minInSync, f.enough = minInSync, 0
+func (f *followers) configure(minInSync int, lagMax time.Duration) {
+	f.minInSync, f.minISRIndex = minInSync, 0
 	if lagMax > 0 {
-		f.lagMax = lagMax
+		f.maxLag = lagMax
 	}
-	if f.majority() {
-		f.enough = everything
+	if f.majoritySuffices() {
+		f.minISRIndex = maxIndex
 	}
 }
 
 // of says who votes.
-func (f *followers) of(voters []uint64) {
+func (f *followers) setVoters(voters []uint64) {
 	f.peers = nil
 	for _, v := range voters {
-		f.peers = append(f.peers, peerLog{id: v})
+		f.peers = append(f.peers, peerProgress{id: v})
 	}
-	f.begin()
+	f.reset()
 }
 
 // begin forgets what was known when this replica led before.
-func (f *followers) begin() {
-	f.flushed, f.end = 0, 0
-	f.demand(f.minInSync, f.lagMax)
+func (f *followers) reset() {
+	f.flushed, f.lastIndexAtTick = 0, 0
+	f.configure(f.minInSync, f.maxLag)
 	for i := range f.peers {
-		f.peers[i] = peerLog{id: f.peers[i].id}
+		f.peers[i] = peerProgress{id: f.peers[i].id}
 	}
 }
 
 // majority reports whether min.insync.replicas asks for no more than what commits an entry.
-func (f *followers) majority() bool { return len(f.peers) <= 1 || f.minInSync <= len(f.peers)/2+1 }
+func (f *followers) majoritySuffices() bool {
+	return len(f.peers) <= 1 || f.minInSync <= len(f.peers)/2+1
+}
 
 // peer returns what is known of a voter, nil of a stranger.
-func (f *followers) peer(id uint64) *peerLog {
-	at := slices.IndexFunc(f.peers, func(v peerLog) bool { return v.id == id })
+func (f *followers) peer(id uint64) *peerProgress {
+	at := slices.IndexFunc(f.peers, func(v peerProgress) bool { return v.id == id })
 	if at < 0 {
 		return nil
 	}
@@ -113,13 +115,13 @@ func (f *followers) peer(id uint64) *peerLog {
 
 // heard says that a voter's process, or the next one, is there. What it was sent before that is not on its way any more: its node may
 // have been there sooner. Nor is what one has lost that Raft took for level, and that misses something.
-func (c *core) heard(m *pb.Message) {
+func (c *Core) recordMessage(m *pb.Message) {
 	v := c.followers.peer(m.GetFrom())
 	if v == nil {
 		return
 	}
-	if v.gone {
-		v.gone, v.sent = false, sentAppend{}
+	if v.down {
+		v.down, v.sent = false, sentAppend{}
 	}
 	if m.GetType() != pb.MsgAppResp || !m.GetReject() {
 		return
@@ -132,7 +134,7 @@ func (c *core) heard(m *pb.Message) {
 }
 
 // unreachable says that messages to a voter were dropped.
-func (c *core) unreachable(voter uint64) {
+func (c *Core) unreachable(voter uint64) {
 	if v := c.followers.peer(voter); v != nil {
 		v.sent = sentAppend{}
 	}
@@ -143,7 +145,7 @@ func (c *core) unreachable(voter uint64) {
 // a follower's log ends it sends the same entries with each answer to a heartbeat, and each confirmed read asks for one: over
 // a slow way a follower that catches up would be sent the same megabyte many times. What was lost without a word is sent again
 // later; to drop a message is always allowed.
-func (c *core) repeated(now time.Time, m *pb.Message) bool {
+func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 	if m.GetType() != pb.MsgApp || len(m.GetEntries()) == 0 {
 		return false
 	}
@@ -158,13 +160,13 @@ func (c *core) repeated(now time.Time, m *pb.Message) bool {
 	for _, e := range m.GetEntries() {
 		bytes += len(e.GetData())
 	}
-	v.sent = sentAppend{m.GetTerm(), m.GetIndex(), now.Add(repeatAfter + time.Duration(bytes)*time.Second/carryRate)}
+	v.sent = sentAppend{m.GetTerm(), m.GetIndex(), now.Add(resendDelay + time.Duration(bytes)*time.Second/minLinkRate)}
 	return false
 }
 
 // measure learns from Raft how far the followers' logs are on disk.
-func (c *core) measure() {
-	if !c.several() || c.firstOwn == 0 {
+func (c *Core) updateMatch() {
+	if !c.MultiVoter() || c.termStart == 0 {
 		return
 	}
 	f := &c.followers
@@ -172,24 +174,24 @@ func (c *core) measure() {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		match := seglog.Index(p.Match)
 		if id == uint64(c.id) {
-			if match < c.firstOwn {
+			if match < c.termStart {
 				match = 0 // what Raft takes for granted when it is elected, and may not be on the disk yet
 			}
 			f.flushed = match
 		}
 		f.match = append(f.match, match)
 	})
-	if !f.majority() {
+	if !f.majoritySuffices() {
 		slices.Sort(f.match)
-		f.enough = f.match[max(len(f.match)-f.minInSync, 0)]
+		f.minISRIndex = f.match[max(len(f.match)-f.minInSync, 0)]
 	}
-	c.m.replicated()
+	c.sm.Replicated()
 }
 
 // look finds out who is in sync: at each tick, when this leader begins to serve, and before a batch is refused for want of
 // replicas.
-func (c *core) look(now time.Time) {
-	if c.firstOwn == 0 {
+func (c *Core) UpdateISR(now time.Time) {
+	if c.termStart == 0 {
 		return
 	}
 	f := &c.followers
@@ -203,38 +205,38 @@ func (c *core) look(now time.Time) {
 			v.next = seglog.Index(p.Next)
 		}
 		own := id == uint64(c.id)
-		if p.RecentActive && !v.gone {
-			v.seen = now
+		if p.RecentActive && !v.down {
+			v.seenAt = now
 		}
-		if own || p.RecentActive && !v.gone && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.end, c.firstOwn) {
-			v.level, v.active = now, now
+		if own || p.RecentActive && !v.down && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart) {
+			v.caughtUpAt, v.activeAt = now, now
 		}
-		if grown := seglog.Index(p.Match) > v.match; grown || v.active.IsZero() { // at first it has until feedMax
-			v.match, v.active = seglog.Index(p.Match), now
+		if grown := seglog.Index(p.Match) > v.match; grown || v.activeAt.IsZero() { // at first it has until feedMax
+			v.match, v.activeAt = seglog.Index(p.Match), now
 		}
 	})
 	var inSync []seglog.ReplicaID
 	for _, v := range f.peers {
-		if !v.level.IsZero() && now.Sub(v.level) <= f.lagMax {
+		if !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag {
 			inSync = append(inSync, seglog.ReplicaID(v.id))
 		}
 	}
-	if !slices.Equal(inSync, f.inSync) {
-		f.inSync = inSync
+	if !slices.Equal(inSync, f.isr) {
+		f.isr = inSync
 	}
 }
 
 // needed is the first entry that a follower is still to be fed: those from it on are not removed.
-func (c *core) needed(now time.Time) seglog.Index {
+func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 	switch {
-	case c.firstOwn == 0:
-		return everything
-	case !c.served():
+	case c.termStart == 0:
+		return maxIndex
+	case !c.CaughtUp():
 		return 0 // what the others have is not known yet
 	}
-	first := everything
+	first := maxIndex
 	for _, v := range c.followers.peers {
-		if v.id != uint64(c.id) && now.Sub(v.active) < feedMax {
+		if v.id != uint64(c.id) && now.Sub(v.activeAt) < catchUpTimeout {
 			first = min(first, v.next)
 		}
 	}
@@ -242,7 +244,7 @@ func (c *core) needed(now time.Time) seglog.Index {
 }
 
 // voter returns the replica of a node in this group, 0 when it has none.
-func (c *core) voter(node uint32) uint64 {
+func (c *Core) voter(node uint32) uint64 {
 	for _, v := range c.voters {
 		if nodeOf(v) == node {
 			return v

@@ -21,7 +21,7 @@ func TestAcks1WaitsForTheDiskAfterReelection(t *testing.T) {
 	c.isolate(old, true)
 	c.isolate(a, true) // nobody else can be elected
 	p := old.submit(sequence(1), 1)
-	soon := func() { old.p.core.health.still = 0 } // it is not taken for a disk that stands still, which may not lead
+	soon := func() { old.p.sm.health.stalledFor = 0 } // it is not taken for a disk that stands still, which may not lead
 	c.until("old steps down", func() bool {
 		soon()
 		return !old.p.Status().Ready
@@ -35,7 +35,7 @@ func TestAcks1WaitsForTheDiskAfterReelection(t *testing.T) {
 	}
 	c.until("old leads again", func() bool {
 		soon()
-		return old.p.core.firstOwn > 0
+		return old.p.sm.termStart > 0
 	})
 	c.run()
 	if p.ended() && p.ack.Err == nil && old.log.Segments().LastIndex() == onDisk {
@@ -51,7 +51,7 @@ func TestAcks1HoldsNothingWithoutAFollower(t *testing.T) {
 	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
 	_, gone := c.others(l)
 	gone.kill(true)
-	for i := range 2 * heldMax / 100_000 {
+	for i := range 2 * MaxHeldBytes / 100_000 {
 		p := l.submit(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 100_000)), 1)
 		c.run()
 		if !p.ended() || p.ack.Err != nil {
@@ -94,12 +94,12 @@ func TestSegmentsAreKeptTenMinutes(t *testing.T) {
 	for i := 1; i < 40; i++ {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 1000)))
 	}
-	l.p.loop.box.post(func(time.Time) { l.p.core.moveStart(l.p.core.high) })
+	l.p.loop.box.post(func(time.Time) { l.p.sm.proposeLogStart(l.p.sm.highWatermark) })
 	c.pass(time.Second)
 	for range 30 {
 		c.clock.advance(time.Minute)
 		c.pass(2 * time.Second)
-		housekeep(l.p, Retain)
+		housekeep(l.p, TaskRetention)
 		c.pass(time.Second)
 	}
 	a, _ := c.others(l)
@@ -133,17 +133,17 @@ func TestAppendsAreNotRepeated(t *testing.T) {
 	}
 	reads := func(d time.Duration) {
 		for ; d > 0; d -= 10 * time.Millisecond {
-			l.p.loop.box.post(func(time.Time) { l.p.core.confirm(func(error) {}) })
+			l.p.loop.box.post(func(time.Time) { l.p.sm.ReadIndex(func(error) {}) })
 			c.pass(10 * time.Millisecond)
 		}
 	}
 	reads(2 * time.Second)
-	if once := 3 * size * time.Second / carryRate; appends < 2 || appends > 1+int(2*time.Second/once) {
+	if once := 3 * size * time.Second / minLinkRate; appends < 2 || appends > 1+int(2*time.Second/once) {
 		t.Errorf("%d appends in two seconds, each of which may be on its way for %v", appends, once)
 	}
-	reads(repeatAfter)
+	reads(resendDelay)
 	appends = 0
-	l.p.Unreachable(uint32(back.n))
+	l.p.ReportUnreachable(uint32(back.n))
 	reads(20 * time.Millisecond)
 	if appends != 1 {
 		t.Errorf("%d appends after it is known that they are lost, want one", appends)
@@ -185,7 +185,7 @@ func TestARestartedFollowerCatchesUpAtOnce(t *testing.T) {
 	c.pass(time.Second)
 	_, back := c.others(l)
 	back.kill(true)
-	l.p.Unreachable(uint32(back.n))
+	l.p.ReportUnreachable(uint32(back.n))
 	l.stored(batchOf(7, 0, 1, 1, make([]byte, 1_000_000))) // its node is there again, and has not opened the replica yet
 	back.start()
 	began := c.clock.Now()

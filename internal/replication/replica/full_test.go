@@ -40,7 +40,7 @@ func TestFullDiskRefuses(t *testing.T) {
 		t.Fatalf("DeleteRecords: %d, %v", start, err)
 	}
 	s.clock.advance(48 * time.Hour)
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if s.remembered(next(7, 0)) {
 		t.Fatal("nobody expires while the disk is full")
 	}
@@ -58,7 +58,7 @@ func openNarrow(t *testing.T, room int64) (s *stack, fs *memfs.FS, parked <-chan
 	s = openFiles(t, fs, 1)
 	full := make(chan struct{}, 100)
 	s.startWith(raftlog.Events{Fatal: s.noFatal, Full: func(error) { full <- struct{}{} }})
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	s.accepted(next(7, 0))
 	free, total, err := fs.Space("data")
 	must(t, err)
@@ -119,7 +119,7 @@ func TestCloseOnAFullDisk(t *testing.T) {
 	}()
 	waitFor(t, func() bool {
 		var starting batch.Offset
-		s.do(func(time.Time) { starting = s.partition.core.starting })
+		s.do(func(time.Time) { starting = s.partition.sm.proposedLogStart })
 		return starting == 1
 	})
 	ended := background(func() { must(t, s.partition.Close()) })
@@ -162,7 +162,7 @@ func TestOpenOffline(t *testing.T) {
 	if a := done.ack; !errors.Is(a.Err, ErrOffline) || !errors.Is(a.Err, damage) || a.Base != -1 {
 		t.Fatalf("answer %+v", a)
 	}
-	if err := p.Opened(t.Context()); !errors.Is(err, damage) {
+	if err := p.WaitOpen(t.Context()); !errors.Is(err, damage) {
 		t.Errorf("opened: %v", err)
 	}
 	if _, err := p.Read(nil, 0, 1, true); !errors.Is(err, ErrOffline) {
@@ -180,7 +180,7 @@ func TestOpenOffline(t *testing.T) {
 	if _, err := p.DeleteRecords(t.Context(), -1); !errors.Is(err, ErrOffline) {
 		t.Errorf("DeleteRecords: %v", err)
 	}
-	housekeep(p, Expire|Retain|RetryBases)
+	housekeep(p, TaskExpireProducers|TaskRetention|TaskRetrySnapshots)
 	p.EvictIdle(0, 1)
 	wake := make(waking, 1)
 	p.Watch(wake)
@@ -209,7 +209,7 @@ func TestDamageIsNotServed(t *testing.T) {
 	}
 	for range 2 {
 		data, err := s.partition.Read([]byte("before"), last.NextOffset(), 5000, true)
-		if !errors.Is(err, ErrDamaged) || string(data) != "before" {
+		if !errors.Is(err, ErrCorrupt) || string(data) != "before" {
 			t.Fatalf("read %d bytes, %v", len(data), err)
 		}
 	}
@@ -242,7 +242,7 @@ func TestStorageOfRaftFails(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.accepted(next(7, 0))
 	broken := errors.New("input/output error")
-	s.do(func(time.Time) { s.partition.core.storage.failed = broken })
+	s.do(func(time.Time) { s.partition.sm.storage.failed = broken })
 	if a := s.produce(next(7, 1)); !errors.Is(a.Err, ErrOffline) || !errors.Is(a.Err, broken) {
 		t.Fatalf("answer %+v", a)
 	}

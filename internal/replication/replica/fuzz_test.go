@@ -29,25 +29,25 @@ func FuzzApply(f *testing.F) {
 	f.Add(batchOf(-1, -1, -1, 2, nil), batchOf(8, 1, 0, 1, nil))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings()}
+		p := &partitionCore{Core: &Core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings()}
 		for k, data := range [][]byte{first, second} {
 			if _, isCommand := raftlog.DecodeCommand(data); !isCommand {
-				if data = storedHeader(data, p.high); data == nil {
+				if data = storedHeader(data, p.highWatermark); data == nil {
 					return
 				}
 			}
 			index := uint64(k + 2)
-			before := p.high
-			err := p.apply(time.Time{}, &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Data: data})
+			before := p.highWatermark
+			err := p.Apply(time.Time{}, &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Data: data})
 			_, mismatch := errors.AsType[*MismatchError](err)
 			if err != nil && !mismatch && !errors.Is(err, ErrNewerLog) {
 				t.Fatalf("unexpected error %v", err)
 			}
-			if err != nil && p.high != before {
-				t.Fatalf("%v, but the high watermark moved from %d to %d", err, before, p.high)
+			if err != nil && p.highWatermark != before {
+				t.Fatalf("%v, but the high watermark moved from %d to %d", err, before, p.highWatermark)
 			}
-			if p.logStart < 0 || p.logStart > p.high {
-				t.Fatalf("log start %d, high watermark %d", p.logStart, p.high)
+			if p.logStart < 0 || p.logStart > p.highWatermark {
+				t.Fatalf("log start %d, high watermark %d", p.logStart, p.highWatermark)
 			}
 			if err := table.Check(); err != nil {
 				t.Fatal(err)

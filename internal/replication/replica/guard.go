@@ -18,19 +18,19 @@ import (
 // receive steps messages of other replicas. Raft takes them on trust, and panics at those that cannot be: one that no
 // replica in order sends is dropped here. A replica that has lost the end of its log so stays behind, and the process
 // goes on.
-func (c *core) receive(now time.Time, messages []*pb.Message) error {
+func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	for _, m := range messages {
-		if err := c.judge(m); err != nil {
-			c.warn(now, m, err)
+		if err := c.validate(m); err != nil {
+			c.warnDropped(now, m, err)
 			continue
 		}
-		c.heard(m)
-		c.contested(now, m)
+		c.recordMessage(m)
+		c.retrySplitVote(now, m)
 		err := c.storage.guard(func() error {
 			_ = c.node.Step(m) // only what was proposed here can be refused
 			return nil
 		})
-		if err = cmp.Or(err, c.keep(m)); err != nil {
+		if err = cmp.Or(err, c.abortDeclinedTransfer(m)); err != nil {
 			return fmt.Errorf("step %s: %w", m.GetType(), err)
 		}
 	}
@@ -40,17 +40,17 @@ func (c *core) receive(now time.Time, messages []*pb.Message) error {
 // warnInterval is how often it is logged, at most, that a message was dropped.
 const warnInterval = time.Minute
 
-func (c *core) warn(now time.Time, m *pb.Message, reason error) {
-	if !c.warned.IsZero() && now.Sub(c.warned) < warnInterval {
+func (c *Core) warnDropped(now time.Time, m *pb.Message, reason error) {
+	if !c.lastWarning.IsZero() && now.Sub(c.lastWarning) < warnInterval {
 		return
 	}
-	c.warned = now
-	c.logger.Warn("message of another replica is dropped", "group", c.stock.frame.Group, "type", m.GetType().String(),
+	c.lastWarning = now
+	c.logger.Warn("message of another replica is dropped", "group", c.pendingSnapshots.template.Group, "type", m.GetType().String(),
 		"from", fmt.Sprintf("%x", m.GetFrom()), "term", m.GetTerm(), "reason", reason)
 }
 
 // judge says why a message must not be stepped, or nil.
-func (c *core) judge(m *pb.Message) error {
+func (c *Core) validate(m *pb.Message) error {
 	switch {
 	case m.GetTo() != uint64(c.id):
 		return fmt.Errorf("it is for replica %x", m.GetTo())
@@ -63,24 +63,24 @@ func (c *core) judge(m *pb.Message) error {
 	case pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp, pb.MsgTimeoutNow:
 		return nil
 	case pb.MsgHeartbeat:
-		if m.GetTerm() >= uint64(c.term) && m.GetCommit() > uint64(c.last) {
-			return fmt.Errorf("entry %d is committed, as the leader knows of this replica's log, which ends at %d", m.GetCommit(), c.last)
+		if m.GetTerm() >= uint64(c.term) && m.GetCommit() > uint64(c.lastIndex) {
+			return fmt.Errorf("entry %d is committed, as the leader knows of this replica's log, which ends at %d", m.GetCommit(), c.lastIndex)
 		}
 		return nil
 	case pb.MsgHeartbeatResp:
-		if m.GetTerm() >= uint64(c.term) && !c.soundAck(m) {
+		if m.GetTerm() >= uint64(c.term) && !c.validHeartbeatContext(m) {
 			return fmt.Errorf("it answers a question that was not asked")
 		}
 		return nil
 	case pb.MsgAppResp:
-		if m.GetTerm() >= uint64(c.term) && !m.GetReject() && m.GetIndex() > uint64(c.last) {
-			return fmt.Errorf("entry %d is acknowledged, the log ends at %d", m.GetIndex(), c.last)
+		if m.GetTerm() >= uint64(c.term) && !m.GetReject() && m.GetIndex() > uint64(c.lastIndex) {
+			return fmt.Errorf("entry %d is acknowledged, the log ends at %d", m.GetIndex(), c.lastIndex)
 		}
 		return nil
 	case pb.MsgApp:
-		return judgeEntries(m)
+		return validateEntries(m)
 	case pb.MsgSnap:
-		return c.judgeSnapshot(m.GetSnapshot())
+		return c.validateSnapshot(m.GetSnapshot())
 	default:
 		return fmt.Errorf("no replica sends such a one")
 	}
@@ -88,7 +88,7 @@ func (c *core) judge(m *pb.Message) error {
 
 // judgeEntries says what is wrong with the entries of a MsgApp: each must follow the one before it, and be what can be
 // written into a log.
-func judgeEntries(m *pb.Message) error {
+func validateEntries(m *pb.Message) error {
 	index, term, next := m.GetIndex(), m.GetLogTerm(), batch.Offset(-1)
 	for _, e := range m.GetEntries() {
 		if e == nil || e.GetIndex() != index+1 || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
@@ -116,25 +116,25 @@ func judgeEntries(m *pb.Message) error {
 
 // judgeSnapshot says what is wrong with a snapshot: it must hold a base snapshot of this group, whole, and be of its index,
 // term and membership.
-func (c *core) judgeSnapshot(s *pb.Snapshot) error {
-	b, err := c.baseOf(s)
+func (c *Core) validateSnapshot(s *pb.Snapshot) error {
+	b, err := c.decodeSnapshot(s)
 	if err != nil {
 		return err
 	}
 	if raft.IsEmptySnap(s) || !slices.Contains(b.Members.Voters, uint64(c.id)) {
 		return fmt.Errorf("snapshot of index %d, members %x", b.Index, b.Members.Voters)
 	}
-	_, err = c.m.parse(b.Body)
+	_, err = c.sm.ParseSnapshot(b.Body)
 	return err
 }
 
 // baseOf returns the base snapshot that a snapshot holds. Its body aliases the snapshot.
-func (c *core) baseOf(s *pb.Snapshot) (raftlog.Snapshot, error) {
+func (c *Core) decodeSnapshot(s *pb.Snapshot) (raftlog.Snapshot, error) {
 	b, err := raftlog.DecodeSnapshot("received", s.GetData())
 	if err != nil {
 		return b, err
 	}
-	frame, meta := c.stock.frame, s.GetMetadata()
+	frame, meta := c.pendingSnapshots.template, s.GetMetadata()
 	if b.Cluster != frame.Cluster || b.Group != frame.Group {
 		return b, fmt.Errorf("it is a base snapshot of group %d of cluster %x", b.Group, b.Cluster)
 	}

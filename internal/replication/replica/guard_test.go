@@ -22,7 +22,7 @@ func TestMessagesThatCannotBe(t *testing.T) {
 		for i, m := range impossible(from, to) {
 			m.From, m.To = or(m.From, uint64(replicaOf(from.n))), or(m.To, uint64(replicaOf(to.n)))
 			m.Term = or(m.Term, uint64(before.Term))
-			if to.p.core.judge(m) == nil {
+			if to.p.sm.validate(m) == nil {
 				t.Errorf("message %d to node %d is taken: %v", i, to.n, m)
 			}
 			to.p.Receive(m)
@@ -43,8 +43,8 @@ func or(have *uint64, instead uint64) *uint64 {
 }
 
 func impossible(from, to *clusterNode) []*pb.Message {
-	last := uint64(to.p.core.last)
-	term := uint64(to.p.core.term)
+	last := uint64(to.p.sm.lastIndex)
+	term := uint64(to.p.sm.term)
 	entry := func(index, term uint64, data []byte) *pb.Entry {
 		return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Term: &term, Data: data}
 	}

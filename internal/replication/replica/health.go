@@ -17,16 +17,16 @@ const (
 	stallTicks = electionTicks
 	// fullPatience is for how many ticks a replica whose disk is full leaves it to the others to campaign: longer than it takes
 	// one of them to miss the leader by itself, and to be elected.
-	fullPatience = 3 * electionTicks
+	unhealthyCampaignTicks = 3 * electionTicks
 	// staleTicks is how long a leader's metadata is stale before it transfers leadership. A node
 	// that has just started needs that long to confirm its metadata.
 	staleTicks = electionTicks
 	// freshMax is how old the news may be that a replica is there and level with the leader, for leadership to be handed to it.
-	freshMax = electionTicks * 100 * time.Millisecond
+	maxProgressAge = electionTicks * 100 * time.Millisecond
 	// retreatPause is the shortest time between two tries to hand leadership over because the disk is full. It doubles up to
 	// retreatPauseMax: those that could take over may be full as well.
-	retreatPause    = 2 * time.Second
-	retreatPauseMax = time.Minute
+	minTransferBackoff = 2 * time.Second
+	maxTransferBackoff = time.Minute
 )
 
 // health is what a replica of a group of several knows of its own disk and state.
@@ -46,30 +46,30 @@ type health struct {
 	writing seglog.Index
 	// Ticks since something was written while more is on its way, since the disk is full, since the metadata is
 	// stale, and since no leader is known.
-	still, fullFor, staleFor, leaderless int
+	stalledFor, fullFor, staleFor, leaderlessFor int
 
 	// Of a leader: when it has tried to hand over since its disk stands still, and to whom, that it says nothing any more, when
 	// it may try again because its disk is full, and how often it has.
-	asked    time.Time
-	heir     uint64
-	silent   bool
-	next     time.Time
-	retreats uint
+	transferStarted time.Time
+	transferee      uint64
+	silent          bool
+	nextTransfer    time.Time
+	transfers       uint
 }
 
 // stored takes note of what the disk has taken.
-func (h *health) stored(m *pb.Message) {
+func (h *health) recordWrite(m *pb.Message) {
 	if m.GetType() != pb.MsgStorageAppendResp {
 		return
 	}
-	h.still = 0
+	h.stalledFor = 0
 	if seglog.Index(m.GetIndex()) == h.writing || m.GetSnapshot() != nil {
 		h.writing = 0
 	}
 }
 
 // stalled reports whether the disk stands still.
-func (h *health) stalled() bool { return h.still >= stallTicks }
+func (h *health) stalled() bool { return h.stalledFor >= stallTicks }
 
 // tick counts.
 func (h *health) tick(leaderless bool) {
@@ -78,25 +78,25 @@ func (h *health) tick(leaderless bool) {
 			*n = 0
 		}
 	}
-	count(&h.still, h.writing != 0)
+	count(&h.stalledFor, h.writing != 0)
 	count(&h.fullFor, h.full != nil && h.full())
 	count(&h.staleFor, h.stale != nil && h.stale())
-	count(&h.leaderless, leaderless)
+	count(&h.leaderlessFor, leaderless)
 }
 
 // unfit reports whether this replica should not lead while another one can.
-func (c *core) unfit() bool {
-	return c.several() && (c.health.diverged || c.health.stalled() || c.health.full != nil && c.health.full())
+func (c *Core) unhealthy() bool {
+	return c.MultiVoter() && (c.health.diverged || c.health.stalled() || c.health.full != nil && c.health.full())
 }
 
 // withheld reports whether a message that Raft has for another replica is not to be sent: what keeps a leader in its place
 // that has fallen silent, and a question for votes of one that should not lead. Unless its disk stands still that is only put off.
-func (c *core) withheld(m *pb.Message) bool {
+func (c *Core) shouldDrop(m *pb.Message) bool {
 	switch m.GetType() {
 	case pb.MsgHeartbeat, pb.MsgApp:
 		return c.health.silent
 	case pb.MsgPreVote:
-		return c.unfit() && (c.health.stalled() || c.health.leaderless < fullPatience)
+		return c.unhealthy() && (c.health.stalled() || c.health.leaderlessFor < unhealthyCampaignTicks)
 	default:
 		return false
 	}
@@ -107,8 +107,8 @@ func (c *core) withheld(m *pb.Message) bool {
 //
 // A replica with stale metadata declines too, but still campaigns: after a restart or a lost
 // majority the metadata is stale on every node, and elections must not wait for it.
-func (c *core) declined(messages []*pb.Message) []*pb.Message {
-	if !c.unfit() && (c.health.staleFor == 0 || !c.health.stale()) {
+func (c *Core) declineTransfers(messages []*pb.Message) []*pb.Message {
+	if !c.unhealthy() && (c.health.staleFor == 0 || !c.health.stale()) {
 		return messages
 	}
 	return slices.DeleteFunc(messages, func(m *pb.Message) bool {
@@ -123,7 +123,7 @@ func (c *core) declined(messages []*pb.Message) []*pb.Message {
 }
 
 // keep ends a hand-over of leadership to a replica that has declined it: what was to wait for its end would wait in vain.
-func (c *core) keep(m *pb.Message) error {
+func (c *Core) abortDeclinedTransfer(m *pb.Message) error {
 	if m.GetType() != pb.MsgVoteResp || !m.GetReject() || c.node.BasicStatus().LeadTransferee != m.GetFrom() {
 		return nil
 	}
@@ -136,67 +136,67 @@ func (c *core) keep(m *pb.Message) error {
 
 // examine is called at each tick. It has those who wait for entries that an unfit disk holds back, and that another replica
 // may have stored meanwhile, find out by asking that one.
-func (c *core) examine(now time.Time) error {
+func (c *Core) checkHealth(now time.Time) error {
 	h := &c.health
 	h.tick(c.leader == 0)
 	if !h.stalled() {
-		h.asked, h.silent = noTime, false
+		h.transferStarted, h.silent = noTime, false
 	}
 	switch {
-	case c.firstOwn == 0:
+	case c.termStart == 0:
 		h.silent = false
 		if h.stalled() {
-			c.m.cutOff(c.applied + 1)
+			c.sm.Truncate(c.applied + 1)
 		}
 		return nil
-	case !h.asked.IsZero():
-		if !h.silent && now.Sub(h.asked) >= freshMax {
+	case !h.transferStarted.IsZero():
+		if !h.silent && now.Sub(h.transferStarted) >= maxProgressAge {
 			h.silent = true
-			c.summon(h.heir)
+			c.sendTimeoutNow(h.transferee)
 		}
 		return nil
-	case h.stalled() || max(h.fullFor, h.staleFor-staleTicks) > int(c.stock.frame.Group%electionTicks): // not all groups in the same tick
-		return c.retreat(now)
-	case now.Sub(h.next) > retreatPauseMax:
-		h.retreats = 0
+	case h.stalled() || max(h.fullFor, h.staleFor-staleTicks) > int(c.pendingSnapshots.template.Group%electionTicks): // not all groups in the same tick
+		return c.transferAway(now)
+	case now.Sub(h.nextTransfer) > maxTransferBackoff:
+		h.transfers = 0
 	}
 	return nil
 }
 
 // retreat hands leadership over to one of those that could take it, to each in its turn.
-func (c *core) retreat(now time.Time) error {
+func (c *Core) transferAway(now time.Time) error {
 	h := &c.health
-	able, elect := c.successors(now)
-	if h.stalled() && !elect || !h.stalled() && now.Before(h.next) {
+	candidates, canElect := c.transferCandidates(now)
+	if h.stalled() && !canElect || !h.stalled() && now.Before(h.nextTransfer) {
 		return nil
 	}
-	pause, reason := min(retreatPause<<min(h.retreats, 10), retreatPauseMax), "its disk is full"
+	pause, reason := min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff), "its disk is full"
 	if h.staleFor > 0 {
 		reason = "its metadata is stale"
 	}
 	if h.stalled() {
-		h.asked = now // also when none is level: they can elect nevertheless
-		pause, reason = retreatPause, "its disk stands still"
+		h.transferStarted = now // also when none is level: they can elect nevertheless
+		pause, reason = minTransferBackoff, "its disk stands still"
 	}
-	if len(able) == 0 {
+	if len(candidates) == 0 {
 		return nil
 	}
-	to := able[h.retreats%uint(len(able))]
-	h.heir = to
-	h.retreats++
-	h.next = now.Add(pause)
-	c.logger.Warn("a leader hands over: "+reason, "group", c.stock.frame.Group, "to", nodeOf(to))
-	return c.handTo(now, seglog.ReplicaID(to))
+	to := candidates[h.transfers%uint(len(candidates))]
+	h.transferee = to
+	h.transfers++
+	h.nextTransfer = now.Add(pause)
+	c.logger.Warn("a leader hands over: "+reason, "group", c.pendingSnapshots.template.Group, "to", nodeOf(to))
+	return c.transferTo(now, seglog.ReplicaID(to))
 }
 
 // summon has another replica campaign at once, without waiting for its timeout: the one with the longest log as far as this leader
 // knew at its last tick, which is not the one to pass over. Unlike a hand-over it needs nothing that must work here, and stays
 // without effect when that one is not there, not fit, or has not all that is stored.
-func (c *core) summon(passOver uint64) {
-	var best *peerLog
+func (c *Core) sendTimeoutNow(skip uint64) {
+	var best *peerProgress
 	for i := range c.followers.peers {
 		v := &c.followers.peers[i]
-		if v.id != uint64(c.id) && v.id != passOver && !v.gone && (best == nil || v.match > best.match) {
+		if v.id != uint64(c.id) && v.id != skip && !v.down && (best == nil || v.match > best.match) {
 			best = v
 		}
 	}
@@ -209,22 +209,22 @@ func (c *core) summon(passOver uint64) {
 
 // successors are the others that are there and level with this leader, those with the longest log first, and whether the others
 // are a majority without it.
-func (c *core) successors(now time.Time) (able []uint64, elect bool) {
-	there := 0
-	fresh := func(at time.Time) bool { return !at.IsZero() && now.Sub(at) <= freshMax }
-	var level []peerLog
+func (c *Core) transferCandidates(now time.Time) (candidates []uint64, canElect bool) {
+	reachable := 0
+	fresh := func(at time.Time) bool { return !at.IsZero() && now.Sub(at) <= maxProgressAge }
+	var caughtUp []peerProgress
 	for _, v := range c.followers.peers {
-		if v.id == uint64(c.id) || v.gone || !fresh(v.seen) {
+		if v.id == uint64(c.id) || v.down || !fresh(v.seenAt) {
 			continue
 		}
-		there++
-		if fresh(v.level) {
-			level = append(level, v)
+		reachable++
+		if fresh(v.caughtUpAt) {
+			caughtUp = append(caughtUp, v)
 		}
 	}
-	slices.SortStableFunc(level, func(a, b peerLog) int { return cmp.Compare(b.match, a.match) })
-	for _, v := range level {
-		able = append(able, v.id)
+	slices.SortStableFunc(caughtUp, func(a, b peerProgress) int { return cmp.Compare(b.match, a.match) })
+	for _, v := range caughtUp {
+		candidates = append(candidates, v.id)
 	}
-	return able, there > len(c.voters)/2
+	return candidates, reachable > len(c.voters)/2
 }

@@ -31,7 +31,7 @@ func TestHungLeaderHandsOver(t *testing.T) {
 		t.Errorf("a new leader after %v", took)
 	}
 	c.pass(300 * time.Millisecond)
-	if !p.ended() || !errors.Is(p.ack.Err, ErrCutOff) {
+	if !p.ended() || !errors.Is(p.ack.Err, ErrLeadershipLost) {
 		t.Fatalf("the one who waits: %v %+v", p.ended(), p.ack)
 	}
 	if a := next.produce(sequence(1)); a.Err != nil || a.Base != 1 || a.Decision.Outcome != dedupe.Duplicate {
@@ -111,7 +111,7 @@ func TestHungFollowerDoesNotLead(t *testing.T) {
 	b.frozen = true
 	l.stored(sequence(0))
 	c.pass(2 * time.Second)
-	l.p.Transfer(replicaOf(b.n))
+	l.p.TransferLeadership(replicaOf(b.n))
 	c.pass(time.Second)
 	if !l.p.Status().Ready {
 		t.Fatal("leadership went to a replica with a hung disk")
@@ -143,13 +143,13 @@ func TestFullLeaderHandsOver(t *testing.T) {
 	if base := b.stored(sequence(1)); base != 1 {
 		t.Fatalf("stored at %d", base)
 	}
-	b.p.Transfer(replicaOf(old.n))
+	b.p.TransferLeadership(replicaOf(old.n))
 	c.pass(5 * time.Second)
 	if !b.p.Status().Ready {
 		t.Fatal("leadership went to a full disk")
 	}
 	old.full.Store(false)
-	b.p.Transfer(replicaOf(old.n))
+	b.p.TransferLeadership(replicaOf(old.n))
 	c.pass(time.Second)
 	if !old.p.Status().Ready {
 		t.Fatal("a disk that has room again is not taken for one")
@@ -197,7 +197,7 @@ func TestHungAfterAllWereFull(t *testing.T) {
 	a.full.Store(false)
 	b.full.Store(false)
 	l.frozen = true
-	l.p.loop.box.post(func(time.Time) { l.p.core.moveStart(l.p.core.high) })
+	l.p.loop.box.post(func(time.Time) { l.p.sm.proposeLogStart(l.p.sm.highWatermark) })
 	before := c.clock.Now()
 	c.leader(l.n)
 	if took := c.clock.Now().Sub(before); took > 3*time.Second {

@@ -9,7 +9,7 @@ import (
 )
 
 // historyMax is how many applied metadata commands a replica remembers to deduplicate retries.
-const historyMax = 4096
+const maxHistory = 4096
 
 // ErrOutcomeUnknown means that an earlier attempt may have applied a metadata command, and that a
 // retry could apply it twice.
@@ -30,7 +30,7 @@ type commandHistory struct {
 type appliedCommand struct {
 	digest      commandDigest
 	index       seglog.Index
-	refused     error
+	rejected    error
 	startNumber uint32
 }
 
@@ -39,9 +39,9 @@ func newCommandHistory(since seglog.Index) commandHistory {
 }
 
 func (h *commandHistory) record(digest commandDigest, index seglog.Index, result metadata.Result) {
-	applied := appliedCommand{digest: digest, index: index, refused: result.Rejected, startNumber: result.ProducerIDBlock}
+	applied := appliedCommand{digest: digest, index: index, rejected: result.Rejected, startNumber: result.ProducerIDBlock}
 	h.order, h.latest[digest] = append(h.order, applied), applied
-	if len(h.order) <= historyMax {
+	if len(h.order) <= maxHistory {
 		return
 	}
 	oldest := h.order[0]
@@ -53,9 +53,9 @@ func (h *commandHistory) record(digest commandDigest, index seglog.Index, result
 
 // lookUp returns the outcome of a command that was, or may have been, applied after an index.
 // found is false only if it certainly was not.
-func (h *commandHistory) lookUp(digest commandDigest, after seglog.Index) (o outcome, found bool) {
+func (h *commandHistory) lookup(digest commandDigest, after seglog.Index) (o outcome, found bool) {
 	if applied, ok := h.latest[digest]; ok && applied.index > after {
-		return outcome{result: metadata.Result{Rejected: applied.refused, ProducerIDBlock: applied.startNumber}}, true
+		return outcome{result: metadata.Result{Rejected: applied.rejected, ProducerIDBlock: applied.startNumber}}, true
 	}
 	if after < h.since {
 		return outcome{err: ErrOutcomeUnknown}, true

@@ -12,22 +12,22 @@ import (
 func TestCommandHistory(t *testing.T) {
 	h := newCommandHistory(1)
 	digest := func(i int) commandDigest { return commandDigest{byte(i), byte(i >> 8)} }
-	for i := 2; i < historyMax+12; i++ {
+	for i := 2; i < maxHistory+12; i++ {
 		h.record(digest(i), seglog.Index(i), metadata.Result{ProducerIDBlock: uint32(i)})
 	}
-	if len(h.order) != historyMax || len(h.latest) != historyMax {
-		t.Errorf("%d commands in order, %d by digest; want %d", len(h.order), len(h.latest), historyMax)
+	if len(h.order) != maxHistory || len(h.latest) != maxHistory {
+		t.Errorf("%d commands in order, %d by digest; want %d", len(h.order), len(h.latest), maxHistory)
 	}
-	if o, found := h.lookUp(digest(20), 5); !found || o.err != nil || o.result.ProducerIDBlock != 20 {
+	if o, found := h.lookup(digest(20), 5); !found || o.err != nil || o.result.ProducerIDBlock != 20 {
 		t.Errorf("remembered command: %+v, %t", o, found)
 	}
-	if o, found := h.lookUp(digest(20), 20); found {
+	if o, found := h.lookup(digest(20), 20); found {
 		t.Errorf("command that was applied before the caller began: %+v", o)
 	}
-	if o, found := h.lookUp(digest(11), 10); !found || !errors.Is(o.err, ErrOutcomeUnknown) {
+	if o, found := h.lookup(digest(11), 10); !found || !errors.Is(o.err, ErrOutcomeUnknown) {
 		t.Errorf("dropped command: %+v, %t", o, found)
 	}
-	if o, found := h.lookUp(digest(11), 11); found {
+	if o, found := h.lookup(digest(11), 11); found {
 		t.Errorf("command just before the history: %+v", o)
 	}
 }
@@ -44,7 +44,7 @@ func TestRetriedCommandIsProposedOnce(t *testing.T) {
 		before := m.Applied()
 		var proposals []*Proposal
 		for range copies {
-			p, err := m.begin(set("1"), after)
+			p, err := m.proposeAsync(set("1"), after)
 			must(t, err)
 			proposals = append(proposals, p)
 		}

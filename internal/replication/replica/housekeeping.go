@@ -11,9 +11,9 @@ import (
 
 // agenda collects the chores of a replica until its loop gets to them, so that no more than one task is in the mailbox for
 // all of them, however often they are asked for.
-type agenda struct {
-	mu     sync.Mutex
-	chores Chore
+type TaskQueue struct {
+	mu    sync.Mutex
+	tasks MaintenanceTask
 	// Of the newest EvictIdle.
 	idle time.Duration
 	most int
@@ -22,60 +22,60 @@ type agenda struct {
 }
 
 // relieve is the chore of EvictIdle.
-const relieve Chore = 1 << 7
+const taskEvictProducers MaintenanceTask = 1 << 7
 
 // add adds chores, and posts the task that does them unless it is posted already.
-func (a *agenda) add(chores Chore, post func() bool) {
+func (a *TaskQueue) Add(tasks MaintenanceTask, post func() bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.chores == 0 && chores != 0 && !post() {
+	if a.tasks == 0 && tasks != 0 && !post() {
 		return
 	}
-	a.chores |= chores
+	a.tasks |= tasks
 }
 
 // take returns the chores and clears the agenda.
-func (a *agenda) take() Chore {
+func (a *TaskQueue) Take() MaintenanceTask {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	chores := a.chores
-	a.chores = 0
-	return chores
+	tasks := a.tasks
+	a.tasks = 0
+	return tasks
 }
 
 // Housekeep has the chores done soon, in the partition's own goroutine. It does not wait.
-func (p *Partition) Housekeep(chores Chore) {
+func (p *Replica) ScheduleMaintenance(tasks MaintenanceTask) {
 	if p.loop != nil {
-		p.agenda.add(chores, func() bool { return p.loop.box.post(p.housekeep) })
+		p.tasks.Add(tasks, func() bool { return p.loop.box.post(p.runMaintenance) })
 	}
 }
 
 // Obey has the partition obey other settings soon, before any batch that is submitted later. They are what newest returns in the
 // partition's own goroutine: so the newest count, whoever called last. It does not wait.
-func (p *Partition) Obey(newest func() *Settings) {
+func (p *Replica) ApplyConfig(newest func() *Settings) {
 	if p.loop != nil {
-		p.loop.box.post(func(time.Time) { p.core.obey(newest()) })
+		p.loop.box.post(func(time.Time) { p.sm.applyConfig(newest()) })
 	}
 }
 
 // EvictIdle has up to most producers forgotten soon, least recently used first, of those that have been idle for as
 // long as idle, and at least for ProducerEvictionMinAge. It does not wait. Of two calls that come close together the
 // second may count for both.
-func (p *Partition) EvictIdle(idle time.Duration, most int) {
-	p.agenda.mu.Lock()
-	p.agenda.idle, p.agenda.most = idle, most
-	p.agenda.mu.Unlock()
-	p.Housekeep(relieve)
+func (p *Replica) EvictIdle(idle time.Duration, most int) {
+	p.tasks.mu.Lock()
+	p.tasks.idle, p.tasks.most = idle, most
+	p.tasks.mu.Unlock()
+	p.ScheduleMaintenance(taskEvictProducers)
 }
 
 // ApplyRetention is Housekeep(Retain), and also moves the log start past the segments that are
 // expired by the partition's own settings and clock, but never above limit. The caller derives
 // limit from a LogExtent. It does not wait.
-func (p *Partition) ApplyRetention(limit batch.Offset) {
-	p.agenda.mu.Lock()
-	p.agenda.retentionLimit = limit
-	p.agenda.mu.Unlock()
-	p.Housekeep(Retain)
+func (p *Replica) ApplyRetention(limit batch.Offset) {
+	p.tasks.mu.Lock()
+	p.tasks.retentionLimit = limit
+	p.tasks.mu.Unlock()
+	p.ScheduleMaintenance(TaskRetention)
 }
 
 // LogExtent describes the segments of a partition at one moment.
@@ -85,7 +85,7 @@ type LogExtent struct {
 }
 
 // Extent returns the partition's segments; ok is false unless this replica leads.
-func (p *Partition) Extent() (e LogExtent, ok bool) {
+func (p *Replica) Extent() (e LogExtent, ok bool) {
 	status := p.Status()
 	if !status.Ready {
 		return LogExtent{}, false
@@ -96,38 +96,38 @@ func (p *Partition) Extent() (e LogExtent, ok bool) {
 // ExpiredBefore returns the offset below which a replica with these settings and this wall clock
 // considers the committed records expired.
 func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
-	return min(s.spent(now.UnixMilli(), e.segments), e.high)
+	return min(s.expiredBefore(now.UnixMilli(), e.segments), e.high)
 }
 
 // housekeep does in the loop what the agenda says.
-func (p *Partition) housekeep(now time.Time) {
-	chores := p.agenda.take()
-	if chores&Expire != 0 {
-		p.core.expire(now)
+func (p *Replica) runMaintenance(now time.Time) {
+	tasks := p.tasks.Take()
+	if tasks&TaskExpireProducers != 0 {
+		p.sm.expire(now)
 	}
-	if chores&relieve != 0 {
-		p.agenda.mu.Lock()
-		idle, most := p.agenda.idle, p.agenda.most
-		p.agenda.mu.Unlock()
-		p.core.evict(now, idle, most)
+	if tasks&taskEvictProducers != 0 {
+		p.tasks.mu.Lock()
+		idle, most := p.tasks.idle, p.tasks.most
+		p.tasks.mu.Unlock()
+		p.sm.evict(now, idle, most)
 	}
-	if chores&Retain != 0 {
-		p.agenda.mu.Lock()
-		limit := p.agenda.retentionLimit
-		p.agenda.retentionLimit = 0
-		p.agenda.mu.Unlock()
-		p.core.retain(now, limit)
-		p.core.sweepWanted = true
+	if tasks&TaskRetention != 0 {
+		p.tasks.mu.Lock()
+		limit := p.tasks.retentionLimit
+		p.tasks.retentionLimit = 0
+		p.tasks.mu.Unlock()
+		p.sm.applyRetention(now, limit)
+		p.sm.sweepRequested = true
 	}
-	if chores&RetryBases != 0 {
-		p.loop.keeper.retry()
+	if tasks&TaskRetrySnapshots != 0 {
+		p.loop.snapshots.retry()
 	}
 }
 
 // DeleteRecords moves the log start up to before, or to the high watermark when before is -1. It returns the log start
 // when that is durable; one that is higher already stays. ErrOutOfRange: before lies above the high watermark. ErrStopped,
 // or the error of a ctx that ends first: the log start may move nevertheless.
-func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
+func (p *Replica) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
 	if p.loop == nil {
 		return -1, p.offline()
 	}
@@ -137,10 +137,10 @@ func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (bat
 	}
 	ended := make(chan outcome, 1)
 	posted := p.loop.box.post(func(time.Time) {
-		p.core.deleteRecords(deletion{
-			before: before,
-			done:   func(start batch.Offset, err error) { ended <- outcome{start, err} },
-			gone:   func() bool { return ctx.Err() != nil },
+		p.sm.deleteRecords(deletion{
+			before:   before,
+			done:     func(start batch.Offset, err error) { ended <- outcome{start, err} },
+			canceled: func() bool { return ctx.Err() != nil },
 		})
 	})
 	if !posted {

@@ -11,48 +11,48 @@ import (
 )
 
 // coming is a base snapshot that the writer installs in place of the log.
-type coming struct {
+type incomingSnapshot struct {
 	base   raftlog.Snapshot
 	parsed any
 	// behind are the entries that follow it and were staged meanwhile: the ring takes them when it stands at the base.
-	behind [][]*pb.Entry
+	following [][]*pb.Entry
 }
 
 // announced takes note of a snapshot that goes to the writer. All that is not applied of the log is gone with it, as far
 // as those who wait can know.
-func (c *core) announced(s *pb.Snapshot) {
-	b, err := c.baseOf(s)
+func (c *Core) beginInstall(s *pb.Snapshot) {
+	b, err := c.decodeSnapshot(s)
 	invariant.Check(err == nil, "a snapshot that was good when it came: %v", err)
-	parsed, err := c.m.parse(b.Body)
+	parsed, err := c.sm.ParseSnapshot(b.Body)
 	invariant.Check(err == nil, "a snapshot that was good when it came: %v", err)
 	invariant.Check(b.Index > c.applied, "snapshot of entry %d, applied is %d", b.Index, c.applied)
-	c.m.cutOff(0)
-	c.coming = &coming{base: b, parsed: parsed}
-	c.last, c.stagedLast = b.Index, b.Index
+	c.sm.Truncate(0)
+	c.incoming = &incomingSnapshot{base: b, parsed: parsed}
+	c.lastIndex, c.stagedLast = b.Index, b.Index
 }
 
 // installed makes the snapshot the state: the writer has put it in place of the log. An older one than the newest that is
 // coming is passed over.
-func (c *core) installed(now time.Time, s *pb.Snapshot) {
-	arrived := c.coming
-	if arrived == nil || arrived.base.Index != seglog.Index(s.GetMetadata().GetIndex()) {
+func (c *Core) finishInstall(now time.Time, s *pb.Snapshot) {
+	incoming := c.incoming
+	if incoming == nil || incoming.base.Index != seglog.Index(s.GetMetadata().GetIndex()) {
 		return
 	}
-	c.coming = nil
-	b := arrived.base
+	c.incoming = nil
+	b := incoming.base
 	c.log.Restored(b)
 	c.log.ReleaseSnapshotBody()
-	for _, entries := range arrived.behind {
+	for _, entries := range incoming.following {
 		c.log.Staged(entries)
 	}
 	c.applied, c.appliedTerm = b.Index, b.Term
 	c.voters = b.Members.Voters
-	c.followers.of(c.voters)
+	c.followers.setVoters(c.voters)
 	for len(c.boundaries) > 0 && c.boundaries[0] <= b.Index+1 {
 		c.boundaries = c.boundaries[1:]
 	}
-	c.stock.restart(b)
+	c.pendingSnapshots.reset(b)
 	c.rolling = 0
-	c.sweepWanted = true
-	c.m.install(now, b, arrived.parsed)
+	c.sweepRequested = true
+	c.sm.Restore(now, b, incoming.parsed)
 }

@@ -54,7 +54,7 @@ func TestEveryByteIsGivenBack(t *testing.T) {
 	<-gate.held
 	early := s.produce(batchOf(7, 0, 0, 1, []byte("not ready")))
 	open()
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	must(t, s.produce(batchOf(7, 0, 0, 1, []byte("a"))).Err)
 	answers := []Ack{
 		early,
@@ -74,14 +74,14 @@ func TestEveryByteIsGivenBack(t *testing.T) {
 	gate.fail.Store(&broken)
 	open()
 	answers = append(answers, first.wait(t), retry.wait(t), s.produce(batchOf(7, 0, 1, 1, []byte("offline"))))
-	for i, want := range []error{ErrNotLeader, nil, ErrRefused, ErrTooLarge, ErrStopped, ErrStopped, ErrOffline} {
+	for i, want := range []error{ErrNotLeader, nil, ErrRejected, ErrTooLarge, ErrStopped, ErrStopped, ErrOffline} {
 		if !errors.Is(answers[i].Err, want) {
 			t.Errorf("answer %d: %+v, want %v", i, answers[i], want)
 		}
 	}
 	_ = s.partition.Close()
-	if s.held() != 0 || len(s.partition.core.flight.queue) != 0 {
-		t.Fatalf("%d bytes are held, and %d batches, when all is answered", s.held(), len(s.partition.core.flight.queue))
+	if s.held() != 0 || len(s.partition.sm.flight.queue) != 0 {
+		t.Fatalf("%d bytes are held, and %d batches, when all is answered", s.held(), len(s.partition.sm.flight.queue))
 	}
 	s.flushers.Close()
 }
@@ -96,7 +96,7 @@ func TestClosedBeforeReady(t *testing.T) {
 	ended := background(func() { must(t, s.partition.Close()) })
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := s.partition.Opened(ctx); !errors.Is(err, ErrStopped) {
+	if err := s.partition.WaitOpen(ctx); !errors.Is(err, ErrStopped) {
 		t.Errorf("opened: %v", err)
 	}
 	open()
@@ -114,7 +114,7 @@ func closeWhileFlushing(t *testing.T) {
 	s := openFiles(t, gate, 1)
 	var fatal atomic.Pointer[error]
 	s.start(func(err error) { fatal.Store(&err) })
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	first := gate.shut()
 	a := s.submit(batchOf(7, 0, 0, 1, []byte("a")))
 	<-gate.held
@@ -122,7 +122,7 @@ func closeWhileFlushing(t *testing.T) {
 	wait(t, "the second batch", b.taken)
 	// What is applied next does not follow the rule; the loop waits for the disk and looks at the table afterwards.
 	h, _ := batch.ParseHeader(batchOf(7, 0, 0, 1, nil))
-	s.do(func(time.Time) { s.partition.core.table.Record(h.Identity(), 0) })
+	s.do(func(time.Time) { s.partition.sm.table.Record(h.Identity(), 0) })
 	second := gate.shut()
 	first()
 	for _, p := range []*pending{a, b} {
@@ -153,7 +153,7 @@ func TestFailureWhileClosing(t *testing.T) {
 	s := openFiles(t, gate, 1)
 	var fatal atomic.Bool
 	s.start(func(error) { fatal.Store(true) })
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	open := gate.shut()
 	p := s.submit(batchOf(7, 0, 0, 1, []byte("a")))
 	<-gate.held
@@ -191,7 +191,7 @@ func TestCloseWhileSubmittersWait(t *testing.T) {
 	open := gate.shut()
 	payload := make([]byte, 1<<20-batch.HeaderSize-submissionBytes)
 	var in []*pending
-	for id := range batch.ProducerID(heldMax >> 20) {
+	for id := range batch.ProducerID(MaxHeldBytes >> 20) {
 		in = append(in, s.submit(batchOf(id, 0, 0, 1, payload)))
 	}
 	<-gate.held
@@ -233,7 +233,7 @@ func TestCloseWhileSubmittersWait(t *testing.T) {
 func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box := newMailbox[string]()
-		if !box.put("first", heldMax/2) {
+		if !box.put("first", MaxHeldBytes/2) {
 			t.Fatal("closed")
 		}
 		var out []string
@@ -256,22 +256,22 @@ func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
 				t.Fatalf("inside are %q, want %q", out, want)
 			}
 		}
-		enter("larger than all", 2*heldMax)
+		enter("larger than all", 2*MaxHeldBytes)
 		enter("small", 1)
-		enter("half", heldMax/2)
+		enter("half", MaxHeldBytes/2)
 		enter("last", 1)
 		entered()
-		box.release(heldMax/2 - 1)
+		box.release(MaxHeldBytes/2 - 1)
 		entered()
 		box.release(1) // nothing is held: the large one passes, alone
 		entered("larger than all")
-		box.release(2 * heldMax)
+		box.release(2 * MaxHeldBytes)
 		entered("larger than all", "small", "half", "last")
 		in, _ := box.take(mail[string]{}, false)
 		if want := []string{"first", "larger than all", "small", "half", "last"}; !slices.Equal(in.submissions, want) {
 			t.Fatalf("taken %q", in.submissions)
 		}
-		box.release(1 + heldMax/2 + 1)
+		box.release(1 + MaxHeldBytes/2 + 1)
 		if box.held != 0 {
 			t.Fatalf("%d bytes held", box.held)
 		}
@@ -282,7 +282,7 @@ func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
 func TestMailboxBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box := newMailbox[int]()
-		box.put(1, heldMax-1)
+		box.put(1, MaxHeldBytes-1)
 		box.put(2, 1)
 		ended := background(func() { box.put(3, 1) })
 		synctest.Wait()
@@ -293,7 +293,7 @@ func TestMailboxBound(t *testing.T) {
 		}
 		box.close()
 		<-ended
-		if box.put(4, 1) || box.held != heldMax {
+		if box.put(4, 1) || box.held != MaxHeldBytes {
 			t.Fatalf("put into a closed mailbox, %d bytes held", box.held)
 		}
 		if in, more := box.take(mail[int]{}, true); !more || !slices.Equal(in.submissions, []int{1, 2}) {
@@ -368,12 +368,12 @@ func TestPagesOfCommittedEntries(t *testing.T) {
 // The first reason for going offline stays: what fails afterwards follows from it.
 func TestFirstFailureStays(t *testing.T) {
 	host := &testHost{}
-	l := &loop[int]{core: &core{m: &metadataCore{}}, logger: quiet(), host: host}
+	l := &Loop[int]{core: &Core{sm: &metadataCore{}}, logger: quiet(), host: host}
 	first := errors.New("first")
 	l.check(nil)
 	l.check(first)
 	l.check(errors.New("second"))
-	l.failed(errors.New("third"))
+	l.goOffline(errors.New("third"))
 	if l.core.offline != first || !slices.Equal(host.damaged(), []error{first}) {
 		t.Fatalf("offline because of %v, the node was told of %v", l.core.offline, host.damaged())
 	}
@@ -383,12 +383,12 @@ func TestFirstFailureStays(t *testing.T) {
 func TestAppliedAtAnotherOffset(t *testing.T) {
 	for at := range batch.Offset(3) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 1}
+		p := &partitionCore{Core: &Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 1}
 		b := batchOf(7, 0, 0, 1, nil)
 		batch.SetOffsetAndTerm(b, at, 1)
-		err := p.apply(time.Time{}, &pb.Entry{Index: new(uint64(2)), Data: b})
-		if _, mismatch := errors.AsType[*MismatchError](err); mismatch != (at != 1) || mismatch && (p.high != 1 || table.Producers() != 0) {
-			t.Errorf("at offset %d: %v, high watermark %d", at, err, p.high)
+		err := p.Apply(time.Time{}, &pb.Entry{Index: new(uint64(2)), Data: b})
+		if _, mismatch := errors.AsType[*MismatchError](err); mismatch != (at != 1) || mismatch && (p.highWatermark != 1 || table.Producers() != 0) {
+			t.Errorf("at offset %d: %v, high watermark %d", at, err, p.highWatermark)
 		}
 	}
 }
@@ -402,7 +402,7 @@ func TestAnswersNameTheLogStart(t *testing.T) {
 			t.Errorf("%s: %+v", what, a)
 		}
 	}
-	if a := s.produce(batchOf(7, 0, 9, 1, nil)); a.Base != -1 || a.LogStart != 5 || !errors.Is(a.Err, ErrRefused) {
+	if a := s.produce(batchOf(7, 0, 9, 1, nil)); a.Base != -1 || a.LogStart != 5 || !errors.Is(a.Err, ErrRejected) {
 		t.Errorf("refusal: %+v", a)
 	}
 	if _, err := s.partition.Read(nil, 4, 1, true); !errors.Is(err, ErrOutOfRange) {
@@ -423,7 +423,7 @@ func TestAnswersNameTheLogStart(t *testing.T) {
 // observer is a submission that looks at the partition at the moment of its answer.
 type observer struct {
 	*pending
-	partition *Partition
+	partition *Replica
 	status    Status
 }
 
@@ -442,7 +442,7 @@ func TestStatusAndReaders(t *testing.T) {
 	wake := make(waking, 1)
 	s.partition.Watch(wake)
 	open()
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	wait(t, "the waking of a reader when the partition is ready", wake1(wake))
 
 	open = gate.shut()

@@ -37,63 +37,63 @@ type Config struct {
 }
 
 // shell is what a loop does with its core on behalf of the kind of replica.
-type shell[S any] interface {
+type Handler[S any] interface {
 	// admit takes submissions into the core.
-	admit(now time.Time, submissions []S)
+	Admit(now time.Time, submissions []S)
 	// publish shows the outside what the turn has changed, then delivers its answers.
-	publish()
+	Publish()
 }
 
 // loop is the one goroutine of a replica.
-type loop[S any] struct {
-	core   *core
-	shell  shell[S]
-	box    *mailbox[S]
-	writer *raftlog.Writer
-	keeper *keeper
-	host   Host
-	clock  Clock
-	logger *slog.Logger
+type Loop[S any] struct {
+	core      *Core
+	handler   Handler[S]
+	box       *mailbox[S]
+	writer    *raftlog.Writer
+	snapshots *snapshotWriter
+	host      Host
+	clock     Clock
+	logger    *slog.Logger
 
 	peers     Peers
 	after     func(d time.Duration, f func())
 	preferred bool
 	armed     time.Time  // the time for which a wake-up was asked for last
 	waiting   []S        // submissions that wait for the end of a hand-over of leadership
-	shown     Leadership // as the host was told last
-	closing   func()     // of a replica that is stepped: makes the turns that are left
-	used      mail[S]    // of the turn before
+	published Leadership // as the host was told last
+	drain     func()     // of a replica that is stepped: makes the turns that are left
+	spare     mail[S]    // of the turn before
 
 	leadership atomic.Pointer[Leadership] // as shown
 
-	concluded bool          // opened is closed
-	opened    chan struct{} // closed when the replica became ready, or will not
-	failure   error         // why it will not; written before opened is closed
-	done      chan struct{}
+	openDone bool          // opened is closed
+	opened   chan struct{} // closed when the replica became ready, or will not
+	openErr  error         // why it will not; written before opened is closed
+	done     chan struct{}
 }
 
-func newLoop[S any](cfg Config, c *core, s shell[S]) *loop[S] {
-	l := &loop[S]{
-		core: c, shell: s, box: newMailbox[S](),
+func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
+	l := &Loop[S]{
+		core: c, handler: s, box: newMailbox[S](),
 		host: cfg.Host, clock: cfg.Clock, logger: cfg.Logger,
 		peers: cfg.Peers, after: cfg.After, preferred: cfg.Preferred,
 		opened: make(chan struct{}), done: make(chan struct{}),
 	}
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
-	l.keeper = newKeeper(cfg, c.stock, l.box.post, l.writer.Roll)
-	l.shown = c.leadership()
-	first := l.shown
+	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
+	l.published = c.leadership()
+	first := l.published
 	l.leadership.Store(&first)
 	return l
 }
 
 // stepped hands the turns to whoever wants to step this replica; false: nobody does, and run is to be called.
-func (l *loop[S]) stepped(cfg Config) bool {
+func (l *Loop[S]) stepped(cfg Config) bool {
 	if cfg.Stepped == nil {
 		return false
 	}
 	step := l.steps()
-	l.closing = func() {
+	l.drain = func() {
 		for step() {
 		}
 		l.finish()
@@ -103,66 +103,66 @@ func (l *loop[S]) stepped(cfg Config) bool {
 }
 
 // run turns until the mailbox is closed and all that was accepted has ended. Then the replica is offline.
-func (l *loop[S]) run() {
+func (l *Loop[S]) run() {
 	l.check(l.core.open(l.clock.Now(), l.preferred))
-	for more := true; more; l.used, more = l.box.take(l.used, l.core.settled()) {
-		l.work(&l.used)
+	for more := true; more; l.spare, more = l.box.take(l.spare, l.core.settled()) {
+		l.work(&l.spare)
 	}
 	l.finish()
 }
 
 // steps returns what makes one turn, if there is anything to do.
-func (l *loop[S]) steps() func() bool {
+func (l *Loop[S]) steps() func() bool {
 	begun := false
 	return func() (some bool) {
 		if !begun {
 			begun = true
 			l.check(l.core.open(l.clock.Now(), l.preferred))
-			l.work(&l.used)
+			l.work(&l.spare)
 			return true
 		}
-		if l.used, some, _ = l.box.takeNow(l.used, l.core.settled()); some {
-			l.work(&l.used)
+		if l.spare, some, _ = l.box.poll(l.spare, l.core.settled()); some {
+			l.work(&l.spare)
 		}
 		return some
 	}
 }
 
-func (l *loop[S]) work(in *mail[S]) {
+func (l *Loop[S]) work(in *mail[S]) {
 	l.turn(in)
-	l.publish()
-	l.follow()
+	l.Publish()
+	l.startDeferred()
 }
 
 // finish ends the loop.
-func (l *loop[S]) finish() {
+func (l *Loop[S]) finish() {
 	if l.core.offline == nil {
 		l.core.takeOffline(ErrStopped)
 	}
 	l.resume(l.clock.Now())
-	l.publish()
+	l.Publish()
 	close(l.done)
 }
 
 // turn takes in what the mailbox held, and hands on what the core has become ready to say. A segment is heard of before
 // the responses that let its entries be applied. Messages of other replicas come before what is proposed: they may
 // say that this one does not lead any more.
-func (l *loop[S]) turn(in *mail[S]) {
-	if l.failed(in.failure); raftlog.IsCorruption(in.failure) {
-		l.host.Damaged(in.failure)
+func (l *Loop[S]) turn(in *mail[S]) {
+	if l.goOffline(in.failure); raftlog.IsCorruption(in.failure) {
+		l.host.ReportCorruption(in.failure)
 	}
 	now := l.clock.Now()
 	if l.core.offline == nil {
-		l.core.begun(in.rolled)
+		l.core.segmentsRolled(in.rolled)
 		l.check(l.core.step(now, in.responses))
 	}
-	if l.core.offline == nil && l.core.several() {
-		l.check(l.hear(now, in))
+	if l.core.offline == nil && l.core.MultiVoter() {
+		l.check(l.stepPeers(now, in))
 	}
 	for _, t := range in.tasks {
 		t(now)
 	}
-	l.admit(now, in.submissions)
+	l.Admit(now, in.submissions)
 	if l.core.offline == nil {
 		l.check(l.advance(now))
 	}
@@ -175,8 +175,8 @@ func (l *loop[S]) turn(in *mail[S]) {
 }
 
 // hear takes in what other replicas say, and the time that has passed.
-func (l *loop[S]) hear(now time.Time, in *mail[S]) error {
-	if err := l.core.receive(now, l.core.declined(in.received)); err != nil {
+func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
+	if err := l.core.receive(now, l.core.declineTransfers(in.received)); err != nil {
 		return err
 	}
 	if in.ticked {
@@ -184,80 +184,80 @@ func (l *loop[S]) hear(now time.Time, in *mail[S]) error {
 			return err
 		}
 	}
-	return l.core.campaignDue(now)
+	return l.core.maybeCampaign(now)
 }
 
 // admit takes submissions into the core. While leadership is handed over they wait, for a while: the new leader is going
 // to be asked soon.
-func (l *loop[S]) admit(now time.Time, submissions []S) {
+func (l *Loop[S]) Admit(now time.Time, submissions []S) {
 	if l.core.transferring(now) {
 		l.waiting = append(l.waiting, submissions...)
 		return
 	}
 	l.resume(now)
 	if len(submissions) > 0 {
-		l.shell.admit(now, submissions)
+		l.handler.Admit(now, submissions)
 	}
 }
 
 // resume admits the submissions that wait.
-func (l *loop[S]) resume(now time.Time) {
+func (l *Loop[S]) resume(now time.Time) {
 	if len(l.waiting) > 0 {
-		l.shell.admit(now, l.waiting)
+		l.handler.Admit(now, l.waiting)
 		l.waiting = nil
 	}
 }
 
 // publish has the shell publish, tells the host who leads, and lets those go on who wait for the replica to open, or for
 // what the turn has found out.
-func (l *loop[S]) publish() {
+func (l *Loop[S]) Publish() {
 	now := l.core.leadership()
-	told := !now.equal(l.shown)
-	if told {
-		l.shown = now
+	changed := !now.equal(l.published)
+	if changed {
+		l.published = now
 		l.leadership.Store(&now)
 	}
-	l.shell.publish()
-	if told {
-		l.host.Led(now)
+	l.handler.Publish()
+	if changed {
+		l.host.LeadershipChanged(now)
 	}
-	for _, f := range l.core.after {
+	for _, f := range l.core.afterPublish {
 		f()
 	}
-	clear(l.core.after)
-	l.core.after = l.core.after[:0]
-	if !l.concluded && (l.core.ready() || l.core.offline != nil || l.core.several()) {
-		l.concluded, l.failure = true, l.core.offline
+	clear(l.core.afterPublish)
+	l.core.afterPublish = l.core.afterPublish[:0]
+	if !l.openDone && (l.core.Ready() || l.core.offline != nil || l.core.MultiVoter()) {
+		l.openDone, l.openErr = true, l.core.offline
 		close(l.opened)
 	}
 }
 
 // follow begins what the turn has made due. It comes after publish: a segment may go only when the log start that lets
 // it go was published.
-func (l *loop[S]) follow() {
+func (l *Loop[S]) startDeferred() {
 	if l.core.offline != nil {
 		return
 	}
-	for _, t := range l.core.due {
+	for _, t := range l.core.deferred {
 		l.box.post(t)
 	}
-	clear(l.core.due)
-	l.core.due = l.core.due[:0]
+	clear(l.core.deferred)
+	l.core.deferred = l.core.deferred[:0]
 	if l.core.rollDue() {
 		l.writer.Roll()
 	}
-	l.keeper.sweep = l.keeper.sweep || l.core.sweepWanted
-	l.core.sweepWanted = false
-	if !l.core.several() {
-		l.keeper.work(l.core.m.start(), everything)
+	l.snapshots.sweep = l.snapshots.sweep || l.core.sweepRequested
+	l.core.sweepRequested = false
+	if !l.core.MultiVoter() {
+		l.snapshots.startNext(l.core.sm.LogStart(), maxIndex)
 		return
 	}
-	l.keeper.work(l.core.m.start(), l.core.needed(l.clock.Now()))
+	l.snapshots.startNext(l.core.sm.LogStart(), l.core.firstNeededIndex(l.clock.Now()))
 	l.arm()
 }
 
 // arm asks for a wake-up when the core has something to do at a time of its own.
-func (l *loop[S]) arm() {
+func (l *Loop[S]) arm() {
 	at := l.core.election.campaignAt
 	if l.after == nil || at.IsZero() || at.Equal(l.armed) {
 		return
@@ -267,17 +267,17 @@ func (l *loop[S]) arm() {
 }
 
 // wait waits until the replica is ready; it returns why it will not be, or the context's error.
-func (l *loop[S]) wait(ctx context.Context) error {
+func (l *Loop[S]) WaitOpen(ctx context.Context) error {
 	select {
 	case <-l.opened:
-		return l.failure
+		return l.openErr
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
 // advance hands on what the core has become ready to say.
-func (l *loop[S]) advance(now time.Time) error {
+func (l *Loop[S]) advance(now time.Time) error {
 	store, err := l.core.advance(now)
 	l.send()
 	for _, m := range store {
@@ -287,26 +287,26 @@ func (l *loop[S]) advance(now time.Time) error {
 }
 
 // send sends what is to be sent to other replicas.
-func (l *loop[S]) send() {
+func (l *Loop[S]) send() {
 	if len(l.core.out) > 0 && l.peers != nil {
-		l.peers.Send(l.core.stock.frame.Group, l.core.out)
+		l.peers.Send(l.core.pendingSnapshots.template.Group, l.core.out)
 	}
 	l.core.out = nil
 }
 
 // check takes the replica offline when it cannot go on, and tells the node when that is because of what stands in the log.
-func (l *loop[S]) check(err error) {
+func (l *Loop[S]) check(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
-	l.failed(err)
+	l.goOffline(err)
 	if !errors.Is(err, ErrNewerLog) {
-		l.host.Damaged(err)
+		l.host.ReportCorruption(err)
 	}
 }
 
 // failed takes the replica offline because of the flushers, which have told the node.
-func (l *loop[S]) failed(err error) {
+func (l *Loop[S]) goOffline(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
@@ -317,11 +317,11 @@ func (l *loop[S]) failed(err error) {
 
 // close waits until all that was accepted has been answered and nothing is on its way to the log any more. It does not wait
 // for room on the disk: what was accepted and found none ends with ErrStopped.
-func (l *loop[S]) close() {
+func (l *Loop[S]) Close() {
 	l.box.close()
 	l.writer.BeginClose()
-	if l.closing != nil {
-		l.closing()
+	if l.drain != nil {
+		l.drain()
 	}
 	<-l.done
 	l.writer.Close()

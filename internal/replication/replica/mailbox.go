@@ -12,7 +12,7 @@ import (
 
 // heldMax bounds the bytes that a replica has accepted and not yet answered. At the bound put waits, so the connection
 // that submits stops reading and back-pressure reaches the client. One submission larger than the bound passes alone.
-const heldMax = 32 << 20
+const MaxHeldBytes = 32 << 20
 
 // mailbox is the only way into a replica's loop: submissions from connections, in the order in which they were put,
 // what the flushers have to say (it is their raftlog.Sink), messages of other replicas, ticks, and tasks.
@@ -22,7 +22,7 @@ type mailbox[S any] struct {
 
 	waiting mail[S]
 	held    int          // bytes put and not yet released
-	door    []*sync.Cond // of those that wait for room, in the order in which they came
+	blocked []*sync.Cond // of those that wait for room, in the order in which they came
 	closed  bool
 }
 
@@ -63,7 +63,7 @@ func newMailbox[S any]() *mailbox[S] {
 func (m *mailbox[S]) put(s S, size int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.door) > 0 || !m.fits(size) {
+	if len(m.blocked) > 0 || !m.fits(size) {
 		m.wait(size)
 	}
 	if m.closed {
@@ -72,29 +72,29 @@ func (m *mailbox[S]) put(s S, size int) bool {
 	m.held += size
 	m.waiting.submissions = append(m.waiting.submissions, s)
 	m.filled.Signal()
-	m.callNext() // one release may give back enough for several
+	m.wakeNext() // one release may give back enough for several
 	return true
 }
 
-func (m *mailbox[S]) fits(size int) bool { return m.held == 0 || m.held+size <= heldMax }
+func (m *mailbox[S]) fits(size int) bool { return m.held == 0 || m.held+size <= MaxHeldBytes }
 
 // wait waits for room. Were it not in order, small submissions could pass a large one for ever, which gets in only when
 // little is held.
 func (m *mailbox[S]) wait(size int) {
 	turn := sync.NewCond(&m.mu)
-	m.door = append(m.door, turn)
-	for !m.closed && (m.door[0] != turn || !m.fits(size)) {
+	m.blocked = append(m.blocked, turn)
+	for !m.closed && (m.blocked[0] != turn || !m.fits(size)) {
 		turn.Wait()
 	}
 	if !m.closed {
-		m.door[0] = nil
-		m.door = m.door[1:]
+		m.blocked[0] = nil
+		m.blocked = m.blocked[1:]
 	}
 }
 
-func (m *mailbox[S]) callNext() {
-	if len(m.door) > 0 {
-		m.door[0].Signal()
+func (m *mailbox[S]) wakeNext() {
+	if len(m.blocked) > 0 {
+		m.blocked[0].Signal()
 	}
 }
 
@@ -104,7 +104,7 @@ func (m *mailbox[S]) release(size int) {
 	defer m.mu.Unlock()
 	m.held -= size
 	invariant.Check(m.held >= 0, "more bytes are given back than are held")
-	m.callNext()
+	m.wakeNext()
 }
 
 // Carried implements raftlog.Sink. The slices are the caller's again on return.
@@ -144,8 +144,8 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	taken := m.waiting.receivedBytes
-	full := taken+size > receivedBytesMax && (size <= receivedBytesMax/2 || taken > receivedBytesMax/2)
-	if m.closed || full || len(m.waiting.received) == receivedMax {
+	full := taken+size > maxReceivedBytes && (size <= maxReceivedBytes/2 || taken > maxReceivedBytes/2)
+	if m.closed || full || len(m.waiting.received) == maxReceived {
 		return
 	}
 	m.waiting.received = append(m.waiting.received, message)
@@ -155,8 +155,8 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 
 // The bounds on the messages that wait in one mailbox.
 const (
-	receivedMax      = 4096
-	receivedBytesMax = 16 << 20
+	maxReceived      = 4096
+	maxReceivedBytes = 16 << 20
 )
 
 // messageBytes is about what a message takes.
@@ -169,11 +169,11 @@ func messageBytes(m *pb.Message) int {
 }
 
 // tick says that time has passed, wake that a time that the core has named may have come. Several that wait count once.
-func (m *mailbox[S]) tick() { m.nudge(&m.waiting.ticked) }
+func (m *mailbox[S]) tick() { m.setFlag(&m.waiting.ticked) }
 
-func (m *mailbox[S]) wake() { m.nudge(&m.waiting.woken) }
+func (m *mailbox[S]) wake() { m.setFlag(&m.waiting.woken) }
 
-func (m *mailbox[S]) nudge(flag *bool) {
+func (m *mailbox[S]) setFlag(flag *bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed {
@@ -185,7 +185,7 @@ func (m *mailbox[S]) nudge(flag *bool) {
 // take waits until there is mail and takes all of it. used is the mail of the call before: its slices are used again.
 // more is false when the mailbox is closed, empty, and settled says that no response is outstanding.
 func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
-	used.reuse()
+	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for m.waiting.empty() {
@@ -194,28 +194,28 @@ func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 		}
 		m.filled.Wait()
 	}
-	return m.exchange(used), true
+	return m.swap(used), true
 }
 
 // takeNow is take for who does not wait: some is false when there is no mail, and more as of take.
-func (m *mailbox[S]) takeNow(used mail[S], settled bool) (_ mail[S], some, more bool) {
-	used.reuse()
+func (m *mailbox[S]) poll(used mail[S], settled bool) (_ mail[S], some, more bool) {
+	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.waiting.empty() {
 		return used, false, !m.closed || !settled
 	}
-	return m.exchange(used), true, true
+	return m.swap(used), true, true
 }
 
-func (m *mailbox[S]) exchange(used mail[S]) mail[S] {
+func (m *mailbox[S]) swap(used mail[S]) mail[S] {
 	taken := m.waiting
 	m.waiting = used
 	return taken
 }
 
 // reuse empties the mail, and keeps its slices.
-func (m *mail[S]) reuse() {
+func (m *mail[S]) reset() {
 	clear(m.submissions)
 	clear(m.responses)
 	clear(m.received)
@@ -231,7 +231,7 @@ func (m *mailbox[S]) close() {
 	defer m.mu.Unlock()
 	m.closed = true
 	m.filled.Signal()
-	for _, turn := range m.door {
+	for _, turn := range m.blocked {
 		turn.Signal()
 	}
 }

@@ -31,104 +31,104 @@ type Leadership struct {
 type Member interface {
 	Tick()
 	Receive(m *pb.Message)
-	Lost(node uint32)
-	Unreachable(node uint32)
-	SnapshotSent(to seglog.ReplicaID, ok bool)
-	Transfer(to seglog.ReplicaID)
-	Confirm(ctx context.Context) error
+	ReportNodeDown(node uint32)
+	ReportUnreachable(node uint32)
+	ReportSnapshot(to seglog.ReplicaID, ok bool)
+	TransferLeadership(to seglog.ReplicaID)
+	ReadIndex(ctx context.Context) error
 	Leadership() Leadership
 }
 
 var (
-	_ Member = (*Partition)(nil)
-	_ Member = (*Metadata)(nil)
+	_ Member = (*Replica)(nil)
+	_ Member = (*Controller)(nil)
 )
 
 // Tick says that 100 ms have passed. Ticks are never made up for: several that come before a turn count once.
-func (p *Partition) Tick() { p.loop.tick() }
+func (p *Replica) Tick() { p.loop.Tick() }
 
 // Receive hands over a message of Raft from another replica. It never blocks: 4,096 messages wait at most, of 16 MiB, or of 8 MiB
 // and one that is larger, and what comes beyond is dropped. So is what no replica in order sends.
-func (p *Partition) Receive(m *pb.Message) { p.loop.receive(m) }
+func (p *Replica) Receive(m *pb.Message) { p.loop.Receive(m) }
 
 // Lost says that the process of a node is gone. A replica that follows it does not wait for Raft's timeout: it campaigns,
 // after those with a lower id, until there is a leader.
-func (p *Partition) Lost(node uint32) { p.loop.lost(node) }
+func (p *Replica) ReportNodeDown(node uint32) { p.loop.ReportNodeDown(node) }
 
 // Unreachable says that messages to a node were dropped.
-func (p *Partition) Unreachable(node uint32) { p.loop.unreachable(node) }
+func (p *Replica) ReportUnreachable(node uint32) { p.loop.ReportUnreachable(node) }
 
 // SnapshotSent says how sending a MsgSnap ended, once for each.
-func (p *Partition) SnapshotSent(to seglog.ReplicaID, ok bool) { p.loop.snapshotSent(to, ok) }
+func (p *Replica) ReportSnapshot(to seglog.ReplicaID, ok bool) { p.loop.ReportSnapshot(to, ok) }
 
 // Transfer hands leadership over, if this replica leads and the other is nearly level. It does not wait. Submissions wait for
 // the end of it, for 500 ms at most.
-func (p *Partition) Transfer(to seglog.ReplicaID) { p.loop.transfer(to) }
+func (p *Replica) TransferLeadership(to seglog.ReplicaID) { p.loop.TransferLeadership(to) }
 
 // Confirm returns nil when this replica led, and served, at a moment after the call; all that was committed then is in Status.
 // ErrNotLeader: it does not, or stepped down meanwhile. ErrOffline, ErrStopped, and the error of a ctx that ends first.
-func (p *Partition) Confirm(ctx context.Context) error {
+func (p *Replica) ReadIndex(ctx context.Context) error {
 	if p.loop == nil {
 		return p.offline()
 	}
-	return p.loop.confirm(ctx)
+	return p.loop.ReadIndex(ctx)
 }
 
 // Leadership is what the replica knows of who leads its group.
-func (p *Partition) Leadership() Leadership {
+func (p *Replica) Leadership() Leadership {
 	if p.loop == nil {
 		return Leadership{Term: p.Status().Term}
 	}
-	return p.loop.led()
+	return p.loop.Leadership()
 }
 
 // Tick is as that of Partition, and so are the others.
-func (m *Metadata) Tick() { m.loop.tick() }
+func (m *Controller) Tick() { m.loop.Tick() }
 
 // Receive is as that of Partition.
-func (m *Metadata) Receive(message *pb.Message) { m.loop.receive(message) }
+func (m *Controller) Receive(message *pb.Message) { m.loop.Receive(message) }
 
 // Lost is as that of Partition.
-func (m *Metadata) Lost(node uint32) { m.loop.lost(node) }
+func (m *Controller) ReportNodeDown(node uint32) { m.loop.ReportNodeDown(node) }
 
 // Unreachable is as that of Partition.
-func (m *Metadata) Unreachable(node uint32) { m.loop.unreachable(node) }
+func (m *Controller) ReportUnreachable(node uint32) { m.loop.ReportUnreachable(node) }
 
 // SnapshotSent is as that of Partition.
-func (m *Metadata) SnapshotSent(to seglog.ReplicaID, ok bool) { m.loop.snapshotSent(to, ok) }
+func (m *Controller) ReportSnapshot(to seglog.ReplicaID, ok bool) { m.loop.ReportSnapshot(to, ok) }
 
 // Transfer is as that of Partition.
-func (m *Metadata) Transfer(to seglog.ReplicaID) { m.loop.transfer(to) }
+func (m *Controller) TransferLeadership(to seglog.ReplicaID) { m.loop.TransferLeadership(to) }
 
 // Confirm is as that of Partition: all that was committed then is in View.
-func (m *Metadata) Confirm(ctx context.Context) error { return m.loop.confirm(ctx) }
+func (m *Controller) ReadIndex(ctx context.Context) error { return m.loop.ReadIndex(ctx) }
 
 // Leadership is as that of Partition.
-func (m *Metadata) Leadership() Leadership { return m.loop.led() }
+func (m *Controller) Leadership() Leadership { return m.loop.Leadership() }
 
 // What a Member does is the same for both: nothing, when there is no loop.
 
-func (l *loop[S]) tick() {
-	if l != nil && l.core.several() {
+func (l *Loop[S]) Tick() {
+	if l != nil && l.core.MultiVoter() {
 		l.box.tick()
 	}
 }
 
-func (l *loop[S]) receive(m *pb.Message) {
-	if l != nil && l.core.several() {
+func (l *Loop[S]) Receive(m *pb.Message) {
+	if l != nil && l.core.MultiVoter() {
 		l.box.receive(m)
 	}
 }
 
-func (l *loop[S]) lost(node uint32) {
-	l.tell(func(now time.Time) error {
-		l.core.lost(now, node)
+func (l *Loop[S]) ReportNodeDown(node uint32) {
+	l.postIfOnline(func(now time.Time) error {
+		l.core.nodeDown(now, node)
 		return nil
 	})
 }
 
-func (l *loop[S]) unreachable(node uint32) {
-	l.tell(func(time.Time) error {
+func (l *Loop[S]) ReportUnreachable(node uint32) {
+	l.postIfOnline(func(time.Time) error {
 		if v := l.core.voter(node); v != 0 {
 			l.core.unreachable(v)
 		}
@@ -136,24 +136,24 @@ func (l *loop[S]) unreachable(node uint32) {
 	})
 }
 
-func (l *loop[S]) snapshotSent(to seglog.ReplicaID, ok bool) {
+func (l *Loop[S]) ReportSnapshot(to seglog.ReplicaID, ok bool) {
 	status := raft.SnapshotFailure
 	if ok {
 		status = raft.SnapshotFinish
 	}
-	l.tell(func(time.Time) error {
+	l.postIfOnline(func(time.Time) error {
 		l.core.node.ReportSnapshot(uint64(to), status)
 		return nil
 	})
 }
 
-func (l *loop[S]) transfer(to seglog.ReplicaID) {
-	l.tell(func(now time.Time) error { return l.core.transfer(now, to) })
+func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) {
+	l.postIfOnline(func(now time.Time) error { return l.core.maybeTransfer(now, to) })
 }
 
 // tell has f run in the loop of a group of several, unless the replica is offline then.
-func (l *loop[S]) tell(f func(now time.Time) error) {
-	if l == nil || !l.core.several() {
+func (l *Loop[S]) postIfOnline(f func(now time.Time) error) {
+	if l == nil || !l.core.MultiVoter() {
 		return
 	}
 	l.box.post(func(now time.Time) {
@@ -163,11 +163,11 @@ func (l *loop[S]) tell(f func(now time.Time) error) {
 	})
 }
 
-func (l *loop[S]) confirm(ctx context.Context) error {
+func (l *Loop[S]) ReadIndex(ctx context.Context) error {
 	confirmed := make(chan error, 1)
 	posted := l.box.post(func(time.Time) {
-		l.core.confirm(func(err error) {
-			l.core.after = append(l.core.after, func() { confirmed <- err })
+		l.core.ReadIndex(func(err error) {
+			l.core.afterPublish = append(l.core.afterPublish, func() { confirmed <- err })
 		})
 	})
 	if !posted {
@@ -181,6 +181,6 @@ func (l *loop[S]) confirm(ctx context.Context) error {
 	}
 }
 
-func (l *loop[S]) led() Leadership {
+func (l *Loop[S]) Leadership() Leadership {
 	return *l.leadership.Load()
 }

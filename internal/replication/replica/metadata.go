@@ -19,17 +19,17 @@ import (
 )
 
 // Metadata is this node's replica of raft0, the group whose commands add up to the cluster's metadata.
-type Metadata struct {
-	core *metadataCore
-	loop *loop[*Proposal]
+type Controller struct {
+	sm   *metadataCore
+	loop *Loop[*Proposal]
 	view atomic.Pointer[metadata.View]
 
-	mu      sync.Mutex
-	applied seglog.Index  // the last entry that view shows
-	moved   chan struct{} // closed when applied moves; nil: nobody waits
+	mu             sync.Mutex
+	applied        seglog.Index  // the last entry that view shows
+	appliedChanged chan struct{} // closed when applied moves; nil: nobody waits
 
-	told   Audience
-	agenda agenda
+	listener Listener
+	tasks    TaskQueue
 }
 
 // Proposal is a command on its way.
@@ -47,7 +47,7 @@ type outcome struct {
 
 // Audience is who hears of changes, from the replica's loop: before a View shows them, and before their proposer hears of
 // them. None of its functions may block.
-type Audience struct {
+type Listener struct {
 	// Topic is called for each topic that is created or changed; at a start for all that there are.
 	Topic func(*metadata.Topic)
 	// Deleted is called for each topic that is deleted; at a start for all whose deletion the log still holds.
@@ -61,19 +61,19 @@ type Audience struct {
 }
 
 // OpenMetadata starts the replica whose log was opened as cfg.Log.
-func OpenMetadata(id seglog.ReplicaID, cfg Config, told Audience) (*Metadata, error) {
+func OpenMetadata(id seglog.ReplicaID, cfg Config, listener Listener) (*Controller, error) {
 	core, err := newMetadataCore(id, cfg)
 	if err != nil {
 		return nil, err
 	}
-	m := &Metadata{core: core, told: told}
-	told.Nodes(core.state.View())
+	m := &Controller{sm: core, listener: listener}
+	listener.Nodes(core.state.View())
 	for _, t := range core.state.View().All() {
-		told.Topic(t)
+		listener.Topic(t)
 	}
-	m.noteSnapshot()
-	m.show()
-	m.loop = newLoop(cfg, core.core, m)
+	m.notifySnapshot()
+	m.publishView()
+	m.loop = NewLoop(cfg, core.Core, m)
 	if !m.loop.stepped(cfg) {
 		go m.loop.run()
 	}
@@ -81,28 +81,28 @@ func OpenMetadata(id seglog.ReplicaID, cfg Config, told Audience) (*Metadata, er
 }
 
 // Opened waits until all that was committed before is applied; it returns why that will not be, or the context's error.
-func (m *Metadata) Opened(ctx context.Context) error { return m.loop.wait(ctx) }
+func (m *Controller) WaitOpen(ctx context.Context) error { return m.loop.WaitOpen(ctx) }
 
 // View returns the metadata as last applied.
-func (m *Metadata) View() *metadata.View { return m.view.Load() }
+func (m *Controller) View() *metadata.View { return m.view.Load() }
 
 // show publishes the metadata, and wakes those who wait for it.
-func (m *Metadata) show() {
+func (m *Controller) publishView() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.view.Store(m.core.state.View())
-	if m.core.applied == m.applied {
+	m.view.Store(m.sm.state.View())
+	if m.sm.applied == m.applied {
 		return
 	}
-	m.applied = m.core.applied
-	if m.moved != nil {
-		close(m.moved)
-		m.moved = nil
+	m.applied = m.sm.applied
+	if m.appliedChanged != nil {
+		close(m.appliedChanged)
+		m.appliedChanged = nil
 	}
 }
 
 // Applied returns the index of the last entry that View shows. It covers every View read before.
-func (m *Metadata) Applied() seglog.Index {
+func (m *Controller) Applied() seglog.Index {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.applied
@@ -110,13 +110,13 @@ func (m *Metadata) Applied() seglog.Index {
 
 // Await waits until View shows the entry of an index. It fails with ErrStopped when the replica ends before, and with the
 // error of a ctx that ends first.
-func (m *Metadata) Await(ctx context.Context, index seglog.Index) error {
+func (m *Controller) WaitApplied(ctx context.Context, index seglog.Index) error {
 	for {
 		m.mu.Lock()
-		if m.moved == nil {
-			m.moved = make(chan struct{})
+		if m.appliedChanged == nil {
+			m.appliedChanged = make(chan struct{})
 		}
-		reached, moved := m.applied >= index, m.moved
+		reached, moved := m.applied >= index, m.appliedChanged
 		m.mu.Unlock()
 		if reached {
 			return nil
@@ -132,8 +132,8 @@ func (m *Metadata) Await(ctx context.Context, index seglog.Index) error {
 }
 
 // Propose has a command applied and returns what it did. It is Begin, and then Wait.
-func (m *Metadata) Propose(ctx context.Context, c metadata.Command) (metadata.Result, error) {
-	p, err := m.Begin(c)
+func (m *Controller) Propose(ctx context.Context, c metadata.Command) (metadata.Result, error) {
+	p, err := m.ProposeAsync(c)
 	if err != nil {
 		return metadata.Result{}, err
 	}
@@ -146,8 +146,8 @@ func (m *Metadata) Propose(ctx context.Context, c metadata.Command) (metadata.Re
 // An identical command of another caller counts too: it took effect while this caller waited.
 //
 // The error is ErrOutcomeUnknown if the replica does not remember all commands since after.
-func (m *Metadata) ProposeOnce(ctx context.Context, c metadata.Command, after seglog.Index) (metadata.Result, error) {
-	p, err := m.begin(c, after)
+func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after seglog.Index) (metadata.Result, error) {
+	p, err := m.proposeAsync(c, after)
 	if err != nil {
 		return metadata.Result{}, err
 	}
@@ -156,9 +156,9 @@ func (m *Metadata) ProposeOnce(ctx context.Context, c metadata.Command, after se
 
 // Begin hands a command over: it is applied before all that are handed over later. It fails with ErrStopped when the replica
 // is closed; the command was never accepted then.
-func (m *Metadata) Begin(c metadata.Command) (*Proposal, error) { return m.begin(c, 0) }
+func (m *Controller) ProposeAsync(c metadata.Command) (*Proposal, error) { return m.proposeAsync(c, 0) }
 
-func (m *Metadata) begin(c metadata.Command, after seglog.Index) (*Proposal, error) {
+func (m *Controller) proposeAsync(c metadata.Command, after seglog.Index) (*Proposal, error) {
 	command := raftlog.EncodeCommand(seglog.KindCommand, metadata.Encode(c))
 	p := &Proposal{command: command, digest: sha256.Sum256(command), after: after, done: make(chan outcome, 1)}
 	if !m.loop.box.put(p, len(p.command)) {
@@ -180,83 +180,83 @@ func (p *Proposal) Wait(ctx context.Context) (metadata.Result, error) {
 }
 
 // Housekeep has RetryBases done soon, in the replica's own goroutine; raft0 knows no other chore. It does not wait.
-func (m *Metadata) Housekeep(chores Chore) {
-	m.agenda.add(chores, func() bool { return m.loop.box.post(m.housekeep) })
+func (m *Controller) ScheduleMaintenance(tasks MaintenanceTask) {
+	m.tasks.Add(tasks, func() bool { return m.loop.box.post(m.runMaintenance) })
 }
 
-func (m *Metadata) housekeep(time.Time) {
-	if m.agenda.take()&RetryBases != 0 {
-		m.loop.keeper.retry()
+func (m *Controller) runMaintenance(time.Time) {
+	if m.tasks.Take()&TaskRetrySnapshots != 0 {
+		m.loop.snapshots.retry()
 	}
 }
 
 // Close lets nothing further in, waits until all that was accepted is applied, and closes the log. The flushers must
 // still run.
-func (m *Metadata) Close() error {
-	m.loop.close()
-	return m.core.log.Close()
+func (m *Controller) Close() error {
+	m.loop.Close()
+	return m.sm.log.Close()
 }
 
 // admit implements shell.
-func (m *Metadata) admit(_ time.Time, proposals []*Proposal) { m.core.proposeAll(proposals) }
+func (m *Controller) Admit(_ time.Time, proposals []*Proposal) { m.sm.proposeAll(proposals) }
 
 // publish implements shell.
-func (m *Metadata) publish() {
-	for _, r := range m.core.changes {
+func (m *Controller) Publish() {
+	for _, r := range m.sm.changes {
 		if r.Topic != nil {
-			m.told.Topic(r.Topic)
+			m.listener.Topic(r.Topic)
 		}
 		if r.Deleted != nil {
-			m.told.Deleted(r.Deleted)
+			m.listener.Deleted(r.Deleted)
 		}
 		if r.Nodes != nil {
-			m.told.Nodes(r.Nodes)
+			m.listener.Nodes(r.Nodes)
 		}
 	}
-	m.core.changes = nil
-	m.noteSnapshot()
-	m.show()
+	m.sm.changes = nil
+	m.notifySnapshot()
+	m.publishView()
 	released := 0
-	for i := range m.core.ended {
-		e := &m.core.ended[i]
+	for i := range m.sm.completed {
+		e := &m.sm.completed[i]
 		released += len(e.proposal.command)
 		e.proposal.done <- e.outcome
-		*e = ended{}
+		*e = completed{}
 	}
-	m.core.ended = m.core.ended[:0]
+	m.sm.completed = m.sm.completed[:0]
 	if released > 0 {
 		m.loop.box.release(released)
 	}
 }
 
-func (m *Metadata) noteSnapshot() {
-	if m.core.restored && m.told.Snapshot != nil {
-		m.told.Snapshot()
+func (m *Controller) notifySnapshot() {
+	if m.sm.restored && m.listener.Snapshot != nil {
+		m.listener.Snapshot()
 	}
-	m.core.restored = false
+	m.sm.restored = false
 }
 
 // metadataCore is the pure core of raft0.
 type metadataCore struct {
-	*core
-	state   *metadata.State
-	history commandHistory
-	flight  []flying // own proposals that are not applied yet, in log order
-	ended   []ended
+	*Core
+	state     *metadata.State
+	history   commandHistory
+	flight    []inFlightEntry // own proposals that are not applied yet, in log order
+	completed []completed
 	// changes are those since the last publish that somebody hears of, in log order.
 	changes []metadata.Result
 	// restored is set when the state was read from a snapshot since the last publish.
 	restored bool
 }
 
-type flying struct {
+type inFlightEntry struct {
 	index seglog.Index
 	term  batch.Term
 	// proposals are the one that made the entry, and its retries.
 	proposals []*Proposal
 }
 
-type ended struct {
+type completed struct {
 	proposal *Proposal
 	outcome  outcome
 }
@@ -268,15 +268,15 @@ func newMetadataCore(id seglog.ReplicaID, cfg Config) (*metadataCore, error) {
 		return nil, fmt.Errorf("read base snapshot of raft0 at index %d: %w", base.Index, err)
 	}
 	m := &metadataCore{state: state, history: newCommandHistory(base.Index), restored: true}
-	if m.core, err = newCore(id, cfg.Log, cfg.Logger, m); err != nil {
+	if m.Core, err = NewCore(id, cfg.Log, cfg.Logger, m); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
 func (m *metadataCore) proposeAll(proposals []*Proposal) {
-	if err := m.refusal(); err != nil {
-		m.endAll(proposals, outcome{err: err})
+	if err := m.CheckReady(); err != nil {
+		m.completeAll(proposals, outcome{err: err})
 		return
 	}
 	before := len(m.flight)
@@ -284,13 +284,13 @@ func (m *metadataCore) proposeAll(proposals []*Proposal) {
 	for _, p := range proposals {
 		if !m.deduplicate(p) {
 			entries = append(entries, &pb.Entry{Data: p.command})
-			m.flight = append(m.flight, flying{index: m.last + seglog.Index(len(entries)), term: m.term, proposals: []*Proposal{p}})
+			m.flight = append(m.flight, inFlightEntry{index: m.lastIndex + seglog.Index(len(entries)), term: m.term, proposals: []*Proposal{p}})
 		}
 	}
 	if len(entries) == 0 {
 		return
 	}
-	if _, err := m.propose(entries); err != nil {
+	if _, err := m.Propose(entries); err != nil {
 		m.drop(before, fmt.Errorf("%w: %w", ErrNotLeader, err))
 	}
 }
@@ -302,8 +302,8 @@ func (m *metadataCore) deduplicate(p *Proposal) bool {
 	if p.after == 0 {
 		return false
 	}
-	if o, found := m.history.lookUp(p.digest, p.after); found {
-		m.end(p, o)
+	if o, found := m.history.lookup(p.digest, p.after); found {
+		m.complete(p, o)
 		return true
 	}
 	for i := range m.flight {
@@ -315,18 +315,18 @@ func (m *metadataCore) deduplicate(p *Proposal) bool {
 	return false
 }
 
-func (m *metadataCore) endAll(proposals []*Proposal, o outcome) {
+func (m *metadataCore) completeAll(proposals []*Proposal, o outcome) {
 	for _, p := range proposals {
-		m.end(p, o)
+		m.complete(p, o)
 	}
 }
 
-func (m *metadataCore) end(p *Proposal, o outcome) {
-	m.ended = append(m.ended, ended{proposal: p, outcome: o})
+func (m *metadataCore) complete(p *Proposal, o outcome) {
+	m.completed = append(m.completed, completed{proposal: p, outcome: o})
 }
 
 // apply implements machine.
-func (m *metadataCore) apply(_ time.Time, e *pb.Entry) error {
+func (m *metadataCore) Apply(_ time.Time, e *pb.Entry) error {
 	c, ok := raftlog.DecodeCommand(e.GetData())
 	if !ok || c.Kind != seglog.KindCommand || c.Version != 1 {
 		return fmt.Errorf("%w: kind %d version %d in raft0", ErrNewerLog, c.Kind, c.Version)
@@ -340,7 +340,7 @@ func (m *metadataCore) apply(_ time.Time, e *pb.Entry) error {
 	if len(m.flight) > 0 && m.flight[0].index == seglog.Index(e.GetIndex()) {
 		own := m.flight[0]
 		invariant.Check(uint64(own.term) == e.GetTerm(), "command %d of term %d is applied, of term %d was proposed and not cut off", own.index, e.GetTerm(), own.term)
-		m.endAll(own.proposals, outcome{result: result})
+		m.completeAll(own.proposals, outcome{result: result})
 		m.flight = slices.Delete(m.flight, 0, 1)
 	}
 	return nil
@@ -348,37 +348,37 @@ func (m *metadataCore) apply(_ time.Time, e *pb.Entry) error {
 
 // lead and follow implement machine: there is nothing that only a leader knows. A proposal that Raft has accepted stays in
 // flight when its leader steps down.
-func (m *metadataCore) lead() {
+func (m *metadataCore) StartServing() {
 	invariant.Check(len(m.flight) == 0, "proposals of an earlier term are in flight when a leader begins to serve")
 }
 
-func (m *metadataCore) follow() {}
+func (m *metadataCore) StepDown() {}
 
 // replicated implements machine: a command waits for its commit alone.
-func (m *metadataCore) replicated() {}
+func (m *metadataCore) Replicated() {}
 
 // cutOff implements machine.
-func (m *metadataCore) cutOff(from seglog.Index) {
+func (m *metadataCore) Truncate(from seglog.Index) {
 	at := len(m.flight)
 	for at > 0 && m.flight[at-1].index >= from {
 		at--
 	}
-	m.drop(at, ErrCutOff)
+	m.drop(at, ErrLeadershipLost)
 }
 
 // drop ends the proposals from at on.
 func (m *metadataCore) drop(at int, reason error) {
 	for _, f := range m.flight[at:] {
-		m.endAll(f.proposals, outcome{err: reason})
+		m.completeAll(f.proposals, outcome{err: reason})
 	}
 	m.flight = m.flight[:at:at]
 }
 
 // parse implements machine.
-func (m *metadataCore) parse(body []byte) (any, error) { return metadata.Parse(body) }
+func (m *metadataCore) ParseSnapshot(body []byte) (any, error) { return metadata.Parse(body) }
 
 // install implements machine. What the entries would have told, the difference between the two states tells.
-func (m *metadataCore) install(_ time.Time, b raftlog.Snapshot, parsed any) {
+func (m *metadataCore) Restore(_ time.Time, b raftlog.Snapshot, parsed any) {
 	m.history, m.restored = newCommandHistory(b.Index), true
 	before := m.state.View()
 	m.state = parsed.(*metadata.State)
@@ -397,19 +397,19 @@ func (m *metadataCore) install(_ time.Time, b raftlog.Snapshot, parsed any) {
 }
 
 // cut implements machine. The metadata is small: it is encoded at once.
-func (m *metadataCore) cut() state {
-	body := encoded(m.state.AppendTo(nil))
-	return state{body: body, size: len(body)}
+func (m *metadataCore) Snapshot() Snapshot {
+	body := encodedState(m.state.AppendTo(nil))
+	return Snapshot{Body: body, Size: len(body)}
 }
 
 // encoded is the body of a base snapshot that is encoded already.
-type encoded []byte
+type encodedState []byte
 
 // AppendTo appends the body.
-func (e encoded) AppendTo(dst []byte) []byte { return append(dst, e...) }
+func (e encodedState) AppendTo(dst []byte) []byte { return append(dst, e...) }
 
 // start implements machine: raft0 has no offsets, and all that it was told stands in its newest base snapshot.
-func (m *metadataCore) start() batch.Offset { return 0 }
+func (m *metadataCore) LogStart() batch.Offset { return 0 }
 
 // fail implements machine.
-func (m *metadataCore) fail(err error) { m.drop(0, fmt.Errorf("%w: %w", ErrStopped, err)) }
+func (m *metadataCore) Fail(err error) { m.drop(0, fmt.Errorf("%w: %w", ErrStopped, err)) }

@@ -23,9 +23,9 @@ import (
 // metadataStack is raft0 over its real log, state file and flushers.
 type metadataStack struct {
 	*stack
-	metadata *Metadata
-	shown    atomic.Pointer[Metadata] // the same, for the loop
-	open     atomic.Bool              // it was opened
+	metadata *Controller
+	shown    atomic.Pointer[Controller] // the same, for the loop
+	open     atomic.Bool                // it was opened
 	mu       sync.Mutex
 	created  []string // topics in the order in which they were told of
 	nodes    atomic.Pointer[metadata.View]
@@ -65,7 +65,7 @@ func (s *metadataStack) startMetadata(fatal func(error)) {
 	s.t.Helper()
 	s.flushers = raftlog.NewFlushers(2, s.state, raftlog.Events{Fatal: fatal, Full: func(error) {}})
 	var err error
-	s.metadata, err = OpenMetadata(testReplica, s.config(), Audience{
+	s.metadata, err = OpenMetadata(testReplica, s.config(), Listener{
 		Topic: s.noteTopic, Deleted: s.forgetTopic, Nodes: func(v *metadata.View) { s.nodes.Store(v) },
 	})
 	must(s.t, err)
@@ -132,7 +132,7 @@ func topicCommand(n int) *metadata.CreateTopic {
 // found makes the cluster and its only node.
 func (s *metadataStack) found() {
 	s.t.Helper()
-	must(s.t, s.metadata.Opened(s.t.Context()))
+	must(s.t, s.metadata.WaitOpen(s.t.Context()))
 	_, err := s.metadata.Propose(s.t.Context(), &metadata.CreateCluster{ID: testIdentity.Cluster, FirstProducerIDBlock: 100})
 	must(s.t, err)
 	first, err := s.metadata.Propose(s.t.Context(), startCommand(0))
@@ -180,7 +180,7 @@ func TestProposersHearOfTheirOwn(t *testing.T) {
 	s.close()
 
 	s = openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	must(t, s.metadata.Opened(t.Context()))
+	must(t, s.metadata.WaitOpen(t.Context()))
 	if again := s.told(); !slices.Equal(again, told) {
 		t.Errorf("told of %v at a restart, before of %v", again, told)
 	}
@@ -226,21 +226,21 @@ func TestMetadataFailures(t *testing.T) {
 		t.Errorf("a proposal after the end: %v", err)
 	}
 	s.flushers.Close()
-	if !fatal.Load() || s.held() != 0 || len(s.told()) != 0 || len(s.metadata.core.flight) != 0 {
+	if !fatal.Load() || s.held() != 0 || len(s.told()) != 0 || len(s.metadata.sm.flight) != 0 {
 		t.Fatalf("fatal: %v, %d bytes held, told of %v", fatal.Load(), s.held(), s.told())
 	}
 }
 
 // What this version does not know stops raft0: to pass over it would make its metadata differ from the other nodes'.
 func TestUnknownMetadataStops(t *testing.T) {
-	m := &metadataCore{core: &core{}, state: metadata.New()}
+	m := &metadataCore{Core: &Core{}, state: metadata.New()}
 	for name, data := range map[string][]byte{
 		"a batch":            batchOf(-1, -1, -1, 1, nil),
 		"a clock entry":      raftlog.EncodeCommand(seglog.KindClock, make([]byte, 8)),
 		"an unknown command": raftlog.EncodeCommand(seglog.KindCommand, []byte("\xff\xff{}")),
 		"an unknown version": {0xff, byte(seglog.KindCommand), 0, 2, 0, 1},
 	} {
-		err := m.apply(newTestClock().Now(), &pb.Entry{Index: new(uint64(2)), Data: data})
+		err := m.Apply(newTestClock().Now(), &pb.Entry{Index: new(uint64(2)), Data: data})
 		if !errors.Is(err, ErrNewerLog) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -261,7 +261,7 @@ func TestMetadataIsNotReadyAtOnce(t *testing.T) {
 		t.Errorf("a proposal before ready: %v", err)
 	}
 	open()
-	must(t, s.metadata.Opened(t.Context()))
+	must(t, s.metadata.WaitOpen(t.Context()))
 	s.close()
 }
 
@@ -294,7 +294,7 @@ func TestDeletedTopics(t *testing.T) {
 	}
 	s.close()
 	s = openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	must(t, s.metadata.Opened(t.Context()))
+	must(t, s.metadata.WaitOpen(t.Context()))
 	if told := s.told(); !slices.Equal(told, want) {
 		t.Fatalf("told of %v at a restart", told)
 	}
@@ -332,7 +332,7 @@ func TestMetadataBases(t *testing.T) {
 	view := s.metadata.View()
 	s.close()
 	s = openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	must(t, s.metadata.Opened(t.Context()))
+	must(t, s.metadata.WaitOpen(t.Context()))
 	if again := s.metadata.View(); len(again.All()) != topics/2 || !reflect.DeepEqual(again.All(), view.All()) {
 		t.Fatalf("%d topics after a restart", len(again.All()))
 	}
@@ -345,7 +345,7 @@ func TestMetadataBases(t *testing.T) {
 			t.Errorf("not told of %s at a restart", topic.Name)
 		}
 	}
-	s.metadata.Housekeep(Expire | Retain | RetryBases)
+	s.metadata.ScheduleMaintenance(TaskExpireProducers | TaskRetention | TaskRetrySnapshots)
 	segments(2)
 	s.close()
 }

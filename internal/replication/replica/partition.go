@@ -14,17 +14,17 @@ import (
 )
 
 // errOutrun refuses what lies behind batches that were put off.
-var errOutrun = fmt.Errorf("%w: a batch of this producer before this one was refused a moment ago, and is to come first", ErrNotLeader)
+var errGapAfterRejection = fmt.Errorf("%w: a batch of this producer before this one was refused a moment ago, and is to come first", ErrNotLeader)
 
 // errElsewhere refuses what may lie behind batches that went to an earlier leader.
-var errElsewhere = fmt.Errorf("%w: a batch of this producer before this one may lie with an earlier leader, and is to come first", ErrNotLeader)
+var errGapAfterFailover = fmt.Errorf("%w: a batch of this producer before this one may lie with an earlier leader, and is to come first", ErrNotLeader)
 
 // errStaleMetadata rejects a batch for a topic that may have been deleted or reconfigured.
 var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadata is current", ErrNotLeader)
 
 // partitionCore is the pure core of a partition: it decides, proposes and applies.
 type partitionCore struct {
-	*core
+	*Core
 	settings *Settings
 	host     Host
 
@@ -32,16 +32,16 @@ type partitionCore struct {
 	table *dedupe.Table
 	head  *dedupe.PendingState
 	// high is the offset after the last applied batch, next the one after the last proposed.
-	high, next batch.Offset
+	highWatermark, next batch.Offset
 	// logStart is that of the newest log start entry that is applied, starting of the newest that is proposed: the
 	// two differ while one is on its way. retained is the first offset that the log held when it was opened.
-	logStart, starting, retained batch.Offset
+	logStart, proposedLogStart, firstRetained batch.Offset
 	// clockApplied is when the table got its clock here, from an entry or from the base snapshot, or when this replica began to
 	// serve, if that was later.
 	clockApplied time.Time
 	// inherited is the log time of the newest clock entry that was proposed by an earlier leader, or with other settings; -1
 	// without one.
-	inherited int64
+	inheritedClock int64
 	// segmentClock is the log time of the first applied batch of the segment that entries are applied from, -1 while
 	// it has none.
 	segmentClock int64
@@ -50,24 +50,24 @@ type partitionCore struct {
 	// compared is when the table was last held against a checksum.
 	compared time.Time
 
-	flight     flight
-	inheritors []inheritor // ascending
+	flight         inFlightQueue
+	waitingRetries []waitingRetry // ascending
 	// deletions wait for the log start to move: one for each call of DeleteRecords that has not returned, and those that
 	// have given up since the newest came.
-	deletions   []deletion
-	verdicts    []*verdict // with ascending indexes
-	beginnings  reorder.Beginnings
-	putOff      reorder.PutOff
-	succession  reorder.Succession
-	inheritance reorder.Inheritance
+	deletions           []deletion
+	rejections          []*pendingRejection // with ascending indexes
+	firstBatches        reorder.PendingFirstBatches
+	retriableRejections reorder.RetriableRejections
+	failoverGrace       reorder.FailoverGrace
+	priorWindows        reorder.PriorTermWindows
 
 	entries []*pb.Entry   // of the proposal in the making; flight has staged one for each
 	staged  []*Submission // those of the batches among them
 
 	// What the turn has ended, for publish.
-	answers    []answer
+	responses  []response
 	freed      int // bytes that the mailbox need not hold any more, beside those of answers
-	ended      []func()
+	afterTurn  []func()
 	startMoved bool
 	// resumed counts producers that began in the middle, because they may have been forgotten; the shell reports them.
 	resumed int
@@ -81,36 +81,36 @@ func newPartitionCore(id seglog.ReplicaID, cfg Config) (*partitionCore, error) {
 	}
 	segments := cfg.Log.Segments()
 	p := &partitionCore{
-		host:         cfg.Host,
-		table:        table,
-		head:         dedupe.NewPendingState(table),
-		high:         base.NextOffset,
-		next:         segments.NextOffset(),
-		logStart:     base.LogStart,
-		starting:     base.LogStart,
-		retained:     segments.FirstOffset(),
-		clockApplied: cfg.Clock.Now(),
-		segmentClock: -1,
+		host:             cfg.Host,
+		table:            table,
+		head:             dedupe.NewPendingState(table),
+		highWatermark:    base.NextOffset,
+		next:             segments.NextOffset(),
+		logStart:         base.LogStart,
+		proposedLogStart: base.LogStart,
+		firstRetained:    segments.FirstOffset(),
+		clockApplied:     cfg.Clock.Now(),
+		segmentClock:     -1,
 	}
-	if p.core, err = newCore(id, cfg.Log, cfg.Logger, p); err != nil {
+	if p.Core, err = NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
 		return nil, err
 	}
 	p.health.full, p.health.stale = cfg.Host.DiskFull, cfg.Host.MetadataStale
-	p.obey(cfg.Settings)
-	if p.several() { // what is not applied may be cut off
-		p.next = p.high
+	p.applyConfig(cfg.Settings)
+	if p.MultiVoter() { // what is not applied may be cut off
+		p.next = p.highWatermark
 	}
 	return p, nil
 }
 
 // obey has the partition obey other settings from now on.
-func (p *partitionCore) obey(s *Settings) {
-	p.settings, p.inherited = s, p.head.Clock()
+func (p *partitionCore) applyConfig(s *Settings) {
+	p.settings, p.inheritedClock = s, p.head.Clock()
 	if s.SegmentBytes > 0 {
 		p.log.Segments().SetSegmentBytes(s.SegmentBytes)
 	}
-	p.followers.demand(s.MinInSync, s.LagMax)
-	p.measure()
+	p.followers.configure(s.MinInSync, s.LagMax)
+	p.updateMatch()
 }
 
 // produce decides each submission in order and proposes all that are to be stored at once. Answers that need not
@@ -119,13 +119,13 @@ func (p *partitionCore) produce(now time.Time, subs []*Submission) {
 	full, stale := p.host.DiskFull(), p.host.MetadataStale()
 	p.now = now
 	for _, s := range subs {
-		if stale && p.ready() {
-			p.postpone(now, s, p.head.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
+		if stale && p.Ready() {
+			p.rejectRetriable(now, s, p.head.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
 			continue
 		}
 		p.admit(now, s, full)
 	}
-	p.send()
+	p.proposeStaged()
 }
 
 // admit decides one submission: it is answered, joins the wait for its original, or is staged for the proposal. A retry
@@ -133,68 +133,68 @@ func (p *partitionCore) produce(now time.Time, subs []*Submission) {
 // batch, true as it may be: a client that hears of a full disk for one batch and of a gap for those behind it would
 // take the gap for a loss.
 func (p *partitionCore) admit(now time.Time, s *Submission, full bool) {
-	stamp := s.Header.Identity()
-	reason := p.refusal()
-	if reason != nil && !p.served() { // what the head would say may be wrong
-		p.postpone(now, s, p.table.Decide(stamp).Outcome != dedupe.Duplicate, reason) // else another leader has stored it
+	id := s.Header.Identity()
+	reason := p.CheckReady()
+	if reason != nil && !p.CaughtUp() { // what the head would say may be wrong
+		p.rejectRetriable(now, s, p.table.Decide(id).Outcome != dedupe.Duplicate, reason) // else another leader has stored it
 		return
 	}
 	if s.Term != 0 && s.Term != p.term {
-		p.refuse(s, Ack{Err: ErrNotLeader})
+		p.reject(s, Ack{Err: ErrNotLeader})
 		return
 	}
-	d := p.head.Decide(stamp)
-	p.inheritance.Judge(&d, stamp, p.table, p.next, now)
+	d := p.head.Decide(id)
+	p.priorWindows.Check(&d, id, p.table, p.next, now)
 	if d.AddsProducer() {
-		p.beginnings.Judge(&d, stamp, now)
+		p.firstBatches.Check(&d, id, now)
 	}
 	switch {
 	case d.Outcome == dedupe.Duplicate:
-		p.repeat(s, d)
+		p.handleDuplicate(s, d)
 		return
 	case reason != nil: // offline
 	case full:
 		reason = ErrDiskFull
 	default:
-		reason = p.short(now, s.Acks)
+		reason = p.checkMinISR(now, s.Acks)
 	}
-	unfit := p.settings.unfit(s, now)
+	invalid := p.settings.validate(s, now)
 	switch {
 	case reason != nil:
-	case unfit != nil:
+	case invalid != nil:
 		if d.AddsProducer() {
-			p.beginnings.Note(stamp, now)
+			p.firstBatches.Add(id, now)
 		}
-		p.verdict(s, Ack{Err: unfit})
+		p.rejectFatal(s, Ack{Err: invalid})
 		return
-	case p.putOff.Outruns(d, stamp, now):
-		p.refuse(s, Ack{Err: errOutrun})
+	case p.retriableRejections.ExplainGap(d, id, now):
+		p.reject(s, Ack{Err: errGapAfterRejection})
 		return
-	case p.succession.Doubts(d, stamp, now):
+	case p.failoverGrace.CoversGap(d, id, now):
 		if d.AddsProducer() {
-			p.beginnings.Note(stamp, now)
+			p.firstBatches.Add(id, now)
 		}
-		p.refuse(s, Ack{Err: errElsewhere})
+		p.reject(s, Ack{Err: errGapAfterFailover})
 		return
 	case d.Outcome != dedupe.Append:
-		p.verdict(s, Ack{Decision: d, Err: ErrRefused})
+		p.rejectFatal(s, Ack{Decision: d, Err: ErrRejected})
 		return
 	case d.AddsProducer():
-		reason = p.makeRoom(now)
+		reason = p.admitProducer(now)
 	}
 	if reason != nil {
-		p.postpone(now, s, d.AddsProducer(), reason)
+		p.rejectRetriable(now, s, d.AddsProducer(), reason)
 		return
 	}
 	if d.Reason == dedupe.UnknownProducerMaybeExpired {
 		p.resumed++
 	}
-	p.stageBatch(now, s, stamp, d)
+	p.stageBatch(now, s, id, d)
 }
 
 // unfit says why a batch that is new is not to be stored, whoever sent it: an error that stays the same for as long as the settings
 // do, and almost so for a timestamp.
-func (settings *Settings) unfit(s *Submission, now time.Time) error {
+func (settings *Settings) validate(s *Submission, now time.Time) error {
 	wall, newest := now.UnixMilli(), s.Header.MaxTimestamp
 	switch {
 	case s.Header.Size > settings.MaxMessageBytes:
@@ -202,9 +202,9 @@ func (settings *Settings) unfit(s *Submission, now time.Time) error {
 	case newest > wall && newest-wall > settings.TimestampAfterMax:
 		return fmt.Errorf("%w: expected at most %d, the broker's clock and message.timestamp.after.max.ms=%d, got %d",
 			ErrTimestamp, wall+settings.TimestampAfterMax, settings.TimestampAfterMax, newest)
-	case s.Oldest < wall-settings.TimestampBeforeMax:
+	case s.MinTimestamp < wall-settings.TimestampBeforeMax:
 		return fmt.Errorf("%w: expected at least %d, the broker's clock less message.timestamp.before.max.ms=%d, got %d",
-			ErrTimestamp, wall-settings.TimestampBeforeMax, settings.TimestampBeforeMax, s.Oldest)
+			ErrTimestamp, wall-settings.TimestampBeforeMax, settings.TimestampBeforeMax, s.MinTimestamp)
 	default:
 		return nil
 	}
@@ -212,48 +212,48 @@ func (settings *Settings) unfit(s *Submission, now time.Time) error {
 
 // repeat answers a retry, or has it wait for its original. Offline, whether an original that is not applied is stored
 // will not be known here; one that is applied is.
-func (p *partitionCore) repeat(s *Submission, d dedupe.Decision) {
-	if p.offline != nil && (d.Base >= p.high || !p.followers.majority()) {
-		p.refuse(s, Ack{Err: fmt.Errorf("%w: %w", ErrStopped, p.offline)})
+func (p *partitionCore) handleDuplicate(s *Submission, d dedupe.Decision) {
+	if p.offline != nil && (d.Base >= p.highWatermark || !p.followers.majoritySuffices()) {
+		p.reject(s, Ack{Err: fmt.Errorf("%w: %w", ErrStopped, p.offline)})
 		return
 	}
-	s.Done.Taken()
-	p.wait(d.Base, answerTo(s, Ack{Base: d.Base, Decision: d}))
+	s.Done.ReleaseBuffer()
+	p.wait(d.Base, responseTo(s, Ack{Base: d.Base, Decision: d}))
 }
 
 // postpone refuses a batch for a reason that passes; begins: it may be its producer's beginning.
-func (p *partitionCore) postpone(now time.Time, s *Submission, begins bool, reason error) {
-	stamp := s.Header.Identity()
+func (p *partitionCore) rejectRetriable(now time.Time, s *Submission, begins bool, reason error) {
+	id := s.Header.Identity()
 	if begins {
-		p.beginnings.Note(stamp, now)
+		p.firstBatches.Add(id, now)
 	}
-	p.putOff.Note(stamp, now)
-	p.refuse(s, Ack{Err: reason})
+	p.retriableRejections.Add(id, now)
+	p.reject(s, Ack{Err: reason})
 }
 
 // comesAgain notes a batch that was taken back, or not judged in the end: it may be its producer's beginning.
-func (p *partitionCore) comesAgain(stamp batch.Identity) {
-	p.beginnings.Note(stamp, p.now)
-	p.putOff.Note(stamp, p.now)
+func (p *partitionCore) expectRetry(id batch.Identity) {
+	p.firstBatches.Add(id, p.now)
+	p.retriableRejections.Add(id, p.now)
 }
 
-func (p *partitionCore) refuse(s *Submission, ack Ack) {
-	s.Done.Taken()
-	ack.Base, ack.LogStart = -1, p.start()
-	p.answers = append(p.answers, answerTo(s, ack))
+func (p *partitionCore) reject(s *Submission, ack Ack) {
+	s.Done.ReleaseBuffer()
+	ack.Base, ack.LogStart = -1, p.LogStart()
+	p.responses = append(p.responses, responseTo(s, ack))
 }
 
 // stageBatch gives the batch its place in the log.
-func (p *partitionCore) stageBatch(now time.Time, s *Submission, stamp batch.Identity, d dedupe.Decision) {
+func (p *partitionCore) stageBatch(now time.Time, s *Submission, id batch.Identity, d dedupe.Decision) {
 	p.stageClock(now)
-	p.beginnings.Drop(stamp)
-	p.putOff.Drop(stamp)
+	p.firstBatches.Proposed(id)
+	p.retriableRejections.Proposed(id)
 	base := p.next
 	batch.SetOffsetAndTerm(s.Batch, base, p.term)
 	p.staged = append(p.staged, s)
 	p.stage(s.Batch, inFlight{
-		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, stamp: stamp,
-		own: answerTo(s, Ack{Base: base, Decision: d}),
+		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: id,
+		response: responseTo(s, Ack{Base: base, Decision: d}),
 	})
 }
 
@@ -264,33 +264,33 @@ func (p *partitionCore) stageCommand(payload []byte, c command) {
 func (p *partitionCore) stage(data []byte, f inFlight) {
 	p.entries = append(p.entries, &pb.Entry{Data: data})
 	p.flight.stage(f)
-	p.note(&f)
+	p.track(&f)
 }
 
 // note counts an entry in that is on its way.
-func (p *partitionCore) note(f *inFlight) {
+func (p *partitionCore) track(f *inFlight) {
 	p.next = f.next
 	switch c := f.command; {
 	case c == nil:
-		p.head.Record(f.stamp, f.base)
+		p.head.Record(f.id, f.base)
 	case c.kind == seglog.KindClock:
 		p.head.SetClock(c.clock)
 	case c.kind == seglog.KindLogStart:
-		p.starting = c.logStart
+		p.proposedLogStart = c.logStart
 	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
-		p.head.Expire(c.forget)
-		p.beginnings.Forgotten(c.forget)
+		p.head.Expire(c.remove)
+		p.firstBatches.ProducersRemoved(c.remove)
 	}
 }
 
 // send proposes all that is staged.
-func (p *partitionCore) send() {
+func (p *partitionCore) proposeStaged() {
 	if len(p.entries) == 0 {
 		return
 	}
-	first, err := p.propose(p.entries)
+	first, err := p.Propose(p.entries)
 	for _, s := range p.staged {
-		s.Done.Taken()
+		s.Done.ReleaseBuffer()
 	}
 	if err == nil {
 		p.flight.proposed(first, p.term)
@@ -307,40 +307,40 @@ func (p *partitionCore) send() {
 func (p *partitionCore) withdraw(reason error) {
 	withdrawn := p.flight.withdraw()
 	p.abandon(withdrawn, reason)
-	p.overturn(p.last, reason)
+	p.cancelRejectionsAfter(p.lastIndex, reason)
 	for _, f := range withdrawn {
 		switch {
-		case f.command == nil && p.several(): // while leadership is handed over, which may fail
-			p.comesAgain(f.stamp)
+		case f.command == nil && p.MultiVoter(): // while leadership is handed over, which may fail
+			p.expectRetry(f.id)
 		case f.command == nil:
 		case f.command.kind == seglog.KindLogStart:
-			p.endDeletions(reason)
+			p.failDeletions(reason)
 		}
 	}
-	p.head, p.next, p.starting = dedupe.NewPendingState(p.table), p.high, p.logStart
-	p.flight.eachAhead(p.note)
+	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.flight.eachUnapplied(p.track)
 }
 
 // fail implements machine: what Raft has accepted may be stored or not, so nobody is told either.
-func (p *partitionCore) fail(err error) {
+func (p *partitionCore) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
-	p.flight = flight{}
-	p.overturn(0, p.gone())
-	p.endInheritors(reason)
-	p.endDeletions(reason)
+	p.flight = inFlightQueue{}
+	p.cancelRejectionsAfter(0, p.OfflineError())
+	p.failWaitingRetries(reason)
+	p.failDeletions(reason)
 }
 
 func (p *partitionCore) status() Status {
 	s := Status{
-		Ready: p.ready(), Term: p.term,
-		LogStart: p.start(), HighWatermark: p.high, NextOffset: p.next,
+		Ready: p.Ready(), Term: p.term,
+		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
 		Producers: p.head.Producers(),
 		Leader:    p.leader,
 		Diverged:  p.health.diverged,
 	}
-	if p.firstOwn > 0 {
-		s.InSync = p.followers.inSync
+	if p.termStart > 0 {
+		s.InSync = p.followers.isr
 	}
 	if p.offline != ErrStopped {
 		s.Offline = p.offline

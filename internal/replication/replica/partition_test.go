@@ -36,7 +36,7 @@ func TestAppendAndRetry(t *testing.T) {
 	if a := s.produce(first); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry of the first batch: %+v", a)
 	}
-	if a := s.produce(batchOf(7, 0, 9, 1, []byte("gap"))); !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != dedupe.Gap || a.Base != -1 {
+	if a := s.produce(batchOf(7, 0, 9, 1, []byte("gap"))); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.Gap || a.Base != -1 {
 		t.Fatalf("gap: %+v", a)
 	}
 	if a := s.produce(batchOf(-1, -1, -1, 1, []byte("x"))); a.Err != nil || a.Base != 5 {
@@ -201,7 +201,7 @@ func TestNoPayloadIsReadToApply(t *testing.T) {
 	s.start(s.noFatal)
 	defer s.close()
 	opened := fs.reads.Load()
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	s.produce(batchOf(7, 0, 100, 1, []byte("p")))
 	if n := fs.reads.Load() - opened; n != 0 {
 		t.Fatalf("%d reads between the opened log and a ready partition", n)
@@ -216,7 +216,7 @@ func TestFailedSyncAnswersNobody(t *testing.T) {
 	var fatal atomic.Bool
 	s := openFiles(t, fs, 1)
 	s.start(func(error) { fatal.Store(true) })
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	broken := errors.New("input/output error")
 	fs.fail.Store(&broken)
 	if a := s.produce(batchOf(7, 0, 0, 1, []byte("a"))); !errors.Is(a.Err, ErrStopped) {
@@ -256,7 +256,7 @@ func TestNothingIsDecidedBeforeReady(t *testing.T) {
 		before()
 	}
 	open()
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	if a := s.produce(batchOf(7, 0, 0, 1, []byte("a"))); a.Err != nil || a.Base != 0 {
 		t.Fatalf("retry after restart: %+v", a)
 	}
@@ -282,11 +282,11 @@ func TestMailboxBoundHoldsSubmittersBack(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, func() bool { return submitted.Load() == heldMax/(1<<20) })
+	waitFor(t, func() bool { return submitted.Load() == MaxHeldBytes/(1<<20) })
 	s.partition.loop.box.mu.Lock()
 	held := s.partition.loop.box.held
 	s.partition.loop.box.mu.Unlock()
-	if held > heldMax || submitted.Load() >= n {
+	if held > MaxHeldBytes || submitted.Load() >= n {
 		t.Fatalf("%d bytes held, %d of %d submitted", held, submitted.Load(), n)
 	}
 	fs.hold.Store(nil)
@@ -401,7 +401,7 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	s = openFiles(t, fs, 1)
 	s.start(s.noFatal)
 	defer s.close()
-	err = s.partition.Opened(t.Context())
+	err = s.partition.WaitOpen(t.Context())
 	m, ok := errors.AsType[*MismatchError](err)
 	if !ok || m.Header.BaseSequence != 5 || m.Decision.Reason != dedupe.Gap {
 		t.Fatalf("opened: %v", err)
@@ -418,11 +418,11 @@ func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 	s.close()
 
 	// A core that believes to be ready, over a node that is not leader: Raft drops what it proposes.
-	core := s.partition.core
-	fresh, err := newCore(testReplica, s.log, quiet(), core)
+	core := s.partition.sm
+	fresh, err := NewCore(testReplica, s.log, quiet(), core)
 	must(t, err)
-	fresh.firstOwn, fresh.term, fresh.applied, fresh.last = core.firstOwn, core.term, core.applied, core.last
-	core.core = fresh
+	fresh.termStart, fresh.term, fresh.applied, fresh.lastIndex = core.termStart, core.term, core.applied, core.lastIndex
+	core.Core = fresh
 	before := fmt.Sprintf("%+v", core.status())
 	b := batchOf(7, 0, 1, 1, []byte("b"))
 	h, _ := batch.CheckProduce(b)
@@ -430,8 +430,8 @@ func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 		{Batch: b, Header: h, Done: newPending()},
 		{Batch: b, Header: h, Done: newPending()}, // a retry of it
 	})
-	if len(core.answers) != 2 || !errors.Is(core.answers[0].ack.Err, ErrNotLeader) || !errors.Is(core.answers[1].ack.Err, ErrNotLeader) {
-		t.Fatalf("answers %+v", core.answers)
+	if len(core.responses) != 2 || !errors.Is(core.responses[0].ack.Err, ErrNotLeader) || !errors.Is(core.responses[1].ack.Err, ErrNotLeader) {
+		t.Fatalf("answers %+v", core.responses)
 	}
 	if after := fmt.Sprintf("%+v", core.status()); after != before {
 		t.Fatalf("status %s, before %s", after, before)

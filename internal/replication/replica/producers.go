@@ -12,17 +12,17 @@ import (
 const (
 	// clockIntervalMax is how old the newest clock entry may be, at most, when a batch is proposed: an older one is
 	// preceded by a new one.
-	clockIntervalMax = 60 * time.Second
+	maxClockInterval = 60 * time.Second
 	// roomShare is the part of the cap that is freed at once when a partition is full of producers: to find the least
 	// recently used all are looked at.
-	roomShare = 64
+	evictionDivisor = 64
 )
 
 // clockInterval is how old the newest clock entry may be when a batch is proposed. What is judged by a batch's clock is
 // wrong by that much, so it is short where producers are forgotten soon.
 func (s *Settings) clockInterval() time.Duration {
 	soonest := min(s.ProducerExpiration, s.ProducerEvictionMinAge)
-	return max(min(clockIntervalMax, soonest/4), time.Millisecond)
+	return max(min(maxClockInterval, soonest/4), time.Millisecond)
 }
 
 // logTime is the partition's time in milliseconds: that of the newest clock entry that is applied, and the time that has
@@ -55,7 +55,7 @@ func (p *partitionCore) stageClock(now time.Time) {
 // takes longer until those batches are surely old enough.
 func (p *partitionCore) idleBefore(now time.Time, idle time.Duration) int64 {
 	newest := p.logTime(now) - idle.Milliseconds()
-	if old := newest - clockIntervalMax.Milliseconds(); old < p.inherited {
+	if old := newest - maxClockInterval.Milliseconds(); old < p.inheritedClock {
 		return old
 	}
 	return newest - p.settings.clockInterval().Milliseconds()
@@ -63,47 +63,47 @@ func (p *partitionCore) idleBefore(now time.Time, idle time.Duration) int64 {
 
 // expire forgets all who were silent for the expiration time.
 func (p *partitionCore) expire(now time.Time) {
-	p.inheritance.Expire(now)
-	p.forget(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.head.Producers())
+	p.priorWindows.Expire(now)
+	p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.head.Producers())
 }
 
 // evict forgets up to most of those who have been idle for so long, and for the eviction age.
 func (p *partitionCore) evict(now time.Time, idle time.Duration, most int) {
-	p.forget(now, seglog.KindEvict, max(idle, p.settings.ProducerEvictionMinAge), most)
+	p.removeIdle(now, seglog.KindEvict, max(idle, p.settings.ProducerEvictionMinAge), most)
 }
 
 // forget proposes one entry at a time: each takes a look at all producers, and the loop has others to serve in between.
-func (p *partitionCore) forget(now time.Time, kind seglog.Kind, idle time.Duration, most int) {
-	if p.refusal() != nil || p.host.MetadataStale() {
+func (p *partitionCore) removeIdle(now time.Time, kind seglog.Kind, idle time.Duration, most int) {
+	if p.CheckReady() != nil || p.host.MetadataStale() {
 		return
 	}
 	list := p.head.Idle(p.idleBefore(now, idle), most)
 	if len(list) == 0 {
 		return
 	}
-	c := command{kind: kind, forget: list}
+	c := command{kind: kind, remove: list}
 	if rest := most - len(list); len(list) == dedupe.MaxExpiredPerEntry && rest > 0 {
 		c.applied = func() {
-			p.due = append(p.due, func(now time.Time) { p.forget(now, kind, idle, rest) })
+			p.deferred = append(p.deferred, func(now time.Time) { p.removeIdle(now, kind, idle, rest) })
 		}
 	}
 	p.stageCommand(dedupe.AppendExpired(nil, list), c)
-	p.send()
+	p.proposeStaged()
 }
 
 // makeRoom lets one more producer in, or says why not. At the partition's cap it stages an entry that forgets some of
 // the least recently used, to stand before the batch in the same proposal. It is quick when it cannot: the head remembers
 // how old the oldest is.
-func (p *partitionCore) makeRoom(now time.Time) error {
+func (p *partitionCore) admitProducer(now time.Time) error {
 	if over := p.head.Producers() - p.settings.ProducersMax; over >= 0 {
-		most := min(over+max(p.settings.ProducersMax/roomShare, 1), dedupe.MaxExpiredPerEntry)
+		most := min(over+max(p.settings.ProducersMax/evictionDivisor, 1), dedupe.MaxExpiredPerEntry)
 		list := p.head.Idle(p.idleBefore(now, p.settings.ProducerEvictionMinAge), most)
 		if len(list) > 0 {
-			p.stageCommand(dedupe.AppendExpired(nil, list), command{kind: seglog.KindEvict, forget: list})
-			p.count()
+			p.stageCommand(dedupe.AppendExpired(nil, list), command{kind: seglog.KindEvict, remove: list})
+			p.syncProducerCount()
 		}
 		if len(list) <= over {
-			return p.crowded(now)
+			return p.producerLimitError(now)
 		}
 	}
 	if !p.host.ReserveProducer() {
@@ -115,14 +115,14 @@ func (p *partitionCore) makeRoom(now time.Time) error {
 }
 
 // crowded says that the partition's cap is reached, and when it can forget somebody.
-func (p *partitionCore) crowded(now time.Time) error {
+func (p *partitionCore) producerLimitError(now time.Time) error {
 	wait := min(p.head.OldestClock(), p.logTime(now)) - p.idleBefore(now, p.settings.ProducerEvictionMinAge)
 	return fmt.Errorf("%w: the partition remembers as many as producer.id.max.per.partition (%d) allows, and may forget the least "+
 		"recently used in %v at the earliest", ErrTooManyProducers, p.settings.ProducersMax, max(time.Duration(wait)*time.Millisecond, 0))
 }
 
 // count brings the node's count of producers in line with the head.
-func (p *partitionCore) count() {
+func (p *partitionCore) syncProducerCount() {
 	if n := p.head.Producers() - p.counted; n != 0 {
 		p.host.CountProducers(n)
 		p.counted += n
@@ -130,7 +130,7 @@ func (p *partitionCore) count() {
 }
 
 // uncount takes the partition's producers out of the node's count.
-func (p *partitionCore) uncount() {
+func (p *partitionCore) clearProducerCount() {
 	p.host.CountProducers(-p.counted)
 	p.counted = 0
 }
@@ -141,6 +141,6 @@ func (p *partitionCore) oldestUse() time.Time {
 	if p.table.Producers() == 0 || p.offline != nil {
 		return time.Time{}
 	}
-	behind := p.table.Clock() - p.head.OldestClock()
-	return p.clockApplied.Add(-time.Duration(behind) * time.Millisecond)
+	age := p.table.Clock() - p.head.OldestClock()
+	return p.clockApplied.Add(-time.Duration(age) * time.Millisecond)
 }

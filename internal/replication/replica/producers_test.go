@@ -38,7 +38,7 @@ func (s *stack) remembered(b []byte) bool {
 	s.t.Helper()
 	h, _ := batch.ParseHeader(b)
 	known := false
-	s.do(func(time.Time) { known = s.partition.core.head.Decide(h.Identity()).Outcome == dedupe.Duplicate })
+	s.do(func(time.Time) { known = s.partition.sm.head.Decide(h.Identity()).Outcome == dedupe.Duplicate })
 	return known
 }
 
@@ -51,21 +51,21 @@ func TestExpire(t *testing.T) {
 	s.accepted(next(9, 0))
 	s.clock.advance(time.Hour)
 	s.accepted(next(9, 1)) // not idle
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if !s.remembered(next(7, 0)) {
 		t.Fatal("forgotten an hour after its batch, of which the clock may say less")
 	}
 	s.clock.advance(s.settings.clockInterval())
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if s.remembered(next(7, 0)) || !s.remembered(next(9, 1)) || s.partition.Status().Producers != 1 || s.host.counted() != 1 {
 		t.Fatalf("status %+v, counted %d", s.partition.Status(), s.host.counted())
 	}
 	before := len(s.kinds())
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if kinds := s.kinds(); len(kinds) != before || kinds[before-1] != seglog.KindExpire {
 		t.Fatalf("entries %v", kinds)
 	}
-	if a := s.produce(next(8, 5)); !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != dedupe.UnknownProducerNotFromZero {
+	if a := s.produce(next(8, 5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.UnknownProducerNotFromZero {
 		t.Fatalf("a producer above the mark begins in the middle: %+v", a)
 	}
 	if a := s.produce(next(7, 1)); a.Err != nil {
@@ -91,9 +91,9 @@ func TestNobodyInFlightIsForgotten(t *testing.T) {
 	open := gate.shut()
 	p := s.submit(next(7, 1))
 	<-gate.held
-	s.partition.Housekeep(Expire)
+	s.partition.ScheduleMaintenance(TaskExpireProducers)
 	s.do(func(time.Time) {})
-	s.partition.Housekeep(Expire)
+	s.partition.ScheduleMaintenance(TaskExpireProducers)
 	s.do(func(time.Time) {})
 	q := s.submit(next(8, 1)) // behind its own expiry, as a producer that may have been forgotten
 	open()
@@ -141,7 +141,7 @@ func TestExpireMany(t *testing.T) {
 	if n := s.host.counted(); n != many-dedupe.MaxExpiredPerEntry-10 {
 		t.Fatalf("%d are left", n)
 	}
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if st := s.partition.Status(); st.Producers != 0 || st.OldestIdle != 0 || s.host.counted() != 0 {
 		t.Fatalf("status %+v, counted %d", st, s.host.counted())
 	}
@@ -211,7 +211,7 @@ func TestFloodAtTheCap(t *testing.T) {
 		table.Record(batch.Identity{ID: id}, batch.Offset(id))
 	}
 	p := &partitionCore{
-		core: &core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
+		Core: &Core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
 	}
 	p.settings.ProducersMax = many
 	now := time.Now()
@@ -219,7 +219,7 @@ func TestFloodAtTheCap(t *testing.T) {
 	var first time.Duration
 	for i := range 1000 {
 		began := time.Now()
-		if err := p.makeRoom(now); !errors.Is(err, ErrTooManyProducers) {
+		if err := p.admitProducer(now); !errors.Is(err, ErrTooManyProducers) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); i == 0 {
@@ -230,12 +230,12 @@ func TestFloodAtTheCap(t *testing.T) {
 	}
 	// Then one of them makes room for many.
 	now = now.Add(time.Hour)
-	must(t, p.makeRoom(now))
-	if got, want := p.head.Producers(), many-many/roomShare; got != want || len(p.entries) != 1 {
+	must(t, p.admitProducer(now))
+	if got, want := p.head.Producers(), many-many/evictionDivisor; got != want || len(p.entries) != 1 {
 		t.Fatalf("%d remembered, want %d; %d entries", got, want, len(p.entries))
 	}
-	for range many / roomShare {
-		must(t, p.makeRoom(now))
+	for range many / evictionDivisor {
+		must(t, p.admitProducer(now))
 		p.head.Record(batch.Identity{ID: batch.ProducerID(p.head.Producers() + 1<<40)}, batch.Offset(p.head.Producers()))
 	}
 	if len(p.entries) != 1 {
@@ -295,19 +295,19 @@ func TestWithdrawnCount(t *testing.T) {
 	s.accepted(next(1, 0))
 	s.accepted(next(2, 0))
 	s.clock.advance(time.Hour)
-	follower, err := newCore(testReplica, s.log, quiet(), s.partition.core)
+	follower, err := NewCore(testReplica, s.log, quiet(), s.partition.sm)
 	must(t, err)
-	var leader = s.partition.core.node
-	s.do(func(time.Time) { s.partition.core.node = follower.node })
+	var leader = s.partition.sm.node
+	s.do(func(time.Time) { s.partition.sm.node = follower.node })
 	if a := s.produce(next(3, 0)); !errors.Is(a.Err, ErrNotLeader) || s.host.counted() != 2 {
 		t.Fatalf("%+v, counted %d", a, s.host.counted())
 	}
 	if _, err := s.partition.DeleteRecords(t.Context(), 1); !errors.Is(err, ErrNotLeader) {
 		t.Fatalf("DeleteRecords: %v", err)
 	}
-	s.partition.Housekeep(Expire)
-	s.do(func(time.Time) { s.partition.core.node = leader })
-	if !s.remembered(next(1, 0)) || !s.remembered(next(2, 0)) || s.partition.core.starting != 0 {
+	s.partition.ScheduleMaintenance(TaskExpireProducers)
+	s.do(func(time.Time) { s.partition.sm.node = leader })
+	if !s.remembered(next(1, 0)) || !s.remembered(next(2, 0)) || s.partition.sm.proposedLogStart != 0 {
 		t.Fatal("forgotten by an entry that was refused")
 	}
 	s.accepted(next(3, 0))
@@ -325,7 +325,7 @@ func TestOfflineCount(t *testing.T) {
 	gate := newGateFS()
 	s := openFiles(t, gate, 1)
 	s.start(func(error) {})
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	s.accepted(next(1, 0))
 	broken := errors.New("input/output error")
 	gate.fail.Store(&broken)
@@ -387,11 +387,11 @@ func TestNeverEarly(t *testing.T) {
 				s.close()
 				s = restart()
 			case 1:
-				s.housekeep(Expire)
+				s.housekeep(TaskExpireProducers)
 				if rng.IntN(3) == 0 { // others, from now on
 					settings = draw()
 					given := settings
-					s.partition.Obey(func() *Settings { return &given })
+					s.partition.ApplyConfig(func() *Settings { return &given })
 				}
 			case 2:
 				s.partition.EvictIdle(time.Duration(rng.Int64N(int64(idle))), rng.IntN(4)+1)
@@ -452,12 +452,12 @@ func TestApplyCommands(t *testing.T) {
 	} {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		table.Record(batch.Identity{ID: 7}, 0)
-		p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 1, settings: testSettings()}
+		p := &partitionCore{Core: &Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 		before := table.AppendTo(nil)
 		data := raftlog.EncodeCommand(c.kind, c.payload)
 		for version := range 2 {
 			data[3] = byte(2 - version) // an unknown version first
-			err := p.apply(time.Now(), entryOf(2, data))
+			err := p.Apply(time.Now(), entryOf(2, data))
 			if _, mismatch := errors.AsType[*MismatchError](err); version == 0 && !errors.Is(err, ErrNewerLog) ||
 				version == 1 && !errors.Is(err, c.wrong) && !mismatch || mismatch && c.kind != seglog.KindLogStart {
 				t.Errorf("kind %d payload %x version %d: %v", c.kind, c.payload, 2-version, err)
@@ -472,10 +472,10 @@ func TestApplyCommands(t *testing.T) {
 // A log start entry that an earlier leader has proposed later than a higher one moves nothing back.
 func TestLogStartDoesNotGoBack(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
-	p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 9, settings: testSettings()}
+	p := &partitionCore{Core: &Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 9, settings: testSettings()}
 	for i, c := range []struct{ to, want int64 }{{5, 5}, {3, 5}, {0, 5}, {9, 9}} {
 		payload := binary.BigEndian.AppendUint64(nil, uint64(c.to))
-		must(t, p.apply(time.Now(), entryOf(uint64(i+2), raftlog.EncodeCommand(seglog.KindLogStart, payload))))
+		must(t, p.Apply(time.Now(), entryOf(uint64(i+2), raftlog.EncodeCommand(seglog.KindLogStart, payload))))
 		if p.logStart != batch.Offset(c.want) {
 			t.Fatalf("log start %d after an entry of %d", p.logStart, c.to)
 		}
@@ -486,15 +486,15 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 func TestMarksOfEntries(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.Record(batch.Identity{ID: 7}, 0)
-	p := &partitionCore{core: &core{}, table: table, head: dedupe.NewPendingState(table), high: 1, settings: testSettings()}
+	p := &partitionCore{Core: &Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}
 	forget := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})
-	must(t, p.apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, forget))))
+	must(t, p.Apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, forget))))
 	if table.Producers() != 0 || p.head.Decide(batch.Identity{ID: 6, First: 3, Last: 3}).Outcome != dedupe.Append ||
 		p.head.Decide(stranger).Outcome != dedupe.OutOfOrder {
 		t.Fatal("an expire entry")
 	}
-	must(t, p.apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindRaiseWatermarks, nil))))
+	must(t, p.Apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindRaiseWatermarks, nil))))
 	if p.head.Decide(stranger).Outcome != dedupe.Append {
 		t.Fatal("a mark-everything entry")
 	}
@@ -519,29 +519,29 @@ func TestIdleOverARestart(t *testing.T) {
 	s.opened()
 	defer s.close()
 	s.clock.advance(3 * time.Second)
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if !s.remembered(next(8, 0)) {
 		t.Fatal("forgotten 4 s after its batch, of which the restart has not seen as much")
 	}
 	s.clock.advance(time.Second)
 	s.accepted(next(9, 1))
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if s.remembered(next(8, 0)) || !s.remembered(next(7, 1)) || !s.remembered(next(9, 1)) {
 		t.Fatal("64 s after the clock entry before it")
 	}
 	s.clock.advance(60*time.Second - time.Millisecond)
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if !s.remembered(next(7, 1)) || !s.remembered(next(9, 1)) {
 		t.Fatal("forgotten less than a minute later than the settings of this run say")
 	}
 	s.clock.advance(time.Millisecond)
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if n := s.partition.Status().Producers; n != 0 {
 		t.Fatalf("%d are remembered", n)
 	}
 	s.accepted(next(9, 2))
 	s.clock.advance(5 * time.Second)
-	s.housekeep(Expire)
+	s.housekeep(TaskExpireProducers)
 	if s.remembered(next(9, 2)) {
 		t.Fatal("a batch of this run is not judged by its settings")
 	}

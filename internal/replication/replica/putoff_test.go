@@ -15,7 +15,7 @@ import (
 // outrun demands that a batch is refused because one before it was, a moment ago.
 func outrun(t *testing.T, a Ack) {
 	t.Helper()
-	if a.Err != errOutrun || !errors.Is(a.Err, ErrNotLeader) || a.Base != -1 {
+	if a.Err != errGapAfterRejection || !errors.Is(a.Err, ErrNotLeader) || a.Base != -1 {
 		t.Fatalf("the answer to a batch behind one that was put off: %+v", a)
 	}
 }
@@ -23,7 +23,7 @@ func outrun(t *testing.T, a Ack) {
 // refusedFor demands the verdict that a batch is out of order, for a reason.
 func refusedFor(t *testing.T, a Ack, reason dedupe.Reason) {
 	t.Helper()
-	if !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != reason {
+	if !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != reason {
 		t.Fatalf("answer %+v, want %v", a, reason)
 	}
 }
@@ -47,7 +47,7 @@ func TestClusterPutOffAtALeaderChange(t *testing.T) {
 			t.Fatalf("a follower answers %+v", a)
 		}
 	}
-	l.p.Transfer(replicaOf(soon.n))
+	l.p.TransferLeadership(replicaOf(soon.n))
 	c.until("the other leads", func() bool { return soon.p.Status().Ready })
 	for _, b := range behind {
 		outrun(t, soon.produce(b))
@@ -62,7 +62,7 @@ func TestClusterPutOffAtALeaderChange(t *testing.T) {
 		soon.stored(b)
 	}
 	doubted(t, soon.produce(sequence(5)))
-	c.pass(reorder.DoubtLasts)
+	c.pass(reorder.GracePeriod)
 	refusedFor(t, soon.produce(sequence(5)), dedupe.Gap)
 }
 
@@ -73,7 +73,7 @@ func TestClusterPutOffByAHandOver(t *testing.T) {
 	a, _ := c.others(l)
 	l.stored(sequence(0))
 	c.cut[[2]int{l.n, a.n}] = true
-	l.p.Transfer(replicaOf(a.n))
+	l.p.TransferLeadership(replicaOf(a.n))
 	held, gap := l.submit(sequence(1), -1), l.submit(sequence(5), -1)
 	c.pass(700 * time.Millisecond)
 	for _, p := range []*pending{held, gap} { // the verdict rests on what was withdrawn
@@ -82,7 +82,7 @@ func TestClusterPutOffByAHandOver(t *testing.T) {
 		}
 	}
 	clear(c.cut)
-	c.until("the end of the hand-over", func() bool { return l.p.core.node.BasicStatus().LeadTransferee == 0 })
+	c.until("the end of the hand-over", func() bool { return l.p.sm.node.BasicStatus().LeadTransferee == 0 })
 	if !l.p.Status().Ready {
 		t.Fatal("it leads no more")
 	}
@@ -90,7 +90,7 @@ func TestClusterPutOffByAHandOver(t *testing.T) {
 	l.stored(sequence(1))
 	l.stored(sequence(2))
 	outrun(t, l.produce(sequence(6))) // 5 was put off, too
-	c.pass(2 * reorder.PutOffKept)
+	c.pass(2 * reorder.RejectionTTL)
 	refusedFor(t, l.produce(sequence(6)), dedupe.Gap)
 }
 
@@ -105,16 +105,16 @@ func TestClusterPutOffByACut(t *testing.T) {
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
 	c.isolate(old, false)
 	c.until("the answers", func() bool { return all.ended() && leader.ended() })
-	if !errors.Is(all.ack.Err, ErrCutOff) || leader.ack.Err != nil {
+	if !errors.Is(all.ack.Err, ErrLeadershipLost) || leader.ack.Err != nil {
 		t.Fatalf("answers %+v, %+v", all.ack, leader.ack)
 	}
-	c.until("it can lead", func() bool { next.p.Transfer(replicaOf(old.n)); return old.p.Status().Ready })
+	c.until("it can lead", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
 	outrun(t, old.produce(sequence(2)))
 	old.stored(sequence(1))
 	old.stored(sequence(2))
 	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
 	doubted(t, old.produce(goneOn))
-	c.pass(reorder.DoubtLasts)
+	c.pass(reorder.GracePeriod)
 	refusedFor(t, old.produce(goneOn), dedupe.UnknownProducerNotFromZero)
 }
 
@@ -129,10 +129,10 @@ func TestClusterBeginningIsCutOff(t *testing.T) {
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
 	c.isolate(old, false)
 	c.until("the answer", first.ended)
-	if !errors.Is(first.ack.Err, ErrCutOff) {
+	if !errors.Is(first.ack.Err, ErrLeadershipLost) {
 		t.Fatalf("answer %+v", first.ack)
 	}
-	c.until("it can lead", func() bool { next.p.Transfer(replicaOf(old.n)); return old.p.Status().Ready })
+	c.until("it can lead", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
 	outrun(t, old.produce(batchOf(8, 0, 6, 1, []byte("b"))))
 	doubted(t, old.produce(batchOf(8, 0, 5, 1, []byte("a"))))
 	old.stored(batchOf(8, 0, 5, 1, []byte("a")))
@@ -192,7 +192,7 @@ func TestPutOffIsNoExcuse(t *testing.T) {
 	if a := s.produce(batchOf(7, 1, 7, 2, make([]byte, testMaxMessageBytes))); !errors.Is(a.Err, ErrTooLarge) {
 		t.Fatalf("%+v", a)
 	}
-	s.clock.advance(2 * reorder.PutOffKept)
+	s.clock.advance(2 * reorder.RejectionTTL)
 	refusedFor(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
 }
 
@@ -206,9 +206,9 @@ func TestPutOffComesToAnEnd(t *testing.T) {
 	s.host.full.Store(false)
 	for waited := time.Duration(0); ; waited += time.Second {
 		a := s.produce(next(7, 2))
-		if a.Err != errOutrun {
+		if a.Err != errGapAfterRejection {
 			refusedFor(t, a, dedupe.Gap)
-			if waited < reorder.PutOffKept || waited > 2*reorder.PutOffKept {
+			if waited < reorder.RejectionTTL || waited > 2*reorder.RejectionTTL {
 				t.Errorf("the verdict comes after %v", waited)
 			}
 			return

@@ -125,9 +125,9 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 
 // base is the state of a partition that is closed, as its base snapshot would be.
 func (s *stack) base() raftlog.Snapshot {
-	p := s.partition.core
+	p := s.partition.sm
 	return raftlog.Snapshot{
-		Index: p.applied, Term: p.appliedTerm, LogStart: p.logStart, NextOffset: p.high, Body: p.table.AppendTo(nil),
+		Index: p.applied, Term: p.appliedTerm, LogStart: p.logStart, NextOffset: p.highWatermark, Body: p.table.AppendTo(nil),
 	}
 }
 

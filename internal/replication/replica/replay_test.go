@@ -122,7 +122,7 @@ type scripted struct {
 	dropped bool         // Raft dropped what it waits for
 }
 
-func (s *scripted) Taken() {
+func (s *scripted) ReleaseBuffer() {
 	if s.taken {
 		s.r.t.Fatal("taken twice")
 	}
@@ -164,11 +164,11 @@ func (r *replay) start() {
 	var err error
 	r.core, err = newPartitionCore(testReplica, Config{Log: r.files.log, Clock: r, Logger: quiet(), Settings: r.files.settings, Host: r.files.host})
 	must(r.t, err)
-	follower, err := newCore(testReplica, r.files.log, quiet(), r.core)
+	follower, err := NewCore(testReplica, r.files.log, quiet(), r.core)
 	must(r.t, err)
 	r.follows = follower.node
 	must(r.t, r.core.campaign())
-	for !r.core.ready() {
+	for !r.core.Ready() {
 		r.advance()
 		r.carryOut(len(r.queue))
 	}
@@ -229,11 +229,11 @@ func (r *replay) chore() {
 	case 1:
 		r.core.evict(r.now, 0, r.rng.IntN(3)+1)
 	default:
-		r.deleted = append(r.deleted, moved{high: r.core.high})
+		r.deleted = append(r.deleted, moved{high: r.core.highWatermark})
 		d := &r.deleted[len(r.deleted)-1]
-		d.before = batch.Offset(r.rng.Int64N(int64(r.core.high)+3)) - 1
+		d.before = batch.Offset(r.rng.Int64N(int64(r.core.highWatermark)+3)) - 1
 		at := len(r.deleted) - 1
-		r.core.deleteRecords(deletion{before: d.before, gone: func() bool { return false }, done: func(start batch.Offset, err error) {
+		r.core.deleteRecords(deletion{before: d.before, canceled: func() bool { return false }, done: func(start batch.Offset, err error) {
 			d := &r.deleted[at]
 			d.start, d.err = start, err
 			d.ended++
@@ -351,8 +351,8 @@ func (r *replay) advance() {
 			r.accepted = append(r.accepted, a)
 		}
 	}
-	r.core.pronounce()
-	for _, a := range r.core.answers {
+	r.core.releaseRejections()
+	for _, a := range r.core.responses {
 		s := a.done.(*scripted)
 		if !r.open[s] || a.size != s.size {
 			r.t.Fatalf("answer of %d bytes for a submission of %d that is open: %v", a.size, s.size, r.open[s])
@@ -362,15 +362,15 @@ func (r *replay) advance() {
 		s.Done(a.ack)
 		r.judge(s)
 	}
-	r.core.answers = r.core.answers[:0]
-	r.core.followStart()
-	for _, end := range r.core.ended {
+	r.core.responses = r.core.responses[:0]
+	r.core.onLogStartMoved()
+	for _, end := range r.core.afterTurn {
 		end()
 	}
-	r.core.ended = nil
-	for len(r.core.due) > 0 {
-		due := r.core.due
-		r.core.due = nil
+	r.core.afterTurn = nil
+	for len(r.core.deferred) > 0 {
+		due := r.core.deferred
+		r.core.deferred = nil
 		for _, task := range due {
 			task(r.now)
 		}
@@ -411,7 +411,7 @@ func (r *replay) judge(s *scripted) {
 			r.t.Fatalf("dropped, and answered %+v", s.ack)
 		}
 	case s.base < 0:
-		if !errors.Is(s.ack.Err, ErrRefused) || s.ack.Decision != s.want || s.ack.Base != -1 {
+		if !errors.Is(s.ack.Err, ErrRejected) || s.ack.Decision != s.want || s.ack.Base != -1 {
 			r.t.Fatalf("decided %+v, answered %+v", s.want, s.ack)
 		}
 		if s.next > r.durable {
@@ -444,7 +444,7 @@ func (r *replay) carryOut(n int) {
 	must(r.t, segments.Sync())
 	if r.rng.IntN(10) == 0 && r.core.log.Segments().End().Segment <= segments.LastIndex() {
 		must(r.t, segments.Roll())
-		r.core.begun([]seglog.Index{segments.End().Segment})
+		r.core.segmentsRolled([]seglog.Index{segments.End().Segment})
 	}
 	r.durable = segments.NextOffset()
 	r.queue = r.queue[n:]
@@ -489,15 +489,15 @@ func (r *replay) check() {
 
 // compareBase compares the snapshot that stands behind an entry, if there is one, with the replay.
 func (r *replay) compareBase(a acceptedEntry) {
-	stock := r.core.stock
-	for len(stock.bases) > 0 && stock.bases[0].index <= a.index {
+	stock := r.core.pendingSnapshots
+	for len(stock.queue) > 0 && stock.queue[0].index <= a.index {
 		b := stock.take()
 		if b.index < a.index {
 			continue // taken before a restart
 		}
 		r.bases++
-		if got, want := b.state.body.AppendTo(nil), r.table.AppendTo(nil); !bytes.Equal(got, want) || b.state.logStart != r.logStart {
-			r.t.Fatalf("the snapshot at index %d has log start %d and\n%x, replay is %d,\n%x", b.index, b.state.logStart, got, r.logStart, want)
+		if got, want := b.state.Body.AppendTo(nil), r.table.AppendTo(nil); !bytes.Equal(got, want) || b.state.LogStart != r.logStart {
+			r.t.Fatalf("the snapshot at index %d has log start %d and\n%x, replay is %d,\n%x", b.index, b.state.LogStart, got, r.logStart, want)
 		}
 	}
 }
@@ -542,7 +542,7 @@ func (r *replay) ended() {
 	if n := reflect.ValueOf(r.core.head).Elem().FieldByName("touched").FieldByName("n").Int(); n != 0 {
 		r.t.Fatalf("the head holds %d producers, and nothing is on its way", n)
 	}
-	if len(r.open) > 0 || r.held != 0 || !r.core.settled() || r.core.high != r.next {
-		r.t.Fatalf("%d wait, %d bytes are held, settled: %v, high watermark %d of %d", len(r.open), r.held, r.core.settled(), r.core.high, r.next)
+	if len(r.open) > 0 || r.held != 0 || !r.core.settled() || r.core.highWatermark != r.next {
+		r.t.Fatalf("%d wait, %d bytes are held, settled: %v, high watermark %d of %d", len(r.open), r.held, r.core.settled(), r.core.highWatermark, r.next)
 	}
 }

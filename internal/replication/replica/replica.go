@@ -14,14 +14,14 @@ import (
 
 // Partition is a partition's replica on this node. Its methods are safe for concurrent use. One that could not be opened
 // (OpenOffline) has a status and nothing else.
-type Partition struct {
-	core   *partitionCore // of the loop
-	loop   *loop[*Submission]
-	log    *seglog.Log
-	host   Host
-	clock  Clock
-	agenda agenda
-	survey survey
+type Replica struct {
+	sm      *partitionCore // of the loop
+	loop    *Loop[*Submission]
+	log     *seglog.Log
+	host    Host
+	clock   Clock
+	tasks   TaskQueue
+	scanner producerScanner
 
 	mu        sync.Mutex
 	status    Status           // without OldestIdle
@@ -29,21 +29,21 @@ type Partition struct {
 	fresh     seglog.Freshness // changed by the loop alone
 	watchers  map[Watcher]struct{}
 
-	reported time.Time // when reportResumed wrote last; of the loop
+	lastResumedLog time.Time // when reportResumed wrote last; of the loop
 }
 
 // OpenPartition starts the replica whose log was opened as cfg.Log. It is ready some time later: see Opened.
-func OpenPartition(id seglog.ReplicaID, cfg Config) (*Partition, error) {
+func OpenPartition(id seglog.ReplicaID, cfg Config) (*Replica, error) {
 	core, err := newPartitionCore(id, cfg)
 	if err != nil {
 		return nil, err
 	}
-	p := &Partition{
-		core: core, log: cfg.Log.Segments(), host: cfg.Host, clock: cfg.Clock,
+	p := &Replica{
+		sm: core, log: cfg.Log.Segments(), host: cfg.Host, clock: cfg.Clock,
 		status:   core.status(),
 		watchers: make(map[Watcher]struct{}),
 	}
-	p.loop = newLoop(cfg, core.core, p)
+	p.loop = NewLoop(cfg, core.Core, p)
 	if !p.loop.stepped(cfg) {
 		go p.loop.run()
 	}
@@ -52,20 +52,20 @@ func OpenPartition(id seglog.ReplicaID, cfg Config) (*Partition, error) {
 
 // Opened waits until the replica is ready, in a group of several until it runs; it returns why it will not, or the context's
 // error.
-func (p *Partition) Opened(ctx context.Context) error {
+func (p *Replica) WaitOpen(ctx context.Context) error {
 	if p.loop == nil {
 		return p.offline()
 	}
-	return p.loop.wait(ctx)
+	return p.loop.WaitOpen(ctx)
 }
 
 // Submit hands a batch over. Submissions of one caller are decided in the order of its calls. Submit does not wait for
 // the disk; it waits while the partition holds 32 MiB that it has not answered yet. When it returns an error the
 // partition is closed, and neither Taken nor Done is called. A partition that could not be opened calls both before
 // it returns.
-func (p *Partition) Submit(s *Submission) error {
+func (p *Replica) Submit(s *Submission) error {
 	if p.loop == nil {
-		s.Done.Taken()
+		s.Done.ReleaseBuffer()
 		s.Done.Done(Ack{Base: -1, LogStart: -1, Err: p.offline()})
 		return nil
 	}
@@ -77,21 +77,21 @@ func (p *Partition) Submit(s *Submission) error {
 
 // OpenOffline returns a partition that cannot be opened because of err: it answers every submission and every read with
 // ErrOffline and err. term is the newest that is recorded of it, 0 when there is none. Its Close does nothing.
-func OpenOffline(term batch.Term, err error) *Partition {
-	return &Partition{
+func OpenOffline(term batch.Term, err error) *Replica {
+	return &Replica{
 		status:   Status{Term: term, Offline: err},
 		watchers: make(map[Watcher]struct{}),
 	}
 }
 
 // offline is the error of a partition that cannot store or read, nil while it can.
-func (p *Partition) offline() error {
+func (p *Replica) offline() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.status.refusal()
+	return p.status.offlineError()
 }
 
-func (s *Status) refusal() error {
+func (s *Status) offlineError() error {
 	if s.Offline == nil {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (s *Status) refusal() error {
 
 // Status returns the state of the partition as last published. An answer is delivered after the status that it
 // follows from is published.
-func (p *Partition) Status() Status {
+func (p *Replica) Status() Status {
 	p.mu.Lock()
 	s, used := p.status, p.oldestUse
 	p.mu.Unlock()
@@ -111,7 +111,7 @@ func (p *Partition) Status() Status {
 }
 
 // Size is how many bytes the log has on the disk, its indexes not counted; 0 when it could not be opened.
-func (p *Partition) Size() (bytes int64) {
+func (p *Replica) Size() (bytes int64) {
 	if p.log == nil {
 		return 0
 	}
@@ -126,7 +126,7 @@ func (p *Partition) Size() (bytes int64) {
 // fails with ErrNotLeader while the partition is not ready, with ErrOutOfRange when from lies outside the log, with
 // ErrOffline when the partition cannot read, and with ErrDamaged when the disk gives back something else than was
 // stored: dst is as it was then.
-func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	ranges, err := p.locate(from, maxBytes, minOne)
 	if err != nil {
 		return dst, err
@@ -140,7 +140,7 @@ func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne boo
 
 // Available returns how many bytes Read would append, the first batch counted even when it is larger than maxBytes. It
 // fails as Read does.
-func (p *Partition) Available(from batch.Offset, maxBytes int) (int, error) {
+func (p *Replica) Available(from batch.Offset, maxBytes int) (int, error) {
 	ranges, err := p.locate(from, maxBytes, true)
 	total := 0
 	for _, r := range ranges {
@@ -151,7 +151,7 @@ func (p *Partition) Available(from batch.Offset, maxBytes int) (int, error) {
 
 // Fresh returns where the batches lie that Read would append without minOne, for a reader that has the kernel send them. It returns
 // nil unless this process has stored all of them within the last minute, and whenever anything is amiss: Read knows what to do then.
-func (p *Partition) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
+func (p *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	p.mu.Lock()
 	fresh := p.fresh
 	p.mu.Unlock()
@@ -165,7 +165,7 @@ func (p *Partition) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return ranges
 }
 
-func (p *Partition) locate(from batch.Offset, maxBytes int, minOne bool) ([]seglog.Range, error) {
+func (p *Replica) locate(from batch.Offset, maxBytes int, minOne bool) ([]seglog.Range, error) {
 	high, err := p.readable(from)
 	if err != nil || from >= high {
 		return nil, err
@@ -178,13 +178,13 @@ func (p *Partition) locate(from batch.Offset, maxBytes int, minOne bool) ([]segl
 }
 
 // readable returns the high watermark, and an error when nothing can be read from an offset on.
-func (p *Partition) readable(from batch.Offset) (batch.Offset, error) {
+func (p *Replica) readable(from batch.Offset) (batch.Offset, error) {
 	p.mu.Lock()
 	s := p.status
 	p.mu.Unlock()
 	switch {
 	case s.Offline != nil:
-		return 0, s.refusal()
+		return 0, s.offlineError()
 	case !s.Ready:
 		return 0, ErrNotLeader
 	case from < s.LogStart || from > s.NextOffset:
@@ -195,7 +195,7 @@ func (p *Partition) readable(from batch.Offset) (batch.Offset, error) {
 
 // FindTime returns the offset of the first batch that has a record of at least so many milliseconds since 1970, by its header, from
 // the one that holds from on and below limit, which is at most the high watermark; limit when there is none. It fails as Read does.
-func (p *Partition) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
+func (p *Replica) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
 	if _, err := p.readable(from); err != nil {
 		return 0, err
 	}
@@ -207,7 +207,7 @@ func (p *Partition) FindTime(from, limit batch.Offset, timestamp int64) (batch.O
 }
 
 // NewestTime returns the largest timestamp of the same batches as FindTime, by their headers; -1 when there is none.
-func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
+func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
 	if _, err := p.readable(from); err != nil {
 		return 0, err
 	}
@@ -221,11 +221,11 @@ func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
 // EpochEnd says where the records of a leader epoch end, and of all before it: at the offset end, and the last of them is of the
 // epoch last. Where none is left it is the log start and the epoch that was asked for, as in Kafka. Both are -1 for an epoch
 // that has not begun. It fails as Read does.
-func (p *Partition) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
+func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
 	s := p.Status()
 	switch {
 	case s.Offline != nil:
-		return -1, -1, s.refusal()
+		return -1, -1, s.offlineError()
 	case !s.Ready:
 		return -1, -1, ErrNotLeader
 	case epoch < 0 || int64(epoch) > int64(s.Term):
@@ -244,18 +244,18 @@ func (p *Partition) EpochEnd(epoch int32) (last int32, end batch.Offset, err err
 }
 
 // readError says what a failed read means. A segment may have been removed between the look at the status and the read.
-func (p *Partition) readError(from batch.Offset, err error) error {
+func (p *Replica) readError(from batch.Offset, err error) error {
 	if errors.Is(err, seglog.ErrOutOfRange) {
 		if from < p.Status().LogStart {
 			return ErrOutOfRange
 		}
 		return ErrNotLeader // a snapshot has taken the place of the log, so another replica leads
 	}
-	if _, damaged := errors.AsType[*seglog.CorruptionError](err); !damaged {
+	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); !corrupt {
 		return err
 	}
-	p.host.Damaged(err)
-	return fmt.Errorf("%w: %w", ErrDamaged, err)
+	p.host.ReportCorruption(err)
+	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
 // Watcher is told of a change. Changed is called on the partition's goroutine: it must not wait, nor call the partition.
@@ -263,14 +263,14 @@ type Watcher interface{ Changed() }
 
 // Watch has w told of the next change of Status that a reader may care about: high watermark, log start, term, readiness. Who
 // wants to hear of the one after it watches again, and looks at the Status after that. Unwatch ends it.
-func (p *Partition) Watch(w Watcher) {
+func (p *Replica) Watch(w Watcher) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.watchers[w] = struct{}{}
 }
 
 // Unwatch ends what Watch began.
-func (p *Partition) Unwatch(w Watcher) {
+func (p *Replica) Unwatch(w Watcher) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.watchers, w)
@@ -280,69 +280,69 @@ func (p *Partition) Unwatch(w Watcher) {
 // that is full it does not wait for room: what was accepted and is not stored is answered with ErrStopped. In a group of
 // several it does not wait for the others either. The flushers must still run, or, when it is Stepped, have carried out
 // what was submitted to them.
-func (p *Partition) Close() error {
+func (p *Replica) Close() error {
 	if p.loop == nil {
 		return nil
 	}
-	p.loop.close()
-	p.core.uncount()
-	return p.core.log.Close()
+	p.loop.Close()
+	p.sm.clearProducerCount()
+	return p.sm.log.Close()
 }
 
 // admit implements shell.
-func (p *Partition) admit(now time.Time, submissions []*Submission) {
+func (p *Replica) Admit(now time.Time, submissions []*Submission) {
 	if p.fresh.Due(now) {
 		end := p.log.NextOffset()
 		p.mu.Lock()
 		p.fresh.Record(now, end)
 		p.mu.Unlock()
 	}
-	p.core.produce(now, submissions)
+	p.sm.produce(now, submissions)
 }
 
 // publish implements shell: first the status, then the answers that follow from it.
-func (p *Partition) publish() {
-	p.core.count()
+func (p *Replica) Publish() {
+	p.sm.syncProducerCount()
 	p.reportResumed()
-	p.core.followStart()
-	p.core.pronounce()
-	p.announce(p.core.status(), p.core.oldestUse())
-	released := p.core.freed
-	p.core.freed = 0
-	for i := range p.core.answers {
-		a := &p.core.answers[i]
+	p.sm.onLogStartMoved()
+	p.sm.releaseRejections()
+	p.setStatus(p.sm.status(), p.sm.oldestUse())
+	released := p.sm.freed
+	p.sm.freed = 0
+	for i := range p.sm.responses {
+		a := &p.sm.responses[i]
 		released += a.size
 		a.done.Done(a.ack)
-		*a = answer{}
+		*a = response{}
 	}
-	p.core.answers = p.core.answers[:0]
+	p.sm.responses = p.sm.responses[:0]
 	if released > 0 {
 		p.loop.box.release(released)
 	}
-	for _, end := range p.core.ended {
+	for _, end := range p.sm.afterTurn {
 		end()
 	}
-	clear(p.core.ended)
-	p.core.ended = p.core.ended[:0]
+	clear(p.sm.afterTurn)
+	p.sm.afterTurn = p.sm.afterTurn[:0]
 }
 
 // reportInterval is how often it is logged, at most, that producers began in the middle.
 const reportInterval = time.Minute
 
 // reportResumed logs how many producers began in the middle since it was logged last.
-func (p *Partition) reportResumed() {
-	if p.core.resumed == 0 {
+func (p *Replica) reportResumed() {
+	if p.sm.resumed == 0 {
 		return
 	}
 	now := p.clock.Now()
-	if !p.reported.IsZero() && now.Sub(p.reported) < reportInterval {
+	if !p.lastResumedLog.IsZero() && now.Sub(p.lastResumedLog) < reportInterval {
 		return
 	}
-	p.loop.logger.Info("producers that may have been forgotten here began in the middle of their sequences", "producers", p.core.resumed)
-	p.reported, p.core.resumed = now, 0
+	p.loop.logger.Info("producers that may have been forgotten here began in the middle of their sequences", "producers", p.sm.resumed)
+	p.lastResumedLog, p.sm.resumed = now, 0
 }
 
-func (p *Partition) announce(now Status, oldestUse time.Time) {
+func (p *Replica) setStatus(now Status, oldestUse time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.status

@@ -71,7 +71,7 @@ func TestRetentionByBytes(t *testing.T) {
 	end := s.fill(7, 0, 40)
 	s.settle()
 	s.checkFiles(len(s.log.Segments().Segments()))
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	st := s.partition.Status()
 	var bytes int64
 	segments := s.log.Segments().Segments()
@@ -110,14 +110,14 @@ func TestRetentionByTime(t *testing.T) {
 	s.clock.advance(30 * time.Minute)
 	end := s.fill(7, 10, 2)
 	s.clock.advance(30*time.Minute + time.Millisecond)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	st := s.partition.Status()
 	first := s.log.Segments().Segments()[0]
 	if st.LogStart == 0 || st.LogStart >= end || st.LogStart != first.FirstOffset || first.MaxTimestamp < s.clock.Now().Add(-time.Hour).UnixMilli() {
 		t.Fatalf("status %+v, first segment %+v", st, first)
 	}
 	s.clock.advance(time.Hour)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	if st := s.partition.Status(); st.LogStart != end || st.HighWatermark != end {
 		t.Fatalf("status %+v, all is too old", st)
 	}
@@ -126,7 +126,7 @@ func TestRetentionByTime(t *testing.T) {
 		t.Fatalf("left is %+v", segments)
 	}
 	before := len(s.kinds())
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	if kinds := s.kinds(); len(kinds) != before || len(s.files(".log")) != 1 {
 		t.Fatalf("entries %v of nothing to do", kinds)
 	}
@@ -143,25 +143,25 @@ func TestSegmentAge(t *testing.T) {
 	day := func(c *Settings) { c.SegmentAge = 24 * time.Hour }
 	s := openWith(t, fs, 1, day)
 	s.clock.advance(48 * time.Hour)
-	s.housekeep(Retain) // there is nothing in it
+	s.housekeep(TaskRetention) // there is nothing in it
 	s.fill(7, 0, 1)
 	s.clock.advance(23 * time.Hour)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	s.checkFiles(1)
 	s.close()
 	s = openWith(t, fs, 1, day) // the age is that of the first batch, over a restart
 	s.fill(7, 1, 1)
 	s.clock.advance(24*time.Hour - time.Millisecond)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	s.checkFiles(1)
 	s.clock.advance(time.Millisecond)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	s.checkFiles(2)
 	s.clock.advance(48 * time.Hour)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	s.checkFiles(2)
 	s.fill(7, 2, 1)
-	s.housekeep(Retain)
+	s.housekeep(TaskRetention)
 	s.checkFiles(2)
 	s.close()
 }
@@ -208,7 +208,7 @@ func TestSpentLikeKafka(t *testing.T) {
 			segments = append(segments, g)
 		}
 		s := &Settings{Retention: time.Duration(rng.Int64N(12)-1) * time.Millisecond, RetentionBytes: rng.Int64N(20) - 1}
-		if got, want := s.spent(20, segments), spentByKafka(s, 20, segments); got != want {
+		if got, want := s.expiredBefore(20, segments), spentByKafka(s, 20, segments); got != want {
 			t.Fatalf("behind %d, want %d: %+v, %+v", got, want, s, segments)
 		}
 	}
@@ -217,7 +217,7 @@ func TestSpentLikeKafka(t *testing.T) {
 // deletions is how many wait for the log start to move.
 func (s *stack) deletions() (n int) {
 	s.t.Helper()
-	s.do(func(time.Time) { n = len(s.partition.core.deletions) })
+	s.do(func(time.Time) { n = len(s.partition.sm.deletions) })
 	return n
 }
 
@@ -266,7 +266,7 @@ func TestDeleteRecords(t *testing.T) {
 			}
 		}
 		for _, b := range [][]byte{batchOf(7, 0, 9, 1, nil), batchOf(8, 0, 40, 1, nil)} {
-			if a := s.produce(b); !errors.Is(a.Err, ErrRefused) || a.Decision.Outcome != dedupe.OutOfOrder {
+			if a := s.produce(b); !errors.Is(a.Err, ErrRejected) || a.Decision.Outcome != dedupe.OutOfOrder {
 				t.Fatalf("answer %+v", a)
 			}
 		}
@@ -290,7 +290,7 @@ func TestDeleteRecordsWaitsForTheSync(t *testing.T) {
 	gate := newGateFS()
 	s := openFiles(t, gate, 1)
 	s.start(func(error) {})
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	s.accepted(next(7, 0))
 	s.accepted(next(7, 1))
 	open := gate.shut()
@@ -331,7 +331,7 @@ func TestSegmentsWaitForTheBase(t *testing.T) {
 	if _, err := s.partition.DeleteRecords(t.Context(), -1); err != nil {
 		t.Fatal(err)
 	}
-	housekeep(s.partition, Retain|RetryBases)
+	housekeep(s.partition, TaskRetention|TaskRetrySnapshots)
 	s.do(func(time.Time) {})
 	if n := len(s.files(".log")); n < segments || len(s.files(".base")) != 1 {
 		t.Fatalf("%d segments of %d, bases %v", n, segments, s.files(".base"))
@@ -374,12 +374,12 @@ func TestRemovalsAreMadeUpFor(t *testing.T) {
 	}
 	inject.on(syscall.EIO)
 	remove(segments[2].FirstOffset)
-	s.housekeep(Retain | RetryBases)
+	s.housekeep(TaskRetention | TaskRetrySnapshots)
 	if n := len(s.files(".log")); n != len(segments)-1 {
 		t.Fatalf("%d segments, removed while that fails", n)
 	}
 	inject.off()
-	s.housekeep(RetryBases)
+	s.housekeep(TaskRetrySnapshots)
 	s.checkFiles(len(segments) - 2)
 	inject.on(syscall.EIO)
 	remove(segments[4].FirstOffset)

@@ -12,13 +12,13 @@ import (
 
 // observe notes a change of term, of leader and of role. The entry with which a leader begins its term is in the same
 // Ready as the change.
-func (c *core) observe(ready raft.Ready) {
+func (c *Core) observe(ready raft.Ready) {
 	before := c.term
 	if !raft.IsEmptyHardState(ready.HardState) {
 		term := batch.Term(ready.HardState.GetTerm())
 		invariant.Check(term >= c.term, "term %d after term %d", term, c.term)
 		if c.term = term; term > before {
-			c.voted(ready.HardState.GetVote())
+			c.deferCampaignAfterVote(ready.HardState.GetVote())
 		}
 	}
 	soft := ready.SoftState
@@ -27,28 +27,28 @@ func (c *core) observe(ready raft.Ready) {
 	}
 	c.leader = seglog.ReplicaID(soft.Lead)
 	if c.leader != 0 {
-		c.election.ended()
+		c.election.reset()
 	}
 	leads := soft.RaftState == raft.StateLeader
-	if c.firstOwn > 0 {
-		invariant.Check(c.several() && !leads, "a leader begins another term without stepping down")
+	if c.termStart > 0 {
+		invariant.Check(c.MultiVoter() && !leads, "a leader begins another term without stepping down")
 		c.stepDown()
 		if c.leader == 0 && c.term == before { // it hears of no majority, which may hear of it: the others would miss it only now
-			c.summon(0)
+			c.sendTimeoutNow(0)
 		}
 	}
 	if leads {
-		c.begin(ready)
+		c.becomeLeader(ready)
 	}
 }
 
 // begin begins to lead. It serves when firstOwn is applied.
-func (c *core) begin(ready raft.Ready) {
+func (c *Core) becomeLeader(ready raft.Ready) {
 	for _, e := range ready.Entries {
 		if e.GetTerm() == uint64(c.term) {
-			c.firstOwn = seglog.Index(e.GetIndex())
-			c.reads = reads{counter: c.reads.counter}
-			c.followers.begin()
+			c.termStart = seglog.Index(e.GetIndex())
+			c.reads = readRounds{counter: c.reads.counter}
+			c.followers.reset()
 			return
 		}
 	}
@@ -56,21 +56,21 @@ func (c *core) begin(ready raft.Ready) {
 }
 
 // stepDown ends what only a leader does.
-func (c *core) stepDown() {
-	c.firstOwn = 0
+func (c *Core) stepDown() {
+	c.termStart = 0
 	c.election.transferUntil = noTime
-	c.m.follow()
-	c.endReads(ErrNotLeader)
+	c.sm.StepDown()
+	c.failReads(ErrNotLeader)
 }
 
 // leadership is what the node is told.
-func (c *core) leadership() Leadership {
+func (c *Core) leadership() Leadership {
 	if c.offline != nil {
 		return Leadership{Term: c.term}
 	}
-	l := Leadership{Leader: c.leader, Term: c.term, Ready: c.ready()}
-	if c.firstOwn > 0 {
-		l.InSync = c.followers.inSync
+	l := Leadership{Leader: c.leader, Term: c.term, Ready: c.Ready()}
+	if c.termStart > 0 {
+		l.InSync = c.followers.isr
 	}
 	return l
 }

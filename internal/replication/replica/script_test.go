@@ -116,7 +116,7 @@ func (c *script) open() error {
 		flushers.Close()
 		return errors.Join(err, log.Close(), state.Close())
 	}
-	if err := c.s.partition.Opened(c.t.Context()); err != nil {
+	if err := c.s.partition.WaitOpen(c.t.Context()); err != nil {
 		c.close()
 		return err
 	}
@@ -153,17 +153,17 @@ func (c *script) turn() bool {
 		c.produce()
 	case k < 66:
 		c.mayForget()
-		c.s.partition.Housekeep(Expire)
+		c.s.partition.ScheduleMaintenance(TaskExpireProducers)
 		c.s.do(func(time.Time) {}) // before the clock goes on
 	case k < 72:
 		c.mayForget()
 		c.s.partition.EvictIdle(time.Duration(c.rng.IntN(60))*time.Second, c.rng.IntN(3)+1)
 		c.s.do(func(time.Time) {})
 	case k < 78:
-		c.s.partition.loop.box.post(func(time.Time) { c.s.partition.core.rollWanted = true })
+		c.s.partition.loop.box.post(func(time.Time) { c.s.partition.sm.rollRequested = true })
 	case k < 84:
 		c.startMayMove(c.s.partition.Status().HighWatermark)
-		housekeep(c.s.partition, Retain|RetryBases)
+		housekeep(c.s.partition, TaskRetention|TaskRetrySnapshots)
 	case k < 92:
 		c.deleteRecords()
 	default:
@@ -241,7 +241,7 @@ type scriptDone struct {
 	ended     chan struct{}
 }
 
-func (d *scriptDone) Taken() {}
+func (d *scriptDone) ReleaseBuffer() {}
 
 // Done writes the answer down at once: a crash that comes later must not change it.
 func (d *scriptDone) Done(a Ack) {

@@ -89,7 +89,7 @@ func TestClusterCutOff(t *testing.T) {
 	}
 	c.isolate(old, false)
 	c.until("the answers", func() bool { return lost.ended() && again.ended() })
-	if !errors.Is(lost.ack.Err, ErrCutOff) || !errors.Is(again.ack.Err, ErrCutOff) {
+	if !errors.Is(lost.ack.Err, ErrLeadershipLost) || !errors.Is(again.ack.Err, ErrLeadershipLost) {
 		t.Fatalf("answers to what was cut off: %+v, %+v", lost.ack, again.ack)
 	}
 	if base := next.stored(sequence(1)); base != 4 {
@@ -155,7 +155,7 @@ func TestClusterDeposedAndBack(t *testing.T) {
 		t.Fatalf("answer of the deposed leader: %+v", staged.ack)
 	}
 	c.pass(time.Second)
-	next.p.Transfer(replicaOf(old.n))
+	next.p.TransferLeadership(replicaOf(old.n))
 	c.until("the old leader leads again", func() bool { return old.p.Status().Ready })
 	if got := old.produce(sequence(1)); got.Err != nil || got.Base != 1 || got.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry: %+v", got)
@@ -185,10 +185,10 @@ func TestClusterMinInSync(t *testing.T) {
 		t.Fatalf("the retry of what waits is answered %+v", retry.ack)
 	}
 	c.pass(time.Second)
-	l.p.Transfer(replicaOf(a.n))
+	l.p.TransferLeadership(replicaOf(a.n))
 	c.until("the other leads", func() bool { return a.p.Status().Ready })
 	for _, p := range []*pending{first, retry} {
-		if !p.ended() || !errors.Is(p.ack.Err, ErrCutOff) {
+		if !p.ended() || !errors.Is(p.ack.Err, ErrLeadershipLost) {
 			t.Fatalf("the deposed leader answers %v, %+v", p.ended(), p.ack)
 		}
 	}
@@ -216,7 +216,7 @@ func TestClusterObeysOtherSettings(t *testing.T) {
 		s := testSettings()
 		s.LagMax = c.lagMax
 		change(s)
-		l.p.Obey(func() *Settings { return s })
+		l.p.ApplyConfig(func() *Settings { return s })
 	}
 	first := l.submit(sequence(1), -1)
 	c.pass(300 * time.Millisecond)
@@ -333,13 +333,13 @@ func TestClusterSnapshot(t *testing.T) {
 	for i := range 60 {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300)))
 	}
-	l.p.loop.box.post(func(now time.Time) { l.p.core.moveStart(50) })
+	l.p.loop.box.post(func(now time.Time) { l.p.sm.proposeLogStart(50) })
 	c.pass(time.Second)
 	if first := l.log.Segments().FirstIndex(); first != 2 {
 		t.Fatalf("what an active follower is still fed from is dropped: the log begins at %d", first)
 	}
-	c.pass(feedMax)
-	housekeep(l.p, Retain)
+	c.pass(catchUpTimeout)
+	housekeep(l.p, TaskRetention)
 	c.run()
 	if first := l.log.Segments().FirstIndex(); first < 40 {
 		t.Fatalf("the log begins at %d", first)
@@ -350,7 +350,7 @@ func TestClusterSnapshot(t *testing.T) {
 		t.Fatalf("log start %d", st.LogStart)
 	}
 	c.pass(time.Second)
-	c.leader().p.Transfer(replicaOf(away.n))
+	c.leader().p.TransferLeadership(replicaOf(away.n))
 	c.until("it leads", func() bool { return away.p.Status().Ready })
 	for i := 55; i < 60; i++ {
 		if a := away.produce(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300))); a.Err != nil || a.Base != batch.Offset(i) {
@@ -366,7 +366,7 @@ func TestClusterNoVerdictOfAnOldLeader(t *testing.T) {
 	c := newCluster(t, 9, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	if a := old.produce(sequence(5)); !errors.Is(a.Err, ErrRefused) || a.Decision.Reason != dedupe.Gap {
+	if a := old.produce(sequence(5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.Gap {
 		t.Fatalf("a gap is answered %+v", a)
 	}
 	c.isolate(old, true)
@@ -396,7 +396,7 @@ func TestClusterTransferUnderLoad(t *testing.T) {
 		if i == 10*moves+5 {
 			a, _ := c.others(l)
 			c.pass(100 * time.Millisecond)
-			l.p.Transfer(replicaOf(a.n))
+			l.p.TransferLeadership(replicaOf(a.n))
 			moves++
 		}
 		got := l.produce(sequence(i))
@@ -421,7 +421,7 @@ func TestClusterTransferInVain(t *testing.T) {
 	a, b := c.others(l)
 	l.stored(sequence(0))
 	c.cut[[2]int{l.n, a.n}] = true
-	l.p.Transfer(replicaOf(a.n))
+	l.p.TransferLeadership(replicaOf(a.n))
 	c.run()
 	held := l.submit(sequence(1), -1)
 	c.pass(300 * time.Millisecond)
@@ -445,7 +445,7 @@ func TestClusterConfirm(t *testing.T) {
 	ask := func(n *clusterNode) (answer func() error) {
 		var got error
 		ended := false
-		n.p.loop.box.post(func(time.Time) { n.p.core.confirm(func(err error) { got, ended = err, true }) })
+		n.p.loop.box.post(func(time.Time) { n.p.sm.ReadIndex(func(err error) { got, ended = err, true }) })
 		return func() error {
 			c.until("the answer", func() bool { return ended })
 			return got
@@ -470,7 +470,7 @@ func TestClusterConfirm(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := next.p.Confirm(ctx); !errors.Is(err, context.Canceled) {
+	if err := next.p.ReadIndex(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("given up: %v", err)
 	}
 }
@@ -488,7 +488,7 @@ func TestClusterTimeOfAnOlderProcess(t *testing.T) {
 	young.start()
 	leads := func(n *clusterNode) func() bool {
 		return func() bool {
-			c.leader().p.Transfer(replicaOf(n.n))
+			c.leader().p.TransferLeadership(replicaOf(n.n))
 			c.run()
 			return n.p.Status().Ready
 		}
@@ -496,7 +496,7 @@ func TestClusterTimeOfAnOlderProcess(t *testing.T) {
 	c.until("the young one leads", leads(young))
 	base := young.stored(sequence(1))
 	c.until("the old one leads", leads(old))
-	old.p.Housekeep(Expire)
+	old.p.ScheduleMaintenance(TaskExpireProducers)
 	c.run()
 	if a := old.produce(sequence(1)); a.Err != nil || a.Base != base {
 		t.Errorf("a batch was stored at %d, and its retry a moment later is answered %+v", base, a)

@@ -146,7 +146,7 @@ func TestClusterAnswersFromTheDisks(t *testing.T) {
 				}
 				if round%13 == 12 {
 					a, _ := d.others(l)
-					l.p.Transfer(replicaOf(a.n))
+					l.p.TransferLeadership(replicaOf(a.n))
 				}
 				for id := range next {
 					raw := d.batch(id, next[id])

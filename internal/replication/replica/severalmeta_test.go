@@ -30,7 +30,7 @@ type metadataNode struct {
 	*testHost
 	c        *metadataCluster
 	n        int
-	m        *Metadata
+	m        *Controller
 	log      *raftlog.Log
 	state    *raftlog.StateFile
 	flushers *raftlog.Flushers
@@ -62,7 +62,7 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 		node.m, err = OpenMetadata(replicaOf(n), Config{
 			Log: node.log, Flushers: node.flushers, Clock: c.clock, Logger: quiet(), Settings: testSettings(), Host: node, Peers: node,
 			Preferred: n == 1, Stepped: func(step func() bool) { node.step = step },
-		}, Audience{
+		}, Listener{
 			Topic:   func(topic *metadata.Topic) { node.told = append(node.told, topic.Name) },
 			Deleted: func(topic *metadata.Topic) { node.told = append(node.told, "-"+topic.Name) },
 			Nodes:   func(*metadata.View) {},
@@ -82,7 +82,7 @@ func (n *metadataNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 			n.c.nodes[to-1].m.Receive(proto.Clone(m).(*pb.Message))
 		}
 		if m.GetType() == pb.MsgSnap {
-			n.m.SnapshotSent(seglog.ReplicaID(m.GetTo()), arrives)
+			n.m.ReportSnapshot(seglog.ReplicaID(m.GetTo()), arrives)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func (c *metadataCluster) leader() (leader *metadataNode) {
 // apply has a command applied by the leader.
 func (c *metadataCluster) apply(command metadata.Command) {
 	c.t.Helper()
-	p, err := c.leader().m.Begin(command)
+	p, err := c.leader().m.ProposeAsync(command)
 	must(c.t, err)
 	c.until("the outcome", func() bool { return len(p.done) > 0 })
 	if o := <-p.done; o.err != nil || o.result.Rejected != nil {
@@ -149,29 +149,31 @@ func TestMetadataOfThree(t *testing.T) {
 	c.apply(topicCommand(0))
 	old := c.leader()
 	c.off = old.n
-	lost, err := old.m.Begin(topicCommand(1))
+	lost, err := old.m.ProposeAsync(topicCommand(1))
 	must(t, err)
 	next := c.leader()
 	c.apply(&metadata.DeleteTopic{Name: "topic-0", ID: topicCommand(0).ID})
 	for i := range 5 {
 		c.apply(topicCommand(i + 2))
 	}
-	c.until("the gone follower to be given up", func() bool { return c.clock.Now().After(next.m.core.followers.peers[old.n-1].active.Add(feedMax)) })
+	c.until("the gone follower to be given up", func() bool {
+		return c.clock.Now().After(next.m.sm.followers.peers[old.n-1].activeAt.Add(catchUpTimeout))
+	})
 	for range 2 {
-		next.m.loop.box.post(func(time.Time) { next.m.core.rollWanted = true })
+		next.m.loop.box.post(func(time.Time) { next.m.sm.rollRequested = true })
 		c.apply(startCommand(uint32(next.m.Applied())))
 	}
-	next.m.Housekeep(RetryBases)
-	c.until("the log to be cut", func() bool { return next.log.Segments().FirstIndex() > old.m.core.last })
+	next.m.ScheduleMaintenance(TaskRetrySnapshots)
+	c.until("the log to be cut", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.lastIndex })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := old.m.Await(ctx, next.m.Applied()); !errors.Is(err, context.Canceled) {
+	if err := old.m.WaitApplied(ctx, next.m.Applied()); !errors.Is(err, context.Canceled) {
 		t.Fatalf("await: %v", err)
 	}
 	c.off = 0
 	c.until("the replica is level", func() bool { return old.m.Applied() == next.m.Applied() })
-	must(t, old.m.Await(t.Context(), next.m.Applied()))
-	if o := <-lost.done; !errors.Is(o.err, ErrCutOff) {
+	must(t, old.m.WaitApplied(t.Context(), next.m.Applied()))
+	if o := <-lost.done; !errors.Is(o.err, ErrLeadershipLost) {
 		t.Fatalf("what was cut off: %+v", o)
 	}
 	want := []string{"topic-0", "-topic-0"}
@@ -179,7 +181,7 @@ func TestMetadataOfThree(t *testing.T) {
 		want = append(want, fmt.Sprint("topic-", i+2))
 	}
 	for _, n := range c.nodes {
-		if !slices.Equal(n.told, want) || !bytes.Equal(n.m.core.state.AppendTo(nil), next.m.core.state.AppendTo(nil)) {
+		if !slices.Equal(n.told, want) || !bytes.Equal(n.m.sm.state.AppendTo(nil), next.m.sm.state.AppendTo(nil)) {
 			t.Errorf("node %d was told of %v", n.n, n.told)
 		}
 	}

@@ -123,11 +123,11 @@ func (h *testHost) CountProducers(n int) {
 	h.producers += n
 }
 
-func (h *testHost) Forgot(int, bool) {}
+func (h *testHost) ProducersRemoved(int, bool) {}
 
-func (h *testHost) Led(Leadership) {}
+func (h *testHost) LeadershipChanged(Leadership) {}
 
-func (h *testHost) Damaged(err error) {
+func (h *testHost) ReportCorruption(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.damage = append(h.damage, err)
@@ -156,7 +156,7 @@ type stack struct {
 	clock     *testClock
 	settings  *Settings
 	host      *testHost
-	partition *Partition
+	partition *Replica
 }
 
 // segmentBytes bounds the segments of the tests' logs.
@@ -246,7 +246,7 @@ func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile,
 func (s *stack) opened() *stack {
 	s.t.Helper()
 	s.start(s.noFatal)
-	must(s.t, s.partition.Opened(s.t.Context()))
+	must(s.t, s.partition.WaitOpen(s.t.Context()))
 	return s
 }
 
@@ -282,7 +282,7 @@ func (s *stack) do(f func(now time.Time)) {
 	ran := make(chan struct{})
 	if !s.partition.loop.box.post(func(now time.Time) {
 		f(now)
-		s.partition.core.ended = append(s.partition.core.ended, func() { close(ran) })
+		s.partition.sm.afterTurn = append(s.partition.sm.afterTurn, func() { close(ran) })
 	}) {
 		s.t.Fatal("the partition is closed")
 	}
@@ -312,19 +312,19 @@ func (s *stack) settle() {
 
 // busy says, in the loop, what is on its way, "" for nothing.
 func (s *stack) busy() string {
-	c, k := s.partition.core, s.partition.loop.keeper
+	c, k := s.partition.sm, s.partition.loop.snapshots
 	switch {
 	case c.offline != nil:
 		return ""
 	case !c.settled():
-		return fmt.Sprintf("entries %d to %d", c.applied+1, c.last)
-	case c.rolling == newest(s).First || c.rollWanted || len(c.boundaries) > 0:
+		return fmt.Sprintf("entries %d to %d", c.applied+1, c.lastIndex)
+	case c.rolling == newest(s).First || c.rollRequested || len(c.boundaries) > 0:
 		return fmt.Sprintf("the end of segment %d, those that begin at %v", newest(s).First, c.boundaries)
-	case len(c.due) > 0:
+	case len(c.deferred) > 0:
 		return "tasks"
-	case k.busy || k.stock.newest() > k.failed:
-		return fmt.Sprintf("base snapshots up to %d", k.stock.newest())
-	case k.sweep || c.sweepWanted:
+	case k.busy || k.pending.newest() > k.failed:
+		return fmt.Sprintf("base snapshots up to %d", k.pending.newest())
+	case k.sweep || c.sweepRequested:
 		return "a sweep"
 	default:
 		return ""
@@ -332,24 +332,24 @@ func (s *stack) busy() string {
 }
 
 // housekeep does chores and waits until they are done.
-func (s *stack) housekeep(chores Chore) {
+func (s *stack) housekeep(tasks MaintenanceTask) {
 	s.t.Helper()
-	housekeep(s.partition, chores)
+	housekeep(s.partition, tasks)
 	s.settle()
 }
 
 // housekeep has chores done; Retain deletes all that the partition itself considers expired.
-func housekeep(p *Partition, chores Chore) {
-	if chores&Retain != 0 {
+func housekeep(p *Replica, tasks MaintenanceTask) {
+	if tasks&TaskRetention != 0 {
 		p.ApplyRetention(math.MaxInt64)
 	}
-	p.Housekeep(chores &^ Retain)
+	p.ScheduleMaintenance(tasks &^ TaskRetention)
 }
 
 // roll ends the active segment, and waits until the next one has its base snapshot.
 func (s *stack) roll() {
 	s.t.Helper()
-	s.do(func(time.Time) { s.partition.core.rollWanted = true })
+	s.do(func(time.Time) { s.partition.sm.rollRequested = true })
 	s.settle()
 }
 
@@ -387,7 +387,7 @@ type pending struct {
 func newPending() *pending { return &pending{taken: make(chan struct{}), done: make(chan struct{})} }
 
 // Taken has the next request overwrite the batch, as it does in a connection's buffer.
-func (p *pending) Taken() {
+func (p *pending) ReleaseBuffer() {
 	for i := range p.batch {
 		p.batch[i] = 0xee
 	}

@@ -19,23 +19,23 @@ type storage struct {
 // Entries implements raft.Storage.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	entries, err := s.Log.Entries(lo, hi, maxSize)
-	return entries, s.note(err)
+	return entries, s.record(err)
 }
 
 // Term implements raft.Storage.
 func (s *storage) Term(i uint64) (uint64, error) {
 	term, err := s.Log.Term(i)
-	return term, s.note(err)
+	return term, s.record(err)
 }
 
 // Snapshot implements raft.Storage.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	snapshot, err := s.Log.Snapshot()
-	return snapshot, s.note(err)
+	return snapshot, s.record(err)
 }
 
 // note remembers an error that Raft does not expect.
-func (s *storage) note(err error) error {
+func (s *storage) record(err error) error {
 	if err != nil && s.failed == nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable) {
 		s.failed = err
 	}

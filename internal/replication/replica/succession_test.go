@@ -14,7 +14,7 @@ import (
 // doubted demands that a batch is refused because one before it may lie with an earlier leader.
 func doubted(t *testing.T, a Ack) {
 	t.Helper()
-	if a.Err != errElsewhere || !errors.Is(a.Err, ErrNotLeader) || a.Base != -1 {
+	if a.Err != errGapAfterFailover || !errors.Is(a.Err, ErrNotLeader) || a.Base != -1 {
 		t.Fatalf("the answer to a batch that may have overtaken another one: %+v", a)
 	}
 }
@@ -63,7 +63,7 @@ func TestClusterEarlierLeaderIsNoExcuse(t *testing.T) {
 	refusedFor(t, l.produce(batchOf(7, 0, 0, 2, []byte("cut differently"))), dedupe.Stale)
 	refusedFor(t, l.produce(batchOf(7, 1, 5, 1, []byte("x"))), dedupe.EpochNotFromZero)
 	doubted(t, l.produce(next(7, 2)))
-	c.pass(reorder.DoubtLasts)
+	c.pass(reorder.GracePeriod)
 	refusedFor(t, l.produce(next(7, 2)), dedupe.Gap)
 	refusedFor(t, l.produce(next(7, 3)), dedupe.Gap)
 }

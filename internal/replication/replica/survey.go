@@ -17,18 +17,18 @@ type Producers struct {
 
 // survey has the loop look at all producers, a part of them a turn, so that it goes on meanwhile with what it has to do. One look
 // is taken at a time, and all who ask before it begins share it: however many ask, it does not become more.
-type survey struct {
+type producerScanner struct {
 	mu   sync.Mutex
-	busy bool  // the loop looks, or is going to
-	next *look // for those who have asked since it began; nil: nobody
+	busy bool          // the loop looks, or is going to
+	next *producerScan // for those who have asked since it began; nil: nobody
 
 	// Of the loop.
-	current *look
+	current *producerScan
 	from    uint64
 }
 
-type look struct {
-	taken     chan struct{} // closed when the rest is there
+type producerScan struct {
+	done      chan struct{} // closed when the rest is there
 	sort      sync.Once
 	producers Producers
 	err       error
@@ -36,16 +36,16 @@ type look struct {
 
 // Producers returns what the partition remembers of its producers, each as it was at a moment after the call, all batches
 // counted in that were committed before. Errors: ErrNotLeader, ErrOffline, ErrStopped, and that of a ctx that ends first.
-func (p *Partition) Producers(ctx context.Context) (Producers, error) {
+func (p *Replica) Producers(ctx context.Context) (Producers, error) {
 	if p.loop == nil {
 		return Producers{}, p.offline()
 	}
-	l := p.survey.join(p.Status().Producers, func() bool { return p.loop.box.post(p.look) })
+	l := p.scanner.join(p.Status().Producers, func() bool { return p.loop.box.post(p.scanProducers) })
 	if l == nil {
 		return Producers{}, ErrStopped
 	}
 	select {
-	case <-l.taken:
+	case <-l.done:
 	case <-ctx.Done():
 		return Producers{}, context.Cause(ctx)
 	}
@@ -58,17 +58,17 @@ func (p *Partition) Producers(ctx context.Context) (Producers, error) {
 
 // join returns the next look, which has room for so many producers, so that the loop need not make it; nil: the loop takes
 // none any more.
-func (s *survey) join(producers int, post func() bool) *look {
+func (s *producerScanner) join(producers int, post func() bool) *producerScan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil && (s.busy || post()) {
-		s.busy, s.next = true, &look{taken: make(chan struct{}), producers: Producers{List: make([]dedupe.ProducerState, 0, producers)}}
+		s.busy, s.next = true, &producerScan{done: make(chan struct{}), producers: Producers{List: make([]dedupe.ProducerState, 0, producers)}}
 	}
 	return s.next
 }
 
 // begin makes the next look the current one; false: there is none.
-func (s *survey) begin() bool {
+func (s *producerScanner) begin() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.current, s.next = s.next, nil
@@ -77,23 +77,23 @@ func (s *survey) begin() bool {
 }
 
 // look looks at a part of the producers, in the loop.
-func (p *Partition) look(now time.Time) {
-	s := &p.survey
+func (p *Replica) scanProducers(now time.Time) {
+	s := &p.scanner
 	if s.current == nil && !s.begin() {
 		return
 	}
 	l := s.current
-	if l.err = p.core.refusal(); l.err == nil {
-		l.producers.List, s.from = p.core.table.AppendProducerStates(l.producers.List, s.from)
+	if l.err = p.sm.CheckReady(); l.err == nil {
+		l.producers.List, s.from = p.sm.table.AppendProducerStates(l.producers.List, s.from)
 	}
 	if l.err != nil || s.from == 0 {
-		l.producers.LogTime = p.core.logTime(now)
+		l.producers.LogTime = p.sm.logTime(now)
 		s.current, s.from = nil, 0
-		close(l.taken)
+		close(l.done)
 	}
-	for !p.loop.box.post(p.look) && (s.current != nil || s.begin()) {
+	for !p.loop.box.post(p.scanProducers) && (s.current != nil || s.begin()) {
 		s.current.err = ErrStopped
-		close(s.current.taken)
+		close(s.current.done)
 		s.current = nil
 	}
 }

@@ -15,7 +15,7 @@ var (
 	// ErrNotLeader: this replica does not lead, or is not ready yet; the batch was never accepted (Kafka code 6).
 	ErrNotLeader = errors.New("not the leader of this partition, or not ready yet")
 	// ErrRefused: the decision says that this batch must not be stored (Kafka codes 45 and 47).
-	ErrRefused = errors.New("batch refused")
+	ErrRejected = errors.New("batch refused")
 	// ErrTooLarge: the batch is larger than max.message.bytes and not a retry of a stored one (Kafka code 10).
 	ErrTooLarge = errors.New("batch larger than max.message.bytes")
 	// ErrTimestamp: a record is older or newer than message.timestamp.before.max.ms and .after.max.ms allow, and the batch no
@@ -29,7 +29,7 @@ var (
 	// it may forget yet; the batch was never accepted (Kafka code 19). The text says which cap, and when it can go on.
 	ErrTooManyProducers = errors.New("too many producers")
 	// ErrDamaged: what was to be read is stored, and the disk gives back something else (Kafka code 56).
-	ErrDamaged = errors.New("stored data is damaged")
+	ErrCorrupt = errors.New("stored data is damaged")
 	// ErrOutOfRange: the offset lies below the log start or above the log end (Kafka code 1).
 	ErrOutOfRange = errors.New("offset out of range")
 	// ErrNotEnoughReplicas: fewer replicas are in sync than min.insync.replicas asks for; the batch was never accepted
@@ -38,16 +38,16 @@ var (
 	// ErrCutOff: the batch was accepted, and then leadership was lost: it was cut off this replica's log, where another
 	// replica may still bring it back, or on how many replicas it is cannot be known here. The client's retry finds out
 	// (Kafka code 20).
-	ErrCutOff = errors.New("accepted, and then leadership was lost")
+	ErrLeadershipLost = errors.New("accepted, and then leadership was lost")
 	// ErrStopped: the node stops. Whether an accepted batch is stored is unknown, so the connection is closed
 	// and the client's retry finds out.
 	ErrStopped = errors.New("partition is stopped")
 )
 
 // Done receives the end of one submission.
-type Done interface {
+type Completion interface {
 	// Taken says that the partition needs the bytes of the batch no more. It is called exactly once, before Done.
-	Taken()
+	ReleaseBuffer()
 	// Done delivers the answer, exactly once, from the partition's goroutine; it must not block.
 	Done(Ack)
 }
@@ -60,13 +60,13 @@ type Submission struct {
 	Header batch.Header
 	// Oldest is the smallest timestamp of its records, in milliseconds since 1970, math.MaxInt64 when none has one; the largest is
 	// in the header.
-	Oldest int64
+	MinTimestamp int64
 	// Acks is what the producer waits for: -1 for the commit and min.insync.replicas, 1 and 0 for the leader's disk.
 	Acks int16
 	// Term is the only one in which the batch may be stored, else it ends with ErrNotLeader; 0: any. So nobody writes by what
 	// he knows of a log in which another leader has written since.
 	Term batch.Term
-	Done Done
+	Done Completion
 }
 
 // submissionBytes is about what a submission costs beside its batch, in the mailbox, in Raft and in flight: without it, batches
@@ -165,23 +165,23 @@ type Host interface {
 	CountProducers(n int)
 	// Forgot tells that an entry of this replica has made its group forget n producers: for want of room when evicted, else
 	// because they were silent for long.
-	Forgot(n int, evicted bool)
+	ProducersRemoved(n int, evicted bool)
 	// Damaged tells of damage that a read has met, each time, or that took the replica offline, for log and console.
-	Damaged(err error)
+	ReportCorruption(err error)
 	// Led tells that what the replica knows of its group's leadership has changed.
-	Led(Leadership)
+	LeadershipChanged(Leadership)
 }
 
 // Chore is a piece of housekeeping, or several: they can be combined by |.
-type Chore uint8
+type MaintenanceTask uint8
 
 // The chores.
 const (
 	// Expire forgets producers that were silent for ProducerExpiration (producer.id.expiration.check.interval.ms).
-	Expire Chore = 1 << iota
+	TaskExpireProducers MaintenanceTask = 1 << iota
 	// Retain begins a new segment by SegmentAge, and removes segments that are not needed any more
 	// (log.retention.check.interval.ms). Only Partition.ApplyRetention moves the log start.
-	Retain
+	TaskRetention
 	// RetryBases writes base snapshots that could not be written, and removes segments that could not be removed.
-	RetryBases
+	TaskRetrySnapshots
 )

@@ -26,8 +26,8 @@ func TestTimestampBounds(t *testing.T) {
 		{math.MaxInt64, 0, 0, math.MinInt64, true},
 	} {
 		settings := Settings{MaxMessageBytes: 1, TimestampBeforeMax: c.before, TimestampAfterMax: c.after}
-		s := Submission{Header: batch.Header{Size: 1, MaxTimestamp: c.newest}, Oldest: c.oldest}
-		if err := settings.unfit(&s, time.UnixMilli(wall)); (err == nil) != c.fits || err != nil && !errors.Is(err, ErrTimestamp) {
+		s := Submission{Header: batch.Header{Size: 1, MaxTimestamp: c.newest}, MinTimestamp: c.oldest}
+		if err := settings.validate(&s, time.UnixMilli(wall)); (err == nil) != c.fits || err != nil && !errors.Is(err, ErrTimestamp) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

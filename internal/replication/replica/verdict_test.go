@@ -23,7 +23,7 @@ func restingVerdict(t *testing.T, seed uint64) (c *cluster, l *clusterNode, rest
 	a.frozen, b.frozen = true, true
 	resting, verdict = l.submit(newEpoch(), -1), l.submit(oldEpoch(), -1)
 	c.pass(300 * time.Millisecond)
-	if v := l.p.core.verdicts; resting.ended() || verdict.ended() || len(v) != 1 || !v[0].confirmed {
+	if v := l.p.sm.rejections; resting.ended() || verdict.ended() || len(v) != 1 || !v[0].confirmed {
 		t.Fatalf("answered %+v, %+v; verdicts %+v", resting.ack, verdict.ack, v)
 	}
 	return c, l, resting, verdict
@@ -55,7 +55,7 @@ func TestClusterVerdictIsOverturned(t *testing.T) {
 	next.stored(oldEpoch())
 	c.isolate(l, false)
 	c.until("the answers", func() bool { return resting.ended() && verdict.ended() })
-	if !errors.Is(resting.ack.Err, ErrCutOff) || !errors.Is(verdict.ack.Err, ErrNotLeader) {
+	if !errors.Is(resting.ack.Err, ErrLeadershipLost) || !errors.Is(verdict.ack.Err, ErrNotLeader) {
 		t.Fatalf("answers %+v, %+v", resting.ack, verdict.ack)
 	}
 }
@@ -66,7 +66,7 @@ func TestVerdictWaitsForTheDisk(t *testing.T) {
 	gate := newGateFS()
 	s := openFiles(t, gate, 1)
 	s.start(func(error) {})
-	must(t, s.partition.Opened(t.Context()))
+	must(t, s.partition.WaitOpen(t.Context()))
 	s.accepted(next(7, 0))
 	open := gate.shut()
 	refusedFor(t, s.produce(next(7, 5)), dedupe.Gap)

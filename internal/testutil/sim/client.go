@@ -233,9 +233,9 @@ func (c *producer) answered(a *attempt, ack replica.Ack) {
 	switch {
 	case ack.Err == nil:
 		c.stored(s, ack.Base)
-	case errors.Is(ack.Err, replica.ErrRefused):
+	case errors.Is(ack.Err, replica.ErrRejected):
 		c.refused(a, ack.Decision)
-	case errors.Is(ack.Err, replica.ErrCutOff), errors.Is(ack.Err, replica.ErrStopped):
+	case errors.Is(ack.Err, replica.ErrLeadershipLost), errors.Is(ack.Err, replica.ErrStopped):
 		c.unknown(s)
 	case errors.Is(ack.Err, replica.ErrNotLeader), errors.Is(ack.Err, replica.ErrDiskFull), errors.Is(ack.Err, replica.ErrOffline),
 		errors.Is(ack.Err, replica.ErrTooManyProducers), errors.Is(ack.Err, replica.ErrNotEnoughReplicas):
@@ -250,7 +250,7 @@ func outcome(ack replica.Ack) string {
 	switch {
 	case ack.Err == nil:
 		return "answer: " + ack.Decision.Outcome.String()
-	case errors.Is(ack.Err, replica.ErrRefused):
+	case errors.Is(ack.Err, replica.ErrRejected):
 		return "answer: " + ack.Decision.Reason.String()
 	default:
 		text, _, _ := strings.Cut(ack.Err.Error(), ":")

@@ -95,7 +95,7 @@ func (p *process) submit(a *attempt) {
 }
 
 // Taken implements replica.Done. The connection's buffer is overwritten by the next request.
-func (a *attempt) Taken() {
+func (a *attempt) ReleaseBuffer() {
 	if a.taken {
 		a.producer.world.fail("a batch is taken twice")
 	}

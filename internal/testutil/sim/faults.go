@@ -50,8 +50,8 @@ func (w *world) plan() {
 	w.every(s.Transfer, w.transfer)
 	w.every(s.Leap, func() { w.leap(w.victim()) })
 	w.every(s.Rest, w.rest)
-	w.every(s.Retain, func() { w.housekeep(replica.Retain) })
-	w.every(s.Expire, func() { w.housekeep(replica.Expire) })
+	w.every(s.Retain, func() { w.housekeep(replica.TaskRetention) })
+	w.every(s.Expire, func() { w.housekeep(replica.TaskExpireProducers) })
 }
 
 // victim draws a node: half of the time one that leads.
@@ -200,7 +200,7 @@ func (w *world) depose(spec *partition) {
 		l.cut = true
 	}
 	if w.swarm.Expire > 0 {
-		w.after(w.between(0, 100*time.Millisecond), func() { w.housekeep(replica.Expire) })
+		w.after(w.between(0, 100*time.Millisecond), func() { w.housekeep(replica.TaskExpireProducers) })
 	}
 	w.after(w.between(100*time.Millisecond, 1500*time.Millisecond), func() {
 		w.trace.add(w.now, "node %d is back", n.id)
@@ -237,19 +237,19 @@ func (w *world) leadAgain(spec *partition, to uint32) {
 func (w *world) handOver(spec *partition, to uint32) {
 	if m := w.leader(spec); m != nil && !m.process.frozen {
 		w.trace.add(w.now, "g%d: leader %d hands over to %d", spec.group, m.process.node.id, to)
-		m.raft.Transfer(replicaOn(to))
+		m.raft.TransferLeadership(replicaOn(to))
 		m.process.wake()
 	}
 }
 
-func (w *world) housekeep(chores replica.Chore) {
+func (w *world) housekeep(chores replica.MaintenanceTask) {
 	for _, n := range w.nodes {
 		if p := n.process; p != nil && !p.frozen {
 			for _, m := range p.ordered() {
-				if partition, ok := m.raft.(*replica.Partition); ok && chores == replica.Retain {
+				if partition, ok := m.raft.(*replica.Replica); ok && chores == replica.TaskRetention {
 					partition.ApplyRetention(math.MaxInt64)
 				} else {
-					m.raft.Housekeep(chores)
+					m.raft.ScheduleMaintenance(chores)
 				}
 			}
 			p.wake()

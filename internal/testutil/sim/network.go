@@ -117,7 +117,7 @@ func (n *network) lost(from *process, group seglog.GroupID, m *pb.Message) {
 	if n.world.chance(500) {
 		from.later(n.world.between(0, 100*time.Millisecond), func() {
 			for _, r := range from.ordered() {
-				r.raft.Unreachable(nodeOf(m.GetTo()))
+				r.raft.ReportUnreachable(nodeOf(m.GetTo()))
 			}
 			from.wake()
 		})
@@ -127,7 +127,7 @@ func (n *network) lost(from *process, group seglog.GroupID, m *pb.Message) {
 func (p *process) snapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
 	p.later(p.node.world.between(0, p.node.world.swarm.Latency), func() {
 		if r := p.replicas[group]; r != nil {
-			r.raft.SnapshotSent(to, ok)
+			r.raft.ReportSnapshot(to, ok)
 			r.wake()
 		}
 	})
@@ -152,7 +152,7 @@ func (n *network) hearLost(at, of uint32) {
 		for _, r := range p.ordered() {
 			if r.spec.on(of) {
 				r.forgets(of)
-				r.raft.Lost(of)
+				r.raft.ReportNodeDown(of)
 			}
 		}
 		p.wake()

@@ -61,7 +61,7 @@ type job struct {
 // raftMember is what all kinds of replica are.
 type raftMember interface {
 	replica.Member
-	Housekeep(replica.Chore)
+	ScheduleMaintenance(replica.MaintenanceTask)
 	Close() error
 }
 
@@ -71,8 +71,8 @@ type member struct {
 	spec      *partition
 	log       *raftlog.Log
 	raft      raftMember
-	partition *replica.Partition // nil of raft0
-	metadata  *replica.Metadata  // nil of a partition
+	partition *replica.Replica    // nil of raft0
+	metadata  *replica.Controller // nil of a partition
 	step      func() bool
 	due       bool // an event that steps it is on its way
 	watched   watched
@@ -207,7 +207,7 @@ func (m *member) openWith(cfg replica.Config) (err error) {
 	id := replicaOn(m.process.node.id)
 	if m.spec.group == 0 {
 		ignore := func(*metadata.Topic) {}
-		m.metadata, err = replica.OpenMetadata(id, cfg, replica.Audience{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})
+		m.metadata, err = replica.OpenMetadata(id, cfg, replica.Listener{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})
 		m.raft = m.metadata
 		return err
 	}
@@ -256,7 +256,7 @@ func (p *process) retries() {
 			p.wake()
 		}
 		for _, m := range p.ordered() {
-			m.raft.Housekeep(replica.RetryBases)
+			m.raft.ScheduleMaintenance(replica.TaskRetrySnapshots)
 		}
 		p.retries()
 	})
@@ -382,10 +382,10 @@ func (h *host) ProducerExpirationMin() time.Duration { return 0 }
 func (h *host) CountProducers(int) {}
 
 // Forgot implements replica.Host.
-func (h *host) Forgot(int, bool) {}
+func (h *host) ProducersRemoved(int, bool) {}
 
 // Damaged implements replica.Host.
-func (h *host) Damaged(err error) {
+func (h *host) ReportCorruption(err error) {
 	m := h.member
 	w := m.process.node.world
 	if m.excused(err) {
@@ -397,7 +397,7 @@ func (h *host) Damaged(err error) {
 }
 
 // Led implements replica.Host.
-func (h *host) Led(l replica.Leadership) { h.member.led(l) }
+func (h *host) LeadershipChanged(l replica.Leadership) { h.member.led(l) }
 
 func newLogger(w *world) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{

@@ -69,7 +69,7 @@ func (w *world) confirm(spec *partition) {
 	var err error
 	var high batch.Offset
 	ask := func(ctx context.Context) {
-		err = m.partition.Confirm(ctx)
+		err = m.partition.ReadIndex(ctx)
 		high = m.partition.Status().HighWatermark
 	}
 	heard := func() {
