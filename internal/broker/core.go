@@ -1,8 +1,3 @@
-// Package broker assembles a Kafka broker from a node, its group coordinator and the request
-// handlers. The binary and the whole-node simulation both use it, so they run the same wiring.
-//
-// It reads no flags and never exits the process: files, clock, randomness, logger and the handler
-// of fatal errors come in through node.Env.
 package broker
 
 import (
@@ -26,9 +21,9 @@ const (
 	stopTimeout  = 4 * time.Second
 )
 
-// Config is the static configuration of a broker.
+// CoreConfig is the static configuration of a Core.
 type CoreConfig struct {
-	// Node configures the node. Open derives Node.Settings from Settings.
+	// Node configures the node. OpenCore derives Node.Settings from Settings.
 	Node node.Config
 	// Settings are the static broker settings by name. The caller has validated them.
 	Settings map[string]string
@@ -38,14 +33,16 @@ type CoreConfig struct {
 	ConnectionsMax int
 }
 
-// Broker is an open broker. It owns its parts, which are exported for metrics and health checks.
+// Core is a broker without sockets or an HTTP server: a node, its group coordinator and the request
+// handlers. Files, clock, randomness and dialing come from node.Env, so a simulation can replace
+// them. Core owns its parts, which are exported for metrics and health checks.
 type Core struct {
 	Node   *node.Node
 	Groups *coordinator.Coordinator
 	Server *server.Server
 }
 
-// Open opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
+// OpenCore opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
 // not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
@@ -57,20 +54,20 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
-	b := &Core{Node: n}
-	b.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
-	b.Groups.Start()
-	b.Server, err = server.New(cfg.serverConfig(n.NodeID()), serverNode{n, dir}, b.Groups, env.Logger, env.Clock.Now)
+	c := &Core{Node: n}
+	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
+	c.Groups.Start()
+	c.Server, err = server.New(cfg.serverConfig(n.NodeID()), serverNode{n, dir}, c.Groups, env.Logger, env.Clock.Now)
 	if err != nil {
-		return nil, errors.Join(err, b.Close())
+		return nil, errors.Join(err, c.Close())
 	}
-	return b, nil
+	return c, nil
 }
 
 // Serve serves Kafka clients on l, which it closes. When ctx ends it calls stopping, transfers
-// this node's leaderships while clients are still served and told the new leaders, and returns
-// once the requests in flight have their responses.
-func (b *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error {
+// this node's leaderships while clients are still served and can learn the new leaders, and
+// returns once the requests in flight have their responses.
+func (c *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error {
 	serving, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	drained := make(chan struct{})
@@ -78,12 +75,12 @@ func (b *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error
 		defer close(drained)
 		defer end()
 		stopping()
-		b.Server.BeginStop()
+		c.Server.BeginStop()
 		draining, cancel := context.WithTimeout(serving, drainTimeout)
 		defer cancel()
-		b.Node.Drain(draining)
+		c.Node.Drain(draining)
 	})
-	err := b.Server.Serve(serving, l)
+	err := c.Server.Serve(serving, l)
 	if !cancelDrain() {
 		end()
 		<-drained // the node is closed next
@@ -92,7 +89,7 @@ func (b *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error
 }
 
 // Close closes the group coordinator and then the node. Serve must have returned.
-func (b *Core) Close() error {
-	b.Groups.Close()
-	return b.Node.Close()
+func (c *Core) Close() error {
+	c.Groups.Close()
+	return c.Node.Close()
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	setting "github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // flagSet has a flag of each type that a broker's flags have.
@@ -69,9 +69,9 @@ auto.create.topics.enable = false
 			t.Errorf("%s comes from %s, want %s", flag, got, want)
 		}
 	}
-	settings, err := c.Settings()
-	if v := setting.Defaults().With(settings); err != nil || v.NumPartitions != 4 || v.MessageBytes != 3000 || v.MinInSync != 2 || v.AutoCreateTopics {
-		t.Errorf("%v, %v", settings, err)
+	static, err := c.Settings()
+	if v := settings.Defaults().With(static); err != nil || v.NumPartitions != 4 || v.MessageBytes != 3000 || v.MinInSync != 2 || v.AutoCreateTopics {
+		t.Errorf("%v, %v", static, err)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestPrecedenceOfUnits(t *testing.T) {
 			t.Fatal(err)
 		}
 		resolved, err := told.Settings()
-		if v := setting.Defaults().With(resolved); err != nil || v.Retention != c.want {
+		if v := settings.Defaults().With(resolved); err != nil || v.Retention != c.want {
 			t.Errorf("%s, %s: %v, %v, want %v", c.command, c.environment, v.Retention, err, c.want)
 		}
 	}
@@ -100,17 +100,17 @@ func TestPrecedenceOfUnits(t *testing.T) {
 // Settings that differ in the unit alone are those that fill the same field.
 func TestQuantity(t *testing.T) {
 	fields := map[string]string{}
-	for _, s := range setting.Supported() {
+	for _, s := range settings.Supported() {
 		if s.Max == 0 {
 			continue
 		}
-		v, err := setting.Parse([]string{fmt.Sprintf("%s=%d", s.Name, max(s.Min, 1)+1)})
+		v, err := settings.Parse([]string{fmt.Sprintf("%s=%d", s.Name, max(s.Min, 1)+1)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		changed := ""
-		for i := range reflect.TypeFor[setting.Values]().NumField() {
-			if !reflect.ValueOf(v).Field(i).Equal(reflect.ValueOf(setting.Defaults()).Field(i)) {
+		for i := range reflect.TypeFor[settings.Values]().NumField() {
+			if !reflect.ValueOf(v).Field(i).Equal(reflect.ValueOf(settings.Defaults()).Field(i)) {
 				changed = reflect.TypeOf(v).Field(i).Name
 			}
 		}

@@ -2,13 +2,12 @@ package command
 
 import (
 	"fmt"
-	"log/slog"
 	"net"
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // foundersMax bounds the founders: all of them keep the cluster's metadata, and each change of it goes to all.
@@ -31,7 +30,7 @@ func (o peerOptions) check(place func(flag string) string) (peerOptions, error) 
 	case len(o.founders) == 0:
 		return o, fmt.Errorf("%s: name the nodes that found the cluster, this one among them, as HOST:PORT,HOST:PORT,HOST:PORT", place("founders"))
 	}
-	if _, port, err := splitAddress(o.listen); err != nil {
+	if _, port, err := broker.SplitAddress(o.listen); err != nil {
 		return o, fmt.Errorf("%s: %w", place("peer-listen"), err)
 	} else if port == 0 {
 		return o, fmt.Errorf("%s: %q has port 0, and the other nodes could not know which one it is", place("peer-listen"), o.listen)
@@ -64,7 +63,7 @@ func (o peerOptions) check(place func(flag string) string) (peerOptions, error) 
 
 // checkPeer says why other nodes could not connect to an address.
 func checkPeer(address string) error {
-	host, port, err := splitAddress(address)
+	host, port, err := broker.SplitAddress(address)
 	switch {
 	case err != nil:
 		return err
@@ -77,21 +76,5 @@ func checkPeer(address string) error {
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 		return fmt.Errorf("%q is no address that others can connect to", address)
 	}
-	return nil
-}
-
-// join makes the node of a configuration one of several, if it is to be that. The listener is the node's from then on.
-func (o peerOptions) join(cfg *node.Config, logger *slog.Logger) error {
-	if o.listen == "" {
-		return nil
-	}
-	if len(o.founders) == 2 {
-		logger.Warn("a cluster of two nodes is away when either of them is; one of three goes on without one", "founders", o.founders)
-	}
-	l, err := listen("peer-listen", o.listen)
-	if err != nil {
-		return err
-	}
-	cfg.PeerListener, cfg.PeerAddress, cfg.Founders = l, o.advertise, o.founders
 	return nil
 }

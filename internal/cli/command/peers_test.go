@@ -29,7 +29,7 @@ func TestPeerFlags(t *testing.T) {
 		"--founders= --peer-listen a:9192":                             "--founders: name the nodes",
 		three + " --peer-listen a":                                     "--peer-listen: \"a\" is not HOST:PORT",
 		three + " --peer-listen a:0":                                   "port 0",
-		three + " --peer-listen a:70000":                               "--peer-listen: \"a:70000\" has no port",
+		three + " --peer-listen a:70000":                               "--peer-listen: \"a:70000\" has an invalid port",
 		three + " --peer-listen d:9192":                                "--founders: d:9192, which --peer-listen says is this node, is not among a:9192,b:9192,c:9192",
 		three + " --peer-listen a:9193":                                "is not among",
 		three + " --peer-listen 0.0.0.0:9192":                          "--peer-advertise says which one",

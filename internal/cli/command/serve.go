@@ -2,16 +2,12 @@ package command
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
-	"strconv"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,8 +18,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/httpserver"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 type serveOptions struct {
@@ -177,7 +171,7 @@ func (o *serveOptions) check(place func(flag string) string) error {
 		if f.flag == "advertise" && f.address == "" {
 			continue
 		}
-		host, _, err := splitAddress(f.address)
+		host, _, err := broker.SplitAddress(f.address)
 		if err == nil && host != "" {
 			err = metadata.CheckHost(host)
 		}
@@ -199,111 +193,50 @@ func (o *serveOptions) check(place func(flag string) string) error {
 	return nil
 }
 
-// advertised is the address that clients are told. What --advertise leaves open comes from the listener.
-func (o serveOptions) advertised(listener net.Addr) (host string, port int32, err error) {
-	address := o.advertise
-	if address == "" {
-		address = o.listen
-	}
-	if host, port, err = splitAddress(address); err != nil {
-		return "", 0, err
-	}
-	if port == 0 {
-		_, port, err = splitAddress(listener.String())
-	}
-	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-		if host, err = os.Hostname(); err != nil {
-			err = fmt.Errorf("find this machine's name (set --advertise instead): %w", err)
-		}
-	}
-	return host, port, err
-}
-
-func splitAddress(address string) (host string, port int32, err error) {
-	host, text, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q is not HOST:PORT", address)
-	}
-	n, err := strconv.ParseUint(text, 10, 16)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q has no port from 0 to 65535", address)
-	}
-	return host, int32(n), nil
-}
-
-// listen opens the address of a flag.
-func listen(flag, address string) (net.Listener, error) {
-	listener, err := net.Listen("tcp", address)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("--%s: %s is taken by another process: end that one, or name another port", flag, address)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("--%s: %w", flag, err)
-	}
-	return listener, nil
-}
-
 // serve runs a broker until ctx ends.
-func serve(ctx context.Context, o serveOptions) (err error) {
-	start := time.Now()
+func serve(ctx context.Context, o serveOptions) error {
 	defer keepHeapFloor()()
 	logger := o.log.logger(os.Stderr)
-	boot, err := broker.BootID()
-	if err != nil {
-		return err
-	}
 	files, err := divideFiles()
 	if err != nil {
 		return err
 	}
-	warnOfConnections(settings.Defaults().With(o.settings).Connections, files.connections, logger)
-	kafka, err := listen("listen", o.listen)
-	if err != nil {
-		return err
-	}
-	defer kafka.Close() // for the ends before Serve, which closes it
-	host, port, err := o.advertised(kafka.Addr())
-	if err != nil {
-		return err
-	}
-	ready := readiness{logger: logger, founders: len(o.peers.founders)}
-	web, err := listen("http", o.http)
-	if err != nil {
-		return err
-	}
-	metrics := httpserver.NewMetrics(version, revision())
-	defer httpserver.Serve(web, httpserver.Handler(ready.serves, metrics, o.profiles), logger).Close()
-
-	cfg := node.Config{
-		Dir: o.data, ClusterID: o.clusterID, Host: host, Port: port, Rack: o.rack,
-		PartitionsMax: files.partitions, OpenFiles: files.data,
-	}
-	if err := o.peers.join(&cfg, logger); err != nil {
-		return err
-	}
-	b, err := broker.OpenCore(ctx, node.Env{
-		FS: vfs.Timed(vfs.OS(), time.Now, metrics.ObserveFsync), Clock: wallClock{}, Random: rand.Reader, Logger: logger, Boot: boot, Fatal: dieOf(logger),
-	}, broker.CoreConfig{Node: cfg, Settings: o.settings, Listen: o.listen, ConnectionsMax: files.connections})
+	warnOfConnections(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
+	b, err := broker.Start(ctx, broker.Config{
+		Dir: o.data, ClusterID: o.clusterID, Rack: o.rack,
+		Listen: o.listen, Advertise: o.advertise, HTTP: o.http, Pprof: o.profiles,
+		Founders: o.peers.founders, PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
+		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
+		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: dieOf(logger),
+	})
 	if errors.Is(err, context.Canceled) {
 		logger.Info("stopped before it was ready", "reason", err)
 		return nil
 	}
 	if err != nil {
+		return nameListenFlag(err)
+	}
+	select {
+	case <-ctx.Done():
+	case <-b.Done():
+	}
+	return b.Close()
+}
+
+// nameListenFlag rewords a broker.ListenError to name the flag that sets the address. It returns
+// other errors unchanged.
+func nameListenFlag(err error) error {
+	listenErr, ok := errors.AsType[*broker.ListenError](err)
+	if !ok {
 		return err
 	}
-	defer func() { err = errors.Join(err, b.Close()) }()
-	n := b.Node
-	ready.node = n
-	metrics.AddNode(n)
-	metrics.AddGroups(b.Groups, n)
-	metrics.Add(b.Server)
-	logger.Info("ready", "kafka", kafka.Addr().String(), "advertised", net.JoinHostPort(host, strconv.Itoa(int(port))),
-		"http", web.Addr().String(), "data", o.data, "node", n.NodeID(), "cluster", n.ClusterID(), "after", time.Since(start).Round(time.Millisecond))
-	ready.become(true)
-	return b.Serve(ctx, kafka, func() {
-		ready.become(false)
-		logger.Info("stopping")
-	})
+	flag := map[broker.Listener]string{
+		broker.KafkaListener: "listen", broker.PeerListener: "peer-listen", broker.HTTPListener: "http",
+	}[listenErr.Listener]
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return fmt.Errorf("--%s: %s is already in use: stop the other process or choose another port", flag, listenErr.Address)
+	}
+	return fmt.Errorf("--%s: %w", flag, listenErr.Err)
 }
 
 // warnOfConnections says when fewer connections are possible than somebody has asked for.
@@ -327,8 +260,3 @@ func dieOf(logger *slog.Logger) func(error) {
 		os.Exit(exitFailure)
 	}
 }
-
-// wallClock is the machine's clock.
-type wallClock struct{}
-
-func (wallClock) Now() time.Time { return time.Now() }

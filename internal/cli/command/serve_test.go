@@ -114,7 +114,7 @@ func TestPortIsTaken(t *testing.T) {
 		"listen": {data: data, listen: taken, http: free}, "http": {data: data, listen: free, http: taken},
 		"peer-listen": {data: data, listen: free, http: free, peers: peerOptions{listen: taken, advertise: taken, founders: []string{taken}}},
 	} {
-		want := "--" + flag + ": " + taken + " is taken by another process"
+		want := "--" + flag + ": " + taken + " is already in use"
 		if err := serve(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -7,7 +7,7 @@ func TestDivideFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if files.connections < 1 || files.partitions < 1 || files.partitions*filesPerPartition > files.data {
+	if files.Connections < 1 || files.Partitions < 1 || files.Partitions*filesPerPartition > files.Data {
 		t.Errorf("shares %+v", files)
 	}
 }

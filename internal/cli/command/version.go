@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 )
 
-// version and commit are set when a release is built: see packaging/build.
-var version, commit = "dev", ""
+// version and commit are set by the linker in a release build; see packaging/build.
+var version, commit string
 
 func versionCommand() *cobra.Command {
 	var asJSON bool
@@ -22,7 +22,7 @@ func versionCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if asJSON {
 				return failed(cli.PrintJSON(cmd.OutOrStdout(), map[string]string{
-					"version": version, "revision": revision(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+					"version": buildVersion(), "revision": revision(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 				}))
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), binary())
@@ -35,7 +35,25 @@ func versionCommand() *cobra.Command {
 
 // binary says what this binary is, on one line.
 func binary() string {
-	return fmt.Sprintf("oncemq %s (%s), %s, %s/%s", version, revision(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	return fmt.Sprintf("oncemq %s (%s), %s, %s/%s", buildVersion(), revision(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+}
+
+// buildVersion returns the version of this binary.
+func buildVersion() string {
+	info, _ := debug.ReadBuildInfo()
+	return chooseVersion(version, info)
+}
+
+// chooseVersion returns the version set by the linker, else the module version that the go command
+// recorded (as "go install ...@v0.1.0" does), else "dev". info may be nil.
+func chooseVersion(linked string, info *debug.BuildInfo) string {
+	switch {
+	case linked != "":
+		return linked
+	case info != nil && info.Main.Version != "" && info.Main.Version != "(devel)":
+		return info.Main.Version
+	}
+	return "dev"
 }
 
 // revision is the commit that the binary was built from, with a plus when there were changes beside it.

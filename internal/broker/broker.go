@@ -1,0 +1,194 @@
+package broker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// Broker is a running broker. Its methods are safe for concurrent use.
+type Broker struct {
+	cfg        Config
+	kafka      net.Listener
+	advertised string
+	http       *http.Server // nil if Config.HTTP is empty
+	httpAddr   string
+	core       *Core       // set before serving becomes true
+	serving    atomic.Bool // Start has finished and shutdown has not begun
+
+	stopServing context.CancelFunc
+	done        chan struct{} // closed when Core.Serve has returned
+	serveErr    error         // set before done is closed
+	close       func() error  // runs shutdown once
+}
+
+// Start starts a broker and returns once it serves clients. A node of a cluster waits for a
+// majority, and at cluster bootstrap for all founding voters. The caller must call Close.
+//
+// ctx limits only the startup: if it ends first, the error wraps the context's error. Other errors
+// are a *ListenError or come from node.Open, such as node.ErrInUse. A failed Start leaves nothing
+// running.
+func Start(ctx context.Context, cfg Config) (*Broker, error) {
+	start := time.Now()
+	cfg, err := cfg.resolve()
+	if err != nil {
+		return nil, err
+	}
+	b := &Broker{cfg: cfg, done: make(chan struct{})}
+	if err := b.open(ctx); err != nil {
+		b.closeListeners()
+		return nil, err
+	}
+	n := b.core.Node
+	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.advertised, "http", b.httpAddr,
+		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
+		"after", time.Since(start).Round(time.Millisecond))
+	b.setServing(true)
+
+	ctx, b.stopServing = context.WithCancel(context.WithoutCancel(ctx))
+	b.close = sync.OnceValue(b.shutdown)
+	go func() {
+		defer close(b.done)
+		b.serveErr = b.core.Serve(ctx, b.kafka, func() {
+			b.setServing(false)
+			cfg.Logger.Info("stopping")
+		})
+	}()
+	return b, nil
+}
+
+// open binds the listeners, starts the HTTP server and opens the core.
+func (b *Broker) open(ctx context.Context) error {
+	cfg := &b.cfg
+	boot, err := BootID()
+	if err != nil {
+		return err
+	}
+	if b.kafka, err = listen(KafkaListener, cfg.Listen); err != nil {
+		return err
+	}
+	host, port, err := advertisedAddress(cfg.Advertise, b.kafka.Addr())
+	if err != nil {
+		return err
+	}
+	b.advertised = net.JoinHostPort(host, strconv.Itoa(int(port)))
+	metrics := httpserver.NewMetrics(cfg.Version, cfg.Revision)
+	if err := b.serveHTTP(metrics); err != nil {
+		return err
+	}
+	peers, err := b.listenForPeers()
+	if err != nil {
+		return err
+	}
+	env := node.Env{
+		FS: vfs.Timed(vfs.OS(), time.Now, metrics.ObserveFsync), Clock: wallClock{},
+		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal,
+	}
+	b.core, err = OpenCore(ctx, env, CoreConfig{
+		Node: node.Config{
+			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: host, Port: port, Rack: cfg.Rack,
+			Founders: cfg.Founders, PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
+			PartitionsMax: cfg.Files.Partitions, OpenFiles: cfg.Files.Data,
+		},
+		Settings: cfg.Settings, Listen: cfg.Listen, ConnectionsMax: cfg.Files.Connections,
+	})
+	if err != nil {
+		return err
+	}
+	metrics.AddNode(b.core.Node)
+	metrics.AddGroups(b.core.Groups, b.core.Node)
+	metrics.Add(b.core.Server)
+	return nil
+}
+
+func (b *Broker) serveHTTP(metrics *httpserver.Metrics) error {
+	if b.cfg.HTTP == "" {
+		return nil
+	}
+	l, err := listen(HTTPListener, b.cfg.HTTP)
+	if err != nil {
+		return err
+	}
+	b.httpAddr = l.Addr().String()
+	b.http = httpserver.Serve(l, httpserver.Handler(b.ready, metrics, b.cfg.Pprof), b.cfg.Logger)
+	return nil
+}
+
+// listenForPeers binds the peer listener, which the node closes. It returns nil for a single-node
+// cluster.
+func (b *Broker) listenForPeers() (net.Listener, error) {
+	if b.cfg.PeerListen == "" {
+		return nil, nil
+	}
+	if len(b.cfg.Founders) == 2 {
+		b.cfg.Logger.Warn("a two-node cluster is unavailable if either node is down; use three nodes",
+			"founders", b.cfg.Founders)
+	}
+	return listen(PeerListener, b.cfg.PeerListen)
+}
+
+func (b *Broker) setServing(serving bool) {
+	b.serving.Store(serving)
+	b.cfg.OnReady(serving)
+}
+
+// ready is the result of /readyz. The node must hold its metadata lease and be connected to a
+// majority. Neither an election nor the restart of a minority changes that.
+func (b *Broker) ready() bool {
+	if !b.serving.Load() || !b.core.Node.MetadataCurrent() {
+		return false
+	}
+	founders, up := len(b.cfg.Founders), 0
+	for i := range int32(founders) {
+		if b.core.Node.Up(i + 1) {
+			up++
+		}
+	}
+	return founders == 0 || up > founders/2
+}
+
+// Addr returns the address that the Kafka listener is bound to.
+func (b *Broker) Addr() string { return b.kafka.Addr().String() }
+
+// HTTPAddr returns the address that the HTTP server is bound to, or "" if there is none.
+func (b *Broker) HTTPAddr() string { return b.httpAddr }
+
+// Done returns a channel that is closed when the broker no longer serves clients: during Close, or
+// earlier if the Kafka listener fails. Close must still be called, and returns that failure.
+func (b *Broker) Done() <-chan struct{} { return b.done }
+
+// Close shuts the broker down gracefully. It transfers the node's leaderships, waits for requests
+// in flight (up to 10 s for both), and closes the data directory. Later calls return the first
+// result.
+func (b *Broker) Close() error { return b.close() }
+
+func (b *Broker) shutdown() error {
+	b.stopServing()
+	<-b.done
+	defer b.closeListeners()
+	return errors.Join(b.serveErr, b.core.Close())
+}
+
+func (b *Broker) closeListeners() {
+	if b.http != nil {
+		_ = b.http.Close()
+	}
+	if b.kafka != nil {
+		_ = b.kafka.Close() // already closed if Core.Serve ran
+	}
+}
+
+// wallClock is the system clock.
+type wallClock struct{}
+
+func (wallClock) Now() time.Time { return time.Now() }

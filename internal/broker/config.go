@@ -1,0 +1,102 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strconv"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// Config configures a broker. Dir, Listen and OnFatal are required. Addresses are HOST:PORT.
+type Config struct {
+	// Dir is the data directory. It is created if it does not exist.
+	Dir string
+	// ClusterID, if set, is the cluster that Dir must already belong to.
+	ClusterID string
+	// Rack is the node's broker.rack. It may be empty.
+	Rack string
+
+	// Listen is the address of the Kafka listener. Port 0 picks a free port; see Broker.Addr.
+	Listen string
+	// Advertise is the address that clients are given. It defaults to Listen. An empty or wildcard
+	// host is replaced by the hostname, and port 0 by the listener's port.
+	Advertise string
+	// HTTP is the address of the HTTP server. If it is empty, no HTTP server runs.
+	HTTP string
+	// Pprof enables /debug/pprof/ on the HTTP server.
+	Pprof bool
+
+	// Founders are the peer addresses of the founding voters, in the same order on every node.
+	// Founders, PeerListen and PeerAdvertise are all empty for a single-node cluster.
+	Founders []string
+	// PeerListen is the address of the peer listener.
+	PeerListen string
+	// PeerAdvertise is this node's entry in Founders. It defaults to PeerListen.
+	PeerAdvertise string
+
+	// Settings are the static broker settings, by Kafka name.
+	Settings map[string]string
+	// DiskReserveBytes, unless 0, is used for disk.reserve.bytes if Settings does not have it.
+	DiskReserveBytes int64
+	// Files limits the broker's file descriptors.
+	Files FileShares
+
+	// Version and Revision label the oncemq_build_info metric.
+	Version, Revision string
+	// Logger receives the broker's log. If it is nil, nothing is logged.
+	Logger *slog.Logger
+	// OnReady, if set, is called with true just before clients are served, and with false when
+	// shutdown begins.
+	OnReady func(ready bool)
+	// OnFatal is called when a write or fsync fails, which leaves the disk state unknown, or with
+	// node.ErrSuperseded. The broker must not be used afterward, so OnFatal should end the process.
+	// It may be called more than once and concurrently.
+	OnFatal func(error)
+}
+
+// FileShares divides the available file descriptors among their users, so that one cannot starve
+// another. A zero field adds no limit.
+type FileShares struct {
+	// Connections caps max.connections.
+	Connections int
+	// Data is the number of files in the data directory that are kept open.
+	Data int
+	// Partitions is the number of partitions on the node. Their open files count toward Data.
+	Partitions int
+}
+
+// resolve validates c and returns a copy with the defaults filled in.
+func (c Config) resolve() (Config, error) {
+	switch {
+	case c.Dir == "" || c.Listen == "" || c.OnFatal == nil:
+		return c, errors.New("broker config: Dir, Listen and OnFatal are required")
+	case (c.PeerListen == "") != (len(c.Founders) == 0):
+		return c, errors.New("broker config: PeerListen and Founders must be set together")
+	}
+	static := make(map[string]string)
+	if c.DiskReserveBytes != 0 {
+		static["disk.reserve.bytes"] = strconv.FormatInt(c.DiskReserveBytes, 10)
+	}
+	maps.Copy(static, c.Settings)
+	for name, value := range static {
+		s, err := settings.Broker(name)
+		if err == nil {
+			err = s.Validate(value)
+		}
+		if err != nil {
+			return c, fmt.Errorf("broker config: %s=%s: %w", name, value, err)
+		}
+	}
+	c.Settings = static
+	c.Advertise = cmp.Or(c.Advertise, c.Listen)
+	c.PeerAdvertise = cmp.Or(c.PeerAdvertise, c.PeerListen)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.OnReady == nil {
+		c.OnReady = func(bool) {}
+	}
+	return c, nil
+}
