@@ -14,7 +14,7 @@ import (
 // serverConfig returns the configuration of the request handlers of the node with this id.
 func (c *CoreConfig) serverConfig(node int32) server.Config {
 	config := serverSettings(c.Node.Settings)
-	config.Told = c.staticConfig(node)
+	config.StaticConfig = c.staticConfig(node)
 	if c.ConnectionsMax > 0 {
 		config.MaxConnections = min(config.MaxConnections, c.ConnectionsMax)
 	}

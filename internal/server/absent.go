@@ -11,34 +11,34 @@ import (
 
 // absentAfter is how long a broker is away before clients are no longer told of it: Kafka's broker.session.timeout.ms. While nodes
 // start or elect, a client may know a newer leader than this node does, and sarama gives records up when that one is not listed.
-const absentAfter = 9 * time.Second
+const unlistAfter = 9 * time.Second
 
 // countAbsences is called once a tick.
-func (s *Server) countAbsences() {
-	before, now := *s.absences.Load(), make(map[int32]int64)
-	for _, b := range s.node.Brokers() {
-		if !s.node.Up(b.ID) {
+func (s *Server) CountDownBrokers() {
+	before, now := *s.downTicks.Load(), make(map[int32]int64)
+	for _, b := range s.Node.Brokers() {
+		if !s.Node.Up(b.ID) {
 			now[b.ID] = before[b.ID] + 1
 		}
 	}
-	s.absences.Store(&now)
+	s.downTicks.Store(&now)
 }
 
 // listed are the brokers that a client is told of. As in Kafka those are left out that stay away: tools ask each one, for its groups
 // or its disk, and would wait for it. But not one that the answer names as a leader; and none when this node misses the majority,
 // for it may be the one that is cut off, and its clients must not forget the others.
-func (s *Server) listed(brokers []metadata.Broker, topics []kmsg.MetadataResponseTopic) []metadata.Broker {
+func (s *Server) listedBrokers(brokers []metadata.Broker, topics []kmsg.MetadataResponseTopic) []metadata.Broker {
 	leads := func(node int32) bool {
 		return slices.ContainsFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
 			return slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader == node })
 		})
 	}
-	away := func(b metadata.Broker) bool { return !s.node.Up(b.ID) }
+	away := func(b metadata.Broker) bool { return !s.Node.Up(b.ID) }
 	if up := slices.DeleteFunc(slices.Clone(brokers), away); len(up) <= len(brokers)/2 {
 		return brokers
 	}
-	absences := *s.absences.Load()
+	absences := *s.downTicks.Load()
 	return slices.DeleteFunc(slices.Clone(brokers), func(b metadata.Broker) bool {
-		return away(b) && absences[b.ID] >= ticksOf(absentAfter) && !leads(b.ID)
+		return away(b) && absences[b.ID] >= ticksOf(unlistAfter) && !leads(b.ID)
 	})
 }

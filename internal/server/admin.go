@@ -19,13 +19,13 @@ const (
 
 // within returns the context of a request that changes something and may take so long. Kafka would begin and report a
 // timeout at once when it names no time; here it is over sooner than the client can ask again.
-func (s *Server) within(c *call, timeoutMillis int32) (context.Context, context.CancelFunc) {
+func (s *Server) ChangeContext(c *call, timeoutMillis int32) (context.Context, context.CancelFunc) {
 	timeout := time.Duration(timeoutMillis) * time.Millisecond
 	if timeout <= 0 {
-		timeout = s.config.AutoCreateTimeout
+		timeout = s.Config.AutoCreateTimeout
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, min(timeout, changeTimeoutMax))
-	return untilStopped(ctx, cancel, c.server.changes)
+	ctx, cancel := context.WithTimeout(c.Ctx, min(timeout, changeTimeoutMax))
+	return untilStopped(ctx, cancel, c.Env.changeCtx)
 }
 
 // untilStopped has a context end with stop as well.

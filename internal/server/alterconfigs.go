@@ -16,14 +16,14 @@ import (
 // alteration is a resource whose settings are to be changed.
 type alteration struct {
 	resource
-	on     configured
+	target configTarget
 	change metadata.Change
 	named  map[string]bool // the settings that the request names
 	code   code
 	text   string
 }
 
-func (a *alteration) refuse(code code, err error) {
+func (a *alteration) reject(code code, err error) {
 	if a.code == codeNone {
 		a.code, a.text = code, err.Error()
 	}
@@ -32,7 +32,7 @@ func (a *alteration) refuse(code code, err error) {
 // alterations are those of one request.
 type alterations struct {
 	list  []alteration
-	place map[resource]int
+	index map[resource]int
 }
 
 func newAlterations(n int) *alterations {
@@ -41,24 +41,24 @@ func newAlterations(n int) *alterations {
 
 // add returns a resource of a request; nil: it is named again, and refused in one row.
 func (l *alterations) add(s *Server, find *finder, r resource) *alteration {
-	if first, again := l.place[r]; again {
-		l.list[first].refuse(codeInvalidRequest, errors.New("the resource is named more than once in this request"))
+	if first, again := l.index[r]; again {
+		l.list[first].reject(codeInvalidRequest, errors.New("the resource is named more than once in this request"))
 		return nil
 	}
-	l.place[r] = len(l.list)
+	l.index[r] = len(l.list)
 	l.list = append(l.list, alteration{resource: r, named: make(map[string]bool)})
 	a := &l.list[len(l.list)-1]
 	var err error
-	if a.on, a.code, err = s.configured(find, r); err != nil {
+	if a.target, a.code, err = s.resolveResource(find, r); err != nil {
 		a.text = err.Error()
 	}
 	return a
 }
 
 // carryOut makes the changes of which nothing is refused.
-func (l *alterations) carryOut(ctx context.Context, node Node, validateOnly bool) {
+func (l *alterations) execute(ctx context.Context, node Node, validateOnly bool) {
 	for i := range l.list {
-		l.list[i].keepOffsets()
+		l.list[i].protectOffsetsTopic()
 	}
 	if validateOnly {
 		return
@@ -69,26 +69,26 @@ func (l *alterations) carryOut(ctx context.Context, node Node, validateOnly bool
 			return
 		}
 		var err error
-		if a.on.topic != nil {
-			err = node.AlterTopic(ctx, a.on.topic, a.change)
+		if a.target.topic != nil {
+			err = node.AlterTopic(ctx, a.target.topic, a.change)
 		} else {
-			err = node.AlterNodes(ctx, a.on.node, a.change)
+			err = node.AlterNodes(ctx, a.target.node, a.change)
 		}
 		if err != nil {
-			a.refuse(changeCode(err), err)
+			a.reject(changeCode(err), err)
 		}
 	})
 }
 
 // keepOffsets refuses to have consumer groups deleted by their age or size: their coordinators remove what is outdated.
-func (a *alteration) keepOffsets() {
-	if a.on.topic == nil || !metadata.IsInternal(a.on.topic.Name) {
+func (a *alteration) protectOffsetsTopic() {
+	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
 		return
 	}
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		value, set := a.change.Set[name]
 		if set && value != "-1" || !set && (a.change.Replace || slices.Contains(a.change.Unset, name)) {
-			a.refuse(codeInvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.on.topic.Name))
+			a.reject(codeInvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.target.topic.Name))
 		}
 	}
 }
@@ -112,23 +112,23 @@ func (a *alteration) message() *string {
 }
 
 // alterConfigs answers AlterConfigs, version 0 to 2: what a resource has is replaced by what the request gives it.
-func (s *Server) alterConfigs(c *call, req *kmsg.AlterConfigsRequest) error {
-	ctx, cancel := s.within(c, 0)
+func (s *Server) AlterConfigs(c *call, req *kmsg.AlterConfigsRequest) error {
+	ctx, cancel := s.ChangeContext(c, 0)
 	defer cancel()
-	find, all := s.confirmedFinder(ctx), newAlterations(len(req.Resources))
+	find, all := s.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
 	for i := range req.Resources {
-		asked := &req.Resources[i]
-		a := all.add(s, &find, resource{asked.ResourceType, asked.ResourceName})
+		requested := &req.Resources[i]
+		a := all.add(s, &find, resource{requested.ResourceType, requested.ResourceName})
 		if a == nil || a.code != codeNone {
 			continue
 		}
 		a.change.Replace = true
-		for _, config := range asked.Configs {
+		for _, config := range requested.Configs {
 			a.set(config.Name, config.Value)
 		}
 	}
-	all.carryOut(ctx, s.node, req.ValidateOnly)
-	return c.reply(all.size(), func() kmsg.Response {
+	all.execute(ctx, s.Node, req.ValidateOnly)
+	return c.Reply(all.size(), func() kmsg.Response {
 		resp := kmsg.NewPtrAlterConfigsResponse()
 		for i := range all.list {
 			a, row := &all.list[i], kmsg.NewAlterConfigsResponseResource()
@@ -140,31 +140,31 @@ func (s *Server) alterConfigs(c *call, req *kmsg.AlterConfigsRequest) error {
 }
 
 // incrementalAlterConfigs answers IncrementalAlterConfigs (KIP-339), version 0 and 1: nothing changes but what is named.
-func (s *Server) incrementalAlterConfigs(c *call, req *kmsg.IncrementalAlterConfigsRequest) error {
-	ctx, cancel := s.within(c, 0)
+func (s *Server) IncrementalAlterConfigs(c *call, req *kmsg.IncrementalAlterConfigsRequest) error {
+	ctx, cancel := s.ChangeContext(c, 0)
 	defer cancel()
-	find, all := s.confirmedFinder(ctx), newAlterations(len(req.Resources))
+	find, all := s.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
 	for i := range req.Resources {
-		asked := &req.Resources[i]
-		a := all.add(s, &find, resource{asked.ResourceType, asked.ResourceName})
+		requested := &req.Resources[i]
+		a := all.add(s, &find, resource{requested.ResourceType, requested.ResourceName})
 		if a == nil || a.code != codeNone {
 			continue
 		}
-		for _, config := range asked.Configs {
+		for _, config := range requested.Configs {
 			switch config.Op {
 			case kmsg.IncrementalAlterConfigOpSet:
 				a.set(config.Name, config.Value)
 			case kmsg.IncrementalAlterConfigOpDelete:
-				a.unset(config.Name, find.view)
+				a.unset(config.Name, find.View)
 			case kmsg.IncrementalAlterConfigOpAppend, kmsg.IncrementalAlterConfigOpSubtract:
-				a.edit(config.Name, config.Value, config.Op)
+				a.editList(config.Name, config.Value, config.Op)
 			default:
-				a.refuse(codeInvalidRequest, fmt.Errorf("setting %.100s: there is no operation %d", config.Name, config.Op))
+				a.reject(codeInvalidRequest, fmt.Errorf("setting %.100s: there is no operation %d", config.Name, config.Op))
 			}
 		}
 	}
-	all.carryOut(ctx, s.node, req.ValidateOnly)
-	return c.reply(all.size(), func() kmsg.Response {
+	all.execute(ctx, s.Node, req.ValidateOnly)
+	return c.Reply(all.size(), func() kmsg.Response {
 		resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
 		for i := range all.list {
 			a, row := &all.list[i], kmsg.NewIncrementalAlterConfigsResponseResource()
@@ -176,43 +176,43 @@ func (s *Server) incrementalAlterConfigs(c *call, req *kmsg.IncrementalAlterConf
 }
 
 // note takes note of a name, of which there is to be one.
-func (a *alteration) note(name string) {
+func (a *alteration) markNamed(name string) {
 	if a.named[name] {
-		a.refuse(codeInvalidRequest, fmt.Errorf("setting %.100s is named more than once", name))
+		a.reject(codeInvalidRequest, fmt.Errorf("setting %.100s is named more than once", name))
 	}
 	a.named[name] = true
 }
 
 // known finds a setting that is to be changed.
-func (a *alteration) known(name string) (s settings.Setting, ok bool) {
-	a.note(name)
+func (a *alteration) lookUp(name string) (s settings.Setting, ok bool) {
+	a.markNamed(name)
 	find := settings.Broker
-	if a.on.topic != nil {
+	if a.target.topic != nil {
 		find = settings.Topic
 	}
 	s, err := find(name)
 	if err != nil {
-		a.refuse(codeInvalidConfig, err)
+		a.reject(codeInvalidConfig, err)
 	}
 	return s, err == nil
 }
 
 // set gives a setting a value.
 func (a *alteration) set(name string, value *string) {
-	s, ok := a.known(name)
+	s, ok := a.lookUp(name)
 	if !ok {
 		return
 	}
 	if value == nil {
-		a.refuse(codeInvalidRequest, fmt.Errorf("setting %s has no value", name))
+		a.reject(codeInvalidRequest, fmt.Errorf("setting %s has no value", name))
 		return
 	}
-	text, err := checked(s, *value)
+	text, err := validateValue(s, *value)
 	switch {
 	case err != nil:
-		a.refuse(codeInvalidConfig, err)
-	case a.on.topic == nil && !s.Dynamic:
-		a.refuse(codeInvalidRequest, fmt.Errorf("%s cannot be changed while a broker runs: it is told at its start", name))
+		a.reject(codeInvalidConfig, err)
+	case a.target.topic == nil && !s.Dynamic:
+		a.reject(codeInvalidRequest, fmt.Errorf("%s cannot be changed while a broker runs: it is told at its start", name))
 	}
 	if a.change.Set == nil {
 		a.change.Set = make(metadata.Settings)
@@ -221,7 +221,7 @@ func (a *alteration) set(name string, value *string) {
 }
 
 // checked returns the value that is set, without blanks around it. The error is for a person.
-func checked(s settings.Setting, value string) (string, error) {
+func validateValue(s settings.Setting, value string) (string, error) {
 	value = strings.TrimSpace(value)
 	if err := s.Validate(value); err != nil {
 		return "", fmt.Errorf("%s=%.100s: %w", s.Name, value, err)
@@ -231,13 +231,13 @@ func checked(s settings.Setting, value string) (string, error) {
 
 // unset has a setting follow the others again. One that is not known may be set nevertheless, by a newer version.
 func (a *alteration) unset(name string, view *metadata.View) {
-	own := view.Settings(a.on.node)
-	if a.on.topic != nil {
-		own = a.on.topic.Settings
+	own := view.Settings(a.target.node)
+	if a.target.topic != nil {
+		own = a.target.topic.Settings
 	}
 	if _, set := own[name]; set {
-		a.note(name)
-	} else if _, ok := a.known(name); !ok {
+		a.markNamed(name)
+	} else if _, ok := a.lookUp(name); !ok {
 		return
 	}
 	a.change.Unset = append(a.change.Unset, name)
@@ -245,16 +245,16 @@ func (a *alteration) unset(name string, view *metadata.View) {
 
 // edit adds words to a list, or takes them out. Each list that there is has one possible value, its default: so either nothing
 // changes, or it is refused.
-func (a *alteration) edit(name string, value *string, op kmsg.IncrementalAlterConfigOp) {
-	s, ok := a.known(name)
+func (a *alteration) editList(name string, value *string, op kmsg.IncrementalAlterConfigOp) {
+	s, ok := a.lookUp(name)
 	switch {
 	case !ok:
 		return
 	case !s.Type.List():
-		a.refuse(codeInvalidConfig, fmt.Errorf("%s is no list, to which something could be added", name))
+		a.reject(codeInvalidConfig, fmt.Errorf("%s is no list, to which something could be added", name))
 		return
 	case value == nil:
-		a.refuse(codeInvalidRequest, fmt.Errorf("setting %s has no value", name))
+		a.reject(codeInvalidRequest, fmt.Errorf("setting %s has no value", name))
 		return
 	}
 	list := strings.Split(s.Default, ",")
@@ -268,7 +268,7 @@ func (a *alteration) edit(name string, value *string, op kmsg.IncrementalAlterCo
 			list = append(list, word)
 		}
 	}
-	if _, err := checked(s, strings.Join(list, ",")); err != nil {
-		a.refuse(codeInvalidConfig, err)
+	if _, err := validateValue(s, strings.Join(list, ",")); err != nil {
+		a.reject(codeInvalidConfig, err)
 	}
 }

@@ -29,86 +29,86 @@ type api struct {
 // (KAFKA-18659).
 var apis = []api{
 	{wire.KeyProduce, 0, 13, nil},
-	{wire.KeyFetch, 4, 17, decoded((*Server).fetch)},
-	{wire.KeyListOffsets, 0, 11, decoded((*Server).listOffsets)},
-	{wire.KeyMetadata, 0, 13, decoded((*Server).metadata)},
-	{wire.KeyOffsetCommit, 1, 10, decoded((*Server).offsetCommit)},
-	{wire.KeyOffsetFetch, 1, 10, decoded((*Server).offsetFetch)},
-	{wire.KeyFindCoordinator, 0, 6, decoded((*Server).findCoordinator)},
-	{wire.KeyJoinGroup, 0, 9, owned(decoded((*Server).joinGroup))},
-	{wire.KeyHeartbeat, 0, 4, decoded((*Server).heartbeat)},
-	{wire.KeyLeaveGroup, 0, 5, decoded((*Server).leaveGroup)},
-	{wire.KeySyncGroup, 0, 5, owned(decoded((*Server).syncGroup))},
-	{wire.KeyDescribeGroups, 0, 6, decoded((*Server).describeGroups)},
-	{wire.KeyListGroups, 0, 5, decoded((*Server).listGroups)},
+	{wire.KeyFetch, 4, 17, decoded((*Server).Fetch)},
+	{wire.KeyListOffsets, 0, 11, decoded((*Server).ListOffsets)},
+	{wire.KeyMetadata, 0, 13, decoded((*Server).Metadata)},
+	{wire.KeyOffsetCommit, 1, 10, decoded((*Server).OffsetCommit)},
+	{wire.KeyOffsetFetch, 1, 10, decoded((*Server).OffsetFetch)},
+	{wire.KeyFindCoordinator, 0, 6, decoded((*Server).FindCoordinator)},
+	{wire.KeyJoinGroup, 0, 9, owned(decoded((*Server).JoinGroup))},
+	{wire.KeyHeartbeat, 0, 4, decoded((*Server).Heartbeat)},
+	{wire.KeyLeaveGroup, 0, 5, decoded((*Server).LeaveGroup)},
+	{wire.KeySyncGroup, 0, 5, owned(decoded((*Server).SyncGroup))},
+	{wire.KeyDescribeGroups, 0, 6, decoded((*Server).DescribeGroups)},
+	{wire.KeyListGroups, 0, 5, decoded((*Server).ListGroups)},
 	{wire.KeyApiVersions, 0, 4, decoded((*Server).apiVersions)},
-	{wire.KeyCreateTopics, 0, 7, decoded((*Server).createTopics)},
-	{wire.KeyDeleteTopics, 0, 6, decoded((*Server).deleteTopics)},
-	{wire.KeyDeleteRecords, 0, 2, decoded((*Server).deleteRecords)},
+	{wire.KeyCreateTopics, 0, 7, decoded((*Server).CreateTopics)},
+	{wire.KeyDeleteTopics, 0, 6, decoded((*Server).DeleteTopics)},
+	{wire.KeyDeleteRecords, 0, 2, decoded((*Server).DeleteRecords)},
 	{wire.KeyInitProducerID, 0, 5, decoded((*Server).initProducerID)},
-	{wire.KeyOffsetForLeaderEpoch, 2, 4, decoded((*Server).offsetForLeaderEpoch)},
-	{wire.KeyDescribeConfigs, 0, 4, decoded((*Server).describeConfigs)},
-	{wire.KeyAlterConfigs, 0, 2, decoded((*Server).alterConfigs)},
-	{wire.KeyDescribeLogDirs, 1, 4, decoded((*Server).describeLogDirs)},
-	{wire.KeyCreatePartitions, 0, 3, decoded((*Server).createPartitions)},
-	{wire.KeyDeleteGroups, 0, 3, decoded((*Server).deleteGroups)},
-	{wire.KeyElectLeaders, 0, 2, decoded((*Server).electLeaders)},
-	{wire.KeyIncrementalAlterConfigs, 0, 1, decoded((*Server).incrementalAlterConfigs)},
-	{wire.KeyListPartitionReassignments, 0, 0, decoded((*Server).listPartitionReassignments)},
-	{wire.KeyOffsetDelete, 0, 0, decoded((*Server).offsetDelete)},
-	{wire.KeyDescribeCluster, 0, 2, decoded((*Server).describeCluster)},
-	{wire.KeyDescribeProducers, 0, 0, decoded((*Server).describeProducers)},
-	{wire.KeyDescribeTopicPartitions, 0, 0, decoded((*Server).describeTopicPartitions)},
+	{wire.KeyOffsetForLeaderEpoch, 2, 4, decoded((*Server).OffsetForLeaderEpoch)},
+	{wire.KeyDescribeConfigs, 0, 4, decoded((*Server).DescribeConfigs)},
+	{wire.KeyAlterConfigs, 0, 2, decoded((*Server).AlterConfigs)},
+	{wire.KeyDescribeLogDirs, 1, 4, decoded((*Server).DescribeLogDirs)},
+	{wire.KeyCreatePartitions, 0, 3, decoded((*Server).CreatePartitions)},
+	{wire.KeyDeleteGroups, 0, 3, decoded((*Server).DeleteGroups)},
+	{wire.KeyElectLeaders, 0, 2, decoded((*Server).ElectLeaders)},
+	{wire.KeyIncrementalAlterConfigs, 0, 1, decoded((*Server).IncrementalAlterConfigs)},
+	{wire.KeyListPartitionReassignments, 0, 0, decoded((*Server).ListPartitionReassignments)},
+	{wire.KeyOffsetDelete, 0, 0, decoded((*Server).OffsetDelete)},
+	{wire.KeyDescribeCluster, 0, 2, decoded((*Server).DescribeCluster)},
+	{wire.KeyDescribeProducers, 0, 0, decoded((*Server).DescribeProducers)},
+	{wire.KeyDescribeTopicPartitions, 0, 0, decoded((*Server).DescribeTopicPartitions)},
 }
 
 // call is one request, other than Produce, that is carried out.
 type call struct {
-	server *Server
+	Env *Server
 	// ctx ends when the server stops and does not wait any longer.
-	ctx context.Context
+	Ctx context.Context
 	// stopping is closed when the server begins to stop: whoever waits for something to happen answers now.
-	stopping <-chan struct{}
+	Stopping <-chan struct{}
 	// aborted is closed when there is nobody to answer any more.
-	aborted <-chan struct{}
-	prefix  wire.Prefix
+	Aborted <-chan struct{}
+	Prefix  wire.Prefix
 	// client is the client id, host the address that it comes from.
-	client, body []byte
-	host         net.Addr
-	request      *frame        // holds client and body; released as soon as the body is decoded
-	working      memlimit.Loan // for what the request was turned into
+	ClientID, Body []byte
+	RemoteAddr     net.Addr
+	Frame          *frame               // holds client and body; released as soon as the body is decoded
+	DecodedMem     memlimit.Reservation // for what the request was turned into
 	// out is the response frame, of which answers holds the memory. It is in the buffer of response when it was large
 	// enough to be worth one of its own.
-	out      []byte
-	response *frame
-	answer   memlimit.Loan
+	Out      []byte
+	OutFrame *frame
+	OutMem   memlimit.Reservation
 	// splices are the parts of the response that are not in out. Only a plain connection takes any.
-	splices []splice
-	plain   bool
+	Splices []splice
+	Plain   bool
 }
 
 // errGone ends a call whose connection was closed while it waited for memory.
 var errGone error = quiet(errors.New("the connection is closed"))
 
 // version is the version of the request, and of its response.
-func (c *call) version() int16 {
-	return c.prefix.Version
+func (c *call) Version() int16 {
+	return c.Prefix.Version
 }
 
 // room makes room in out for a response of at most size bytes, which takes memory bytes while it is made.
-func (c *call) room(size int, memory int64) error {
+func (c *call) ReserveOut(size int, memory int64) error {
 	var ok bool
-	if c.answer, ok = c.server.budgets.answers.Take(memory-ownBytes, c.aborted, nil); !ok {
+	if c.OutMem, ok = c.Env.Budgets.Responses.Reserve(memory-ownBytes, c.Aborted, nil); !ok {
 		return errGone
 	}
-	c.buffer(size)
+	c.AllocOut(size)
 	return nil
 }
 
 // buffer has out hold size bytes, if that is worth a buffer of its own.
-func (c *call) buffer(size int) {
+func (c *call) AllocOut(size int) {
 	if size > outKept {
-		c.response = c.server.frames.get(size)
-		c.out = c.response.buf[:0]
+		c.OutFrame = c.Env.Frames.Get(size)
+		c.Out = c.OutFrame.Buf[:0]
 	}
 }
 
@@ -120,39 +120,39 @@ const responseHeaderSize = 16
 
 // reply appends the response frame. The body has at most size bytes, and is made when there is room for it: nothing but
 // what is needed to make it is held while that is waited for.
-func (c *call) reply(size int, body func() kmsg.Response) error {
+func (c *call) Reply(size int, body func() kmsg.Response) error {
 	size += responseHeaderSize
-	if err := c.room(size, answerAmplification*int64(size)); err != nil {
+	if err := c.ReserveOut(size, answerAmplification*int64(size)); err != nil {
 		return err
 	}
 	response := body()
-	c.server.metrics.respondedWith(c.prefix.Key, response)
-	response.SetVersion(c.version())
-	c.out = response.AppendTo(c.prefix.BeginResponse(c.out))
-	wire.EndResponse(c.out, 0)
-	c.answer.Shrink(int64(cap(c.out)) - ownBytes)
+	c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
+	response.SetVersion(c.Version())
+	c.Out = response.AppendTo(c.Prefix.BeginResponse(c.Out))
+	wire.EndResponse(c.Out, 0)
+	c.OutMem.Shrink(int64(cap(c.Out)) - ownBytes)
 	return nil
 }
 
 // giveBack ends the call: nothing of it is used any more.
-func (c *call) giveBack() {
-	c.working.GiveBack()
-	c.answer.GiveBack()
-	if c.response != nil {
-		c.response.release()
+func (c *call) Release() {
+	c.DecodedMem.Release()
+	c.OutMem.Release()
+	if c.OutFrame != nil {
+		c.OutFrame.Release()
 	}
 }
 
 // caller says how long to wait for a coordinator.
 func (c *call) caller() coordinator.Caller {
-	return coordinator.Caller{Stopping: c.stopping, Aborted: c.aborted}
+	return coordinator.Caller{Stopping: c.Stopping, Aborted: c.Aborted}
 }
 
 // patient is caller for a request that may be answered in minutes, and of which nothing is used after that: it holds no memory then
 // that others need, who may be those it waits for.
 func (c *call) patient() coordinator.Caller {
 	caller := c.caller()
-	caller.Taken = c.working.GiveBack
+	caller.Taken = c.DecodedMem.Release
 	return caller
 }
 
@@ -168,11 +168,11 @@ func decoded[R any, P kmsgRequest[R]](handle func(*Server, *call, P) error) func
 	return func(s *Server, c *call) error {
 		request, err := P(new(R)), errGone
 		var ok bool
-		if c.working, ok = s.budgets.working.Take(wire.DecodedBytes(len(c.body))-ownBytes, c.aborted, nil); ok {
-			err = c.prefix.Decode(request, c.body)
+		if c.DecodedMem, ok = s.Budgets.Decoded.Reserve(wire.DecodedBytes(len(c.Body))-ownBytes, c.Aborted, nil); ok {
+			err = c.Prefix.Decode(request, c.Body)
 		}
-		c.body = nil
-		c.request.release()
+		c.Body = nil
+		c.Frame.Release()
 		if err != nil {
 			return err
 		}
@@ -183,7 +183,7 @@ func decoded[R any, P kmsgRequest[R]](handle func(*Server, *call, P) error) func
 // owned makes a handler of one that keeps bytes of the request, which are not in the frame then.
 func owned(handle func(*Server, *call) error) func(*Server, *call) error {
 	return func(s *Server, c *call) error {
-		c.client, c.body = bytes.Clone(c.client), bytes.Clone(c.body)
+		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
 		return handle(s, c)
 	}
 }

@@ -21,11 +21,11 @@ import (
 func served(t *testing.T, config Config, node *fakeNode, f func(*testing.T, *harness, *client)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, config, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		f(t, h, c)
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
@@ -73,8 +73,8 @@ func TestApiVersions(t *testing.T) {
 		}
 		// A newer version is answered in the encoding of version 0, with the one row that tells what to use instead.
 		for _, v := range []int16{5, 9, 32767} {
-			c.queue <- []byte{0, 0, 0, 11, 0, 18, byte(v >> 8), byte(v), 0, 0, 0, 9, 1, 2, 3} // what follows the prefix is unknown
-			body, err := c.receiveFrame()
+			c.Raw <- []byte{0, 0, 0, 11, 0, 18, byte(v >> 8), byte(v), 0, 0, 0, 9, 1, 2, 3} // what follows the prefix is unknown
+			body, err := c.ReceiveFrame()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -113,7 +113,7 @@ func TestInitProducerID(t *testing.T) {
 				}
 			}
 		}
-		node.idErr = replica.ErrNotLeader
+		node.ProducerIDErr = replica.ErrNotLeader
 		req := kmsg.NewPtrInitProducerIDRequest()
 		if resp := ask[*kmsg.InitProducerIDResponse](c, req); resp.ErrorCode != 14 || resp.ProducerID != -1 {
 			t.Errorf("not ready: %+v", resp)
@@ -137,7 +137,7 @@ func TestFindNoCoordinator(t *testing.T) {
 				resp := ask[*kmsg.FindCoordinatorResponse](c, req)
 				rows := resp.Coordinators
 				if kind == 1 && v == 3 { // this node, which refuses what comes next
-					if here := h.node.Brokers()[0]; resp.ErrorCode != 0 || resp.NodeID != here.ID || resp.Host != here.Host || resp.Port != here.Port {
+					if here := h.Node.Brokers()[0]; resp.ErrorCode != 0 || resp.NodeID != here.ID || resp.Host != here.Host || resp.Port != here.Port {
 						t.Errorf("v3 of a transaction: %+v", resp)
 					}
 					continue
@@ -160,7 +160,7 @@ func TestFindNoCoordinator(t *testing.T) {
 
 func TestListOffsets(t *testing.T) {
 	node := twoPartitions()
-	node.at("t", 0).set(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.NextOffset, s.Term = 3, 6, 9, 4 })
+	node.At("t", 0).SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.NextOffset, s.Term = 3, 6, 9, 4 })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		list := func(v int16, name string, partition int32, epoch int32, timestamp int64) string {
 			req := kmsg.NewPtrListOffsetsRequest()
@@ -214,7 +214,7 @@ func TestListOffsets(t *testing.T) {
 					t.Errorf("v%d: leader epochs: %s", v, got)
 				}
 			}
-			node.at("t", 1).set(func(s *replica.Status) { s.Ready = false })
+			node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = false })
 			code := 78
 			if v < 5 {
 				code = 5
@@ -222,7 +222,7 @@ func TestListOffsets(t *testing.T) {
 			if got := list(v, "t", 1, -1, -1); got != want(code, -1, -1) {
 				t.Errorf("v%d: not ready: %s", v, got)
 			}
-			node.at("t", 1).set(func(s *replica.Status) { s.Ready = true })
+			node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = true })
 		}
 	})
 }
@@ -272,10 +272,10 @@ func metadataOf(version int16, names ...string) *kmsg.MetadataRequest {
 
 func TestMetadata(t *testing.T) {
 	node := newFakeNode()
-	node.add("b", 1)
-	node.add("a", 2)
-	node.at("a", 1).set(func(s *replica.Status) { s.Ready = false })
-	delete(node.partitions, partitionKey{topicID("b"), 0})
+	node.AddTopic("b", 1)
+	node.AddTopic("a", 2)
+	node.At("a", 1).SetStatus(func(s *replica.Status) { s.Ready = false })
+	delete(node.Partitions, partitionKey{topicID("b"), 0})
 	served(t, Config{NoAutoCreateTopics: true}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 13; v++ {
 			ask := func(req *kmsg.MetadataRequest) string {
@@ -345,7 +345,7 @@ func TestAutoCreate(t *testing.T) {
 			}
 		}
 		var created []string
-		for _, topic := range node.created {
+		for _, topic := range node.Created {
 			if created = append(created, topic.Name); topic.Partitions != 3 || topic.Replication != -1 || topic.Assignment != nil || len(topic.Settings) > 0 {
 				t.Errorf("created %+v", topic)
 			}
@@ -357,18 +357,18 @@ func TestAutoCreate(t *testing.T) {
 			replica.ErrNotLeader: 5, replica.ErrStopped: 5, context.DeadlineExceeded: 5, metadata.ErrTopicExists: 5, errDisk: 5,
 			metadata.ErrInvalidPartitions: 37, metadata.ErrInvalidReplication: 38,
 		} {
-			node.createErr = err
+			node.CreateErr = err
 			if got := ask(9, true, "x"); got != fmt.Sprintf("x:%d", code) {
 				t.Errorf("%v: %s", err, got)
 			}
 		}
 		// It takes too long: the client asks again.
-		node.createErr, node.creating = nil, make(chan struct{})
+		node.CreateErr, node.CreateGate = nil, make(chan struct{})
 		began := time.Now()
 		if got := ask(9, true, "slow"); got != "slow:5" || time.Since(began) != 10*time.Second {
 			t.Errorf("%s after %v", got, time.Since(began))
 		}
-		close(node.creating)
+		close(node.CreateGate)
 		if got := ask(9, true, "slow"); !strings.HasPrefix(got, "slow:0") {
 			t.Error(got)
 		}
@@ -425,8 +425,8 @@ func TestCreateTopicsEveryVersion(t *testing.T) {
 
 func TestCreateTopicsRefusals(t *testing.T) {
 	node := newFakeNode()
-	node.join(8, "")
-	node.join(9, "")
+	node.AddBroker(8, "")
+	node.AddBroker(9, "")
 	served(t, Config{NumPartitions: 3}, node, func(t *testing.T, h *harness, c *client) {
 		config := func(name, value string) func(*kmsg.CreateTopicsRequestTopic) {
 			return func(r *kmsg.CreateTopicsRequestTopic) {
@@ -526,12 +526,12 @@ func TestCreateTopicsErrorsOfTheNode(t *testing.T) {
 	node := newFakeNode()
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for err, code := range map[error]int16{replica.ErrNotLeader: 41, errDisk: -1, metadata.ErrInvalidPartitions: 37} {
-			node.createErr = err
+			node.CreateErr = err
 			if row := ask[*kmsg.CreateTopicsResponse](c, createOf(7, nil)).Topics[0]; row.ErrorCode != code || *row.ErrorMessage != err.Error() {
 				t.Errorf("%v: %+v", err, row)
 			}
 		}
-		node.createErr, node.creating = nil, make(chan struct{})
+		node.CreateErr, node.CreateGate = nil, make(chan struct{})
 		for timeout, want := range map[int32]time.Duration{5000: 5 * time.Second, 0: 10 * time.Second, -1: 10 * time.Second} {
 			req := createOf(7, nil)
 			req.TimeoutMillis = timeout

@@ -63,7 +63,7 @@ func (n *instantNode) Partition([16]byte, int32) (Partition, bool) { return n.pa
 
 func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartition) {
 	node := newFakeNode()
-	node.add("t", 1000)
+	node.AddTopic("t", 1000)
 	s, err := newServer(Config{}, &instantNode{node, node.Topics(), partition}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		b.Fatal(err)
@@ -74,13 +74,13 @@ func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartitio
 	for b.Loop() {
 		size, err := c.readHead()
 		if err == nil {
-			err = c.request(size)
+			err = c.serveRequest(size)
 		}
 		if err != nil {
 			b.Fatal(err)
 		}
 	}
-	c.reserveAll()
+	c.awaitProduces()
 	if c.queue != nil {
 		close(c.queue)
 		<-c.written
@@ -127,8 +127,8 @@ func BenchmarkFetch(b *testing.B) {
 func BenchmarkFetchOfMany(b *testing.B) {
 	const partitions, id = 1000, 5
 	node := newFakeNode()
-	node.add("t", partitions)
-	node.at("t", 0).append(plain(1, "x"))
+	node.AddTopic("t", partitions)
+	node.At("t", 0).Append(plain(1, "x"))
 	all := fetchOf(13, make([]int64, partitions)...)
 	for _, useSession := range []bool{false, true} {
 		for batches := range int64(2) {
@@ -137,14 +137,14 @@ func BenchmarkFetchOfMany(b *testing.B) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				s.sessions.cache = session.New[*sessionPartitions](session.Bounds{Sessions: 1, Bytes: 1 << 30}, func() int32 { return id })
+				s.sessions.cache = session.New[*sessionPartitions](session.Limits{Sessions: 1, Bytes: 1 << 30}, func() int32 { return id })
 				nc := &loopConn{}
 				c := newConnection(s, newConnections(), nc, b.Context(), make(chan struct{}))
 				fetch := func(req *kmsg.FetchRequest) {
 					nc.frame = frameOf(req, 1)
 					size, err := c.readHead()
 					if err == nil {
-						err = c.request(size)
+						err = c.serveRequest(size)
 					}
 					if err != nil {
 						b.Fatal(err)

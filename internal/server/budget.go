@@ -28,29 +28,29 @@ type budgets struct {
 	// produces: from the moment when a produce begins to come in until its partitions have answered. A produce that is
 	// larger than firstStep has no part in it: until so much has come it is counted in begun, and from then on, whole,
 	// in large. So one that announces much and sends little takes nothing away from the others.
-	produces, begun, large memlimit.Budget
+	Produce, ProduceLargeStart, ProduceLarge memlimit.Budget
 	// producing: what a produce of several partitions keeps of each until all have answered and its answer is made.
 	//
 	// These four come back no sooner than the disk allows: a slow disk slows producers down by them, and nobody else.
-	producing memlimit.Budget
+	ProducePartitions memlimit.Budget
 	// requests: the frames of other requests, until they are decoded. Those above requestBytesMax, which only the leaders of
 	// large groups send, are counted in assignments: a few that are announced and never come would keep all others waiting.
-	requests, assignments memlimit.Budget
+	Requests, Assignments memlimit.Budget
 	// working: what they are decoded to, until they are answered; of a fetch that waits, what it needs for that.
-	working memlimit.Budget
+	Decoded memlimit.Budget
 	// answers: those to other requests, from the moment before one is made until it is written.
-	answers memlimit.Budget
+	Responses memlimit.Budget
 }
 
 // divide sets the bounds. Those of the first three budgets are queued together.
-func (b *budgets) divide(queued int64) {
+func (b *budgets) setLimits(queued int64) {
 	eighth := max(queued/8, 1)
-	b.produces.SetBound(4 * eighth)
-	b.begun.SetBound(eighth)
-	b.large.SetBound(3 * eighth)
-	b.producing.SetBound(producingBytesMax)
-	b.requests.SetBound(requestsBytesMax)
-	b.assignments.SetBound(assignmentsBytesMax)
-	b.working.SetBound(workingBytesMax)
-	b.answers.SetBound(answersBytesMax)
+	b.Produce.SetLimit(4 * eighth)
+	b.ProduceLargeStart.SetLimit(eighth)
+	b.ProduceLarge.SetLimit(3 * eighth)
+	b.ProducePartitions.SetLimit(producingBytesMax)
+	b.Requests.SetLimit(requestsBytesMax)
+	b.Assignments.SetLimit(assignmentsBytesMax)
+	b.Decoded.SetLimit(workingBytesMax)
+	b.Responses.SetLimit(answersBytesMax)
 }

@@ -3,7 +3,7 @@ package server
 import "sync"
 
 // changes collects the partitions that have changed, of those that one request or session watches.
-type changes struct {
+type changeSet struct {
 	wake chan struct{} // has a value when there is something to take
 
 	mu      sync.Mutex
@@ -11,7 +11,7 @@ type changes struct {
 	taken   []*fetchedPartition // the memory of the take before, for the next one
 }
 
-func newChanges() *changes { return &changes{wake: make(chan struct{}, 1)} }
+func newChangeSet() *changeSet { return &changeSet{wake: make(chan struct{}, 1)} }
 
 // watch has p found in its changes at the next change of partition.
 func (p *fetchedPartition) watch(partition Partition) {
@@ -53,7 +53,7 @@ func (p *fetchedPartition) Changed() {
 }
 
 // take returns the partitions that have changed since the last time. They are good until the next time.
-func (c *changes) take() []*fetchedPartition {
+func (c *changeSet) take() []*fetchedPartition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.changed, c.taken = c.taken[:0], c.changed

@@ -20,34 +20,34 @@ import (
 
 // pipeListener is a listener whose connections are pipes in memory.
 type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
+	Conns  chan net.Conn
+	Closed chan struct{}
 	once   sync.Once
 }
 
 func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	return &pipeListener{Conns: make(chan net.Conn), Closed: make(chan struct{})}
 }
 
 func (l *pipeListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-l.conns:
+	case c := <-l.Conns:
 		return c, nil
-	case <-l.closed:
+	case <-l.Closed:
 		return nil, net.ErrClosed
 	}
 }
 
 func (l *pipeListener) Close() error {
-	l.once.Do(func() { close(l.closed) })
+	l.once.Do(func() { close(l.Closed) })
 	return nil
 }
 
 func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-func (l *pipeListener) dial() net.Conn {
+func (l *pipeListener) Dial() net.Conn {
 	here, there := net.Pipe()
-	l.conns <- there
+	l.Conns <- there
 	return here
 }
 
@@ -73,7 +73,7 @@ func (l *lines) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func (l *lines) all() []string {
+func (l *lines) Lines() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]string(nil), l.kept...)
@@ -82,60 +82,60 @@ func (l *lines) all() []string {
 // harness is a server on a fake node.
 type harness struct {
 	t        testing.TB
-	node     *fakeNode
-	server   *Server
-	listener *pipeListener
-	lines    *lines
-	cancel   context.CancelFunc
-	served   chan error
+	Node     *fakeNode
+	Server   *Server
+	Listener *pipeListener
+	Log      *lines
+	Cancel   context.CancelFunc
+	Done     chan error
 }
 
 func start(t testing.TB, config Config, node *fakeNode) *harness {
 	t.Helper()
-	h := &harness{t: t, node: node, listener: newPipeListener(), lines: &lines{}, served: make(chan error, 1)}
+	h := &harness{t: t, Node: node, Listener: newPipeListener(), Log: &lines{}, Done: make(chan error, 1)}
 	var err error
-	if h.server, err = newServer(config, node, slog.New(h.lines)); err != nil {
+	if h.Server, err = newServer(config, node, slog.New(h.Log)); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	h.cancel = cancel
-	go func() { h.served <- h.server.Serve(ctx, h.listener) }()
+	h.Cancel = cancel
+	go func() { h.Done <- h.Server.Serve(ctx, h.Listener) }()
 	return h
 }
 
 // stop stops the server and wants it to have stopped in order.
-func (h *harness) stop() {
+func (h *harness) Stop() {
 	h.t.Helper()
-	h.cancel()
-	if err := <-h.served; err != nil {
+	h.Cancel()
+	if err := <-h.Done; err != nil {
 		h.t.Error(err)
 	}
 }
 
 // client is a connection to the server. Sending does not wait: a pipe holds nothing, and the server may be writing.
 type client struct {
-	t           testing.TB
-	nc          net.Conn
-	queue       chan []byte
-	once        sync.Once
-	correlation int32
-	sent        []kmsg.Request
+	T             testing.TB
+	Conn          net.Conn
+	Raw           chan []byte
+	once          sync.Once
+	CorrelationID int32
+	Sent          []kmsg.Request
 }
 
-func (h *harness) client() *client {
-	c := &client{t: h.t, nc: h.listener.dial(), queue: make(chan []byte, 1000)}
+func (h *harness) Client() *client {
+	c := &client{T: h.t, Conn: h.Listener.Dial(), Raw: make(chan []byte, 1000)}
 	go func() {
-		for b := range c.queue {
-			c.nc.Write(b) // fails when the server has closed the connection, which is seen when reading
+		for b := range c.Raw {
+			c.Conn.Write(b) // fails when the server has closed the connection, which is seen when reading
 		}
 	}()
 	return c
 }
 
-func (c *client) close() {
+func (c *client) Close() {
 	c.once.Do(func() {
-		close(c.queue)
-		c.nc.Close()
+		close(c.Raw)
+		c.Conn.Close()
 	})
 }
 
@@ -145,76 +145,76 @@ func frameOf(req kmsg.Request, correlation int32) []byte {
 }
 
 // send sends requests without waiting for answers.
-func (c *client) send(reqs ...kmsg.Request) {
-	c.t.Helper()
+func (c *client) Send(reqs ...kmsg.Request) {
+	c.T.Helper()
 	for _, req := range reqs {
-		c.correlation++
-		c.sent = append(c.sent, req)
-		c.queue <- frameOf(req, c.correlation)
+		c.CorrelationID++
+		c.Sent = append(c.Sent, req)
+		c.Raw <- frameOf(req, c.CorrelationID)
 	}
 }
 
 // receive reads the answer to the oldest request without one. It checks that the response is whole and nothing more.
-func (c *client) receive() kmsg.Response {
-	c.t.Helper()
-	body, err := c.receiveFrame()
+func (c *client) Receive() kmsg.Response {
+	c.T.Helper()
+	body, err := c.ReceiveFrame()
 	if err != nil {
-		c.t.Fatalf("receive: %v", err)
+		c.T.Fatalf("receive: %v", err)
 	}
-	req := c.sent[0]
-	c.sent = c.sent[1:]
-	want := c.correlation - int32(len(c.sent))
+	req := c.Sent[0]
+	c.Sent = c.Sent[1:]
+	want := c.CorrelationID - int32(len(c.Sent))
 	if got := int32(binary.BigEndian.Uint32(body)); got != want {
-		c.t.Fatalf("receive: correlation id %d, want %d", got, want)
+		c.T.Fatalf("receive: correlation id %d, want %d", got, want)
 	}
 	body = body[4:]
 	if key := wire.Key(req.Key()); key != wire.KeyApiVersions && key.Flexible(req.GetVersion()) {
 		if body[0] != 0 {
-			c.t.Fatal("response header has tags")
+			c.T.Fatal("response header has tags")
 		}
 		body = body[1:]
 	}
 	resp := req.ResponseKind()
 	resp.SetVersion(req.GetVersion())
 	if err := resp.ReadFrom(body); err != nil {
-		c.t.Fatalf("decode %T v%d: %v", resp, resp.GetVersion(), err)
+		c.T.Fatalf("decode %T v%d: %v", resp, resp.GetVersion(), err)
 	}
 	if again := resp.AppendTo(nil); !bytes.Equal(again, body) {
-		c.t.Fatalf("%T v%d: response of %d bytes is not the %d bytes that it decodes to:\n%x\n%x", resp, resp.GetVersion(), len(body), len(again), body, again)
+		c.T.Fatalf("%T v%d: response of %d bytes is not the %d bytes that it decodes to:\n%x\n%x", resp, resp.GetVersion(), len(body), len(again), body, again)
 	}
 	return resp
 }
 
-func (c *client) receiveFrame() ([]byte, error) {
+func (c *client) ReceiveFrame() ([]byte, error) {
 	var length [4]byte
-	if _, err := io.ReadFull(c.nc, length[:]); err != nil {
+	if _, err := io.ReadFull(c.Conn, length[:]); err != nil {
 		return nil, err
 	}
 	body := make([]byte, binary.BigEndian.Uint32(length[:]))
-	_, err := io.ReadFull(c.nc, body)
+	_, err := io.ReadFull(c.Conn, body)
 	return body, err
 }
 
 // ended wants the server to have closed the connection without a byte more.
-func (c *client) ended() {
-	c.t.Helper()
-	if n, err := c.nc.Read(make([]byte, 1)); n > 0 || err != io.EOF {
-		c.t.Fatalf("connection is not closed: %d bytes, %v", n, err)
+func (c *client) WantClosed() {
+	c.T.Helper()
+	if n, err := c.Conn.Read(make([]byte, 1)); n > 0 || err != io.EOF {
+		c.T.Fatalf("connection is not closed: %d bytes, %v", n, err)
 	}
-	c.close()
+	c.Close()
 }
 
 // ask sends a request and returns its answer.
 func ask[R kmsg.Response](c *client, req kmsg.Request) R {
-	c.t.Helper()
-	c.send(req)
-	return c.receive().(R)
+	c.T.Helper()
+	c.Send(req)
+	return c.Receive().(R)
 }
 
 // logged wants exactly one line in the log, with all of words in it, and forgets it.
-func (h *harness) logged(words ...string) {
+func (h *harness) WantLog(words ...string) {
 	h.t.Helper()
-	all := h.lines.all()
+	all := h.Log.Lines()
 	if len(all) != 1 {
 		h.t.Fatalf("%d lines in the log, want 1: %q", len(all), all)
 	}
@@ -223,15 +223,15 @@ func (h *harness) logged(words ...string) {
 			h.t.Errorf("log line %q lacks %q", all[0], word)
 		}
 	}
-	h.lines.mu.Lock()
-	h.lines.kept = nil
-	h.lines.mu.Unlock()
+	h.Log.mu.Lock()
+	h.Log.kept = nil
+	h.Log.mu.Unlock()
 }
 
 // quiet wants nothing in the log, but for batches that were refused.
-func (h *harness) quiet() {
+func (h *harness) WantNoLog() {
 	h.t.Helper()
-	all := slices.DeleteFunc(h.lines.all(), func(line string) bool { return strings.HasPrefix(line, "batch refused") })
+	all := slices.DeleteFunc(h.Log.Lines(), func(line string) bool { return strings.HasPrefix(line, "batch refused") })
 	if len(all) > 0 {
 		h.t.Errorf("the log has %q", all)
 	}

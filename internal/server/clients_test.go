@@ -16,9 +16,9 @@ import (
 )
 
 // franz is a client of franz-go.
-func (h *harness) franz(t *testing.T, opts ...kgo.Opt) *kgo.Client {
+func (h *harness) FranzClient(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	dial := func(context.Context, string, string) (net.Conn, error) { return h.listener.dial(), nil }
+	dial := func(context.Context, string, string) (net.Conn, error) { return h.Listener.Dial(), nil }
 	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers("broker.example:9092"), kgo.Dialer(dial))...)
 	if err != nil {
 		t.Fatal(err)
@@ -28,11 +28,11 @@ func (h *harness) franz(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 
 func TestFranzAdmin(t *testing.T) {
 	node := twoPartitions()
-	node.add("a", 1)
-	node.add("b", 1)
+	node.AddTopic("a", 1)
+	node.AddTopic("b", 1)
 	h := start(t, Config{}, node)
-	defer h.stop()
-	admin := kadm.NewClient(h.franz(t))
+	defer h.Stop()
+	admin := kadm.NewClient(h.FranzClient(t))
 	defer admin.Close()
 	ctx := t.Context()
 
@@ -63,15 +63,15 @@ func TestFranzAdmin(t *testing.T) {
 	if topics, err := admin.ListTopics(ctx); err != nil || len(topics) != 1 || !topics.Has("b") {
 		t.Errorf("topics %v, %v", topics.Names(), err)
 	}
-	h.quiet()
+	h.WantNoLog()
 }
 
 // What is refused for a passing reason, franz-go sends again until it is stored: a full disk, and too many producers.
 func TestFranzRetriesWhatPasses(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	refusals := []error{replica.ErrDiskFull, replica.ErrTooManyProducers, replica.ErrNotLeader}
-	node.at("t", 0).verdict = func(h batch.Header) replica.Ack {
+	node.At("t", 0).AckFunc = func(h batch.Header) replica.Ack {
 		if len(refusals) == 0 {
 			return replica.Ack{Base: 0}
 		}
@@ -80,13 +80,13 @@ func TestFranzRetriesWhatPasses(t *testing.T) {
 		return replica.Ack{Base: -1, Err: err}
 	}
 	h := start(t, Config{}, node)
-	defer h.stop()
-	client := h.franz(t, kgo.DefaultProduceTopic("t"), kgo.MetadataMinAge(10*time.Millisecond),
+	defer h.Stop()
+	client := h.FranzClient(t, kgo.DefaultProduceTopic("t"), kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) (none time.Duration) { return none }))
 	defer client.Close()
 	result := client.ProduceSync(t.Context(), &kgo.Record{Value: []byte("v")})
 	if err := result.FirstErr(); err != nil || result[0].Record.Offset != 0 || len(refusals) > 0 {
 		t.Errorf("%v, offset %d, %d refusals are left", err, result[0].Record.Offset, len(refusals))
 	}
-	h.quiet()
+	h.WantNoLog()
 }

@@ -20,7 +20,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (s *Server) Describe(to chan<- *prometheus.Desc) {
-	for _, c := range s.metrics.collectors() {
+	for _, c := range s.Metrics.Collectors() {
 		c.Describe(to)
 	}
 	for _, d := range []*prometheus.Desc{connectionsDesc, waitingDesc, heldDesc, heldMaxDesc, sessionsDesc, rememberedDesc, evictedDesc} {
@@ -30,7 +30,7 @@ func (s *Server) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (s *Server) Collect(to chan<- prometheus.Metric) {
-	for _, c := range s.metrics.collectors() {
+	for _, c := range s.Metrics.Collectors() {
 		c.Collect(to)
 	}
 	gauge := func(d *prometheus.Desc, value int64, labels ...string) {
@@ -38,17 +38,17 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	}
 	var open, waiting int64
 	if g := s.serving.Load(); g != nil {
-		open = int64(g.each(func(c *connection) { waiting += c.attention.unanswered.Load() }))
+		open = int64(g.each(func(c *connection) { waiting += c.activity.inFlight.Load() }))
 	}
 	gauge(connectionsDesc, open)
 	gauge(waitingDesc, waiting)
-	sessions, size, evicted := s.sessions.figures()
+	sessions, size, evicted := s.sessions.stats()
 	gauge(sessionsDesc, int64(sessions))
 	gauge(rememberedDesc, int64(size.Partitions))
 	to <- prometheus.MustNewConstMetric(evictedDesc, prometheus.CounterValue, float64(evicted))
-	for _, b := range s.budgets.named() {
-		lent, most := b.budget.Lent(), b.budget.Bound()
-		gauge(heldDesc, lent, b.name)
+	for _, b := range s.Budgets.named() {
+		mem, most := b.budget.Reserved(), b.budget.Limit()
+		gauge(heldDesc, mem, b.name)
 		gauge(heldMaxDesc, most, b.name)
 	}
 }
@@ -61,7 +61,7 @@ type namedBudget struct {
 
 func (b *budgets) named() []namedBudget {
 	return []namedBudget{
-		{"produce", &b.produces}, {"produce_large_begun", &b.begun}, {"produce_large", &b.large}, {"produce_partitions", &b.producing},
-		{"request", &b.requests}, {"group_assignments", &b.assignments}, {"request_decoded", &b.working}, {"answer", &b.answers},
+		{"produce", &b.Produce}, {"produce_large_begun", &b.ProduceLargeStart}, {"produce_large", &b.ProduceLarge}, {"produce_partitions", &b.ProducePartitions},
+		{"request", &b.Requests}, {"group_assignments", &b.Assignments}, {"request_decoded", &b.Decoded}, {"answer", &b.Responses},
 	}
 }

@@ -32,7 +32,7 @@ type Config struct {
 	// NoAutoCreateTopics is the opposite of auto.create.topics.enable, which is on by default.
 	NoAutoCreateTopics bool
 	// Told are the settings that this broker was told at its start, by name, for clients that ask.
-	Told map[string]string
+	StaticConfig map[string]string
 	// NoCompressedCheck is the opposite of log.message.compressed.check.enable, which is on by default: compressed batches are
 	// stored without a look inside.
 	NoCompressedCheck bool

@@ -52,14 +52,14 @@ func said(row *kmsg.DescribeConfigsResponseResource, name string) string {
 
 func TestDescribeConfigs(t *testing.T) {
 	node := newFakeNode()
-	node.add("plain", 1)
-	node.mu.Lock()
-	node.place("own", [][]int32{{fakeNodeID}}, metadata.Settings{"retention.ms": "5"})
-	node.mu.Unlock()
-	node.apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "6", "log.segment.bytes": "70000"}}})
-	node.apply(&metadata.AlterNodes{Node: fakeNodeID, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "7"}}})
+	node.AddTopic("plain", 1)
+	node.Mu.Lock()
+	node.PlaceTopic("own", [][]int32{{fakeNodeID}}, metadata.Settings{"retention.ms": "5"})
+	node.Mu.Unlock()
+	node.Apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "6", "log.segment.bytes": "70000"}}})
+	node.Apply(&metadata.AlterNodes{Node: fakeNodeID, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "7"}}})
 	told := map[string]string{"log.retention.hours": "1", "log.roll.hours": "2"}
-	served(t, Config{Told: told}, node, func(t *testing.T, h *harness, c *client) {
+	served(t, Config{StaticConfig: told}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 4; v++ {
 			resp := ask[*kmsg.DescribeConfigsResponse](c, describeOf(v, resource{ofTopic, "own"}, resource{ofTopic, "plain"},
 				resource{ofBroker, "7"}, resource{ofBroker, ""}, resource{ofTopic, "own"}))
@@ -156,7 +156,7 @@ func TestAlterConfigs(t *testing.T) {
 	set, unset, add, subtract := &ops[0], &ops[1], &ops[2], &ops[3]
 	orders, self, all := resource{ofTopic, "orders"}, resource{ofBroker, "7"}, resource{ofBroker, ""}
 	node := newFakeNode()
-	node.add("orders", 1)
+	node.AddTopic("orders", 1)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for i, x := range []struct {
 			on     resource
@@ -232,7 +232,7 @@ func TestAlterConfigs(t *testing.T) {
 		if resp := ask[*kmsg.IncrementalAlterConfigsResponse](c, twice); len(resp.Resources) != 1 || resp.Resources[0].ErrorCode != 42 {
 			t.Errorf("named twice: %+v", resp)
 		}
-		node.changeErr = replica.ErrNotLeader
+		node.ChangeErr = replica.ErrNotLeader
 		if got := changed(c, orders, set, false, "retention.ms=1"); !strings.HasPrefix(got, "41 ") {
 			t.Errorf("without a leader of the metadata: %s", got)
 		}
@@ -241,7 +241,7 @@ func TestAlterConfigs(t *testing.T) {
 
 func TestCreatePartitions(t *testing.T) {
 	node := newFakeNode()
-	node.add("orders", 2)
+	node.AddTopic("orders", 2)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		grow := func(version int16, validateOnly bool, count int32, names ...string) string {
 			req := kmsg.NewPtrCreatePartitionsRequest()

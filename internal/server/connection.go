@@ -30,31 +30,31 @@ const (
 )
 
 // ending is why a connection ends.
-type ending struct {
-	err error
-	how endingKind
+type closeReason struct {
+	err  error
+	mode closeMode
 }
 
-type endingKind uint8
+type closeMode uint8
 
 const (
-	endLoud  endingKind = iota // cut at once, with a line in the log
-	endQuiet                   // cut at once
-	endDrain                   // no further request is read; what is outstanding is answered
+	closeLogged closeMode = iota // cut at once, with a line in the log
+	closeQuiet                   // cut at once
+	closeDrain                   // no further request is read; what is outstanding is answered
 )
 
-func (e ending) Error() string { return e.err.Error() }
-func (e ending) Unwrap() error { return e.err }
+func (e closeReason) Error() string { return e.err.Error() }
+func (e closeReason) Unwrap() error { return e.err }
 
-func loud(err error) ending  { return ending{err, endLoud} }
-func quiet(err error) ending { return ending{err, endQuiet} }
-func drain(err error) ending { return ending{err, endDrain} }
+func logged(err error) closeReason { return closeReason{err, closeLogged} }
+func quiet(err error) closeReason  { return closeReason{err, closeQuiet} }
+func drain(err error) closeReason  { return closeReason{err, closeDrain} }
 
 var (
-	errServerStops = errors.New("the server stops")
-	errClientEnds  = errors.New("the client has closed the connection")
+	errServerStopping = errors.New("the server stops")
+	errClientClosed   = errors.New("the client has closed the connection")
 	// errOutcome: whether a batch is stored is not known, and only a closed connection says so.
-	errOutcome = errors.New("the outcome of a produce is not known")
+	errOutcomeUnknown = errors.New("the outcome of a produce is not known")
 )
 
 // connection is one client connection. Its fields belong to the goroutine of run, except where they say otherwise.
@@ -71,32 +71,32 @@ type connection struct {
 	ticks    *atomic.Int64
 
 	// The produces that are not answered yet, see produce_writer.go. queue is nil until the first.
-	queue       chan *produceCall
-	freed       chan outstanding
-	outstanding outstanding
-	written     chan struct{} // closed when the writing goroutine has ended
-	named       map[partitionKey]int
+	queue          chan *produceCall
+	freed          chan outstanding
+	outstanding    outstanding
+	written        chan struct{} // closed when the writing goroutine has ended
+	seenPartitions map[partitionKey]int
 
 	// Of any goroutine: abort.
-	attention attention
-	once      sync.Once
-	aborted   chan struct{} // closed by abort, after ending is set
-	ending    ending
+	activity    connActivity
+	once        sync.Once
+	aborted     chan struct{} // closed by abort, after ending is set
+	closeReason closeReason
 }
 
 func newConnection(s *Server, g *connections, nc net.Conn, ctx context.Context, stopping <-chan struct{}) *connection {
 	return &connection{
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
-		in:      bufio.NewReaderSize(nc, readAhead),
-		named:   make(map[partitionKey]int),
-		aborted: make(chan struct{}),
+		in:             bufio.NewReaderSize(nc, readAhead),
+		seenPartitions: make(map[partitionKey]int),
+		aborted:        make(chan struct{}),
 	}
 }
 
 // run serves the connection until its end.
 func (c *connection) run() {
 	e := c.read()
-	if e.how != endDrain {
+	if e.mode != closeDrain {
 		c.abort(e)
 	}
 	if c.queue != nil {
@@ -104,22 +104,22 @@ func (c *connection) run() {
 		<-c.written
 	}
 	c.abort(quiet(e))
-	level, what := slog.LevelDebug, []any{"remote", c.nc.RemoteAddr().String(), "reason", c.ending.err}
-	if c.ending.how == endLoud {
-		if unsaid, now := c.server.closings.Due(c.server.now()); now {
+	level, what := slog.LevelDebug, []any{"remote", c.nc.RemoteAddr().String(), "reason", c.closeReason.err}
+	if c.closeReason.mode == closeLogged {
+		if unsaid, now := c.server.closeLog.Due(c.server.Now()); now {
 			level = slog.LevelWarn
 			if unsaid > 0 {
 				what = append(what, "similar", unsaid)
 			}
 		}
 	}
-	c.server.log.Log(c.ctx, level, "connection closed", what...)
+	c.server.Log.Log(c.ctx, level, "connection closed", what...)
 }
 
 // abort closes the connection at once. The first reason holds. It may be called from any goroutine.
-func (c *connection) abort(e ending) {
+func (c *connection) abort(e closeReason) {
 	c.once.Do(func() {
-		c.ending = e
+		c.closeReason = e
 		close(c.aborted)
 		c.nc.Close()
 	})
@@ -132,17 +132,17 @@ func (c *connection) stopReading() {
 }
 
 // read carries out requests until there are no more, and says why.
-func (c *connection) read() ending {
+func (c *connection) read() closeReason {
 	for {
 		size, err := c.readHead()
 		if err == nil {
-			err = c.request(size)
+			err = c.serveRequest(size)
 		}
-		if e := (ending{}); errors.As(err, &e) {
+		if e := (closeReason{}); errors.As(err, &e) {
 			return e
 		}
 		if err != nil {
-			return loud(err)
+			return logged(err)
 		}
 	}
 }
@@ -158,20 +158,20 @@ func closed(c <-chan struct{}) bool {
 
 // readHead reads the length and the prefix of the next request, and returns how many bytes follow them.
 func (c *connection) readHead() (int, error) {
-	c.attention.idle.Store(c.ticks.Load())
+	c.activity.idleSince.Store(c.ticks.Load())
 	err := c.fill(c.length[:], false)
-	if c.attention.idle.Swap(0) == idleOver {
+	if c.activity.idleSince.Swap(0) == idleClosed {
 		return 0, quiet(errIdle) // even if a request has come meanwhile: nothing of it is carried out
 	}
 	if err != nil {
 		return 0, err
 	}
-	length, err := wire.ParseLength(c.length, c.server.config.RequestBytesMax)
+	length, err := wire.ParseLength(c.length, c.server.Config.RequestBytesMax)
 	if err != nil {
 		return 0, err
 	}
-	c.await(nil)
-	defer c.awaitNothing()
+	c.startRead(nil)
+	defer c.endRead()
 	if err := c.fill(c.head[:], true); err != nil {
 		return 0, err
 	}
@@ -180,13 +180,13 @@ func (c *connection) readHead() (int, error) {
 }
 
 // await says that the rest of a request is waited for, for which memory of b is held.
-func (c *connection) await(b *memlimit.Budget) {
-	c.attention.holds.Store(b)
-	c.attention.reading.Store(c.ticks.Load())
+func (c *connection) startRead(b *memlimit.Budget) {
+	c.activity.budget.Store(b)
+	c.activity.readingSince.Store(c.ticks.Load())
 }
 
-func (c *connection) awaitNothing() {
-	c.attention.reading.Store(0)
+func (c *connection) endRead() {
+	c.activity.readingSince.Store(0)
 }
 
 // fill reads len(b) bytes. begun tells whether they are in the middle of a frame.
@@ -198,9 +198,9 @@ func (c *connection) fill(b []byte, begun bool) error {
 		if err != nil && have < len(b) {
 			return c.readFailure(err, begun || have > 0)
 		}
-		if begun && have-marked >= receivedMin {
+		if begun && have-marked >= readProgressBytes {
 			marked = have
-			c.attention.reading.Store(c.ticks.Load())
+			c.activity.readingSince.Store(c.ticks.Load())
 		}
 	}
 	return nil
@@ -210,14 +210,14 @@ func (c *connection) fill(b []byte, begun bool) error {
 func (c *connection) readFailure(err error, begun bool) error {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded) && closed(c.stopping):
-		return drain(errServerStops)
+		return drain(errServerStopping)
 	case begun:
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
 		return fmt.Errorf("request is cut off: %w", err)
 	case err == io.EOF:
-		return drain(errClientEnds)
+		return drain(errClientClosed)
 	default:
 		return quiet(err)
 	}
@@ -225,19 +225,19 @@ func (c *connection) readFailure(err error, begun bool) error {
 
 // readFrame reads what follows the head of a request, with room taken as it arrives: a client that announces much
 // and sends little costs firstStep bytes, for which lent is. It takes over lent; the frame has a loan for all of it.
-func (c *connection) readFrame(size int, lent memlimit.Loan) (*frame, error) {
-	f := c.server.frames.get(min(size, firstStep))
-	f.lent = lent
+func (c *connection) readFrame(size int, mem memlimit.Reservation) (*frame, error) {
+	f := c.server.Frames.Get(min(size, firstStep))
+	f.Mem = mem
 	for have := 0; ; {
-		n := min(size, len(f.buf))
-		c.await(f.lent.From())
-		err := c.fill(f.buf[have:n], true)
-		c.awaitNothing()
+		n := min(size, len(f.Buf))
+		c.startRead(f.Mem.Budget())
+		err := c.fill(f.Buf[have:n], true)
+		c.endRead()
 		if have = n; err == nil && have < size {
 			err = c.grow(&f, size, have)
 		}
 		if err != nil {
-			f.release()
+			f.Release()
 			return nil, err
 		}
 		if have == size {
@@ -249,34 +249,34 @@ func (c *connection) readFrame(size int, lent memlimit.Loan) (*frame, error) {
 // grow puts a larger frame in the place of one that is full. Where only its beginning is lent it waits until the
 // whole is, so that nothing else has to be waited for until it is complete.
 func (c *connection) grow(f **frame, size, have int) error {
-	full, lent := *f, (*f).lent
-	if lent.From() != &c.server.budgets.begun {
-		full.lent = memlimit.Loan{}
+	full, mem := *f, (*f).Mem
+	if mem.Budget() != &c.server.Budgets.ProduceLargeStart {
+		full.Mem = memlimit.Reservation{}
 	} else {
 		var err error
-		if lent, err = c.borrow(&c.server.budgets.large, bufferSize(size)); err != nil {
+		if mem, err = c.reserveMemory(&c.server.Budgets.ProduceLarge, bufferSize(size)); err != nil {
 			return err
 		}
 	}
-	*f = c.server.frames.get(min(size, 2*have))
-	(*f).lent = lent
-	copy((*f).buf, full.buf[:have])
-	full.release()
+	*f = c.server.Frames.Get(min(size, 2*have))
+	(*f).Mem = mem
+	copy((*f).Buf, full.Buf[:have])
+	full.Release()
 	return nil
 }
 
 // borrow borrows bytes for a request, of which nothing must be done when it fails.
-func (c *connection) borrow(b *memlimit.Budget, bytes int) (memlimit.Loan, error) {
-	lent, ok := b.Take(int64(bytes), c.aborted, c.stopping)
+func (c *connection) reserveMemory(b *memlimit.Budget, bytes int) (memlimit.Reservation, error) {
+	mem, ok := b.Reserve(int64(bytes), c.aborted, c.stopping)
 	if !ok {
-		return memlimit.Loan{}, drain(errServerStops) // or the connection is closed, for a reason of its own
+		return memlimit.Reservation{}, drain(errServerStopping) // or the connection is closed, for a reason of its own
 	}
-	return lent, nil
+	return mem, nil
 }
 
 // request carries out the request whose head was read. An error that is no ending closes the connection with a line in
 // the log.
-func (c *connection) request(size int) error {
+func (c *connection) serveRequest(size int) error {
 	a, ok := c.server.api(c.prefix.Key)
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
@@ -285,57 +285,57 @@ func (c *connection) request(size int) error {
 	if a.handle == nil {
 		return c.produce(size)
 	}
-	c.reserveAll()
-	from := &c.server.budgets.requests
+	c.awaitProduces()
+	from := &c.server.Budgets.Requests
 	if size > requestBytesMax {
-		from = &c.server.budgets.assignments
+		from = &c.server.Budgets.Assignments
 	}
-	lent, err := c.borrow(from, bufferSize(size)-ownBytes)
+	mem, err := c.reserveMemory(from, bufferSize(size)-ownBytes)
 	if err != nil {
 		return err
 	}
-	f, err := c.readFrame(size, lent)
+	f, err := c.readFrame(size, mem)
 	if err != nil {
 		return err
 	}
-	begun := c.server.now()
-	err = c.carryOut(a, supported, f, size)
-	c.server.metrics.answered(a.key, c.server.now().Sub(begun))
+	begun := c.server.Now()
+	err = c.execute(a, supported, f, size)
+	c.server.Metrics.ObserveRequest(a.key, c.server.Now().Sub(begun))
 	return err
 }
 
 // carryOut carries out a request that is no produce, and writes the answer. It takes over the frame.
-func (c *connection) carryOut(a api, supported bool, f *frame, size int) error {
+func (c *connection) execute(a api, supported bool, f *frame, size int) error {
 	call := call{
-		server: c.server, ctx: c.ctx, stopping: c.stopping, aborted: c.aborted,
-		prefix: c.prefix, host: c.nc.RemoteAddr(), request: f, out: c.out[:0], plain: c.plain(),
+		Env: c.server, Ctx: c.ctx, Stopping: c.stopping, Aborted: c.aborted,
+		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Frame: f, Out: c.out[:0], Plain: c.plain(),
 	}
-	defer call.giveBack()
+	defer call.Release()
 	var err error
 	if !supported {
-		f.release()
+		f.Release()
 		err = unsupportedApiVersions(&call, a)
-	} else if call.client, call.body, err = c.prefix.ParseHeader(f.buf[:size]); err != nil {
-		f.release()
+	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err != nil {
+		f.Release()
 	} else {
 		err = a.handle(c.server, &call)
 	}
 	if err == nil {
-		call.working.GiveBack()
-		err = c.sendSpliced(call.out, call.splices)
+		call.DecodedMem.Release()
+		err = c.sendSpliced(call.Out, call.Splices)
 	}
-	if call.response == nil && cap(call.out) <= outKept {
-		c.out = call.out[:0]
+	if call.OutFrame == nil && cap(call.Out) <= outKept {
+		c.out = call.Out[:0]
 	}
 	return err
 }
 
 // send writes b, in pieces: so a client that takes an answer slowly is told from one that does not take it.
 func (c *connection) send(b []byte) error {
-	defer c.attention.writing.Store(0)
+	defer c.activity.writingSince.Store(0)
 	for len(b) > 0 {
-		c.attention.writing.Store(c.ticks.Load())
-		n, err := c.nc.Write(b[:min(len(b), sentMax)])
+		c.activity.writingSince.Store(c.ticks.Load())
+		n, err := c.nc.Write(b[:min(len(b), writeProgressBytes)])
 		if err != nil {
 			return quiet(err)
 		}

@@ -63,21 +63,21 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := newFakeNode()
-			node.add("t", 1)
+			node.AddTopic("t", 1)
 			h := start(t, Config{}, node)
-			defer h.stop()
-			c := h.client()
-			c.queue <- x.bytes
+			defer h.Stop()
+			c := h.Client()
+			c.Raw <- x.bytes
 			if x.cut {
 				synctest.Wait()
-				c.close()
+				c.Close()
 			} else {
-				c.ended()
+				c.WantClosed()
 			}
 			synctest.Wait()
-			h.logged("connection closed", "remote=pipe", x.words)
-			other := h.client()
-			defer other.close()
+			h.WantLog("connection closed", "remote=pipe", x.words)
+			other := h.Client()
+			defer other.Close()
 			wantAnswers(t, ask[*kmsg.ProduceResponse](other, one(9, -1, plain(1, ""))), "0:0@0,0")
 			if t.Failed() {
 				t.Log(name)
@@ -88,13 +88,13 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 
 func TestEndsThatLeaveNoLine(t *testing.T) {
 	served(t, Config{}, newFakeNode(), func(t *testing.T, h *harness, c *client) {
-		h.client().close() // at once
+		h.Client().Close() // at once
 		ask[*kmsg.MetadataResponse](c, metadataOf(9))
-		c.close() // between two requests
+		c.Close() // between two requests
 		synctest.Wait()
-		gone := h.client()
-		gone.send(metadataOf(9), metadataOf(9)) // answers that nobody reads
-		gone.close()
+		gone := h.Client()
+		gone.Send(metadataOf(9), metadataOf(9)) // answers that nobody reads
+		gone.Close()
 		synctest.Wait()
 	})
 }
@@ -102,13 +102,13 @@ func TestEndsThatLeaveNoLine(t *testing.T) {
 // What the client has closed is only its own direction: its requests are answered.
 func TestHalfClosedConnectionIsAnswered(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
-	p := node.at("t", 0)
-	p.hold()
-	p.arrived = make(chan *replica.Submission, 2)
-	h := &harness{t: t, node: node, lines: &lines{}, served: make(chan error, 1)}
+	node.AddTopic("t", 1)
+	p := node.At("t", 0)
+	p.Hold()
+	p.Arrived = make(chan *replica.Submission, 2)
+	h := &harness{t: t, Node: node, Log: &lines{}, Done: make(chan error, 1)}
 	var err error
-	if h.server, err = newServer(Config{}, node, slog.New(h.lines)); err != nil {
+	if h.Server, err = newServer(Config{}, node, slog.New(h.Log)); err != nil {
 		t.Fatal(err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -116,9 +116,9 @@ func TestHalfClosedConnectionIsAnswered(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	h.cancel = cancel
-	go func() { h.served <- h.server.Serve(ctx, l) }()
-	defer h.stop()
+	h.Cancel = cancel
+	go func() { h.Done <- h.Server.Serve(ctx, l) }()
+	defer h.Stop()
 	nc, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -130,64 +130,64 @@ func TestHalfClosedConnectionIsAnswered(t *testing.T) {
 	if err := nc.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	<-p.arrived
-	<-p.arrived
-	p.finish(2)
+	<-p.Arrived
+	<-p.Arrived
+	p.Finish(2)
 	all, err := io.ReadAll(nc)
 	if err != nil || len(all) == 0 || binary.BigEndian.Uint32(all[4:]) != 1 || binary.BigEndian.Uint32(all[len(all)/2+4:]) != 2 {
 		t.Errorf("answers %x, %v", all, err)
 	}
-	h.quiet()
+	h.WantNoLog()
 }
 
 // A client that announces 100 MiB and sends little costs little.
 func TestLyingLengthCostsBoundedMemory(t *testing.T) {
 	node := newFakeNode()
 	h := start(t, Config{QueuedRequestBytesMax: -1}, node)
-	defer h.stop()
+	defer h.Stop()
 	head := []byte{0x06, 0x3f, 0xff, 0xff, 0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	const n = 10
 	for range n {
-		nc := h.listener.dial()
+		nc := h.Listener.Dial()
 		if _, err := nc.Write(head); err != nil {
 			t.Fatal(err)
 		}
 		nc.Close()
 	}
-	h.stop()
+	h.Stop()
 	runtime.ReadMemStats(&after)
 	if got := (after.TotalAlloc - before.TotalAlloc) / n; got > 2*firstStep {
 		t.Errorf("%d bytes allocated for a connection", got)
 	}
-	if lines := h.lines.all(); len(lines) != n || !strings.Contains(lines[0], "cut off") {
+	if lines := h.Log.Lines(); len(lines) != n || !strings.Contains(lines[0], "cut off") {
 		t.Errorf("log %q", lines)
 	}
-	h.served <- nil // for the deferred stop
+	h.Done <- nil // for the deferred stop
 }
 
 // Frames of every size arrive whole, however they are cut up on their way, and buffers are used again.
 func TestFramesOfEverySize(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	h := start(t, Config{}, node)
-	defer h.stop()
-	c := h.client()
-	defer c.close()
+	defer h.Stop()
+	c := h.Client()
+	defer c.Close()
 	offset := 0
 	for _, size := range []int{0, 1, 4000, 4090, 5000, 65_536, 1 << 20, 1<<20 + 1<<14, 1<<20 + 1<<14 + 1, 3 << 20, 9 << 20} {
 		payload := bytes.Repeat([]byte{byte(size), byte(size >> 8), 'x'}, size/3+1)[:size]
 		resp := ask[*kmsg.ProduceResponse](c, one(9, -1, plain(1, string(payload))))
 		wantAnswers(t, resp, fmt.Sprintf("0:0@%d,0", offset))
 		offset++
-		p := node.at("t", 0)
-		p.mu.Lock()
-		if got := p.log[len(p.log)-size:]; !bytes.Equal(got, payload) {
+		p := node.At("t", 0)
+		p.Mu.Lock()
+		if got := p.Data[len(p.Data)-size:]; !bytes.Equal(got, payload) {
 			t.Errorf("%d bytes arrived wrong", size)
 		}
-		p.log, p.batches = nil, nil
-		p.mu.Unlock()
+		p.Data, p.Batches = nil, nil
+		p.Mu.Unlock()
 	}
 }
 
@@ -195,22 +195,22 @@ func TestFramesOfEverySize(t *testing.T) {
 func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, Config{}, newFakeNode())
-		defer h.stop()
+		defer h.Stop()
 		for range 250 {
-			c := h.client()
-			c.queue <- []byte("GET / HTTP/1.1\r\n\r\n")
-			c.ended()
+			c := h.Client()
+			c.Raw <- []byte("GET / HTTP/1.1\r\n\r\n")
+			c.WantClosed()
 		}
 		synctest.Wait()
-		if n := len(h.lines.all()); n != 100 {
+		if n := len(h.Log.Lines()); n != 100 {
 			t.Errorf("%d lines", n)
 		}
 		time.Sleep(loglimit.Interval)
-		c := h.client()
-		c.queue <- []byte("GET / HTTP/1.1\r\n\r\n")
-		c.ended()
+		c := h.Client()
+		c.Raw <- []byte("GET / HTTP/1.1\r\n\r\n")
+		c.WantClosed()
 		synctest.Wait()
-		if all := h.lines.all(); len(all) != 101 || !strings.Contains(all[100], "similar=150") {
+		if all := h.Log.Lines(); len(all) != 101 || !strings.Contains(all[100], "similar=150") {
 			t.Errorf("%d lines, the last is %q", len(all), all[len(all)-1])
 		}
 	})
@@ -219,25 +219,25 @@ func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
 func TestMaxConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, Config{MaxConnections: 2}, newFakeNode())
-		defer h.stop()
-		a, b := h.client(), h.client()
-		defer b.close()
+		defer h.Stop()
+		a, b := h.Client(), h.Client()
+		defer b.Close()
 		ask[*kmsg.MetadataResponse](a, metadataOf(9))
 		for range 5 {
-			h.client().ended()
+			h.Client().WantClosed()
 		}
 		synctest.Wait()
-		h.logged("max.connections", "refused=1")
+		h.WantLog("max.connections", "refused=1")
 		time.Sleep(loglimit.Interval)
-		h.client().ended()
+		h.Client().WantClosed()
 		synctest.Wait()
-		h.logged("refused=5")
-		a.close()
+		h.WantLog("refused=5")
+		a.Close()
 		synctest.Wait()
-		d := h.client()
-		defer d.close()
+		d := h.Client()
+		defer d.Close()
 		ask[*kmsg.MetadataResponse](d, metadataOf(9))
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
@@ -245,39 +245,39 @@ func TestMaxConnections(t *testing.T) {
 func TestStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
-		p := node.at("t", 0)
-		p.hold()
+		p := node.At("t", 0)
+		p.Hold()
 		h := start(t, Config{}, node)
-		idle, producer, consumer := h.client(), h.client(), h.client()
-		defer idle.close()
-		defer producer.close()
-		defer consumer.close()
+		idle, producer, consumer := h.Client(), h.Client(), h.Client()
+		defer idle.Close()
+		defer producer.Close()
+		defer consumer.Close()
 		ask[*kmsg.MetadataResponse](idle, metadataOf(9))
-		producer.send(one(9, -1, plain(1, "")), one(9, -1, plain(1, "")))
+		producer.Send(one(9, -1, plain(1, "")), one(9, -1, plain(1, "")))
 		fetch := fetchOf(12, 9)
 		fetch.MaxWaitMillis = 60_000
-		consumer.send(fetch)
+		consumer.Send(fetch)
 		synctest.Wait()
 		began := time.Now()
-		h.cancel()
+		h.Cancel()
 		synctest.Wait()
-		wantFetched(t, consumer.receive(), "0:0<9")
-		consumer.ended()
-		idle.ended()
+		wantFetched(t, consumer.Receive(), "0:0<9")
+		consumer.WantClosed()
+		idle.WantClosed()
 		time.Sleep(3 * time.Second)
-		p.finish(2)
-		wantAnswers(t, producer.receive(), "0:0@9,0")
-		wantAnswers(t, producer.receive(), "0:0@10,0")
-		producer.ended()
-		h.stop()
+		p.Finish(2)
+		wantAnswers(t, producer.Receive(), "0:0@9,0")
+		wantAnswers(t, producer.Receive(), "0:0@10,0")
+		producer.WantClosed()
+		h.Stop()
 		if took := time.Since(began); took != 3*time.Second {
 			t.Errorf("stopped after %v", took)
 		}
-		h.quiet()
+		h.WantNoLog()
 		select {
-		case h.listener.conns <- nil:
+		case h.Listener.Conns <- nil:
 			t.Error("the listener is open")
-		case <-h.listener.closed:
+		case <-h.Listener.Closed:
 		}
 	})
 }
@@ -286,20 +286,20 @@ func TestStop(t *testing.T) {
 func TestStopEndsAutoCreation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
-		node.creating = make(chan struct{})
+		node.CreateGate = make(chan struct{})
 		h := start(t, Config{}, node)
-		c := h.client()
-		defer c.close()
+		c := h.Client()
+		defer c.Close()
 		req := metadataOf(9, "new")
 		req.AllowAutoTopicCreation = true
-		c.send(req)
+		c.Send(req)
 		synctest.Wait()
 		began := time.Now()
-		h.cancel()
-		if got := described(t, c.receive().(*kmsg.MetadataResponse)); got != "new:5" || time.Since(began) != 0 {
+		h.Cancel()
+		if got := described(t, c.Receive().(*kmsg.MetadataResponse)); got != "new:5" || time.Since(began) != 0 {
 			t.Errorf("%s after %v", got, time.Since(began))
 		}
-		h.stop()
+		h.Stop()
 	})
 }
 
@@ -307,22 +307,22 @@ func TestStopEndsAutoCreation(t *testing.T) {
 func TestStopHasABound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
-		node.at("t", 0).hold()
+		node.At("t", 0).Hold()
 		h := start(t, Config{StopTimeout: 2 * time.Second}, node)
-		producer, creator := h.client(), h.client()
-		producer.send(one(9, -1, plain(1, "")))
-		node.creating = make(chan struct{})
-		creator.send(createOf(7, nil))
+		producer, creator := h.Client(), h.Client()
+		producer.Send(one(9, -1, plain(1, "")))
+		node.CreateGate = make(chan struct{})
+		creator.Send(createOf(7, nil))
 		synctest.Wait()
 		began := time.Now()
-		h.cancel()
-		producer.ended()
-		creator.close()
-		if err := <-h.served; err != nil || time.Since(began) != 2*time.Second {
+		h.Cancel()
+		producer.WantClosed()
+		creator.Close()
+		if err := <-h.Done; err != nil || time.Since(began) != 2*time.Second {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
-		node.at("t", 0).finish(1) // late, and harmless
-		h.logged("connections=2 after=2s waiting_for_a_partition=0")
+		node.At("t", 0).Finish(1) // late, and harmless
+		h.WantLog("connections=2 after=2s waiting_for_a_partition=0")
 	})
 }
 
@@ -348,8 +348,8 @@ func TestAcceptFailures(t *testing.T) {
 		}
 		began := time.Now()
 		err = s.Serve(t.Context(), &failingListener{pipeListener: newPipeListener(), fails: 10})
-		if !errors.Is(err, net.ErrClosed) || len(lines.all()) != 10 || time.Since(began) < 3*time.Second {
-			t.Errorf("%v after %v, %q", err, time.Since(began), lines.all())
+		if !errors.Is(err, net.ErrClosed) || len(lines.Lines()) != 10 || time.Since(began) < 3*time.Second {
+			t.Errorf("%v after %v, %q", err, time.Since(began), lines.Lines())
 		}
 	})
 }

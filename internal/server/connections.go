@@ -8,7 +8,7 @@ import (
 )
 
 // cutTimeout is how long connections that were cut have to end. Only one that waits for a partition takes so long.
-const cutTimeout = time.Second
+const abortTimeout = time.Second
 
 // connections are those that one Serve has open.
 type connections struct {
@@ -54,7 +54,7 @@ func (g *connections) each(f func(*connection)) int {
 
 // stop ends all connections. No further one may be started. It returns how many did not end within timeout and were
 // cut, and how many of these wait for a partition still.
-func (g *connections) stop(timeout time.Duration, cut context.CancelFunc) (wereCut, waiting int) {
+func (g *connections) stop(timeout time.Duration, abortHandlers context.CancelFunc) (aborted, waiting int) {
 	ended := make(chan struct{})
 	go func() {
 		g.running.Wait()
@@ -64,12 +64,12 @@ func (g *connections) stop(timeout time.Duration, cut context.CancelFunc) (wereC
 	if wait(ended, timeout) {
 		return 0, 0
 	}
-	cut()
-	wereCut = g.each(func(c *connection) { c.abort(quiet(errServerStops)) })
-	if !wait(ended, cutTimeout) {
+	abortHandlers()
+	aborted = g.each(func(c *connection) { c.abort(quiet(errServerStopping)) })
+	if !wait(ended, abortTimeout) {
 		waiting = g.each(func(*connection) {})
 	}
-	return wereCut, waiting
+	return aborted, waiting
 }
 
 // wait waits for done, at most for timeout.

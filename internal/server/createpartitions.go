@@ -11,42 +11,42 @@ import (
 
 // createPartitions answers CreatePartitions (KIP-195), version 0 to 3: each topic by itself, when each new partition has a ready
 // leader. A topic that is named more than once has one row.
-func (s *Server) createPartitions(c *call, req *kmsg.CreatePartitionsRequest) error {
-	ctx, cancel := s.within(c, req.TimeoutMillis)
+func (s *Server) CreatePartitions(c *call, req *kmsg.CreatePartitionsRequest) error {
+	ctx, cancel := s.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	find := s.confirmedFinder(ctx)
+	find := s.ConfirmedResolver(ctx)
 	place := make(map[string]int, len(req.Topics))
-	growths := make([]growth, 0, len(req.Topics))
+	increases := make([]partitionIncrease, 0, len(req.Topics))
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		if first, again := place[asked.Topic]; again {
-			growths[first].code, growths[first].text = codeInvalidRequest, "the topic is named more than once in this request"
+		requested := &req.Topics[i]
+		if first, again := place[requested.Topic]; again {
+			increases[first].code, increases[first].text = codeInvalidRequest, "the topic is named more than once in this request"
 			continue
 		}
-		place[asked.Topic] = len(growths)
-		g := growth{asked: asked, topic: find.byName(asked.Topic)}
+		place[requested.Topic] = len(increases)
+		g := partitionIncrease{requested: requested, topic: find.ByName(requested.Topic)}
 		if g.topic == nil {
 			g.code, g.text = codeUnknownTopicOrPartition, "no topic has this name"
 		}
 		if g.topic != nil && metadata.IsInternal(g.topic.Name) { // each group would be looked for in another partition
 			g.code, g.text = codeInvalidTopic, internalText
 		}
-		if g.topic == nil && find.unsure {
+		if g.topic == nil && find.Unconfirmed {
 			g.code, g.text = codeRequestTimedOut, unsureText
 		}
-		growths = append(growths, g)
+		increases = append(increases, g)
 	}
-	each(len(growths), func(i int) { growths[i].carryOut(ctx, s.node, req.ValidateOnly) })
+	each(len(increases), func(i int) { increases[i].execute(ctx, s.Node, req.ValidateOnly) })
 	const row = 16 // more than the fixed parts of one, and of the response
 	size := row
-	for i := range growths {
-		size += row + len(growths[i].asked.Topic) + len(growths[i].text)
+	for i := range increases {
+		size += row + len(increases[i].requested.Topic) + len(increases[i].text)
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrCreatePartitionsResponse()
-		for i := range growths {
-			g, row := &growths[i], kmsg.NewCreatePartitionsResponseTopic()
-			row.Topic, row.ErrorCode = g.asked.Topic, int16(g.code)
+		for i := range increases {
+			g, row := &increases[i], kmsg.NewCreatePartitionsResponseTopic()
+			row.Topic, row.ErrorCode = g.requested.Topic, int16(g.code)
 			if g.code != codeNone {
 				row.ErrorMessage = &g.text
 			}
@@ -57,25 +57,25 @@ func (s *Server) createPartitions(c *call, req *kmsg.CreatePartitionsRequest) er
 }
 
 // growth is a topic that is to have more partitions.
-type growth struct {
-	asked *kmsg.CreatePartitionsRequestTopic
-	topic *metadata.Topic // nil: it does not exist, as far as is known
-	code  code
-	text  string
+type partitionIncrease struct {
+	requested *kmsg.CreatePartitionsRequestTopic
+	topic     *metadata.Topic // nil: it does not exist, as far as is known
+	code      code
+	text      string
 }
 
-func (g *growth) carryOut(ctx context.Context, node Node, validateOnly bool) {
+func (g *partitionIncrease) execute(ctx context.Context, node Node, validateOnly bool) {
 	if g.code != codeNone {
 		return
 	}
 	var assignment [][]int32
-	if g.asked.Assignment != nil {
-		assignment = make([][]int32, len(g.asked.Assignment))
+	if g.requested.Assignment != nil {
+		assignment = make([][]int32, len(g.requested.Assignment))
 		for i := range assignment {
-			assignment[i] = g.asked.Assignment[i].Replicas
+			assignment[i] = g.requested.Assignment[i].Replicas
 		}
 	}
-	err := node.AddPartitions(ctx, g.topic, g.asked.Count, assignment, validateOnly)
+	err := node.AddPartitions(ctx, g.topic, g.requested.Count, assignment, validateOnly)
 	if err == nil {
 		return
 	}

@@ -11,26 +11,26 @@ import (
 
 // createTopics answers CreateTopics, version 0 to 7: each topic by itself, in order. A topic that is reported as
 // created has a ready leader for each partition.
-func (s *Server) createTopics(c *call, req *kmsg.CreateTopicsRequest) error {
-	ctx, cancel := s.within(c, req.TimeoutMillis)
+func (s *Server) CreateTopics(c *call, req *kmsg.CreateTopicsRequest) error {
+	ctx, cancel := s.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	times := make(map[string]int)
 	for i := range req.Topics {
 		times[req.Topics[i].Topic]++
 	}
 	rows := make([]kmsg.CreateTopicsResponseTopic, 0, len(times))
-	configs := newCreatedConfigs(s.layers(s.node.Topics()))
+	configs := newCreatedConfigs(s.layers(s.Node.Topics()))
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		switch n := times[asked.Topic]; {
+		requested := &req.Topics[i]
+		switch n := times[requested.Topic]; {
 		case n > 1:
-			times[asked.Topic] = -1 // one row for all
-			rows = append(rows, createTopicsError(asked.Topic, codeInvalidRequest, "the topic is named more than once in this request"))
+			times[requested.Topic] = -1 // one row for all
+			rows = append(rows, createTopicsError(requested.Topic, codeInvalidRequest, "the topic is named more than once in this request"))
 		case n == 1:
-			rows = append(rows, s.createTopic(ctx, asked, configs, req.ValidateOnly))
+			rows = append(rows, s.createTopic(ctx, requested, configs, req.ValidateOnly))
 		}
 	}
-	return c.reply(s.createTopicsSize(rows), func() kmsg.Response {
+	return c.Reply(s.createTopicsSize(rows), func() kmsg.Response {
 		resp := kmsg.NewPtrCreateTopicsResponse()
 		resp.Topics = rows
 		return resp
@@ -60,21 +60,21 @@ func createTopicsError(name string, code code, text string) kmsg.CreateTopicsRes
 	return row
 }
 
-func (s *Server) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestTopic, configs *createdConfigs, validateOnly bool) kmsg.CreateTopicsResponseTopic {
-	wanted, code, err := s.checkPlacement(asked)
+func (s *Server) createTopic(ctx context.Context, requested *kmsg.CreateTopicsRequestTopic, configs *createdConfigs, validateOnly bool) kmsg.CreateTopicsResponseTopic {
+	wanted, code, err := s.checkPlacement(requested)
 	if err != nil {
-		return createTopicsError(asked.Topic, code, err.Error())
+		return createTopicsError(requested.Topic, code, err.Error())
 	}
-	wanted.Name = asked.Topic
-	if wanted.Settings, err = topicSettings(asked.Configs); err != nil {
-		return createTopicsError(asked.Topic, codeInvalidConfig, err.Error())
+	wanted.Name = requested.Topic
+	if wanted.Settings, err = topicSettings(requested.Configs); err != nil {
+		return createTopicsError(requested.Topic, codeInvalidConfig, err.Error())
 	}
-	topic, err := s.node.CreateTopic(ctx, wanted, validateOnly)
+	topic, err := s.Node.CreateTopic(ctx, wanted, validateOnly)
 	if err != nil {
-		return createTopicsError(asked.Topic, changeCode(err), err.Error())
+		return createTopicsError(requested.Topic, changeCode(err), err.Error())
 	}
 	row := kmsg.NewCreateTopicsResponseTopic()
-	row.Topic, row.NumPartitions, row.ReplicationFactor = asked.Topic, int32(len(topic.Partitions)), wanted.Replication
+	row.Topic, row.NumPartitions, row.ReplicationFactor = requested.Topic, int32(len(topic.Partitions)), wanted.Replication
 	if len(topic.Partitions) > 0 {
 		row.ReplicationFactor = int16(len(topic.Partitions[0].Replicas))
 	}
@@ -99,7 +99,7 @@ func topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]st
 		if config.Value == nil {
 			return nil, fmt.Errorf("setting %s has no value", config.Name)
 		}
-		if settings[config.Name], err = checked(known, *config.Value); err != nil {
+		if settings[config.Name], err = validateValue(known, *config.Value); err != nil {
 			return nil, err
 		}
 	}
@@ -134,13 +134,13 @@ func (c *createdConfigs) of(own map[string]string) []kmsg.CreateTopicsResponseTo
 // checkPlacement returns how many partitions and replicas are wanted, or where. -1 is the default, at every version: KIP-464 gave
 // it to version 4, but Kafka's brokers take it before, and kafkajs asks for it with version 3. Whether there are such brokers, and
 // so many, is the node's to say.
-func (s *Server) checkPlacement(asked *kmsg.CreateTopicsRequestTopic) (NewTopic, code, error) {
-	partitions, replication := asked.NumPartitions, asked.ReplicationFactor
-	if len(asked.ReplicaAssignment) > 0 {
+func (s *Server) checkPlacement(requested *kmsg.CreateTopicsRequestTopic) (NewTopic, code, error) {
+	partitions, replication := requested.NumPartitions, requested.ReplicationFactor
+	if len(requested.ReplicaAssignment) > 0 {
 		if partitions != -1 || replication != -1 {
 			return NewTopic{}, codeInvalidRequest, fmt.Errorf("with a replica assignment the number of partitions and the replication factor must be -1, %d and %d came", partitions, replication)
 		}
-		assignment, err := inOrder(asked.ReplicaAssignment)
+		assignment, err := orderAssignment(requested.ReplicaAssignment)
 		return NewTopic{Partitions: int32(len(assignment)), Replication: -1, Assignment: assignment}, codeInvalidReplicaAssignment, err
 	}
 	if replication < 1 && replication != -1 {
@@ -148,7 +148,7 @@ func (s *Server) checkPlacement(asked *kmsg.CreateTopicsRequestTopic) (NewTopic,
 	}
 	switch {
 	case partitions == -1:
-		partitions = s.config.NumPartitions
+		partitions = s.Config.NumPartitions
 	case partitions < 1:
 		return NewTopic{}, codeInvalidPartitions, fmt.Errorf("number of partitions is %d, 1 or more was expected", partitions)
 	}
@@ -156,7 +156,7 @@ func (s *Server) checkPlacement(asked *kmsg.CreateTopicsRequestTopic) (NewTopic,
 }
 
 // inOrder puts a replica assignment in the order of the partitions, from 0 to n-1, of which it must name each once.
-func inOrder(rows []kmsg.CreateTopicsRequestTopicReplicaAssignment) ([][]int32, error) {
+func orderAssignment(rows []kmsg.CreateTopicsRequestTopicReplicaAssignment) ([][]int32, error) {
 	assignment, seen := make([][]int32, len(rows)), make([]bool, len(rows))
 	for _, a := range rows {
 		if a.Partition < 0 || int(a.Partition) >= len(rows) || seen[a.Partition] {

@@ -11,7 +11,7 @@ import (
 // A topic is made as it is asked for, and the answer says what it has.
 func TestCreateTopicsInACluster(t *testing.T) {
 	node := threeNodes()
-	served(t, Config{NumPartitions: 2, Told: map[string]string{"min.insync.replicas": "2"}}, node, func(t *testing.T, h *harness, c *client) {
+	served(t, Config{NumPartitions: 2, StaticConfig: map[string]string{"min.insync.replicas": "2"}}, node, func(t *testing.T, h *harness, c *client) {
 		minInSync := func(value string) []kmsg.CreateTopicsRequestTopicConfig {
 			return []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas", Value: &value}}
 		}
@@ -50,7 +50,7 @@ func TestCreateTopicsInACluster(t *testing.T) {
 					}
 				}
 			}
-			if got := node.created[len(node.created)-1]; !reflect.DeepEqual(got, x.wanted) {
+			if got := node.Created[len(node.Created)-1]; !reflect.DeepEqual(got, x.wanted) {
 				t.Errorf("case %d: created %+v", i, got)
 			}
 		}

@@ -3,15 +3,15 @@ package server
 import "github.com/twmb/franz-go/pkg/kmsg"
 
 // deleteGroups answers DeleteGroups, version 0 to 3: each group by itself, with all its offsets.
-func (s *Server) deleteGroups(c *call, req *kmsg.DeleteGroupsRequest) error {
+func (s *Server) DeleteGroups(c *call, req *kmsg.DeleteGroupsRequest) error {
 	errs := make([]error, len(req.Groups))
 	const response, row = 16, 128 // more than the fixed parts of each
 	size := response
-	each(len(errs), func(i int) { errs[i] = s.groups.Delete(c.caller(), req.Groups[i]) })
+	each(len(errs), func(i int) { errs[i] = s.coordinator.Delete(c.caller(), req.Groups[i]) })
 	for _, id := range req.Groups {
 		size += row + len(id)
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrDeleteGroupsResponse()
 		resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(errs))
 		for i, err := range errs {

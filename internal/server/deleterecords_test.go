@@ -61,7 +61,7 @@ func TestDeleteRecordsEveryVersion(t *testing.T) {
 					t.Errorf("v%d: %q, want %q", v, x[0], x[1])
 				}
 			}
-			if s := node.at("t", 0).Status(); s.LogStart != 9 {
+			if s := node.At("t", 0).Status(); s.LogStart != 9 {
 				t.Errorf("v%d: the log starts at %d", v, s.LogStart)
 			}
 			other := trimOf(v, 5)
@@ -77,7 +77,7 @@ func TestDeleteRecordsEveryVersion(t *testing.T) {
 // One partition's trouble is not another's, and does not use up its time.
 func TestDeleteRecordsErrors(t *testing.T) {
 	node := twoPartitions()
-	p := node.at("t", 0)
+	p := node.At("t", 0)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		ask := func(req *kmsg.DeleteRecordsRequest) string {
 			return trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, req))
@@ -85,18 +85,18 @@ func TestDeleteRecordsErrors(t *testing.T) {
 		for err, code := range map[error]int{
 			replica.ErrNotLeader: 6, replica.ErrStopped: 6, replica.ErrOffline: 56, replica.ErrDiskFull: 56, replica.ErrOutOfRange: 1,
 		} {
-			p.trimErr = err
+			p.DeleteErr = err
 			if got := ask(trimOf(2, 1, 1)); got != fmt.Sprintf("t/0:%d@-1 t/1:0@1", code) {
 				t.Errorf("%v: %s", err, got)
 			}
 		}
-		h.quiet()
-		p.trimErr = errDisk
+		h.WantNoLog()
+		p.DeleteErr = errDisk
 		if got := ask(trimOf(2, 1)) + ask(trimOf(2, 1)); got != "t/0:56@-1t/0:56@-1" {
 			t.Error(got)
 		}
-		h.logged("delete records failed", "topic=t", "partition=0", "offset=1", errDisk.Error())
-		p.trimErr, p.trimming = nil, make(chan struct{})
+		h.WantLog("delete records failed", "topic=t", "partition=0", "offset=1", errDisk.Error())
+		p.DeleteErr, p.DeleteGate = nil, make(chan struct{})
 		for timeout, want := range map[int32]time.Duration{3000: 3 * time.Second, 0: 10 * time.Second} {
 			req := trimOf(2, 1, 2)
 			req.TimeoutMillis = timeout
@@ -105,8 +105,8 @@ func TestDeleteRecordsErrors(t *testing.T) {
 				t.Errorf("timeout %d: %s after %v", timeout, got, took)
 			}
 		}
-		p.set(func(s *replica.Status) { s.Ready = false })
-		node.at("t", 1).set(func(s *replica.Status) { s.Offline = errDisk })
+		p.SetStatus(func(s *replica.Status) { s.Ready = false })
+		node.At("t", 1).SetStatus(func(s *replica.Status) { s.Offline = errDisk })
 		if got := ask(trimOf(2, 1, 1)); got != "t/0:6@-1 t/1:56@-1" {
 			t.Error(got)
 		}
@@ -117,11 +117,11 @@ func TestDeleteRecordsErrors(t *testing.T) {
 func TestDeleteRecordsOfManyPartitions(t *testing.T) {
 	const partitions = 2*changesAtOnce + 1
 	node := newFakeNode()
-	node.add("t", partitions)
+	node.AddTopic("t", partitions)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for i := range partitions {
 			trimming := make(chan struct{})
-			node.at("t", int32(i)).trimming = trimming
+			node.At("t", int32(i)).DeleteGate = trimming
 			time.AfterFunc(time.Second, func() { close(trimming) })
 		}
 		began := time.Now()

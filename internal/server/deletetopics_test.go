@@ -58,7 +58,7 @@ func TestDeleteTopicsEveryVersion(t *testing.T) {
 	for v := int16(0); v <= 6; v++ {
 		node := newFakeNode()
 		for _, name := range []string{"a", "b", "c"} {
-			node.add(name, 2)
+			node.AddTopic(name, 2)
 		}
 		served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 			ask := func(names ...string) string {
@@ -75,8 +75,8 @@ func TestDeleteTopicsEveryVersion(t *testing.T) {
 					t.Errorf("v%d: %q, want %q", v, x[0], x[1])
 				}
 			}
-			if left := node.Topics().All(); len(left) > 0 || len(node.partitions) > 0 {
-				t.Errorf("v%d: %d topics and %d partitions are left", v, len(left), len(node.partitions))
+			if left := node.Topics().All(); len(left) > 0 || len(node.Partitions) > 0 {
+				t.Errorf("v%d: %d topics and %d partitions are left", v, len(left), len(node.Partitions))
 			}
 		})
 	}
@@ -85,7 +85,7 @@ func TestDeleteTopicsEveryVersion(t *testing.T) {
 func TestDeleteTopicsByID(t *testing.T) {
 	node := newFakeNode()
 	for _, name := range []string{"a", "b", "c", "d"} {
-		node.add(name, 1)
+		node.AddTopic(name, 1)
 	}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for _, x := range []struct {
@@ -131,14 +131,14 @@ func TestDeleteTopicsByID(t *testing.T) {
 func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 	node := newFakeNode()
 	for _, name := range []string{"a", "slow", "b"} {
-		node.add(name, 1)
+		node.AddTopic(name, 1)
 	}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for err, code := range map[error]int16{
 			replica.ErrNotLeader: 41, errDisk: -1, replica.ErrStopped: 7, context.Canceled: 7,
 			fmt.Errorf("%w: a", metadata.ErrUnknownTopic): 3, fmt.Errorf("%w: %w", replica.ErrDiskFull, errDisk): 56,
 		} {
-			node.deleteErr = err
+			node.DeleteErr = err
 			row := ask[*kmsg.DeleteTopicsResponse](c, deletionOf(6, "a")).Topics[0]
 			if row.ErrorCode != code || !strings.Contains(*row.ErrorMessage, err.Error()) || *row.Topic != "a" {
 				t.Errorf("%v: %+v", err, row)
@@ -148,7 +148,7 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 				t.Errorf("%v, by id: %+v", err, row)
 			}
 		}
-		node.deleteErr, node.deleting = nil, map[string]chan struct{}{"slow": make(chan struct{})}
+		node.DeleteErr, node.DeleteGates = nil, map[string]chan struct{}{"slow": make(chan struct{})}
 		for timeout, want := range map[int32]time.Duration{3000: 3 * time.Second, 0: 10 * time.Second, -1: 10 * time.Second, 1<<31 - 1: changeTimeoutMax} {
 			req := deletionOf(6, "slow", "missing")
 			if timeout == 3000 {
@@ -174,9 +174,9 @@ func TestDeleteTopicsWaitsForTheFence(t *testing.T) {
 			fence error
 			want  string
 		}{{context.DeadlineExceeded, "t:7"}, {context.DeadlineExceeded, "t:7"}, {nil, "t:3"}} {
-			h.node.mu.Lock()
-			h.node.fenceErr = step.fence
-			h.node.mu.Unlock()
+			h.Node.Mu.Lock()
+			h.Node.FenceErr = step.fence
+			h.Node.Mu.Unlock()
 			if got := deleted(t, ask[*kmsg.DeleteTopicsResponse](c, deletionOf(6, "t"))); got != step.want {
 				t.Errorf("fence error %v: %s, want %s", step.fence, got, step.want)
 			}

@@ -14,8 +14,8 @@ import (
 
 func TestDescribeCluster(t *testing.T) {
 	node := newFakeNode()
-	node.join(8, "north")
-	node.down = map[int32]bool{8: true}
+	node.AddBroker(8, "north")
+	node.Down = map[int32]bool{8: true}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for _, x := range []struct {
 			version int16
@@ -49,11 +49,11 @@ func TestDescribeCluster(t *testing.T) {
 
 func TestDescribeLogDirs(t *testing.T) {
 	node := twoPartitions()
-	node.add("u", 1)
-	node.mu.Lock()
-	node.place("elsewhere", [][]int32{{fakeNodeID}}, nil)
-	node.mu.Unlock()
-	node.at("elsewhere", 0).set(func(s *replica.Status) { s.Offline = errDisk })
+	node.AddTopic("u", 1)
+	node.Mu.Lock()
+	node.PlaceTopic("elsewhere", [][]int32{{fakeNodeID}}, nil)
+	node.Mu.Unlock()
+	node.At("elsewhere", 0).SetStatus(func(s *replica.Status) { s.Offline = errDisk })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(1); v <= 4; v++ {
 			for want, topics := range map[string][]kmsg.DescribeLogDirsRequestTopic{
@@ -95,13 +95,13 @@ func TestDescribeTopicPartitions(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, name := range []string{"b.b", "a", "b_a", "c", "B"} {
 		partitions := 1 + rng.IntN(6)
-		node.add(name, partitions)
+		node.AddTopic(name, partitions)
 		for i := range partitions {
 			all = append(all, fmt.Sprintf("%s/%d", name, i))
 		}
 	}
 	slices.Sort(all)
-	node.at("a", 0).set(func(s *replica.Status) { s.Ready = false })
+	node.At("a", 0).SetStatus(func(s *replica.Status) { s.Ready = false })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for limit := int32(-1); limit < 25; limit++ {
 			for _, names := range [][]string{nil, {"c", "b.b", "x", "c"}} {

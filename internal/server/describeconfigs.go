@@ -18,22 +18,22 @@ const describedBytesMax = 28 << 20
 
 // describeConfigs answers DescribeConfigs, version 0 to 4: every setting that is known, whether somebody has set it or not, or
 // those that are asked for. What is named more than once has one row.
-func (s *Server) describeConfigs(c *call, req *kmsg.DescribeConfigsRequest) error {
-	ctx, cancel := s.within(c, 0)
+func (s *Server) DescribeConfigs(c *call, req *kmsg.DescribeConfigsRequest) error {
+	ctx, cancel := s.ChangeContext(c, 0)
 	defer cancel()
-	find := s.confirmedFinder(ctx)
-	all := make([]question, 0, len(req.Resources))
+	find := s.ConfirmedResolver(ctx)
+	all := make([]configQuery, 0, len(req.Resources))
 	seen := make(map[resource]bool, len(req.Resources))
 	for i := range req.Resources {
-		asked := &req.Resources[i]
-		if r := (resource{asked.ResourceType, asked.ResourceName}); !seen[r] {
+		requested := &req.Resources[i]
+		if r := (resource{requested.ResourceType, requested.ResourceName}); !seen[r] {
 			seen[r] = true
-			d := question{resource: r, names: asked.ConfigNames}
-			d.on, d.code, d.err = s.configured(&find, r)
+			d := configQuery{resource: r, names: requested.ConfigNames}
+			d.target, d.code, d.err = s.resolveResource(&find, r)
 			all = append(all, d)
 		}
 	}
-	d := newDescriber(s.layers(find.view), req.IncludeSynonyms, req.IncludeDocumentation)
+	d := newDescriber(s.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
 	size := 16 // more than the fixed part of the response
 	for i := range all {
 		more := d.size(&all[i])
@@ -43,7 +43,7 @@ func (s *Server) describeConfigs(c *call, req *kmsg.DescribeConfigsRequest) erro
 		}
 		size += more
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeConfigsResponse()
 		resp.Resources = make([]kmsg.DescribeConfigsResponseResource, len(all))
 		for i := range all {
@@ -54,7 +54,7 @@ func (s *Server) describeConfigs(c *call, req *kmsg.DescribeConfigsRequest) erro
 				row.ErrorCode, row.ErrorMessage = int16(all[i].code), &text
 				continue
 			}
-			row.Configs = d.rows(all[i].on, all[i].names)
+			row.Configs = d.rows(all[i].target, all[i].names)
 		}
 		return resp
 	})
@@ -67,61 +67,61 @@ type resource struct {
 }
 
 // configured is what has settings: a topic, or a node, or all of them.
-type configured struct {
+type configTarget struct {
 	topic *metadata.Topic // nil: nodes
 	node  int32           // meta.AllNodes, or this one
 }
 
 // configured finds what a request names. Another node's settings are that node's to tell: clients ask it.
-func (s *Server) configured(find *finder, r resource) (configured, code, error) {
+func (s *Server) resolveResource(find *finder, r resource) (configTarget, code, error) {
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
 		if err := metadata.CheckTopicName(r.name); err != nil {
-			return configured{}, codeInvalidTopic, err
+			return configTarget{}, codeInvalidTopic, err
 		}
-		topic := find.byName(r.name)
+		topic := find.ByName(r.name)
 		switch {
 		case topic != nil:
-			return configured{topic: topic}, codeNone, nil
-		case find.unsure:
-			return configured{}, codeRequestTimedOut, errors.New(unsureText)
+			return configTarget{topic: topic}, codeNone, nil
+		case find.Unconfirmed:
+			return configTarget{}, codeRequestTimedOut, errors.New(unsureText)
 		}
-		return configured{}, codeUnknownTopicOrPartition, fmt.Errorf("there is no topic %s", r.name)
+		return configTarget{}, codeUnknownTopicOrPartition, fmt.Errorf("there is no topic %s", r.name)
 	case kmsg.ConfigResourceTypeBroker:
-		if r.name == "" && find.unsure {
-			return configured{}, codeRequestTimedOut, errors.New("this node cannot confirm its metadata at the moment")
+		if r.name == "" && find.Unconfirmed {
+			return configTarget{}, codeRequestTimedOut, errors.New("this node cannot confirm its metadata at the moment")
 		}
 		if r.name == "" {
-			return configured{node: metadata.AllNodes}, codeNone, nil
+			return configTarget{node: metadata.AllNodes}, codeNone, nil
 		}
-		if own := s.node.NodeID(); r.name != strconv.Itoa(int(own)) {
-			return configured{}, codeInvalidRequest, fmt.Errorf("broker %.100q was asked for, this is broker %d", r.name, own)
+		if own := s.Node.NodeID(); r.name != strconv.Itoa(int(own)) {
+			return configTarget{}, codeInvalidRequest, fmt.Errorf("broker %.100q was asked for, this is broker %d", r.name, own)
 		}
-		return configured{node: s.node.NodeID()}, codeNone, nil
+		return configTarget{node: s.Node.NodeID()}, codeNone, nil
 	}
-	return configured{}, codeInvalidRequest, fmt.Errorf("topics and brokers have settings here, resources of type %d do not", r.kind)
+	return configTarget{}, codeInvalidRequest, fmt.Errorf("topics and brokers have settings here, resources of type %d do not", r.kind)
 }
 
 // layers are the settings of this broker, by the places where they were set.
 func (s *Server) layers(view *metadata.View) settings.Layers {
 	return settings.Layers{
-		settings.FromNode:    view.Settings(s.node.NodeID()),
+		settings.FromNode:    view.Settings(s.Node.NodeID()),
 		settings.FromCluster: view.Settings(metadata.AllNodes),
-		settings.FromStatic:  s.config.Told,
+		settings.FromStatic:  s.Config.StaticConfig,
 	}
 }
 
 // question is a resource whose settings are asked for.
-type question struct {
+type configQuery struct {
 	resource
-	names []string // of settings; nil: all
-	on    configured
-	code  code
-	err   error
+	names  []string // of settings; nil: all
+	target configTarget
+	code   code
+	err    error
 }
 
 // config is what is said of a setting.
-type config = kmsg.DescribeConfigsResponseResourceConfig
+type configRow = kmsg.DescribeConfigsResponseResourceConfig
 
 // describer says what settings there are and what values they have.
 type describer struct {
@@ -129,7 +129,7 @@ type describer struct {
 	synonyms, documentation bool
 
 	topics []settings.Setting
-	common []config // of a topic that has no settings of its own, which most have not
+	common []configRow // of a topic that has no settings of its own, which most have not
 }
 
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
@@ -141,11 +141,11 @@ func newDescriber(layers settings.Layers, synonyms, documentation bool) *describ
 }
 
 // rows describes the settings of a resource that have one of the names; nil: all. Nobody may change them.
-func (d *describer) rows(on configured, names []string) []config {
+func (d *describer) rows(on configTarget, names []string) []configRow {
 	if on.topic != nil {
 		return d.ofTopic(on.topic.Settings, names)
 	}
-	var rows []config
+	var rows []configRow
 	for _, s := range settings.Brokers() {
 		switch _, set := d.layers[settings.FromCluster][s.Name]; {
 		case names != nil && !slices.Contains(names, s.Name):
@@ -158,11 +158,11 @@ func (d *describer) rows(on configured, names []string) []config {
 	return rows
 }
 
-func (d *describer) ofTopic(own map[string]string, names []string) []config {
+func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
 	if len(own) == 0 && names == nil {
 		return d.common
 	}
-	rows := make([]config, 0, len(d.common))
+	rows := make([]configRow, 0, len(d.common))
 	for i, s := range d.topics {
 		switch _, set := own[s.Name]; {
 		case names != nil && !slices.Contains(names, s.Name):
@@ -176,7 +176,7 @@ func (d *describer) ofTopic(own map[string]string, names []string) []config {
 }
 
 // row describes a setting that has values, of which the first counts.
-func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bool) config {
+func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bool) configRow {
 	row := kmsg.NewDescribeConfigsResponseResourceConfig()
 	row.Name, row.ReadOnly, row.IsSensitive, row.ConfigType = s.Name, readOnly, s.Type.Sensitive(), kmsg.ConfigType(s.Type)
 	row.Source, row.IsDefault = kmsg.ConfigSourceDefaultConfig, true
@@ -202,15 +202,15 @@ func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bo
 }
 
 // size is at least what a resource has in the answer. Nothing is made for it that is as large as the answer.
-func (d *describer) size(r *question) int {
+func (d *describer) size(r *configQuery) int {
 	size := describedFixed + len(r.name)
 	switch {
 	case r.err != nil:
 		return size + len(r.err.Error())
-	case r.on.topic == nil: // one of two
-		return size + sizeOf(d.rows(r.on, r.names))
+	case r.target.topic == nil: // one of two
+		return size + sizeOf(d.rows(r.target, r.names))
 	}
-	for name, value := range r.on.topic.Settings { // instead of the common value, and as a synonym of its own
+	for name, value := range r.target.topic.Settings { // instead of the common value, and as a synonym of its own
 		size += describedFixed + len(name) + 2*len(value)
 	}
 	return size + sizeOf(d.ofTopic(nil, r.names))
@@ -219,7 +219,7 @@ func (d *describer) size(r *question) int {
 // describedFixed is more than the fixed parts of a resource, a setting or a synonym.
 const describedFixed = 16
 
-func sizeOf(rows []config) int {
+func sizeOf(rows []configRow) int {
 	length := func(text *string) int {
 		if text == nil {
 			return 0

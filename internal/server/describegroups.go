@@ -11,13 +11,13 @@ import (
 
 // describeGroups answers DescribeGroups, version 0 to 6. A group that does not exist is dead, and an error from version 6 on
 // (KIP-1043). Each is described once, however often it is asked for.
-func (s *Server) describeGroups(c *call, req *kmsg.DescribeGroupsRequest) error {
+func (s *Server) DescribeGroups(c *call, req *kmsg.DescribeGroupsRequest) error {
 	slices.Sort(req.Groups)
 	ids := slices.Compact(req.Groups)
 	rows := make([]kmsg.DescribeGroupsResponseGroup, len(ids))
 	each(len(ids), func(i int) {
-		found, err := s.groups.Describe(c.caller(), ids[i])
-		if err == nil && found == nil && c.version() >= 6 {
+		found, err := s.coordinator.Describe(c.caller(), ids[i])
+		if err == nil && found == nil && c.Version() >= 6 {
 			err = classic.ErrGroupNotFound
 		}
 		rows[i] = describedGroup(ids[i], found, err)
@@ -27,10 +27,10 @@ func (s *Server) describeGroups(c *call, req *kmsg.DescribeGroupsRequest) error 
 	for i, id := range ids {
 		size += row + 2*len(id) + len(rows[i].State) + len(rows[i].ProtocolType) + len(rows[i].Protocol)
 		for _, m := range rows[i].Members {
-			size += member + len(m.MemberID) + len(text(m.InstanceID)) + len(m.ClientID) + len(m.ClientHost) + len(m.ProtocolMetadata) + len(m.MemberAssignment)
+			size += member + len(m.MemberID) + len(orEmpty(m.InstanceID)) + len(m.ClientID) + len(m.ClientHost) + len(m.ProtocolMetadata) + len(m.MemberAssignment)
 		}
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeGroupsResponse()
 		resp.Groups = rows
 		return resp

@@ -10,10 +10,10 @@ import (
 
 // describeLogDirs answers DescribeLogDirs (KIP-113, KIP-827), version 1 to 4: the data directory, and how many bytes each partition
 // has there, of those that are asked for and have a replica on this node. One that is offline is left out, as in Kafka.
-func (s *Server) describeLogDirs(c *call, req *kmsg.DescribeLogDirsRequest) error {
+func (s *Server) DescribeLogDirs(c *call, req *kmsg.DescribeLogDirsRequest) error {
 	stored, size := s.storedPartitions(req)
-	disk := s.node.Disk()
-	return c.reply(size+len(disk.Dir), func() kmsg.Response {
+	disk := s.Node.Disk()
+	return c.Reply(size+len(disk.Dir), func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeLogDirsResponse()
 		dir := kmsg.NewDescribeLogDirsResponseDir()
 		dir.Dir, dir.TotalBytes, dir.UsableBytes = disk.Dir, disk.Total, disk.Usable
@@ -21,7 +21,7 @@ func (s *Server) describeLogDirs(c *call, req *kmsg.DescribeLogDirsRequest) erro
 			topic := kmsg.NewDescribeLogDirsResponseDirTopic()
 			topic.Topic = t.topic.Name
 			for _, index := range t.partitions {
-				here, ok := s.node.Partition(t.topic.ID, index)
+				here, ok := s.Node.Partition(t.topic.ID, index)
 				if !ok || here.Status().Offline != nil {
 					continue
 				}
@@ -53,15 +53,15 @@ func (s *Server) storedPartitions(req *kmsg.DescribeLogDirsRequest) (stored []st
 		wanted[t.Topic] = append(wanted[t.Topic], t.Partitions...)
 	}
 	size = response
-	for _, t := range s.node.Topics().All() {
-		of, asked := wanted[t.Name]
-		if !asked && req.Topics != nil {
+	for _, t := range s.Node.Topics().All() {
+		of, requested := wanted[t.Name]
+		if !requested && req.Topics != nil {
 			continue
 		}
 		slices.Sort(of)
 		here := storedTopic{topic: t}
 		for i := range t.Partitions {
-			if _, wants := slices.BinarySearch(of, int32(i)); (wants || req.Topics == nil) && slices.Contains(t.Partitions[i].Replicas, s.node.NodeID()) {
+			if _, wants := slices.BinarySearch(of, int32(i)); (wants || req.Topics == nil) && slices.Contains(t.Partitions[i].Replicas, s.Node.NodeID()) {
 				here.partitions = append(here.partitions, int32(i))
 			}
 		}

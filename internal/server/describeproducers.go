@@ -19,33 +19,33 @@ const producersMax = 250_000
 // describeProducers answers DescribeProducers (KIP-664), version 0: what the partitions that this node leads remember of their
 // producers. LastTimestamp is the log time of a producer's last batch, by which it will be forgotten. To our own command it
 // tells the remembered batches as well (wire.ProducerWindow).
-func (s *Server) describeProducers(c *call, req *kmsg.DescribeProducersRequest) error {
-	ctx, cancel := context.WithTimeout(c.ctx, confirmMax)
+func (s *Server) DescribeProducers(c *call, req *kmsg.DescribeProducersRequest) error {
+	ctx, cancel := context.WithTimeout(c.Ctx, confirmMax)
 	defer cancel()
-	find := s.finder(ctx)
+	find := s.Resolver(ctx)
 	const response, topic, partition, producer = 16, 16, 64, 40 // more than the fixed parts of each
 	size, bytes := response, producer
 	if wire.RequestsProducerWindows(req) {
 		bytes += wire.ProducerWindowBytes
 	}
-	var asked []crowd
+	var requested []producerQuery
 	for i := range req.Topics {
-		found := find.byName(req.Topics[i].Topic)
+		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic)
 		for _, index := range req.Topics[i].Partitions {
-			asked = append(asked, crowd{topic: found, unsure: found == nil && find.unsure, index: index})
+			requested = append(requested, producerQuery{topic: found, unconfirmed: found == nil && find.Unconfirmed, index: index})
 		}
 	}
-	each(len(asked), func(i int) { asked[i].find(ctx, s) })
+	each(len(requested), func(i int) { requested[i].find(ctx, s) })
 	producers := 0
-	for i := range asked {
-		if producers > 0 && producers+asked[i].producers > producersMax {
-			asked[i].refuse(codeInvalidRequest, fmt.Sprintf("one answer has at most %d producers: ask for fewer partitions at a time", producersMax))
+	for i := range requested {
+		if producers > 0 && producers+requested[i].producers > producersMax {
+			requested[i].reject(codeInvalidRequest, fmt.Sprintf("one answer has at most %d producers: ask for fewer partitions at a time", producersMax))
 		}
-		producers += asked[i].producers
-		size += partition + len(asked[i].text) + asked[i].producers*bytes
+		producers += requested[i].producers
+		size += partition + len(requested[i].text) + requested[i].producers*bytes
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeProducersResponse()
 		resp.Topics = make([]kmsg.DescribeProducersResponseTopic, len(req.Topics))
 		for i := range req.Topics {
@@ -53,57 +53,57 @@ func (s *Server) describeProducers(c *call, req *kmsg.DescribeProducersRequest) 
 			topic.Topic = req.Topics[i].Topic
 			topic.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
-				topic.Partitions[j] = asked[j].row(ctx, wire.RequestsProducerWindows(req))
+				topic.Partitions[j] = requested[j].row(ctx, wire.RequestsProducerWindows(req))
 			}
-			asked = asked[len(topic.Partitions):]
+			requested = requested[len(topic.Partitions):]
 		}
 		return resp
 	})
 }
 
 // crowd is a partition whose producers are to be described.
-type crowd struct {
-	topic     *metadata.Topic // nil: it does not exist
-	unsure    bool            // the topic may exist
-	index     int32
-	leader    Partition
-	producers int // about so many
-	code      code
-	text      string
+type producerQuery struct {
+	topic       *metadata.Topic // nil: it does not exist
+	unconfirmed bool            // the topic may exist
+	index       int32
+	leader      Partition
+	producers   int // about so many
+	code        code
+	text        string
 }
 
-func (a *crowd) refuse(c code, text string) { a.code, a.text, a.producers = c, text, 0 }
+func (a *producerQuery) reject(c code, text string) { a.code, a.text, a.producers = c, text, 0 }
 
 // find finds the partition, and has it confirm that it leads: a leader that was deposed knows old batches only.
-func (a *crowd) find(ctx context.Context, s *Server) {
-	if a.unsure {
-		a.refuse(codeNotLeaderOrFollower, unsureText)
+func (a *producerQuery) find(ctx context.Context, s *Server) {
+	if a.unconfirmed {
+		a.reject(codeNotLeaderOrFollower, unsureText)
 		return
 	}
-	leader, _, code := s.leader(a.topic, a.index, -1)
+	leader, _, code := s.LeaderPartition(a.topic, a.index, -1)
 	if code == codeNone {
-		status, confirmed := s.confirm(ctx, leader, a.topic, a.index, -1)
+		status, confirmed := s.ConfirmLeader(ctx, leader, a.topic, a.index, -1)
 		a.leader, a.producers, code = leader, status.Producers, confirmed
 	}
 	switch code {
 	case codeNone:
 	case codeNotLeaderOrFollower:
-		a.refuse(code, "this node does not lead the partition")
+		a.reject(code, "this node does not lead the partition")
 	case codeUnknownTopicOrPartition:
-		a.refuse(code, "no such partition")
+		a.reject(code, "no such partition")
 	default:
-		a.refuse(code, "the partition is offline")
+		a.reject(code, "the partition is offline")
 	}
 }
 
-func (a *crowd) row(ctx context.Context, windows bool) kmsg.DescribeProducersResponseTopicPartition {
+func (a *producerQuery) row(ctx context.Context, windows bool) kmsg.DescribeProducersResponseTopicPartition {
 	row := kmsg.NewDescribeProducersResponseTopicPartition()
 	row.Partition = a.index
 	var remembered replica.Producers
 	if a.code == codeNone {
 		var err error
 		if remembered, err = a.leader.Producers(ctx); err != nil {
-			a.refuse(readCode(err), err.Error())
+			a.reject(readCode(err), err.Error())
 		}
 	}
 	if a.code != codeNone {

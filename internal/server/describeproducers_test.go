@@ -16,7 +16,7 @@ import (
 )
 
 // remember has a partition remember n producers of seven batches each.
-func (p *fakePartition) remember(n int) {
+func (p *fakePartition) SetProducers(n int) {
 	table, base := dedupe.New(dedupe.RulesVersion, 0), batch.Offset(0)
 	table.SetClock(1_700_000_000_000)
 	for id := range batch.ProducerID(n) {
@@ -34,7 +34,7 @@ func (p *fakePartition) remember(n int) {
 	dedupe.SortProducerStates(producers.List)
 	producers.LogTime = table.Clock() + 90_000
 	p.producers = producers
-	p.set(func(s *replica.Status) { s.Producers = n })
+	p.SetStatus(func(s *replica.Status) { s.Producers = n })
 }
 
 func describeProducersOf(windows bool, topic string, partitions ...int32) *kmsg.DescribeProducersRequest {
@@ -48,7 +48,7 @@ func describeProducersOf(windows bool, topic string, partitions ...int32) *kmsg.
 
 func TestDescribeProducers(t *testing.T) {
 	node := twoPartitions()
-	node.at("t", 0).remember(2)
+	node.At("t", 0).SetProducers(2)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for _, windows := range []bool{false, true} {
 			resp := ask[*kmsg.DescribeProducersResponse](c, describeProducersOf(windows, "t", 0, 1, 2))
@@ -83,20 +83,20 @@ func TestDescribeProducersRefusals(t *testing.T) {
 				t.Errorf("%s: %+v", what, row)
 			}
 		}
-		p := node.at("t", 0)
-		p.confirm = func(context.Context) error { return replica.ErrNotLeader }
+		p := node.At("t", 0)
+		p.ConfirmFunc = func(context.Context) error { return replica.ErrNotLeader }
 		expect("deposed", 6, "does not lead")
-		p.confirm, p.readErr = nil, replica.ErrNotLeader
+		p.ConfirmFunc, p.ReadErr = nil, replica.ErrNotLeader
 		expect("deposed meanwhile", 6, "not the leader")
-		p.set(func(s *replica.Status) { s.Offline = errDisk })
+		p.SetStatus(func(s *replica.Status) { s.Offline = errDisk })
 		expect("offline", 56, "offline")
-		p.set(func(s *replica.Status) { s.Offline, s.Ready = nil, false })
+		p.SetStatus(func(s *replica.Status) { s.Offline, s.Ready = nil, false })
 		expect("not ready", 6, "does not lead")
 
 		// An answer is bounded: what a request names again and again, too.
-		crowded := node.at("t", 1)
-		crowded.remember(1000)
-		crowded.set(func(s *replica.Status) { s.Producers = producersMax/2 + 1 })
+		contended := node.At("t", 1)
+		contended.SetProducers(1000)
+		contended.SetStatus(func(s *replica.Status) { s.Producers = producersMax/2 + 1 })
 		rows := ask[*kmsg.DescribeProducersResponse](c, describeProducersOf(false, "t", 1, 1, 1)).Topics[0].Partitions
 		if rows[0].ErrorCode != 0 || rows[1].ErrorCode != 42 || rows[2].ErrorCode != 42 || !strings.Contains(*rows[1].ErrorMessage, "at most 250000 producers") {
 			t.Errorf("too many: %d %d %d", rows[0].ErrorCode, rows[1].ErrorCode, rows[2].ErrorCode)

@@ -14,29 +14,29 @@ const describedPartitionsMax = 2000
 // describeTopicPartitions answers DescribeTopicPartitions (KIP-966), version 0: topics in the order of their names, from a cursor
 // on, up to a number of partitions; and where to go on. There are no eligible leader replicas: whoever is elected has all that
 // was acknowledged.
-func (s *Server) describeTopicPartitions(c *call, req *kmsg.DescribeTopicPartitionsRequest) error {
-	from := position{}
+func (s *Server) DescribeTopicPartitions(c *call, req *kmsg.DescribeTopicPartitionsRequest) error {
+	from := cursor{}
 	if req.Cursor != nil {
-		from = position{req.Cursor.Topic, int(req.Cursor.Partition)}
+		from = cursor{req.Cursor.Topic, int(req.Cursor.Partition)}
 	}
 	rows := s.topicRows(c, req)
 	if from.partition < 0 { // the answer has no place for an error but the topics
 		for i := range rows {
 			rows[i] = metadataRow{name: rows[i].name, code: codeInvalidRequest}
 		}
-		from = position{}
+		from = cursor{}
 	}
 	slices.SortFunc(rows, func(a, b metadataRow) int { return cmp.Compare(*a.name, *b.name) })
 	rows = slices.DeleteFunc(rows, func(r metadataRow) bool { return *r.name < from.topic })
 	room := min(max(int(req.ResponsePartitionLimit), 1), describedPartitionsMax)
-	parts, next := divide(rows, from, room)
-	return c.reply(metadataSize(nil, rows[:len(parts)])+len(next.topic), func() kmsg.Response {
+	parts, next := paginate(rows, from, room)
+	return c.Reply(metadataSize(nil, rows[:len(parts)])+len(next.topic), func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 		resp.Topics = make([]kmsg.DescribeTopicPartitionsResponseTopic, len(parts))
 		for i, p := range parts {
-			resp.Topics[i] = s.describePart(rows[i], p)
+			resp.Topics[i] = s.describeRange(rows[i], p)
 		}
-		if next != (position{}) {
+		if next != (cursor{}) {
 			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: next.topic, Partition: int32(next.partition)}
 		}
 		return resp
@@ -44,22 +44,22 @@ func (s *Server) describeTopicPartitions(c *call, req *kmsg.DescribeTopicPartiti
 }
 
 // position is where an answer begins or goes on.
-type position struct {
+type cursor struct {
 	topic     string
 	partition int
 }
 
 // part are partitions of a topic.
-type part struct{ from, to int }
+type partitionRange struct{ from, to int }
 
 // divide says which partitions of which rows, from the first on, fit into an answer, and where the next one goes on; the zero
 // value: nothing is left.
-func divide(rows []metadataRow, from position, room int) (parts []part, next position) {
+func paginate(rows []metadataRow, from cursor, room int) (parts []partitionRange, next cursor) {
 	for _, row := range rows {
 		if room == 0 {
-			return parts, position{*row.name, 0}
+			return parts, cursor{*row.name, 0}
 		}
-		partitions, p := 0, part{}
+		partitions, p := 0, partitionRange{}
 		if row.topic != nil {
 			partitions = len(row.topic.Partitions)
 		}
@@ -69,22 +69,22 @@ func divide(rows []metadataRow, from position, room int) (parts []part, next pos
 		p.to = min(partitions, p.from+room)
 		parts = append(parts, p)
 		if p.to < partitions {
-			return parts, position{*row.name, p.to}
+			return parts, cursor{*row.name, p.to}
 		}
 		room -= p.to - p.from
 	}
-	return parts, position{}
+	return parts, cursor{}
 }
 
 // topicRows finds the topics that a request asks for, each once, or all.
 func (s *Server) topicRows(c *call, req *kmsg.DescribeTopicPartitionsRequest) (rows []metadataRow) {
 	if len(req.Topics) == 0 {
-		for _, topic := range s.node.Topics().All() {
+		for _, topic := range s.Node.Topics().All() {
 			rows = append(rows, metadataRow{topic: topic, name: &topic.Name})
 		}
 		return rows
 	}
-	find := s.finder(c.ctx)
+	find := s.Resolver(c.Ctx)
 	names := make(map[string]struct{})
 	for i := range req.Topics {
 		name := &req.Topics[i].Topic
@@ -97,7 +97,7 @@ func (s *Server) topicRows(c *call, req *kmsg.DescribeTopicPartitionsRequest) (r
 }
 
 // describePart is describe for a part of a topic, in the form of this API, which says by its leader alone that there is none.
-func (s *Server) describePart(r metadataRow, p part) kmsg.DescribeTopicPartitionsResponseTopic {
+func (s *Server) describeRange(r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
 	row := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	row.Topic, row.ErrorCode = r.name, int16(r.code)
 	if r.topic == nil {

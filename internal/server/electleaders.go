@@ -14,8 +14,8 @@ const electPreferred = 0
 
 // electLeaders answers ElectLeaders (KIP-183), version 0 to 2: each partition by itself, when its preferred leader leads.
 // For all partitions, as in Kafka, those have no row that it leads already.
-func (s *Server) electLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
-	ctx, cancel := s.within(c, req.TimeoutMillis)
+func (s *Server) ElectLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
+	ctx, cancel := s.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	elections, names := s.elections(ctx, req)
 	whole := codeNone
@@ -25,7 +25,7 @@ func (s *Server) electLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
 			elections[i].code, elections[i].text = whole, "only the preferred leader can be elected: no other election is sure to lose nothing"
 		}
 	} else {
-		each(len(elections), func(i int) { elections[i].carryOut(ctx, s) })
+		each(len(elections), func(i int) { elections[i].execute(ctx, s) })
 	}
 	const response, topic, partition = 32, 16, 16 // more than the fixed parts of each
 	size := response
@@ -35,7 +35,7 @@ func (s *Server) electLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
 	for i := range elections {
 		size += partition + len(elections[i].text)
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrElectLeadersResponse()
 		resp.ErrorCode = int16(whole)
 		resp.Topics = make([]kmsg.ElectLeadersResponseTopic, len(names))
@@ -46,7 +46,7 @@ func (s *Server) electLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
 			if req.Topics == nil && elections[i].code == codeElectionNotNeeded {
 				continue
 			}
-			topic := &resp.Topics[elections[i].place]
+			topic := &resp.Topics[elections[i].topicRow]
 			topic.Partitions = append(topic.Partitions, elections[i].row())
 		}
 		return resp
@@ -55,28 +55,28 @@ func (s *Server) electLeaders(c *call, req *kmsg.ElectLeadersRequest) error {
 
 // election is a partition whose preferred leader is to lead.
 type election struct {
-	place int             // of the topic in the answer
-	topic *metadata.Topic // nil: it does not exist
-	index int32
+	topicRow int             // of the topic in the answer
+	topic    *metadata.Topic // nil: it does not exist
+	index    int32
 	// unsure: the topic may exist.
-	unsure bool
-	code   code
-	text   string
+	unconfirmed bool
+	code        code
+	text        string
 }
 
 // elections finds what a request asks for, and the names of the topics in the answer.
 func (s *Server) elections(ctx context.Context, req *kmsg.ElectLeadersRequest) (elections []election, names []string) {
 	if req.Topics == nil && req.ElectionType == electPreferred {
-		return s.allElections(s.node.Topics())
+		return s.allElections(s.Node.Topics())
 	}
-	find := s.finder(ctx)
+	find := s.Resolver(ctx)
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		topic := find.byName(asked.Topic)
-		for _, index := range asked.Partitions {
-			elections = append(elections, election{place: i, topic: topic, index: index, unsure: topic == nil && find.unsure})
+		requested := &req.Topics[i]
+		topic := find.ByName(requested.Topic)
+		for _, index := range requested.Partitions {
+			elections = append(elections, election{topicRow: i, topic: topic, index: index, unconfirmed: topic == nil && find.Unconfirmed})
 		}
-		names = append(names, asked.Topic)
+		names = append(names, requested.Topic)
 	}
 	return elections, names
 }
@@ -86,8 +86,8 @@ func (s *Server) allElections(view *metadata.View) (elections []election, names 
 	for _, topic := range view.All() {
 		before := len(elections)
 		for i := range topic.Partitions {
-			if known := s.node.Leadership(topic, int32(i)); !known.Ready || known.Leader != topic.Partitions[i].Replicas[0] {
-				elections = append(elections, election{place: len(names), topic: topic, index: int32(i)})
+			if known := s.Node.Leadership(topic, int32(i)); !known.Ready || known.Leader != topic.Partitions[i].Replicas[0] {
+				elections = append(elections, election{topicRow: len(names), topic: topic, index: int32(i)})
 			}
 		}
 		if len(elections) > before {
@@ -97,8 +97,8 @@ func (s *Server) allElections(view *metadata.View) (elections []election, names 
 	return elections, names
 }
 
-func (e *election) carryOut(ctx context.Context, s *Server) {
-	if e.unsure {
+func (e *election) execute(ctx context.Context, s *Server) {
+	if e.unconfirmed {
 		e.code, e.text = codeRequestTimedOut, unsureText
 		return
 	}
@@ -106,7 +106,7 @@ func (e *election) carryOut(ctx context.Context, s *Server) {
 		e.code, e.text = codeUnknownTopicOrPartition, "no such partition"
 		return
 	}
-	err := s.node.ElectLeader(ctx, e.topic, e.index)
+	err := s.Node.ElectLeader(ctx, e.topic, e.index)
 	if err == nil {
 		return
 	}

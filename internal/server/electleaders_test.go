@@ -36,7 +36,7 @@ func elected(resp *kmsg.ElectLeadersResponse) string {
 
 func TestElectLeaders(t *testing.T) {
 	node := threeNodes()
-	node.elect = func(_ string, index int32) error {
+	node.ElectFunc = func(_ string, index int32) error {
 		return map[int32]error{
 			1: ErrElectionNotNeeded, 2: ErrPreferredNotAvailable, 3: ErrNoLeader, 4: fmt.Errorf("ask: %w", context.DeadlineExceeded),
 		}[index]
@@ -61,12 +61,12 @@ func TestElectLeaders(t *testing.T) {
 				t.Errorf("v%d: %s", v, got)
 			}
 			// Of all partitions those of which the preferred leader leads are left out.
-			node.elected = nil
+			node.Elected = nil
 			if got := elected(ask(electionOf(v))); got != "0 t/3:5 t/4:7" {
 				t.Errorf("v%d: all: %s", v, got)
 			}
-			slices.Sort(node.elected)
-			if got := strings.Join(node.elected, " "); got != "t/3 t/4" {
+			slices.Sort(node.Elected)
+			if got := strings.Join(node.Elected, " "); got != "t/3 t/4" {
 				t.Errorf("v%d: elected %s", v, got)
 			}
 			none := electionOf(v, 0)
@@ -78,13 +78,13 @@ func TestElectLeaders(t *testing.T) {
 				continue
 			}
 			// An election of just any replica is refused.
-			node.elected = nil
+			node.Elected = nil
 			unclean := electionOf(v, 0, 1)
 			unclean.ElectionType = 1
 			all := electionOf(v)
 			all.ElectionType = 2
-			if got := elected(ask(unclean)) + ", " + elected(ask(all)); got != "42 t/0:42 t/1:42, 42" || len(node.elected) > 0 {
-				t.Errorf("v%d: unclean: %s, elected %v", v, got, node.elected)
+			if got := elected(ask(unclean)) + ", " + elected(ask(all)); got != "42 t/0:42 t/1:42, 42" || len(node.Elected) > 0 {
+				t.Errorf("v%d: unclean: %s, elected %v", v, got, node.Elected)
 			}
 		}
 	})
@@ -97,7 +97,7 @@ func TestElectLeadersErrors(t *testing.T) {
 		for err, want := range map[error]string{
 			replica.ErrStopped: "0 t/3:7 t/4:7", replica.ErrNotLeader: "0 t/3:5 t/4:5", ErrElectionNotNeeded: "0", nil: "0 t/3:0 t/4:0",
 		} {
-			node.elect = func(string, int32) error { return err }
+			node.ElectFunc = func(string, int32) error { return err }
 			if got := elected(ask[*kmsg.ElectLeadersResponse](c, electionOf(2))); got != want {
 				t.Errorf("%v: %s, want %s", err, got, want)
 			}
@@ -108,8 +108,8 @@ func TestElectLeadersErrors(t *testing.T) {
 func TestFranzElectsLeaders(t *testing.T) {
 	node := threeNodes()
 	h := start(t, Config{}, node)
-	defer h.stop()
-	admin := kadm.NewClient(h.franz(t))
+	defer h.Stop()
+	admin := kadm.NewClient(h.FranzClient(t))
 	defer admin.Close()
 	set := kadm.TopicsSet{}
 	set.Add("t", 0, 4)
@@ -117,8 +117,8 @@ func TestFranzElectsLeaders(t *testing.T) {
 	if err != nil || results["t"][0].Err != nil || results["t"][4].Err != nil || len(results["t"]) != 2 {
 		t.Errorf("%+v, %v", results, err)
 	}
-	slices.Sort(node.elected)
-	if got := strings.Join(node.elected, " "); got != "t/0 t/4" {
+	slices.Sort(node.Elected)
+	if got := strings.Join(node.Elected, " "); got != "t/0 t/4" {
 		t.Errorf("elected %s", got)
 	}
 }

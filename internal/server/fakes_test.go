@@ -26,54 +26,54 @@ const fakeNodeID = 7
 
 // fakeNode is a node whose topics come into being at once.
 type fakeNode struct {
-	mu         sync.Mutex
-	state      *metadata.State
-	partitions map[partitionKey]*fakePartition
-	nextID     batch.ProducerID
-	idErr      error
-	refresh    func() error // when set, Refresh is this, without the lock
-	refreshes  int
-	createErr  error
-	creating   chan struct{} // when set, CreateTopic waits for it, or for its context
-	created    []NewTopic
-	leaders    map[partitionKey]Leadership // of partitions that are led elsewhere, or not at all
-	elect      func(topic string, index int32) error
-	elected    []string
-	down       map[int32]bool
-	deleteErr  error
-	fenceErr   error
-	changeErr  error
-	changed    chan struct{}
-	deleting   map[string]chan struct{} // DeleteTopic of a name that is in it waits for the channel, or for its context
+	Mu            sync.Mutex
+	state         *metadata.State
+	Partitions    map[partitionKey]*fakePartition
+	nextID        batch.ProducerID
+	ProducerIDErr error
+	RefreshFunc   func() error // when set, Refresh is this, without the lock
+	Refreshes     int
+	CreateErr     error
+	CreateGate    chan struct{} // when set, CreateTopic waits for it, or for its context
+	Created       []NewTopic
+	leaders       map[partitionKey]Leadership // of partitions that are led elsewhere, or not at all
+	ElectFunc     func(topic string, index int32) error
+	Elected       []string
+	Down          map[int32]bool
+	DeleteErr     error
+	FenceErr      error
+	ChangeErr     error
+	changed       chan struct{}
+	DeleteGates   map[string]chan struct{} // DeleteTopic of a name that is in it waits for the channel, or for its context
 }
 
 func newFakeNode() *fakeNode {
-	n := &fakeNode{state: metadata.New(), partitions: make(map[partitionKey]*fakePartition), nextID: 1 << 32}
-	n.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
-	n.apply(&metadata.RegisterNode{Node: fakeNodeID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
+	n := &fakeNode{state: metadata.New(), Partitions: make(map[partitionKey]*fakePartition), nextID: 1 << 32}
+	n.Apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
+	n.Apply(&metadata.RegisterNode{Node: fakeNodeID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
 	return n
 }
 
-func (n *fakeNode) apply(c metadata.Command) {
+func (n *fakeNode) Apply(c metadata.Command) {
 	if result, err := n.state.Apply(metadata.Encode(c)); err != nil || result.Rejected != nil {
 		panic(errors.Join(err, result.Rejected))
 	}
 }
 
 // add makes a topic whose partitions append at once.
-func (n *fakeNode) add(name string, partitions int) *metadata.Topic {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.place(name, slices.Repeat([][]int32{{fakeNodeID}}, partitions), nil)
+func (n *fakeNode) AddTopic(name string, partitions int) *metadata.Topic {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.PlaceTopic(name, slices.Repeat([][]int32{{fakeNodeID}}, partitions), nil)
 }
 
 // place makes a topic; the caller holds the lock. The partitions with a replica here are led here.
-func (n *fakeNode) place(name string, assignment [][]int32, settings metadata.Settings) *metadata.Topic {
+func (n *fakeNode) PlaceTopic(name string, assignment [][]int32, settings metadata.Settings) *metadata.Topic {
 	id := topicID(name)
-	n.apply(&metadata.CreateTopic{Name: name, ID: id, Partitions: assignment, Settings: settings})
+	n.Apply(&metadata.CreateTopic{Name: name, ID: id, Partitions: assignment, Settings: settings})
 	for i, replicas := range assignment {
 		if slices.Contains(replicas, fakeNodeID) {
-			n.partitions[partitionKey{id, int32(i)}] = newFakePartition()
+			n.Partitions[partitionKey{id, int32(i)}] = newFakePartition()
 		}
 	}
 	if n.changed != nil {
@@ -90,10 +90,10 @@ func topicID(name string) (id [16]byte) {
 	return id
 }
 
-func (n *fakeNode) at(name string, index int32) *fakePartition {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.partitions[partitionKey{topicID(name), index}]
+func (n *fakeNode) At(name string, index int32) *fakePartition {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.Partitions[partitionKey{topicID(name), index}]
 }
 
 func (n *fakeNode) NodeID() int32     { return fakeNodeID }
@@ -102,21 +102,21 @@ func (n *fakeNode) Brokers() []metadata.Broker {
 	return n.Topics().Brokers()
 }
 
-func (n *fakeNode) Up(node int32) bool { return !n.down[node] }
+func (n *fakeNode) Up(node int32) bool { return !n.Down[node] }
 
 func (n *fakeNode) Disk() Disk { return Disk{Dir: "/data", Usable: 5, Total: 9} }
 
 // join adds a node to the cluster.
-func (n *fakeNode) join(id int32, rack string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.apply(&metadata.RegisterNode{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
+func (n *fakeNode) AddBroker(id int32, rack string) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Apply(&metadata.RegisterNode{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
 }
 
 // lead says who leads a partition; -1: nobody.
-func (n *fakeNode) lead(name string, index, leader, epoch int32, inSync ...int32) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (n *fakeNode) SetLeader(name string, index, leader, epoch int32, inSync ...int32) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
 	if n.leaders == nil {
 		n.leaders = make(map[partitionKey]Leadership)
 	}
@@ -124,14 +124,14 @@ func (n *fakeNode) lead(name string, index, leader, epoch int32, inSync ...int32
 }
 
 func (n *fakeNode) Leadership(topic *metadata.Topic, index int32) Leadership {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
 	key := partitionKey{topic.ID, index}
 	if known, ok := n.leaders[key]; ok {
 		return known
 	}
 	known := Leadership{Leader: -1, Epoch: 1, InSync: topic.Partitions[index].Replicas}
-	if p, ok := n.partitions[key]; ok {
+	if p, ok := n.Partitions[key]; ok {
 		status := p.Status()
 		known.Epoch = max(known.Epoch, int32(status.Term))
 		if status.Ready {
@@ -142,20 +142,20 @@ func (n *fakeNode) Leadership(topic *metadata.Topic, index int32) Leadership {
 }
 
 func (n *fakeNode) ElectLeader(ctx context.Context, topic *metadata.Topic, index int32) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.elected = append(n.elected, fmt.Sprintf("%s/%d", topic.Name, index))
-	if n.elect == nil {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Elected = append(n.Elected, fmt.Sprintf("%s/%d", topic.Name, index))
+	if n.ElectFunc == nil {
 		return nil
 	}
-	return n.elect(topic.Name, index)
+	return n.ElectFunc(topic.Name, index)
 }
 
 func (n *fakeNode) Refresh(context.Context) error {
-	n.mu.Lock()
-	n.refreshes++
-	refresh := n.refresh
-	n.mu.Unlock()
+	n.Mu.Lock()
+	n.Refreshes++
+	refresh := n.RefreshFunc
+	n.Mu.Unlock()
 	if refresh == nil {
 		return nil
 	}
@@ -163,33 +163,33 @@ func (n *fakeNode) Refresh(context.Context) error {
 }
 
 func (n *fakeNode) Topics() *metadata.View {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
 	return n.state.View()
 }
 
 func (n *fakeNode) Partition(topic [16]byte, index int32) (Partition, bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if p, ok := n.partitions[partitionKey{topic, index}]; ok {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if p, ok := n.Partitions[partitionKey{topic, index}]; ok {
 		return p, true
 	}
 	return nil, false
 }
 
 func (n *fakeNode) NextProducerID() (batch.ProducerID, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
 	n.nextID++
-	return n.nextID - 1, n.idErr
+	return n.nextID - 1, n.ProducerIDErr
 }
 
 func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnly bool) (*metadata.Topic, error) {
-	n.mu.Lock()
-	err, creating := n.createErr, n.creating
+	n.Mu.Lock()
+	err, creating := n.CreateErr, n.CreateGate
 	invalid := n.state.View().CheckNewTopic(wanted.Name)
 	brokers := n.state.View().Brokers()
-	n.mu.Unlock()
+	n.Mu.Unlock()
 	if creating != nil {
 		select {
 		case <-creating:
@@ -230,10 +230,10 @@ func (n *fakeNode) CreateTopic(ctx context.Context, wanted NewTopic, validateOnl
 		}
 		return topic, nil
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.created = append(n.created, wanted)
-	return n.place(wanted.Name, assignment, wanted.Settings), nil
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Created = append(n.Created, wanted)
+	return n.PlaceTopic(wanted.Name, assignment, wanted.Settings), nil
 }
 
 func (n *fakeNode) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
@@ -245,8 +245,8 @@ func (n *fakeNode) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 
 // Changed returns a channel that is closed when the next topic is made.
 func (n *fakeNode) Changed() <-chan struct{} {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
 	if n.changed == nil {
 		n.changed = make(chan struct{})
 	}
@@ -304,25 +304,25 @@ func (n *fakeNode) AddPartitions(_ context.Context, topic *metadata.Topic, count
 
 // change applies a command, unless changeErr is set.
 func (n *fakeNode) change(c metadata.Command) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.changeErr != nil {
-		return n.changeErr
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if n.ChangeErr != nil {
+		return n.ChangeErr
 	}
 	result, err := n.state.Apply(metadata.Encode(c))
 	return errors.Join(err, result.Rejected)
 }
 
 func (n *fakeNode) AwaitDeletions(context.Context) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.fenceErr
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.FenceErr
 }
 
 func (n *fakeNode) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
-	n.mu.Lock()
-	err, deleting := n.deleteErr, n.deleting[topic.Name]
-	n.mu.Unlock()
+	n.Mu.Lock()
+	err, deleting := n.DeleteErr, n.DeleteGates[topic.Name]
+	n.Mu.Unlock()
 	if deleting != nil {
 		select {
 		case <-deleting:
@@ -333,78 +333,78 @@ func (n *fakeNode) DeleteTopic(ctx context.Context, topic *metadata.Topic) error
 	if err != nil {
 		return err
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
 	result, err := n.state.Apply(metadata.Encode(&metadata.DeleteTopic{Name: topic.Name, ID: topic.ID}))
 	for i := range topic.Partitions {
 		key := partitionKey{topic.ID, int32(i)}
-		if p := n.partitions[key]; p != nil {
-			p.set(func(s *replica.Status) { s.Ready = false }) // as one that is closed
+		if p := n.Partitions[key]; p != nil {
+			p.SetStatus(func(s *replica.Status) { s.Ready = false }) // as one that is closed
 		}
-		delete(n.partitions, key)
+		delete(n.Partitions, key)
 	}
 	return errors.Join(err, result.Rejected)
 }
 
 // fakePartition is a partition in memory. It answers at once, from a goroutine of its own, unless it is held.
 type fakePartition struct {
-	mu       sync.Mutex
-	status   replica.Status
-	log      []byte
-	batches  []placed
-	watchers map[replica.Watcher]struct{}
-	readErr  error
-	stopped  bool
-	verdict  func(batch.Header) replica.Ack // of the next batches, when set
-	held     bool
-	holding  []*replica.Submission
-	arrived  chan *replica.Submission // when set, receives what arrives
-	full     chan struct{}            // when set, Submit waits for it
-	trimErr  error
-	trimming chan struct{}               // when set, DeleteRecords waits for it, or for its context
-	confirm  func(context.Context) error // when set, Confirm is this
+	Mu          sync.Mutex
+	State       replica.Status
+	Data        []byte
+	Batches     []placed
+	watchers    map[replica.Watcher]struct{}
+	ReadErr     error
+	Stopped     bool
+	AckFunc     func(batch.Header) replica.Ack // of the next batches, when set
+	Held        bool
+	Pending     []*replica.Submission
+	Arrived     chan *replica.Submission // when set, receives what arrives
+	SubmitGate  chan struct{}            // when set, Submit waits for it
+	DeleteErr   error
+	DeleteGate  chan struct{}               // when set, DeleteRecords waits for it, or for its context
+	ConfirmFunc func(context.Context) error // when set, Confirm is this
 	// producers is what Producers returns.
 	producers replica.Producers
 }
 
 type placed struct {
-	header batch.Header
-	at     int
+	Header batch.Header
+	At     int
 }
 
 func newFakePartition() *fakePartition {
 	return &fakePartition{
-		status:   replica.Status{Ready: true, Term: 3},
+		State:    replica.Status{Ready: true, Term: 3},
 		watchers: make(map[replica.Watcher]struct{}),
 	}
 }
 
 func (p *fakePartition) Submit(s *replica.Submission) error {
-	p.mu.Lock()
-	full := p.full
-	p.mu.Unlock()
+	p.Mu.Lock()
+	full := p.SubmitGate
+	p.Mu.Unlock()
 	if full != nil {
 		<-full
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.stopped {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	if p.Stopped {
 		return replica.ErrStopped
 	}
-	if p.arrived != nil {
-		p.arrived <- s
+	if p.Arrived != nil {
+		p.Arrived <- s
 	}
-	p.holding = append(p.holding, s)
-	if !p.held {
-		go p.finish(1)
+	p.Pending = append(p.Pending, s)
+	if !p.Held {
+		go p.Finish(1)
 	}
 	return nil
 }
 
 func (p *fakePartition) ReadIndex(ctx context.Context) error {
-	p.mu.Lock()
-	confirm := p.confirm
-	p.mu.Unlock()
+	p.Mu.Lock()
+	confirm := p.ConfirmFunc
+	p.Mu.Unlock()
 	if confirm == nil {
 		return nil
 	}
@@ -412,36 +412,36 @@ func (p *fakePartition) ReadIndex(ctx context.Context) error {
 }
 
 func (p *fakePartition) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.readErr != nil || epoch > int32(p.status.Term) {
-		return -1, -1, p.readErr
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	if p.ReadErr != nil || epoch > int32(p.State.Term) {
+		return -1, -1, p.ReadErr
 	}
 	last = epoch
-	for _, b := range p.batches {
-		if int32(b.header.Term) <= epoch {
-			last, end = int32(b.header.Term), b.header.NextOffset()
+	for _, b := range p.Batches {
+		if int32(b.Header.Term) <= epoch {
+			last, end = int32(b.Header.Term), b.Header.NextOffset()
 		}
 	}
 	return last, end, nil
 }
 
 func (p *fakePartition) Size() int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return int64(len(p.log))
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return int64(len(p.Data))
 }
 
 func (p *fakePartition) Producers(context.Context) (replica.Producers, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.producers, p.readErr
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return p.producers, p.ReadErr
 }
 
 func (p *fakePartition) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
-	p.mu.Lock()
-	err, trimming := p.trimErr, p.trimming
-	p.mu.Unlock()
+	p.Mu.Lock()
+	err, trimming := p.DeleteErr, p.DeleteGate
+	p.Mu.Unlock()
 	if trimming != nil {
 		select {
 		case <-trimming:
@@ -449,37 +449,37 @@ func (p *fakePartition) DeleteRecords(ctx context.Context, before batch.Offset) 
 			return -1, ctx.Err()
 		}
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	if before == -1 {
-		before = p.status.HighWatermark
+		before = p.State.HighWatermark
 	}
 	switch {
 	case err != nil:
 		return -1, err
-	case before < 0 || before > p.status.HighWatermark:
+	case before < 0 || before > p.State.HighWatermark:
 		return -1, replica.ErrOutOfRange
 	}
-	p.status.LogStart = max(p.status.LogStart, before)
-	p.announce()
-	return p.status.LogStart, nil
+	p.State.LogStart = max(p.State.LogStart, before)
+	p.notify()
+	return p.State.LogStart, nil
 }
 
 // hold keeps submissions until finish.
-func (p *fakePartition) hold() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.held = true
+func (p *fakePartition) Hold() {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.Held = true
 }
 
 // finish answers the first n submissions that wait, in order.
-func (p *fakePartition) finish(n int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, s := range p.holding[:n] {
-		ack := replica.Ack{Base: p.status.NextOffset, LogStart: p.status.LogStart}
-		if p.verdict != nil {
-			ack = p.verdict(s.Header)
+func (p *fakePartition) Finish(n int) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for _, s := range p.Pending[:n] {
+		ack := replica.Ack{Base: p.State.NextOffset, LogStart: p.State.LogStart}
+		if p.AckFunc != nil {
+			ack = p.AckFunc(s.Header)
 		}
 		if ack.Err == nil && ack.Decision.Outcome != dedupe.Duplicate {
 			p.place(s.Batch)
@@ -491,25 +491,25 @@ func (p *fakePartition) finish(n int) {
 		s.Done.ReleaseBuffer()
 		s.Done.Done(ack)
 	}
-	p.holding = slices.Delete(p.holding, 0, n)
+	p.Pending = slices.Delete(p.Pending, 0, n)
 }
 
 // place appends a batch; the caller holds the lock.
 func (p *fakePartition) place(b []byte) {
 	b = slices.Clone(b)
-	batch.SetOffsetAndTerm(b, p.status.NextOffset, p.status.Term)
+	batch.SetOffsetAndTerm(b, p.State.NextOffset, p.State.Term)
 	h, err := batch.CheckStored(b)
 	if err != nil {
 		panic(err)
 	}
-	p.batches = append(p.batches, placed{h, len(p.log)})
-	p.log = append(p.log, b...)
-	p.status.NextOffset = h.NextOffset()
-	p.status.HighWatermark = h.NextOffset()
-	p.announce()
+	p.Batches = append(p.Batches, placed{h, len(p.Data)})
+	p.Data = append(p.Data, b...)
+	p.State.NextOffset = h.NextOffset()
+	p.State.HighWatermark = h.NextOffset()
+	p.notify()
 }
 
-func (p *fakePartition) announce() {
+func (p *fakePartition) notify() {
 	for w := range p.watchers {
 		w.Changed()
 	}
@@ -517,54 +517,54 @@ func (p *fakePartition) announce() {
 }
 
 // set changes the status.
-func (p *fakePartition) set(change func(*replica.Status)) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	change(&p.status)
-	p.announce()
+func (p *fakePartition) SetStatus(change func(*replica.Status)) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	change(&p.State)
+	p.notify()
 }
 
 // append places a batch as if some client had produced it.
-func (p *fakePartition) append(b []byte) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (p *fakePartition) Append(b []byte) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	p.place(b)
 }
 
 func (p *fakePartition) Status() replica.Status {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.status
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return p.State
 }
 
 func (p *fakePartition) Watch(w replica.Watcher) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	p.watchers[w] = struct{}{}
 }
 
 func (p *fakePartition) Unwatch(w replica.Watcher) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	delete(p.watchers, w)
 }
 
-func (p *fakePartition) watched() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (p *fakePartition) Watchers() int {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	return len(p.watchers)
 }
 
 func (p *fakePartition) Available(from batch.Offset, maxBytes int) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	b, err := p.find(from, maxBytes, true)
 	return len(b), err
 }
 
 func (p *fakePartition) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	b, err := p.find(from, maxBytes, minOne)
 	return append(dst, b...), err
 }
@@ -573,43 +573,43 @@ func (p *fakePartition) Fresh(batch.Offset, int) []seglog.Range { return nil } /
 
 // FindTime looks at each batch in turn.
 func (p *fakePartition) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, b := range p.batches {
-		if h := b.header; h.NextOffset() > from && h.BaseOffset < limit && h.MaxTimestamp >= timestamp {
-			return h.BaseOffset, p.readErr
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for _, b := range p.Batches {
+		if h := b.Header; h.NextOffset() > from && h.BaseOffset < limit && h.MaxTimestamp >= timestamp {
+			return h.BaseOffset, p.ReadErr
 		}
 	}
-	return limit, p.readErr
+	return limit, p.ReadErr
 }
 
 func (p *fakePartition) NewestTime(from, limit batch.Offset) (int64, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
 	newest := int64(-1)
-	for _, b := range p.batches {
-		if b.header.NextOffset() > from && b.header.BaseOffset < limit {
-			newest = max(newest, b.header.MaxTimestamp)
+	for _, b := range p.Batches {
+		if b.Header.NextOffset() > from && b.Header.BaseOffset < limit {
+			newest = max(newest, b.Header.MaxTimestamp)
 		}
 	}
-	return newest, p.readErr
+	return newest, p.ReadErr
 }
 
 var errDisk = errors.New("disk on fire")
 
 func (p *fakePartition) find(from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	if p.readErr != nil {
-		return nil, p.readErr
+	if p.ReadErr != nil {
+		return nil, p.ReadErr
 	}
 	start, end := -1, -1
-	for _, b := range p.batches {
-		if b.header.NextOffset() <= from || b.header.NextOffset() > p.status.HighWatermark {
+	for _, b := range p.Batches {
+		if b.Header.NextOffset() <= from || b.Header.NextOffset() > p.State.HighWatermark {
 			continue
 		}
 		if start < 0 {
-			start, end = b.at, b.at
+			start, end = b.At, b.At
 		}
-		if next := b.at + b.header.Size; next-start <= maxBytes || minOne && end == start {
+		if next := b.At + b.Header.Size; next-start <= maxBytes || minOne && end == start {
 			end = next
 			continue
 		}
@@ -618,7 +618,7 @@ func (p *fakePartition) find(from batch.Offset, maxBytes int, minOne bool) ([]by
 	if start < 0 {
 		return nil, nil
 	}
-	return p.log[start:end], nil
+	return p.Data[start:end], nil
 }
 
 // records makes a batch of n records for a producer. The batch ends with the payload: it is in the last header of the last record.

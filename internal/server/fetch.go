@@ -18,17 +18,17 @@ const fetchWaitMax = 5 * time.Minute
 // It plans first, from offsets and sizes alone, what to return; waits, planning anew after each commit, until that is
 // enough; plans less when answers that nobody reads hold too much memory; and then reads it into the response, but for
 // what the kernel can send from the files (sendfile.go).
-func (s *Server) fetch(c *call, req *kmsg.FetchRequest) error {
-	f := fetchCall{server: s, ctx: c.ctx, version: c.version(), maxBytes: s.config.FetchBytesMax, leaders: hints{server: s}}
+func (s *Server) Fetch(c *call, req *kmsg.FetchRequest) error {
+	f := fetchCall{handler: s, ctx: c.Ctx, version: c.Version(), maxBytes: s.Config.FetchBytesMax, leaders: hints{Env: s}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)))
 	if code := f.begin(req); code != codeNone {
-		f.refuse(c, code)
+		f.reject(c, code)
 		return nil
 	}
-	c.working.Shrink(f.memory() - ownBytes) // nothing of req is used from the wait on
+	c.DecodedMem.Shrink(f.memory() - ownBytes) // nothing of req is used from the wait on
 	f.wait(c, time.Duration(max(req.MaxWaitMillis, 0))*time.Millisecond, int(req.MinBytes))
-	f.locate()
-	err := f.makeRoom(c)
+	f.addLeaderHints()
+	err := f.reserveResponse(c)
 	if err == nil {
 		f.respond(c)
 	}
@@ -38,7 +38,7 @@ func (s *Server) fetch(c *call, req *kmsg.FetchRequest) error {
 
 // fetchCall is one Fetch request.
 type fetchCall struct {
-	server   *Server
+	handler  *Server
 	ctx      context.Context
 	version  int16
 	follower bool // the client says that it is one
@@ -50,7 +50,7 @@ type fetchCall struct {
 	leaders    hints
 	session    *fetchSession // nil: none
 	full       bool          // the response has all partitions, whether there is news of them or not
-	changes    *changes      // where partitions that change are found; nil: none is watched yet
+	changes    *changeSet    // where partitions that change are found; nil: none is watched yet
 }
 
 // fetchedBytes is at least what a topic or partition of a request takes while the request waits.
@@ -77,15 +77,15 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 	for i := range req.Topics {
 		total += len(req.Topics[i].Partitions)
 	}
-	partitions, find := make([]fetchedPartition, total), f.server.finder(f.ctx)
+	partitions, find := make([]fetchedPartition, total), f.handler.Resolver(f.ctx)
 	f.partitions = make([]*fetchedPartition, 0, total)
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		topic := &fetchedTopic{fetchedName: fetchedName{asked.Topic, asked.TopicID}}
-		for j := range asked.Partitions {
+		requested := &req.Topics[i]
+		topic := &fetchedTopic{fetchedName: fetchedName{requested.Topic, requested.TopicID}}
+		for j := range requested.Partitions {
 			p := &partitions[len(f.partitions)]
-			p.topic, p.index = topic, asked.Partitions[j].Partition
-			p.ask(&asked.Partitions[j])
+			p.topic, p.index = topic, requested.Partitions[j].Partition
+			p.update(&requested.Partitions[j])
 			f.admit(&find, p)
 			f.partitions = append(f.partitions, p)
 		}
@@ -114,9 +114,9 @@ func (f *fetchCall) wait(c *call, timeout time.Duration, minBytes int) {
 	}
 	timer := time.NewTimer(min(timeout, fetchWaitMax))
 	defer timer.Stop()
-	var crowded <-chan struct{}
-	if c.working.Bytes() > 0 {
-		crowded = c.working.From().Crowded()
+	var contended <-chan struct{}
+	if c.DecodedMem.Bytes() > 0 {
+		contended = c.DecodedMem.Budget().Contended()
 	}
 	for !f.plan(minBytes) {
 		select {
@@ -124,11 +124,11 @@ func (f *fetchCall) wait(c *call, timeout time.Duration, minBytes int) {
 			f.takeChanged()
 		case <-timer.C:
 			return
-		case <-crowded:
+		case <-contended:
 			return
-		case <-c.stopping:
+		case <-c.Stopping:
 			return
-		case <-c.aborted:
+		case <-c.Aborted:
 			return
 		}
 	}
@@ -137,9 +137,9 @@ func (f *fetchCall) wait(c *call, timeout time.Duration, minBytes int) {
 // watch has all partitions looked at once more, and watched from then on until end: what is committed before that is seen by
 // the next plan.
 func (f *fetchCall) watch() (end func()) {
-	f.changes = newChanges()
+	f.changes = newChangeSet()
 	for _, p := range f.partitions {
-		p.changes, p.looked = f.changes, false
+		p.changes, p.loaded = f.changes, false
 	}
 	return func() {
 		for _, p := range f.partitions {
@@ -150,9 +150,9 @@ func (f *fetchCall) watch() (end func()) {
 
 // takeChanged has the partitions that have changed looked at once more.
 func (f *fetchCall) takeChanged() {
-	find := f.server.finder(f.ctx)
+	find := f.handler.Resolver(f.ctx)
 	for _, p := range f.changes.take() {
-		if p.looked = false; f.session != nil && !p.queued && !p.forgotten {
+		if p.loaded = false; f.session != nil && !p.queued && !p.forgotten {
 			p.queued = true
 			f.admit(&find, p)
 			f.partitions = append(f.partitions, p)
@@ -164,23 +164,23 @@ func (f *fetchCall) takeChanged() {
 // is answered at once: it may have lost its leader while the client waits for data.
 func (f *fetchCall) plan(minBytes int) bool {
 	f.planned = 0
-	failed, outside := false, []*fetchedPartition(nil)
+	failed, outOfRange := false, []*fetchedPartition(nil)
 	for _, p := range f.partitions {
 		if p.code == codeNone {
-			p.planWithin(f.server, f.maxBytes-f.planned, f.planned == 0)
+			p.planWithin(f.handler, f.maxBytes-f.planned, f.planned == 0)
 		}
 		if p.code != codeNone {
 			failed = true
 			continue
 		}
-		if p.outside != nil {
-			outside = append(outside, p)
+		if p.outOfRange != nil {
+			outOfRange = append(outOfRange, p)
 			continue
 		}
 		f.planned += p.size
 	}
-	if len(outside) > 0 {
-		f.settle(outside)
+	if len(outOfRange) > 0 {
+		f.confirmOutOfRange(outOfRange)
 		return true
 	}
 	return failed || f.planned >= minBytes
@@ -188,53 +188,53 @@ func (f *fetchCall) plan(minBytes int) bool {
 
 // settle finds the codes of offsets that seem not to exist. Clients that hear so move to another offset, and so only a
 // leader may say it that has confirmed since that it leads, and finds the same again.
-func (f *fetchCall) settle(outside []*fetchedPartition) {
+func (f *fetchCall) confirmOutOfRange(outOfRange []*fetchedPartition) {
 	ctx, cancel := context.WithTimeout(f.ctx, confirmMax)
 	defer cancel()
-	each(len(outside), func(i int) { outside[i].settle(ctx, f.server) })
+	each(len(outOfRange), func(i int) { outOfRange[i].confirmOutOfRange(ctx, f.handler) })
 }
 
 // locate finds the leaders of the partitions that are led elsewhere, and in newer epochs.
-func (f *fetchCall) locate() {
+func (f *fetchCall) addLeaderHints() {
 	if !wire.KeyFetch.HasLeader(f.version) {
 		return
 	}
 	for _, p := range f.partitions {
 		if p.code != codeNone {
-			p.leader = f.leaders.of(p.topic.found, p.index, p.code)
+			p.leader = f.leaders.For(p.topic.found, p.index, p.code)
 		}
 	}
 }
 
 // makeRoom makes room for what is planned. When answers hold much memory already it plans less; only for what must be
 // returned in any case, a batch of its own or the parts around the records, it waits.
-func (f *fetchCall) makeRoom(c *call) error {
+func (f *fetchCall) reserveResponse(c *call) error {
 	size := f.responseSize()
-	c.answer = f.server.budgets.answers.Some(unowned(size))
-	if unowned(size) > c.answer.Bytes() {
-		f.maxBytes = max(bufferWithin(int(c.answer.Bytes())+ownBytes)-(size-f.planned), 0)
+	c.OutMem = f.handler.Budgets.Responses.ReserveUpTo(meteredBytes(size))
+	if meteredBytes(size) > c.OutMem.Bytes() {
+		f.maxBytes = max(bufferWithin(int(c.OutMem.Bytes())+ownBytes)-(size-f.planned), 0)
 		f.plan(0)
 		size = f.responseSize()
 	}
-	if c.answer.Shrink(unowned(size)); c.answer.Bytes() >= unowned(size) {
-		c.buffer(size)
+	if c.OutMem.Shrink(meteredBytes(size)); c.OutMem.Bytes() >= meteredBytes(size) {
+		c.AllocOut(size)
 		return nil
 	}
-	c.answer.GiveBack()
-	return c.room(size, int64(bufferSize(size)))
+	c.OutMem.Release()
+	return c.ReserveOut(size, int64(bufferSize(size)))
 }
 
 // unowned is what a response of size bytes needs beyond what each connection has.
-func unowned(size int) int64 {
+func meteredBytes(size int) int64 {
 	return int64(bufferSize(size) - ownBytes)
 }
 
 // responseSize is at least what the response will have.
 func (f *fetchCall) responseSize() int {
 	const response, topic, partition = 32, 32, 64 // more than the fixed parts of each
-	size, last := response+f.planned+f.leaders.size(), (*fetchedTopic)(nil)
+	size, last := response+f.planned+f.leaders.Size(), (*fetchedTopic)(nil)
 	for _, p := range f.partitions {
-		if !f.full && !p.news() {
+		if !f.full && !p.hasUpdate() {
 			continue
 		}
 		if size += partition; p.topic != last {
@@ -246,49 +246,49 @@ func (f *fetchCall) responseSize() int {
 }
 
 // refuse answers a request that goes on with a session that it may not go on with.
-func (f *fetchCall) refuse(c *call, code code) {
-	e := wire.FetchEncoder{Dst: c.prefix.BeginResponse(c.out), Version: f.version}
+func (f *fetchCall) reject(c *call, code code) {
+	e := wire.FetchEncoder{Dst: c.Prefix.BeginResponse(c.Out), Version: f.version}
 	e.Begin(int16(code), 0, 0)
-	f.server.metrics.failed(wire.KeyFetch, int16(code))
+	f.handler.Metrics.CountError(wire.KeyFetch, int16(code))
 	e.End(nil)
-	c.out = e.EndFrame()
+	c.Out = e.EndFrame()
 }
 
 // respond encodes the response, with the records or their places.
 func (f *fetchCall) respond(c *call) {
-	told := f.partitions
+	included := f.partitions
 	if !f.full {
-		told = nil
+		included = nil
 		for _, p := range f.partitions {
-			if p.news() {
-				told = append(told, p)
+			if p.hasUpdate() {
+				included = append(included, p)
 			}
 		}
 	}
 	topics := 0
-	for rest := told; len(rest) > 0; rest = rest[sameTopic(rest):] {
+	for rest := included; len(rest) > 0; rest = rest[sameTopic(rest):] {
 		topics++
 	}
-	e := wire.FetchEncoder{Dst: c.prefix.BeginResponse(c.out), Version: f.version}
+	e := wire.FetchEncoder{Dst: c.Prefix.BeginResponse(c.Out), Version: f.version}
 	e.Begin(int16(codeNone), f.sessionID(), topics)
-	for len(told) > 0 {
-		partitions := told[:sameTopic(told)]
-		told = told[len(partitions):]
+	for len(included) > 0 {
+		partitions := included[:sameTopic(included)]
+		included = included[len(partitions):]
 		e.Topic(partitions[0].topic.name, partitions[0].topic.id, len(partitions))
 		for _, p := range partitions {
 			result, spliced := p.splice(c, &e)
 			if !spliced {
 				e.BeginPartition(p.size)
-				e.Dst, result = p.read(f.server, e.Dst)
+				e.Dst, result = p.read(f.handler, e.Dst)
 				e.EndPartition(result)
 			}
-			f.server.metrics.failed(wire.KeyFetch, result.Code)
-			p.toldHighWatermark, p.toldLogStart = result.HighWatermark, result.LogStartOffset
+			f.handler.Metrics.CountError(wire.KeyFetch, result.Code)
+			p.sentHighWatermark, p.sentLogStart = result.HighWatermark, result.LogStartOffset
 		}
 		e.EndTopic()
 	}
-	e.End(f.leaders.endpoints)
-	c.out = e.EndFrame()
+	e.End(f.leaders.Endpoints)
+	c.Out = e.EndFrame()
 }
 
 // sameTopic is how many partitions at the beginning are of one topic.

@@ -72,11 +72,11 @@ func wantFetched(t *testing.T, resp kmsg.Response, want string) {
 // twoPartitions is a node with batches of three records and 161 bytes: three in partition 0, one in partition 1.
 func twoPartitions() *fakeNode {
 	node := newFakeNode()
-	node.add("t", 2)
+	node.AddTopic("t", 2)
 	for i := range 3 {
-		node.at("t", 0).append(plain(3, strings.Repeat(fmt.Sprint(i), 75)))
+		node.At("t", 0).Append(plain(3, strings.Repeat(fmt.Sprint(i), 75)))
 	}
-	node.at("t", 1).append(plain(3, strings.Repeat("b", 75)))
+	node.At("t", 1).Append(plain(3, strings.Repeat("b", 75)))
 	return node
 }
 
@@ -84,9 +84,9 @@ func TestFetchEveryVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		for v := int16(4); v <= 17; v++ {
 			req := fetchOf(v, 3, 3, 0)
 			unknown := kmsg.NewFetchRequestTopic()
@@ -100,7 +100,7 @@ func TestFetchEveryVersion(t *testing.T) {
 			}
 			wantFetched(t, resp, fmt.Sprintf("0:0<9[3-5][6-8] 1:0<3 2:3 0:%d", code))
 			p := resp.Topics[0].Partitions[0]
-			if !bytes.Equal(p.RecordBatches, node.at("t", 0).log[161:]) {
+			if !bytes.Equal(p.RecordBatches, node.At("t", 0).Data[161:]) {
 				t.Errorf("v%d: the records are not those of the log", v)
 			}
 			if v >= 5 && (p.LogStartOffset != 0 || resp.Topics[0].Partitions[2].LogStartOffset != -1) {
@@ -110,16 +110,16 @@ func TestFetchEveryVersion(t *testing.T) {
 				t.Errorf("v%d: topic %+v", v, resp.Topics[0])
 			}
 		}
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
 func TestFetchLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, Config{FetchBytesMax: 161 * 3}, twoPartitions())
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		for _, x := range []struct {
 			total, partition int32
 			offset           int64
@@ -152,13 +152,13 @@ func TestFetchLimits(t *testing.T) {
 // A client that says which epoch it has read last is told where the log has parted from that, at once and without records.
 func TestFetchDiverging(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
-	p := node.at("t", 0)
+	node.AddTopic("t", 1)
+	p := node.At("t", 0)
 	for _, term := range []batch.Term{2, 2, 5} { // 0 to 5 in term 2, 6 to 8 in term 5
-		p.set(func(s *replica.Status) { s.Term = term })
-		p.append(plain(3, "x"))
+		p.SetStatus(func(s *replica.Status) { s.Term = term })
+		p.Append(plain(3, "x"))
 	}
-	p.set(func(s *replica.Status) { s.Term = 7 })
+	p.SetStatus(func(s *replica.Status) { s.Term = 7 })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(12); v <= 17; v++ {
 			for _, x := range []struct {
@@ -189,12 +189,12 @@ func TestFetchDiverging(t *testing.T) {
 func TestFetchErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
-		p := node.at("t", 0)
-		p.set(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.Term = 3, 6, 3 })
+		p := node.At("t", 0)
+		p.SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.Term = 3, 6, 3 })
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		ask := func(change func(*kmsg.FetchRequest)) string {
 			req := fetchOf(15, 3)
 			req.MaxWaitMillis = 60_000
@@ -231,35 +231,35 @@ func TestFetchErrors(t *testing.T) {
 		// At the high watermark, below the end, there is nothing yet.
 		req := fetchOf(15, 7)
 		wantFetched(t, askAny(c, req), "0:0<6")
-		p.set(func(s *replica.Status) { s.Ready = false })
+		p.SetStatus(func(s *replica.Status) { s.Ready = false })
 		if got := ask(offset(3)); got != "0:6" {
 			t.Errorf("not ready: %q", got)
 		}
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("an error waited for data: %v", took)
 		}
-		h.quiet()
-		p.set(func(s *replica.Status) { s.Ready = true })
+		h.WantNoLog()
+		p.SetStatus(func(s *replica.Status) { s.Ready = true })
 		for _, x := range []struct {
 			err  error
 			want string
 		}{{errDisk, "0:56"}, {errDisk, "0:56"}, {replica.ErrNotLeader, "0:6"}, {replica.ErrOffline, "0:56"}, {replica.ErrCorrupt, "0:56"}, {replica.ErrOutOfRange, "0:6"}, {replica.ErrStopped, "0:6"}} {
-			p.mu.Lock()
-			p.readErr = x.err
-			p.mu.Unlock()
+			p.Mu.Lock()
+			p.ReadErr = x.err
+			p.Mu.Unlock()
 			if got := ask(offset(3)); got != x.want {
 				t.Errorf("%v: %q", x.err, got)
 			}
 		}
 		// What the partition has told already is not told again, and the rest not again and again.
-		h.logged("topic=t", "partition=0", "offset=3", errDisk.Error())
+		h.WantLog("topic=t", "partition=0", "offset=3", errDisk.Error())
 	})
 }
 
 func askAny(c *client, req kmsg.Request) kmsg.Response {
-	c.t.Helper()
-	c.send(req)
-	return c.receive()
+	c.T.Helper()
+	c.Send(req)
+	return c.Receive()
 }
 
 func TestLongPoll(t *testing.T) {
@@ -275,21 +275,21 @@ func TestLongPoll(t *testing.T) {
 		"nothing comes":           {1, 5000, func(*fakeNode) {}, 5 * time.Second, "0:0<9 1:0<3"},
 		"no wait":                 {1, 0, func(*fakeNode) {}, 0, "0:0<9 1:0<3"},
 		"no minimum":              {0, 5000, func(*fakeNode) {}, 0, "0:0<9 1:0<3"},
-		"a commit":                {1, 5000, func(n *fakeNode) { n.at("t", 0).append(batch1) }, time.Second, "0:0<12[9-11] 1:0<3"},
-		"a commit elsewhere":      {1, 5000, func(n *fakeNode) { n.at("t", 1).append(batch1) }, time.Second, "0:0<9 1:0<6[3-5]"},
-		"too little":              {162, 5000, func(n *fakeNode) { n.at("t", 0).append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
-		"enough of both":          {322, 5000, func(n *fakeNode) { n.at("t", 0).append(batch1); n.at("t", 1).append(batch1) }, time.Second, "0:0<12[9-11] 1:0<6[3-5]"},
-		"the minimum is too much": {1 << 30, 5000, func(n *fakeNode) { n.at("t", 0).append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
-		"not ready any more": {1, 5000, func(n *fakeNode) { n.at("t", 1).set(func(s *replica.Status) { s.Ready = false }) },
+		"a commit":                {1, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<3"},
+		"a commit elsewhere":      {1, 5000, func(n *fakeNode) { n.At("t", 1).Append(batch1) }, time.Second, "0:0<9 1:0<6[3-5]"},
+		"too little":              {162, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
+		"enough of both":          {322, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1); n.At("t", 1).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<6[3-5]"},
+		"the minimum is too much": {1 << 30, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
+		"not ready any more": {1, 5000, func(n *fakeNode) { n.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = false }) },
 			time.Second, "0:0<9 1:6"},
 		"a wait beyond reason": {1, 1<<31 - 1, func(*fakeNode) {}, fetchWaitMax, "0:0<9 1:0<3"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := twoPartitions()
 			h := start(t, Config{}, node)
-			defer h.stop()
-			c := h.client()
-			defer c.close()
+			defer h.Stop()
+			c := h.Client()
+			defer c.Close()
 			req := fetchOf(12, 9, 3)
 			if x.event == nil {
 				req.Topics[0].Partitions[0].FetchOffset = 8
@@ -297,20 +297,20 @@ func TestLongPoll(t *testing.T) {
 			}
 			req.MinBytes, req.MaxWaitMillis = x.min, x.wait
 			began := time.Now()
-			c.send(req)
+			c.Send(req)
 			if x.event != nil {
 				go func() {
 					time.Sleep(time.Second)
 					x.event(node)
 				}()
 			}
-			resp := c.receive()
+			resp := c.Receive()
 			if took := time.Since(began); took != x.took {
 				t.Errorf("%s: took %v, want %v", name, took, x.took)
 			}
 			wantFetched(t, resp, x.want)
 			synctest.Wait()
-			if n := node.at("t", 0).watched() + node.at("t", 1).watched(); n != 0 {
+			if n := node.At("t", 0).Watchers() + node.At("t", 1).Watchers(); n != 0 {
 				t.Errorf("%s: %d watches are left", name, n)
 			}
 			time.Sleep(2 * time.Second)
@@ -340,15 +340,15 @@ func TestFetchesThatWaitHoldLittle(t *testing.T) {
 			for i := range req.Topics[0].Partitions {
 				req.Topics[0].Partitions[i].Partition = 0
 			}
-			c.send(req)
+			c.Send(req)
 			synctest.Wait()
-			if lent := h.server.budgets.working.Lent(); lent != want {
-				t.Errorf("%d partitions: %d bytes are lent, want %d", partitions, lent, want)
+			if mem := h.Server.Budgets.Decoded.Reserved(); mem != want {
+				t.Errorf("%d partitions: %d bytes are lent, want %d", partitions, mem, want)
 			}
-			c.receive()
+			c.Receive()
 			synctest.Wait()
-			if lent := h.server.budgets.working.Lent(); lent != 0 {
-				t.Errorf("%d partitions: %d bytes are still lent", partitions, lent)
+			if mem := h.Server.Budgets.Decoded.Reserved(); mem != 0 {
+				t.Errorf("%d partitions: %d bytes are still lent", partitions, mem)
 			}
 		})
 	}
@@ -359,16 +359,16 @@ func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		req := fetchOf(12, 9, 9)
 		req.Topics[0].Partitions[1].Partition = 0
 		req.MaxWaitMillis = 10_000
-		c.send(req)
+		c.Send(req)
 		synctest.Wait()
-		node.at("t", 0).append(plain(1, ""))
-		wantFetched(t, c.receive(), "0:0<10[9-9] 0:0<10[9-9]")
+		node.At("t", 0).Append(plain(1, ""))
+		wantFetched(t, c.Receive(), "0:0<10[9-9] 0:0<10[9-9]")
 	})
 }
 
@@ -376,27 +376,27 @@ func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
 // is whole when there is less than planned.
 func TestFetchReadsNoMoreThanPlanned(t *testing.T) {
 	node := twoPartitions()
-	p := node.at("t", 0)
+	p := node.At("t", 0)
 	h := start(t, Config{}, node)
-	defer h.stop()
-	f := fetchCall{server: h.server, version: 12, maxBytes: 1 << 20}
+	defer h.Stop()
+	f := fetchCall{handler: h.Server, version: 12, maxBytes: 1 << 20}
 	f.begin(fetchOf(12, 0, 0))
 	if !f.plan(1) || f.planned != 161*4 {
 		t.Fatalf("planned %d bytes", f.planned)
 	}
-	p.append(plain(3, ""))
-	got, result := f.partitions[0].read(h.server, nil)
+	p.Append(plain(3, ""))
+	got, result := f.partitions[0].read(h.Server, nil)
 	if len(got) != 161*3 || result.HighWatermark != 12 {
 		t.Errorf("%d bytes below %d", len(got), result.HighWatermark)
 	}
-	p.mu.Lock()
-	p.batches = p.batches[1:2]
-	p.mu.Unlock()
-	c := call{prefix: wire.Prefix{Key: wire.KeyFetch, Version: 12}}
+	p.Mu.Lock()
+	p.Batches = p.Batches[1:2]
+	p.Mu.Unlock()
+	c := call{Prefix: wire.Prefix{Key: wire.KeyFetch, Version: 12}}
 	f.respond(&c)
 	resp := kmsg.NewPtrFetchResponse()
 	resp.Version = 12
-	if err := resp.ReadFrom(c.out[9:]); err != nil {
+	if err := resp.ReadFrom(c.Out[9:]); err != nil {
 		t.Fatal(err)
 	}
 	wantFetched(t, resp, "0:0<12[3-5] 1:0<3[0-2]")
@@ -408,28 +408,28 @@ func TestAnswersThatAreNotReadHoldBoundedMemory(t *testing.T) {
 	const batchBytes, logBytes, bytesMax, clients = 32 << 10, 2 << 20, 3 << 20, 30
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
+		node.AddTopic("t", 1)
 		one := plain(1, strings.Repeat("x", batchBytes-batch.HeaderSize))
 		for range logBytes / batchBytes {
-			node.at("t", 0).append(one)
+			node.At("t", 0).Append(one)
 		}
 		h := start(t, Config{}, node)
-		defer h.stop()
-		h.server.budgets.answers.SetBound(bytesMax)
+		defer h.Stop()
+		h.Server.Budgets.Responses.SetLimit(bytesMax)
 		request := fetchOf(12, 0)
 		request.MaxBytes, request.Topics[0].Partitions[0].PartitionMaxBytes = logBytes, logBytes
 		for range 2 {
 			var slow []*client
 			for range clients {
-				c := h.client()
-				defer c.close()
-				c.send(request)
+				c := h.Client()
+				defer c.Close()
+				c.Send(request)
 				synctest.Wait()
 				slow = append(slow, c)
 			}
 			total := 0
 			for i, c := range slow {
-				n := len(c.receive().(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches)
+				n := len(c.Receive().(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches)
 				if total += n; n < batchBytes || i == 0 && n < bytesMax/3 {
 					t.Errorf("answer %d has %d bytes", i, n)
 				}

@@ -27,38 +27,38 @@ type fetchedTopic struct {
 
 // resolve finds the topic as it is now, or says with which code it is unknown.
 func (t *fetchedTopic) resolve(find *finder, version int16) code {
-	if t.found != nil && t.view == find.view {
+	if t.found != nil && t.view == find.View {
 		return codeNone
 	}
 	absent := codeUnknownTopicOrPartition
 	if version >= topicIDVersionMin {
 		absent = codeUnknownTopicID
-		t.found = find.byID(t.id)
+		t.found = find.ByID(t.id)
 	} else {
-		t.found = find.byName(t.name)
+		t.found = find.ByName(t.name)
 	}
-	if t.view = find.view; t.found != nil {
+	if t.view = find.View; t.found != nil {
 		return codeNone
 	}
-	return find.absent(absent, codeNotLeaderOrFollower)
+	return find.NotFoundCode(absent, codeNotLeaderOrFollower)
 }
 
 // fetchedPartition is a partition of a request, or of a session, and what is planned for it.
 type fetchedPartition struct {
-	topic    *fetchedTopic
-	index    int32
-	epoch    int32 // the leader epoch that the client knows; negative: none
-	from     batch.Offset
-	fetched  int32 // the leader epoch of the record before from, when the client says so (KIP-595); negative: it does not
-	maxBytes int32
+	topic            *fetchedTopic
+	index            int32
+	epoch            int32 // the leader epoch that the client knows; negative: none
+	from             batch.Offset
+	lastFetchedEpoch int32 // the leader epoch of the record before from, when the client says so (KIP-595); negative: it does not
+	maxBytes         int32
 	fetchPlan
-	ofSession
+	sessionState
 }
 
 // fetchPlan is what one request finds out of a partition.
 type fetchPlan struct {
 	code   code
-	looked bool // what follows is as it was when the partition was looked at last
+	loaded bool // what follows is as it was when the partition was looked at last
 	// sized: size is how many bytes are to be read, within limit, and first when nothing is planned before it.
 	sized, first bool
 	size, limit  int
@@ -67,23 +67,23 @@ type fetchPlan struct {
 	// of the partition's status
 	highWatermark, logStart batch.Offset
 	term                    batch.Term     // at the first look; 0: there was none yet
-	outside                 Partition      // nil, or where the offset seems not to exist, or not to be what the client goes on from
-	parted                  *wire.EpochEnd // where it has parted from what the client goes on from
+	outOfRange              Partition      // nil, or where the offset seems not to exist, or not to be what the client goes on from
+	diverging               *wire.EpochEnd // where it has parted from what the client goes on from
 }
 
 // ask takes over what a client wants of the partition.
-func (p *fetchedPartition) ask(asked *kmsg.FetchRequestTopicPartition) {
-	p.epoch, p.from, p.fetched = asked.CurrentLeaderEpoch, batch.Offset(asked.FetchOffset), asked.LastFetchedEpoch
-	p.maxBytes = max(asked.PartitionMaxBytes, 0)
+func (p *fetchedPartition) update(requested *kmsg.FetchRequestTopicPartition) {
+	p.epoch, p.from, p.lastFetchedEpoch = requested.CurrentLeaderEpoch, batch.Offset(requested.FetchOffset), requested.LastFetchedEpoch
+	p.maxBytes = max(requested.PartitionMaxBytes, 0)
 }
 
 // planWithin plans for one partition, with room left for as many bytes. The first batch of a response is returned even
 // if it is larger than any limit, so that a consumer always gets on (KIP-74).
 func (p *fetchedPartition) planWithin(s *Server, room int, first bool) {
-	if !p.looked && p.parted == nil {
-		p.look(s)
+	if !p.loaded && p.diverging == nil {
+		p.load(s)
 	}
-	if p.code != codeNone || p.parted != nil || p.outside != nil {
+	if p.code != codeNone || p.diverging != nil || p.outOfRange != nil {
 		return
 	}
 	limit := max(min(int(p.maxBytes), room), 0)
@@ -97,16 +97,16 @@ func (p *fetchedPartition) planWithin(s *Server, room int, first bool) {
 	n, err := p.partition.Available(p.from, limit)
 	switch {
 	case err != nil:
-		p.code = s.failedRead(p, err)
+		p.code = s.readErrorCode(p, err)
 	case n <= limit || first:
 		p.size = n
 	}
 }
 
 // look finds out how the partition is. It is watched before that, if at all, so that nothing is missed after it.
-func (p *fetchedPartition) look(s *Server) {
+func (p *fetchedPartition) load(s *Server) {
 	p.sized, p.size = false, 0
-	partition, code := s.partition(p.topic.found, p.index)
+	partition, code := s.LocalPartition(p.topic.found, p.index)
 	var status replica.Status
 	if code == codeNone {
 		if p.changes != nil {
@@ -121,57 +121,57 @@ func (p *fetchedPartition) look(s *Server) {
 		return
 	}
 	begins := p.term == 0
-	p.looked, p.term = true, status.Term
-	if p.from < status.LogStart || p.from > status.NextOffset || begins && p.parts(partition) {
-		p.outside = partition
+	p.loaded, p.term = true, status.Term
+	if p.from < status.LogStart || p.from > status.NextOffset || begins && p.diverges(partition) {
+		p.outOfRange = partition
 		return
 	}
 	p.partition, p.highWatermark, p.logStart = partition, status.HighWatermark, status.LogStart
 }
 
 // parts tells whether the client seems to have read what is not in the log.
-func (p *fetchedPartition) parts(partition Partition) bool {
-	if p.fetched < 0 {
+func (p *fetchedPartition) diverges(partition Partition) bool {
+	if p.lastFetchedEpoch < 0 {
 		return false
 	}
-	epoch, end, err := partition.EpochEnd(p.fetched)
-	return err != nil || !p.follows(epoch, end)
+	epoch, end, err := partition.EpochEnd(p.lastFetchedEpoch)
+	return err != nil || !p.continuesLog(epoch, end)
 }
 
 // follows tells whether the client goes on from what is in the log, by the end of the epoch that it has read last.
-func (p *fetchedPartition) follows(epoch int32, end batch.Offset) bool {
-	return p.fetched < 0 || epoch == p.fetched && end >= p.from
+func (p *fetchedPartition) continuesLog(epoch int32, end batch.Offset) bool {
+	return p.lastFetchedEpoch < 0 || epoch == p.lastFetchedEpoch && end >= p.from
 }
 
 // settle finds the code of an offset that is outside, once the leader has confirmed that it leads.
-func (p *fetchedPartition) settle(ctx context.Context, s *Server) {
-	status, code := s.confirm(ctx, p.outside, p.topic.found, p.index, p.epoch)
+func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, s *Server) {
+	status, code := s.ConfirmLeader(ctx, p.outOfRange, p.topic.found, p.index, p.epoch)
 	switch p.code = code; {
 	case code != codeNone:
 	case p.from < status.LogStart || p.from > status.NextOffset:
 		p.code = codeOffsetOutOfRange
 	default:
-		p.part(status)
+		p.setDiverging(status)
 	}
 }
 
 // part says where the log has parted from what the client has read, or has it ask again.
-func (p *fetchedPartition) part(status replica.Status) {
-	epoch, end, err := p.outside.EpochEnd(p.fetched)
+func (p *fetchedPartition) setDiverging(status replica.Status) {
+	epoch, end, err := p.outOfRange.EpochEnd(p.lastFetchedEpoch)
 	switch {
-	case err != nil || p.follows(epoch, end):
+	case err != nil || p.continuesLog(epoch, end):
 		p.code = codeNotLeaderOrFollower
 	case end < 0:
 		p.code = codeOffsetOutOfRange
 	default:
-		p.parted = &wire.EpochEnd{Epoch: epoch, Offset: int64(end)}
-		p.partition, p.highWatermark, p.logStart, p.outside = p.outside, status.HighWatermark, status.LogStart, nil
+		p.diverging = &wire.EpochEnd{Epoch: epoch, Offset: int64(end)}
+		p.partition, p.highWatermark, p.logStart, p.outOfRange = p.outOfRange, status.HighWatermark, status.LogStart, nil
 	}
 }
 
 // failedRead is the code of a failed read. When the log has moved away from under it, the client asks again.
-func (s *Server) failedRead(p *fetchedPartition, err error) code {
-	s.storageFailed("fetch failed", p.topic.found, p.index, p.from, err)
+func (s *Server) readErrorCode(p *fetchedPartition, err error) code {
+	s.LogStorageError("fetch failed", p.topic.found, p.index, p.from, err)
 	if code := readCode(err); code != codeOffsetOutOfRange {
 		return code
 	}
@@ -186,15 +186,15 @@ func (p *fetchedPartition) read(s *Server, dst []byte) ([]byte, wire.FetchResult
 	}
 	read, err := p.partition.Read(dst, p.from, p.size, false)
 	if err != nil {
-		return dst, p.result(s.failedRead(p, err))
+		return dst, p.result(s.readErrorCode(p, err))
 	}
-	s.metrics.fetched(len(read)-len(dst), countRecords(read[len(dst):]))
+	s.Metrics.CountFetched(len(read)-len(dst), countRecords(read[len(dst):]))
 	return read, p.result(codeNone)
 }
 
 // splice encodes the partition and leaves its records in their files. It does nothing, and is false, when they have to be read.
 func (p *fetchedPartition) splice(c *call, e *wire.FetchEncoder) (wire.FetchResult, bool) {
-	if !c.plain || p.code != codeNone || p.size < spliceBytesMin {
+	if !c.Plain || p.code != codeNone || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
 	ranges, size := p.partition.Fresh(p.from, p.size), 0
@@ -203,21 +203,21 @@ func (p *fetchedPartition) splice(c *call, e *wire.FetchEncoder) (wire.FetchResu
 	}
 	for _, r := range ranges {
 		first, next := r.Offsets()
-		c.server.metrics.fetched(r.Length, int(next-first))
+		c.Env.Metrics.CountFetched(r.Length, int(next-first))
 		size += r.Length
 	}
-	c.server.metrics.splicedBytes.Add(float64(size))
+	c.Env.Metrics.SendfileBytes.Add(float64(size))
 	result := p.result(codeNone)
-	at := e.SplicedPartition(result, size)
+	At := e.SplicedPartition(result, size)
 	for _, r := range ranges {
-		c.splices = append(c.splices, splice{at, r})
+		c.Splices = append(c.Splices, splice{At, r})
 	}
 	return result, true
 }
 
 // result is what the response says of the partition, once its records are found.
 func (p *fetchedPartition) result(code code) wire.FetchResult {
-	result := wire.FetchResult{Index: p.index, Code: int16(code), HighWatermark: -1, LogStartOffset: -1, Leader: p.leader, Diverging: p.parted}
+	result := wire.FetchResult{Index: p.index, Code: int16(code), HighWatermark: -1, LogStartOffset: -1, Leader: p.leader, Diverging: p.diverging}
 	if code == codeNone {
 		// The plan is newer than the status that it began with, and may reach above that high watermark.
 		result.HighWatermark = int64(max(p.highWatermark, p.partition.Status().HighWatermark))

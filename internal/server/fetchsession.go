@@ -26,7 +26,7 @@ type sessionPartitions struct {
 	// queue has the partitions that may have something to tell, in the order in which they are planned. One that had records
 	// goes to its end, so that limits starve none.
 	queue   []*fetchedPartition
-	changes *changes
+	changes *changeSet
 }
 
 // sessionKey finds a partition in a session.
@@ -36,11 +36,11 @@ type sessionKey struct {
 }
 
 // ofSession is what a session remembers of a partition.
-type ofSession struct {
-	toldHighWatermark, toldLogStart int64 // as the client was told last; -1: it was not, or an error
+type sessionState struct {
+	sentHighWatermark, sentLogStart int64 // as the client was told last; -1: it was not, or an error
 	queued, forgotten               bool
-	changes                         *changes  // where it is found when it has changed; nil: it is not watched
-	watched                         Partition // of the lock of changes
+	changes                         *changeSet // where it is found when it has changed; nil: it is not watched
+	watched                         Partition  // of the lock of changes
 }
 
 // What a partition and a topic of a session take, measured with the watch over the partition.
@@ -53,7 +53,7 @@ const (
 const sessionsBytesMax = 128 << 20
 
 func newSessionPartitions() *sessionPartitions {
-	return &sessionPartitions{topics: make(map[fetchedName]*fetchedTopic), partitions: make(map[sessionKey]*fetchedPartition), changes: newChanges()}
+	return &sessionPartitions{topics: make(map[fetchedName]*fetchedTopic), partitions: make(map[sessionKey]*fetchedPartition), changes: newChangeSet()}
 }
 
 func (s *sessionPartitions) size() session.Size {
@@ -74,26 +74,26 @@ func sessionSizeOf(req *kmsg.FetchRequest) session.Size {
 // update takes over what a client wants otherwise than before.
 func (s *sessionPartitions) update(req *kmsg.FetchRequest) {
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		if len(asked.Partitions) == 0 {
+		requested := &req.Topics[i]
+		if len(requested.Partitions) == 0 {
 			continue
 		}
-		name := fetchedName{asked.Topic, asked.TopicID}
+		name := fetchedName{requested.Topic, requested.TopicID}
 		topic := s.topics[name]
 		if topic == nil {
 			topic = &fetchedTopic{fetchedName: name}
 			s.topics[name] = topic
 			s.nameBytes += len(name.name)
 		}
-		for j := range asked.Partitions {
-			key := sessionKey{topic, asked.Partitions[j].Partition}
+		for j := range requested.Partitions {
+			key := sessionKey{topic, requested.Partitions[j].Partition}
 			p := s.partitions[key]
 			if p == nil {
-				p = &fetchedPartition{topic: topic, index: key.index, ofSession: ofSession{toldHighWatermark: -1, toldLogStart: -1, changes: s.changes}}
+				p = &fetchedPartition{topic: topic, index: key.index, sessionState: sessionState{sentHighWatermark: -1, sentLogStart: -1, changes: s.changes}}
 				s.partitions[key] = p
 				topic.partitions++
 			}
-			p.ask(&asked.Partitions[j])
+			p.update(&requested.Partitions[j])
 			s.enqueue(p)
 		}
 	}
@@ -129,14 +129,14 @@ func (s *sessionPartitions) forget(key sessionKey) {
 }
 
 // news tells whether the client of a session is to be told of the partition.
-func (p *fetchedPartition) news() bool {
-	return p.code != codeNone || p.size > 0 || p.parted != nil ||
-		int64(p.highWatermark) != p.toldHighWatermark || int64(p.logStart) != p.toldLogStart
+func (p *fetchedPartition) hasUpdate() bool {
+	return p.code != codeNone || p.size > 0 || p.diverging != nil ||
+		int64(p.highWatermark) != p.sentHighWatermark || int64(p.logStart) != p.sentLogStart
 }
 
 // silent tells whether the partition has nothing more to tell until it changes.
-func (p *fetchedPartition) silent() bool {
-	return p.looked && p.code == codeNone && p.parted == nil && p.from >= p.highWatermark
+func (p *fetchedPartition) idle() bool {
+	return p.loaded && p.code == codeNone && p.diverging == nil && p.from >= p.highWatermark
 }
 
 // requeue puts the partitions of a request that is answered back into the queue, for the next one.
@@ -146,7 +146,7 @@ func (s *sessionPartitions) requeue(partitions []*fetchedPartition) {
 		switch {
 		case p.size > 0:
 			served = append(served, p)
-		case p.silent():
+		case p.idle():
 			p.queued = false
 		default:
 			queue = append(queue, p)
@@ -163,13 +163,13 @@ type fetchSessions struct {
 	cache *session.Cache[*sessionPartitions]
 }
 
-func (s *fetchSessions) divide(sessions int) {
-	bounds := session.Bounds{Sessions: sessions, Bytes: sessionsBytesMax}
+func (s *fetchSessions) init(sessions int) {
+	bounds := session.Limits{Sessions: sessions, Bytes: sessionsBytesMax}
 	s.cache = session.New[*sessionPartitions](bounds, func() int32 { return 1 + rand.Int32N(math.MaxInt32) })
 }
 
 // alone calls f while nobody else uses the cache, and frees the sessions that have ended by it.
-func (s *fetchSessions) alone(f func(*session.Cache[*sessionPartitions]) (ended []*sessionPartitions)) {
+func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (ended []*sessionPartitions)) {
 	s.mu.Lock()
 	ended := f(s.cache)
 	s.mu.Unlock()
@@ -180,20 +180,20 @@ func (s *fetchSessions) alone(f func(*session.Cache[*sessionPartitions]) (ended 
 	}
 }
 
-func (s *fetchSessions) figures() (open int, size session.Size, evicted int64) {
+func (s *fetchSessions) stats() (open int, size session.Size, evicted int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.cache.Figures()
+	return s.cache.Stats()
 }
 
 // begin finds out which partitions a request is about, and takes its session into use, if it has one.
 func (f *fetchCall) begin(req *kmsg.FetchRequest) code {
 	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
 	var err error
-	now, byID := f.server.now(), f.version >= topicIDVersionMin
-	f.server.sessions.alone(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
+	now, byID := f.handler.Now(), f.version >= topicIDVersionMin
+	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
 		if f.full = req.SessionEpoch == 0 || req.SessionEpoch == -1; !f.full {
-			f.session, err = c.Use(req.SessionID, req.SessionEpoch, byID)
+			f.session, err = c.Acquire(req.SessionID, req.SessionEpoch, byID)
 			return nil
 		}
 		ended = c.End(req.SessionID)
@@ -212,15 +212,15 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) code {
 		f.resolve(req)
 		return codeNone
 	}
-	return f.goOn(req)
+	return f.continueSession(req)
 }
 
 // goOn begins a request with a session.
-func (f *fetchCall) goOn(req *kmsg.FetchRequest) (code code) {
+func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code code) {
 	s := f.session.State
 	s.update(req)
-	f.server.sessions.alone(func(c *session.Cache[*sessionPartitions]) []*sessionPartitions {
-		ok, ended := c.Resize(f.server.now(), f.session, s.size())
+	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) []*sessionPartitions {
+		ok, ended := c.Resize(f.handler.Now(), f.session, s.size())
 		switch {
 		case !ok:
 			code = codeFetchSessionIDNotFound
@@ -229,7 +229,7 @@ func (f *fetchCall) goOn(req *kmsg.FetchRequest) (code code) {
 		}
 		// There is no room for it, or nothing left in it: then Kafka, too, goes on without a session.
 		ended = append(ended, c.End(f.session.ID())...)
-		ended = append(ended, c.Release(f.server.now(), f.session)...)
+		ended = append(ended, c.Release(f.handler.Now(), f.session)...)
 		f.session = nil
 		return ended
 	})
@@ -240,7 +240,7 @@ func (f *fetchCall) goOn(req *kmsg.FetchRequest) (code code) {
 	for _, p := range s.changes.take() {
 		s.enqueue(p)
 	}
-	find := f.server.finder(f.ctx)
+	find := f.handler.Resolver(f.ctx)
 	f.partitions = slices.DeleteFunc(s.queue, func(p *fetchedPartition) bool { return p.forgotten })
 	for _, p := range f.partitions {
 		f.admit(&find, p)
@@ -254,11 +254,11 @@ func (f *fetchCall) end(failed error) {
 		return
 	}
 	f.session.State.requeue(f.partitions)
-	f.server.sessions.alone(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
+	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
 		if failed != nil {
 			ended = c.End(f.session.ID())
 		}
-		return append(ended, c.Release(f.server.now(), f.session)...)
+		return append(ended, c.Release(f.handler.Now(), f.session)...)
 	})
 }
 

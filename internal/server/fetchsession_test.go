@@ -63,8 +63,8 @@ func fetchedBy(t *testing.T, resp *kmsg.FetchResponse) (text string, id int32) {
 func TestFetchSession(t *testing.T) {
 	for _, version := range []int16{7, 12, 13, 17} {
 		node := twoPartitions()
-		node.add("u", 1)
-		node.at("u", 0).append(plain(2, "u"))
+		node.AddTopic("u", 1)
+		node.At("u", 0).Append(plain(2, "u"))
 		served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 			id := int32(0)
 			for epoch, x := range []struct {
@@ -75,15 +75,15 @@ func TestFetchSession(t *testing.T) {
 				{nil, "t/0@6 t/1@3 u/0@2", "t/0:0<9[6-8] t/1:0<3 u/0:0<2"},
 				{nil, "t/0@9", ""},
 				{nil, "", ""},
-				{func() { node.at("u", 0).append(plain(1, "u")) }, "", "u/0:0<3[2-2]"},
+				{func() { node.At("u", 0).Append(plain(1, "u")) }, "", "u/0:0<3[2-2]"},
 				{nil, "", "u/0:0<3[2-2]"}, // it did not say that it has them
 				{nil, "u/0@3", ""},
-				{func() { node.at("t", 1).set(func(s *replica.Status) { s.LogStart = 2 }) }, "", "t/1:0<3"},
-				{func() { node.at("t", 1).set(func(s *replica.Status) { s.Ready = false }) }, "", "t/1:6"},
+				{func() { node.At("t", 1).SetStatus(func(s *replica.Status) { s.LogStart = 2 }) }, "", "t/1:0<3"},
+				{func() { node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = false }) }, "", "t/1:6"},
 				{nil, "", "t/1:6"},
-				{func() { node.at("t", 1).set(func(s *replica.Status) { s.Ready = true }) }, "", "t/1:0<3"},
+				{func() { node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = true }) }, "", "t/1:0<3"},
 				{nil, "-t/1 t/0@3", "t/0:0<9[3-5][6-8]"},
-				{func() { node.at("t", 1).append(plain(1, "x")) }, "t/0@9", ""},
+				{func() { node.At("t", 1).Append(plain(1, "x")) }, "t/0@9", ""},
 				{nil, "t/1@4", "t/1:0<4"},
 				{nil, "t/1@9", "t/1:1"},
 				{nil, "t/1@4", "t/1:0<4"},
@@ -105,7 +105,7 @@ func TestFetchSession(t *testing.T) {
 			if id != 0 {
 				t.Error("a session without partitions goes on")
 			}
-			if open, size, _ := h.server.sessions.figures(); open != 0 || size.Bytes != 0 || node.at("t", 0).watched()+node.at("t", 1).watched()+node.at("u", 0).watched() > 0 {
+			if open, size, _ := h.Server.sessions.stats(); open != 0 || size.Bytes != 0 || node.At("t", 0).Watchers()+node.At("t", 1).Watchers()+node.At("u", 0).Watchers() > 0 {
 				t.Errorf("%d sessions and %+v are left, or watches", open, size)
 			}
 		})
@@ -151,8 +151,8 @@ func TestFetchSessionErrors(t *testing.T) {
 // A session that grows beyond what all may have together ends, and the client begins anew with what there is room for.
 func TestFetchSessionsHoldBoundedMemory(t *testing.T) {
 	served(t, Config{}, twoPartitions(), func(t *testing.T, h *harness, c *client) {
-		bounds := session.Bounds{Sessions: 9, Bytes: 2 * (sessionPartitionBytes + sessionTopicBytes + 1)}
-		h.server.sessions.cache = session.New[*sessionPartitions](bounds, func() int32 { return 5 })
+		bounds := session.Limits{Sessions: 9, Bytes: 2 * (sessionPartitionBytes + sessionTopicBytes + 1)}
+		h.Server.sessions.cache = session.New[*sessionPartitions](bounds, func() int32 { return 5 })
 		for _, x := range []struct {
 			epoch       int32
 			words, want string
@@ -169,7 +169,7 @@ func TestFetchSessionsHoldBoundedMemory(t *testing.T) {
 				t.Errorf("%+v: session %d, %q", x, given, got)
 			}
 		}
-		if n := h.node.at("t", 0).watched() + h.node.at("t", 1).watched(); n != 1 {
+		if n := h.Node.At("t", 0).Watchers() + h.Node.At("t", 1).Watchers(); n != 1 {
 			t.Errorf("%d partitions are watched", n)
 		}
 	})
@@ -180,15 +180,15 @@ func TestFetchSessionsHoldBoundedMemory(t *testing.T) {
 func TestFetchSessionOverConnections(t *testing.T) {
 	node := twoPartitions()
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		other := h.client()
-		defer other.close()
+		other := h.Client()
+		defer other.Close()
 		fetch := func(epoch, id int32) (string, int32) {
 			return fetchedBy(t, ask[*kmsg.FetchResponse](c, sessionFetch(12, id, epoch, "t/0@9 t/1@3")))
 		}
 		_, id := fetch(0, 0)
 		waiting := sessionFetch(12, id, 1, "")
 		waiting.MaxWaitMillis = 60_000
-		other.send(waiting)
+		other.Send(waiting)
 		synctest.Wait()
 		for epoch := int32(1); epoch < 3; epoch++ {
 			if got, _ := fetch(epoch, id); got != "error 71" {
@@ -198,8 +198,8 @@ func TestFetchSessionOverConnections(t *testing.T) {
 		if _, next := fetch(0, id); next == id || next == 0 {
 			t.Errorf("the next session is %d", next)
 		}
-		node.at("t", 1).append(plain(1, "x"))
-		if got, _ := fetchedBy(t, other.receive().(*kmsg.FetchResponse)); got != "t/1:0<4[3-3]" {
+		node.At("t", 1).Append(plain(1, "x"))
+		if got, _ := fetchedBy(t, other.Receive().(*kmsg.FetchResponse)); got != "t/1:0<4[3-3]" {
 			t.Errorf("the one that waited: %q", got)
 		}
 		if got, _ := fetch(2, id); got != "error 70" {
@@ -211,7 +211,7 @@ func TestFetchSessionOverConnections(t *testing.T) {
 // A request of a session that waits hears of what was silent when it began, and no other partition is looked at.
 func TestFetchSessionWaits(t *testing.T) {
 	node := twoPartitions()
-	node.add("u", 100)
+	node.AddTopic("u", 100)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		words := "t/0@9 t/1@3"
 		for i := range 100 {
@@ -224,9 +224,9 @@ func TestFetchSessionWaits(t *testing.T) {
 			want  string
 		}{
 			1: {func() {}, 5 * time.Second, ""},
-			2: {func() { node.at("t", 1).append(plain(1, "x")) }, time.Second, "t/1:0<4[3-3]"},
-			3: {func() { node.at("u", 99).set(func(s *replica.Status) { s.Term++ }) }, 5 * time.Second, ""},
-			4: {func() { node.at("u", 99).set(func(s *replica.Status) { s.Ready = false }) }, time.Second, "u/99:6"},
+			2: {func() { node.At("t", 1).Append(plain(1, "x")) }, time.Second, "t/1:0<4[3-3]"},
+			3: {func() { node.At("u", 99).SetStatus(func(s *replica.Status) { s.Term++ }) }, 5 * time.Second, ""},
+			4: {func() { node.At("u", 99).SetStatus(func(s *replica.Status) { s.Ready = false }) }, time.Second, "u/99:6"},
 		} {
 			if epoch == 0 {
 				continue
@@ -237,9 +237,9 @@ func TestFetchSessionWaits(t *testing.T) {
 			}
 			req.MaxWaitMillis = 5000
 			began := time.Now()
-			c.send(req)
+			c.Send(req)
 			time.AfterFunc(time.Second, x.event)
-			got, _ := fetchedBy(t, c.receive().(*kmsg.FetchResponse))
+			got, _ := fetchedBy(t, c.Receive().(*kmsg.FetchResponse))
 			if took := time.Since(began); got != x.want || took != x.took {
 				t.Errorf("request %d: %q after %v, want %q after %v", epoch, got, took, x.want, x.took)
 			}
@@ -251,10 +251,10 @@ func TestFetchSessionWaits(t *testing.T) {
 // With a limit of one batch a response each partition gets its turn, whichever has the most.
 func TestFetchSessionStarvesNobody(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 5)
+	node.AddTopic("t", 5)
 	for i := range int32(5) {
 		for range 20 {
-			node.at("t", i).append(plain(1, "x"))
+			node.At("t", i).Append(plain(1, "x"))
 		}
 	}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
@@ -289,10 +289,10 @@ func TestFetchSessionOfRecreatedTopic(t *testing.T) {
 			if err := node.DeleteTopic(t.Context(), topic); err != nil {
 				t.Fatal(err)
 			}
-			node.mu.Lock()
-			node.apply(&metadata.CreateTopic{Name: "t", ID: [16]byte{1}, Partitions: [][]int32{{fakeNodeID}, {fakeNodeID}}})
-			node.partitions[partitionKey{[16]byte{1}, 0}], node.partitions[partitionKey{[16]byte{1}, 1}] = newFakePartition(), newFakePartition()
-			node.mu.Unlock()
+			node.Mu.Lock()
+			node.Apply(&metadata.CreateTopic{Name: "t", ID: [16]byte{1}, Partitions: [][]int32{{fakeNodeID}, {fakeNodeID}}})
+			node.Partitions[partitionKey{[16]byte{1}, 0}], node.Partitions[partitionKey{[16]byte{1}, 1}] = newFakePartition(), newFakePartition()
+			node.Mu.Unlock()
 			for epoch := range int32(2) {
 				got, _ := fetchedBy(t, ask[*kmsg.FetchResponse](c, sessionFetch(version, id, epoch+1, "")))
 				parts := strings.Fields(got)
@@ -308,8 +308,8 @@ func TestFetchSessionOfRecreatedTopic(t *testing.T) {
 // A partition that could not be opened is opened after all, as another one: the session hears of that one from then on.
 func TestFetchSessionOfReopenedPartition(t *testing.T) {
 	node := twoPartitions()
-	broken := node.at("t", 0)
-	broken.set(func(s *replica.Status) { s.Ready, s.Offline = false, errDisk })
+	broken := node.At("t", 0)
+	broken.SetStatus(func(s *replica.Status) { s.Ready, s.Offline = false, errDisk })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		id := int32(0)
 		fetch := func(epoch int32, want string) {
@@ -320,12 +320,12 @@ func TestFetchSessionOfReopenedPartition(t *testing.T) {
 			}
 		}
 		fetch(0, "t/0:56")
-		node.mu.Lock()
-		node.partitions[partitionKey{topicID("t"), 0}] = newFakePartition()
-		node.mu.Unlock()
+		node.Mu.Lock()
+		node.Partitions[partitionKey{topicID("t"), 0}] = newFakePartition()
+		node.Mu.Unlock()
 		fetch(1, "t/0:0<0")
 		fetch(2, "")
-		if broken.watched() > 0 || node.at("t", 0).watched() != 1 {
+		if broken.Watchers() > 0 || node.At("t", 0).Watchers() != 1 {
 			t.Error("the wrong partition is watched")
 		}
 	})
@@ -343,8 +343,8 @@ func TestFetchSessionAgainstFullFetches(t *testing.T) {
 	for seed := range uint64(40) {
 		draw := rand.New(rand.NewPCG(seed, 0))
 		node := newFakeNode()
-		node.add("a", 3)
-		node.add("b", 2)
+		node.AddTopic("a", 3)
+		node.AddTopic("b", 2)
 		served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 			version := []int16{7, 12, 13, 17}[draw.IntN(4)]
 			known, id, epoch := knowledge{}, int32(0), int32(0)
@@ -397,19 +397,19 @@ func TestFetchSessionAgainstFullFetches(t *testing.T) {
 // happen changes a partition, if it is there.
 func happen(draw *rand.Rand, node *fakeNode, place string) {
 	name, index, _ := strings.Cut(place, "/")
-	p := node.at(name, int32(index[0]-'0'))
+	p := node.At(name, int32(index[0]-'0'))
 	if p == nil {
 		return
 	}
 	switch draw.IntN(6) {
 	case 0:
-		p.set(func(s *replica.Status) { s.Ready = !s.Ready })
+		p.SetStatus(func(s *replica.Status) { s.Ready = !s.Ready })
 	case 1:
-		p.set(func(s *replica.Status) { s.Term++ })
+		p.SetStatus(func(s *replica.Status) { s.Term++ })
 	case 2:
-		p.set(func(s *replica.Status) { s.LogStart = min(s.LogStart+1, s.HighWatermark) })
+		p.SetStatus(func(s *replica.Status) { s.LogStart = min(s.LogStart+1, s.HighWatermark) })
 	default:
-		p.append(plain(1, "x"))
+		p.Append(plain(1, "x"))
 	}
 }
 

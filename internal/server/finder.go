@@ -9,48 +9,48 @@ import (
 // finder finds the topics of one request. Before it says that there is none it makes sure, once, that this node is not
 // behind the others: clients take that for final.
 type finder struct {
-	server *Server
-	ctx    context.Context
-	view   *metadata.View
+	env  *Server
+	Ctx  context.Context
+	View *metadata.View
 	// refreshed: this node has asked. unsure: it has not learned what is committed, and nothing is known not to exist.
-	refreshed, unsure bool
+	refreshed, Unconfirmed bool
 	// blind: the view may be stale, and the request must not use its topics.
-	blind bool
+	hideTopics bool
 }
 
-func (s *Server) finder(ctx context.Context) finder {
-	return finder{server: s, ctx: ctx, view: s.node.Topics()}
+func (s *Server) Resolver(Ctx context.Context) finder {
+	return finder{env: s, Ctx: Ctx, View: s.Node.Topics()}
 }
 
 // confirmedFinder is finder for a request that must not act on a topic that has been deleted and
 // created again. It confirms the metadata first; if that fails, unsure is set and nothing is found.
-func (s *Server) confirmedFinder(ctx context.Context) finder {
-	f := s.finder(ctx)
+func (s *Server) ConfirmedResolver(ctx context.Context) finder {
+	f := s.Resolver(ctx)
 	f.refresh()
-	f.blind = f.unsure
+	f.hideTopics = f.Unconfirmed
 	return f
 }
 
 // byName finds a topic; nil: there is none, or unsure is set.
-func (f *finder) byName(name string) *metadata.Topic {
-	if f.blind {
+func (f *finder) ByName(name string) *metadata.Topic {
+	if f.hideTopics {
 		return nil
 	}
-	topic, ok := f.view.ByName(name)
+	topic, ok := f.View.ByName(name)
 	if !ok && f.refresh() {
-		topic, _ = f.view.ByName(name)
+		topic, _ = f.View.ByName(name)
 	}
 	return topic
 }
 
 // byID is byName for an id.
-func (f *finder) byID(id [16]byte) *metadata.Topic {
-	if f.blind {
+func (f *finder) ByID(id [16]byte) *metadata.Topic {
+	if f.hideTopics {
 		return nil
 	}
-	topic, ok := f.view.ByID(id)
+	topic, ok := f.View.ByID(id)
 	if !ok && f.refresh() {
-		topic, _ = f.view.ByID(id)
+		topic, _ = f.View.ByID(id)
 	}
 	return topic
 }
@@ -61,14 +61,14 @@ func (f *finder) refresh() bool {
 		return false
 	}
 	f.refreshed = true
-	f.unsure = f.server.node.Refresh(f.ctx) != nil
-	f.view = f.server.node.Topics()
+	f.Unconfirmed = f.env.Node.Refresh(f.Ctx) != nil
+	f.View = f.env.Node.Topics()
 	return true
 }
 
 // absent is the code for a topic that was not found: absent, or unsure when it may exist.
-func (f *finder) absent(absent, unsure code) code {
-	if f.unsure {
+func (f *finder) NotFoundCode(absent, unsure code) code {
+	if f.Unconfirmed {
 		return unsure
 	}
 	return absent

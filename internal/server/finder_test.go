@@ -10,37 +10,37 @@ import (
 
 func TestFinderMakesSureOnce(t *testing.T) {
 	node := newFakeNode()
-	node.add("known", 1)
-	node.refresh = func() error { node.add("late", 1); return nil }
-	find := (&Server{node: node}).finder(context.Background())
-	if find.byName("known") == nil || node.refreshes != 0 {
-		t.Fatalf("a known topic asked %d times", node.refreshes)
+	node.AddTopic("known", 1)
+	node.RefreshFunc = func() error { node.AddTopic("late", 1); return nil }
+	find := (&Server{Node: node}).Resolver(context.Background())
+	if find.ByName("known") == nil || node.Refreshes != 0 {
+		t.Fatalf("a known topic asked %d times", node.Refreshes)
 	}
-	if find.byName("late") == nil {
+	if find.ByName("late") == nil {
 		t.Error("a topic that the others know was not found")
 	}
-	if find.byName("none") != nil || find.byID([16]byte{9}) != nil || node.refreshes != 1 {
-		t.Errorf("one request asked %d times", node.refreshes)
+	if find.ByName("none") != nil || find.ByID([16]byte{9}) != nil || node.Refreshes != 1 {
+		t.Errorf("one request asked %d times", node.Refreshes)
 	}
-	if got := find.absent(codeUnknownTopicID, codeLeaderNotAvailable); got != codeUnknownTopicID {
+	if got := find.NotFoundCode(codeUnknownTopicID, codeLeaderNotAvailable); got != codeUnknownTopicID {
 		t.Errorf("code %d of what does not exist", got)
 	}
 }
 
 func TestFinderUnsure(t *testing.T) {
 	node := newFakeNode()
-	node.refresh = func() error { return errors.New("no majority") }
-	find := (&Server{node: node}).finder(context.Background())
-	row := (&Server{node: node}).metadataByName(&find, new("none"), true)
-	if row.code != codeLeaderNotAvailable || len(node.created) > 0 {
-		t.Errorf("metadata: code %d, created %v", row.code, node.created)
+	node.RefreshFunc = func() error { return errors.New("no majority") }
+	find := (&Server{Node: node}).Resolver(context.Background())
+	row := (&Server{Node: node}).metadataByName(&find, new("none"), true)
+	if row.code != codeLeaderNotAvailable || len(node.Created) > 0 {
+		t.Errorf("metadata: code %d, created %v", row.code, node.Created)
 	}
-	d := deletion{name: new("none")}
+	d := topicDeletion{name: new("none")}
 	if d.find(&find); d.code != codeRequestTimedOut {
 		t.Errorf("delete: code %d", d.code)
 	}
 	k := produceCheck{topics: find}
-	if c, _ := k.missing(codeUnknownTopicOrPartition, nil); c != codeNotLeaderOrFollower {
+	if c, _ := k.notFound(codeUnknownTopicOrPartition, nil); c != codeNotLeaderOrFollower {
 		t.Errorf("produce: code %d", c)
 	}
 }
@@ -89,9 +89,9 @@ func TestRequestsConfirmMetadata(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			grouped(t, func(t *testing.T, h *harness, c *client) {
 				setRefresh := func(refresh func() error) {
-					h.node.mu.Lock()
-					defer h.node.mu.Unlock()
-					h.node.refresh = refresh
+					h.Node.Mu.Lock()
+					defer h.Node.Mu.Unlock()
+					h.Node.RefreshFunc = refresh
 				}
 				setRefresh(func() error { return errors.New("no majority") })
 				if got := code(request.send(c)); got != request.unconfirmed {

@@ -34,7 +34,7 @@ func live() int64 {
 func (h *harness) flood(clients int, bytes []byte) (close func()) {
 	var conns []net.Conn
 	for range clients {
-		nc := h.listener.dial()
+		nc := h.Listener.Dial()
 		conns = append(conns, nc)
 		go nc.Write(bytes)
 	}
@@ -59,25 +59,25 @@ type floodCase struct {
 
 func (x floodCase) run(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
-	node.at("t", 0).append(plain(1, strings.Repeat("x", 1<<20-batch.HeaderSize)))
-	node.add("wide", 5000)
+	node.AddTopic("t", 1)
+	node.At("t", 0).Append(plain(1, strings.Repeat("x", 1<<20-batch.HeaderSize)))
+	node.AddTopic("wide", 5000)
 	h := start(t, Config{QueuedRequestBytesMax: x.budget, ConnectionIdleMax: -1}, node)
-	defer h.stop()
-	kinds := &h.server.budgets
-	for _, b := range []*memlimit.Budget{&kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
-		b.SetBound(x.budget)
+	defer h.Stop()
+	kinds := &h.Server.Budgets
+	for _, b := range []*memlimit.Budget{&kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
+		b.SetLimit(x.budget)
 	}
 	before := live()
 	defer h.flood(x.clients/5, x.hostile)()
-	good := h.client()
-	defer good.close()
+	good := h.Client()
+	defer good.Close()
 	began := time.Now()
-	good.send(x.good)
+	good.Send(x.good)
 	synctest.Wait()
 	defer h.flood(x.clients-x.clients/5, x.hostile)()
 	held := live() - before
-	good.receive()
+	good.Receive()
 	took := time.Since(began)
 	bound := x.kinds*x.budget + int64(x.clients)*floodEach
 	t.Logf("%s: %d clients hold %d KiB, at most %d; the good one was answered after %v", x.name, x.clients, held>>10, bound>>10, took)

@@ -54,16 +54,16 @@ type frames struct {
 }
 
 // get returns a frame with room for size bytes and one reference. What its buffer holds is left from before.
-func (p *frames) get(size int) *frame {
+func (p *frames) Get(size int) *frame {
 	class := classOf(size)
 	if class > classMax {
-		f := &frame{buf: make([]byte, size)}
+		f := &frame{Buf: make([]byte, size)}
 		f.refs.Store(1)
 		return f
 	}
 	f, _ := p.classes[class-classMin].Get().(*frame)
 	if f == nil {
-		f = &frame{home: &p.classes[class-classMin], buf: make([]byte, classSize(class))}
+		f = &frame{pool: &p.classes[class-classMin], Buf: make([]byte, classSize(class))}
 	}
 	f.refs.Store(1)
 	return f
@@ -72,25 +72,25 @@ func (p *frames) get(size int) *frame {
 // frame is a buffer that is counted: each batch in it that a partition has not taken yet holds one reference, and so
 // does the goroutine that fills and parses it.
 type frame struct {
-	home *sync.Pool // nil: too large to be kept
-	buf  []byte     // its whole size, always
+	pool *sync.Pool // nil: too large to be kept
+	Buf  []byte     // its whole size, always
 	refs atomic.Int32
-	lent memlimit.Loan // given back with the last reference
+	Mem  memlimit.Reservation // given back with the last reference
 }
 
-func (f *frame) retain() {
+func (f *frame) Retain() {
 	f.refs.Add(1)
 }
 
 // release gives a reference back; with the last one the buffer may be used again at once.
-func (f *frame) release() {
+func (f *frame) Release() {
 	refs := f.refs.Add(-1)
 	invariant.Check(refs >= 0, "a frame is released more often than it was retained")
 	if refs > 0 {
 		return
 	}
-	f.lent.GiveBack()
-	if f.home != nil {
-		f.home.Put(f)
+	f.Mem.Release()
+	if f.pool != nil {
+		f.pool.Put(f)
 	}
 }

@@ -8,27 +8,27 @@ func TestFrameClasses(t *testing.T) {
 		{1<<20 + 12 + 200, 1<<20 + 1<<14}, {100 << 20, 1<<27 + 1<<21}, {1<<27 + 1<<21, 1<<27 + 1<<21}, {1<<27 + 1<<21 + 1, 1<<27 + 1<<21 + 1},
 	} {
 		var p frames
-		f := p.get(x[0])
-		if len(f.buf) != x[1] {
-			t.Errorf("a frame for %d bytes has %d, want %d", x[0], len(f.buf), x[1])
+		f := p.Get(x[0])
+		if len(f.Buf) != x[1] {
+			t.Errorf("a frame for %d bytes has %d, want %d", x[0], len(f.Buf), x[1])
 		}
-		f.release()
+		f.Release()
 	}
 }
 
 func TestFrameReferences(t *testing.T) {
 	var p frames
-	f := p.get(5000)
-	f.retain()
-	f.release()
+	f := p.Get(5000)
+	f.Retain()
+	f.Release()
 	if f.refs.Load() != 1 {
 		t.Errorf("%d references", f.refs.Load())
 	}
-	f.release()
+	f.Release()
 	defer func() {
 		if recover() == nil {
 			t.Error("a frame is released once too often")
 		}
 	}()
-	f.release()
+	f.Release()
 }

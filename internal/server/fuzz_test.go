@@ -61,7 +61,7 @@ func FuzzConnection(f *testing.F) {
 			if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 {
 				t.Errorf("%d bytes allocated for a stream of %d", n, len(stream))
 			}
-			if nc.Len() > 0 && c.ending.how == endQuiet {
+			if nc.Len() > 0 && c.closeReason.mode == closeQuiet {
 				t.Errorf("%d bytes were not read, without a reason", nc.Len())
 			}
 		})
@@ -110,26 +110,26 @@ func FuzzAnswers(f *testing.F) {
 				t.Fatal(err)
 			}
 			c := call{
-				server: s, ctx: t.Context(), prefix: wire.Prefix{Key: a.key, Version: version, CorrelationID: 7},
-				body: body, request: s.frames.get(len(body)), host: &net.TCPAddr{},
+				Env: s, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: version, CorrelationID: 7},
+				Body: body, Frame: s.Frames.Get(len(body)), RemoteAddr: &net.TCPAddr{},
 			}
 			if err := a.handle(s, &c); err == nil {
 				room := outKept
-				if c.response != nil {
-					room = len(c.response.buf)
+				if c.OutFrame != nil {
+					room = len(c.OutFrame.Buf)
 				}
-				if len(c.out) > room {
-					t.Errorf("%s v%d: an answer of %d bytes, and room for %d", a.key, version, len(c.out), room)
+				if len(c.Out) > room {
+					t.Errorf("%s v%d: an answer of %d bytes, and room for %d", a.key, version, len(c.Out), room)
 				}
 				resp := kmsg.ResponseForKey(int16(a.key))
 				resp.SetVersion(version)
-				if rest := c.out[len(c.prefix.BeginResponse(nil)):]; resp.ReadFrom(rest) != nil {
+				if rest := c.Out[len(c.Prefix.BeginResponse(nil)):]; resp.ReadFrom(rest) != nil {
 					t.Errorf("%s v%d: the answer is %x", a.key, version, rest)
 				}
 			}
-			c.giveBack()
-			if b := &s.budgets; b.working.Lent() != 0 || b.answers.Lent() != 0 {
-				t.Errorf("%s v%d: %d and %d bytes are still lent", a.key, version, b.working.Lent(), b.answers.Lent())
+			c.Release()
+			if b := &s.Budgets; b.Decoded.Reserved() != 0 || b.Responses.Reserved() != 0 {
+				t.Errorf("%s v%d: %d and %d bytes are still lent", a.key, version, b.Decoded.Reserved(), b.Responses.Reserved())
 			}
 		})
 	})
@@ -176,7 +176,7 @@ func TestLargestAnswers(t *testing.T) {
 		topic := kmsg.NewDescribeConfigsRequestResource()
 		topic.ResourceType, topic.ResourceName = kmsg.ConfigResourceTypeTopic, name(i)
 		configs.Resources = append(configs.Resources, topic)
-		many.add(name(i), 1)
+		many.AddTopic(name(i), 1)
 	}
 	epochs := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	epochs.Version, epochs.Topics = 2, []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "t", Partitions: make([]kmsg.OffsetForLeaderEpochRequestTopicPartition, 43_000)}}
@@ -204,7 +204,7 @@ func TestLargestAnswers(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		c.run()
 		runtime.ReadMemStats(&after)
-		t.Logf("%T v%d: %d bytes, answer %d, allocated %d: %v", req, req.GetVersion(), len(stream), nc.written, after.TotalAlloc-before.TotalAlloc, c.ending)
+		t.Logf("%T v%d: %d bytes, answer %d, allocated %d: %v", req, req.GetVersion(), len(stream), nc.written, after.TotalAlloc-before.TotalAlloc, c.closeReason)
 		if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 || nc.written < len(stream)/2 {
 			t.Errorf("%T: %d bytes allocated, answer of %d bytes", req, n, nc.written)
 		}
@@ -214,7 +214,7 @@ func TestLargestAnswers(t *testing.T) {
 // What an answer takes while it is made is what is lent for it.
 func TestAnswersTakeWhatIsLent(t *testing.T) {
 	node := newFakeNode()
-	node.add("wide", 10_000)
+	node.AddTopic("wide", 10_000)
 	coordinators := kmsg.NewPtrFindCoordinatorRequest()
 	coordinators.Version, coordinators.CoordinatorKeys = 6, make([]string, 30_000)
 	creation := createOf(7, nil)
@@ -235,11 +235,11 @@ func TestAnswersTakeWhatIsLent(t *testing.T) {
 		decode := func() {
 			_ = (wire.Prefix{Key: a.key, Version: req.GetVersion()}).Decode(kmsg.RequestForKey(req.Key()), body)
 		}
-		c := call{server: s, ctx: t.Context(), prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, body: body, request: s.frames.get(0)}
+		c := call{Env: s, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, Body: body, Frame: s.Frames.Get(0)}
 		n := allocated(func() { err = a.handle(s, &c) }) - allocated(decode)
-		t.Logf("%s: %d bytes allocated for an answer of %d in a buffer of %d", a.key, n, len(c.out), cap(c.out))
-		if err != nil || c.response == nil || n > answerAmplification*int64(len(c.response.buf)) {
-			t.Errorf("%s: %d bytes allocated for an answer of %d, %v", a.key, n, len(c.out), err)
+		t.Logf("%s: %d bytes allocated for an answer of %d in a buffer of %d", a.key, n, len(c.Out), cap(c.Out))
+		if err != nil || c.OutFrame == nil || n > answerAmplification*int64(len(c.OutFrame.Buf)) {
+			t.Errorf("%s: %d bytes allocated for an answer of %d, %v", a.key, n, len(c.Out), err)
 		}
 	}
 }

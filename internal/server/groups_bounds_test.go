@@ -16,13 +16,13 @@ import (
 // Ten thousand members, each on its connection, become one group and get their assignments. Another group commits meanwhile.
 func TestTenThousandMembers(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	groupedAs(t, Config{MaxConnections: 10_001}, node, func(t *testing.T, h *harness, other *client) {
 		members := make([]*client, 10_000)
 		for i := range members {
-			members[i] = h.client()
-			defer members[i].close()
-			members[i].send(&kmsg.JoinGroupRequest{
+			members[i] = h.Client()
+			defer members[i].Close()
+			members[i].Send(&kmsg.JoinGroupRequest{
 				Version: 3, Group: "crowd", SessionTimeoutMillis: 10_000, RebalanceTimeoutMillis: 10_000, ProtocolType: "consumer",
 				Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: make([]byte, 100)}},
 			})
@@ -33,7 +33,7 @@ func TestTenThousandMembers(t *testing.T) {
 		share := func(id string) []byte { return []byte(strings.Repeat(id, 5)) }
 		ids := make([]string, len(members))
 		for i, m := range members {
-			a := m.receive().(*kmsg.JoinGroupResponse)
+			a := m.Receive().(*kmsg.JoinGroupResponse)
 			if ids[i] = a.MemberID; a.ErrorCode != 0 || a.Generation != 1 {
 				t.Fatalf("member %d joins: code %d, generation %d", i, a.ErrorCode, a.Generation)
 			}
@@ -41,10 +41,10 @@ func TestTenThousandMembers(t *testing.T) {
 			for _, m := range a.Members {
 				sync.GroupAssignment = append(sync.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m.MemberID, MemberAssignment: share(m.MemberID)})
 			}
-			m.send(sync)
+			m.Send(sync)
 		}
 		for i, m := range members {
-			if a := m.receive().(*kmsg.SyncGroupResponse); a.ErrorCode != 0 || !slices.Equal(a.MemberAssignment, share(ids[i])) {
+			if a := m.Receive().(*kmsg.SyncGroupResponse); a.ErrorCode != 0 || !slices.Equal(a.MemberAssignment, share(ids[i])) {
 				t.Fatalf("member %d syncs: %+v", i, a)
 			}
 		}
@@ -71,15 +71,15 @@ func TestOffsetsAreNotMultiplied(t *testing.T) {
 func TestAnnouncedAssignmentsHoldNobodyUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, Config{}, twoPartitions())
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		head := frameOf(kmsg.NewPtrSyncGroupRequest(), 1)[:wire.LengthSize+wire.PrefixSize]
 		binary.BigEndian.PutUint32(head, 5<<20)
 		for range 40 {
-			liar := h.client()
-			defer liar.close()
-			liar.queue <- head
+			liar := h.Client()
+			defer liar.Close()
+			liar.Raw <- head
 		}
 		synctest.Wait()
 		begun := time.Now()

@@ -18,15 +18,15 @@ import (
 // grouped runs a test on a server that coordinates groups, and has topics t and u.
 func grouped(t *testing.T, f func(*testing.T, *harness, *client)) {
 	node := newFakeNode()
-	node.add("t", 2)
-	node.add("u", 1)
+	node.AddTopic("t", 2)
+	node.AddTopic("u", 1)
 	groupedAs(t, Config{}, node, f)
 }
 
 func groupedAs(t *testing.T, config Config, node *fakeNode, f func(*testing.T, *harness, *client)) {
 	served(t, config, node, func(t *testing.T, h *harness, c *client) {
-		h.server.groups.Start()
-		defer h.server.groups.Close()
+		h.Server.coordinator.Start()
+		defer h.Server.coordinator.Close()
 		if code := findGroup(c, 4, "g").ErrorCode; code != 0 {
 			t.Fatalf("find the coordinator: code %d", code)
 		}
@@ -37,7 +37,7 @@ func groupedAs(t *testing.T, config Config, node *fakeNode, f func(*testing.T, *
 
 // findGroup asks for the coordinator of a group.
 func findGroup(c *client, version int16, group string) kmsg.FindCoordinatorResponseCoordinator {
-	c.t.Helper()
+	c.T.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version, req.CoordinatorKey, req.CoordinatorKeys = version, group, []string{group}
 	resp := ask[*kmsg.FindCoordinatorResponse](c, req)
@@ -55,11 +55,11 @@ func TestFindGroupCoordinator(t *testing.T) {
 				t.Errorf("v%d: %+v", v, a)
 			}
 		}
-		if len(node.created) != 1 {
-			t.Errorf("created are %+v", node.created)
+		if len(node.Created) != 1 {
+			t.Errorf("created are %+v", node.Created)
 		}
 		for i := range int32(5) {
-			node.lead(metadata.OffsetsTopic, i, -1, 4)
+			node.SetLeader(metadata.OffsetsTopic, i, -1, 4)
 		}
 		for v := int16(0); v <= 6; v++ {
 			if a := findGroup(c, v, "g"); a.ErrorCode != int16(codeCoordinatorNotAvailable) || a.NodeID != -1 {
@@ -81,19 +81,19 @@ func TestNoListWithoutCoordinator(t *testing.T) {
 		}
 		findGroup(c, 4, "g")
 		want("not taken over", codeCoordinatorLoadInProgress)
-		h.server.groups.Start()
-		defer h.server.groups.Close()
+		h.Server.coordinator.Start()
+		defer h.Server.coordinator.Close()
 		want("loaded", codeNone)
-		node.at(metadata.OffsetsTopic, 2).set(func(s *replica.Status) { s.Ready = false })
+		node.At(metadata.OffsetsTopic, 2).SetStatus(func(s *replica.Status) { s.Ready = false })
 		want("no leader", codeCoordinatorLoadInProgress)
-		node.lead(metadata.OffsetsTopic, 2, 8, 4)
+		node.SetLeader(metadata.OffsetsTopic, 2, 8, 4)
 		want("led elsewhere", codeNone)
 	})
 }
 
 // joined has a member join a group of its own, and returns its answer to the last JoinGroup.
 func joined(c *client, version int16, group string, instance *string) *kmsg.JoinGroupResponse {
-	c.t.Helper()
+	c.T.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.InstanceID = version, group, instance
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis, req.ProtocolType = 10_000, 10_000, "consumer"
@@ -102,7 +102,7 @@ func joined(c *client, version int16, group string, instance *string) *kmsg.Join
 	}
 	a := ask[*kmsg.JoinGroupResponse](c, req)
 	if again := version >= 4 && instance == nil; (a.ErrorCode == int16(codeMemberIDRequired)) != again {
-		c.t.Errorf("v%d: first answer %+v", version, a)
+		c.T.Errorf("v%d: first answer %+v", version, a)
 	} else if again {
 		req.MemberID = a.MemberID
 		a = ask[*kmsg.JoinGroupResponse](c, req)
@@ -163,28 +163,28 @@ func TestMembersThatWaitHoldNothing(t *testing.T) {
 		wantNothingLent := func(what string) {
 			t.Helper()
 			synctest.Wait()
-			if lent := h.server.budgets.working.Lent(); lent != 0 {
-				t.Errorf("%s: %d bytes are lent", what, lent)
+			if mem := h.Server.Budgets.Decoded.Reserved(); mem != 0 {
+				t.Errorf("%s: %d bytes are lent", what, mem)
 			}
 		}
-		clients := []*client{c, h.client()}
-		defer clients[1].close()
+		clients := []*client{c, h.Client()}
+		defer clients[1].Close()
 		join := kmsg.NewPtrJoinGroupRequest()
 		join.Version, join.Group, join.SessionTimeoutMillis, join.ProtocolType = 3, "g", 10_000, "consumer"
 		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: make([]byte, 20_000)}}
 		for _, c := range clients {
-			c.send(join)
+			c.Send(join)
 		}
 		wantNothingLent("while members join")
 		for _, c := range clients {
-			a := c.receive().(*kmsg.JoinGroupResponse)
+			a := c.Receive().(*kmsg.JoinGroupResponse)
 			if a.MemberID == a.LeaderID {
 				continue
 			}
 			sync := kmsg.NewPtrSyncGroupRequest()
 			sync.Group, sync.MemberID, sync.Generation = "g", a.MemberID, a.Generation
 			sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberAssignment: make([]byte, 20_000)}}
-			c.send(sync)
+			c.Send(sync)
 			wantNothingLent("while a member waits for its assignment")
 		}
 	})
@@ -192,7 +192,7 @@ func TestMembersThatWaitHoldNothing(t *testing.T) {
 
 // commitAs commits an offset for partitions of topics t and nowhere as nobody, and returns the codes.
 func commitAs(c *client, version int16, group string, offset int64, partitions ...int32) (codes []int16) {
-	c.t.Helper()
+	c.T.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Version, req.Group, req.Generation = version, group, -1
 	for _, name := range []string{"t", "nowhere"} {
@@ -215,7 +215,7 @@ func commitAs(c *client, version int16, group string, offset int64, partitions .
 
 // offsetsOf asks for offsets of a group: of partitions of a topic, or with none of them all. It returns a line.
 func offsetsOf(c *client, version int16, group, topic string, partitions ...int32) string {
-	c.t.Helper()
+	c.T.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group = version, group
 	g := kmsg.NewOffsetFetchRequestGroup()
@@ -227,7 +227,7 @@ func offsetsOf(c *client, version int16, group, topic string, partitions ...int3
 	resp := ask[*kmsg.OffsetFetchResponse](c, req)
 	line := fmt.Sprint(resp.ErrorCode)
 	say := func(name string, p kmsg.OffsetFetchResponseGroupTopicPartition) {
-		line += fmt.Sprintf(" %s/%d:%d:%d:%q", name, p.Partition, p.ErrorCode, p.Offset, text(p.Metadata))
+		line += fmt.Sprintf(" %s/%d:%d:%d:%q", name, p.Partition, p.ErrorCode, p.Offset, orEmpty(p.Metadata))
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -284,24 +284,24 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 		if codes := commitAs(c, 8, "g", 5, 0); codes[0] != 0 {
 			t.Fatal(codes)
 		}
-		h.node.mu.Lock()
-		h.node.apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
-		h.node.refresh = func() error { return replica.ErrNotLeader }
-		h.node.mu.Unlock()
+		h.Node.Mu.Lock()
+		h.Node.Apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
+		h.Node.RefreshFunc = func() error { return replica.ErrNotLeader }
+		h.Node.Mu.Unlock()
 		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
 			t.Errorf("while nobody knows: %s", got)
 		}
-		h.node.mu.Lock()
-		h.node.refresh = nil
-		h.node.mu.Unlock()
+		h.Node.Mu.Lock()
+		h.Node.RefreshFunc = nil
+		h.Node.Mu.Unlock()
 		for _, when := range []string{"deleted", "made anew"} {
 			if got, all := offsetsOf(c, 8, "g", "t", 0), offsetsOf(c, 8, "g", ""); got != `0 t/0:0:-1:""` || all != "0" {
 				t.Errorf("%s: %s, all: %s", when, got, all)
 			}
 			if when == "deleted" {
-				h.node.mu.Lock()
-				h.node.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
-				h.node.mu.Unlock()
+				h.Node.Mu.Lock()
+				h.Node.Apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
+				h.Node.Mu.Unlock()
 			}
 		}
 	})
@@ -313,19 +313,19 @@ func TestOffsetsOfTopicMadeMeanwhile(t *testing.T) {
 		if codes := commitAs(c, 8, "a", 5, 0); codes[0] != 0 {
 			t.Fatal(codes)
 		}
-		asked := 0
-		h.node.mu.Lock()
-		h.node.apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
-		h.node.refresh = func() error {
-			h.node.mu.Lock()
-			defer h.node.mu.Unlock()
-			if asked++; asked == 2 {
-				h.node.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
+		refreshes := 0
+		h.Node.Mu.Lock()
+		h.Node.Apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
+		h.Node.RefreshFunc = func() error {
+			h.Node.Mu.Lock()
+			defer h.Node.Mu.Unlock()
+			if refreshes++; refreshes == 2 {
+				h.Node.Apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakeNodeID}}})
 			}
 			return nil
 		}
-		h.node.mu.Unlock()
-		if _, err := h.server.groups.Commit(coordinator.Caller{}, classic.Membership{Group: "b", Generation: -1}, []classic.Commit{{
+		h.Node.Mu.Unlock()
+		if _, err := h.Server.coordinator.Commit(coordinator.Caller{}, classic.Membership{Group: "b", Generation: -1}, []classic.Commit{{
 			Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: metadata.ID{77}, Offset: 9},
 		}}); err != nil {
 			t.Fatal(err)
@@ -411,7 +411,7 @@ func TestGroupsAdministered(t *testing.T) {
 func TestGroupsWithoutCoordinator(t *testing.T) {
 	grouped(t, func(t *testing.T, h *harness, c *client) {
 		for i := range int32(5) {
-			h.node.at(metadata.OffsetsTopic, i).set(func(s *replica.Status) { s.Ready = false })
+			h.Node.At(metadata.OffsetsTopic, i).SetStatus(func(s *replica.Status) { s.Ready = false })
 		}
 		synctest.Wait()
 		for v := int16(1); v <= 10; v++ {
@@ -426,11 +426,11 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 				t.Errorf("v%d: fetch: %s", v, got)
 			}
 		}
-		h.node.at(metadata.OffsetsTopic, 0).set(func(s *replica.Status) { s.Ready, s.Term = true, 9 })
-		h.node.add("v", 1) // the node hears of changes by this
+		h.Node.At(metadata.OffsetsTopic, 0).SetStatus(func(s *replica.Status) { s.Ready, s.Term = true, 9 })
+		h.Node.AddTopic("v", 1) // the node hears of changes by this
 		synctest.Wait()
-		other := h.client()
-		defer other.close()
+		other := h.Client()
+		defer other.Close()
 		req := kmsg.NewPtrJoinGroupRequest()
 		req.Group, req.SessionTimeoutMillis, req.RebalanceTimeoutMillis, req.ProtocolType = "d", 10_000, 10_000, "consumer"
 		req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
@@ -442,7 +442,7 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 		if len(answered) > 0 {
 			t.Fatalf("a join does not wait: %+v", <-answered)
 		}
-		h.cancel()
+		h.Cancel()
 		if a := (<-answered).(*kmsg.JoinGroupResponse); a.ErrorCode != int16(codeNotCoordinator) {
 			t.Errorf("join when the server stops: %+v", a)
 		}
@@ -453,12 +453,12 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 func TestGroupsAreLoaded(t *testing.T) {
 	grouped(t, func(t *testing.T, h *harness, c *client) {
 		commitAs(c, 8, "d", 5, 0) // it is in partition 0
-		p := h.node.at(metadata.OffsetsTopic, 0)
-		p.mu.Lock()
-		p.readErr = errDisk
-		p.mu.Unlock()
-		p.set(func(s *replica.Status) { s.Term++ })
-		h.node.add("v", 1) // the node hears of changes by this
+		p := h.Node.At(metadata.OffsetsTopic, 0)
+		p.Mu.Lock()
+		p.ReadErr = errDisk
+		p.Mu.Unlock()
+		p.SetStatus(func(s *replica.Status) { s.Term++ })
+		h.Node.AddTopic("v", 1) // the node hears of changes by this
 		synctest.Wait()
 		beat, sync := kmsg.NewPtrHeartbeatRequest(), kmsg.NewPtrSyncGroupRequest()
 		beat.Group, sync.Group = "d", "d"
@@ -471,7 +471,7 @@ func TestGroupsAreLoaded(t *testing.T) {
 		if codes := commitAs(c, 8, "d", 5, 0); codes[0] != int16(codeCoordinatorLoadInProgress) {
 			t.Errorf("commit: %v", codes)
 		}
-		h.logged("read from the log anew", errDisk.Error())
+		h.WantLog("read from the log anew", errDisk.Error())
 	})
 }
 

@@ -10,15 +10,15 @@ import (
 )
 
 // heartbeat answers Heartbeat, version 0 to 4. By REBALANCE_IN_PROGRESS (27) a member learns that it has to join again.
-func (s *Server) heartbeat(c *call, req *kmsg.HeartbeatRequest) error {
-	err := s.groups.Heartbeat(c.caller(), classic.Membership{
+func (s *Server) Heartbeat(c *call, req *kmsg.HeartbeatRequest) error {
+	err := s.coordinator.Heartbeat(c.caller(), classic.Membership{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 	})
 	if errors.Is(err, coordinator.ErrLoading) {
 		err = nil // as in Kafka: its client gives up at this code, and the session begins anew with the coordinator
 	}
 	const size = 16
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrHeartbeatResponse()
 		resp.ErrorCode = groupCode(err)
 		return resp

@@ -7,7 +7,7 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 // There are no transactions, and a producer that asks for one must hear so before it sends anything.
 func (s *Server) initProducerID(c *call, req *kmsg.InitProducerIDRequest) error {
 	const size = 32
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
 		resp.ProducerID, resp.ProducerEpoch = -1, -1
 		switch id := req.TransactionalID; {
@@ -18,11 +18,11 @@ func (s *Server) initProducerID(c *call, req *kmsg.InitProducerIDRequest) error 
 		case (req.ProducerID == -1) != (req.ProducerEpoch == -1): // both are -1 below version 3
 			resp.ErrorCode = int16(codeInvalidRequest)
 		default:
-			if id, err := s.node.NextProducerID(); err != nil {
+			if id, err := s.Node.NextProducerID(); err != nil {
 				resp.ErrorCode = int16(codeCoordinatorLoadInProgress)
 			} else {
 				resp.ProducerID, resp.ProducerEpoch = int64(id), 0
-				s.metrics.producerIDs.Inc()
+				s.Metrics.ProducerIDs.Inc()
 			}
 		}
 		return resp

@@ -38,7 +38,7 @@ func newInflaters() inflaters {
 }
 
 // inflate calls use with the records of a batch as they were before they were compressed; they are valid while it runs.
-func (f *inflaters) inflate(b []byte, h batch.Header, use func(plain []byte) error) error {
+func (f *inflaters) Decompress(b []byte, h batch.Header, use func(plain []byte) error) error {
 	if h.Codec() == 0 {
 		return use(b[batch.HeaderSize:])
 	}
@@ -68,15 +68,15 @@ func (f *inflaters) inflate(b []byte, h batch.Header, use func(plain []byte) err
 //
 // Where the header's largest timestamp is not that of the records it is corrected, as Kafka does it, and not refused: some
 // clients have always sent -1 there. Retention and the search by time go by it: a false one would keep data for ever, or hide it.
-func (s *Server) lookInside(b []byte, h batch.Header) (_ batch.Header, oldest int64, err error) {
-	if h.Codec() != 0 && s.config.NoCompressedCheck {
+func (s *Server) ValidateRecords(b []byte, h batch.Header) (_ batch.Header, oldest int64, err error) {
+	if h.Codec() != 0 && s.Config.NoCompressedCheck {
 		if oldest = h.BaseTimestamp; oldest == -1 { // the first record's, and it has none
 			oldest = math.MaxInt64
 		}
 		return h, oldest, nil
 	}
 	var times record.Times
-	err = s.inflaters.inflate(b, h, func(plain []byte) (err error) {
+	err = s.Decompressors.Decompress(b, h, func(plain []byte) (err error) {
 		times, err = record.Check(plain, h)
 		return err
 	})

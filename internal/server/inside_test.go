@@ -30,10 +30,10 @@ func TestRecordsInside(t *testing.T) {
 	wrong := right.Bytes()
 	wrong[rawclient.BatchHeaderSize+8*2+3]++ // the offset delta of the last record
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for _, codec := range rawclient.Codecs {
-			p := node.at("t", 0)
+			p := node.At("t", 0)
 			next := p.Status().NextOffset
 			resp := ask[*kmsg.ProduceResponse](c, one(9, -1, codec.Compress(wrong)))
 			if answer := resp.Topics[0].Partitions[0]; answer.ErrorCode != 87 || message(resp) != "record 2 of 3: expected offset delta 2, got -3" {
@@ -46,7 +46,7 @@ func TestRecordsInside(t *testing.T) {
 			if resp := ask[*kmsg.ProduceResponse](c, one(9, -1, slices.Clone(sent))); resp.Topics[0].Partitions[0].ErrorCode != 0 {
 				t.Errorf("%s: %s", codec.Name, message(resp))
 			}
-			if !strings.HasSuffix(string(p.log), string(sent[batch.HeaderSize-40:])) {
+			if !strings.HasSuffix(string(p.Data), string(sent[batch.HeaderSize-40:])) {
 				t.Errorf("%s: not stored as it was sent", codec.Name)
 			}
 		}
@@ -56,7 +56,7 @@ func TestRecordsInside(t *testing.T) {
 // A batch that inflates without end is refused; one that is only unusual is not.
 func TestBombIsRefused(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for _, name := range []string{"gzip", "zstd"} {
 			if resp := ask[*kmsg.ProduceResponse](c, one(9, -1, bomb(codec(name), inflatedMost))); resp.Topics[0].Partitions[0].ErrorCode != 87 ||
@@ -73,7 +73,7 @@ func TestBombIsRefused(t *testing.T) {
 // Only compressed batches of trusted producers are not looked into.
 func TestTrustedProducers(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	served(t, Config{NoCompressedCheck: true}, node, func(t *testing.T, h *harness, c *client) {
 		wrong := plain(2, "")
 		wrong[rawclient.BatchHeaderSize+3]++
@@ -85,7 +85,7 @@ func TestTrustedProducers(t *testing.T) {
 // A largest timestamp that is not that of the records is corrected, and the batch is whole with it.
 func TestLargestTimestampIsCorrected(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for i, codec := range rawclient.Codecs {
 			b := rawclient.Plain([]byte("a"), []byte("b"), []byte("c"))
@@ -93,8 +93,8 @@ func TestLargestTimestampIsCorrected(t *testing.T) {
 			raw := codec.Compress(b.Bytes())
 			binary.BigEndian.PutUint64(raw[rawclient.FieldMaxTimestamp:], uint64([]int64{-1, 1 << 50}[i%2]))
 			wantAnswers(t, ask[*kmsg.ProduceResponse](c, one(9, -1, seal(raw))), fmt.Sprintf("0:0@%d,0", 3*i))
-			p := node.at("t", 0)
-			if got := p.batches[i].header.MaxTimestamp; got != 3000 {
+			p := node.At("t", 0)
+			if got := p.Batches[i].Header.MaxTimestamp; got != 3000 {
 				t.Errorf("%s: %d is stored", codec.Name, got)
 			}
 		}
@@ -111,7 +111,7 @@ func TestInflatersAreShared(t *testing.T) {
 			for size := range 20 {
 				raw := bomb(codec, size*i*1000)
 				h, _ := batch.ParseHeader(raw)
-				if err := f.inflate(raw, h, func(plain []byte) error {
+				if err := f.Decompress(raw, h, func(plain []byte) error {
 					if len(plain) < size*i*1000 {
 						t.Errorf("%s: %d bytes", codec.Name, len(plain))
 					}
@@ -130,7 +130,7 @@ func TestLookInsideAllocatesNothing(t *testing.T) {
 	raw := plain(100, "x")
 	h, _ := batch.ParseHeader(raw)
 	if n := testing.AllocsPerRun(10, func() {
-		if _, _, err := s.lookInside(raw, h); err != nil {
+		if _, _, err := s.ValidateRecords(raw, h); err != nil {
 			t.Fatal(err)
 		}
 	}); n != 0 {

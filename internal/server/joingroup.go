@@ -10,16 +10,16 @@ import (
 
 // joinGroup answers JoinGroup, version 0 to 9, when the group has all its members: it may take as long as the slowest of them.
 // Meanwhile nothing else on the connection is answered, as in Kafka.
-func (s *Server) joinGroup(c *call, req *kmsg.JoinGroupRequest) error {
+func (s *Server) JoinGroup(c *call, req *kmsg.JoinGroupRequest) error {
 	j := classic.Join{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID,
-		ClientID: string(c.client), ClientHost: hostText(c.host),
+		ClientID: string(c.ClientID), ClientHost: hostText(c.RemoteAddr),
 		SessionTimeout: classic.Millis(req.SessionTimeoutMillis), RebalanceTimeout: classic.Millis(req.RebalanceTimeoutMillis),
 		ProtocolType: req.ProtocolType, Protocols: make([]classic.Protocol, len(req.Protocols)),
-		NeedID:  c.version() >= 4 && req.InstanceID == nil,
-		CanSkip: c.version() >= 9,
+		NeedID:  c.Version() >= 4 && req.InstanceID == nil,
+		CanSkip: c.Version() >= 9,
 	}
-	if c.version() == 0 { // it has no timeout of its own
+	if c.Version() == 0 { // it has no timeout of its own
 		j.RebalanceTimeout = j.SessionTimeout
 	}
 	if req.Reason != nil {
@@ -28,17 +28,17 @@ func (s *Server) joinGroup(c *call, req *kmsg.JoinGroupRequest) error {
 	for i, p := range req.Protocols {
 		j.Protocols[i] = classic.Protocol{Name: p.Name, Metadata: p.Metadata}
 	}
-	asked := req.MemberID // all that is used of the request from here on
-	joined := s.groups.Join(c.patient(), &j)
+	requested := req.MemberID // all that is used of the request from here on
+	joined := s.coordinator.Join(c.patient(), &j)
 	const response, member = 64, 16 // more than the fixed parts of each
-	size := response + len(joined.ProtocolType) + len(joined.Protocol) + len(joined.Leader) + len(joined.Member) + len(asked)
+	size := response + len(joined.ProtocolType) + len(joined.Protocol) + len(joined.Leader) + len(joined.Member) + len(requested)
 	for i := range joined.Members {
 		m := &joined.Members[i]
-		size += member + len(m.Member) + len(text(m.Instance)) + len(m.Metadata)
+		size += member + len(m.Member) + len(orEmpty(m.Instance)) + len(m.Metadata)
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrJoinGroupResponse()
-		resp.ErrorCode, resp.Generation, resp.MemberID = groupCode(joined.Err), -1, asked
+		resp.ErrorCode, resp.Generation, resp.MemberID = groupCode(joined.Err), -1, requested
 		if joined.Member != "" {
 			resp.MemberID = joined.Member
 		}
@@ -58,7 +58,7 @@ func (s *Server) joinGroup(c *call, req *kmsg.JoinGroupRequest) error {
 }
 
 // text is what a string that may be null holds.
-func text(s *string) string {
+func orEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}

@@ -14,11 +14,11 @@ import (
 const confirmMax = 3 * time.Second
 
 // partition finds a partition on this node. The topic is nil when it does not exist.
-func (s *Server) partition(topic *metadata.Topic, index int32) (Partition, code) {
+func (s *Server) LocalPartition(topic *metadata.Topic, index int32) (Partition, code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return nil, codeUnknownTopicOrPartition
 	}
-	p, ok := s.node.Partition(topic.ID, index)
+	p, ok := s.Node.Partition(topic.ID, index)
 	if !ok {
 		return nil, codeNotLeaderOrFollower
 	}
@@ -27,8 +27,8 @@ func (s *Server) partition(topic *metadata.Topic, index int32) (Partition, code)
 
 // leader finds a partition that leads and is ready, in the leader epoch that the client knows (KIP-320); a negative
 // epoch is any.
-func (s *Server) leader(topic *metadata.Topic, index, epoch int32) (Partition, replica.Status, code) {
-	p, code := s.partition(topic, index)
+func (s *Server) LeaderPartition(topic *metadata.Topic, index, epoch int32) (Partition, replica.Status, code) {
+	p, code := s.LocalPartition(topic, index)
 	if code != codeNone {
 		return nil, replica.Status{}, code
 	}
@@ -53,11 +53,11 @@ func led(p Partition, epoch int32) (status replica.Status, code code) {
 }
 
 // confirm has a leader confirm that it leads, and then looks once more; see leader.
-func (s *Server) confirm(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (replica.Status, code) {
+func (s *Server) ConfirmLeader(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (replica.Status, code) {
 	if err := p.ReadIndex(ctx); err != nil {
 		return replica.Status{}, codeNotLeaderOrFollower
 	}
-	again, status, code := s.leader(topic, index, epoch)
+	again, status, code := s.LeaderPartition(topic, index, epoch)
 	if code == codeNone && again != p {
 		code = codeNotLeaderOrFollower // closed and opened anew meanwhile, and not confirmed
 	}
@@ -66,18 +66,18 @@ func (s *Server) confirm(ctx context.Context, p Partition, topic *metadata.Topic
 
 // hints are the leaders that one answer names, and where they are (KIP-951).
 type hints struct {
-	server    *Server
-	endpoints []wire.Endpoint
+	Env       *Server
+	Endpoints []wire.Endpoint
 }
 
 // of returns who leads a partition that was answered with a code; the zero value when that is no news. This node is not
 // named for a partition that it has just said not to lead, whatever the table of leaders has.
-func (h *hints) of(topic *metadata.Topic, index int32, c code) wire.CurrentLeader {
+func (h *hints) For(topic *metadata.Topic, index int32, c code) wire.CurrentLeader {
 	if topic == nil || c != codeNotLeaderOrFollower && c != codeFencedLeaderEpoch {
 		return wire.CurrentLeader{}
 	}
-	known := h.server.node.Leadership(topic, index)
-	if !known.Ready || known.Leader == h.server.node.NodeID() && c == codeNotLeaderOrFollower || !h.add(known.Leader) {
+	known := h.Env.Node.Leadership(topic, index)
+	if !known.Ready || known.Leader == h.Env.Node.NodeID() && c == codeNotLeaderOrFollower || !h.add(known.Leader) {
 		return wire.CurrentLeader{}
 	}
 	return wire.CurrentLeader{ID: known.Leader, Epoch: known.Epoch}
@@ -85,14 +85,14 @@ func (h *hints) of(topic *metadata.Topic, index int32, c code) wire.CurrentLeade
 
 // add makes sure that an endpoint is told; false when it is not known.
 func (h *hints) add(node int32) bool {
-	for i := range h.endpoints {
-		if h.endpoints[i].ID == node {
+	for i := range h.Endpoints {
+		if h.Endpoints[i].ID == node {
 			return true
 		}
 	}
-	for _, b := range h.server.node.Brokers() {
+	for _, b := range h.Env.Node.Brokers() {
 		if b.ID == node {
-			h.endpoints = append(h.endpoints, wire.Endpoint{ID: b.ID, Host: b.Host, Port: b.Port, Rack: b.Rack})
+			h.Endpoints = append(h.Endpoints, wire.Endpoint{ID: b.ID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 			return true
 		}
 	}
@@ -100,10 +100,10 @@ func (h *hints) add(node int32) bool {
 }
 
 // size is at least what the endpoints have on the wire.
-func (h *hints) size() int {
+func (h *hints) Size() int {
 	size := wire.EndpointsBytes
-	for i := range h.endpoints {
-		size += wire.EndpointBytes + len(h.endpoints[i].Host) + len(h.endpoints[i].Rack)
+	for i := range h.Endpoints {
+		size += wire.EndpointBytes + len(h.Endpoints[i].Host) + len(h.Endpoints[i].Rack)
 	}
 	return size
 }

@@ -21,30 +21,30 @@ import (
 // the table says, and not ready.
 func threeNodes() *fakeNode {
 	node := newFakeNode()
-	node.apply(&metadata.RegisterNode{Node: fakeNodeID, Nonce: metadata.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})
-	node.join(8, "")
-	node.join(9, strings.Repeat("r", 255))
-	node.mu.Lock()
-	node.place("t", [][]int32{{7, 8, 9}, {8}, {9, 7, 8}, {7, 8, 9}, {8, 7, 9}}, nil)
-	node.mu.Unlock()
+	node.Apply(&metadata.RegisterNode{Node: fakeNodeID, Nonce: metadata.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})
+	node.AddBroker(8, "")
+	node.AddBroker(9, strings.Repeat("r", 255))
+	node.Mu.Lock()
+	node.PlaceTopic("t", [][]int32{{7, 8, 9}, {8}, {9, 7, 8}, {7, 8, 9}, {8, 7, 9}}, nil)
+	node.Mu.Unlock()
 	for i := range int32(3) {
-		node.at("t", i+2).set(func(s *replica.Status) { s.Ready = false })
+		node.At("t", i+2).SetStatus(func(s *replica.Status) { s.Ready = false })
 	}
 	for i := int32(0); i < 5; i += 2 {
-		node.at("t", i).append(plain(3, ""))
+		node.At("t", i).Append(plain(3, ""))
 	}
-	node.lead("t", 0, 7, 3, 7, 9)
-	node.lead("t", 1, 8, 5, 8)
-	node.lead("t", 2, 9, 6, 8, 9)
-	node.lead("t", 3, -1, 4, 7, 8, 9)
-	node.lead("t", 4, 7, 2, 7)
+	node.SetLeader("t", 0, 7, 3, 7, 9)
+	node.SetLeader("t", 1, 8, 5, 8)
+	node.SetLeader("t", 2, 9, 6, 8, 9)
+	node.SetLeader("t", 3, -1, 4, 7, 8, 9)
+	node.SetLeader("t", 4, 7, 2, 7)
 	return node
 }
 
 // Any node tells of all partitions, wherever they are.
 func TestMetadataOfACluster(t *testing.T) {
 	node := threeNodes()
-	node.at("t", 2).status.Offline = replica.ErrOffline
+	node.At("t", 2).State.Offline = replica.ErrOffline
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 13; v++ {
 			resp := ask[*kmsg.MetadataResponse](c, metadataOf(v, "t"))
@@ -101,7 +101,7 @@ func rackLength(rack *string) int {
 func TestProduceNamesTheLeader(t *testing.T) {
 	node := threeNodes()
 	for i := int32(2); i < 5; i++ {
-		node.at("t", i).verdict = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: replica.ErrNotLeader} }
+		node.At("t", i).AckFunc = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: replica.ErrNotLeader} }
 	}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(3); v <= 13; v++ {
@@ -182,15 +182,15 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 		if got := listed(c, 1, 5) + ", " + listed(c, 5, 5); got != "0:0@3 1:6@-1 2:6@-1 3:5@-1 4:5@-1, 0:0@3 1:6@-1 2:6@-1 3:78@-1 4:78@-1" {
 			t.Error(got)
 		}
-		p := node.at("t", 0)
+		p := node.At("t", 0)
 		confirm := func(f func(context.Context) error) {
-			p.mu.Lock()
-			p.confirm = f
-			p.mu.Unlock()
+			p.Mu.Lock()
+			p.ConfirmFunc = f
+			p.Mu.Unlock()
 		}
 		// What is committed at the confirmation counts.
 		confirm(func(context.Context) error {
-			p.append(plain(2, ""))
+			p.Append(plain(2, ""))
 			return nil
 		})
 		if got := listed(c, 7, 1); got != "0:0@5" {
@@ -201,13 +201,13 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 		if got := listed(c, 7, 1); got != "0:78@-1" {
 			t.Error(got)
 		}
-		node.lead("t", 0, 9, 9, 9)
+		node.SetLeader("t", 0, 9, 9, 9)
 		if got := listed(c, 7, 1); got != "0:6@-1" {
 			t.Error(got)
 		}
 		// It leads again, in another term, than the client knows.
 		confirm(func(context.Context) error {
-			p.set(func(s *replica.Status) { s.Ready = false })
+			p.SetStatus(func(s *replica.Status) { s.Ready = false })
 			return nil
 		})
 		if got := listed(c, 7, 1); got != "0:6@-1" {
@@ -218,12 +218,12 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 
 func TestOnePartitionThatCannotConfirm(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 200)
+	node.AddTopic("t", 200)
 	stuck := func(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	node.at("t", 0).confirm, node.at("t", 150).confirm = stuck, stuck
+	node.At("t", 0).ConfirmFunc, node.At("t", 150).ConfirmFunc = stuck, stuck
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		began := time.Now()
 		got := listed(c, 7, 200)
@@ -248,18 +248,18 @@ func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
 		"deposed":   {func(*fakePartition) error { return replica.ErrNotLeader }, 0, "0:6 1:0<3[0-2]"},
 		"not known": {func(*fakePartition) error { return nil }, confirmMax, "0:6 1:0<3[0-2]"},
 		"not so": {func(p *fakePartition) error {
-			p.append(plain(3, ""))
+			p.Append(plain(3, ""))
 			return nil
 		}, 0, "0:6 1:0<3[0-2]"},
 		"offline now": {func(p *fakePartition) error {
-			p.set(func(s *replica.Status) { s.Offline = errDisk })
+			p.SetStatus(func(s *replica.Status) { s.Offline = errDisk })
 			return nil
 		}, 0, "0:56 1:0<3[0-2]"},
 	} {
 		node := twoPartitions()
-		p := node.at("t", 0)
+		p := node.At("t", 0)
 		if x.confirm != nil {
-			p.confirm = func(ctx context.Context) error {
+			p.ConfirmFunc = func(ctx context.Context) error {
 				if x.took > 0 {
 					<-ctx.Done()
 					return ctx.Err()
@@ -284,12 +284,12 @@ func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
 // The same for DeleteRecords: who was deposed knows nothing of what came after it.
 func TestTrimsOutOfRangeAreConfirmed(t *testing.T) {
 	node := twoPartitions()
-	p := node.at("t", 0)
-	p.confirm = func(context.Context) error {
-		p.append(plain(3, ""))
+	p := node.At("t", 0)
+	p.ConfirmFunc = func(context.Context) error {
+		p.Append(plain(3, ""))
 		return nil
 	}
-	node.at("t", 1).confirm = func(context.Context) error { return replica.ErrNotLeader }
+	node.At("t", 1).ConfirmFunc = func(context.Context) error { return replica.ErrNotLeader }
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 12, 12))); got != "t/0:0@12 t/1:6@-1" {
 			t.Error(got)
@@ -297,7 +297,7 @@ func TestTrimsOutOfRangeAreConfirmed(t *testing.T) {
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 100))); got != "t/0:1@-1" {
 			t.Error(got)
 		}
-		p.trimErr = replica.ErrLeadershipLost
+		p.DeleteErr = replica.ErrLeadershipLost
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 13))); got != "t/0:6@-1" {
 			t.Error(got)
 		}
@@ -309,15 +309,15 @@ func TestNewTermEndsAWaitingFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		req := fetchOf(12, 9, 3)
 		req.MaxWaitMillis = 60_000
-		c.send(req)
+		c.Send(req)
 		synctest.Wait()
-		node.at("t", 0).set(func(s *replica.Status) { s.Term = 5 })
-		wantFetched(t, c.receive(), "0:6 1:0<3")
+		node.At("t", 0).SetStatus(func(s *replica.Status) { s.Term = 5 })
+		wantFetched(t, c.Receive(), "0:6 1:0<3")
 		wantFetched(t, askAny(c, fetchOf(12, 9, 3)), "0:0<9 1:0<3")
 	})
 }
@@ -325,30 +325,30 @@ func TestNewTermEndsAWaitingFetch(t *testing.T) {
 // What a producer asks for reaches the partition, and what fails for want of replicas is tried again by every client.
 func TestAcksAndReplicas(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
-	p := node.at("t", 0)
+	node.AddTopic("t", 1)
+	p := node.At("t", 0)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		p.hold()
-		c.send(one(9, -1, plain(1, "")), one(9, 0, plain(1, "")), one(9, 1, plain(1, "")))
+		p.Hold()
+		c.Send(one(9, -1, plain(1, "")), one(9, 0, plain(1, "")), one(9, 1, plain(1, "")))
 		synctest.Wait()
 		for i, acks := range []int16{-1, 0, 1} {
-			if got := p.holding[i].Acks; got != acks {
+			if got := p.Pending[i].Acks; got != acks {
 				t.Errorf("acks %d arrive as %d", acks, got)
 			}
 		}
-		p.finish(3)
-		c.receive()
-		c.sent = c.sent[1:]
-		c.receive()
-		p.mu.Lock()
-		p.held = false
-		p.mu.Unlock()
+		p.Finish(3)
+		c.Receive()
+		c.Sent = c.Sent[1:]
+		c.Receive()
+		p.Mu.Lock()
+		p.Held = false
+		p.Mu.Unlock()
 		for err, want := range map[error]string{
 			fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas): "0:19@-1,-1", replica.ErrLeadershipLost: "0:20@-1,-1",
 		} {
-			p.mu.Lock()
-			p.verdict = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }
-			p.mu.Unlock()
+			p.Mu.Lock()
+			p.AckFunc = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }
+			p.Mu.Unlock()
 			resp := ask[*kmsg.ProduceResponse](c, one(11, -1, plain(1, "")))
 			if got := answers(resp); got != want || !strings.Contains(message(resp), err.Error()) {
 				t.Errorf("%v: %s %q", err, got, message(resp))
@@ -382,13 +382,13 @@ func TestMetadataLeavesOutWhoIsAway(t *testing.T) {
 		"this one is alone": {map[int32]bool{8: true, 9: true}, -1, "[7 8 9] [8 9]"},
 	} {
 		node := newFakeNode()
-		node.join(8, "")
-		node.join(9, "")
-		node.place("t", [][]int32{{7, 8, 9}}, nil)
-		node.lead("t", 0, test.leader, 4)
-		node.down = test.down
+		node.AddBroker(8, "")
+		node.AddBroker(9, "")
+		node.PlaceTopic("t", [][]int32{{7, 8, 9}}, nil)
+		node.SetLeader("t", 0, test.leader, 4)
+		node.Down = test.down
 		served(t, Config{}, node, func(t *testing.T, _ *harness, c *client) {
-			<-time.After(absentAfter - tick/2)
+			<-time.After(unlistAfter - tick/2)
 			if early := ask[*kmsg.MetadataResponse](c, metadataOf(9, "t")).Brokers; len(early) != 3 {
 				t.Errorf("%s: too early: %+v", name, early)
 			}

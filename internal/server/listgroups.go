@@ -15,20 +15,20 @@ import (
 const classicGroup = "classic"
 
 // listGroups answers ListGroups, version 0 to 5, with the groups that this node coordinates: clients ask every node.
-func (s *Server) listGroups(c *call, req *kmsg.ListGroupsRequest) error {
+func (s *Server) ListGroups(c *call, req *kmsg.ListGroupsRequest) error {
 	listed, err := []classic.Listed(nil), coordinator.ErrLoading
-	if !s.missesCoordinator() {
-		listed, err = s.groups.List(c.caller())
+	if !s.hasLeaderlessOffsetsPartition() {
+		listed, err = s.coordinator.List(c.caller())
 	}
 	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool {
-		return !wanted(req.StatesFilter, g.State) || !wanted(req.TypesFilter, classicGroup)
+		return !matchesFilter(req.StatesFilter, g.State) || !matchesFilter(req.TypesFilter, classicGroup)
 	})
 	const response, row = 16, 64 // more than the fixed parts of each
 	size := response
 	for i := range listed {
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrListGroupsResponse()
 		resp.ErrorCode = groupCode(err)
 		resp.Groups = make([]kmsg.ListGroupsResponseGroup, len(listed))
@@ -43,10 +43,10 @@ func (s *Server) listGroups(c *call, req *kmsg.ListGroupsRequest) error {
 
 // missesCoordinator tells whether this node knows no leader of a partition of __consumer_offsets, whose groups would be in nobody's
 // list. One that is damaged here is not waited for.
-func (s *Server) missesCoordinator() bool {
-	topic, ok := s.node.Topics().ByName(metadata.OffsetsTopic)
+func (s *Server) hasLeaderlessOffsetsPartition() bool {
+	topic, ok := s.Node.Topics().ByName(metadata.OffsetsTopic)
 	for i := int32(0); ok && int(i) < len(topic.Partitions); i++ {
-		if p, here := s.node.Partition(topic.ID, i); (!here || p.Status().Offline == nil) && !s.node.Leadership(topic, i).Ready {
+		if p, here := s.Node.Partition(topic.ID, i); (!here || p.Status().Offline == nil) && !s.Node.Leadership(topic, i).Ready {
 			return true
 		}
 	}
@@ -54,6 +54,6 @@ func (s *Server) missesCoordinator() bool {
 }
 
 // wanted says whether a filter lets a value pass: an empty one does, and case does not count.
-func wanted(filter []string, value string) bool {
+func matchesFilter(filter []string, value string) bool {
 	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
 }

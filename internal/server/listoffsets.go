@@ -45,8 +45,8 @@ func firstVersion(timestamp int64) int16 {
 // listOffsets answers ListOffsets, version 0 to 11. The latest offset is the high watermark at either isolation level: there are
 // no transactions. All is read after this node has confirmed that it leads: no record that was acknowledged before the request
 // came is missing from what it says.
-func (s *Server) listOffsets(c *call, req *kmsg.ListOffsetsRequest) error {
-	ctx, cancel := context.WithTimeout(c.ctx, confirmMax)
+func (s *Server) ListOffsets(c *call, req *kmsg.ListOffsetsRequest) error {
+	ctx, cancel := context.WithTimeout(c.Ctx, confirmMax)
 	defer cancel()
 	const response, topic, partition = 16, 16, 32 // more than the fixed parts of each
 	size, partitions := response, 0
@@ -54,16 +54,16 @@ func (s *Server) listOffsets(c *call, req *kmsg.ListOffsetsRequest) error {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		partitions += len(req.Topics[i].Partitions)
 	}
-	find := s.finder(ctx)
+	find := s.Resolver(ctx)
 	lookups := make([]lookup, 0, partitions)
 	for i := range req.Topics {
-		found := find.byName(req.Topics[i].Topic)
+		found := find.ByName(req.Topics[i].Topic)
 		for j := range req.Topics[i].Partitions {
-			lookups = append(lookups, lookup{topic: found, unsure: found == nil && find.unsure, asked: &req.Topics[i].Partitions[j]})
+			lookups = append(lookups, lookup{topic: found, unconfirmed: found == nil && find.Unconfirmed, requested: &req.Topics[i].Partitions[j]})
 		}
 	}
-	s.look(ctx, c, lookups)
-	return c.reply(size, func() kmsg.Response {
+	s.runLookups(ctx, c, lookups)
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrListOffsetsResponse()
 		resp.Topics = make([]kmsg.ListOffsetsResponseTopic, len(req.Topics))
 		for i := range req.Topics {
@@ -81,39 +81,39 @@ func (s *Server) listOffsets(c *call, req *kmsg.ListOffsetsRequest) error {
 
 // lookup is a partition of which an offset is wanted.
 type lookup struct {
-	topic  *metadata.Topic // nil: it does not exist
-	unsure bool            // the topic may exist
-	asked  *kmsg.ListOffsetsRequestTopicPartition
-	leader Partition
-	code   code
-	found  place
+	topic       *metadata.Topic // nil: it does not exist
+	unconfirmed bool            // the topic may exist
+	requested   *kmsg.ListOffsetsRequestTopicPartition
+	leader      Partition
+	code        code
+	found       offsetResult
 }
 
 // place is where a record is, and when; -1 each when there is none.
-type place struct {
+type offsetResult struct {
 	offset    batch.Offset
 	timestamp int64 // -1 when it was not asked for
 	epoch     int32
 }
 
-var nowhere = place{-1, -1, -1}
+var noOffset = offsetResult{-1, -1, -1}
 
 // look carries out lookups, some at a time. Only those of partitions that this node takes itself to lead have to wait.
-func (s *Server) look(ctx context.Context, c *call, lookups []lookup) {
+func (s *Server) runLookups(ctx context.Context, c *call, lookups []lookup) {
 	waiting := make([]int32, 0, len(lookups))
 	searched := make(map[partitionKey]bool)
 	for i := range lookups {
 		l := &lookups[i]
-		l.found = nowhere
-		if l.unsure {
+		l.found = noOffset
+		if l.unconfirmed {
 			l.code = codeNotLeaderOrFollower
 			continue
 		}
-		if l.leader, _, l.code = s.leader(l.topic, l.asked.Partition, l.asked.CurrentLeaderEpoch); l.code != codeNone {
+		if l.leader, _, l.code = s.LeaderPartition(l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != codeNone {
 			continue
 		}
-		if t := l.asked.Timestamp; t >= 0 || t == timestampNewest { // a batch is read: once for each partition and request
-			key := partitionKey{l.topic.ID, l.asked.Partition}
+		if t := l.requested.Timestamp; t >= 0 || t == timestampNewest { // a batch is read: once for each partition and request
+			key := partitionKey{l.topic.ID, l.requested.Partition}
 			if searched[key] {
 				l.code = codeInvalidRequest
 				continue
@@ -122,35 +122,35 @@ func (s *Server) look(ctx context.Context, c *call, lookups []lookup) {
 		}
 		waiting = append(waiting, int32(i))
 	}
-	each(len(waiting), func(i int) { lookups[waiting[i]].carryOut(ctx, s, c) })
+	each(len(waiting), func(i int) { lookups[waiting[i]].execute(ctx, s, c) })
 	for i := range lookups {
-		if l := &lookups[i]; l.code == codeNotLeaderOrFollower && !l.unsure {
-			l.code = s.notLeading(c.version(), l.topic, l.asked.Partition)
+		if l := &lookups[i]; l.code == codeNotLeaderOrFollower && !l.unconfirmed {
+			l.code = s.notLeaderCode(c.Version(), l.topic, l.requested.Partition)
 		}
 	}
 }
 
-func (l *lookup) carryOut(ctx context.Context, s *Server, c *call) {
-	asked := l.asked.Timestamp
-	if c.version() < firstVersion(asked) {
+func (l *lookup) execute(ctx context.Context, s *Server, c *call) {
+	requested := l.requested.Timestamp
+	if c.Version() < firstVersion(requested) {
 		l.code = codeUnsupportedVersion
 		return
 	}
 	var status replica.Status
-	if status, l.code = s.confirm(ctx, l.leader, l.topic, l.asked.Partition, l.asked.CurrentLeaderEpoch); l.code != codeNone {
+	if status, l.code = s.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != codeNone {
 		return
 	}
-	switch asked {
+	switch requested {
 	case timestampLatest:
-		l.found = place{status.HighWatermark, -1, int32(status.Term)}
+		l.found = offsetResult{status.HighWatermark, -1, int32(status.Term)}
 	case timestampEarliest, timestampEarliestLocal:
-		l.found = place{status.LogStart, -1, int32(status.Term)}
+		l.found = offsetResult{status.LogStart, -1, int32(status.Term)}
 	case timestampLatestTiered, timestampEarliestPending:
 	default:
-		search := timeSearch{server: s, call: c, log: l.leader, from: status.LogStart, end: status.HighWatermark}
-		found, err := search.run(asked)
+		search := timeSearch{handler: s, call: c, log: l.leader, from: status.LogStart, end: status.HighWatermark}
+		found, err := search.run(requested)
 		if err != nil {
-			s.storageFailed("search by time failed", l.topic, l.asked.Partition, search.from, err)
+			s.LogStorageError("search by time failed", l.topic, l.requested.Partition, search.from, err)
 			l.code = searchCode(err)
 			return
 		}
@@ -160,9 +160,9 @@ func (l *lookup) carryOut(ctx context.Context, s *Server, c *call) {
 
 // notLeading is the code for a partition that this node does not lead: another one does, or it is elected and not ready
 // yet, or nobody knows. The error that says so is new in version 5 (KIP-207).
-func (s *Server) notLeading(version int16, topic *metadata.Topic, index int32) code {
-	switch known := s.node.Leadership(topic, index); {
-	case known.Ready && known.Leader != s.node.NodeID():
+func (s *Server) notLeaderCode(version int16, topic *metadata.Topic, index int32) code {
+	switch known := s.Node.Leadership(topic, index); {
+	case known.Ready && known.Leader != s.Node.NodeID():
 		return codeNotLeaderOrFollower
 	case version < 5:
 		return codeLeaderNotAvailable
@@ -173,10 +173,10 @@ func (s *Server) notLeading(version int16, topic *metadata.Topic, index int32) c
 
 func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 	p := kmsg.NewListOffsetsResponseTopicPartition()
-	p.Partition, p.ErrorCode = l.asked.Partition, int16(l.code)
+	p.Partition, p.ErrorCode = l.requested.Partition, int16(l.code)
 	p.Timestamp, p.Offset, p.LeaderEpoch = l.found.timestamp, int64(l.found.offset), l.found.epoch
 	// In version 0 none of these fields exists; an answer without an error has a list of offsets instead.
-	if l.code == codeNone && l.asked.MaxNumOffsets > 0 {
+	if l.code == codeNone && l.requested.MaxNumOffsets > 0 {
 		p.OldStyleOffsets = []int64{int64(l.found.offset)}
 	}
 	return p

@@ -10,18 +10,18 @@ import (
 // exist is created when both the client and the settings allow it, and then described as it is: every partition of it
 // has a ready leader. Each topic is described once, however often it is asked for, so that the size of the response
 // follows from the topics and not from the request.
-func (s *Server) metadata(c *call, req *kmsg.MetadataRequest) error {
+func (s *Server) Metadata(c *call, req *kmsg.MetadataRequest) error {
 	rows := s.metadataRows(c, req)
-	brokers := s.node.Brokers()
-	return c.reply(metadataSize(brokers, rows), func() kmsg.Response {
+	brokers := s.Node.Brokers()
+	return c.Reply(metadataSize(brokers, rows), func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
-		clusterID := s.node.ClusterID()
-		resp.ClusterID, resp.ControllerID = &clusterID, s.node.NodeID() // any node takes what a controller does
+		clusterID := s.Node.ClusterID()
+		resp.ClusterID, resp.ControllerID = &clusterID, s.Node.NodeID() // any node takes what a controller does
 		resp.Topics = make([]kmsg.MetadataResponseTopic, len(rows))
 		for i := range rows {
-			resp.Topics[i] = s.describe(rows[i])
+			resp.Topics[i] = s.describeTopic(rows[i])
 		}
-		for _, b := range s.listed(brokers, resp.Topics) {
+		for _, b := range s.listedBrokers(brokers, resp.Topics) {
 			broker := kmsg.NewMetadataResponseBroker()
 			broker.NodeID, broker.Host, broker.Port = b.ID, b.Host, b.Port
 			if b.Rack != "" {
@@ -66,55 +66,55 @@ func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
 
 // metadataRows finds what a request asks for, and creates what may be created.
 func (s *Server) metadataRows(c *call, req *kmsg.MetadataRequest) (rows []metadataRow) {
-	if all := req.Topics == nil || c.version() == 0 && len(req.Topics) == 0; all {
-		for _, topic := range s.node.Topics().All() {
+	if all := req.Topics == nil || c.Version() == 0 && len(req.Topics) == 0; all {
+		for _, topic := range s.Node.Topics().All() {
 			rows = append(rows, metadataRow{topic: topic})
 		}
 		return rows
 	}
 	// Before version 4 a client could not say that it does not want topics created.
-	create := !s.config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.version() < 4)
-	ctx, cancel := s.within(c, 0)
+	create := !s.Config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.Version() < 4)
+	ctx, cancel := s.ChangeContext(c, 0)
 	defer cancel()
-	find := s.finder(ctx)
+	find := s.Resolver(ctx)
 	names, ids := make(map[string]struct{}), make(map[[16]byte]struct{})
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		if asked.Topic == nil || asked.TopicID != [16]byte{} {
-			if _, again := ids[asked.TopicID]; !again {
-				ids[asked.TopicID] = struct{}{}
-				rows = append(rows, metadataByID(&find, c.version(), asked))
+		requested := &req.Topics[i]
+		if requested.Topic == nil || requested.TopicID != [16]byte{} {
+			if _, again := ids[requested.TopicID]; !again {
+				ids[requested.TopicID] = struct{}{}
+				rows = append(rows, metadataByID(&find, c.Version(), requested))
 			}
-		} else if _, again := names[*asked.Topic]; !again {
-			names[*asked.Topic] = struct{}{}
-			rows = append(rows, s.metadataByName(&find, asked.Topic, create))
+		} else if _, again := names[*requested.Topic]; !again {
+			names[*requested.Topic] = struct{}{}
+			rows = append(rows, s.metadataByName(&find, requested.Topic, create))
 		}
 	}
 	return rows
 }
 
 // metadataByID finds a topic that is asked for by its id, which is possible from version 12 on (KIP-516).
-func metadataByID(find *finder, version int16, asked *kmsg.MetadataRequestTopic) metadataRow {
+func metadataByID(find *finder, version int16, requested *kmsg.MetadataRequestTopic) metadataRow {
 	if version < 12 {
-		row := metadataRow{id: asked.TopicID, name: asked.Topic, code: codeInvalidRequest}
+		row := metadataRow{id: requested.TopicID, name: requested.Topic, code: codeInvalidRequest}
 		if row.name == nil {
 			row.name = new(string) // not nullable before version 12
 		}
 		return row
 	}
-	topic := find.byID(asked.TopicID)
-	return metadataRow{topic: topic, id: asked.TopicID, code: find.absent(codeUnknownTopicID, codeLeaderNotAvailable)}
+	topic := find.ByID(requested.TopicID)
+	return metadataRow{topic: topic, id: requested.TopicID, code: find.NotFoundCode(codeUnknownTopicID, codeLeaderNotAvailable)}
 }
 
 func (s *Server) metadataByName(find *finder, name *string, create bool) metadataRow {
 	if metadata.CheckTopicName(*name) != nil {
 		return metadataRow{name: name, code: codeInvalidTopic}
 	}
-	row := metadataRow{topic: find.byName(*name), name: name}
-	row.code = find.absent(codeUnknownTopicOrPartition, codeLeaderNotAvailable)
-	if row.topic == nil && create && !find.unsure {
-		_, err := s.node.CreateTopic(find.ctx, NewTopic{Name: *name, Partitions: s.config.NumPartitions, Replication: -1}, false)
-		row.topic, _ = s.node.Topics().ByName(*name) // created here, or by another client meanwhile
+	row := metadataRow{topic: find.ByName(*name), name: name}
+	row.code = find.NotFoundCode(codeUnknownTopicOrPartition, codeLeaderNotAvailable)
+	if row.topic == nil && create && !find.Unconfirmed {
+		_, err := s.Node.CreateTopic(find.Ctx, NewTopic{Name: *name, Partitions: s.Config.NumPartitions, Replication: -1}, false)
+		row.topic, _ = s.Node.Topics().ByName(*name) // created here, or by another client meanwhile
 		row.code = autoCreateCode(err)
 	}
 	return row
@@ -132,10 +132,10 @@ func autoCreateCode(err error) code {
 
 // epochAtBirth is the term with which every partition's log begins, and so the least leader epoch that is told. It is
 // never -1: a client would take that for an epoch that goes backwards, and stop noticing truncations.
-const epochAtBirth = 1
+const initialLeaderEpoch = 1
 
 // describe says what there is of a topic.
-func (s *Server) describe(r metadataRow) kmsg.MetadataResponseTopic {
+func (s *Server) describeTopic(r metadataRow) kmsg.MetadataResponseTopic {
 	row := kmsg.NewMetadataResponseTopic()
 	topic := r.topic
 	if topic == nil {
@@ -153,16 +153,16 @@ func (s *Server) describe(r metadataRow) kmsg.MetadataResponseTopic {
 // describePartition says who leads, by what this node knows, and which replicas are in sync. A partition without a leader tells
 // so by an error, so that clients that may choose a partition choose another one, and the rest wait.
 func (s *Server) describePartition(topic *metadata.Topic, index int32) kmsg.MetadataResponseTopicPartition {
-	known := s.node.Leadership(topic, index)
+	known := s.Node.Leadership(topic, index)
 	p := kmsg.NewMetadataResponseTopicPartition()
 	p.Partition, p.Replicas, p.ISR = index, topic.Partitions[index].Replicas, known.InSync
-	p.Leader, p.LeaderEpoch = known.Leader, max(known.Epoch, epochAtBirth)
+	p.Leader, p.LeaderEpoch = known.Leader, max(known.Epoch, initialLeaderEpoch)
 	if !known.Ready {
 		p.ErrorCode, p.Leader = int16(codeLeaderNotAvailable), -1
 	}
-	here, ok := s.node.Partition(topic.ID, index)
+	here, ok := s.Node.Partition(topic.ID, index)
 	for _, node := range p.Replicas {
-		if node != p.Leader && !s.node.Up(node) || ok && node == s.node.NodeID() && here.Status().Offline != nil {
+		if node != p.Leader && !s.Node.Up(node) || ok && node == s.Node.NodeID() && here.Status().Offline != nil {
 			p.OfflineReplicas = append(p.OfflineReplicas, node)
 		}
 	}

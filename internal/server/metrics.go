@@ -16,10 +16,10 @@ import (
 )
 
 // judgement is what became of a batch that reached its partition, and why.
-type judgement struct{ verdict, cause string }
+type batchLabels struct{ verdict, cause string }
 
 // decided are the judgements that the decision makes.
-var decided = [...]judgement{
+var reasonLabels = [...]batchLabels{
 	dedupe.NoProducer:                  {"stored", "no_producer"},
 	dedupe.UnknownProducer:             {"stored", "first_contact"},
 	dedupe.UnknownProducerMaybeExpired: {"stored", "first_contact_forgotten"},
@@ -35,35 +35,35 @@ var decided = [...]judgement{
 
 // undecided are the judgements of batches that failed with an error of package replica. What is postponed was not stored, and
 // clients send it again; of the uncertain nobody can say here whether it is stored.
-var undecided = []struct {
+var errorLabels = []struct {
 	err error
-	judgement
+	batchLabels
 }{
-	{replica.ErrTooLarge, judgement{"refused", "too_large"}},
-	{replica.ErrLeadershipLost, judgement{"uncertain", "leadership_lost"}},
-	{replica.ErrStopped, judgement{"uncertain", "stopped"}},
-	{replica.ErrDiskFull, judgement{"postponed", "disk_full"}},
-	{replica.ErrTooManyProducers, judgement{"postponed", "too_many_producers"}},
-	{replica.ErrNotEnoughReplicas, judgement{"postponed", "not_enough_replicas"}},
-	{replica.ErrOffline, judgement{"postponed", "offline"}},
-	{replica.ErrNotLeader, judgement{"postponed", "not_leader"}},
+	{replica.ErrTooLarge, batchLabels{"refused", "too_large"}},
+	{replica.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
+	{replica.ErrStopped, batchLabels{"uncertain", "stopped"}},
+	{replica.ErrDiskFull, batchLabels{"postponed", "disk_full"}},
+	{replica.ErrTooManyProducers, batchLabels{"postponed", "too_many_producers"}},
+	{replica.ErrNotEnoughReplicas, batchLabels{"postponed", "not_enough_replicas"}},
+	{replica.ErrOffline, batchLabels{"postponed", "offline"}},
+	{replica.ErrNotLeader, batchLabels{"postponed", "not_leader"}},
 }
 
 // metrics are the server's figures that are counted as they come up. The others are read when they are asked for.
 type metrics struct {
-	batches                                                                *prometheus.CounterVec
-	decided                                                                [len(decided)]prometheus.Counter
-	storedRecords, storedBytes, fetchedRecords, fetchedBytes, splicedBytes prometheus.Counter
-	producerIDs, accepted, refused                                         prometheus.Counter
-	errors                                                                 *prometheus.CounterVec
-	durations                                                              *prometheus.HistogramVec
-	apis                                                                   map[wire.Key]apiMetrics
+	batches                                                                 *prometheus.CounterVec
+	byReason                                                                [len(reasonLabels)]prometheus.Counter
+	storedRecords, storedBytes, fetchedRecords, fetchedBytes, SendfileBytes prometheus.Counter
+	ProducerIDs, ConnsAccepted, ConnsRejected                               prometheus.Counter
+	errors                                                                  *prometheus.CounterVec
+	durations                                                               *prometheus.HistogramVec
+	apis                                                                    map[wire.Key]apiMetrics
 }
 
 // apiMetrics are those of one API.
 type apiMetrics struct {
 	duration prometheus.Observer
-	codes    *codes // in its responses, if they are kmsg's
+	codes    *codeFields // in its responses, if they are kmsg's
 }
 
 func counter(name, help string) prometheus.Counter {
@@ -78,10 +78,10 @@ func newMetrics(apis []api) *metrics {
 		storedBytes:    counter("oncemq_stored_bytes_total", "Bytes of the batches stored, as they came, duplicates not counted."),
 		fetchedRecords: counter("oncemq_fetched_records_total", "Records sent to consumers."),
 		fetchedBytes:   counter("oncemq_fetched_bytes_total", "Bytes of the batches sent to consumers."),
-		splicedBytes:   counter("oncemq_fetched_sendfile_bytes_total", "Bytes of the batches sent to consumers straight from the files."),
-		producerIDs:    counter("oncemq_producer_ids_total", "Producer ids given out."),
-		accepted:       counter("oncemq_connections_accepted_total", "Connections of Kafka clients accepted."),
-		refused:        counter("oncemq_connections_refused_total", "Connections closed at once, since max.connections were open."),
+		SendfileBytes:  counter("oncemq_fetched_sendfile_bytes_total", "Bytes of the batches sent to consumers straight from the files."),
+		ProducerIDs:    counter("oncemq_producer_ids_total", "Producer ids given out."),
+		ConnsAccepted:  counter("oncemq_connections_accepted_total", "Connections of Kafka clients accepted."),
+		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections closed at once, since max.connections were open."),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_request_errors_total",
 			Help: "Error codes answered, each place of an answer counted, by request and Kafka's name of the error."}, []string{"api", "error"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "oncemq_request_duration_seconds",
@@ -89,39 +89,39 @@ func newMetrics(apis []api) *metrics {
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
 		apis: make(map[wire.Key]apiMetrics),
 	}
-	for reason, j := range decided {
-		m.decided[reason] = m.batches.WithLabelValues(j.verdict, j.cause)
+	for reason, j := range reasonLabels {
+		m.byReason[reason] = m.batches.WithLabelValues(j.verdict, j.cause)
 	}
-	for _, u := range undecided {
+	for _, u := range errorLabels {
 		m.batches.WithLabelValues(u.verdict, u.cause)
 	}
 	for _, a := range apis {
 		row := apiMetrics{duration: m.durations.WithLabelValues(a.key.String())}
 		if response := kmsg.ResponseForKey(int16(a.key)); response != nil {
-			row.codes = codesOf(reflect.TypeOf(response).Elem())
+			row.codes = codeFieldsOf(reflect.TypeOf(response).Elem())
 		}
 		m.apis[a.key] = row
 	}
 	return m
 }
 
-func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.splicedBytes, m.producerIDs, m.accepted, m.refused, m.errors, m.durations}
+func (m *metrics) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected, m.errors, m.durations}
 }
 
 // judged counts the answer of a partition.
-func (m *metrics) judged(h *batch.Header, ack *replica.Ack) {
+func (m *metrics) CountBatch(h *batch.Header, ack *replica.Ack) {
 	switch {
 	case ack.Err == nil:
-		m.decided[ack.Decision.Reason].Inc()
+		m.byReason[ack.Decision.Reason].Inc()
 		if ack.Decision.Outcome != dedupe.Duplicate {
 			m.storedRecords.Add(float64(h.Count))
 			m.storedBytes.Add(float64(h.Size))
 		}
 	case errors.Is(ack.Err, replica.ErrRejected):
-		m.decided[ack.Decision.Reason].Inc()
+		m.byReason[ack.Decision.Reason].Inc()
 	default:
-		for _, u := range undecided {
+		for _, u := range errorLabels {
 			if errors.Is(ack.Err, u.err) {
 				m.batches.WithLabelValues(u.verdict, u.cause).Inc()
 				return
@@ -131,14 +131,14 @@ func (m *metrics) judged(h *batch.Header, ack *replica.Ack) {
 }
 
 // answered counts a request that is answered.
-func (m *metrics) answered(key wire.Key, took time.Duration) {
+func (m *metrics) ObserveRequest(key wire.Key, took time.Duration) {
 	if a, ok := m.apis[key]; ok { // not that of a version of ApiVersions that nobody knows
 		a.duration.Observe(took.Seconds())
 	}
 }
 
 // failed counts an error code in an answer, if it is one.
-func (m *metrics) failed(key wire.Key, code int16) {
+func (m *metrics) CountError(key wire.Key, code int16) {
 	if code == int16(codeNone) {
 		return
 	}
@@ -148,7 +148,7 @@ func (m *metrics) failed(key wire.Key, code int16) {
 }
 
 // fetched counts whole batches that are sent to a consumer.
-func (m *metrics) fetched(bytes, records int) {
+func (m *metrics) CountFetched(bytes, records int) {
 	m.fetchedBytes.Add(float64(bytes))
 	m.fetchedRecords.Add(float64(records))
 }
@@ -166,26 +166,26 @@ func countRecords(batches []byte) (records int) {
 }
 
 // codes are the places of a struct of kmsg where error codes stand: in the field ErrorCode, and in the structs of its lists.
-type codes struct {
+type codeFields struct {
 	own   int // the field; -1: none
-	lists []codesList
+	lists []codeFieldsList
 }
 
-type codesList struct {
+type codeFieldsList struct {
 	field  int
-	within *codes
+	within *codeFields
 }
 
 // codesOf finds them; nil when there are none.
-func codesOf(t reflect.Type) *codes {
-	found := &codes{own: -1}
+func codeFieldsOf(t reflect.Type) *codeFields {
+	found := &codeFields{own: -1}
 	for i := range t.NumField() {
 		f := t.Field(i)
 		if f.Name == "ErrorCode" {
 			found.own = i
 		} else if f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct {
-			if within := codesOf(f.Type.Elem()); within != nil {
-				found.lists = append(found.lists, codesList{i, within})
+			if within := codeFieldsOf(f.Type.Elem()); within != nil {
+				found.lists = append(found.lists, codeFieldsList{i, within})
 			}
 		}
 	}
@@ -196,7 +196,7 @@ func codesOf(t reflect.Type) *codes {
 }
 
 // each calls f for each code of v that is an error.
-func (c *codes) each(v reflect.Value, f func(code int16)) {
+func (c *codeFields) each(v reflect.Value, f func(code int16)) {
 	if c.own >= 0 {
 		if code := int16(v.Field(c.own).Int()); code != int16(codeNone) {
 			f(code)
@@ -211,8 +211,8 @@ func (c *codes) each(v reflect.Value, f func(code int16)) {
 }
 
 // respondedWith counts the error codes of a response.
-func (m *metrics) respondedWith(key wire.Key, response kmsg.Response) {
+func (m *metrics) countResponseErrors(key wire.Key, response kmsg.Response) {
 	if a := m.apis[key]; a.codes != nil {
-		a.codes.each(reflect.ValueOf(response).Elem(), func(code int16) { m.failed(key, code) })
+		a.codes.each(reflect.ValueOf(response).Elem(), func(code int16) { m.CountError(key, code) })
 	}
 }

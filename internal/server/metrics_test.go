@@ -20,7 +20,7 @@ func TestCodes(t *testing.T) {
 		{ErrorCode: 3}, {Partitions: []kmsg.MetadataResponseTopicPartition{{}, {ErrorCode: 5}, {ErrorCode: 9}}},
 	}}
 	var found []int16
-	codesOf(reflect.TypeFor[kmsg.MetadataResponse]()).each(reflect.ValueOf(response).Elem(), func(code int16) { found = append(found, code) })
+	codeFieldsOf(reflect.TypeFor[kmsg.MetadataResponse]()).each(reflect.ValueOf(response).Elem(), func(code int16) { found = append(found, code) })
 	if !slices.Equal(found, []int16{3, 5, 9}) {
 		t.Errorf("found %v", found)
 	}
@@ -28,9 +28,9 @@ func TestCodes(t *testing.T) {
 
 // Every reason of the decision has a judgement of its own.
 func TestJudgements(t *testing.T) {
-	seen := map[judgement]bool{}
-	for reason, j := range decided {
-		if j == (judgement{}) || seen[j] {
+	seen := map[batchLabels]bool{}
+	for reason, j := range reasonLabels {
+		if j == (batchLabels{}) || seen[j] {
 			t.Errorf("%v has %v", dedupe.Reason(reason), j)
 		}
 		seen[j] = true
@@ -44,8 +44,8 @@ func BenchmarkMetrics(b *testing.B) {
 	begun := time.Now()
 	b.ReportAllocs()
 	for b.Loop() {
-		m.judged(&h, &ack)
-		m.failed(wire.KeyProduce, 0)
-		m.answered(wire.KeyProduce, time.Since(begun))
+		m.CountBatch(&h, &ack)
+		m.CountError(wire.KeyProduce, 0)
+		m.ObserveRequest(wire.KeyProduce, time.Since(begun))
 	}
 }

@@ -14,14 +14,14 @@ import (
 func TestOfflinePartition(t *testing.T) {
 	node := twoPartitions()
 	reason := fmt.Errorf("%w: %w", replica.ErrOffline, errDisk)
-	p := node.at("t", 0)
-	p.status = replica.Status{Offline: reason}
-	p.readErr, p.trimErr = reason, reason
+	p := node.At("t", 0)
+	p.State = replica.Status{Offline: reason}
+	p.ReadErr, p.DeleteErr = reason, reason
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 13; v++ {
 			resp := ask[*kmsg.MetadataResponse](c, metadataOf(v, "t"))
 			partitions := resp.Topics[0].Partitions
-			if p := partitions[0]; p.ErrorCode != 5 || p.Leader != -1 || v >= 7 && p.LeaderEpoch != epochAtBirth || v >= 5 && !slices.Equal(p.OfflineReplicas, []int32{fakeNodeID}) {
+			if p := partitions[0]; p.ErrorCode != 5 || p.Leader != -1 || v >= 7 && p.LeaderEpoch != initialLeaderEpoch || v >= 5 && !slices.Equal(p.OfflineReplicas, []int32{fakeNodeID}) {
 				t.Errorf("v%d: %+v", v, p)
 			}
 			if p := partitions[1]; p.ErrorCode != 0 || p.Leader != fakeNodeID || len(p.OfflineReplicas) > 0 {

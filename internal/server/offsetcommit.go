@@ -9,8 +9,8 @@ import (
 
 // offsetCommit answers OffsetCommit, version 1 to 10: partitions that do not exist have an error of their own, and the others are
 // committed together. The retention time of versions 2 to 4 is passed over, as in Kafka.
-func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
-	find := s.confirmedFinder(c.ctx)
+func (s *Server) OffsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
+	find := s.ConfirmedResolver(c.Ctx)
 	const response, topic, partition = 16, 32, 16 // more than the fixed parts of each
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()
@@ -18,13 +18,13 @@ func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
 	var offsets []classic.Commit
 	var rows []*kmsg.OffsetCommitResponseTopicPartition // one for each of offsets
 	for i := range req.Topics {
-		asked, answered := &req.Topics[i], &resp.Topics[i]
-		known, missing := find.committed(c.version(), asked.Topic, asked.TopicID)
-		answered.Topic, answered.TopicID = asked.Topic, asked.TopicID
-		answered.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(asked.Partitions))
-		size += topic + len(asked.Topic) + partition*len(asked.Partitions)
-		for j, p := range asked.Partitions {
-			row := &answered.Partitions[j]
+		requested, out := &req.Topics[i], &resp.Topics[i]
+		known, missing := find.committed(c.Version(), requested.Topic, requested.TopicID)
+		out.Topic, out.TopicID = requested.Topic, requested.TopicID
+		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(requested.Partitions))
+		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
+		for j, p := range requested.Partitions {
+			row := &out.Partitions[j]
 			row.Partition = p.Partition
 			switch {
 			case missing != codeNone:
@@ -35,13 +35,13 @@ func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
 				rows = append(rows, row)
 				offsets = append(offsets, classic.Commit{
 					Partition: classic.Partition{Topic: known.Name, Index: p.Partition},
-					Offset:    classic.Offset{TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata)},
+					Offset:    classic.Offset{TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata)},
 				})
 			}
 		}
 	}
 	if len(offsets) > 0 {
-		errs, err := s.groups.Commit(c.caller(), classic.Membership{
+		errs, err := s.coordinator.Commit(c.caller(), classic.Membership{
 			Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 		}, offsets)
 		for i, row := range rows {
@@ -50,7 +50,7 @@ func (s *Server) offsetCommit(c *call, req *kmsg.OffsetCommitRequest) error {
 			}
 		}
 	}
-	return c.reply(size, func() kmsg.Response { return resp })
+	return c.Reply(size, func() kmsg.Response { return resp })
 }
 
 // topicIDOffsetsMin is the first version of OffsetCommit and OffsetFetch that names topics by their ids (KIP-848).
@@ -60,13 +60,13 @@ const topicIDOffsetsMin = 10
 // that cannot confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
 func (f *finder) committed(version int16, name string, id [16]byte) (*metadata.Topic, code) {
 	if version >= topicIDOffsetsMin {
-		if topic := f.byID(id); topic != nil {
+		if topic := f.ByID(id); topic != nil {
 			return topic, codeNone
 		}
-		return nil, f.absent(codeUnknownTopicID, codeNotCoordinator)
+		return nil, f.NotFoundCode(codeUnknownTopicID, codeNotCoordinator)
 	}
-	if topic := f.byName(name); topic != nil {
+	if topic := f.ByName(name); topic != nil {
 		return topic, codeNone
 	}
-	return nil, f.absent(codeUnknownTopicOrPartition, codeNotCoordinator)
+	return nil, f.NotFoundCode(codeUnknownTopicOrPartition, codeNotCoordinator)
 }

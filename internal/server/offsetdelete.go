@@ -7,7 +7,7 @@ import (
 )
 
 // offsetDelete answers OffsetDelete (KIP-496), version 0. Offsets of a topic that the group is subscribed to stay.
-func (s *Server) offsetDelete(c *call, req *kmsg.OffsetDeleteRequest) error {
+func (s *Server) OffsetDelete(c *call, req *kmsg.OffsetDeleteRequest) error {
 	var partitions []classic.Partition
 	const response, topic, partition = 16, 16, 8 // more than the fixed parts of each
 	size := response
@@ -18,8 +18,8 @@ func (s *Server) offsetDelete(c *call, req *kmsg.OffsetDeleteRequest) error {
 			partitions = append(partitions, groupPartition(t.Topic, p.Partition))
 		}
 	}
-	errs, err := s.groups.DeleteOffsets(c.caller(), req.Group, partitions)
-	return c.reply(size, func() kmsg.Response {
+	errs, err := s.coordinator.DeleteOffsets(c.caller(), req.Group, partitions)
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrOffsetDeleteResponse()
 		if resp.ErrorCode = groupCode(err); err != nil {
 			return resp

@@ -11,8 +11,8 @@ import (
 
 // offsetFetch answers OffsetFetch, version 1 to 10, for one group, or from version 8 on for several. What is not committed has the
 // offset -1 and no error, also of a group that does not exist. There are no transactions, so that every offset is stable.
-func (s *Server) offsetFetch(c *call, req *kmsg.OffsetFetchRequest) error {
-	single := c.version() < 8
+func (s *Server) OffsetFetch(c *call, req *kmsg.OffsetFetchRequest) error {
+	single := c.Version() < 8
 	if single {
 		req.Groups = []kmsg.OffsetFetchRequestGroup{singleGroup(req)}
 	}
@@ -20,24 +20,24 @@ func (s *Server) offsetFetch(c *call, req *kmsg.OffsetFetchRequest) error {
 	seen := make(map[string]bool, len(req.Groups))
 	const response, group, topic, partition = 16, 16, 40, 32 // more than the fixed parts of each
 	size := response
-	find := s.confirmedFinder(c.ctx)
+	find := s.ConfirmedResolver(c.Ctx)
 	for i := range req.Groups {
-		asked := &req.Groups[i]
-		if groups[i].Group = asked.Group; seen[asked.Group] {
+		requested := &req.Groups[i]
+		if groups[i].Group = requested.Group; seen[requested.Group] {
 			groups[i].ErrorCode = int16(codeInvalidRequest)
 		} else {
-			s.fetchOffsets(c, &find, asked, &groups[i])
+			s.fetchOffsets(c, &find, requested, &groups[i])
 		}
-		seen[asked.Group] = true
-		size += group + len(asked.Group)
+		seen[requested.Group] = true
+		size += group + len(requested.Group)
 		for _, t := range groups[i].Topics {
 			size += topic + len(t.Topic)
 			for _, p := range t.Partitions {
-				size += partition + len(text(p.Metadata))
+				size += partition + len(orEmpty(p.Metadata))
 			}
 		}
 	}
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrOffsetFetchResponse()
 		if resp.Groups = groups; single {
 			flatten(resp, &groups[0])
@@ -76,48 +76,48 @@ func flatten(resp *kmsg.OffsetFetchResponse, group *kmsg.OffsetFetchResponseGrou
 }
 
 // fetchOffsets answers for one group. A partition is told once, however often it is asked for: four bytes ask for all its metadata.
-func (s *Server) fetchOffsets(c *call, find *finder, asked *kmsg.OffsetFetchRequestGroup, answered *kmsg.OffsetFetchResponseGroup) {
+func (s *Server) fetchOffsets(c *call, find *finder, requested *kmsg.OffsetFetchRequestGroup, out *kmsg.OffsetFetchResponseGroup) {
 	var partitions []classic.Partition
-	told := make(map[classic.Partition]bool)
-	for i := range asked.Topics {
-		t := &asked.Topics[i]
+	seen := make(map[classic.Partition]bool)
+	for i := range requested.Topics {
+		t := &requested.Topics[i]
 		row := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
 		code := codeNone
-		if c.version() >= topicIDOffsetsMin {
-			known, missing := find.committed(c.version(), "", t.TopicID)
+		if c.Version() >= topicIDOffsetsMin {
+			known, missing := find.committed(c.Version(), "", t.TopicID)
 			if code = missing; known != nil {
 				row.Topic = known.Name
 			}
 		}
 		for _, p := range t.Partitions {
-			if at := groupPartition(row.Topic, p); code != codeNone || !told[at] {
-				told[at] = true
+			if at := groupPartition(row.Topic, p); code != codeNone || !seen[at] {
+				seen[at] = true
 				row.Partitions = append(row.Partitions, uncommitted(p, code))
 				partitions = append(partitions, at)
 			}
 		}
-		answered.Topics = append(answered.Topics, row)
+		out.Topics = append(out.Topics, row)
 	}
-	all := asked.Topics == nil
+	all := requested.Topics == nil
 	if !all && partitions == nil {
 		partitions = []classic.Partition{}
 	}
-	committed, err := s.currentOffsets(c, find, asked.Group, partitions)
+	committed, err := s.currentOffsets(c, find, requested.Group, partitions)
 	switch {
-	case err != nil && c.version() >= 2:
-		answered.Topics, answered.ErrorCode = nil, groupCode(err)
+	case err != nil && c.Version() >= 2:
+		out.Topics, out.ErrorCode = nil, groupCode(err)
 	case err != nil: // there is no other place for it
-		for i := range answered.Topics {
-			for j := range answered.Topics[i].Partitions {
-				answered.Topics[i].Partitions[j].ErrorCode = groupCode(err)
+		for i := range out.Topics {
+			for j := range out.Topics[i].Partitions {
+				out.Topics[i].Partitions[j].ErrorCode = groupCode(err)
 			}
 		}
 	case all:
-		answered.Topics = find.offsetsByTopic(committed)
+		out.Topics = find.offsetsByTopic(committed)
 	default:
-		for i := range answered.Topics {
-			for j := range answered.Topics[i].Partitions {
-				fillOffset(&answered.Topics[i].Partitions[j], committed[0].Offset)
+		for i := range out.Topics {
+			for j := range out.Topics[i].Partitions {
+				fillOffset(&out.Topics[i].Partitions[j], committed[0].Offset)
 				committed = committed[1:]
 			}
 		}
@@ -144,21 +144,21 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Off
 // currentOffsets returns a group's committed offsets, without those of deleted topics, even if a
 // topic of the same name exists again. find must be a confirmedFinder.
 func (s *Server) currentOffsets(c *call, find *finder, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
-	if find.unsure {
+	if find.Unconfirmed {
 		return nil, coordinator.ErrNotCoordinator
 	}
-	committed, err := s.groups.Committed(c.caller(), groupID, partitions)
+	committed, err := s.coordinator.Committed(c.caller(), groupID, partitions)
 	if err != nil {
 		return nil, err
 	}
 	outdated := func(o classic.Committed) bool {
-		topic := find.byName(o.Topic)
+		topic := find.ByName(o.Topic)
 		return o.Offset != nil && (topic == nil || topic.ID != o.Offset.TopicID)
 	}
 	if !slices.ContainsFunc(committed, outdated) {
 		return committed, nil
 	}
-	if *find = s.confirmedFinder(c.ctx); find.unsure { // the topic may be newer than the view
+	if *find = s.ConfirmedResolver(c.Ctx); find.Unconfirmed { // the topic may be newer than the view
 		return nil, coordinator.ErrNotCoordinator
 	}
 	committed = slices.Clone(committed)
@@ -178,7 +178,7 @@ func (f *finder) offsetsByTopic(committed []classic.Committed) (topics []kmsg.Of
 		}
 		if n := len(topics); n == 0 || topics[n-1].Topic != o.Topic {
 			row := kmsg.OffsetFetchResponseGroupTopic{Topic: o.Topic}
-			if known := f.byName(o.Topic); known != nil {
+			if known := f.ByName(o.Topic); known != nil {
 				row.TopicID = known.ID
 			}
 			topics = append(topics, row)

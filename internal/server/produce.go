@@ -32,8 +32,8 @@ type produceCall struct {
 	// lent is for the frame, and then for what the partitions keep of it: it is given back when all have answered.
 	// producing is for the call itself, and is given back when nobody uses it any more: users are the partitions, as one,
 	// and the writing goroutine, which may be done with the call long before them (timeout_ms).
-	lent, producing memlimit.Loan
-	users           atomic.Int32
+	frameMem, callMem memlimit.Reservation
+	users             atomic.Int32
 
 	topics     []producedTopic
 	partitions []producedPartition // of all topics, in order
@@ -55,30 +55,30 @@ type producedTopic struct {
 type producedPartition struct {
 	call       *produceCall
 	index      int32
-	refusal    refusal // with a code: the partition is not asked
+	rejection  rejection // with a code: the partition is not asked
 	partition  Partition
 	submission replica.Submission
 
-	ack      replica.Ack
-	answered atomic.Bool // ack is set
+	ack   replica.Ack
+	acked atomic.Bool // ack is set
 }
 
 // Taken implements replica.Done.
 func (p *producedPartition) ReleaseBuffer() {
-	p.call.frame.release()
+	p.call.frame.Release()
 }
 
 // Done implements replica.Done.
 func (p *producedPartition) Done(ack replica.Ack) {
-	p.call.metrics.judged(&p.submission.Header, &ack)
+	p.call.metrics.CountBatch(&p.submission.Header, &ack)
 	p.ack = ack
-	p.answered.Store(true)
+	p.acked.Store(true)
 	p.call.closeOne()
 }
 
 func (c *produceCall) closeOne() {
 	if c.open.Add(-1) == 0 {
-		c.lent.GiveBack()
+		c.frameMem.Release()
 		c.leave() // first: who finds the call complete may use it again
 		c.complete <- struct{}{}
 	}
@@ -87,15 +87,15 @@ func (c *produceCall) closeOne() {
 // leave says that one of the two users is done with the call.
 func (c *produceCall) leave() {
 	if c.users.Add(-1) == 0 {
-		c.producing.GiveBack()
+		c.callMem.Release()
 	}
 }
 
 // newProduceCall makes a call with room for the topics and partitions of req.
 func (s *Server) newProduceCall(req *wire.ProduceRequest) *produceCall {
-	call, _ := s.calls.Get().(*produceCall)
+	call, _ := s.produceCalls.Get().(*produceCall)
 	if call == nil {
-		call = &produceCall{complete: make(chan struct{}, 1), metrics: s.metrics}
+		call = &produceCall{complete: make(chan struct{}, 1), metrics: s.Metrics}
 	}
 	call.topics = slices.Grow(call.topics, req.Topics)
 	call.partitions = slices.Grow(call.partitions, req.Partitions)[:req.Partitions]
@@ -110,7 +110,7 @@ func (s *Server) recycle(call *produceCall) {
 	clear(call.topics)
 	clear(call.partitions)
 	call.topics, call.partitions, call.frame = call.topics[:0], call.partitions[:0], nil
-	s.calls.Put(call)
+	s.produceCalls.Put(call)
 }
 
 // producedBytes is at least what a topic or partition of a produce takes until it is answered, with the answer.
@@ -119,25 +119,25 @@ const producedBytes = 768
 // produce reads and carries out a Produce request (KIP-98), version 0 to 13: it is checked and handed to the partitions;
 // the writing goroutine answers it.
 func (c *connection) produce(size int) error {
-	c.reserve(size)
-	b := &c.server.budgets.produces
+	c.awaitProduceSlot(size)
+	b := &c.server.Budgets.Produce
 	if size > firstStep {
-		b = &c.server.budgets.begun
+		b = &c.server.Budgets.ProduceLargeStart
 	}
-	lent, err := c.borrow(b, bufferSize(min(size, firstStep)))
+	mem, err := c.reserveMemory(b, bufferSize(min(size, firstStep)))
 	if err != nil {
 		return err
 	}
-	f, err := c.readFrame(size, lent)
+	f, err := c.readFrame(size, mem)
 	if err != nil {
 		return err
 	}
-	defer f.release()
+	defer f.Release()
 	call, err := c.newProduceCall(f, size)
 	if err != nil {
 		return err
 	}
-	call.lent, f.lent = f.lent, memlimit.Loan{}
+	call.frameMem, f.Mem = f.Mem, memlimit.Reservation{}
 	c.enqueue(call)
 	call.submit()
 	return nil
@@ -145,7 +145,7 @@ func (c *connection) produce(size int) error {
 
 // newProduceCall makes a call of a request, checked as far as possible without its partitions.
 func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
-	_, body, err := c.prefix.ParseHeader(f.buf[:size])
+	_, body, err := c.prefix.ParseHeader(f.Buf[:size])
 	if err != nil {
 		return nil, err
 	}
@@ -153,25 +153,25 @@ func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
 	if err != nil {
 		return nil, err
 	}
-	var producing memlimit.Loan
+	var producing memlimit.Reservation
 	if entries := req.Topics + req.Partitions; entries > 2 {
 		var ok bool
-		if producing, ok = c.server.budgets.producing.Take(int64(entries)*producedBytes, c.aborted, nil); !ok {
+		if producing, ok = c.server.Budgets.ProducePartitions.Reserve(int64(entries)*producedBytes, c.aborted, nil); !ok {
 			return nil, errGone
 		}
 	}
 	call := c.server.newProduceCall(&req)
-	call.prefix, call.acks, call.size, call.frame, call.producing = c.prefix, req.Acks, size, f, producing
+	call.prefix, call.acks, call.size, call.frame, call.callMem = c.prefix, req.Acks, size, f, producing
 	call.timeout = time.Duration(max(req.TimeoutMillis, 0)) * time.Millisecond
-	call.deadline = c.server.now().Add(call.timeout)
+	call.deadline = c.server.Now().Add(call.timeout)
 	call.open.Store(1)
 	call.users.Store(2)
-	check := produceCheck{server: c.server, topics: c.server.finder(c.ctx), call: call, req: req, named: c.named}
+	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx), call: call, req: req, seen: c.seenPartitions}
 	check.run()
-	if len(c.named) > partitionsKept {
-		c.named = make(map[partitionKey]int)
+	if len(c.seenPartitions) > partitionsKept {
+		c.seenPartitions = make(map[partitionKey]int)
 	}
-	clear(c.named)
+	clear(c.seenPartitions)
 	return call, nil
 }
 
@@ -179,11 +179,11 @@ func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
 func (c *produceCall) submit() {
 	for i := range c.partitions {
 		p := &c.partitions[i]
-		if p.refusal.code != codeNone {
+		if p.rejection.code != codeNone {
 			continue
 		}
 		c.open.Add(1)
-		c.frame.retain()
+		c.frame.Retain()
 		if err := p.partition.Submit(&p.submission); err != nil {
 			// The partition is closed, since its topic is deleted: it has not accepted this submission, and calls neither
 			// Taken nor Done. Whether it accepted the same batch before nobody can tell any more, and code 6 does not:

@@ -27,7 +27,7 @@ type produceCheck struct {
 	call   *produceCall
 	req    wire.ProduceRequest
 	// named has the place of each partition seen so far. It stays empty for a request of one partition.
-	named map[partitionKey]int
+	seen map[partitionKey]int
 }
 
 // partitionKey names a partition within a request.
@@ -37,15 +37,15 @@ type partitionKey struct {
 }
 
 func (k *produceCheck) run() {
-	whole := refuseRequest(&k.req)
+	whole := validateRequest(&k.req)
 	i := 0
 	for cursor := k.req.Cursor(); ; {
-		asked, ok := cursor.NextTopic()
+		requested, ok := cursor.NextTopic()
 		if !ok {
 			break
 		}
-		topic := producedTopic{id: asked.ID}
-		found := topic.find(&k.topics, k.req.Version, asked)
+		topic := producedTopic{id: requested.ID}
+		found := topic.find(&k.topics, k.req.Version, requested)
 		for {
 			entry, ok := cursor.NextPartition()
 			if !ok {
@@ -63,46 +63,46 @@ func (k *produceCheck) run() {
 	}
 	if whole.code != codeNone {
 		for i := range k.call.partitions {
-			k.call.partitions[i].refusal = whole
+			k.call.partitions[i].rejection = whole
 		}
 	}
 }
 
 // refusal is a code and what to tell a person; without a code it is none.
-type refusal struct {
+type rejection struct {
 	code     code
 	text     string
 	logStart batch.Offset // -1 when not known, or not told with this code
 }
 
-func refused(c code, text string) refusal {
-	return refusal{c, text, -1}
+func reject(c code, text string) rejection {
+	return rejection{c, text, -1}
 }
 
 // refuseRequest refuses what makes a whole request impossible.
-func refuseRequest(req *wire.ProduceRequest) refusal {
+func validateRequest(req *wire.ProduceRequest) rejection {
 	switch {
 	case req.Version < batchVersionMin:
-		return refused(codeUnsupportedVersion, "expected record batches, got a message format from before Kafka 0.11: use a newer client")
+		return reject(codeUnsupportedVersion, "expected record batches, got a message format from before Kafka 0.11: use a newer client")
 	case req.TransactionalID != nil:
-		return refused(codeTransactionalIDNotAllowed, noTransactions)
+		return reject(codeTransactionalIDNotAllowed, noTransactions)
 	case req.Acks < -1 || req.Acks > 1:
-		return refused(codeInvalidRequiredAcks, fmt.Sprintf("acks must be -1 (all), 1 or 0, %d came", req.Acks))
+		return reject(codeInvalidRequiredAcks, fmt.Sprintf("acks must be -1 (all), 1 or 0, %d came", req.Acks))
 	default:
-		return refusal{}
+		return rejection{}
 	}
 }
 
 // find looks the topic up, by name below version 13 and by id from there on, and keeps what the answer needs of it.
-func (t *producedTopic) find(topics *finder, version int16, asked wire.ProduceTopic) *metadata.Topic {
+func (t *producedTopic) find(topics *finder, version int16, requested wire.ProduceTopic) *metadata.Topic {
 	var topic *metadata.Topic
 	if version >= topicIDVersionMin {
-		topic = topics.byID(asked.ID)
+		topic = topics.ByID(requested.ID)
 	} else {
-		topic = topics.byName(string(asked.Name))
+		topic = topics.ByName(string(requested.Name))
 	}
 	if topic == nil {
-		t.name = string(asked.Name)
+		t.name = string(requested.Name)
 		return nil
 	}
 	t.name, t.topic = topic.Name, topic
@@ -111,44 +111,44 @@ func (t *producedTopic) find(topics *finder, version int16, asked wire.ProduceTo
 
 // partition checks the records for one partition, and prepares their submission or a refusal. What it returns refuses
 // the whole request.
-func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (whole refusal) {
+func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (whole rejection) {
 	p := &k.call.partitions[i]
 	header, fault := batch.CheckProduce(records)
 	if fault.Class() == batch.ClassTransactional {
-		return refused(codeTransactionalIDNotAllowed, noTransactions)
+		return reject(codeTransactionalIDNotAllowed, noTransactions)
 	}
-	partition, code := k.server.partition(topic, p.index)
+	partition, code := k.server.LocalPartition(topic, p.index)
 	switch {
 	case code != codeNone:
-		p.refusal = refused(k.missing(code, topic))
-	case k.again(partitionKey{topic.ID, p.index}, i, partition):
+		p.rejection = reject(k.notFound(code, topic))
+	case k.rejectDuplicate(partitionKey{topic.ID, p.index}, i, partition):
 	case metadata.IsInternal(topic.Name):
-		p.refusal = refused(codeInvalidTopic, internalText)
+		p.rejection = reject(codeInvalidTopic, internalText)
 	case fault != batch.FaultNone:
-		p.refusal = refused(faultCode(fault), faultText(fault, header, len(records)))
-		if p.refusal.code == codeInvalidRecord {
-			p.refusal.logStart = partition.Status().LogStart
+		p.rejection = reject(faultCode(fault), faultText(fault, header, len(records)))
+		if p.rejection.code == codeInvalidRecord {
+			p.rejection.logStart = partition.Status().LogStart
 		}
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
-		p.refusal = refused(codeUnsupportedCompressionType, "expected version 7 of Produce or a newer one for zstd: use a newer client, or another compression")
+		p.rejection = reject(codeUnsupportedCompressionType, "expected version 7 of Produce or a newer one for zstd: use a newer client, or another compression")
 	default:
-		header, oldest, err := k.server.lookInside(records, header)
+		header, oldest, err := k.server.ValidateRecords(records, header)
 		if err != nil {
-			p.refusal = refusal{codeInvalidRecord, err.Error(), partition.Status().LogStart}
+			p.rejection = rejection{codeInvalidRecord, err.Error(), partition.Status().LogStart}
 			break
 		}
 		p.partition = partition
 		p.submission = replica.Submission{Batch: records, Header: header, MinTimestamp: oldest, Acks: k.req.Acks, Done: p}
 	}
-	return refusal{}
+	return rejection{}
 }
 
 // missing is the code and the text for a partition that is not there.
-func (k *produceCheck) missing(c code, topic *metadata.Topic) (code, string) {
+func (k *produceCheck) notFound(c code, topic *metadata.Topic) (code, string) {
 	switch {
 	case c == codeNotLeaderOrFollower:
 		return c, replica.ErrNotLeader.Error()
-	case topic == nil && k.topics.unsure:
+	case topic == nil && k.topics.Unconfirmed:
 		return codeNotLeaderOrFollower, unsureText
 	case topic != nil:
 		return c, fmt.Sprintf("the topic has %d partitions", len(topic.Partitions))
@@ -161,17 +161,17 @@ func (k *produceCheck) missing(c code, topic *metadata.Topic) (code, string) {
 
 // again refuses a partition that the request names more than once, at each place where it does: it has exactly one
 // batch for a partition (KIP-98), and which of them came first means nothing.
-func (k *produceCheck) again(key partitionKey, i int, partition Partition) bool {
+func (k *produceCheck) rejectDuplicate(key partitionKey, i int, partition Partition) bool {
 	if len(k.call.partitions) == 1 {
 		return false
 	}
-	first, again := k.named[key]
+	first, again := k.seen[key]
 	if !again {
-		k.named[key] = i
+		k.seen[key] = i
 		return false
 	}
-	twice := refusal{codeInvalidRecord, "the request names this partition more than once", partition.Status().LogStart}
-	k.call.partitions[first].refusal = twice
-	k.call.partitions[i].refusal = twice
+	twice := rejection{codeInvalidRecord, "the request names this partition more than once", partition.Status().LogStart}
+	k.call.partitions[first].rejection = twice
+	k.call.partitions[i].rejection = twice
 	return true
 }

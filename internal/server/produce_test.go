@@ -44,11 +44,11 @@ func message(resp kmsg.Response) string {
 func TestProduceEveryVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 2)
+		node.AddTopic("t", 2)
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		offset := int64(0)
 		for v := int16(0); v <= 13; v++ {
 			resp := ask[*kmsg.ProduceResponse](c, produceOf(v, -1, map[string][][]byte{"t": {plain(2, "a"), plain(3, "b"), plain(1, "c")}}))
@@ -71,16 +71,16 @@ func TestProduceEveryVersion(t *testing.T) {
 				t.Errorf("v%d: topic %q %x", v, resp.Topics[0].Topic, resp.Topics[0].TopicID)
 			}
 		}
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
 func TestProduceUnknownTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, Config{}, newFakeNode())
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		wantAnswers(t, ask[*kmsg.ProduceResponse](c, one(12, -1, plain(1, ""))), "0:3@-1,-1")
 		resp := ask[*kmsg.ProduceResponse](c, one(13, -1, plain(1, "")))
 		wantAnswers(t, resp, "0:100@-1,-1")
@@ -97,23 +97,23 @@ func TestProduceUnknownTopics(t *testing.T) {
 func TestAnswersComeInTheOrderOfRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 5)
+		node.AddTopic("t", 5)
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		for i := range int32(5) {
-			node.at("t", i).hold()
+			node.At("t", i).Hold()
 			req := one(9, -1, plain(i+1, strings.Repeat("x", 5000*int(i))))
 			req.Topics[0].Partitions[0].Partition = i
-			c.send(req)
+			c.Send(req)
 		}
 		for i := int32(4); i >= 0; i-- {
 			synctest.Wait()
-			node.at("t", i).finish(1)
+			node.At("t", i).Finish(1)
 		}
 		for i := range 5 {
-			wantAnswers(t, c.receive(), fmt.Sprintf("%d:0@0,0", i))
+			wantAnswers(t, c.Receive(), fmt.Sprintf("%d:0@0,0", i))
 		}
 	})
 }
@@ -121,24 +121,24 @@ func TestAnswersComeInTheOrderOfRequests(t *testing.T) {
 func TestFivePipelinedProducesLandInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
-		p.hold()
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Hold()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		for i := range 5 {
-			c.send(one(9, -1, records(9, 0, batch.Sequence(10*i), 10, fmt.Sprint(i))))
+			c.Send(one(9, -1, records(9, 0, batch.Sequence(10*i), 10, fmt.Sprint(i))))
 		}
 		synctest.Wait() // all five are in the mailbox before one is answered
-		p.finish(5)
+		p.Finish(5)
 		for i := range 5 {
-			wantAnswers(t, c.receive(), fmt.Sprintf("0:0@%d,0", 10*i))
+			wantAnswers(t, c.Receive(), fmt.Sprintf("0:0@%d,0", 10*i))
 		}
-		for i, b := range p.batches {
-			if b.header.BaseSequence != batch.Sequence(10*i) {
-				t.Errorf("batch %d has sequence %d", i, b.header.BaseSequence)
+		for i, b := range p.Batches {
+			if b.Header.BaseSequence != batch.Sequence(10*i) {
+				t.Errorf("batch %d has sequence %d", i, b.Header.BaseSequence)
 			}
 		}
 	})
@@ -148,66 +148,66 @@ func TestFivePipelinedProducesLandInOrder(t *testing.T) {
 func TestOtherRequestsWaitForTheAnswersBeforeThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
-		p.hold()
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Hold()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		list := kmsg.NewPtrListOffsetsRequest()
 		list.Version = 1
 		topic, partition := kmsg.NewListOffsetsRequestTopic(), kmsg.NewListOffsetsRequestTopicPartition()
 		topic.Topic, partition.Timestamp = "t", -1
 		topic.Partitions = append(topic.Partitions, partition)
 		list.Topics = append(list.Topics, topic)
-		c.send(one(9, -1, plain(4, "")), list, one(9, -1, plain(1, "")))
+		c.Send(one(9, -1, plain(4, "")), list, one(9, -1, plain(1, "")))
 		synctest.Wait()
-		p.finish(1)
-		wantAnswers(t, c.receive(), "0:0@0,0")
-		if got := c.receive().(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; got != 4 {
+		p.Finish(1)
+		wantAnswers(t, c.Receive(), "0:0@0,0")
+		if got := c.Receive().(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; got != 4 {
 			t.Errorf("latest offset %d, want 4: the request did not wait", got)
 		}
 		synctest.Wait()
-		p.finish(1)
-		wantAnswers(t, c.receive(), "0:0@4,0")
+		p.Finish(1)
+		wantAnswers(t, c.Receive(), "0:0@4,0")
 	})
 }
 
 func TestProduceTimesOutAndTheLateAnswerIsHarmless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 2)
-		slow := node.at("t", 1)
-		slow.hold()
+		node.AddTopic("t", 2)
+		slow := node.At("t", 1)
+		slow.Hold()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		began := time.Now()
 		req := produceOf(9, -1, map[string][][]byte{"t": {plain(1, ""), plain(1, "late")}})
 		req.TimeoutMillis = 1500
-		c.send(req, one(9, -1, plain(1, "")))
-		resp := c.receive()
+		c.Send(req, one(9, -1, plain(1, "")))
+		resp := c.Receive()
 		wantAnswers(t, resp, "0:0@0,0 1:7@-1,-1")
 		if took := time.Since(began); took != 1500*time.Millisecond {
 			t.Errorf("answered after %v", took)
 		}
-		wantAnswers(t, c.receive(), "0:0@1,0")
-		producing := &h.server.budgets.producing
-		if held := producing.Lent(); held != 3*producedBytes {
+		wantAnswers(t, c.Receive(), "0:0@1,0")
+		producing := &h.Server.Budgets.ProducePartitions
+		if held := producing.Reserved(); held != 3*producedBytes {
 			t.Errorf("%d bytes are lent while a partition keeps a part of the request", held)
 		}
-		slow.finish(1)
+		slow.Finish(1)
 		synctest.Wait()
-		if held := producing.Lent(); held != 0 {
+		if held := producing.Reserved(); held != 0 {
 			t.Errorf("%d bytes are lent when all partitions have answered", held)
 		}
 		if slow.Status().HighWatermark != 1 {
 			t.Error("the entry did not stay")
 		}
 		wantAnswers(t, ask[*kmsg.ProduceResponse](c, one(9, -1, plain(1, ""))), "0:0@2,0")
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
@@ -215,30 +215,30 @@ func TestProduceTimesOutAndTheLateAnswerIsHarmless(t *testing.T) {
 // sent is stored in the end, once.
 func TestFullPartitionIsAnsweredInTime(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 2)
-	p := node.at("t", 0)
+	node.AddTopic("t", 2)
+	p := node.At("t", 0)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		full := make(chan struct{})
-		p.full = full
+		p.SubmitGate = full
 		began := time.Now()
 		req := produceOf(9, -1, map[string][][]byte{"t": {plain(1, ""), plain(2, "")}})
 		req.TimeoutMillis = 1500
-		c.send(req, one(9, -1, plain(1, "")))
-		wantAnswers(t, c.receive(), "0:7@-1,-1 1:7@-1,-1")
+		c.Send(req, one(9, -1, plain(1, "")))
+		wantAnswers(t, c.Receive(), "0:7@-1,-1 1:7@-1,-1")
 		if took := time.Since(began); took != 1500*time.Millisecond {
 			t.Errorf("answered after %v", took)
 		}
-		p.mu.Lock()
-		p.full = nil
-		p.mu.Unlock()
+		p.Mu.Lock()
+		p.SubmitGate = nil
+		p.Mu.Unlock()
 		close(full)
-		wantAnswers(t, c.receive(), "0:0@1,0")
+		wantAnswers(t, c.Receive(), "0:0@1,0")
 		synctest.Wait()
-		if end := node.at("t", 1).Status().NextOffset; end != 2 {
+		if end := node.At("t", 1).Status().NextOffset; end != 2 {
 			t.Errorf("the other partition ends at %d", end)
 		}
-		if lent := h.server.budgets.produces.Lent(); lent != 0 {
-			t.Errorf("%d bytes are still lent", lent)
+		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
+			t.Errorf("%d bytes are still lent", mem)
 		}
 	})
 }
@@ -246,32 +246,32 @@ func TestFullPartitionIsAnsweredInTime(t *testing.T) {
 func TestAcksZero(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 2)
+		node.AddTopic("t", 2)
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		c.send(one(9, 0, plain(1, "")), one(9, 0, plain(1, "")), one(9, 1, plain(1, "")))
-		c.sent, c.correlation = c.sent[2:], 3
-		wantAnswers(t, c.receive(), "0:0@2,0") // the first two have no answer
+		defer h.Stop()
+		c := h.Client()
+		c.Send(one(9, 0, plain(1, "")), one(9, 0, plain(1, "")), one(9, 1, plain(1, "")))
+		c.Sent, c.CorrelationID = c.Sent[2:], 3
+		wantAnswers(t, c.Receive(), "0:0@2,0") // the first two have no answer
 		// A timeout is no error when nobody waits for an answer.
-		node.at("t", 0).hold()
+		node.At("t", 0).Hold()
 		req := one(9, 0, plain(1, ""))
 		req.TimeoutMillis = 10
-		c.send(req)
+		c.Send(req)
 		time.Sleep(time.Second)
-		node.at("t", 0).finish(1)
-		h.quiet()
+		node.At("t", 0).Finish(1)
+		h.WantNoLog()
 		// Any other is told by closing the connection.
-		c.send(produceOf(9, 0, map[string][][]byte{"t": {plain(1, ""), nil}}))
-		c.ended()
+		c.Send(produceOf(9, 0, map[string][][]byte{"t": {plain(1, ""), nil}}))
+		c.WantClosed()
 		synctest.Wait()
-		h.logged("acks=0", `topic "t" partition 1`, "87")
+		h.WantLog("acks=0", `topic "t" partition 1`, "87")
 		for _, v := range []int16{0, 2} {
-			c := h.client()
-			c.send(one(v, 0, plain(1, "")))
-			c.ended()
+			c := h.Client()
+			c.Send(one(v, 0, plain(1, "")))
+			c.WantClosed()
 			synctest.Wait()
-			h.logged("35")
+			h.WantLog("35")
 		}
 	})
 }
@@ -279,12 +279,12 @@ func TestAcksZero(t *testing.T) {
 func TestRefusedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 2)
-		node.at("t", 0).set(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.NextOffset = 5, 5, 5 })
+		node.AddTopic("t", 2)
+		node.At("t", 0).SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.NextOffset = 5, 5, 5 })
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		transactional := plain(1, "")
 		transactional[22] |= 1 << 4
 		seal(transactional)
@@ -325,7 +325,7 @@ func TestRefusedRequests(t *testing.T) {
 			"twice in two topics": {func(r *kmsg.ProduceRequest) { r.Topics = append(r.Topics, r.Topics[0]) },
 				good, "0:87@-1,5 1:87@-1,0 0:87@-1,5 1:87@-1,0", "more than once"},
 		} {
-			before := node.at("t", 1).Status().NextOffset
+			before := node.At("t", 1).Status().NextOffset
 			req := produceOf(9, -1, map[string][][]byte{"t": {x.first, good}})
 			if x.change != nil {
 				x.change(req)
@@ -338,23 +338,23 @@ func TestRefusedRequests(t *testing.T) {
 			if !strings.Contains(message(resp), x.text) {
 				t.Errorf("%s: text %q lacks %q", name, message(resp), x.text)
 			}
-			if stored := node.at("t", 1).Status().NextOffset > before; stored != strings.Contains(got, "1:0") {
+			if stored := node.At("t", 1).Status().NextOffset > before; stored != strings.Contains(got, "1:0") {
 				t.Errorf("%s: %q, but the other partition's batch stored: %v", name, got, stored)
 			}
 		}
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
 func TestPartitionVerdicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		for name, x := range map[string]struct {
 			ack  replica.Ack
 			want string
@@ -369,34 +369,34 @@ func TestPartitionVerdicts(t *testing.T) {
 			"disk full":    {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrDiskFull}, "0:56@-1,-1", "disk is full: nothing new is stored until there is room; delete"},
 			"many":         {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: wait", replica.ErrTooManyProducers)}, "0:19@-1,-1", "too many producers: wait"},
 		} {
-			p.mu.Lock()
-			p.verdict = func(batch.Header) replica.Ack { return x.ack }
-			p.mu.Unlock()
+			p.Mu.Lock()
+			p.AckFunc = func(batch.Header) replica.Ack { return x.ack }
+			p.Mu.Unlock()
 			resp := ask[*kmsg.ProduceResponse](c, one(11, -1, records(3, 5, 7, 3, "")))
 			if got := answers(resp); got != x.want || !strings.Contains(message(resp), x.text) {
 				t.Errorf("%s: answer %q %q, want %q %q", name, got, message(resp), x.want, x.text)
 			}
 		}
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
 func TestNothingIsAnsweredWhenTheOutcomeIsNotKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
 		h := start(t, Config{}, node)
-		defer h.stop()
+		defer h.Stop()
 		for _, err := range []error{replica.ErrStopped, errDisk} {
-			c := h.client()
-			p.mu.Lock()
-			p.verdict = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }
-			p.mu.Unlock()
-			c.send(one(9, -1, plain(1, "")))
-			c.ended()
+			c := h.Client()
+			p.Mu.Lock()
+			p.AckFunc = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }
+			p.Mu.Unlock()
+			c.Send(one(9, -1, plain(1, "")))
+			c.WantClosed()
 			synctest.Wait()
-			h.logged("outcome of a produce is not known", err.Error())
+			h.WantLog("outcome of a produce is not known", err.Error())
 		}
 	})
 }
@@ -404,15 +404,15 @@ func TestNothingIsAnsweredWhenTheOutcomeIsNotKnown(t *testing.T) {
 // A partition that is stopped has not accepted anything, because its topic is deleted or the node stops.
 func TestStoppedPartitionAcceptsNothing(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 3)
-	node.at("t", 1).stopped = true
+	node.AddTopic("t", 3)
+	node.At("t", 1).Stopped = true
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for i := range 2 {
 			resp := ask[*kmsg.ProduceResponse](c, produceOf(9, -1, map[string][][]byte{"t": {plain(1, ""), plain(1, ""), plain(1, "")}}))
 			wantAnswers(t, resp, fmt.Sprintf("0:0@%d,0 1:6@-1,-1 2:0@%d,0", i, i))
 		}
-		if lent := h.server.budgets.produces.Lent(); lent != 0 {
-			t.Errorf("%d bytes are still lent", lent)
+		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
+			t.Errorf("%d bytes are still lent", mem)
 		}
 	})
 }
@@ -421,25 +421,25 @@ func TestStoppedPartitionAcceptsNothing(t *testing.T) {
 func TestAnswersBeforeAnUnknownOutcomeAreWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
-		p.hold()
-		p.verdict = func(h batch.Header) replica.Ack {
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Hold()
+		p.AckFunc = func(h batch.Header) replica.Ack {
 			if h.Count == 2 {
 				return replica.Ack{Base: -1, Err: replica.ErrStopped}
 			}
 			return replica.Ack{Base: 44}
 		}
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		c.send(one(9, -1, plain(1, "")), one(9, -1, plain(2, "")), one(9, -1, plain(1, "")))
+		defer h.Stop()
+		c := h.Client()
+		c.Send(one(9, -1, plain(1, "")), one(9, -1, plain(2, "")), one(9, -1, plain(1, "")))
 		synctest.Wait()
-		p.finish(3)
-		wantAnswers(t, c.receive(), "0:0@44,0")
-		c.ended()
+		p.Finish(3)
+		wantAnswers(t, c.Receive(), "0:0@44,0")
+		c.WantClosed()
 		synctest.Wait()
-		h.logged("outcome")
+		h.WantLog("outcome")
 	})
 }
 
@@ -456,21 +456,21 @@ func TestOutstandingProducesAreBounded(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := newFakeNode()
-			node.add("t", 1)
-			p := node.at("t", 0)
-			p.hold()
+			node.AddTopic("t", 1)
+			p := node.At("t", 0)
+			p.Hold()
 			h := start(t, x.config, node)
-			defer h.stop()
-			c := h.client()
-			defer c.close()
+			defer h.Stop()
+			c := h.Client()
+			defer c.Close()
 			const total = 100
 			for range total {
-				c.send(one(9, -1, plain(1, strings.Repeat("x", x.payload))))
+				c.Send(one(9, -1, plain(1, strings.Repeat("x", x.payload))))
 			}
 			got := make(chan string, total)
 			go func() {
 				for range total {
-					body, err := c.receiveFrame()
+					body, err := c.ReceiveFrame()
 					if err != nil {
 						t.Error(err)
 						return
@@ -480,13 +480,13 @@ func TestOutstandingProducesAreBounded(t *testing.T) {
 			}()
 			for left := total; left > 0; {
 				synctest.Wait()
-				p.mu.Lock()
-				held := len(p.holding)
-				p.mu.Unlock()
+				p.Mu.Lock()
+				held := len(p.Pending)
+				p.Mu.Unlock()
 				if want := min(x.want, left); held != want {
 					t.Fatalf("%s: %d produces are outstanding, want %d", name, held, want)
 				}
-				p.finish(held)
+				p.Finish(held)
 				left -= held
 				synctest.Wait()
 			}
@@ -502,27 +502,27 @@ func TestOutstandingProducesAreBounded(t *testing.T) {
 func TestFrameIsGivenBackWhenAllIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 2)
-		p, q := node.at("t", 0), node.at("t", 1)
-		p.hold()
-		q.hold()
+		node.AddTopic("t", 2)
+		p, q := node.At("t", 0), node.At("t", 1)
+		p.Hold()
+		q.Hold()
 		h := start(t, Config{}, node)
-		defer h.stop()
-		c := h.client()
-		defer c.close()
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		req := produceOf(9, -1, map[string][][]byte{"t": {plain(1, ""), plain(1, ""), plain(1, "unknown partition")}})
 		req.TimeoutMillis = 100
-		c.send(req)
+		c.Send(req)
 		synctest.Wait()
-		f := p.holding[0].Done.(*producedPartition).call.frame
+		f := p.Pending[0].Done.(*producedPartition).call.frame
 		for _, step := range []struct {
 			do   func()
 			want int32
 		}{
 			{func() {}, 2},
-			{func() { p.finish(1) }, 1},
-			{func() { wantAnswers(t, c.receive(), "0:0@0,0 1:7@-1,-1 2:3@-1,-1") }, 1},
-			{func() { q.finish(1) }, 0},
+			{func() { p.Finish(1) }, 1},
+			{func() { wantAnswers(t, c.Receive(), "0:0@0,0 1:7@-1,-1 2:3@-1,-1") }, 1},
+			{func() { q.Finish(1) }, 0},
 		} {
 			step.do()
 			if got := f.refs.Load(); got != step.want {
@@ -537,13 +537,13 @@ func TestFrameIsGivenBackWhenAllIsTaken(t *testing.T) {
 func TestBuffersAreNotMixedUp(t *testing.T) {
 	const connections, requests, partitions = 8, 60, 3
 	node := newFakeNode()
-	node.add("t", connections*partitions)
+	node.AddTopic("t", connections*partitions)
 	h := start(t, Config{}, node)
-	defer h.stop()
+	defer h.Stop()
 	var group sync.WaitGroup
 	for k := range connections {
-		c := h.client()
-		defer c.close()
+		c := h.Client()
+		defer c.Close()
 		group.Go(func() {
 			for i := range requests {
 				req := one(9, -1, nil)
@@ -554,10 +554,10 @@ func TestBuffersAreNotMixedUp(t *testing.T) {
 					p.Records = records(batch.ProducerID(k), 0, batch.Sequence(i), 1, strings.Repeat(fmt.Sprintf("%d/%d/%d ", k, j, i), (i*37+j*1000)%3000))
 					req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
 				}
-				c.send(req)
+				c.Send(req)
 			}
 			for i := range requests {
-				for _, p := range c.receive().(*kmsg.ProduceResponse).Topics[0].Partitions {
+				for _, p := range c.Receive().(*kmsg.ProduceResponse).Topics[0].Partitions {
 					if p.ErrorCode != 0 || p.BaseOffset != int64(i) {
 						t.Errorf("connection %d request %d: %+v", k, i, p)
 					}
@@ -567,10 +567,10 @@ func TestBuffersAreNotMixedUp(t *testing.T) {
 	}
 	group.Wait()
 	for i := range connections * partitions {
-		p := node.at("t", int32(i))
-		for sequence, b := range p.batches {
+		p := node.At("t", int32(i))
+		for sequence, b := range p.Batches {
 			want := strings.Repeat(fmt.Sprintf("%d/%d/%d ", i/partitions, i%partitions, sequence), (sequence*37+i%partitions*1000)%3000)
-			if got := p.log[b.at : b.at+b.header.Size]; !strings.HasSuffix(string(got), want) || b.header.BaseSequence != batch.Sequence(sequence) {
+			if got := p.Data[b.At : b.At+b.Header.Size]; !strings.HasSuffix(string(got), want) || b.Header.BaseSequence != batch.Sequence(sequence) {
 				t.Fatalf("partition %d: batch %d is not what was sent", i, sequence)
 			}
 		}

@@ -21,15 +21,15 @@ type outstanding struct {
 }
 
 // reserve waits until one more produce may be outstanding, with a frame of size bytes. One alone always may.
-func (c *connection) reserve(size int) {
+func (c *connection) awaitProduceSlot(size int) {
 	for c.outstanding.calls >= outstandingMax ||
-		c.outstanding.calls > 0 && c.outstanding.bytes+size > c.server.config.RequestBytesMax {
+		c.outstanding.calls > 0 && c.outstanding.bytes+size > c.server.Config.RequestBytesMax {
 		c.free(<-c.freed)
 	}
 }
 
 // reserveAll waits until every produce is answered.
-func (c *connection) reserveAll() {
+func (c *connection) awaitProduces() {
 	for c.outstanding.calls > 0 {
 		c.free(<-c.freed)
 	}
@@ -51,7 +51,7 @@ func (c *connection) enqueue(call *produceCall) {
 	}
 	c.outstanding.calls++
 	c.outstanding.bytes += call.size
-	c.attention.unanswered.Add(1)
+	c.activity.inFlight.Add(1)
 	c.queue <- call
 }
 
@@ -75,8 +75,8 @@ func (w *produceWriter) run() {
 		}
 		complete := w.await(call)
 		if !closed(w.c.aborted) {
-			w.answer(call)
-			w.c.server.metrics.answered(wire.KeyProduce, w.c.server.now().Sub(call.deadline)+call.timeout)
+			w.respond(call)
+			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.deadline)+call.timeout)
 		}
 		w.done.calls++
 		w.done.bytes += call.size
@@ -114,7 +114,7 @@ func (w *produceWriter) await(call *produceCall) bool {
 	default:
 	}
 	w.flush()
-	w.timer.Reset(max(call.deadline.Sub(w.c.server.now()), 0))
+	w.timer.Reset(max(call.deadline.Sub(w.c.server.Now()), 0))
 	select {
 	case <-call.complete:
 		return true
@@ -137,7 +137,7 @@ func (w *produceWriter) flush() {
 		}
 	}
 	if w.done.calls > 0 {
-		w.c.attention.answered(w.done.calls, w.c.ticks.Load())
+		w.c.activity.responded(w.done.calls, w.c.ticks.Load())
 		w.c.freed <- w.done
 		w.done = outstanding{}
 	}
@@ -145,11 +145,11 @@ func (w *produceWriter) flush() {
 
 // answer appends the response, unless none is due. It closes the connection when the outcome of a batch is not known,
 // and when a request that wants no answer has failed: nothing else would tell the client.
-func (w *produceWriter) answer(call *produceCall) {
+func (w *produceWriter) respond(call *produceCall) {
 	start := len(w.out)
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
 	e.Begin(len(call.topics))
-	leaders := hints{server: w.c.server}
+	leaders := hints{Env: w.c.server}
 	partitions := call.partitions
 	for i := range call.topics {
 		topic := &call.topics[i]
@@ -161,20 +161,20 @@ func (w *produceWriter) answer(call *produceCall) {
 			}
 			if err != nil {
 				w.flush() // the answers before this one are true
-				w.c.abort(loud(fmt.Errorf("topic %q partition %d: %w", topic.name, result.Index, err)))
+				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", topic.name, result.Index, err)))
 				return
 			}
-			w.c.server.refused.note(w.c, topic.name, &partitions[j], result)
+			w.c.server.rejectionLog.record(w.c, topic.name, &partitions[j], result)
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(codeNone) {
-				result.Leader = leaders.of(topic.topic, result.Index, code(result.Code))
+				result.Leader = leaders.For(topic.topic, result.Index, code(result.Code))
 			}
-			w.c.server.metrics.failed(wire.KeyProduce, result.Code)
+			w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			e.Partition(result)
 		}
 		e.EndTopic()
 		partitions = partitions[topic.partitions:]
 	}
-	e.End(leaders.endpoints)
+	e.End(leaders.Endpoints)
 	wire.EndResponse(e.Dst, start)
 	if call.acks != 0 {
 		w.out = e.Dst
@@ -184,18 +184,18 @@ func (w *produceWriter) answer(call *produceCall) {
 // result is the answer for the partition as it stands. An error means that there is none.
 func (p *producedPartition) result() (wire.ProduceResult, error) {
 	r := wire.ProduceResult{Index: p.index, BaseOffset: -1, LogStartOffset: -1}
-	if p.refusal.code != codeNone {
-		r.Code, r.Message, r.LogStartOffset = int16(p.refusal.code), p.refusal.text, int64(p.refusal.logStart)
+	if p.rejection.code != codeNone {
+		r.Code, r.Message, r.LogStartOffset = int16(p.rejection.code), p.rejection.text, int64(p.rejection.logStart)
 		return r, nil
 	}
-	if !p.answered.Load() {
+	if !p.acked.Load() {
 		r.Code = int16(codeRequestTimedOut)
 		r.Message = fmt.Sprintf("not stored on enough disks within %v: it may be yet, and sending it again finds out", p.call.timeout)
 		return r, nil
 	}
 	code, text, ok := ackCode(p.ack, p.submission.Header)
 	if !ok {
-		return r, fmt.Errorf("%w: %w", errOutcome, p.ack.Err)
+		return r, fmt.Errorf("%w: %w", errOutcomeUnknown, p.ack.Err)
 	}
 	r.Code, r.Message = int16(code), text
 	switch code {

@@ -40,13 +40,13 @@ func TestDecisionTexts(t *testing.T) {
 // However many batches are refused, of each cause there is a line now and then, which counts the others.
 func TestRefusedBatchesInTheLog(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
-	p := node.at("t", 0)
+	node.AddTopic("t", 1)
+	p := node.At("t", 0)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		refuse := func(n int, ack replica.Ack) {
-			p.mu.Lock()
-			p.verdict = func(batch.Header) replica.Ack { return ack }
-			p.mu.Unlock()
+			p.Mu.Lock()
+			p.AckFunc = func(batch.Header) replica.Ack { return ack }
+			p.Mu.Unlock()
 			for range n {
 				ask[*kmsg.ProduceResponse](c, one(11, -1, records(3, 0, 7, 3, "")))
 			}
@@ -58,7 +58,7 @@ func TestRefusedBatchesInTheLog(t *testing.T) {
 		refuse(50, replica.Ack{Err: replica.ErrNotLeader}) // a client finds its way
 		<-time.After(loglimit.Interval)
 		refuse(50, gap)
-		got := strings.Join(h.lines.all(), "\n")
+		got := strings.Join(h.Log.Lines(), "\n")
 		if got != `batch refused topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe similar=0
 batch refused topic=t partition=0 code=47 reason=expected epoch 6 or a newer one, got 0: a newer incarnation of this producer has taken over (producer 3, epoch 0) remote=pipe similar=0
 batch refused topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe similar=49` {

@@ -15,8 +15,8 @@ const spliceBytesMin = 64 << 10
 
 // splice is a part of a response that is not in its buffer: the kernel sends it from the file (sendfile).
 type splice struct {
-	at      int // it belongs in front of this byte of the buffer
-	batches seglog.Range
+	At      int // it belongs in front of this byte of the buffer
+	Batches seglog.Range
 }
 
 // plain tells whether what is written to the connection's socket is what the client reads.
@@ -29,13 +29,13 @@ func (c *connection) plain() bool {
 func (c *connection) sendSpliced(b []byte, splices []splice) error {
 	sent := 0
 	for _, s := range splices {
-		if err := c.send(b[sent:s.at]); err != nil {
+		if err := c.send(b[sent:s.At]); err != nil {
 			return err
 		}
-		if err := c.sendFile(s.batches); err != nil {
+		if err := c.sendFile(s.Batches); err != nil {
 			return err
 		}
-		sent = s.at
+		sent = s.At
 	}
 	return c.send(b[sent:])
 }
@@ -47,8 +47,8 @@ func (c *connection) sendFile(batches seglog.Range) error {
 	if err != nil {
 		return quiet(err)
 	}
-	c.attention.writing.Store(c.ticks.Load())
-	defer c.attention.writing.Store(0)
+	c.activity.writingSince.Store(c.ticks.Load())
+	defer c.activity.writingSince.Store(0)
 	var failed error
 	sent, marked := 0, 0
 	err = raw.Write(func(socket uintptr) (done bool) {
@@ -57,9 +57,9 @@ func (c *connection) sendFile(batches seglog.Range) error {
 			if n, failed = batches.Send(socket, sent); n == 0 || failed != nil {
 				return failed != nil
 			}
-			if sent += n; sent-marked >= sentMax {
+			if sent += n; sent-marked >= writeProgressBytes {
 				marked = sent
-				c.attention.writing.Store(c.ticks.Load())
+				c.activity.writingSince.Store(c.ticks.Load())
 			}
 		}
 		return true

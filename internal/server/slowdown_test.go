@@ -19,31 +19,31 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 	const producers, pipeline, payload = 20, 3, 100 << 10
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", producers+1)
+		node.AddTopic("t", producers+1)
 		for i := range producers {
-			node.at("t", int32(i)).hold()
+			node.At("t", int32(i)).Hold()
 		}
 		h := start(t, Config{QueuedRequestBytesMax: 2 << 20, ConnectionIdleMax: -1}, node)
-		defer h.stop()
+		defer h.Stop()
 		var all []*client
 		for i := range producers {
-			c := h.client()
-			defer c.close()
+			c := h.Client()
+			defer c.Close()
 			for sequence := range pipeline {
 				req := one(9, -1, records(batch.ProducerID(i), 0, batch.Sequence(sequence), 1, strings.Repeat("x", payload)))
 				req.Topics[0].Partitions[0].Partition = int32(i)
 				req.TimeoutMillis = 3_600_000
-				c.send(req)
+				c.Send(req)
 			}
 			all = append(all, c)
 		}
 		held := func() (n int) {
 			synctest.Wait()
 			for i := range producers {
-				p := node.at("t", int32(i))
-				p.mu.Lock()
-				n += len(p.holding)
-				p.mu.Unlock()
+				p := node.At("t", int32(i))
+				p.Mu.Lock()
+				n += len(p.Pending)
+				p.Mu.Unlock()
 			}
 			return n
 		}
@@ -52,9 +52,9 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 			t.Errorf("%d requests are with the partitions, want %d", n, most)
 		}
 		time.Sleep(5 * time.Minute)
-		consumer := h.client()
-		defer consumer.close()
-		consumer.open()
+		consumer := h.Client()
+		defer consumer.Close()
+		consumer.WantOpen()
 		wantFetched(t, askAny(consumer, fetchOf(12, 0)), "0:0<0")
 		for left := producers * pipeline; left > 0; {
 			n := held()
@@ -62,23 +62,23 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 				t.Fatalf("%d requests are with the partitions, %d are left", n, left)
 			}
 			for i := range producers {
-				p := node.at("t", int32(i))
-				p.mu.Lock()
-				n := len(p.holding)
-				p.mu.Unlock()
-				p.finish(n)
+				p := node.At("t", int32(i))
+				p.Mu.Lock()
+				n := len(p.Pending)
+				p.Mu.Unlock()
+				p.Finish(n)
 				left -= n
 			}
 		}
 		for i, c := range all {
 			for sequence := range pipeline {
-				wantAnswers(t, c.receive(), fmt.Sprintf("%d:0@%d,0", i, sequence))
+				wantAnswers(t, c.Receive(), fmt.Sprintf("%d:0@%d,0", i, sequence))
 			}
 		}
-		if lent := h.server.budgets.produces.Lent(); lent != 0 {
-			t.Errorf("%d bytes are still lent", lent)
+		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
+			t.Errorf("%d bytes are still lent", mem)
 		}
-		h.quiet()
+		h.WantNoLog()
 	})
 }
 
@@ -86,17 +86,17 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 func TestTinyBudgets(t *testing.T) {
 	const connections, rounds = 8, 30
 	node := newFakeNode()
-	node.add("t", 2*connections)
+	node.AddTopic("t", 2*connections)
 	synctest.Test(t, func(t *testing.T) {
 		h := start(t, Config{QueuedRequestBytesMax: 1}, node)
-		defer h.stop()
-		kinds := &h.server.budgets
-		for _, b := range []*memlimit.Budget{&kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
-			b.SetBound(1)
+		defer h.Stop()
+		kinds := &h.Server.Budgets
+		for _, b := range []*memlimit.Budget{&kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
+			b.SetLimit(1)
 		}
 		for k := range connections {
-			c := h.client()
-			defer c.close()
+			c := h.Client()
+			defer c.Close()
 			metadata := metadataOf(9, strings.Repeat("long", 12_000), "t")
 			for i := range rounds {
 				req := produceOf(9, -1, map[string][][]byte{"t": make([][]byte, 2)})
@@ -106,30 +106,30 @@ func TestTinyBudgets(t *testing.T) {
 				}
 				fetch := fetchOf(12, 0, 0)
 				fetch.Topics[0].Partitions[0].Partition, fetch.Topics[0].Partitions[1].Partition = int32(2*k), int32(2*k+1)
-				c.send(req, req, metadata, fetch)
+				c.Send(req, req, metadata, fetch)
 			}
 			go func() {
 				for i := range rounds {
 					for range 2 {
-						for _, p := range c.receive().(*kmsg.ProduceResponse).Topics[0].Partitions {
+						for _, p := range c.Receive().(*kmsg.ProduceResponse).Topics[0].Partitions {
 							if p.ErrorCode != 0 || p.BaseOffset/2 != int64(i) {
 								t.Errorf("connection %d round %d: %+v", k, i, p)
 							}
 						}
 					}
-					if topics := c.receive().(*kmsg.MetadataResponse).Topics; len(topics) != 2 || topics[0].ErrorCode != 17 || topics[1].ErrorCode != 0 {
+					if topics := c.Receive().(*kmsg.MetadataResponse).Topics; len(topics) != 2 || topics[0].ErrorCode != 17 || topics[1].ErrorCode != 0 {
 						t.Errorf("connection %d round %d: %d topics", k, i, len(topics))
 					}
-					if got := fetched(t, c.receive().(*kmsg.FetchResponse)); strings.Count(got, ":0<") != 2 {
+					if got := fetched(t, c.Receive().(*kmsg.FetchResponse)); strings.Count(got, ":0<") != 2 {
 						t.Errorf("connection %d round %d: %s", k, i, got)
 					}
 				}
 			}()
 		}
 		synctest.Wait()
-		for _, b := range []*memlimit.Budget{&kinds.produces, &kinds.producing, &kinds.requests, &kinds.working, &kinds.answers} {
-			if b.Lent() != 0 || b.Waiting() > 0 {
-				t.Errorf("%d bytes are still lent, %d wait", b.Lent(), b.Waiting())
+		for _, b := range []*memlimit.Budget{&kinds.Produce, &kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
+			if b.Reserved() != 0 || b.Waiters() > 0 {
+				t.Errorf("%d bytes are still lent, %d wait", b.Reserved(), b.Waiters())
 			}
 		}
 	})
@@ -139,42 +139,42 @@ func TestTinyBudgets(t *testing.T) {
 func TestEndsOfThoseThatWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
-		p.hold()
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Hold()
 		h := start(t, Config{QueuedRequestBytesMax: 1, ConnectionIdleMax: -1}, node)
-		produces := &h.server.budgets.produces
-		deaf, holds, waits := h.client(), h.client(), h.client()
+		produces := &h.Server.Budgets.Produce
+		deaf, holds, waits := h.Client(), h.Client(), h.Client()
 		unknown := one(9, -1, plain(1, ""))
 		unknown.Topics[0].Topic = "unknown"
-		deaf.send(unknown) // whose answer is not taken
+		deaf.Send(unknown) // whose answer is not taken
 		synctest.Wait()
 		patient := one(9, -1, plain(1, ""))
 		patient.TimeoutMillis = 600_000
-		holds.send(patient)
+		holds.Send(patient)
 		synctest.Wait()
-		deaf.send(one(9, -1, plain(1, "")))
-		waits.send(one(9, -1, plain(1, "")))
+		deaf.Send(one(9, -1, plain(1, "")))
+		waits.Send(one(9, -1, plain(1, "")))
 		synctest.Wait()
-		if n := produces.Waiting(); n != 2 {
+		if n := produces.Waiters(); n != 2 {
 			t.Fatalf("%d requests wait", n)
 		}
-		time.Sleep(stallMax + 2*tick)
+		time.Sleep(stallTimeout + 2*tick)
 		synctest.Wait()
-		h.logged("the client did not take its answer", "connections=1")
-		deaf.close()
-		if n := produces.Waiting(); n != 1 {
+		h.WantLog("the client did not take its answer", "connections=1")
+		deaf.Close()
+		if n := produces.Waiters(); n != 1 {
 			t.Fatalf("%d requests wait", n)
 		}
 		began := time.Now()
-		h.cancel()
-		waits.ended()
-		p.finish(1)
-		wantAnswers(t, holds.receive(), "0:0@0,0")
-		holds.close()
-		h.stop()
-		if took := time.Since(began); took > 0 || produces.Lent() != 0 {
-			t.Errorf("stopped after %v, %d bytes are still lent", took, produces.Lent())
+		h.Cancel()
+		waits.WantClosed()
+		p.Finish(1)
+		wantAnswers(t, holds.Receive(), "0:0@0,0")
+		holds.Close()
+		h.Stop()
+		if took := time.Since(began); took > 0 || produces.Reserved() != 0 {
+			t.Errorf("stopped after %v, %d bytes are still lent", took, produces.Reserved())
 		}
 	})
 }

@@ -10,12 +10,12 @@ import (
 )
 
 // syncGroup answers SyncGroup, version 0 to 5, when the leader of the group has sent the assignment.
-func (s *Server) syncGroup(c *call, req *kmsg.SyncGroupRequest) error {
+func (s *Server) SyncGroup(c *call, req *kmsg.SyncGroupRequest) error {
 	assignments := make(map[string][]byte, len(req.GroupAssignment))
 	for _, a := range req.GroupAssignment {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
-	synced := s.groups.Sync(c.patient(), &classic.Sync{
+	synced := s.coordinator.Sync(c.patient(), &classic.Sync{
 		Membership:   classic.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation},
 		ProtocolType: req.ProtocolType, Protocol: req.Protocol, Assignments: assignments,
 	})
@@ -24,7 +24,7 @@ func (s *Server) syncGroup(c *call, req *kmsg.SyncGroupRequest) error {
 	}
 	const response = 32 // more than the fixed parts
 	size := response + len(synced.ProtocolType) + len(synced.Protocol) + len(synced.Assignment)
-	return c.reply(size, func() kmsg.Response {
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrSyncGroupResponse()
 		if resp.ErrorCode = groupCode(synced.Err); synced.Err == nil {
 			resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment

@@ -13,9 +13,9 @@ import (
 // into, here, on a goroutine of the connection. A second one is read only when the log start lies within the first, and hides
 // what it was found for, or when a producer was trusted that wrote something else into a header than into its records.
 type timeSearch struct {
-	server *Server
-	call   *call
-	log    Partition
+	handler *Server
+	call    *call
+	log     Partition
 	// from and end are the log start and the high watermark: what lies before the one, or from the other on, is not found.
 	from, end batch.Offset
 }
@@ -35,8 +35,8 @@ func searchCode(err error) code {
 }
 
 // run finds the first record of at least that timestamp, or for timestampNewest the first with the largest one.
-func (s *timeSearch) run(timestamp int64) (place, error) {
-	best := nowhere
+func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
+	best := noOffset
 	for at := s.from; ; {
 		least := timestamp
 		if timestamp == timestampNewest {
@@ -50,9 +50,9 @@ func (s *timeSearch) run(timestamp int64) (place, error) {
 		if err != nil || start >= s.end {
 			return best, err
 		}
-		h, err := s.look(start, func(r record.Record, epoch int32) (enough bool) {
+		h, err := s.scanBatch(start, func(r record.Record, epoch int32) (enough bool) {
 			if r.Timestamp > best.timestamp && (timestamp == timestampNewest || r.Timestamp >= timestamp) {
-				best = place{r.Offset, r.Timestamp, epoch}
+				best = offsetResult{r.Offset, r.Timestamp, epoch}
 			}
 			return best.timestamp >= least
 		})
@@ -64,26 +64,26 @@ func (s *timeSearch) run(timestamp int64) (place, error) {
 }
 
 // look calls see with the records of the batch at an offset until it has seen enough, and returns the header of the batch.
-func (s *timeSearch) look(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
+func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
 	at = max(at, s.from) // which may be within the batch
 	size, err := s.log.Available(at, 0)
 	if err != nil {
 		return batch.Header{}, err
 	}
 	// What is read counts as a part of the answer, as a fetch of it would.
-	lent, ok := s.server.budgets.answers.Take(int64(bufferSize(size)), s.call.aborted, nil)
+	mem, ok := s.handler.Budgets.Responses.Reserve(int64(bufferSize(size)), s.call.Aborted, nil)
 	if !ok {
 		return batch.Header{}, replica.ErrStopped
 	}
-	defer lent.GiveBack()
-	f := s.server.frames.get(size)
-	defer f.release()
-	b, err := s.log.Read(f.buf[:0], at, 0, true)
+	defer mem.Release()
+	f := s.handler.Frames.Get(size)
+	defer f.Release()
+	b, err := s.log.Read(f.Buf[:0], at, 0, true)
 	if err != nil {
 		return batch.Header{}, err
 	}
 	h, _ := batch.ParseHeader(b)
-	err = s.server.inflaters.inflate(b, h, func(plain []byte) error {
+	err = s.handler.Decompressors.Decompress(b, h, func(plain []byte) error {
 		for r, err := range record.All(plain, h) {
 			if err != nil {
 				return err

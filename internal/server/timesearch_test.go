@@ -49,8 +49,8 @@ func TestSearchByTime(t *testing.T) {
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
 		var log timed
 		ends := []int{0} // of batches
 		for range 1 + rng.IntN(12) {
@@ -60,11 +60,11 @@ func TestSearchByTime(t *testing.T) {
 			}
 			log = append(log, b.Times...)
 			ends = append(ends, len(log))
-			p.append(rawclient.Codecs[rng.IntN(len(rawclient.Codecs))].Compress(b.Bytes()))
+			p.Append(rawclient.Codecs[rng.IntN(len(rawclient.Codecs))].Compress(b.Bytes()))
 		}
 		end := ends[rng.IntN(len(ends))]
 		start := rng.IntN(end + 1)
-		p.set(func(s *replica.Status) { s.LogStart, s.HighWatermark = batch.Offset(start), batch.Offset(end) })
+		p.SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark = batch.Offset(start), batch.Offset(end) })
 		served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 			for timestamp := int64(timestampNewest); timestamp < 100; timestamp++ {
 				if timestamp == timestampEarliest || timestamp == timestampLatest {
@@ -81,10 +81,10 @@ func TestSearchByTime(t *testing.T) {
 // Each special timestamp is answered from the version on that has it. Without tiered storage two of them are nowhere.
 func TestSpecialTimestamps(t *testing.T) {
 	node := newFakeNode()
-	node.add("t", 1)
+	node.AddTopic("t", 1)
 	b := rawclient.Plain(nil, nil, nil)
 	b.Times = []int64{5, 9, 7}
-	node.at("t", 0).append(b.Bytes())
+	node.At("t", 0).Append(b.Bytes())
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for _, x := range []struct {
 			timestamp int64
@@ -127,10 +127,10 @@ func TestSearchInDamagedBatches(t *testing.T) {
 		"a partition that is stopped": {plain(1, ""), replica.ErrStopped, "78:-1@-1/-1", false},
 	} {
 		node := newFakeNode()
-		node.add("t", 1)
-		p := node.at("t", 0)
-		p.append(x.stored)
-		p.readErr = x.err
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Append(x.stored)
+		p.ReadErr = x.err
 		served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 			for _, timestamp := range []int64{timestampNewest, 0} {
 				if got := offsetAt(c, 7, timestamp); got != x.want {
@@ -138,7 +138,7 @@ func TestSearchInDamagedBatches(t *testing.T) {
 				}
 			}
 			if x.logged {
-				h.logged("search by time failed")
+				h.WantLog("search by time failed")
 			}
 		})
 	}
@@ -151,9 +151,9 @@ func TestSearchTwiceInOneRequest(t *testing.T) {
 		req.Version = 7
 		topic := kmsg.NewListOffsetsRequestTopic()
 		topic.Topic = "t"
-		for _, asked := range [][2]int64{{0, 0}, {1, 0}, {0, timestampNewest}, {0, timestampLatest}, {0, timestampLatest}} {
+		for _, requested := range [][2]int64{{0, 0}, {1, 0}, {0, timestampNewest}, {0, timestampLatest}, {0, timestampLatest}} {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition, p.Timestamp = int32(asked[0]), asked[1]
+			p.Partition, p.Timestamp = int32(requested[0]), requested[1]
 			topic.Partitions = append(topic.Partitions, p)
 		}
 		req.Topics = append(req.Topics, topic)

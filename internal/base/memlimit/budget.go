@@ -17,51 +17,51 @@ import (
 
 // Budget bounds the bytes of one kind of memory. Whoever would exceed it waits, in the order of arrival.
 type Budget struct {
-	bytesMax int64
+	limit int64
 
-	mu    sync.Mutex
-	lent  int64
-	queue []*turn
-	crowd chan struct{} // closed as soon as somebody waits; nil: nobody wants to know
+	mu        sync.Mutex
+	reserved  int64
+	queue     []*waiter
+	contended chan struct{} // closed as soon as somebody waits; nil: nobody wants to know
 }
 
 // turn is the place of somebody who waits.
-type turn struct {
-	bytes int64
-	come  chan struct{} // closed when they are lent
+type waiter struct {
+	bytes   int64
+	granted chan struct{} // closed when they are lent
 }
 
 // Loan is what was lent of a budget. The zero value holds nothing.
-type Loan struct {
-	from  *Budget
-	bytes int64
+type Reservation struct {
+	budget *Budget
+	bytes  int64
 }
 
 // Bytes is how many the loan holds now.
-func (l Loan) Bytes() int64 { return l.bytes }
+func (l Reservation) Bytes() int64 { return l.bytes }
 
 // From is the budget that has lent it; nil for the zero value.
-func (l Loan) From() *Budget { return l.from }
+func (l Reservation) Budget() *Budget { return l.budget }
 
 // SetBound says how many bytes there are. It is called before anything is lent.
-func (b *Budget) SetBound(bytes int64) {
+func (b *Budget) SetLimit(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.bytesMax = bytes
+	b.limit = bytes
 }
 
 // Bound is how many bytes there are.
-func (b *Budget) Bound() int64 { return b.bytesMax }
+func (b *Budget) Limit() int64 { return b.limit }
 
 // Lent is how many of them are lent now.
-func (b *Budget) Lent() int64 {
+func (b *Budget) Reserved() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.lent
+	return b.reserved
 }
 
 // Waiting is how many wait for their turn now.
-func (b *Budget) Waiting() int {
+func (b *Budget) Waiters() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.queue)
@@ -69,59 +69,59 @@ func (b *Budget) Waiting() int {
 
 // Take lends bytes, which may be less than 1. It waits as long as it takes, or until a channel is closed: then it lends
 // nothing and says false. More than the budget has is taken for all of it, so that one alone always passes.
-func (b *Budget) Take(bytes int64, aborted, stopping <-chan struct{}) (Loan, bool) {
+func (b *Budget) Reserve(bytes int64, aborted, stopping <-chan struct{}) (Reservation, bool) {
 	if bytes <= 0 {
-		return Loan{}, true
+		return Reservation{}, true
 	}
-	l := Loan{b, min(bytes, b.bytesMax)}
-	t := b.join(l.bytes)
+	l := Reservation{b, min(bytes, b.limit)}
+	t := b.reserveOrEnqueue(l.bytes)
 	if t == nil {
 		return l, true
 	}
 	select {
-	case <-t.come:
+	case <-t.granted:
 		return l, true
 	case <-aborted:
 	case <-stopping:
 	}
-	b.leave(t)
-	return Loan{}, false
+	b.dequeue(t)
+	return Reservation{}, false
 }
 
 // join lends bytes at once, or returns a place in the queue.
-func (b *Budget) join(bytes int64) *turn {
+func (b *Budget) reserveOrEnqueue(bytes int64) *waiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.queue) == 0 && b.lent+bytes <= b.bytesMax {
-		b.lent += bytes
+	if len(b.queue) == 0 && b.reserved+bytes <= b.limit {
+		b.reserved += bytes
 		return nil
 	}
-	t := &turn{bytes, make(chan struct{})}
+	t := &waiter{bytes, make(chan struct{})}
 	b.queue = append(b.queue, t)
-	if b.crowd != nil {
-		close(b.crowd)
-		b.crowd = nil
+	if b.contended != nil {
+		close(b.contended)
+		b.contended = nil
 	}
 	return t
 }
 
 // leave gives up a place in the queue.
-func (b *Budget) leave(t *turn) {
+func (b *Budget) dequeue(t *waiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if i := slices.Index(b.queue, t); i >= 0 {
 		b.queue = slices.Delete(b.queue, i, i+1)
 	} else {
-		b.lent -= t.bytes // its turn came at the same moment
+		b.reserved -= t.bytes // its turn came at the same moment
 	}
-	b.call()
+	b.grant()
 }
 
 // call lends to those whose turn it is. The caller holds the lock.
-func (b *Budget) call() {
-	for len(b.queue) > 0 && b.lent+b.queue[0].bytes <= b.bytesMax {
-		b.lent += b.queue[0].bytes
-		close(b.queue[0].come)
+func (b *Budget) grant() {
+	for len(b.queue) > 0 && b.reserved+b.queue[0].bytes <= b.limit {
+		b.reserved += b.queue[0].bytes
+		close(b.queue[0].granted)
 		b.queue[0] = nil
 		b.queue = b.queue[1:]
 	}
@@ -129,56 +129,56 @@ func (b *Budget) call() {
 
 // Some lends up to bytes without waiting: at most half of what is left, so that something always is, and nothing while
 // others wait.
-func (b *Budget) Some(bytes int64) Loan {
+func (b *Budget) ReserveUpTo(bytes int64) Reservation {
 	if bytes <= 0 {
-		return Loan{}
+		return Reservation{}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.queue) > 0 {
-		return Loan{}
+		return Reservation{}
 	}
-	l := Loan{b, min(bytes, (b.bytesMax-b.lent)/2)}
-	b.lent += l.bytes
+	l := Reservation{b, min(bytes, (b.limit-b.reserved)/2)}
+	b.reserved += l.bytes
 	return l
 }
 
 // Scarce says that somebody waits, or soon will.
-func (b *Budget) Scarce() bool {
+func (b *Budget) NearLimit() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.queue) > 0 || b.lent > b.bytesMax/4*3
+	return len(b.queue) > 0 || b.reserved > b.limit/4*3
 }
 
 // Crowded returns a channel that is closed as soon as somebody waits.
-func (b *Budget) Crowded() <-chan struct{} {
+func (b *Budget) Contended() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.crowd == nil {
-		b.crowd = make(chan struct{})
+	if b.contended == nil {
+		b.contended = make(chan struct{})
 	}
-	if c := b.crowd; len(b.queue) > 0 {
+	if c := b.contended; len(b.queue) > 0 {
 		close(c)
-		b.crowd = nil
+		b.contended = nil
 		return c
 	}
-	return b.crowd
+	return b.contended
 }
 
 // Shrink gives back all but bytes. It never asks for more.
-func (l *Loan) Shrink(bytes int64) {
+func (l *Reservation) Shrink(bytes int64) {
 	back := l.bytes - max(bytes, 0)
 	if back <= 0 {
 		return
 	}
 	l.bytes -= back
-	l.from.mu.Lock()
-	defer l.from.mu.Unlock()
-	l.from.lent -= back
-	l.from.call()
+	l.budget.mu.Lock()
+	defer l.budget.mu.Unlock()
+	l.budget.reserved -= back
+	l.budget.grant()
 }
 
 // GiveBack gives all back. A further time does nothing.
-func (l *Loan) GiveBack() {
+func (l *Reservation) Release() {
 	l.Shrink(0)
 }

@@ -10,17 +10,17 @@ import (
 )
 
 // taker takes bytes in a goroutine of its own.
-type taker struct {
-	l     Loan
+type reserver struct {
+	l     Reservation
 	ok    bool
 	ended chan struct{}
 	abort chan struct{}
 }
 
-func startTaking(b *Budget, bytes int64) *taker {
-	k := &taker{ended: make(chan struct{}), abort: make(chan struct{})}
+func startReserving(b *Budget, bytes int64) *reserver {
+	k := &reserver{ended: make(chan struct{}), abort: make(chan struct{})}
 	go func() {
-		k.l, k.ok = b.Take(bytes, k.abort, nil)
+		k.l, k.ok = b.Reserve(bytes, k.abort, nil)
 		close(k.ended)
 	}()
 	synctest.Wait()
@@ -37,7 +37,7 @@ func closed(c <-chan struct{}) bool {
 }
 
 // state prints who of takers has been lent something, and how much is lent.
-func (b *Budget) state(takers ...*taker) string {
+func (b *Budget) state(takers ...*reserver) string {
 	s := ""
 	for _, k := range takers {
 		switch {
@@ -49,137 +49,137 @@ func (b *Budget) state(takers ...*taker) string {
 			s += fmt.Sprintf("%d ", k.l.bytes)
 		}
 	}
-	return fmt.Sprintf("%s/%d", s, b.lent)
+	return fmt.Sprintf("%s/%d", s, b.reserved)
 }
 
-func TestBudget(t *testing.T) {
+func TestWaitersAreServedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &Budget{bytesMax: 100}
-		want := func(want string, takers ...*taker) {
+		b := &Budget{limit: 100}
+		want := func(want string, takers ...*reserver) {
 			t.Helper()
 			synctest.Wait()
 			if got := b.state(takers...); got != want {
 				t.Errorf("%s, want %s", got, want)
 			}
 		}
-		none := startTaking(b, -5)
-		first, second := startTaking(b, 60), startTaking(b, 50)
-		small, huge := startTaking(b, 1), startTaking(b, 1000)
-		after := startTaking(b, 10)
+		none := startReserving(b, -5)
+		first, second := startReserving(b, 60), startReserving(b, 50)
+		small, huge := startReserving(b, 1), startReserving(b, 1000)
+		after := startReserving(b, 10)
 		want("0 60 waits waits waits waits /60", none, first, second, small, huge, after) // in order, though the small one would fit
 		first.l.Shrink(70)                                                                // never more
 		first.l.Shrink(50)
 		want("50 50 waits waits waits /100", first, second, small, huge, after)
 		close(small.abort)
 		want("50 50 gone waits waits /100", first, second, small, huge, after)
-		first.l.GiveBack()
-		first.l.GiveBack()
+		first.l.Release()
+		first.l.Release()
 		want("0 50 gone waits waits /50", first, second, small, huge, after)
-		second.l.GiveBack()
+		second.l.Release()
 		want("100 waits /100", huge, after) // more than there is passes alone
 		close(after.abort)
 		want("100 gone /100", huge, after)
-		huge.l.GiveBack()
-		none.l.GiveBack()
+		huge.l.Release()
+		none.l.Release()
 		want("gone /0", after)
-		first, second, small = startTaking(b, 60), startTaking(b, 50), startTaking(b, 40)
+		first, second, small = startReserving(b, 60), startReserving(b, 50), startReserving(b, 40)
 		close(second.abort)
 		want("60 gone 40 /100", first, second, small) // whose turn it is when the one before it is gone
 	})
 }
 
-func TestBudgetLendsSome(t *testing.T) {
+func TestReserveUpToTakesAtMostHalfOfTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &Budget{bytesMax: 100}
+		b := &Budget{limit: 100}
 		var got []int64
-		var loans []Loan
+		var reservations []Reservation
 		for _, want := range []int64{20, 100, 100, 1, 0, -7} {
-			l := b.Some(want)
-			loans, got = append(loans, l), append(got, l.bytes)
+			l := b.ReserveUpTo(want)
+			reservations, got = append(reservations, l), append(got, l.bytes)
 		}
 		if s := fmt.Sprint(got); s != "[20 40 20 1 0 0]" {
 			t.Errorf("lent %s", s)
 		}
-		waits := startTaking(b, 50)
-		if l := b.Some(10); l.bytes != 0 {
+		waits := startReserving(b, 50)
+		if l := b.ReserveUpTo(10); l.bytes != 0 {
 			t.Errorf("%d bytes are lent before somebody who waits", l.bytes)
 		}
-		for i := range loans {
-			loans[i].GiveBack()
+		for i := range reservations {
+			reservations[i].Release()
 		}
 		<-waits.ended
-		waits.l.GiveBack()
+		waits.l.Release()
 	})
 }
 
-func TestBudgetSaysWhenItIsScarce(t *testing.T) {
+func TestNearLimitAndContended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &Budget{bytesMax: 100}
-		crowded := b.Crowded()
-		if crowded != b.Crowded() {
+		b := &Budget{limit: 100}
+		contended := b.Contended()
+		if contended != b.Contended() {
 			t.Error("two channels for the same event")
 		}
-		l, _ := b.Take(75, nil, nil)
-		if b.Scarce() {
+		l, _ := b.Reserve(75, nil, nil)
+		if b.NearLimit() {
 			t.Error("scarce with a quarter left")
 		}
-		more, _ := b.Take(1, nil, nil)
-		if !b.Scarce() || closed(crowded) {
+		more, _ := b.Reserve(1, nil, nil)
+		if !b.NearLimit() || closed(contended) {
 			t.Error("not scarce, or crowded without anybody waiting")
 		}
-		more.GiveBack()
-		waits := startTaking(b, 90)
-		if !b.Scarce() || !closed(crowded) || !closed(b.Crowded()) {
+		more.Release()
+		waits := startReserving(b, 90)
+		if !b.NearLimit() || !closed(contended) || !closed(b.Contended()) {
 			t.Error("not scarce or not crowded while somebody waits")
 		}
-		l.GiveBack()
+		l.Release()
 		<-waits.ended
-		waits.l.GiveBack()
-		if b.Scarce() || closed(b.Crowded()) {
+		waits.l.Release()
+		if b.NearLimit() || closed(b.Contended()) {
 			t.Error("scarce or crowded when all is given back")
 		}
 	})
 }
 
 // Whatever many do at once: no more is lent than there is, everybody has a turn, and in the end all is there again.
-func TestBudgetOfMany(t *testing.T) {
+func TestConcurrentReservationsStayWithinLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bytesMax, goroutines, rounds = 1000, 50, 40
-		b := &Budget{bytesMax: bytesMax}
+		b := &Budget{limit: bytesMax}
 		served := 0
 		var group sync.WaitGroup
 		for i := range goroutines {
 			rng := rand.New(rand.NewPCG(5, uint64(i)))
 			group.Go(func() {
 				for range rounds {
-					var l Loan
+					var l Reservation
 					ok := true
 					abort := make(chan struct{})
 					switch rng.IntN(3) {
 					case 0:
-						l = b.Some(rng.Int64N(bytesMax))
+						l = b.ReserveUpTo(rng.Int64N(bytesMax))
 					case 1:
 						timer := time.AfterFunc(time.Duration(rng.IntN(100)), func() { close(abort) })
 						defer timer.Stop()
 						fallthrough
 					default:
-						l, ok = b.Take(rng.Int64N(2*bytesMax), abort, nil)
+						l, ok = b.Reserve(rng.Int64N(2*bytesMax), abort, nil)
 					}
 					time.Sleep(time.Duration(rng.IntN(100)))
 					b.mu.Lock()
-					if b.lent > bytesMax || b.lent < l.bytes || !ok && l.bytes > 0 {
-						t.Errorf("%d bytes are lent, %d of them here, %v", b.lent, l.bytes, ok)
+					if b.reserved > bytesMax || b.reserved < l.bytes || !ok && l.bytes > 0 {
+						t.Errorf("%d bytes are lent, %d of them here, %v", b.reserved, l.bytes, ok)
 					}
 					served++
 					b.mu.Unlock()
 					l.Shrink(l.bytes / 2)
-					l.GiveBack()
+					l.Release()
 				}
 			})
 		}
 		group.Wait()
-		if served != goroutines*rounds || b.lent != 0 || len(b.queue) > 0 {
-			t.Errorf("%d of %d had their turn, %d bytes are lent, %d wait", served, goroutines*rounds, b.lent, len(b.queue))
+		if served != goroutines*rounds || b.reserved != 0 || len(b.queue) > 0 {
+			t.Errorf("%d of %d had their turn, %d bytes are lent, %d wait", served, goroutines*rounds, b.reserved, len(b.queue))
 		}
 	})
 }

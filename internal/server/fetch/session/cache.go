@@ -33,7 +33,7 @@ var (
 const evictionAgeMin = 2 * time.Minute
 
 // Bounds bound the sessions of a node.
-type Bounds struct {
+type Limits struct {
 	Sessions int // 0: there are none
 	Bytes    int64
 }
@@ -49,12 +49,12 @@ type Session[S any] struct {
 	// State belongs to the request that uses the session.
 	State S
 
-	id, epoch   int32 // epoch is that of the next request
-	byID        bool
-	began, used time.Time
-	size        Size
-	inUse       bool
-	ended       bool // while it was in use
+	id, epoch         int32 // epoch is that of the next request
+	byID              bool
+	created, lastUsed time.Time
+	size              Size
+	inUse             bool
+	ended             bool // while it was in use
 }
 
 // ID is what clients name the session by. It is above 0.
@@ -62,8 +62,8 @@ func (s *Session[S]) ID() int32 { return s.id }
 
 // Cache has the sessions of a node. It is not safe for concurrent use.
 type Cache[S any] struct {
-	bounds Bounds
-	draw   func() int32
+	limits Limits
+	newID  func() int32
 	open   map[int32]*Session[S]
 	size   Size
 	// evicted counts the sessions that had to go for others.
@@ -72,12 +72,12 @@ type Cache[S any] struct {
 
 // New makes a cache. draw draws a random number above 0: a client that comes with a session of another node, or of an earlier
 // run, must not meet a stranger's.
-func New[S any](bounds Bounds, draw func() int32) *Cache[S] {
-	return &Cache[S]{bounds: bounds, draw: draw, open: make(map[int32]*Session[S])}
+func New[S any](limits Limits, newID func() int32) *Cache[S] {
+	return &Cache[S]{limits: limits, newID: newID, open: make(map[int32]*Session[S])}
 }
 
 // Figures are how many sessions are open, what all have, and how many had to go for others so far.
-func (c *Cache[S]) Figures() (open int, size Size, evicted int64) {
+func (c *Cache[S]) Stats() (open int, size Size, evicted int64) {
 	return len(c.open), c.size, c.evicted
 }
 
@@ -88,18 +88,18 @@ func (c *Cache[S]) Open(now time.Time, byID bool, size Size, state S) (s *Sessio
 	if !ok {
 		return nil, free
 	}
-	id := c.draw()
+	id := c.newID()
 	for c.open[id] != nil {
-		id = c.draw()
+		id = c.newID()
 	}
-	s = &Session[S]{State: state, id: id, epoch: 1, byID: byID, began: now, used: now, inUse: true}
+	s = &Session[S]{State: state, id: id, epoch: 1, byID: byID, created: now, lastUsed: now, inUse: true}
 	c.open[id] = s
 	c.resize(s, size)
 	return s, free
 }
 
 // Use gives a session to the request that goes on with it at an epoch.
-func (c *Cache[S]) Use(id, epoch int32, byID bool) (*Session[S], error) {
+func (c *Cache[S]) Acquire(id, epoch int32, byID bool) (*Session[S], error) {
 	s := c.open[id]
 	switch {
 	case s == nil:
@@ -125,7 +125,7 @@ func (c *Cache[S]) Resize(now time.Time, s *Session[S], size Size) (ok bool, fre
 
 // Release ends the use of a session. One that has ended meanwhile is the caller's to free.
 func (c *Cache[S]) Release(now time.Time, s *Session[S]) (free []S) {
-	s.inUse, s.used = false, now
+	s.inUse, s.lastUsed = false, now
 	if !s.ended {
 		return nil
 	}
@@ -156,15 +156,15 @@ func (c *Cache[S]) resize(s *Session[S], size Size) {
 // makeRoom evicts sessions until there is room for that many more and for bytes. It spares those that are worth more than one
 // of so many partitions.
 func (c *Cache[S]) makeRoom(now time.Time, sessions, partitions int, bytes int64) (ok bool, free []S) {
-	if sessions > c.bounds.Sessions || bytes > c.bounds.Bytes {
+	if sessions > c.limits.Sessions || bytes > c.limits.Bytes {
 		return false, nil
 	}
 	for {
-		scarce := bytes > 0 && c.size.Bytes+bytes > c.bounds.Bytes
-		if !scarce && (sessions == 0 || len(c.open)+sessions <= c.bounds.Sessions) {
+		needBytes := bytes > 0 && c.size.Bytes+bytes > c.limits.Bytes
+		if !needBytes && (sessions == 0 || len(c.open)+sessions <= c.limits.Sessions) {
 			return true, free
 		}
-		victim := c.victim(now, partitions, scarce)
+		victim := c.victim(now, partitions, needBytes)
 		if victim == nil {
 			return false, free
 		}
@@ -176,13 +176,13 @@ func (c *Cache[S]) makeRoom(now time.Time, sessions, partitions int, bytes int64
 // victim finds the session that has to go for one of so many partitions: the one that was used least recently, if that is long
 // ago; else the smallest of those that are smaller and not young. Nil: there is none. When memory is scarce it is one that is not
 // in use, of which memory comes back at once.
-func (c *Cache[S]) victim(now time.Time, partitions int, scarce bool) *Session[S] {
+func (c *Cache[S]) victim(now time.Time, partitions int, needBytes bool) *Session[S] {
 	var idle, small *Session[S]
 	for _, s := range c.open {
-		if !s.inUse && now.Sub(s.used) > evictionAgeMin && (idle == nil || cmp.Or(s.used.Compare(idle.used), cmp.Compare(s.id, idle.id)) < 0) {
+		if !s.inUse && now.Sub(s.lastUsed) > evictionAgeMin && (idle == nil || cmp.Or(s.lastUsed.Compare(idle.lastUsed), cmp.Compare(s.id, idle.id)) < 0) {
 			idle = s
 		}
-		if s.inUse && scarce || now.Sub(s.began) <= evictionAgeMin || s.size.Partitions >= partitions {
+		if s.inUse && needBytes || now.Sub(s.created) <= evictionAgeMin || s.size.Partitions >= partitions {
 			continue
 		}
 		if small == nil || cmp.Or(cmp.Compare(s.size.Partitions, small.size.Partitions), cmp.Compare(s.id, small.id)) < 0 {

@@ -26,13 +26,13 @@ import (
 // After a command stands which sessions are to be freed.
 func TestVectors(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := &story{}
+		s := &script{}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return s.run(t, d) })
 	})
 }
 
 // story is the state in the middle of one file. What a session remembers is its id.
-type story struct {
+type script struct {
 	cache *Cache[*int32]
 	ids   int32
 	now   time.Time
@@ -41,14 +41,14 @@ type story struct {
 
 func sized(partitions int) Size { return Size{Partitions: partitions, Bytes: int64(partitions)} }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) string {
+func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	if d.Cmd == "new" {
-		var b Bounds
+		var b Limits
 		var bytes int
 		d.ScanArgs(t, "sessions", &b.Sessions)
 		d.ScanArgs(t, "bytes", &bytes)
 		b.Bytes = int64(bytes)
-		*s = story{now: time.Unix(1e9, 0), used: make(map[int32]*Session[*int32])}
+		*s = script{now: time.Unix(1e9, 0), used: make(map[int32]*Session[*int32])}
 		s.cache = New[*int32](b, func() int32 { s.ids++; return s.ids })
 		return ""
 	}
@@ -77,7 +77,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 		free = append(free, s.cache.Release(s.now, opened)...)
 		return fmt.Sprintf("session %d", opened.ID()) + freed(free)
 	case "use":
-		used, err := s.cache.Use(int32(arg(0)), int32(arg(1)), byID)
+		used, err := s.cache.Acquire(int32(arg(0)), int32(arg(1)), byID)
 		if err != nil {
 			return err.Error()
 		}
@@ -105,25 +105,25 @@ func freed(free []*int32) string {
 	return text
 }
 
-func (s *story) show() string {
+func (s *script) show() string {
 	var lines []string
 	for id, e := range s.cache.open {
 		lines = append(lines, fmt.Sprintf("%d: epoch %d, %d partitions, in use %v", id, e.epoch, e.size.Partitions, e.inUse))
 	}
 	slices.Sort(lines)
-	open, size, evicted := s.cache.Figures()
+	open, size, evicted := s.cache.Stats()
 	return fmt.Sprintf("%s\n%d sessions, %d partitions, %d evicted", strings.Join(lines, "\n"), open, size.Partitions, evicted)
 }
 
-func TestEpochsWrap(t *testing.T) {
-	c := New[int](Bounds{1, 1}, func() int32 { return 5 })
+func TestEpochWrapsToOne(t *testing.T) {
+	c := New[int](Limits{1, 1}, func() int32 { return 5 })
 	s, _ := c.Open(time.Time{}, false, Size{}, 0)
 	for _, epoch := range []int32{math.MaxInt32 - 1, math.MaxInt32, 1, 2} {
 		c.Release(time.Time{}, s)
 		if epoch == math.MaxInt32-1 {
 			s.epoch = epoch
 		}
-		if _, err := c.Use(5, epoch, false); err != nil {
+		if _, err := c.Acquire(5, epoch, false); err != nil {
 			t.Errorf("epoch %d: %v", epoch, err)
 		}
 	}
@@ -132,8 +132,8 @@ func TestEpochsWrap(t *testing.T) {
 // Whatever requests do, the bounds hold, the sum is that of the sessions, and each session is freed once, when nobody uses it.
 func TestInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		bounds := Bounds{rapid.IntRange(0, 4).Draw(t, "sessions"), rapid.Int64Range(0, 40).Draw(t, "bytes")}
-		c := New[*bool](bounds, func() int32 { return rapid.Int32Range(1, 9).Draw(t, "id") })
+		limits := Limits{rapid.IntRange(0, 4).Draw(t, "sessions"), rapid.Int64Range(0, 40).Draw(t, "bytes")}
+		c := New[*bool](limits, func() int32 { return rapid.Int32Range(1, 9).Draw(t, "id") })
 		now := time.Unix(0, 0)
 		alive, used := map[*bool]Size{}, map[*Session[*bool]]bool{}
 		free := func(list []*bool) {
@@ -169,7 +169,7 @@ func TestInvariants(t *testing.T) {
 			"use": func(t *rapid.T) {
 				id := rapid.Int32Range(1, 9).Draw(t, "id")
 				if e := c.open[id]; e != nil {
-					s, err := c.Use(id, e.epoch, false)
+					s, err := c.Acquire(id, e.epoch, false)
 					if (err == nil) == used[e] {
 						t.Fatalf("in use: %v, and given: %v", used[e], err)
 					}
@@ -203,9 +203,9 @@ func TestInvariants(t *testing.T) {
 					sum.Partitions += size.Partitions
 					sum.Bytes += size.Bytes
 				}
-				open, size, _ := c.Figures()
-				if open > bounds.Sessions || size.Bytes > bounds.Bytes || size != sum {
-					t.Fatalf("%d sessions with %+v, want %+v within %+v", open, size, sum, bounds)
+				open, size, _ := c.Stats()
+				if open > limits.Sessions || size.Bytes > limits.Bytes || size != sum {
+					t.Fatalf("%d sessions with %+v, want %+v within %+v", open, size, sum, limits)
 				}
 			},
 		})
