@@ -37,7 +37,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	lib := ""
 	if cfg.tools || cfg.kafka {
-		if lib, err = apachekafka.Collect(ctx, filepath.Join(dir, "kafka")); err != nil {
+		if lib, err = apachekafka.Download(ctx, filepath.Join(dir, "kafka")); err != nil {
 			return err
 		}
 	}

@@ -25,8 +25,8 @@ const noDelay = "group.initial.rebalance.delay.ms=0"
 // settings clients wait for half a minute then. None cuts an answer in two: kafkajs takes the rest of it for the beginning of the
 // next one, and crashes. test/chaos/network does both, to clients that bear it.
 var rates = faultproxy.Rates{
-	faultproxy.SwallowCut: 0.15, faultproxy.CutRequest: 0.05,
-	faultproxy.DelayRequest: 0.05, faultproxy.DelayAnswer: 0.05, faultproxy.PieceRequest: 0.05, faultproxy.PieceAnswer: 0.05,
+	faultproxy.DropAndClose: 0.15, faultproxy.TruncateRequest: 0.05,
+	faultproxy.DelayRequest: 0.05, faultproxy.DelayResponse: 0.05, faultproxy.FragmentRequest: 0.05, faultproxy.FragmentResponse: 0.05,
 }
 
 // target is the broker that clients are run against.
@@ -78,7 +78,7 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	proxy.Calm(true)
+	proxy.PauseFaults(true)
 	broker, err := brokerproc.Start(brokerproc.Config{
 		Binary: binary, Data: filepath.Join(dir, "data"), Kafka: kafka, Advertise: proxy.Addr(), Set: []string{noDelay}})
 	if err != nil {
@@ -109,9 +109,9 @@ func (t *target) disturbed(do func() error) error {
 	if err != nil {
 		return err
 	}
-	t.proxy.Calm(false)
+	t.proxy.PauseFaults(false)
 	err = do()
-	t.proxy.Calm(true)
+	t.proxy.PauseFaults(true)
 	if err != nil {
 		return err
 	}

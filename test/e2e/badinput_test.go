@@ -242,7 +242,7 @@ func TestAcksZero(t *testing.T) {
 		t.Helper()
 		req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
 		req.Acks = 0
-		if err := c.SendUnanswered(req); err != nil {
+		if err := c.SendOneWay(req); err != nil {
 			t.Fatal(err)
 		}
 	}

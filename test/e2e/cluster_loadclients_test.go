@@ -77,7 +77,7 @@ func (k *loadClient) success(text string, offset batch.Offset) {
 }
 
 // attempt sends batches in flight together and returns the answers, fewer when the connection ends.
-func (k *loadClient) attempt(raw [][]byte) (answers []rawclient.ProduceAnswer) {
+func (k *loadClient) attempt(raw [][]byte) (answers []rawclient.ProduceResult) {
 	conn := k.at()
 	if conn == nil {
 		return nil
@@ -99,7 +99,7 @@ func (k *loadClient) attempt(raw [][]byte) (answers []rawclient.ProduceAnswer) {
 		}
 		answers = append(answers, a)
 	}
-	if len(answers) < len(raw) || slices.ContainsFunc(answers, func(a rawclient.ProduceAnswer) bool { return a.Code != 0 }) {
+	if len(answers) < len(raw) || slices.ContainsFunc(answers, func(a rawclient.ProduceResult) bool { return a.Code != 0 }) {
 		k.moveOn()
 	}
 	return answers

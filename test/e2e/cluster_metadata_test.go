@@ -118,7 +118,7 @@ func topicsOfAFrozenNode(t *testing.T, c *brokerproc.Cluster) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := rawclient.FetchAnswerOf(answer); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
+		if a, err := rawclient.FetchResultOf(answer); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
 			t.Errorf("a node that was frozen answers a fetch with %+v, %v", a, err)
 		}
 		awaitWhole(t, c, created)

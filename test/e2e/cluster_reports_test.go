@@ -313,7 +313,7 @@ func questionsToAFrozenLeader(t *testing.T, c *brokerproc.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f, err := rawclient.FetchAnswerOf(answer); err != nil || f.Code != 0 && f.Code != codeNotLeader {
+	if f, err := rawclient.FetchResultOf(answer); err != nil || f.Code != 0 && f.Code != codeNotLeader {
 		t.Errorf("a fetch at the end is answered with %+v, %v", f, err)
 	}
 	asked.Wait()

@@ -56,7 +56,7 @@ func TestSameBatchOverManyConnections(t *testing.T) {
 }
 
 // answerTo reads the next frame as the answer to a flexible produce.
-func answerTo(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) rawclient.ProduceAnswer {
+func answerTo(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) rawclient.ProduceResult {
 	t.Helper()
 	frame, err := c.ReceiveFrame()
 	if err != nil {
@@ -69,7 +69,7 @@ func answerTo(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) rawcl
 	if err := answer.ReadFrom(frame[5:]); err != nil { // correlation id and no tagged fields
 		t.Fatal(err)
 	}
-	a, err := rawclient.ProduceAnswerOf(answer)
+	a, err := rawclient.ProduceResultOf(answer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestFivePipelined(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := rawclient.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceResultOf(answer)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -31,7 +31,7 @@ type table struct {
 }
 
 // send sends a batch whose payloads nothing else has, so that the log shows whether it was written.
-func (w *table) send(epoch batch.Epoch, sequence batch.Sequence, count, payloadSize int) (rawclient.ProduceAnswer, [][]byte) {
+func (w *table) send(epoch batch.Epoch, sequence batch.Sequence, count, payloadSize int) (rawclient.ProduceResult, [][]byte) {
 	w.t.Helper()
 	w.sent++
 	var records [][]byte
@@ -72,7 +72,7 @@ func (w *table) refused(epoch batch.Epoch, sequence batch.Sequence, count int, c
 	w.expect("must be refused", epoch, sequence, count, a, code, noOffset)
 }
 
-func (w *table) expect(what string, epoch batch.Epoch, sequence batch.Sequence, count int, a rawclient.ProduceAnswer, code int16, base batch.Offset) {
+func (w *table) expect(what string, epoch batch.Epoch, sequence batch.Sequence, count int, a rawclient.ProduceResult, code int16, base batch.Offset) {
 	w.t.Helper()
 	if a.Code != code || a.Base != base {
 		w.t.Fatalf("epoch %d sequence %d, %d records, %s: answered code %d offset %d (%s), want code %d offset %d",

@@ -105,14 +105,14 @@ func (f *flooded) run(t *testing.T) {
 func (f *flooded) goesOn(t *testing.T, c *rawclient.Client, topic rawclient.Topic, partition int32, id batch.ProducerID) (forgotten bool) {
 	t.Helper()
 	raw := rawclient.Idempotent(id, 0, 77, []byte("goes on")).Bytes()
-	send := func() rawclient.ProduceAnswer {
+	send := func() rawclient.ProduceResult {
 		a, err := c.Produce(rawclient.ProduceVersion, topic, partition, raw)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return a
 	}
-	var first rawclient.ProduceAnswer
+	var first rawclient.ProduceResult
 	waiting := &producer{t: t, c: c, ledger: &ledger{topic: f.quiet}}
 	waiting.until("there is room for one more producer", func() bool {
 		first = send()
@@ -173,7 +173,7 @@ func (f *flooded) oneShots(c *rawclient.Client, topic rawclient.Topic, partition
 			if err != nil {
 				return err
 			}
-			a, err := rawclient.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceResultOf(answer)
 			if err != nil || a.Code != 0 && a.Code != codeNotEnoughReplicas || a.Code != 0 && time.Since(begun) > patience {
 				return fmt.Errorf("a producer's only batch: code %d (%s), %w", a.Code, a.Text, err)
 			}

@@ -150,7 +150,7 @@ func TestPipelineKeepsItsOrder(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if a, err := rawclient.ProduceAnswerOf(answer); err != nil || a.Code != 0 || a.Base != base {
+			if a, err := rawclient.ProduceResultOf(answer); err != nil || a.Code != 0 || a.Base != base {
 				t.Fatalf("round %d batch %d: %+v, %v, want offset %d", round, i, a, err, base)
 			}
 		}
@@ -170,13 +170,13 @@ func TestPipelineKeepsItsOrder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f, err := rawclient.FetchAnswerOf(answer); err != nil || f.Code != 0 || len(f.Batches) != 0 || time.Since(begun) < wait {
+	if f, err := rawclient.FetchResultOf(answer); err != nil || f.Code != 0 || len(f.Batches) != 0 || time.Since(begun) < wait {
 		t.Errorf("a fetch from an empty partition: %+v, %v after %v, want nothing after %v", f, err, time.Since(begun), wait)
 	}
 	if answer, err = c.Receive(); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := rawclient.ProduceAnswerOf(answer); err != nil || a.Code != 0 || a.Base != 0 {
+	if a, err := rawclient.ProduceResultOf(answer); err != nil || a.Code != 0 || a.Base != 0 {
 		t.Errorf("the produce behind it: %+v, %v", a, err)
 	}
 }

@@ -38,7 +38,7 @@ func TestRetryOfEachOfTheLastFive(t *testing.T) {
 	p.mustHold(t, p.c, 0)
 
 	// The sixth one's answer is lost on its way.
-	proxy, err := faultproxy.Start(faultproxy.Options{Broker: b.Addr(), Rates: faultproxy.Rates{faultproxy.SwallowCut: 1}})
+	proxy, err := faultproxy.Start(faultproxy.Options{Broker: b.Addr(), Rates: faultproxy.Rates{faultproxy.DropAndClose: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -329,7 +329,7 @@ func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset
 			if err != nil {
 				return 0, nil
 			}
-			a, err := rawclient.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceResultOf(answer)
 			switch want := base + batch.Offset(i); {
 			case err != nil:
 				return 0, err

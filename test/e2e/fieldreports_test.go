@@ -93,7 +93,7 @@ func (p *producer) request(raw []byte) *kmsg.ProduceRequest {
 	return rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, p.partition, raw)
 }
 
-func (p *producer) send(epoch batch.Epoch, sequence batch.Sequence, n int) rawclient.ProduceAnswer {
+func (p *producer) send(epoch batch.Epoch, sequence batch.Sequence, n int) rawclient.ProduceResult {
 	p.t.Helper()
 	a, err := p.c.Produce(rawclient.ProduceVersion, p.topic, p.partition, p.bytes(epoch, sequence, n))
 	if err != nil {
@@ -135,14 +135,14 @@ func (p *producer) refused(epoch batch.Epoch, sequence batch.Sequence, n int, co
 }
 
 // answers receives the answers to n produces.
-func (p *producer) answers(n int) (all []rawclient.ProduceAnswer) {
+func (p *producer) answers(n int) (all []rawclient.ProduceResult) {
 	p.t.Helper()
 	for range n {
 		answer, err := p.c.Receive()
 		if err != nil {
 			p.t.Fatal(err)
 		}
-		a, err := rawclient.ProduceAnswerOf(answer)
+		a, err := rawclient.ProduceResultOf(answer)
 		if err != nil {
 			p.t.Fatal(err)
 		}
@@ -152,7 +152,7 @@ func (p *producer) answers(n int) (all []rawclient.ProduceAnswer) {
 }
 
 // codes are the error codes of answers.
-func codes(answers []rawclient.ProduceAnswer) (all []int16) {
+func codes(answers []rawclient.ProduceResult) (all []int16) {
 	for _, a := range answers {
 		all = append(all, a.Code)
 	}

@@ -153,7 +153,7 @@ func TestMixedPipeline(t *testing.T) {
 				t.Errorf("answer %d: %+v", i, p)
 			}
 		case *kmsg.FetchResponse: // the produce before it on this connection is answered, so its record is there
-			f, err := rawclient.FetchAnswerOf(a)
+			f, err := rawclient.FetchResultOf(a)
 			if err != nil || len(f.Batches) != 1 || f.Batches[0].BaseOffset != batch.Offset(i/4) {
 				t.Errorf("answer %d: %+v, %v", i, f, err)
 			}

@@ -180,7 +180,7 @@ func newProducerID(t *testing.T, c *rawclient.Client) batch.ProducerID {
 }
 
 // produce sends one batch to partition 0 and returns the answer.
-func produce(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records []byte) rawclient.ProduceAnswer {
+func produce(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records []byte) rawclient.ProduceResult {
 	t.Helper()
 	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, records)
 	if err != nil {

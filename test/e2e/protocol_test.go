@@ -152,7 +152,7 @@ func TestLongPollWakesOnProduce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := rawclient.FetchAnswerOf(answer)
+		a, err := rawclient.FetchResultOf(answer)
 		if err != nil || a.Code != 0 || len(a.Batches) != 1 || !bytes.Equal(a.Batches[0].Records[0], payload) {
 			t.Fatalf("the waiting fetch got %+v, %v, want %q", a, err, payload)
 		}
@@ -173,7 +173,7 @@ func TestFetchLimits(t *testing.T) {
 		size = len(raw)
 		mustStore(t, c, topic, raw, batch.Offset(i*perBatch))
 	}
-	fetch := func(from int64, maxBytes, partitionMaxBytes int32) rawclient.FetchAnswer {
+	fetch := func(from int64, maxBytes, partitionMaxBytes int32) rawclient.FetchResult {
 		t.Helper()
 		req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(from), 0)
 		req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = maxBytes, partitionMaxBytes
@@ -181,7 +181,7 @@ func TestFetchLimits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := rawclient.FetchAnswerOf(answer)
+		a, err := rawclient.FetchResultOf(answer)
 		if err != nil {
 			t.Fatal(err)
 		}

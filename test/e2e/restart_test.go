@@ -168,7 +168,7 @@ func (w *writer) receive(c *rawclient.Client, s written) error {
 	if err != nil {
 		return err
 	}
-	a, err := rawclient.ProduceAnswerOf(answer)
+	a, err := rawclient.ProduceResultOf(answer)
 	if err == nil && a.Code != 0 {
 		err = fmt.Errorf("error code %d %s", a.Code, a.Text)
 	}
@@ -243,7 +243,7 @@ func TestStopUnderLoad(t *testing.T) {
 		read.Records = append(read.Records, history.Record{Offset: b.BaseOffset, Value: value})
 	}
 	log.Read(read)
-	if v := log.JudgeRealTime(); !v.OK() || v.Unknown > 0 {
+	if v := log.CheckRealTime(); !v.OK() || v.Unknown > 0 {
 		t.Errorf("%d batches were never answered; %v", v.Unknown, v)
 	}
 }

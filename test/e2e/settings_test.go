@@ -208,7 +208,7 @@ func (s *shown) segments(n int) {
 }
 
 // first sends the first batch of a producer.
-func (s *shown) first(id batch.ProducerID) rawclient.ProduceAnswer {
+func (s *shown) first(id batch.ProducerID) rawclient.ProduceResult {
 	return produce(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("first")).Bytes())
 }
 

@@ -112,7 +112,7 @@ func refusesTransactionalBatches(t *testing.T, c *rawclient.Client) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := rawclient.ProduceAnswerOf(answer)
+			a, err := rawclient.ProduceResultOf(answer)
 			if err != nil || a.Code != codeTransactionalDenied || version >= 8 && !strings.Contains(a.Text, whatToDo) {
 				t.Errorf("Produce v%d: %+v, %v", version, a, err)
 			}

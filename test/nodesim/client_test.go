@@ -240,7 +240,7 @@ func (c *cluster) readLog(to nodeID, t topicRef, partition int32) *op {
 	}
 	o.offset = earliest.Topics[0].Partitions[0].Offset
 	return send(c, o, rawclient.FetchRequest(13, topic, partition, batch.Offset(o.offset), 0), func(r *kmsg.FetchResponse) {
-		got, err := rawclient.FetchAnswerOf(r)
+		got, err := rawclient.FetchResultOf(r)
 		if err != nil {
 			c.fail("fetch from %s/%d on %v: %v", t.name, partition, to, err)
 			return

@@ -29,7 +29,7 @@ import (
 const producerID = 77
 
 // store stores a batch of one record, and returns the answer.
-func store(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceAnswer {
+func store(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceResult {
 	t.Helper()
 	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(id, 0, sequence, []byte(value)).Bytes())
 	if err != nil {

@@ -34,7 +34,7 @@ const (
 )
 
 // Collect has Maven put the jars of Apache Kafka into a directory below dir, whose path it returns.
-func Collect(ctx context.Context, dir string) (lib string, err error) {
+func Download(ctx context.Context, dir string) (lib string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", fmt.Errorf("make directory for jars: %w", err)
 	}
@@ -43,12 +43,12 @@ func Collect(ctx context.Context, dir string) (lib string, err error) {
 		return "", fmt.Errorf("write what Maven is to collect: %w", err)
 	}
 	lib = filepath.Join(dir, "lib")
-	return lib, CollectJars(ctx, file, lib)
+	return lib, DownloadJars(ctx, file, lib)
 }
 
 // CollectJars has Maven put what a pom.xml depends on into lib. It needs mvn, and demands that there is a java as well, which
 // the jars will need.
-func CollectJars(ctx context.Context, pom, lib string) error {
+func DownloadJars(ctx context.Context, pom, lib string) error {
 	for _, name := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(name); err != nil {
 			return fmt.Errorf("java (17 or later) and mvn are needed for Apache Kafka: %w", err)

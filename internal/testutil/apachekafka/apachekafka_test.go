@@ -42,7 +42,7 @@ func placed(t *testing.T, cfg Config) *Cluster {
 
 func TestMissingPrograms(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	if _, err := Collect(t.Context(), t.TempDir()); err == nil || !strings.Contains(err.Error(), "java (17 or later) and mvn are needed") {
+	if _, err := Download(t.Context(), t.TempDir()); err == nil || !strings.Contains(err.Error(), "java (17 or later) and mvn are needed") {
 		t.Errorf("without java and mvn: %v", err)
 	}
 }

@@ -135,7 +135,7 @@ func (c *producer) produce() {
 // encode makes a batch: its records are what the first one's value says, since partitions do not look inside.
 func (c *producer) encode(first history.Value, count int32) []byte {
 	b := make([]byte, batch.HeaderSize, batch.HeaderSize+400)
-	b = history.AppendPayload(b, first, history.PayloadSizeMin+c.world.rng.IntN(200))
+	b = history.AppendPayload(b, first, history.MinPayloadSize+c.world.rng.IntN(200))
 	now := c.world.nodes[0].clock.Now().UnixMilli()
 	sequence := c.next
 	if !c.idempotent {
@@ -217,7 +217,7 @@ func (c *producer) giveUp() {
 	}
 	for _, s := range c.open {
 		if !s.unsure {
-			c.spec.history.Refused(s.id)
+			c.spec.history.Rejected(s.id)
 		}
 	}
 	c.world.trace.add(c.world.now, "g%d producer %d gives up %d batches", c.spec.group, c.number, len(c.open))
@@ -290,7 +290,7 @@ func (c *producer) failed(s *send) {
 	}
 	if !c.idempotent {
 		if !s.unsure {
-			c.spec.history.Refused(s.id)
+			c.spec.history.Rejected(s.id)
 		}
 		c.leave(s)
 		return

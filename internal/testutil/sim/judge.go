@@ -52,7 +52,7 @@ func (w *world) judgePartition(p *partition) {
 		}
 		next = after
 	}
-	if v := p.history.JudgeRealTime(); !v.OK() {
+	if v := p.history.CheckRealTime(); !v.OK() {
 		w.fail("group %d: %v", p.group, v)
 	}
 }

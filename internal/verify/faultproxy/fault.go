@@ -12,14 +12,14 @@ type Fault uint8
 // The kinds of fault. A cut ends both connections, the client's and the broker's, half of the time in good order and
 // half of the time with a reset.
 const (
-	SwallowCut   Fault = iota // an answer does not arrive, then a cut
-	SwallowHold               // an answer does not arrive, nor any after it, until the client hangs up
-	CutRequest                // a request arrives in part, then a cut
-	CutAnswer                 // an answer arrives in part, then a cut
-	DelayRequest              // a request, and so all after it, comes later
-	DelayAnswer               // an answer, and so all after it, comes later
-	PieceRequest              // a request comes in pieces
-	PieceAnswer               // an answer comes in pieces
+	DropAndClose     Fault = iota // an answer does not arrive, then a cut
+	DropAndHang                   // an answer does not arrive, nor any after it, until the client hangs up
+	TruncateRequest               // a request arrives in part, then a cut
+	TruncateResponse              // an answer arrives in part, then a cut
+	DelayRequest                  // a request, and so all after it, comes later
+	DelayResponse                 // an answer, and so all after it, comes later
+	FragmentRequest               // a request comes in pieces
+	FragmentResponse              // an answer comes in pieces
 	faults
 )
 
@@ -55,7 +55,7 @@ func (r Rates) check() error {
 			return fmt.Errorf("rate of %v: %v is outside 0 to 1", Fault(f), rate)
 		}
 	}
-	if r[SwallowCut]+r[SwallowHold]+r[CutAnswer] > 1 {
+	if r[DropAndClose]+r[DropAndHang]+r[TruncateResponse] > 1 {
 		return errors.New("the rates of what ends an answer sum up to more than 1")
 	}
 	return nil

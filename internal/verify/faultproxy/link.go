@@ -80,14 +80,14 @@ func (l *link) requests(rng *rand.Rand) {
 		if err != nil {
 			return
 		}
-		if _, hit := l.draw(rng, CutRequest); hit {
-			l.cutWithin(rng, l.broker, frame, CutRequest)
+		if _, hit := l.draw(rng, TruncateRequest); hit {
+			l.cutWithin(rng, l.broker, frame, TruncateRequest)
 			return
 		}
 		if l.proxy.opt.OnRequest != nil {
 			l.proxy.opt.OnRequest(l.number, frame)
 		}
-		if err := l.deliver(rng, l.broker, frame, DelayRequest, PieceRequest); err != nil {
+		if err := l.deliver(rng, l.broker, frame, DelayRequest, FragmentRequest); err != nil {
 			return
 		}
 	}
@@ -101,25 +101,25 @@ func (l *link) answers(rng *rand.Rand) {
 		if err != nil {
 			return
 		}
-		if l.proxy.opt.OnAnswer != nil {
-			l.proxy.opt.OnAnswer(l.number, frame)
+		if l.proxy.opt.OnResponse != nil {
+			l.proxy.opt.OnResponse(l.number, frame)
 		}
 		if held {
 			continue
 		}
-		switch f, hit := l.draw(rng, SwallowCut, SwallowHold, CutAnswer); {
+		switch f, hit := l.draw(rng, DropAndClose, DropAndHang, TruncateResponse); {
 		case !hit:
-			if err := l.deliver(rng, l.client, frame, DelayAnswer, PieceAnswer); err != nil {
+			if err := l.deliver(rng, l.client, frame, DelayResponse, FragmentResponse); err != nil {
 				return
 			}
-		case f == SwallowCut:
+		case f == DropAndClose:
 			l.count(f)
 			l.cut(rng.IntN(2) == 0)
 			return
-		case f == SwallowHold:
+		case f == DropAndHang:
 			l.count(f)
 			held = true
-		case f == CutAnswer:
+		case f == TruncateResponse:
 			l.cutWithin(rng, l.client, frame, f)
 			return
 		}
@@ -133,7 +133,7 @@ func (l *link) read(from net.Conn, name string) ([]byte, error) {
 		return nil, err
 	}
 	size := int32(binary.BigEndian.Uint32(length[:]))
-	if size < 0 || int(size) > l.proxy.opt.FrameBytesMax {
+	if size < 0 || int(size) > l.proxy.opt.MaxFrameBytes {
 		err := fmt.Errorf("connection %d: the %s sent a frame of length %d", l.number, name, size)
 		l.proxy.fail(err)
 		return nil, err
@@ -158,7 +158,7 @@ func (l *link) deliver(rng *rand.Rand, to net.Conn, frame []byte, delay, piece F
 	_, late := l.draw(rng, delay)
 	_, pieces := l.draw(rng, piece)
 	if late {
-		timer := time.NewTimer(time.Duration(1 + rng.Int64N(int64(l.proxy.opt.DelayMax))))
+		timer := time.NewTimer(time.Duration(1 + rng.Int64N(int64(l.proxy.opt.MaxDelay))))
 		defer timer.Stop()
 		select {
 		case <-timer.C:
@@ -172,7 +172,7 @@ func (l *link) deliver(rng *rand.Rand, to net.Conn, frame []byte, delay, piece F
 		return err
 	}
 	for at := 0; at < len(frame); {
-		size := min(len(frame)-at, 1+rng.IntN(l.proxy.opt.PieceMax))
+		size := min(len(frame)-at, 1+rng.IntN(l.proxy.opt.MaxFragmentBytes))
 		if _, err := to.Write(frame[at : at+size]); err != nil {
 			return err
 		}

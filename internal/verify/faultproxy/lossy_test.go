@@ -131,7 +131,7 @@ func TestWithoutFaults(t *testing.T) {
 func TestSwallowCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
-		p, client, broker := serving(t, Options{Rates: always(SwallowCut)})
+		p, client, broker := serving(t, Options{Rates: always(DropAndClose)})
 		request, answer := framed(rng, 30), framed(rng, 40)
 		send(client, request)
 		if got := make([]byte, len(request)); !arrives(broker, got) || !bytes.Equal(got, request) {
@@ -140,21 +140,21 @@ func TestSwallowCut(t *testing.T) {
 		send(broker, answer)
 		expect(t, "answers", client, nil, false)
 		expect(t, "requests", broker, nil, false)
-		demand(t, p, only(SwallowCut, 1))
+		demand(t, p, only(DropAndClose, 1))
 	})
 }
 
 func TestCalm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answer := framed(rand.New(rand.NewPCG(1, 1)), 50)
-		p, client, broker := serving(t, Options{Rates: always(SwallowCut)})
-		p.Calm(true)
+		p, client, broker := serving(t, Options{Rates: always(DropAndClose)})
+		p.PauseFaults(true)
 		send(broker, answer)
 		expect(t, "an answer when all is calm", client, answer, true)
-		p.Calm(false)
+		p.PauseFaults(false)
 		send(broker, answer)
 		expect(t, "an answer afterwards", client, nil, false)
-		demand(t, p, only(SwallowCut, 1))
+		demand(t, p, only(DropAndClose, 1))
 	})
 }
 
@@ -168,13 +168,13 @@ func TestSwallowHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
 		told := 0
-		p, client, broker := serving(t, Options{Rates: always(SwallowHold), OnAnswer: func(uint64, []byte) { told++ }})
+		p, client, broker := serving(t, Options{Rates: always(DropAndHang), OnResponse: func(uint64, []byte) { told++ }})
 		send(broker, framed(rng, 40), framed(rng, 50), framed(rng, 60))
 		expect(t, "answers", client, nil, true)
 		request := framed(rng, 30)
 		send(client, request)
 		expect(t, "requests", broker, request, true)
-		demand(t, p, only(SwallowHold, 1))
+		demand(t, p, only(DropAndHang, 1))
 		synctest.Wait()
 		if told != 3 {
 			t.Errorf("told of %d answers, want 3", told)
@@ -186,7 +186,7 @@ func TestSwallowHold(t *testing.T) {
 
 // Over the seeds the cut meets every byte, also inside the length field, but never none or all of the frame.
 func TestCuts(t *testing.T) {
-	for _, f := range []Fault{CutRequest, CutAnswer} {
+	for _, f := range []Fault{TruncateRequest, TruncateResponse} {
 		t.Run(f.String(), func(t *testing.T) {
 			const size = 16
 			met := make(map[int]int)
@@ -195,7 +195,7 @@ func TestCuts(t *testing.T) {
 					p, client, broker := serving(t, Options{Rates: always(f), Seed: seed,
 						OnRequest: func(uint64, []byte) { t.Error("told of a request that was cut") }})
 					from, to := client, broker
-					if f == CutAnswer {
+					if f == TruncateResponse {
 						from, to = broker, client
 					}
 					frame := framed(rand.New(rand.NewPCG(seed, 1)), size-lengthSize)
@@ -220,13 +220,13 @@ func TestCuts(t *testing.T) {
 }
 
 func TestDelays(t *testing.T) {
-	for _, f := range []Fault{DelayRequest, DelayAnswer} {
+	for _, f := range []Fault{DelayRequest, DelayResponse} {
 		t.Run(f.String(), func(t *testing.T) {
 			const frames, delayMax = 50, time.Second
 			synctest.Test(t, func(t *testing.T) {
-				p, client, broker := serving(t, Options{Rates: always(f), DelayMax: delayMax})
+				p, client, broker := serving(t, Options{Rates: always(f), MaxDelay: delayMax})
 				from, to := client, broker
-				if f == DelayAnswer {
+				if f == DelayResponse {
 					from, to = broker, client
 				}
 				rng := rand.New(rand.NewPCG(1, 1))
@@ -255,7 +255,7 @@ func TestDelays(t *testing.T) {
 // A delay ends when the client hangs up.
 func TestDelayOfAConnectionThatEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, client, broker := serving(t, Options{Rates: always(DelayAnswer), DelayMax: 1000 * time.Hour})
+		p, client, broker := serving(t, Options{Rates: always(DelayResponse), MaxDelay: 1000 * time.Hour})
 		begun := time.Now()
 		send(broker, framed(rand.New(rand.NewPCG(1, 1)), 100))
 		synctest.Wait()
@@ -269,13 +269,13 @@ func TestDelayOfAConnectionThatEnds(t *testing.T) {
 }
 
 func TestPieces(t *testing.T) {
-	for _, f := range []Fault{PieceRequest, PieceAnswer} {
+	for _, f := range []Fault{FragmentRequest, FragmentResponse} {
 		t.Run(f.String(), func(t *testing.T) {
 			const pieceMax = 7
 			synctest.Test(t, func(t *testing.T) {
-				p, client, broker := serving(t, Options{Rates: always(f), PieceMax: pieceMax})
+				p, client, broker := serving(t, Options{Rates: always(f), MaxFragmentBytes: pieceMax})
 				from, to := client, broker
-				if f == PieceAnswer {
+				if f == FragmentResponse {
 					from, to = broker, client
 				}
 				frame := framed(rand.New(rand.NewPCG(1, 1)), 1000)
@@ -300,7 +300,7 @@ func TestFrameLength(t *testing.T) {
 	for _, size := range []int32{-1, math.MinInt32, 101, math.MaxInt32} {
 		for _, fromClient := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
-				p, client, broker := serving(t, Options{FrameBytesMax: 100})
+				p, client, broker := serving(t, Options{MaxFrameBytes: 100})
 				from, to, name := client, broker, "client"
 				if !fromClient {
 					from, to, name = broker, client, "broker"
@@ -317,7 +317,7 @@ func TestFrameLength(t *testing.T) {
 
 func TestRatesAreChecked(t *testing.T) {
 	for _, rates := range []Rates{
-		{CutRequest: -0.1}, {DelayAnswer: 1.1}, {PieceAnswer: math.NaN()}, {SwallowCut: 0.5, CutAnswer: 0.6},
+		{TruncateRequest: -0.1}, {DelayResponse: 1.1}, {FragmentResponse: math.NaN()}, {DropAndClose: 0.5, TruncateResponse: 0.6},
 	} {
 		if _, err := Start(Options{Rates: rates}); err == nil {
 			t.Errorf("%v was accepted", rates)
@@ -354,14 +354,14 @@ func echo(t *testing.T) (addr string) {
 }
 
 // mixed has every fault, as often as a campaign would.
-var mixed = Rates{SwallowCut: 0.02, SwallowHold: 0.01, CutRequest: 0.02, CutAnswer: 0.02,
-	DelayRequest: 0.05, DelayAnswer: 0.05, PieceRequest: 0.1, PieceAnswer: 0.1}
+var mixed = Rates{DropAndClose: 0.02, DropAndHang: 0.01, TruncateRequest: 0.02, TruncateResponse: 0.02,
+	DelayRequest: 0.05, DelayResponse: 0.05, FragmentRequest: 0.1, FragmentResponse: 0.1}
 
 // talk sends frames over TCP, one after the other, over as many connections as it takes, and returns what the proxy
 // has counted.
 func talk(t *testing.T, seed uint64, frames int) (Counts, uint64) {
 	t.Helper()
-	p, err := Start(Options{Broker: echo(t), Seed: seed, Rates: mixed, DelayMax: time.Microsecond})
+	p, err := Start(Options{Broker: echo(t), Seed: seed, Rates: mixed, MaxDelay: time.Microsecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -411,7 +411,7 @@ func TestEveryFaultHappens(t *testing.T) {
 			t.Errorf("%v: %v times, want about %v", Fault(f), got, want)
 		}
 	}
-	if ends := counts[SwallowCut] + counts[SwallowHold] + counts[CutRequest] + counts[CutAnswer]; connections < uint64(ends) {
+	if ends := counts[DropAndClose] + counts[DropAndHang] + counts[TruncateRequest] + counts[TruncateResponse]; connections < uint64(ends) {
 		t.Errorf("%d connections for %d faults that end one", connections, ends)
 	}
 }
@@ -421,7 +421,7 @@ func TestSeeds(t *testing.T) {
 		l := &link{proxy: &Proxy{opt: Options{Seed: seed, Rates: mixed}}, number: 3}
 		rng := l.rng(1)
 		for range 500 {
-			if f, hit := l.draw(rng, SwallowCut, SwallowHold, CutAnswer); hit {
+			if f, hit := l.draw(rng, DropAndClose, DropAndHang, TruncateResponse); hit {
 				all = append(all, f)
 			}
 		}
@@ -459,7 +459,7 @@ func TestBrokerThatIsNotThere(t *testing.T) {
 
 // Close ends what is held, and the connections of clients that do nothing.
 func TestClose(t *testing.T) {
-	p, err := Start(Options{Broker: echo(t), Rates: always(SwallowHold)})
+	p, err := Start(Options{Broker: echo(t), Rates: always(DropAndHang)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,27 +15,27 @@ type Options struct {
 	Seed   uint64
 	Rates  Rates
 	// DelayMax bounds a delay. Default 20 ms.
-	DelayMax time.Duration
+	MaxDelay time.Duration
 	// PieceMax is the size of the largest piece in bytes. Default 16.
-	PieceMax int
+	MaxFragmentBytes int
 	// FrameBytesMax is the largest frame in bytes after the length field. Default 128 MiB.
-	FrameBytesMax int
+	MaxFrameBytes int
 	// OnRequest is told of each request that goes to the broker whole, before the first byte of it leaves; OnAnswer
 	// of each answer that came from the broker, delivered or not. conn is the number of the connection; frame begins
 	// with the length field and is borrowed for the call. Calls for one connection and direction come one at a time
 	// and in order, all others at the same time. Both may be nil.
-	OnRequest, OnAnswer func(conn uint64, frame []byte)
+	OnRequest, OnResponse func(conn uint64, frame []byte)
 }
 
 func (o Options) withDefaults() Options {
-	if o.DelayMax == 0 {
-		o.DelayMax = 20 * time.Millisecond
+	if o.MaxDelay == 0 {
+		o.MaxDelay = 20 * time.Millisecond
 	}
-	if o.PieceMax == 0 {
-		o.PieceMax = 16
+	if o.MaxFragmentBytes == 0 {
+		o.MaxFragmentBytes = 16
 	}
-	if o.FrameBytesMax == 0 {
-		o.FrameBytesMax = 128 << 20
+	if o.MaxFrameBytes == 0 {
+		o.MaxFrameBytes = 128 << 20
 	}
 	return o
 }
@@ -91,7 +91,7 @@ func (p *Proxy) Counts() Counts {
 }
 
 // Calm stops the faults, or lets them begin again, as they do at the start. An answer that is held stays so.
-func (p *Proxy) Calm(calm bool) { p.calm.Store(calm) }
+func (p *Proxy) PauseFaults(calm bool) { p.calm.Store(calm) }
 
 // Connections returns how many connections clients have opened so far.
 func (p *Proxy) Connections() uint64 {

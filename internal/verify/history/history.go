@@ -111,7 +111,7 @@ func (h *History) Acknowledged(id SendID) {
 
 // Refused notes the answer that the send is not stored and never will be. An answer that leaves room for doubt is
 // not noted at all.
-func (h *History) Refused(id SendID) {
+func (h *History) Rejected(id SendID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := &h.sends[id]
@@ -155,14 +155,14 @@ func (h *History) Read(r Read) {
 
 // Judge compares all that was sent with all that was read. It panics when a value was invoked twice: then the
 // caller is wrong, not the log.
-func (h *History) Judge() Verdict {
+func (h *History) Check() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.newJudge().verdict
 }
 
 // JudgeRealTime is Judge, and checks also that what was answered before another send began stands before it.
-func (h *History) JudgeRealTime() Verdict {
+func (h *History) CheckRealTime() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	j := h.newJudge()

@@ -15,7 +15,7 @@ const examplesMax = 3
 
 // Verdict says how much of what was read contradicts what was sent. The package comment tells what each count
 // means; all of them are values, except Torn, Contradicted and Stale, which are batches, and Gap, which is offsets.
-type Verdict struct {
+type Result struct {
 	Sends   int // batches that were sent
 	Records int // records that were read, each offset once
 	Unknown int // batches whose outcome is unknown and that were not found: no fault
@@ -27,12 +27,12 @@ type Verdict struct {
 }
 
 // OK reports whether nothing is wrong.
-func (v Verdict) OK() bool {
+func (v Result) OK() bool {
 	return v.Lost+v.Duplicate+v.Phantom+v.WrongOffset+v.Reordered+v.Divergent+v.Gap+v.Torn+v.Contradicted+v.Stale == 0
 }
 
 // Plus returns the sum of two verdicts, of different partitions.
-func (v Verdict) Plus(w Verdict) Verdict {
+func (v Result) Plus(w Result) Result {
 	v.Sends += w.Sends
 	v.Records += w.Records
 	v.Unknown += w.Unknown
@@ -51,7 +51,7 @@ func (v Verdict) Plus(w Verdict) Verdict {
 }
 
 // In returns the verdict with a place, such as a partition, before each example.
-func (v Verdict) In(place string) Verdict {
+func (v Result) WithPrefix(place string) Result {
 	v.Examples = slices.Clone(v.Examples)
 	for i, example := range v.Examples {
 		v.Examples[i] = place + ": " + example
@@ -60,7 +60,7 @@ func (v Verdict) In(place string) Verdict {
 }
 
 // String gives the counts in one line, and each example in a line of its own.
-func (v Verdict) String() string {
+func (v Result) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d batches sent, %d records read: %d lost, %d duplicate, %d phantom, %d reordered, %d at a wrong offset, "+
 		"%d torn, %d contradicted, %d divergent, %d gaps, %d stale", v.Sends, v.Records, v.Lost, v.Duplicate, v.Phantom,
@@ -71,7 +71,7 @@ func (v Verdict) String() string {
 	return b.String()
 }
 
-func (v *Verdict) add(count *int, kind, format string, args ...any) {
+func (v *Result) add(count *int, kind, format string, args ...any) {
 	*count++
 	if *count <= examplesMax {
 		v.Examples = append(v.Examples, kind+": "+fmt.Sprintf(format, args...))
@@ -83,7 +83,7 @@ type judge struct {
 	sends   []send
 	seen    []Record
 	trimmed batch.Offset
-	verdict Verdict
+	verdict Result
 }
 
 // readOrder checks that a reader got each offset of its range once and in rising order.
@@ -192,7 +192,7 @@ func (j *judge) sent(s *send, seen []Record) []Record {
 	return seen
 }
 
-func (v *Verdict) duplicate(at []Record) {
+func (v *Result) duplicate(at []Record) {
 	for i := 1; i < len(at); i++ {
 		v.add(&v.Duplicate, "duplicate", "%v at offsets %d and %d", at[i].Value, at[0].Offset, at[i].Offset)
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // PayloadSizeMin is the size in bytes of the smallest payload that AppendPayload makes.
-const PayloadSizeMin = 12
+const MinPayloadSize = 12
 
 // Value names one record. No value is sent twice, except by a retry of the same batch.
 type Value struct {
@@ -28,7 +28,7 @@ func AppendPayload(dst []byte, v Value, size int) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(v.Producer))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(v.Number))
 	f := newFiller(v)
-	for i := PayloadSizeMin; i < size; i++ {
+	for i := MinPayloadSize; i < size; i++ {
 		dst = append(dst, f.next())
 	}
 	return dst
@@ -36,14 +36,14 @@ func AppendPayload(dst []byte, v Value, size int) []byte {
 
 // ParsePayload returns the value in a payload that AppendPayload made, and an error when a byte of it changed.
 func ParsePayload(b []byte) (Value, error) {
-	if len(b) < PayloadSizeMin {
-		return Value{}, fmt.Errorf("read payload of %d bytes: a payload has at least %d", len(b), PayloadSizeMin)
+	if len(b) < MinPayloadSize {
+		return Value{}, fmt.Errorf("read payload of %d bytes: a payload has at least %d", len(b), MinPayloadSize)
 	}
 	v := Value{Producer: int32(binary.BigEndian.Uint32(b)), Number: int64(binary.BigEndian.Uint64(b[4:]))}
 	f := newFiller(v)
-	for i, c := range b[PayloadSizeMin:] {
+	for i, c := range b[MinPayloadSize:] {
 		if want := f.next(); c != want {
-			return v, fmt.Errorf("read payload of %v: byte %d is %#02x, sent was %#02x", v, PayloadSizeMin+i, c, want)
+			return v, fmt.Errorf("read payload of %v: byte %d is %#02x, sent was %#02x", v, MinPayloadSize+i, c, want)
 		}
 	}
 	return v, nil

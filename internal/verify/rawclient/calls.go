@@ -216,7 +216,7 @@ func ProduceRequest(version int16, topic Topic, partition int32, records []byte)
 }
 
 // ProduceAnswer is what the broker said about one partition of a produce.
-type ProduceAnswer struct {
+type ProduceResult struct {
 	Code       int16
 	Base       batch.Offset // -1 with an error
 	LogStart   batch.Offset
@@ -225,13 +225,13 @@ type ProduceAnswer struct {
 }
 
 // ProduceAnswerOf takes the only partition out of a produce's answer.
-func ProduceAnswerOf(answer kmsg.Response) (ProduceAnswer, error) {
+func ProduceResultOf(answer kmsg.Response) (ProduceResult, error) {
 	a, ok := answer.(*kmsg.ProduceResponse)
 	if !ok || len(a.Topics) != 1 || len(a.Topics[0].Partitions) != 1 {
-		return ProduceAnswer{}, fmt.Errorf("produce: the answer is no produce answer for one partition: %+v", answer)
+		return ProduceResult{}, fmt.Errorf("produce: the answer is no produce answer for one partition: %+v", answer)
 	}
 	p := a.Topics[0].Partitions[0]
-	return ProduceAnswer{
+	return ProduceResult{
 		Code:       p.ErrorCode,
 		Base:       batch.Offset(p.BaseOffset),
 		LogStart:   batch.Offset(p.LogStartOffset),
@@ -241,12 +241,12 @@ func ProduceAnswerOf(answer kmsg.Response) (ProduceAnswer, error) {
 }
 
 // ReceiveProduce reads the answer to the oldest request, which is a produce to one partition. An error code is no error here.
-func (c *Client) ReceiveProduce() (ProduceAnswer, error) {
+func (c *Client) ReceiveProduce() (ProduceResult, error) {
 	answer, err := c.Receive()
 	if err != nil {
-		return ProduceAnswer{}, err
+		return ProduceResult{}, err
 	}
-	return ProduceAnswerOf(answer)
+	return ProduceResultOf(answer)
 }
 
 // ReceiveStored is ReceiveProduce, and an error code is a CodeError.
@@ -259,12 +259,12 @@ func (c *Client) ReceiveStored() error {
 }
 
 // Produce sends records to one partition, acks=all, and waits for the answer. An error code is no error here.
-func (c *Client) Produce(version int16, topic Topic, partition int32, records []byte) (ProduceAnswer, error) {
+func (c *Client) Produce(version int16, topic Topic, partition int32, records []byte) (ProduceResult, error) {
 	answer, err := Roundtrip[*kmsg.ProduceResponse](c, ProduceRequest(version, topic, partition, records))
 	if err != nil {
-		return ProduceAnswer{}, fmt.Errorf("produce to %s/%d: %w", topic.Name, partition, err)
+		return ProduceResult{}, fmt.Errorf("produce to %s/%d: %w", topic.Name, partition, err)
 	}
-	return ProduceAnswerOf(answer)
+	return ProduceResultOf(answer)
 }
 
 // FetchRequest builds a fetch from one partition that waits up to maxWait for one byte.
@@ -286,24 +286,24 @@ func FetchRequest(version int16, topic Topic, partition int32, from batch.Offset
 }
 
 // FetchAnswer is what the broker said about one partition of a fetch.
-type FetchAnswer struct {
+type FetchResult struct {
 	Code                    int16
 	HighWatermark, LogStart batch.Offset
 	Batches                 []Batch // whole; the first may begin before the offset that was asked for
 }
 
 // FetchAnswerOf takes the only partition out of a fetch's answer and reads its batches.
-func FetchAnswerOf(answer kmsg.Response) (FetchAnswer, error) {
+func FetchResultOf(answer kmsg.Response) (FetchResult, error) {
 	a, ok := answer.(*kmsg.FetchResponse)
 	if !ok || a.ErrorCode != 0 || len(a.Topics) != 1 || len(a.Topics[0].Partitions) != 1 {
-		return FetchAnswer{}, fmt.Errorf("fetch: the answer is no fetch answer for one partition: %+v", answer)
+		return FetchResult{}, fmt.Errorf("fetch: the answer is no fetch answer for one partition: %+v", answer)
 	}
 	p := a.Topics[0].Partitions[0]
 	batches, err := ReadBatches(p.RecordBatches)
 	if err != nil {
-		return FetchAnswer{}, fmt.Errorf("fetch: %w", err)
+		return FetchResult{}, fmt.Errorf("fetch: %w", err)
 	}
-	return FetchAnswer{
+	return FetchResult{
 		Code:          p.ErrorCode,
 		HighWatermark: batch.Offset(p.HighWatermark),
 		LogStart:      batch.Offset(p.LogStartOffset),
@@ -312,12 +312,12 @@ func FetchAnswerOf(answer kmsg.Response) (FetchAnswer, error) {
 }
 
 // Fetch reads from one partition and waits up to maxWait for data. An error code is no error here.
-func (c *Client) Fetch(version int16, topic Topic, partition int32, from batch.Offset, maxWait time.Duration) (FetchAnswer, error) {
+func (c *Client) Fetch(version int16, topic Topic, partition int32, from batch.Offset, maxWait time.Duration) (FetchResult, error) {
 	answer, err := Roundtrip[*kmsg.FetchResponse](c, FetchRequest(version, topic, partition, from, maxWait))
 	if err != nil {
-		return FetchAnswer{}, fmt.Errorf("fetch from %s/%d at %d: %w", topic.Name, partition, from, err)
+		return FetchResult{}, fmt.Errorf("fetch from %s/%d at %d: %w", topic.Name, partition, from, err)
 	}
-	return FetchAnswerOf(answer)
+	return FetchResultOf(answer)
 }
 
 // ReadLog reads a whole partition, from its log start up to its high watermark, which it returns as well. The first batch

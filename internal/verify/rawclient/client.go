@@ -19,15 +19,15 @@ type Options struct {
 	// Timeout bounds the wait for the connection and for each single write and read. Default 10 s.
 	Timeout time.Duration
 	// FrameBytesMax is the largest answer that is read, in bytes after the length field. Default 128 MiB.
-	FrameBytesMax int
+	MaxFrameBytes int
 }
 
 func (o Options) withDefaults() Options {
 	if o.Timeout == 0 {
 		o.Timeout = 10 * time.Second
 	}
-	if o.FrameBytesMax == 0 {
-		o.FrameBytesMax = 128 << 20
+	if o.MaxFrameBytes == 0 {
+		o.MaxFrameBytes = 128 << 20
 	}
 	return o
 }
@@ -99,7 +99,7 @@ func (c *Client) SendAll(reqs ...kmsg.Request) error {
 }
 
 // SendUnanswered writes one request to which no answer will come (produce with acks=0).
-func (c *Client) SendUnanswered(req kmsg.Request) error {
+func (c *Client) SendOneWay(req kmsg.Request) error {
 	frame, _ := c.Frame(req)
 	return c.SendRaw(frame)
 }
@@ -173,8 +173,8 @@ func (c *Client) ReceiveFrame() ([]byte, error) {
 		return nil, fmt.Errorf("read frame length: %w", err)
 	}
 	size := int32(binary.BigEndian.Uint32(head[:]))
-	if size < 0 || int(size) > c.opt.FrameBytesMax {
-		return nil, fmt.Errorf("read frame: length %d is outside 0 to %d", size, c.opt.FrameBytesMax)
+	if size < 0 || int(size) > c.opt.MaxFrameBytes {
+		return nil, fmt.Errorf("read frame: length %d is outside 0 to %d", size, c.opt.MaxFrameBytes)
 	}
 	frame := make([]byte, size)
 	if _, err := io.ReadFull(c.reader, frame); err != nil {

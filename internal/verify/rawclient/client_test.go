@@ -142,7 +142,7 @@ func TestReceiveRefuses(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			c, p := connect(t, Options{FrameBytesMax: 4096})
+			c, p := connect(t, Options{MaxFrameBytes: 4096})
 			go func() {
 				p.request()
 				_, _ = p.conn.Write([]byte(test.bytes))

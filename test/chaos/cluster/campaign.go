@@ -44,7 +44,7 @@ const (
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers, probes and
 // consumers are goroutines of their own.
 type campaign struct {
-	*stage.Stage
+	*stage.Harness
 	cfg        config
 	nodes      system
 	links      links // nil when there are none
@@ -93,7 +93,7 @@ func (c *campaign) newID(id batch.ProducerID, epoch batch.Epoch) {
 
 func newCampaign(cfg config, out io.Writer) *campaign {
 	c := &campaign{
-		Stage:    stage.New(out, answerWithin, retryEvery),
+		Harness:  stage.New(out, answerWithin, retryEvery),
 		cfg:      cfg,
 		patience: patience,
 		faults:   newSchedule(cfg.seed, cfg.faults),
@@ -129,7 +129,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		if c.nodes != nil {
 			err = errors.Join(err, c.nodes.Close())
 		}
-		if err = c.End(err, ""); err == nil {
+		if err = c.Finish(err, ""); err == nil {
 			err = os.RemoveAll(dir)
 		}
 	}()
@@ -139,7 +139,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.kafka {
 		return c.playKafka(ctx)
 	}
-	return c.Play(ctx, c.load, c.verdict)
+	return c.Run(ctx, c.load, c.verdict)
 }
 
 // prepare builds and starts the nodes and creates the topics: one with the broker's min.insync.replicas, one with 2.
@@ -222,7 +222,7 @@ func (c *campaign) createTopics(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		c.TakeUp(topic, c.cfg.partitions)
+		c.AddTopic(topic, c.cfg.partitions)
 	}
 	c.routes = newRoutes(c)
 	for i, p := range c.Partitions {
@@ -268,7 +268,7 @@ func (c *campaign) load(ctx context.Context) error {
 	stop := make(chan struct{}) // closed when no new batches are wanted
 	var senders, others sync.WaitGroup
 	others.Go(func() { c.routes.run(ctx) })
-	reader := stage.NewConsumer(c.Stage, stage.CodeNotLeader)
+	reader := stage.NewConsumer(c.Harness, stage.CodeNotLeader)
 	for i := range c.Partitions {
 		others.Go(func() { c.consume(ctx, reader, i) })
 		senders.Go(func() { c.probes[i].run(ctx, stop) })
@@ -311,7 +311,7 @@ func (c *campaign) consume(ctx context.Context, reader *stage.Consumer, partitio
 			reader.FollowOne(conn, partition)
 			hangUp()
 		}
-		c.Pause(ctx)
+		c.Backoff(ctx)
 	}
 }
 

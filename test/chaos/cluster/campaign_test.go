@@ -47,7 +47,7 @@ func newTestCampaign(t *testing.T) *campaign {
 // noted demands that the campaign noted a violation with this text, or none when it is empty.
 func noted(t *testing.T, c *campaign, wrong string) {
 	t.Helper()
-	broken := c.Broken()
+	broken := c.Err()
 	if wrong == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
@@ -312,7 +312,7 @@ func TestMetadataThatIsWrong(t *testing.T) {
 		a := metadata(c, 1, 1, three, three)
 		change(a)
 		c.routes.note(0, time.Now(), a)
-		if c.Broken() == nil {
+		if c.Err() == nil {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
@@ -351,7 +351,7 @@ func TestConfirm(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.newBatch()
-			conn, _ := scripted.Answering(t, test.answers...)
+			conn, _ := scripted.Client(t, test.answers...)
 			if err := p.confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}
@@ -372,7 +372,7 @@ func TestGiveUp(t *testing.T) {
 		{"refused", stage.CodeNotLeader, 1, true},
 		{"refused for too few replicas", stage.CodeNotEnoughReplicas, 1, true},
 		{"refused, and sent before", stage.CodeNotLeader, 2, false},
-		{"cut off", stage.CodeCutOff, 1, false},
+		{"cut off", stage.CodeNotEnoughReplicasAfterAppend, 1, false},
 		{"timed out", stage.CodeTimedOut, 1, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -384,15 +384,15 @@ func TestGiveUp(t *testing.T) {
 				p.begin(4, 0)
 				s := p.newBatch()
 				s.tries = test.tries
-				conn, _ := scripted.Answering(t, scripted.Produced(test.code, -1))
+				conn, _ := scripted.Client(t, scripted.Produced(test.code, -1))
 				if err := conn.Send(p.request(s)); err != nil {
 					t.Fatal(err)
 				}
 				err := p.broken(conn, []*sent{s}, p.receive(conn, s, false))
 				gaveUp = gaveUp || errors.Is(err, errGivenUp)
 				p.at.History.Read(history.Read{End: 1, Records: []history.Record{{Value: history.Value{}}}})
-				if errors.Is(err, errGivenUp) == (p.at.History.Judge().Phantom == 0) {
-					t.Errorf("%v, and then it is there: %v", err, p.at.History.Judge())
+				if errors.Is(err, errGivenUp) == (p.at.History.Check().Phantom == 0) {
+					t.Errorf("%v, and then it is there: %v", err, p.at.History.Check())
 				}
 			}
 			if gaveUp != test.may {
@@ -404,7 +404,7 @@ func TestGiveUp(t *testing.T) {
 
 func TestKcatIsToldOfAGap(t *testing.T) {
 	k := &librdkafka{c: newTestCampaign(t)}
-	if err := k.read(strings.NewReader("%7|1.5|ERRSEQ|kcat#producer-1| skipped sequence numbers\n")); err != nil || k.c.Broken() == nil {
+	if err := k.read(strings.NewReader("%7|1.5|ERRSEQ|kcat#producer-1| skipped sequence numbers\n")); err != nil || k.c.Err() == nil {
 		t.Errorf("it is no violation: %v", err)
 	}
 }
@@ -428,8 +428,8 @@ func TestKcatReports(t *testing.T) {
 
 func TestForeignerAnswers(t *testing.T) {
 	c := newCampaign(config{partitions: 1}, io.Discard)
-	c.TakeUp(rawclient.Topic{Name: "a"}, 1)
-	c.TakeUp(rawclient.Topic{Name: "b"}, 1)
+	c.AddTopic(rawclient.Topic{Name: "a"}, 1)
+	c.AddTopic(rawclient.Topic{Name: "b"}, 1)
 	f := &foreigner{c: c, number: make([]int64, 1)}
 	f.invoke(0)
 	f.invoke(0)
@@ -454,7 +454,7 @@ func TestForeignerAnswers(t *testing.T) {
 	noted(t, c, "")
 	f.mustGoOn(f.sent[2].at.Add(patience + 1))
 	noted(t, c, "no answer to a record")
-	if v := c.Partitions[1].History.Judge(); v.Lost != 2 {
+	if v := c.Partitions[1].History.Check(); v.Lost != 2 {
 		t.Errorf("the history has %v, want 2 that are acknowledged, and lost since nothing was read", v)
 	}
 }
@@ -473,7 +473,7 @@ func TestKcatReportsInAnyOrder(t *testing.T) {
 		}
 		h := c.Partitions[0].History
 		h.Read(history.Read{Records: []history.Record{{Offset: 0}, {Offset: 1, Value: history.Value{Number: 1}}}})
-		if v := h.Judge(); v.OK() != right {
+		if v := h.Check(); v.OK() != right {
 			t.Errorf("answered %v: %v", offsets, v)
 		}
 	}

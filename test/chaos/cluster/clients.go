@@ -180,7 +180,7 @@ func (c *campaign) runKcat(ctx context.Context, stop <-chan struct{}) {
 func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	cmd := exec.CommandContext(ctx, k.c.kcat, kcat.Args(kcat.Options{
 		Brokers: strings.Join(k.c.nodes.Addrs(), ","), Topic: k.c.Partitions[0].Topic.Name, ClientID: "kcat",
-		AnswerWithin: clientWithin, Backoff: retryEvery, MetadataEvery: metadataEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
+		RequestTimeout: clientWithin, Backoff: retryEvery, MetadataInterval: metadataEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
 	})...)
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -260,7 +260,7 @@ func (k *librdkafka) read(out io.Reader) error {
 }
 
 func (k *librdkafka) delivered(line string) error {
-	partition, offset, err := kcat.Delivered(line)
+	partition, offset, err := kcat.ParseDelivery(line)
 	if err != nil {
 		return err
 	}

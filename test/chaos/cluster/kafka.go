@@ -33,7 +33,7 @@ var errKcatGaveUp = errors.New("kcat gave up a record")
 // min.insync.replicas, without which it would promise nothing, and for log.retention.ms: the batches of the producers of our
 // own say that they are of 1970.
 func (c *campaign) startKafka(ctx context.Context, dir string) error {
-	lib, err := apachekafka.Collect(ctx, filepath.Join(dir, "jars"))
+	lib, err := apachekafka.Download(ctx, filepath.Join(dir, "jars"))
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (c *campaign) playKafka(ctx context.Context) error {
 // kafkaReport prints what was measured of Apache Kafka. Nothing of it is an error: what could not be measured was one before.
 func (c *campaign) kafkaReport() error {
 	c.report("the replicas on disk were not compared")
-	fmt.Fprintln(c.Out, c.Judge())
+	fmt.Fprintln(c.Out, c.Check())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fmt.Fprint(c.Out, c.refusals)

@@ -63,7 +63,7 @@ func TestKafkaRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.newBatch().tries = 1
-			conn, _ := scripted.Answering(t, test.answers...)
+			conn, _ := scripted.Client(t, test.answers...)
 			if err := p.confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}
@@ -91,8 +91,8 @@ func TestKafkaContradictsItself(t *testing.T) {
 		t.Errorf("%v, id %d", err, p.id)
 	}
 	p.at.History.Read(history.Read{})
-	if p.at.History.Judge().Contradicted == 0 || len(c.Findings()) != 1 {
-		t.Errorf("%v, %v", p.at.History.Judge(), c.Findings())
+	if p.at.History.Check().Contradicted == 0 || len(c.Findings()) != 1 {
+		t.Errorf("%v, %v", p.at.History.Check(), c.Findings())
 	}
 	noted(t, c, "")
 }

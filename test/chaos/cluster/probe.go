@@ -71,13 +71,13 @@ func (p *probe) identify(ctx context.Context) {
 				p.id, _, _ = p.c.askForID(ctx, node)
 			}
 		}
-		p.c.Pause(ctx)
+		p.c.Backoff(ctx)
 	}
 }
 
 // storeOne sends one record until it is stored.
 func (p *probe) storeOne(ctx context.Context) {
-	value := history.AppendPayload(nil, history.Value{Producer: p.name, Number: p.next}, history.PayloadSizeMin)
+	value := history.AppendPayload(nil, history.Value{Producer: p.name, Number: p.next}, history.MinPayloadSize)
 	raw := rawclient.Idempotent(p.id, 0, batch.Sequence(p.next), value).Bytes()
 	id := p.at.History.Invoke(p.name, p.next, 1)
 	p.next++
@@ -97,7 +97,7 @@ func (p *probe) storeOne(ctx context.Context) {
 		case <-p.c.Violated():
 			return
 		default:
-			p.c.Pause(ctx)
+			p.c.Backoff(ctx)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 		p.at.History.Stored(id, a.Base)
 		p.success(time.Now())
 		return true
-	case stage.CodeNotLeader, stage.CodeTimedOut, stage.CodeNotEnoughReplicas, stage.CodeCutOff:
+	case stage.CodeNotLeader, stage.CodeTimedOut, stage.CodeNotEnoughReplicas, stage.CodeNotEnoughReplicasAfterAppend:
 	default:
 		if p.c.cfg.kafka {
 			p.refusedByKafka(a.Code)

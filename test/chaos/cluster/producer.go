@@ -85,7 +85,7 @@ func (p *producer) run(ctx context.Context, stop <-chan struct{}) {
 		if p.connection(ctx, stop) == nil {
 			return
 		}
-		p.c.Pause(ctx)
+		p.c.Backoff(ctx)
 	}
 }
 
@@ -242,7 +242,7 @@ func (p *producer) broken(conn *rawclient.Client, inFlight []*sent, err error) e
 	}
 	s := inFlight[0]
 	if errors.Is(err, errRefused) && len(inFlight) == 1 && s.tries == 1 && p.rng.IntN(giveUpIn) == 0 {
-		p.at.History.Refused(s.id)
+		p.at.History.Rejected(s.id)
 		p.c.stats.refused.Add(1)
 		p.id, p.recent = -1, nil
 		return errGivenUp
@@ -315,7 +315,7 @@ func (p *producer) ahead() time.Duration {
 
 // newBatch makes the next batch and notes that it is about to be sent.
 func (p *producer) newBatch() *sent {
-	count, size := 1+p.rng.Int32N(recordsMax), history.PayloadSizeMin+p.rng.IntN(payloadMax)
+	count, size := 1+p.rng.Int32N(recordsMax), history.MinPayloadSize+p.rng.IntN(payloadMax)
 	if p.rng.IntN(200) == 0 {
 		count, size = 1, p.rng.IntN(largePayload)
 	}
@@ -355,7 +355,7 @@ func (p *producer) receive(conn *rawclient.Client, s *sent, behind bool) error {
 	case a.Code == stage.CodeNotLeader, a.Code == stage.CodeNotEnoughReplicas:
 		p.c.stats.retriable.Add(1)
 		return errRefused
-	case a.Code == stage.CodeTimedOut, a.Code == stage.CodeCutOff:
+	case a.Code == stage.CodeTimedOut, a.Code == stage.CodeNotEnoughReplicasAfterAppend:
 		p.c.stats.retriable.Add(1)
 		return errAgain
 	case a.Code == codeOutOfOrder && behind:

@@ -73,7 +73,7 @@ func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
 func (f *foreigner) runOnce(ctx context.Context, stop <-chan struct{}) error {
 	args := f.command(program.Options{
 		Brokers: strings.Join(f.c.nodes.Addrs(), ","), Topic: f.c.Partitions[f.c.cfg.partitions].Topic.Name, ClientID: f.title,
-		AnswerWithin: clientWithin, MetadataEvery: metadataEvery, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
+		RequestTimeout: clientWithin, MetadataInterval: metadataEvery, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	said := &beginning{}
@@ -145,7 +145,7 @@ var errGaveUp = errors.New("gave up a record")
 
 // answered notes what a line says of a record.
 func (f *foreigner) answered(line string) error {
-	number, offset, failure, ok := program.Answer(line)
+	number, offset, failure, ok := program.ParseReport(line)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !ok || number < 0 || number >= int64(len(f.sent)) || f.sent[number].answered {

@@ -63,7 +63,7 @@ func (c *campaign) patiently(ctx context.Context, partition int, work func(*rawc
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		c.Pause(ctx)
+		c.Backoff(ctx)
 	}
 }
 
@@ -84,7 +84,7 @@ func (c *campaign) verdict(ctx context.Context) error {
 		return err
 	}
 	c.report(fmt.Sprintf("%d batches on each replica, all equal", batches))
-	sum := c.Judge()
+	sum := c.Check()
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {
 		return errors.New("the log is not what was sent")

@@ -30,7 +30,7 @@ const (
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the
 // consumer are goroutines of their own.
 type campaign struct {
-	*stage.Stage
+	*stage.Harness
 	cfg       config
 	rng       *rand.Rand
 	disk      *disk // on which the data is; nil: whichever
@@ -100,19 +100,19 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		if c.disk != nil { // which ends with this process
 			keepIn = dir
 		}
-		if err = c.End(err, keepIn); err == nil {
+		if err = c.Finish(err, keepIn); err == nil {
 			err = os.RemoveAll(dir)
 		}
 	}()
 	if err := c.prepare(ctx, dir); err != nil {
 		return err
 	}
-	return c.Play(ctx, c.load, c.verdict)
+	return c.Run(ctx, c.load, c.verdict)
 }
 
 func newCampaign(cfg config, out io.Writer) *campaign {
 	c := &campaign{
-		Stage:         stage.New(out, answerWithin, retryEvery),
+		Harness:       stage.New(out, answerWithin, retryEvery),
 		cfg:           cfg,
 		rng:           rand.New(rand.NewPCG(cfg.seed, 0)),
 		caughtUp:      make(chan int64, 1024),
@@ -216,7 +216,7 @@ func (c *campaign) load(ctx context.Context) error {
 	if c.disk != nil {
 		senders.Go(func() { c.disk.fillUp(ctx, stop) })
 	}
-	reader := stage.NewConsumer(c.Stage, stage.CodeNotLeader, stage.CodeStorage)
+	reader := stage.NewConsumer(c.Harness, stage.CodeNotLeader, stage.CodeStorage)
 	readers.Go(func() { reader.Run(ctx) })
 	err := c.killAll(ctx)
 	close(stop)

@@ -22,7 +22,7 @@ func newTestCampaign() *campaign {
 
 // answering returns a client whose requests are answered, in order, with these messages.
 func answering(t *testing.T, answers ...kmsg.Response) *rawclient.Client {
-	c, _ := scripted.Answering(t, answers...)
+	c, _ := scripted.Client(t, answers...)
 	return c
 }
 

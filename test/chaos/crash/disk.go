@@ -66,7 +66,7 @@ func ownDisk(ctx context.Context, cfg config) (inner bool, err error) {
 	if err != nil {
 		return false, unable(fmt.Errorf("make a directory: %w", err))
 	}
-	status, err := smalldisk.Again(ctx, os.Args[1:], diskVariable+"="+dir)
+	status, err := smalldisk.Reexec(ctx, os.Args[1:], diskVariable+"="+dir)
 	if err = errors.Join(err, os.Remove(dir)); err != nil {
 		return false, unable(err)
 	}

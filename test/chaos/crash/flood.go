@@ -82,7 +82,7 @@ func (f *flood) begin(conn *rawclient.Client) error {
 		f.c.newID(id, epoch)
 		s.id = id
 	}
-	payload := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, history.PayloadSizeMin+f.rng.IntN(payloadMax))
+	payload := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, history.MinPayloadSize+f.rng.IntN(payloadMax))
 	s.bytes = rawclient.Idempotent(s.id, 0, s.next, payload).Bytes()
 	s.sent.id = f.p.History.Invoke(f.name, f.number, 1)
 	s.next++

@@ -110,7 +110,7 @@ func (p *producer) run(ctx context.Context, stop <-chan struct{}) {
 		if p.connection(ctx, stop) == nil {
 			return
 		}
-		p.c.Pause(ctx)
+		p.c.Backoff(ctx)
 	}
 }
 
@@ -304,7 +304,7 @@ func (p *producer) ahead() time.Duration {
 
 // next makes the lane's next batch and notes that it is about to be sent.
 func (p *producer) next(l *lane) *sent {
-	count, size := 1+p.rng.Int32N(recordsMax), history.PayloadSizeMin+p.rng.IntN(payloadMax)
+	count, size := 1+p.rng.Int32N(recordsMax), history.MinPayloadSize+p.rng.IntN(payloadMax)
 	if p.rng.IntN(100) == 0 {
 		count, size = 1, p.rng.IntN(largePayload)
 	}
@@ -343,7 +343,7 @@ func (p *producer) receive(conn *rawclient.Client, l *lane, s *sent, retry bool)
 	if err != nil {
 		return err
 	}
-	a, err := rawclient.ProduceAnswerOf(answer)
+	a, err := rawclient.ProduceResultOf(answer)
 	if err != nil {
 		p.c.Violate("producer %d, %v: %v", p.name, l, err)
 		return err

@@ -37,7 +37,7 @@ func (c *campaign) verdict(ctx context.Context) error {
 	if err := c.ReadBack(ctx); err != nil {
 		return err
 	}
-	sum := c.Judge()
+	sum := c.Check()
 	times := c.readyTimes()
 	fmt.Fprintf(c.Out, "kills %d (%d while it started), restart to ready p50 %v max %v, batches %d, records %d, sent again %d, "+
 		"retriable answers %d, too late to judge %d, producer ids %d, producers of one batch %d, deletions of records %d, of topics %d, "+
@@ -73,7 +73,7 @@ func (c *campaign) patiently(ctx context.Context, work func(*rawclient.Client) e
 	defer cancel()
 	last := errors.New("the broker cannot be reached")
 	c.reconnect(ctx, nil, func(_ context.Context, conn *rawclient.Client, _ <-chan struct{}) error {
-		if last = work(conn); c.Broken() != nil {
+		if last = work(conn); c.Err() != nil {
 			last = nil // broken tells the rest
 		}
 		return last

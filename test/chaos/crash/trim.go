@@ -51,8 +51,8 @@ func (t *trimmer) trim(conn *rawclient.Client, p *stage.Partition) error {
 // that was not answered.
 func (t *trimmer) delete(conn *rawclient.Client, p *stage.Partition, before batch.Offset) error {
 	p.History.Trim(before)
-	asked := max(batch.Offset(p.Asked.Load()), before)
-	p.Asked.Store(int64(asked))
+	asked := max(batch.Offset(p.RequestedStart.Load()), before)
+	p.RequestedStart.Store(int64(asked))
 	got, err := conn.DeleteRecords(p.Topic, p.Index, before)
 	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !again(code.Code) {
 		t.c.Violate("%v: %v", p, err)
@@ -63,7 +63,7 @@ func (t *trimmer) delete(conn *rawclient.Client, p *stage.Partition, before batc
 	if got < before || got > asked {
 		t.c.Violate("%v: after all before offset %d was deleted the log starts at %d", p, before, got)
 	}
-	p.Kept.Store(int64(got))
+	p.ConfirmedStart.Store(int64(got))
 	t.c.stats.trims.Add(1)
 	offer(t.c.trimmed)
 	return nil

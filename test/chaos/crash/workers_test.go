@@ -36,7 +36,7 @@ func described(code int16, id byte) kmsg.Response {
 // noted demands that the campaign noted a violation with this text, or none when it is empty.
 func noted(t *testing.T, c *campaign, wrong string) {
 	t.Helper()
-	broken := c.Broken()
+	broken := c.Err()
 	if wrong == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
@@ -119,17 +119,17 @@ func TestTrim(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			c := newTestCampaign()
 			p := c.Partitions[0]
-			p.Asked.Store(5)
+			p.RequestedStart.Store(5)
 			_ = newTrimmer(c).delete(answering(t, test.answer), p, test.before)
-			if p.Kept.Load() != test.kept {
-				t.Errorf("kept %d, want %d", p.Kept.Load(), test.kept)
+			if p.ConfirmedStart.Load() != test.kept {
+				t.Errorf("kept %d, want %d", p.ConfirmedStart.Load(), test.kept)
 			}
 			noted(t, c, test.wrong)
 		})
 	}
 	c := newTestCampaign()
-	if err := newTrimmer(c).trim(answering(t, scripted.Listed(3), scripted.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].Asked.Load() != 0 {
-		t.Errorf("with nothing there: %v, asked for %d", err, c.Partitions[0].Asked.Load())
+	if err := newTrimmer(c).trim(answering(t, scripted.Listed(3), scripted.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
+		t.Errorf("with nothing there: %v, asked for %d", err, c.Partitions[0].RequestedStart.Load())
 	}
 }
 

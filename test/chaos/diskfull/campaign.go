@@ -32,7 +32,7 @@ var settings = []string{"log.segment.bytes=1048576", "log.retention.ms=-1", "log
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the consumer
 // are goroutines of their own.
 type campaign struct {
-	*stage.Stage
+	*stage.Harness
 	cfg       config
 	disk      disk
 	producers []*producer
@@ -56,18 +56,18 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	}
 	c.Data = filepath.Join(c.disk.dir, "data")
 	defer func() { // the file system in memory ends with this process
-		if err = c.End(err, work); err == nil {
+		if err = c.Finish(err, work); err == nil {
 			err = errors.Join(c.disk.close(), os.RemoveAll(work))
 		}
 	}()
 	if err := c.prepare(ctx); err != nil {
 		return err
 	}
-	return c.Play(ctx, c.underLoad, c.verdict)
+	return c.Run(ctx, c.underLoad, c.verdict)
 }
 
 func newCampaign(cfg config, out io.Writer) *campaign {
-	return &campaign{Stage: stage.New(out, answerWithin, retryEvery), cfg: cfg}
+	return &campaign{Harness: stage.New(out, answerWithin, retryEvery), cfg: cfg}
 }
 
 // prepare starts the broker and creates the topic.
@@ -91,7 +91,7 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 	for i := range c.cfg.producers {
 		c.producers = append(c.producers, newProducer(c, int32(i)))
 	}
-	c.reader = stage.NewConsumer(c.Stage, stage.CodeNotLeader) // a full disk is no reason to refuse a fetch
+	c.reader = stage.NewConsumer(c.Harness, stage.CodeNotLeader) // a full disk is no reason to refuse a fetch
 	c.franz, err = newFranz(c, int32(c.cfg.producers))
 	return err
 }

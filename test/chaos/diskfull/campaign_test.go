@@ -37,7 +37,7 @@ func answering(t *testing.T, answers ...answer) (c *rawclient.Client, requests <
 	for _, a := range answers {
 		responses = append(responses, scripted.Produced(a.code, a.base))
 	}
-	return scripted.Answering(t, responses...)
+	return scripted.Client(t, responses...)
 }
 
 // A producer sends two batches together and meets each kind of answer. It must see through all that are wrong, take none
@@ -87,7 +87,7 @@ func TestBurst(t *testing.T) {
 
 func mustBreak(t *testing.T, c *campaign, want string) {
 	t.Helper()
-	if err := c.Broken(); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
+	if err := c.Err(); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
 		t.Errorf("violations %v, want %q", err, want)
 	}
 }

@@ -21,7 +21,7 @@ type disk struct {
 
 // runMounted runs this command again where it may mount a small file system that nobody else sees.
 func runMounted(ctx context.Context, cfg config) error {
-	status, err := smalldisk.Again(ctx, append(os.Args[1:], "--in-namespace", fmt.Sprintf("--seed=%d", cfg.seed)))
+	status, err := smalldisk.Reexec(ctx, append(os.Args[1:], "--in-namespace", fmt.Sprintf("--seed=%d", cfg.seed)))
 	if err != nil {
 		return fmt.Errorf("FAILED: there is no small file system; make one and name a directory on it with --dir: %w", err)
 	}

@@ -62,7 +62,7 @@ func (f *franz) run(ctx context.Context) {
 	defer f.client.Close()
 	for ctx.Err() == nil {
 		if f.quota.take(1) == 0 {
-			f.c.Pause(ctx)
+			f.c.Backoff(ctx)
 			continue
 		}
 		p := f.c.Partitions[f.rng.IntN(len(f.c.Partitions))]

@@ -92,12 +92,12 @@ func (p *producer) connection(ctx context.Context, conn *rawclient.Client) error
 	}
 	for ctx.Err() == nil {
 		if !p.fill() {
-			p.c.Pause(ctx)
+			p.c.Backoff(ctx)
 			continue
 		}
 		err := p.burst(conn)
 		if errors.Is(err, errAgain) {
-			p.c.Pause(ctx)
+			p.c.Backoff(ctx)
 		} else if err != nil {
 			return err
 		}
@@ -183,7 +183,7 @@ func (p *producer) refuse(weight int64) {
 	p.inRow.Add(weight)
 }
 
-func (p *producer) wrong(s *sent, a rawclient.ProduceAnswer, why string) {
+func (p *producer) wrong(s *sent, a rawclient.ProduceResult, why string) {
 	p.c.Violate("producer %d (id %d), %v: answer %d %s, offset %d, %s (known offset %d)", p.name, p.id, p.partition, a.Code, a.Text, a.Base, why, s.base)
 }
 

@@ -287,7 +287,7 @@ func (c *campaign) trim(ctx context.Context, conn *rawclient.Client) error {
 		if err := c.await(ctx, goOnWithin, "the consumer", func() bool { return c.reader.Position(i) >= end }); err != nil {
 			return err
 		}
-		p.Asked.Store(int64(end))
+		p.RequestedStart.Store(int64(end))
 		logStart, err := conn.DeleteRecords(p.Topic, p.Index, end)
 		if err != nil {
 			return err
@@ -295,7 +295,7 @@ func (c *campaign) trim(ctx context.Context, conn *rawclient.Client) error {
 		if logStart != end {
 			c.Violate("%v: DeleteRecords before %d was answered with log start %d", p, end, logStart)
 		}
-		p.Kept.Store(int64(logStart))
+		p.ConfirmedStart.Store(int64(logStart))
 	}
 	return nil
 }
@@ -319,13 +319,13 @@ func (c *campaign) verdict(ctx context.Context) error {
 	if err := c.ReadBack(ctx); err != nil {
 		return err
 	}
-	sum := c.Judge()
+	sum := c.Check()
 	fmt.Fprintf(c.Out, "rounds %d, batches of raw producers %d, refusals %d, records of franz-go %d, seed %d\n%v\n",
 		c.cfg.rounds, batches, refusals, c.franz.stored.Load(), c.cfg.seed, sum)
 	switch {
 	case !sum.OK():
 		return errors.New("the log is not what was sent")
-	case refusals == 0 && c.Broken() == nil:
+	case refusals == 0 && c.Err() == nil:
 		return errors.New("nothing was ever refused: this run proves nothing")
 	}
 	return nil

@@ -33,8 +33,8 @@ const (
 
 // rates are the faults at --faults 1, for each request and each answer. A held connection costs its client a timeout.
 var rates = faultproxy.Rates{
-	faultproxy.SwallowCut: 0.03, faultproxy.SwallowHold: 0.008, faultproxy.CutRequest: 0.02, faultproxy.CutAnswer: 0.02,
-	faultproxy.DelayRequest: 0.05, faultproxy.DelayAnswer: 0.05, faultproxy.PieceRequest: 0.05, faultproxy.PieceAnswer: 0.05,
+	faultproxy.DropAndClose: 0.03, faultproxy.DropAndHang: 0.008, faultproxy.TruncateRequest: 0.02, faultproxy.TruncateResponse: 0.02,
+	faultproxy.DelayRequest: 0.05, faultproxy.DelayResponse: 0.05, faultproxy.FragmentRequest: 0.05, faultproxy.FragmentResponse: 0.05,
 }
 
 // campaign is one run.
@@ -49,7 +49,7 @@ type campaign struct {
 	tap      *wiretap
 
 	rounds        int
-	verdict       history.Verdict
+	verdict       history.Result
 	withoutOffset int64
 	traffic       map[string]traffic // by client
 
@@ -145,9 +145,9 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 		scaled[f] *= c.cfg.faults
 	}
 	c.proxy, err = faultproxy.Start(faultproxy.Options{
-		Broker: kafka, Seed: c.cfg.seed, Rates: scaled, DelayMax: delayMax, PieceMax: pieceMax,
-		OnRequest: func(conn uint64, frame []byte) { c.tap.request(conn, frame) },
-		OnAnswer:  func(conn uint64, frame []byte) { c.tap.answer(conn, frame) },
+		Broker: kafka, Seed: c.cfg.seed, Rates: scaled, MaxDelay: delayMax, MaxFragmentBytes: pieceMax,
+		OnRequest:  func(conn uint64, frame []byte) { c.tap.request(conn, frame) },
+		OnResponse: func(conn uint64, frame []byte) { c.tap.answer(conn, frame) },
 	})
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func (c *campaign) load(ctx context.Context, r *round) error {
 }
 
 // judge adds up what a round has shown.
-func (c *campaign) judge(r *round, verdict history.Verdict) {
+func (c *campaign) judge(r *round, verdict history.Result) {
 	c.tap.mu.Lock() // connections that end may still have something to say
 	defer c.tap.mu.Unlock()
 	want := 0

@@ -109,7 +109,7 @@ func TestReports(t *testing.T) {
 			}
 			var known int64 // as the history has it: every one of them is lost, because nothing was read
 			for _, h := range p.round.histories {
-				v := h.Judge()
+				v := h.Check()
 				known += int64(v.Lost)
 			}
 			if known != test.acknowledged {

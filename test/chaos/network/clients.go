@@ -79,7 +79,7 @@ var programs = map[string]func(ctx context.Context, dir string) (program.Command
 func runProgram(ctx context.Context, c *campaign, p *producer) error {
 	args := c.programs[p.client](program.Options{
 		Brokers: c.proxy.Addr(), Topic: p.round.topic.Name, ClientID: p.String(),
-		AnswerWithin: answerWithin, BatchRecords: batchRecords, BatchBytes: batchBytes,
+		RequestTimeout: answerWithin, BatchRecords: batchRecords, BatchBytes: batchBytes,
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	var stderr strings.Builder
@@ -99,7 +99,7 @@ func runProgram(ctx context.Context, c *campaign, p *producer) error {
 
 // readProgram reads one line that the program has printed.
 func readProgram(p *producer, line string) error {
-	number, offset, failure, ok := program.Answer(line)
+	number, offset, failure, ok := program.ParseReport(line)
 	switch {
 	case !ok:
 		return fmt.Errorf("%q is no answer", line)

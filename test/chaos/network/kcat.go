@@ -14,7 +14,7 @@ import (
 func kcatOptions(broker, topic, clientID string) kcat.Options {
 	return kcat.Options{
 		Brokers: broker, Topic: topic, ClientID: clientID,
-		AnswerWithin: answerWithin, Backoff: backoff, BatchRecords: batchRecords, BatchBytes: batchBytes,
+		RequestTimeout: answerWithin, Backoff: backoff, BatchRecords: batchRecords, BatchBytes: batchBytes,
 	}
 }
 
@@ -37,7 +37,7 @@ func (k *kcatReports) read(line string) error {
 		}
 		return nil
 	}
-	partition, offset, err := kcat.Delivered(line)
+	partition, offset, err := kcat.ParseDelivery(line)
 	if err != nil {
 		return err
 	}

@@ -132,8 +132,8 @@ func (p *producer) produce(ctx context.Context) {
 }
 
 // readBack reads the log from the broker itself, around the proxy, and gives it to the judges.
-func (r *round) readBack(c *campaign, conn *rawclient.Client) (history.Verdict, error) {
-	var sum history.Verdict
+func (r *round) readBack(c *campaign, conn *rawclient.Client) (history.Result, error) {
+	var sum history.Result
 	for i, h := range r.histories {
 		log, end, err := conn.ReadLog(rawclient.FetchVersion, r.topic, int32(i))
 		if err != nil {
@@ -142,7 +142,7 @@ func (r *round) readBack(c *campaign, conn *rawclient.Client) (history.Verdict, 
 		r.logs[i] = log
 		c.tap.judge(r.topic.Name, int32(i), log)
 		h.Read(history.Read{End: end, Records: c.records(r, i, log)})
-		sum = sum.Plus(h.JudgeRealTime().In(fmt.Sprintf("%s/%d", r.topic.Name, i)))
+		sum = sum.Plus(h.CheckRealTime().WithPrefix(fmt.Sprintf("%s/%d", r.topic.Name, i)))
 	}
 	return sum, nil
 }

@@ -91,7 +91,7 @@ func start(ctx context.Context, kafka bool, binary, dir string) (addr string, st
 	ctx, cancel := context.WithTimeout(ctx, 5*readyWithin)
 	defer cancel()
 	if kafka {
-		lib, err := apachekafka.Collect(ctx, dir)
+		lib, err := apachekafka.Download(ctx, dir)
 		if err != nil {
 			return "", nil, err
 		}

@@ -15,13 +15,13 @@ type Options struct {
 	Topic    string
 	ClientID string
 	// AnswerWithin bounds the wait for one answer, Backoff is the pause before a retry.
-	AnswerWithin, Backoff time.Duration
+	RequestTimeout, Backoff time.Duration
 	// BatchRecords and BatchBytes bound a batch.
 	BatchRecords, BatchBytes int
 	// Debug are the parts of librdkafka that say what they do, separated by commas; "" for none.
 	Debug string
 	// MetadataEvery is how often it asks who leads; 0: as librdkafka does by itself.
-	MetadataEvery time.Duration
+	MetadataInterval time.Duration
 }
 
 // Args makes kcat an idempotent producer of lines with a key and a value, separated by a tab. It reports where each record
@@ -35,8 +35,8 @@ func Args(o Options) []string {
 		"acks":                     "all",
 		"partitioner":              "consistent",
 		"message.timeout.ms":       "0", // no limit
-		"request.timeout.ms":       ms(o.AnswerWithin),
-		"socket.timeout.ms":        ms(o.AnswerWithin),
+		"request.timeout.ms":       ms(o.RequestTimeout),
+		"socket.timeout.ms":        ms(o.RequestTimeout),
 		"retry.backoff.ms":         ms(o.Backoff),
 		"reconnect.backoff.ms":     ms(o.Backoff),
 		"reconnect.backoff.max.ms": ms(10 * o.Backoff),
@@ -46,8 +46,8 @@ func Args(o Options) []string {
 	} {
 		args = append(args, "-X", key+"="+value)
 	}
-	if o.MetadataEvery > 0 { // what is known would expire after three times that
-		args = append(args, "-X", "topic.metadata.refresh.interval.ms="+ms(o.MetadataEvery), "-X", "metadata.max.age.ms=900000")
+	if o.MetadataInterval > 0 { // what is known would expire after three times that
+		args = append(args, "-X", "topic.metadata.refresh.interval.ms="+ms(o.MetadataInterval), "-X", "metadata.max.age.ms=900000")
 	}
 	if o.Debug != "" {
 		args = append(args, "-X", "debug="+o.Debug)
@@ -57,7 +57,7 @@ func Args(o Options) []string {
 
 // Delivered reads the line with which kcat says where a record went. It does not say which record: the lines of a partition
 // come in the order of its records only as long as one node leads it.
-func Delivered(line string) (partition, offset int64, err error) {
+func ParseDelivery(line string) (partition, offset int64, err error) {
 	if _, err := fmt.Sscanf(line, "%% Message delivered to partition %d (offset %d)", &partition, &offset); err != nil {
 		return 0, 0, fmt.Errorf("%q: %w", line, err)
 	}

@@ -29,9 +29,9 @@ type Options struct {
 	Topic    string
 	ClientID string
 	// AnswerWithin bounds the wait for one answer.
-	AnswerWithin time.Duration
+	RequestTimeout time.Duration
 	// MetadataEvery is how often the Java client asks who leads although nothing has failed; 0: as by default.
-	MetadataEvery time.Duration
+	MetadataInterval time.Duration
 	// BatchRecords and BatchBytes bound a batch, each in the client that knows such a bound.
 	BatchRecords, BatchBytes int
 }
@@ -53,13 +53,13 @@ func Sarama(ctx context.Context, dir string) (Command, error) {
 	}
 	return func(o Options) []string {
 		return []string{path, "--broker", o.Brokers, "--topic", o.Topic, "--client-id", o.ClientID,
-			"--timeout", o.AnswerWithin.String(), "--batch", strconv.Itoa(o.BatchRecords)}
+			"--timeout", o.RequestTimeout.String(), "--batch", strconv.Itoa(o.BatchRecords)}
 	}, nil
 }
 
 // Java collects Apache Kafka's Java client into dir. It needs java, 17 or later, and mvn.
 func Java(ctx context.Context, dir string) (Command, error) {
-	lib, err := apachekafka.Collect(ctx, filepath.Join(dir, "jars"))
+	lib, err := apachekafka.Download(ctx, filepath.Join(dir, "jars"))
 	if err != nil {
 		return nil, err
 	}
@@ -68,12 +68,12 @@ func Java(ctx context.Context, dir string) (Command, error) {
 		return nil, fmt.Errorf("write the Java producer: %w", err)
 	}
 	return func(o Options) []string {
-		answer := strconv.FormatInt(o.AnswerWithin.Milliseconds(), 10)
+		answer := strconv.FormatInt(o.RequestTimeout.Milliseconds(), 10)
 		args := []string{"java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(lib, "*"), source, o.Topic,
 			"bootstrap.servers=" + o.Brokers, "client.id=" + o.ClientID, "request.timeout.ms=" + answer, "retry.backoff.ms=10",
 			"retry.backoff.max.ms=100", "reconnect.backoff.ms=10", "reconnect.backoff.max.ms=100", "batch.size=" + strconv.Itoa(o.BatchBytes)}
-		if o.MetadataEvery > 0 {
-			args = append(args, fmt.Sprint("metadata.max.age.ms=", o.MetadataEvery.Milliseconds()))
+		if o.MetadataInterval > 0 {
+			args = append(args, fmt.Sprint("metadata.max.age.ms=", o.MetadataInterval.Milliseconds()))
 		}
 		return args
 	}, nil
@@ -81,7 +81,7 @@ func Java(ctx context.Context, dir string) (Command, error) {
 
 // Answer reads a line that a program has printed about a record. An offset of -1 stands for one that is not said. The text is
 // the error of a record that was given up; ok is false for a line that is about none.
-func Answer(line string) (number, offset int64, text string, ok bool) {
+func ParseReport(line string) (number, offset int64, text string, ok bool) {
 	fate, rest, _ := strings.Cut(line, " ")
 	first, rest, _ := strings.Cut(rest, " ")
 	number, err := strconv.ParseInt(first, 10, 64)

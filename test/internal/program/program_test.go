@@ -16,7 +16,7 @@ func TestAnswer(t *testing.T) {
 		"hello":                {0, 0, "", false},
 		"":                     {0, 0, "", false},
 	} {
-		number, offset, text, ok := Answer(line)
+		number, offset, text, ok := ParseReport(line)
 		if ok != want.ok || ok && (number != want.number || offset != want.offset || text != want.text) {
 			t.Errorf("%q: %d, %d, %q, %t", line, number, offset, text, ok)
 		}

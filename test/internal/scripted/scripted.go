@@ -18,7 +18,7 @@ const requestsMax = 64
 
 // Answering returns a client whose requests are answered, in order, with these messages. It gets the number of requests
 // that came, when the client has hung up.
-func Answering(t *testing.T, answers ...kmsg.Response) (c *rawclient.Client, requests <-chan int) {
+func Client(t *testing.T, answers ...kmsg.Response) (c *rawclient.Client, requests <-chan int) {
 	ours, theirs := net.Pipe()
 	t.Cleanup(func() { _ = ours.Close(); _ = theirs.Close() })
 	frames, count := make(chan []byte, requestsMax), make(chan int, 1)

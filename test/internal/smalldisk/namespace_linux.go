@@ -16,7 +16,7 @@ const stopWithin = 30 * time.Second
 // Again runs this program again in a user and a mount namespace of its own, with these arguments and with env (NAME=VALUE)
 // on top of the environment, and returns its exit status. When ctx ends it is sent SIGTERM. An error means that it did not
 // run.
-func Again(ctx context.Context, args []string, env ...string) (status int, err error) {
+func Reexec(ctx context.Context, args []string, env ...string) (status int, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, fmt.Errorf("find this program: %w", err)

@@ -18,7 +18,7 @@ const followWait = 5 * time.Millisecond
 // Consumer reads all partitions while they are written, across all restarts: what it has seen once must still be there,
 // at the same offset, when the log is read at the end, unless it was deleted.
 type Consumer struct {
-	s      *Stage
+	s      *Harness
 	notNow []int16
 	cursor []cursor // one for each partition of the stage
 }
@@ -31,7 +31,7 @@ type cursor struct {
 }
 
 // NewConsumer returns a consumer of all partitions of the stage. The error codes notNow may be answered to a fetch.
-func NewConsumer(s *Stage, notNow ...int16) *Consumer {
+func NewConsumer(s *Harness, notNow ...int16) *Consumer {
 	return &Consumer{s: s, notNow: notNow, cursor: make([]cursor, len(s.Partitions))}
 }
 
@@ -65,12 +65,12 @@ func (r *Consumer) FollowOne(conn *rawclient.Client, partition int) {
 
 // poll fetches once. It reports whether the connection is still good.
 func (r *Consumer) poll(conn *rawclient.Client, p *Partition, at *cursor) bool {
-	kept := batch.Offset(p.Kept.Load())
+	kept := batch.Offset(p.ConfirmedStart.Load())
 	answer, err := conn.Fetch(rawclient.FetchVersion, p.Topic, p.Index, at.read.End, followWait)
 	if err != nil {
 		return false
 	}
-	asked := batch.Offset(p.Asked.Load())
+	asked := batch.Offset(p.RequestedStart.Load())
 	switch {
 	case slices.Contains(r.notNow, answer.Code):
 		return false
@@ -102,7 +102,7 @@ func (r *Consumer) skip(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	if err != nil {
 		return false
 	}
-	if asked := batch.Offset(p.Asked.Load()); start <= at.read.End || start > asked {
+	if asked := batch.Offset(p.RequestedStart.Load()); start <= at.read.End || start > asked {
 		r.s.Violate("consumer, %v: offset %d is out of range, but the log starts at %d, asked was to delete what is before %d",
 			p, at.read.End, start, asked)
 		return false
@@ -123,7 +123,7 @@ func (r *Consumer) Report() {
 }
 
 // ReadBack reads every partition from its log start to its end, for the checker. No records are deleted meanwhile.
-func (s *Stage) ReadBack(ctx context.Context) error {
+func (s *Harness) ReadBack(ctx context.Context) error {
 	conn, hangUp, err := s.Dial(ctx)
 	if err != nil {
 		return err
@@ -138,12 +138,12 @@ func (s *Stage) ReadBack(ctx context.Context) error {
 }
 
 // ReadBackOne reads one partition from its log start to its end, for the checker. No records are deleted meanwhile.
-func (s *Stage) ReadBackOne(conn *rawclient.Client, p *Partition) error {
+func (s *Harness) ReadBackOne(conn *rawclient.Client, p *Partition) error {
 	start, _, err := conn.Offsets(p.Topic, p.Index)
 	if err != nil {
 		return err
 	}
-	if kept, asked := batch.Offset(p.Kept.Load()), batch.Offset(p.Asked.Load()); start < kept || start > asked {
+	if kept, asked := batch.Offset(p.ConfirmedStart.Load()), batch.Offset(p.RequestedStart.Load()); start < kept || start > asked {
 		s.Violate("%v: the log starts at %d; deleted is all before %d, asked was for %d", p, start, kept, asked)
 	}
 	log, end, err := conn.ReadLog(rawclient.FetchVersion, p.Topic, p.Index)
@@ -155,7 +155,7 @@ func (s *Stage) ReadBackOne(conn *rawclient.Client, p *Partition) error {
 }
 
 // records appends the records of the batches from an offset on. A payload that is not what was sent is a violation.
-func (s *Stage) records(p *Partition, dst []history.Record, from batch.Offset, batches []rawclient.Batch) []history.Record {
+func (s *Harness) records(p *Partition, dst []history.Record, from batch.Offset, batches []rawclient.Batch) []history.Record {
 	parse := p.Parse
 	if parse == nil {
 		parse = history.ParsePayload
@@ -178,10 +178,10 @@ func (s *Stage) records(p *Partition, dst []history.Record, from batch.Offset, b
 }
 
 // Judge holds what was read of all partitions against what was sent to them.
-func (s *Stage) Judge() history.Verdict {
-	var sum history.Verdict
+func (s *Harness) Check() history.Result {
+	var sum history.Result
 	for _, p := range s.Partitions {
-		sum = sum.Plus(p.History.JudgeRealTime().In(p.String()))
+		sum = sum.Plus(p.History.CheckRealTime().WithPrefix(p.String()))
 	}
 	return sum
 }

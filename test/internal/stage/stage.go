@@ -34,13 +34,13 @@ const (
 
 // Error codes that may be answered to a right request.
 const (
-	CodeOffsetOutOfRange   = 1
-	CodeNotLeader          = 6
-	CodeTimedOut           = 7
-	CodeCoordinatorLoading = 14
-	CodeNotEnoughReplicas  = 19
-	CodeCutOff             = 20 // NOT_ENOUGH_REPLICAS_AFTER_APPEND: it may be stored or not
-	CodeStorage            = 56
+	CodeOffsetOutOfRange             = 1
+	CodeNotLeader                    = 6
+	CodeTimedOut                     = 7
+	CodeCoordinatorLoading           = 14
+	CodeNotEnoughReplicas            = 19
+	CodeNotEnoughReplicasAfterAppend = 20 // NOT_ENOUGH_REPLICAS_AFTER_APPEND: it may be stored or not
+	CodeStorage                      = 56
 )
 
 // ErrViolated is what Broken wraps.
@@ -55,7 +55,7 @@ type Partition struct {
 	Parse func(record []byte) (history.Value, error)
 	// Asked is the offset up to which records were asked to be deleted last, before the request left; Kept the one of
 	// the last answer. The log starts between the two.
-	Asked, Kept atomic.Int64
+	RequestedStart, ConfirmedStart atomic.Int64
 }
 
 // String is TOPIC/INDEX.
@@ -63,7 +63,7 @@ func (p *Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic.Name, 
 
 // Stage is a broker under load. Its fields belong to one goroutine, the controller, but for Partitions, which all may read
 // when it has filled it. All may call Violate, Broken, Violated, Dial and Reconnect.
-type Stage struct {
+type Harness struct {
 	Out        io.Writer
 	Binary     string
 	Data       string             // directory
@@ -82,12 +82,12 @@ type Stage struct {
 
 // New returns a stage without a broker. answerWithin bounds the wait for one answer, retryEvery is the pause before a
 // broker that cannot be reached is tried again.
-func New(out io.Writer, answerWithin, retryEvery time.Duration) *Stage {
-	return &Stage{Out: out, answerWithin: answerWithin, retryEvery: retryEvery, violated: make(chan struct{})}
+func New(out io.Writer, answerWithin, retryEvery time.Duration) *Harness {
+	return &Harness{Out: out, answerWithin: answerWithin, retryEvery: retryEvery, violated: make(chan struct{})}
 }
 
 // Violate notes that the broker broke a promise. After Tolerate it only counts it.
-func (s *Stage) Violate(format string, args ...any) {
+func (s *Harness) Violate(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tolerant {
@@ -103,10 +103,10 @@ func (s *Stage) Violate(format string, args ...any) {
 }
 
 // Violated is closed at the first violation.
-func (s *Stage) Violated() <-chan struct{} { return s.violated }
+func (s *Harness) Violated() <-chan struct{} { return s.violated }
 
 // Broken returns the violations as an error, nil when there are none.
-func (s *Stage) Broken() error {
+func (s *Harness) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.violations) == 0 {
@@ -116,19 +116,19 @@ func (s *Stage) Broken() error {
 }
 
 // Play runs the load and, unless it could not go on for another reason than a violation, the verdict.
-func (s *Stage) Play(ctx context.Context, load, verdict func(context.Context) error) error {
+func (s *Harness) Run(ctx context.Context, load, verdict func(context.Context) error) error {
 	if err := load(ctx); err != nil && !errors.Is(err, ErrViolated) {
-		return errors.Join(err, s.Broken())
+		return errors.Join(err, s.Err())
 	}
 	if err := verdict(ctx); err != nil {
-		return errors.Join(err, s.Broken())
+		return errors.Join(err, s.Err())
 	}
-	return s.Broken()
+	return s.Err()
 }
 
 // End ends the broker and removes the data directory, or keeps it when err is not nil. One on a file system that ends with
 // this process is copied into the directory keepIn; "" leaves it where it is.
-func (s *Stage) End(err error, keepIn string) error {
+func (s *Harness) Finish(err error, keepIn string) error {
 	if s.Broker != nil {
 		err = errors.Join(err, s.Broker.Kill())
 	}
@@ -147,7 +147,7 @@ func (s *Stage) End(err error, keepIn string) error {
 }
 
 // Start starts the broker with these settings, and does not wait until it is ready.
-func (s *Stage) Start(settings []string) error {
+func (s *Harness) Start(settings []string) error {
 	b, err := brokerproc.Start(brokerproc.Config{Binary: s.Binary, Data: s.Data, Kafka: s.addr, HTTP: s.http, Set: settings})
 	if err != nil {
 		return err
@@ -160,14 +160,14 @@ func (s *Stage) Start(settings []string) error {
 }
 
 // AwaitReady waits until the broker is ready and returns how long after its start that was.
-func (s *Stage) AwaitReady(ctx context.Context) (time.Duration, error) {
+func (s *Harness) AwaitReady(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	return s.Broker.AwaitReady(ctx)
 }
 
 // Stop ends the broker with SIGTERM. Another status than 0 is a violation.
-func (s *Stage) Stop(ctx context.Context) error {
+func (s *Harness) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	code, err := s.Broker.Terminate(ctx)
@@ -181,10 +181,10 @@ func (s *Stage) Stop(ctx context.Context) error {
 }
 
 // Addr is the HOST:PORT for Kafka clients, of every generation; "" before the first.
-func (s *Stage) Addr() string { return s.addr }
+func (s *Harness) Addr() string { return s.addr }
 
 // Dial opens a connection that ends with hangUp, or with ctx.
-func (s *Stage) Dial(ctx context.Context) (conn *rawclient.Client, hangUp func(), err error) {
+func (s *Harness) Dial(ctx context.Context) (conn *rawclient.Client, hangUp func(), err error) {
 	return DialTo(ctx, s.addr, s.answerWithin)
 }
 
@@ -202,16 +202,16 @@ func DialTo(ctx context.Context, addr string, within time.Duration) (conn *rawcl
 }
 
 // CreateTopic creates a topic and takes its partitions up.
-func (s *Stage) CreateTopic(admin *rawclient.Client, name string, partitions int) error {
+func (s *Harness) CreateTopic(admin *rawclient.Client, name string, partitions int) error {
 	topic, err := admin.CreateTopic(name, int32(partitions))
 	if err == nil {
-		s.TakeUp(topic, partitions)
+		s.AddTopic(topic, partitions)
 	}
 	return err
 }
 
 // TakeUp adds the partitions of a topic that was created.
-func (s *Stage) TakeUp(topic rawclient.Topic, partitions int) {
+func (s *Harness) AddTopic(topic rawclient.Topic, partitions int) {
 	for index := range int32(partitions) {
 		s.Partitions = append(s.Partitions, &Partition{Topic: topic, Index: index, History: history.New()})
 	}
@@ -219,7 +219,7 @@ func (s *Stage) TakeUp(topic rawclient.Topic, partitions int) {
 
 // Reconnect gives work one connection after the other, until one comes back without an error, or ctx ends. The error says
 // only why the connection ended.
-func (s *Stage) Reconnect(ctx context.Context, work func(context.Context, *rawclient.Client) error) {
+func (s *Harness) Reconnect(ctx context.Context, work func(context.Context, *rawclient.Client) error) {
 	for ctx.Err() == nil {
 		conn, hangUp, err := s.Dial(ctx)
 		if err == nil {
@@ -229,12 +229,12 @@ func (s *Stage) Reconnect(ctx context.Context, work func(context.Context, *rawcl
 		if err == nil {
 			return
 		}
-		s.Pause(ctx) // the broker is down or not ready; a connection that broke while it ran costs this as well
+		s.Backoff(ctx) // the broker is down or not ready; a connection that broke while it ran costs this as well
 	}
 }
 
 // Pause waits before the broker is asked again, or until ctx ends.
-func (s *Stage) Pause(ctx context.Context) {
+func (s *Harness) Backoff(ctx context.Context) {
 	select {
 	case <-time.After(s.retryEvery):
 	case <-ctx.Done():

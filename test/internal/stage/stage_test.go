@@ -17,16 +17,16 @@ import (
 	"github.com/oncemq/oncemq/test/internal/scripted"
 )
 
-func newTestStage(out io.Writer) *Stage {
+func newTestStage(out io.Writer) *Harness {
 	s := New(out, time.Second, time.Millisecond)
 	s.Partitions = []*Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	return s
 }
 
 // noted demands that the stage noted a violation with this text, or none when it is empty.
-func noted(t *testing.T, s *Stage, wrong string) {
+func noted(t *testing.T, s *Harness, wrong string) {
 	t.Helper()
-	broken := s.Broken()
+	broken := s.Err()
 	if wrong == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
@@ -61,7 +61,7 @@ func TestConsumerNotices(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestStage(io.Discard)
 			r := NewConsumer(s, CodeNotLeader)
-			conn, _ := scripted.Answering(t, test.polls...)
+			conn, _ := scripted.Client(t, test.polls...)
 			for range test.polls {
 				r.poll(conn, s.Partitions[0], &r.cursor[0])
 			}
@@ -85,10 +85,10 @@ func TestConsumerBelowTheLogStart(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestStage(io.Discard)
-			s.Partitions[0].Asked.Store(test.asked)
-			s.Partitions[0].Kept.Store(test.kept)
+			s.Partitions[0].RequestedStart.Store(test.asked)
+			s.Partitions[0].ConfirmedStart.Store(test.kept)
 			r := NewConsumer(s, CodeNotLeader, CodeStorage)
-			conn, _ := scripted.Answering(t, test.polls...)
+			conn, _ := scripted.Client(t, test.polls...)
 			for r.poll(conn, s.Partitions[0], &r.cursor[0]) && r.cursor[0].highWatermark == 0 {
 			}
 			noted(t, s, test.wrong)
@@ -113,7 +113,7 @@ func TestPlay(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestStage(io.Discard)
 			judged := false
-			err := s.Play(t.Context(), func(context.Context) error {
+			err := s.Run(t.Context(), func(context.Context) error {
 				if test.broken {
 					s.Violate("this")
 				}
@@ -153,7 +153,7 @@ func TestEnd(t *testing.T) {
 			if keepIn != "" {
 				keepIn = filepath.Join(dir, keepIn)
 			}
-			if err := s.End(test.err, keepIn); !errors.Is(err, test.err) {
+			if err := s.Finish(test.err, keepIn); !errors.Is(err, test.err) {
 				t.Errorf("error %v", err)
 			}
 			if test.kept == "" {

@@ -15,14 +15,14 @@ type Finding struct {
 
 // Tolerate makes all that would be a violation a finding, for a broker that is measured and not judged: the run goes on. It is
 // called before anything else.
-func (s *Stage) Tolerate() {
+func (s *Harness) Tolerate() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tolerant, s.findings = true, make(map[string]Finding)
 }
 
 // find counts one. There are as many kinds as there are formats. s.mu is held.
-func (s *Stage) find(format string, args []any) {
+func (s *Harness) find(format string, args []any) {
 	f := s.findings[format]
 	if f.Count++; f.Count == 1 {
 		f.First = fmt.Sprintf(format, args...)
@@ -31,7 +31,7 @@ func (s *Stage) find(format string, args []any) {
 }
 
 // Findings are all of them, the most frequent first.
-func (s *Stage) Findings() []Finding {
+func (s *Harness) Findings() []Finding {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.SortedFunc(maps.Values(s.findings), func(a, b Finding) int {

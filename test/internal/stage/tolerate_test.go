@@ -13,7 +13,7 @@ func TestTolerate(t *testing.T) {
 	s.Violate("%d times", 1)
 	s.Violate("seldom")
 	s.Violate("%d times", 2)
-	if err := s.Broken(); err != nil {
+	if err := s.Err(); err != nil {
 		t.Errorf("a violation: %v", err)
 	}
 	select {
