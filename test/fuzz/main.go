@@ -22,7 +22,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 var errFailed = errors.New("a fuzz target failed")
@@ -61,13 +61,13 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("fuzz", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("fuzz", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		err := run(ctx, cfg, out)
 		switch {
 		case errors.Is(err, errFailed):
 			return fmt.Errorf("FAILED: %w", err)
 		case err != nil:
-			return frame.Exit(2, err)
+			return runner.Exit(2, err)
 		}
 		return nil
 	})

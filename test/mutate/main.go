@@ -39,7 +39,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // errSurvived: the check was made, and not passed.
@@ -93,13 +93,13 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("mutate", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("mutate", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		err := run(ctx, cfg, out)
 		switch {
 		case errors.Is(err, errSurvived):
 			return fmt.Errorf("FAILED: %w", err)
 		case err != nil:
-			return frame.Exit(2, err)
+			return runner.Exit(2, err)
 		}
 		return nil
 	})

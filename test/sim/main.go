@@ -27,7 +27,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/sim"
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -74,7 +74,7 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("sim", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("sim", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.planted {
 			return plantAll(ctx, cfg, out)
 		}
@@ -86,12 +86,12 @@ func main() {
 func runSeeds(ctx context.Context, cfg config, out io.Writer) (err error) {
 	tmp, err := os.MkdirTemp("", "sim")
 	if err != nil {
-		return frame.Exit(2, err)
+		return runner.Exit(2, err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	binary := filepath.Join(tmp, "sim.test")
 	if err := build(ctx, replicaSim, binary); err != nil {
-		return frame.Exit(2, err)
+		return runner.Exit(2, err)
 	}
 	began := time.Now()
 	f := &field{binary: binary, dir: tmp, next: cfg.from, counts: map[string]int{}}

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // plant is a bug that the simulation must find: what it replaces stands once in the file.
@@ -100,7 +100,7 @@ func allBugs() (bugs []bug) {
 func plantAll(ctx context.Context, cfg config, out io.Writer) (err error) {
 	tmp, err := os.MkdirTemp("", "sim")
 	if err != nil {
-		return frame.Exit(2, err)
+		return runner.Exit(2, err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	planted, missed := 0, 0
@@ -112,7 +112,7 @@ func plantAll(ctx context.Context, cfg config, out io.Writer) (err error) {
 		planted++
 		found, err := b.find(ctx, cfg, tmp)
 		if err != nil {
-			return frame.Exit(2, fmt.Errorf("plant %q: %w", name, err))
+			return runner.Exit(2, fmt.Errorf("plant %q: %w", name, err))
 		}
 		if found == "" {
 			missed++
@@ -122,7 +122,7 @@ func plantAll(ctx context.Context, cfg config, out io.Writer) (err error) {
 	}
 	switch {
 	case planted == 0:
-		return frame.Exit(2, fmt.Errorf("--only %q matches no planted bug", cfg.only))
+		return runner.Exit(2, fmt.Errorf("--only %q matches no planted bug", cfg.only))
 	case missed > 0:
 		return errFound
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/frame"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -84,7 +84,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 // prepare builds and starts the nodes, and makes topic and producers.
 func (p *pace) prepare(ctx context.Context) error {
 	_, _ = rand.Read(p.block) // it never fails
-	binary, err := frame.Binary(ctx, p.cfg.binary, p.dir)
+	binary, err := runner.Binary(ctx, p.cfg.binary, p.dir)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (p *pace) prepare(ctx context.Context) error {
 	if _, err := p.nodes.AwaitReady(within); err != nil {
 		return err
 	}
-	conn, hangUp, err := stage.DialTo(within, p.nodes.Addr(0), settleWithin)
+	conn, hangUp, err := harness.DialTo(within, p.nodes.Addr(0), settleWithin)
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (p *pace) settle(ctx context.Context, away int) error {
 
 // unsettled says what a node says that is not as settle wants it; "": nothing.
 func (p *pace) unsettled(ctx context.Context, node, away int) (string, error) {
-	conn, hangUp, err := stage.DialTo(ctx, p.nodes.Addr(node), answerWithin)
+	conn, hangUp, err := harness.DialTo(ctx, p.nodes.Addr(node), answerWithin)
 	if err != nil {
 		return "", err
 	}

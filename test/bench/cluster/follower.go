@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 // A slow or returning follower dragged its partition down, and a leadership that was handed to it left the partition unwritable
@@ -270,7 +270,7 @@ func (t *trial) partition(ctx context.Context) (part kmsg.MetadataResponseTopicP
 
 // at asks a node.
 func (t *trial) at(ctx context.Context, node int, ask func(*rawclient.Client) error) error {
-	conn, hangUp, err := stage.DialTo(ctx, t.nodes.Addr(node), settleWithin)
+	conn, hangUp, err := harness.DialTo(ctx, t.nodes.Addr(node), settleWithin)
 	if err != nil {
 		return err
 	}

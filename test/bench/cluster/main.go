@@ -45,7 +45,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // config is what the flags say.
@@ -83,7 +83,7 @@ func parseFlags(args []string) (config, error) {
 	flags.Float64Var(&cfg.follower.least, "catch-up", 0.5, "with --follower: the least throughput of a second, as a part of the healthy one; 0: not judged")
 	flags.StringVar(&cfg.dir, "dir", "", "write into a new directory in this one (default: that for temporary files)")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	for _, n := range []struct {
@@ -111,5 +111,5 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("pace", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error { return run(ctx, cfg, out) })
+	runner.Main("pace", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error { return run(ctx, cfg, out) })
 }

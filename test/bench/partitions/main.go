@@ -25,7 +25,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // config is what the flags say.
@@ -51,7 +51,7 @@ func parseFlags(args []string) (config, error) {
 	flags.IntVar(&cfg.rate, "rate", 0, "batches a second (default: as fast as they are answered)")
 	flags.StringVar(&cfg.dir, "dir", "", "write into a new directory in this one (default: that for temporary files)")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	if cfg.connections < 1 || cfg.partitions < cfg.connections || cfg.batches < 1 || cfg.payload < 0 || cfg.rate < 0 {
@@ -63,7 +63,7 @@ func parseFlags(args []string) (config, error) {
 	return cfg, nil
 }
 
-func main() { frame.Main("spread", parseFlags, run) }
+func main() { runner.Main("spread", parseFlags, run) }
 
 // cost is what a number of batches took.
 type cost struct {
@@ -76,7 +76,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if cfg.binary, err = frame.Binary(ctx, cfg.binary, dir); err != nil {
+	if cfg.binary, err = runner.Binary(ctx, cfg.binary, dir); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "%d batches of one record of %d bytes over %d partitions\n", cfg.batches, cfg.payload, cfg.partitions)

@@ -25,7 +25,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // The targets: one million producers; 10 GiB of log after a clean stop, and after SIGKILL.
@@ -60,7 +60,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.cold, "cold", false, "throw the files out of the page cache before they are read")
 	flags.StringVar(&cfg.dir, "dir", "", "write into a new directory in this one (default: that for temporary files)")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	for name, n := range map[string]int{"producer-partitions": cfg.producerPartitions, "log-partitions": cfg.logPartitions} {
@@ -77,7 +77,7 @@ func parseFlags(args []string) (config, error) {
 	return cfg, nil
 }
 
-func main() { frame.Main("restart", parseFlags, run) }
+func main() { runner.Main("restart", parseFlags, run) }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp(cfg.dir, "oncemq-restart-")
@@ -85,7 +85,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if cfg.binary, err = frame.Binary(ctx, cfg.binary, dir); err != nil {
+	if cfg.binary, err = runner.Binary(ctx, cfg.binary, dir); err != nil {
 		return err
 	}
 	if cfg.producers > 0 {

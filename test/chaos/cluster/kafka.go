@@ -15,7 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -186,7 +186,7 @@ func (c *campaign) playKafka(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return err
 	}
-	if errors.Is(err, stage.ErrViolated) { // of settle
+	if errors.Is(err, harness.ErrViolated) { // of settle
 		err = fmt.Errorf("the cluster did not become whole in %v: %s", c.patience, c.routes.why())
 	}
 	return errors.Join(err, c.verdict(ctx))

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/verify/history"
-	"github.com/oncemq/oncemq/test/internal/scripted"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
 )
 
 func newKafkaTestCampaign(t *testing.T) *campaign {
@@ -49,11 +49,11 @@ func TestKafkaRefuses(t *testing.T) {
 		err     error
 		anew    bool
 	}{
-		{"a stored batch is out of order", []kmsg.Response{scripted.Produced(45, -1)}, refusal{45, knownStored}, errWrong, true},
-		{"one in doubt is", []kmsg.Response{scripted.Produced(0, 0), scripted.Produced(45, -1)}, refusal{45, knownSent}, errWrong, true},
-		{"the id is unknown", []kmsg.Response{scripted.Produced(59, -1)}, refusal{59, knownStored}, errWrong, true},
-		{"no such topic now", []kmsg.Response{scripted.Produced(3, -1), scripted.Produced(6, -1)}, refusal{3, knownStored}, errAgain, false},
-		{"its disk", []kmsg.Response{scripted.Produced(56, -1), scripted.Produced(6, -1)}, refusal{56, knownStored}, errAgain, false},
+		{"a stored batch is out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, refusal{45, knownStored}, errWrong, true},
+		{"one in doubt is", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, refusal{45, knownSent}, errWrong, true},
+		{"the id is unknown", []kmsg.Response{fakebroker.Produced(59, -1)}, refusal{59, knownStored}, errWrong, true},
+		{"no such topic now", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, refusal{3, knownStored}, errAgain, false},
+		{"its disk", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, refusal{56, knownStored}, errAgain, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newKafkaTestCampaign(t)
@@ -63,7 +63,7 @@ func TestKafkaRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.newBatch().tries = 1
-			conn, _ := scripted.Client(t, test.answers...)
+			conn, _ := fakebroker.Client(t, test.answers...)
 			if err := p.confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}

@@ -59,7 +59,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // config is what the flags say.
@@ -97,7 +97,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.kafka, "kafka", false, "do it to Apache Kafka 4.4.0, which is measured and not judged; needs java and mvn")
 	names := flags.String("clients", strings.Join(clients, ","), "who produces beside our own producers and franz-go, separated by commas; none")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	for name, n := range map[string]int{"partitions": cfg.partitions, "producers": cfg.producers} {
@@ -158,7 +158,7 @@ func parseFaults(list string, nodes int) ([]kind, error) {
 }
 
 func main() {
-	frame.Main("cluster", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
-		return frame.Failed(cfg.seed, run(ctx, cfg, out))
+	runner.Main("cluster", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+		return runner.Failed(cfg.seed, run(ctx, cfg, out))
 	})
 }

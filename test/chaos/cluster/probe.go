@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 // so that it is there once.
 type probe struct {
 	c     *campaign
-	at    *stage.Partition
+	at    *harness.Partition
 	name  int32
 	id    batch.ProducerID
 	next  int64
@@ -134,7 +134,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 		p.at.History.Stored(id, a.Base)
 		p.success(time.Now())
 		return true
-	case stage.CodeNotLeader, stage.CodeTimedOut, stage.CodeNotEnoughReplicas, stage.CodeNotEnoughReplicasAfterAppend:
+	case harness.CodeNotLeader, harness.CodeTimedOut, harness.CodeNotEnoughReplicas, harness.CodeNotEnoughReplicasAfterAppend:
 	default:
 		if p.c.cfg.kafka {
 			p.refusedByKafka(a.Code)

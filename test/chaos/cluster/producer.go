@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -49,7 +49,7 @@ type sent struct {
 type producer struct {
 	c         *campaign
 	partition int
-	at        *stage.Partition
+	at        *harness.Partition
 	name      int32 // in the history
 	rng       *rand.Rand
 	id        batch.ProducerID // -1 before the first
@@ -137,13 +137,13 @@ func (p *producer) identify(ctx context.Context) error {
 
 // askForID asks a node for a producer id. It may say that it has none yet, and nothing else.
 func (c *campaign) askForID(ctx context.Context, node int) (batch.ProducerID, batch.Epoch, error) {
-	conn, hangUp, err := stage.DialTo(ctx, c.nodes.Addr(node), idWithin)
+	conn, hangUp, err := harness.DialTo(ctx, c.nodes.Addr(node), idWithin)
 	if err != nil {
 		return -1, -1, err
 	}
 	defer hangUp()
 	id, epoch, err := conn.InitProducerID()
-	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != stage.CodeCoordinatorLoading {
+	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != harness.CodeCoordinatorLoading {
 		c.Violate("node %d: %v", node+1, err)
 	}
 	if err == nil {
@@ -352,10 +352,10 @@ func (p *producer) receive(conn *rawclient.Client, s *sent, behind bool) error {
 	switch {
 	case a.Code == 0:
 		return p.stored(s, a.Base)
-	case a.Code == stage.CodeNotLeader, a.Code == stage.CodeNotEnoughReplicas:
+	case a.Code == harness.CodeNotLeader, a.Code == harness.CodeNotEnoughReplicas:
 		p.c.stats.retriable.Add(1)
 		return errRefused
-	case a.Code == stage.CodeTimedOut, a.Code == stage.CodeNotEnoughReplicasAfterAppend:
+	case a.Code == harness.CodeTimedOut, a.Code == harness.CodeNotEnoughReplicasAfterAppend:
 		p.c.stats.retriable.Add(1)
 		return errAgain
 	case a.Code == codeOutOfOrder && behind:

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -75,7 +75,7 @@ func (r *routes) run(ctx context.Context) {
 
 // follow asks one node until the connection breaks.
 func (r *routes) follow(ctx context.Context, node int) {
-	conn, hangUp, err := stage.DialTo(ctx, r.c.nodes.Addr(node), askWithin)
+	conn, hangUp, err := harness.DialTo(ctx, r.c.nodes.Addr(node), askWithin)
 	if err != nil {
 		return
 	}

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 	"github.com/oncemq/oncemq/test/internal/smalldisk"
 )
 
@@ -55,7 +55,7 @@ func (d *disk) fillUp(ctx context.Context, stop <-chan struct{}) {
 // ownDisk gives the campaign a disk. It runs this program again where it may mount what nobody else sees, and returns how
 // that ended; in that inner run it mounts the disk.
 func ownDisk(ctx context.Context, cfg config) (inner bool, err error) {
-	unable := func(err error) error { return frame.Exit(2, fmt.Errorf("--disk: %w", err)) }
+	unable := func(err error) error { return runner.Exit(2, fmt.Errorf("--disk: %w", err)) }
 	if dir := os.Getenv(diskVariable); dir != "" {
 		if err := smalldisk.Mount(dir, cfg.disk); err != nil {
 			return false, unable(err)
@@ -70,5 +70,5 @@ func ownDisk(ctx context.Context, cfg config) (inner bool, err error) {
 	if err = errors.Join(err, os.Remove(dir)); err != nil {
 		return false, unable(err)
 	}
-	return false, frame.Exit(status, nil)
+	return false, runner.Exit(status, nil)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 // forgotten. Now and then an earlier one goes on where it was, forgotten or not.
 type flood struct {
 	c       *campaign
-	p       *stage.Partition
+	p       *harness.Partition
 	name    int32 // in the history
 	rng     *rand.Rand
 	number  int64

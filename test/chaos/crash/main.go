@@ -33,7 +33,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // config is what the flags say.
@@ -65,7 +65,7 @@ func parseFlags(args []string) (config, error) {
 	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")
 	flags.StringVar(&cfg.data, "data", "", "data directory; it must not exist (default: a temporary one, removed after success)")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	for name, n := range map[string]int{"producers": cfg.producers, "topics": cfg.topics, "partitions": cfg.partitions} {
@@ -89,12 +89,12 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("kill", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("kill", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.disk > 0 {
 			if inner, err := ownDisk(ctx, cfg); !inner {
 				return err
 			}
 		}
-		return frame.Failed(cfg.seed, run(ctx, cfg, out))
+		return runner.Failed(cfg.seed, run(ctx, cfg, out))
 	})
 }

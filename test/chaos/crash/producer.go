@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -47,7 +47,7 @@ type sent struct {
 
 // lane is one partition as one producer id and epoch see it.
 type lane struct {
-	*stage.Partition
+	*harness.Partition
 	next   batch.Sequence
 	recent []*sent // the last batches sent, at most window, oldest first
 	// touched is a time at which the last batch that is stored was not stored yet: the partition remembers the
@@ -150,7 +150,7 @@ func (p *producer) connection(ctx context.Context, stop <-chan struct{}) error {
 // have forgotten the producer by now, what is unknown stays unknown, and the producer goes on with the new id.
 func (p *producer) confirm(conn *rawclient.Client) error {
 	id, epoch, err := conn.InitProducerID()
-	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != stage.CodeCoordinatorLoading {
+	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != harness.CodeCoordinatorLoading {
 		p.c.Violate("producer %d: %v", p.name, err)
 	}
 	if err != nil {
@@ -332,7 +332,7 @@ const codeNotEnoughReplicas = 19
 
 // again reports whether a code has the meaning "not now": the batch is sent again.
 func again(code int16) bool {
-	return slices.Contains([]int16{stage.CodeNotLeader, stage.CodeTimedOut, codeNotEnoughReplicas, stage.CodeStorage}, code)
+	return slices.Contains([]int16{harness.CodeNotLeader, harness.CodeTimedOut, codeNotEnoughReplicas, harness.CodeStorage}, code)
 }
 
 // receive reads the answer to one batch and holds it against what was answered before. All batches before it on
@@ -360,7 +360,7 @@ func (p *producer) receive(conn *rawclient.Client, l *lane, s *sent, retry bool)
 	case a.Code == 0:
 	case again(a.Code):
 		p.c.stats.retriable.Add(1)
-		if a.Code == stage.CodeStorage {
+		if a.Code == harness.CodeStorage {
 			p.c.stats.noRoom.Add(1)
 		}
 		return errAgain

@@ -8,7 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 // trimEvery bounds the pause between two deletions of records.
@@ -35,7 +35,7 @@ func (t *trimmer) connection(ctx context.Context, conn *rawclient.Client, stop <
 }
 
 // trim deletes from one partition, up to an offset that is drawn: all of it, or up to half.
-func (t *trimmer) trim(conn *rawclient.Client, p *stage.Partition) error {
+func (t *trimmer) trim(conn *rawclient.Client, p *harness.Partition) error {
 	start, end, err := conn.Offsets(p.Topic, p.Index)
 	if err != nil || start == end {
 		return err
@@ -49,7 +49,7 @@ func (t *trimmer) trim(conn *rawclient.Client, p *stage.Partition) error {
 
 // delete deletes all before an offset. Nobody else deletes, so the log starts there then, or where an earlier request said
 // that was not answered.
-func (t *trimmer) delete(conn *rawclient.Client, p *stage.Partition, before batch.Offset) error {
+func (t *trimmer) delete(conn *rawclient.Client, p *harness.Partition, before batch.Offset) error {
 	p.History.Trim(before)
 	asked := max(batch.Offset(p.RequestedStart.Load()), before)
 	p.RequestedStart.Store(int64(asked))

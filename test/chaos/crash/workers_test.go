@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/scripted"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 func recordsDeleted(code int16, logStart int64) kmsg.Response {
@@ -40,7 +40,7 @@ func noted(t *testing.T, c *campaign, wrong string) {
 	if wrong == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
-	if wrong != "" && (!errors.Is(broken, stage.ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
+	if wrong != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
 		t.Errorf("noted %v, want %q", broken, wrong)
 	}
 }
@@ -58,7 +58,7 @@ func TestLateAnswers(t *testing.T) {
 		if late {
 			l.touched = time.Now().Add(-memory)
 		}
-		conn := answering(t, scripted.Produced(0, 7))
+		conn := answering(t, fakebroker.Produced(0, 7))
 		if err := conn.Send(rawclient.ProduceRequest(produceVersion, l.Topic, 0, s.bytes)); err != nil {
 			t.Fatal(err)
 		}
@@ -89,10 +89,10 @@ func TestConfirmOfTheForgotten(t *testing.T) {
 		other := &lane{Partition: c.Partitions[0]}
 		p.lanes = append(p.lanes, other)
 		p.next(other)
-		if err := p.confirm(answering(t, producerID(8), scripted.Produced(stage.CodeStorage, -1))); !errors.Is(err, errAgain) {
+		if err := p.confirm(answering(t, producerID(8), fakebroker.Produced(harness.CodeStorage, -1))); !errors.Is(err, errAgain) {
 			t.Fatal(err)
 		}
-		if err := p.confirm(answering(t, producerID(9), scripted.Produced(0, 0), scripted.Produced(0, 0))); err != nil {
+		if err := p.confirm(answering(t, producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 0))); err != nil {
 			t.Fatal(err)
 		}
 		if len(l.recent) > 0 || doubt && p.id != 9 {
@@ -111,10 +111,10 @@ func TestTrim(t *testing.T) {
 	}{
 		{"as asked", 7, recordsDeleted(0, 7), 7, ""},
 		{"as asked before", 3, recordsDeleted(0, 5), 5, ""}, // without an answer
-		{"not now", 7, recordsDeleted(stage.CodeStorage, -1), 0, ""},
+		{"not now", 7, recordsDeleted(harness.CodeStorage, -1), 0, ""},
 		{"too little", 7, recordsDeleted(0, 6), 6, "the log starts at 6"},
 		{"too much", 7, recordsDeleted(0, 8), 8, "the log starts at 8"},
-		{"refused", 7, recordsDeleted(stage.CodeOffsetOutOfRange, -1), 0, "error code 1"},
+		{"refused", 7, recordsDeleted(harness.CodeOffsetOutOfRange, -1), 0, "error code 1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newTestCampaign()
@@ -128,7 +128,7 @@ func TestTrim(t *testing.T) {
 		})
 	}
 	c := newTestCampaign()
-	if err := newTrimmer(c).trim(answering(t, scripted.Listed(3), scripted.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
+	if err := newTrimmer(c).trim(answering(t, fakebroker.Listed(3), fakebroker.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
 		t.Errorf("with nothing there: %v, asked for %d", err, c.Partitions[0].RequestedStart.Load())
 	}
 }
@@ -141,13 +141,13 @@ func TestChurnNotices(t *testing.T) {
 		answers []kmsg.Response
 		wrong   string
 	}{
-		{"gone", absent, []kmsg.Response{described(codeUnknownTopic, 0), scripted.Produced(codeUnknownTopicID, -1)}, ""},
+		{"gone", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(codeUnknownTopicID, -1)}, ""},
 		{"a deleted topic is there", absent, []kmsg.Response{described(0, 1)}, "is there"},
-		{"a deleted topic takes a batch", absent, []kmsg.Response{described(codeUnknownTopic, 0), scripted.Produced(0, 1)}, "answered with code 0"},
-		{"as it was", alive, []kmsg.Response{described(0, 1), scripted.Listed(0), scripted.Listed(1), scripted.Fetched(0, 0, 1, record)}, ""},
+		{"a deleted topic takes a batch", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(0, 1)}, "answered with code 0"},
+		{"as it was", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(1), fakebroker.Fetched(0, 0, 1, record)}, ""},
 		{"gone though it was created", alive, []kmsg.Response{described(codeUnknownTopic, 0)}, "error code 3"},
-		{"another one", alive, []kmsg.Response{described(0, 2), scripted.Listed(0), scripted.Listed(1), scripted.Fetched(0, 0, 1, record)}, "has another id"},
-		{"empty", alive, []kmsg.Response{described(0, 1), scripted.Listed(0), scripted.Listed(0)}, "holds 0 records"},
+		{"another one", alive, []kmsg.Response{described(0, 2), fakebroker.Listed(0), fakebroker.Listed(1), fakebroker.Fetched(0, 0, 1, record)}, "has another id"},
+		{"empty", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(0)}, "holds 0 records"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newTestCampaign()
@@ -167,10 +167,10 @@ func TestFlood(t *testing.T) {
 		doubt  bool
 		wrong  string
 	}{
-		{"stored", scripted.Produced(0, 3), false, ""},
-		{"no room", scripted.Produced(codeNotEnoughReplicas, -1), true, ""},
-		{"not ready", scripted.Produced(stage.CodeNotLeader, -1), true, ""},
-		{"out of order", scripted.Produced(45, -1), true, "error code 45"},
+		{"stored", fakebroker.Produced(0, 3), false, ""},
+		{"no room", fakebroker.Produced(codeNotEnoughReplicas, -1), true, ""},
+		{"not ready", fakebroker.Produced(harness.CodeNotLeader, -1), true, ""},
+		{"out of order", fakebroker.Produced(45, -1), true, "error code 45"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newTestCampaign()

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 	"github.com/oncemq/oncemq/test/internal/smalldisk"
 )
 
@@ -25,7 +25,7 @@ func runMounted(ctx context.Context, cfg config) error {
 	if err != nil {
 		return fmt.Errorf("FAILED: there is no small file system; make one and name a directory on it with --dir: %w", err)
 	}
-	return frame.Exit(status, nil)
+	return runner.Exit(status, nil)
 }
 
 func openDisk(cfg config, work string) (disk, error) {

@@ -29,7 +29,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // config is what the flags say.
@@ -55,7 +55,7 @@ func parseFlags(args []string) (config, error) {
 	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
 	flags.BoolVar(&cfg.mounted, "in-namespace", false, "set by the command itself when it runs itself again")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	if cfg.sizeMiB < 32 || cfg.sizeMiB > 4096 || cfg.producers < 1 || cfg.producers > 64 {
@@ -71,10 +71,10 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("full", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("full", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.dir == "" && !cfg.mounted {
 			return runMounted(ctx, cfg)
 		}
-		return frame.Failed(cfg.seed, run(ctx, cfg, out))
+		return runner.Failed(cfg.seed, run(ctx, cfg, out))
 	})
 }

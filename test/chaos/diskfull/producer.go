@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -48,7 +48,7 @@ type sent struct {
 type producer struct {
 	c         *campaign
 	name      int32 // in the history
-	partition *stage.Partition
+	partition *harness.Partition
 	rng       *rand.Rand
 	id        batch.ProducerID // -1 before the first connection
 	epoch     batch.Epoch
@@ -82,7 +82,7 @@ func (p *producer) run(ctx context.Context) { p.c.Reconnect(ctx, p.connection) }
 func (p *producer) connection(ctx context.Context, conn *rawclient.Client) error {
 	if p.id == -1 {
 		id, epoch, err := conn.InitProducerID()
-		if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != stage.CodeCoordinatorLoading {
+		if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != harness.CodeCoordinatorLoading {
 			p.c.Violate("producer %d: %v", p.name, err)
 		}
 		if err != nil {
@@ -162,9 +162,9 @@ func (p *producer) burst(conn *rawclient.Client) error {
 			p.store(s, a.Base)
 			continue
 		case a.Code == codeOutOfOrder && refused: // the batch that it follows is missing, with right
-		case a.Code == stage.CodeTimedOut:
+		case a.Code == harness.CodeTimedOut:
 			p.refuse(fullAfter)
-		case a.Code == stage.CodeStorage || a.Code == stage.CodeNotLeader:
+		case a.Code == harness.CodeStorage || a.Code == harness.CodeNotLeader:
 			p.refuse(1)
 			refused = true
 		default:

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 // way is how the file system becomes full, and gets space again.
@@ -198,7 +198,7 @@ func (c *campaign) whileFull(ctx context.Context) error {
 		case <-c.Broker.Done():
 			return fmt.Errorf("the broker ended by itself on a full disk:\n%s", c.Broker.Output())
 		case <-c.Violated():
-			return stage.ErrViolated
+			return harness.ErrViolated
 		case <-ctx.Done():
 			return ctx.Err()
 		default:

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -50,7 +50,7 @@ func parseFlags(args []string) (config, error) {
 	flags.IntVar(&cfg.kills, "kills", 100, "how often the coordinator is killed, at least 1")
 	flags.Uint64Var(&cfg.seed, "seed", uint64(time.Now().UnixNano()), "draws who commits, and after how many commits a kill comes")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	if cfg.nodes != 1 && cfg.nodes < 3 || cfg.groups < 1 || cfg.members < partitions || cfg.kills < 1 {
@@ -59,7 +59,7 @@ func parseFlags(args []string) (config, error) {
 	return cfg, nil
 }
 
-func main() { frame.Main("groups", parseFlags, run) }
+func main() { runner.Main("groups", parseFlags, run) }
 
 // campaign is one run.
 type campaign struct {
@@ -78,13 +78,13 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 	fmt.Fprintf(out, "seed %d, nodes: %d, groups: %d, members of each: %d\n", cfg.seed, cfg.nodes, cfg.groups, cfg.members)
 	c := campaign{config: cfg, out: out}
 	if err := c.play(ctx, dir); err != nil {
-		return frame.Failed(cfg.seed, fmt.Errorf("%w\ndata and logs are kept in %s", err, dir))
+		return runner.Failed(cfg.seed, fmt.Errorf("%w\ndata and logs are kept in %s", err, dir))
 	}
 	return os.RemoveAll(dir)
 }
 
 func (c *campaign) play(ctx context.Context, dir string) (err error) {
-	binary, err := frame.Binary(ctx, c.binary, dir)
+	binary, err := runner.Binary(ctx, c.binary, dir)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 // session is the longest that a broker allows by default: members say that they live only by what they commit.
@@ -73,7 +73,7 @@ func (c *campaign) rebalance(ctx context.Context) error {
 func (g *group) grow(ctx context.Context, by int) error {
 	old := g.members
 	for range by {
-		conn, _, err := stage.DialTo(ctx, g.formedAt, patience)
+		conn, _, err := harness.DialTo(ctx, g.formedAt, patience)
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/test/internal/program"
+	"github.com/oncemq/oncemq/test/internal/extproducer"
 )
 
 const (
@@ -73,11 +73,11 @@ func runFranz(ctx context.Context, c *campaign, p *producer) error {
 }
 
 // programs are the clients that are programs of their own.
-var programs = map[string]func(ctx context.Context, dir string) (program.Command, error){"sarama": program.Sarama, "java": program.Java}
+var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
 // runProgram runs the program of a client.
 func runProgram(ctx context.Context, c *campaign, p *producer) error {
-	args := c.programs[p.client](program.Options{
+	args := c.programs[p.client](extproducer.Options{
 		Brokers: c.proxy.Addr(), Topic: p.round.topic.Name, ClientID: p.String(),
 		RequestTimeout: answerWithin, BatchRecords: batchRecords, BatchBytes: batchBytes,
 	})
@@ -99,7 +99,7 @@ func runProgram(ctx context.Context, c *campaign, p *producer) error {
 
 // readProgram reads one line that the program has printed.
 func readProgram(p *producer, line string) error {
-	number, offset, failure, ok := program.ParseReport(line)
+	number, offset, failure, ok := extproducer.ParseReport(line)
 	switch {
 	case !ok:
 		return fmt.Errorf("%q is no answer", line)

@@ -26,7 +26,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // config is what the flags say.
@@ -51,7 +51,7 @@ func parseFlags(args []string) (config, error) {
 	names := flags.String("clients", "franz-go,sarama,kcat", "who produces, also java; a name that comes twice is two producers")
 	flags.Float64Var(&cfg.faults, "faults", 1, "multiple of the usual rates of faults, 0 to 5")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	if err := frame.Parse(flags, args); err != nil {
+	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	cfg.clients = strings.Split(*names, ",")
@@ -73,7 +73,7 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	frame.Main("lossy", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
-		return frame.Failed(cfg.seed, run(ctx, cfg, out))
+	runner.Main("lossy", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+		return runner.Failed(cfg.seed, run(ctx, cfg, out))
 	})
 }

@@ -36,7 +36,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-//go:embed stories.txt
+//go:embed scenarios.txt
 var stories string
 
 // settings are those of the broker: a group does not wait for others before its first generation.
@@ -77,7 +77,7 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 	case err != nil:
 		return err
 	case write:
-		if err := os.WriteFile(filepath.Join("test", "conformance", "groups", "stories.txt"), []byte(told), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join("test", "conformance", "groups", "scenarios.txt"), []byte(told), 0o644); err != nil {
 			return fmt.Errorf("write the answers: %w", err)
 		}
 	default:

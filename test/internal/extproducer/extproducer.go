@@ -4,7 +4,7 @@
 // Each takes a record from each line of its input, a partition, a space and a value, and prints a line about each, in any
 // order: "stored LINE OFFSET" or "failed LINE ERROR", where LINE counts the input from 0. It ends with status 0 when all its input
 // is read and answered.
-package program
+package extproducer
 
 import (
 	"context"

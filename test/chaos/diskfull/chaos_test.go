@@ -12,13 +12,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/scripted"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 func newTestProducer() *producer {
 	c := newCampaign(config{producers: 1, seed: 1}, io.Discard)
-	c.Partitions = []*stage.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
+	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	p := newProducer(c, 0)
 	p.id, p.epoch = 9, 0
 	return p
@@ -35,9 +35,9 @@ type answer struct {
 func answering(t *testing.T, answers ...answer) (c *rawclient.Client, requests <-chan int) {
 	var responses []kmsg.Response
 	for _, a := range answers {
-		responses = append(responses, scripted.Produced(a.code, a.base))
+		responses = append(responses, fakebroker.Produced(a.code, a.base))
 	}
-	return scripted.Client(t, responses...)
+	return fakebroker.Client(t, responses...)
 }
 
 // A producer sends two batches together and meets each kind of answer. It must see through all that are wrong, take none
@@ -51,16 +51,16 @@ func TestBurst(t *testing.T) {
 		wrong   string // part of the violation; empty when there is none
 	}{
 		{"stored", []answer{{0, 0}, {0, 7}}, nil, 0, ""},
-		{"refused", []answer{{stage.CodeStorage, -1}, {stage.CodeStorage, -1}}, []int{0, 1}, 2, ""},
-		{"refused, and the next one follows nothing", []answer{{stage.CodeStorage, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, 1, ""},
-		{"room for the first only", []answer{{0, 0}, {stage.CodeStorage, -1}}, []int{1}, 1, ""},
-		{"time over, and then stored", []answer{{stage.CodeTimedOut, -1}, {0, 7}}, []int{0}, 0, ""},
-		{"time over twice", []answer{{stage.CodeTimedOut, -1}, {stage.CodeTimedOut, -1}}, []int{0, 1}, 2 * fullAfter, ""},
-		{"not ready", []answer{{stage.CodeNotLeader, -1}, {stage.CodeNotLeader, -1}}, []int{0, 1}, 2, ""},
+		{"refused", []answer{{harness.CodeStorage, -1}, {harness.CodeStorage, -1}}, []int{0, 1}, 2, ""},
+		{"refused, and the next one follows nothing", []answer{{harness.CodeStorage, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, 1, ""},
+		{"room for the first only", []answer{{0, 0}, {harness.CodeStorage, -1}}, []int{1}, 1, ""},
+		{"time over, and then stored", []answer{{harness.CodeTimedOut, -1}, {0, 7}}, []int{0}, 0, ""},
+		{"time over twice", []answer{{harness.CodeTimedOut, -1}, {harness.CodeTimedOut, -1}}, []int{0, 1}, 2 * fullAfter, ""},
+		{"not ready", []answer{{harness.CodeNotLeader, -1}, {harness.CodeNotLeader, -1}}, []int{0, 1}, 2, ""},
 		{"out of order", []answer{{codeOutOfOrder, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, 0, "answer 45"},
 		{"the second out of order", []answer{{0, 0}, {codeOutOfOrder, -1}}, []int{1}, 0, "answer 45"},
-		{"out of order after time over", []answer{{stage.CodeTimedOut, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, fullAfter, "answer 45"},
-		{"stored behind a refusal", []answer{{stage.CodeStorage, -1}, {0, 7}}, []int{0, 1}, 1, "although the batch before it was refused"},
+		{"out of order after time over", []answer{{harness.CodeTimedOut, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, fullAfter, "answer 45"},
+		{"stored behind a refusal", []answer{{harness.CodeStorage, -1}, {0, 7}}, []int{0, 1}, 1, "although the batch before it was refused"},
 		{"fenced", []answer{{47, -1}, {0, 7}}, []int{0}, 0, "answer 47"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestConfirm(t *testing.T) {
 	}{
 		{"as before", 0, []answer{{0, 0}, {0, 1}, {0, 2}, {0, 3}, {0, 4}}, ""},
 		{"beside two that are pending", 2, []answer{{0, 2}, {0, 3}, {0, 4}}, ""},
-		{"refused", 4, []answer{{stage.CodeStorage, -1}}, "answer 56"},
+		{"refused", 4, []answer{{harness.CodeStorage, -1}}, "answer 56"},
 		{"another offset", 4, []answer{{0, 5}}, "offset 5"},
 		{"forgotten", 4, []answer{{codeOutOfOrder, -1}}, "answer 45"},
 	} {

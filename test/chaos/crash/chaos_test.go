@@ -9,20 +9,20 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/scripted"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 func newTestCampaign() *campaign {
 	c := newCampaign(config{producers: 1, seed: 1}, io.Discard)
-	c.Partitions = []*stage.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
+	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	c.producers = []*producer{newProducer(c, 0)}
 	return c
 }
 
 // answering returns a client whose requests are answered, in order, with these messages.
 func answering(t *testing.T, answers ...kmsg.Response) *rawclient.Client {
-	c, _ := scripted.Client(t, answers...)
+	c, _ := fakebroker.Client(t, answers...)
 	return c
 }
 
@@ -41,17 +41,17 @@ func TestConfirm(t *testing.T) {
 		wrong   string // part of the violation; empty when there is none
 		err     bool
 	}{
-		{"as before, twice", []kmsg.Response{producerID(9), scripted.Produced(0, 0), scripted.Produced(0, 7), scripted.Produced(0, 0), scripted.Produced(0, 7)}, "", false},
-		{"another offset", []kmsg.Response{producerID(9), scripted.Produced(0, 8), scripted.Produced(0, 9), scripted.Produced(0, 0), scripted.Produced(0, 9)}, "was answered 8", false},
-		{"another offset in the second pass", []kmsg.Response{producerID(9), scripted.Produced(0, 0), scripted.Produced(0, 7), scripted.Produced(0, 0), scripted.Produced(0, 9)}, "was answered 9", false},
-		{"out of order", []kmsg.Response{producerID(9), scripted.Produced(45, -1)}, "error code 45", true},
-		{"second out of order", []kmsg.Response{producerID(9), scripted.Produced(0, 0), scripted.Produced(45, -1)}, "error code 45", true},
-		{"fenced", []kmsg.Response{producerID(9), scripted.Produced(47, -1)}, "error code 47", true},
-		{"topic forgotten", []kmsg.Response{producerID(9), scripted.Produced(3, -1)}, "error code 3", true},
-		{"not ready", []kmsg.Response{producerID(9), scripted.Produced(6, -1), scripted.Produced(45, -1)}, "", true},
-		{"timed out", []kmsg.Response{producerID(9), scripted.Produced(0, 0), scripted.Produced(7, -1)}, "", true},
-		{"id given before", []kmsg.Response{producerID(4), scripted.Produced(0, 0), scripted.Produced(0, 7), scripted.Produced(0, 0), scripted.Produced(0, 7)}, "id 4 was given twice", false},
-		{"ids not ready", []kmsg.Response{&kmsg.InitProducerIDResponse{ErrorCode: stage.CodeCoordinatorLoading}}, "", true},
+		{"as before, twice", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "", false},
+		{"another offset", []kmsg.Response{producerID(9), fakebroker.Produced(0, 8), fakebroker.Produced(0, 9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 9)}, "was answered 8", false},
+		{"another offset in the second pass", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 9)}, "was answered 9", false},
+		{"out of order", []kmsg.Response{producerID(9), fakebroker.Produced(45, -1)}, "error code 45", true},
+		{"second out of order", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, "error code 45", true},
+		{"fenced", []kmsg.Response{producerID(9), fakebroker.Produced(47, -1)}, "error code 47", true},
+		{"topic forgotten", []kmsg.Response{producerID(9), fakebroker.Produced(3, -1)}, "error code 3", true},
+		{"not ready", []kmsg.Response{producerID(9), fakebroker.Produced(6, -1), fakebroker.Produced(45, -1)}, "", true},
+		{"timed out", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(7, -1)}, "", true},
+		{"id given before", []kmsg.Response{producerID(4), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "id 4 was given twice", false},
+		{"ids not ready", []kmsg.Response{&kmsg.InitProducerIDResponse{ErrorCode: harness.CodeCoordinatorLoading}}, "", true},
 		{"ids refused", []kmsg.Response{&kmsg.InitProducerIDResponse{ErrorCode: 31}}, "error code 31", true},
 	}
 	for _, test := range tests {

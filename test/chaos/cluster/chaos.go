@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/frame"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -44,7 +44,7 @@ const (
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers, probes and
 // consumers are goroutines of their own.
 type campaign struct {
-	*stage.Harness
+	*harness.Harness
 	cfg        config
 	nodes      system
 	links      links // nil when there are none
@@ -93,7 +93,7 @@ func (c *campaign) newID(id batch.ProducerID, epoch batch.Epoch) {
 
 func newCampaign(cfg config, out io.Writer) *campaign {
 	c := &campaign{
-		Harness:  stage.New(out, answerWithin, retryEvery),
+		Harness:  harness.New(out, answerWithin, retryEvery),
 		cfg:      cfg,
 		patience: patience,
 		faults:   newSchedule(cfg.seed, cfg.faults),
@@ -189,7 +189,7 @@ func (c *campaign) prepareClients(ctx context.Context, dir string) (err error) {
 
 // startNodes builds and starts the nodes.
 func (c *campaign) startNodes(ctx context.Context, dir string) (err error) {
-	if c.Binary, err = frame.Binary(ctx, c.cfg.binary, dir); err != nil {
+	if c.Binary, err = runner.Binary(ctx, c.cfg.binary, dir); err != nil {
 		return err
 	}
 	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
@@ -213,7 +213,7 @@ func (c *campaign) createTopics(ctx context.Context) error {
 		if c.cfg.kafka { // its own default is 1, with which it may lose what it has acknowledged
 			settings = map[string]string{"min.insync.replicas": fmt.Sprint(min(2, c.cfg.nodes))}
 		}
-		conn, hangUp, err := stage.DialTo(ctx, c.nodes.Addr(i%c.cfg.nodes), c.patience)
+		conn, hangUp, err := harness.DialTo(ctx, c.nodes.Addr(i%c.cfg.nodes), c.patience)
 		if err != nil {
 			return err
 		}
@@ -248,7 +248,7 @@ func (c *campaign) topicNames() []string {
 
 // dial opens a connection to a node.
 func (c *campaign) dial(ctx context.Context, node int) (conn *rawclient.Client, hangUp func(), err error) {
-	return stage.DialTo(ctx, c.nodes.Addr(node), answerWithin)
+	return harness.DialTo(ctx, c.nodes.Addr(node), answerWithin)
 }
 
 // sleep waits, or until ctx ends.
@@ -268,7 +268,7 @@ func (c *campaign) load(ctx context.Context) error {
 	stop := make(chan struct{}) // closed when no new batches are wanted
 	var senders, others sync.WaitGroup
 	others.Go(func() { c.routes.run(ctx) })
-	reader := stage.NewConsumer(c.Harness, stage.CodeNotLeader)
+	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader)
 	for i := range c.Partitions {
 		others.Go(func() { c.consume(ctx, reader, i) })
 		senders.Go(func() { c.probes[i].run(ctx, stop) })
@@ -304,7 +304,7 @@ func (c *campaign) load(ctx context.Context) error {
 }
 
 // consume reads one partition along, from its leader.
-func (c *campaign) consume(ctx context.Context, reader *stage.Consumer, partition int) {
+func (c *campaign) consume(ctx context.Context, reader *harness.Consumer, partition int) {
 	for ctx.Err() == nil {
 		conn, hangUp, err := c.dialLeader(ctx, partition)
 		if err == nil {
@@ -325,7 +325,7 @@ func (c *campaign) drain(ctx context.Context, senders *sync.WaitGroup) error {
 	if _, err := await(ctx, c, done, c.patience); err != nil {
 		if errors.Is(err, errTimeout) && !c.cfg.kafka { // as a violation, so that the logs are judged all the same
 			c.Violate("wait for the last answers: %v", err)
-			return stage.ErrViolated
+			return harness.ErrViolated
 		}
 		return fmt.Errorf("wait for the last answers: %w", err)
 	}
@@ -420,7 +420,7 @@ func (c *campaign) settle(ctx context.Context, since time.Time) error {
 	for !c.routes.settled(since) {
 		if within.Err() != nil {
 			c.Violate("%v after a fault was over the cluster is not whole: %s", c.patience, c.routes.why())
-			return stage.ErrViolated
+			return harness.ErrViolated
 		}
 		if err := c.hold(ctx, askEvery); err != nil {
 			return err
@@ -460,7 +460,7 @@ func await[T any](ctx context.Context, c *campaign, values <-chan T, within time
 	case <-timer.C:
 		return none, errTimeout
 	case <-c.Violated():
-		return none, stage.ErrViolated
+		return none, harness.ErrViolated
 	case <-ctx.Done():
 		return none, ctx.Err()
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
-	"github.com/oncemq/oncemq/test/internal/program"
+	"github.com/oncemq/oncemq/test/internal/extproducer"
 )
 
 const (
@@ -24,13 +24,13 @@ const (
 )
 
 // programs are how they are made, by the names that --clients knows.
-var programs = map[string]func(ctx context.Context, dir string) (program.Command, error){"sarama": program.Sarama, "java": program.Java}
+var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
 // foreigner is a client that is a program of its own. It produces to the second topic.
 type foreigner struct {
 	c       *campaign
 	title   string
-	command program.Command
+	command extproducer.Command
 	name    int32 // in the history
 
 	mu     sync.Mutex
@@ -71,7 +71,7 @@ func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
 }
 
 func (f *foreigner) runOnce(ctx context.Context, stop <-chan struct{}) error {
-	args := f.command(program.Options{
+	args := f.command(extproducer.Options{
 		Brokers: strings.Join(f.c.nodes.Addrs(), ","), Topic: f.c.Partitions[f.c.cfg.partitions].Topic.Name, ClientID: f.title,
 		RequestTimeout: clientWithin, MetadataInterval: metadataEvery, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
 	})
@@ -145,7 +145,7 @@ var errGaveUp = errors.New("gave up a record")
 
 // answered notes what a line says of a record.
 func (f *foreigner) answered(line string) error {
-	number, offset, failure, ok := program.ParseReport(line)
+	number, offset, failure, ok := extproducer.ParseReport(line)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !ok || number < 0 || number >= int64(len(f.sent)) || f.sent[number].answered {

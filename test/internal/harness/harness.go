@@ -6,7 +6,7 @@
 //  3. Whenever a run fails, its data directory is kept.
 //
 // Records take this path: Consumer (while they are written) and ReadBack (at the end) -> Partition.History -> Judge.
-package stage
+package harness
 
 import (
 	"context"

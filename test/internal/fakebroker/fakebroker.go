@@ -1,6 +1,6 @@
 // Package scripted is a broker for tests of the campaigns that says what it was told to say: all that a campaign must see
 // through. It is test support; the broker does not import it.
-package scripted
+package fakebroker
 
 import (
 	"encoding/binary"

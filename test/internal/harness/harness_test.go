@@ -1,4 +1,4 @@
-package stage
+package harness
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/scripted"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
 )
 
 func newTestStage(out io.Writer) *Harness {
@@ -36,7 +36,7 @@ func noted(t *testing.T, s *Harness, wrong string) {
 }
 
 func fetched(code int16, highWatermark int64, records []byte) kmsg.Response {
-	return scripted.Fetched(0, code, highWatermark, records)
+	return fakebroker.Fetched(0, code, highWatermark, records)
 }
 
 func TestConsumerNotices(t *testing.T) {
@@ -61,7 +61,7 @@ func TestConsumerNotices(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestStage(io.Discard)
 			r := NewConsumer(s, CodeNotLeader)
-			conn, _ := scripted.Client(t, test.polls...)
+			conn, _ := fakebroker.Client(t, test.polls...)
 			for range test.polls {
 				r.poll(conn, s.Partitions[0], &r.cursor[0])
 			}
@@ -77,18 +77,18 @@ func TestConsumerBelowTheLogStart(t *testing.T) {
 		polls       []kmsg.Response
 		wrong       string
 	}{
-		{"deleted before it was read", 5, 0, []kmsg.Response{scripted.Fetched(-1, 1, -1, nil), scripted.Listed(5), scripted.Listed(5), scripted.Fetched(5, 0, 5, nil)}, ""},
-		{"not so much was to be deleted", 5, 0, []kmsg.Response{scripted.Fetched(-1, 1, -1, nil), scripted.Listed(6), scripted.Listed(6)}, "asked was to delete what is before 5"},
-		{"nothing was to be deleted", 0, 0, []kmsg.Response{scripted.Fetched(-1, 1, -1, nil)}, "error code 1"},
-		{"what was deleted comes back", 5, 5, []kmsg.Response{scripted.Fetched(4, 0, 5, nil)}, "the log starts at 4"},
-		{"more is gone", 5, 5, []kmsg.Response{scripted.Fetched(6, 0, 6, nil)}, "the log starts at 6"},
+		{"deleted before it was read", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(5), fakebroker.Listed(5), fakebroker.Fetched(5, 0, 5, nil)}, ""},
+		{"not so much was to be deleted", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(6), fakebroker.Listed(6)}, "asked was to delete what is before 5"},
+		{"nothing was to be deleted", 0, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil)}, "error code 1"},
+		{"what was deleted comes back", 5, 5, []kmsg.Response{fakebroker.Fetched(4, 0, 5, nil)}, "the log starts at 4"},
+		{"more is gone", 5, 5, []kmsg.Response{fakebroker.Fetched(6, 0, 6, nil)}, "the log starts at 6"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestStage(io.Discard)
 			s.Partitions[0].RequestedStart.Store(test.asked)
 			s.Partitions[0].ConfirmedStart.Store(test.kept)
 			r := NewConsumer(s, CodeNotLeader, CodeStorage)
-			conn, _ := scripted.Client(t, test.polls...)
+			conn, _ := fakebroker.Client(t, test.polls...)
 			for r.poll(conn, s.Partitions[0], &r.cursor[0]) && r.cursor[0].highWatermark == 0 {
 			}
 			noted(t, s, test.wrong)

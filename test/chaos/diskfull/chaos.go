@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/test/internal/frame"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -32,12 +32,12 @@ var settings = []string{"log.segment.bytes=1048576", "log.retention.ms=-1", "log
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the consumer
 // are goroutines of their own.
 type campaign struct {
-	*stage.Harness
+	*harness.Harness
 	cfg       config
 	disk      disk
 	producers []*producer
 	franz     *franz
-	reader    *stage.Consumer
+	reader    *harness.Consumer
 }
 
 var errTimeout = errors.New("it did not happen in time")
@@ -48,7 +48,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
 	c := newCampaign(cfg, out)
-	if c.Binary, err = frame.Binary(ctx, cfg.binary, work); err != nil {
+	if c.Binary, err = runner.Binary(ctx, cfg.binary, work); err != nil {
 		return err
 	}
 	if c.disk, err = openDisk(cfg, work); err != nil {
@@ -67,7 +67,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 }
 
 func newCampaign(cfg config, out io.Writer) *campaign {
-	return &campaign{Harness: stage.New(out, answerWithin, retryEvery), cfg: cfg}
+	return &campaign{Harness: harness.New(out, answerWithin, retryEvery), cfg: cfg}
 }
 
 // prepare starts the broker and creates the topic.
@@ -91,7 +91,7 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 	for i := range c.cfg.producers {
 		c.producers = append(c.producers, newProducer(c, int32(i)))
 	}
-	c.reader = stage.NewConsumer(c.Harness, stage.CodeNotLeader) // a full disk is no reason to refuse a fetch
+	c.reader = harness.NewConsumer(c.Harness, harness.CodeNotLeader) // a full disk is no reason to refuse a fetch
 	c.franz, err = newFranz(c, int32(c.cfg.producers))
 	return err
 }
@@ -140,7 +140,7 @@ func (c *campaign) await(ctx context.Context, within time.Duration, what string,
 		case <-timer.C:
 			return fmt.Errorf("wait for %s: %w within %v:\n%s\n%s", what, errTimeout, within, c.state(), c.Broker.Output())
 		case <-c.Violated():
-			return stage.ErrViolated
+			return harness.ErrViolated
 		case <-c.Broker.Done():
 			return fmt.Errorf("wait for %s: the broker ended by itself:\n%s", what, c.Broker.Output())
 		case <-ctx.Done():

@@ -3,7 +3,7 @@
 //
 // Main reads the flags, runs the campaign with a context that ends with SIGINT or SIGTERM, prints its error and exits: with
 // 2 when the flags are wrong, with 1 when the campaign failed, and as it says itself with Exit.
-package frame
+package runner
 
 import (
 	"context"

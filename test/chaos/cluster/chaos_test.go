@@ -20,15 +20,15 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/scripted"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 // newTestCampaign has one partition and the addresses of three nodes, of which none runs.
 func newTestCampaign(t *testing.T) *campaign {
 	t.Helper()
 	c := newCampaign(config{producers: 1, nodes: 3, seed: 1}, io.Discard)
-	c.Partitions = []*stage.Partition{{Topic: rawclient.Topic{Name: "t", ID: [16]byte{7}}, History: history.New(), Parse: parseValue}}
+	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t", ID: [16]byte{7}}, History: history.New(), Parse: parseValue}}
 	binary := filepath.Join(t.TempDir(), "binary")
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\n"), 0o700); err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func noted(t *testing.T, c *campaign, wrong string) {
 	if wrong == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
-	if wrong != "" && (!errors.Is(broken, stage.ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
+	if wrong != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
 		t.Errorf("noted %v, want %q", broken, wrong)
 	}
 }
@@ -332,16 +332,16 @@ func TestConfirm(t *testing.T) {
 		wrong   string // part of the violation; empty when there is none
 		err     error
 	}{
-		{"as before", []kmsg.Response{scripted.Produced(0, 0), scripted.Produced(0, 7)}, "", nil},
-		{"another offset", []kmsg.Response{scripted.Produced(0, 1), scripted.Produced(0, 7)}, "was answered 1", errWrong},
-		{"not the leader", []kmsg.Response{scripted.Produced(6, -1), scripted.Produced(6, -1)}, "", errRefused},
-		{"not the leader, and then it is", []kmsg.Response{scripted.Produced(6, -1), scripted.Produced(45, -1)}, "", errAgain},
-		{"cut off, and the next is there", []kmsg.Response{scripted.Produced(20, -1), scripted.Produced(0, 7)}, "", errAgain},
-		{"out of order", []kmsg.Response{scripted.Produced(45, -1)}, "error code 45", errWrong},
-		{"out of order behind one that is there", []kmsg.Response{scripted.Produced(0, 0), scripted.Produced(45, -1)}, "error code 45", errWrong},
-		{"fenced behind one that is not", []kmsg.Response{scripted.Produced(7, -1), scripted.Produced(47, -1)}, "error code 47", errWrong},
-		{"no such topic", []kmsg.Response{scripted.Produced(3, -1)}, "error code 3", errWrong},
-		{"storage", []kmsg.Response{scripted.Produced(56, -1)}, "error code 56", errWrong},
+		{"as before", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "", nil},
+		{"another offset", []kmsg.Response{fakebroker.Produced(0, 1), fakebroker.Produced(0, 7)}, "was answered 1", errWrong},
+		{"not the leader", []kmsg.Response{fakebroker.Produced(6, -1), fakebroker.Produced(6, -1)}, "", errRefused},
+		{"not the leader, and then it is", []kmsg.Response{fakebroker.Produced(6, -1), fakebroker.Produced(45, -1)}, "", errAgain},
+		{"cut off, and the next is there", []kmsg.Response{fakebroker.Produced(20, -1), fakebroker.Produced(0, 7)}, "", errAgain},
+		{"out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, "error code 45", errWrong},
+		{"out of order behind one that is there", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, "error code 45", errWrong},
+		{"fenced behind one that is not", []kmsg.Response{fakebroker.Produced(7, -1), fakebroker.Produced(47, -1)}, "error code 47", errWrong},
+		{"no such topic", []kmsg.Response{fakebroker.Produced(3, -1)}, "error code 3", errWrong},
+		{"storage", []kmsg.Response{fakebroker.Produced(56, -1)}, "error code 56", errWrong},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newTestCampaign(t)
@@ -351,7 +351,7 @@ func TestConfirm(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.newBatch()
-			conn, _ := scripted.Client(t, test.answers...)
+			conn, _ := fakebroker.Client(t, test.answers...)
 			if err := p.confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}
@@ -369,11 +369,11 @@ func TestGiveUp(t *testing.T) {
 		tries int
 		may   bool
 	}{
-		{"refused", stage.CodeNotLeader, 1, true},
-		{"refused for too few replicas", stage.CodeNotEnoughReplicas, 1, true},
-		{"refused, and sent before", stage.CodeNotLeader, 2, false},
-		{"cut off", stage.CodeNotEnoughReplicasAfterAppend, 1, false},
-		{"timed out", stage.CodeTimedOut, 1, false},
+		{"refused", harness.CodeNotLeader, 1, true},
+		{"refused for too few replicas", harness.CodeNotEnoughReplicas, 1, true},
+		{"refused, and sent before", harness.CodeNotLeader, 2, false},
+		{"cut off", harness.CodeNotEnoughReplicasAfterAppend, 1, false},
+		{"timed out", harness.CodeTimedOut, 1, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			gaveUp := false
@@ -384,7 +384,7 @@ func TestGiveUp(t *testing.T) {
 				p.begin(4, 0)
 				s := p.newBatch()
 				s.tries = test.tries
-				conn, _ := scripted.Client(t, scripted.Produced(test.code, -1))
+				conn, _ := fakebroker.Client(t, fakebroker.Produced(test.code, -1))
 				if err := conn.Send(p.request(s)); err != nil {
 					t.Fatal(err)
 				}

@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/frame"
-	"github.com/oncemq/oncemq/test/internal/program"
+	"github.com/oncemq/oncemq/test/internal/extproducer"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -41,9 +41,9 @@ var rates = faultproxy.Rates{
 type campaign struct {
 	cfg      config
 	out      io.Writer
-	dir      string                     // of all that is written; kept after a violation
-	kcat     string                     // path, when it is wanted
-	programs map[string]program.Command // those that are wanted
+	dir      string                         // of all that is written; kept after a violation
+	kcat     string                         // path, when it is wanted
+	programs map[string]extproducer.Command // those that are wanted
 	broker   *brokerproc.Broker
 	proxy    *faultproxy.Proxy
 	tap      *wiretap
@@ -84,7 +84,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
-	c := &campaign{cfg: cfg, out: out, dir: dir, tap: newWiretap(), programs: make(map[string]program.Command), traffic: make(map[string]traffic)}
+	c := &campaign{cfg: cfg, out: out, dir: dir, tap: newWiretap(), programs: make(map[string]extproducer.Command), traffic: make(map[string]traffic)}
 	defer func() {
 		if c.broker != nil {
 			err = errors.Join(err, c.broker.Kill())
@@ -132,7 +132,7 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 			}
 		}
 	}
-	binary, err := frame.Binary(ctx, c.cfg.binary, c.dir)
+	binary, err := runner.Binary(ctx, c.cfg.binary, c.dir)
 	if err != nil {
 		return err
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/frame"
-	"github.com/oncemq/oncemq/test/internal/stage"
+	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the
 // consumer are goroutines of their own.
 type campaign struct {
-	*stage.Harness
+	*harness.Harness
 	cfg       config
 	rng       *rand.Rand
 	disk      *disk // on which the data is; nil: whichever
@@ -112,7 +112,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 
 func newCampaign(cfg config, out io.Writer) *campaign {
 	c := &campaign{
-		Harness:       stage.New(out, answerWithin, retryEvery),
+		Harness:       harness.New(out, answerWithin, retryEvery),
 		cfg:           cfg,
 		rng:           rand.New(rand.NewPCG(cfg.seed, 0)),
 		caughtUp:      make(chan int64, 1024),
@@ -130,7 +130,7 @@ func newCampaign(cfg config, out io.Writer) *campaign {
 func (c *campaign) prepare(ctx context.Context, dir string) (err error) {
 	fmt.Fprintf(c.Out, "kill campaign: seed %d, %d kills, %d producers, %d topics of %d partitions, %d topics that come and go, data in %s\n",
 		c.cfg.seed, c.cfg.kills, c.cfg.producers, c.cfg.topics, c.cfg.partitions, c.cfg.churn, c.Data)
-	if c.Binary, err = frame.Binary(ctx, c.cfg.binary, dir); err != nil {
+	if c.Binary, err = runner.Binary(ctx, c.cfg.binary, dir); err != nil {
 		return err
 	}
 	if err := c.start(); err != nil {
@@ -216,7 +216,7 @@ func (c *campaign) load(ctx context.Context) error {
 	if c.disk != nil {
 		senders.Go(func() { c.disk.fillUp(ctx, stop) })
 	}
-	reader := stage.NewConsumer(c.Harness, stage.CodeNotLeader, stage.CodeStorage)
+	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader, harness.CodeStorage)
 	readers.Go(func() { reader.Run(ctx) })
 	err := c.killAll(ctx)
 	close(stop)
@@ -383,7 +383,7 @@ func await[T any](ctx context.Context, c *campaign, values <-chan T, within time
 	case <-timer.C:
 		return none, errTimeout
 	case <-c.Violated():
-		return none, stage.ErrViolated
+		return none, harness.ErrViolated
 	case <-c.Broker.Done():
 		return none, fmt.Errorf("the broker ended by itself:\n%s", c.Broker.Output())
 	case <-ctx.Done():
