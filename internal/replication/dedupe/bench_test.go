@@ -9,7 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// filled returns a table of n producers with full windows, as nodes give ids out: counters of a few start numbers.
+// filled returns a table of n producers with full windows. Like real IDs, theirs come from a few
+// blocks.
 func filled(n int) (*Table, []batch.ProducerID) {
 	t := New(RulesVersion, 0)
 	t.SetClock(1_790_000_000_000)
@@ -27,42 +28,43 @@ func filled(n int) (*Table, []batch.ProducerID) {
 	return t, ids
 }
 
-// stampCount is a constant power of two: a division would cost the benchmark as much as a decision.
-const stampCount = 1 << 16
+// identityCount is a power of two, because a division would cost as much as a decision.
+const identityCount = 1 << 16
 
-// stampsFor returns batches of randomly chosen producers, so that a large table is not met in the cache.
-func stampsFor(ids []batch.ProducerID, first batch.Sequence) []batch.Identity {
+// identitiesFor returns batches of random producers, so that lookups in a large table miss the
+// cache.
+func identitiesFor(ids []batch.ProducerID, first batch.Sequence) []batch.Identity {
 	rng := rand.New(rand.NewPCG(1, 2))
-	stamps := make([]batch.Identity, stampCount)
-	for i := range stamps {
-		stamps[i] = batch.Identity{ID: ids[rng.IntN(len(ids))], First: first, Last: first + 9}
+	identities := make([]batch.Identity, identityCount)
+	for i := range identities {
+		identities[i] = batch.Identity{ID: ids[rng.IntN(len(ids))], First: first, Last: first + 9}
 	}
-	return stamps
+	return identities
 }
 
 func BenchmarkDecide(b *testing.B) {
 	for _, n := range []int{1, 1000, 1_000_000} {
 		table, ids := filled(n)
-		head := NewPendingState(table)
+		pendingState := NewPendingState(table)
 		for _, c := range []struct {
 			name  string
 			first batch.Sequence
 			want  Outcome
 		}{{"append", 50, Append}, {"duplicate", 20, Duplicate}} {
-			stamps := stampsFor(ids, c.first)
+			identities := identitiesFor(ids, c.first)
 			b.Run(fmt.Sprintf("table/producers=%d/%s", n, c.name), func(b *testing.B) {
 				b.ReportAllocs()
 				for i := 0; b.Loop(); i++ {
-					if table.Decide(stamps[i%stampCount]).Outcome != c.want {
-						b.Fatal("another verdict than the benchmark is about")
+					if table.Decide(identities[i%identityCount]).Outcome != c.want {
+						b.Fatal("unexpected outcome")
 					}
 				}
 			})
-			b.Run(fmt.Sprintf("head/producers=%d/%s", n, c.name), func(b *testing.B) {
+			b.Run(fmt.Sprintf("pending/producers=%d/%s", n, c.name), func(b *testing.B) {
 				b.ReportAllocs()
 				for i := 0; b.Loop(); i++ {
-					if head.Decide(stamps[i%stampCount]).Outcome != c.want {
-						b.Fatal("another verdict than the benchmark is about")
+					if pendingState.Decide(identities[i%identityCount]).Outcome != c.want {
+						b.Fatal("unexpected outcome")
 					}
 				}
 			})
@@ -70,50 +72,50 @@ func BenchmarkDecide(b *testing.B) {
 	}
 }
 
-// BenchmarkDecideForgetting is a decision on a head while other producers are being forgotten.
-func BenchmarkDecideForgetting(b *testing.B) {
+// BenchmarkDecideWithPendingExpiry measures Decide while other producers' expiry is pending.
+func BenchmarkDecideWithPendingExpiry(b *testing.B) {
 	table, ids := filled(1000)
-	head := NewPendingState(table)
+	pendingState := NewPendingState(table)
 	for i := range batch.ProducerID(100) {
 		table.Record(batch.Identity{ID: 1<<40 + i}, 1<<40)
-		head.Expire([]ExpiredProducer{{ID: 1<<40 + i, NextSequence: 1}})
+		pendingState.Expire([]ExpiredProducer{{ID: 1<<40 + i, NextSequence: 1}})
 	}
-	stamps := stampsFor(ids, 50)
+	identities := identitiesFor(ids, 50)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		if head.Decide(stamps[i%stampCount]).Outcome != Append {
-			b.Fatal("not in order")
+		if pendingState.Decide(identities[i%identityCount]).Outcome != Append {
+			b.Fatal("outcome is not Append")
 		}
 	}
 }
 
-// BenchmarkRecord is a batch on its way through a leader: decided, proposed, decided again, applied.
+// BenchmarkRecord measures a batch's path through a leader: decide, propose, decide again, apply.
 func BenchmarkRecord(b *testing.B) {
 	table, ids := filled(1000)
-	head := NewPendingState(table)
-	stamps := make([]batch.Identity, len(ids))
+	pendingState := NewPendingState(table)
+	identities := make([]batch.Identity, len(ids))
 	for i, id := range ids {
-		stamps[i] = batch.Identity{ID: id, First: 50, Last: 59}
+		identities[i] = batch.Identity{ID: id, First: 50, Last: 59}
 	}
 	base := batch.Offset(1 << 40)
 	b.ReportAllocs()
 	i := 0
 	for b.Loop() {
-		s := &stamps[i%len(stamps)]
+		s := &identities[i%len(identities)]
 		i++
-		if head.Decide(*s).Outcome != Append {
-			b.Fatal("not in order")
+		if pendingState.Decide(*s).Outcome != Append {
+			b.Fatal("outcome is not Append")
 		}
-		head.Record(*s, base)
+		pendingState.Record(*s, base)
 		table.Record(*s, base)
-		head.Applied(*s)
+		pendingState.Applied(*s)
 		base += 10
 		s.First = batch.AddSequence(s.First, 10)
 		s.Last = batch.AddSequence(s.Last, 10)
 	}
 }
 
-// BenchmarkMemory reports what one producer with a full window costs on the heap, everything included.
+// BenchmarkMemory reports the total heap cost of one producer with a full window.
 func BenchmarkMemory(b *testing.B) {
 	for _, n := range []int{1, 1000, 100_000, 1_000_000} {
 		b.Run(fmt.Sprintf("producers=%d", n), func(b *testing.B) {
@@ -158,23 +160,23 @@ func BenchmarkSnapshot(b *testing.B) {
 	})
 }
 
-// BenchmarkIdle looks for producers to forget: among many that all could be, and where nobody was idle for so long.
+// BenchmarkIdle measures Idle when all producers are idle and when none is.
 func BenchmarkIdle(b *testing.B) {
 	table, _ := filled(100_000)
-	head := NewPendingState(table)
-	for _, most := range []int{1, 100, MaxExpiredPerEntry} {
-		b.Run(fmt.Sprintf("producers=100000/most=%d", most), func(b *testing.B) {
+	pendingState := NewPendingState(table)
+	for _, limit := range []int{1, 100, MaxExpiredPerEntry} {
+		b.Run(fmt.Sprintf("producers=100000/limit=%d", limit), func(b *testing.B) {
 			for b.Loop() {
-				if len(head.Idle(table.Clock(), most)) != most {
-					b.Fatal("too few")
+				if len(pendingState.Idle(table.Clock(), limit)) != limit {
+					b.Fatal("Idle returned too few producers")
 				}
 			}
 		})
 	}
 	b.Run("producers=100000/none", func(b *testing.B) {
 		for b.Loop() {
-			if head.Idle(table.Clock()-1, 1) != nil {
-				b.Fatal("too many")
+			if pendingState.Idle(table.Clock()-1, 1) != nil {
+				b.Fatal("Idle returned producers, want none")
 			}
 		}
 	})
@@ -192,8 +194,8 @@ func BenchmarkClone(b *testing.B) {
 	}
 }
 
-// BenchmarkAppendRemembered is how long a partition stands still at a time while its producers are described.
-func BenchmarkAppendRemembered(b *testing.B) {
+// BenchmarkAppendProducerStates measures how long one step of DescribeProducers blocks a partition.
+func BenchmarkAppendProducerStates(b *testing.B) {
 	table, _ := filled(100_000)
 	list := make([]ProducerState, 0, 100_000)
 	from := uint64(0)

@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestByIDAgainstMap compares the hash table with a Go map, for hashes good and bad: a seed of zero sends many ids
-// to the same home.
+// TestByIDAgainstMap compares byID with a Go map. It includes bad hashes: a zero seed gives many
+// IDs the same home slot.
 func TestByIDAgainstMap(t *testing.T) {
 	defer func(old [2]uint64) { seed = old }(seed)
 	rapid.Check(t, func(t *rapid.T) {
@@ -22,12 +22,12 @@ func TestByIDAgainstMap(t *testing.T) {
 			id := batch.ProducerID(rapid.Int64Range(0, ids-1).Draw(t, "id"))
 			old, known := want[id]
 			if v := m.get(id); (v != nil) != known || known && *v != old {
-				t.Fatalf("get %d: %v, want %d, %v", id, v, old, known)
+				t.Fatalf("get(%d) = %v, want %d, present %v", id, v, old, known)
 			}
 			switch {
 			case !known:
 				if v := m.add(id); *v != 0 {
-					t.Fatalf("add %d gave %d", id, *v)
+					t.Fatalf("add(%d) = %d, want 0", id, *v)
 				}
 				*m.get(id) = step
 				want[id] = step
@@ -46,7 +46,7 @@ func checkByID(t *rapid.T, m *byID[int64], want map[batch.ProducerID]int64) {
 	}
 	for i, tag := range m.tags {
 		if tag != m.tags[i%len(m.slots)] {
-			t.Fatalf("tag %d is not repeated: %x", i, m.tags)
+			t.Fatalf("tag %d is not mirrored: %x", i, m.tags)
 		}
 	}
 	list := m.ascending()
@@ -56,14 +56,13 @@ func checkByID(t *rapid.T, m *byID[int64], want map[batch.ProducerID]int64) {
 	previous := batch.ProducerID(-1)
 	for _, e := range list {
 		if v, ok := want[e.id]; e.id <= previous || !ok || *e.value != v || m.get(e.id) != e.value {
-			t.Fatalf("listed %d with %d after %d, want %d, %v", e.id, *e.value, previous, v, ok)
+			t.Fatalf("listed ID %d with value %d after ID %d, want value %d, present %v", e.id, *e.value, previous, v, ok)
 		}
 		previous = e.id
 	}
 }
 
-// TestByIDGivesMemoryBack: a crowd that came and went leaves no empty house behind.
-func TestByIDGivesMemoryBack(t *testing.T) {
+func TestByIDShrinksAfterRemovals(t *testing.T) {
 	m := newByID[[80]byte](0)
 	for id := range batch.ProducerID(20_000) {
 		m.add(id)
@@ -71,7 +70,7 @@ func TestByIDGivesMemoryBack(t *testing.T) {
 	for id := range batch.ProducerID(20_000) {
 		m.remove(id)
 		if id%1000 == 0 && (m.get(id) != nil || m.get(id+1) == nil) {
-			t.Fatalf("after %d removals %d is known %v, %d %v", id+1, id, m.get(id) != nil, id+1, m.get(id+1) != nil)
+			t.Fatalf("after %d removals: ID %d present = %v, ID %d present = %v; want false, true", id+1, id, m.get(id) != nil, id+1, m.get(id+1) != nil)
 		}
 	}
 	if m.n != 0 || len(m.slots) >= shrinkMin {
@@ -79,23 +78,23 @@ func TestByIDGivesMemoryBack(t *testing.T) {
 	}
 }
 
-// TestByIDBounds: three quarters of the slots can be taken, and a byID of the least size that gives memory back does so.
-func TestByIDBounds(t *testing.T) {
+// A byID grows above a load of 3/4, and shrinks below 1/8 once it has shrinkMin slots.
+func TestByIDResizeThresholds(t *testing.T) {
 	full := newByID[int64](1)
 	size := len(full.slots)
 	for id := range batch.ProducerID(size * 3 / 4) {
 		full.add(id)
 	}
 	if len(full.slots) != size {
-		t.Errorf("%d values took %d slots instead of %d", full.n, len(full.slots), size)
+		t.Errorf("%d values use %d slots, want %d", full.n, len(full.slots), size)
 	}
 	full.add(-1)
 	if len(full.slots) == size {
-		t.Errorf("%d values are in %d slots", full.n, size)
+		t.Errorf("%d values still use %d slots, want growth", full.n, size)
 	}
 	large := newByID[int64](shrinkMin/2 - 1)
 	if len(large.slots) != shrinkMin {
-		t.Fatalf("%d slots", len(large.slots))
+		t.Fatalf("slots = %d, want shrinkMin", len(large.slots))
 	}
 	for id := range batch.ProducerID(shrinkMin/8 + 1) {
 		large.add(id)
@@ -103,12 +102,12 @@ func TestByIDBounds(t *testing.T) {
 	for id, want := range []int{0: shrinkMin, 1: 2*(shrinkMin/8-1) + 2} {
 		large.remove(batch.ProducerID(id))
 		if len(large.slots) != want {
-			t.Errorf("%d values are in %d slots, want %d", large.n, len(large.slots), want)
+			t.Errorf("%d values use %d slots, want %d", large.n, len(large.slots), want)
 		}
 	}
 }
 
-// Both ends of a range of hashes belong to it, and the whole range has each id once, wherever a small table has its free slots.
+// The hash range is inclusive, and the full range visits each ID once wherever the free slots are.
 func TestByIDBetween(t *testing.T) {
 	for first := range batch.ProducerID(300) {
 		m := newByID[int](0)
@@ -119,7 +118,7 @@ func TestByIDBetween(t *testing.T) {
 		m.between(0, math.MaxUint64, count)
 		for id, visits := range m.all {
 			if m.between(hash(id), hash(id), count); *visits != 2 {
-				t.Fatalf("id %d was visited %d times in two ranges", id, *visits)
+				t.Fatalf("ID %d visited %d times, want 2", id, *visits)
 			}
 		}
 	}

@@ -8,24 +8,25 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Checksum is the same for tables with the same canonical bytes (AppendTo): the sum of the CRC-32C of all that stands before the
-// count of producers, and of the CRC-32C of each producer. A sum needs no order, and so nothing is sorted. It looks at every producer.
+// Checksum returns a digest of the canonical encoding (see AppendTo): the CRC-32C of the bytes
+// before the producer count, plus the CRC-32C of each producer. Summing avoids a sort. It visits
+// every producer.
 func (t *Table) Checksum() uint64 { return NewPendingState(t).Checksum() }
 
-// Checksum is that of the table as it will be when all proposals are applied.
-func (h *PendingState) Checksum() uint64 {
-	b := appendFront(nil, h.table.rules, h.Clock(), h.marks)
+// Checksum returns the checksum that the table will have once all proposals are applied.
+func (ps *PendingState) Checksum() uint64 {
+	b := appendHeader(nil, ps.table.rules, ps.Clock(), ps.watermarks)
 	sum := uint64(crc32.Checksum(b, castagnoli))
 	add := func(id batch.ProducerID, p *producer) {
 		b = p.appendTo(b[:0], id)
 		sum += uint64(crc32.Checksum(b, castagnoli))
 	}
-	for id, p := range h.table.producers.all {
-		if h.touched.get(id) == nil {
+	for id, p := range ps.table.producers.all {
+		if ps.overlay.get(id) == nil {
 			add(id, p)
 		}
 	}
-	for id, p := range h.touched.all {
+	for id, p := range ps.overlay.all {
 		if p.n != 0 {
 			add(id, &p.producer)
 		}

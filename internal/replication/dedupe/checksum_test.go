@@ -8,9 +8,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// checksumOf follows docs/formats.md, from the canonical bytes of a table.
+// checksumOf computes the checksum from a table's encoding, as specified in docs/formats.md.
 func checksumOf(table []byte) uint64 {
-	n := tableBytes + markBytes*int(binary.BigEndian.Uint32(table[tableBytes-4:]))
+	n := tableBytes + watermarkBytes*int(binary.BigEndian.Uint32(table[tableBytes-4:]))
 	sum := uint64(crc32.Checksum(table[:n], castagnoli))
 	for rest := table[n+4:]; len(rest) > 0; rest = rest[n:] {
 		n = producerBytes + batchBytes*int(rest[producerBytes-1])
@@ -19,7 +19,7 @@ func checksumOf(table []byte) uint64 {
 	return sum
 }
 
-// BenchmarkChecksum is of a partition at its default cap.
+// BenchmarkChecksum uses a partition at the default producer limit.
 func BenchmarkChecksum(b *testing.B) {
 	const producers = 100_000
 	table := New(RulesVersion, 0)

@@ -2,65 +2,70 @@ package dedupe
 
 import "github.com/oncemq/oncemq/internal/kafka/batch"
 
-// Verdict is what is to be done with a batch. The zero value is no verdict, so that a Decision that nobody made
-// cannot be read as "store it".
+// Outcome says what to do with a batch. The zero value is invalid, so an unset Decision never means
+// Append.
 type Outcome uint8
 
-// The verdicts, with the answer that the producer gets.
+// The outcomes, with the response that the producer gets.
 const (
-	// Append: the batch is new and in order; store it.
+	// Append: the batch is new and in sequence. Store it.
 	Append Outcome = iota + 1
-	// Duplicate: the batch is stored already; answer success with the original offset, store nothing.
+	// Duplicate: the batch is already stored. Respond with the original offset and store nothing.
 	Duplicate
-	// Fenced: the producer was replaced by a newer incarnation (INVALID_PRODUCER_EPOCH, 47).
+	// Fenced: a newer epoch has replaced the producer (INVALID_PRODUCER_EPOCH, 47).
 	Fenced
-	// OutOfOrder: a batch before this one is missing, or this one is too old to be recognised
+	// OutOfOrder: an earlier batch is missing, or this one is too old to recognize
 	// (OUT_OF_ORDER_SEQUENCE_NUMBER, 45).
 	OutOfOrder
 )
 
-var verdicts = [...]string{
+var outcomeNames = [...]string{
 	0: "none", Append: "Append", Duplicate: "Duplicate", Fenced: "Fenced", OutOfOrder: "OutOfOrder",
 }
 
-// String is the verdict's name.
-func (v Outcome) String() string { return verdicts[v] }
+// String returns the outcome's name.
+func (v Outcome) String() string { return outcomeNames[v] }
 
-// Reason is why a verdict was given. The set is closed; each reason belongs to one verdict.
+// Reason explains an Outcome. Each reason belongs to exactly one outcome.
 type Reason uint8
 
-// The reasons.
+// The reasons, each with its outcome.
 const (
-	// NoProducer (Append): the batch carries no producer id, nothing is checked or remembered.
+	// NoProducer (Append): the batch has no producer ID, so nothing is checked or recorded.
 	NoProducer Reason = iota
-	// FirstContact (Append): the producer is not known here and begins at sequence 0.
+	// UnknownProducer (Append): the partition has no state for the producer, and the batch starts
+	// at sequence 0.
 	UnknownProducer
-	// FirstContactForgotten (Append): the producer is not known here and does not begin at 0, but the partition
-	// may have forgotten it. Whether this batch is a retry of a stored one cannot be known.
+	// UnknownProducerMaybeExpired (Append): the partition has no state for the producer and the
+	// batch does not start at 0, but the state may have expired. The batch could be an undetectable
+	// retry.
 	UnknownProducerMaybeExpired
-	// NextInSequence (Append): the batch begins where the last one ended.
+	// NextInSequence (Append): the batch starts at the expected sequence.
 	NextInSequence
-	// NewEpoch (Append): a newer incarnation of the producer begins at sequence 0.
+	// NewEpoch (Append): the batch has a newer epoch and starts at sequence 0.
 	NewEpoch
-	// InWindow (Duplicate): both sequences are those of one of the last five batches of this epoch, now or in a Remembered.
+	// InWindow (Duplicate): the first and last sequence match one of the last five batches of this
+	// epoch, in the table or in a saved ProducerState.
 	InWindow
-	// OldEpoch (Fenced): the epoch is older than the one seen last.
+	// OldEpoch (Fenced): the epoch is older than the producer's current epoch.
 	OldEpoch
-	// Gap (OutOfOrder): the batch begins ahead of the expected sequence; something before it is missing.
+	// Gap (OutOfOrder): the batch starts after the expected sequence, so earlier records are
+	// missing.
 	Gap
-	// Stale (OutOfOrder): the batch begins behind the expected sequence and is no remembered batch: too old, or
-	// cut differently from what was stored.
+	// Stale (OutOfOrder): the batch starts before the expected sequence and matches no batch in the
+	// window. It is too old, or has other boundaries than the stored batches.
 	Stale
-	// EpochNotFromZero (OutOfOrder): a newer incarnation must begin at sequence 0.
+	// EpochNotFromZero (OutOfOrder): a newer epoch must start at sequence 0.
 	EpochNotFromZero
-	// FirstContactNotZero (OutOfOrder): a producer that this partition never knew must begin at sequence 0.
+	// UnknownProducerNotFromZero (OutOfOrder): a producer that never wrote to this partition must
+	// start at sequence 0.
 	UnknownProducerNotFromZero
 )
 
-var reasons = [...]string{
+var reasonNames = [...]string{
 	NoProducer:                  "NoProducer",
-	UnknownProducer:             "FirstContact",
-	UnknownProducerMaybeExpired: "FirstContactForgotten",
+	UnknownProducer:             "UnknownProducer",
+	UnknownProducerMaybeExpired: "UnknownProducerMaybeExpired",
 	NextInSequence:              "NextInSequence",
 	NewEpoch:                    "NewEpoch",
 	InWindow:                    "InWindow",
@@ -68,26 +73,27 @@ var reasons = [...]string{
 	Gap:                         "Gap",
 	Stale:                       "Stale",
 	EpochNotFromZero:            "EpochNotFromZero",
-	UnknownProducerNotFromZero:  "FirstContactNotZero",
+	UnknownProducerNotFromZero:  "UnknownProducerNotFromZero",
 }
 
-// String is the reason's name.
-func (r Reason) String() string { return reasons[r] }
+// String returns the reason's name.
+func (r Reason) String() string { return reasonNames[r] }
 
-// Decision is the answer to "may this batch be stored?".
+// Decision is the result of checking a batch against the producer state.
 type Decision struct {
 	Outcome Outcome
 	Reason  Reason
-	// Base and Last are the offsets of the first and of the last record of the original. -1 unless Duplicate.
+	// Base and Last are the offsets of the original batch's first and last record. Both are -1
+	// unless the outcome is Duplicate.
 	Base, Last batch.Offset
-	// Expected is the sequence with which a new batch of this producer and epoch would have to begin. -1 when
-	// there is none: without a producer, and for an old epoch. 0 for a producer that is not known.
+	// Expected is the sequence at which a new batch of this producer and epoch must start: 0 for an
+	// unknown producer, -1 for an old epoch or a batch without a producer ID.
 	Expected batch.Sequence
-	// SeenEpoch is the newest epoch of the producer that was stored here, -1 when it is not known.
+	// SeenEpoch is the producer's current epoch on this partition, or -1 if it is unknown.
 	SeenEpoch batch.Epoch
 }
 
-// AddsProducer reports whether recording the batch makes the partition remember one producer more.
+// AddsProducer reports whether recording the batch adds a producer to the table.
 func (d Decision) AddsProducer() bool {
 	return d.Outcome == Append && (d.Reason == UnknownProducer || d.Reason == UnknownProducerMaybeExpired)
 }

@@ -1,55 +1,66 @@
-// Package dedupe decides whether a producer's batch is new, a retry of a stored one, from a replaced producer, or
-// out of order. It is the promise of OnceMQ in one place, and pure: no file, clock, lock, randomness or log.
+// Package dedupe implements the broker side of the idempotent producer (KIP-98). It decides whether
+// a batch is new, a duplicate, fenced or out of order. The package is pure: it uses no files,
+// clocks, locks or logging, and no result depends on randomness.
 //
-// # The rule
+// # Rules
 //
-// Per partition and producer id a Table remembers the epoch and the last five batches that were stored. A batch is
-// judged by the first line that fits:
+// Each partition has a [Table] of producer state: for each producer ID, the epoch and the last five
+// stored batches (the window). [Table.Decide] applies the first rule that matches:
 //
-//  1. same epoch, and first and last sequence are those of a remembered batch: Duplicate, with its offsets
-//  2. epoch older than the remembered one: Fenced
-//  3. epoch newer: Append when it begins at sequence 0, else OutOfOrder
-//  4. begins at the sequence after the last stored one: Append
-//  5. producer not known: Append when it begins at 0, or when the partition may have forgotten it; else OutOfOrder
-//  6. anything else: OutOfOrder
+//  1. Same epoch, and the first and last sequence match a batch in the window: Duplicate, with the
+//     original offsets.
+//  2. Older epoch: Fenced.
+//  3. Newer epoch: Append if the batch starts at sequence 0, else OutOfOrder.
+//  4. The batch starts at the next expected sequence: Append.
+//  5. Unknown producer: Append if the batch starts at 0 or the producer's state may have expired,
+//     else OutOfOrder.
+//  6. Anything else: OutOfOrder.
 //
-// A batch without a producer is always appended. Sequences live modulo 2^31: after 2147483647 comes 0, and one batch
-// may wrap. Both ends must match in line 1: a batch that shares only its first sequence with a stored one may have
-// records that were never stored, and saying "stored" would lose them.
+// A batch without a producer ID is always appended. Sequences wrap from 2147483647 to 0, possibly
+// within a batch. Rule 1 compares both ends because a batch that shares only its first sequence
+// with a stored one may contain new records; acknowledging it as a duplicate would lose them.
 //
-// # Marks
+// # Expiry watermarks
 //
-// What a partition forgets leaves a mark, so that a producer that lived on may continue at any sequence, while one
-// that the partition never knew must begin at 0: else the loss of its first batch would go unseen. A producer id is a
-// start number (its upper 32 bits) and a counter (its lower 32). Ids rise within a start number, so one mark per
-// start number, the highest counter forgotten, covers all that were forgotten; start numbers rise as well, so beyond
-// marksMax the lowest ones merge into a floor below which every id counts as forgotten.
+// A producer whose state has expired or been evicted may resume at any sequence. A new producer
+// must start at 0, or the loss of its first batch would go undetected. Expiry watermarks tell the
+// two apart.
+//
+// A producer ID consists of a producer ID block (upper 32 bits) and a counter (lower 32 bits).
+// Counters increase within a block, so one watermark per block, the highest expired counter, covers
+// all its expired IDs. Blocks increase too, so beyond maxWatermarks the lowest ones merge into a
+// floor, below which every ID counts as possibly expired.
 //
 // # Invariants
 //
-// Of a Table, checked by Check and required by Parse; n is the number of batches in a producer's window:
+// [Table.Check] verifies, and [Parse] requires, the following, where n is the number of batches in
+// a producer's window:
 //
 //	(D1) 1 <= n <= 5, id >= 0, epoch >= 0
-//	(D2) batch i+1 begins at the sequence after batch i's last; no batch spans all 2^31 sequences
-//	(D3) every base offset is from 0 to batch.MaxBaseOffset; batch i+1 lies wholly above batch i
-//	(D4) n < 5 and the id is not marked: the window begins at sequence 0
+//	(D2) batch i+1 starts at the sequence after batch i; no batch spans all 2^31 sequences
+//	(D3) 0 <= base offset <= batch.MaxBaseOffset; batch i+1 starts after batch i's last offset
+//	(D4) if n < 5 and no watermark covers the ID, the window starts at sequence 0
 //	(D5) -1 <= producer's clock <= table's clock
-//	(D6) at most marksMax marks, their start numbers ascending and >= floor
+//	(D6) at most maxWatermarks watermarks, with blocks ascending and >= floor
 //
-// Of a Head, in which proposals are "on their way" from when Raft has accepted them until they are applied:
+// A proposal is pending from when Raft accepts it until it is applied. For a [PendingState]:
 //
-//	(H1) it decides every batch, and counts producers, as a Table would that had applied the whole log
-//	(H2) it holds copies of exactly the producers that proposals on their way name, and marks of its own exactly
-//	     while one of these forgets
-//	(H3) nobody is forgotten of whom an earlier proposal is on its way
+//	(H1) it decides batches and counts producers like a Table that has applied the whole log
+//	(H2) it holds copies of exactly the producers named by pending proposals, and its own
+//	     watermarks exactly while an expiry is pending
+//	(H3) a producer with a pending proposal is never expired
 //
-// # Path of the data
+// # Data flow
 //
-// The leader decides on a Head: the applied Table plus what its own proposals that are not applied yet will make of
-// it. Whom to forget it learns from Head.Idle; the entry that says so goes into the log like a batch, and counts on the
-// head from its proposal on (Head.Forget). Every replica applies committed entries to its Table: batches by Record,
-// clock entries by SetClock, expiry and eviction by Forget; the leader's Head hears of it by Applied and ForgetApplied.
-// A Table depends on nothing but those entries, so equal logs give equal tables, and AppendTo writes equal tables as
-// equal bytes. For a base snapshot a Clone is written, by another goroutine than the table's. For people the table is copied in parts
-// (AppendRemembered), between which it goes on.
+// The leader decides on a PendingState: the applied Table plus its own pending proposals. It picks
+// producers to expire with [PendingState.Idle] and proposes them in a log entry, which takes effect
+// on the PendingState at once ([PendingState.Expire]).
+//
+// Every replica applies committed entries to its Table: batches with [Table.Record], clock entries
+// with [Table.SetClock], expire and evict entries with [Table.Expire]. The leader then calls
+// [PendingState.Applied] or [PendingState.ExpireApplied]. A Table depends only on these entries, so
+// equal logs give equal tables, and [Table.AppendTo] encodes equal tables as equal bytes.
+//
+// A snapshot is encoded from a [Table.Clone] on another goroutine. DescribeProducers copies the
+// table incrementally with [Table.AppendProducerStates], so that produce requests run in between.
 package dedupe

@@ -8,26 +8,26 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// ErrUnknownRules: the table, or an entry, is of a rules version that this build does not know.
-var ErrUnknownRules = errors.New("rules version unknown to this build")
+// ErrUnknownRules means that a table or entry has a rules version that this build does not support.
+var ErrUnknownRules = errors.New("unsupported rules version")
 
-// Sizes in bytes of the parts of a table.
+// Encoded sizes in bytes.
 const (
-	tableBytes    = 2 + 8 + 4 + 4 // rules, clock, floor, count of marks
-	markBytes     = 4 + 4
-	producerBytes = 8 + 2 + 4 + 8 + 1 // without its batches
-	batchBytes    = 4 + 4 + 8
+	tableBytes     = 2 + 8 + 4 + 4 // rules, clock, floor, watermark count
+	watermarkBytes = 4 + 4
+	producerBytes  = 8 + 2 + 4 + 8 + 1 // excluding its batches
+	batchBytes     = 4 + 4 + 8
 )
 
-// AppendTo appends the canonical bytes of the table to dst and returns it. Equal tables give equal bytes.
-// Big-endian:
+// AppendTo appends the table's canonical encoding to dst and returns the result. Equal tables give
+// equal bytes. Integers are big-endian:
 //
 //	rules u16, clock i64 (-1: none), floor u32
-//	u32 count, marks ascending {start number u32, highest counter u32}
+//	u32 count, watermarks ascending {producer ID block u32, highest counter u32}
 //	u32 count, producers ascending {id i64, epoch i16, next sequence i32, clock i64, u8 count,
 //	    batches oldest first {base sequence i32, last sequence i32, base offset i64}}
 func (t *Table) AppendTo(dst []byte) []byte {
-	dst = appendFront(dst, t.rules, t.clock, &t.marks)
+	dst = appendHeader(dst, t.rules, t.clock, &t.watermarks)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(t.producers.n))
 	for _, e := range t.producers.ascending() {
 		dst = e.value.appendTo(dst, e.id)
@@ -35,15 +35,15 @@ func (t *Table) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// appendFront appends what stands before the producers.
-func appendFront(dst []byte, rules uint16, clock int64, m *marks) []byte {
+// appendHeader appends everything that precedes the producer count.
+func appendHeader(dst []byte, rules uint16, clock int64, m *expiryWatermarks) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint16(dst, rules)
 	dst = order.AppendUint64(dst, uint64(clock))
 	dst = order.AppendUint32(dst, m.floor)
 	dst = order.AppendUint32(dst, uint32(len(m.list)))
 	for _, k := range m.list {
-		dst = order.AppendUint32(dst, k.start)
+		dst = order.AppendUint32(dst, k.block)
 		dst = order.AppendUint32(dst, k.counter)
 	}
 	return dst
@@ -64,45 +64,45 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID) []byte {
 	return dst
 }
 
-// Parse reads what AppendTo wrote, all of src, and refuses everything that AppendTo would not have written. It keeps
-// no reference to src, and takes memory in proportion to src, whatever the counts in it say. The error wraps
-// ErrUnknownRules when the table is of a version that this build does not know.
+// Parse decodes all of src and rejects any input that AppendTo could not have produced. It does not
+// retain src, and allocates in proportion to len(src) whatever the encoded counts say. The error
+// wraps ErrUnknownRules if the rules version is unsupported.
 func Parse(src []byte) (*Table, error) {
 	r := reader{what: "producer table", src: src}
 	if !r.has(tableBytes) {
-		return nil, r.fail("table header cut off")
+		return nil, r.fail("truncated header")
 	}
 	rules := r.u16()
 	if !SupportsRules(rules) {
-		return nil, fmt.Errorf("parse producer table of rules %d: %w", rules, ErrUnknownRules)
+		return nil, fmt.Errorf("parse producer table with rules version %d: %w", rules, ErrUnknownRules)
 	}
 	t := New(rules, 0)
 	if t.clock = int64(r.u64()); t.clock < -1 {
-		return nil, r.fail("clock %d", t.clock)
+		return nil, r.fail("invalid clock %d", t.clock)
 	}
-	t.marks.floor = r.u32()
-	if err := t.parseMarks(&r); err != nil {
+	t.watermarks.floor = r.u32()
+	if err := t.parseWatermarks(&r); err != nil {
 		return nil, err
 	}
 	if err := t.parseProducers(&r); err != nil {
 		return nil, err
 	}
 	if r.at != len(src) {
-		return nil, r.fail("%d bytes follow the table", len(src)-r.at)
+		return nil, r.fail("%d trailing bytes", len(src)-r.at)
 	}
 	return t, nil
 }
 
-func (t *Table) parseMarks(r *reader) error {
+func (t *Table) parseWatermarks(r *reader) error {
 	n := r.u32()
-	if n > marksMax || !r.has(int(n)*markBytes+4) {
-		return r.fail("%d marks, at most %d are kept, %d bytes follow", n, marksMax, len(r.src)-r.at)
+	if n > maxWatermarks || !r.has(int(n)*watermarkBytes+4) {
+		return r.fail("invalid watermark count %d: limit is %d, %d bytes remain", n, maxWatermarks, len(r.src)-r.at)
 	}
-	t.marks.list = make([]mark, n)
-	for i := range t.marks.list {
-		t.marks.list[i] = mark{start: r.u32(), counter: r.u32()}
+	t.watermarks.list = make([]watermark, n)
+	for i := range t.watermarks.list {
+		t.watermarks.list[i] = watermark{block: r.u32(), counter: r.u32()}
 	}
-	if err := t.marks.check(); err != nil {
+	if err := t.watermarks.check(); err != nil {
 		return r.fail("%w", err)
 	}
 	return nil
@@ -111,17 +111,17 @@ func (t *Table) parseMarks(r *reader) error {
 func (t *Table) parseProducers(r *reader) error {
 	n := r.u32()
 	if uint64(n) > uint64(len(r.src)-r.at)/(producerBytes+batchBytes) {
-		return r.fail("%d producers, %d bytes follow", n, len(r.src)-r.at)
+		return r.fail("invalid producer count %d: %d bytes remain", n, len(r.src)-r.at)
 	}
 	t.producers = newByID[producer](int(n))
 	previous := batch.ProducerID(-1)
 	for range n {
 		if !r.has(producerBytes) {
-			return r.fail("producer cut off")
+			return r.fail("truncated producer")
 		}
 		id := batch.ProducerID(r.u64())
 		if id <= previous {
-			return r.fail("producer %d follows %d", id, previous)
+			return r.fail("producer IDs not ascending: %d after %d", id, previous)
 		}
 		previous = id
 		p, err := r.producer(id)
@@ -136,14 +136,14 @@ func (t *Table) parseProducers(r *reader) error {
 	return nil
 }
 
-// reader takes bytes apart. Whoever reads a field has asked before whether the bytes are there.
+// reader decodes big-endian fields. Callers must check has before reading.
 type reader struct {
-	what string // the bytes are, for errors
+	what string // name of the input, for errors
 	src  []byte
 	at   int
 }
 
-// has reports whether n more bytes are there.
+// has reports whether at least n bytes remain.
 func (r *reader) has(n int) bool { return len(r.src)-r.at >= n }
 
 func (r *reader) u16() uint16 { r.at += 2; return binary.BigEndian.Uint16(r.src[r.at-2:]) }
@@ -154,8 +154,8 @@ func (r *reader) fail(format string, args ...any) error {
 	return fmt.Errorf("parse %s at byte %d: %w", r.what, r.at, fmt.Errorf(format, args...))
 }
 
-// producer reads one producer after its id, of which has(producerBytes) was asked. What the representation cannot
-// hold is refused here; Table.check judges the rest.
+// producer decodes the fields after a producer's ID; the caller has checked has(producerBytes). It
+// rejects only what the producer type cannot represent. Table.check validates the rest.
 func (r *reader) producer(id batch.ProducerID) (producer, error) {
 	p := producer{epoch: batch.Epoch(r.u16())}
 	next := batch.Sequence(r.u32())
@@ -163,14 +163,14 @@ func (r *reader) producer(id batch.ProducerID) (producer, error) {
 	p.n = r.src[r.at]
 	r.at++
 	if p.n < 1 || p.n > windowMax || !r.has(int(p.n)*batchBytes) {
-		return p, r.fail("producer %d has %d batches", id, p.n)
+		return p, r.fail("producer %d: invalid batch count %d", id, p.n)
 	}
 	for i := range int(p.n) {
 		first := batch.Sequence(r.u32())
 		if i == 0 {
 			p.first = first
 		} else if first != p.firstOf(i) {
-			return p, r.fail("producer %d: batch %d begins at sequence %d after %d", id, i, first, p.last[i-1])
+			return p, r.fail("producer %d: batch %d starts at sequence %d after %d", id, i, first, p.last[i-1])
 		}
 		p.last[i], p.base[i] = batch.Sequence(r.u32()), batch.Offset(r.u64())
 	}

@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestForgottenLayout pins the bytes: they are in the log.
-func TestForgottenLayout(t *testing.T) {
+// TestExpiredLayout pins the encoding, which is stored in the log.
+func TestExpiredLayout(t *testing.T) {
 	list := []ExpiredProducer{{ID: 3<<32 | 9, Epoch: 258, NextSequence: maxSequence}, {ID: 7}}
 	const want = "00000002" + "0000000300000009" + "0102" + "7fffffff" + "0000000000000007" + "0000" + "00000000"
 	data := AppendExpired([]byte("x"), list)
@@ -25,7 +25,7 @@ func TestForgottenLayout(t *testing.T) {
 	}
 }
 
-func TestForgottenRoundTrip(t *testing.T) {
+func TestExpiredRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		list := make([]ExpiredProducer, rapid.SampledFrom([]int{1, 2, 3, MaxExpiredPerEntry - 1, MaxExpiredPerEntry}).Draw(t, "length"))
 		for i := range min(len(list), 20) {
@@ -42,61 +42,61 @@ func TestForgottenRoundTrip(t *testing.T) {
 		}
 		for _, cut := range []int{0, 3, 4, len(data) - 1} {
 			if _, err := ParseExpired(data[:cut]); err == nil {
-				t.Fatalf("%d of %d bytes were read", cut, len(data))
+				t.Fatalf("ParseExpired accepted %d of %d bytes", cut, len(data))
 			}
 		}
 		if _, err := ParseExpired(append(data, 0)); err == nil {
-			t.Fatal("a byte behind the list was not noticed")
+			t.Fatal("ParseExpired accepted a trailing byte")
 		}
 	})
 }
 
-func TestParseForgottenRefuses(t *testing.T) {
-	const right = "00000001" + "0000000000000007" + "0000" + "00000001"
+func TestParseExpiredRejectsInvalidInput(t *testing.T) {
+	const valid = "00000001" + "0000000000000007" + "0000" + "00000001"
 	for name, text := range map[string]string{
-		"nothing":           "",
-		"nobody":            "00000000",
-		"negative id":       "00000001" + "8000000000000007" + "0000" + "00000001",
-		"negative epoch":    "00000001" + "0000000000000007" + "8000" + "00000001",
-		"negative sequence": "00000001" + "0000000000000007" + "0000" + "80000001",
-		"one too few":       "00000002" + right[8:],
-		"one too many":      "00000000" + right[8:],
-		"the second one":    "00000002" + right[8:] + "ffffffffffffffff" + "0000" + "00000001",
-		"count without end": "ffffffff" + right[8:],
+		"nothing":                 "",
+		"zero count":              "00000000",
+		"negative id":             "00000001" + "8000000000000007" + "0000" + "00000001",
+		"negative epoch":          "00000001" + "0000000000000007" + "8000" + "00000001",
+		"negative sequence":       "00000001" + "0000000000000007" + "0000" + "80000001",
+		"count too high":          "00000002" + valid[8:],
+		"count too low":           "00000000" + valid[8:],
+		"invalid second producer": "00000002" + valid[8:] + "ffffffffffffffff" + "0000" + "00000001",
+		"maximum count":           "ffffffff" + valid[8:],
 	} {
 		data, err := hex.DecodeString(text)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if list, err := ParseExpired(data); err == nil {
-			t.Errorf("%s: read as %+v", name, list)
+			t.Errorf("%s: parsed as %+v, want an error", name, list)
 		} else {
 			t.Log(err)
 		}
 	}
 	data := AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry))
-	data = append(data, make([]byte, forgottenBytes)...)
+	data = append(data, make([]byte, expiredBytes)...)
 	data[3]++
 	if _, err := ParseExpired(data); err == nil {
-		t.Error("one more than allowed was not noticed")
+		t.Error("ParseExpired accepted MaxExpiredPerEntry+1 producers")
 	}
 }
 
-// TestParseForgottenTakesLittleMemory gives a count that nothing stands behind.
-func TestParseForgottenTakesLittleMemory(t *testing.T) {
+// A count that exceeds the input must not cause a large allocation.
+func TestParseExpiredLimitsAllocation(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := ParseExpired([]byte{0, 0, 0x10, 0, 0}); err == nil { // ForgottenMax
-		t.Error("the count was believed")
+	if _, err := ParseExpired([]byte{0, 0, 0x10, 0, 0}); err == nil { // MaxExpiredPerEntry
+		t.Error("ParseExpired accepted a count that exceeds the input")
 	}
 	runtime.ReadMemStats(&after)
 	if n := after.TotalAlloc - before.TotalAlloc; n > 16<<10 {
-		t.Errorf("it cost %d bytes", n)
+		t.Errorf("allocated %d bytes, want at most 16 KiB", n)
 	}
 }
 
-// FuzzParseForgotten: whatever is accepted is written as the same bytes, and can be applied to any table.
-func FuzzParseForgotten(f *testing.F) {
+// FuzzParseExpired checks that any accepted input re-encodes to the same bytes and can be applied.
+func FuzzParseExpired(f *testing.F) {
 	f.Add(AppendExpired(nil, []ExpiredProducer{{ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}, {ID: 7, Epoch: 258, NextSequence: 3}}))
 	f.Add(AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry)))
 	f.Add([]byte{0, 0, 0, 0})

@@ -6,28 +6,28 @@ import (
 	"slices"
 )
 
-// idle is a producer that no proposal touches.
-type idle struct {
+// idleProducer is a producer without pending proposals.
+type idleProducer struct {
 	clock int64 // log time of its last batch
 	ExpiredProducer
 }
 
-// compareIdle orders producers by the time of their last batch, those of the same time by id.
-func compareIdle(a, b idle) int {
+// compareIdle orders producers by the time of their last batch, then by ID.
+func compareIdle(a, b idleProducer) int {
 	return cmp.Or(cmp.Compare(a.clock, b.clock), cmp.Compare(a.ID, b.ID))
 }
 
-// Idle returns producers whose last batch has the log time before or an earlier one: the least recently used first, of
-// the same time those with the lower id, at most as many as wanted and as ForgottenMax. None of them has a proposal on
-// its way. The list is the caller's.
+// Idle returns up to min(limit, MaxExpiredPerEntry) producers without pending proposals whose last
+// batch has a log time at or before the given one, least recently used first and then by ID. The
+// caller owns the result.
 //
-// Idle looks at every producer, unless an earlier look has shown that nobody has been idle for so long. So ask for many
-// at once rather than for one many times.
-func (h *PendingState) Idle(before int64, most int) []ExpiredProducer {
-	if before < h.oldest || most < 1 {
+// Idle scans all producers unless an earlier scan showed that none is old enough, so ask for many
+// at once.
+func (ps *PendingState) Idle(before int64, limit int) []ExpiredProducer {
+	if before < ps.oldest || limit < 1 {
 		return nil
 	}
-	found := h.look(before, min(most, MaxExpiredPerEntry))
+	found := ps.scanIdle(before, min(limit, MaxExpiredPerEntry))
 	list := make([]ExpiredProducer, len(found))
 	for i, f := range found {
 		list[i] = f.ExpiredProducer
@@ -35,44 +35,45 @@ func (h *PendingState) Idle(before int64, most int) []ExpiredProducer {
 	return list
 }
 
-// OldestClock is the log time of the last batch of the least recently used producer without a proposal on its way, as
-// the last look at all producers has found it (the first call looks). Since then it may have become later, never
-// earlier, and the next call of Idle that could find somebody puts it right. It is the table's clock when all producers
-// have proposals on their way, and math.MaxInt64 when the table knows none.
-func (h *PendingState) OldestClock() int64 {
-	if h.table.Producers() == 0 {
+// OldestClock returns a lower bound on the last-batch log time of the least recently used producer
+// without pending proposals. The value is exact as of the last scan; the first call scans, and so
+// does any Idle call that could find a producer. It is the table's clock if every producer has
+// pending proposals, and math.MaxInt64 if the table is empty.
+func (ps *PendingState) OldestClock() int64 {
+	if ps.table.Producers() == 0 {
 		return math.MaxInt64
 	}
-	if h.oldest == math.MinInt64 {
-		h.look(math.MinInt64, 1)
+	if ps.oldest == math.MinInt64 {
+		ps.scanIdle(math.MinInt64, 1)
 	}
-	return h.oldest
+	return ps.oldest
 }
 
-// look goes through all producers that no proposal touches. It returns the first of them in the order of compareIdle,
-// at most so many, whose last batch has the time before or an earlier one, and sets h.oldest.
-func (h *PendingState) look(before int64, most int) []idle {
-	// Producers with a proposal on their way need no look: their last batch follows all clock entries of the table.
-	h.oldest = h.table.clock
-	var found []idle
-	bound := idle{clock: math.MaxInt64} // whoever is behind it is not among the first
-	m := &h.table.producers
+// scanIdle returns the first limit producers, in compareIdle order, that have no pending proposal
+// and a last batch at or before the given log time. It updates ps.oldest.
+func (ps *PendingState) scanIdle(before int64, limit int) []idleProducer {
+	// Producers with pending proposals can be skipped: their last batch follows every applied clock
+	// entry.
+	ps.oldest = ps.table.clock
+	var found []idleProducer
+	bound := idleProducer{clock: math.MaxInt64} // producers that sort after it cannot make the limit
+	m := &ps.table.producers
 	for i := range m.slots {
 		p, id := &m.slots[i].value, m.slots[i].id
-		if m.tags[i] == 0 || h.touched.get(id) != nil {
+		if m.tags[i] == 0 || ps.overlay.get(id) != nil {
 			continue
 		}
-		h.oldest = min(h.oldest, p.clock)
-		f := idle{p.clock, ExpiredProducer{ID: id, Epoch: p.epoch, NextSequence: p.next()}}
+		ps.oldest = min(ps.oldest, p.clock)
+		f := idleProducer{p.clock, ExpiredProducer{ID: id, Epoch: p.epoch, NextSequence: p.next()}}
 		if p.clock > before || compareIdle(f, bound) > 0 {
 			continue
 		}
-		if found = append(found, f); len(found) == 2*most {
+		if found = append(found, f); len(found) == 2*limit {
 			slices.SortFunc(found, compareIdle)
-			found = found[:most]
-			bound = found[most-1]
+			found = found[:limit]
+			bound = found[limit-1]
 		}
 	}
 	slices.SortFunc(found, compareIdle)
-	return found[:min(most, len(found))]
+	return found[:min(limit, len(found))]
 }

@@ -7,28 +7,28 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// model is the rule told a second time, as plainly as possible: it keeps everything that ever happened and works every
-// answer out from the beginning. It shares no code with the package but the types.
+// model is an independent, naive implementation of the rules. It keeps every event and recomputes
+// each result from the start. It shares only types with the package.
 type model struct {
-	floor  uint32 // at birth
+	floor  uint32 // initial floor
 	events []modelEvent
 }
 
-// modelEvent is one entry of the log: a batch unless one of the others is set.
+// modelEvent is a log entry. It is a batch unless clock, expire or everything is set.
 type modelEvent struct {
-	stamp      batch.Identity
+	identity   batch.Identity
 	base       batch.Offset
 	clock      *int64
-	forget     []ExpiredProducer
+	expire     []ExpiredProducer
 	everything bool
 }
 
-// modelState is what all events together come to.
+// modelState is the result of applying all events.
 type modelState struct {
-	clock int64
-	floor uint32
-	marks map[uint32]uint32
-	known map[batch.ProducerID][]modelBatch // every batch of the producer's current epoch
+	clock      int64
+	floor      uint32
+	watermarks map[uint32]uint32
+	known      map[batch.ProducerID][]modelBatch // every batch of the producer's current epoch
 }
 
 type modelBatch struct {
@@ -39,7 +39,7 @@ type modelBatch struct {
 const sequences = int64(1) << 31
 
 func (b modelBatch) lastOffset() batch.Offset {
-	length := int64(b.stamp.Last) - int64(b.stamp.First)
+	length := int64(b.identity.Last) - int64(b.identity.First)
 	if length < 0 {
 		length += sequences
 	}
@@ -47,11 +47,11 @@ func (b modelBatch) lastOffset() batch.Offset {
 }
 
 func modelNext(known []modelBatch) batch.Sequence {
-	return batch.Sequence((int64(known[len(known)-1].stamp.Last) + 1) % sequences)
+	return batch.Sequence((int64(known[len(known)-1].identity.Last) + 1) % sequences)
 }
 
 func (m *model) state() modelState {
-	s := modelState{clock: -1, floor: m.floor, marks: map[uint32]uint32{}, known: map[batch.ProducerID][]modelBatch{}}
+	s := modelState{clock: -1, floor: m.floor, watermarks: map[uint32]uint32{}, known: map[batch.ProducerID][]modelBatch{}}
 	for _, e := range m.events {
 		switch {
 		case e.clock != nil:
@@ -59,25 +59,25 @@ func (m *model) state() modelState {
 				s.clock = *e.clock
 			}
 		case e.everything:
-			s.floor, s.marks = 0xffffffff, map[uint32]uint32{}
-		case e.forget != nil:
-			for _, f := range e.forget {
-				s.forget(f)
+			s.floor, s.watermarks = 0xffffffff, map[uint32]uint32{}
+		case e.expire != nil:
+			for _, f := range e.expire {
+				s.expire(f)
 			}
-		case e.stamp.ID >= 0:
-			known := s.known[e.stamp.ID]
-			if len(known) > 0 && known[0].stamp.Epoch != e.stamp.Epoch {
+		case e.identity.ID >= 0:
+			known := s.known[e.identity.ID]
+			if len(known) > 0 && known[0].identity.Epoch != e.identity.Epoch {
 				known = nil
 			}
-			s.known[e.stamp.ID] = append(known, modelBatch{modelEvent: e, at: s.clock})
+			s.known[e.identity.ID] = append(known, modelBatch{modelEvent: e, at: s.clock})
 		}
 	}
 	return s
 }
 
-func (s *modelState) forget(f ExpiredProducer) {
+func (s *modelState) expire(f ExpiredProducer) {
 	known := s.known[f.ID]
-	if len(known) == 0 || known[0].stamp.Epoch != f.Epoch || modelNext(known) != f.NextSequence {
+	if len(known) == 0 || known[0].identity.Epoch != f.Epoch || modelNext(known) != f.NextSequence {
 		return
 	}
 	delete(s.known, f.ID)
@@ -85,22 +85,22 @@ func (s *modelState) forget(f ExpiredProducer) {
 	if start < s.floor {
 		return
 	}
-	if old, ok := s.marks[start]; !ok || counter > old {
-		s.marks[start] = counter
+	if old, ok := s.watermarks[start]; !ok || counter > old {
+		s.watermarks[start] = counter
 	}
-	if len(s.marks) > 1024 {
+	if len(s.watermarks) > 1024 {
 		lowest := uint32(0xffffffff)
-		for start := range s.marks {
+		for start := range s.watermarks {
 			lowest = min(lowest, start)
 		}
-		delete(s.marks, lowest)
+		delete(s.watermarks, lowest)
 		s.floor = lowest + 1
 	}
 }
 
-func (s *modelState) marked(id batch.ProducerID) bool {
+func (s *modelState) covered(id batch.ProducerID) bool {
 	start, counter := uint32(id/(1<<32)), uint32(id%(1<<32))
-	highest, ok := s.marks[start]
+	highest, ok := s.watermarks[start]
 	return start < s.floor || ok && counter <= highest
 }
 
@@ -113,15 +113,15 @@ func (s *modelState) decide(b batch.Identity) Decision {
 		switch {
 		case b.First == 0:
 			return Decision{Append, UnknownProducer, -1, -1, 0, -1}
-		case s.marked(b.ID):
+		case s.covered(b.ID):
 			return Decision{Append, UnknownProducerMaybeExpired, -1, -1, 0, -1}
 		default:
 			return Decision{OutOfOrder, UnknownProducerNotFromZero, -1, -1, 0, -1}
 		}
 	}
-	seen, next := known[0].stamp.Epoch, modelNext(known)
+	seen, next := known[0].identity.Epoch, modelNext(known)
 	for _, k := range known[max(0, len(known)-5):] {
-		if k.stamp == b {
+		if k.identity == b {
 			return Decision{Duplicate, InWindow, k.base, k.lastOffset(), next, seen}
 		}
 	}
@@ -144,7 +144,7 @@ func (s *modelState) decide(b batch.Identity) Decision {
 	return Decision{OutOfOrder, Stale, -1, -1, next, seen}
 }
 
-// bytes writes the canonical form in its own way.
+// bytes is an independent implementation of the canonical encoding.
 func (s *modelState) bytes() []byte {
 	out := binary.BigEndian.AppendUint16(nil, 1)
 	add := func(values ...any) {
@@ -155,18 +155,18 @@ func (s *modelState) bytes() []byte {
 			}
 		}
 	}
-	add(s.clock, s.floor, uint32(len(s.marks)))
-	for _, start := range sortedKeys(s.marks) {
-		add(start, s.marks[start])
+	add(s.clock, s.floor, uint32(len(s.watermarks)))
+	for _, start := range sortedKeys(s.watermarks) {
+		add(start, s.watermarks[start])
 	}
 	add(uint32(len(s.known)))
 	for _, id := range sortedKeys(s.known) {
 		known := s.known[id]
-		add(int64(id), int16(known[0].stamp.Epoch), int32(modelNext(known)), known[len(known)-1].at)
+		add(int64(id), int16(known[0].identity.Epoch), int32(modelNext(known)), known[len(known)-1].at)
 		window := known[max(0, len(known)-5):]
 		add(uint8(len(window)))
 		for _, b := range window {
-			add(int32(b.stamp.First), int32(b.stamp.Last), int64(b.base))
+			add(int32(b.identity.First), int32(b.identity.Last), int64(b.base))
 		}
 	}
 	return out

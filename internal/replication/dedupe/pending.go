@@ -7,156 +7,161 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Head is a leader's view of its partition: an applied Table plus the leader's own proposals that are not applied
-// yet. It decides as a Table would that had applied the whole log.
+// PendingState is the leader's view of the producer state: an applied Table overlaid with the
+// leader's pending proposals. It decides like a Table that has applied the whole log.
 //
-// It holds only what those proposals touch, the producers of the batches and those to be forgotten, so its size is
-// bounded by what a partition accepts before applying it; and marks of its own, as many as a Table may have, while
-// forgetting is on its way.
+// The overlay holds only the producers that pending proposals name, so its size is limited by how
+// much a partition accepts before applying. While an expiry is pending it also holds a copy of the
+// watermarks.
 //
-// A producer enters as a copy of what the table knows, with each proposal carried out on top, and leaves when the last
-// of its proposals is applied, at which point table and copy say the same. While it is here the copy alone decides:
-// the table lags behind, and would take a retry of a proposed batch for a new one. The copy of one that is forgotten
-// is empty, until a batch of it begins anew.
+// A producer enters the overlay as a copy of its table state, each proposal updates the copy, and
+// it leaves when its last proposal is applied and the two agree. Until then only the copy is used:
+// the table lags and would treat the retry of a proposed batch as new. The copy of an expired
+// producer is empty until its next batch.
 //
-// Entries that change the rules or mark everything cannot be noted: they must not be proposed while the leader serves.
+// Rules and mark-everything entries are not tracked and must not be proposed while the leader is
+// serving. A proposal cannot be undone: if Raft drops one, create a new PendingState and record the
+// remaining proposals again in log order.
 //
-// A proposal cannot be taken back. When Raft has refused one, make a new Head and note again what is still on its way,
-// in the order of the log.
-//
-// A Head is good for one term of leadership: proposals of another leader pass it by. A leader that steps down drops
-// it, with all its proposals, and one that has applied the first entry of a new term makes a new one. Without proposals
-// it is right whatever is applied to the table. It belongs to the goroutine of its Table.
+// A PendingState is valid for one term, because it does not see other leaders' proposals. A leader
+// discards it on stepping down, and creates one after applying the first entry of its term. With no
+// pending proposals it stays correct whatever is applied to the table. It belongs to the Table's
+// goroutine.
 type PendingState struct {
 	table   *Table
 	clock   int64
-	touched byID[touched]
-	// marks are the table's own while no forgetting is on its way, else a copy in which it is done.
-	marks   *marks
-	forgets int // proposals that forget
-	ahead   int // how many more producers the head knows than the table; below 0: fewer
-	// oldest: no producer without a proposal has a last batch of an earlier log time. math.MinInt64: nobody looked yet.
+	overlay byID[pendingProducer]
+	// watermarks points to the table's watermarks, or to an updated copy while an expiry is
+	// pending.
+	watermarks      *expiryWatermarks
+	pendingExpiries int // pending expire and evict entries
+	producerDelta   int // producer count minus the table's; may be negative
+	// oldest is a lower bound on the last-batch log time of producers without pending proposals. It
+	// is math.MinInt64 before the first scan.
 	oldest int64
 }
 
-// touched is a producer with proposals that are not applied yet. Its window is empty when it is forgotten.
-type touched struct {
+// pendingProducer is a producer with pending proposals. Its window is empty if it is expired.
+type pendingProducer struct {
 	producer
-	pending uint32 // number of those proposals, >= 1
-	fresh   bool   // the table does not know the producer before the oldest of the batches is applied
+	pending    uint32 // number of pending proposals, >= 1
+	notInTable bool   // the table lacks the producer until its oldest pending batch is applied
 }
 
-// NewHead returns a head over t without any proposal.
+// NewPendingState returns a PendingState over t with no pending proposals.
 func NewPendingState(t *Table) *PendingState {
-	return &PendingState{table: t, clock: -1, marks: &t.marks, oldest: math.MinInt64}
+	return &PendingState{table: t, clock: -1, watermarks: &t.watermarks, oldest: math.MinInt64}
 }
 
-// Clock is the newest log time in milliseconds, proposed or applied; -1 before the first clock entry.
-func (h *PendingState) Clock() int64 { return max(h.clock, h.table.Clock()) }
+// Clock returns the newest proposed or applied log time in milliseconds, or -1 before the first
+// clock entry.
+func (ps *PendingState) Clock() int64 { return max(ps.clock, ps.table.Clock()) }
 
-// SetClock notes a proposed clock entry. As in a Table, an earlier time changes nothing.
-func (h *PendingState) SetClock(ms int64) { h.clock = max(h.clock, ms) }
+// SetClock records a proposed clock entry. As in a Table, an earlier time is ignored.
+func (ps *PendingState) SetClock(ms int64) { ps.clock = max(ps.clock, ms) }
 
-// Producers is the number of producers that are remembered, every proposal counted in.
-func (h *PendingState) Producers() int { return h.table.Producers() + h.ahead }
+// Producers returns the number of producers once all proposals are applied.
+func (ps *PendingState) Producers() int { return ps.table.Producers() + ps.producerDelta }
 
-// Decide judges a batch as Table.Decide does, with every proposal counted in. It changes nothing and allocates
-// nothing.
-func (h *PendingState) Decide(s batch.Identity) (d Decision) {
-	decide(h.find(s), h.marks, s, &d)
+// Decide is like Table.Decide but includes pending proposals. It does not modify state or allocate.
+func (ps *PendingState) Decide(s batch.Identity) (d Decision) {
+	decide(ps.find(s), ps.watermarks, s, &d)
 	return d
 }
 
-// find returns what is known of the producer of a batch, nil when that is nothing or the batch has none.
-func (h *PendingState) find(s batch.Identity) *producer {
-	if p := h.touched.get(s.ID); p != nil {
-		checkStamp(s)
+// find returns the state of the batch's producer, or nil if it is unknown or the batch has none.
+func (ps *PendingState) find(s batch.Identity) *producer {
+	if p := ps.overlay.get(s.ID); p != nil {
+		checkIdentity(s)
 		if p.n == 0 {
 			return nil
 		}
 		return &p.producer
 	}
-	return h.table.find(s)
+	return ps.table.find(s)
 }
 
-// Record notes a batch that Raft has accepted as a proposal and that will be stored at base. The verdict on it must
-// be Append, and base must lie above all that is known of its producer. A batch without a producer leaves no trace.
-func (h *PendingState) Record(s batch.Identity, base batch.Offset) {
+// Record adds a batch that Raft has accepted as a proposal, to be stored at offset base. Its
+// outcome must be Append, and base must be above the producer's earlier offsets. A batch without a
+// producer ID is ignored.
+func (ps *PendingState) Record(s batch.Identity, base batch.Offset) {
 	if s.ID < 0 {
 		return
 	}
-	known := h.find(s)
-	mustAppend(known, h.marks, s, base)
-	p := h.touched.get(s.ID)
+	known := ps.find(s)
+	mustAppend(known, ps.watermarks, s, base)
+	p := ps.overlay.get(s.ID)
 	if p == nil {
-		p = h.touched.add(s.ID)
+		p = ps.overlay.add(s.ID)
 		if known != nil {
 			p.producer = *known
 		}
 	}
 	if known == nil {
-		p.fresh = true
-		h.ahead++
+		p.notInTable = true
+		ps.producerDelta++
 	}
-	p.record(s, base, h.Clock())
+	p.record(s, base, ps.Clock())
 	p.pending++
 }
 
-// Applied says that the oldest of this producer's proposals was just recorded in the table. The batch must have
-// been noted with Record; one without a producer never was, and is passed over.
-func (h *PendingState) Applied(s batch.Identity) {
+// Applied must be called after the producer's oldest pending batch is recorded in the table. The
+// batch must have been passed to Record. A batch without a producer ID is ignored.
+func (ps *PendingState) Applied(s batch.Identity) {
 	if s.ID < 0 {
 		return
 	}
-	p := h.touched.get(s.ID)
+	p := ps.overlay.get(s.ID)
 	if p == nil {
-		invariant.Bug("applied, not proposed: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
+		invariant.Bug("applied a batch that was not proposed: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
 	}
-	if p.fresh {
-		p.fresh = false
-		h.ahead--
+	if p.notInTable {
+		p.notInTable = false
+		ps.producerDelta--
 	}
-	h.applied(s.ID, p)
+	ps.applied(s.ID, p)
 }
 
-func (h *PendingState) applied(id batch.ProducerID, p *touched) {
+func (ps *PendingState) applied(id batch.ProducerID, p *pendingProducer) {
 	if p.pending--; p.pending == 0 {
-		h.touched.remove(id)
+		ps.overlay.remove(id)
 	}
 }
 
-// Forget notes a proposed expire or evict entry: every producer in the list is gone, and marked. The list must be what
-// Idle returned, or a part of it, and no proposal that names one of them may have been noted since.
-func (h *PendingState) Expire(list []ExpiredProducer) {
+// Expire adds a proposed expire or evict entry: it removes the listed producers and raises their
+// watermarks. The list must be a subset of a result of Idle, with no proposal for any of its
+// producers since that call.
+func (ps *PendingState) Expire(list []ExpiredProducer) {
 	for i, f := range list {
-		p := h.table.producers.get(f.ID)
-		if p == nil || p.epoch != f.Epoch || p.next() != f.NextSequence || h.touched.get(f.ID) != nil {
-			invariant.Bug("forget producer %d epoch %d next sequence %d, place %d, which is not idle", f.ID, f.Epoch, f.NextSequence, i)
+		p := ps.table.producers.get(f.ID)
+		if p == nil || p.epoch != f.Epoch || p.next() != f.NextSequence || ps.overlay.get(f.ID) != nil {
+			invariant.Bug("expire a producer that is not idle: producer %d epoch %d next sequence %d, list index %d", f.ID, f.Epoch, f.NextSequence, i)
 		}
-		*h.touched.add(f.ID) = touched{pending: 1}
+		*ps.overlay.add(f.ID) = pendingProducer{pending: 1}
 	}
-	if h.forgets == 0 {
-		m := h.table.marks.clone()
-		h.marks = &m
+	if ps.pendingExpiries == 0 {
+		m := ps.table.watermarks.clone()
+		ps.watermarks = &m
 	}
 	for _, f := range list {
-		h.marks.add(f.ID)
+		ps.watermarks.add(f.ID)
 	}
-	h.forgets++
-	h.ahead -= len(list)
+	ps.pendingExpiries++
+	ps.producerDelta -= len(list)
 }
 
-// ForgetApplied says that the oldest entry noted with Forget was just applied to the table; list is its.
-func (h *PendingState) ExpireApplied(list []ExpiredProducer) {
+// ExpireApplied must be called with the list of the oldest pending expire or evict entry after that
+// entry is applied to the table.
+func (ps *PendingState) ExpireApplied(list []ExpiredProducer) {
 	for _, f := range list {
-		p := h.touched.get(f.ID)
+		p := ps.overlay.get(f.ID)
 		if p == nil {
-			invariant.Bug("forgotten, not proposed: producer %d epoch %d next sequence %d", f.ID, f.Epoch, f.NextSequence)
+			invariant.Bug("applied an expiry that was not proposed: producer %d epoch %d next sequence %d", f.ID, f.Epoch, f.NextSequence)
 		}
-		h.applied(f.ID, p)
+		ps.applied(f.ID, p)
 	}
-	h.ahead += len(list)
-	if h.forgets--; h.forgets == 0 {
-		h.marks = &h.table.marks
+	ps.producerDelta += len(list)
+	if ps.pendingExpiries--; ps.pendingExpiries == 0 {
+		ps.watermarks = &ps.table.watermarks
 	}
 }

@@ -12,20 +12,20 @@ import (
 	"pgregory.net/rapid"
 )
 
-// leader is a Head over a Table with the log that both come from.
+// leader is a PendingState, its Table, and the log that both are built from.
 type leader struct {
 	floor            uint32
 	table            *Table
-	head             *PendingState
+	pendingState     *PendingState
 	applied, pending []modelEvent
 }
 
 func newLeader(floor uint32) *leader {
 	table := New(RulesVersion, floor)
-	return &leader{floor: floor, table: table, head: NewPendingState(table)}
+	return &leader{floor: floor, table: table, pendingState: NewPendingState(table)}
 }
 
-// propose notes an entry on the head.
+// propose appends a pending entry.
 func (l *leader) propose(e modelEvent) {
 	l.pending = append(l.pending, e)
 	l.note(e)
@@ -34,11 +34,11 @@ func (l *leader) propose(e modelEvent) {
 func (l *leader) note(e modelEvent) {
 	switch {
 	case e.clock != nil:
-		l.head.SetClock(*e.clock)
-	case e.forget != nil:
-		l.head.Expire(e.forget)
+		l.pendingState.SetClock(*e.clock)
+	case e.expire != nil:
+		l.pendingState.Expire(e.expire)
 	default:
-		l.head.Record(e.stamp, e.base)
+		l.pendingState.Record(e.identity, e.base)
 	}
 }
 
@@ -49,71 +49,72 @@ func (l *leader) apply() {
 	l.follow(e)
 	switch {
 	case e.isBatch():
-		l.head.Applied(e.stamp)
-	case e.forget != nil:
-		l.head.ExpireApplied(e.forget)
+		l.pendingState.Applied(e.identity)
+	case e.expire != nil:
+		l.pendingState.ExpireApplied(e.expire)
 	}
 }
 
-// follow applies an entry that another leader has proposed.
+// follow applies an entry proposed by another leader.
 func (l *leader) follow(e modelEvent) {
 	e.apply(l.table)
 	l.applied = append(l.applied, e)
 }
 
-// withdraw takes back all proposals but the oldest so many.
+// withdraw drops all but the oldest kept proposals.
 func (l *leader) withdraw(kept int) {
-	l.pending, l.head = l.pending[:kept], NewPendingState(l.table)
+	l.pending, l.pendingState = l.pending[:kept], NewPendingState(l.table)
 	for _, e := range l.pending {
 		l.note(e)
 	}
 }
 
-// log is the whole log.
+// log returns the applied and pending entries.
 func (l *leader) log() []modelEvent { return slices.Concat(l.applied, l.pending) }
 
-// whole is what the whole log comes to.
+// whole returns the model state of the whole log.
 func (l *leader) whole() modelState {
 	m := model{floor: l.floor, events: l.log()}
 	return m.state()
 }
 
-// next is the offset behind the log.
+// next returns the log end offset.
 func (l *leader) next() (next batch.Offset) {
 	for _, e := range l.log() {
-		if e.isBatch() && e.stamp.ID >= 0 {
-			next = e.base + length(e.stamp)
+		if e.isBatch() && e.identity.ID >= 0 {
+			next = e.base + length(e.identity)
 		}
 	}
 	return next
 }
 
-// onTheirWay are the producers that proposals name.
-func (l *leader) onTheirWay() map[batch.ProducerID]bool {
+// pendingProducers returns the producers that pending proposals name.
+func (l *leader) pendingProducers() map[batch.ProducerID]bool {
 	named := map[batch.ProducerID]bool{}
 	for _, e := range l.pending {
-		for _, f := range e.forget {
+		for _, f := range e.expire {
 			named[f.ID] = true
 		}
-		if e.isBatch() && e.stamp.ID >= 0 {
-			named[e.stamp.ID] = true
+		if e.isBatch() && e.identity.ID >= 0 {
+			named[e.identity.ID] = true
 		}
 	}
 	return named
 }
 
-// idle is whom Idle has to return in state, which is that of the whole log, and the clock of the first.
-func (l *leader) idle(state modelState, before int64, most int) (list []ExpiredProducer, oldest int64) {
+// idle returns the expected result of Idle for state, which covers the whole log, and the oldest
+// idle producer's clock.
+func (l *leader) idle(state modelState, before int64, limit int) (list []ExpiredProducer, oldest int64) {
 	type candidate struct {
 		ExpiredProducer
 		at int64
 	}
 	var all []candidate
-	named := l.onTheirWay()
+	named := l.pendingProducers()
 	for id, known := range state.known {
 		newest := known[len(known)-1]
 		if !named[id] {
-			all = append(all, candidate{ExpiredProducer{id, newest.stamp.Epoch, modelNext(known)}, newest.at})
+			all = append(all, candidate{ExpiredProducer{id, newest.identity.Epoch, modelNext(known)}, newest.at})
 		}
 	}
 	slices.SortFunc(all, func(a, b candidate) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.ID, b.ID)) })
@@ -122,68 +123,68 @@ func (l *leader) idle(state modelState, before int64, most int) (list []ExpiredP
 		oldest = all[0].at
 	}
 	for _, c := range all {
-		if c.at <= before && len(list) < most {
+		if c.at <= before && len(list) < limit {
 			list = append(list, c.ExpiredProducer)
 		}
 	}
 	return list, oldest
 }
 
-// complaint says where the head does not tell what the whole log says, and where the table does not tell what the
-// applied part says; empty: nowhere.
-func (l *leader) complaint(state modelState) string {
+// mismatch names the first way in which the PendingState differs from the whole log or the table
+// differs from the applied entries. It returns "" if both agree.
+func (l *leader) mismatch(state modelState) string {
 	m := model{floor: l.floor, events: l.applied}
 	tableState := m.state()
-	oldest := l.head.OldestClock()
+	oldest := l.pendingState.OldestClock()
 	_, want := l.idle(state, math.MaxInt64, 0)
 	switch {
-	case l.head.Clock() != state.clock:
+	case l.pendingState.Clock() != state.clock:
 		return "the clock"
-	case l.head.Producers() != len(state.known):
+	case l.pendingState.Producers() != len(state.known):
 		return "the number of producers"
 	case (oldest == math.MaxInt64) != (len(tableState.known) == 0), oldest != math.MaxInt64 && oldest > min(want, l.table.Clock()), oldest < -1:
 		return "the oldest clock"
-	case l.head.touched.n != len(l.onTheirWay()):
+	case l.pendingState.overlay.n != len(l.pendingProducers()):
 		return "the number of producers in the overlay"
 	case !bytes.Equal(l.table.AppendTo(nil), tableState.bytes()):
 		return "the table"
-	case l.table.Checksum() != checksumOf(tableState.bytes()), l.head.Checksum() != checksumOf(state.bytes()):
+	case l.table.Checksum() != checksumOf(tableState.bytes()), l.pendingState.Checksum() != checksumOf(state.bytes()):
 		return "the checksum"
 	}
 	return ""
 }
 
-// headProgram runs one random program on a head: whatever is proposed, applied and taken back, the head tells what a
-// table tells that applied the whole log, proposals included.
-func headProgram(t *rapid.T) {
+// pendingProgram proposes, applies and withdraws entries at random. The PendingState must always
+// agree with a table that has applied the whole log, including proposals.
+func pendingProgram(t *rapid.T) {
 	l := newLeader(rapid.SampledFrom([]uint32{0, math.MaxUint32}).Draw(t, "floor"))
 	steps := []string{
-		"propose", "propose", "propose", "propose", "clock", "forget", "forget", "apply", "apply", "apply", "withdraw",
+		"propose", "propose", "propose", "propose", "clock", "expire", "expire", "apply", "apply", "apply", "withdraw",
 		"step down", "follow", "other leader",
 	}
 	for range rapid.IntRange(1, 60).Draw(t, "steps") {
 		state := l.whole()
 		for range 3 {
-			s := drawStamp(t, state)
-			if got, want := l.head.Decide(s), state.decide(s); got != want {
-				t.Fatalf("decide %+v: %+v, the whole log says %+v", s, got, want)
+			s := drawIdentity(t, state)
+			if got, want := l.pendingState.Decide(s), state.decide(s); got != want {
+				t.Fatalf("Decide(%+v) = %+v, want %+v", s, got, want)
 			}
 		}
 		list := drawIdle(t, l, state)
-		if what := l.complaint(state); what != "" {
+		if what := l.mismatch(state); what != "" {
 			t.Fatalf("%s is wrong after %+v, proposed %+v", what, l.applied, l.pending)
 		}
 		switch rapid.SampledFrom(steps).Draw(t, "step") {
 		case "propose":
-			if s := drawStamp(t, state); l.head.Decide(s).Outcome == Append {
-				l.propose(modelEvent{stamp: s, base: l.next()})
+			if s := drawIdentity(t, state); l.pendingState.Decide(s).Outcome == Append {
+				l.propose(modelEvent{identity: s, base: l.next()})
 			}
 		case "clock":
 			ms := rapid.Int64Range(-5, 1000).Draw(t, "clock")
 			l.propose(modelEvent{clock: &ms})
-		case "forget":
+		case "expire":
 			if len(list) > 0 {
-				l.propose(modelEvent{forget: list})
+				l.propose(modelEvent{expire: list})
 			}
 		case "apply":
 			if len(l.pending) > 0 {
@@ -191,14 +192,14 @@ func headProgram(t *rapid.T) {
 			}
 		case "withdraw":
 			l.withdraw(rapid.IntRange(0, len(l.pending)).Draw(t, "kept"))
-		case "step down": // the proposals are lost, and this replica leads again
+		case "step down": // the proposals are lost, and this replica is reelected
 			l.withdraw(0)
 		case "follow": // another leader commits the proposals; then this replica leads
 			for _, e := range l.pending {
 				l.follow(e)
 			}
 			l.withdraw(0)
-		case "other leader": // the head has no proposals while other leaders' entries come
+		case "other leader": // other leaders' entries arrive only while nothing is pending
 			if len(l.pending) == 0 {
 				l.follow(drawEvent(t, state))
 			}
@@ -207,31 +208,32 @@ func headProgram(t *rapid.T) {
 	for len(l.pending) > 0 {
 		l.apply()
 	}
-	if what := l.complaint(l.whole()); what != "" {
+	if what := l.mismatch(l.whole()); what != "" {
 		t.Fatalf("%s is wrong after everything is applied: %+v", what, l.applied)
 	}
 }
 
-// drawIdle asks the head for idle producers and returns some of them.
+// drawIdle checks Idle against the model and returns a prefix of its result.
 func drawIdle(t *rapid.T, l *leader, state modelState) []ExpiredProducer {
 	before := rapid.Int64Range(-2, 1000).Draw(t, "before")
-	most := rapid.IntRange(-1, 4).Draw(t, "most")
-	got := l.head.Idle(before, most)
-	want, oldest := l.idle(state, before, most)
+	limit := rapid.IntRange(-1, 4).Draw(t, "limit")
+	got := l.pendingState.Idle(before, limit)
+	want, oldest := l.idle(state, before, limit)
 	if !slices.Equal(got, want) {
-		t.Fatalf("idle since %d: %+v, the whole log says %+v", before, got, want)
+		t.Fatalf("Idle(%d) = %+v, want %+v", before, got, want)
 	}
-	if most > 0 && before >= oldest && l.head.OldestClock() != min(oldest, l.table.Clock()) {
-		t.Fatalf("oldest clock %d, the whole log says %d", l.head.OldestClock(), oldest)
+	if limit > 0 && before >= oldest && l.pendingState.OldestClock() != min(oldest, l.table.Clock()) {
+		t.Fatalf("OldestClock() = %d, want %d", l.pendingState.OldestClock(), oldest)
 	}
-	return got[:rapid.IntRange(0, len(got)).Draw(t, "of them")]
+	return got[:rapid.IntRange(0, len(got)).Draw(t, "prefix length")]
 }
 
-func TestHeadAgainstWholeLog(t *testing.T) { rapid.Check(t, headProgram) }
+func TestPendingStateAgainstWholeLog(t *testing.T) { rapid.Check(t, pendingProgram) }
 
-func FuzzHead(f *testing.F) { f.Fuzz(rapid.MakeFuzz(headProgram)) }
+func FuzzPendingState(f *testing.F) { f.Fuzz(rapid.MakeFuzz(pendingProgram)) }
 
-// TestIdleOfMany compares Idle with a sort of all producers, where there are more than one entry may forget.
+// TestIdleOfMany compares Idle with a full sort when there are more than MaxExpiredPerEntry
+// producers.
 func TestIdleOfMany(t *testing.T) {
 	const seed = 7
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -241,70 +243,70 @@ func TestIdleOfMany(t *testing.T) {
 			now := int64(i)
 			l.follow(modelEvent{clock: &now})
 		}
-		l.follow(modelEvent{stamp: batch.Identity{ID: batch.ProducerID(rng.Uint32())}, base: batch.Offset(i)})
+		l.follow(modelEvent{identity: batch.Identity{ID: batch.ProducerID(rng.Uint32())}, base: batch.Offset(i)})
 	}
-	l.propose(modelEvent{forget: l.head.Idle(50, 3)})
+	l.propose(modelEvent{expire: l.pendingState.Idle(50, 3)})
 	for _, e := range slices.Clone(l.applied[100:200]) {
 		if e.isBatch() {
-			s := batch.Identity{ID: e.stamp.ID, First: 1, Last: 1}
-			l.propose(modelEvent{stamp: s, base: l.next()})
+			s := batch.Identity{ID: e.identity.ID, First: 1, Last: 1}
+			l.propose(modelEvent{identity: s, base: l.next()})
 		}
 	}
 	state := l.whole()
-	for _, most := range []int{1, 2, 3, 64, 65, 1000, MaxExpiredPerEntry - 1, MaxExpiredPerEntry, MaxExpiredPerEntry + 1, math.MaxInt} {
+	for _, limit := range []int{1, 2, 3, 64, 65, 1000, MaxExpiredPerEntry - 1, MaxExpiredPerEntry, MaxExpiredPerEntry + 1, math.MaxInt} {
 		for _, before := range []int64{100, 2000, math.MaxInt64} {
-			want, _ := l.idle(state, before, min(most, MaxExpiredPerEntry))
-			if got := l.head.Idle(before, most); !slices.Equal(got, want) {
-				t.Errorf("seed %d: idle since %d, at most %d: %d producers, %d wanted", seed, before, most, len(got), len(want))
+			want, _ := l.idle(state, before, min(limit, MaxExpiredPerEntry))
+			if got := l.pendingState.Idle(before, limit); !slices.Equal(got, want) {
+				t.Errorf("seed %d: Idle(%d, %d) returned %d producers that differ from the %d expected", seed, before, limit, len(got), len(want))
 			}
 		}
 	}
 }
 
-// TestIdleAtTheExtremes: no log time and no id is taken for "none".
+// No valid log time or ID is mistaken for a sentinel.
 func TestIdleAtTheExtremes(t *testing.T) {
 	for _, clock := range []int64{-1, 0, math.MaxInt64} {
 		table := New(RulesVersion, 0)
 		table.SetClock(clock)
 		table.Record(batch.Identity{ID: 0}, 0)
-		head := NewPendingState(table)
-		if got := head.OldestClock(); got != clock {
-			t.Errorf("oldest clock %d, want %d", got, clock)
+		pendingState := NewPendingState(table)
+		if got := pendingState.OldestClock(); got != clock {
+			t.Errorf("OldestClock() = %d, want %d", got, clock)
 		}
-		if got := head.Idle(clock, 1); !slices.Equal(got, []ExpiredProducer{{NextSequence: 1}}) {
-			t.Errorf("idle since %d: %+v", clock, got)
+		if got := pendingState.Idle(clock, 1); !slices.Equal(got, []ExpiredProducer{{NextSequence: 1}}) {
+			t.Errorf("unexpected Idle(%d) = %+v", clock, got)
 		}
-		if got := head.Idle(clock-1, 1); clock > -1 && len(got) > 0 {
-			t.Errorf("idle since %d: %+v", clock-1, got)
+		if got := pendingState.Idle(clock-1, 1); clock > -1 && len(got) > 0 {
+			t.Errorf("unexpected Idle(%d) = %+v", clock-1, got)
 		}
 	}
 }
 
-// TestHeadMarksAreBounded: the lowest of too many marks merge on the head as they will in the table.
-func TestHeadMarksAreBounded(t *testing.T) {
+// Excess watermarks merge into the floor in the PendingState as they later do in the table.
+func TestPendingWatermarksMergeIntoFloor(t *testing.T) {
 	const seed = 8
 	l := newLeader(0)
 	for _, start := range rand.New(rand.NewPCG(seed, seed)).Perm(1300) {
 		s := batch.Identity{ID: batch.ProducerID(start)<<32 | 5}
-		l.follow(modelEvent{stamp: s, base: l.next()})
+		l.follow(modelEvent{identity: s, base: l.next()})
 	}
 	check := func() {
 		t.Helper()
-		if n := len(l.head.marks.list); n > marksMax {
-			t.Fatalf("seed %d: %d marks", seed, n)
+		if n := len(l.pendingState.watermarks.list); n > maxWatermarks {
+			t.Fatalf("seed %d: %d watermarks, want at most maxWatermarks", seed, n)
 		}
 		state := l.whole()
 		for start := range batch.ProducerID(1301) {
 			for counter := range batch.ProducerID(7) {
 				s := batch.Identity{ID: start<<32 | counter, First: 1, Last: 1}
-				if got, want := l.head.Decide(s), state.decide(s); got != want {
-					t.Fatalf("seed %d: decide %+v: %+v, the model says %+v", seed, s, got, want)
+				if got, want := l.pendingState.Decide(s), state.decide(s); got != want {
+					t.Fatalf("seed %d: Decide(%+v) = %+v, want %+v", seed, s, got, want)
 				}
 			}
 		}
 	}
-	for list := l.head.Idle(0, 400); len(list) > 0; list = l.head.Idle(0, 400) {
-		l.propose(modelEvent{forget: list})
+	for list := l.pendingState.Idle(0, 400); len(list) > 0; list = l.pendingState.Idle(0, 400) {
+		l.propose(modelEvent{expire: list})
 	}
 	check()
 	for range 2 {
@@ -317,37 +319,37 @@ func TestHeadMarksAreBounded(t *testing.T) {
 	check()
 }
 
-// TestHeadIsBounded: a head takes memory for what is on its way, and gives it back.
-func TestHeadIsBounded(t *testing.T) {
+// A PendingState uses memory only for pending proposals, and releases it.
+func TestPendingStateReleasesMemory(t *testing.T) {
 	table, ids := filled(20_000)
-	head := NewPendingState(table)
-	stamp := func(id batch.ProducerID) batch.Identity { return batch.Identity{ID: id, First: 50, Last: 59} }
+	pendingState := NewPendingState(table)
+	identity := func(id batch.ProducerID) batch.Identity { return batch.Identity{ID: id, First: 50, Last: 59} }
 	for round := range batch.Offset(3) {
 		for i, id := range ids[:10_000] {
-			s := stamp(id)
+			s := identity(id)
 			s.First, s.Last = s.First+batch.Sequence(10*round), s.Last+batch.Sequence(10*round)
-			head.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10)
+			pendingState.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10)
 		}
 	}
-	list := head.Idle(math.MaxInt64, MaxExpiredPerEntry)
-	head.Expire(list)
-	if n := len(head.touched.slots); head.touched.n != 10_000+MaxExpiredPerEntry || n > 4*head.touched.n {
-		t.Errorf("%d producers in %d slots", head.touched.n, n)
+	list := pendingState.Idle(math.MaxInt64, MaxExpiredPerEntry)
+	pendingState.Expire(list)
+	if n := len(pendingState.overlay.slots); pendingState.overlay.n != 10_000+MaxExpiredPerEntry || n > 4*pendingState.overlay.n {
+		t.Errorf("%d producers in %d slots", pendingState.overlay.n, n)
 	}
 	for round := range batch.Offset(3) {
 		for i, id := range ids[:10_000] {
-			s := stamp(id)
+			s := identity(id)
 			s.First, s.Last = s.First+batch.Sequence(10*round), s.Last+batch.Sequence(10*round)
 			table.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10)
-			head.Applied(s)
+			pendingState.Applied(s)
 		}
 	}
 	table.Expire(list)
-	head.ExpireApplied(list)
-	if n := len(head.touched.slots); head.touched.n != 0 || n >= shrinkMin || head.marks != &table.marks {
-		t.Errorf("%d producers in %d slots, marks of its own: %v", head.touched.n, n, head.marks != &table.marks)
+	pendingState.ExpireApplied(list)
+	if n := len(pendingState.overlay.slots); pendingState.overlay.n != 0 || n >= shrinkMin || pendingState.watermarks != &table.watermarks {
+		t.Errorf("after applying: %d producers in %d slots, own watermarks = %v", pendingState.overlay.n, n, pendingState.watermarks != &table.watermarks)
 	}
-	if head.Producers() != 20_000-MaxExpiredPerEntry || table.Producers() != head.Producers() {
-		t.Errorf("%d producers, %d in the table", head.Producers(), table.Producers())
+	if pendingState.Producers() != 20_000-MaxExpiredPerEntry || table.Producers() != pendingState.Producers() {
+		t.Errorf("%d producers, %d in the table", pendingState.Producers(), table.Producers())
 	}
 }

@@ -8,26 +8,27 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// windowMax is the number of batches of a producer that are remembered. It is Kafka's: a client with idempotence on
-// has at most five requests in flight to one leader. For retries that outlive their leader see package pipeline.
+// windowMax is the number of batches kept per producer. As in Kafka, an idempotent producer has at
+// most five requests in flight to one leader. Package reorder handles retries that outlive a
+// leader.
 const windowMax = 5
 
-// producer is what a partition remembers of one producer. Batches are kept oldest first. A batch begins at the
-// sequence after its predecessor's last, so only the oldest one's first is kept: a window with a gap cannot be
-// written down. Without a batch (n == 0) nothing is known, which lasts only until the batch at hand is recorded.
+// producer is the state of one producer on one partition. Batches are ordered oldest first. Each
+// starts where the previous one ends, so only the oldest first sequence is stored and a gap cannot
+// be represented. The window is empty (n == 0) only until the first batch is recorded.
 type producer struct {
 	epoch batch.Epoch
 	n     uint8
-	first batch.Sequence            // of the oldest batch's first record
-	last  [windowMax]batch.Sequence // of each batch's last record
-	base  [windowMax]batch.Offset   // of each batch's first record
+	first batch.Sequence            // first sequence of the oldest batch
+	last  [windowMax]batch.Sequence // last sequence of each batch
+	base  [windowMax]batch.Offset   // base offset of each batch
 	clock int64                     // log time of the last batch
 }
 
-// next is the sequence with which the next batch begins. The window must not be empty.
+// next returns the next expected sequence. The window must not be empty.
 func (p *producer) next() batch.Sequence { return batch.AddSequence(p.last[p.n-1], 1) }
 
-// firstOf is the first sequence of batch i of the window.
+// firstOf returns the first sequence of batch i.
 func (p *producer) firstOf(i int) batch.Sequence {
 	if i == 0 {
 		return p.first
@@ -35,17 +36,16 @@ func (p *producer) firstOf(i int) batch.Sequence {
 	return batch.AddSequence(p.last[i-1], 1)
 }
 
-// lastOffset is the offset of the last record of batch i of the window.
+// lastOffset returns the offset of the last record of batch i.
 func (p *producer) lastOffset(i int) batch.Offset {
 	return p.base[i] + batch.Offset(distance(p.firstOf(i), p.last[i]))
 }
 
-// distance is how many sequences lie between from and to, going up modulo 2^31.
+// distance returns to - from modulo 2^31.
 func distance(from, to batch.Sequence) uint32 { return (uint32(to) - uint32(from)) & math.MaxInt32 }
 
-// decide judges a batch of a producer whose window is not empty, lines 1 to 4 and 6 of the rule, and writes the
-// decision into d. A Decision that is returned from function to function is copied each time, which cost more than
-// the judgement.
+// decide applies rules 1 to 4 and 6 to a producer with a non-empty window. It writes the result to
+// d because copying a returned Decision through each call cost more than the rules themselves.
 func (p *producer) decide(s batch.Identity, d *Decision) {
 	next := p.next()
 	*d = Decision{Base: -1, Last: -1, Expected: next, SeenEpoch: p.epoch}
@@ -76,7 +76,7 @@ func (p *producer) decide(s batch.Identity, d *Decision) {
 	}
 }
 
-// record remembers a batch for which the verdict was Append, stored at base at the log time clock.
+// record adds a batch with outcome Append, stored at offset base at log time clock.
 func (p *producer) record(s batch.Identity, base batch.Offset, clock int64) {
 	if s.Epoch != p.epoch {
 		p.n = 0
@@ -95,7 +95,7 @@ func (p *producer) record(s batch.Identity, base batch.Offset, clock int64) {
 	p.epoch, p.clock = s.Epoch, clock
 }
 
-// check returns an error unless (D1), (D2), (D3) hold, of which the representation excludes a gap in the sequences.
+// check verifies (D1) to (D3). The representation already rules out sequence gaps.
 func (p *producer) check(id batch.ProducerID) error {
 	if id < 0 || p.epoch < 0 || p.n < 1 || p.n > windowMax || p.first < 0 {
 		return fmt.Errorf("check producer %d: epoch %d, %d batches, first sequence %d", id, p.epoch, p.n, p.first)
@@ -103,17 +103,17 @@ func (p *producer) check(id batch.ProducerID) error {
 	for i := range int(p.n) {
 		switch {
 		case p.last[i] < 0 || distance(p.firstOf(i), p.last[i]) == math.MaxInt32:
-			return fmt.Errorf("check producer %d: sequences %d to %d", id, p.firstOf(i), p.last[i])
+			return fmt.Errorf("check producer %d: invalid sequences %d to %d", id, p.firstOf(i), p.last[i])
 		case p.base[i] < 0 || p.base[i] > batch.MaxBaseOffset || i > 0 && p.base[i] <= p.lastOffset(i-1):
-			return fmt.Errorf("check producer %d: batch %d at offset %d, out of range or taken", id, i, p.base[i])
+			return fmt.Errorf("check producer %d: batch %d at offset %d is out of range or overlaps the previous one", id, i, p.base[i])
 		}
 	}
 	return nil
 }
 
-// checkStamp panics unless s is one that a batch check let pass.
-func checkStamp(s batch.Identity) {
+// checkIdentity panics if s could not have come from a validated batch.
+func checkIdentity(s batch.Identity) {
 	if s.Epoch < 0 || s.First < 0 || s.Last < 0 || distance(s.First, s.Last) == math.MaxInt32 {
-		invariant.Bug("decide unchecked: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
+		invariant.Bug("decide on an unvalidated batch: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
 	}
 }

@@ -9,13 +9,13 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The producers of the random programs: neighbours within a start number, neighbouring start numbers, the extremes.
+// someIDs has adjacent IDs within a block, adjacent blocks, and the extremes.
 var someIDs = []batch.ProducerID{0, 1, 2, 7 << 32, 7<<32 | 1, 7<<32 | math.MaxUint32, 8 << 32, math.MaxInt64}
 
 const maxSequence = batch.Sequence(math.MaxInt32)
 
-// drawStamp draws a batch that is likely to matter: next in sequence, a retry, near either, or anything.
-func drawStamp(t *rapid.T, state modelState) batch.Identity {
+// drawIdentity draws a batch that is next in sequence, a retry, close to either, or arbitrary.
+func drawIdentity(t *rapid.T, state modelState) batch.Identity {
 	if rapid.IntRange(0, 19).Draw(t, "without producer") == 0 {
 		return batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	}
@@ -23,13 +23,13 @@ func drawStamp(t *rapid.T, state modelState) batch.Identity {
 	known := state.known[id]
 	s := batch.Identity{ID: id}
 	if len(known) > 0 {
-		s.Epoch = known[0].stamp.Epoch
+		s.Epoch = known[0].identity.Epoch
 		s.First = modelNext(known)
 	}
 	switch rapid.SampledFrom([]string{"next", "next", "next", "retry", "epoch", "near", "any"}).Draw(t, "shape") {
 	case "retry":
 		if len(known) > 0 {
-			s = rapid.SampledFrom(known[max(0, len(known)-7):]).Draw(t, "original").stamp
+			s = rapid.SampledFrom(known[max(0, len(known)-7):]).Draw(t, "original").identity
 		}
 		if rapid.Bool().Draw(t, "whole") {
 			return s
@@ -50,16 +50,16 @@ func drawStamp(t *rapid.T, state modelState) batch.Identity {
 	return s
 }
 
-// length is the number of offsets that a batch takes.
+// length returns the number of offsets in a batch.
 func length(s batch.Identity) batch.Offset { return batch.Offset(distance(s.First, s.Last)) + 1 }
 
-// drawForget lists producers to forget, some of them with fields that are not right.
-func drawForget(t *rapid.T, state modelState) []ExpiredProducer {
+// drawExpired draws producers to expire, some with mismatched fields.
+func drawExpired(t *rapid.T, state modelState) []ExpiredProducer {
 	list := []ExpiredProducer{}
-	for _, id := range rapid.SliceOfN(rapid.SampledFrom(someIDs), 0, 3).Draw(t, "forget") {
+	for _, id := range rapid.SliceOfN(rapid.SampledFrom(someIDs), 0, 3).Draw(t, "expire") {
 		f := ExpiredProducer{ID: id}
 		if known := state.known[id]; len(known) > 0 {
-			f.Epoch, f.NextSequence = known[0].stamp.Epoch, modelNext(known)
+			f.Epoch, f.NextSequence = known[0].identity.Epoch, modelNext(known)
 		}
 		switch rapid.IntRange(0, 5).Draw(t, "wrong field") {
 		case 0:
@@ -74,40 +74,39 @@ func drawForget(t *rapid.T, state modelState) []ExpiredProducer {
 
 // drawEvent draws an entry that is not a batch.
 func drawEvent(t *rapid.T, state modelState) modelEvent {
-	kinds := []string{"clock", "clock", "clock", "forget", "forget", "forget", "everything"}
+	kinds := []string{"clock", "clock", "clock", "expire", "expire", "expire", "everything"}
 	switch rapid.SampledFrom(kinds).Draw(t, "entry") {
 	case "clock":
 		ms := rapid.Int64Range(-5, 1000).Draw(t, "clock")
 		return modelEvent{clock: &ms}
-	case "forget":
-		return modelEvent{forget: drawForget(t, state)}
+	case "expire":
+		return modelEvent{expire: drawExpired(t, state)}
 	}
 	return modelEvent{everything: true}
 }
 
-// apply brings an entry into a table.
+// apply applies the entry to a table.
 func (e modelEvent) apply(t *Table) {
 	switch {
 	case e.clock != nil:
 		t.SetClock(*e.clock)
-	case e.forget != nil:
-		t.Expire(e.forget)
+	case e.expire != nil:
+		t.Expire(e.expire)
 	case e.everything:
 		t.RaiseAllWatermarks()
 	default:
-		t.Record(e.stamp, e.base)
+		t.Record(e.identity, e.base)
 	}
 }
 
-func (e modelEvent) isBatch() bool { return e.clock == nil && e.forget == nil && !e.everything }
+func (e modelEvent) isBatch() bool { return e.clock == nil && e.expire == nil && !e.everything }
 
-// tableProgram runs one random program on a table and on the model: they agree on every decision, also those that
-// are only asked for, and on every byte; a table read back is the same table, and so is a copy, whatever happens to
-// the other.
+// tableProgram runs a random program on a table and the model, which must agree on every decision
+// and on the encoding. A parsed or cloned table must equal the original and be independent of it.
 func tableProgram(t *rapid.T) {
 	floor := rapid.SampledFrom([]uint32{0, 0, 0, 1, 8, math.MaxUint32}).Draw(t, "floor")
 	m, table, next := &model{floor: floor}, New(RulesVersion, floor), batch.Offset(0)
-	left := map[*Table][]byte{} // tables that the program went away from, and what they were
+	left := map[*Table][]byte{} // abandoned tables and their last encoding
 	for range rapid.IntRange(1, 40).Draw(t, "steps") {
 		state := m.state()
 		if rapid.IntRange(0, 5).Draw(t, "not a batch") == 0 {
@@ -115,17 +114,17 @@ func tableProgram(t *rapid.T) {
 			e.apply(table)
 			m.events = append(m.events, e)
 		} else {
-			s := drawStamp(t, state)
+			s := drawIdentity(t, state)
 			before := table.AppendTo(nil)
 			got, want := table.Decide(s), state.decide(s)
 			if got != want {
-				t.Fatalf("decide %+v: %+v, the model says %+v", s, got, want)
+				t.Fatalf("Decide(%+v) = %+v, want %+v", s, got, want)
 			}
 			if !bytes.Equal(before, table.AppendTo(nil)) {
-				t.Fatalf("decide %+v changed the table", s)
+				t.Fatalf("Decide(%+v) modified the table", s)
 			}
 			if got.Outcome == Append {
-				e := modelEvent{stamp: s, base: next}
+				e := modelEvent{identity: s, base: next}
 				e.apply(table)
 				m.events = append(m.events, e)
 				next += length(s)
@@ -134,7 +133,7 @@ func tableProgram(t *rapid.T) {
 		data := table.AppendTo(nil)
 		state = m.state()
 		if want := state.bytes(); !bytes.Equal(data, want) {
-			t.Fatalf("bytes\n%x, the model writes\n%x", data, want)
+			t.Fatalf("encoding =\n%x, want\n%x", data, want)
 		}
 		if err := table.Check(); err != nil {
 			t.Fatal(err)
@@ -144,9 +143,9 @@ func tableProgram(t *rapid.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(parsed.AppendTo(nil), data) {
-			t.Fatal("a table read back is another one")
+			t.Fatal("parsed table differs from the original")
 		}
-		switch rapid.IntRange(0, 9).Draw(t, "go on with") {
+		switch rapid.IntRange(0, 9).Draw(t, "continue with") {
 		case 0:
 			table = parsed
 		case 1:
@@ -158,7 +157,7 @@ func tableProgram(t *rapid.T) {
 	}
 	for old, data := range left {
 		if !bytes.Equal(old.AppendTo(nil), data) {
-			t.Fatal("a table and its copy are not independent")
+			t.Fatal("a table and its clone are not independent")
 		}
 	}
 }

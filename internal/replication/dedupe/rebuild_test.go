@@ -10,53 +10,54 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The settings of the partition in the random lives of TestTableIsRebuiltFromTheLog.
+// Partition settings for TestTableIsRebuiltFromTheLog.
 const (
-	lifeProducersMax  = 4
-	lifeEvictionAge   = 20 // of log time
-	lifeExpiration    = 60
-	lifeClockInterval = 5
+	simProducersMax  = 4
+	simEvictionAge   = 20 // in log time
+	simExpiration    = 60
+	simClockInterval = 5
 )
 
-// life is a partition of one replica: its log in segments, each with a base snapshot once the state before it was
-// there, and a leader who looks after the limits.
-type life struct {
+// partitionSim simulates a single-replica partition: a segmented log with a snapshot per segment,
+// and a leader that enforces the producer limits.
+type partitionSim struct {
 	*leader
 	now int64 // log time
-	// firsts are the places in the log where the retained segments begin. The log itself is kept whole, for the
-	// comparison.
-	firsts []int
-	clones map[int]*Table // taken where a segment begins, not written yet
-	bases  map[int][]byte
+	// segmentStarts are the log positions at which the retained segments start. The whole log is
+	// kept for comparison.
+	segmentStarts []int
+	clones        map[int]*Table // taken at a segment start, not yet written
+	snapshots     map[int][]byte
 }
 
-func newLife() *life {
-	l := &life{leader: newLeader(0), firsts: []int{0}, clones: map[int]*Table{}, bases: map[int][]byte{}}
-	l.reached()
+func newPartitionSim() *partitionSim {
+	l := &partitionSim{leader: newLeader(0), segmentStarts: []int{0}, clones: map[int]*Table{}, snapshots: map[int][]byte{}}
+	l.maybeClone()
 	l.write(0)
 	return l
 }
 
-// reached takes the state for a base snapshot where a segment begins that has none.
-func (l *life) reached() {
+// maybeClone clones the table if a segment without a snapshot starts at the applied position.
+func (l *partitionSim) maybeClone() {
 	at := len(l.applied)
-	if l.bases[at] == nil && slices.Contains(l.firsts, at) {
+	if l.snapshots[at] == nil && slices.Contains(l.segmentStarts, at) {
 		l.clones[at] = l.table.Clone()
 	}
 }
 
-// propose puts an entry into the log, with a clock entry before a batch when it is time for one.
-func (l *life) propose(e modelEvent) {
-	if e.isBatch() && l.now-l.head.Clock() >= lifeClockInterval {
+// propose appends an entry, preceded by a clock entry if one is due before a batch.
+func (l *partitionSim) propose(e modelEvent) {
+	if e.isBatch() && l.now-l.pendingState.Clock() >= simClockInterval {
 		now := l.now
 		l.leader.propose(modelEvent{clock: &now})
 	}
 	l.leader.propose(e)
 }
 
-// forget proposes to forget those who have been idle for so long, by way of the entry's bytes, and says how many they are.
-func (l *life) forget(t *rapid.T, idle int64, most int) int {
-	list := l.head.Idle(l.now-idle, most)
+// expire proposes the expiry of producers that have been idle for the given time, round-tripping
+// the entry through its encoding. It returns their number.
+func (l *partitionSim) expire(t *rapid.T, idle int64, limit int) int {
+	list := l.pendingState.Idle(l.now-idle, limit)
 	if len(list) == 0 {
 		return 0
 	}
@@ -64,87 +65,87 @@ func (l *life) forget(t *rapid.T, idle int64, most int) int {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.propose(modelEvent{forget: list})
+	l.propose(modelEvent{expire: list})
 	return len(list)
 }
 
-// produce brings a batch: a producer too many makes room for itself, or is sent away.
-func (l *life) produce(t *rapid.T, s batch.Identity) {
-	d := l.head.Decide(s)
-	if d.AddsProducer() && l.head.Producers() >= lifeProducersMax && l.forget(t, lifeEvictionAge, 2) == 0 {
+// produce submits a batch. At the producer limit a new producer evicts others or is rejected.
+func (l *partitionSim) produce(t *rapid.T, s batch.Identity) {
+	d := l.pendingState.Decide(s)
+	if d.AddsProducer() && l.pendingState.Producers() >= simProducersMax && l.expire(t, simEvictionAge, 2) == 0 {
 		return
 	}
 	if d.Outcome == Append {
-		l.propose(modelEvent{stamp: s, base: l.next()})
+		l.propose(modelEvent{identity: s, base: l.next()})
 	}
 }
 
-func (l *life) applySome(n int) {
+func (l *partitionSim) applySome(n int) {
 	for range min(n, len(l.pending)) {
 		l.apply()
-		l.reached()
+		l.maybeClone()
 	}
 }
 
-// write makes the base snapshots of the states that were taken, in any order.
-func (l *life) write(only int) {
+// write encodes the clones at even or odd positions, so that snapshots complete out of order.
+func (l *partitionSim) write(only int) {
 	for at, c := range l.clones {
 		if at%2 == only {
-			l.bases[at] = c.AppendTo(nil)
+			l.snapshots[at] = c.AppendTo(nil)
 			delete(l.clones, at)
 		}
 	}
 }
 
-// retain deletes the segments before the second one that has a base snapshot.
-func (l *life) retain() {
-	if bases := slices.Sorted(maps.Keys(l.bases)); len(bases) > 1 {
-		delete(l.bases, bases[0])
-		gone := func(at int) bool { return at < bases[1] }
+// retain deletes the segments before the second snapshot.
+func (l *partitionSim) retain() {
+	if snapshots := slices.Sorted(maps.Keys(l.snapshots)); len(snapshots) > 1 {
+		delete(l.snapshots, snapshots[0])
+		gone := func(at int) bool { return at < snapshots[1] }
 		maps.DeleteFunc(l.clones, func(at int, _ *Table) bool { return gone(at) })
-		l.firsts = slices.DeleteFunc(l.firsts, gone)
+		l.segmentStarts = slices.DeleteFunc(l.segmentStarts, gone)
 	}
 }
 
-// restart loses what was proposed but the oldest part, and starts from a base snapshot that is not always the newest: a
-// damaged one is passed over. What the node had in memory is gone, the states for base snapshots too.
-func (l *life) restart(t *rapid.T) {
+// restart keeps a random prefix of the proposals and recovers from a random snapshot, as if newer
+// ones were corrupt. All in-memory state is lost, including unwritten clones.
+func (l *partitionSim) restart(t *rapid.T) {
 	log := slices.Concat(l.applied, l.pending[:rapid.IntRange(0, len(l.pending)).Draw(t, "written")])
-	l.firsts = slices.DeleteFunc(l.firsts, func(at int) bool { return at > len(log) })
-	from := rapid.SampledFrom(slices.Sorted(maps.Keys(l.bases))).Draw(t, "base")
-	table, err := Parse(l.bases[from])
+	l.segmentStarts = slices.DeleteFunc(l.segmentStarts, func(at int) bool { return at > len(log) })
+	from := rapid.SampledFrom(slices.Sorted(maps.Keys(l.snapshots))).Draw(t, "base")
+	table, err := Parse(l.snapshots[from])
 	if err != nil {
 		t.Fatal(err)
 	}
-	maps.DeleteFunc(l.bases, func(at int, _ []byte) bool { return at > from })
-	l.leader = &leader{table: table, head: NewPendingState(table), applied: slices.Clone(log[:from])}
+	maps.DeleteFunc(l.snapshots, func(at int, _ []byte) bool { return at > from })
+	l.leader = &leader{table: table, pendingState: NewPendingState(table), applied: slices.Clone(log[:from])}
 	clear(l.clones)
 	for _, e := range log[from:] {
 		l.follow(e)
-		l.reached()
+		l.maybeClone()
 	}
-	l.head = NewPendingState(table)
+	l.pendingState = NewPendingState(table)
 }
 
-// step is one step of a life.
-func (l *life) step(t *rapid.T) {
+// step performs one random operation.
+func (l *partitionSim) step(t *rapid.T) {
 	switch rapid.SampledFrom([]string{
 		"produce", "produce", "produce", "produce", "time", "time", "expire", "apply", "apply", "roll", "write", "retain", "restart",
 	}).Draw(t, "step") {
 	case "produce":
 		for range rapid.IntRange(1, 5).Draw(t, "batches") {
-			l.produce(t, drawStamp(t, l.whole()))
+			l.produce(t, drawIdentity(t, l.whole()))
 		}
 	case "time":
 		l.now += rapid.Int64Range(1, 50).Draw(t, "time")
 	case "expire":
-		l.forget(t, lifeExpiration, MaxExpiredPerEntry)
+		l.expire(t, simExpiration, MaxExpiredPerEntry)
 	case "apply":
 		l.applySome(rapid.IntRange(1, 8).Draw(t, "entries"))
 	case "roll":
-		if end := len(l.applied) + len(l.pending); end > l.firsts[len(l.firsts)-1] {
-			l.firsts = append(l.firsts, end)
-			l.reached()
+		if end := len(l.applied) + len(l.pending); end > l.segmentStarts[len(l.segmentStarts)-1] {
+			l.segmentStarts = append(l.segmentStarts, end)
+			l.maybeClone()
 		}
 	case "write":
 		l.write(rapid.IntRange(0, 1).Draw(t, "which"))
@@ -155,28 +156,29 @@ func (l *life) step(t *rapid.T) {
 	}
 }
 
-// check compares everything that was kept with the log from its first entry on.
-func (l *life) check(t *rapid.T) {
+// check compares the table and all snapshots with a replay of the whole log.
+func (l *partitionSim) check(t *rapid.T) {
 	state := l.whole()
-	if what := l.complaint(state); what != "" {
+	if what := l.mismatch(state); what != "" {
 		t.Fatalf("%s is wrong after %+v, proposed %+v", what, l.applied, l.pending)
 	}
-	if len(state.known) > lifeProducersMax {
-		t.Fatalf("%d producers are remembered", len(state.known))
+	if len(state.known) > simProducersMax {
+		t.Fatalf("%d producers, want at most simProducersMax", len(state.known))
 	}
-	for at, base := range l.bases {
+	for at, base := range l.snapshots {
 		m := model{events: l.applied[:at]}
 		s := m.state()
 		if !bytes.Equal(base, s.bytes()) {
-			t.Fatalf("the base at %d is %x, the log says %x", at, base, s.bytes())
+			t.Fatalf("snapshot at %d = %x, want %x", at, base, s.bytes())
 		}
 	}
 }
 
-// lifeProgram: after whatever script of produce, retry, expire, evict, roll, write a base, retain and restart, the
-// table and every base snapshot equal the table rebuilt from the whole log, byte for byte.
-func lifeProgram(t *rapid.T) {
-	l := newLife()
+// rebuildProgram produces, retries, expires, evicts, rolls, snapshots, applies retention and
+// restarts at random. The table and every snapshot must equal a replay of the whole log, byte for
+// byte.
+func rebuildProgram(t *rapid.T) {
+	l := newPartitionSim()
 	for range rapid.IntRange(1, 80).Draw(t, "steps") {
 		l.step(t)
 		l.check(t)
@@ -185,13 +187,13 @@ func lifeProgram(t *rapid.T) {
 	l.write(0)
 	l.write(1)
 	l.check(t)
-	if newest := l.firsts[len(l.firsts)-1]; l.bases[newest] == nil {
-		t.Fatalf("the segment that begins at %d has no base", newest)
+	if newest := l.segmentStarts[len(l.segmentStarts)-1]; l.snapshots[newest] == nil {
+		t.Fatalf("segment at %d has no snapshot", newest)
 	}
 	l.restart(t)
 	l.check(t)
 }
 
-func TestTableIsRebuiltFromTheLog(t *testing.T) { rapid.Check(t, lifeProgram) }
+func TestTableIsRebuiltFromTheLog(t *testing.T) { rapid.Check(t, rebuildProgram) }
 
-func FuzzTableIsRebuiltFromTheLog(f *testing.F) { f.Fuzz(rapid.MakeFuzz(lifeProgram)) }
+func FuzzTableIsRebuiltFromTheLog(f *testing.F) { f.Fuzz(rapid.MakeFuzz(rebuildProgram)) }

@@ -10,38 +10,38 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// What random programs meet by chance, the tests in this file meet for certain: they go through all scripts of a
-// small world, up to a length. A world is small when few producers, epochs and sequences are in it; an error in the rule
-// that needs a large one to show would have to count past what the window, the wrap and two epochs have to offer.
+// The tests in this file enumerate every script up to a length over a small scope: a few producers,
+// epochs and sequences. They are certain to reach what random programs reach by chance. A bug that
+// needs a larger scope would have to depend on more than the window, the wrap and two epochs.
 //
-// Only steps that change something make a script longer. After each step every batch of the world is asked for, so a
-// refused batch and a retry are tried everywhere, and as they must leave no trace, going on behind them would be
-// going on without them.
-var deeper = flag.Int("deeper", 0, "steps that the scripts of the small-scope tests have beyond their usual length")
+// Only state-changing steps lengthen a script. After each step every batch in the scope is decided,
+// so rejections and retries are tried everywhere. They must not change state, so there is no need
+// to continue a script after them.
+var deeper = flag.Int("deeper", 0, "extra steps for the scripts of the small-scope tests")
 
-// world is what scripts are made of.
-type world struct {
+// scope defines the steps from which scripts are built.
+type scope struct {
 	name    string
-	floor   uint32 // at birth
+	floor   uint32 // initial floor
 	ids     []batch.ProducerID
 	epochs  batch.Epoch
 	firsts  []batch.Sequence
-	lengths int32 // 1 to this
-	entries bool  // forgetting and marking are steps too
-	steps   int   // of the longest scripts
+	lengths int32 // batches have 1 to this many records
+	entries bool  // include expire and mark-everything entries
+	steps   int   // maximum script length
 }
 
-// around returns the sequences from before the wrap to behind it.
-func around(before, behind int32) []batch.Sequence {
+// around returns the given numbers of sequences before and after the wrap.
+func around(before, after int32) []batch.Sequence {
 	var list []batch.Sequence
-	for i := range before + behind {
+	for i := range before + after {
 		list = append(list, batch.AddSequence(maxSequence-batch.Sequence(before-1), i))
 	}
 	return list
 }
 
-// stamps returns every batch of the world.
-func (w world) stamps() []batch.Identity {
+// identities returns every batch in the scope.
+func (w scope) identities() []batch.Identity {
 	var all []batch.Identity
 	for _, id := range w.ids {
 		for epoch := range w.epochs {
@@ -55,32 +55,32 @@ func (w world) stamps() []batch.Identity {
 	return all
 }
 
-// depth is how long the scripts are in this run.
-func (w world) depth() int {
+// depth returns the script length for this run.
+func (w scope) depth() int {
 	if testing.Short() {
 		return w.steps - 2
 	}
 	return w.steps + *deeper
 }
 
-// TestEveryScriptOfATable goes through all scripts of stored batches, forgetting and marking. At each of their ends
-// the table and the model write the same bytes and agree on every batch; a table that was written and read back goes
-// on. Each step is at a log time of its own.
+// TestEveryScriptOfATable enumerates scripts of batches, expire and mark-everything entries. After
+// each step the table and the model must agree on the encoding and on every batch, and the script
+// continues on a parsed copy. Each step has its own log time.
 func TestEveryScriptOfATable(t *testing.T) {
-	for _, w := range []world{
-		// Long enough to fill the window, move it on and begin it anew.
+	for _, w := range []scope{
+		// Long enough to fill, slide and reset the window.
 		{name: "window", ids: []batch.ProducerID{5}, epochs: 2, firsts: around(1, 9), lengths: 2, steps: 8},
 		{name: "window across the wrap", floor: floorAll, ids: []batch.ProducerID{5}, epochs: 2, firsts: around(3, 5), lengths: 2, steps: 6},
-		{name: "forgotten", ids: []batch.ProducerID{5}, epochs: 2, firsts: around(2, 3), lengths: 2, entries: true, steps: 5},
-		// Neighbours under one mark.
+		{name: "expired", ids: []batch.ProducerID{5}, epochs: 2, firsts: around(2, 3), lengths: 2, entries: true, steps: 5},
+		// Adjacent IDs under one watermark.
 		{name: "two producers", ids: []batch.ProducerID{5, 6}, epochs: 2, firsts: around(2, 2), lengths: 2, entries: true, steps: 4},
 		{name: "two producers, batches only", ids: []batch.ProducerID{5, 6}, epochs: 2, firsts: around(2, 4), lengths: 3, steps: 4},
-		{name: "two producers, begin anywhere", floor: floorAll, ids: []batch.ProducerID{5, 6}, epochs: 2, firsts: around(2, 2), lengths: 2, steps: 3},
-		// The start number of the first is below the floor, the others have marks of their own.
-		{name: "three start numbers", floor: 1, ids: []batch.ProducerID{5, 1 << 32, 2 << 32}, epochs: 1, firsts: around(1, 2), lengths: 1, entries: true, steps: 5},
+		{name: "two producers, any first sequence", floor: floorAll, ids: []batch.ProducerID{5, 6}, epochs: 2, firsts: around(2, 2), lengths: 2, steps: 3},
+		// The first block is below the floor; the others get their own watermarks.
+		{name: "three blocks", floor: 1, ids: []batch.ProducerID{5, 1 << 32, 2 << 32}, epochs: 1, firsts: around(1, 2), lengths: 1, entries: true, steps: 5},
 	} {
 		t.Run(w.name, func(t *testing.T) {
-			v := tableScripts{world: w, all: w.stamps(), model: &model{floor: w.floor}}
+			v := tableScripts{scope: w, all: w.identities(), model: &model{floor: w.floor}}
 			v.visit(t, New(RulesVersion, w.floor), 0, w.depth())
 			t.Logf("%d scripts of up to %d steps, %d decisions", v.scripts, w.depth(), v.scripts*len(v.all))
 		})
@@ -88,19 +88,19 @@ func TestEveryScriptOfATable(t *testing.T) {
 }
 
 type tableScripts struct {
-	world
+	scope
 	all     []batch.Identity
 	model   *model
 	scripts int
 }
 
-// visit checks a table that came about as the model did, and every table that comes out of it in so many steps.
+// visit checks a table against the model, then every table reachable within the given steps.
 func (v *tableScripts) visit(t *testing.T, table *Table, next batch.Offset, steps int) {
 	v.scripts++
 	state := v.model.state()
 	data := table.AppendTo(nil)
 	if want := state.bytes(); !bytes.Equal(data, want) {
-		t.Fatalf("after %+v: bytes\n%x, the model writes\n%x", v.model.events, data, want)
+		t.Fatalf("after %+v: encoding =\n%x, want\n%x", v.model.events, data, want)
 	}
 	if err := table.Check(); err != nil {
 		t.Fatalf("after %+v: %v", v.model.events, err)
@@ -109,23 +109,23 @@ func (v *tableScripts) visit(t *testing.T, table *Table, next batch.Offset, step
 	for _, s := range v.all {
 		got := table.Decide(s)
 		if want := state.decide(s); got != want {
-			t.Fatalf("after %+v: decide %+v: %+v, the model says %+v", v.model.events, s, got, want)
+			t.Fatalf("after %+v: Decide(%+v) = %+v, want %+v", v.model.events, s, got, want)
 		}
 		if got.Outcome == Append {
 			appended = append(appended, s)
 		}
 	}
-	entries := v.entriesThatCount(table, state)
+	entries := v.effectiveEntries(table, state)
 	if !bytes.Equal(table.AppendTo(nil), data) {
-		t.Fatalf("after %+v: what should change nothing made it\n%s", v.model.events, show(table))
+		t.Fatalf("after %+v: a no-op changed the table to\n%s", v.model.events, show(table))
 	}
 	if steps == 0 {
 		return
 	}
 	for _, s := range appended {
-		v.step(t, data, modelEvent{stamp: s, base: next}, next+length(s), steps)
+		v.step(t, data, modelEvent{identity: s, base: next}, next+length(s), steps)
 	}
-	if !v.world.entries {
+	if !v.scope.entries {
 		return
 	}
 	for _, e := range entries {
@@ -133,9 +133,9 @@ func (v *tableScripts) visit(t *testing.T, table *Table, next batch.Offset, step
 	}
 }
 
-// entriesThatCount returns the entries that are no batch and change the table. Those that name a producer wrongly change nothing,
-// and are applied at once.
-func (v *tableScripts) entriesThatCount(table *Table, state modelState) []modelEvent {
+// effectiveEntries returns the non-batch entries that would change the table. It applies mismatched
+// expire entries, which must be no-ops, immediately.
+func (v *tableScripts) effectiveEntries(table *Table, state modelState) []modelEvent {
 	var list []modelEvent
 	for _, id := range v.ids {
 		known := state.known[id]
@@ -143,20 +143,20 @@ func (v *tableScripts) entriesThatCount(table *Table, state modelState) []modelE
 			table.Expire([]ExpiredProducer{{ID: id}})
 			continue
 		}
-		right := ExpiredProducer{ID: id, Epoch: known[0].stamp.Epoch, NextSequence: modelNext(known)}
-		epoch, sequence := right, right
+		valid := ExpiredProducer{ID: id, Epoch: known[0].identity.Epoch, NextSequence: modelNext(known)}
+		epoch, sequence := valid, valid
 		epoch.Epoch++
-		sequence.NextSequence = batch.AddSequence(right.NextSequence, math.MaxInt32)
+		sequence.NextSequence = batch.AddSequence(valid.NextSequence, math.MaxInt32)
 		table.Expire([]ExpiredProducer{epoch, sequence})
-		list = append(list, modelEvent{forget: []ExpiredProducer{right}})
+		list = append(list, modelEvent{expire: []ExpiredProducer{valid}})
 	}
-	if table.marks.floor != floorAll {
+	if table.watermarks.floor != floorAll {
 		list = append(list, modelEvent{everything: true})
 	}
 	return list
 }
 
-// step goes on from the table that data is.
+// step applies e to the table encoded in data and continues from there.
 func (v *tableScripts) step(t *testing.T, data []byte, e modelEvent, next batch.Offset, steps int) {
 	table, err := Parse(data)
 	if err != nil {
@@ -171,27 +171,27 @@ func (v *tableScripts) step(t *testing.T, data []byte, e modelEvent, next batch.
 	v.model.events = v.model.events[:len(v.model.events)-2]
 }
 
-// TestEveryScriptOfAHead goes through all scripts of a leader: batches and forgetting proposed, applied, taken back,
-// and committed by another leader. At each of their ends the head decides as the model does that has seen the whole log,
-// proposals included, and names the same producers as idle. Each proposal is at a log time of its own.
-func TestEveryScriptOfAHead(t *testing.T) {
-	for _, w := range []world{
+// TestEveryScriptOfAPendingState enumerates scripts in which batches and expiries are proposed,
+// applied, withdrawn, or committed by another leader. After each step Decide and Idle must agree
+// with a model of the whole log, including proposals. Each proposal has its own log time.
+func TestEveryScriptOfAPendingState(t *testing.T) {
+	for _, w := range []scope{
 		{name: "one producer", ids: []batch.ProducerID{5}, epochs: 2, firsts: around(1, 3), lengths: 2, steps: 6},
-		{name: "one producer, begins anywhere", floor: floorAll, ids: []batch.ProducerID{5}, epochs: 2, firsts: around(2, 2), lengths: 2, steps: 5},
+		{name: "one producer, any first sequence", floor: floorAll, ids: []batch.ProducerID{5}, epochs: 2, firsts: around(2, 2), lengths: 2, steps: 5},
 		{name: "two producers", ids: []batch.ProducerID{5, 6}, epochs: 2, firsts: around(1, 2), lengths: 1, steps: 6},
-		// Long enough to be forgotten, come back, and be forgotten again, all of it on its way at once or not.
+		// Long enough to expire, return and expire again, with any part of that pending.
 		{name: "one producer, one epoch", ids: []batch.ProducerID{5}, epochs: 1, firsts: []batch.Sequence{0, 1}, lengths: 1, steps: 9},
 		{name: "three producers", ids: []batch.ProducerID{5, 6, 1 << 32}, epochs: 1, firsts: []batch.Sequence{0, 1}, lengths: 1, steps: 6},
 	} {
 		t.Run(w.name, func(t *testing.T) {
-			v := headScripts{world: w, all: w.stamps()}
+			v := pendingScripts{scope: w, all: w.identities()}
 			v.visit(t, w.depth())
 			t.Logf("%d scripts of up to %d steps, %d decisions", v.scripts, w.depth(), v.scripts*len(v.all))
 		})
 	}
 }
 
-// leaderStep is one step of a leader: an entry proposed, or one of the others.
+// leaderStep is a proposal or another leaderEvent.
 type leaderStep struct {
 	propose *modelEvent
 	what    leaderEvent
@@ -203,51 +203,51 @@ const (
 	proposes   leaderEvent = iota
 	applies                // the oldest proposal
 	withdraws              // the newest proposal
-	stepsDown              // the proposals are lost, and this replica leads again
+	stepsDown              // the proposals are lost, and this replica is reelected
 	isReplaced             // another leader commits the proposals; then this replica leads
 )
 
-type headScripts struct {
-	world
+type pendingScripts struct {
+	scope
 	all     []batch.Identity
 	script  []leaderStep
 	scripts int
 }
 
-// visit checks a leader behind the script, and behind every script that goes on from there in so many steps.
-func (v *headScripts) visit(t *testing.T, steps int) {
+// visit checks the leader after the script and after every extension of up to the given steps.
+func (v *pendingScripts) visit(t *testing.T, steps int) {
 	v.scripts++
 	l := v.run()
 	state := l.whole()
-	if what := l.complaint(state); what != "" {
+	if what := l.mismatch(state); what != "" {
 		t.Fatalf("after %v: %s is wrong", v.script, what)
 	}
 	var following []leaderStep
 	for _, s := range v.all {
-		got, want := l.head.Decide(s), state.decide(s)
+		got, want := l.pendingState.Decide(s), state.decide(s)
 		if got != want {
-			t.Fatalf("after %v: decide %+v: %+v, the model says %+v", v.script, s, got, want)
+			t.Fatalf("after %v: Decide(%+v) = %+v, want %+v", v.script, s, got, want)
 		}
 		if got.Outcome == Append {
-			following = append(following, leaderStep{propose: &modelEvent{stamp: s, base: l.next()}})
+			following = append(following, leaderStep{propose: &modelEvent{identity: s, base: l.next()}})
 		}
 	}
-	idle := l.head.Idle(math.MaxInt64, math.MaxInt)
+	idle := l.pendingState.Idle(math.MaxInt64, math.MaxInt)
 	if want, _ := l.idle(state, math.MaxInt64, math.MaxInt); !slices.Equal(idle, want) {
-		t.Fatalf("after %v: idle are %+v, the model says %+v", v.script, idle, want)
+		t.Fatalf("after %v: Idle = %+v, want %+v", v.script, idle, want)
 	}
 	if steps == 0 {
 		return
 	}
 	for i := range idle {
 		for j := i + 1; j <= len(idle); j++ {
-			following = append(following, leaderStep{propose: &modelEvent{forget: idle[i:j]}})
+			following = append(following, leaderStep{propose: &modelEvent{expire: idle[i:j]}})
 		}
 	}
 	if len(l.pending) > 0 {
 		following = append(following, leaderStep{what: applies}, leaderStep{what: withdraws}, leaderStep{what: isReplaced})
 	}
-	if len(l.pending) > 2 { // taking back one proposal, with its clock, is stepping down
+	if len(l.pending) > 2 { // with one proposal and its clock entry, withdraws covers this
 		following = append(following, leaderStep{what: stepsDown})
 	}
 	for _, s := range following {
@@ -257,8 +257,8 @@ func (v *headScripts) visit(t *testing.T, steps int) {
 	}
 }
 
-// run carries out the script. Each proposal has a clock entry before it.
-func (v *headScripts) run() *leader {
+// run executes the script. A clock entry precedes each proposal.
+func (v *pendingScripts) run() *leader {
 	l := newLeader(v.floor)
 	for i, s := range v.script {
 		switch s.what {

@@ -7,9 +7,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// TestAppendRemembered: while producers come and go, and the table grows and shrinks around them, those who stay are listed
-// exactly once, as they are.
-func TestAppendRemembered(t *testing.T) {
+// Producers that stay in the table are listed exactly once and unchanged while others come and go
+// and the table resizes.
+func TestAppendProducerStatesListsEachOnce(t *testing.T) {
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, seed))
 		table, base := New(RulesVersion, 0), batch.Offset(0)
@@ -17,7 +17,7 @@ func TestAppendRemembered(t *testing.T) {
 			table.Record(batch.Identity{ID: id, First: 0, Last: 4}, base)
 			base += 5
 		}
-		stay, others := rng.IntN(3*rememberedAtOnce), rng.IntN(5*rememberedAtOnce)
+		stay, others := rng.IntN(3*statesPerCall), rng.IntN(5*statesPerCall)
 		for i := range stay {
 			add(batch.ProducerID(i))
 		}
@@ -37,7 +37,7 @@ func TestAppendRemembered(t *testing.T) {
 				break
 			}
 			if calls++; calls > 20 {
-				t.Fatalf("seed %d: no end", seed)
+				t.Fatalf("seed %d: iteration did not end", seed)
 			}
 			if there = !there; there {
 				come()
@@ -53,40 +53,40 @@ func TestAppendRemembered(t *testing.T) {
 			first, last, at := r.Batch(0)
 			if r.ID != batch.ProducerID(i) || r.Epoch() != 0 || r.LastSequence() != 4 || r.Clock() != -1 || r.Batches() != 1 ||
 				first != 0 || last != 4 || at != batch.Offset(5*i) {
-				t.Fatalf("seed %d: place %d of %d holds %+v", seed, i, len(list), *r)
+				t.Fatalf("seed %d: index %d of %d has unexpected state %+v", seed, i, len(list), *r)
 			}
 		}
 		if len(list) > stay && list[stay].ID < 1<<32 {
-			t.Fatalf("seed %d: producer %d twice", seed, list[stay].ID)
+			t.Fatalf("seed %d: producer %d listed twice", seed, list[stay].ID)
 		}
 	}
 }
 
-// A large table is copied in parts, so that its goroutine goes on in between.
-func TestRememberedComesInParts(t *testing.T) {
+// A large table is copied in chunks, so that its goroutine can work in between.
+func TestAppendProducerStatesReturnsChunks(t *testing.T) {
 	table := New(RulesVersion, 0)
-	for i := range 3 * rememberedAtOnce {
+	for i := range 3 * statesPerCall {
 		table.Record(batch.Identity{ID: batch.ProducerID(i)}, batch.Offset(i))
 	}
-	if list, next := table.AppendProducerStates(nil, 0); len(list) > rememberedAtOnce || next == 0 {
-		t.Errorf("%d producers at once, and then %d", len(list), next)
+	if list, next := table.AppendProducerStates(nil, 0); len(list) > statesPerCall || next == 0 {
+		t.Errorf("first chunk has %d producers and next = %d, want a partial result", len(list), next)
 	}
 }
 
-// A copy decides as the table did, whatever the table records afterwards.
-func TestRememberedBelow(t *testing.T) {
+// A ProducerState decides as the table did, whatever the table records later.
+func TestProducerStateBelow(t *testing.T) {
 	table, first := New(RulesVersion, 0), batch.Identity{ID: 7}
 	table.Record(first, 10)
 	table.Record(batch.Identity{ID: 7, First: 1, Last: 1}, 20)
 	for id, offset := range map[batch.ProducerID]batch.Offset{7: 20, 8: 21, -1: 21} {
 		if r, ok := table.ProducerStateBelow(id, offset); ok {
-			t.Errorf("producer %d below %d: %+v", id, offset, r)
+			t.Errorf("ProducerStateBelow(%d, %d) = %+v, want none", id, offset, r)
 		}
 	}
 	r, ok := table.ProducerStateBelow(7, 21)
 	want := table.Decide(first)
 	table.Record(batch.Identity{ID: 7, Epoch: 1}, 30)
 	if !ok || r.ID != 7 || r.Decide(first) != want {
-		t.Errorf("%+v, %v does not decide %+v", r, ok, want)
+		t.Errorf("state = %+v, %v; want one that decides %+v", r, ok, want)
 	}
 }

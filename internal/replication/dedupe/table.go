@@ -7,35 +7,36 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// RulesVersion is the version of the rule in the package comment, the only one so far. A partition's version is
-// part of its log, so that builds that know different versions decide alike.
+// RulesVersion is the version of the rules in the package comment, and the only one so far. A
+// partition's version is stored in its log, so that different builds make the same decisions.
 const RulesVersion uint16 = 1
 
-// KnowsRules reports whether this build can decide by that version.
+// SupportsRules reports whether this build implements a rules version.
 func SupportsRules(version uint16) bool { return version == RulesVersion }
 
-// Table is what one partition remembers of its producers: a function of the partition's committed entries and of
-// nothing else. It is not safe for concurrent use.
+// Table is the producer state of one partition. It depends only on the partition's committed
+// entries. It is not safe for concurrent use.
 type Table struct {
-	rules     uint16
-	clock     int64
-	marks     marks
-	producers byID[producer]
+	rules      uint16
+	clock      int64
+	watermarks expiryWatermarks
+	producers  byID[producer]
 }
 
-// New returns the table of a partition at birth. rules must be known (KnowsRules). Every producer id whose start
-// number is below floor is marked: it may have been forgotten, and may begin at any sequence.
+// New returns the table of a new partition. It panics unless SupportsRules(rules). Producer IDs in
+// blocks below floor count as possibly expired and may start at any sequence.
 func New(rules uint16, floor uint32) *Table {
 	if !SupportsRules(rules) {
-		invariant.Bug("make a table with rules %d, this build knows %d", rules, RulesVersion)
+		invariant.Bug("new table with rules version %d, this build supports %d", rules, RulesVersion)
 	}
-	return &Table{rules: rules, clock: -1, marks: marks{floor: floor}}
+	return &Table{rules: rules, clock: -1, watermarks: expiryWatermarks{floor: floor}}
 }
 
-// Rules is the version of the rule by which the table decides.
+// Rules returns the table's rules version.
 func (t *Table) Rules() uint16 { return t.rules }
 
-// SetRules applies a rules entry. It fails, and changes nothing, when this build does not know the version.
+// SetRules applies a rules entry. For an unsupported version it changes nothing and returns an
+// error that wraps ErrUnknownRules.
 func (t *Table) SetRules(version uint16) error {
 	if !SupportsRules(version) {
 		return fmt.Errorf("set rules %d: %w", version, ErrUnknownRules)
@@ -44,42 +45,42 @@ func (t *Table) SetRules(version uint16) error {
 	return nil
 }
 
-// Clock is the partition's log time in milliseconds: that of its last clock entry, -1 before the first.
+// Clock returns the log time of the last clock entry in milliseconds, or -1 before the first.
 func (t *Table) Clock() int64 { return t.clock }
 
-// SetClock applies a clock entry. Log time does not go backwards: an earlier time changes nothing.
+// SetClock applies a clock entry. Log time never decreases: an earlier time is ignored.
 func (t *Table) SetClock(ms int64) { t.clock = max(t.clock, ms) }
 
-// Producers is the number of producers that the table remembers.
+// Producers returns the number of producers in the table.
 func (t *Table) Producers() int { return t.producers.n }
 
-// Clone returns a copy that shares nothing with the table. It copies memory and encodes nothing, so that the goroutine
-// of the table can go on while the copy is written elsewhere.
+// Clone returns a deep copy. It only copies memory, so the table's goroutine can continue while
+// another one encodes the copy.
 func (t *Table) Clone() *Table {
 	c := *t
-	c.marks = t.marks.clone()
+	c.watermarks = t.watermarks.clone()
 	c.producers = t.producers.clone()
 	return &c
 }
 
-// Decide judges a batch by the rule in the package comment. It changes nothing and allocates nothing. s must come
-// from a batch that passed its check (batch.CheckProduce or batch.CheckStored).
+// Decide checks a batch against the rules in the package comment. It does not modify the table or
+// allocate. s must come from a batch that passed batch.CheckProduce or batch.CheckStored.
 func (t *Table) Decide(s batch.Identity) (d Decision) {
-	decide(t.find(s), &t.marks, s, &d)
+	decide(t.find(s), &t.watermarks, s, &d)
 	return d
 }
 
-// find returns what is remembered of the producer of a batch, nil when that is nothing or the batch has none.
+// find returns the state of the batch's producer, or nil if it is unknown or the batch has none.
 func (t *Table) find(s batch.Identity) *producer {
 	if s.ID < 0 {
 		return nil
 	}
-	checkStamp(s)
+	checkIdentity(s)
 	return t.producers.get(s.ID)
 }
 
-// decide writes into d the decision on a batch of whose producer p is remembered; nil is nothing.
-func decide(p *producer, m *marks, s batch.Identity, d *Decision) {
+// decide writes the decision for a batch to d. p is its producer's state, or nil.
+func decide(p *producer, m *expiryWatermarks, s batch.Identity, d *Decision) {
 	if p != nil {
 		p.decide(s, d)
 	} else {
@@ -87,9 +88,9 @@ func decide(p *producer, m *marks, s batch.Identity, d *Decision) {
 	}
 }
 
-// decideUnknown writes into d the decision on a batch without a producer, or of one that is not known: line 5 of
-// the rule.
-func (m *marks) decideUnknown(s batch.Identity, d *Decision) {
+// decideUnknown applies rule 5 to a batch of an unknown producer. It also handles batches without a
+// producer ID.
+func (m *expiryWatermarks) decideUnknown(s batch.Identity, d *Decision) {
 	*d = Decision{Outcome: Append, Base: -1, Last: -1, SeenEpoch: -1}
 	switch {
 	case s.ID < 0:
@@ -103,23 +104,23 @@ func (m *marks) decideUnknown(s batch.Identity, d *Decision) {
 	}
 }
 
-// Record remembers a batch that is stored at base. The verdict on it must be Append, and base must lie above all
-// that is remembered of its producer. A batch without a producer leaves no trace.
+// Record adds a batch stored at offset base. Its outcome must be Append, and base must be above the
+// producer's earlier offsets. A batch without a producer ID is ignored.
 func (t *Table) Record(s batch.Identity, base batch.Offset) {
 	if s.ID < 0 {
 		return
 	}
 	p := t.find(s)
-	mustAppend(p, &t.marks, s, base)
+	mustAppend(p, &t.watermarks, s, base)
 	if p == nil {
 		p = t.producers.add(s.ID)
 	}
 	p.record(s, base, t.clock)
 }
 
-// mustAppend panics unless a batch, of whose producer p is remembered, may be stored at base. Whoever records it
-// has asked before, so anything else is a bug; it is stopped before it leaves a trace.
-func mustAppend(p *producer, m *marks, s batch.Identity, base batch.Offset) {
+// mustAppend panics, before any state changes, unless the batch may be stored at base. Callers
+// decide before they record, so a failure is a bug.
+func mustAppend(p *producer, m *expiryWatermarks, s batch.Identity, base batch.Offset) {
 	var d Decision
 	decide(p, m, s, &d)
 	if d.Outcome != Append {
@@ -127,13 +128,14 @@ func mustAppend(p *producer, m *marks, s batch.Identity, base batch.Offset) {
 			s.ID, s.Epoch, s.First, s.Last, d.Outcome, d.Reason)
 	}
 	if base < 0 || base > batch.MaxBaseOffset || p != nil && base <= p.lastOffset(int(p.n)-1) {
-		invariant.Bug("record producer %d epoch %d sequences %d to %d at offset %d, which is taken or none",
+		invariant.Bug("record producer %d epoch %d sequences %d to %d at invalid or used offset %d",
 			s.ID, s.Epoch, s.First, s.Last, base)
 	}
 }
 
-// Forget applies an expire or evict entry. A producer is dropped, and marked, only when all three fields of its
-// line are still right: one that has written since was not idle after all, and leaves no mark either.
+// Expire applies an expire or evict entry. It removes a producer and raises its watermark only if
+// the ID, epoch and next sequence still match, so a producer that has written since the entry was
+// proposed is unaffected.
 func (t *Table) Expire(list []ExpiredProducer) {
 	for _, f := range list {
 		p := t.producers.get(f.ID)
@@ -141,17 +143,17 @@ func (t *Table) Expire(list []ExpiredProducer) {
 			continue
 		}
 		t.producers.remove(f.ID)
-		t.marks.add(f.ID)
+		t.watermarks.add(f.ID)
 	}
 }
 
-// MarkEverything applies a mark-everything entry: the partition's history is lost, so from now on every producer id
-// may have been forgotten. What is remembered stays.
-func (t *Table) RaiseAllWatermarks() { t.marks = marks{floor: floorAll} }
+// RaiseAllWatermarks applies a mark-everything entry, written when part of the log is lost: from
+// now on every producer ID counts as possibly expired. Existing producer state is kept.
+func (t *Table) RaiseAllWatermarks() { t.watermarks = expiryWatermarks{floor: floorAll} }
 
-// Check returns an error that names the first invariant of the package comment that does not hold.
+// Check returns an error for the first violation of invariants (D1) to (D6).
 func (t *Table) Check() error {
-	if err := t.marks.check(); err != nil {
+	if err := t.watermarks.check(); err != nil {
 		return err
 	}
 	for _, p := range t.producers.ascending() {
@@ -162,16 +164,16 @@ func (t *Table) Check() error {
 	return nil
 }
 
-// check returns an error unless (D1) to (D5) hold of one producer. The marks must be right.
+// check verifies (D1) to (D5) for one producer. The watermarks must be valid.
 func (t *Table) check(id batch.ProducerID, p *producer) error {
 	if err := p.check(id); err != nil {
 		return err
 	}
-	if p.n < windowMax && p.first != 0 && !t.marks.covers(id) {
-		return fmt.Errorf("check producer %d: begins at sequence %d and is not marked", id, p.first)
+	if p.n < windowMax && p.first != 0 && !t.watermarks.covers(id) {
+		return fmt.Errorf("check producer %d: starts at sequence %d but no watermark covers it", id, p.first)
 	}
 	if p.clock < -1 || p.clock > t.clock {
-		return fmt.Errorf("check producer %d: clock %d, the table's is %d", id, p.clock, t.clock)
+		return fmt.Errorf("check producer %d: clock %d out of range, table clock is %d", id, p.clock, t.clock)
 	}
 	return nil
 }

@@ -13,15 +13,15 @@ import (
 
 func TestDecideAllocatesNothing(t *testing.T) {
 	table := New(RulesVersion, 3)
-	stamp := batch.Identity{ID: 7 << 32, Epoch: 1, First: 0, Last: 4}
-	table.Record(stamp, 0)
-	head := NewPendingState(table)
+	identity := batch.Identity{ID: 7 << 32, Epoch: 1, First: 0, Last: 4}
+	table.Record(identity, 0)
+	pendingState := NewPendingState(table)
 	proposed := batch.Identity{ID: 8 << 32, Epoch: 1, First: 0, Last: 4}
-	head.Record(proposed, 5)
-	forgotten := batch.Identity{ID: 8<<32 | 1, Epoch: 1, First: 0, Last: 4}
-	table.Record(forgotten, 10)
-	head.Expire([]ExpiredProducer{{ID: forgotten.ID, Epoch: 1, NextSequence: 5}})
-	for _, base := range []batch.Identity{stamp, proposed, forgotten, {ID: 8<<32 | 2}, {ID: 1}, {ID: 9 << 32}, {ID: -1, Epoch: -1, First: -1, Last: -1}} {
+	pendingState.Record(proposed, 5)
+	expired := batch.Identity{ID: 8<<32 | 1, Epoch: 1, First: 0, Last: 4}
+	table.Record(expired, 10)
+	pendingState.Expire([]ExpiredProducer{{ID: expired.ID, Epoch: 1, NextSequence: 5}})
+	for _, base := range []batch.Identity{identity, proposed, expired, {ID: 8<<32 | 2}, {ID: 1}, {ID: 9 << 32}, {ID: -1, Epoch: -1, First: -1, Last: -1}} {
 		for _, s := range []batch.Identity{
 			base, {ID: base.ID, Epoch: 1, First: 5, Last: 5}, {ID: base.ID, Epoch: 1, First: 9, Last: 9},
 			{ID: base.ID, Epoch: 0}, {ID: base.ID, Epoch: 2}, {ID: base.ID, Epoch: 2, First: 1, Last: 1},
@@ -29,15 +29,15 @@ func TestDecideAllocatesNothing(t *testing.T) {
 			if n := testing.AllocsPerRun(10, func() { table.Decide(s) }); n != 0 {
 				t.Errorf("Table.Decide(%+v) allocates %v times", s, n)
 			}
-			if n := testing.AllocsPerRun(10, func() { head.Decide(s) }); n != 0 {
-				t.Errorf("Head.Decide(%+v) allocates %v times", s, n)
+			if n := testing.AllocsPerRun(10, func() { pendingState.Decide(s) }); n != 0 {
+				t.Errorf("PendingState.Decide(%+v) allocates %v times", s, n)
 			}
 		}
 	}
 }
 
-// TestMarksAreBounded: of 1,300 start numbers, forgotten in any order, the lowest merge into the floor.
-func TestMarksAreBounded(t *testing.T) {
+// When 1,300 blocks expire in random order, the lowest ones merge into the floor.
+func TestExcessWatermarksMergeIntoFloor(t *testing.T) {
 	const seed = 20
 	rng := rand.New(rand.NewPCG(seed, seed))
 	m, table, base := &model{}, New(RulesVersion, 0), batch.Offset(0)
@@ -47,19 +47,19 @@ func TestMarksAreBounded(t *testing.T) {
 	}
 	for _, start := range rng.Perm(1300) {
 		id := batch.ProducerID(start)<<32 | batch.ProducerID(rng.IntN(3))
-		step(modelEvent{stamp: batch.Identity{ID: id}, base: base})
-		step(modelEvent{forget: []ExpiredProducer{{ID: id, NextSequence: 1}}})
+		step(modelEvent{identity: batch.Identity{ID: id}, base: base})
+		step(modelEvent{expire: []ExpiredProducer{{ID: id, NextSequence: 1}}})
 		base++
 	}
 	state := m.state()
 	if got, want := table.AppendTo(nil), state.bytes(); !bytes.Equal(got, want) {
-		t.Fatalf("seed %d: bytes\n%x, the model writes\n%x", seed, got, want)
+		t.Fatalf("seed %d: encoding =\n%x, want\n%x", seed, got, want)
 	}
 	if err := table.Check(); err != nil {
 		t.Fatal(err)
 	}
-	if n := len(table.marks.list); n != marksMax {
-		t.Errorf("%d marks, want %d", n, marksMax)
+	if n := len(table.watermarks.list); n != maxWatermarks {
+		t.Errorf("%d watermarks, want %d", n, maxWatermarks)
 	}
 	table, err := Parse(table.AppendTo(nil))
 	if err != nil {
@@ -69,72 +69,74 @@ func TestMarksAreBounded(t *testing.T) {
 		for counter := range batch.ProducerID(4) {
 			s := batch.Identity{ID: start<<32 | counter, First: 1, Last: 1}
 			if got, want := table.Decide(s), state.decide(s); got != want {
-				t.Fatalf("seed %d: decide %+v: %+v, the model says %+v", seed, s, got, want)
+				t.Fatalf("seed %d: Decide(%+v) = %+v, want %+v", seed, s, got, want)
 			}
 		}
 	}
 }
 
-// TestCloneIsIndependent: what is done to a table or to its copy is not seen in the other one, in any of their parts.
+// Changes to any part of a table or its clone do not affect the other.
 func TestCloneIsIndependent(t *testing.T) {
 	change := func(table *Table) {
 		table.SetClock(3000)
 		table.Record(batch.Identity{ID: 7, Epoch: 258, First: 3, Last: 3}, 30) // known
 		table.Record(batch.Identity{ID: 3<<32 | 10}, 31)                       // new
-		table.Expire([]ExpiredProducer{{ID: 3<<32 | 10, NextSequence: 1}})     // raises a mark
+		table.Expire([]ExpiredProducer{{ID: 3<<32 | 10, NextSequence: 1}})     // raises a watermark
 		table.Record(batch.Identity{ID: 4 << 32}, 32)
-		table.Expire([]ExpiredProducer{{ID: 4 << 32, NextSequence: 1}, {ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}}) // adds one
+		// adds a watermark
+		table.Expire([]ExpiredProducer{{ID: 4 << 32, NextSequence: 1}, {ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}})
 	}
 	want := sample().AppendTo(nil)
 	for name, pick := range map[string]func(one, other *Table) (changed, left *Table){
-		"the copy":  func(one, other *Table) (*Table, *Table) { return other, one },
+		"the clone": func(one, other *Table) (*Table, *Table) { return other, one },
 		"the table": func(one, other *Table) (*Table, *Table) { return one, other },
 	} {
 		one := sample()
-		one.marks.list = slices.Grow(one.marks.list, 8) // room in which a copy could grow
+		// spare capacity that a shallow copy would share
+		one.watermarks.list = slices.Grow(one.watermarks.list, 8)
 		changed, left := pick(one, one.Clone())
 		if !bytes.Equal(changed.AppendTo(nil), want) {
-			t.Errorf("%s is another one", name)
+			t.Errorf("%s differs from the sample", name)
 		}
 		change(changed)
 		if bytes.Equal(changed.AppendTo(nil), want) || !bytes.Equal(left.AppendTo(nil), want) || left.Check() != nil {
-			t.Errorf("%s was changed, and the other is\n%s", name, show(left))
+			t.Errorf("after changing %s, the other is\n%s", name, show(left))
 		}
 	}
 }
 
-// TestProposalsDoNotTouchTheTable: a producer enters the overlay once, and the table's memory of it is not touched.
+// A producer enters the overlay once, and its state in the table is unchanged.
 func TestProposalsDoNotTouchTheTable(t *testing.T) {
 	table := New(RulesVersion, 0)
 	table.Record(batch.Identity{ID: 7, Last: 4}, 0)
 	before := table.AppendTo(nil)
-	head := NewPendingState(table)
-	head.SetClock(5)
-	head.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 5)
-	head.Record(batch.Identity{ID: 7, Epoch: 1}, 6)
-	head.Record(batch.Identity{ID: 8}, 7)
-	head.Record(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, 8)
-	head.Applied(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1})
-	if head.touched.n != 2 {
-		t.Errorf("%d producers in the overlay", head.touched.n)
+	pendingState := NewPendingState(table)
+	pendingState.SetClock(5)
+	pendingState.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 5)
+	pendingState.Record(batch.Identity{ID: 7, Epoch: 1}, 6)
+	pendingState.Record(batch.Identity{ID: 8}, 7)
+	pendingState.Record(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, 8)
+	pendingState.Applied(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1})
+	if pendingState.overlay.n != 2 {
+		t.Errorf("%d producers in the overlay, want 2", pendingState.overlay.n)
 	}
 	if !bytes.Equal(table.AppendTo(nil), before) {
-		t.Errorf("the table is now\n%s", show(table))
+		t.Errorf("proposals changed the table to\n%s", show(table))
 	}
 }
 
 func TestRules(t *testing.T) {
 	table := New(RulesVersion, 0)
 	if err := table.SetRules(RulesVersion + 1); !errors.Is(err, ErrUnknownRules) {
-		t.Errorf("got %v", err)
+		t.Errorf("err = %v, want ErrUnknownRules", err)
 	}
 	if err := table.SetRules(RulesVersion); err != nil || table.Rules() != RulesVersion {
 		t.Errorf("rules %d, %v", table.Rules(), err)
 	}
 }
 
-// TestBugs: a caller that breaks the contract is stopped before it leaves a trace.
-func TestBugs(t *testing.T) {
+// A contract violation panics before it changes any state.
+func TestContractViolationsPanic(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(*Table, *PendingState)
@@ -142,62 +144,62 @@ func TestBugs(t *testing.T) {
 		{"unknown rules", func(*Table, *PendingState) { New(RulesVersion+1, 0) }},
 		{"record a duplicate", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
 		{"record a gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 6, Last: 6}, 20) }},
-		{"record a first gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20) }},
-		{"record at a taken offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
-		{"record a new epoch there", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Epoch: 1}, 14) }},
+		{"record a gap of an unknown producer", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20) }},
+		{"record at a used offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
+		{"record a new epoch at a used offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Epoch: 1}, 14) }},
 		{"record at a negative offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, -1) }},
 		{"record at too high an offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, batch.MaxBaseOffset+1) }},
 		{"propose a duplicate", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
-		{"propose at a taken offset", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
+		{"propose at a used offset", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
 		{"negative epoch", func(t *Table, _ *PendingState) { t.Decide(batch.Identity{ID: 7, Epoch: -1}) }},
 		{"negative first sequence", func(t *Table, _ *PendingState) { t.Decide(batch.Identity{ID: 7, First: -1}) }},
 		{"negative last sequence", func(_ *Table, h *PendingState) { h.Decide(batch.Identity{ID: 8, Last: -1}) }},
 		{"all sequences at once", func(_ *Table, h *PendingState) { h.Decide(batch.Identity{ID: 8, First: 5, Last: 4}) }},
 		{"applied, not proposed", func(_ *Table, h *PendingState) { h.Applied(batch.Identity{ID: 7, Last: 4}) }},
-		{"forget who is not known", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 8}}) }},
-		{"forget another epoch", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 7, Epoch: 1, NextSequence: 5}}) }},
-		{"forget another sequence", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 7, NextSequence: 4}}) }},
-		{"forgotten, not proposed", func(_ *Table, h *PendingState) { h.ExpireApplied([]ExpiredProducer{{ID: 7, NextSequence: 5}}) }},
-		{"forget nobody", func(*Table, *PendingState) { AppendExpired(nil, nil) }},
-		{"forget too many at once", func(*Table, *PendingState) { AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry+1)) }},
+		{"expire an unknown producer", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 8}}) }},
+		{"expire with the wrong epoch", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 7, Epoch: 1, NextSequence: 5}}) }},
+		{"expire with the wrong sequence", func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{{ID: 7, NextSequence: 4}}) }},
+		{"expiry applied, not proposed", func(_ *Table, h *PendingState) { h.ExpireApplied([]ExpiredProducer{{ID: 7, NextSequence: 5}}) }},
+		{"empty expire entry", func(*Table, *PendingState) { AppendExpired(nil, nil) }},
+		{"oversized expire entry", func(*Table, *PendingState) { AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry+1)) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			table := New(RulesVersion, 0)
 			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
-			head, before := NewPendingState(table), table.AppendTo(nil)
+			pendingState, before := NewPendingState(table), table.AppendTo(nil)
 			defer func() {
 				if text, _ := recover().(string); !strings.HasPrefix(text, "BUG: ") {
-					t.Errorf("got %q", text)
+					t.Errorf("panic = %q, want prefix BUG", text)
 				}
-				if !bytes.Equal(table.AppendTo(nil), before) || head.touched.n != 0 || head.Producers() != 1 {
-					t.Error("it left a trace")
+				if !bytes.Equal(table.AppendTo(nil), before) || pendingState.overlay.n != 0 || pendingState.Producers() != 1 {
+					t.Error("state changed before the panic")
 				}
 			}()
-			c.do(table, head)
+			c.do(table, pendingState)
 		})
 	}
 }
 
-// TestForgetBugs: nobody is forgotten who has a proposal on its way.
-func TestForgetBugs(t *testing.T) {
+// Expiring a producer with a pending proposal panics, as does applying more than was proposed.
+func TestInvalidExpiryPanics(t *testing.T) {
 	f := ExpiredProducer{ID: 7, NextSequence: 5}
 	for name, do := range map[string]func(*Table, *PendingState){
-		"a batch": func(_ *Table, h *PendingState) {
+		"pending batch": func(_ *Table, h *PendingState) {
 			h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 15)
 			h.Expire([]ExpiredProducer{f})
 		},
-		"an entry that forgets": func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f}); h.Expire([]ExpiredProducer{f}) },
-		"the same entry":        func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f, f}) },
-		"a batch that is new here": func(_ *Table, h *PendingState) {
+		"pending expiry": func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f}); h.Expire([]ExpiredProducer{f}) },
+		"listed twice":   func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f, f}) },
+		"pending first batch": func(_ *Table, h *PendingState) {
 			h.Record(batch.Identity{ID: 8}, 15)
 			h.Expire([]ExpiredProducer{{ID: 8, NextSequence: 1}})
 		},
-		"more applied than noted": func(t *Table, h *PendingState) {
+		"expiry applied twice": func(t *Table, h *PendingState) {
 			h.Expire([]ExpiredProducer{f})
 			h.ExpireApplied([]ExpiredProducer{f})
 			h.ExpireApplied([]ExpiredProducer{f})
 		},
-		"applied after it was gone": func(t *Table, h *PendingState) {
+		"batch applied after expiry": func(t *Table, h *PendingState) {
 			h.Expire([]ExpiredProducer{f})
 			h.ExpireApplied([]ExpiredProducer{f})
 			h.Applied(batch.Identity{ID: 7})
@@ -206,7 +208,7 @@ func TestForgetBugs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			defer func() {
 				if text, _ := recover().(string); !strings.HasPrefix(text, "BUG: ") {
-					t.Errorf("got %q", text)
+					t.Errorf("panic = %q, want prefix BUG", text)
 				}
 			}()
 			table := New(RulesVersion, 0)
@@ -216,7 +218,7 @@ func TestForgetBugs(t *testing.T) {
 	}
 }
 
-// TestAddsProducer: exactly the decisions after which the table has one more.
+// AddsProducer is true exactly when recording the batch increases the producer count.
 func TestAddsProducer(t *testing.T) {
 	table := New(RulesVersion, 3)
 	table.Record(batch.Identity{ID: 5 << 32, Epoch: 1, Last: 4}, 0)
@@ -239,15 +241,15 @@ func TestAddsProducer(t *testing.T) {
 		seen[d.Reason] = true
 	}
 	if len(seen) != int(UnknownProducerNotFromZero)+1 {
-		t.Errorf("not every reason was met: %v", seen)
+		t.Errorf("not every reason was covered: %v", seen)
 	}
 }
 
-// TestCheck breaks a table in ways that its methods never would.
+// TestCheck corrupts a table in ways that its methods cannot.
 func TestCheck(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		spoil func(*Table, *producer)
+		name    string
+		corrupt func(*Table, *producer)
 	}{
 		{"(D1) no batch", func(_ *Table, p *producer) { p.n = 0 }},
 		{"(D1) too many batches", func(_ *Table, p *producer) { p.n = windowMax + 1 }},
@@ -258,31 +260,31 @@ func TestCheck(t *testing.T) {
 		{"(D3) negative offset", func(_ *Table, p *producer) { p.base[0] = -1 }},
 		{"(D3) offset too high", func(_ *Table, p *producer) { p.base[1] = batch.MaxBaseOffset + 1 }},
 		{"(D3) offsets overlap", func(_ *Table, p *producer) { p.base[1] = p.lastOffset(0) }},
-		{"(D4) begins too late", func(_ *Table, p *producer) { p.first = 1 }},
+		{"(D4) does not start at 0", func(_ *Table, p *producer) { p.first = 1 }},
 		{"(D5) clock ahead", func(_ *Table, p *producer) { p.clock = 11 }},
 		{"(D5) clock below", func(_ *Table, p *producer) { p.clock = -2 }},
-		{"(D6) below the floor", func(t *Table, _ *producer) { t.marks.list[0].start = 2 }},
-		{"(D6) no start number", func(t *Table, _ *producer) { t.marks.list[1].start = 1 << 31 }},
-		{"(D6) the same twice", func(t *Table, _ *producer) { t.marks.list[1].start = 5 }},
-		{"(D6) descending", func(t *Table, _ *producer) { t.marks.list[1].start = 4 }},
+		{"(D6) below the floor", func(t *Table, _ *producer) { t.watermarks.list[0].block = 2 }},
+		{"(D6) block out of range", func(t *Table, _ *producer) { t.watermarks.list[1].block = 1 << 31 }},
+		{"(D6) duplicate block", func(t *Table, _ *producer) { t.watermarks.list[1].block = 5 }},
+		{"(D6) descending", func(t *Table, _ *producer) { t.watermarks.list[1].block = 4 }},
 		{"(D6) too many", func(t *Table, _ *producer) {
-			for i := range uint32(marksMax) {
-				t.marks.list = append(t.marks.list, mark{start: 7 + i})
+			for i := range uint32(maxWatermarks) {
+				t.watermarks.list = append(t.watermarks.list, watermark{block: 7 + i})
 			}
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			table := New(RulesVersion, 3)
-			table.marks.list = []mark{{start: 5}, {start: 6}}
+			table.watermarks.list = []watermark{{block: 5}, {block: 6}}
 			table.SetClock(10)
 			table.Record(batch.Identity{ID: 7 << 32, Last: 4}, 0)
 			table.Record(batch.Identity{ID: 7 << 32, First: 5, Last: 9}, 5)
 			if err := table.Check(); err != nil {
 				t.Fatal(err)
 			}
-			c.spoil(table, table.producers.get(7<<32))
+			c.corrupt(table, table.producers.get(7<<32))
 			if err := table.Check(); err == nil {
-				t.Error("not noticed")
+				t.Error("Check() = nil, want an error")
 			} else {
 				t.Log(err)
 			}
@@ -290,7 +292,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestHighestOffset: the last place at which any batch could stand is one.
+// The largest batch can be stored at batch.MaxBaseOffset.
 func TestHighestOffset(t *testing.T) {
 	table := New(RulesVersion, 0)
 	table.Record(batch.Identity{ID: 7, Last: maxSequence - 1}, batch.MaxBaseOffset)
@@ -299,11 +301,11 @@ func TestHighestOffset(t *testing.T) {
 	}
 	d := table.Decide(batch.Identity{ID: 7, Last: maxSequence - 1})
 	if d.Last != batch.MaxBaseOffset+batch.Offset(maxSequence)-1 {
-		t.Errorf("last offset %d", d.Last)
+		t.Errorf("unexpected last offset %d", d.Last)
 	}
 }
 
-// TestNames: every value of the closed sets has a name of its own, and every reason a verdict.
+// Every outcome and reason has a distinct, non-empty name.
 func TestNames(t *testing.T) {
 	seen := map[string]bool{}
 	for v := range OutOfOrder + 1 {
@@ -313,6 +315,6 @@ func TestNames(t *testing.T) {
 		seen[r.String()] = true
 	}
 	if len(seen) != int(OutOfOrder)+1+int(UnknownProducerNotFromZero)+1 || seen[""] {
-		t.Errorf("names: %v", seen)
+		t.Errorf("names are empty or not distinct: %v", seen)
 	}
 }

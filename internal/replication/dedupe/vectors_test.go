@@ -13,61 +13,61 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// TestVectors runs the stories under testdata, one a file. A story is told in these commands:
+// TestVectors runs the scenarios in testdata/vectors, one per file. The commands are:
 //
-//	new [floor=N|all]       a partition at birth; it stands at offset 0
-//	send                    batches reach a replica one by one: decided on and, when the verdict is Append, recorded
-//	ask                     as send, but nothing is recorded
-//	lead                    the replica begins to lead: an empty overlay over the table
-//	propose, ask-head       as send and ask, on the overlay; what is proposed waits to be applied
-//	propose-clock MS        a clock entry is proposed
-//	idle BEFORE [MOST]      who could be forgotten, as the overlay says
-//	propose-forget BEFORE [MOST]  an entry is proposed that forgets them
-//	apply [N]               the oldest N proposals (default: all) are committed and applied
-//	withdraw N              the newest N proposals are refused
-//	step-down               the proposals are lost, the replica leads no more
-//	clock MS                a clock entry is applied
-//	forget                  an expire or evict entry is applied
-//	mark-everything         a mark-everything entry is applied
-//	restart                 the table is written, read back and replaced
-//	show                    all that the table remembers
+//	new [floor=N|all]     create a partition at offset 0
+//	send                  decide each batch on the table, and record it on Append
+//	ask                   like send, without recording
+//	lead                  become leader, with an empty PendingState
+//	propose, ask-pending  like send and ask, on the PendingState
+//	propose-clock MS      propose a clock entry
+//	idle BEFORE [LIMIT]   list the producers that could expire
+//	propose-expire BEFORE [LIMIT]  propose their expiry
+//	apply [N]             commit and apply the oldest N proposals (default: all)
+//	withdraw N            drop the newest N proposals
+//	step-down             lose leadership and all proposals
+//	clock MS              apply a clock entry
+//	expire                apply an expire or evict entry
+//	mark-everything       apply a mark-everything entry
+//	restart               replace the table with its encoded and parsed copy
+//	show                  print the table
 //
-// A batch is "PRODUCER eEPOCH FIRST..LAST [at OFFSET]", a producer "COUNTER" or "START/COUNTER", and MAX is 2147483647;
-// "none N" is a batch of N records without a producer. Every decision is also asked of the model, which for the overlay
-// has seen the proposals too.
+// A batch is "PRODUCER eEPOCH FIRST..LAST [at OFFSET]", a producer is "COUNTER" or "BLOCK/COUNTER",
+// and MAX is 2147483647. "none N" is a batch of N records without a producer ID. Every decision is
+// also compared with the model, which includes the proposals when checking the PendingState.
 func TestVectors(t *testing.T) {
 	datadriven.Walk(t, "testdata/vectors", func(t *testing.T, path string) {
-		s := &story{}
+		s := &scenario{}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return s.run(t, d) })
 	})
 }
 
-// story is the state in the middle of one file.
-type story struct {
-	table   *Table
-	model   *model
-	end     batch.Offset // of the table
-	leader  *leader      // nil: the replica does not lead
-	headEnd batch.Offset
+// scenario is the state while one file runs.
+type scenario struct {
+	table      *Table
+	model      *model
+	end        batch.Offset // log end offset of the applied entries
+	leader     *leader      // nil unless the replica is leader
+	pendingEnd batch.Offset
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) string {
+func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	if d.Cmd != "new" && s.table == nil {
-		d.Fatalf(t, "begin with new")
+		d.Fatalf(t, "the first command must be new")
 	}
 	if out, ok := s.lead(t, d); ok {
 		return out
 	}
 	switch d.Cmd {
 	case "new":
-		*s = story{model: &model{}}
+		*s = scenario{model: &model{}}
 		if len(d.CmdArgs) > 0 && d.CmdArgs[0].Vals[0] == "all" {
 			s.model.floor = math.MaxUint32
 		} else {
 			d.MaybeScanArgs(t, "floor", &s.model.floor)
 		}
 		s.table = New(RulesVersion, s.model.floor)
-	case "send", "ask", "propose", "ask-head":
+	case "send", "ask", "propose", "ask-pending":
 		var out strings.Builder
 		for line := range strings.Lines(d.Input) {
 			fmt.Fprintln(&out, s.batch(t, d, strings.Fields(line)))
@@ -76,7 +76,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 	case "clock":
 		ms := int64(number(t, d, d.CmdArgs[0].Key))
 		s.entry(modelEvent{clock: &ms})
-	case "forget":
+	case "expire":
 		list := []ExpiredProducer{}
 		for line := range strings.Lines(d.Input) {
 			words := strings.Fields(line)
@@ -86,7 +86,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 				NextSequence: batch.Sequence(number(t, d, strings.TrimPrefix(words[2], "next="))),
 			})
 		}
-		s.entry(modelEvent{forget: list})
+		s.entry(modelEvent{expire: list})
 		return show(s.table)
 	case "mark-everything":
 		s.entry(modelEvent{everything: true})
@@ -94,7 +94,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 		data := s.table.AppendTo(nil)
 		state := s.model.state()
 		if want := state.bytes(); !bytes.Equal(data, want) {
-			d.Fatalf(t, "bytes %x, the model writes %x", data, want)
+			d.Fatalf(t, "encoding = %x, want %x", data, want)
 		}
 		parsed, err := Parse(data)
 		if err != nil {
@@ -110,26 +110,26 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-// lead carries out the commands of a leader.
-func (s *story) lead(t *testing.T, d *datadriven.TestData) (out string, ok bool) {
+// lead executes the leader's commands.
+func (s *scenario) lead(t *testing.T, d *datadriven.TestData) (out string, ok bool) {
 	switch d.Cmd {
 	case "lead":
-		s.leader = &leader{floor: s.model.floor, table: s.table, head: NewPendingState(s.table), applied: slices.Clone(s.model.events)}
-		s.headEnd = s.end
+		s.leader = &leader{floor: s.model.floor, table: s.table, pendingState: NewPendingState(s.table), applied: slices.Clone(s.model.events)}
+		s.pendingEnd = s.end
 	case "propose-clock":
 		ms := int64(number(t, d, d.CmdArgs[0].Key))
 		s.leader.propose(modelEvent{clock: &ms})
-	case "idle", "propose-forget":
-		before, most := int64(number(t, d, d.CmdArgs[0].Key)), math.MaxInt
+	case "idle", "propose-expire":
+		before, limit := int64(number(t, d, d.CmdArgs[0].Key)), math.MaxInt
 		if len(d.CmdArgs) > 1 {
-			most = number(t, d, d.CmdArgs[1].Key)
+			limit = number(t, d, d.CmdArgs[1].Key)
 		}
-		list := s.leader.head.Idle(before, most)
-		if want, _ := s.leader.idle(s.leader.whole(), before, most); !slices.Equal(list, want) {
-			d.Fatalf(t, "%+v, the model says %+v", list, want)
+		list := s.leader.pendingState.Idle(before, limit)
+		if want, _ := s.leader.idle(s.leader.whole(), before, limit); !slices.Equal(list, want) {
+			d.Fatalf(t, "Idle = %+v, want %+v", list, want)
 		}
-		if d.Cmd == "propose-forget" {
-			s.leader.propose(modelEvent{forget: list})
+		if d.Cmd == "propose-expire" {
+			s.leader.propose(modelEvent{expire: list})
 		}
 		for _, f := range list {
 			out += fmt.Sprintf("%s e%d next=%d\n", showID(f.ID), f.Epoch, f.NextSequence)
@@ -144,14 +144,14 @@ func (s *story) lead(t *testing.T, d *datadriven.TestData) (out string, ok bool)
 		return "", false
 	}
 	if s.leader != nil {
-		if what := s.leader.complaint(s.leader.whole()); what != "" {
+		if what := s.leader.mismatch(s.leader.whole()); what != "" {
 			d.Fatalf(t, "%s is wrong", what)
 		}
 	}
 	return out, true
 }
 
-func (s *story) entry(e modelEvent) {
+func (s *scenario) entry(e modelEvent) {
 	e.apply(s.table)
 	s.model.events = append(s.model.events, e)
 	if s.leader != nil {
@@ -159,50 +159,50 @@ func (s *story) entry(e modelEvent) {
 	}
 }
 
-// batch carries out one line of send, ask, propose or ask-head.
-func (s *story) batch(t *testing.T, d *datadriven.TestData, words []string) string {
-	onHead, records := strings.HasSuffix(d.Cmd, "head") || d.Cmd == "propose", !strings.HasPrefix(d.Cmd, "ask")
+// batch executes one line of send, ask, propose or ask-pending.
+func (s *scenario) batch(t *testing.T, d *datadriven.TestData, words []string) string {
+	onPending, records := strings.HasSuffix(d.Cmd, "pending") || d.Cmd == "propose", !strings.HasPrefix(d.Cmd, "ask")
 	end := &s.end
-	if onHead {
+	if onPending {
 		if s.leader == nil {
-			d.Fatalf(t, "lead first")
+			d.Fatalf(t, "command requires lead")
 		}
-		end = &s.headEnd
+		end = &s.pendingEnd
 	}
-	stamp, size := batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, batch.Offset(0)
+	identity, size := batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, batch.Offset(0)
 	if words[0] == "none" {
 		size = batch.Offset(number(t, d, words[1]))
 	} else {
 		first, last, _ := strings.Cut(words[2], "..")
-		stamp = batch.Identity{
+		identity = batch.Identity{
 			ID:    producerID(t, d, words[0]),
 			Epoch: batch.Epoch(number(t, d, strings.TrimPrefix(words[1], "e"))),
 			First: batch.Sequence(number(t, d, first)),
 			Last:  batch.Sequence(number(t, d, last)),
 		}
-		size = length(stamp)
+		size = length(identity)
 		if len(words) == 5 {
 			*end = batch.Offset(number(t, d, words[4]))
 		}
 	}
 	decide, state, record := s.table.Decide, s.model.state(), s.entry
-	if onHead {
-		decide, state, record = s.leader.head.Decide, s.leader.whole(), s.leader.propose
+	if onPending {
+		decide, state, record = s.leader.pendingState.Decide, s.leader.whole(), s.leader.propose
 	}
-	decision := decide(stamp)
-	if decision != state.decide(stamp) {
-		d.Fatalf(t, "%v: %+v, the model says %+v", words, decision, state.decide(stamp))
+	decision := decide(identity)
+	if decision != state.decide(identity) {
+		d.Fatalf(t, "Decide(%v) = %+v, want %+v", words, decision, state.decide(identity))
 	}
 	if !records || decision.Outcome != Append {
 		return describe(decision, -1)
 	}
-	e := modelEvent{stamp: stamp, base: *end}
+	e := modelEvent{identity: identity, base: *end}
 	record(e)
 	*end += size
 	return describe(decision, e.base)
 }
 
-func (s *story) apply(t *testing.T, d *datadriven.TestData) string {
+func (s *scenario) apply(t *testing.T, d *datadriven.TestData) string {
 	n := len(s.leader.pending)
 	if len(d.CmdArgs) > 0 {
 		n = number(t, d, d.CmdArgs[0].Key)
@@ -210,10 +210,10 @@ func (s *story) apply(t *testing.T, d *datadriven.TestData) string {
 	for range n {
 		e := s.leader.pending[0]
 		if e.isBatch() {
-			if got := s.table.Decide(e.stamp); got.Outcome != Append {
-				d.Fatalf(t, "apply %+v: %v, %v", e.stamp, got.Outcome, got.Reason)
+			if got := s.table.Decide(e.identity); got.Outcome != Append {
+				d.Fatalf(t, "apply %+v: %v, %v", e.identity, got.Outcome, got.Reason)
 			}
-			s.end = e.base + length(e.stamp)
+			s.end = e.base + length(e.identity)
 		}
 		s.leader.apply()
 		s.model.events = append(s.model.events, e)
@@ -221,7 +221,7 @@ func (s *story) apply(t *testing.T, d *datadriven.TestData) string {
 	return fmt.Sprintf("%d proposals left\n%s", len(s.leader.pending), show(s.table))
 }
 
-// describe prints a decision; base is where the batch was recorded, -1 when it was not.
+// describe formats a decision. base is the offset at which the batch was recorded, or -1.
 func describe(d Decision, base batch.Offset) string {
 	line := fmt.Sprintf("%v %v", d.Outcome, d.Reason)
 	switch {
@@ -237,21 +237,21 @@ func describe(d Decision, base batch.Offset) string {
 	return line
 }
 
-// show prints all that a table remembers, the clock only once there is one.
+// show formats a table. It omits clocks until the first clock entry.
 func show(t *Table) string {
 	var out strings.Builder
 	if t.clock >= 0 {
 		fmt.Fprintf(&out, "clock %d\n", t.clock)
 	}
-	switch t.marks.floor {
+	switch t.watermarks.floor {
 	case 0:
 	case math.MaxUint32:
-		fmt.Fprintln(&out, "everything marked")
+		fmt.Fprintln(&out, "floor all")
 	default:
-		fmt.Fprintf(&out, "marked below %d/0\n", t.marks.floor)
+		fmt.Fprintf(&out, "floor %d/0\n", t.watermarks.floor)
 	}
-	for _, k := range t.marks.list {
-		fmt.Fprintf(&out, "marked up to %d/%d\n", k.start, k.counter)
+	for _, k := range t.watermarks.list {
+		fmt.Fprintf(&out, "watermark %d/%d\n", k.block, k.counter)
 	}
 	for _, e := range t.producers.ascending() {
 		p := e.value
@@ -285,7 +285,7 @@ func producerID(t *testing.T, d *datadriven.TestData, word string) batch.Produce
 	return batch.ProducerID(number(t, d, word))
 }
 
-// number reads a decimal number, MAX, or MAX-N.
+// number parses a decimal number, MAX, or MAX-N.
 func number(t *testing.T, d *datadriven.TestData, word string) int {
 	rest, ok := strings.CutPrefix(word, "MAX")
 	n := 0

@@ -8,76 +8,80 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// marksMax is the number of start numbers of which a partition keeps a mark of their own.
-const marksMax = 1024
+// maxWatermarks is the most producer ID blocks for which a partition keeps separate watermarks.
+const maxWatermarks = 1024
 
-// floorAll is the floor that marks every producer id: no start number reaches it.
+// floorAll is a floor above every producer ID block, so it covers all IDs.
 const floorAll = math.MaxUint32
 
-// marks says which producer ids a partition may have forgotten.
-type marks struct {
-	floor uint32 // every id with a start number below it is marked
-	list  []mark // ascending start numbers, all >= floor, at most marksMax
+// expiryWatermarks tracks which producer IDs may have expired on a partition.
+type expiryWatermarks struct {
+	floor uint32      // covers every ID in a lower block
+	list  []watermark // ascending by block, all >= floor, at most maxWatermarks
 }
 
-// mark says that the ids of one start number up to a counter may have been forgotten.
-type mark struct{ start, counter uint32 }
+// watermark covers the IDs of one producer ID block up to and including counter.
+type watermark struct{ block, counter uint32 }
 
-// clone returns a copy that shares nothing with m.
-func (m *marks) clone() marks { return marks{floor: m.floor, list: slices.Clone(m.list)} }
+// clone returns a deep copy.
+func (m *expiryWatermarks) clone() expiryWatermarks {
+	return expiryWatermarks{floor: m.floor, list: slices.Clone(m.list)}
+}
 
-// split takes a producer id apart. id must be >= 0.
-func split(id batch.ProducerID) mark { return mark{start: uint32(id >> 32), counter: uint32(id)} }
+// split returns the block and counter of id, which must be >= 0.
+func split(id batch.ProducerID) watermark {
+	return watermark{block: uint32(id >> 32), counter: uint32(id)}
+}
 
-func (m *marks) find(start uint32) (int, bool) {
-	return slices.BinarySearchFunc(m.list, start, func(k mark, start uint32) int {
+func (m *expiryWatermarks) find(block uint32) (int, bool) {
+	return slices.BinarySearchFunc(m.list, block, func(k watermark, block uint32) int {
 		switch {
-		case k.start < start:
+		case k.block < block:
 			return -1
-		case k.start > start:
+		case k.block > block:
 			return 1
 		}
 		return 0
 	})
 }
 
-// covers reports whether id may have been forgotten.
-func (m *marks) covers(id batch.ProducerID) bool {
+// covers reports whether id may have expired.
+func (m *expiryWatermarks) covers(id batch.ProducerID) bool {
 	k := split(id)
-	if k.start < m.floor {
+	if k.block < m.floor {
 		return true
 	}
-	i, ok := m.find(k.start)
+	i, ok := m.find(k.block)
 	return ok && k.counter <= m.list[i].counter
 }
 
-// add marks id. Beyond marksMax the lowest start number merges into the floor: too much is marked then, never
-// too little.
-func (m *marks) add(id batch.ProducerID) {
+// add raises the watermark of id's block to cover id. Beyond maxWatermarks the lowest block merges
+// into the floor, which may cover too many IDs but never too few.
+func (m *expiryWatermarks) add(id batch.ProducerID) {
 	k := split(id)
-	if k.start < m.floor {
+	if k.block < m.floor {
 		return
 	}
-	i, ok := m.find(k.start)
+	i, ok := m.find(k.block)
 	if ok {
 		m.list[i].counter = max(m.list[i].counter, k.counter)
 		return
 	}
 	m.list = slices.Insert(m.list, i, k)
-	if len(m.list) > marksMax {
-		m.floor = m.list[0].start + 1
+	if len(m.list) > maxWatermarks {
+		m.floor = m.list[0].block + 1
 		m.list = slices.Delete(m.list, 0, 1)
 	}
 }
 
-// check returns an error unless (D6) holds.
-func (m *marks) check() error {
-	if len(m.list) > marksMax {
-		return fmt.Errorf("check marks: %d start numbers, at most %d are kept", len(m.list), marksMax)
+// check verifies (D6).
+func (m *expiryWatermarks) check() error {
+	if len(m.list) > maxWatermarks {
+		return fmt.Errorf("check watermarks: %d blocks, limit is %d", len(m.list), maxWatermarks)
 	}
 	for i, k := range m.list {
-		if k.start < m.floor || k.start > math.MaxInt32 || i > 0 && k.start <= m.list[i-1].start {
-			return fmt.Errorf("check marks: start number %d at place %d, floor %d", k.start, i, m.floor)
+		if k.block < m.floor || k.block > math.MaxInt32 || i > 0 && k.block <= m.list[i-1].block {
+			return fmt.Errorf("check watermarks: invalid block %d at index %d, floor %d", k.block, i, m.floor)
 		}
 	}
 	return nil
