@@ -1,20 +1,21 @@
-// Package invariant holds the checks that stay on in production.
+// Package invariant provides assertions that stay enabled in production.
 //
-// A failed check is a bug in OnceMQ, never bad input and never a broken disk: those are errors. The text of
-// the panic starts with "BUG:" so that a report can be told from every other end of the process.
+// A failed assertion is a bug in OnceMQ. Bad input and disk failures are errors instead. The panic
+// message starts with "BUG:" to distinguish it from other crashes.
 package invariant
 
 import "fmt"
 
-// Check panics with a text that starts with "BUG:" unless ok holds. The arguments are formatted only on failure,
-// so a call on a hot path should pass no argument that must be boxed.
+// Check calls Bug unless ok. Arguments are formatted only on failure but are always boxed, so avoid
+// arguments that allocate on hot paths.
 func Check(ok bool, format string, args ...any) {
 	if !ok {
 		Bug(format, args...)
 	}
 }
 
-// Bug panics: the caller has reached a state that its own invariants exclude.
+// Bug panics with a message that starts with "BUG:". Call it on reaching a state that the caller's
+// invariants rule out.
 func Bug(format string, args ...any) {
 	panic("BUG: " + fmt.Sprintf(format, args...))
 }

@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// sent returns a batch as a client sends it: three records of a producer, written by another library.
-func sent() kmsg.RecordBatch {
+// clientBatch returns a three-record batch of an idempotent producer, for encoding with kmsg.
+func clientBatch() kmsg.RecordBatch {
 	return kmsg.RecordBatch{
 		PartitionLeaderEpoch: -1,
 		Magic:                2,
@@ -29,20 +29,20 @@ func sent() kmsg.RecordBatch {
 	}
 }
 
-// seal writes a batch with its right length and CRC.
+// seal encodes a batch with the correct length and CRC.
 func seal(b kmsg.RecordBatch) []byte {
 	b.Length = int32(HeaderSize - lengthOrigin + len(b.Records))
 	return reseal(b.AppendTo(nil))
 }
 
-// reseal gives the bytes of a batch the right CRC, in place.
+// reseal recomputes the CRC of an encoded batch in place.
 func reseal(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
 	return b
 }
 
-// TestHeaderAgainstOtherCodec: every field comes from where another implementation of the format puts it.
-func TestHeaderAgainstOtherCodec(t *testing.T) {
+// ParseHeader reads every field from where kmsg writes it.
+func TestHeaderAgainstKmsg(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := kmsg.RecordBatch{
 			FirstOffset:          rapid.Int64().Draw(t, "base offset"),
@@ -71,17 +71,17 @@ func TestHeaderAgainstOtherCodec(t *testing.T) {
 		}
 	})
 	if _, ok := ParseHeader(make([]byte, HeaderSize-1)); ok {
-		t.Error("60 bytes were taken for a header")
+		t.Error("ParseHeader accepted 60 bytes")
 	}
 }
 
 func TestCheckProduceAccepts(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		change func(*kmsg.RecordBatch)
-		stamp  Identity
+		name     string
+		change   func(*kmsg.RecordBatch)
+		identity Identity
 	}{
-		{"a producer's batch", func(*kmsg.RecordBatch) {}, Identity{7, 0, 10, 12}},
+		{"idempotent producer", func(*kmsg.RecordBatch) {}, Identity{7, 0, 10, 12}},
 		{"no producer", func(b *kmsg.RecordBatch) {
 			b.ProducerID, b.ProducerEpoch, b.FirstSequence = -1, -1, -1
 		}, Identity{-1, -1, -1, -1}},
@@ -91,13 +91,13 @@ func TestCheckProduceAccepts(t *testing.T) {
 		{"one record, every field at its lowest", func(b *kmsg.RecordBatch) {
 			b.NumRecords, b.LastOffsetDelta, b.ProducerID, b.FirstSequence = 1, 0, 0, 0
 		}, Identity{0, 0, 0, 0}},
-		{"no bytes of records", func(b *kmsg.RecordBatch) { b.Records = nil }, Identity{7, 0, 10, 12}},
+		{"empty records", func(b *kmsg.RecordBatch) { b.Records = nil }, Identity{7, 0, 10, 12}},
 		{"zstd", func(b *kmsg.RecordBatch) { b.Attributes = 4 }, Identity{7, 0, 10, 12}},
-		{"a leader epoch means nothing", func(b *kmsg.RecordBatch) { b.PartitionLeaderEpoch = 9 }, Identity{7, 0, 10, 12}},
-		{"timestamps are not judged", func(b *kmsg.RecordBatch) {
+		{"leader epoch is ignored", func(b *kmsg.RecordBatch) { b.PartitionLeaderEpoch = 9 }, Identity{7, 0, 10, 12}},
+		{"timestamps are not checked", func(b *kmsg.RecordBatch) {
 			b.FirstTimestamp, b.MaxTimestamp = math.MaxInt64, math.MinInt64
 		}, Identity{7, 0, 10, 12}},
-		{"the sequence wraps inside", func(b *kmsg.RecordBatch) {
+		{"sequence wraps within the batch", func(b *kmsg.RecordBatch) {
 			b.FirstSequence, b.LastOffsetDelta, b.NumRecords = math.MaxInt32-10, 20, 21
 		}, Identity{7, 0, math.MaxInt32 - 10, 9}},
 		{"every field at its highest", func(b *kmsg.RecordBatch) {
@@ -106,7 +106,7 @@ func TestCheckProduceAccepts(t *testing.T) {
 		}, Identity{math.MaxInt64, math.MaxInt16, math.MaxInt32, math.MaxInt32 - 2}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := sent()
+			b := clientBatch()
 			c.change(&b)
 			data := seal(b)
 			before := bytes.Clone(data)
@@ -114,22 +114,22 @@ func TestCheckProduceAccepts(t *testing.T) {
 			if fault != FaultNone || fault.Class() != ClassNone || h.Size != len(data) {
 				t.Fatalf("%v, size %d of %d", fault, h.Size, len(data))
 			}
-			if got := h.Identity(); got != c.stamp {
-				t.Errorf("stamp %+v, want %+v", got, c.stamp)
+			if got := h.Identity(); got != c.identity {
+				t.Errorf("Identity() = %+v, want %+v", got, c.identity)
 			}
 			last := Offset(b.LastOffsetDelta)
 			if h.LastOffset() != last || h.NextOffset() != last+1 || h.Codec() != int8(b.Attributes) {
 				t.Errorf("last offset %d, next %d, codec %d", h.LastOffset(), h.NextOffset(), h.Codec())
 			}
 			if !bytes.Equal(data, before) {
-				t.Error("the check changed the batch")
+				t.Error("CheckProduce modified the batch")
 			}
 		})
 	}
 }
 
-// TestCheckProduceRefusesFields changes fields of a right batch; length and CRC are right.
-func TestCheckProduceRefusesFields(t *testing.T) {
+// Each case has invalid fields but a correct length and CRC.
+func TestCheckProduceRejectsInvalidFields(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*kmsg.RecordBatch)
@@ -137,7 +137,7 @@ func TestCheckProduceRefusesFields(t *testing.T) {
 		class  FaultClass
 	}{
 		{"format v1", func(b *kmsg.RecordBatch) { b.Magic = 1 }, FaultMagic, ClassInvalid},
-		{"a format to come", func(b *kmsg.RecordBatch) { b.Magic = 3 }, FaultMagic, ClassInvalid},
+		{"future format", func(b *kmsg.RecordBatch) { b.Magic = 3 }, FaultMagic, ClassInvalid},
 		{"base offset", func(b *kmsg.RecordBatch) { b.FirstOffset = 5 }, FaultBaseOffset, ClassInvalid},
 		{"negative base offset", func(b *kmsg.RecordBatch) { b.FirstOffset = -1 }, FaultBaseOffset, ClassInvalid},
 		{"fewer records than offsets", func(b *kmsg.RecordBatch) { b.LastOffsetDelta = 4 }, FaultCount, ClassInvalid},
@@ -146,7 +146,7 @@ func TestCheckProduceRefusesFields(t *testing.T) {
 		{"negative count", func(b *kmsg.RecordBatch) {
 			b.NumRecords, b.LastOffsetDelta = -2, -3
 		}, FaultCount, ClassInvalid},
-		{"count beyond the highest", func(b *kmsg.RecordBatch) {
+		{"count overflows", func(b *kmsg.RecordBatch) {
 			b.NumRecords, b.LastOffsetDelta = math.MinInt32, math.MaxInt32
 		}, FaultCount, ClassInvalid},
 		{"control batch", func(b *kmsg.RecordBatch) { b.Attributes = controlBit }, FaultControl, ClassInvalid},
@@ -161,7 +161,7 @@ func TestCheckProduceRefusesFields(t *testing.T) {
 		{"codec 7", func(b *kmsg.RecordBatch) { b.Attributes = 7 }, FaultCodec, ClassInvalid},
 		{"producer without epoch", func(b *kmsg.RecordBatch) { b.ProducerEpoch = -1 }, FaultProducer, ClassInvalid},
 		{"producer without sequence", func(b *kmsg.RecordBatch) { b.FirstSequence = -1 }, FaultProducer, ClassInvalid},
-		{"sequence counted past the wrap", func(b *kmsg.RecordBatch) {
+		{"sequence overflowed instead of wrapping", func(b *kmsg.RecordBatch) {
 			b.FirstSequence = math.MinInt32
 		}, FaultProducer, ClassInvalid},
 		{"producer below -1", func(b *kmsg.RecordBatch) { b.ProducerID = -2 }, FaultProducer, ClassInvalid},
@@ -182,7 +182,7 @@ func TestCheckProduceRefusesFields(t *testing.T) {
 		}, FaultTransactional, ClassTransactional},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := sent()
+			b := clientBatch()
 			c.change(&b)
 			if _, fault := CheckProduce(seal(b)); fault != c.want || fault.Class() != c.class {
 				t.Errorf("got %q (class %d), want %q (class %d)", fault, fault.Class(), c.want, c.class)
@@ -191,20 +191,20 @@ func TestCheckProduceRefusesFields(t *testing.T) {
 	}
 }
 
-// TestCheckProduceRefusesBytes changes the bytes of a right batch; several faults at once show the order.
-func TestCheckProduceRefusesBytes(t *testing.T) {
-	right := seal(sent())
+// Each case corrupts the bytes of a valid batch. Cases with several faults pin the order of checks.
+func TestCheckProduceRejectsCorruptBytes(t *testing.T) {
+	valid := seal(clientBatch())
 	put := func(at int, value uint32) []byte {
-		b := bytes.Clone(right)
+		b := bytes.Clone(valid)
 		binary.BigEndian.PutUint32(b[at:], value)
 		return b
 	}
-	oldFormat := bytes.Clone(right)
+	oldFormat := bytes.Clone(valid)
 	oldFormat[atMagic] = 0
-	flipped := bytes.Clone(right)
+	flipped := bytes.Clone(valid)
 	flipped[len(flipped)-1] ^= 1
-	twice := slices.Concat(right, right)
-	offsetAndTrailing := slices.Concat(right, []byte{0})
+	twice := slices.Concat(valid, valid)
+	offsetAndTrailing := slices.Concat(valid, []byte{0})
 	offsetAndTrailing[7] = 5
 	for _, c := range []struct {
 		name  string
@@ -214,25 +214,25 @@ func TestCheckProduceRefusesBytes(t *testing.T) {
 	}{
 		{"null", nil, FaultEmpty, ClassInvalid},
 		{"empty", []byte{}, FaultEmpty, ClassInvalid},
-		{"one byte", right[:1], FaultShort, ClassCorrupt},
-		{"up to the magic", right[:atMagic], FaultShort, ClassCorrupt},
-		{"with the magic", right[:atMagic+1], FaultShort, ClassCorrupt},
+		{"one byte", valid[:1], FaultShort, ClassCorrupt},
+		{"up to the magic", valid[:atMagic], FaultShort, ClassCorrupt},
+		{"with the magic", valid[:atMagic+1], FaultShort, ClassCorrupt},
 		{"with an old magic", oldFormat[:atMagic+1], FaultMagic, ClassInvalid},
 		{"old magic, wrong CRC", oldFormat, FaultMagic, ClassInvalid},
-		{"less than a header", right[:HeaderSize-1], FaultShort, ClassCorrupt},
-		{"a header only", right[:HeaderSize], FaultLengthBeyondEnd, ClassCorrupt},
-		{"a byte missing", right[:len(right)-1], FaultLengthBeyondEnd, ClassCorrupt},
+		{"less than a header", valid[:HeaderSize-1], FaultShort, ClassCorrupt},
+		{"a header only", valid[:HeaderSize], FaultLengthBeyondEnd, ClassCorrupt},
+		{"a byte missing", valid[:len(valid)-1], FaultLengthBeyondEnd, ClassCorrupt},
 		{"length a byte too short for a header", put(atBatchLength, 48), FaultLengthBelowHeader, ClassCorrupt},
 		{"length zero", put(atBatchLength, 0), FaultLengthBelowHeader, ClassCorrupt},
 		{"length negative", put(atBatchLength, math.MaxUint32), FaultLengthBelowHeader, ClassCorrupt},
 		{"length lowest", put(atBatchLength, 1<<31), FaultLengthBelowHeader, ClassCorrupt},
 		{"length highest", put(atBatchLength, math.MaxInt32), FaultLengthBeyondEnd, ClassCorrupt},
-		{"length a byte shorter", put(atBatchLength, uint32(len(right)-lengthOrigin-1)), FaultCRC, ClassCorrupt},
+		{"length a byte shorter", put(atBatchLength, uint32(len(valid)-lengthOrigin-1)), FaultCRC, ClassCorrupt},
 		{"a bit flipped in the records", flipped, FaultCRC, ClassCorrupt},
 		{"a wrong CRC", put(atCRC, 0), FaultCRC, ClassCorrupt},
-		{"a count changed on the way", put(atCount, 4), FaultCRC, ClassCorrupt},
+		{"corrupt count", put(atCount, 4), FaultCRC, ClassCorrupt},
 		{"two batches", twice, FaultTrailing, ClassInvalid},
-		{"a byte behind the batch, and a base offset", offsetAndTrailing, FaultTrailing, ClassInvalid},
+		{"trailing byte and nonzero base offset", offsetAndTrailing, FaultTrailing, ClassInvalid},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if _, fault := CheckProduce(c.bytes); fault != c.want || fault.Class() != c.class {
@@ -242,34 +242,34 @@ func TestCheckProduceRefusesBytes(t *testing.T) {
 	}
 }
 
-// TestCheckProduceSeesEveryBit: no single flipped bit under the CRC, or in the fields that a client sets, passes.
-func TestCheckProduceSeesEveryBit(t *testing.T) {
-	right := seal(sent())
-	for at := range right {
+// Any single bit flip outside partitionLeaderEpoch is detected.
+func TestCheckProduceDetectsEveryBitFlip(t *testing.T) {
+	valid := seal(clientBatch())
+	for at := range valid {
 		if at >= atTerm && at < atMagic {
-			continue // partitionLeaderEpoch is the broker's
+			continue // the broker overwrites partitionLeaderEpoch
 		}
 		for bit := range 8 {
-			b := bytes.Clone(right)
+			b := bytes.Clone(valid)
 			b[at] ^= 1 << bit
 			if _, fault := CheckProduce(b); fault == FaultNone {
-				t.Errorf("bit %d of byte %d", bit, at)
+				t.Errorf("flip of bit %d in byte %d was not detected", bit, at)
 			}
 		}
 	}
 }
 
 func TestCheckProduceAllocatesNothing(t *testing.T) {
-	for _, data := range [][]byte{seal(sent()), seal(sent())[:70], nil} {
+	for _, data := range [][]byte{seal(clientBatch()), seal(clientBatch())[:70], nil} {
 		if n := testing.AllocsPerRun(10, func() { CheckProduce(data) }); n != 0 {
 			t.Errorf("%d bytes: %v allocations", len(data), n)
 		}
 	}
 }
 
-// TestSetPlace: a placed batch is whole, and only the two fields changed.
-func TestSetPlace(t *testing.T) {
-	data := seal(sent())
+// The batch stays valid, and only the two fields change.
+func TestSetOffsetAndTerm(t *testing.T) {
+	data := seal(clientBatch())
 	before := bytes.Clone(data)
 	SetOffsetAndTerm(data, 1_000_000_007, 42)
 	h, err := CheckStored(data)
@@ -295,7 +295,7 @@ func TestSetPlace(t *testing.T) {
 		func() {
 			defer func() {
 				if text, _ := recover().(string); !strings.HasPrefix(text, "BUG: ") {
-					t.Errorf("got %q", text)
+					t.Errorf("panic = %q, want prefix BUG", text)
 				}
 			}()
 			f()
@@ -303,9 +303,9 @@ func TestSetPlace(t *testing.T) {
 	}
 }
 
-// TestSetMaxTimestamp: the batch is whole afterwards, and nothing but the timestamp and the CRC changed.
+// The batch stays valid, and only the timestamp and the CRC change.
 func TestSetMaxTimestamp(t *testing.T) {
-	data := seal(sent())
+	data := seal(clientBatch())
 	before := bytes.Clone(data)
 	h := SetMaxTimestamp(data, 1_234_567_890_123)
 	if checked, fault := CheckProduce(data); fault != FaultNone || checked != h || h.MaxTimestamp != 1_234_567_890_123 {
@@ -322,21 +322,21 @@ func TestCheckStored(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*kmsg.RecordBatch)
-		want   string // in the error; empty: none
+		want   string // substring of the error; empty for success
 	}{
-		{"as it was sent", func(*kmsg.RecordBatch) {}, ""},
-		{"placed", func(b *kmsg.RecordBatch) { b.FirstOffset, b.PartitionLeaderEpoch = 99, 3 }, ""},
-		{"log append time is the broker's", func(b *kmsg.RecordBatch) { b.Attributes = timestampTypeBit }, ""},
-		{"the last place there is", func(b *kmsg.RecordBatch) { b.FirstOffset = int64(MaxBaseOffset) }, ""},
-		{"beyond it", func(b *kmsg.RecordBatch) { b.FirstOffset = int64(MaxBaseOffset) + 1 }, "out of range"},
-		{"no place", func(b *kmsg.RecordBatch) { b.FirstOffset = -1 }, "out of range"},
+		{"as produced", func(*kmsg.RecordBatch) {}, ""},
+		{"offset and term set", func(b *kmsg.RecordBatch) { b.FirstOffset, b.PartitionLeaderEpoch = 99, 3 }, ""},
+		{"log append time is allowed", func(b *kmsg.RecordBatch) { b.Attributes = timestampTypeBit }, ""},
+		{"maximum base offset", func(b *kmsg.RecordBatch) { b.FirstOffset = int64(MaxBaseOffset) }, ""},
+		{"base offset too high", func(b *kmsg.RecordBatch) { b.FirstOffset = int64(MaxBaseOffset) + 1 }, "out of range"},
+		{"base offset below 0", func(b *kmsg.RecordBatch) { b.FirstOffset = -1 }, "out of range"},
 		{"no record", func(b *kmsg.RecordBatch) { b.NumRecords, b.LastOffsetDelta = 0, -1 }, "recordCount"},
-		{"another count", func(b *kmsg.RecordBatch) { b.NumRecords = 2 }, "recordCount"},
-		{"half a producer", func(b *kmsg.RecordBatch) { b.ProducerEpoch = -1 }, "producerEpoch"},
+		{"wrong count", func(b *kmsg.RecordBatch) { b.NumRecords = 2 }, "recordCount"},
+		{"producer ID without epoch", func(b *kmsg.RecordBatch) { b.ProducerEpoch = -1 }, "producerEpoch"},
 		{"format v1", func(b *kmsg.RecordBatch) { b.Magic = 1 }, "magic"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := sent()
+			b := clientBatch()
 			c.change(&b)
 			_, err := CheckStored(append(seal(b), "the next entry"...))
 			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
@@ -344,10 +344,10 @@ func TestCheckStored(t *testing.T) {
 			}
 		})
 	}
-	right := seal(sent())
-	for n := range right {
-		if _, err := CheckStored(right[:n]); err == nil {
-			t.Errorf("%d of %d bytes were taken for a batch", n, len(right))
+	valid := seal(clientBatch())
+	for n := range valid {
+		if _, err := CheckStored(valid[:n]); err == nil {
+			t.Errorf("CheckStored accepted %d of %d bytes", n, len(valid))
 		}
 	}
 }
@@ -367,7 +367,7 @@ func TestAddSequence(t *testing.T) {
 	}
 }
 
-// TestFaultTexts: every fault has a class and a text of its own.
+// Every fault has a class and a distinct text.
 func TestFaultTexts(t *testing.T) {
 	seen := map[string]bool{}
 	for f := range FaultTimestampType + 1 {

@@ -6,7 +6,7 @@ import (
 )
 
 func BenchmarkParseHeader(b *testing.B) {
-	data := seal(sent())
+	data := seal(clientBatch())
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, ok := ParseHeader(data); !ok {
@@ -18,7 +18,7 @@ func BenchmarkParseHeader(b *testing.B) {
 func BenchmarkCheckProduce(b *testing.B) {
 	for _, size := range []int{1 << 10, 64 << 10, 1 << 20} {
 		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) {
-			records := sent()
+			records := clientBatch()
 			records.Records = make([]byte, size-HeaderSize)
 			data := seal(records)
 			b.SetBytes(int64(size))
@@ -32,8 +32,8 @@ func BenchmarkCheckProduce(b *testing.B) {
 	}
 }
 
-func BenchmarkSetPlace(b *testing.B) {
-	data := seal(sent())
+func BenchmarkSetOffsetAndTerm(b *testing.B) {
+	data := seal(clientBatch())
 	for b.Loop() {
 		SetOffsetAndTerm(data, 12, 3)
 	}

@@ -5,59 +5,63 @@ import (
 	"hash/crc32"
 )
 
-// FaultClass groups the faults by the answer that they get.
+// FaultClass groups faults by the error code that the client gets.
 type FaultClass uint8
 
-// The classes, with Kafka's error code for each.
+// The fault classes, each with its Kafka error code.
 const (
 	// ClassNone: no fault.
 	ClassNone FaultClass = iota
-	// ClassCorrupt: the bytes are not what was sent, a retry may arrive whole (CORRUPT_MESSAGE, 2).
+	// ClassCorrupt: the batch was corrupted in transit; a retry may succeed (CORRUPT_MESSAGE, 2).
 	ClassCorrupt
-	// ClassInvalid: the client sent what no retry makes right (INVALID_RECORD, 87).
+	// ClassInvalid: the batch is invalid; a retry cannot succeed (INVALID_RECORD, 87).
 	ClassInvalid
 	// ClassTransactional: transactions are not supported (TRANSACTIONAL_ID_AUTHORIZATION_FAILED, 53).
 	ClassTransactional
-	// ClassTimestamp: the client claims a timestamp that only a broker gives (INVALID_TIMESTAMP, 32).
+	// ClassTimestamp: the batch claims LogAppendTime, which only a broker may set
+	// (INVALID_TIMESTAMP, 32).
 	ClassTimestamp
 )
 
-// Fault is why a batch is refused before any decision about it. Its text is for the person who runs the client.
+// Fault is the reason why a batch fails validation, before deduplication. Its text is sent to the
+// client.
 type Fault uint8
 
-// The faults, in the order in which they are looked for: the first one found is reported.
+// The faults, in the order in which they are checked. Only the first is reported.
 const (
 	// FaultNone: the batch is well-formed.
 	FaultNone Fault = iota
-	// FaultEmpty: no bytes at all.
+	// FaultEmpty: the records field is null or empty.
 	FaultEmpty
-	// FaultMagic: another batch format. The byte lies where older formats have it, so it is looked at first.
+	// FaultMagic: the format is not v2. Older formats have the magic byte at the same position, so
+	// it is checked first.
 	FaultMagic
-	// FaultShort: fewer bytes than a header.
+	// FaultShort: the input is shorter than a batch header.
 	FaultShort
 	// FaultLengthBelowHeader: batchLength is below 49.
 	FaultLengthBelowHeader
-	// FaultLengthBeyondEnd: batchLength names more bytes than are there.
+	// FaultLengthBeyondEnd: batchLength exceeds the input.
 	FaultLengthBeyondEnd
-	// FaultCRC: the checksum is wrong.
+	// FaultCRC: the CRC does not match.
 	FaultCRC
-	// FaultTrailing: bytes follow the batch, such as a second batch (KIP-98 allows one per partition and request).
+	// FaultTrailing: bytes follow the batch. KIP-98 allows one batch per partition and request.
 	FaultTrailing
-	// FaultBaseOffset: a client's batch does not begin at offset 0.
+	// FaultBaseOffset: a client's batch has a base offset other than 0.
 	FaultBaseOffset
 	// FaultCount: the record count is below 1, or not lastOffsetDelta + 1.
 	FaultCount
 	// FaultControl: a control batch, which only brokers write.
 	FaultControl
-	// FaultAttributes: an attribute bit that a client may not set.
+	// FaultAttributes: a reserved attribute bit is set.
 	FaultAttributes
-	// FaultCodec: a compression codec that the format does not know.
+	// FaultCodec: the compression codec is unknown.
 	FaultCodec
-	// FaultProducer: producer id, epoch and base sequence are not all >= 0, and not the -1 of a batch without a producer.
+	// FaultProducer: producer ID, epoch and base sequence are not all >= 0, and ID and epoch are
+	// not both -1.
 	FaultProducer
-	// FaultTransactional: a batch of a transaction.
+	// FaultTransactional: the batch is transactional.
 	FaultTransactional
-	// FaultTimestampType: the client set the bit that says that a broker gave the timestamps.
+	// FaultTimestampType: the client set the LogAppendTime bit.
 	FaultTimestampType
 )
 
@@ -69,52 +73,54 @@ var faults = [...]struct {
 	FaultEmpty: {ClassInvalid, "records are null or empty: send one record batch per partition"},
 	FaultMagic: {ClassInvalid, "magic is not 2: only record batches of format v2 are accepted (Kafka 0.11 and later)"},
 
-	FaultShort:             {ClassCorrupt, "records are cut off: shorter than the 61 bytes of a batch header"},
+	FaultShort:             {ClassCorrupt, "batch is truncated: shorter than the 61-byte header"},
 	FaultLengthBelowHeader: {ClassCorrupt, "batchLength is below 49, the length of an empty batch"},
-	FaultLengthBeyondEnd:   {ClassCorrupt, "batchLength reaches beyond the bytes of the records: the batch is cut off"},
-	FaultCRC:               {ClassCorrupt, "crc does not match the bytes of the batch: they were changed on the way"},
+	FaultLengthBeyondEnd:   {ClassCorrupt, "batch is truncated: batchLength exceeds the size of the records field"},
+	FaultCRC:               {ClassCorrupt, "crc mismatch: the batch is corrupt"},
 
 	FaultTrailing:   {ClassInvalid, "bytes follow the end of the batch: send exactly one record batch per partition"},
 	FaultBaseOffset: {ClassInvalid, "baseOffset is not 0: the broker assigns offsets"},
 	FaultCount:      {ClassInvalid, "recordCount is below 1 or differs from lastOffsetDelta + 1"},
 	FaultControl:    {ClassInvalid, "attributes has the control bit (5): only a broker writes control batches"},
-	FaultAttributes: {ClassInvalid, "attributes has a bit from 6 on: clients may not set these"},
-	FaultCodec:      {ClassInvalid, "attributes names a compression codec above 4 (zstd)"},
+	FaultAttributes: {ClassInvalid, "attributes has a reserved bit (6 or higher) set"},
+	FaultCodec:      {ClassInvalid, "attributes has an unknown compression codec: must be at most 4 (zstd)"},
 	FaultProducer:   {ClassInvalid, "producerId, producerEpoch and baseSequence must be all at least 0, or producerId and producerEpoch -1"},
 
 	FaultTransactional: {ClassTransactional, "attributes has the transactional bit (4): transactions are not supported"},
-	FaultTimestampType: {ClassTimestamp, "attributes has the timestamp type bit (3): only a broker gives log append time"},
+	FaultTimestampType: {ClassTimestamp, "attributes has the timestamp type bit (3): only a broker sets log append time"},
 }
 
-// Class tells which answer the fault gets.
+// Class returns the fault's class, which determines the error code.
 func (f Fault) Class() FaultClass { return faults[f].class }
 
-// String names the field at fault and what is wrong with it.
+// String names the invalid field and the problem.
 func (f Fault) String() string { return faults[f].text }
 
-// CheckProduce checks the records that a client sends for one partition: exactly one batch, whole and well-formed.
-// It reads the bytes once, for the CRC, and keeps no reference to them. The header is that of the bytes also when
-// there is a fault, as far as they hold one, and zero otherwise. The records inside are not looked at.
+// CheckProduce validates the records field of one partition in a produce request, which must hold
+// exactly one well-formed batch. It reads the bytes once, for the CRC, and does not retain them or
+// decode individual records. The header is returned even with a fault, and is zero if the input is
+// too short for one.
 func CheckProduce(records []byte) (Header, Fault) {
 	if len(records) == 0 {
 		return Header{}, FaultEmpty
 	}
-	h, fault := checkWhole(records)
+	h, fault := checkFraming(records)
 	if fault == FaultNone {
-		fault = h.checkSent(len(records))
+		fault = h.checkProduced(len(records))
 	}
 	return h, fault
 }
 
-// CheckStored checks the batch with which b begins, as it was once accepted and placed; more bytes may follow it.
-// It reads the batch once, for the CRC. Whether offset and term fit their neighbours is the log's to judge.
+// CheckStored validates the batch at the start of b as read from the log; more bytes may follow it.
+// It reads the batch once, for the CRC. The log checks that offset and term fit the adjacent
+// entries.
 func CheckStored(b []byte) (Header, error) {
-	h, fault := checkWhole(b)
+	h, fault := checkFraming(b)
 	switch {
 	case fault != FaultNone:
-	case !h.countIsRight():
+	case !h.validCount():
 		fault = FaultCount
-	case !h.producerIsWhole():
+	case !h.validProducer():
 		fault = FaultProducer
 	case h.BaseOffset < 0 || h.BaseOffset > MaxBaseOffset:
 		return h, fmt.Errorf("check stored batch of %d bytes: base offset %d is out of range", h.Size, h.BaseOffset)
@@ -125,15 +131,15 @@ func CheckStored(b []byte) (Header, error) {
 	return h, nil
 }
 
-// checkWhole proves (B1), and that the format is v2.
-func checkWhole(b []byte) (Header, Fault) {
+// checkFraming verifies (B1) and that the format is v2.
+func checkFraming(b []byte) (Header, Fault) {
 	h, ok := ParseHeader(b)
 	switch {
 	case len(b) > atMagic && b[atMagic] != 2:
 		return h, FaultMagic
 	case !ok:
 		return h, FaultShort
-	case h.Size < HeaderSize: // where int has 32 bits, a size beyond 2^31 has wrapped to here
+	case h.Size < HeaderSize: // includes sizes above 2^31 that overflowed a 32-bit int
 		return h, FaultLengthBelowHeader
 	case h.Size > len(b):
 		return h, FaultLengthBeyondEnd
@@ -143,14 +149,14 @@ func checkWhole(b []byte) (Header, Fault) {
 	return h, FaultNone
 }
 
-// checkSent checks what is a client's to get right, given the number of bytes that it sent.
-func (h Header) checkSent(size int) Fault {
+// checkProduced validates the fields that a client sets. size is the number of bytes it sent.
+func (h Header) checkProduced(size int) Fault {
 	switch {
 	case h.Size != size:
 		return FaultTrailing
-	case h.BaseOffset != 0: // (B4) follows
+	case h.BaseOffset != 0: // implies (B4)
 		return FaultBaseOffset
-	case !h.countIsRight():
+	case !h.validCount():
 		return FaultCount
 	case h.Attributes&controlBit != 0:
 		return FaultControl
@@ -158,7 +164,7 @@ func (h Header) checkSent(size int) Fault {
 		return FaultAttributes
 	case h.Codec() > codecMax:
 		return FaultCodec
-	case !h.producerIsWhole():
+	case !h.validProducer():
 		return FaultProducer
 	case h.Attributes&transactionalBit != 0:
 		return FaultTransactional
@@ -168,14 +174,14 @@ func (h Header) checkSent(size int) Fault {
 	return FaultNone
 }
 
-// countIsRight is (B2). The sum is made in 64 bits: a delta of 2147483647 must not wrap to a count.
-func (h Header) countIsRight() bool {
+// validCount verifies (B2). It adds in 64 bits so that a delta of 2147483647 cannot overflow.
+func (h Header) validCount() bool {
 	return h.Count >= 1 && int64(h.Count) == int64(h.LastOffsetDelta)+1
 }
 
-// producerIsWhole is (B3). Without a producer the sequence means nothing: the Java client and librdkafka send -1 then,
-// franz-go and sarama 0.
-func (h Header) producerIsWhole() bool {
+// validProducer verifies (B3). The sequence is ignored without a producer ID: the Java client and
+// librdkafka send -1, franz-go and sarama send 0.
+func (h Header) validProducer() bool {
 	if h.ProducerID == -1 {
 		return h.ProducerEpoch == -1
 	}

@@ -8,27 +8,27 @@ import (
 )
 
 func seeds(f *testing.F) {
-	right := seal(sent())
-	f.Add(right)
-	f.Add(right[:HeaderSize])
-	f.Add(right[:atMagic+1])
-	f.Add(append(seal(sent()), right...))
+	valid := seal(clientBatch())
+	f.Add(valid)
+	f.Add(valid[:HeaderSize])
+	f.Add(valid[:atMagic+1])
+	f.Add(append(seal(clientBatch()), valid...))
 	f.Add([]byte{})
 }
 
-// FuzzCheckProduce: no input panics, and what passes, also when it is given its CRC by the test, keeps what the package
-// promises of it.
+// FuzzCheckProduce checks that no input panics and that accepted batches satisfy the package
+// invariants. It also tries each input with a corrected CRC.
 func FuzzCheckProduce(f *testing.F) {
 	seeds(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		checkPromise(t, data)
+		checkInvariants(t, data)
 		if len(data) >= HeaderSize {
-			checkPromise(t, reseal(bytes.Clone(data)))
+			checkInvariants(t, reseal(bytes.Clone(data)))
 		}
 	})
 }
 
-func checkPromise(t *testing.T, data []byte) {
+func checkInvariants(t *testing.T, data []byte) {
 	h, fault := CheckProduce(data)
 	if parsed, _ := ParseHeader(data); h != parsed {
 		t.Fatalf("checked header %+v, parsed %+v", h, parsed)
@@ -42,7 +42,7 @@ func checkPromise(t *testing.T, data []byte) {
 	s := h.Identity()
 	if h.Size != len(data) || h.Count < 1 || h.NextOffset() != Offset(h.Count) ||
 		(s.ID < 0) != (s.First < 0) || (s.ID < 0) != (s.Last < 0) {
-		t.Fatalf("passed with %+v, stamp %+v, %d bytes", h, s, len(data))
+		t.Fatalf("accepted invalid header %+v, identity %+v, %d bytes", h, s, len(data))
 	}
 	stored := append(bytes.Clone(data), "more"...)
 	SetOffsetAndTerm(stored, 12, 3)
@@ -51,7 +51,7 @@ func checkPromise(t *testing.T, data []byte) {
 	}
 }
 
-// FuzzParseHeader: no input panics, and another codec reads the same.
+// FuzzParseHeader checks that no input panics and that kmsg re-encodes the header unchanged.
 func FuzzParseHeader(f *testing.F) {
 	seeds(f)
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -11,11 +11,11 @@ import (
 // HeaderSize is the size of the fixed header in bytes; the records follow it.
 const HeaderSize = 61
 
-// MaxBaseOffset is the highest offset at which a batch may stand: whatever its number of records, the offset that
-// follows it is one.
+// MaxBaseOffset is the highest valid base offset. It ensures that NextOffset cannot overflow for
+// any record count.
 const MaxBaseOffset Offset = math.MaxInt64 - math.MaxInt32
 
-// Where the header's fields begin, in bytes.
+// Byte positions of the header fields.
 const (
 	atBaseOffset      = 0
 	atBatchLength     = 8
@@ -41,29 +41,29 @@ const (
 	timestampTypeBit  = 1 << 3
 	transactionalBit  = 1 << 4
 	controlBit        = 1 << 5
-	unknownAttributes = ^0x3f // bit 6, the delete horizon, is set by compaction and never by a client
+	unknownAttributes = ^0x3f // includes bit 6, the delete horizon, which only compaction sets
 )
 
-// codecMax is zstd, the last compression codec that the format knows.
+// codecMax is zstd, the highest defined compression codec.
 const codecMax = 4
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Header is the fixed header of a record batch, decoded. It is a value and keeps no reference to the bytes that it
-// was read from. Until a check has passed, every field is what the bytes say.
+// Header is the decoded fixed header of a record batch. It does not reference the encoded bytes.
+// Its fields are untrusted until CheckProduce or CheckStored has passed.
 type Header struct {
 	BaseOffset Offset
 	// Size is the length of the whole batch in bytes, header included: 12 + batchLength.
 	Size int
-	// Term is partitionLeaderEpoch. What a client sends there means nothing.
+	// Term is partitionLeaderEpoch. The value that a client sends is ignored.
 	Term  Term
 	Magic int8
-	// CRC is the checksum that the header carries: CRC-32C of everything from the attributes on.
+	// CRC is the stored CRC-32C of everything from the attributes to the end.
 	CRC        uint32
 	Attributes int16
-	// LastOffsetDelta is the offset, and the sequence, of the last record minus those of the first.
+	// LastOffsetDelta is the last record's offset (and sequence) minus the first's.
 	LastOffsetDelta int32
-	// BaseTimestamp and MaxTimestamp are in milliseconds since 1970, as the client chose them.
+	// BaseTimestamp and MaxTimestamp are Unix milliseconds, set by the client.
 	BaseTimestamp, MaxTimestamp int64
 	ProducerID                  ProducerID
 	ProducerEpoch               Epoch
@@ -72,17 +72,19 @@ type Header struct {
 	Count int32
 }
 
-// Stamp is what a producer says of a batch so that a retry can be told from a new batch (KIP-98).
+// Identity is the producer ID, epoch and sequence range by which a retry of a batch is detected
+// (KIP-98).
 type Identity struct {
-	// ID is -1, and the other fields too, for a batch without a producer.
+	// ID is -1, as are the other fields, for a batch without a producer ID.
 	ID    ProducerID
 	Epoch Epoch
-	// First and Last are the sequences of the first and of the last record. Last is lower than First when the
-	// sequence wraps inside the batch.
+	// First and Last are the sequences of the first and last record. Last < First if the sequence
+	// wraps within the batch.
 	First, Last Sequence
 }
 
-// ParseHeader decodes the first HeaderSize bytes of b. It reports false when b is shorter, and checks nothing else.
+// ParseHeader decodes the first HeaderSize bytes of b without validating them. It reports false if
+// b is too short.
 func ParseHeader(b []byte) (Header, bool) {
 	if len(b) < HeaderSize {
 		return Header{}, false
@@ -108,17 +110,18 @@ func parseHeader(b *[HeaderSize]byte) Header {
 	}
 }
 
-// LastOffset is the offset of the batch's last record. It comes from the delta, never from the count: the format
-// lets a compacted batch keep fewer records than offsets.
+// LastOffset returns the offset of the last record. It uses the delta rather than the count,
+// because a compacted batch may have fewer records than offsets.
 func (h Header) LastOffset() Offset { return h.BaseOffset + Offset(h.LastOffsetDelta) }
 
-// NextOffset is the offset that follows the batch.
+// NextOffset returns the offset after the batch.
 func (h Header) NextOffset() Offset { return h.LastOffset() + 1 }
 
-// Codec is the compression codec, 0 to 7: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd, the others undefined.
+// Codec returns the compression codec: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd; 5 to 7 are
+// undefined.
 func (h Header) Codec() int8 { return int8(h.Attributes & codecMask) }
 
-// Stamp returns what the producer says of the batch. The header must have passed CheckProduce or CheckStored.
+// Identity returns the batch's identity. The header must have passed CheckProduce or CheckStored.
 func (h Header) Identity() Identity {
 	if h.ProducerID < 0 {
 		return Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
@@ -131,40 +134,41 @@ func (h Header) Identity() Identity {
 	}
 }
 
-// AddSequence is the sequence n records after s, modulo 2^31. Both must be >= 0.
+// AddSequence returns s + n modulo 2^31. Both must be >= 0.
 func AddSequence(s Sequence, n int32) Sequence {
 	return Sequence((uint32(s) + uint32(n)) & math.MaxInt32)
 }
 
-// SetPlace writes where a batch stands in the log into its header: the offset of its first record, and the term of
-// the leader that appends it. The CRC covers neither field and stays right. b is changed in place and must hold at
-// least a header; base must be from 0 to MaxBaseOffset, and term fit a signed 32-bit leader epoch.
+// SetOffsetAndTerm writes the base offset and the leader's term into the header at the start of b.
+// The CRC covers neither field and stays valid. It panics unless b holds a header, 0 <= base <=
+// MaxBaseOffset, and term fits a signed 32-bit leader epoch.
 func SetOffsetAndTerm(b []byte, base Offset, term Term) {
 	if len(b) < HeaderSize || base < 0 || base > MaxBaseOffset || term > math.MaxInt32 {
-		invariant.Bug("place a batch of %d bytes at offset %d, term %d", len(b), base, term)
+		invariant.Bug("set offset and term on a batch of %d bytes: offset %d, term %d", len(b), base, term)
 	}
 	binary.BigEndian.PutUint64(b[atBaseOffset:], uint64(base))
 	binary.BigEndian.PutUint32(b[atTerm:], uint32(term))
 }
 
-// SetMaxTimestamp writes the largest timestamp of its records into the header of a batch, and the checksum that follows from
-// it. It returns the header as it is then. b must be a whole batch that has passed CheckProduce, and is changed in place.
+// SetMaxTimestamp overwrites maxTimestamp in b, recomputes the CRC and returns the new header. b
+// must be exactly one batch that has passed CheckProduce.
 func SetMaxTimestamp(b []byte, milliseconds int64) Header {
 	binary.BigEndian.PutUint64(b[atMaxTimestamp:], uint64(milliseconds))
 	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
 	return parseHeader((*[HeaderSize]byte)(b))
 }
 
-// PutHeader writes the header of a batch that a broker makes itself: of count records, at least 1, which follow it in b, not
-// compressed, without a producer, and all of one timestamp. It returns the header.
+// PutHeader writes and returns the header of a batch that the broker builds itself. The header is
+// followed in b by count >= 1 uncompressed records that share one timestamp. The batch has no
+// producer ID.
 func PutHeader(b []byte, count int32, milliseconds int64) Header {
-	invariant.Check(len(b) > HeaderSize && count >= 1, "a batch of %d records in %d bytes", count, len(b))
+	invariant.Check(len(b) > HeaderSize && count >= 1, "put header for %d records in %d bytes", count, len(b))
 	clear(b[:HeaderSize])
 	binary.BigEndian.PutUint32(b[atBatchLength:], uint32(len(b)-lengthOrigin))
 	b[atMagic] = 2
 	binary.BigEndian.PutUint32(b[atLastOffsetDelta:], uint32(count-1))
 	binary.BigEndian.PutUint64(b[atBaseTimestamp:], uint64(milliseconds))
-	for i := range b[atProducerID:atCount] { // id, epoch and sequence are -1
+	for i := range b[atProducerID:atCount] { // ID, epoch and sequence are -1
 		b[atProducerID+i] = 0xff
 	}
 	binary.BigEndian.PutUint32(b[atCount:], uint32(count))

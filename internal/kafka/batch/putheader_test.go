@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What a broker makes itself passes the checks for what a client sends.
+// A batch built by the broker passes CheckProduce.
 func TestPutHeader(t *testing.T) {
 	for _, count := range []int32{1, 3} {
 		b := bytes.Repeat([]byte{0x55}, HeaderSize+30)
@@ -17,12 +17,12 @@ func TestPutHeader(t *testing.T) {
 	}
 }
 
-func TestPutHeaderWithoutRecordsIsABug(t *testing.T) {
+func TestPutHeaderWithoutRecordsPanics(t *testing.T) {
 	for size, count := range map[int]int32{HeaderSize: 1, HeaderSize + 30: 0} {
 		func() {
 			defer func() { _ = recover() }()
 			PutHeader(make([]byte, size), count, 0)
-			t.Errorf("a batch of %d records in %d bytes was made", count, size)
+			t.Errorf("PutHeader with %d records in %d bytes did not panic", count, size)
 		}()
 	}
 }

@@ -3,16 +3,16 @@ package batch
 // Offset is the position of a record in a partition, counted from 0. -1 means "none".
 type Offset int64
 
-// ProducerID names one idempotent producer. -1 means that the batch carries none.
+// ProducerID identifies an idempotent producer. -1 means "none".
 type ProducerID int64
 
-// Epoch is the incarnation of a producer id, 0 to 32767; -1 means "none". It is not the leader epoch: that is Term.
+// Epoch is a producer epoch, 0 to 32767; -1 means "none". For the leader epoch see Term.
 type Epoch int16
 
-// Sequence numbers the records of one producer on one partition. Sequences live modulo 2^31: after 2147483647
-// comes 0. -1 means "none".
+// Sequence numbers one producer's records on one partition. It wraps from 2147483647 to 0. -1 means
+// "none".
 type Sequence int32
 
-// Term is a Raft term as a batch carries it in partitionLeaderEpoch. Kafka reads that field as a signed 32-bit
-// leader epoch, so a term stays at or below 2147483647.
+// Term is a Raft term as stored in partitionLeaderEpoch. Kafka clients read that field as a signed
+// 32-bit leader epoch, so a term must not exceed 2147483647.
 type Term uint32

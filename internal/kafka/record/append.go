@@ -2,8 +2,8 @@ package record
 
 import "encoding/binary"
 
-// Append appends record number offsetDelta of a batch to dst: with the batch's base timestamp and without headers. A nil key or
-// value is null.
+// Append appends a record with the given offset delta, a timestamp delta of 0 and no headers to
+// dst. A nil key or value is encoded as null.
 func Append(dst []byte, offsetDelta int32, key, value []byte) []byte {
 	const fixed = 3 // attributes, timestamp delta, number of headers
 	size := fixed + varintSize(int64(offsetDelta)) + fieldSize(key) + fieldSize(value)

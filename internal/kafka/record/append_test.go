@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// What is appended is what another library writes, and a batch of it passes all checks.
+// Append produces the same bytes as kmsg, and the resulting batch passes validation.
 func TestAppend(t *testing.T) {
 	long := bytes.Repeat([]byte("x"), 300)
 	plain, b := []kmsg.Record(nil), make([]byte, batch.HeaderSize)
@@ -18,7 +18,7 @@ func TestAppend(t *testing.T) {
 		plain = append(plain, kmsg.Record{OffsetDelta: int32(i), Key: r[0], Value: r[1]})
 		b = Append(b, int32(i), r[0], r[1])
 	}
-	if want := written(plain...); !bytes.Equal(b[batch.HeaderSize:], want) {
+	if want := encode(plain...); !bytes.Equal(b[batch.HeaderSize:], want) {
 		t.Fatalf("got %x\nwant %x", b[batch.HeaderSize:], want)
 	}
 	made := batch.PutHeader(b, int32(len(plain)), 1700)

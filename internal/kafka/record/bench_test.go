@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// BenchmarkCheck is beside BenchmarkCheckProduce of package batch, whose checksum each of these batches needs as well.
+// Compare with batch's BenchmarkCheckProduce, whose CRC cost each of these batches also pays.
 func BenchmarkCheck(b *testing.B) {
 	for _, size := range []int{10, 100, 1 << 10, 10 << 10} {
 		b.Run(fmt.Sprintf("record=%d", size), func(b *testing.B) {
@@ -30,8 +30,8 @@ func BenchmarkCheck(b *testing.B) {
 	}
 }
 
-// BenchmarkInflate is what a compressed batch of 64 KiB costs before it is checked. Bytes are those of the records.
-func BenchmarkInflate(b *testing.B) {
+// BenchmarkDecompress measures decompressing a 64 KiB batch. Throughput is in uncompressed bytes.
+func BenchmarkDecompress(b *testing.B) {
 	var values [][]byte
 	for i := range 300 {
 		values = append(values, fmt.Appendf(nil, `{"id":%d,"customer":"c-%d","amount":"%d.%02d","currency":"EUR","state":"paid","note":"%x"}`,
@@ -40,18 +40,18 @@ func BenchmarkInflate(b *testing.B) {
 	raw := rawclient.Plain(values...).Bytes()
 	for _, codec := range rawclient.Codecs[1:] {
 		b.Run(codec.Name, func(b *testing.B) {
-			packed := codec.Compress(raw)
-			h, _ := batch.ParseHeader(packed)
+			compressed := codec.Compress(raw)
+			h, _ := batch.ParseHeader(compressed)
 			f := NewDecompressor(8 << 20)
 			b.SetBytes(int64(len(raw)))
 			b.ReportAllocs()
 			for b.Loop() {
-				plain, err := f.Decompress(h, packed[batch.HeaderSize:])
+				plain, err := f.Decompress(h, compressed[batch.HeaderSize:])
 				if err != nil || len(plain) != len(raw)-batch.HeaderSize {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64(len(raw))/float64(len(packed)), "ratio")
+			b.ReportMetric(float64(len(raw))/float64(len(compressed)), "ratio")
 		})
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// The codecs, as the attributes of a batch name them.
+// Codec numbers in the batch attributes.
 const (
 	codecNone = iota
 	codecGzip
@@ -25,83 +25,86 @@ const (
 	codecZstd
 )
 
-// WindowMax is the largest window that zstd gives a frame, at its highest level, in bytes: an Inflater that is to inflate what
-// every client sends must have room for as much, however small the batches are.
+// WindowMax is the zstd window size at the highest compression level, in bytes. To accept every
+// client's batches, however small, a Decompressor needs at least this limit.
 const WindowMax = 128 << 20
 
-// roomKept is the most room that an Inflater keeps for the next batch, in bytes: what clients send by default needs no more.
-const roomKept = 2 << 20
+// maxRetainedBuffer is the largest buffer, in bytes, that a Decompressor keeps for reuse. Default
+// client batches fit in it.
+const maxRetainedBuffer = 2 << 20
 
-// ErrTooLarge: the records would take more room than there is. What did not fit was not inflated.
-var ErrTooLarge = errors.New("the records are too large when they are inflated")
+// ErrTooLarge means that the decompressed records exceed the limit. Decompression stops there.
+var ErrTooLarge = errors.New("decompressed records are too large")
 
-// Inflater inflates the records of one batch at a time. It keeps its decoders, and some room, for the next batch.
+// Decompressor decompresses one batch at a time, reusing its decoders and buffer.
 type Decompressor struct {
-	most int
-	room []byte
+	limit int
+	buf   []byte
 
-	packed bytes.Reader
-	gzip   gzip.Reader
-	lz4    *lz4.Reader
-	zstd   *zstd.Decoder
+	src  bytes.Reader
+	gzip gzip.Reader
+	lz4  *lz4.Reader
+	zstd *zstd.Decoder
 }
 
-// NewInflater returns one that inflates to most bytes and no further. It takes memory as batches need it.
-func NewDecompressor(most int) *Decompressor { return &Decompressor{most: most} }
+// NewDecompressor returns a Decompressor whose output is at most limit bytes. It allocates on
+// demand.
+func NewDecompressor(limit int) *Decompressor { return &Decompressor{limit: limit} }
 
-// Inflate returns the records of a batch as they were before they were compressed; packed are its bytes behind the header. The
-// result is valid until the next call; without compression it is packed itself. Errors are ErrTooLarge and those of the codec.
-func (f *Decompressor) Decompress(h batch.Header, packed []byte) ([]byte, error) {
+// Decompress returns the uncompressed records of a batch, given the bytes after its header. The
+// result is valid until the next call; for an uncompressed batch it is the input itself. The error
+// is ErrTooLarge or wraps the codec's.
+func (d *Decompressor) Decompress(h batch.Header, compressed []byte) ([]byte, error) {
 	if h.Codec() == codecNone {
-		return packed, nil
+		return compressed, nil
 	}
-	plain, err := f.inflate(h.Codec(), packed)
+	plain, err := d.decompress(h.Codec(), compressed)
 	if errors.Is(err, ErrTooLarge) {
 		return nil, ErrTooLarge
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the records cannot be inflated: %w", err)
+		return nil, fmt.Errorf("decompress records: %w", err)
 	}
-	if cap(plain) <= roomKept {
-		f.room = plain[:0]
+	if cap(plain) <= maxRetainedBuffer {
+		d.buf = plain[:0]
 	}
 	return plain, nil
 }
 
-func (f *Decompressor) inflate(codec int8, packed []byte) ([]byte, error) {
-	f.packed.Reset(packed)
-	defer f.packed.Reset(nil)
+func (d *Decompressor) decompress(codec int8, compressed []byte) ([]byte, error) {
+	d.src.Reset(compressed)
+	defer d.src.Reset(nil)
 	switch codec {
 	case codecGzip:
-		if err := f.gzip.Reset(&f.packed); err != nil {
+		if err := d.gzip.Reset(&d.src); err != nil {
 			return nil, err
 		}
-		return f.read(&f.gzip)
+		return d.read(&d.gzip)
 	case codecSnappy:
-		return f.unsnap(packed)
+		return d.decodeSnappy(compressed)
 	case codecLZ4:
-		if f.lz4 == nil {
-			f.lz4 = lz4.NewReader(nil)
+		if d.lz4 == nil {
+			d.lz4 = lz4.NewReader(nil)
 		}
-		f.lz4.Reset(&f.packed)
-		return f.read(f.lz4)
+		d.lz4.Reset(&d.src)
+		return d.read(d.lz4)
 	case codecZstd:
-		return f.unzstd(packed)
+		return d.decodeZstd(compressed)
 	default:
-		return nil, fmt.Errorf("codec %d is not known", codec)
+		return nil, fmt.Errorf("unknown codec %d", codec)
 	}
 }
 
-// read reads all of r.
-func (f *Decompressor) read(r io.Reader) ([]byte, error) {
-	for plain := f.room; ; {
+// read reads r to EOF, up to the limit.
+func (d *Decompressor) read(r io.Reader) ([]byte, error) {
+	for plain := d.buf; ; {
 		if len(plain) == cap(plain) {
-			plain = slices.Grow(plain, min(max(len(plain), 64<<10), f.most+1-len(plain)))
+			plain = slices.Grow(plain, min(max(len(plain), 64<<10), d.limit+1-len(plain)))
 		}
-		n, err := r.Read(plain[len(plain):min(cap(plain), f.most+1)])
+		n, err := r.Read(plain[len(plain):min(cap(plain), d.limit+1)])
 		plain = plain[:len(plain)+n]
 		switch {
-		case len(plain) > f.most:
+		case len(plain) > d.limit:
 			return nil, ErrTooLarge
 		case err == io.EOF:
 			return plain, nil
@@ -111,52 +114,53 @@ func (f *Decompressor) read(r io.Reader) ([]byte, error) {
 	}
 }
 
-func (f *Decompressor) unzstd(packed []byte) (plain []byte, err error) {
-	if f.zstd == nil {
-		if f.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-			zstd.WithDecoderMaxWindow(WindowMax), zstd.WithDecoderMaxMemory(uint64(f.most))); err != nil {
+func (d *Decompressor) decodeZstd(compressed []byte) (plain []byte, err error) {
+	if d.zstd == nil {
+		if d.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+			zstd.WithDecoderMaxWindow(WindowMax), zstd.WithDecoderMaxMemory(uint64(d.limit))); err != nil {
 			return nil, err
 		}
 	}
-	plain, err = f.zstd.DecodeAll(packed, f.room)
+	plain, err = d.zstd.DecodeAll(compressed, d.buf)
 	if errors.Is(err, zstd.ErrDecoderSizeExceeded) || errors.Is(err, zstd.ErrWindowSizeExceeded) {
 		return nil, ErrTooLarge
 	}
 	return plain, err
 }
 
-// xerial begins what the Java library for snappy writes: two version numbers of 4 bytes follow, and then blocks, each behind its
-// length in 4 bytes. Other clients send one block and nothing else. No block can begin like this.
+// xerial is the magic of snappy-java's framing. It is followed by two 4-byte versions and then
+// blocks, each with a 4-byte length prefix. Other clients send a single raw block, which cannot
+// start with this magic.
 var xerial = []byte("\x82SNAPPY\x00")
 
-func (f *Decompressor) unsnap(packed []byte) ([]byte, error) {
-	if !bytes.HasPrefix(packed, xerial) {
-		return f.appendBlock(f.room, packed)
+func (d *Decompressor) decodeSnappy(compressed []byte) ([]byte, error) {
+	if !bytes.HasPrefix(compressed, xerial) {
+		return d.appendBlock(d.buf, compressed)
 	}
-	if len(packed) < len(xerial)+8 {
+	if len(compressed) < len(xerial)+8 {
 		return nil, io.ErrUnexpectedEOF
 	}
-	plain := f.room
-	for packed = packed[len(xerial)+8:]; len(packed) > 0; {
-		if len(packed) < 4 || int64(binary.BigEndian.Uint32(packed)) > int64(len(packed)-4) {
+	plain := d.buf
+	for compressed = compressed[len(xerial)+8:]; len(compressed) > 0; {
+		if len(compressed) < 4 || int64(binary.BigEndian.Uint32(compressed)) > int64(len(compressed)-4) {
 			return nil, io.ErrUnexpectedEOF
 		}
-		end := 4 + int(binary.BigEndian.Uint32(packed))
+		end := 4 + int(binary.BigEndian.Uint32(compressed))
 		var err error
-		if plain, err = f.appendBlock(plain, packed[4:end]); err != nil {
+		if plain, err = d.appendBlock(plain, compressed[4:end]); err != nil {
 			return nil, err
 		}
-		packed = packed[end:]
+		compressed = compressed[end:]
 	}
 	return plain, nil
 }
 
-func (f *Decompressor) appendBlock(plain, block []byte) ([]byte, error) {
+func (d *Decompressor) appendBlock(plain, block []byte) ([]byte, error) {
 	n, err := snappy.DecodedLen(block)
 	if err != nil {
 		return nil, err
 	}
-	if n > f.most-len(plain) {
+	if n > d.limit-len(plain) {
 		return nil, ErrTooLarge
 	}
 	plain = slices.Grow(plain, n)

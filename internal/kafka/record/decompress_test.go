@@ -13,24 +13,23 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// inflated inflates what a codec has packed.
-func inflated(f *Decompressor, codec rawclient.Codec, packed []byte) ([]byte, error) {
-	return f.Decompress(batch.Header{Attributes: int16(codec.Attributes)}, packed)
+func decompressWith(f *Decompressor, codec rawclient.Codec, compressed []byte) ([]byte, error) {
+	return f.Decompress(batch.Header{Attributes: int16(codec.Attributes)}, compressed)
 }
 
-// Every codec gives back what was packed, whatever it was, and whatever the Inflater did before.
-func TestInflate(t *testing.T) {
+// Every codec round-trips any input, whatever the Decompressor processed before.
+func TestDecompressRoundTrip(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	noise := make([]byte, 300_000)
 	for i := range noise {
 		noise[i] = byte(rng.Uint32())
 	}
-	const room = 8 << 20
-	f := NewDecompressor(room)
+	const limit = 8 << 20
+	f := NewDecompressor(limit)
 	for range 2 {
-		for _, plain := range [][]byte{nil, []byte("a"), noise, make([]byte, room), noise[:70_000], bytes.Repeat([]byte(`{"id":17,"state":"paid"}`), 20_000)} {
+		for _, plain := range [][]byte{nil, []byte("a"), noise, make([]byte, limit), noise[:70_000], bytes.Repeat([]byte(`{"id":17,"state":"paid"}`), 20_000)} {
 			for _, codec := range rawclient.Codecs {
-				got, err := inflated(f, codec, codec.Pack(plain))
+				got, err := decompressWith(f, codec, codec.Pack(plain))
 				if err != nil || !bytes.Equal(got, plain) {
 					t.Errorf("%s of %d bytes: %d bytes, %v", codec.Name, len(plain), len(got), err)
 				}
@@ -39,29 +38,29 @@ func TestInflate(t *testing.T) {
 	}
 }
 
-// What takes more room than there is, is refused, and nothing behind the room is written.
-func TestBombs(t *testing.T) {
-	const room = 8 << 20
+// Output above the limit is rejected, and the Decompressor remains usable.
+func TestDecompressRejectsBombs(t *testing.T) {
+	const limit = 8 << 20
 	zeros := make([]byte, 64<<20)
 	for _, codec := range rawclient.Codecs[1:] {
 		t.Run(codec.Name, func(t *testing.T) {
-			f := NewDecompressor(room)
-			for _, size := range []int{room + 1, room + 1000, 2 * room, 3*room + 77, len(zeros)} {
-				if got, err := inflated(f, codec, codec.Pack(zeros[:size])); !errors.Is(err, ErrTooLarge) {
-					t.Errorf("%d of %d bytes, %v", len(got), size, err)
+			f := NewDecompressor(limit)
+			for _, size := range []int{limit + 1, limit + 1000, 2 * limit, 3*limit + 77, len(zeros)} {
+				if got, err := decompressWith(f, codec, codec.Pack(zeros[:size])); !errors.Is(err, ErrTooLarge) {
+					t.Errorf("got %d of %d bytes, err = %v, want ErrTooLarge", len(got), size, err)
 				}
 			}
-			if cap(f.room) > roomKept {
-				t.Errorf("room for %d bytes", cap(f.room))
+			if cap(f.buf) > maxRetainedBuffer {
+				t.Errorf("retained a buffer of %d bytes", cap(f.buf))
 			}
-			if got, err := inflated(f, codec, codec.Pack([]byte("small"))); err != nil || string(got) != "small" {
-				t.Errorf("afterwards: %q, %v", got, err)
+			if got, err := decompressWith(f, codec, codec.Pack([]byte("small"))); err != nil || string(got) != "small" {
+				t.Errorf("next batch = %q, %v; want \"small\"", got, err)
 			}
 		})
 	}
 }
 
-// At its highest level zstd names a window of 128 MiB, however small the batch is.
+// At its highest level zstd declares a 128 MiB window, however small the batch.
 func TestZstdWithLargeWindow(t *testing.T) {
 	var b bytes.Buffer
 	w, err := zstd.NewWriter(&b, zstd.WithWindowSize(WindowMax), zstd.WithSingleSegment(false), zstd.WithEncoderConcurrency(1))
@@ -82,47 +81,47 @@ func TestZstdWithLargeWindow(t *testing.T) {
 	}
 	f := NewDecompressor(WindowMax)
 	got, err := f.Decompress(batch.Header{Attributes: codecZstd}, b.Bytes())
-	if err != nil || string(got) != "paymentpaymentpayment" || cap(f.room) > 1<<20 {
-		t.Errorf("%q, %v, room for %d bytes", got, err, cap(f.room))
+	if err != nil || string(got) != "paymentpaymentpayment" || cap(f.buf) > 1<<20 {
+		t.Errorf("got %q, %v, with a retained buffer of %d bytes", got, err, cap(f.buf))
 	}
 }
 
-func TestInflateRefuses(t *testing.T) {
+func TestDecompressRejectsInvalidInput(t *testing.T) {
 	f := NewDecompressor(8 << 20)
 	plain := bytes.Repeat([]byte("some text, "), 10_000)
 	for _, codec := range rawclient.Codecs[1:] {
-		packed := codec.Pack(plain)
+		compressed := codec.Pack(plain)
 		for name, b := range map[string][]byte{
-			"cut": packed[:len(packed)/2], "another codec": []byte("plain text, and no codec at all"), "junk behind": slices.Concat(packed, []byte("\x05junk")),
+			"cut": compressed[:len(compressed)/2], "another codec": []byte("plain text, and no codec at all"), "trailing junk": slices.Concat(compressed, []byte("\x05junk")),
 		} {
-			if got, err := inflated(f, codec, b); err == nil {
-				t.Errorf("%s, %s: %d bytes", codec.Name, name, len(got))
+			if got, err := decompressWith(f, codec, b); err == nil {
+				t.Errorf("%s, %s: got %d bytes, want an error", codec.Name, name, len(got))
 			}
 		}
 	}
 	if _, err := f.Decompress(batch.Header{Attributes: 5}, nil); err == nil {
-		t.Error("codec 5 is known")
+		t.Error("Decompress accepted codec 5")
 	}
 }
 
-// FuzzInflate: no input panics or takes more room than there is, and the next batch is inflated as if nothing had been.
-func FuzzInflate(f *testing.F) {
+// FuzzDecompress checks that no input panics, exceeds the limit or affects the next batch.
+func FuzzDecompress(f *testing.F) {
 	var next [][]byte // by codec
 	for i, codec := range rawclient.Codecs {
 		next = append(next, codec.Pack([]byte("next")))
 		f.Add(uint8(i), codec.Pack([]byte("some text")))
 		f.Add(uint8(i), codec.Pack(make([]byte, 1<<18)))
 	}
-	const room = 8 << 20
-	inflater := NewDecompressor(room)
-	f.Fuzz(func(t *testing.T, which uint8, packed []byte) {
+	const limit = 8 << 20
+	decompressor := NewDecompressor(limit)
+	f.Fuzz(func(t *testing.T, which uint8, compressed []byte) {
 		i := int(which) % len(next)
 		codec := rawclient.Codecs[i]
-		if got, err := inflated(inflater, codec, packed); err == nil && codec.Attributes != 0 && len(got) > room {
-			t.Fatalf("%d bytes", len(got))
+		if got, err := decompressWith(decompressor, codec, compressed); err == nil && codec.Attributes != 0 && len(got) > limit {
+			t.Fatalf("output of %d bytes exceeds the limit", len(got))
 		}
-		if got, err := inflated(inflater, codec, next[i]); err != nil || string(got) != "next" {
-			t.Fatalf("afterwards %q, %v", got, err)
+		if got, err := decompressWith(decompressor, codec, next[i]); err != nil || string(got) != "next" {
+			t.Fatalf("next batch = %q, %v; want \"next\"", got, err)
 		}
 	})
 }

@@ -1,23 +1,24 @@
-// Package record looks inside record batches of format v2: at each record, compressed or not.
+// Package record validates and iterates over the records of a v2 record batch, compressed or not.
 //
-// What a client sends is checked before it is stored, so that no consumer chokes on it, and read again where a record is
-// looked for. The bytes of a client's batch are never written; Append is for records of the broker's own. The layout of a record is Kafka's (KIP-98); numbers
-// are varints in zigzag encoding:
+// Records are validated before they are stored, so that a malformed one cannot block consumers, and
+// are read again to look one up. A client's records are never modified; Append is for the broker's
+// own records. The layout is Kafka's (KIP-98), with zigzag varints:
 //
-//	length            of what follows
-//	attributes        1 byte, without a meaning yet
-//	timestamp delta   to the batch's base timestamp
+//	length            of the rest of the record
+//	attributes        1 byte, unused
+//	timestamp delta   from the batch's base timestamp
 //	offset delta      0, 1, 2, ...
-//	key, value        each a length, -1 for null, and as many bytes
-//	headers           their number, and for each a key and a value; the key is never null
+//	key, value        each a length (-1 for null) and that many bytes
+//	headers           a count, then a key and a value each; the key is never null
 //
 // Invariants:
 //
-//  1. Check and All accept the same records: all numbers well-formed, offset deltas from 0 up without a gap, no timestamp out
-//     of range, each record as long as it says, as many records as the header says, and not a byte more.
-//  2. Neither allocates anything for a right batch, and no input makes them read twice.
-//  3. An Inflater writes no more than it was given room for: a bomb is refused and not inflated.
+//  1. Check and All accept the same input: well-formed varints, consecutive offset deltas from 0,
+//     timestamps that do not overflow, correct record lengths, the header's record count, and no
+//     trailing bytes.
+//  2. Neither allocates for a valid batch, and both make a single pass over any input.
+//  3. A Decompressor never produces more than its limit, so a decompression bomb is rejected.
 //
-// Path of the data: batch.CheckProduce has passed a batch -> Inflater.Inflate when it is compressed -> Check; or, for one that is
-// stored, -> All.
+// Data flow: batch.CheckProduce, then Decompressor.Decompress, then Check for a produced batch or
+// All for a stored one.
 package record

@@ -9,19 +9,20 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Times are the smallest and the largest timestamp of the records of a batch, in milliseconds since 1970. Records without
-// one (-1) do not count for the smallest, which is math.MaxInt64 when no record has one.
+// Times holds the smallest and largest record timestamp of a batch, in Unix milliseconds. Oldest
+// ignores records without a timestamp (-1), and is math.MaxInt64 if no record has one.
 type Times struct{ Oldest, Newest int64 }
 
-// Check reads all records of a batch from plain: its bytes behind the header, inflated when they are compressed. It changes and
-// keeps nothing. The error is for the person who runs the client: it says which record is wrong, counted from 0, and how.
+// Check validates all records of a batch. plain is the uncompressed data after the header, and is
+// neither modified nor retained. The error is sent to the client; it names the invalid record,
+// counted from 0, and the problem.
 func Check(plain []byte, h batch.Header) (Times, error) {
 	times := Times{Oldest: math.MaxInt64, Newest: math.MinInt64}
 	at := 0
 	for i := range h.Count {
 		end, timestamp, err := next(plain, at, i, h.BaseTimestamp)
 		if err != nil {
-			return times, wrong(i, h, err)
+			return times, recordError(i, h, err)
 		}
 		at = end
 		times.Newest = max(times.Newest, timestamp)
@@ -30,47 +31,47 @@ func Check(plain []byte, h batch.Header) (Times, error) {
 		}
 	}
 	if at != len(plain) {
-		return times, trailing(plain, at, h)
+		return times, trailingError(plain, at, h)
 	}
 	return times, nil
 }
 
-// Record is one record of a batch. Its slices are parts of the bytes that it was read from.
+// Record is one record of a batch. Its slices alias the input.
 type Record struct {
 	Offset batch.Offset
-	// Timestamp is in milliseconds since 1970, as the client chose it; -1: none.
+	// Timestamp is in Unix milliseconds, as set by the client; -1 means none.
 	Timestamp int64
-	// Key and Value are nil where they are null.
+	// Key and Value are nil if null.
 	Key, Value []byte
-	headers    []byte // their number first
+	headers    []byte // encoded, starting with the count
 }
 
-// All reads the records of a batch from plain, as Check does, and yields them up to the first that is wrong, and then the error
-// of Check.
+// All yields the records in plain. At the first invalid one it yields the error that Check would
+// return, and stops.
 func All(plain []byte, h batch.Header) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		at := 0
 		for i := range h.Count {
 			end, timestamp, err := next(plain, at, i, h.BaseTimestamp)
 			if err != nil {
-				yield(Record{}, wrong(i, h, err))
+				yield(Record{}, recordError(i, h, err))
 				return
 			}
 			r := Record{Offset: h.BaseOffset + batch.Offset(i), Timestamp: timestamp}
-			r.open(plain[at:end])
+			r.parseFields(plain[at:end])
 			if !yield(r, nil) {
 				return
 			}
 			at = end
 		}
 		if at != len(plain) {
-			yield(Record{}, trailing(plain, at, h))
+			yield(Record{}, trailingError(plain, at, h))
 		}
 	}
 }
 
-// open finds key, value and headers in the bytes of a record that is right.
-func (r *Record) open(b []byte) {
+// parseFields sets the key, value and headers from a validated record.
+func (r *Record) parseFields(b []byte) {
 	_, at := varint(b, 0)      // length
 	_, at = varlong(b, at+1)   // attributes, timestamp delta
 	_, at = varint(b, at)      // offset delta
@@ -79,7 +80,7 @@ func (r *Record) open(b []byte) {
 	r.headers = b[at:len(b):len(b)]
 }
 
-// Headers are the record's headers in their order; a key may come more than once. A value is nil where it is null.
+// Headers yields the record's headers in order. Keys may repeat, and a null value is nil.
 func (r Record) Headers() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		n, at := varint(r.headers, 0)
@@ -94,26 +95,26 @@ func (r Record) Headers() iter.Seq2[[]byte, []byte] {
 	}
 }
 
-func wrong(i int32, h batch.Header, err error) error {
+func recordError(i int32, h batch.Header, err error) error {
 	return fmt.Errorf("record %d of %d: %w", i, h.Count, err)
 }
 
-func trailing(plain []byte, at int, h batch.Header) error {
-	return fmt.Errorf("expected %d records, got %d bytes more", h.Count, len(plain)-at)
+func trailingError(plain []byte, at int, h batch.Header) error {
+	return fmt.Errorf("expected %d records, got %d trailing bytes", h.Count, len(plain)-at)
 }
 
 var (
-	errLength  = errors.New("its length is malformed, or reaches beyond the end of the batch")
-	errTime    = errors.New("its timestamp delta is malformed")
-	errOffset  = errors.New("its offset delta is malformed")
-	errKey     = errors.New("the length of its key is malformed, or reaches beyond its end")
-	errValue   = errors.New("the length of its value is malformed, or reaches beyond its end")
-	errHeaders = errors.New("its headers are malformed, or reach beyond its end")
+	errLength  = errors.New("length is malformed or exceeds the batch")
+	errTime    = errors.New("timestamp delta is malformed")
+	errOffset  = errors.New("offset delta is malformed")
+	errKey     = errors.New("key length is malformed or exceeds the record")
+	errValue   = errors.New("value length is malformed or exceeds the record")
+	errHeaders = errors.New("headers are malformed or exceed the record")
 )
 
-// next checks record i of a batch, which begins at b[at], and returns where it ends, and its timestamp. Every record that is
-// produced comes through here, so nothing is read that is not needed, and numbers of one or two bytes, which most are, are
-// read without a call: that takes a third of the time.
+// next validates record i, which starts at b[at], and returns its end position and timestamp. It
+// runs for every produced record, so it reads only what it must and inlines the common one- and
+// two-byte varints, which cuts the time to a third.
 func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err error) {
 	size, p := short(b, at)
 	if p < 0 {
@@ -124,10 +125,10 @@ func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err 
 	}
 	end = p + int(size)
 	b = b[:end]
-	at = p + 1 // behind the attributes, of which none has a meaning yet
-	late, p := short(b, at)
+	at = p + 1 // skip the unused attributes
+	timestampDelta, p := short(b, at)
 	if p < 0 {
-		if late, p = varlong(b, at); p < 0 {
+		if timestampDelta, p = varlong(b, at); p < 0 {
 			return 0, 0, errTime
 		}
 	}
@@ -142,21 +143,21 @@ func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err 
 	if at < 0 {
 		n, at = varint(b, p)
 	}
-	if p = pass(b, n, at); p < 0 {
+	if p = skipBytes(b, n, at); p < 0 {
 		return 0, 0, errKey
 	}
 	if n, at = short(b, p); at < 0 {
 		n, at = varint(b, p)
 	}
-	if at = pass(b, n, at); at < 0 {
+	if at = skipBytes(b, n, at); at < 0 {
 		return 0, 0, errValue
 	}
-	timestamp = base + late
+	timestamp = base + timestampDelta
 	switch {
 	case delta != int64(i):
 		return 0, 0, fmt.Errorf("expected offset delta %d, got %d", i, delta)
-	case (timestamp < base) != (late < 0):
-		return 0, 0, fmt.Errorf("its timestamp is out of range: %d ms after the batch's base timestamp, %d", late, base)
+	case (timestamp < base) != (timestampDelta < 0):
+		return 0, 0, fmt.Errorf("timestamp is out of range: delta %d ms from base timestamp %d", timestampDelta, base)
 	case at+1 == end && b[at] == 0: // no headers
 		return end, timestamp, nil
 	default:
@@ -164,7 +165,7 @@ func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err 
 	}
 }
 
-// checkHeaders checks the headers that begin at b[at]: they must end with b.
+// checkHeaders validates the headers at b[at:], which must end exactly at the end of b.
 func checkHeaders(b []byte, at int) error {
 	n, at := varint(b, at)
 	if at < 0 || n < 0 {
@@ -180,7 +181,7 @@ func checkHeaders(b []byte, at int) error {
 		}
 	}
 	if at != len(b) {
-		return fmt.Errorf("%d bytes follow its headers", len(b)-at)
+		return fmt.Errorf("%d trailing bytes after the headers", len(b)-at)
 	}
 	return nil
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// written encodes records with another library, each with its right length.
-func written(records ...kmsg.Record) []byte {
+// encode encodes records with kmsg, setting their lengths.
+func encode(records ...kmsg.Record) []byte {
 	var plain []byte
 	for _, r := range records {
 		r.Length = 0
@@ -28,13 +28,13 @@ func written(records ...kmsg.Record) []byte {
 	return plain
 }
 
-// heads is the header of a batch of n records.
-func heads(n int, base int64) batch.Header {
+// headerFor returns the header of a batch of n records.
+func headerFor(n int, base int64) batch.Header {
 	return batch.Header{Count: int32(n), LastOffsetDelta: int32(n) - 1, BaseTimestamp: base, BaseOffset: 1000}
 }
 
-// sent are three records with everything that a record can have.
-func sent() []kmsg.Record {
+// sampleRecords returns three records that use every record field.
+func sampleRecords() []kmsg.Record {
 	return []kmsg.Record{
 		{Key: []byte("k"), Value: []byte("value")},
 		{OffsetDelta: 1, TimestampDelta64: 5000, Headers: []kmsg.Header{{Key: "trace", Value: []byte("id")}, {Key: "trace"}, {Value: []byte{}}}},
@@ -43,7 +43,7 @@ func sent() []kmsg.Record {
 }
 
 func TestAll(t *testing.T) {
-	plain, h := written(sent()...), heads(3, 100)
+	plain, h := encode(sampleRecords()...), headerFor(3, 100)
 	times, err := Check(plain, h)
 	if want := (Times{97, 5100}); err != nil || times != want {
 		t.Fatalf("times %+v, %v, want %+v", times, err, want)
@@ -70,7 +70,7 @@ func TestAll(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	for range All(plain, h) {
-		break // may be left at any time
+		break // stopping early must be safe
 	}
 }
 
@@ -90,52 +90,52 @@ func TestRecordsWithoutTime(t *testing.T) {
 		for i, d := range c.deltas {
 			records = append(records, kmsg.Record{OffsetDelta: int32(i), TimestampDelta64: d})
 		}
-		if got, err := Check(written(records...), heads(len(records), c.base)); err != nil || got != c.want {
+		if got, err := Check(encode(records...), headerFor(len(records), c.base)); err != nil || got != c.want {
 			t.Errorf("%+v: %+v, %v", c, got, err)
 		}
 	}
 }
 
-// raw is a record of these bytes behind its length.
+// raw prefixes content with its length.
 func raw(content string) string {
 	return string(binary.AppendVarint(nil, int64(len(content)))) + content
 }
 
-func TestCheckRefuses(t *testing.T) {
-	const first = "\x0c\x00\x00\x00\x01\x01\x00" // a record without anything
+func TestCheckRejectsMalformedRecords(t *testing.T) {
+	const first = "\x0c\x00\x00\x00\x01\x01\x00" // a minimal record
 	for _, c := range []struct {
 		name, plain string
 		count       int
 		want        string
 	}{
-		{"nothing", "", 1, "record 0 of 1: its length is malformed"},
-		{"a record too few", first, 2, "record 1 of 2: its length is malformed"},
-		{"a record too many", first + first, 1, "expected 1 records, got 7 bytes more"},
+		{"nothing", "", 1, "record 0 of 1: length is malformed"},
+		{"a record too few", first, 2, "record 1 of 2: length is malformed"},
+		{"a record too many", first + first, 1, "expected 1 records, got 7 trailing bytes"},
 		{"an offset twice", first + first, 2, "record 1 of 2: expected offset delta 1, got 0"},
 		{"an offset left out", first + raw("\x00\x00\x04\x01\x01\x00"), 2, "record 1 of 2: expected offset delta 1, got 2"},
-		{"an offset that is no number", raw("\x00\x00\x80"), 1, "its offset delta is malformed"},
-		{"an offset beyond 32 bits", raw("\x00\x00\x80\x80\x80\x80\x10\x01\x01\x00"), 1, "its offset delta is malformed"},
-		{"an offset in six bytes", raw("\x00\x00\x80\x80\x80\x80\x80\x00\x01\x01\x00"), 1, "its offset delta is malformed"},
-		{"a negative length", "\x01", 1, "its length is malformed"},
-		{"a length beyond the end", "\x0e\x00\x00\x00\x01\x01\x00", 1, "reaches beyond the end of the batch"},
-		{"length 0", "\x00", 1, "its timestamp delta is malformed"},
-		{"attributes alone", raw("\x00"), 1, "its timestamp delta is malformed"},
-		{"a time beyond 64 bits", raw("\x00\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02\x00\x01\x01\x00"), 1, "its timestamp delta is malformed"},
-		{"a time out of range", raw("\x00\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01\x00\x01\x01\x00"), 1, "its timestamp is out of range: 9223372036854775807 ms after the batch's base timestamp, 1"},
-		{"a key beyond the end", raw("\x00\x00\x00\x08\x01\x00"), 1, "the length of its key"},
-		{"a key of length -2", raw("\x00\x00\x00\x03\x01\x00"), 1, "the length of its key"},
-		{"no value", raw("\x00\x00\x00\x01"), 1, "the length of its value"},
-		{"a value beyond the end", raw("\x00\x00\x00\x01\x04\x00"), 1, "the length of its value"},
-		{"no headers", raw("\x00\x00\x00\x01\x01"), 1, "its headers are malformed"},
-		{"-1 headers", raw("\x00\x00\x00\x01\x01\x01"), 1, "its headers are malformed"},
-		{"a header missing", raw("\x00\x00\x00\x01\x01\x04\x00\x00"), 1, "its headers are malformed"},
-		{"two thousand million headers", raw("\x00\x00\x00\x01\x01\xfe\xff\xff\xff\x0f"), 1, "its headers are malformed"},
-		{"a header without a key", raw("\x00\x00\x00\x01\x01\x02\x01\x00"), 1, "its headers are malformed"},
-		{"a header without a value", raw("\x00\x00\x00\x01\x01\x02\x00"), 1, "its headers are malformed"},
-		{"a byte behind the headers", raw("\x00\x00\x00\x01\x01\x00\x00"), 1, "1 bytes follow its headers"},
+		{"a truncated offset", raw("\x00\x00\x80"), 1, "offset delta is malformed"},
+		{"an offset beyond 32 bits", raw("\x00\x00\x80\x80\x80\x80\x10\x01\x01\x00"), 1, "offset delta is malformed"},
+		{"an offset in six bytes", raw("\x00\x00\x80\x80\x80\x80\x80\x00\x01\x01\x00"), 1, "offset delta is malformed"},
+		{"a negative length", "\x01", 1, ": length is malformed"},
+		{"a length beyond the end", "\x0e\x00\x00\x00\x01\x01\x00", 1, "exceeds the batch"},
+		{"length 0", "\x00", 1, "timestamp delta is malformed"},
+		{"attributes alone", raw("\x00"), 1, "timestamp delta is malformed"},
+		{"a time beyond 64 bits", raw("\x00\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02\x00\x01\x01\x00"), 1, "timestamp delta is malformed"},
+		{"a time out of range", raw("\x00\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01\x00\x01\x01\x00"), 1, "timestamp is out of range: delta 9223372036854775807 ms from base timestamp 1"},
+		{"a key beyond the end", raw("\x00\x00\x00\x08\x01\x00"), 1, "key length"},
+		{"a key of length -2", raw("\x00\x00\x00\x03\x01\x00"), 1, "key length"},
+		{"no value", raw("\x00\x00\x00\x01"), 1, "value length"},
+		{"a value beyond the end", raw("\x00\x00\x00\x01\x04\x00"), 1, "value length"},
+		{"no headers", raw("\x00\x00\x00\x01\x01"), 1, "headers are malformed"},
+		{"-1 headers", raw("\x00\x00\x00\x01\x01\x01"), 1, "headers are malformed"},
+		{"a header missing", raw("\x00\x00\x00\x01\x01\x04\x00\x00"), 1, "headers are malformed"},
+		{"maximum header count", raw("\x00\x00\x00\x01\x01\xfe\xff\xff\xff\x0f"), 1, "headers are malformed"},
+		{"a header without a key", raw("\x00\x00\x00\x01\x01\x02\x01\x00"), 1, "headers are malformed"},
+		{"a header without a value", raw("\x00\x00\x00\x01\x01\x02\x00"), 1, "headers are malformed"},
+		{"a byte after the headers", raw("\x00\x00\x00\x01\x01\x00\x00"), 1, "1 trailing bytes after the headers"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			h := heads(c.count, 1)
+			h := headerFor(c.count, 1)
 			if _, err := Check([]byte(c.plain), h); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
@@ -146,13 +146,13 @@ func TestCheckRefuses(t *testing.T) {
 
 var errNaive = errors.New("wrong")
 
-// naive reads records the slow way, with the standard library's numbers.
+// naive is a reference decoder built on the standard library's varints.
 func naive(plain []byte, h batch.Header) (records []Record, err error) {
 	r := bytes.NewReader(plain)
 	number := func(r *bytes.Reader, bytesMax int) int64 {
 		left := r.Len()
-		n, wrong := binary.ReadVarint(r)
-		if err == nil && (wrong != nil || left-r.Len() > bytesMax || bytesMax == 5 && int64(int32(n)) != n) {
+		n, naiveErr := binary.ReadVarint(r)
+		if err == nil && (naiveErr != nil || left-r.Len() > bytesMax || bytesMax == 5 && int64(int32(n)) != n) {
 			err = errNaive
 		}
 		return n
@@ -171,7 +171,7 @@ func naive(plain []byte, h batch.Header) (records []Record, err error) {
 	}
 	for i := range h.Count {
 		body := bytes.NewReader(part(r))
-		if _, wrong := body.ReadByte(); wrong != nil {
+		if _, naiveErr := body.ReadByte(); naiveErr != nil {
 			return nil, errNaive
 		}
 		delta := number(body, 10)
@@ -195,19 +195,19 @@ func naive(plain []byte, h batch.Header) (records []Record, err error) {
 	return records, nil
 }
 
-// compare holds Check and All against naive.
+// compare checks Check and All against naive.
 func compare(t *testing.T, plain []byte, h batch.Header) {
 	t.Helper()
-	want, wrong := naive(plain, h)
+	want, naiveErr := naive(plain, h)
 	times, err := Check(plain, h)
-	if (err == nil) != (wrong == nil) {
-		t.Fatalf("%x, %d records: %v, and by the slow way %v", plain, h.Count, err, wrong)
+	if (err == nil) != (naiveErr == nil) {
+		t.Fatalf("%x, %d records: Check error = %v, naive error = %v", plain, h.Count, err, naiveErr)
 	}
 	n := 0
-	for r, same := range All(plain, h) {
-		if same != nil {
-			if fmt.Sprint(same) != fmt.Sprint(err) {
-				t.Fatalf("All says %v, Check %v", same, err)
+	for r, allErr := range All(plain, h) {
+		if allErr != nil {
+			if fmt.Sprint(allErr) != fmt.Sprint(err) {
+				t.Fatalf("All error = %v, Check error = %v", allErr, err)
 			}
 			return
 		}
@@ -226,9 +226,9 @@ func compare(t *testing.T, plain []byte, h batch.Header) {
 	}
 }
 
-// Right records, and those with some bytes changed, are judged as by the slow way.
+// Check agrees with naive on valid and on randomly corrupted records.
 func TestCheckAgainstNaive(t *testing.T) {
-	right := 0
+	valid := 0
 	for seed := range uint64(20_000) {
 		rng := rand.New(rand.NewPCG(seed, 11))
 		var records []kmsg.Record
@@ -239,23 +239,23 @@ func TestCheckAgainstNaive(t *testing.T) {
 			}
 			records = append(records, r)
 		}
-		plain := written(records...)
-		h := heads(len(records), rng.Int64())
+		plain := encode(records...)
+		h := headerFor(len(records), rng.Int64())
 		for range rng.IntN(3) {
 			plain[rng.IntN(min(len(plain), 40))] = byte(rng.Uint32())
 		}
 		compare(t, plain, h)
 		if _, err := Check(plain, h); err == nil {
-			right++
+			valid++
 		}
 	}
-	if right < 5_000 || right > 18_000 {
-		t.Errorf("%d of 20000 were right", right)
+	if valid < 5_000 || valid > 18_000 {
+		t.Errorf("%d of 20000 inputs were valid, want 5000 to 18000", valid)
 	}
 }
 
 func FuzzCheck(f *testing.F) {
-	f.Add(written(sent()...), int32(3), int64(100))
+	f.Add(encode(sampleRecords()...), int32(3), int64(100))
 	f.Add([]byte{}, int32(1), int64(0))
 	f.Fuzz(func(t *testing.T, plain []byte, count int32, base int64) {
 		if count >= 1 {
@@ -265,7 +265,7 @@ func FuzzCheck(f *testing.F) {
 }
 
 func TestCheckAllocatesNothing(t *testing.T) {
-	plain, h := written(sent()...), heads(3, 100)
+	plain, h := encode(sampleRecords()...), headerFor(3, 100)
 	if n := testing.AllocsPerRun(10, func() {
 		if _, err := Check(plain, h); err != nil {
 			t.Fatal(err)

@@ -2,11 +2,10 @@ package record
 
 import "math"
 
-// These read a number, or what a number is the length of, from b at the position at, and return the position behind it: a
-// negative one when there is nothing right to read, or when at is negative. Numbers are in zigzag encoding, in groups of seven
-// bits, the lowest first.
+// These functions decode a zigzag varint, or a length-prefixed field, at b[at] and return the
+// position after it. The position is negative if the input is malformed or at is negative.
 
-// short reads a number of one or two bytes, unless it is the last byte.
+// short decodes a one- or two-byte varint. It fails on the last byte of b.
 func short(b []byte, at int) (int64, int) {
 	if at < 0 || at+1 >= len(b) || b[at]&b[at+1] >= 0x80 {
 		return 0, -1
@@ -19,7 +18,7 @@ func short(b []byte, at int) (int64, int) {
 	return u>>1 ^ -(u & 1), at
 }
 
-// varint reads a 32-bit number. It has five bytes at most: clients read no more.
+// varint decodes a 32-bit varint of at most five bytes, the most that clients read.
 func varint(b []byte, at int) (int64, int) {
 	u, at := uvarint(b, at, 5)
 	if u > math.MaxUint32 {
@@ -28,20 +27,20 @@ func varint(b []byte, at int) (int64, int) {
 	return int64(u>>1) ^ -int64(u&1), at
 }
 
-// varlong reads a 64-bit number. It has ten bytes at most.
+// varlong decodes a 64-bit varint of at most ten bytes.
 func varlong(b []byte, at int) (int64, int) {
 	u, at := uvarint(b, at, 10)
 	return int64(u>>1) ^ -int64(u&1), at
 }
 
-func uvarint(b []byte, at, most int) (u uint64, next int) {
+func uvarint(b []byte, at, limit int) (u uint64, next int) {
 	if at < 0 {
 		return 0, -1
 	}
-	for i := range min(most, len(b)-at) {
+	for i := range min(limit, len(b)-at) {
 		c := b[at+i]
 		if i == 9 && c > 1 {
-			break // beyond 64 bits
+			break // overflows 64 bits
 		}
 		u |= uint64(c&0x7f) << (7 * i)
 		if c < 0x80 {
@@ -51,21 +50,21 @@ func uvarint(b []byte, at, most int) (u uint64, next int) {
 	return 0, -1
 }
 
-// skip reads a length and passes over as many bytes; a length of -1 is null.
+// skip skips a length-prefixed field. A length of -1 is null.
 func skip(b []byte, at int) int {
 	n, at := varint(b, at)
-	return pass(b, n, at)
+	return skipBytes(b, n, at)
 }
 
-// pass passes over n bytes, -1 for none.
-func pass(b []byte, n int64, at int) int {
+// skipBytes skips n bytes; n is -1 for null.
+func skipBytes(b []byte, n int64, at int) int {
 	if at < 0 || n < -1 || n > int64(len(b)-at) {
 		return -1
 	}
 	return at + int(max(n, 0))
 }
 
-// field reads a length and as many bytes, nil when they are null.
+// field returns a length-prefixed field, or nil if it is null.
 func field(b []byte, at int) ([]byte, int) {
 	end := skip(b, at)
 	if n, p := varint(b, at); end >= 0 && n >= 0 {

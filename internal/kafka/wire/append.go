@@ -5,14 +5,14 @@ import (
 	"math"
 )
 
-// messageBytesMax bounds a text in a response: one that is not compact has a 16-bit length.
+// messageBytesMax limits an error message in a response. A non-compact string has a 16-bit length.
 const messageBytesMax = 4096
 
 func appendUvarint(dst []byte, v uint32) []byte {
 	return binary.AppendUvarint(dst, uint64(v))
 }
 
-// appendArrayLength appends the count of an array that is not null.
+// appendArrayLength appends the length of a non-null array.
 func appendArrayLength(dst []byte, n int, flexible bool) []byte {
 	if flexible {
 		return appendUvarint(dst, uint32(n)+1)
@@ -20,8 +20,8 @@ func appendArrayLength(dst []byte, n int, flexible bool) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(n))
 }
 
-// appendString appends a string that is not null. One that is too long for a 16-bit length was read from a flexible
-// request, so it is never cut here but by a caller's mistake.
+// appendString appends a non-null string. A string too long for a 16-bit length can only come from
+// a flexible request, so truncation here means a caller's bug.
 func appendString(dst []byte, s string, flexible bool) []byte {
 	if flexible {
 		dst = appendUvarint(dst, uint32(len(s))+1)
@@ -32,7 +32,7 @@ func appendString(dst []byte, s string, flexible bool) []byte {
 	return append(dst, s...)
 }
 
-// appendMessage appends a text for a person; the empty one is null.
+// appendMessage appends an error message, or null if it is empty.
 func appendMessage(dst []byte, s string, flexible bool) []byte {
 	if s == "" {
 		if flexible {

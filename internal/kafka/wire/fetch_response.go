@@ -2,47 +2,49 @@ package wire
 
 import "encoding/binary"
 
-// FetchResult is what a Fetch response says of one partition, beside its records.
+// FetchResult is one partition of a Fetch response, without its records.
 type FetchResult struct {
 	Index int32
 	Code  int16 // Kafka's error code; 0 is success
-	// HighWatermark is the first offset that may not be read yet; it is the last stable offset as well, because
-	// there are no transactions. -1 with most errors.
+	// HighWatermark is the first offset that consumers may not read yet, or -1 with most errors.
+	// Without transactions it is also the last stable offset.
 	HighWatermark int64
-	// LogStartOffset is the first offset that may be read (written from version 5 on).
+	// LogStartOffset is the first readable offset (v5+).
 	LogStartOffset int64
-	// Leader is where the partition is led, when that is news to the client (written from version 16 on, KIP-951).
+	// Leader is the current leader, set if the client's is out of date (v16+, KIP-951).
 	Leader CurrentLeader
-	// Diverging is where the log has parted from what the client has read; nil: nowhere (written from version 12 on, without an
-	// error).
+	// Diverging is where the log diverges from what the client has read, or nil (v12+, sent without
+	// an error code).
 	Diverging *EpochEnd
 }
 
-// EpochEnd is the end of the records of a leader epoch.
+// EpochEnd is the end offset of a leader epoch.
 type EpochEnd struct {
 	Epoch  int32
 	Offset int64
 }
 
-// FetchEncoder appends the body of a Fetch response, version 4 to 17, to Dst, and lets the caller append the record
-// bytes of each partition in their place, so that they are copied only once. Begin; for each topic Topic, its
-// partitions and EndTopic; End. A partition is BeginPartition, then the records appended to Dst, then EndPartition;
-// or it is SplicedPartition, when its records never are in Dst.
+// FetchEncoder appends the body of a Fetch response, v4 to v17, to Dst. The caller appends each
+// partition's records directly, so they are copied only once.
+//
+// Call Begin; then Topic, its partitions and EndTopic for each topic; then End. For a partition,
+// call BeginPartition, append the records to Dst and call EndPartition, or call SplicedPartition if
+// the records are sent separately.
 type FetchEncoder struct {
 	Dst     []byte
 	Version int16
 
-	head     int // where the partition begun last begins
-	records  int // where its records begin
-	expected int // how many bytes of them the caller expects
-	spliced  int // bytes of records that are not in Dst
+	header   int // start of the current partition in Dst
+	records  int // start of its records
+	expected int // expected size of its records
+	spliced  int // total size of the records that are not in Dst
 }
 
 // fetchDivergingTag is the tag of FetchResult.Diverging, which all flexible versions have (KIP-595).
 const fetchDivergingTag = 0
 
-// Begin appends the error code and the session id (both from version 7 on) and the number of topics. Session id 0
-// tells the client that there is no fetch session (KIP-227).
+// Begin appends the error code and session ID (both v7+) and the topic count. Session ID 0 means no
+// fetch session (KIP-227).
 func (e *FetchEncoder) Begin(code int16, session int32, topics int) {
 	dst := append(e.Dst, 0, 0, 0, 0) // throttle time
 	if e.Version >= 7 {
@@ -52,7 +54,7 @@ func (e *FetchEncoder) Begin(code int16, session int32, topics int) {
 	e.Dst = appendArrayLength(dst, topics, e.flexible())
 }
 
-// Topic appends the head of a topic: its name below version 13, its id from there on, and the number of partitions.
+// Topic appends a topic's name (its ID in v13+) and partition count.
 func (e *FetchEncoder) Topic(name string, id [16]byte, partitions int) {
 	if e.Version >= 13 {
 		e.Dst = append(e.Dst, id[:]...)
@@ -62,37 +64,38 @@ func (e *FetchEncoder) Topic(name string, id [16]byte, partitions int) {
 	e.Dst = appendArrayLength(e.Dst, partitions, e.flexible())
 }
 
-// BeginPartition makes room for the head of a partition. recordBytes is how many bytes of records the caller
-// expects to append: when it is right, or close, EndPartition moves nothing.
+// BeginPartition reserves space for a partition header. recordBytes is the expected size of the
+// records; if it is close enough, EndPartition does not have to move them.
 func (e *FetchEncoder) BeginPartition(recordBytes int) {
-	e.head, e.expected = len(e.Dst), recordBytes
-	e.Dst = e.appendHead(e.Dst, FetchResult{}, recordBytes)
+	e.header, e.expected = len(e.Dst), recordBytes
+	e.Dst = e.appendHeader(e.Dst, FetchResult{}, recordBytes)
 	e.records = len(e.Dst)
 }
 
-// EndPartition writes the head of the partition in front of the records appended since BeginPartition.
+// EndPartition writes the partition header before the records appended since BeginPartition.
 func (e *FetchEncoder) EndPartition(r FetchResult) {
 	recordBytes := len(e.Dst) - e.records
-	// The compact length in the head may come out shorter or longer than the room that was made for it.
+	// The compact length may need more or fewer bytes than were reserved.
 	if move := e.lengthSize(recordBytes) - e.lengthSize(e.expected); move != 0 {
 		e.Dst = append(e.Dst, make([]byte, max(move, 0))...)
 		copy(e.Dst[e.records+move:], e.Dst[e.records:e.records+recordBytes])
 		e.Dst = e.Dst[:e.records+move+recordBytes]
 	}
-	e.appendHead(e.Dst[:e.head], r, recordBytes)
+	e.appendHeader(e.Dst[:e.header], r, recordBytes)
 	e.appendTags(r)
 }
 
-// SplicedPartition appends a partition without its records, and returns in front of which byte of Dst the caller must send them.
+// SplicedPartition appends a partition without its records, and returns the position in Dst at
+// which the caller must send them.
 func (e *FetchEncoder) SplicedPartition(r FetchResult, recordBytes int) (at int) {
-	e.Dst = e.appendHead(e.Dst, r, recordBytes)
+	e.Dst = e.appendHeader(e.Dst, r, recordBytes)
 	at = len(e.Dst)
 	e.spliced += recordBytes
 	e.appendTags(r)
 	return at
 }
 
-// appendTags appends all of a partition that comes behind its records.
+// appendTags appends the partition's tagged fields, which follow its records.
 func (e *FetchEncoder) appendTags(r FetchResult) {
 	if e.flexible() && r.Diverging != nil {
 		const size = 4 + 8 + 1
@@ -109,8 +112,8 @@ func (e *FetchEncoder) appendTags(r FetchResult) {
 	e.Dst = appendNoTags(e.Dst, e.flexible())
 }
 
-// appendHead appends all of a partition that comes before its records.
-func (e *FetchEncoder) appendHead(dst []byte, r FetchResult, recordBytes int) []byte {
+// appendHeader appends the partition's fields that precede its records.
+func (e *FetchEncoder) appendHeader(dst []byte, r FetchResult, recordBytes int) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(r.Index))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(r.Code))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.HighWatermark))
@@ -125,7 +128,7 @@ func (e *FetchEncoder) appendHead(dst []byte, r FetchResult, recordBytes int) []
 	return appendArrayLength(dst, recordBytes, e.flexible())
 }
 
-// lengthSize is the size of the field that counts n record bytes.
+// lengthSize returns the size of the length field for n record bytes.
 func (e *FetchEncoder) lengthSize(n int) int {
 	if !e.flexible() {
 		return 4
@@ -138,8 +141,7 @@ func (e *FetchEncoder) EndTopic() {
 	e.Dst = appendNoTags(e.Dst, e.flexible())
 }
 
-// End ends the response. endpoints are where the leaders that it names can be reached, each once (written from version 16
-// on, KIP-951).
+// End ends the response. endpoints lists each leader named in the response once (v16+, KIP-951).
 func (e *FetchEncoder) End(endpoints []Endpoint) {
 	if e.Version >= fetchLeaderVersionMin && len(endpoints) > 0 {
 		e.Dst = appendEndpointsTag(e.Dst, endpoints)
@@ -148,7 +150,8 @@ func (e *FetchEncoder) End(endpoints []Endpoint) {
 	e.Dst = appendNoTags(e.Dst, e.flexible())
 }
 
-// EndFrame is EndResponse of the frame that Dst is, with the records counted that are not in it. It returns Dst.
+// EndFrame is EndResponse for a frame that starts at Dst[0]. The length includes spliced records.
+// It returns Dst.
 func (e *FetchEncoder) EndFrame() []byte {
 	binary.BigEndian.PutUint32(e.Dst, uint32(len(e.Dst)-LengthSize+e.spliced))
 	return e.Dst

@@ -12,7 +12,7 @@ func TestFetchResponseEachVersion(t *testing.T) {
 	for i := range records {
 		records[i] = byte(i * 7)
 	}
-	// The room for the length is made for the first of each pair, the records have the second.
+	// Each pair is the size passed to BeginPartition and the actual size of the records.
 	sizes := [][2]int{{0, 0}, {100, 100}, {126, 127}, {127, 126}, {0, 127}, {20000, 100}, {20000, 16383}, {16383, 16382}, {1 << 21, 0}, {0, 1 << 21}}
 	for v := int16(4); v <= 17; v++ {
 		want := kmsg.NewFetchResponse()
@@ -66,7 +66,7 @@ func TestFetchResponseEachVersion(t *testing.T) {
 	}
 }
 
-func TestFetchEncoderMovesNothingWhenRoomIsRight(t *testing.T) {
+func TestFetchEncoderAllocatesNothingForExactSize(t *testing.T) {
 	dst := make([]byte, 0, 4096)
 	records := make([]byte, 1000)
 	if n := testing.AllocsPerRun(100, func() {

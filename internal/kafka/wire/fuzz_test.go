@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// overheadMax is what decoding may allocate beside DecodedBytes: the struct itself, an error, and what the fuzzing
-// engine allocates meanwhile.
+// overheadMax is what decoding may allocate beyond DecodedBytes: the struct, an error, and the
+// fuzzing engine's own allocations.
 const overheadMax = 64 << 10
 
 func FuzzHeader(f *testing.F) {
@@ -56,7 +56,7 @@ func FuzzProduce(f *testing.F) {
 		want := kmsg.NewPtrProduceRequest()
 		want.Version = version
 		if err := want.ReadFrom(body); err != nil {
-			t.Fatalf("accepted, but kmsg says %v", err)
+			t.Fatalf("ParseProduce accepted a body that kmsg rejects: %v", err)
 		}
 		sameProduce(t, version, req, want)
 	})
@@ -66,7 +66,7 @@ func FuzzDecode(f *testing.F) {
 	for _, s := range served {
 		f.Add(int16(s.key), s.max, request(s.key, s.max).AppendTo(nil))
 		if s.key != KeyProduce {
-			f.Add(int16(s.key), s.max, worst(s.key, s.max, 500))
+			f.Add(int16(s.key), s.max, worstCase(s.key, s.max, 500))
 		}
 	}
 	f.Fuzz(func(t *testing.T, key, version int16, body []byte) {
@@ -85,7 +85,7 @@ func FuzzDecode(f *testing.F) {
 			}
 			again := kmsg.RequestForKey(key)
 			if err := (Prefix{s.key, version, 0}).Decode(again, req.AppendTo(nil)); err != nil {
-				t.Errorf("%s v%d: what was decoded and encoded is refused: %v", s.key, version, err)
+				t.Errorf("%s v%d: re-encoded request was rejected: %v", s.key, version, err)
 			}
 		}
 	})

@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// LengthSize is the size of the field that begins each frame and counts the bytes after itself.
+	// LengthSize is the size of a frame's length field, which does not count itself.
 	LengthSize = 4
-	// PrefixSize is the size of what follows the length in every request, whatever its API: key, version and
-	// correlation id.
+	// PrefixSize is the size of the API key, version and correlation ID that follow the length in
+	// every request.
 	PrefixSize = 8
-	// frameBytesMin is the least a frame can count: the prefix and a null client id. (Only ControlledShutdown v0,
-	// which no client sends, has no client id.)
+	// frameBytesMin is the smallest valid frame length: the prefix and a null client ID. (Only
+	// ControlledShutdown v0, which no client sends, lacks the client ID.)
 	frameBytesMin = PrefixSize + 2
 )
 
@@ -25,8 +25,8 @@ type Prefix struct {
 	CorrelationID int32
 }
 
-// ParseLength reads the length field of a frame: the number of bytes that follow it, prefix included. It refuses
-// what no request can have, and more than bytesMax.
+// ParseLength returns the number of bytes after a frame's length field, including the prefix. It
+// rejects lengths below the smallest request or above bytesMax.
 func ParseLength(b [LengthSize]byte, bytesMax int) (int, error) {
 	n := int32(binary.BigEndian.Uint32(b[:]))
 	if n < frameBytesMin {
@@ -38,7 +38,7 @@ func ParseLength(b [LengthSize]byte, bytesMax int) (int, error) {
 	return int(n), nil
 }
 
-// ParsePrefix reads the first bytes after the length field.
+// ParsePrefix decodes the bytes that follow the length field.
 func ParsePrefix(b [PrefixSize]byte) Prefix {
 	return Prefix{
 		Key:           Key(binary.BigEndian.Uint16(b[0:])),
@@ -47,8 +47,8 @@ func ParsePrefix(b [PrefixSize]byte) Prefix {
 	}
 }
 
-// CheckFrame refuses a frame whose length is above the bound of its API, before memory is taken for it. Produce
-// has no bound here but the one given to ParseLength.
+// CheckFrame rejects an unknown API key or a frame above its API's size limit, before memory is
+// allocated for it. Produce is limited only by ParseLength's bytesMax.
 func (p Prefix) CheckFrame(length int) error {
 	a, ok := p.Key.api()
 	if !ok {
@@ -60,21 +60,20 @@ func (p Prefix) CheckFrame(length int) error {
 	return nil
 }
 
-// ParseHeader reads the rest of the request header, which begins right after the prefix, and returns the client id
-// (nil when null) and the body. Both are parts of rest.
+// ParseHeader decodes the request header after the prefix. It returns the client ID (nil if null)
+// and the body, which both alias rest.
 func (p Prefix) ParseHeader(rest []byte) (clientID, body []byte, err error) {
 	r := reader{src: rest}
-	// The client id is never compact, so that old brokers can read the header of a first ApiVersions (KIP-511).
+	// The client ID is never compact, so that old brokers can read an ApiVersions header (KIP-511).
 	clientID = r.nullableString(false)
 	r.skipTags(p.Key.Flexible(p.Version))
 	if r.bad {
-		return nil, nil, fmt.Errorf("parse %s v%d header: cut off or a lie about a length", p.Key, p.Version)
+		return nil, nil, fmt.Errorf("parse %s v%d header: truncated or invalid length", p.Key, p.Version)
 	}
 	return clientID, r.src, nil
 }
 
-// Decode reads a body into req, at the version of the prefix. What req holds afterwards shares no memory
-// with body, except byte fields.
+// Decode decodes body into req at the prefix's version. Only byte fields of req alias body.
 func (p Prefix) Decode(req kmsg.Request, body []byte) (err error) {
 	req.SetVersion(p.Version)
 	if sync, ok := req.(*kmsg.SyncGroupRequest); ok {
@@ -88,19 +87,20 @@ func (p Prefix) Decode(req kmsg.Request, body []byte) (err error) {
 	return nil
 }
 
-// BeginResponse appends an unfinished frame: room for the length, and the response header. EndResponse, given the
-// length that dst had before, finishes it.
+// BeginResponse appends a length placeholder and the response header. Finish the frame by calling
+// EndResponse with the previous len(dst).
 func (p Prefix) BeginResponse(dst []byte) []byte {
 	dst = append(dst, 0, 0, 0, 0)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(p.CorrelationID))
-	// A client reads the answer to ApiVersions before it knows what the broker speaks: that header has no tags (KIP-511).
+	// The ApiVersions response header has no tags, because the client does not know the broker's
+	// versions yet (KIP-511).
 	if p.Key != KeyApiVersions && p.Key.Flexible(p.Version) {
 		dst = append(dst, 0)
 	}
 	return dst
 }
 
-// EndResponse writes the length of the frame that begins at start.
+// EndResponse writes the length of the frame at dst[start:].
 func EndResponse(dst []byte, start int) {
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-LengthSize))
 }

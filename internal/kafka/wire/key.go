@@ -5,7 +5,7 @@ import "strconv"
 // Key is a Kafka API key.
 type Key int16
 
-// The APIs that this package knows how to frame.
+// The APIs that this package can frame.
 const (
 	KeyProduce                    Key = 0
 	KeyFetch                      Key = 1
@@ -40,35 +40,37 @@ const (
 	KeyDescribeTopicPartitions    Key = 75
 )
 
-// decodeAmplification is the most that decoding allocates for each byte of a body, beside a few KiB. kmsg turns one
-// unknown tagged field of three bytes into a map of 336, in a struct that may have had one byte itself: that is the most
-// that a hostile frame gets.
+// decodeAmplification is the most bytes that decoding allocates per body byte, plus a few KiB in
+// total. The worst case is a one-byte struct with a three-byte unknown tagged field, for which kmsg
+// allocates a 336-byte map.
 const decodeAmplification = 100
 
-// DecodedBytes is the most that Decode allocates for a body of so many bytes that CheckFrame has let pass, beside a few KiB.
+// DecodedBytes returns the most that Decode allocates, apart from a few KiB, for a body of the
+// given size that passed CheckFrame.
 func DecodedBytes(body int) int64 { return decodeAmplification * int64(min(body, listBytesMax)) }
 
-// The bounds of a request frame, in bytes after the length field.
+// Request size limits, in bytes after the length field.
 //
-// Half a MiB times decodeAmplification stays below 64 MiB, and still holds a fetch of 15,000 partitions or 10,000 topic
-// names of 50 bytes.
+// 512 KiB times decodeAmplification is below 64 MiB, and fits a fetch of 15,000 partitions or
+// 10,000 topic names of 50 bytes.
 //
-// Where a response is much larger than its request the bound is lower: a topic of ten bytes comes back with 1 KiB of
-// settings, the coordinator of a key of one byte with 80 bytes, a partition of four bytes with all its producers.
+// The limit is lower where the response is much larger than the request: a 10-byte topic returns 1
+// KiB of configs, a 1-byte coordinator key 80 bytes, and a 4-byte partition all its producers.
 //
-// SyncGroup has a reader of its own, and room for the ids of a group's members and all that may be assigned to them.
+// SyncGroup has its own decoder, and a limit that fits all member IDs and assignments of a consumer
+// group.
 const (
 	syncBytesMax   = 8 << 20
 	listBytesMax   = 512 << 10
 	createBytesMax = 128 << 10
-	shortBytesMax  = 64 << 10 // no more than a client id (at most 32 KiB) and a few short fields, or short keys
+	shortBytesMax  = 64 << 10 // a client ID (at most 32 KiB) and a few short fields or keys
 )
 
-// api is what framing needs to know of an API.
+// api describes the framing of one API.
 type api struct {
 	name     string
 	flexible int16 // the first version with compact lengths and tagged fields (KIP-482)
-	bytesMax int   // 0: the caller's own bound
+	bytesMax int   // 0: only the caller's limit applies
 }
 
 func (k Key) api() (api, bool) {
@@ -128,7 +130,7 @@ func (k Key) api() (api, bool) {
 	case KeyListPartitionReassignments:
 		return api{"ListPartitionReassignments", 0, listBytesMax}, true
 	case KeyOffsetDelete:
-		return api{"OffsetDelete", 1, listBytesMax}, true // no version is
+		return api{"OffsetDelete", 1, listBytesMax}, true // no served version is flexible
 	case KeyDescribeCluster:
 		return api{"DescribeCluster", 0, shortBytesMax}, true
 	case KeyDescribeProducers:
@@ -139,7 +141,7 @@ func (k Key) api() (api, bool) {
 	return api{}, false
 }
 
-// String is the API's name in the protocol, or its number when it is not known here.
+// String returns the API's protocol name, or its number if it is unknown.
 func (k Key) String() string {
 	if a, ok := k.api(); ok {
 		return a.name
@@ -147,7 +149,7 @@ func (k Key) String() string {
 	return "API key " + strconv.Itoa(int(k))
 }
 
-// Flexible tells whether requests and responses of this version have compact lengths and tagged fields (KIP-482).
+// Flexible reports whether a version uses compact lengths and tagged fields (KIP-482).
 func (k Key) Flexible(version int16) bool {
 	a, ok := k.api()
 	return ok && version >= a.flexible

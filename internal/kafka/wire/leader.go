@@ -2,28 +2,28 @@ package wire
 
 import "encoding/binary"
 
-// CurrentLeader says which broker leads a partition, and since which leader epoch. The zero value says nothing.
+// CurrentLeader is a partition's leader and leader epoch. The zero value is omitted from responses.
 type CurrentLeader struct {
 	ID, Epoch int32
 }
 
-// Endpoint is a broker that clients can reach.
+// Endpoint is a broker's advertised address.
 type Endpoint struct {
 	ID   int32
 	Host string
 	Port int32
-	Rack string // "": null
+	Rack string // empty is encoded as null
 }
 
-// The first versions of Produce and Fetch whose clients take a newer leader from an answer (KIP-951), and the tags of the
-// fields that tell them.
+// The first Produce and Fetch versions whose responses carry the current leader (KIP-951), and the
+// tags of those fields.
 const (
 	produceLeaderVersionMin, fetchLeaderVersionMin = 10, 16
 	produceLeaderTag, fetchLeaderTag               = 0, 1
 	endpointsTag                                   = 0
 )
 
-// HasLeader tells whether answers of this version can say who leads a partition.
+// HasLeader reports whether responses of this version can carry a CurrentLeader.
 func (k Key) HasLeader(version int16) bool {
 	switch k {
 	case KeyProduce:
@@ -34,13 +34,14 @@ func (k Key) HasLeader(version int16) bool {
 	return false
 }
 
-// EndpointBytes is what an endpoint has at most beside its texts, and EndpointsBytes all of them together beside theirs.
+// EndpointBytes is the maximum encoded size of an endpoint, excluding its strings. EndpointsBytes
+// is the maximum overhead of the list.
 const (
 	EndpointBytes  = 4 + 4 + 1 + 2*5
 	EndpointsBytes = 1 + 1 + 5 + 5
 )
 
-// appendLeaderTag appends the tagged fields of a partition that has this one alone.
+// appendLeaderTag appends a partition's tagged fields, with the leader as the only one.
 func appendLeaderTag(dst []byte, tag byte, l CurrentLeader) []byte {
 	const size = 4 + 4 + 1
 	dst = append(dst, 1, tag, size)
@@ -49,7 +50,7 @@ func appendLeaderTag(dst []byte, tag byte, l CurrentLeader) []byte {
 	return append(dst, 0)
 }
 
-// appendEndpointsTag appends the tagged fields of a response that has this one alone.
+// appendEndpointsTag appends a response's tagged fields, with the endpoints as the only one.
 func appendEndpointsTag(dst []byte, endpoints []Endpoint) []byte {
 	size := uvarintSize(uint32(len(endpoints)) + 1)
 	for i := range endpoints {
@@ -72,7 +73,7 @@ func appendEndpointsTag(dst []byte, endpoints []Endpoint) []byte {
 	return dst
 }
 
-// size is what the endpoint has on the wire.
+// size returns the endpoint's encoded size.
 func (e *Endpoint) size() int {
 	size := 4 + uvarintSize(uint32(len(e.Host))+1) + len(e.Host) + 4 + 1 + 1
 	if e.Rack != "" {
@@ -81,7 +82,7 @@ func (e *Endpoint) size() int {
 	return size
 }
 
-// uvarintSize is the size of a number of variable length.
+// uvarintSize returns the encoded size of v.
 func uvarintSize(v uint32) int {
 	size := 1
 	for ; v >= 0x80; v >>= 7 {

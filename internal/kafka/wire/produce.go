@@ -2,24 +2,24 @@ package wire
 
 import "fmt"
 
-// The least that one element of each array has on the wire: a topic is an empty name or an id, and a count; a
+// Minimum encoded sizes of array elements. A topic is an empty name or an ID, and a count; a
 // partition is an index and a length.
 const (
 	topicBytesMin     = 2
 	partitionBytesMin = 5
 )
 
-// ProduceEntriesMax bounds the topics and partitions of one Produce request together. What the broker keeps for
-// one entry is many times the six bytes that an entry can have on the wire, so a frame of 100 MiB needs this
-// second bound. A request of one small batch for each of 65,536 partitions is beyond what clients build.
+// ProduceEntriesMax limits the total topics and partitions in one Produce request. An entry can be
+// six bytes on the wire but costs the broker many times that, so the 100 MiB frame limit is not
+// enough. Real clients stay far below 65,536 partitions per request.
 const ProduceEntriesMax = 1 << 16
 
-// ProduceNameBytesMax bounds the topic names of one Produce request together. They come back in the answer, and the
-// broker keeps those that it does not know until then: a frame of 100 MiB that is all names would cost three times as
-// much again.
+// ProduceNameBytesMax limits the total size of topic names in one Produce request. The response
+// repeats them and the broker holds unknown ones until then, so a 100 MiB frame of names would cost
+// three times as much again.
 const ProduceNameBytesMax = 4 << 20
 
-// ProduceRequest is a Produce request of version 0 to 13, read in place. It borrows the frame.
+// ProduceRequest is a Produce request, v0 to v13, parsed in place. It aliases the frame.
 type ProduceRequest struct {
 	Version int16
 	// TransactionalID is nil when null.
@@ -29,23 +29,23 @@ type ProduceRequest struct {
 	// Topics and Partitions count the entries of the request; together they are at most ProduceEntriesMax.
 	Topics, Partitions int
 
-	topics reader // stands on the first topic
+	topics reader // positioned at the first topic
 }
 
 // ProduceTopic is one topic of a Produce request.
 type ProduceTopic struct {
-	Name []byte   // borrowed; nil from version 13 on
-	ID   [16]byte // from version 13 on
+	Name []byte   // aliases the frame; nil in v13+
+	ID   [16]byte // v13+
 }
 
 // ProducePartition is one partition of a Produce request.
 type ProducePartition struct {
 	Index   int32
-	Records []byte // borrowed; nil when null
+	Records []byte // aliases the frame; nil if null
 }
 
-// ParseProduce reads a body in place and checks the shape of the whole of it, so that a request which is cut off
-// near its end is refused before anything of it was carried out. It looks at no record.
+// ParseProduce parses body in place and validates its whole structure, so that a truncated request
+// is rejected before any part of it is executed. It does not examine the record batches.
 func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	req := ProduceRequest{Version: version}
 	flexible := KeyProduce.Flexible(version)
@@ -77,7 +77,7 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	}
 	cursor.r.skipTags(flexible)
 	if cursor.r.bad {
-		return ProduceRequest{}, fmt.Errorf("parse Produce v%d: %d bytes are cut off or lie about a length", version, len(body))
+		return ProduceRequest{}, fmt.Errorf("parse Produce v%d: body of %d bytes is truncated or has an invalid length", version, len(body))
 	}
 	if n := len(cursor.r.src); n > 0 {
 		return ProduceRequest{}, fmt.Errorf("parse Produce v%d: %d bytes follow the end of the request", version, n)
@@ -85,16 +85,17 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	return req, nil
 }
 
-// ProduceCursor walks over a Produce request: NextTopic, then NextPartition until it says false, and again.
+// ProduceCursor iterates over a Produce request. After each NextTopic, call NextPartition until it
+// returns false.
 type ProduceCursor struct {
 	r          reader
 	version    int16
 	flexible   bool
-	topics     int // not begun
-	partitions int // of the topic begun, not given out
+	topics     int // remaining
+	partitions int // remaining in the current topic
 }
 
-// Cursor stands before the first topic.
+// Cursor returns a cursor positioned before the first topic.
 func (req *ProduceRequest) Cursor() ProduceCursor {
 	return ProduceCursor{
 		r:        req.topics,
@@ -104,7 +105,7 @@ func (req *ProduceRequest) Cursor() ProduceCursor {
 	}
 }
 
-// NextTopic begins the next topic; the partitions of the one before must have been walked over.
+// NextTopic advances to the next topic. All partitions of the previous one must have been read.
 func (c *ProduceCursor) NextTopic() (topic ProduceTopic, ok bool) {
 	if c.topics == 0 || c.r.bad {
 		return ProduceTopic{}, false
@@ -122,7 +123,7 @@ func (c *ProduceCursor) NextTopic() (topic ProduceTopic, ok bool) {
 	return topic, !c.r.bad
 }
 
-// NextPartition gives the next partition of the topic.
+// NextPartition returns the next partition of the current topic.
 func (c *ProduceCursor) NextPartition() (p ProducePartition, ok bool) {
 	if c.partitions == 0 || c.r.bad {
 		return ProducePartition{}, false

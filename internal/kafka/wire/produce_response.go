@@ -5,24 +5,25 @@ import "encoding/binary"
 // noTime is the timestamp -1.
 const noTime = ^uint64(0)
 
-// ProduceResult is the answer for one partition of a Produce request.
+// ProduceResult is one partition of a Produce response.
 type ProduceResult struct {
 	Index int32
 	Code  int16 // Kafka's error code; 0 is success
-	// BaseOffset is where the first record of the batch is stored, -1 with an error.
+	// BaseOffset is the offset of the batch's first record, or -1 on error.
 	BaseOffset int64
-	// LogStartOffset is -1 when it is not known (written from version 5 on).
+	// LogStartOffset is -1 if unknown (v5+).
 	LogStartOffset int64
-	// Message tells a person what was expected and what came; empty is null (written from version 8 on, KIP-467).
+	// Message is the error message; empty is encoded as null (v8+, KIP-467).
 	Message string
-	// Leader is where the partition is led, when that is news to the client (written from version 10 on, KIP-951).
+	// Leader is the current leader, set if the client's is out of date (v10+, KIP-951).
 	Leader CurrentLeader
 }
 
-// ProduceEncoder appends the body of a Produce response, version 0 to 13, to Dst: Begin; for each topic Topic, a
-// Partition for each partition and EndTopic; End. It allocates nothing but room in Dst.
+// ProduceEncoder appends the body of a Produce response, v0 to v13, to Dst. Call Begin; then Topic,
+// Partition for each partition, and EndTopic for each topic; then End. It allocates only to grow
+// Dst.
 //
-// The log append time is always -1: a batch keeps the timestamps that its producer gave it.
+// The log append time is always -1, because batches keep their producer's timestamps.
 type ProduceEncoder struct {
 	Dst     []byte
 	Version int16
@@ -33,7 +34,7 @@ func (e *ProduceEncoder) Begin(topics int) {
 	e.Dst = appendArrayLength(e.Dst, topics, e.flexible())
 }
 
-// Topic appends the head of a topic: its name below version 13, its id from there on, and the number of partitions.
+// Topic appends a topic's name (its ID in v13+) and partition count.
 func (e *ProduceEncoder) Topic(name string, id [16]byte, partitions int) {
 	if e.Version >= 13 {
 		e.Dst = append(e.Dst, id[:]...)
@@ -55,7 +56,8 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.LogStartOffset))
 	}
 	if e.Version >= 8 {
-		dst = appendArrayLength(dst, 0, e.flexible()) // no errors of single records: a batch stands or falls whole
+		// no per-record errors: a batch is accepted or rejected whole
+		dst = appendArrayLength(dst, 0, e.flexible())
 		dst = appendMessage(dst, r.Message, e.flexible())
 	}
 	if e.Version >= produceLeaderVersionMin && r.Leader != (CurrentLeader{}) {
@@ -70,8 +72,7 @@ func (e *ProduceEncoder) EndTopic() {
 	e.Dst = appendNoTags(e.Dst, e.flexible())
 }
 
-// End ends the response. endpoints are where the leaders that it names can be reached, each once (written from version 10
-// on, KIP-951).
+// End ends the response. endpoints lists each leader named in the response once (v10+, KIP-951).
 func (e *ProduceEncoder) End(endpoints []Endpoint) {
 	if e.Version >= 1 {
 		e.Dst = append(e.Dst, 0, 0, 0, 0) // throttle time

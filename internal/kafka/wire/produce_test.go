@@ -33,7 +33,7 @@ func produceRequest(version int16) *kmsg.ProduceRequest {
 	return req
 }
 
-// sameProduce compares what the cursor gives with what kmsg decodes.
+// sameProduce compares the cursor's output with kmsg's decoding.
 func sameProduce(t *testing.T, version int16, req ProduceRequest, want *kmsg.ProduceRequest) {
 	t.Helper()
 	if (req.TransactionalID == nil) != (want.TransactionID == nil) ||
@@ -85,7 +85,7 @@ func TestProduceEachVersion(t *testing.T) {
 		sameProduce(t, v, req, want)
 		for n := range body {
 			if _, err := ParseProduce(v, body[:n]); err == nil {
-				t.Fatalf("v%d: a body of %d bytes, cut to %d, is accepted", v, len(body), n)
+				t.Fatalf("v%d: accepted a body of %d bytes truncated to %d", v, len(body), n)
 			}
 		}
 		if _, err := ParseProduce(v, append(body, 0)); err == nil || !strings.Contains(err.Error(), "1 bytes follow") {
@@ -111,14 +111,14 @@ func TestProduceTags(t *testing.T) {
 	sameProduce(t, 9, req, want)
 }
 
-func TestProduceLies(t *testing.T) {
+func TestProduceRejectsInvalidLengths(t *testing.T) {
 	for name, c := range map[string]struct {
 		version int16
 		body    string
 	}{
 		"null topics":               {3, "\xff\xff\xff\xff\x00\x00\x00\x01\xff\xff\xff\xff"},
 		"negative topics":           {3, "\xff\xff\xff\xff\x00\x00\x00\x01\x80\x00\x00\x00"},
-		"two thousand million":      {3, "\xff\xff\xff\xff\x00\x00\x00\x01\x7f\xff\xff\xff\x00\x00"},
+		"maximum topic count":       {3, "\xff\xff\xff\xff\x00\x00\x00\x01\x7f\xff\xff\xff\x00\x00"},
 		"null name":                 {3, "\xff\xff\xff\xff\x00\x00\x00\x01\x00\x00\x00\x01\xff\xff\x00\x00\x00\x00"},
 		"null partitions":           {3, "\xff\xff\xff\xff\x00\x00\x00\x01\x00\x00\x00\x01\x00\x01t\xff\xff\xff\xff"},
 		"many partitions":           {3, "\xff\xff\xff\xff\x00\x00\x00\x01\x00\x00\x00\x01\x00\x01t\x00\x00\x00\x02\x00\x00\x00\x00\xff\xff\xff\xff"},
@@ -140,7 +140,7 @@ func TestProduceLies(t *testing.T) {
 	}
 }
 
-func TestProduceBoundsEntries(t *testing.T) {
+func TestProduceLimitsEntries(t *testing.T) {
 	// 100 MiB can hold 17 million partitions with null records.
 	head := []byte("\x00\xff\xff\x00\x00\x00\x01\x02\x02t")
 	body := appendArrayLength(head, 1<<20, true)
@@ -159,8 +159,8 @@ func TestProduceBoundsEntries(t *testing.T) {
 	}
 }
 
-// The names of a request come back in its answer: a frame of 100 MiB that is all names must not cost it twice more.
-func TestProduceBoundsNames(t *testing.T) {
+// The response repeats topic names, so their total size is limited.
+func TestProduceLimitsNames(t *testing.T) {
 	for _, v := range []int16{3, 8, 9, 12} {
 		for _, c := range []struct {
 			topics, name int
@@ -172,7 +172,7 @@ func TestProduceBoundsNames(t *testing.T) {
 			{ProduceNameBytesMax/32_000 + 1, 32_000, false},
 		} {
 			if c.name > math.MaxInt16 && v < 9 {
-				continue // cannot be said
+				continue // not encodable in this version
 			}
 			req := kmsg.NewPtrProduceRequest()
 			req.Version = v
@@ -253,7 +253,7 @@ func TestProduceResponseEachVersion(t *testing.T) {
 	}
 }
 
-// someEndpoints have texts around the sizes at which a length takes one byte more.
+// someEndpoints has strings around the sizes at which a compact length needs another byte.
 var someEndpoints = []Endpoint{
 	{1, "a", 9092, ""}, {2, strings.Repeat("h", 126), 1, strings.Repeat("r", 127)}, {1 << 30, strings.Repeat("h", 127), 65535, "r"},
 	{4, strings.Repeat("h", 255), 0, strings.Repeat("r", 255)},
@@ -266,14 +266,14 @@ func rackOf(e Endpoint) *string {
 	return &e.Rack
 }
 
-// What a caller makes room for is enough.
-func TestEndpointsFitTheirRoom(t *testing.T) {
-	room := EndpointsBytes
+// EndpointBytes and EndpointsBytes are upper bounds.
+func TestEndpointsFitDeclaredSize(t *testing.T) {
+	limit := EndpointsBytes
 	for _, e := range someEndpoints {
-		room += EndpointBytes + len(e.Host) + len(e.Rack)
+		limit += EndpointBytes + len(e.Host) + len(e.Rack)
 	}
-	if n := len(appendEndpointsTag(nil, someEndpoints)); n > room {
-		t.Errorf("%d bytes, and room for %d", n, room)
+	if n := len(appendEndpointsTag(nil, someEndpoints)); n > limit {
+		t.Errorf("encoded %d bytes, want at most %d", n, limit)
 	}
 }
 
@@ -283,11 +283,11 @@ func TestHasLeader(t *testing.T) {
 		first int16
 	}{{KeyProduce, 10}, {KeyFetch, 16}} {
 		if x.key.HasLeader(x.first-1) || !x.key.HasLeader(x.first) {
-			t.Errorf("%s: not from version %d on", x.key, x.first)
+			t.Errorf("%s: HasLeader does not start at version %d", x.key, x.first)
 		}
 	}
 	if KeyMetadata.HasLeader(13) {
-		t.Error("Metadata has no such field")
+		t.Error("KeyMetadata.HasLeader(13) = true, want false")
 	}
 }
 

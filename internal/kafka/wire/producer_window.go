@@ -11,46 +11,48 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// windowsTag is the tagged field with which DescribeProducers carries what it has no field for. In a request it is empty, and
-// asks for it. In a partition of the answer it has, for each producer in the order of the answer, big-endian: idle milliseconds
-// i64, count u8, and for each batch first sequence i32, last sequence i32, base offset i64. Clients that do not know it skip it
-// (KIP-482). Kafka numbers its own from 0 upwards.
+// windowsTag is a OnceMQ tagged field of DescribeProducers. In a request it is empty and asks for
+// the producers' windows. In a response partition it holds, per producer in response order and
+// big-endian: idle milliseconds i64, count u8, and per batch first sequence i32, last sequence i32,
+// base offset i64. Other clients skip it (KIP-482), and Kafka numbers its own tags from 0.
 const windowsTag = 20301
 
-// WindowMax is the most batches of a producer that a partition remembers.
+// WindowMax is the most batches that a partition keeps per producer.
 const WindowMax = 5
 
-// ProducerWindowBytes is the most that a ProducerWindow has on the wire.
+// ProducerWindowBytes is the maximum encoded size of a ProducerWindow.
 const ProducerWindowBytes = 8 + 1 + WindowMax*windowBatchBytes
 
 const windowBatchBytes = 4 + 4 + 8
 
-// ProducerWindow is what a partition remembers of a producer beside what DescribeProducers says of it.
+// ProducerWindow is the part of a producer's state that Kafka's DescribeProducers does not carry.
 type ProducerWindow struct {
-	// Idle is how long it has been silent by the partition's log time: up to a minute less than that.
+	// Idle is the log time since the producer's last batch. It may overstate the real time by up to
+	// a minute.
 	Idle time.Duration
-	// Batches are the last ones that were stored, the oldest first: a retry of one of them is recognised.
+	// Batches are the last stored batches, oldest first. Retries of these are deduplicated.
 	Batches []WindowBatch
 }
 
-// WindowBatch is a batch that a retry would be recognised by.
+// WindowBatch is one batch of a ProducerWindow.
 type WindowBatch struct {
-	First, Last batch.Sequence // of its first and its last record
-	Base        batch.Offset   // of its first record
+	First, Last batch.Sequence // sequences of the first and last record
+	Base        batch.Offset   // offset of the first record
 }
 
-// WantProducerWindows has the answer to a request carry the producers' windows, which only OnceMQ knows. A client that divides
-// requests among brokers, as franz-go does, loses it on the way: the request has to be addressed to the leader.
+// RequestProducerWindows makes req ask for producer windows, which only OnceMQ returns. The request
+// must be sent directly to the leader: a client that shards requests across brokers, like franz-go,
+// drops the tag.
 func RequestProducerWindows(req *kmsg.DescribeProducersRequest) { req.UnknownTags.Set(windowsTag, nil) }
 
-// WantsProducerWindows tells whether a request does.
+// RequestsProducerWindows reports whether req asks for producer windows.
 func RequestsProducerWindows(req *kmsg.DescribeProducersRequest) bool {
 	wants := false
 	req.UnknownTags.Each(func(tag uint32, _ []byte) { wants = wants || tag == windowsTag })
 	return wants
 }
 
-// AppendTo appends the window to those of the producers before it.
+// AppendTo appends the encoded window to dst.
 func (w *ProducerWindow) AppendTo(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(w.Idle.Milliseconds()))
 	dst = append(dst, byte(len(w.Batches)))
@@ -62,15 +64,15 @@ func (w *ProducerWindow) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// SetProducerWindows gives a partition of an answer the windows of its producers, as appended one after the other.
+// SetProducerWindows attaches concatenated encoded windows to a response partition.
 func SetProducerWindows(p *kmsg.DescribeProducersResponseTopicPartition, windows []byte) {
 	p.UnknownTags.Set(windowsTag, windows)
 }
 
-var errWindows = errors.New("malformed windows of producers in a DescribeProducers answer")
+var errWindows = errors.New("malformed producer windows in DescribeProducers response")
 
-// ProducerWindows returns the windows of the active producers of a partition, in their order; nil when the answer has none,
-// since another broker than OnceMQ gave it or nobody asked for them.
+// ProducerWindows returns the windows of p.ActiveProducers, in order. It returns nil if they were
+// not requested or the broker is not OnceMQ.
 func ProducerWindows(p *kmsg.DescribeProducersResponseTopicPartition) (windows []ProducerWindow, err error) {
 	p.UnknownTags.Each(func(tag uint32, b []byte) {
 		if tag == windowsTag {

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func answerWith(producers int, windows []byte) *kmsg.DescribeProducersResponseTopicPartition {
+func responseWith(producers int, windows []byte) *kmsg.DescribeProducersResponseTopicPartition {
 	p := kmsg.NewDescribeProducersResponseTopicPartition()
 	p.ActiveProducers = make([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, producers)
 	SetProducerWindows(&p, windows)
@@ -25,22 +25,22 @@ func TestProducerWindows(t *testing.T) {
 	for i := range want {
 		b = want[i].AppendTo(b)
 	}
-	if got, err := ProducerWindows(answerWith(2, b)); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := ProducerWindows(responseWith(2, b)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for n := range len(b) {
-		if _, err := ProducerWindows(answerWith(2, b[:n])); err == nil {
-			t.Errorf("%d of %d bytes are read", n, len(b))
+		if _, err := ProducerWindows(responseWith(2, b[:n])); err == nil {
+			t.Errorf("accepted %d of %d bytes", n, len(b))
 		}
 	}
 	for _, producers := range []int{0, 1, 3} {
-		if _, err := ProducerWindows(answerWith(producers, b)); err == nil {
-			t.Errorf("the windows of 2 producers are read for %d", producers)
+		if _, err := ProducerWindows(responseWith(producers, b)); err == nil {
+			t.Errorf("accepted 2 windows for %d producers", producers)
 		}
 	}
 	none := kmsg.NewDescribeProducersResponseTopicPartition()
 	if got, err := ProducerWindows(&none); got != nil || err != nil {
-		t.Errorf("of another broker: %+v, %v", got, err)
+		t.Errorf("without the tag: got %+v, %v; want nil, nil", got, err)
 	}
 }
 
@@ -48,7 +48,7 @@ func FuzzProducerWindows(f *testing.F) {
 	w := ProducerWindow{Idle: time.Second, Batches: []WindowBatch{{1, 2, 3}}}
 	f.Add(w.AppendTo(nil), byte(1))
 	f.Fuzz(func(t *testing.T, b []byte, producers byte) {
-		windows, err := ProducerWindows(answerWith(int(producers), b))
+		windows, err := ProducerWindows(responseWith(int(producers), b))
 		if err != nil {
 			return
 		}

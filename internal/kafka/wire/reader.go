@@ -2,9 +2,9 @@ package wire
 
 import "encoding/binary"
 
-// reader takes fields off the front of a buffer. The first field that the buffer does not hold makes it bad: from
-// then on it is empty and every field is zero, so callers check once at the end. It never allocates; the slices
-// that it returns are parts of the buffer.
+// reader decodes fields from the front of a buffer. After the first failure it is bad and returns
+// zero values, so callers check once at the end. It never allocates; returned slices alias the
+// buffer.
 type reader struct {
 	src []byte
 	bad bool
@@ -14,7 +14,8 @@ func (r *reader) fail() {
 	r.src, r.bad = nil, true
 }
 
-// span takes n bytes. The result is capped, so that appending to it cannot overwrite what follows.
+// span reads n bytes. The result's capacity is capped, so appending to it cannot overwrite the
+// buffer.
 func (r *reader) span(n int) []byte {
 	if n < 0 || n > len(r.src) {
 		r.fail()
@@ -46,7 +47,7 @@ func (r *reader) uuid() (id [16]byte) {
 	return id
 }
 
-// uvarint takes an unsigned variable-length number of at most 32 bits and 5 bytes.
+// uvarint reads an unsigned varint of at most 32 bits and 5 bytes.
 func (r *reader) uvarint() uint32 {
 	v, n := binary.Uvarint(r.src)
 	if n <= 0 || n > 5 || v > 1<<32-1 {
@@ -57,12 +58,12 @@ func (r *reader) uvarint() uint32 {
 	return uint32(v)
 }
 
-// compactLength takes a compact length: its value plus one as a uvarint; 0 is null, returned as -1.
+// compactLength reads a compact length, encoded as a uvarint of length + 1. Null is -1.
 func (r *reader) compactLength() int {
 	return int(int64(r.uvarint()) - 1)
 }
 
-// nullableString takes a string; null is nil. A length below -1 is a lie.
+// nullableString reads a string, or nil for null. A length below -1 is invalid.
 func (r *reader) nullableString(flexible bool) []byte {
 	n := 0
 	if flexible {
@@ -76,7 +77,7 @@ func (r *reader) nullableString(flexible bool) []byte {
 	return r.span(n)
 }
 
-// string takes a string that must not be null.
+// string reads a non-null string.
 func (r *reader) string(flexible bool) []byte {
 	b := r.nullableString(flexible)
 	if b == nil {
@@ -85,7 +86,7 @@ func (r *reader) string(flexible bool) []byte {
 	return b
 }
 
-// nullableBytes takes a byte field; null is nil.
+// nullableBytes reads a bytes field, or nil for null.
 func (r *reader) nullableBytes(flexible bool) []byte {
 	n := 0
 	if flexible {
@@ -99,8 +100,8 @@ func (r *reader) nullableBytes(flexible bool) []byte {
 	return r.span(n)
 }
 
-// arrayLength takes the length of an array that must not be null and whose elements have at least elementMin bytes:
-// more elements than the buffer can hold are a lie.
+// arrayLength reads the length of a non-null array. It fails if the buffer cannot hold that many
+// elements of elementMin bytes.
 func (r *reader) arrayLength(flexible bool, elementMin int) int {
 	n := r.nullableArrayLength(flexible, elementMin)
 	if n < 0 {
@@ -109,7 +110,7 @@ func (r *reader) arrayLength(flexible bool, elementMin int) int {
 	return max(n, 0)
 }
 
-// nullableArrayLength is arrayLength of an array that may be null: -1.
+// nullableArrayLength is like arrayLength but returns -1 for null.
 func (r *reader) nullableArrayLength(flexible bool, elementMin int) int {
 	n := 0
 	if flexible {
@@ -124,7 +125,7 @@ func (r *reader) nullableArrayLength(flexible bool, elementMin int) int {
 	return n
 }
 
-// skipTags passes over the tagged fields at the end of a flexible struct.
+// skipTags skips the tagged fields at the end of a flexible struct.
 func (r *reader) skipTags(flexible bool) {
 	if !flexible {
 		return

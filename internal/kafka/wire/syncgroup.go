@@ -7,11 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// assignmentsMax bounds the assignments of one SyncGroup request: more than a group can have members.
+// assignmentsMax limits the assignments in one SyncGroup request. It exceeds any consumer group's
+// size.
 const assignmentsMax = 1 << 16
 
-// readSyncGroup is req.ReadFrom for a body of any size: it keeps no tagged fields, and bounds the number of structs. The request of a
-// group's leader has the assignments of all members, and no client can send those in parts.
+// readSyncGroup replaces req.ReadFrom so that large bodies are safe: it drops tagged fields and
+// limits the number of structs. The group leader sends all members' assignments in one request, and
+// cannot split it.
 func readSyncGroup(req *kmsg.SyncGroupRequest, body []byte) error {
 	r, flexible := reader{src: body}, req.IsFlexible()
 	optional := func() *string {
@@ -27,10 +29,10 @@ func readSyncGroup(req *kmsg.SyncGroupRequest, body []byte) error {
 	if req.Version >= 5 {
 		req.ProtocolType, req.Protocol = optional(), optional()
 	}
-	const assignmentBytesMin = 3 // two lengths, and no tags
+	const assignmentBytesMin = 3 // two lengths and an empty tag list
 	n := r.nullableArrayLength(flexible, assignmentBytesMin)
 	if n > assignmentsMax {
-		return fmt.Errorf("%d assignments are more than %d", n, assignmentsMax)
+		return fmt.Errorf("%d assignments exceed the limit of %d", n, assignmentsMax)
 	}
 	req.GroupAssignment = make([]kmsg.SyncGroupRequestGroupAssignment, max(n, 0))
 	for i := range req.GroupAssignment {
@@ -39,7 +41,7 @@ func readSyncGroup(req *kmsg.SyncGroupRequest, body []byte) error {
 		r.skipTags(flexible)
 	}
 	if r.skipTags(flexible); r.bad {
-		return errors.New("cut off or a lie about a length")
+		return errors.New("truncated or invalid length")
 	}
 	return nil
 }

@@ -7,15 +7,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestSyncGroupIsReadAsWritten(t *testing.T) {
+func TestSyncGroupRoundTrip(t *testing.T) {
 	for v := int16(0); v <= 5; v++ {
 		req := &kmsg.SyncGroupRequest{
 			Version: v, Group: "g", Generation: 7, MemberID: "a", InstanceID: new(""), Protocol: new("range"),
 			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: "a", MemberAssignment: []byte("all")}, {MemberID: "b"}},
 		}
 		want := req.AppendTo(nil)
-		req.UnknownTags.Set(9, []byte("passed over"))
-		req.GroupAssignment[0].UnknownTags.Set(9, []byte("passed over"))
+		req.UnknownTags.Set(9, []byte("skipped"))
+		req.GroupAssignment[0].UnknownTags.Set(9, []byte("skipped"))
 		body := req.AppendTo(nil)
 		for n := range len(body) + 1 {
 			var got kmsg.SyncGroupRequest
@@ -27,7 +27,7 @@ func TestSyncGroupIsReadAsWritten(t *testing.T) {
 	}
 }
 
-func TestAssignmentsAreBounded(t *testing.T) {
+func TestSyncGroupLimitsAssignments(t *testing.T) {
 	for _, n := range []int{assignmentsMax, assignmentsMax + 1} {
 		req := kmsg.SyncGroupRequest{Version: 5, GroupAssignment: make([]kmsg.SyncGroupRequestGroupAssignment, n)}
 		if err := (Prefix{KeySyncGroup, 5, 0}).Decode(new(kmsg.SyncGroupRequest), req.AppendTo(nil)); (err == nil) != (n == assignmentsMax) {

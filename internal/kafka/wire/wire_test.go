@@ -31,7 +31,7 @@ func request(key Key, version int16) kmsg.Request {
 	return r
 }
 
-// allocated is how many bytes f allocates.
+// allocated returns the number of bytes that f allocates.
 func allocated(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -40,7 +40,7 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-func TestFlexibleVersionsAreThoseOfTheProtocol(t *testing.T) {
+func TestFlexibleVersionsMatchKmsg(t *testing.T) {
 	for _, s := range served {
 		for v := s.min; v <= s.max; v++ {
 			if got, want := s.key.Flexible(v), request(s.key, v).IsFlexible(); got != want {
@@ -52,7 +52,7 @@ func TestFlexibleVersionsAreThoseOfTheProtocol(t *testing.T) {
 		}
 	}
 	if Key(24).Flexible(9) || Key(24).String() != "API key 24" {
-		t.Error("an API that is not served is known")
+		t.Error("API key 24 is treated as known")
 	}
 }
 
@@ -98,7 +98,7 @@ func TestHeaderSkipsTags(t *testing.T) {
 	}
 	for n := range len(rest) - 1 {
 		if _, _, err := p.ParseHeader(rest[:n]); err == nil {
-			t.Errorf("a header cut to %d bytes is accepted", n)
+			t.Errorf("accepted a header truncated to %d bytes", n)
 		}
 	}
 	for _, bad := range [][]byte{{0xff, 0xfe, 0}, {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}, {0xff, 0xff, 1, 0, 0x80, 0x80, 0x80, 0x80, 0x80, 0}} {
@@ -108,7 +108,7 @@ func TestHeaderSkipsTags(t *testing.T) {
 	}
 }
 
-func TestFrameBounds(t *testing.T) {
+func TestFrameSizeLimits(t *testing.T) {
 	for _, n := range []int32{-1, -1 << 31, 0, 4, 9, 1001, 1<<31 - 1} {
 		b := [4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}
 		if _, err := ParseLength(b, 1000); err == nil {
@@ -159,9 +159,9 @@ func TestResponseHeader(t *testing.T) {
 	}
 }
 
-// worst builds, for an API, the frame of about the size n whose decoding allocates most: the smallest structs, each
-// with one unknown tagged field where the version has them.
-func worst(key Key, version int16, n int) []byte {
+// worstCase builds a body of about n bytes that maximizes decoding allocations: the API's smallest
+// structs, each with an unknown tagged field if the version is flexible.
+func worstCase(key Key, version int16, n int) []byte {
 	flexible := key.Flexible(version)
 	var element, before, after []byte
 	tag := []byte{1, 99, 0}
@@ -219,7 +219,8 @@ func worst(key Key, version int16, n int) []byte {
 			element = []byte{1, 1}
 		}
 		after = make([]byte, 8)
-	case KeyDescribeConfigs, KeyAlterConfigs, KeyIncrementalAlterConfigs: // resources without settings
+	case KeyDescribeConfigs, KeyAlterConfigs, KeyIncrementalAlterConfigs:
+		// resources without configs
 		element = []byte{2, 0, 0, 0, 0, 0, 0}
 		if flexible {
 			element = []byte{2, 1, 1}
@@ -244,9 +245,9 @@ func worst(key Key, version int16, n int) []byte {
 		before, element, tag = []byte{0}, []byte{2, 'k'}, nil
 		after = make([]byte, 16)
 	case KeyOffsetCommit, KeyOffsetFetch, KeyJoinGroup, KeyLeaveGroup, KeySyncGroup:
-		return crowded(key, version, n)
+		return worstCaseGroup(key, version, n)
 	default:
-		return scalars(key, version, n)
+		return worstCaseScalars(key, version, n)
 	}
 	if flexible {
 		element = append(element, tag...)
@@ -257,8 +258,8 @@ func worst(key Key, version int16, n int) []byte {
 	return append(b, after...)
 }
 
-// crowded is worst for the requests of groups: their lists of structs are as long as there is room.
-func crowded(key Key, version int16, n int) []byte {
+// worstCaseGroup is worstCase for consumer group requests. It fills their struct arrays.
+func worstCaseGroup(key Key, version int16, n int) []byte {
 	var tags kmsg.Tags
 	tags.Set(99, nil)
 	with := func(count int) []byte {
@@ -276,8 +277,8 @@ func crowded(key Key, version int16, n int) []byte {
 	return with(min(n, listBytesMax) / max(len(with(2))-len(with(1)), 1))
 }
 
-// scalars is worst for an API without arrays: its fields, and distinct tags.
-func scalars(key Key, version int16, n int) []byte {
+// worstCaseScalars is worstCase for an API without arrays. It appends distinct tags.
+func worstCaseScalars(key Key, version int16, n int) []byte {
 	b := request(key, version).AppendTo(nil)
 	if !key.Flexible(version) {
 		return b
@@ -291,7 +292,7 @@ func scalars(key Key, version int16, n int) []byte {
 	return b
 }
 
-// The bounds in key.go hold the promise of invariant 3, with the kmsg in use.
+// The limits in key.go satisfy invariant 3 with the current kmsg version.
 func TestDecodingStaysBelow64MiB(t *testing.T) {
 	for _, s := range served {
 		if s.key == KeyProduce {
@@ -299,7 +300,7 @@ func TestDecodingStaysBelow64MiB(t *testing.T) {
 		}
 		a, _ := s.key.api()
 		for _, v := range []int16{s.min, a.flexible, s.max} {
-			body := worst(s.key, v, a.bytesMax-64)
+			body := worstCase(s.key, v, a.bytesMax-64)
 			var err error
 			n := allocated(func() { err = Prefix{s.key, v, 0}.Decode(kmsg.RequestForKey(int16(s.key)), body) })
 			t.Logf("%s v%d: %d bytes allocated for %d on the wire (x %.1f), %v", s.key, v, n, len(body), float64(n)/float64(len(body)), err)
