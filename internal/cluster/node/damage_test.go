@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -60,7 +61,7 @@ func readAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets 
 }
 
 // openSaying opens a node that logs into said.
-func openSaying(t testing.TB, fs vfs.FS, cfg Config, said *lines) *Node {
+func openSaying(t testing.TB, fs vfs.FS, cfg Config, said *logBuffer) *Node {
 	t.Helper()
 	e := env(t, fs, 1)
 	e.Logger = said.logger()
@@ -105,7 +106,7 @@ func TestDamagedPartition(t *testing.T) {
 	})
 	where := fmt.Sprintf("%s is damaged at byte %d", filepath.Base(log), position)
 
-	var said lines
+	var said logBuffer
 	n := openSaying(t, fs, config, &said)
 	if got := said.count("level=ERROR"); got != 1 || said.count(where) != 1 || said.count("topic=damaged partition=0") != 1 {
 		t.Errorf("%d errors are logged, want one with %q:\n%s", got, where, &said)
@@ -230,7 +231,7 @@ func TestQuarantine(t *testing.T) {
 			mem := memfs.New()
 			id := filled(t, mem, config)
 			fs := c.do(t, mem)
-			var said lines
+			var said logBuffer
 			n := openSaying(t, fs, config, &said)
 			for name, want := range map[string]error{"damaged": replica.ErrOffline, "whole": nil} {
 				topic, _ := n.Topics().ByName(name)
@@ -314,7 +315,7 @@ func listing(t testing.TB, fs vfs.FS, dir string) string {
 		path := filepath.Join(dir, name)
 		if _, err := fs.List(path); err == nil {
 			all.WriteString(listing(t, fs, path))
-		} else if name != reserveName {
+		} else if name != diskspace.ReserveFile {
 			b := content(t, fs, path)
 			fmt.Fprintf(&all, "%s %d %x\n", path, len(b), crc32.ChecksumIEEE(b))
 		}
@@ -388,7 +389,7 @@ func derivedDamage(t *testing.T) map[string]func(fs *memfs.FS, name string) {
 }
 
 func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *metadata.Topic, id batch.ProducerID, want []byte) {
-	var said lines
+	var said logBuffer
 	for start := range 2 {
 		n := openSaying(t, fs, small(), &said)
 		if got, _ := readAll(t, n, topic); !bytes.Equal(got, want) {
@@ -466,7 +467,7 @@ func TestInspectCopy(t *testing.T) {
 // Damage that clients meet again and again, in several places by turns, stands in the log once for each place, and for a
 // bounded number of them.
 func TestDamageIsSaidOnce(t *testing.T) {
-	var said lines
+	var said logBuffer
 	h := host{logger: said.logger()}
 	for range 3 {
 		for place := range damagesSaid + 5 {

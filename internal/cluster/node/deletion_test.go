@@ -282,7 +282,7 @@ func TestUnknownGroupIsLeftAlone(t *testing.T) {
 	if err := fs.MkdirAll(filepath.Join(config.Dir, "groups", fmt.Sprintf("%016x", 78))); err != nil {
 		t.Fatal(err)
 	}
-	var log lines
+	var log logBuffer
 	e := env(t, fs, 1)
 	e.Logger = log.logger()
 	if n, err = Open(t.Context(), e, config); err != nil {
@@ -301,7 +301,7 @@ func TestUnknownGroupIsLeftAlone(t *testing.T) {
 // The files of a topic that cannot be removed are no trouble for anybody, and are tried again at the next start.
 func TestRemovalFails(t *testing.T) {
 	mem := memfs.New()
-	var log lines
+	var log logBuffer
 	e := env(t, errfs.Wrap(mem, errfs.PathSuffix(".base", errfs.On(errfs.OpRemove, errfs.EIO))), 1)
 	e.Logger = log.logger()
 	n, err := Open(t.Context(), e, config)

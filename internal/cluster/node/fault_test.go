@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -29,7 +30,7 @@ type counted struct {
 }
 
 func (c counted) Inject(op errfs.Op) error {
-	if op.Kind == errfs.OpSpace || strings.HasSuffix(op.Path, reserveName) {
+	if op.Kind == errfs.OpSpace || strings.HasSuffix(op.Path, diskspace.ReserveFile) {
 		return nil
 	}
 	err := c.Injector.Inject(op)
@@ -121,7 +122,7 @@ func failIn(t *testing.T, index *errfs.Index) {
 
 // live starts a node on a disk that fails once, has script use it, and looks at what is left when it has ended.
 func (l *life) live(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*Node, *atomic.Bool)) {
-	var said lines
+	var said logBuffer
 	defer func() {
 		if t.Failed() {
 			t.Log(said.String())
@@ -185,7 +186,7 @@ func until(t *testing.T, ended *atomic.Bool, step func() error) bool {
 			synctest.Wait() // for what goes on in the background
 			return true
 		}
-		if pass(time.Second); ended.Load() || errors.Is(err, replica.ErrOffline) && errors.Is(err, syscall.EIO) {
+		if advance(time.Second); ended.Load() || errors.Is(err, replica.ErrOffline) && errors.Is(err, syscall.EIO) {
 			return false
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -37,7 +38,7 @@ func smallDisk() *memfs.FS {
 func openTight(t testing.TB, mem *memfs.FS, cfg Config) *Node {
 	t.Helper()
 	n := openWith(t, mem, cfg)
-	pass(time.Second)
+	advance(time.Second)
 	return n
 }
 
@@ -122,11 +123,11 @@ func TestDiskFillsUp(t *testing.T) {
 			if start, err := p.DeleteRecords(t.Context(), -1); err != nil || start != batch.Offset(next) {
 				t.Fatalf("round %d: delete records: %d, %v, want %d", round, start, err, next)
 			}
-			pass(10 * time.Second)
+			advance(10 * time.Second)
 			next = sendUntil(t, n, topic, id, next, replica.ErrDiskFull)
 		}
 		deleteTopic(t, n, "payments")
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		if a := await(t, send(t, n, other, id, 1)); a.Err != nil || a.Base != 1 {
 			t.Fatalf("after the other topic was deleted: %+v", a)
 		}
@@ -145,7 +146,7 @@ func TestDiskIsFilled(t *testing.T) {
 		cfg.Settings.DiskLowWaterBytes = 1 // so that batches go on until a write fails
 		n := openTight(t, mem, cfg)
 		defer closeNode(t, n)
-		w := &watched{mem: mem}
+		w := &diskFiller{mem: mem}
 		id := producerID(t, n)
 		topic := create(t, n, "payments", 1)
 		w.fill(t, 40<<10)
@@ -154,10 +155,10 @@ func TestDiskIsFilled(t *testing.T) {
 		if next < 2 || next > 4 {
 			t.Fatalf("%d batches found room", next)
 		}
-		pass(2 * fullLeast)
+		advance(2 * diskspace.MinFullDuration)
 		for w.fill(t, 0); ; next++ { // the reserve as well
 			d := send(t, n, topic, id, next)
-			pass(time.Second)
+			advance(time.Second)
 			select {
 			case a := <-d:
 				if a.Err != nil || a.Base != batch.Offset(next) {
@@ -173,18 +174,18 @@ func TestDiskIsFilled(t *testing.T) {
 }
 
 // testParked has a batch wait for the disk for a while, and lets it be written then.
-func testParked(t *testing.T, n *Node, w *watched, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, answer done) {
+func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, answer done) {
 	retry := send(t, n, topic, id, waits)
 	if a := await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, replica.ErrDiskFull) {
 		t.Fatalf("a new batch is answered with %+v", a)
 	}
-	pass(time.Minute)
+	advance(time.Minute)
 	if len(answer) > 0 || len(retry) > 0 {
 		t.Fatal("a batch that is not on disk was answered")
 	}
 	readAll(t, n, topic)
 	w.clear(t)
-	pass(2 * fullLeast)
+	advance(2 * diskspace.MinFullDuration)
 	for _, d := range []done{answer, retry} {
 		if a := <-d; a.Err != nil || a.Base != batch.Offset(waits) {
 			t.Fatalf("the batch that waited: %+v", a)
@@ -206,18 +207,18 @@ func TestRestartOnAFullDisk(t *testing.T) {
 		cfg := tight()
 		cfg.Settings.DiskLowWaterBytes = 1
 		n := openTight(t, mem, cfg)
-		w := &watched{mem: mem}
+		w := &diskFiller{mem: mem}
 		id := producerID(t, n)
 		topic := create(t, n, "payments", 1)
 		if a := await(t, send(t, n, topic, id, 0)); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		if err := mem.Remove(config.Dir + "/" + reserveName); err != nil {
+		if err := mem.Remove(config.Dir + "/" + diskspace.ReserveFile); err != nil {
 			t.Fatal(err)
 		}
 		w.fill(t, 0)
 		d := send(t, n, topic, id, 1)
-		pass(time.Minute)
+		advance(time.Minute)
 		if err := n.Close(); err != nil {
 			t.Errorf("close: %v", err)
 		}
@@ -233,10 +234,10 @@ func TestRestartOnAFullDisk(t *testing.T) {
 			}
 			opened <- n
 		}()
-		pass(time.Minute)
+		advance(time.Minute)
 		w.clear(t)
 		n = <-opened
-		pass(2 * fullLeast)
+		advance(2 * diskspace.MinFullDuration)
 		for i := range batch.Sequence(3) {
 			if a := await(t, send(t, n, topic, id, i)); a.Err != nil || a.Base != batch.Offset(i) {
 				t.Errorf("batch %d after the restart: %+v", i, a)
@@ -255,10 +256,10 @@ func TestNoRoomForATopic(t *testing.T) {
 			cfg := tight()
 			cfg.Settings.DiskLowWaterBytes = 1
 			n := openTight(t, mem, cfg)
-			w := &watched{mem: mem}
+			w := &diskFiller{mem: mem}
 			id := producerID(t, n)
 			w.fill(t, 0)
-			if err := mem.Remove(config.Dir + "/" + reserveName); err != nil {
+			if err := mem.Remove(config.Dir + "/" + diskspace.ReserveFile); err != nil {
 				t.Fatal(err)
 			}
 			w.fill(t, 8192) // enough for raft0, too little for the partitions
@@ -276,14 +277,14 @@ func TestNoRoomForATopic(t *testing.T) {
 			if removed {
 				w.clear(t)
 				deleteTopic(t, n, "payments")
-				pass(time.Minute)
+				advance(time.Minute)
 				if left := groupDirs(t, mem); len(left) > 0 {
 					t.Errorf("groups %v are left", left)
 				}
 			} else {
-				pass(time.Minute)
+				advance(time.Minute)
 				w.clear(t)
-				pass(time.Minute)
+				advance(time.Minute)
 				if a := await(t, send(t, n, topic, id, 0)); a.Err != nil || a.Base != 0 {
 					t.Errorf("with room again: %+v", a)
 				}
@@ -318,12 +319,12 @@ func TestNoRoomToRemoveFiles(t *testing.T) {
 		create(t, n, "payments", 3)
 		full.on.Store(true)
 		deleteTopic(t, n, "payments")
-		pass(time.Minute)
+		advance(time.Minute)
 		if left := groupDirs(t, mem); len(left) != 3 {
 			t.Errorf("groups %v are left", left)
 		}
 		full.on.Store(false)
-		pass(2 * fullLeast)
+		advance(2 * diskspace.MinFullDuration)
 		if left := groupDirs(t, mem); len(left) != 0 {
 			t.Errorf("groups %v are left with room again", left)
 		}
@@ -346,9 +347,9 @@ func TestPartitionIsMadeLater(t *testing.T) {
 		if a := produce(t, n, topic, id, 0); !errors.Is(a.Err, replica.ErrOffline) {
 			t.Errorf("answers %+v", a)
 		}
-		pass(2 * retryInterval)
+		advance(2 * retryInterval)
 		bad.on.Store(false)
-		pass(retryInterval)
+		advance(retryInterval)
 		if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 {
 			t.Errorf("later: %+v", a)
 		}
@@ -369,10 +370,10 @@ func TestRetentionMakesRoom(t *testing.T) {
 				t.Fatal(a.Err)
 			}
 		}
-		pass(2 * time.Hour)
-		w := &watched{mem: mem}
+		advance(2 * time.Hour)
+		w := &diskFiller{mem: mem}
 		w.fill(t, cfg.Settings.DiskLowWaterBytes-4096)
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		checkSpace(t, mem, 3<<20)
 		if a := await(t, send(t, n, topic, id, 200)); a.Err != nil || a.Base != 200 {
 			t.Errorf("with the room that retention made: %+v", a)
@@ -383,25 +384,27 @@ func TestRetentionMakesRoom(t *testing.T) {
 // A start that meets a full disk, in the state file or in raft0, uses the reserve.
 func TestReserveIsForTheStart(t *testing.T) {
 	for _, suffix := range []string{"state-0000000000000001", groupName(raft0) + "/00000000000000000002.log"} {
-		mem := memfs.New()
-		n := open(t, mem, 1)
-		topic, id := create(t, n, "payments", 1), producerID(t, n)
-		if a := produce(t, n, topic, id, 0); a.Err != nil {
-			t.Fatal(a.Err)
-		}
-		n.space.allocate()
-		left := mem.KillClone()
-		closeNode(t, n)
-		full := errfs.OnIndex(0, errfs.ENOSPC)
-		given := false
-		n = open(t, errfs.Wrap(left, both{
-			errfs.PathSuffix(suffix, errfs.On(errfs.OpWrite, full)),
-			errfs.PathSuffix(reserveName, errfs.On(errfs.OpRemove, onOp(func(errfs.Op) { given = true }))),
-		}), 1)
-		if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 || !full.Reached() || !given {
-			t.Errorf("%s: %+v, met a full disk: %v, reserve given back: %v", suffix, a, full.Reached(), given)
-		}
-		closeNode(t, n)
+		synctest.Test(t, func(t *testing.T) {
+			mem := memfs.New()
+			n := open(t, mem, 1)
+			topic, id := create(t, n, "payments", 1), producerID(t, n)
+			if a := produce(t, n, topic, id, 0); a.Err != nil {
+				t.Fatal(a.Err)
+			}
+			advance(2 * time.Second) // until the reserve is allocated
+			left := mem.KillClone()
+			closeNode(t, n)
+			full := errfs.OnIndex(0, errfs.ENOSPC)
+			given := false
+			n = open(t, errfs.Wrap(left, both{
+				errfs.PathSuffix(suffix, errfs.On(errfs.OpWrite, full)),
+				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, onOp(func(errfs.Op) { given = true }))),
+			}), 1)
+			if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 || !full.Reached() || !given {
+				t.Errorf("%s: %+v, met a full disk: %v, reserve given back: %v", suffix, a, full.Reached(), given)
+			}
+			closeNode(t, n)
+		})
 	}
 }
 

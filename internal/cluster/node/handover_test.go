@@ -258,7 +258,7 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 		topic := c.create(0, newTopic("payments", 1, 3))
 		id := producerID(t, c.nodes[0])
 		preferred := c.leader(topic, 0)
-		c.nodes[preferred].space.meet(nil)
+		c.nodes[preferred].space.ReportFull(nil)
 		becomes(t, "another one leads", func() bool { return c.leader(topic, 0) != preferred })
 		leader := c.nodes[c.leader(topic, 0)]
 		becomes(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
@@ -299,7 +299,7 @@ func TestPreferredLeaderDeclines(t *testing.T) {
 		if err != nil || errors.Join(ballast.Allocate(free-config.Settings.DiskLowWaterBytes/2), ballast.Close()) != nil {
 			t.Fatal("the disk is not filled")
 		}
-		pass(time.Minute)
+		advance(time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := c.nodes[c.leader(topic, 0)].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrPreferredNotAvailable) || !strings.Contains(err.Error(), "does not take over") {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/replication/replica"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -25,7 +26,7 @@ const damagesSaid = 100
 var _ replica.Host = (*host)(nil)
 
 // DiskFull implements replica.Host.
-func (h *host) DiskFull() bool { return h.node.space.diskFull() }
+func (h *host) DiskFull() bool { return h.node.space.Full() }
 
 // MetadataStale implements replica.Host. The lease is read first: a lease that was renewed after
 // the topic's deletion implies a View that shows the deletion, while the replica may still be open.
@@ -83,4 +84,6 @@ func (h *host) ReportCorruption(err error) {
 }
 
 // Led implements replica.Host.
-func (h *host) LeadershipChanged(l replica.Leadership) { h.node.leaders.led(h.group, l) }
+func (h *host) LeadershipChanged(l replica.Leadership) {
+	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
+}

@@ -36,7 +36,7 @@ func TestProducersOfANode(t *testing.T) {
 			if a := produce(t, n, topics[0], steady, 1+batch.Sequence(i)); a.Err != nil {
 				t.Fatalf("the steady producer, batch %d: %v", i, a.Err)
 			}
-			pass(time.Minute)
+			advance(time.Minute)
 			if have := n.producers.Load(); have > most*95/100 || i > most && have < most*80/100 {
 				t.Fatalf("%d producers are remembered after %d", have, i)
 			}
@@ -79,7 +79,7 @@ func testCap(t *testing.T, n *Node, topics []*metadata.Topic, next batch.Produce
 		case a.Err != nil:
 			t.Fatal(a.Err)
 		}
-		pass(time.Second)
+		advance(time.Second)
 		if have := n.producers.Load(); have > int64(n.cfg.Settings.ProducersPerNode) {
 			t.Fatalf("%d producers are remembered", have)
 		}
@@ -87,7 +87,7 @@ func testCap(t *testing.T, n *Node, topics []*metadata.Topic, next batch.Produce
 	if refused == 0 {
 		t.Fatal("none is refused")
 	}
-	pass(2 * n.cfg.Settings.ProducerEvictionMinAge)
+	advance(2 * n.cfg.Settings.ProducerEvictionMinAge)
 	if a := produce(t, n, topics[0], next+batch.ProducerID(n.cfg.Settings.ProducersPerNode), 0); a.Err != nil {
 		t.Fatalf("later a new producer is still refused: %v", a.Err)
 	}
@@ -108,11 +108,11 @@ func TestChores(t *testing.T) {
 			}
 		}
 		p, _ := n.Partition(topic.ID, 0)
-		pass(59 * time.Minute)
+		advance(59 * time.Minute)
 		if got := p.Status().Producers; got != 1 {
 			t.Errorf("%d producers are remembered before expiry", got)
 		}
-		pass(30 * time.Minute)
+		advance(30 * time.Minute)
 		if got := p.Status().Producers; got != 0 {
 			t.Errorf("%d producers are remembered after expiry", got)
 		}
@@ -120,7 +120,7 @@ func TestChores(t *testing.T) {
 		if p.Status().LogStart != 0 || segments < 3 {
 			t.Errorf("log start %d, %d segments before retention", p.Status().LogStart, segments)
 		}
-		pass(5 * time.Hour)
+		advance(5 * time.Hour)
 		if got := filesOf(t, fs, 1, ".log"); p.Status().LogStart != 30 || len(got) != 1 {
 			t.Errorf("log start %d, segments %v after retention", p.Status().LogStart, got)
 		}

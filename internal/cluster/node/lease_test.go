@@ -18,7 +18,7 @@ import (
 // its two followers.
 func (c *crew) roles() (leader, follower, third int) {
 	c.t.Helper()
-	pass(2 * statusInterval)
+	advance(2 * statusInterval)
 	leader = int(c.nodes[0].MetadataLeader()) - 1
 	return leader, (leader + 1) % 3, (leader + 2) % 3
 }
@@ -59,7 +59,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 					t.Fatal(err)
 				}
 				for elapsed := time.Duration(0); elapsed < 30*time.Second; elapsed += 10 * time.Millisecond {
-					if pass(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() {
+					if advance(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() {
 						t.Fatalf("the lease expired %v after the link failed", elapsed)
 					}
 				}
@@ -94,7 +94,7 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 				for i := range 12 {
 					c.createOn(fmt.Sprint("topic", i), large, leader)
 				}
-				pass(11 * time.Minute) // the leader keeps its log for 10
+				advance(11 * time.Minute) // the leader keeps its log for 10
 				c.createOn("last", nil, leader)
 				linkFaults["both ways"](c, c.founders[leader], c.founders[follower])
 				if err := c.start(follower); err != nil {
@@ -147,7 +147,7 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 				leader, follower, third := c.roles()
 				defer lose(c, leader)()
 				for range 2000 {
-					if pass(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() || !c.nodes[third].MetadataCurrent() {
+					if advance(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() || !c.nodes[third].MetadataCurrent() {
 						t.Fatal("a lease expired")
 					}
 				}

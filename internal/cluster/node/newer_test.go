@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -31,7 +32,7 @@ func TestNewerBase(t *testing.T) {
 			create(t, n, "payments", 1)
 			closeNode(t, n)
 			changeBase(t, fs, filepath.Join(config.Dir, "groups", c.group), c.newer)
-			reserve := filepath.Join(config.Dir, reserveName)
+			reserve := filepath.Join(config.Dir, diskspace.ReserveFile)
 			if err := fs.Remove(reserve); err != nil && !errors.Is(err, iofs.ErrNotExist) {
 				t.Fatal(err)
 			}

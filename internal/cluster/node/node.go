@@ -16,9 +16,11 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -111,7 +113,7 @@ type Node struct {
 	flushers          *raftlog.Flushers
 	cluster           cluster
 	members           members
-	leaders           leaders
+	leaders           *leaders.Table
 	balancer          balancer
 	refreshes         refreshes
 	lease             lease
@@ -132,7 +134,7 @@ type Node struct {
 	room              room
 	placer            placer
 	removal           removal
-	space             space
+	space             *diskspace.Monitor
 	jobs              background
 	// producers are those that the partitions remember; see host.
 	producers atomic.Int64
@@ -175,18 +177,18 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.withRoom(func() error { return n.openState(ctx) }); err != nil {
 		return err
 	}
-	n.flushers = raftlog.NewFlushers(flushers, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.meet})
+	n.flushers = raftlog.NewFlushers(flushers, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.start()
 	n.initPartitions()
-	n.tasks.Go(func() { n.space.run(n.running) })
+	n.tasks.Go(func() { n.space.Run(n.running) })
 	if n.cluster.several() {
 		n.joinPeers()
 	}
 	if err := n.openMetadata(ctx); err != nil {
 		return err
 	}
-	n.space.mayReserve.Store(true)
+	n.space.EnableReserve()
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}
@@ -222,7 +224,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 func (n *Node) initPartitions() {
 	n.room.init(n.cfg.PartitionsMax)
 	n.members.init()
-	n.leaders.init(n.state.Node().Node)
+	n.leaders = leaders.New(n.state.Node().Node)
 	n.balancer.init()
 	n.placer.init(n.NodeID(), &n.room)
 }
@@ -230,7 +232,7 @@ func (n *Node) initPartitions() {
 // withRoom carries out a step of the start. When the disk is full, the reserve is for that.
 func (n *Node) withRoom(step func() error) error {
 	err := step()
-	if isFull(err) && n.space.giveBack() {
+	if isFull(err) && n.space.ReleaseReserve() {
 		err = step()
 	}
 	return err
@@ -245,7 +247,7 @@ func (n *Node) finishRecovery() error {
 	}
 	err := n.state.FinishRecovery()
 	if isFull(err) {
-		n.space.meet(err)
+		n.space.ReportFull(err)
 		return nil
 	}
 	n.recovered.Store(err == nil)
@@ -265,25 +267,23 @@ func (n *Node) resume() {
 }
 
 func (n *Node) initSpace() {
-	n.space = space{
-		fs: n.env.FS, dir: n.cfg.Dir, clock: n.env.Clock, logger: n.env.Logger,
-		lowWater: n.cfg.Settings.DiskLowWaterBytes, reserve: n.cfg.Settings.DiskReserveBytes,
-		parked: func() int {
+	n.space = diskspace.New(diskspace.Config{
+		FS: n.env.FS, Dir: n.cfg.Dir, Now: n.env.Clock.Now, Logger: n.env.Logger,
+		LowWaterBytes: n.cfg.Settings.DiskLowWaterBytes, ReserveBytes: n.cfg.Settings.DiskReserveBytes,
+		Parked: func() int {
 			if n.flushers == nil {
 				return 0 // the start has not come so far
 			}
 			return n.flushers.Parked()
 		},
-		retry: func() { n.flushers.Retry() },
-		filled: func() {
+		Retry: func() { n.flushers.Retry() },
+		OnFull: func() {
 			if n.ready.Load() {
 				signal(n.retentionWanted) // what has expired since the last look makes room
 			}
 		},
-		emptied: n.resume,
-		met:     make(chan struct{}, 1),
-	}
-	n.space.look()
+		OnRecovered: n.resume,
+	})
 }
 
 func (n *Node) openDirectory() error {

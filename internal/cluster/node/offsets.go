@@ -40,4 +40,4 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 }
 
 // Changed returns a channel that is closed when next what this node knows changes of who leads a partition, or whether that exists.
-func (n *Node) Changed() <-chan struct{} { return n.leaders.next() }
+func (n *Node) Changed() <-chan struct{} { return n.leaders.Changed() }

@@ -110,7 +110,7 @@ func (n *Node) fill(s *slot, j job, logger *slog.Logger) (*replica.Replica, erro
 		}
 	case isFull(err):
 		logger.Error("no room on the disk for the partition: it is offline until there is some", "error", err)
-		n.space.meet(err)
+		n.space.ReportFull(err)
 		n.placer.postpone(j)
 		err = fmt.Errorf("%w: %w", replica.ErrDiskFull, err)
 	case n.ready.Load() && !isNewer(err) && !errors.Is(err, seglog.ErrSync):

@@ -208,15 +208,15 @@ func (p peering) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool
 
 // Up implements peer.Handler.
 func (p peering) Up(node transport.NodeID) {
-	p.node.leaders.catchUp(uint32(node))
+	p.node.leaders.RequestFullSync(uint32(node))
 	p.node.balancer.nodeUp()
 	p.node.peers.wake(node)
 }
 
 // Down implements peer.Handler.
 func (p peering) Down(node transport.NodeID) {
-	p.node.leaders.lost(uint32(node))
-	p.node.leaders.leaves(uint32(node), false) // and comes back as one that stays
+	p.node.leaders.NodeDown(uint32(node))
+	p.node.leaders.SetDraining(uint32(node), false) // and comes back as one that stays
 	for _, r := range p.node.members.all() {
 		r.ReportNodeDown(uint32(node))
 	}
@@ -231,11 +231,11 @@ func (p peering) Superseded(by transport.NodeID, reason string) {
 // Told implements peer.Handler. A kind that this version does not know is of a newer one, and nothing that matters to it.
 func (p peering) Notified(from transport.NodeID, kind uint8, body []byte) {
 	switch kind {
-	case tellLeaders:
-		p.node.heard(uint32(from), body)
-	case tellLeaving:
-		p.node.leaders.leaves(uint32(from), true)
-	case tellRaftMessage:
+	case notifyLeaders:
+		p.node.receiveRows(uint32(from), body)
+	case notifyDraining:
+		p.node.leaders.SetDraining(uint32(from), true)
+	case notifyRaftMessage:
 		p.node.receiveRelayed(body)
 	}
 }

@@ -61,7 +61,7 @@ func (n *Node) relayMessage(via transport.NodeID, m *pb.Message) bool {
 	}
 	encoded, err := proto.Marshal(m)
 	if !chunked {
-		return err == nil && n.cluster.transport.Notify(via, tellRaftMessage, encoded)
+		return err == nil && n.cluster.transport.Notify(via, notifyRaftMessage, encoded)
 	}
 	// The ticking goroutines outlive the metadata replica, so this cannot race with their Wait.
 	n.ticking.Go(func() {
@@ -120,7 +120,7 @@ func (n *Node) receiveRelayed(encoded []byte) {
 		return
 	}
 	if target := targetOf(m); target != transport.NodeID(n.NodeID()) {
-		n.cluster.transport.Notify(target, tellRaftMessage, encoded)
+		n.cluster.transport.Notify(target, notifyRaftMessage, encoded)
 		return
 	}
 	peering{n}.Message(transport.NodeOf(seglog.ReplicaID(m.GetFrom())), raft0, m)

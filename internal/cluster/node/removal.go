@@ -61,7 +61,7 @@ func (n *Node) removeNext() {
 		switch {
 		case err == nil, errors.Is(err, context.Canceled):
 		case isFull(err):
-			n.space.meet(err)
+			n.space.ReportFull(err)
 			postponed = append(postponed, groups[i])
 		default:
 			n.env.Logger.Error("cannot remove the files of a deleted topic; the next start tries again",

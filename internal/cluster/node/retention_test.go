@@ -61,9 +61,9 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 					for i := range odd {
 						c.clocks[i].ahead.Store(int64(test.ahead))
 					}
-					pass(10 * time.Second)
+					advance(10 * time.Second)
 					c.kill(2) // a replica that is down agrees to nothing
-					pass(10 * time.Second)
+					advance(10 * time.Second)
 					for _, topic := range topics {
 						if got := c.logStart(topic); got != want {
 							t.Errorf("%s: log start = %d, want %d", topic.Name, got, want)
@@ -90,9 +90,9 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 		if a := produceAt(t, n, topic, 0, producerID(t, n), 0); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		pass(20 * time.Second)
+		advance(20 * time.Second)
 		c.wires.join(c.founders[follower])
-		pass(20 * time.Second)
+		advance(20 * time.Second)
 		if got := c.logStart(topic); got != 0 {
 			t.Errorf("log start = %d, want 0", got)
 		}
@@ -109,7 +109,7 @@ func TestProducerExpirationNeedsAMajority(t *testing.T) {
 			n, topic := c.nodes[0], c.createOn("payments", nil, 0, 1, 2)
 			id := producerID(t, n)
 			produceAt(t, n, topic, 0, id, 0)
-			pass(70 * time.Second)
+			advance(70 * time.Second)
 			if a := produceAt(t, n, topic, 0, id, 0); a.Err != nil || (a.Base == 1) != expires {
 				t.Errorf("short expiration on %d nodes: retry = %+v", odd, a)
 			}
@@ -126,7 +126,7 @@ func TestOneNodeDrifts(t *testing.T) {
 		c.restartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
 			c.clocks[0].ahead.Store(int64(ahead))
-			pass(2 * statusInterval)
+			advance(2 * statusInterval)
 			n := c.nodes[0]
 			cutoff, err := n.OffsetExpiryCutoff(t.Context())
 			if age := time.Since(cutoff); err != nil || age < 7*day || ahead >= 0 && age > 7*day+time.Second {
@@ -196,7 +196,7 @@ func TestRecreationWithAPeersClockAhead(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.clocks[1].ahead.Store(int64(8 * day))
-		pass(2 * statusAgeMax)
+		advance(2 * statusAgeMax)
 		if a := produceAt(t, n, c.createOn("payments", nil, 0), 0, id, 5); a.Err != nil {
 			t.Errorf("the surviving producer: %+v", a)
 		}

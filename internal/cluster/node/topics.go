@@ -137,7 +137,7 @@ func (n *Node) checkRoom(partitions [][]int32) error {
 	if here := n.countHere(partitions); !n.room.has(here) {
 		return n.noRoom(here)
 	}
-	if n.space.diskFull() {
+	if n.space.Full() {
 		return fmt.Errorf("%w: no partition is made", replica.ErrDiskFull)
 	}
 	return nil
@@ -299,7 +299,7 @@ func (n *Node) noRoom(partitions int) error {
 // awaitLeadership waits until the leadership of a partition is as wanted, as far as this node knows.
 func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, wanted func(Leadership) bool) error {
 	for {
-		changed := n.leaders.next()
+		changed := n.leaders.Changed()
 		if wanted(n.Leadership(t, partition)) {
 			return nil
 		}
@@ -346,8 +346,8 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 func (n *Node) deleted(t *metadata.Topic) {
 	n.deletions.note(t.Name)
 	n.placer.remove(t)
-	n.leaders.changedElsewhere()
+	n.leaders.WakeWatchers()
 }
 
 // retireLeaders keeps the table of leaders free of groups that are deleted for ever.
-func (n *Node) retireLeaders() { n.leaders.forget(n.Topics().GroupDeleted) }
+func (n *Node) retireLeaders() { n.leaders.DropDeleted(n.Topics().GroupDeleted) }

@@ -112,6 +112,9 @@ func (n *Node) transfer(group seglog.GroupID, to int32) error {
 	return nil
 }
 
+// nodeOf returns the node that hosts a replica.
+func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
+
 func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | diskLife }
 
 // successors are the nodes to which a replica here could hand its leadership over; none, if it does not lead.
@@ -122,7 +125,7 @@ func (n *Node) successors(l replica.Leadership) []int32 {
 	var nodes []int32
 	for _, id := range l.InSync {
 		node := nodeOf(id)
-		if id != n.replicaID() && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.isLeaving(node) {
+		if id != n.replicaID() && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(node) {
 			nodes = append(nodes, int32(node))
 		}
 	}
@@ -161,7 +164,7 @@ type led struct {
 // awaitLoss waits until a replica here leads no more.
 func (n *Node) awaitLoss(ctx context.Context, g led) {
 	for {
-		changed := n.leaders.next()
+		changed := n.leaders.Changed()
 		if g.member.Leadership().Leader != n.replicaID() {
 			return
 		}
@@ -237,7 +240,7 @@ func (n *Node) Drain(ctx context.Context) {
 	}
 	n.draining.Store(true)
 	for _, p := range n.cluster.peers {
-		n.cluster.transport.Notify(p.ID, tellLeaving, nil) // one that misses it hands back what it is given, at worst
+		n.cluster.transport.Notify(p.ID, notifyDraining, nil) // one that misses it hands back what it is given, at worst
 	}
 	ctx, cancel := context.WithTimeout(ctx, drainMax)
 	defer cancel()

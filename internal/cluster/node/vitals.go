@@ -23,13 +23,10 @@ type Stats struct {
 func (n *Node) Stats() Stats {
 	v := Stats{
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
-		Expired: n.expired.Load(), Evicted: n.evicted.Load(),
-		DiskFull: n.space.diskFull(), Parked: n.flushers.Parked(),
+		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
+		DiskFull: n.space.Full(), Parked: n.flushers.Parked(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(),
 	}
-	n.leaders.mu.Lock()
-	v.ElectionsWon = n.leaders.won
-	n.leaders.mu.Unlock()
 	if free, size, err := n.env.FS.Space(n.cfg.Dir); err == nil {
 		v.DiskFree, v.DiskSize = free, size
 	}

@@ -1,0 +1,91 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// logBuffer collects log output.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+// lines returns the number of lines that contain text.
+func (l *logBuffer) lines(text string) (n int) {
+	for line := range strings.Lines(l.String()) {
+		if strings.Contains(line, text) {
+			n++
+		}
+	}
+	return n
+}
+
+func (l *logBuffer) count(text string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Count(l.text.String(), text)
+}
+
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+
+// advance lets virtual time pass and waits until all goroutines are idle.
+func advance(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// diskFiller uses up disk space.
+type diskFiller struct {
+	mem     *memfs.FS
+	foreign []string // the files that it has created
+}
+
+// fill allocates all free space except left bytes, as another program would.
+func (w *diskFiller) fill(t *testing.T, left int64) {
+	t.Helper()
+	free, _, err := w.mem.Space("/")
+	if err != nil {
+		t.Fatal(err)
+	}
+	name := fmt.Sprint("foreign-", len(w.foreign))
+	w.foreign = append(w.foreign, name)
+	file, err := w.mem.Create(name)
+	if err == nil {
+		err = errors.Join(file.Allocate(free-left), file.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// clear removes the files of fill.
+func (w *diskFiller) clear(t *testing.T) {
+	t.Helper()
+	for _, name := range w.foreign {
+		if err := w.mem.Remove(name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.foreign = nil
+}

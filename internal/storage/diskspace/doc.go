@@ -1,0 +1,18 @@
+// Package diskspace keeps a full disk from losing data or stopping the broker.
+//
+// A Monitor has two lines of defense. Below the low-water mark it reports the disk as full, and the
+// caller rejects new batches before writing anything; accepted batches, DeleteRecords and topic
+// deletion continue. If the disk fills up anyway, for example through another program, the failed
+// writer parks and calls ReportFull. The Monitor then removes the reserve, a file that only
+// occupies space, and has the writer retry. Everything resumes by itself when space is freed.
+//
+// Invariants:
+//
+//  1. Each check finds the disk full if a writer is parked, if the free space is below the
+//     low-water mark, or if a write failed within MinFullDuration. ReportFull takes effect at once.
+//  2. A full disk recovers only at 10% above the low-water mark.
+//  3. Parked writers are retried at every check until they succeed, whatever the free space says.
+//  4. The reserve is created only after EnableReserve, and only if it leaves 10% more than the
+//     low-water mark free.
+//  5. The Monitor's own I/O errors are logged. They never make the disk count as full.
+package diskspace
