@@ -13,7 +13,7 @@ import (
 type client struct {
 	name string
 	// usual says that a run has it without --all.
-	usual bool
+	byDefault bool
 	// needs are the programs that must be installed.
 	needs []string
 	build builder
@@ -39,7 +39,7 @@ var clients = []client{
 // clientNames are those of all, or of the usual ones.
 func clientNames(all bool) (names []string) {
 	for _, c := range clients {
-		if all || c.usual {
+		if all || c.byDefault {
 			names = append(names, c.name)
 		}
 	}

@@ -61,8 +61,8 @@ func tables(results []result) string {
 	}
 	t.WriteString("\nWhat a producer with a `transactional.id` says, and how soon:\n\n| client | after | text |\n|---|---|---|\n")
 	for _, r := range results {
-		if r.said != "" {
-			fmt.Fprintf(&t, "| %s | %d ms | %s |\n", r.client, r.after.Milliseconds(), r.said)
+		if r.txnError != "" {
+			fmt.Fprintf(&t, "| %s | %d ms | %s |\n", r.client, r.txnLatency.Milliseconds(), r.txnError)
 		}
 	}
 	return t.String()

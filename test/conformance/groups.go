@@ -13,28 +13,28 @@ import (
 
 const (
 	// movedWithin bounds how long members need to share a topic anew. The session of one that died lasts 6 s of it.
-	movedWithin = 45 * time.Second
+	rebalanceTimeout = 45 * time.Second
 	// roundRecords is how many records come to each partition while members share them.
 	roundRecords = 10
 )
 
 // place is where a record is.
-type place struct{ partition, offset int }
+type position struct{ partition, offset int }
 
 // group is a consumer group at work. Each member is a program of its own.
 type group struct {
 	*session
 	name      string
 	members   []*program
-	got       map[place]bool
-	committed map[place]bool
+	got       map[position]bool
+	committed map[position]bool
 	// untold says that the client does not tell what is committed: that is only known after it has left.
-	untold bool
+	commitUnknown bool
 }
 
 // alone makes a group of one that reads all there is.
-func (s *session) alone() error {
-	s.group = &group{session: s, name: s.topic + "-readers", got: make(map[place]bool), committed: make(map[place]bool)}
+func (s *session) singleMember() error {
+	s.group = &group{session: s, name: s.topic + "-readers", got: make(map[position]bool), committed: make(map[position]bool)}
 	if _, err := s.group.join(); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (s *session) mix(others []func() (*program, error)) error {
 	if err := s.create(); err != nil {
 		return err
 	}
-	if err := s.alone(); err != nil {
+	if err := s.singleMember(); err != nil {
 		return err
 	}
 	for _, s.start = range others {
@@ -58,11 +58,11 @@ func (s *session) mix(others []func() (*program, error)) error {
 	if err := s.group.share(); err != nil {
 		return err
 	}
-	return s.group.die(s.group.members[1])
+	return s.group.crash(s.group.members[1])
 }
 
 // change has members come, die and go.
-func (s *session) change() error {
+func (s *session) rebalance() error {
 	if s.group == nil || len(s.group.members) != 1 {
 		return errors.New("there is no group")
 	}
@@ -74,7 +74,7 @@ func (s *session) change() error {
 	if err := s.group.share(); err != nil {
 		return fmt.Errorf("a member has come: %w", err)
 	}
-	if err := s.group.die(second); err != nil {
+	if err := s.group.crash(second); err != nil {
 		return fmt.Errorf("a member has died: %w", err)
 	}
 	if _, err := s.group.join(); err != nil {
@@ -102,10 +102,10 @@ func (s *session) resume() error {
 			return err
 		}
 	}
-	if s.group.untold {
+	if s.group.commitUnknown {
 		s.group.committed = s.group.got
 	}
-	if err := s.more(); err != nil {
+	if err := s.produceMore(); err != nil {
 		return err
 	}
 	member, err := s.group.join()
@@ -119,7 +119,7 @@ func (s *session) resume() error {
 }
 
 // forget demands what the group has committed, which is everything, and that nothing of it is left when it is deleted.
-func (s *session) forget() error {
+func (s *session) deleteGroup() error {
 	if s.group == nil {
 		return errors.New("there is no group")
 	}
@@ -133,14 +133,14 @@ func (s *session) forget() error {
 	if err := s.expect(nil, "forget", s.group.name); err != nil {
 		return err
 	}
-	if rows, err := s.ask(answerWithin, "group", s.group.name); err == nil && len(rows) > 1 {
+	if rows, err := s.call(commandTimeout, "group", s.group.name); err == nil && len(rows) > 1 {
 		return fmt.Errorf("the deleted group is described as %q", rows)
 	}
 	return nil
 }
 
 // more puts some more records into each partition.
-func (s *session) more() error {
+func (s *session) produceMore() error {
 	some := valuesOf(s.client)[:roundRecords]
 	file := filepath.Join(s.dir, s.client+"-more.txt")
 	if err := os.WriteFile(file, []byte(strings.Join(some, "\n")+"\n"), 0o644); err != nil {
@@ -162,17 +162,17 @@ func (g *group) join() (*program, error) {
 		return nil, err
 	}
 	g.members = append(g.members, member)
-	_, err = member.ask(answerWithin, "join", g.name, g.topic)
+	_, err = member.call(commandTimeout, "join", g.name, g.topic)
 	return member, err
 }
 
 // leave has a member say goodbye.
 func (g *group) leave(member *program) error {
-	lines, err := member.ask(answerWithin, "leave")
+	lines, err := member.call(commandTimeout, "leave")
 	if err == nil {
-		err = g.take(lines, nil)
+		err = g.check(lines, nil)
 	}
-	g.end(member)
+	g.kill(member)
 	if err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
@@ -180,36 +180,36 @@ func (g *group) leave(member *program) error {
 }
 
 // end kills a member.
-func (g *group) end(member *program) {
+func (g *group) kill(member *program) {
 	g.members = slices.DeleteFunc(g.members, func(m *program) bool { return m == member })
-	g.remarks += member.stop()
+	g.logs += member.stop()
 }
 
 // disband kills all members.
-func (g *group) disband() {
+func (g *group) killAll() {
 	for len(g.members) > 0 {
-		g.end(g.members[0])
+		g.kill(g.members[0])
 	}
 }
 
 // die kills a member that has got records and has not committed them: others must get them.
-func (g *group) die(member *program) error {
-	if err := g.more(); err != nil {
+func (g *group) crash(member *program) error {
+	if err := g.produceMore(); err != nil {
 		return err
 	}
 	var lines []string
-	for begun := time.Now(); len(lines) == 0; {
+	for begin := time.Now(); len(lines) == 0; {
 		var err error
-		if lines, err = member.ask(answerWithin, "poll"); err != nil {
+		if lines, err = member.call(commandTimeout, "poll"); err != nil {
 			return err
 		}
-		if time.Since(begun) > movedWithin {
+		if time.Since(begin) > rebalanceTimeout {
 			return errors.New("it got nothing before")
 		}
 	}
-	g.end(member)
-	if g.untold { // they may be committed
-		if err := g.take(lines, errUnsupported); err != nil {
+	g.kill(member)
+	if g.commitUnknown { // they may be committed
+		if err := g.check(lines, errUnsupported); err != nil {
 			return err
 		}
 	}
@@ -219,41 +219,41 @@ func (g *group) die(member *program) error {
 
 // share sends records until each member has got some of the same round.
 func (g *group) share() error {
-	for begun := time.Now(); time.Since(begun) < movedWithin; {
-		if err := g.more(); err != nil {
+	for begin := time.Now(); time.Since(begin) < rebalanceTimeout; {
+		if err := g.produceMore(); err != nil {
 			return err
 		}
 		if busy, err := g.consume(); err != nil || busy == len(g.members) {
 			return err
 		}
 	}
-	return fmt.Errorf("in %v not each of %d members got a part", movedWithin, len(g.members))
+	return fmt.Errorf("in %v not each of %d members got a part", rebalanceTimeout, len(g.members))
 }
 
 // consume has all members poll and commit until they have got every record, and returns how many of them got some.
 func (g *group) consume() (busy int, err error) {
-	type answer struct {
-		lines       []string
-		err, unsure error
+	type resp struct {
+		lines          []string
+		err, commitErr error
 	}
 	some := make(map[*program]bool)
 	all := len(codecs) * len(g.values)
-	for begun := time.Now(); len(g.got) < all; {
-		if time.Since(begun) > movedWithin {
-			return 0, fmt.Errorf("got %d of %d records in %v", len(g.got), all, movedWithin)
+	for begin := time.Now(); len(g.got) < all; {
+		if time.Since(begin) > rebalanceTimeout {
+			return 0, fmt.Errorf("got %d of %d records in %v", len(g.got), all, rebalanceTimeout)
 		}
-		answers := make([]answer, len(g.members))
+		responses := make([]resp, len(g.members))
 		var polls sync.WaitGroup
 		for i, member := range g.members {
 			polls.Go(func() {
-				if answers[i].lines, answers[i].err = member.ask(answerWithin, "poll"); answers[i].err == nil {
-					_, answers[i].unsure = member.ask(answerWithin, "commit")
+				if responses[i].lines, responses[i].err = member.call(commandTimeout, "poll"); responses[i].err == nil {
+					_, responses[i].commitErr = member.call(commandTimeout, "commit")
 				}
 			})
 		}
 		polls.Wait()
-		for i, a := range answers {
-			if err := errors.Join(a.err, g.take(a.lines, a.unsure)); err != nil {
+		for i, a := range responses {
+			if err := errors.Join(a.err, g.check(a.lines, a.commitErr)); err != nil {
 				return 0, err
 			}
 			if len(a.lines) > 0 {
@@ -266,11 +266,11 @@ func (g *group) consume() (busy int, err error) {
 
 // take checks what a member has got. None of it may have been committed before. When it was not sure that it could commit, as
 // when the members changed meanwhile, the same may come again.
-func (g *group) take(lines []string, unsure error) error {
-	g.untold = g.untold || errors.Is(unsure, errUnsupported)
+func (g *group) check(lines []string, commitErr error) error {
+	g.commitUnknown = g.commitUnknown || errors.Is(commitErr, errUnsupported)
 	last := make(map[int]int)
 	for _, line := range lines {
-		var at place
+		var at position
 		var value string
 		if _, err := fmt.Sscanf(line, "%d %d %s", &at.partition, &at.offset, &value); err != nil {
 			return fmt.Errorf("got %q, want PARTITION OFFSET VALUE: %w", line, err)
@@ -285,7 +285,7 @@ func (g *group) take(lines []string, unsure error) error {
 			return fmt.Errorf("partition %d: offset %d was committed, and came again", at.partition, at.offset)
 		}
 		last[at.partition], g.got[at] = at.offset, true
-		if unsure == nil {
+		if commitErr == nil {
 			g.committed[at] = true
 		}
 	}

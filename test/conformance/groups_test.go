@@ -7,8 +7,8 @@ import (
 )
 
 // What a member has got is refused when it cannot be right.
-func TestTake(t *testing.T) {
-	unsure := errors.New("the members have changed")
+func TestCheckDetectsInvalidRecords(t *testing.T) {
+	commitErr := errors.New("the members have changed")
 	for _, x := range []struct {
 		first  string // what was taken before, without faults
 		err    error  // of its commit
@@ -17,23 +17,23 @@ func TestTake(t *testing.T) {
 	}{
 		{"0 0 a,0 1 b", nil, "0 2 c,1 0 a", ""},
 		{"0 0 a,0 1 b", nil, "0 1 b", "was committed, and came again"},
-		{"0 0 a,0 1 b", unsure, "0 0 a,0 1 b,0 2 c", ""},
+		{"0 0 a,0 1 b", commitErr, "0 0 a,0 1 b,0 2 c", ""},
 		{"0 0 a,0 1 b", errUnsupported, "0 0 a", ""},
 		{"", nil, "0 0 a,0 2 c", "offset 2 came after 0"},
 		{"", nil, "0 1 a", "was not sent there"},
 		{"", nil, "0 3 d", "was not sent there"},
 		{"", nil, "0 0", "want PARTITION OFFSET VALUE"},
 	} {
-		g := &group{session: &session{values: []string{"a", "b", "c"}}, got: make(map[place]bool), committed: make(map[place]bool)}
-		if err := g.take(strings.FieldsFunc(x.first, isComma), x.err); err != nil {
+		g := &group{session: &session{values: []string{"a", "b", "c"}}, got: make(map[position]bool), committed: make(map[position]bool)}
+		if err := g.check(strings.FieldsFunc(x.first, isComma), x.err); err != nil {
 			t.Errorf("%q: %v", x.first, err)
 		}
-		err := g.take(strings.FieldsFunc(x.second, isComma), nil)
+		err := g.check(strings.FieldsFunc(x.second, isComma), nil)
 		if x.want == "" && err != nil || x.want != "" && (err == nil || !strings.Contains(err.Error(), x.want)) {
 			t.Errorf("%q after %q: got %v, want %q", x.second, x.first, err, x.want)
 		}
-		if g.untold != (x.err == errUnsupported) {
-			t.Errorf("%v: untold %t", x.err, g.untold)
+		if g.commitUnknown != (x.err == errUnsupported) {
+			t.Errorf("%v: untold %t", x.err, g.commitUnknown)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 const kgoTests = "github.com/twmb/franz-go/pkg/kgo"
 
 // leftOut are tests of kgo that are not run, by their names, and why. Any other that skips itself fails the run.
-var leftOut = []struct{ names, why string }{
+var skippedTests = []struct{ names, why string }{
 	{"TestTxnEtl", "there are no transactions"},
 	{"TestShareGroup.*|TestConsumeRegexShareSkipsInternal", "there are no share groups (KIP-932)"},
 	{"Test848.*|.*/848(/.*)?", "there are no groups of the newer protocol (KIP-848)"},
@@ -29,7 +29,7 @@ var leftOut = []struct{ names, why string }{
 // runKgo runs these tests against the target.
 func runKgo(ctx context.Context, t *target, root string, out io.Writer) error {
 	var names []string
-	for _, left := range leftOut {
+	for _, left := range skippedTests {
 		names = append(names, left.names)
 		fmt.Fprintf(out, "kgo without %s: %s\n", left.names, left.why)
 	}
@@ -37,8 +37,8 @@ func runKgo(ctx context.Context, t *target, root string, out io.Writer) error {
 	cmd := exec.CommandContext(ctx, "go", "test", "-json", "-count=1", "-timeout=15m", "-skip="+not, kgoTests)
 	cmd.Dir = filepath.Join(root, "test", "conformance", "go")
 	cmd.Env = append(os.Environ(), "KGO_SEEDS="+t.bootstrap, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=50000", "KGO_LOG_LEVEL=none")
-	var said strings.Builder
-	cmd.Stderr = &said
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	events, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -46,12 +46,12 @@ func runKgo(ctx context.Context, t *target, root string, out io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("start the tests of kgo: %w", err)
 	}
-	begun := time.Now()
+	begin := time.Now()
 	passed, wrong := readTests(events, regexp.MustCompile(not))
 	err = cmd.Wait()
-	fmt.Fprintf(out, "kgo: %d tests passed, %.1f s\n%s", passed, time.Since(begun).Seconds(), wrong)
+	fmt.Fprintf(out, "kgo: %d tests passed, %.1f s\n%s", passed, time.Since(begin).Seconds(), wrong)
 	if err != nil || wrong != "" || passed == 0 {
-		return errors.Join(fmt.Errorf("the tests of kgo failed against %s\n%s", t.name, said.String()), err)
+		return errors.Join(fmt.Errorf("the tests of kgo failed against %s\n%s", t.name, stderr.String()), err)
 	}
 	return nil
 }

@@ -13,25 +13,25 @@ import (
 )
 
 // lineBytesMax bounds a line that a program prints.
-const lineBytesMax = 1 << 20
+const maxLineBytes = 1 << 20
 
 // errUnsupported is what a client cannot do.
 var errUnsupported = errors.New("unsupported")
 
 // program is a running client.
 type program struct {
-	cmd   *exec.Cmd
-	in    io.WriteCloser
-	out   *bufio.Scanner
-	said  strings.Builder // beside its answers
-	stuck context.CancelFunc
+	cmd    *exec.Cmd
+	in     io.WriteCloser
+	out    *bufio.Scanner
+	stderr strings.Builder // beside its answers
+	cancel context.CancelFunc
 }
 
 // startProgram runs a client's program until stop, or the end of ctx.
 func startProgram(ctx context.Context, command []string, broker string) (*program, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	p := &program{cmd: exec.CommandContext(ctx, command[0], append(command[1:], broker)...), stuck: cancel}
-	p.cmd.Stderr = &p.said
+	p := &program{cmd: exec.CommandContext(ctx, command[0], append(command[1:], broker)...), cancel: cancel}
+	p.cmd.Stderr = &p.stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // what it has started ends with it
 	p.cmd.Cancel = func() error { return syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) }
 	out, err := p.cmd.StdoutPipe()
@@ -46,37 +46,37 @@ func startProgram(ctx context.Context, command []string, broker string) (*progra
 		return nil, fmt.Errorf("start %s: %w", command[0], err)
 	}
 	p.out = bufio.NewScanner(out)
-	p.out.Buffer(nil, lineBytesMax)
+	p.out.Buffer(nil, maxLineBytes)
 	return p, nil
 }
 
 // ask gives a command and returns the lines of its answer. A program that needs longer than within is ended.
-func (p *program) ask(within time.Duration, words ...any) ([]string, error) {
-	timer := time.AfterFunc(within, p.stuck)
+func (p *program) call(timeout time.Duration, words ...any) ([]string, error) {
+	timer := time.AfterFunc(timeout, p.cancel)
 	defer timer.Stop()
 	if _, err := fmt.Fprintln(p.in, words...); err != nil {
 		return nil, fmt.Errorf("%v: %w", words[0], err)
 	}
-	var answer []string
+	var resp []string
 	for p.out.Scan() {
 		switch line := p.out.Text(); {
 		case line == "ok":
-			return answer, nil
+			return resp, nil
 		case line == "unsupported":
 			return nil, errUnsupported
 		case strings.HasPrefix(line, "error "):
-			return answer, errors.New(strings.TrimPrefix(line, "error "))
+			return resp, errors.New(strings.TrimPrefix(line, "error "))
 		default:
-			answer = append(answer, line)
+			resp = append(resp, line)
 		}
 	}
-	return nil, fmt.Errorf("%v: the program ended, or was ended after %v", words[0], within)
+	return nil, fmt.Errorf("%v: the program ended, or was ended after %v", words[0], timeout)
 }
 
 // stop ends the program. What it said beside its answers is returned.
 func (p *program) stop() string {
 	_ = p.in.Close()
-	p.stuck()
+	p.cancel()
 	_ = p.cmd.Wait() // how it ends is not its client's doing
-	return p.said.String()
+	return p.stderr.String()
 }

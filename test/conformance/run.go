@@ -20,9 +20,9 @@ type result struct {
 	client, version string
 	steps           []error // as in script
 	took            []time.Duration
-	said            string // of transactions
-	after           time.Duration
-	remarks         string // what its programs have said beside their answers
+	txnError        string // of transactions
+	txnLatency      time.Duration
+	logs            string // what its programs have said beside their answers
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
@@ -71,26 +71,26 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 	var results []result
 	failed := 0
 	for _, name := range cfg.clients {
-		begun := time.Now()
+		begin := time.Now()
 		r, err := runClient(ctx, t, name, commands[name], dir)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		fmt.Fprintf(out, "%s %s, %.1f s\n", name, r.version, time.Since(begun).Seconds())
+		fmt.Fprintf(out, "%s %s, %.1f s\n", name, r.version, time.Since(begin).Seconds())
 		before := failed
 		for i, err := range r.steps {
-			verdict := "ok"
+			status := "ok"
 			if err != nil {
-				verdict = err.Error()
+				status = err.Error()
 			}
 			if err != nil && !errors.Is(err, errUnsupported) {
-				verdict = "FAILED: " + verdict
+				status = "FAILED: " + status
 				failed++
 			}
-			fmt.Fprintf(out, "  %s: %s, %.1f s\n", script[i].name, verdict, r.took[i].Seconds())
+			fmt.Fprintf(out, "  %s: %s, %.1f s\n", script[i].name, status, r.took[i].Seconds())
 		}
 		if failed > before {
-			fmt.Fprint(out, r.remarks)
+			fmt.Fprint(out, r.logs)
 		}
 		results = append(results, r)
 	}
@@ -115,16 +115,16 @@ func runMixed(ctx context.Context, t *target, commands map[string][]string, dir 
 	for _, name := range names[1:] {
 		others = append(others, t.starter(ctx, commands[name]))
 	}
-	begun := time.Now()
+	begin := time.Now()
 	s, err := newSession(t, "mixed", t.starter(ctx, commands[names[0]]), dir)
 	if err != nil {
 		return err
 	}
 	err = s.mix(others)
-	if remarks := s.close(); err != nil {
-		return fmt.Errorf("%s in one group: %w\n%s", strings.Join(names, ", "), err, remarks)
+	if logs := s.close(); err != nil {
+		return fmt.Errorf("%s in one group: %w\n%s", strings.Join(names, ", "), err, logs)
 	}
-	fmt.Fprintf(out, "%s in one group: ok, %.1f s\n", strings.Join(names, ", "), time.Since(begun).Seconds())
+	fmt.Fprintf(out, "%s in one group: ok, %.1f s\n", strings.Join(names, ", "), time.Since(begin).Seconds())
 	return nil
 }
 
@@ -142,11 +142,11 @@ func newSession(t *target, name string, start func() (*program, error), dir stri
 }
 
 // close ends all programs, and returns what they have said beside their answers.
-func (s *session) close() (remarks string) {
+func (s *session) close() (logs string) {
 	if s.group != nil {
-		s.group.disband()
+		s.group.killAll()
 	}
-	return s.remarks + s.stop()
+	return s.logs + s.stop()
 }
 
 // runClient does the script with one client, whose program is a command.
@@ -157,20 +157,20 @@ func runClient(ctx context.Context, t *target, name string, command []string, di
 	}
 	s.values = valuesOf(name)
 	defer func() {
-		if r.remarks = s.close(); err != nil {
-			err = fmt.Errorf("%w\n%s", err, r.remarks)
+		if r.logs = s.close(); err != nil {
+			err = fmt.Errorf("%w\n%s", err, r.logs)
 		}
 	}()
-	version, err := s.ask(answerWithin, "version")
+	version, err := s.call(commandTimeout, "version")
 	if err != nil {
 		return r, err
 	}
 	r = result{client: name, version: strings.Join(version, " ")}
 	for _, step := range script {
-		begun := time.Now()
+		begin := time.Now()
 		r.steps = append(r.steps, step.do(s))
-		r.took = append(r.took, time.Since(begun))
+		r.took = append(r.took, time.Since(begin))
 	}
-	r.said, r.after = s.said, s.after
+	r.txnError, r.txnLatency = s.txnError, s.txnLatency
 	return r, nil
 }

@@ -15,11 +15,11 @@ import (
 
 const (
 	// answerWithin bounds each command: a client that takes longer is stuck.
-	answerWithin = time.Minute
+	commandTimeout = time.Minute
 	// refusedWithin is how soon a client must know that there are no transactions.
-	refusedWithin = time.Second
+	maxTxnRejection = time.Second
 	// knownWithin is how long it may take until a change is known.
-	knownWithin = 5 * time.Second
+	propagationTimeout = 5 * time.Second
 	// records is how many each codec gets.
 	records = 1000
 )
@@ -30,17 +30,17 @@ var codecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 // session is one client at work.
 type session struct {
 	*program
-	start  func() (*program, error) // one more of the same client
-	target *target
-	client string
-	topic  string
-	dir    string
-	values []string      // of each partition
-	said   string        // what the client said of transactions
-	after  time.Duration // and after how long
-	group  *group
+	start      func() (*program, error) // one more of the same client
+	target     *target
+	client     string
+	topic      string
+	dir        string
+	values     []string      // of each partition
+	txnError   string        // what the client said of transactions
+	txnLatency time.Duration // and after how long
+	group      *group
 	// remarks are what the members of the group have said beside their answers.
-	remarks string
+	logs string
 }
 
 // step is a part of the script, and a column of the table.
@@ -54,10 +54,10 @@ var script = []step{
 	{"every codec, through lost answers", (*session).produce},
 	{"by offset", (*session).read},
 	{"by time", (*session).readByTime},
-	{"alone in a group", (*session).alone},
-	{"as members come, die and go", (*session).change},
+	{"alone in a group", (*session).singleMember},
+	{"as members come, die and go", (*session).rebalance},
 	{"goes on after a commit", (*session).resume},
-	{"groups described and deleted", (*session).forget},
+	{"groups described and deleted", (*session).deleteGroup},
 	{"topics described", (*session).describe},
 	{"settings", (*session).settings},
 	{"partitions added", (*session).grow},
@@ -77,7 +77,7 @@ func valuesOf(client string) []string {
 
 // expect asks and compares the answer.
 func (s *session) expect(want []string, words ...any) error {
-	got, err := s.ask(answerWithin, words...)
+	got, err := s.call(commandTimeout, words...)
 	if err == nil && !slices.Equal(got, want) {
 		return fmt.Errorf("%v: got %v, want %v", words, got, want)
 	}
@@ -85,10 +85,10 @@ func (s *session) expect(want []string, words ...any) error {
 }
 
 // soon lets a client that remembers what it was told, or a broker that is not OnceMQ, have a moment until it knows of a change.
-func (s *session) soon(check func() error) error {
+func (s *session) eventually(check func() error) error {
 	err := check()
-	for begun := time.Now(); err != nil && time.Since(begun) < knownWithin; {
-		<-time.After(knownWithin / 100)
+	for begin := time.Now(); err != nil && time.Since(begin) < propagationTimeout; {
+		<-time.After(propagationTimeout / 100)
 		err = check()
 	}
 	return err
@@ -125,9 +125,9 @@ func (s *session) produce() error {
 		}
 		return nil
 	}
-	repeats, err := s.ask(answerWithin, "repeats")
+	repeats, err := s.call(commandTimeout, "repeats")
 	if errors.Is(err, errUnsupported) {
-		return s.target.disturbed(send)
+		return s.target.withFaults(send)
 	}
 	if err = errors.Join(err, send()); err != nil {
 		return err
@@ -142,7 +142,7 @@ func (s *session) read() error {
 			return fmt.Errorf("%s: the end: %w", codec, err)
 		}
 		for _, from := range []int{0, records/2 + 7} {
-			got, err := s.ask(answerWithin, "read", s.topic, partition, from, records-from)
+			got, err := s.call(commandTimeout, "read", s.topic, partition, from, records-from)
 			if err != nil {
 				return fmt.Errorf("%s: %w", codec, err)
 			}
@@ -166,7 +166,7 @@ func (s *session) readByTime() error {
 	if err := s.expect([]string{"0"}, "offset", s.topic, 0, "earliest"); err != nil {
 		return err
 	}
-	got, err := s.ask(answerWithin, "read", s.topic, 0, 0, records)
+	got, err := s.call(commandTimeout, "read", s.topic, 0, 0, records)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func (s *session) describe() error { return s.partitions(len(codecs)) }
 
 // partitions demands as many partitions, each with a leader.
 func (s *session) partitions(want int) error {
-	got, err := s.ask(answerWithin, "describe", s.topic)
+	got, err := s.call(commandTimeout, "describe", s.topic)
 	if err != nil {
 		return err
 	}
@@ -205,21 +205,21 @@ func (s *session) partitions(want int) error {
 }
 
 func (s *session) settings() error {
-	const name, usual, other = "retention.ms", "604800000", "86400000"
-	if err := s.expect([]string{usual}, "setting", s.topic, name); err != nil {
+	const name, initial, other = "retention.ms", "604800000", "86400000"
+	if err := s.expect([]string{initial}, "setting", s.topic, name); err != nil {
 		return err
 	}
 	if err := s.expect(nil, "set", s.topic, name, other); err != nil {
 		return err
 	}
-	return s.soon(func() error { return s.expect([]string{other}, "setting", s.topic, name) })
+	return s.eventually(func() error { return s.expect([]string{other}, "setting", s.topic, name) })
 }
 
 func (s *session) grow() error {
 	if err := s.expect(nil, "grow", s.topic, len(codecs)+1); err != nil {
 		return err
 	}
-	return s.soon(func() error { return s.partitions(len(codecs) + 1) })
+	return s.eventually(func() error { return s.partitions(len(codecs) + 1) })
 }
 
 func (s *session) trim() error {
@@ -232,9 +232,9 @@ func (s *session) trim() error {
 
 // transact demands an error, and soon.
 func (s *session) transact() error {
-	begun := time.Now()
-	_, err := s.ask(answerWithin, "transact", s.topic, "conformance")
-	s.after = time.Since(begun)
+	begin := time.Now()
+	_, err := s.call(commandTimeout, "transact", s.topic, "conformance")
+	s.txnLatency = time.Since(begin)
 	switch {
 	case err == nil && s.target.proxy == nil: // another broker may have them
 		return nil
@@ -242,10 +242,10 @@ func (s *session) transact() error {
 		return errors.New("a transaction was committed")
 	case errors.Is(err, errUnsupported):
 		return err
-	case s.after > refusedWithin:
-		return fmt.Errorf("refused only after %v: %w", s.after, err)
+	case s.txnLatency > maxTxnRejection:
+		return fmt.Errorf("refused only after %v: %w", s.txnLatency, err)
 	}
-	s.said = strings.ReplaceAll(err.Error(), s.target.bootstrap, "HOST:PORT")
+	s.txnError = strings.ReplaceAll(err.Error(), s.target.bootstrap, "HOST:PORT")
 	return nil
 }
 
@@ -254,8 +254,8 @@ func (s *session) remove() error {
 	if err := s.expect(nil, "delete", s.topic); err != nil {
 		return err
 	}
-	return s.soon(func() error {
-		if rows, err := s.ask(answerWithin, "describe", s.topic); err == nil && len(rows) > 0 {
+	return s.eventually(func() error {
+		if rows, err := s.call(commandTimeout, "describe", s.topic); err == nil && len(rows) > 0 {
 			return fmt.Errorf("the deleted topic is described as %q", rows)
 		}
 		return nil

@@ -16,7 +16,7 @@ import (
 )
 
 // readyWithin bounds the start of a broker.
-const readyWithin = 30 * time.Second
+const readyTimeout = 30 * time.Second
 
 // noDelay has a new group begin at once. Usually a broker waits 3 s for further members.
 const noDelay = "group.initial.rebalance.delay.ms=0"
@@ -55,7 +55,7 @@ func startKafka(ctx context.Context, dir, lib string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	if _, err := cluster.AwaitReady(ctx); err != nil {
 		return nil, errors.Join(err, cluster.Close())
@@ -92,7 +92,7 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 		}
 		return errors.Join(ended, broker.Kill(), proxy.Close())
 	}
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	if _, err := broker.AwaitReady(ctx); err != nil {
 		return nil, errors.Join(err, t.stop())
@@ -101,7 +101,7 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 }
 
 // disturbed does something while the network is bad, and demands that retries came of what was stored: else nothing is proved.
-func (t *target) disturbed(do func() error) error {
+func (t *target) withFaults(do func() error) error {
 	if t.proxy == nil {
 		return do()
 	}
@@ -124,12 +124,12 @@ func (t *target) disturbed(do func() error) error {
 
 // duplicates is the line of the broker's metrics that counts the batches that it has recognised as stored.
 func (t *target) duplicates() (string, error) {
-	answer, err := http.Get(t.metrics)
+	resp, err := http.Get(t.metrics)
 	if err != nil {
 		return "", fmt.Errorf("ask for the metrics: %w", err)
 	}
-	defer answer.Body.Close()
-	lines := bufio.NewScanner(answer.Body)
+	defer resp.Body.Close()
+	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		if strings.HasPrefix(lines.Text(), "oncemq_batches_total") && strings.Contains(lines.Text(), `verdict="duplicate"`) {
 			return lines.Text(), nil

@@ -79,7 +79,7 @@ type toolbox struct {
 }
 
 // alone are the tools that do their last work when their JVM ends, and so need one of their own.
-var alone = []string{"kafka-console-producer", "kafka-verifiable-consumer", "kafka-verifiable-producer"}
+var standaloneTools = []string{"kafka-console-producer", "kafka-verifiable-consumer", "kafka-verifiable-producer"}
 
 // runTools does all that tools.txt says.
 func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writer) error {
@@ -91,16 +91,16 @@ func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writ
 	}
 	failed := 0
 	for _, call := range parseTools(toolsScript) {
-		begun := time.Now()
-		verdict := "ok"
+		begin := time.Now()
+		status := "ok"
 		if err := b.check(ctx, call); err != nil {
 			failed++
-			verdict = "FAILED: " + err.Error()
+			status = "FAILED: " + err.Error()
 		}
-		fmt.Fprintf(out, "%s: %.1f s, %s\n", call.command, time.Since(begun).Seconds(), verdict)
+		fmt.Fprintf(out, "%s: %.1f s, %s\n", call.command, time.Since(begin).Seconds(), status)
 	}
-	if said := b.stop(); failed > 0 {
-		return fmt.Errorf("%d commands failed against %s\n%s", failed, t.name, said)
+	if stderr := b.stop(); failed > 0 {
+		return fmt.Errorf("%d commands failed against %s\n%s", failed, t.name, stderr)
 	}
 	return nil
 }
@@ -114,10 +114,10 @@ func (b toolbox) check(ctx context.Context, call *toolCall) error {
 	class, args := "org.apache.kafka.tools."+toolClasses[words[0]], words[1:]
 	var lines []string
 	var err error
-	if slices.Contains(alone, words[0]) {
-		lines, err = b.runAlone(ctx, class, args)
+	if slices.Contains(standaloneTools, words[0]) {
+		lines, err = b.runStandalone(ctx, class, args)
 	} else {
-		lines, err = b.ask(answerWithin, strings.Join(append([]string{class, b.input}, args...), "\t"))
+		lines, err = b.call(commandTimeout, strings.Join(append([]string{class, b.input}, args...), "\t"))
 	}
 	var got strings.Builder
 	for _, line := range lines {
@@ -134,7 +134,7 @@ func (b toolbox) check(ctx context.Context, call *toolCall) error {
 	return nil
 }
 
-func (b toolbox) runAlone(ctx context.Context, class string, args []string) ([]string, error) {
+func (b toolbox) runStandalone(ctx context.Context, class string, args []string) ([]string, error) {
 	input, err := os.Open(b.input)
 	if err != nil {
 		return nil, fmt.Errorf("open the input: %w", err)

@@ -117,28 +117,28 @@ func (t target) run(ctx context.Context, root string, d time.Duration, processes
 	cmd := exec.CommandContext(ctx, "go", "test", "-run=^$", "-fuzz=^"+t.name+"$", "-fuzztime="+d.String(),
 		"-fuzzminimizetime=1s", "-parallel="+strconv.Itoa(processes), "./"+t.dir)
 	cmd.Dir = root
-	begun := time.Now()
+	start := time.Now()
 	output, err := cmd.CombinedOutput()
-	r := result{target: t, took: time.Since(begun), output: output}
+	r := result{target: t, took: time.Since(start), output: output}
 	p := progressOf(output)
 	r.executions, r.interesting = p.executions, p.interesting
 	switch {
-	case err != nil && !endedLate(output):
+	case err != nil && !spuriousDeadline(output):
 		r.err = err
 	case p.executions == 0:
 		r.err = errors.New("nothing was executed")
-	case p.idle > idleMax:
+	case p.idle > maxIdle:
 		r.err = fmt.Errorf("one input took the last %v, or does not end", p.idle)
 	}
 	return r
 }
 
 // idleMax is how long a target may go without finishing an input. go test has no bound of its own for it.
-const idleMax = 20 * time.Second
+const maxIdle = 20 * time.Second
 
 // endedLate says that a run ended with its time and without a finding. Before Go 1.27 go test may fail then, when the end
 // meets it at the wrong moment (https://go.dev/issue/75804): the message has nothing but a deadline.
-func endedLate(output []byte) bool {
+func spuriousDeadline(output []byte) bool {
 	_, message, found := bytes.Cut(output, []byte("--- FAIL: Fuzz"))
 	lines := bytes.Split(message, []byte("\n"))
 	return found && len(lines) > 2 && string(bytes.TrimSpace(lines[1])) == "context deadline exceeded" && string(lines[2]) == "FAIL"

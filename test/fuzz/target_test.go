@@ -102,7 +102,7 @@ PASS
 	}
 }
 
-func TestEndedLate(t *testing.T) {
+func TestSpuriousDeadline(t *testing.T) {
 	const begin = "fuzz: elapsed: 20s, execs: 164904 (4622/sec), new interesting: 51 (total: 156)\n--- FAIL: FuzzParse (20.09s)\n"
 	for output, want := range map[string]bool{
 		begin + "    context deadline exceeded\nFAIL\nexit status 1\n":                             true,
@@ -111,7 +111,7 @@ func TestEndedLate(t *testing.T) {
 		"--- FAIL: TestOther (0.00s)\n    context deadline exceeded\nFAIL\n":                       false,
 		"fuzz: elapsed: 20s, execs: 1 (1/sec), new interesting: 1 (total: 1)\nPASS\nok  \tm\t1s\n": false,
 	} {
-		if endedLate([]byte(output)) != want {
+		if spuriousDeadline([]byte(output)) != want {
 			t.Errorf("got %v for\n%s", !want, output)
 		}
 	}

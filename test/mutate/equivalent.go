@@ -65,7 +65,7 @@ func (e *equivalent) packageName() string {
 }
 
 // match gives the mutants of a package the reasons of their entries, and returns the entries that fit none.
-func match(entries []*equivalent, packageName string, mutants []*mutant) (unfit []*equivalent) {
+func match(entries []*equivalent, packageName string, mutants []*mutant) (unmatched []*equivalent) {
 	byKey := map[string]*mutant{}
 	for _, m := range mutants {
 		byKey[m.key] = m
@@ -75,8 +75,8 @@ func match(entries []*equivalent, packageName string, mutants []*mutant) (unfit 
 		case m != nil:
 			m.reason = e.reason
 		case e.packageName() == packageName:
-			unfit = append(unfit, e)
+			unmatched = append(unmatched, e)
 		}
 	}
-	return unfit
+	return unmatched
 }

@@ -132,7 +132,7 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		return errors.New("no mutant was picked")
 	}
 	if cfg.sample > 0 {
-		draw(byPackage, cfg.sample, cfg.seed)
+		sampleMutants(byPackage, cfg.sample, cfg.seed)
 		fmt.Fprintf(out, "%d of %d mutants, seed %d\n", min(cfg.sample, total), total, cfg.seed)
 	}
 	for i, p := range packages {
@@ -145,15 +145,15 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		if len(byPackage[i]) == 0 {
 			continue
 		}
-		begun := time.Now()
+		start := time.Now()
 		counts, err := try(ctx, cfg, p, byPackage[i], out)
 		if err != nil {
 			return err
 		}
 		passed = passed && counts[survived]+counts[wronglyEquivalent] == 0
 		fmt.Fprintf(out, "%s: %d mutants: %d killed by a test, %d by the time limit, %d equivalent, %d do not compile, "+
-			"%d survived, %d wrongly called equivalent; %.0f s\n", p.name, len(byPackage[i]), counts[killed], counts[stopped],
-			counts[equal], counts[uncompiled], counts[survived], counts[wronglyEquivalent], time.Since(begun).Seconds())
+			"%d survived, %d wrongly called equivalent; %.0f s\n", p.name, len(byPackage[i]), counts[killed], counts[timedOut],
+			counts[equal], counts[uncompiled], counts[survived], counts[wronglyEquivalent], time.Since(start).Seconds())
 	}
 	if !passed {
 		return errSurvived
@@ -167,7 +167,7 @@ func filter(mutants []*mutant, only *regexp.Regexp) []*mutant {
 }
 
 // draw keeps n mutants of all packages together, in the order in which they were.
-func draw(byPackage [][]*mutant, n int, seed uint64) {
+func sampleMutants(byPackage [][]*mutant, n int, seed uint64) {
 	all := slices.Concat(byPackage...)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	kept := map[*mutant]bool{}

@@ -82,10 +82,10 @@ p list[T].empty: len(l) <= 0 => len(l) > 0
 }
 
 // A sample has so many mutants, in their order, of any package; the seed decides which.
-func TestDraw(t *testing.T) {
+func TestSampleMutants(t *testing.T) {
 	sampled := func(n int, seed uint64) (keys string) {
 		byPackage := [][]*mutant{{{key: "a"}, {key: "b"}, {key: "c"}}, nil, {{key: "d"}, {key: "e"}}}
-		draw(byPackage, n, seed)
+		sampleMutants(byPackage, n, seed)
 		for _, m := range slices.Concat(byPackage...) {
 			keys += m.key
 		}
@@ -113,12 +113,12 @@ func TestParseEquivalents(t *testing.T) {
 		t.Fatalf("got %v, %v", entries, err)
 	}
 	mutants := []*mutant{{key: "p f: a < b => a <= b"}, {key: "p f: y"}}
-	unfit := match(entries, "p", mutants)
-	if len(unfit) != 1 || unfit[0].line != 6 || mutants[0].reason == "" || mutants[1].reason != "" {
-		t.Errorf("unfit %v, mutants %v", unfit, mutants)
+	unmatched := match(entries, "p", mutants)
+	if len(unmatched) != 1 || unmatched[0].line != 6 || mutants[0].reason == "" || mutants[1].reason != "" {
+		t.Errorf("unfit %v, mutants %v", unmatched, mutants)
 	}
-	if unfit := match(entries, "q", nil); len(unfit) != 0 {
-		t.Errorf("entries of another package do not fit: %v", unfit)
+	if unmatched := match(entries, "q", nil); len(unmatched) != 0 {
+		t.Errorf("entries of another package do not fit: %v", unmatched)
 	}
 	for _, wrong := range []string{"\treason\n", "p f: x\n", "p f: x\n\ty\np f: x\n\ty\n", "p f: x\n\t\n"} {
 		if _, err := parseEquivalents(wrong); err == nil {
@@ -138,7 +138,7 @@ func TestStages(t *testing.T) {
 }
 
 // TestEquivalentsFit: each entry of the file fits a mutant. Whether it is equivalent the command finds out.
-func TestEquivalentsFit(t *testing.T) {
+func TestEquivalentsMatchMutants(t *testing.T) {
 	entries, err := readEquivalents(filepath.Base(equivalentFile))
 	if err != nil {
 		t.Fatal(err)
@@ -152,7 +152,7 @@ func TestEquivalentsFit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if unfit := match([]*equivalent{e}, packages[0].name, mutants); len(unfit) > 0 {
+		if unmatched := match([]*equivalent{e}, packages[0].name, mutants); len(unmatched) > 0 {
 			t.Errorf("line %d fits no mutant: %s", e.line, e.key)
 		}
 	}

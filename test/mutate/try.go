@@ -60,16 +60,16 @@ func load(ctx context.Context, patterns []string) (root string, packages []*goPa
 }
 
 // fate is what became of a mutant.
-type fate int
+type outcome int
 
 const (
-	killed            fate = iota // a test failed or panicked
-	stopped                       // out of processor time
-	equal                         // no test failed, as equivalent.txt says
-	uncompiled                    // it is no program
-	survived                      // no test failed
-	wronglyEquivalent             // a test failed, and equivalent.txt says that none can
-	fates
+	killed            outcome = iota // a test failed or panicked
+	timedOut                         // out of processor time
+	equal                            // no test failed, as equivalent.txt says
+	uncompiled                       // it is no program
+	survived                         // no test failed
+	wronglyEquivalent                // a test failed, and equivalent.txt says that none can
+	numOutcomes
 )
 
 // limits are what a mutant may use. Processor time is the same on a busy machine, real time is not, and only ends
@@ -80,7 +80,7 @@ type limits struct {
 }
 
 // measure is what is known of the tests of a package on the package as it is.
-type measure struct {
+type testPlan struct {
 	limits
 	// stages are the flags of test runs that together are all tests: the quick ones come first, since most mutants are
 	// killed by one of them.
@@ -91,13 +91,13 @@ type measure struct {
 const memoryKiB = 4 << 20
 
 // try lets the tests of a package run against each of its mutants, and prints those that end badly.
-func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out io.Writer) (counts [fates]int, err error) {
+func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out io.Writer) (counts [numOutcomes]int, err error) {
 	tmp, err := os.MkdirTemp("", "mutate")
 	if err != nil {
 		return counts, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
-	bound, err := baseline(ctx, cfg, p, tmp)
+	plan, err := baseline(ctx, cfg, p, tmp)
 	if err != nil {
 		return counts, err
 	}
@@ -109,7 +109,7 @@ func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out i
 		dir := filepath.Join(tmp, fmt.Sprint(i))
 		workers.Go(func() {
 			for m := range queue {
-				f, err := m.try(ctx, p, bound, dir)
+				f, err := m.try(ctx, p, plan, dir)
 				mu.Lock()
 				counts[f]++
 				if firstErr == nil {
@@ -134,20 +134,20 @@ func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out i
 }
 
 // baseline runs the tests on the package as it is. They must pass, and give the measure for the mutants.
-func baseline(ctx context.Context, cfg config, p *goPackage, tmp string) (measure, error) {
+func baseline(ctx context.Context, cfg config, p *goPackage, tmp string) (testPlan, error) {
 	binary := filepath.Join(tmp, "baseline.test")
 	if text, err := compile(ctx, p, binary); err != nil {
-		return measure{}, fmt.Errorf("compile the tests of %s: %w\n%s", p.name, err, text)
+		return testPlan{}, fmt.Errorf("compile the tests of %s: %w\n%s", p.name, err, text)
 	}
-	begun := time.Now()
+	start := time.Now()
 	cmd := tests(ctx, p, binary, limits{cpuSeconds: 600, real: 10 * time.Minute}, "-test.run", cfg.run, "-test.v")
 	text, err := cmd.CombinedOutput()
 	if err != nil {
-		return measure{}, fmt.Errorf("run the tests of %s without a change: %w\n%s", p.name, err, text)
+		return testPlan{}, fmt.Errorf("run the tests of %s without a change: %w\n%s", p.name, err, text)
 	}
 	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	return measure{
-		limits: limits{cpuSeconds: int((2*cpu + 2*time.Second) / time.Second), real: 10*time.Since(begun) + 30*time.Second},
+	return testPlan{
+		limits: limits{cpuSeconds: int((2*cpu + 2*time.Second) / time.Second), real: 10*time.Since(start) + 30*time.Second},
 		stages: stages(string(text), cfg.run),
 	}, nil
 }
@@ -171,7 +171,7 @@ func stages(text, run string) [][]string {
 }
 
 // try compiles a mutant in a directory of its own and runs the tests.
-func (m *mutant) try(ctx context.Context, p *goPackage, bound measure, dir string) (fate, error) {
+func (m *mutant) try(ctx context.Context, p *goPackage, plan testPlan, dir string) (outcome, error) {
 	changed, overlay, binary := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "mutant.test")
 	text, err := json.Marshal(map[string]any{"Replace": map[string]string{m.path: changed}})
 	if err == nil {
@@ -183,8 +183,8 @@ func (m *mutant) try(ctx context.Context, p *goPackage, bound measure, dir strin
 	if _, err := compile(ctx, p, binary, "-overlay", overlay); err != nil {
 		return uncompiled, ctx.Err()
 	}
-	for _, stage := range bound.stages {
-		if _, err = tests(ctx, p, binary, bound.limits, stage...).CombinedOutput(); err != nil {
+	for _, stage := range plan.stages {
+		if _, err = tests(ctx, p, binary, plan.limits, stage...).CombinedOutput(); err != nil {
 			break
 		}
 	}
@@ -202,7 +202,7 @@ func (m *mutant) try(ctx context.Context, p *goPackage, bound measure, dir strin
 	case m.reason != "":
 		return wronglyEquivalent, nil
 	case died.Sys().(syscall.WaitStatus).Signaled():
-		return stopped, nil
+		return timedOut, nil
 	}
 	return killed, nil
 }
@@ -217,9 +217,9 @@ func compile(ctx context.Context, p *goPackage, binary string, args ...string) (
 
 // tests is the command that runs a test binary within limits. It is started by a shell, which sets them for the
 // process that it becomes.
-func tests(ctx context.Context, p *goPackage, binary string, bound limits, flags ...string) *exec.Cmd {
-	script := fmt.Sprintf(`ulimit -t %d; ulimit -v %d 2>/dev/null; exec "$0" "$@"`, bound.cpuSeconds, memoryKiB)
-	args := append([]string{"-c", script, binary, "-test.short", "-test.failfast", "-test.timeout", bound.real.String()}, flags...)
+func tests(ctx context.Context, p *goPackage, binary string, plan limits, flags ...string) *exec.Cmd {
+	script := fmt.Sprintf(`ulimit -t %d; ulimit -v %d 2>/dev/null; exec "$0" "$@"`, plan.cpuSeconds, memoryKiB)
+	args := append([]string{"-c", script, binary, "-test.short", "-test.failfast", "-test.timeout", plan.real.String()}, flags...)
 	if p.rapid { // the same draws for each mutant, and no time spent on a nice failure
 		args = append(args, strings.Fields("-rapid.seed=1 -rapid.nofailfile -rapid.shrinktime=0s")...)
 	}

@@ -30,7 +30,7 @@ const (
 	// clusterID is what the nodes of a cluster are formatted with: any 16 bytes will do.
 	clusterID = "b25jZW1xLWNvbXBhcmUhIQ"
 	// askEvery is how often a node is asked whether it is ready, askWithin bounds the wait for its answer.
-	askEvery, askWithin = 100 * time.Millisecond, 2 * time.Second
+	pollInterval, pollTimeout = 100 * time.Millisecond, 2 * time.Second
 )
 
 // Collect has Maven put the jars of Apache Kafka into a directory below dir, whose path it returns.
@@ -76,7 +76,7 @@ type node struct {
 	dir                            string
 	kafka, replication, controller string // HOST:PORT
 	// told is what the others are told of the last two: those of the proxies, if there are any.
-	toldReplication, toldController string
+	advertisedReplication, advertisedController string
 }
 
 // Cluster is a number of nodes, counted from 0. A node that is started again has the directory and the addresses that it had
@@ -97,7 +97,7 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 		cfg.Heap = "512m"
 	}
 	c := &Cluster{cfg: cfg, processes: make([]*Process, cfg.Nodes)}
-	if err := c.place(); err != nil {
+	if err := c.assignAddrs(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	for i := range c.nodes {
@@ -114,7 +114,7 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 }
 
 // place finds addresses for all nodes, and listens in front of them when links are wanted.
-func (c *Cluster) place() error {
+func (c *Cluster) assignAddrs() error {
 	var replication, controllers, taken []string
 	for i := range c.cfg.Nodes {
 		n := node{dir: filepath.Join(c.cfg.Dir, fmt.Sprintf("kafka-%d", i+1))}
@@ -127,7 +127,7 @@ func (c *Cluster) place() error {
 			}
 			taken = append(taken, *addr)
 		}
-		n.toldReplication, n.toldController = n.replication, n.controller
+		n.advertisedReplication, n.advertisedController = n.replication, n.controller
 		replication, controllers = append(replication, n.replication), append(controllers, n.controller)
 		c.nodes = append(c.nodes, n)
 	}
@@ -140,7 +140,7 @@ func (c *Cluster) place() error {
 	}
 	c.Links = links
 	for i := range c.nodes {
-		c.nodes[i].toldReplication, c.nodes[i].toldController = links.replication.Addr(i), links.controllers.Addr(i)
+		c.nodes[i].advertisedReplication, c.nodes[i].advertisedController = links.replication.Addr(i), links.controllers.Addr(i)
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func (c *Cluster) properties(i int) []byte {
 	n := c.nodes[i]
 	var voters []string
 	for other, of := range c.nodes {
-		voters = append(voters, fmt.Sprintf("%d@%s", c.NodeID(other), of.toldController))
+		voters = append(voters, fmt.Sprintf("%d@%s", c.NodeID(other), of.advertisedController))
 	}
 	replication := min(3, c.cfg.Nodes)
 	lines := append([]string{
@@ -194,7 +194,7 @@ func (c *Cluster) properties(i int) []byte {
 		fmt.Sprintf("node.id=%d", c.NodeID(i)),
 		"controller.quorum.voters=" + strings.Join(voters, ","),
 		fmt.Sprintf("listeners=PLAINTEXT://%s,REPLICATION://%s,CONTROLLER://%s", n.kafka, n.replication, n.controller),
-		fmt.Sprintf("advertised.listeners=PLAINTEXT://%s,REPLICATION://%s,CONTROLLER://%s", n.kafka, n.toldReplication, n.toldController),
+		fmt.Sprintf("advertised.listeners=PLAINTEXT://%s,REPLICATION://%s,CONTROLLER://%s", n.kafka, n.advertisedReplication, n.advertisedController),
 		"inter.broker.listener.name=REPLICATION",
 		"controller.listener.names=CONTROLLER",
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -257,13 +257,13 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 	var longest time.Duration
 	for i := range c.nodes {
 		p := c.Node(i)
-		for !c.knowsAll(i) {
+		for !c.seesAllBrokers(i) {
 			select {
 			case <-p.done:
 				return 0, fmt.Errorf("node %d has ended:\n%s", i+1, p.Output())
 			case <-ctx.Done():
 				return 0, fmt.Errorf("wait for node %d: %w\n%s", i+1, context.Cause(ctx), p.Output())
-			case <-time.After(askEvery):
+			case <-time.After(pollInterval):
 			}
 		}
 		longest = max(longest, time.Since(p.started))
@@ -272,14 +272,14 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 }
 
 // knowsAll reports whether a node knows as many brokers as there are nodes.
-func (c *Cluster) knowsAll(i int) bool {
-	conn, err := rawclient.Dial(c.Addr(i), rawclient.Options{Timeout: askWithin})
+func (c *Cluster) seesAllBrokers(i int) bool {
+	conn, err := rawclient.Dial(c.Addr(i), rawclient.Options{Timeout: pollTimeout})
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
-	answer, err := conn.Metadata()
-	return err == nil && len(answer.Brokers) == c.cfg.Nodes
+	resp, err := conn.Metadata()
+	return err == nil && len(resp.Brokers) == c.cfg.Nodes
 }
 
 // Close kills all nodes that run, and ends the links.

@@ -26,7 +26,7 @@ func settings(t *testing.T, c *Cluster, i int) map[string]string {
 	return all
 }
 
-func placed(t *testing.T, cfg Config) *Cluster {
+func newUnstarted(t *testing.T, cfg Config) *Cluster {
 	t.Helper()
 	c := &Cluster{cfg: cfg, processes: make([]*Process, cfg.Nodes)}
 	t.Cleanup(func() {
@@ -34,13 +34,13 @@ func placed(t *testing.T, cfg Config) *Cluster {
 			t.Error(err)
 		}
 	})
-	if err := c.place(); err != nil {
+	if err := c.assignAddrs(); err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-func TestMissingPrograms(t *testing.T) {
+func TestDownloadNeedsJavaAndMaven(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	if _, err := Download(t.Context(), t.TempDir()); err == nil || !strings.Contains(err.Error(), "java (17 or later) and mvn are needed") {
 		t.Errorf("without java and mvn: %v", err)
@@ -48,7 +48,7 @@ func TestMissingPrograms(t *testing.T) {
 }
 
 func TestProperties(t *testing.T) {
-	c := placed(t, Config{Dir: "/d", Nodes: 3, Set: []string{"min.insync.replicas=2"}})
+	c := newUnstarted(t, Config{Dir: "/d", Nodes: 3, Set: []string{"min.insync.replicas=2"}})
 	got := settings(t, c, 1)
 	n := c.nodes[1]
 	for name, want := range map[string]string{
@@ -66,7 +66,7 @@ func TestProperties(t *testing.T) {
 			t.Errorf("%s=%s, want %s", name, got[name], want)
 		}
 	}
-	if one := settings(t, placed(t, Config{Nodes: 1}), 0); one["default.replication.factor"] != "1" {
+	if one := settings(t, newUnstarted(t, Config{Nodes: 1}), 0); one["default.replication.factor"] != "1" {
 		t.Errorf("one node is to keep %s replicas", one["default.replication.factor"])
 	}
 	if addrs := slices.Compact(slices.Sorted(slices.Values(c.Addrs()))); len(addrs) != 3 || c.Addr(1) != n.kafka {
@@ -76,7 +76,7 @@ func TestProperties(t *testing.T) {
 
 // With links the nodes are told the proxies' addresses of each other, of the controllers' too, and clients the node's own.
 func TestPropertiesWithLinks(t *testing.T) {
-	c := placed(t, Config{Nodes: 2, Links: true})
+	c := newUnstarted(t, Config{Nodes: 2, Links: true})
 	got := settings(t, c, 0)
 	replication, controllers := c.Links.replication, c.Links.controllers
 	for name, want := range map[string]string{

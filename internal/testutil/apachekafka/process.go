@@ -16,7 +16,7 @@ import (
 const TerminatedStatus = 128 + int(syscall.SIGTERM)
 
 // outputMax bounds what Output returns.
-const outputMax = 4 << 10
+const maxOutput = 4 << 10
 
 // Process is one run of a node.
 type Process struct {
@@ -95,5 +95,5 @@ func (p *Process) Output() string {
 	if err != nil {
 		return err.Error()
 	}
-	return string(out[max(0, len(out)-outputMax):])
+	return string(out[max(0, len(out)-maxOutput):])
 }

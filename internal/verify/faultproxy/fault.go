@@ -20,17 +20,17 @@ const (
 	DelayResponse                 // an answer, and so all after it, comes later
 	FragmentRequest               // a request comes in pieces
 	FragmentResponse              // an answer comes in pieces
-	faults
+	numFaults
 )
 
-var faultNames = [faults]string{
+var faultNames = [numFaults]string{
 	"answers swallowed and cut", "answers swallowed and held", "requests cut", "answers cut",
 	"requests delayed", "answers delayed", "requests in pieces", "answers in pieces",
 }
 
 // String says what happened, in the plural, for a line of counts.
 func (f Fault) String() string {
-	if f >= faults {
+	if f >= numFaults {
 		return fmt.Sprintf("fault %d", uint8(f))
 	}
 	return faultNames[f]
@@ -38,7 +38,7 @@ func (f Fault) String() string {
 
 // Faults returns every kind.
 func Faults() []Fault {
-	all := make([]Fault, faults)
+	all := make([]Fault, numFaults)
 	for i := range all {
 		all[i] = Fault(i)
 	}
@@ -47,7 +47,7 @@ func Faults() []Fault {
 
 // Rates holds the chance of each Fault to meet a request or an answer, 0 to 1. SwallowCut, SwallowHold and CutAnswer
 // exclude each other: their sum is at most 1. Whatever is neither swallowed nor cut can be delayed and in pieces.
-type Rates [faults]float64
+type Rates [numFaults]float64
 
 func (r Rates) check() error {
 	for f, rate := range r {
@@ -62,7 +62,7 @@ func (r Rates) check() error {
 }
 
 // Counts holds how often each Fault has happened.
-type Counts [faults]int64
+type Counts [numFaults]int64
 
 // Plus returns the sum.
 func (c Counts) Plus(d Counts) Counts {

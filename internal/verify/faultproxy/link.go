@@ -25,8 +25,8 @@ type link struct {
 
 func (l *link) run() {
 	var relays sync.WaitGroup
-	relays.Go(func() { l.requests(l.rng(0)) })
-	relays.Go(func() { l.answers(l.rng(1)) })
+	relays.Go(func() { l.relayRequests(l.rng(0)) })
+	relays.Go(func() { l.relayResponses(l.rng(1)) })
 	relays.Wait()
 }
 
@@ -35,7 +35,7 @@ func (l *link) rng(direction uint64) *rand.Rand {
 }
 
 // hangUp closes both connections. What was written before still arrives.
-func (l *link) hangUp() {
+func (l *link) closeBoth() {
 	l.once.Do(func() {
 		close(l.ended)
 		_ = l.client.Close()
@@ -44,7 +44,7 @@ func (l *link) hangUp() {
 }
 
 // cut closes both connections; a reset throws away also what was written and has not arrived.
-func (l *link) cut(reset bool) {
+func (l *link) abort(reset bool) {
 	if reset {
 		for _, conn := range []net.Conn{l.client, l.broker} {
 			if tcp, ok := conn.(*net.TCPConn); ok {
@@ -52,36 +52,36 @@ func (l *link) cut(reset bool) {
 			}
 		}
 	}
-	l.hangUp()
+	l.closeBoth()
 }
 
 func (l *link) count(f Fault) { l.proxy.counts[f].Add(1) }
 
 // draw returns the first fault that the dice give, and false when they give none.
 func (l *link) draw(rng *rand.Rand, among ...Fault) (Fault, bool) {
-	if l.proxy.calm.Load() {
+	if l.proxy.paused.Load() {
 		return 0, false
 	}
-	dice := rng.Float64()
+	roll := rng.Float64()
 	for _, f := range among {
-		if dice < l.proxy.opt.Rates[f] {
+		if roll < l.proxy.opt.Rates[f] {
 			return f, true
 		}
-		dice -= l.proxy.opt.Rates[f]
+		roll -= l.proxy.opt.Rates[f]
 	}
 	return 0, false
 }
 
 // requests relays from the client to the broker until either is gone.
-func (l *link) requests(rng *rand.Rand) {
-	defer l.hangUp()
+func (l *link) relayRequests(rng *rand.Rand) {
+	defer l.closeBoth()
 	for {
 		frame, err := l.read(l.client, "client")
 		if err != nil {
 			return
 		}
 		if _, hit := l.draw(rng, TruncateRequest); hit {
-			l.cutWithin(rng, l.broker, frame, TruncateRequest)
+			l.truncate(rng, l.broker, frame, TruncateRequest)
 			return
 		}
 		if l.proxy.opt.OnRequest != nil {
@@ -94,8 +94,8 @@ func (l *link) requests(rng *rand.Rand) {
 }
 
 // answers relays from the broker to the client until either is gone.
-func (l *link) answers(rng *rand.Rand) {
-	defer l.hangUp()
+func (l *link) relayResponses(rng *rand.Rand) {
+	defer l.closeBoth()
 	for held := false; ; {
 		frame, err := l.read(l.broker, "broker")
 		if err != nil {
@@ -114,13 +114,13 @@ func (l *link) answers(rng *rand.Rand) {
 			}
 		case f == DropAndClose:
 			l.count(f)
-			l.cut(rng.IntN(2) == 0)
+			l.abort(rng.IntN(2) == 0)
 			return
 		case f == DropAndHang:
 			l.count(f)
 			held = true
 		case f == TruncateResponse:
-			l.cutWithin(rng, l.client, frame, f)
+			l.truncate(rng, l.client, frame, f)
 			return
 		}
 	}
@@ -145,12 +145,12 @@ func (l *link) read(from net.Conn, name string) ([]byte, error) {
 }
 
 // cutWithin writes at least one byte of the frame, and not all, and cuts.
-func (l *link) cutWithin(rng *rand.Rand, to net.Conn, frame []byte, f Fault) {
+func (l *link) truncate(rng *rand.Rand, to net.Conn, frame []byte, f Fault) {
 	size, reset := 1+rng.IntN(len(frame)-1), rng.IntN(2) == 0
 	if _, err := to.Write(frame[:size]); err == nil {
 		l.count(f)
 	}
-	l.cut(reset)
+	l.abort(reset)
 }
 
 // deliver writes the frame, late or in pieces when the dice say so.

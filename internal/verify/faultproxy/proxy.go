@@ -41,14 +41,14 @@ func (o Options) withDefaults() Options {
 }
 
 // dialWithin bounds the connection to a broker on the same machine.
-const dialWithin = 5 * time.Second
+const dialTimeout = 5 * time.Second
 
 // Proxy listens until Close.
 type Proxy struct {
 	opt      Options
 	listener net.Listener
-	counts   [faults]atomic.Int64
-	calm     atomic.Bool
+	counts   [numFaults]atomic.Int64
+	paused   atomic.Bool
 	running  sync.WaitGroup
 
 	mu     sync.Mutex
@@ -91,7 +91,7 @@ func (p *Proxy) Counts() Counts {
 }
 
 // Calm stops the faults, or lets them begin again, as they do at the start. An answer that is held stays so.
-func (p *Proxy) PauseFaults(calm bool) { p.calm.Store(calm) }
+func (p *Proxy) PauseFaults(paused bool) { p.paused.Store(paused) }
 
 // Connections returns how many connections clients have opened so far.
 func (p *Proxy) Connections() uint64 {
@@ -112,7 +112,7 @@ func (p *Proxy) Close() error {
 	p.mu.Lock()
 	p.closed = true
 	for l := range p.links {
-		l.hangUp()
+		l.closeBoth()
 	}
 	p.mu.Unlock()
 	err := p.listener.Close()
@@ -142,7 +142,7 @@ func (p *Proxy) accept() {
 			return
 		}
 		p.running.Go(func() {
-			broker, err := net.DialTimeout("tcp", p.opt.Broker, dialWithin)
+			broker, err := net.DialTimeout("tcp", p.opt.Broker, dialTimeout)
 			if err != nil {
 				p.fail(fmt.Errorf("connect to the broker: %w", err))
 				_ = client.Close()
@@ -161,7 +161,7 @@ func (p *Proxy) serve(client, broker net.Conn) {
 	l.number = p.opened
 	p.links[l] = struct{}{}
 	if p.closed { // Close has gone through the links before this one was among them
-		l.hangUp()
+		l.closeBoth()
 	}
 	p.mu.Unlock()
 	l.run()

@@ -31,7 +31,7 @@ func framed(rng *rand.Rand, n int) []byte {
 
 // serving runs a proxy between two pipes, in which every write is a read of its own, and returns the two far ends.
 // It is for use in a bubble of synctest.
-func serving(t *testing.T, opt Options) (p *Proxy, client, broker net.Conn) {
+func startPiped(t *testing.T, opt Options) (p *Proxy, client, broker net.Conn) {
 	t.Helper()
 	p, err := newProxy(opt)
 	if err != nil {
@@ -92,7 +92,7 @@ func always(f Fault) (r Rates) {
 	return r
 }
 
-func demand(t *testing.T, p *Proxy, want Counts) {
+func wantCounts(t *testing.T, p *Proxy, want Counts) {
 	t.Helper()
 	if got := p.Counts(); got != want {
 		t.Errorf("counted %v, want %v", got, want)
@@ -102,59 +102,59 @@ func demand(t *testing.T, p *Proxy, want Counts) {
 	}
 }
 
-func TestWithoutFaults(t *testing.T) {
+func TestWithoutFaultsRelaysUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
-		p, client, broker := serving(t, Options{})
-		var requests, answers []byte
+		p, client, broker := startPiped(t, Options{})
+		var requests, responses []byte
 		for n := range 200 {
-			request, answer := framed(rng, n), framed(rng, n*n)
-			requests, answers = append(requests, request...), append(answers, answer...)
+			request, response := framed(rng, n), framed(rng, n*n)
+			requests, responses = append(requests, request...), append(responses, response...)
 		}
-		begun := time.Now()
+		start := time.Now()
 		send(client, requests) // in one write: the proxy must find the frames itself
-		send(broker, answers)
+		send(broker, responses)
 		done := make(chan struct{})
 		go func() { expect(t, "requests", broker, requests, true); close(done) }()
-		expect(t, "answers", client, answers, true)
+		expect(t, "answers", client, responses, true)
 		<-done
-		if took := time.Since(begun); took != time.Minute { // of silence
+		if took := time.Since(start); took != time.Minute { // of silence
 			t.Errorf("took %v", took)
 		}
-		demand(t, p, Counts{})
+		wantCounts(t, p, Counts{})
 		_ = client.Close()
 		expect(t, "after the client has gone", broker, nil, false)
 	})
 }
 
 // An answer is swallowed whole; the ones before it have arrived.
-func TestSwallowCut(t *testing.T) {
+func TestDropAndCloseLosesResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
-		p, client, broker := serving(t, Options{Rates: always(DropAndClose)})
-		request, answer := framed(rng, 30), framed(rng, 40)
+		p, client, broker := startPiped(t, Options{Rates: always(DropAndClose)})
+		request, response := framed(rng, 30), framed(rng, 40)
 		send(client, request)
 		if got := make([]byte, len(request)); !arrives(broker, got) || !bytes.Equal(got, request) {
 			t.Error("the request did not arrive")
 		}
-		send(broker, answer)
+		send(broker, response)
 		expect(t, "answers", client, nil, false)
 		expect(t, "requests", broker, nil, false)
-		demand(t, p, only(DropAndClose, 1))
+		wantCounts(t, p, only(DropAndClose, 1))
 	})
 }
 
-func TestCalm(t *testing.T) {
+func TestPauseFaultsSuspendsInjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		answer := framed(rand.New(rand.NewPCG(1, 1)), 50)
-		p, client, broker := serving(t, Options{Rates: always(DropAndClose)})
+		response := framed(rand.New(rand.NewPCG(1, 1)), 50)
+		p, client, broker := startPiped(t, Options{Rates: always(DropAndClose)})
 		p.PauseFaults(true)
-		send(broker, answer)
-		expect(t, "an answer when all is calm", client, answer, true)
+		send(broker, response)
+		expect(t, "an answer when all is calm", client, response, true)
 		p.PauseFaults(false)
-		send(broker, answer)
+		send(broker, response)
 		expect(t, "an answer afterwards", client, nil, false)
-		demand(t, p, only(DropAndClose, 1))
+		wantCounts(t, p, only(DropAndClose, 1))
 	})
 }
 
@@ -164,20 +164,20 @@ func arrives(from net.Conn, b []byte) bool {
 }
 
 // Requests go on reaching the broker, whose answers the client never gets.
-func TestSwallowHold(t *testing.T) {
+func TestDropAndHangKeepsRelayingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
-		told := 0
-		p, client, broker := serving(t, Options{Rates: always(DropAndHang), OnResponse: func(uint64, []byte) { told++ }})
+		calls := 0
+		p, client, broker := startPiped(t, Options{Rates: always(DropAndHang), OnResponse: func(uint64, []byte) { calls++ }})
 		send(broker, framed(rng, 40), framed(rng, 50), framed(rng, 60))
 		expect(t, "answers", client, nil, true)
 		request := framed(rng, 30)
 		send(client, request)
 		expect(t, "requests", broker, request, true)
-		demand(t, p, only(DropAndHang, 1))
+		wantCounts(t, p, only(DropAndHang, 1))
 		synctest.Wait()
-		if told != 3 {
-			t.Errorf("told of %d answers, want 3", told)
+		if calls != 3 {
+			t.Errorf("told of %d answers, want 3", calls)
 		}
 		_ = client.Close()
 		expect(t, "after the client has gone", broker, nil, false)
@@ -185,14 +185,14 @@ func TestSwallowHold(t *testing.T) {
 }
 
 // Over the seeds the cut meets every byte, also inside the length field, but never none or all of the frame.
-func TestCuts(t *testing.T) {
+func TestTruncationHitsEveryInnerByte(t *testing.T) {
 	for _, f := range []Fault{TruncateRequest, TruncateResponse} {
 		t.Run(f.String(), func(t *testing.T) {
 			const size = 16
 			met := make(map[int]int)
 			for seed := range uint64(400) {
 				synctest.Test(t, func(t *testing.T) {
-					p, client, broker := serving(t, Options{Rates: always(f), Seed: seed,
+					p, client, broker := startPiped(t, Options{Rates: always(f), Seed: seed,
 						OnRequest: func(uint64, []byte) { t.Error("told of a request that was cut") }})
 					from, to := client, broker
 					if f == TruncateResponse {
@@ -207,7 +207,7 @@ func TestCuts(t *testing.T) {
 					}
 					met[len(got)]++
 					expect(t, "backward", from, nil, false)
-					demand(t, p, only(f, 1))
+					wantCounts(t, p, only(f, 1))
 				})
 			}
 			for n := range size + 1 {
@@ -224,7 +224,7 @@ func TestDelays(t *testing.T) {
 		t.Run(f.String(), func(t *testing.T) {
 			const frames, delayMax = 50, time.Second
 			synctest.Test(t, func(t *testing.T) {
-				p, client, broker := serving(t, Options{Rates: always(f), MaxDelay: delayMax})
+				p, client, broker := startPiped(t, Options{Rates: always(f), MaxDelay: delayMax})
 				from, to := client, broker
 				if f == DelayResponse {
 					from, to = broker, client
@@ -232,12 +232,12 @@ func TestDelays(t *testing.T) {
 				rng := rand.New(rand.NewPCG(1, 1))
 				var sum time.Duration
 				for range frames {
-					frame, begun := framed(rng, 100), time.Now()
+					frame, start := framed(rng, 100), time.Now()
 					send(from, frame)
 					if got := make([]byte, len(frame)); !arrives(to, got) || !bytes.Equal(got, frame) {
 						t.Fatal("a frame did not arrive")
 					}
-					took := time.Since(begun)
+					took := time.Since(start)
 					if took < 1 || took > delayMax {
 						t.Errorf("delayed by %v", took)
 					}
@@ -246,34 +246,34 @@ func TestDelays(t *testing.T) {
 				if mean := sum / frames; mean < delayMax/4 || mean > 3*delayMax/4 {
 					t.Errorf("delayed by %v on average", mean)
 				}
-				demand(t, p, only(f, frames))
+				wantCounts(t, p, only(f, frames))
 			})
 		})
 	}
 }
 
 // A delay ends when the client hangs up.
-func TestDelayOfAConnectionThatEnds(t *testing.T) {
+func TestDisconnectEndsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, client, broker := serving(t, Options{Rates: always(DelayResponse), MaxDelay: 1000 * time.Hour})
-		begun := time.Now()
+		p, client, broker := startPiped(t, Options{Rates: always(DelayResponse), MaxDelay: 1000 * time.Hour})
+		start := time.Now()
 		send(broker, framed(rand.New(rand.NewPCG(1, 1)), 100))
 		synctest.Wait()
 		_ = client.Close()
 		expect(t, "requests", broker, nil, false)
-		if time.Since(begun) != 0 {
-			t.Errorf("took %v", time.Since(begun))
+		if time.Since(start) != 0 {
+			t.Errorf("took %v", time.Since(start))
 		}
-		demand(t, p, Counts{})
+		wantCounts(t, p, Counts{})
 	})
 }
 
-func TestPieces(t *testing.T) {
+func TestFragmentsRespectSizeLimit(t *testing.T) {
 	for _, f := range []Fault{FragmentRequest, FragmentResponse} {
 		t.Run(f.String(), func(t *testing.T) {
 			const pieceMax = 7
 			synctest.Test(t, func(t *testing.T) {
-				p, client, broker := serving(t, Options{Rates: always(f), MaxFragmentBytes: pieceMax})
+				p, client, broker := startPiped(t, Options{Rates: always(f), MaxFragmentBytes: pieceMax})
 				from, to := client, broker
 				if f == FragmentResponse {
 					from, to = broker, client
@@ -289,18 +289,18 @@ func TestPieces(t *testing.T) {
 						t.Errorf("%d pieces of %d bytes", sizes[n], n)
 					}
 				}
-				demand(t, p, only(f, 1))
+				wantCounts(t, p, only(f, 1))
 			})
 		})
 	}
 }
 
 // A length that cannot be right ends the connection before memory is taken for it, and is no fault of the network.
-func TestFrameLength(t *testing.T) {
+func TestInvalidFrameLengthIsReported(t *testing.T) {
 	for _, size := range []int32{-1, math.MinInt32, 101, math.MaxInt32} {
 		for _, fromClient := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
-				p, client, broker := serving(t, Options{MaxFrameBytes: 100})
+				p, client, broker := startPiped(t, Options{MaxFrameBytes: 100})
 				from, to, name := client, broker, "client"
 				if !fromClient {
 					from, to, name = broker, client, "broker"
@@ -315,7 +315,7 @@ func TestFrameLength(t *testing.T) {
 	}
 }
 
-func TestRatesAreChecked(t *testing.T) {
+func TestInvalidRatesAreRejected(t *testing.T) {
 	for _, rates := range []Rates{
 		{TruncateRequest: -0.1}, {DelayResponse: 1.1}, {FragmentResponse: math.NaN()}, {DropAndClose: 0.5, TruncateResponse: 0.6},
 	} {
@@ -359,7 +359,7 @@ var mixed = Rates{DropAndClose: 0.02, DropAndHang: 0.01, TruncateRequest: 0.02, 
 
 // talk sends frames over TCP, one after the other, over as many connections as it takes, and returns what the proxy
 // has counted.
-func talk(t *testing.T, seed uint64, frames int) (Counts, uint64) {
+func exchangeFrames(t *testing.T, seed uint64, frames int) (Counts, uint64) {
 	t.Helper()
 	p, err := Start(Options{Broker: echo(t), Seed: seed, Rates: mixed, MaxDelay: time.Microsecond})
 	if err != nil {
@@ -403,7 +403,7 @@ func talk(t *testing.T, seed uint64, frames int) (Counts, uint64) {
 // Every kind of fault happens on real connections, about as often as its rate says.
 func TestEveryFaultHappens(t *testing.T) {
 	const seed, frames = 7, 2000
-	counts, connections := talk(t, seed, frames)
+	counts, connections := exchangeFrames(t, seed, frames)
 	t.Logf("seed %d, %d frames over %d connections: %v", seed, frames, connections, counts)
 	for f, rate := range mixed {
 		want := rate * frames // a little less: what is cut on the way there has no answer
@@ -416,7 +416,7 @@ func TestEveryFaultHappens(t *testing.T) {
 	}
 }
 
-func TestSeeds(t *testing.T) {
+func TestSeedDeterminesFaults(t *testing.T) {
 	draws := func(seed uint64) (all []Fault) {
 		l := &link{proxy: &Proxy{opt: Options{Seed: seed, Rates: mixed}}, number: 3}
 		rng := l.rng(1)
@@ -433,7 +433,7 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-func TestBrokerThatIsNotThere(t *testing.T) {
+func TestUnreachableBrokerIsReported(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -458,7 +458,7 @@ func TestBrokerThatIsNotThere(t *testing.T) {
 }
 
 // Close ends what is held, and the connections of clients that do nothing.
-func TestClose(t *testing.T) {
+func TestCloseEndsHungConnections(t *testing.T) {
 	p, err := Start(Options{Broker: echo(t), Rates: always(DropAndHang)})
 	if err != nil {
 		t.Fatal(err)

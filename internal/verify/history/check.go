@@ -11,7 +11,7 @@ import (
 )
 
 // examplesMax bounds the texts that a Verdict keeps of each kind of fault.
-const examplesMax = 3
+const maxExamples = 3
 
 // Verdict says how much of what was read contradicts what was sent. The package comment tells what each count
 // means; all of them are values, except Torn, Contradicted and Stale, which are batches, and Gap, which is offsets.
@@ -73,78 +73,78 @@ func (v Result) String() string {
 
 func (v *Result) add(count *int, kind, format string, args ...any) {
 	*count++
-	if *count <= examplesMax {
+	if *count <= maxExamples {
 		v.Examples = append(v.Examples, kind+": "+fmt.Sprintf(format, args...))
 	}
 }
 
 // judge is one judgement on its way. Its steps run in the order of newJudge.
-type judge struct {
+type checker struct {
 	sends   []send
 	seen    []Record
 	trimmed batch.Offset
-	verdict Result
+	result  Result
 }
 
 // readOrder checks that a reader got each offset of its range once and in rising order.
-func (j *judge) readOrder(r Read) {
+func (j *checker) checkReadOrder(r Read) {
 	next := r.Start
 	for _, rec := range r.Records {
 		switch {
 		case rec.Offset > next:
-			j.verdict.add(&j.verdict.Gap, "gap", "offset %d is missing before %d (%v)", next, rec.Offset, rec.Value)
-			j.verdict.Gap += int(rec.Offset-next) - 1
+			j.result.add(&j.result.Gap, "gap", "offset %d is missing before %d (%v)", next, rec.Offset, rec.Value)
+			j.result.Gap += int(rec.Offset-next) - 1
 		case rec.Offset < next:
-			j.verdict.add(&j.verdict.Gap, "gap", "offset %d (%v) came when %d was due", rec.Offset, rec.Value, next)
+			j.result.add(&j.result.Gap, "gap", "offset %d (%v) came when %d was due", rec.Offset, rec.Value, next)
 		}
 		next = max(next, rec.Offset+1)
 	}
 	if next < r.End {
-		j.verdict.add(&j.verdict.Gap, "gap", "offset %d is missing, read up to %d", next, r.End)
-		j.verdict.Gap += int(r.End-next) - 1
+		j.result.add(&j.result.Gap, "gap", "offset %d is missing, read up to %d", next, r.End)
+		j.result.Gap += int(r.End-next) - 1
 	}
 }
 
 // divergence sorts what was read by offset, drops what several reads saw alike, and finds offsets at which they
 // saw different values.
-func (j *judge) divergence() {
+func (j *checker) checkDivergence() {
 	slices.SortFunc(j.seen, func(a, b Record) int {
 		return cmp.Or(cmp.Compare(a.Offset, b.Offset), a.Value.compare(b.Value))
 	})
 	j.seen = slices.Compact(j.seen)
-	j.verdict.Records = len(j.seen)
+	j.result.Records = len(j.seen)
 	for i := 1; i < len(j.seen); i++ {
 		if a, b := j.seen[i-1], j.seen[i]; a.Offset == b.Offset {
-			j.verdict.Records--
-			j.verdict.add(&j.verdict.Divergent, "divergent", "offset %d holds %v and %v", a.Offset, a.Value, b.Value)
+			j.result.Records--
+			j.result.add(&j.result.Divergent, "divergent", "offset %d holds %v and %v", a.Offset, a.Value, b.Value)
 		}
 	}
 }
 
 // places walks the sends and what was read side by side, both sorted by value, and judges each send by the places
 // at which its values were found.
-func (j *judge) places() {
+func (j *checker) checkOffsets() {
 	slices.SortFunc(j.seen, func(a, b Record) int {
 		return cmp.Or(a.Value.compare(b.Value), cmp.Compare(a.Offset, b.Offset))
 	})
 	slices.SortFunc(j.sends, func(a, b send) int { return a.value(0).compare(b.value(0)) })
-	j.verdict.Sends = len(j.sends)
+	j.result.Sends = len(j.sends)
 	seen := j.seen
 	for i := range j.sends {
 		s := &j.sends[i]
 		if i > 0 && j.sends[i-1].value(j.sends[i-1].count-1).compare(s.value(0)) >= 0 {
 			panic(fmt.Sprintf("history: %v was invoked twice", s.value(0)))
 		}
-		seen = j.strangers(seen, s.value(0))
-		seen = j.sent(s, seen)
+		seen = j.reportUnsent(seen, s.value(0))
+		seen = j.checkSend(s, seen)
 	}
-	j.strangers(seen, Value{Producer: math.MaxInt32, Number: math.MaxInt64})
+	j.reportUnsent(seen, Value{Producer: math.MaxInt32, Number: math.MaxInt64})
 }
 
 // strangers takes the records below the value off seen: nobody sent them.
-func (j *judge) strangers(seen []Record, below Value) []Record {
+func (j *checker) reportUnsent(seen []Record, below Value) []Record {
 	for len(seen) > 0 && seen[0].Value.compare(below) < 0 {
-		j.verdict.add(&j.verdict.Phantom, "phantom", "%v at offset %d was never sent", seen[0].Value, seen[0].Offset)
+		j.result.add(&j.result.Phantom, "phantom", "%v at offset %d was never sent", seen[0].Value, seen[0].Offset)
 		seen = seen[1:]
 	}
 	return seen
@@ -152,7 +152,7 @@ func (j *judge) strangers(seen []Record, below Value) []Record {
 
 // sent takes the records of one send off seen and judges them. For a send of which no answer has said where it is it
 // remembers where its batch was found.
-func (j *judge) sent(s *send, seen []Record) []Record {
+func (j *checker) checkSend(s *send, seen []Record) []Record {
 	found, missing, whole := int32(0), int32(-1), true // missing: the last one that is
 	base := batch.Offset(-1)                           // as the first value that was found tells it
 	for i := range s.count {
@@ -164,9 +164,9 @@ func (j *judge) sent(s *send, seen []Record) []Record {
 		at := seen[:n]
 		seen = seen[n:]
 		if !s.mayRepeat {
-			j.verdict.duplicate(at)
+			j.result.duplicate(at)
 		}
-		j.place(s, i, at)
+		j.checkValue(s, i, at)
 		if n == 0 {
 			missing = i
 			continue
@@ -176,16 +176,16 @@ func (j *judge) sent(s *send, seen []Record) []Record {
 		}
 		whole = whole && at[0].Offset == base+batch.Offset(i)
 	}
-	if s.outcome == refused || s.base >= 0 {
+	if s.outcome == rejected || s.base >= 0 {
 		return seen
 	}
 	trimmed := missing < 0 || base+batch.Offset(missing) < j.trimmed
 	switch {
 	case found == 0 && s.outcome == unknown:
-		j.verdict.Unknown++
+		j.result.Unknown++
 	case found == 0: // whether it was trimmed nobody knows
 	case base < 0 || !whole || !trimmed:
-		j.verdict.add(&j.verdict.Torn, "torn", "%v: of a batch of %d, %d were found, not as one batch", s.value(0), s.count, found)
+		j.result.add(&j.result.Torn, "torn", "%v: of a batch of %d, %d were found, not as one batch", s.value(0), s.count, found)
 	default:
 		s.base = base
 	}
@@ -199,29 +199,29 @@ func (v *Result) duplicate(at []Record) {
 }
 
 // place judges the value number i of a send whose outcome is known by the places at which it was found.
-func (j *judge) place(s *send, i int32, at []Record) {
+func (j *checker) checkValue(s *send, i int32, at []Record) {
 	want := s.base + batch.Offset(i)
 	switch {
-	case s.outcome == refused && len(at) > 0:
-		j.verdict.add(&j.verdict.Phantom, "phantom", "%v was refused and stands at offset %d", s.value(i), at[0].Offset)
+	case s.outcome == rejected && len(at) > 0:
+		j.result.add(&j.result.Phantom, "phantom", "%v was refused and stands at offset %d", s.value(i), at[0].Offset)
 	case s.outcome == stored && s.base < 0:
 		if len(at) == 0 && j.trimmed == 0 {
-			j.verdict.add(&j.verdict.Lost, "lost", "%v was answered as stored", s.value(i))
+			j.result.add(&j.result.Lost, "lost", "%v was answered as stored", s.value(i))
 		}
 	case s.outcome == stored && len(at) == 0:
 		if want >= j.trimmed {
-			j.verdict.add(&j.verdict.Lost, "lost", "%v was answered with offset %d", s.value(i), want)
+			j.result.add(&j.result.Lost, "lost", "%v was answered with offset %d", s.value(i), want)
 		}
 	case s.outcome == stored:
 		if !slices.ContainsFunc(at, func(r Record) bool { return r.Offset == want }) {
-			j.verdict.add(&j.verdict.WrongOffset, "wrong offset", "%v stands at offset %d, answered was %d", s.value(i), at[0].Offset, want)
+			j.result.add(&j.result.WrongOffset, "wrong offset", "%v stands at offset %d, answered was %d", s.value(i), at[0].Offset, want)
 		}
 	}
 }
 
 // reordered walks the log in the order of its offsets and compares each value with the highest number of its
 // producer so far. Of a value that stands at several offsets only the first counts: the others are duplicates.
-func (j *judge) reordered() {
+func (j *checker) checkOrder() {
 	// places left seen sorted by value and offset, so the first copy of a value comes first.
 	firsts := slices.CompactFunc(j.seen, func(a, b Record) bool { return a.Value == b.Value })
 	slices.SortFunc(firsts, func(a, b Record) int { return cmp.Compare(a.Offset, b.Offset) })
@@ -229,7 +229,7 @@ func (j *judge) reordered() {
 	for _, r := range firsts {
 		top, known := highest[r.Value.Producer]
 		if known && r.Value.Number < top.Value.Number {
-			j.verdict.add(&j.verdict.Reordered, "reordered", "%v at offset %d stands after number %d at %d",
+			j.result.add(&j.result.Reordered, "reordered", "%v at offset %d stands after number %d at %d",
 				r.Value, r.Offset, top.Value.Number, top.Offset)
 			continue
 		}
@@ -239,21 +239,21 @@ func (j *judge) reordered() {
 
 // realTime sweeps over all beginnings and ends in the order in which they happened: a send must stand behind
 // everything that had been answered when it began.
-func (j *judge) realTime() {
+func (j *checker) checkRealTime() {
 	placed := slices.DeleteFunc(slices.Clone(j.sends), func(s send) bool { return s.base < 0 })
-	answered := slices.DeleteFunc(slices.Clone(placed), func(s send) bool { return s.outcome != stored })
+	acked := slices.DeleteFunc(slices.Clone(placed), func(s send) bool { return s.outcome != stored })
 	slices.SortFunc(placed, func(a, b send) int { return cmp.Compare(a.invoked, b.invoked) })
-	slices.SortFunc(answered, func(a, b send) int { return cmp.Compare(a.ended, b.ended) })
+	slices.SortFunc(acked, func(a, b send) int { return cmp.Compare(a.ended, b.ended) })
 	last, lastOf := batch.Offset(-1), send{}
 	for _, s := range placed {
-		for len(answered) > 0 && answered[0].ended < s.invoked {
-			if end := answered[0].base + batch.Offset(answered[0].count) - 1; end > last {
-				last, lastOf = end, answered[0]
+		for len(acked) > 0 && acked[0].ended < s.invoked {
+			if end := acked[0].base + batch.Offset(acked[0].count) - 1; end > last {
+				last, lastOf = end, acked[0]
 			}
-			answered = answered[1:]
+			acked = acked[1:]
 		}
 		if s.base <= last {
-			j.verdict.add(&j.verdict.Stale, "stale", "%v at offset %d began after the answer to %v, which ends at %d",
+			j.result.add(&j.result.Stale, "stale", "%v at offset %d began after the answer to %v, which ends at %d",
 				s.value(0), s.base, lastOf.value(0), last)
 		}
 	}

@@ -16,7 +16,7 @@ type outcome uint8
 const (
 	unknown outcome = iota
 	stored
-	refused
+	rejected
 )
 
 // send is one batch: count values of one producer, numbered from first on.
@@ -89,7 +89,7 @@ func (h *History) Stored(id SendID, base batch.Offset) {
 		} else if s.base != base {
 			h.contradict("%v: answered offset %d, to a retry %d", s.value(0), s.base, base)
 		}
-	case refused:
+	case rejected:
 		h.contradict("%v: refused for good, later answered offset %d", s.value(0), base)
 	}
 }
@@ -104,7 +104,7 @@ func (h *History) Acknowledged(id SendID) {
 	case unknown:
 		h.events++
 		s.outcome, s.ended = stored, h.events
-	case refused:
+	case rejected:
 		h.contradict("%v: refused for good, later answered as stored", s.value(0))
 	}
 }
@@ -121,7 +121,7 @@ func (h *History) Rejected(id SendID) {
 	}
 	if s.outcome == unknown {
 		h.events++
-		s.outcome, s.ended = refused, h.events
+		s.outcome, s.ended = rejected, h.events
 	}
 }
 
@@ -158,29 +158,29 @@ func (h *History) Read(r Read) {
 func (h *History) Check() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.newJudge().verdict
+	return h.runChecks().result
 }
 
 // JudgeRealTime is Judge, and checks also that what was answered before another send began stands before it.
 func (h *History) CheckRealTime() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	j := h.newJudge()
-	j.realTime()
-	return j.verdict
+	j := h.runChecks()
+	j.checkRealTime()
+	return j.result
 }
 
-func (h *History) newJudge() *judge {
-	j := &judge{sends: slices.Clone(h.sends), trimmed: h.trimmed}
+func (h *History) runChecks() *checker {
+	j := &checker{sends: slices.Clone(h.sends), trimmed: h.trimmed}
 	for _, text := range h.contradicted {
-		j.verdict.add(&j.verdict.Contradicted, "contradicted", "%s", text)
+		j.result.add(&j.result.Contradicted, "contradicted", "%s", text)
 	}
 	for _, r := range h.reads {
-		j.readOrder(r)
+		j.checkReadOrder(r)
 		j.seen = append(j.seen, r.Records...)
 	}
-	j.divergence()
-	j.places()
-	j.reordered()
+	j.checkDivergence()
+	j.checkOffsets()
+	j.checkOrder()
 	return j
 }

@@ -12,7 +12,7 @@ import (
 
 // faultless builds a history of random batches of several producers, all stored and read back once, in a real-time
 // order that the log respects. It returns the records so that a test can plant a fault before it calls Read.
-func faultless(rng *rand.Rand, sends int) (*History, []SendID, []Record) {
+func validHistory(rng *rand.Rand, sends int) (*History, []SendID, []Record) {
 	h := New()
 	var ids []SendID
 	var records []Record
@@ -42,9 +42,9 @@ func renumber(records []Record) []Record {
 	return records
 }
 
-func TestFaultless(t *testing.T) {
+func TestValidHistoryPasses(t *testing.T) {
 	for seed := range uint64(50) {
-		h, _, records := faultless(rand.New(rand.NewPCG(seed, 1)), 200)
+		h, _, records := validHistory(rand.New(rand.NewPCG(seed, 1)), 200)
 		h.readAll(records)
 		h.readAll(slices.Clone(records[:len(records)/2])) // a second reader, shorter
 		v := h.CheckRealTime()
@@ -57,7 +57,7 @@ func TestFaultless(t *testing.T) {
 	}
 }
 
-func TestUnknownOutcomes(t *testing.T) {
+func TestUnknownOutcomeMayBeStoredOrNot(t *testing.T) {
 	h := New()
 	h.Invoke(1, 0, 2) // not stored
 	h.Invoke(1, 2, 2) // stored
@@ -69,7 +69,7 @@ func TestUnknownOutcomes(t *testing.T) {
 }
 
 // An answer that does not say where is no fault, and counts as one in real time.
-func TestAcknowledgedSomewhere(t *testing.T) {
+func TestAckWithoutOffsetCountsInRealTimeOrder(t *testing.T) {
 	h := New()
 	h.Acknowledged(h.Invoke(1, 0, 2))
 	h.Stored(h.Invoke(1, 2, 1), 2)
@@ -87,7 +87,7 @@ func TestAcknowledgedSomewhere(t *testing.T) {
 }
 
 // Each planted fault must raise exactly the counts that it names, by exactly as much.
-func TestPlantedFaults(t *testing.T) {
+func TestPlantedFaultsAreCounted(t *testing.T) {
 	var b batch.Offset = 6 // producer 1 has 0-2 at 0, 3-5 at 3; producer 2 has 0-2 at 6
 	three := func() (*History, []Record) {
 		h := New()
@@ -286,7 +286,7 @@ func TestPlantedFaults(t *testing.T) {
 
 // What was deleted on request may be missing, or be known from a reader that was quicker; and a producer that was forgotten
 // may have stored its retry.
-func TestTrimAndRepeat(t *testing.T) {
+func TestTrimmedAndRepeatedRecordsAreAllowed(t *testing.T) {
 	h := New()
 	h.Stored(h.Invoke(1, 0, 3), 0)
 	h.Stored(h.Invoke(1, 3, 3), 3) // deleted in part
@@ -319,10 +319,10 @@ func TestConcurrentSendsHaveNoOrder(t *testing.T) {
 
 // A large random history, with one fault at a random place: each must be found. A checker that finds a fault only
 // where the small cases above put it would pass those.
-func TestPlantedFaultAnywhere(t *testing.T) {
+func TestFaultAtRandomPositionIsDetected(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		h, ids, records := faultless(rng, 100)
+		h, ids, records := validHistory(rng, 100)
 		at := rng.IntN(len(records))
 		var count func(v Result) int
 		switch kind := seed % 6; kind {
@@ -371,7 +371,7 @@ func TestInvokedTwicePanics(t *testing.T) {
 	}
 }
 
-func TestIn(t *testing.T) {
+func TestWithPrefixCopiesExamples(t *testing.T) {
 	v := Result{Lost: 2, Examples: []string{"lost: a", "lost: b"}}
 	got := v.WithPrefix("t/0")
 	if want := (Result{Lost: 2, Examples: []string{"t/0: lost: a", "t/0: lost: b"}}); fmt.Sprint(got) != fmt.Sprint(want) {
@@ -382,7 +382,7 @@ func TestIn(t *testing.T) {
 	}
 }
 
-func TestPlus(t *testing.T) {
+func TestPlusAddsEveryCount(t *testing.T) {
 	a := Result{Sends: 1, Records: 1, Unknown: 1, Lost: 1, Duplicate: 1, Phantom: 1, WrongOffset: 1, Reordered: 1,
 		Divergent: 1, Gap: 1, Torn: 1, Contradicted: 1, Stale: 1, Examples: []string{"a"}}
 	want := Result{Sends: 2, Records: 2, Unknown: 2, Lost: 2, Duplicate: 2, Phantom: 2, WrongOffset: 2, Reordered: 2,
@@ -392,18 +392,18 @@ func TestPlus(t *testing.T) {
 	}
 }
 
-func TestExamplesAreBounded(t *testing.T) {
+func TestExamplesAreLimited(t *testing.T) {
 	h := New()
 	for i := range int64(100) {
 		h.Stored(h.Invoke(1, i, 1), batch.Offset(i))
 	}
 	v := h.Check()
-	if v.Lost != 100 || len(v.Examples) != examplesMax || !strings.Contains(v.String(), "producer 1 number 0") {
+	if v.Lost != 100 || len(v.Examples) != maxExamples || !strings.Contains(v.String(), "producer 1 number 0") {
 		t.Errorf("judged %v", v)
 	}
 }
 
-func TestPayload(t *testing.T) {
+func TestPayloadRoundTripDetectsCorruption(t *testing.T) {
 	for _, size := range []int{0, MinPayloadSize, MinPayloadSize + 1, 100, 5000} {
 		v := Value{Producer: 7, Number: 1<<40 + int64(size)}
 		b := AppendPayload([]byte("x"), v, size)[1:]
@@ -427,8 +427,8 @@ func TestPayload(t *testing.T) {
 	}
 }
 
-func BenchmarkJudge(b *testing.B) {
-	h, _, records := faultless(rand.New(rand.NewPCG(1, 1)), 400_000)
+func BenchmarkCheck(b *testing.B) {
+	h, _, records := validHistory(rand.New(rand.NewPCG(1, 1)), 400_000)
 	h.readAll(records)
 	for b.Loop() {
 		h.CheckRealTime()

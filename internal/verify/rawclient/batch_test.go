@@ -27,7 +27,7 @@ func TestBatchBytes(t *testing.T) {
 }
 
 // What Bytes builds, an independent reader understands.
-func TestBatchBytesAsKmsgReadsThem(t *testing.T) {
+func TestKmsgDecodesBatchBytes(t *testing.T) {
 	in := Idempotent(11, 2, 5, []byte("a"), bytes.Repeat([]byte("b"), 300))
 	raw := in.Bytes()
 	var got kmsg.RecordBatch
@@ -78,7 +78,7 @@ func TestReadBatches(t *testing.T) {
 	}
 }
 
-func TestReadBatchesRefuses(t *testing.T) {
+func TestReadBatchesRejectsMalformedBatches(t *testing.T) {
 	put16 := func(at int, v uint16) func([]byte) {
 		return func(b []byte) { binary.BigEndian.PutUint16(b[at:], v); Seal(b) }
 	}

@@ -67,17 +67,17 @@ func (c *Client) CreateReplicatedTopic(name string, partitions int32, replicatio
 		topic.Configs = append(topic.Configs, config)
 	}
 	req.Topics = append(req.Topics, topic)
-	answer, err := Roundtrip[*kmsg.CreateTopicsResponse](c, req)
+	resp, err := Roundtrip[*kmsg.CreateTopicsResponse](c, req)
 	if err != nil {
 		return Topic{}, fmt.Errorf("create topic %s: %w", name, err)
 	}
-	if len(answer.Topics) != 1 || answer.Topics[0].Topic != name {
-		return Topic{}, fmt.Errorf("create topic %s: the answer has %d topics, want this one", name, len(answer.Topics))
+	if len(resp.Topics) != 1 || resp.Topics[0].Topic != name {
+		return Topic{}, fmt.Errorf("create topic %s: the answer has %d topics, want this one", name, len(resp.Topics))
 	}
-	if t := answer.Topics[0]; t.ErrorCode != 0 {
+	if t := resp.Topics[0]; t.ErrorCode != 0 {
 		return Topic{}, &CodeError{Call: "create topic " + name, Code: t.ErrorCode, Text: text(t.ErrorMessage)}
 	}
-	return Topic{Name: name, ID: answer.Topics[0].TopicID}, nil
+	return Topic{Name: name, ID: resp.Topics[0].TopicID}, nil
 }
 
 // Metadata asks for the brokers, and for these topics. A topic that is not known has an error code in the answer.
@@ -91,11 +91,11 @@ func (c *Client) Metadata(topics ...string) (*kmsg.MetadataResponse, error) {
 		topic.Topic = &name
 		req.Topics = append(req.Topics, topic)
 	}
-	answer, err := Roundtrip[*kmsg.MetadataResponse](c, req)
+	resp, err := Roundtrip[*kmsg.MetadataResponse](c, req)
 	if err != nil {
 		return nil, fmt.Errorf("metadata: %w", err)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // ElectPreferredLeader asks that the first replica of a partition lead it. An error code is a CodeError.
@@ -107,16 +107,16 @@ func (c *Client) ElectPreferredLeader(topic Topic, partition int32) error {
 	t := kmsg.NewElectLeadersRequestTopic()
 	t.Topic, t.Partitions = topic.Name, []int32{partition}
 	req.Topics = append(req.Topics, t)
-	answer, err := Roundtrip[*kmsg.ElectLeadersResponse](c, req)
+	resp, err := Roundtrip[*kmsg.ElectLeadersResponse](c, req)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", call, err)
-	case answer.ErrorCode != 0:
-		return &CodeError{Call: call, Code: answer.ErrorCode}
-	case len(answer.Topics) != 1 || len(answer.Topics[0].Partitions) != 1:
-		return fmt.Errorf("%s: the answer is not for one partition: %+v", call, answer)
+	case resp.ErrorCode != 0:
+		return &CodeError{Call: call, Code: resp.ErrorCode}
+	case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
+		return fmt.Errorf("%s: the answer is not for one partition: %+v", call, resp)
 	}
-	if p := answer.Topics[0].Partitions[0]; p.ErrorCode != 0 {
+	if p := resp.Topics[0].Partitions[0]; p.ErrorCode != 0 {
 		return &CodeError{Call: call, Code: p.ErrorCode, Text: text(p.ErrorMessage)}
 	}
 	return nil
@@ -131,17 +131,17 @@ func (c *Client) FindTopic(name string) (Topic, error) {
 	topic := kmsg.NewMetadataRequestTopic()
 	topic.Topic = &name
 	req.Topics = append(req.Topics, topic)
-	answer, err := Roundtrip[*kmsg.MetadataResponse](c, req)
+	resp, err := Roundtrip[*kmsg.MetadataResponse](c, req)
 	if err != nil {
 		return Topic{}, fmt.Errorf("%s: %w", call, err)
 	}
-	if len(answer.Topics) != 1 || text(answer.Topics[0].Topic) != name {
-		return Topic{}, fmt.Errorf("%s: the answer has %d topics, want this one", call, len(answer.Topics))
+	if len(resp.Topics) != 1 || text(resp.Topics[0].Topic) != name {
+		return Topic{}, fmt.Errorf("%s: the answer has %d topics, want this one", call, len(resp.Topics))
 	}
-	if code := answer.Topics[0].ErrorCode; code != 0 {
+	if code := resp.Topics[0].ErrorCode; code != 0 {
 		return Topic{}, &CodeError{Call: call, Code: code}
 	}
-	return Topic{Name: name, ID: answer.Topics[0].TopicID}, nil
+	return Topic{Name: name, ID: resp.Topics[0].TopicID}, nil
 }
 
 // DeleteTopic deletes a topic by its name.
@@ -151,14 +151,14 @@ func (c *Client) DeleteTopic(name string) error {
 	req.Version = deleteTopicsVersion
 	req.TimeoutMillis = int32(c.opt.Timeout / time.Millisecond)
 	req.TopicNames = []string{name}
-	answer, err := Roundtrip[*kmsg.DeleteTopicsResponse](c, req)
+	resp, err := Roundtrip[*kmsg.DeleteTopicsResponse](c, req)
 	if err != nil {
 		return fmt.Errorf("%s: %w", call, err)
 	}
-	if len(answer.Topics) != 1 || text(answer.Topics[0].Topic) != name {
-		return fmt.Errorf("%s: the answer has %d topics, want this one", call, len(answer.Topics))
+	if len(resp.Topics) != 1 || text(resp.Topics[0].Topic) != name {
+		return fmt.Errorf("%s: the answer has %d topics, want this one", call, len(resp.Topics))
 	}
-	if t := answer.Topics[0]; t.ErrorCode != 0 {
+	if t := resp.Topics[0]; t.ErrorCode != 0 {
 		return &CodeError{Call: call, Code: t.ErrorCode, Text: text(t.ErrorMessage)}
 	}
 	return nil
@@ -190,14 +190,14 @@ func (c *Client) InitProducerID() (batch.ProducerID, batch.Epoch, error) {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = initProducerIDVersion
 	req.ProducerID, req.ProducerEpoch = -1, -1
-	answer, err := Roundtrip[*kmsg.InitProducerIDResponse](c, req)
+	resp, err := Roundtrip[*kmsg.InitProducerIDResponse](c, req)
 	if err != nil {
 		return -1, -1, fmt.Errorf("init producer id: %w", err)
 	}
-	if answer.ErrorCode != 0 {
-		return -1, -1, &CodeError{Call: "init producer id", Code: answer.ErrorCode}
+	if resp.ErrorCode != 0 {
+		return -1, -1, &CodeError{Call: "init producer id", Code: resp.ErrorCode}
 	}
-	return batch.ProducerID(answer.ProducerID), batch.Epoch(answer.ProducerEpoch), nil
+	return batch.ProducerID(resp.ProducerID), batch.Epoch(resp.ProducerEpoch), nil
 }
 
 // ProduceRequest builds a produce of the records to one partition. Acks is all.
@@ -225,10 +225,10 @@ type ProduceResult struct {
 }
 
 // ProduceAnswerOf takes the only partition out of a produce's answer.
-func ProduceResultOf(answer kmsg.Response) (ProduceResult, error) {
-	a, ok := answer.(*kmsg.ProduceResponse)
+func ProduceResultOf(resp kmsg.Response) (ProduceResult, error) {
+	a, ok := resp.(*kmsg.ProduceResponse)
 	if !ok || len(a.Topics) != 1 || len(a.Topics[0].Partitions) != 1 {
-		return ProduceResult{}, fmt.Errorf("produce: the answer is no produce answer for one partition: %+v", answer)
+		return ProduceResult{}, fmt.Errorf("produce: the answer is no produce answer for one partition: %+v", resp)
 	}
 	p := a.Topics[0].Partitions[0]
 	return ProduceResult{
@@ -242,11 +242,11 @@ func ProduceResultOf(answer kmsg.Response) (ProduceResult, error) {
 
 // ReceiveProduce reads the answer to the oldest request, which is a produce to one partition. An error code is no error here.
 func (c *Client) ReceiveProduce() (ProduceResult, error) {
-	answer, err := c.Receive()
+	resp, err := c.Receive()
 	if err != nil {
 		return ProduceResult{}, err
 	}
-	return ProduceResultOf(answer)
+	return ProduceResultOf(resp)
 }
 
 // ReceiveStored is ReceiveProduce, and an error code is a CodeError.
@@ -260,11 +260,11 @@ func (c *Client) ReceiveStored() error {
 
 // Produce sends records to one partition, acks=all, and waits for the answer. An error code is no error here.
 func (c *Client) Produce(version int16, topic Topic, partition int32, records []byte) (ProduceResult, error) {
-	answer, err := Roundtrip[*kmsg.ProduceResponse](c, ProduceRequest(version, topic, partition, records))
+	resp, err := Roundtrip[*kmsg.ProduceResponse](c, ProduceRequest(version, topic, partition, records))
 	if err != nil {
 		return ProduceResult{}, fmt.Errorf("produce to %s/%d: %w", topic.Name, partition, err)
 	}
-	return ProduceResultOf(answer)
+	return ProduceResultOf(resp)
 }
 
 // FetchRequest builds a fetch from one partition that waits up to maxWait for one byte.
@@ -293,10 +293,10 @@ type FetchResult struct {
 }
 
 // FetchAnswerOf takes the only partition out of a fetch's answer and reads its batches.
-func FetchResultOf(answer kmsg.Response) (FetchResult, error) {
-	a, ok := answer.(*kmsg.FetchResponse)
+func FetchResultOf(resp kmsg.Response) (FetchResult, error) {
+	a, ok := resp.(*kmsg.FetchResponse)
 	if !ok || a.ErrorCode != 0 || len(a.Topics) != 1 || len(a.Topics[0].Partitions) != 1 {
-		return FetchResult{}, fmt.Errorf("fetch: the answer is no fetch answer for one partition: %+v", answer)
+		return FetchResult{}, fmt.Errorf("fetch: the answer is no fetch answer for one partition: %+v", resp)
 	}
 	p := a.Topics[0].Partitions[0]
 	batches, err := ReadBatches(p.RecordBatches)
@@ -313,11 +313,11 @@ func FetchResultOf(answer kmsg.Response) (FetchResult, error) {
 
 // Fetch reads from one partition and waits up to maxWait for data. An error code is no error here.
 func (c *Client) Fetch(version int16, topic Topic, partition int32, from batch.Offset, maxWait time.Duration) (FetchResult, error) {
-	answer, err := Roundtrip[*kmsg.FetchResponse](c, FetchRequest(version, topic, partition, from, maxWait))
+	resp, err := Roundtrip[*kmsg.FetchResponse](c, FetchRequest(version, topic, partition, from, maxWait))
 	if err != nil {
 		return FetchResult{}, fmt.Errorf("fetch from %s/%d at %d: %w", topic.Name, partition, from, err)
 	}
-	return FetchResultOf(answer)
+	return FetchResultOf(resp)
 }
 
 // ReadLog reads a whole partition, from its log start up to its high watermark, which it returns as well. The first batch
@@ -329,21 +329,21 @@ func (c *Client) ReadLog(version int16, topic Topic, partition int32) ([]Batch, 
 	}
 	var log []Batch
 	for next < end {
-		answer, err := c.Fetch(version, topic, partition, next, 0)
+		resp, err := c.Fetch(version, topic, partition, next, 0)
 		if err != nil {
 			return nil, 0, err
 		}
-		if answer.Code != 0 || len(answer.Batches) == 0 {
+		if resp.Code != 0 || len(resp.Batches) == 0 {
 			return nil, 0, fmt.Errorf("read %s/%d at %d, high watermark %d: error code %d and %d batches",
-				topic.Name, partition, next, end, answer.Code, len(answer.Batches))
+				topic.Name, partition, next, end, resp.Code, len(resp.Batches))
 		}
-		for i, b := range answer.Batches {
+		for i, b := range resp.Batches {
 			if b.BaseOffset != next && (len(log) > 0 || i > 0 || b.BaseOffset > next || b.NextOffset() <= next) {
 				return nil, 0, fmt.Errorf("read %s/%d: offset %d follows %d", topic.Name, partition, b.BaseOffset, next-1)
 			}
 			next = b.NextOffset()
 		}
-		log = append(log, answer.Batches...)
+		log = append(log, resp.Batches...)
 	}
 	return log, end, nil
 }
@@ -386,14 +386,14 @@ func (c *Client) listOffset(topic Topic, partition int32, timestamp int64) (batc
 // roundtripOffset makes a call that is answered with one offset. read takes the only partition out of the answer; it is not
 // ok when that is not the only one.
 func roundtripOffset[A kmsg.Response](c *Client, call string, req kmsg.Request, read func(A) (code int16, offset int64, ok bool)) (batch.Offset, error) {
-	answer, err := Roundtrip[A](c, req)
+	resp, err := Roundtrip[A](c, req)
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", call, err)
 	}
-	code, offset, ok := read(answer)
+	code, offset, ok := read(resp)
 	switch {
 	case !ok:
-		return 0, fmt.Errorf("%s: the answer is not for one partition: %+v", call, answer)
+		return 0, fmt.Errorf("%s: the answer is not for one partition: %+v", call, resp)
 	case code != 0:
 		return 0, &CodeError{Call: call, Code: code}
 	}

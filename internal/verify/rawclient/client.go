@@ -44,11 +44,11 @@ type Client struct {
 }
 
 // pendingMax is how many requests may be sent before the first answer is received.
-const pendingMax = 1024
+const maxPending = 1024
 
 type pending struct {
 	correlation int32
-	answer      kmsg.Response
+	resp        kmsg.Response
 }
 
 // ErrTooManyPending is returned by Send when too many requests wait for an answer.
@@ -71,7 +71,7 @@ func New(conn net.Conn, opt Options) *Client {
 		reader:    bufio.NewReaderSize(conn, 64<<10),
 		opt:       opt.withDefaults(),
 		formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID("rawkafka")),
-		pending:   make(chan pending, pendingMax),
+		pending:   make(chan pending, maxPending),
 	}
 }
 
@@ -87,10 +87,10 @@ func (c *Client) SendAll(reqs ...kmsg.Request) error {
 	for _, req := range reqs {
 		frame, correlation := c.Frame(req)
 		frames = append(frames, frame...)
-		answer := req.ResponseKind()
-		answer.SetVersion(req.GetVersion())
+		resp := req.ResponseKind()
+		resp.SetVersion(req.GetVersion())
 		select {
-		case c.pending <- pending{correlation: correlation, answer: answer}:
+		case c.pending <- pending{correlation: correlation, resp: resp}:
 		default:
 			return ErrTooManyPending
 		}
@@ -131,33 +131,33 @@ func (c *Client) Receive() (kmsg.Response, error) {
 	}
 	frame, err := c.ReceiveFrame()
 	if err != nil {
-		return nil, fmt.Errorf("receive answer to api key %d version %d: %w", p.answer.Key(), p.answer.GetVersion(), err)
+		return nil, fmt.Errorf("receive answer to api key %d version %d: %w", p.resp.Key(), p.resp.GetVersion(), err)
 	}
 	body, err := c.body(frame, p)
 	if err != nil {
 		return nil, err
 	}
-	if err := p.answer.ReadFrom(body); err != nil {
+	if err := p.resp.ReadFrom(body); err != nil {
 		return nil, fmt.Errorf("read answer to api key %d version %d (%d bytes): %w",
-			p.answer.Key(), p.answer.GetVersion(), len(frame), err)
+			p.resp.Key(), p.resp.GetVersion(), len(frame), err)
 	}
-	return p.answer, nil
+	return p.resp, nil
 }
 
 // body takes the response header off. Flexible answers have tagged fields in it, except ApiVersions (KIP-511).
 func (c *Client) body(frame []byte, p pending) ([]byte, error) {
 	if len(frame) < 4 {
-		return nil, fmt.Errorf("read answer to api key %d: %d bytes hold no correlation id", p.answer.Key(), len(frame))
+		return nil, fmt.Errorf("read answer to api key %d: %d bytes hold no correlation id", p.resp.Key(), len(frame))
 	}
 	if got := int32(binary.BigEndian.Uint32(frame)); got != p.correlation {
-		return nil, fmt.Errorf("read answer to api key %d: correlation id %d, want %d", p.answer.Key(), got, p.correlation)
+		return nil, fmt.Errorf("read answer to api key %d: correlation id %d, want %d", p.resp.Key(), got, p.correlation)
 	}
 	body := frame[4:]
-	if !p.answer.IsFlexible() || p.answer.Key() == apiVersionsKey {
+	if !p.resp.IsFlexible() || p.resp.Key() == apiVersionsKey {
 		return body, nil
 	}
 	if len(body) < 1 || body[0] != 0 {
-		return nil, fmt.Errorf("read answer to api key %d: the header has tagged fields that nobody defined", p.answer.Key())
+		return nil, fmt.Errorf("read answer to api key %d: the header has tagged fields that nobody defined", p.resp.Key())
 	}
 	return body[1:], nil
 }
@@ -207,9 +207,9 @@ func Roundtrip[A kmsg.Response](c *Client, req kmsg.Request) (A, error) {
 	if err := c.Send(req); err != nil {
 		return none, err
 	}
-	answer, err := c.Receive()
+	resp, err := c.Receive()
 	if err != nil {
 		return none, err
 	}
-	return answer.(A), nil
+	return resp.(A), nil
 }

@@ -39,7 +39,7 @@ func (p *peer) request() (key, version int16, correlation int32, rest []byte) {
 	return int16(binary.BigEndian.Uint16(b)), int16(binary.BigEndian.Uint16(b[2:])), int32(binary.BigEndian.Uint32(b[4:])), b[8:]
 }
 
-func (p *peer) answer(correlation int32, tags bool, body []byte) {
+func (p *peer) respond(correlation int32, tags bool, body []byte) {
 	b := binary.BigEndian.AppendUint32(nil, uint32(correlation))
 	if tags {
 		b = append(b, 0)
@@ -78,7 +78,7 @@ func TestResponseHeaders(t *testing.T) {
 					t.Errorf("the request header goes on with %q", rest)
 				}
 				resp := test.req.ResponseKind()
-				p.answer(correlation, test.tags, resp.AppendTo(nil))
+				p.respond(correlation, test.tags, resp.AppendTo(nil))
 			}()
 			got, err := Roundtrip[kmsg.Response](c, test.req)
 			if err != nil || got.GetVersion() != test.version {
@@ -89,7 +89,7 @@ func TestResponseHeaders(t *testing.T) {
 	}
 }
 
-func TestPipelinedAnswersInOrder(t *testing.T) {
+func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	c, p := connect(t, Options{})
 	done := make(chan struct{})
 	go func() {
@@ -102,7 +102,7 @@ func TestPipelinedAnswersInOrder(t *testing.T) {
 		for i, correlation := range ids {
 			resp := kmsg.NewPtrInitProducerIDResponse()
 			resp.Version, resp.ProducerID = 4, int64(i)
-			p.answer(correlation, true, resp.AppendTo(nil))
+			p.respond(correlation, true, resp.AppendTo(nil))
 		}
 	}()
 	var reqs []kmsg.Request
@@ -126,7 +126,7 @@ func TestPipelinedAnswersInOrder(t *testing.T) {
 	<-done
 }
 
-func TestReceiveRefuses(t *testing.T) {
+func TestReceiveRejectsMalformedResponses(t *testing.T) {
 	tests := []struct {
 		name  string
 		bytes string
@@ -183,12 +183,12 @@ func TestDeadlines(t *testing.T) {
 	}
 }
 
-func TestPendingIsBounded(t *testing.T) {
+func TestPendingRequestsAreLimited(t *testing.T) {
 	c, p := connect(t, Options{})
 	go func() { _, _ = io.Copy(io.Discard, p.conn) }()
-	for i := range pendingMax + 1 {
+	for i := range maxPending + 1 {
 		req := kmsg.NewPtrInitProducerIDRequest()
-		if err := c.Send(req); (err != nil) != (i == pendingMax) {
+		if err := c.Send(req); (err != nil) != (i == maxPending) {
 			t.Fatalf("send %d: %v", i, err)
 		}
 	}

@@ -23,15 +23,15 @@ type Codec struct {
 var Codecs = []Codec{
 	{"none", 0, func(plain []byte) []byte { return plain }},
 	{"gzip", 1, func(plain []byte) []byte {
-		return written(plain, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
+		return compressWith(plain, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
 	}},
 	{"snappy", 2, func(plain []byte) []byte { return snappy.Encode(nil, plain) }},
 	{"snappy-xerial", 2, xerial},
 	{"lz4", 3, func(plain []byte) []byte {
-		return written(plain, func(w io.Writer) io.WriteCloser { return lz4.NewWriter(w) })
+		return compressWith(plain, func(w io.Writer) io.WriteCloser { return lz4.NewWriter(w) })
 	}},
 	{"zstd", 4, func(plain []byte) []byte {
-		return written(plain, func(w io.Writer) io.WriteCloser {
+		return compressWith(plain, func(w io.Writer) io.WriteCloser {
 			encoder, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 			if err != nil {
 				panic(err) // the option is wrong
@@ -50,7 +50,7 @@ func (c Codec) Compress(raw []byte) []byte {
 	return packed
 }
 
-func written(plain []byte, to func(io.Writer) io.WriteCloser) []byte {
+func compressWith(plain []byte, to func(io.Writer) io.WriteCloser) []byte {
 	var b bytes.Buffer
 	w := to(&b)
 	_, err := w.Write(plain)

@@ -21,11 +21,11 @@ const (
 	nodes     = 3
 	topicName = "pace"
 	// settleWithin bounds a start, and how long all may take to be as a measure wants it.
-	settleWithin = 2 * time.Minute
+	settleTimeout = 2 * time.Minute
 	// settleEvery is how often that is looked at.
-	settleEvery = 20 * time.Millisecond
+	pollInterval = 20 * time.Millisecond
 	// nobody is the node that is away when all are there.
-	nobody = -1
+	noNode = -1
 )
 
 // state is in what condition the cluster is.
@@ -38,7 +38,7 @@ const (
 )
 
 // pace is one run.
-type pace struct {
+type benchmark struct {
 	cfg   config
 	out   io.Writer
 	nodes *brokerproc.Cluster
@@ -54,7 +54,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
-	p := &pace{cfg: cfg, out: out, dir: dir, block: make([]byte, cfg.batch)}
+	p := &benchmark{cfg: cfg, out: out, dir: dir, block: make([]byte, cfg.batch)}
 	defer func() {
 		if p.load != nil {
 			p.load.close()
@@ -68,7 +68,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return err
 	}
 	if cfg.follower.on {
-		return p.troubleFollower(ctx)
+		return p.runFollower(ctx)
 	}
 	for round := range cfg.rounds {
 		for _, s := range []state{dead, frozen} {
@@ -78,11 +78,11 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		}
 	}
 	fmt.Fprint(out, p.found.table(cfg))
-	return p.found.judge(cfg.bounds)
+	return p.found.checkLimits(cfg.limits)
 }
 
 // prepare builds and starts the nodes, and makes topic and producers.
-func (p *pace) prepare(ctx context.Context) error {
+func (p *benchmark) prepare(ctx context.Context) error {
 	_, _ = rand.Read(p.block) // it never fails
 	binary, err := runner.Binary(ctx, p.cfg.binary, p.dir)
 	if err != nil {
@@ -98,16 +98,16 @@ func (p *pace) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	within, cancel := context.WithTimeout(ctx, settleWithin)
+	within, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	if _, err := p.nodes.AwaitReady(within); err != nil {
 		return err
 	}
-	conn, hangUp, err := harness.DialTo(within, p.nodes.Addr(0), settleWithin)
+	conn, closeConn, err := harness.DialTo(within, p.nodes.Addr(0), settleTimeout)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	if p.topic, err = conn.CreateReplicatedTopic(topicName, int32(p.cfg.partitions), nodes, nil); err != nil {
 		return err
 	}
@@ -116,44 +116,44 @@ func (p *pace) prepare(ctx context.Context) error {
 }
 
 // pair measures the bare disk, the whole cluster, and the cluster without a node, which then comes back.
-func (p *pace) pair(ctx context.Context, s state, victim int) (err error) {
+func (p *benchmark) pair(ctx context.Context, s state, victim int) (err error) {
 	found := pair{state: s}
-	if found.alone, found.together, err = rawRates(ctx, p.dir, p.block, p.cfg.duration); err != nil {
+	if found.independent, found.quorum, err = rawRates(ctx, p.dir, p.block, p.cfg.duration); err != nil {
 		return fmt.Errorf("the bare disk: %w", err)
 	}
-	fmt.Fprintf(p.out, "bare: alone %s, together %s\n", mib(found.alone), mib(found.together))
-	if found.whole, err = p.measure(ctx, healthy, nobody); err != nil {
+	fmt.Fprintf(p.out, "bare: alone %s, together %s\n", mib(found.independent), mib(found.quorum))
+	if found.whole, err = p.measure(ctx, healthy, noNode); err != nil {
 		return err
 	}
-	node, bringBack := p.nodes.Node(victim), func() error { return p.nodes.Start(victim) }
+	node, restore := p.nodes.Node(victim), func() error { return p.nodes.Start(victim) }
 	if s == dead {
 		err = node.Kill()
 	} else {
-		err, bringBack = node.Pause(), node.Resume
+		err, restore = node.Pause(), node.Resume
 	}
 	if err != nil {
 		return err
 	}
-	if found.hurt, err = p.measure(ctx, s, victim); err != nil {
+	if found.degraded, err = p.measure(ctx, s, victim); err != nil {
 		return err
 	}
 	p.found = append(p.found, found)
-	return bringBack()
+	return restore()
 }
 
 // measure takes throughput and latency of one state, once it is steady.
-func (p *pace) measure(ctx context.Context, s state, away int) (m measured, err error) {
-	if err := p.settle(ctx, away); err != nil {
+func (p *benchmark) measure(ctx context.Context, s state, down int) (m measured, err error) {
+	if err := p.settle(ctx, down); err != nil {
 		return m, err
 	}
 	warmUp := p.cfg.duration / 5
-	if err := p.load.flood(ctx, warmUp, p.cfg.duration, func() (usage, error) { return p.usage(away) }, &m); err != nil {
+	if err := p.load.measureThroughput(ctx, warmUp, p.cfg.duration, func() (usage, error) { return p.usage(down) }, &m); err != nil {
 		return m, err
 	}
-	if err := p.settle(ctx, away); err != nil { // followers that fell behind have caught up
+	if err := p.settle(ctx, down); err != nil { // followers that fell behind have caught up
 		return m, err
 	}
-	latencies, lateness, err := p.load.trickle(ctx, p.cfg.rate, warmUp, p.cfg.duration)
+	latencies, lateness, err := p.load.measureLatency(ctx, p.cfg.rate, warmUp, p.cfg.duration)
 	m.p50, m.p99, m.worst = percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 100)
 	m.late = percentile(lateness, 99)
 	fmt.Fprintf(p.out, "%s: %v\n", s, m)
@@ -162,22 +162,22 @@ func (p *pace) measure(ctx context.Context, s state, away int) (m measured, err 
 
 // settle waits until all nodes but the one that is away say that one of them leads each partition and that their replicas are
 // in sync, and until each producer has written to each partition. When nobody is away, the preferred replicas are to lead.
-func (p *pace) settle(ctx context.Context, away int) error {
-	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+func (p *benchmark) settle(ctx context.Context, down int) error {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for node := range nodes {
-		if node == away {
+		if node == down {
 			continue
 		}
 		if _, err := p.nodes.Node(node).AwaitReady(ctx); err != nil {
 			return err
 		}
 		for {
-			why, err := p.unsettled(ctx, node, away)
+			why, err := p.unsettled(ctx, node, down)
 			if err == nil && why == "" {
 				break
 			}
-			if err := sleep(ctx, settleEvery); err != nil {
+			if err := sleep(ctx, pollInterval); err != nil {
 				return fmt.Errorf("wait for node %d: %w, %s", node+1, err, why)
 			}
 		}
@@ -186,29 +186,29 @@ func (p *pace) settle(ctx context.Context, away int) error {
 }
 
 // unsettled says what a node says that is not as settle wants it; "": nothing.
-func (p *pace) unsettled(ctx context.Context, node, away int) (string, error) {
-	conn, hangUp, err := harness.DialTo(ctx, p.nodes.Addr(node), answerWithin)
+func (p *benchmark) unsettled(ctx context.Context, node, down int) (string, error) {
+	conn, closeConn, err := harness.DialTo(ctx, p.nodes.Addr(node), requestTimeout)
 	if err != nil {
 		return "", err
 	}
-	defer hangUp()
-	answer, err := conn.Metadata(topicName)
+	defer closeConn()
+	resp, err := conn.Metadata(topicName)
 	if err != nil {
 		return "", err
 	}
 	there := make(map[int32]bool) // one that is away is named until the others miss it
-	for _, b := range answer.Brokers {
-		there[b.NodeID] = away == nobody || fmt.Sprintf("%s:%d", b.Host, b.Port) != p.nodes.Addr(away)
+	for _, b := range resp.Brokers {
+		there[b.NodeID] = down == noNode || fmt.Sprintf("%s:%d", b.Host, b.Port) != p.nodes.Addr(down)
 	}
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		for _, part := range t.Partitions {
-			live := slices.DeleteFunc(slices.Clone(part.Replicas), func(id int32) bool { return away != nobody && !there[id] })
+			live := slices.DeleteFunc(slices.Clone(part.Replicas), func(id int32) bool { return down != noNode && !there[id] })
 			switch {
 			case !slices.Contains(live, part.Leader):
 				return fmt.Sprintf("partition %d is led by %d", part.Partition, part.Leader), nil
 			case slices.ContainsFunc(live, func(id int32) bool { return !slices.Contains(part.ISR, id) }):
 				return fmt.Sprintf("of partition %d only %v are in sync", part.Partition, part.ISR), nil
-			case away == nobody && part.Leader != part.Replicas[0]:
+			case down == noNode && part.Leader != part.Replicas[0]:
 				err := conn.ElectPreferredLeader(p.topic, part.Partition)
 				return fmt.Sprintf("partition %d is led by %d, not by %d: %v", part.Partition, part.Leader, part.Replicas[0], err), nil
 			}

@@ -13,9 +13,9 @@ import (
 type usage struct{ brokers, producers time.Duration }
 
 // usage returns what has been used up to now; a node that is away does not count.
-func (p *pace) usage(away int) (u usage, err error) {
+func (p *benchmark) usage(down int) (u usage, err error) {
 	for node := range nodes {
-		if node == away {
+		if node == down {
 			continue
 		}
 		used, err := processTime(p.nodes.Node(node).PID())

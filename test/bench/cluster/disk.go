@@ -16,7 +16,7 @@ const (
 	// rawFiles is how many files the bare disk gets, as many as there are replicas.
 	rawFiles = nodes
 	// rawFileMax is where a file is begun anew, as a segment is.
-	rawFileMax = 1 << 30
+	maxRawFileSize = 1 << 30
 )
 
 // rawFile appends blocks to one file, each with an fdatasync of its own.
@@ -26,7 +26,7 @@ type rawFile struct {
 }
 
 func (f *rawFile) append(block []byte) error {
-	if f.at+int64(len(block)) > rawFileMax {
+	if f.at+int64(len(block)) > maxRawFileSize {
 		if err := f.file.Truncate(0); err != nil {
 			return err
 		}
@@ -41,7 +41,7 @@ func (f *rawFile) append(block []byte) error {
 
 // rawRates writes three files for a while in each of the two ways. alone is the sum of the three files, together what each of
 // them got, both in bytes a second.
-func rawRates(ctx context.Context, dir string, block []byte, duration time.Duration) (alone, together float64, err error) {
+func rawRates(ctx context.Context, dir string, block []byte, duration time.Duration) (independent, quorum float64, err error) {
 	fs := vfs.OS()
 	dir = filepath.Join(dir, "raw")
 	if err := fs.MkdirAll(dir); err != nil {
@@ -61,29 +61,29 @@ func rawRates(ctx context.Context, dir string, block []byte, duration time.Durat
 		}
 		files = append(files, &rawFile{file: file})
 	}
-	if alone, err = writeAlone(ctx, files, block, duration); err != nil {
+	if independent, err = writeIndependent(ctx, files, block, duration); err != nil {
 		return 0, 0, err
 	}
-	together, err = writeTogether(ctx, files, block, duration)
-	return alone, together, err
+	quorum, err = writeQuorum(ctx, files, block, duration)
+	return independent, quorum, err
 }
 
 // writeAlone writes all files at once, each by itself.
-func writeAlone(ctx context.Context, files []*rawFile, block []byte, duration time.Duration) (float64, error) {
+func writeIndependent(ctx context.Context, files []*rawFile, block []byte, duration time.Duration) (float64, error) {
 	var running sync.WaitGroup
 	failed := make([]error, len(files))
 	written := make([]int, len(files))
-	begun := time.Now()
+	startedAt := time.Now()
 	for i, f := range files {
 		running.Go(func() {
-			for time.Since(begun) < duration && failed[i] == nil && ctx.Err() == nil {
+			for time.Since(startedAt) < duration && failed[i] == nil && ctx.Err() == nil {
 				failed[i] = f.append(block)
 				written[i] += len(block)
 			}
 		})
 	}
 	running.Wait()
-	took := time.Since(begun)
+	took := time.Since(startedAt)
 	total := 0
 	for _, n := range written {
 		total += n
@@ -93,7 +93,7 @@ func writeAlone(ctx context.Context, files []*rawFile, block []byte, duration ti
 
 // writeTogether has all files write the same blocks, a block as soon as most of them have the one before. The last may
 // fall behind, as a slow replica does, but not by more than queued blocks.
-func writeTogether(ctx context.Context, files []*rawFile, block []byte, duration time.Duration) (float64, error) {
+func writeQuorum(ctx context.Context, files []*rawFile, block []byte, duration time.Duration) (float64, error) {
 	const queued = 1024
 	var running sync.WaitGroup
 	blocks := make([]chan int, len(files))            // the numbers of the blocks that a file is to write
@@ -111,8 +111,8 @@ func writeTogether(ctx context.Context, files []*rawFile, block []byte, duration
 		})
 	}
 	number := 0
-	begun := time.Now()
-	for ; time.Since(begun) < duration && ctx.Err() == nil; number++ {
+	startedAt := time.Now()
+	for ; time.Since(startedAt) < duration && ctx.Err() == nil; number++ {
 		for _, b := range blocks {
 			b <- number
 		}
@@ -122,7 +122,7 @@ func writeTogether(ctx context.Context, files []*rawFile, block []byte, duration
 			}
 		}
 	}
-	took := time.Since(begun)
+	took := time.Since(startedAt)
 	for _, b := range blocks {
 		close(b)
 	}

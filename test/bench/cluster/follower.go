@@ -22,13 +22,13 @@ import (
 
 const (
 	// unwritableMax bounds a hand-over of leadership, and any time without an acknowledgement.
-	unwritableMax = 5 * time.Second
+	maxUnavailable = 5 * time.Second
 	// stretchMeasures is how many times --duration the healthy cluster is measured, and that with a slow disk.
-	stretchMeasures = 4
+	durationsPerInterval = 4
 )
 
 // troubles are what is done to the follower.
-type troubles struct {
+type followerConfig struct {
 	on           bool
 	frozen, sync time.Duration
 	behind       int     // MiB
@@ -36,24 +36,24 @@ type troubles struct {
 }
 
 // trial is a run with --follower. The follower is the partition's first replica, so that it can be asked to lead.
-type trial struct {
-	*pace
+type followerRun struct {
+	*benchmark
 	follower int
 	rate     float64
-	healthy  stretch
+	healthy  interval
 	missed   []error
 }
 
-func (p *pace) troubleFollower(ctx context.Context) error {
+func (p *benchmark) runFollower(ctx context.Context) error {
 	if _, err := exec.LookPath("strace"); err != nil {
 		return fmt.Errorf("a disk is slowed down by strace: %w", err)
 	}
-	t := &trial{pace: p}
+	t := &followerRun{benchmark: p}
 	if err := t.baseline(ctx); err != nil {
 		return err
 	}
-	for _, trouble := range []func(context.Context) error{t.frozen, t.empty, t.slowDisk, t.empty, t.farBehind, t.leads} {
-		if err := t.through(ctx, trouble); err != nil {
+	for _, scenario := range []func(context.Context) error{t.frozen, t.deleteRecords, t.slowDisk, t.deleteRecords, t.farBehind, t.leads} {
+		if err := t.runScenario(ctx, scenario); err != nil {
 			return errors.Join(append(t.missed, err)...)
 		}
 	}
@@ -61,8 +61,8 @@ func (p *pace) troubleFollower(ctx context.Context) error {
 }
 
 // baseline makes a follower of the first replica, finds the peak, and measures the healthy cluster at half of it.
-func (t *trial) baseline(ctx context.Context) error {
-	if err := t.settle(ctx, nobody); err != nil {
+func (t *followerRun) baseline(ctx context.Context) error {
+	if err := t.settle(ctx, noNode); err != nil {
 		return err
 	}
 	part, err := t.partition(ctx)
@@ -70,60 +70,60 @@ func (t *trial) baseline(ctx context.Context) error {
 		return err
 	}
 	t.follower = int(part.Replicas[0]) - 1
-	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.settle(ctx, t.follower), t.awaitLevel(ctx, false)); err != nil {
+	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.settle(ctx, t.follower), t.awaitInSync(ctx, false)); err != nil {
 		return err
 	}
-	if err := errors.Join(t.restart(ctx), t.awaitLevel(ctx, true)); err != nil {
+	if err := errors.Join(t.restart(ctx), t.awaitInSync(ctx, true)); err != nil {
 		return err
 	}
 	var peak measured
-	if err := t.load.flood(ctx, t.cfg.duration/5, t.cfg.duration, func() (usage, error) { return usage{}, nil }, &peak); err != nil {
+	if err := t.load.measureThroughput(ctx, t.cfg.duration/5, t.cfg.duration, func() (usage, error) { return usage{}, nil }, &peak); err != nil {
 		return err
 	}
 	t.rate = max(peak.rate/2, float64(t.cfg.batch))
-	t.healthy, err = t.load.steady(ctx, t.rate, func() error { return sleep(ctx, stretchMeasures*t.cfg.duration) })
+	t.healthy, err = t.load.steady(ctx, t.rate, func() error { return sleep(ctx, durationsPerInterval*t.cfg.duration) })
 	fmt.Fprintf(t.out, "peak %s; the follower is node %d\nhealthy: %v\n", mib(peak.rate), t.follower+1, t.healthy)
 	return err
 }
 
 // through goes through one trouble, looks at the term, and counts the records.
-func (t *trial) through(ctx context.Context, trouble func(context.Context) error) error {
+func (t *followerRun) runScenario(ctx context.Context, scenario func(context.Context) error) error {
 	before, err := t.partition(ctx)
 	if err != nil {
 		return err
 	}
-	if err := trouble(ctx); err != nil {
+	if err := scenario(ctx); err != nil {
 		return err
 	}
 	after, err := t.partition(ctx)
 	if err != nil {
 		return err
 	}
-	t.demand(after.LeaderEpoch <= before.LeaderEpoch+1, "the term rose from %d to %d", before.LeaderEpoch, after.LeaderEpoch)
-	return t.at(ctx, int(after.Leader)-1, func(conn *rawclient.Client) error {
+	t.require(after.LeaderEpoch <= before.LeaderEpoch+1, "the term rose from %d to %d", before.LeaderEpoch, after.LeaderEpoch)
+	return t.withConn(ctx, int(after.Leader)-1, func(conn *rawclient.Client) error {
 		_, end, err := conn.Offsets(t.topic, 0)
 		fmt.Fprintf(t.out, "  term %d, before %d; %d records\n", after.LeaderEpoch, before.LeaderEpoch, end)
-		t.demand(err != nil || int64(end) == t.load.made.Load(), "%d records are stored, and %d were sent", end, t.load.made.Load())
+		t.require(err != nil || int64(end) == t.load.made.Load(), "%d records are stored, and %d were sent", end, t.load.made.Load())
 		return err
 	})
 }
 
 // empty gives the disk back, and waits: the removal of gigabytes slows it down for seconds, which is no part of the next measure.
-func (t *trial) empty(ctx context.Context) error {
+func (t *followerRun) deleteRecords(ctx context.Context) error {
 	part, err := t.partition(ctx)
 	if err != nil {
 		return err
 	}
-	return t.at(ctx, int(part.Leader)-1, func(conn *rawclient.Client) error {
+	return t.withConn(ctx, int(part.Leader)-1, func(conn *rawclient.Client) error {
 		_, err := conn.DeleteRecords(t.topic, 0, -1)
 		return errors.Join(err, sleep(ctx, 2*t.cfg.duration))
 	})
 }
 
-func (t *trial) frozen(ctx context.Context) error {
+func (t *followerRun) frozen(ctx context.Context) error {
 	node := t.nodes.Node(t.follower)
-	err := t.watch(ctx, "frozen", t.cfg.bounds.p99, func() error {
-		return errors.Join(node.Pause(), sleep(ctx, t.cfg.follower.frozen), t.awaitLevel(ctx, false))
+	err := t.watch(ctx, "frozen", t.cfg.limits.p99, func() error {
+		return errors.Join(node.Pause(), sleep(ctx, t.cfg.follower.frozen), t.awaitInSync(ctx, false))
 	})
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (t *trial) frozen(ctx context.Context) error {
 }
 
 // slowDisk delays the syncs of the follower's newest segment. A leader sends 8 MiB ahead, so the follower writes no more in each.
-func (t *trial) slowDisk(ctx context.Context) error {
+func (t *followerRun) slowDisk(ctx context.Context) error {
 	segments, err := filepath.Glob(filepath.Join(t.nodes.Config(t.follower).Data, "groups", "*1", "*.log"))
 	if err != nil || len(segments) == 0 {
 		return errors.Join(errors.New("the follower's segments are not found"), err)
@@ -142,23 +142,23 @@ func (t *trial) slowDisk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = t.watch(ctx, "slow disk", t.cfg.bounds.p99, func() error {
-		return errors.Join(sleep(ctx, stretchMeasures*t.cfg.duration), t.awaitLevel(ctx, false)) // or it is not slow
+	err = t.watch(ctx, "slow disk", t.cfg.limits.p99, func() error {
+		return errors.Join(sleep(ctx, durationsPerInterval*t.cfg.duration), t.awaitInSync(ctx, false)) // or it is not slow
 	})
-	if err := errors.Join(err, t.nodes.Node(t.follower).Kill(), t.awaitLevel(ctx, false)); err != nil {
+	if err := errors.Join(err, t.nodes.Node(t.follower).Kill(), t.awaitInSync(ctx, false)); err != nil {
 		return err
 	}
 	return t.catchUp(ctx, "good disk again", func() error { return t.restart(ctx) })
 }
 
-func (t *trial) farBehind(ctx context.Context) error {
+func (t *followerRun) farBehind(ctx context.Context) error {
 	err := t.watch(ctx, "stopped", 0, func() error {
-		err := errors.Join(t.nodes.Node(t.follower).Kill(), t.awaitLevel(ctx, false))
+		err := errors.Join(t.nodes.Node(t.follower).Kill(), t.awaitInSync(ctx, false))
 		bytes := float64(t.cfg.follower.behind) * (1 << 20)
-		within, cancel := context.WithTimeout(ctx, settleWithin+time.Duration(2*bytes/t.rate)*time.Second)
+		within, cancel := context.WithTimeout(ctx, settleTimeout+time.Duration(2*bytes/t.rate)*time.Second)
 		defer cancel()
 		for until := t.load.written.bytes.Load() + int64(bytes); err == nil && t.load.written.bytes.Load() < until; {
-			err = sleep(within, settleEvery)
+			err = sleep(within, pollInterval)
 		}
 		return err
 	})
@@ -170,24 +170,24 @@ func (t *trial) farBehind(ctx context.Context) error {
 	})
 }
 
-func (t *trial) leads(ctx context.Context) error {
+func (t *followerRun) leads(ctx context.Context) error {
 	return t.watch(ctx, "leads", 0, func() error { return errors.Join(t.elect(ctx, kerr.ElectionNotNeeded), sleep(ctx, t.cfg.duration)) })
 }
 
 // catchUp measures from when the follower is brought back until it is level.
-func (t *trial) catchUp(ctx context.Context, name string, bringBack func() error) error {
+func (t *followerRun) catchUp(ctx context.Context, name string, restore func() error) error {
 	return t.watch(ctx, name+", until level", 0, func() error {
-		if err := bringBack(); err != nil {
+		if err := restore(); err != nil {
 			return err
 		}
-		return t.awaitLevel(ctx, true)
+		return t.awaitInSync(ctx, true)
 	})
 }
 
 // watch measures the steady load while something goes on.
-func (t *trial) watch(ctx context.Context, name string, p99Max float64, meanwhile func() error) error {
-	s, err := t.load.steady(ctx, t.rate, meanwhile)
-	t.judge(name, s, p99Max)
+func (t *followerRun) watch(ctx context.Context, name string, p99Max float64, during func() error) error {
+	s, err := t.load.steady(ctx, t.rate, during)
+	t.checkLimits(name, s, p99Max)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
@@ -195,85 +195,85 @@ func (t *trial) watch(ctx context.Context, name string, p99Max float64, meanwhil
 }
 
 // judge holds a stretch against the healthy one; its latency only when p99Max is not 0.
-func (t *trial) judge(name string, s stretch, p99Max float64) {
+func (t *followerRun) checkLimits(name string, s interval, p99Max float64) {
 	least, p99 := ratio(s.least, t.healthy.rate), ratio(s.p99, t.healthy.p99)
 	fmt.Fprintf(t.out, "%s: %v; worst second x%.2f, p99 x%.2f\n", name, s, least, p99)
-	t.demand(least >= t.cfg.follower.least, "%s: a second has %.2f of the healthy throughput, at least %.2f are wanted", name, least, t.cfg.follower.least)
-	t.demand(p99Max == 0 || p99 > 0 && p99 <= p99Max, "%s: p99 is %.2f of the healthy one, at most %.2f are wanted", name, p99, p99Max)
-	t.demand(s.gap <= unwritableMax, "%s: nothing was acknowledged for %v", name, rounded(s.gap))
+	t.require(least >= t.cfg.follower.least, "%s: a second has %.2f of the healthy throughput, at least %.2f are wanted", name, least, t.cfg.follower.least)
+	t.require(p99Max == 0 || p99 > 0 && p99 <= p99Max, "%s: p99 is %.2f of the healthy one, at most %.2f are wanted", name, p99, p99Max)
+	t.require(s.gap <= maxUnavailable, "%s: nothing was acknowledged for %v", name, rounded(s.gap))
 }
 
-func (t *trial) demand(holds bool, format string, args ...any) {
+func (t *followerRun) require(holds bool, format string, args ...any) {
 	if !holds {
 		t.missed = append(t.missed, fmt.Errorf(format, args...))
 	}
 }
 
 // elect asks that the follower lead. That must be done, or refused in this one way, soon.
-func (t *trial) elect(ctx context.Context, refusal *kerr.Error) error {
-	return t.at(ctx, (t.follower+1)%nodes, func(conn *rawclient.Client) error {
-		begun, answer := time.Now(), "done"
+func (t *followerRun) elect(ctx context.Context, rejection *kerr.Error) error {
+	return t.withConn(ctx, (t.follower+1)%nodes, func(conn *rawclient.Client) error {
+		startedAt, resp := time.Now(), "done"
 		err := conn.ElectPreferredLeader(t.topic, 0)
-		took := rounded(time.Since(begun))
-		if code, ok := errors.AsType[*rawclient.CodeError](err); ok && code.Code == refusal.Code {
-			answer = refusal.Message
+		took := rounded(time.Since(startedAt))
+		if code, ok := errors.AsType[*rawclient.CodeError](err); ok && code.Code == rejection.Code {
+			resp = rejection.Message
 		} else if err != nil {
 			return err
 		}
-		fmt.Fprintf(t.out, "asked to lead: %s after %v\n", answer, took)
-		t.demand(took <= unwritableMax, "asked to lead: %s after %v, at most %v are wanted", answer, took, unwritableMax)
+		fmt.Fprintf(t.out, "asked to lead: %s after %v\n", resp, took)
+		t.require(took <= maxUnavailable, "asked to lead: %s after %v, at most %v are wanted", resp, took, maxUnavailable)
 		return nil
 	})
 }
 
 // restart kills the follower if it runs, starts it through a command, and waits until it is ready.
-func (t *trial) restart(ctx context.Context, through ...string) error {
-	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.nodes.StartWithWrapper(t.follower, through)); err != nil {
+func (t *followerRun) restart(ctx context.Context, wrapper ...string) error {
+	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.nodes.StartWithWrapper(t.follower, wrapper)); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	_, err := t.nodes.Node(t.follower).AwaitReady(ctx)
 	return err
 }
 
 // awaitLevel waits until the follower is in sync, or is not.
-func (t *trial) awaitLevel(ctx context.Context, level bool) error {
-	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+func (t *followerRun) awaitInSync(ctx context.Context, inSync bool) error {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for {
 		part, err := t.partition(ctx)
-		if err == nil && slices.Contains(part.ISR, int32(t.follower+1)) == level {
+		if err == nil && slices.Contains(part.ISR, int32(t.follower+1)) == inSync {
 			return nil
 		}
-		if ended := sleep(ctx, 5*settleEvery); ended != nil {
+		if ended := sleep(ctx, 5*pollInterval); ended != nil {
 			return fmt.Errorf("in sync are still %v: %w", part.ISR, errors.Join(ended, err))
 		}
 	}
 }
 
 // partition is what another node than the follower says of it. It has a leader.
-func (t *trial) partition(ctx context.Context) (part kmsg.MetadataResponseTopicPartition, err error) {
-	err = t.at(ctx, (t.follower+1)%nodes, func(conn *rawclient.Client) error {
-		answer, err := conn.Metadata(topicName)
+func (t *followerRun) partition(ctx context.Context) (part kmsg.MetadataResponseTopicPartition, err error) {
+	err = t.withConn(ctx, (t.follower+1)%nodes, func(conn *rawclient.Client) error {
+		resp, err := conn.Metadata(topicName)
 		if err != nil {
 			return err
 		}
-		if len(answer.Topics) != 1 || len(answer.Topics[0].Partitions) != 1 || answer.Topics[0].Partitions[0].Leader < 0 {
-			return fmt.Errorf("the partition has no leader: %+v", answer.Topics)
+		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 || resp.Topics[0].Partitions[0].Leader < 0 {
+			return fmt.Errorf("the partition has no leader: %+v", resp.Topics)
 		}
-		part = answer.Topics[0].Partitions[0]
+		part = resp.Topics[0].Partitions[0]
 		return nil
 	})
 	return part, err
 }
 
 // at asks a node.
-func (t *trial) at(ctx context.Context, node int, ask func(*rawclient.Client) error) error {
-	conn, hangUp, err := harness.DialTo(ctx, t.nodes.Addr(node), settleWithin)
+func (t *followerRun) withConn(ctx context.Context, node int, ask func(*rawclient.Client) error) error {
+	conn, closeConn, err := harness.DialTo(ctx, t.nodes.Addr(node), settleTimeout)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	return ask(conn)
 }

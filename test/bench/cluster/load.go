@@ -17,9 +17,9 @@ const (
 	// buffered is how many batches a producer holds that have no answer, for each partition.
 	buffered = 4
 	// answerWithin is how long a producer waits for an answer before it gives a connection up.
-	answerWithin = 2 * time.Second
+	requestTimeout = 2 * time.Second
 	// retryEvery is the pause before a node that does not lead is asked again.
-	retryEvery = 10 * time.Millisecond
+	retryBackoff = 10 * time.Millisecond
 )
 
 // load is the clients that write.
@@ -50,9 +50,9 @@ var _ kgo.HookProduceBatchWritten = (*written)(nil)
 func newLoad(cfg config, addrs []string, value []byte) (*load, error) {
 	l := &load{topic: topicName, partitions: cfg.partitions, batch: cfg.batch, value: value}
 	for i := range cfg.producers + 1 {
-		room := buffered * cfg.partitions * max(cfg.batch/cfg.record, 1)
+		capacity := buffered * cfg.partitions * max(cfg.batch/cfg.record, 1)
 		if i == 0 { // the single one waits for no answers
-			room = int(answerWithin.Seconds())*cfg.rate + room
+			capacity = int(requestTimeout.Seconds())*cfg.rate + capacity
 		}
 		client, err := kgo.NewClient(
 			kgo.SeedBrokers(addrs...),
@@ -61,14 +61,14 @@ func newLoad(cfg config, addrs []string, value []byte) (*load, error) {
 			kgo.ProducerBatchCompression(kgo.NoCompression()),
 			kgo.ProducerBatchMaxBytes(int32(cfg.batch)),
 			kgo.ProducerLinger(0),
-			kgo.MaxBufferedRecords(room),
+			kgo.MaxBufferedRecords(capacity),
 			kgo.StopProducerOnDataLossDetected(),
 			kgo.AlwaysRetryEOF(),
-			kgo.ProduceRequestTimeout(answerWithin),
+			kgo.ProduceRequestTimeout(requestTimeout),
 			kgo.RequestTimeoutOverhead(time.Second),
-			kgo.RetryBackoffFn(func(int) time.Duration { return retryEvery }),
-			kgo.MetadataMinAge(retryEvery),
-			kgo.Dialer((&net.Dialer{Timeout: answerWithin}).DialContext),
+			kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+			kgo.MetadataMinAge(retryBackoff),
+			kgo.Dialer((&net.Dialer{Timeout: requestTimeout}).DialContext),
 			kgo.WithHooks(&l.written),
 		)
 		if err != nil {
@@ -126,7 +126,7 @@ func (f *firstError) get() error {
 
 // flood writes with all producers as fast as they can, first for warmUp, then for duration, and notes what happened in the
 // latter.
-func (l *load) flood(ctx context.Context, warmUp, duration time.Duration, used func() (usage, error), into *measured) (err error) {
+func (l *load) measureThroughput(ctx context.Context, warmUp, duration time.Duration, used func() (usage, error), into *measured) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
@@ -135,7 +135,7 @@ func (l *load) flood(ctx context.Context, warmUp, duration time.Duration, used f
 	stop := make(chan struct{})
 	for _, client := range l.producers {
 		running.Go(func() {
-			l.pour(ctx, client, stop, func(err error) {
+			l.produceUntil(ctx, client, stop, func(err error) {
 				failed.note(err)
 				acknowledged.Add(int64(len(l.value)))
 			})
@@ -168,7 +168,7 @@ func (l *load) flood(ctx context.Context, warmUp, duration time.Duration, used f
 }
 
 // pour writes to all partitions in turn until stop is closed; it waits while the client has no room.
-func (l *load) pour(ctx context.Context, client *kgo.Client, stop <-chan struct{}, done func(error)) {
+func (l *load) produceUntil(ctx context.Context, client *kgo.Client, stop <-chan struct{}, done func(error)) {
 	// As many records in a row as fill a batch: a partition then has whole batches ready when its turn comes.
 	row := max(l.batch/len(l.value), 1)
 	for turn := 0; ; turn++ {
@@ -186,23 +186,23 @@ func (l *load) pour(ctx context.Context, client *kgo.Client, stop <-chan struct{
 // trickle writes rate records a second, one by one, first for warmUp, then for duration, and returns of the latter how long
 // each took, from when it was sent to its acknowledgement, and how much later than due it was sent. Both ascend. No record
 // waits for another one's answer.
-func (l *load) trickle(ctx context.Context, rate int, warmUp, duration time.Duration) (latencies, lateness []time.Duration, err error) {
+func (l *load) measureLatency(ctx context.Context, rate int, warmUp, duration time.Duration) (latencies, lateness []time.Duration, err error) {
 	var failed firstError
 	var mu sync.Mutex // of latencies
-	begun := time.Now()
+	startedAt := time.Now()
 	every := time.Second / time.Duration(rate)
-	for i := 0; time.Since(begun) < warmUp+duration; i++ {
-		due := begun.Add(time.Duration(i) * every)
+	for i := 0; time.Since(startedAt) < warmUp+duration; i++ {
+		due := startedAt.Add(time.Duration(i) * every)
 		if err := sleep(ctx, time.Until(due)); err != nil {
 			return nil, nil, err
 		}
 		sent := time.Now()
-		if due.Sub(begun) >= warmUp {
+		if due.Sub(startedAt) >= warmUp {
 			lateness = append(lateness, sent.Sub(due))
 		}
 		l.single.Produce(ctx, l.record(i%l.partitions), func(_ *kgo.Record, err error) {
 			failed.note(err)
-			if took := time.Since(sent); due.Sub(begun) >= warmUp {
+			if took := time.Since(sent); due.Sub(startedAt) >= warmUp {
 				mu.Lock()
 				latencies = append(latencies, took)
 				mu.Unlock()

@@ -57,8 +57,8 @@ type config struct {
 	batch      int
 	record     int
 	rate       int
-	bounds     bounds
-	follower   troubles
+	limits     limits
+	follower   followerConfig
 	dir        string
 	binary     string
 }
@@ -73,9 +73,9 @@ func parseFlags(args []string) (config, error) {
 	flags.IntVar(&cfg.batch, "batch", 16<<10, "the largest batch, and the block of the bare files, in bytes, 1024 to 1048576")
 	flags.IntVar(&cfg.record, "record", 1000, "bytes of a record's value, at most half of a batch")
 	flags.IntVar(&cfg.rate, "rate", 1000, "records a second for the latency, 1 to 100000")
-	flags.Float64Var(&cfg.bounds.raw, "raw", 0.6, "the least total throughput, as a part of that of the bare files; 0: not judged")
-	flags.Float64Var(&cfg.bounds.without, "without", 0.9, "the least throughput without a node, as a part of that of the whole cluster; 0: not judged")
-	flags.Float64Var(&cfg.bounds.p99, "p99", 2, "the largest p99 of the latency without a node, as a multiple of that of the whole cluster; 0: not judged")
+	flags.Float64Var(&cfg.limits.raw, "raw", 0.6, "the least total throughput, as a part of that of the bare files; 0: not judged")
+	flags.Float64Var(&cfg.limits.without, "without", 0.9, "the least throughput without a node, as a part of that of the whole cluster; 0: not judged")
+	flags.Float64Var(&cfg.limits.p99, "p99", 2, "the largest p99 of the latency without a node, as a multiple of that of the whole cluster; 0: not judged")
 	flags.BoolVar(&cfg.follower.on, "follower", false, "measure one partition, once, while a follower is frozen, slow, and far behind")
 	flags.DurationVar(&cfg.follower.frozen, "frozen", time.Minute, "with --follower: how long it is frozen")
 	flags.DurationVar(&cfg.follower.sync, "sync", 8*time.Second, "with --follower: how long each fdatasync of its slow disk takes, for 8 MiB at most")
@@ -98,7 +98,7 @@ func parseFlags(args []string) (config, error) {
 			return cfg, fmt.Errorf("--%s %d is outside %d to %d", n.name, n.value, n.least, n.max)
 		}
 	}
-	if b := cfg.bounds; cfg.duration < 100*time.Millisecond || b.raw < 0 || b.without < 0 || b.p99 < 0 {
+	if b := cfg.limits; cfg.duration < 100*time.Millisecond || b.raw < 0 || b.without < 0 || b.p99 < 0 {
 		return cfg, fmt.Errorf("--duration must be at least 100ms, and --raw, --without and --p99 at least 0")
 	}
 	if f := cfg.follower; f.frozen <= 0 || f.sync < time.Millisecond || f.least < 0 {

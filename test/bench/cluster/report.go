@@ -10,7 +10,7 @@ import (
 )
 
 // bounds are what the ratios are held against; 0: not judged.
-type bounds struct {
+type limits struct {
 	raw     float64 // at least: total throughput by that of the bare files
 	without float64 // at least: throughput without a node by that of the whole cluster
 	p99     float64 // at most: latency without a node by that of the whole cluster
@@ -57,10 +57,10 @@ func median[T float64 | time.Duration](values []T) T {
 
 // pair is what was measured one after the other, so that what else the machine did meanwhile was about the same.
 type pair struct {
-	alone, together float64 // the bare disk, bytes a second
-	whole           measured
-	state           state
-	hurt            measured // in that state
+	independent, quorum float64 // the bare disk, bytes a second
+	whole               measured
+	state               state
+	degraded            measured // in that state
 }
 
 // pairs are all that was measured.
@@ -72,7 +72,7 @@ func (ps pairs) of(s state) pairs {
 }
 
 // middle is the median of something of each pair.
-func middle[T float64 | time.Duration](ps pairs, of func(pair) T) T {
+func medianOf[T float64 | time.Duration](ps pairs, of func(pair) T) T {
 	var values []T
 	for _, p := range ps {
 		values = append(values, of(p))
@@ -90,52 +90,52 @@ func ratio[T float64 | time.Duration](a, b T) float64 {
 
 // The ratios that are judged; each is the median of those of the pairs.
 func (ps pairs) total() float64 {
-	return middle(ps, func(p pair) float64 { return ratio(nodes*p.whole.rate, p.alone) })
+	return medianOf(ps, func(p pair) float64 { return ratio(nodes*p.whole.rate, p.independent) })
 }
 
 func (ps pairs) rate() float64 {
-	return middle(ps, func(p pair) float64 { return ratio(p.hurt.rate, p.whole.rate) })
+	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.rate, p.whole.rate) })
 }
 
 func (ps pairs) p99() float64 {
-	return middle(ps, func(p pair) float64 { return ratio(p.hurt.p99, p.whole.p99) })
+	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.p99, p.whole.p99) })
 }
 
 // table is the report.
 func (ps pairs) table(cfg config) string {
 	var out strings.Builder
 	whole := func(p pair) measured { return p.whole }
-	mean := middle(ps, func(p pair) float64 { return p.whole.mean })
+	mean := medianOf(ps, func(p pair) float64 { return p.whole.mean })
 	fmt.Fprintf(&out, "\nmedians; %d partitions, %d producers on the same %d processors as the three nodes, batches of %.1f KiB in the mean\n",
 		cfg.partitions, cfg.producers, runtime.NumCPU(), mean/1024)
 	fmt.Fprintf(&out, "  three bare files, an fdatasync for each block of %d bytes: alone %s in sum, together %s each\n", cfg.batch,
-		mib(middle(ps, func(p pair) float64 { return p.alone })), mib(middle(ps, func(p pair) float64 { return p.together })))
-	rate := middle(ps, func(p pair) float64 { return p.whole.rate })
+		mib(medianOf(ps, func(p pair) float64 { return p.independent })), mib(medianOf(ps, func(p pair) float64 { return p.quorum })))
+	rate := medianOf(ps, func(p pair) float64 { return p.whole.rate })
 	fmt.Fprintf(&out, "  the cluster: %s produced, %s total: x%.2f of the files alone; produced x%.2f of the files together\n",
-		mib(rate), mib(nodes*rate), ps.total(), middle(ps, func(p pair) float64 { return ratio(p.whole.rate, p.together) }))
+		mib(rate), mib(nodes*rate), ps.total(), medianOf(ps, func(p pair) float64 { return ratio(p.whole.rate, p.quorum) }))
 	fmt.Fprintf(&out, "  %s%s\n", column(healthy, ps, whole), fmt.Sprintf("; at %d records/s %s", cfg.rate, latency(ps, whole)))
 	for _, s := range []state{dead, frozen} {
-		hurt := func(p pair) measured { return p.hurt }
-		fmt.Fprintf(&out, "  %s: x%.2f; %s: x%.2f\n", column(s, ps.of(s), hurt), ps.of(s).rate(), latency(ps.of(s), hurt), ps.of(s).p99())
+		degraded := func(p pair) measured { return p.degraded }
+		fmt.Fprintf(&out, "  %s: x%.2f; %s: x%.2f\n", column(s, ps.of(s), degraded), ps.of(s).rate(), latency(ps.of(s), degraded), ps.of(s).p99())
 	}
 	return out.String()
 }
 
 func column(s state, ps pairs, of func(pair) measured) string {
 	return fmt.Sprintf("%-10s  %s, %.1f s a GiB by the nodes, %.2f processors by the producers", s,
-		mib(middle(ps, func(p pair) float64 { return of(p).rate })), middle(ps, func(p pair) float64 { return of(p).perGiB() }),
-		middle(ps, func(p pair) float64 { return of(p).producers }))
+		mib(medianOf(ps, func(p pair) float64 { return of(p).rate })), medianOf(ps, func(p pair) float64 { return of(p).perGiB() }),
+		medianOf(ps, func(p pair) float64 { return of(p).producers }))
 }
 
 func latency(ps pairs, of func(pair) measured) string {
 	of50, of99 := func(p pair) time.Duration { return of(p).p50 }, func(p pair) time.Duration { return of(p).p99 }
 	longest, late := func(p pair) time.Duration { return of(p).worst }, func(p pair) time.Duration { return of(p).late }
 	return fmt.Sprintf("p50 %v, p99 %v, longest %v, sent late p99 %v",
-		rounded(middle(ps, of50)), rounded(middle(ps, of99)), rounded(middle(ps, longest)), rounded(middle(ps, late)))
+		rounded(medianOf(ps, of50)), rounded(medianOf(ps, of99)), rounded(medianOf(ps, longest)), rounded(medianOf(ps, late)))
 }
 
 // judge holds the ratios against the bounds.
-func (ps pairs) judge(b bounds) error {
+func (ps pairs) checkLimits(b limits) error {
 	var missed []error
 	if got := ps.total(); b.raw > 0 && got < b.raw {
 		missed = append(missed, fmt.Errorf("the total throughput is %.2f of that of the bare files, at least %.2f are wanted", got, b.raw))

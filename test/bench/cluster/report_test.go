@@ -8,7 +8,7 @@ import (
 
 func TestFlags(t *testing.T) {
 	cfg, err := parseFlags([]string{"--rounds", "2", "--p99", "3"})
-	if err != nil || cfg.rounds != 2 || cfg.batch != 16384 || cfg.bounds != (bounds{raw: 0.6, without: 0.9, p99: 3}) {
+	if err != nil || cfg.rounds != 2 || cfg.batch != 16384 || cfg.limits != (limits{raw: 0.6, without: 0.9, p99: 3}) {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	for _, args := range [][]string{
@@ -40,40 +40,40 @@ func TestPercentileAndMedian(t *testing.T) {
 }
 
 // Each bound is judged by the median of the ratios of what was measured together.
-func TestJudge(t *testing.T) {
-	good := pair{alone: 100, whole: measured{rate: 20, p99: 10}, hurt: measured{rate: 18, p99: 20}}
+func TestLimitsApplyToMedianRatios(t *testing.T) {
+	good := pair{independent: 100, whole: measured{rate: 20, p99: 10}, degraded: measured{rate: 18, p99: 20}}
 	both := func(p pair) pairs {
 		ps := pairs{p, p}
 		ps[0].state, ps[1].state = dead, frozen
 		return ps
 	}
 	slowDisk, slowHurt, lateHurt, noLatency := good, good, good, good
-	slowDisk.alone = 101
-	slowHurt.hurt.rate = 17
-	lateHurt.hurt.p99 = 21
+	slowDisk.independent = 101
+	slowHurt.degraded.rate = 17
+	lateHurt.degraded.p99 = 21
 	noLatency.whole.p99 = 0
 	for _, test := range []struct {
-		name   string
-		pairs  pairs
-		bounds bounds
-		wrong  []string
+		name    string
+		pairs   pairs
+		bounds  limits
+		problem []string
 	}{
-		{"at the bounds", both(good), bounds{0.6, 0.9, 2}, nil},
-		{"slower than the bare files", both(slowDisk), bounds{0.6, 0.9, 2}, []string{"0.59 of that of the bare files"}},
-		{"slower without a node", both(slowHurt), bounds{0.6, 0.9, 2}, []string{"dead: the throughput is 0.85", "frozen: the throughput is 0.85"}},
-		{"later without a node", both(lateHurt), bounds{0.6, 0.9, 2}, []string{"dead: p99 is 2.10", "frozen: p99 is 2.10"}},
-		{"nothing was measured", both(noLatency), bounds{0.6, 0.9, 2}, []string{"p99 is 0.00"}},
-		{"nothing is judged", both(lateHurt), bounds{}, nil},
-		{"one of three rounds is bad", append(both(good), append(both(good), both(slowHurt)...)...), bounds{0.6, 0.9, 2}, nil},
+		{"at the bounds", both(good), limits{0.6, 0.9, 2}, nil},
+		{"slower than the bare files", both(slowDisk), limits{0.6, 0.9, 2}, []string{"0.59 of that of the bare files"}},
+		{"slower without a node", both(slowHurt), limits{0.6, 0.9, 2}, []string{"dead: the throughput is 0.85", "frozen: the throughput is 0.85"}},
+		{"later without a node", both(lateHurt), limits{0.6, 0.9, 2}, []string{"dead: p99 is 2.10", "frozen: p99 is 2.10"}},
+		{"nothing was measured", both(noLatency), limits{0.6, 0.9, 2}, []string{"p99 is 0.00"}},
+		{"nothing is judged", both(lateHurt), limits{}, nil},
+		{"one of three rounds is bad", append(both(good), append(both(good), both(slowHurt)...)...), limits{0.6, 0.9, 2}, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			err := test.pairs.judge(test.bounds)
-			if (err == nil) != (test.wrong == nil) {
+			err := test.pairs.checkLimits(test.bounds)
+			if (err == nil) != (test.problem == nil) {
 				t.Fatalf("error %v", err)
 			}
-			for _, wrong := range test.wrong {
-				if !strings.Contains(err.Error(), wrong) {
-					t.Errorf("error %v, want one of %q", err, wrong)
+			for _, problem := range test.problem {
+				if !strings.Contains(err.Error(), problem) {
+					t.Errorf("error %v, want one of %q", err, problem)
 				}
 			}
 		})

@@ -23,8 +23,8 @@ func TestRun(t *testing.T) {
 	if err := run(ctx, cfg, &out); err != nil {
 		t.Fatalf("%v; printed:\n%s", err, out.String())
 	}
-	const figures = `(?s)^1 rounds; 3 partitions.*\nmedians; .* alone .* together .* produced, .* total: x.*\n  all three .*\n  one dead .*: x.*\n  one frozen .*: x.*\n$`
-	if !regexp.MustCompile(figures).MatchString(out.String()) {
+	const pattern = `(?s)^1 rounds; 3 partitions.*\nmedians; .* alone .* together .* produced, .* total: x.*\n  all three .*\n  one dead .*: x.*\n  one frozen .*: x.*\n$`
+	if !regexp.MustCompile(pattern).MatchString(out.String()) {
 		t.Errorf("printed:\n%s", out.String())
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

@@ -12,23 +12,23 @@ import (
 )
 
 // stretch is what producers at a fixed rate have seen for a while.
-type stretch struct {
+type interval struct {
 	took        time.Duration
 	rate, least float64       // bytes of values a second: in the mean, and in the worst second
 	p99         time.Duration // from when a batch was due, so that a producer that is held up counts as waiting
 	gap         time.Duration // the longest without an acknowledgement
 }
 
-func (s stretch) String() string {
+func (s interval) String() string {
 	return fmt.Sprintf("%.1f s, %s, worst second %s, p99 %v, longest gap %v", s.took.Seconds(), mib(s.rate), mib(s.least), rounded(s.p99), rounded(s.gap))
 }
 
 // stretchOf sums up acknowledgements of so many bytes each: when they came, ascending, and how long they took.
-func stretchOf(took time.Duration, bytes float64, came, latencies []time.Duration) stretch {
-	s := stretch{took: took, rate: bytes * float64(len(came)) / took.Seconds(), p99: percentile(slices.Sorted(slices.Values(latencies)), 99)}
+func summarize(took time.Duration, bytes float64, ackTimes, latencies []time.Duration) interval {
+	s := interval{took: took, rate: bytes * float64(len(ackTimes)) / took.Seconds(), p99: percentile(slices.Sorted(slices.Values(latencies)), 99)}
 	seconds := make([]float64, took/time.Second) // the whole ones
 	var last time.Duration
-	for _, at := range came {
+	for _, at := range ackTimes {
 		s.gap, last = max(s.gap, at-last), at
 		if i := int(at / time.Second); i < len(seconds) {
 			seconds[i] += bytes
@@ -39,22 +39,22 @@ func stretchOf(took time.Duration, bytes float64, came, latencies []time.Duratio
 }
 
 // steady writes rate bytes a second to partition 0, a batch at a time by each producer in turn, until meanwhile returns.
-func (l *load) steady(ctx context.Context, rate float64, meanwhile func() error) (stretch, error) {
+func (l *load) steady(ctx context.Context, rate float64, during func() error) (interval, error) {
 	row := max(l.batch/len(l.value), 1)
 	bytes := float64(row * len(l.value))
 	every := time.Duration(bytes / rate * float64(time.Second))
-	ctx, giveUp := context.WithCancel(ctx)
-	defer giveUp()
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
 	going, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	var failed firstError
 	var mu sync.Mutex // of the next two
-	var came, latencies []time.Duration
-	begun := time.Now()
+	var ackTimes, latencies []time.Duration
+	startedAt := time.Now()
 	for i, client := range l.producers {
 		running.Go(func() {
 			for turn := i; ; turn += len(l.producers) {
-				due := begun.Add(time.Duration(turn) * every)
+				due := startedAt.Add(time.Duration(turn) * every)
 				if sleep(going, time.Until(due)) != nil {
 					break
 				}
@@ -65,17 +65,17 @@ func (l *load) steady(ctx context.Context, rate float64, meanwhile func() error)
 					failed.note(err)
 					mu.Lock()
 					defer mu.Unlock()
-					came, latencies = append(came, time.Since(begun)), append(latencies, time.Since(due))
+					ackTimes, latencies = append(ackTimes, time.Since(startedAt)), append(latencies, time.Since(due))
 				})
 			}
 			failed.note(client.Flush(ctx))
 		})
 	}
-	err := meanwhile()
+	err := during()
 	stop()
-	defer time.AfterFunc(settleWithin, giveUp).Stop()
+	defer time.AfterFunc(settleTimeout, abort).Stop()
 	running.Wait()
 	mu.Lock()
 	defer mu.Unlock()
-	return stretchOf(time.Since(begun), bytes, came, latencies), errors.Join(err, failed.get())
+	return summarize(time.Since(startedAt), bytes, ackTimes, latencies), errors.Join(err, failed.get())
 }

@@ -91,13 +91,13 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	report(fmt.Sprintf("broker, %d connections, %d in flight each:", cfg.connections, cfg.inFlight), ours)
 	fmt.Fprintln(out)
 	for _, threads := range []int{1, 16} {
-		bare, err := bareAppends(ctx, cfg, filepath.Join(dir, fmt.Sprint("bare-", threads)), threads)
+		raw, err := rawAppends(ctx, cfg, filepath.Join(dir, fmt.Sprint("bare-", threads)), threads)
 		if err != nil {
 			return err
 		}
-		report(fmt.Sprintf("append and fdatasync, threads %d:", threads), bare)
+		report(fmt.Sprintf("append and fdatasync, threads %d:", threads), raw)
 		fmt.Fprintf(out, "; the broker: %.2f of the speed, %.2f of the processor time\n",
-			bare.wall.Seconds()/ours.wall.Seconds(), ours.cpu.Seconds()/bare.cpu.Seconds())
+			raw.wall.Seconds()/ours.wall.Seconds(), ours.cpu.Seconds()/raw.cpu.Seconds())
 	}
 	return nil
 }
@@ -165,14 +165,14 @@ func load(ctx context.Context, cfg config, addr string, topic rawclient.Topic) (
 		}
 		senders = append(senders, &sender{cfg: cfg, c: c, id: id, topic: topic, first: i})
 	}
-	begun := time.Now()
+	start := time.Now()
 	failed := make([]error, len(senders))
 	var running sync.WaitGroup
 	for i, s := range senders {
-		running.Go(func() { failed[i] = s.run(ctx, begun) })
+		running.Go(func() { failed[i] = s.run(ctx, start) })
 	}
 	running.Wait()
-	return time.Since(begun), errors.Join(failed...)
+	return time.Since(start), errors.Join(failed...)
 }
 
 // sender is one connection; batch number i of all goes to partition i modulo their number, and is sent by connection i
@@ -185,12 +185,12 @@ type sender struct {
 	first int
 }
 
-func (s *sender) run(ctx context.Context, begun time.Time) error {
+func (s *sender) run(ctx context.Context, start time.Time) error {
 	next := make(map[int32]batch.Sequence)
 	value := make([]byte, s.cfg.payload)
 	pending := 0
 	for i := s.first; i < s.cfg.batches; i += s.cfg.connections {
-		if err := s.pace(ctx, begun, i); err != nil {
+		if err := s.pace(ctx, start, i); err != nil {
 			return err
 		}
 		partition := int32(s.first + i/s.cfg.connections*s.cfg.connections%(s.cfg.partitions/s.cfg.connections*s.cfg.connections))
@@ -215,11 +215,11 @@ func (s *sender) run(ctx context.Context, begun time.Time) error {
 }
 
 // pace waits until batch number i is due.
-func (s *sender) pace(ctx context.Context, begun time.Time, i int) error {
+func (s *sender) pace(ctx context.Context, start time.Time, i int) error {
 	if s.cfg.rate == 0 {
 		return ctx.Err()
 	}
-	due := begun.Add(time.Duration(i) * time.Second / time.Duration(s.cfg.rate))
+	due := start.Add(time.Duration(i) * time.Second / time.Duration(s.cfg.rate))
 	select {
 	case <-time.After(time.Until(due)):
 		return nil
@@ -229,7 +229,7 @@ func (s *sender) pace(ctx context.Context, begun time.Time, i int) error {
 }
 
 // bareAppends appends as many bytes, as often, to as many files, with an fdatasync behind each.
-func bareAppends(ctx context.Context, cfg config, dir string, threads int) (c cost, err error) {
+func rawAppends(ctx context.Context, cfg config, dir string, threads int) (c cost, err error) {
 	fs := vfs.OS()
 	if err := fs.MkdirAll(dir); err != nil {
 		return c, err
@@ -250,11 +250,11 @@ func bareAppends(ctx context.Context, cfg config, dir string, threads int) (c co
 	raw := rawclient.Idempotent(1, 0, 0, make([]byte, cfg.payload)).Bytes()
 	failed := make([]error, threads)
 	var running sync.WaitGroup
-	cpu, err := processorTime()
+	cpu, err := cpuTime()
 	if err != nil {
 		return c, err
 	}
-	begun := time.Now()
+	start := time.Now()
 	for t := range threads {
 		running.Go(func() {
 			for i := t; i < cfg.batches && failed[t] == nil && ctx.Err() == nil; i += threads {
@@ -264,8 +264,8 @@ func bareAppends(ctx context.Context, cfg config, dir string, threads int) (c co
 		})
 	}
 	running.Wait()
-	c.wall = time.Since(begun)
-	after, err := processorTime()
+	c.wall = time.Since(start)
+	after, err := cpuTime()
 	c.cpu = after - cpu
 	return c, errors.Join(append(failed, err, ctx.Err())...)
 }
@@ -276,7 +276,7 @@ func writeAt(f vfs.File, p []byte, at int64) error {
 }
 
 // processorTime is what this process has used.
-func processorTime() (time.Duration, error) {
+func cpuTime() (time.Duration, error) {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0, fmt.Errorf("ask for the processor time: %w", err)

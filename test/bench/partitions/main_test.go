@@ -34,8 +34,8 @@ func TestRun(t *testing.T) {
 	if err := run(ctx, cfg, &out); err != nil {
 		t.Fatal(err)
 	}
-	const figures = `(?s)^40 batches .* 7 partitions\nbroker, .* a second, .* each\n.*threads 1: .*the broker: .*\n.*threads 16: .*processor time\n$`
-	if !regexp.MustCompile(figures).MatchString(out.String()) {
+	const pattern = `(?s)^40 batches .* 7 partitions\nbroker, .* a second, .* each\n.*threads 1: .*the broker: .*\n.*threads 16: .*processor time\n$`
+	if !regexp.MustCompile(pattern).MatchString(out.String()) {
 		t.Errorf("printed:\n%s", out.String())
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

@@ -13,17 +13,17 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // toBeRead returns the files that a start cannot do without: of each group the newest base snapshot, and the segments that
 // begin there or later. Both are named by the first index.
-func toBeRead(data string) (files []string, err error) {
+func startupFiles(data string) (files []string, err error) {
 	groups, err := filepath.Glob(filepath.Join(data, "groups", "*"))
 	if err != nil {
 		return nil, err
 	}
 	for _, group := range groups {
-		bases, err := filepath.Glob(filepath.Join(group, "*.base"))
-		if err != nil || len(bases) == 0 {
-			return nil, fmt.Errorf("find the base snapshots of %s: there are %d, %w", group, len(bases), err)
+		snapshots, err := filepath.Glob(filepath.Join(group, "*.base"))
+		if err != nil || len(snapshots) == 0 {
+			return nil, fmt.Errorf("find the base snapshots of %s: there are %d, %w", group, len(snapshots), err)
 		}
-		newest := bases[len(bases)-1] // Glob sorts
+		newest := snapshots[len(snapshots)-1] // Glob sorts
 		files = append(files, newest)
 		segments, err := filepath.Glob(filepath.Join(group, "*.log"))
 		if err != nil {
@@ -40,7 +40,7 @@ func toBeRead(data string) (files []string, err error) {
 }
 
 // readBare reads files from beginning to end, with the checksum of what is in them, and returns how much that was.
-func readBare(files []string) (size int64, err error) {
+func readFiles(files []string) (size int64, err error) {
 	buf := make([]byte, 1<<20)
 	for _, name := range files {
 		n, err := checksum(name, buf)
@@ -73,7 +73,7 @@ func checksum(name string, buf []byte) (size int64, err error) {
 }
 
 // chill throws the directory's files out of the page cache, if that is wanted.
-func (n *node) chill() error {
+func (n *node) evictCache() error {
 	if !n.cfg.cold {
 		return nil
 	}

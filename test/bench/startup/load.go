@@ -17,9 +17,9 @@ import (
 
 const (
 	// patience bounds a start, a stop and each answer.
-	patience = 5 * time.Minute
+	waitTimeout = 5 * time.Minute
 	// together is how many small requests are sent with one write; a connection has at most pipeline of them on their way.
-	together, pipeline = 100, 1000
+	requestsPerWrite, pipeline = 100, 1000
 	// payloadBytes is the size of a record of the log, one to a batch; logPipeline as pipeline.
 	payloadBytes, logPipeline = 1_000_000, 8
 	// killAfter is how many batches are answered on each partition before the broker is killed under load.
@@ -33,7 +33,7 @@ func (n *node) start(ctx context.Context) error {
 		return err
 	}
 	n.broker = b
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	if n.took, err = b.AwaitReady(ctx); err != nil {
 		return errors.Join(err, b.Kill())
@@ -43,7 +43,7 @@ func (n *node) start(ctx context.Context) error {
 
 // stop stops the broker in good order.
 func (n *node) stop(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	code, err := n.broker.Terminate(ctx)
 	if err == nil && code != 0 {
@@ -80,7 +80,7 @@ func (n *node) load(ctx context.Context, name string, partitions int, send func(
 }
 
 func (n *node) dial() (*rawclient.Client, error) {
-	return rawclient.Dial(n.broker.Addr(), rawclient.Options{Timeout: patience})
+	return rawclient.Dial(n.broker.Addr(), rawclient.Options{Timeout: waitTimeout})
 }
 
 // sendProducers sends the batches of all producers of a partition, the first ones first. The ids are made up.
@@ -88,11 +88,11 @@ func (cfg config) sendProducers(ctx context.Context, c *rawclient.Client, topic 
 	value := []byte("one record")
 	var reqs []kmsg.Request
 	pending := 0
-	flush := func(most int) error {
+	flush := func(limit int) error {
 		err := errors.Join(ctx.Err(), c.SendAll(reqs...))
 		pending += len(reqs)
 		reqs = reqs[:0]
-		for ; err == nil && pending > most; pending-- {
+		for ; err == nil && pending > limit; pending-- {
 			err = c.ReceiveStored()
 		}
 		return err
@@ -101,8 +101,8 @@ func (cfg config) sendProducers(ctx context.Context, c *rawclient.Client, topic 
 		for id := int(partition); id < cfg.producers; id += cfg.producerPartitions {
 			raw := rawclient.Idempotent(batch.ProducerID(id), 0, sequence, value).Bytes()
 			reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, raw))
-			if len(reqs) == together {
-				if err := flush(pipeline - together); err != nil {
+			if len(reqs) == requestsPerWrite {
+				if err := flush(pipeline - requestsPerWrite); err != nil {
 					return err
 				}
 			}
@@ -117,15 +117,15 @@ func (cfg config) sendLog(ctx context.Context, c *rawclient.Client, topic rawcli
 	return sendRecords(ctx, c, topic, partition, int(share/payloadBytes), func() {})
 }
 
-func sendRecords(ctx context.Context, c *rawclient.Client, topic rawclient.Topic, partition int32, batches int, answered func()) error {
+func sendRecords(ctx context.Context, c *rawclient.Client, topic rawclient.Topic, partition int32, batches int, acked func()) error {
 	req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, rawclient.Plain(make([]byte, payloadBytes)).Bytes())
 	pending := 0
-	take := func(most int) error {
-		for ; pending > most; pending-- {
+	take := func(limit int) error {
+		for ; pending > limit; pending-- {
 			if err := c.ReceiveStored(); err != nil {
 				return err
 			}
-			answered()
+			acked()
 		}
 		return ctx.Err()
 	}
@@ -143,9 +143,9 @@ func sendRecords(ctx context.Context, c *rawclient.Client, topic rawclient.Topic
 
 // killUnderLoad writes to all partitions of the log, and kills the broker when some of it is answered.
 func (n *node) killUnderLoad(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	var answers atomic.Int64
+	var acks atomic.Int64
 	enough := make(chan struct{})
 	var running sync.WaitGroup
 	for i := range n.cfg.logPartitions {
@@ -157,7 +157,7 @@ func (n *node) killUnderLoad(ctx context.Context) error {
 		running.Go(func() {
 			// It ends with the broker; only an end before that is of interest, and it shows as a lack of answers.
 			_ = sendRecords(ctx, c, n.topic, int32(i), 1000*killAfter, func() {
-				if answers.Add(1) == int64(killAfter*n.cfg.logPartitions) {
+				if acks.Add(1) == int64(killAfter*n.cfg.logPartitions) {
 					close(enough)
 				}
 			})
@@ -167,7 +167,7 @@ func (n *node) killUnderLoad(ctx context.Context) error {
 	select {
 	case <-enough:
 	case <-ctx.Done():
-		err = fmt.Errorf("load before the kill: %d answers: %w", answers.Load(), ctx.Err())
+		err = fmt.Errorf("load before the kill: %d answers: %w", acks.Load(), ctx.Err())
 	}
 	err = errors.Join(err, n.broker.Kill())
 	running.Wait()

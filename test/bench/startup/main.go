@@ -119,7 +119,7 @@ type node struct {
 
 // producers fills the directory with producers and measures.
 func (n *node) producers(ctx context.Context) error {
-	begun := time.Now()
+	start := time.Now()
 	if err := n.start(ctx); err != nil {
 		return err
 	}
@@ -128,13 +128,13 @@ func (n *node) producers(ctx context.Context) error {
 		return err
 	}
 	fmt.Fprintf(n.out, "%d producers with %d batches each on %d partitions, filled in %.0f s\n",
-		n.cfg.producers, n.cfg.batches, n.cfg.producerPartitions, time.Since(begun).Seconds())
+		n.cfg.producers, n.cfg.batches, n.cfg.producerPartitions, time.Since(start).Seconds())
 	return n.measure(ctx, "after a clean stop", producersTarget, n.stop)
 }
 
 // log fills the directory with records and measures.
 func (n *node) log(ctx context.Context) error {
-	begun := time.Now()
+	start := time.Now()
 	if err := n.start(ctx); err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (n *node) log(ctx context.Context) error {
 	if err = errors.Join(err, n.stop(ctx)); err != nil {
 		return err
 	}
-	fmt.Fprintf(n.out, "%d MiB of log on %d partitions, filled in %.0f s\n", n.cfg.logMiB, n.cfg.logPartitions, time.Since(begun).Seconds())
+	fmt.Fprintf(n.out, "%d MiB of log on %d partitions, filled in %.0f s\n", n.cfg.logMiB, n.cfg.logPartitions, time.Since(start).Seconds())
 	if err := n.measure(ctx, "after a clean stop", cleanTarget, n.stop); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (n *node) log(ctx context.Context) error {
 
 // measure starts the broker as often as was asked for, ends it in the given way before each start, and prints.
 func (n *node) measure(ctx context.Context, name string, target time.Duration, end func(context.Context) error) error {
-	var starts, bare []time.Duration
+	var starts, reads []time.Duration
 	var bytes int64
 	for i := range n.cfg.repeat + 1 {
 		if i > 0 { // before the first one it was stopped by whoever filled it
@@ -159,19 +159,19 @@ func (n *node) measure(ctx context.Context, name string, target time.Duration, e
 				return err
 			}
 		}
-		files, err := toBeRead(n.data)
+		files, err := startupFiles(n.data)
 		if err == nil {
-			err = n.chill()
+			err = n.evictCache()
 		}
 		if err != nil {
 			return err
 		}
-		begun := time.Now()
-		if bytes, err = readBare(files); err != nil {
+		start := time.Now()
+		if bytes, err = readFiles(files); err != nil {
 			return err
 		}
-		bare = append(bare, time.Since(begun))
-		if err := errors.Join(n.chill(), n.start(ctx)); err != nil {
+		reads = append(reads, time.Since(start))
+		if err := errors.Join(n.evictCache(), n.start(ctx)); err != nil {
 			return err
 		}
 		starts = append(starts, n.took)
@@ -180,16 +180,16 @@ func (n *node) measure(ctx context.Context, name string, target time.Duration, e
 		return err
 	}
 	// The first start follows on another end.
-	starts, bare = starts[1:], bare[1:]
+	starts, reads = starts[1:], reads[1:]
 	slices.Sort(starts)
-	slices.Sort(bare)
-	median, raw := starts[len(starts)/2], bare[len(bare)/2]
-	verdict := "within"
+	slices.Sort(reads)
+	median, raw := starts[len(starts)/2], reads[len(reads)/2]
+	status := "within"
 	if median > target {
-		verdict = "ABOVE"
+		status = "ABOVE"
 	}
 	fmt.Fprintf(n.out, "  %s: ready after %.2f s (%.2f), %s the target of %.0f s; bare reading of %.1f MiB: %.2f s, ratio %.1f\n",
-		name, median.Seconds(), starts[len(starts)-1].Seconds(), verdict, target.Seconds(), float64(bytes)/(1<<20), raw.Seconds(),
+		name, median.Seconds(), starts[len(starts)-1].Seconds(), status, target.Seconds(), float64(bytes)/(1<<20), raw.Seconds(),
 		median.Seconds()/raw.Seconds())
 	return nil
 }

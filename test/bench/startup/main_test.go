@@ -23,7 +23,7 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-func TestToBeRead(t *testing.T) {
+func TestStartupFiles(t *testing.T) {
 	data := t.TempDir()
 	var want []string
 	for name, read := range map[string]bool{
@@ -42,19 +42,19 @@ func TestToBeRead(t *testing.T) {
 			want = append(want, path)
 		}
 	}
-	got, err := toBeRead(data)
+	got, err := startupFiles(data)
 	slices.Sort(got)
 	slices.Sort(want)
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v, want %q", got, err, want)
 	}
-	if size, err := readBare(got); err != nil || size != 25 {
+	if size, err := readFiles(got); err != nil || size != 25 {
 		t.Errorf("read %d bytes, %v, want 25", size, err)
 	}
 	if err := os.Remove(filepath.Join(data, "groups/0/02.base")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := toBeRead(data); err == nil {
+	if _, err := startupFiles(data); err == nil {
 		t.Error("a group without a base snapshot was taken")
 	}
 }
@@ -72,9 +72,9 @@ func TestRun(t *testing.T) {
 	if err := run(ctx, cfg, &out); err != nil {
 		t.Fatal(err)
 	}
-	const figures = `(?s)^500 producers with 5 batches each on 3 partitions.*\n  after a clean stop: ready after .* the target of 3 s; .*ratio [0-9.]+\n` +
+	const pattern = `(?s)^500 producers with 5 batches each on 3 partitions.*\n  after a clean stop: ready after .* the target of 3 s; .*ratio [0-9.]+\n` +
 		`8 MiB of log on 2 .*\n  after a clean stop: .* target of 1 s; .*\n  after SIGKILL under load: .* target of 2 s; .*\n$`
-	if !regexp.MustCompile(figures).MatchString(out.String()) {
+	if !regexp.MustCompile(pattern).MatchString(out.String()) {
 		t.Errorf("printed:\n%s", out.String())
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

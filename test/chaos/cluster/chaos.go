@@ -23,53 +23,53 @@ import (
 
 const (
 	// answerWithin bounds the wait for one answer, answerAsked is what the producers of our own ask the broker for.
-	answerWithin, answerAsked = 3 * time.Second, 2 * time.Second
+	responseTimeout, produceTimeout = 3 * time.Second, 2 * time.Second
 	// retryEvery is the pause before a node that is down, or does not lead, is asked again.
-	retryEvery = 10 * time.Millisecond
+	retryBackoff = 10 * time.Millisecond
 	// patience bounds a start, the time until all replicas are in sync again, and the time until all producers have sent
 	// their last batches again.
-	patience = 60 * time.Second
+	defaultSettleTimeout = 60 * time.Second
 	// pauseMax bounds the pause after a fault.
-	pauseMax = 1500 * time.Millisecond
+	maxPause = 1500 * time.Millisecond
 	// quiet is how long no new batch comes before the nodes are stopped and compared.
-	quiet = 2 * time.Second
+	quietPeriod = 2 * time.Second
 )
 
 // Names of the producers in the history: those of our own from 0 on.
 const (
-	franzName, kcatName, probeName, foreignName = 1000, 2000, 3000, 4000
-	franzClients                                = 2
+	franzName, kcatName, probeName, externalName = 1000, 2000, 3000, 4000
+	franzClients                                 = 2
 )
 
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers, probes and
 // consumers are goroutines of their own.
-type campaign struct {
+type chaosTest struct {
 	*harness.Harness
-	cfg        config
-	nodes      system
-	links      links // nil when there are none
-	routes     *routes
-	faults     *schedule
-	draw       *rand.Rand
-	kcat       string // path, or ""
-	producers  []*producer
-	franz      []*franz
-	foreigners []*foreigner
-	probes     []*probe
-	outages    *outages
-	happened   map[kind]int
-	drains     []time.Duration // how long each end after SIGTERM took
-	phases     phases
+	cfg           config
+	nodes         system
+	links         links // nil when there are none
+	routes        *routes
+	faults        *schedule
+	rng           *rand.Rand
+	kcat          string // path, or ""
+	producers     []*producer
+	franz         []*franz
+	externals     []*externalClient
+	probes        []*probe
+	outages       *outages
+	injected      map[kind]int
+	shutdownTimes []time.Duration // how long each end after SIGTERM took
+	phases        phases
 
 	// generation counts the faults that are over: each producer sends its last batches again for each.
-	generation atomic.Int64
-	caughtUp   chan int64 // generation; one message of each producer and generation
-	stats      stats
-	patience   time.Duration // as the constant, or longer
+	generation    atomic.Int64
+	caughtUp      chan int64 // generation; one message of each producer and generation
+	stats         stats
+	settleTimeout time.Duration // as the constant, or longer
 
-	mu       sync.Mutex
-	ids      map[batch.ProducerID]struct{} // all ids ever given
-	refusals refusals
+	mu         sync.Mutex
+	ids        map[batch.ProducerID]struct{} // all ids ever given
+	rejections rejections
 }
 
 // stats count over all producers.
@@ -78,7 +78,7 @@ type stats struct {
 }
 
 // newID notes an id that a node gave.
-func (c *campaign) newID(id batch.ProducerID, epoch batch.Epoch) {
+func (c *chaosTest) newID(id batch.ProducerID, epoch batch.Epoch) {
 	c.mu.Lock()
 	_, again := c.ids[id]
 	c.ids[id] = struct{}{}
@@ -91,22 +91,22 @@ func (c *campaign) newID(id batch.ProducerID, epoch batch.Epoch) {
 	}
 }
 
-func newCampaign(cfg config, out io.Writer) *campaign {
-	c := &campaign{
-		Harness:  harness.New(out, answerWithin, retryEvery),
-		cfg:      cfg,
-		patience: patience,
-		faults:   newSchedule(cfg.seed, cfg.faults),
-		draw:     rand.New(rand.NewPCG(cfg.seed, 1)),
-		outages:  newOutages(),
-		happened: make(map[kind]int),
-		caughtUp: make(chan int64, 1024),
-		ids:      make(map[batch.ProducerID]struct{}),
-		refusals: make(refusals),
+func newChaosTest(cfg config, out io.Writer) *chaosTest {
+	c := &chaosTest{
+		Harness:       harness.New(out, responseTimeout, retryBackoff),
+		cfg:           cfg,
+		settleTimeout: defaultSettleTimeout,
+		faults:        newSchedule(cfg.seed, cfg.faults),
+		rng:           rand.New(rand.NewPCG(cfg.seed, 1)),
+		outages:       newOutages(),
+		injected:      make(map[kind]int),
+		caughtUp:      make(chan int64, 1024),
+		ids:           make(map[batch.ProducerID]struct{}),
+		rejections:    make(rejections),
 	}
 	if cfg.kafka {
 		c.Tolerate()
-		c.patience = kafkaPatience
+		c.settleTimeout = kafkaSettleTimeout
 	}
 	return c
 }
@@ -121,7 +121,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
-	c := newCampaign(cfg, out)
+	c := newChaosTest(cfg, out)
 	if c.Data = cfg.data; c.Data == "" {
 		c.Data = filepath.Join(dir, "data")
 	}
@@ -137,13 +137,13 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return err
 	}
 	if cfg.kafka {
-		return c.playKafka(ctx)
+		return c.runKafka(ctx)
 	}
-	return c.Run(ctx, c.load, c.verdict)
+	return c.Run(ctx, c.load, c.verify)
 }
 
 // prepare builds and starts the nodes and creates the topics: one with the broker's min.insync.replicas, one with 2.
-func (c *campaign) prepare(ctx context.Context, dir string) (err error) {
+func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	fmt.Fprintf(c.Out, "cluster campaign: seed %d, %d nodes, 2 topics of %d partitions, %d producers, faults %v for %v, data in %s\n",
 		c.cfg.seed, c.cfg.nodes, c.cfg.partitions, c.cfg.producers, c.cfg.faults, c.cfg.duration, c.Data)
 	if err := c.prepareClients(ctx, dir); err != nil {
@@ -157,7 +157,7 @@ func (c *campaign) prepare(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	within, cancel := context.WithTimeout(ctx, c.patience)
+	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	took, err := c.nodes.AwaitReady(within)
 	if err != nil {
@@ -168,7 +168,7 @@ func (c *campaign) prepare(ctx context.Context, dir string) (err error) {
 }
 
 // prepareClients finds or builds the clients that are programs of their own.
-func (c *campaign) prepareClients(ctx context.Context, dir string) (err error) {
+func (c *chaosTest) prepareClients(ctx context.Context, dir string) (err error) {
 	if slices.Contains(c.cfg.clients, "kcat") {
 		if c.kcat, err = exec.LookPath("kcat"); err != nil {
 			return fmt.Errorf("%w: install it, or leave it out with --clients", err)
@@ -178,17 +178,17 @@ func (c *campaign) prepareClients(ctx context.Context, dir string) (err error) {
 		if !slices.Contains(c.cfg.clients, title) {
 			continue
 		}
-		f := &foreigner{c: c, title: title, name: int32(foreignName + i)}
+		f := &externalClient{c: c, title: title, name: int32(externalName + i)}
 		if f.command, err = programs[title](ctx, dir); err != nil {
 			return fmt.Errorf("%w; --clients can leave it out", err)
 		}
-		c.foreigners = append(c.foreigners, f)
+		c.externals = append(c.externals, f)
 	}
 	return nil
 }
 
 // startNodes builds and starts the nodes.
-func (c *campaign) startNodes(ctx context.Context, dir string) (err error) {
+func (c *chaosTest) startNodes(ctx context.Context, dir string) (err error) {
 	if c.Binary, err = runner.Binary(ctx, c.cfg.binary, dir); err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (c *campaign) startNodes(ctx context.Context, dir string) (err error) {
 	return nil
 }
 
-func (c *campaign) createTopics(ctx context.Context) error {
+func (c *chaosTest) createTopics(ctx context.Context) error {
 	for i, settings := range []map[string]string{nil, {"min.insync.replicas": fmt.Sprint(min(2, c.cfg.nodes))}} {
 		if c.cfg.nodes == 1 {
 			settings = nil
@@ -213,12 +213,12 @@ func (c *campaign) createTopics(ctx context.Context) error {
 		if c.cfg.kafka { // its own default is 1, with which it may lose what it has acknowledged
 			settings = map[string]string{"min.insync.replicas": fmt.Sprint(min(2, c.cfg.nodes))}
 		}
-		conn, hangUp, err := harness.DialTo(ctx, c.nodes.Addr(i%c.cfg.nodes), c.patience)
+		conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(i%c.cfg.nodes), c.settleTimeout)
 		if err != nil {
 			return err
 		}
 		topic, err := conn.CreateReplicatedTopic(fmt.Sprintf("cluster-%d", i), int32(c.cfg.partitions), int16(min(3, c.cfg.nodes)), settings)
-		hangUp()
+		closeConn()
 		if err != nil {
 			return err
 		}
@@ -236,7 +236,7 @@ func (c *campaign) createTopics(ctx context.Context) error {
 }
 
 // topicNames are those of all partitions.
-func (c *campaign) topicNames() []string {
+func (c *chaosTest) topicNames() []string {
 	var all []string
 	for _, p := range c.Partitions {
 		if !slices.Contains(all, p.Topic.Name) {
@@ -247,12 +247,12 @@ func (c *campaign) topicNames() []string {
 }
 
 // dial opens a connection to a node.
-func (c *campaign) dial(ctx context.Context, node int) (conn *rawclient.Client, hangUp func(), err error) {
-	return harness.DialTo(ctx, c.nodes.Addr(node), answerWithin)
+func (c *chaosTest) dial(ctx context.Context, node int) (conn *rawclient.Client, closeConn func(), err error) {
+	return harness.DialTo(ctx, c.nodes.Addr(node), responseTimeout)
 }
 
 // sleep waits, or until ctx ends.
-func (c *campaign) sleep(ctx context.Context, d time.Duration) {
+func (c *chaosTest) sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -262,7 +262,7 @@ func (c *campaign) sleep(ctx context.Context, d time.Duration) {
 }
 
 // load runs all that write and read, and lets the faults happen under them.
-func (c *campaign) load(ctx context.Context) error {
+func (c *chaosTest) load(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stop := make(chan struct{}) // closed when no new batches are wanted
@@ -276,7 +276,7 @@ func (c *campaign) load(ctx context.Context) error {
 	for _, p := range c.producers {
 		senders.Go(func() { p.run(ctx, stop) })
 	}
-	for _, f := range c.foreigners {
+	for _, f := range c.externals {
 		senders.Go(func() { f.run(ctx, stop) })
 	}
 	for i := range franzClients {
@@ -291,7 +291,7 @@ func (c *campaign) load(ctx context.Context) error {
 	if c.kcat != "" {
 		senders.Go(func() { c.runKcat(ctx, stop) })
 	}
-	err := c.allFaults(ctx)
+	err := c.runFaults(ctx)
 	close(stop)
 	if err == nil {
 		err = c.drain(ctx, &senders)
@@ -304,25 +304,25 @@ func (c *campaign) load(ctx context.Context) error {
 }
 
 // consume reads one partition along, from its leader.
-func (c *campaign) consume(ctx context.Context, reader *harness.Consumer, partition int) {
+func (c *chaosTest) consume(ctx context.Context, reader *harness.Consumer, partition int) {
 	for ctx.Err() == nil {
-		conn, hangUp, err := c.dialLeader(ctx, partition)
+		conn, closeConn, err := c.dialLeader(ctx, partition)
 		if err == nil {
 			reader.FollowOne(conn, partition)
-			hangUp()
+			closeConn()
 		}
 		c.Backoff(ctx)
 	}
 }
 
 // drain waits until each producer has got an answer to all that it sent.
-func (c *campaign) drain(ctx context.Context, senders *sync.WaitGroup) error {
+func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
 	done := make(chan struct{})
 	go func() {
 		senders.Wait()
 		close(done)
 	}()
-	if _, err := await(ctx, c, done, c.patience); err != nil {
+	if _, err := await(ctx, c, done, c.settleTimeout); err != nil {
 		if errors.Is(err, errTimeout) && !c.cfg.kafka { // as a violation, so that the logs are judged all the same
 			c.Violate("wait for the last answers: %v", err)
 			return harness.ErrViolated
@@ -333,21 +333,21 @@ func (c *campaign) drain(ctx context.Context, senders *sync.WaitGroup) error {
 }
 
 // allFaults lets faults happen for as long as was asked for, and until each kind has happened.
-func (c *campaign) allFaults(ctx context.Context) error {
-	begun := time.Now()
-	if err := c.settle(ctx, begun); err != nil {
+func (c *chaosTest) runFaults(ctx context.Context) error {
+	start := time.Now()
+	if err := c.settle(ctx, start); err != nil {
 		return err
 	}
 	c.phases.begin(c.written())
-	for round := 1; time.Since(begun) < c.cfg.duration || c.missing() != "" && round <= 3*len(c.cfg.faults); round++ {
-		pause := time.Duration(c.draw.Int64N(int64(pauseMax)))
-		if err := c.hold(ctx, pause); err != nil {
+	for round := 1; time.Since(start) < c.cfg.duration || c.missing() != "" && round <= 3*len(c.cfg.faults); round++ {
+		pause := time.Duration(c.rng.Int64N(int64(maxPause)))
+		if err := c.wait(ctx, pause); err != nil {
 			return err
 		}
 		if len(c.cfg.faults) == 0 {
 			continue
 		}
-		if err := c.oneFault(ctx, round); err != nil {
+		if err := c.runFault(ctx, round); err != nil {
 			return err
 		}
 	}
@@ -358,9 +358,9 @@ func (c *campaign) allFaults(ctx context.Context) error {
 }
 
 // missing is a kind that was chosen and has not happened, or "".
-func (c *campaign) missing() kind {
+func (c *chaosTest) missing() kind {
 	for _, k := range c.cfg.faults {
-		if c.happened[k] == 0 {
+		if c.injected[k] == 0 {
 			return k
 		}
 	}
@@ -368,41 +368,41 @@ func (c *campaign) missing() kind {
 }
 
 // oneFault lets one fault happen, waits until it is over for everybody, and measures how long each partition was away.
-func (c *campaign) oneFault(ctx context.Context, round int) error {
-	f := c.faults.next(c.drawNode)
+func (c *chaosTest) runFault(ctx context.Context, round int) error {
+	f := c.faults.next(c.pickNode)
 	leaders := c.routes.leaders()
-	begun := time.Now()
+	start := time.Now()
 	c.phases.fault(f, c.written())
-	happened, err := c.inject(ctx, &f)
+	injected, err := c.inject(ctx, &f)
 	c.phases.over(c.written())
 	if err != nil {
 		return err
 	}
 	over := time.Now()
-	if !happened {
+	if !injected {
 		return nil
 	}
-	c.happened[f.kind]++
+	c.injected[f.kind]++
 	if err := c.settle(ctx, over); err != nil {
 		return err
 	}
-	for _, client := range c.foreigners {
-		client.mustGoOn(over)
+	for _, client := range c.externals {
+		client.checkProgress(over)
 	}
-	worst := c.measure(f, leaders, begun, over)
+	worst := c.measure(f, leaders, start, over)
 	fmt.Fprintf(c.Out, "%d %s %v: settled %v later, longest away %s; %d batches acknowledged, %d sent again\n",
-		round, begun.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.stats.acknowledged.Load(), c.stats.resent.Load())
+		round, start.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.stats.acknowledged.Load(), c.stats.resent.Load())
 	return nil
 }
 
 // drawNode draws the node for a fault: one that leads a partition, or the controller.
-func (c *campaign) drawNode(rng *rand.Rand) int {
-	partition, controller := rng.IntN(len(c.Partitions)), rng.IntN(controllerIn) == 0
+func (c *chaosTest) pickNode(rng *rand.Rand) int {
+	partition, controller := rng.IntN(len(c.Partitions)), rng.IntN(controllerOneIn) == 0
 	any := rng.IntN(c.nodes.Nodes())
-	if node := c.controller(); controller && node != nobody {
+	if node := c.controller(); controller && node != noNode {
 		return node
 	}
-	if node := c.routes.leader(partition); node != nobody {
+	if node := c.routes.leader(partition); node != noNode {
 		return node
 	}
 	return any
@@ -410,24 +410,24 @@ func (c *campaign) drawNode(rng *rand.Rand) int {
 
 // settle waits until all nodes are ready and agree, all replicas are in sync, and all producers have had their last batches
 // confirmed.
-func (c *campaign) settle(ctx context.Context, since time.Time) error {
+func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	generation := c.generation.Add(1)
-	within, cancel := context.WithTimeout(ctx, c.patience)
+	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	if _, err := c.nodes.AwaitReady(within); err != nil {
 		return err
 	}
 	for !c.routes.settled(since) {
 		if within.Err() != nil {
-			c.Violate("%v after a fault was over the cluster is not whole: %s", c.patience, c.routes.why())
+			c.Violate("%v after a fault was over the cluster is not whole: %s", c.settleTimeout, c.routes.why())
 			return harness.ErrViolated
 		}
-		if err := c.hold(ctx, askEvery); err != nil {
+		if err := c.wait(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
 	for waiting := c.cfg.producers; waiting > 0; {
-		reached, err := await(ctx, c, c.caughtUp, c.patience)
+		reached, err := await(ctx, c, c.caughtUp, c.settleTimeout)
 		if err != nil {
 			return fmt.Errorf("wait for %d producers whose last batches are to be confirmed: %w", waiting, err)
 		}
@@ -439,7 +439,7 @@ func (c *campaign) settle(ctx context.Context, since time.Time) error {
 }
 
 // hold lets time pass.
-func (c *campaign) hold(ctx context.Context, d time.Duration) error {
+func (c *chaosTest) wait(ctx context.Context, d time.Duration) error {
 	if _, err := await(ctx, c, (chan struct{})(nil), d); !errors.Is(err, errTimeout) {
 		return err
 	}
@@ -450,7 +450,7 @@ var errTimeout = errors.New("it did not happen in time")
 
 // await waits for a value. It fails when that takes too long and when the campaign cannot go on: after a violation, and
 // when the user interrupts.
-func await[T any](ctx context.Context, c *campaign, values <-chan T, within time.Duration) (T, error) {
+func await[T any](ctx context.Context, c *chaosTest, values <-chan T, within time.Duration) (T, error) {
 	timer := time.NewTimer(within)
 	defer timer.Stop()
 	var none T

@@ -25,9 +25,9 @@ import (
 )
 
 // newTestCampaign has one partition and the addresses of three nodes, of which none runs.
-func newTestCampaign(t *testing.T) *campaign {
+func newFixture(t *testing.T) *chaosTest {
 	t.Helper()
-	c := newCampaign(config{producers: 1, nodes: 3, seed: 1}, io.Discard)
+	c := newChaosTest(config{producers: 1, nodes: 3, seed: 1}, io.Discard)
 	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t", ID: [16]byte{7}}, History: history.New(), Parse: parseValue}}
 	binary := filepath.Join(t.TempDir(), "binary")
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\n"), 0o700); err != nil {
@@ -45,14 +45,14 @@ func newTestCampaign(t *testing.T) *campaign {
 }
 
 // noted demands that the campaign noted a violation with this text, or none when it is empty.
-func noted(t *testing.T, c *campaign, wrong string) {
+func wantViolation(t *testing.T, c *chaosTest, problem string) {
 	t.Helper()
 	broken := c.Err()
-	if wrong == "" && broken != nil {
+	if problem == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
-	if wrong != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
-		t.Errorf("noted %v, want %q", broken, wrong)
+	if problem != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), problem)) {
+		t.Errorf("noted %v, want %q", broken, problem)
 	}
 }
 
@@ -93,8 +93,8 @@ func TestSchedule(t *testing.T) {
 			case f.node >= 0:
 				nodes[f.node]++
 			}
-			if f.hold > troubleMax || f.kind == kill && f.hold > downMax || (f.kind == pause || f.kind == isolate) && f.hold < troubleMin {
-				t.Errorf("%v lasts %v", f, f.hold)
+			if f.duration > maxFaultTime || f.kind == kill && f.duration > maxDowntime || (f.kind == pause || f.kind == isolate) && f.duration < minFaultTime {
+				t.Errorf("%v lasts %v", f, f.duration)
 			}
 			if f.kind == slow && f.slowed == (brokerproc.Condition{}) {
 				t.Errorf("%v is not slow", f)
@@ -112,7 +112,7 @@ func TestSchedule(t *testing.T) {
 	}
 }
 
-func TestAway(t *testing.T) {
+func TestProbeMeasuresLongestOutage(t *testing.T) {
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
 	for _, test := range []struct {
 		name            string
@@ -135,7 +135,7 @@ func TestAway(t *testing.T) {
 				p.success(at(ms))
 			}
 			for range 2 { // what is forgotten is not needed
-				if got, _ := p.away(at(test.floor), at(test.from), at(test.to)); got != time.Duration(test.want)*time.Millisecond {
+				if got, _ := p.outage(at(test.floor), at(test.from), at(test.to)); got != time.Duration(test.want)*time.Millisecond {
 					t.Errorf("away for %v, want %d ms", got, test.want)
 				}
 			}
@@ -143,9 +143,9 @@ func TestAway(t *testing.T) {
 	}
 }
 
-func TestOutages(t *testing.T) {
+func TestOutageLimits(t *testing.T) {
 	o := newOutages()
-	if err := o.judge(time.Nanosecond, time.Nanosecond); err != nil {
+	if err := o.checkLimits(time.Nanosecond, time.Nanosecond); err != nil {
 		t.Errorf("with nothing measured: %v", err)
 	}
 	for i := range 100 {
@@ -156,16 +156,16 @@ func TestOutages(t *testing.T) {
 	o.add(killMost, ofAll, time.Hour)
 	for _, test := range []struct {
 		p99, worst time.Duration
-		wrong      string
+		problem    string
 	}{
 		{99 * time.Millisecond, 200 * time.Millisecond, ""},
 		{0, 0, ""},
 		{98 * time.Millisecond, 0, "99ms at the 99th percentile"},
 		{0, 199 * time.Millisecond, "a partition was away for 200ms"},
 	} {
-		err := o.judge(test.p99, test.worst)
-		if (err == nil) != (test.wrong == "") || err != nil && !strings.Contains(err.Error(), test.wrong) {
-			t.Errorf("%v and %v: %v, want %q", test.p99, test.worst, err, test.wrong)
+		err := o.checkLimits(test.p99, test.worst)
+		if (err == nil) != (test.problem == "") || err != nil && !strings.Contains(err.Error(), test.problem) {
+			t.Errorf("%v and %v: %v, want %q", test.p99, test.worst, err, test.problem)
 		}
 	}
 	table := strings.Fields(o.String())
@@ -204,13 +204,13 @@ func TestReadReplica(t *testing.T) {
 	if err != nil || len(log) != 3 || log[2].base != 2 {
 		t.Fatalf("read %+v, %v", log, err)
 	}
-	if wrong := difference(log, slices.Clone(log)); wrong != "" {
-		t.Errorf("a log differs from itself: %s", wrong)
+	if problem := difference(log, slices.Clone(log)); problem != "" {
+		t.Errorf("a log differs from itself: %s", problem)
 	}
 	other := slices.Clone(log)
 	other[1].sum++
-	for _, wrong := range []string{difference(log, other), difference(log, log[:2]), difference(log[:1], log)} {
-		if wrong == "" {
+	for _, problem := range []string{difference(log, other), difference(log, log[:2]), difference(log[:1], log)} {
+		if problem == "" {
 			t.Error("a difference was not noticed")
 		}
 	}
@@ -236,7 +236,7 @@ func TestParseValue(t *testing.T) {
 }
 
 // metadata is the answer of a node, in which the broker of node i has the id i+1.
-func metadata(c *campaign, leader, epoch int32, replicas, inSync []int32) *kmsg.MetadataResponse {
+func metadata(c *chaosTest, leader, epoch int32, replicas, inSync []int32) *kmsg.MetadataResponse {
 	a := kmsg.NewPtrMetadataResponse()
 	a.ControllerID = 2
 	for i, addr := range c.nodes.Addrs() {
@@ -260,13 +260,13 @@ func metadata(c *campaign, leader, epoch int32, replicas, inSync []int32) *kmsg.
 var three = []int32{3, 1, 2}
 
 func TestRoutes(t *testing.T) {
-	c := newTestCampaign(t)
+	c := newFixture(t)
 	r := c.routes
 	now := time.Now()
 	tell := func(node int, leader, epoch int32, inSync []int32) {
-		r.note(node, now, metadata(c, leader, epoch, three, inSync))
+		r.update(node, now, metadata(c, leader, epoch, three, inSync))
 	}
-	if r.leader(0) != nobody || r.settled(now) || r.controller() != nobody {
+	if r.leader(0) != noNode || r.settled(now) || r.controller() != noNode {
 		t.Error("something is known before anybody was asked")
 	}
 	tell(0, 1, 4, three)
@@ -294,43 +294,43 @@ func TestRoutes(t *testing.T) {
 	if r.settled(now.Add(1)) {
 		t.Error("settled by what was said before")
 	}
-	if r.notPreferred() != nobody {
+	if r.notPreferred() != noNode {
 		t.Error("the preferred leader leads, and that was not noticed")
 	}
-	noted(t, c, "")
+	wantViolation(t, c, "")
 	tell(1, 2, 6, three)
-	noted(t, c, "two leaders in epoch 6")
+	wantViolation(t, c, "two leaders in epoch 6")
 }
 
-func TestMetadataThatIsWrong(t *testing.T) {
+func TestInvalidMetadataIsViolation(t *testing.T) {
 	for name, change := range map[string]func(*kmsg.MetadataResponse){
 		"unknown":    func(a *kmsg.MetadataResponse) { a.Topics[0].ErrorCode = 3 },
 		"missing":    func(a *kmsg.MetadataResponse) { a.Topics = nil },
 		"another id": func(a *kmsg.MetadataResponse) { a.Topics[0].TopicID = [16]byte{8} },
 	} {
-		c := newTestCampaign(t)
+		c := newFixture(t)
 		a := metadata(c, 1, 1, three, three)
 		change(a)
-		c.routes.note(0, time.Now(), a)
+		c.routes.update(0, time.Now(), a)
 		if c.Err() == nil {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
-	c := newTestCampaign(t)
+	c := newFixture(t)
 	a := metadata(c, 1, 1, three, three)
 	a.Topics[0].ErrorCode, a.Topics[0].Partitions = codeLeaderNotAvailable, nil
-	c.routes.note(0, time.Now(), a)
-	noted(t, c, "")
+	c.routes.update(0, time.Now(), a)
+	wantViolation(t, c, "")
 }
 
 // A producer that has two batches in its window, the first answered with offset 0, the second unknown, meets each kind of
 // answer to its retries.
 func TestConfirm(t *testing.T) {
 	for _, test := range []struct {
-		name    string
-		answers []kmsg.Response
-		wrong   string // part of the violation; empty when there is none
-		err     error
+		name      string
+		responses []kmsg.Response
+		problem   string // part of the violation; empty when there is none
+		err       error
 	}{
 		{"as before", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "", nil},
 		{"another offset", []kmsg.Response{fakebroker.Produced(0, 1), fakebroker.Produced(0, 7)}, "was answered 1", errWrong},
@@ -344,18 +344,18 @@ func TestConfirm(t *testing.T) {
 		{"storage", []kmsg.Response{fakebroker.Produced(56, -1)}, "error code 56", errWrong},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newTestCampaign(t)
+			c := newFixture(t)
 			p := c.producers[0]
 			p.begin(4, 0)
 			if err := p.stored(p.newBatch(), 0); err != nil {
 				t.Fatal(err)
 			}
 			p.newBatch()
-			conn, _ := fakebroker.Client(t, test.answers...)
+			conn, _ := fakebroker.Client(t, test.responses...)
 			if err := p.confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}
-			noted(t, c, test.wrong)
+			wantViolation(t, c, test.problem)
 		})
 	}
 }
@@ -378,7 +378,7 @@ func TestGiveUp(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			gaveUp := false
 			for seed := range uint64(20) {
-				c := newTestCampaign(t)
+				c := newFixture(t)
 				p := c.producers[0]
 				p.rng = rand.New(rand.NewPCG(seed, 0))
 				p.begin(4, 0)
@@ -402,16 +402,16 @@ func TestGiveUp(t *testing.T) {
 	}
 }
 
-func TestKcatIsToldOfAGap(t *testing.T) {
-	k := &librdkafka{c: newTestCampaign(t)}
+func TestKcatSequenceGapIsViolation(t *testing.T) {
+	k := &librdkafka{c: newFixture(t)}
 	if err := k.read(strings.NewReader("%7|1.5|ERRSEQ|kcat#producer-1| skipped sequence numbers\n")); err != nil || k.c.Err() == nil {
 		t.Errorf("it is no violation: %v", err)
 	}
 }
 
 func TestKcatReports(t *testing.T) {
-	c := newTestCampaign(t)
-	k := &librdkafka{c: c, sent: make([][]history.SendID, 1), answered: make([][]batch.Offset, 1), number: make([]int64, 1)}
+	c := newFixture(t)
+	k := &librdkafka{c: c, sent: make([][]history.SendID, 1), offsets: make([][]batch.Offset, 1), number: make([]int64, 1)}
 	k.invoke(0)
 	k.invoke(0)
 	const out = "% Auto-selecting\n% Message delivered to partition 0 (offset 4)\n% Message delivered to partition 0 (offset 5)\n"
@@ -421,20 +421,20 @@ func TestKcatReports(t *testing.T) {
 	if err := k.read(strings.NewReader("% Message delivered to partition 0 (offset 6)\n")); err == nil {
 		t.Error("a report of a record that was not sent was taken")
 	}
-	noted(t, c, "")
+	wantViolation(t, c, "")
 	_ = k.read(strings.NewReader("% Delivery failed for message: Broker: Message sequence out of order\n"))
-	noted(t, c, "gave up a record")
+	wantViolation(t, c, "gave up a record")
 }
 
-func TestForeignerAnswers(t *testing.T) {
-	c := newCampaign(config{partitions: 1}, io.Discard)
+func TestExternalClientReports(t *testing.T) {
+	c := newChaosTest(config{partitions: 1}, io.Discard)
 	c.AddTopic(rawclient.Topic{Name: "a"}, 1)
 	c.AddTopic(rawclient.Topic{Name: "b"}, 1)
-	f := &foreigner{c: c, number: make([]int64, 1)}
+	f := &externalClient{c: c, number: make([]int64, 1)}
 	f.invoke(0)
 	f.invoke(0)
 	f.invoke(0)
-	for _, step := range []struct{ line, wrong string }{
+	for _, step := range []struct{ line, problem string }{
 		{"stored 1 7", ""},
 		{"stored 1 7", "no answer that is waited for"},
 		{"stored 3 8", "no answer that is waited for"},
@@ -442,18 +442,18 @@ func TestForeignerAnswers(t *testing.T) {
 		{"stored 0 -1", ""},
 		{"failed 2 late", "gave up a record: late"},
 	} {
-		if err := f.answered(step.line); (err == nil) != (step.wrong == "") || err != nil && !strings.Contains(err.Error(), step.wrong) {
-			t.Errorf("%q: %v, want %q", step.line, err, step.wrong)
+		if err := f.handleReport(step.line); (err == nil) != (step.problem == "") || err != nil && !strings.Contains(err.Error(), step.problem) {
+			t.Errorf("%q: %v, want %q", step.line, err, step.problem)
 		}
 	}
-	if f.open != 1 {
-		t.Errorf("%d are open, want 1", f.open)
+	if f.unacked != 1 {
+		t.Errorf("%d are open, want 1", f.unacked)
 	}
 	f.sent[2].at = f.sent[2].at.Add(time.Hour) // those that are answered are older, and do not count
-	f.mustGoOn(f.sent[2].at.Add(patience))
-	noted(t, c, "")
-	f.mustGoOn(f.sent[2].at.Add(patience + 1))
-	noted(t, c, "no answer to a record")
+	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout))
+	wantViolation(t, c, "")
+	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout + 1))
+	wantViolation(t, c, "no answer to a record")
 	if v := c.Partitions[1].History.Check(); v.Lost != 2 {
 		t.Errorf("the history has %v, want 2 that are acknowledged, and lost since nothing was read", v)
 	}
@@ -462,8 +462,8 @@ func TestForeignerAnswers(t *testing.T) {
 // Answers that come in another order are right, and a wrong offset among them is still wrong.
 func TestKcatReportsInAnyOrder(t *testing.T) {
 	for offsets, right := range map[[2]int]bool{{0, 1}: true, {1, 0}: true, {1, -1001}: true, {1, 1}: false, {2, 0}: false} {
-		c := newTestCampaign(t)
-		k := &librdkafka{c: c, sent: make([][]history.SendID, 1), answered: make([][]batch.Offset, 1), number: make([]int64, 1)}
+		c := newFixture(t)
+		k := &librdkafka{c: c, sent: make([][]history.SendID, 1), offsets: make([][]batch.Offset, 1), number: make([]int64, 1)}
 		k.invoke(0)
 		k.invoke(0)
 		for _, offset := range offsets {

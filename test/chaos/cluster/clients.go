@@ -27,13 +27,13 @@ const (
 	franzBuffered = 64
 	franzBatch    = 16 << 10
 	// clientBurst records are written at once every clientEvery, by each client.
-	clientBurst = 4
-	clientEvery = 20 * time.Millisecond
+	clientBurst    = 4
+	clientInterval = 20 * time.Millisecond
 	// clientWithin is how long the clients wait for an answer before they give a connection up.
-	clientWithin = 2 * time.Second
-	kcatPayload  = 40
+	clientTimeout = 2 * time.Second
+	kcatPayload   = 40
 	// metadataEvery is so short that kcat and the Java client hear of a new leader while batches still lie with the old one.
-	metadataEvery = 250 * time.Millisecond
+	metadataInterval = 250 * time.Millisecond
 )
 
 // parseValue finds the value in a record: kcat's stand in hexadecimal digits, because it sends lines.
@@ -46,7 +46,7 @@ func parseValue(record []byte) (history.Value, error) {
 
 // franz produces with franz-go to all partitions. A fault must be nothing to it but a pause.
 type franz struct {
-	c       *campaign
+	c       *chaosTest
 	name    int32 // in the history
 	rng     *rand.Rand
 	client  *kgo.Client
@@ -58,7 +58,7 @@ type franz struct {
 // newFranzClient makes one. StopProducerOnDataLossDetected makes a wrong refusal by a broker an error; by default
 // franz-go would number its batches anew and send them again. AlwaysRetryEOF: by default it takes a connection that ends
 // before its first answer for one that needs TLS, and gives up.
-func newFranzClient(c *campaign) (*kgo.Client, error) {
+func newFranzClient(c *chaosTest) (*kgo.Client, error) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(c.nodes.Addrs()...),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
@@ -68,13 +68,13 @@ func newFranzClient(c *campaign) (*kgo.Client, error) {
 		kgo.MaxBufferedRecords(franzBuffered),
 		kgo.StopProducerOnDataLossDetected(),
 		kgo.AlwaysRetryEOF(),
-		kgo.ProduceRequestTimeout(clientWithin),
+		kgo.ProduceRequestTimeout(clientTimeout),
 		kgo.RequestTimeoutOverhead(time.Second),
 		kgo.RetryTimeout(time.Hour),
 		kgo.RequestRetries(1_000_000),
 		kgo.UnknownTopicRetries(-1),
-		kgo.RetryBackoffFn(func(int) time.Duration { return retryEvery }),
-		kgo.MetadataMinAge(retryEvery),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+		kgo.MetadataMinAge(retryBackoff),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("make a franz-go client: %w", err)
@@ -82,7 +82,7 @@ func newFranzClient(c *campaign) (*kgo.Client, error) {
 	return client, nil
 }
 
-func newFranz(c *campaign, name int32) (*franz, error) {
+func newFranz(c *chaosTest, name int32) (*franz, error) {
 	client, err := newFranzClient(c)
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
 	defer func() { f.client.Close() }()
 	f.c.bursts(ctx, stop, func() bool {
 		if f.c.cfg.kafka && f.gaveUp.Load() {
-			return f.beginAnew()
+			return f.reset()
 		}
 		for range clientBurst {
 			f.produceOne(ctx)
@@ -129,8 +129,8 @@ func (f *franz) produceOne(ctx context.Context) {
 }
 
 // bursts calls write every clientEvery until stop is closed, ctx ends or write says no.
-func (c *campaign) bursts(ctx context.Context, stop <-chan struct{}, write func() bool) {
-	ticker := time.NewTicker(clientEvery)
+func (c *chaosTest) bursts(ctx context.Context, stop <-chan struct{}, write func() bool) {
+	ticker := time.NewTicker(clientInterval)
 	defer ticker.Stop()
 	for write() {
 		select {
@@ -146,29 +146,29 @@ func (c *campaign) bursts(ctx context.Context, stop <-chan struct{}, write func(
 // librdkafka is one run of kcat. It says to which partition and offset a record went, but not which record, and at a change
 // of leaders not always in order. So answers are matched whenever all records of a partition have one: ascending, in their order.
 type librdkafka struct {
-	c        *campaign
-	name     int32 // in the history
-	mu       sync.Mutex
-	sent     [][]history.SendID // of each partition, those without an answer
-	answered [][]batch.Offset   // of sent, in any order
-	number   []int64
-	said     tail
+	c       *chaosTest
+	name    int32 // in the history
+	mu      sync.Mutex
+	sent    [][]history.SendID // of each partition, those without an answer
+	offsets [][]batch.Offset   // of sent, in any order
+	number  []int64
+	stderr  tail
 }
 
 // runKcat produces with kcat to the first topic until stop is closed, and returns when everything is answered.
-func (c *campaign) runKcat(ctx context.Context, stop <-chan struct{}) {
+func (c *chaosTest) runKcat(ctx context.Context, stop <-chan struct{}) {
 	k := &librdkafka{c: c, name: kcatName, number: make([]int64, c.cfg.partitions)}
 	for {
-		k.sent, k.answered, k.said = make([][]history.SendID, c.cfg.partitions), make([][]batch.Offset, c.cfg.partitions), nil
+		k.sent, k.offsets, k.stderr = make([][]history.SendID, c.cfg.partitions), make([][]batch.Offset, c.cfg.partitions), nil
 		err := k.run(ctx, stop)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		c.Violate("kcat: %v: %s", err, k.said)
+		c.Violate("kcat: %v: %s", err, k.stderr)
 		if !c.cfg.kafka {
 			return
 		}
-		k.name += anotherName
+		k.name += nameStep
 		select {
 		case <-stop:
 			return
@@ -180,7 +180,7 @@ func (c *campaign) runKcat(ctx context.Context, stop <-chan struct{}) {
 func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	cmd := exec.CommandContext(ctx, k.c.kcat, kcat.Args(kcat.Options{
 		Brokers: strings.Join(k.c.nodes.Addrs(), ","), Topic: k.c.Partitions[0].Topic.Name, ClientID: "kcat",
-		RequestTimeout: clientWithin, Backoff: retryEvery, MetadataInterval: metadataEvery, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
+		RequestTimeout: clientTimeout, Backoff: retryBackoff, MetadataInterval: metadataInterval, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
 	})...)
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -195,8 +195,8 @@ func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	}
 	var writing sync.WaitGroup
 	writing.Go(func() { k.write(ctx, stop, in) })
-	wrong := k.read(out)
-	if wrong != nil {
+	problem := k.read(out)
+	if problem != nil {
 		_ = cmd.Process.Kill() // nobody reads what it says, and it would wait for that
 	}
 	writing.Wait()
@@ -204,11 +204,11 @@ func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 		return fmt.Errorf("ended: %w", err)
 	}
 	for i, left := range k.sent {
-		if len(left) > 0 && wrong == nil {
-			wrong = fmt.Errorf("%d records for partition %d were never answered", len(left)-len(k.answered[i]), i)
+		if len(left) > 0 && problem == nil {
+			problem = fmt.Errorf("%d records for partition %d were never answered", len(left)-len(k.offsets[i]), i)
 		}
 	}
-	return wrong
+	return problem
 }
 
 func (k *librdkafka) write(ctx context.Context, stop <-chan struct{}, in io.WriteCloser) {
@@ -247,13 +247,13 @@ func (k *librdkafka) read(out io.Reader) error {
 				return errKcatGaveUp
 			}
 		case strings.Contains(line, "|ERRSEQ|"): // whether records are then stored twice is a matter of luck
-			k.c.Violate("kcat was told of a gap, and numbers its batches anew: %s, after\n%s", line, k.said)
+			k.c.Violate("kcat was told of a gap, and numbers its batches anew: %s, after\n%s", line, k.stderr)
 		case strings.HasPrefix(line, "% Message delivered"):
 			if err := k.delivered(line); err != nil {
 				return err
 			}
 		default:
-			k.said.add(line)
+			k.stderr.add(line)
 		}
 	}
 	return lines.Err()
@@ -269,9 +269,9 @@ func (k *librdkafka) delivered(line string) error {
 	if partition < 0 || int(partition) >= len(k.sent) || len(k.sent[partition]) == 0 {
 		return fmt.Errorf("%q: no record was sent there", line)
 	}
-	offsets := append(k.answered[partition], batch.Offset(offset))
+	offsets := append(k.offsets[partition], batch.Offset(offset))
 	if len(offsets) < len(k.sent[partition]) {
-		k.answered[partition] = offsets
+		k.offsets[partition] = offsets
 		return nil
 	}
 	slices.Sort(offsets)
@@ -283,7 +283,7 @@ func (k *librdkafka) delivered(line string) error {
 			h.Acknowledged(id)
 		}
 	}
-	k.sent[partition], k.answered[partition] = nil, nil
+	k.sent[partition], k.offsets[partition] = nil, nil
 	return nil
 }
 

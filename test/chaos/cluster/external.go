@@ -20,38 +20,38 @@ import (
 const (
 	programBatchRecords, programBatchBytes = 20, 4096
 	// saidMax is how many characters are kept of what a program says beside its answers.
-	saidMax = 16 << 10
+	maxStderr = 16 << 10
 )
 
 // programs are how they are made, by the names that --clients knows.
 var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
 // foreigner is a client that is a program of its own. It produces to the second topic.
-type foreigner struct {
-	c       *campaign
+type externalClient struct {
+	c       *chaosTest
 	title   string
 	command extproducer.Command
 	name    int32 // in the history
 
-	mu     sync.Mutex
-	sent   []foreignRecord // by number
-	number []int64         // of the next value of each partition
-	open   int             // of sent, without an answer
-	oldest int             // the first of sent without an answer; len(sent) when there is none
+	mu      sync.Mutex
+	sent    []externalRecord // by number
+	number  []int64          // of the next value of each partition
+	unacked int              // of sent, without an answer
+	oldest  int              // the first of sent without an answer; len(sent) when there is none
 }
 
-type foreignRecord struct {
+type externalRecord struct {
 	partition int // of the campaign
 	id        history.SendID
 	at        time.Time
-	answered  bool
+	acked     bool
 }
 
 // run produces until stop is closed, and returns when everything is answered.
-func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
+func (f *externalClient) run(ctx context.Context, stop <-chan struct{}) {
 	for {
 		f.mu.Lock()
-		f.sent, f.open, f.oldest, f.number = nil, 0, 0, make([]int64, f.c.cfg.partitions)
+		f.sent, f.unacked, f.oldest, f.number = nil, 0, 0, make([]int64, f.c.cfg.partitions)
 		f.mu.Unlock()
 		err := f.runOnce(ctx, stop)
 		if err == nil || ctx.Err() != nil {
@@ -66,18 +66,18 @@ func (f *foreigner) run(ctx context.Context, stop <-chan struct{}) {
 		if !f.c.cfg.kafka {
 			return
 		}
-		f.name += anotherName
+		f.name += nameStep
 	}
 }
 
-func (f *foreigner) runOnce(ctx context.Context, stop <-chan struct{}) error {
+func (f *externalClient) runOnce(ctx context.Context, stop <-chan struct{}) error {
 	args := f.command(extproducer.Options{
 		Brokers: strings.Join(f.c.nodes.Addrs(), ","), Topic: f.c.Partitions[f.c.cfg.partitions].Topic.Name, ClientID: f.title,
-		RequestTimeout: clientWithin, MetadataInterval: metadataEvery, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
+		RequestTimeout: clientTimeout, MetadataInterval: metadataInterval, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	said := &beginning{}
-	cmd.Stderr = said
+	stderr := &headBuffer{}
+	cmd.Stderr = stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return fmt.Errorf("open a pipe: %w", err)
@@ -91,21 +91,21 @@ func (f *foreigner) runOnce(ctx context.Context, stop <-chan struct{}) error {
 	}
 	var writing sync.WaitGroup
 	writing.Go(func() { f.write(ctx, stop, in) })
-	wrong := f.read(out)
-	if wrong != nil {
+	problem := f.read(out)
+	if problem != nil {
 		_ = cmd.Process.Kill() // nobody reads what it says, and it would wait for that
 	}
 	writing.Wait()
-	if err := cmd.Wait(); err != nil && wrong == nil {
-		wrong = fmt.Errorf("ended: %w: %s", err, said)
+	if err := cmd.Wait(); err != nil && problem == nil {
+		problem = fmt.Errorf("ended: %w: %s", err, stderr)
 	}
-	if f.open > 0 && wrong == nil {
-		wrong = fmt.Errorf("%d records were never answered", f.open)
+	if f.unacked > 0 && problem == nil {
+		problem = fmt.Errorf("%d records were never answered", f.unacked)
 	}
-	return wrong
+	return problem
 }
 
-func (f *foreigner) write(ctx context.Context, stop <-chan struct{}, in io.WriteCloser) {
+func (f *externalClient) write(ctx context.Context, stop <-chan struct{}, in io.WriteCloser) {
 	rng := rand.New(rand.NewPCG(f.c.cfg.seed, uint64(f.name)))
 	f.c.bursts(ctx, stop, func() bool {
 		var lines []byte
@@ -120,21 +120,21 @@ func (f *foreigner) write(ctx context.Context, stop <-chan struct{}, in io.Write
 }
 
 // invoke notes the next record for a partition of the topic, and returns its value.
-func (f *foreigner) invoke(partition int) []byte {
+func (f *externalClient) invoke(partition int) []byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	v := history.Value{Producer: f.name, Number: f.number[partition]}
 	f.number[partition]++
 	of := f.c.cfg.partitions + partition
-	f.sent = append(f.sent, foreignRecord{partition: of, id: f.c.Partitions[of].History.Invoke(v.Producer, v.Number, 1), at: time.Now()})
-	f.open++
+	f.sent = append(f.sent, externalRecord{partition: of, id: f.c.Partitions[of].History.Invoke(v.Producer, v.Number, 1), at: time.Now()})
+	f.unacked++
 	return history.AppendPayload(nil, v, kcatPayload)
 }
 
-func (f *foreigner) read(out io.Reader) error {
+func (f *externalClient) read(out io.Reader) error {
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
-		if err := f.answered(lines.Text()); err != nil {
+		if err := f.handleReport(lines.Text()); err != nil {
 			return err
 		}
 	}
@@ -144,20 +144,20 @@ func (f *foreigner) read(out io.Reader) error {
 var errGaveUp = errors.New("gave up a record")
 
 // answered notes what a line says of a record.
-func (f *foreigner) answered(line string) error {
+func (f *externalClient) handleReport(line string) error {
 	number, offset, failure, ok := extproducer.ParseReport(line)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !ok || number < 0 || number >= int64(len(f.sent)) || f.sent[number].answered {
+	if !ok || number < 0 || number >= int64(len(f.sent)) || f.sent[number].acked {
 		return fmt.Errorf("%q: that is no answer that is waited for", line)
 	}
 	if failure != "" {
 		return fmt.Errorf("%w: %s", errGaveUp, failure)
 	}
 	s := &f.sent[number]
-	s.answered = true
-	f.open--
-	for f.oldest < len(f.sent) && f.sent[f.oldest].answered {
+	s.acked = true
+	f.unacked--
+	for f.oldest < len(f.sent) && f.sent[f.oldest].acked {
 		f.oldest++
 	}
 	if h := f.c.Partitions[s.partition].History; offset >= 0 {
@@ -169,23 +169,23 @@ func (f *foreigner) answered(line string) error {
 }
 
 // mustGoOn notes a violation when a record has waited too long: these clients try for ever, and say nothing of what they are told.
-func (f *foreigner) mustGoOn(now time.Time) {
+func (f *externalClient) checkProgress(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.oldest == len(f.sent) {
 		return
 	}
-	if s := f.sent[f.oldest]; now.Sub(s.at) > f.c.patience {
+	if s := f.sent[f.oldest]; now.Sub(s.at) > f.c.settleTimeout {
 		f.c.Violate("%s, %v: no answer to a record of %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
 	}
 }
 
 // beginning keeps the first saidMax bytes of what is written to it.
-type beginning struct{ text strings.Builder }
+type headBuffer struct{ text strings.Builder }
 
-func (b *beginning) Write(p []byte) (int, error) {
-	b.text.Write(p[:min(len(p), max(saidMax-b.text.Len(), 0))])
+func (b *headBuffer) Write(p []byte) (int, error) {
+	b.text.Write(p[:min(len(p), max(maxStderr-b.text.Len(), 0))])
 	return len(p), nil
 }
 
-func (b *beginning) String() string { return b.text.String() }
+func (b *headBuffer) String() string { return b.text.String() }

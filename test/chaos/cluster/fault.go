@@ -40,25 +40,25 @@ func names(of []kind) []string {
 const (
 	// downMax is how long a killed node stays down at most, trouble between the bounds of how long a node is frozen, cut off
 	// or slow.
-	downMax                = 4 * time.Second
-	troubleMin, troubleMax = time.Second, 8 * time.Second
+	maxDowntime                = 4 * time.Second
+	minFaultTime, maxFaultTime = time.Second, 8 * time.Second
 	// againIn: one killed node in so many is killed once more while it comes back, within againMax after its start.
-	againIn, againMax = 4, 300 * time.Millisecond
+	rekillOneIn, maxRekillDelay = 4, 300 * time.Millisecond
 	// controllerIn: one fault in so many is one of the controller's node.
-	controllerIn = 4
+	controllerOneIn = 4
 	// endWithin bounds the end after SIGTERM.
-	endWithin = 30 * time.Second
+	shutdownTimeout = 30 * time.Second
 )
 
 // fault is one that is drawn.
 type fault struct {
-	kind   kind
-	node   int // -1: all of them
-	hold   time.Duration
-	again  time.Duration        // kill: how long after the start it is killed once more; 0: it is not
-	reset  bool                 // isolate, one-way: the connections do not outlive it
-	deaf   bool                 // one-way: what is sent to the node is lost; else what it sends
-	slowed brokerproc.Condition // slow
+	kind     kind
+	node     int // -1: all of them
+	duration time.Duration
+	rekill   time.Duration        // kill: how long after the start it is killed once more; 0: it is not
+	reset    bool                 // isolate, one-way: the connections do not outlive it
+	inbound  bool                 // one-way: what is sent to the node is lost; else what it sends
+	slowed   brokerproc.Condition // slow
 	// partition is the one whose leader it happens to alone, -1: all that the node leads.
 	partition int
 }
@@ -68,24 +68,24 @@ func (f fault) String() string {
 	case killAll:
 		return "kill all nodes"
 	case killMost:
-		return fmt.Sprintf("kill all nodes but %d for %v", f.node+1, rounded(f.hold))
+		return fmt.Sprintf("kill all nodes but %d for %v", f.node+1, rounded(f.duration))
 	case oneWay:
-		if f.deaf {
-			return fmt.Sprintf("nothing reaches node %d for %v", f.node+1, rounded(f.hold))
+		if f.inbound {
+			return fmt.Sprintf("nothing reaches node %d for %v", f.node+1, rounded(f.duration))
 		}
-		return fmt.Sprintf("nothing leaves node %d for %v", f.node+1, rounded(f.hold))
+		return fmt.Sprintf("nothing leaves node %d for %v", f.node+1, rounded(f.duration))
 	case transfer:
 		return "transfer leadership to the preferred leader"
 	case slow:
-		return fmt.Sprintf("slow link to node %d (delay %v, %d bytes/s) for %v", f.node+1, f.slowed.Delay, f.slowed.BytesPerSecond, rounded(f.hold))
+		return fmt.Sprintf("slow link to node %d (delay %v, %d bytes/s) for %v", f.node+1, f.slowed.Delay, f.slowed.BytesPerSecond, rounded(f.duration))
 	case restart:
 		return fmt.Sprintf("restart node %d", f.node+1)
 	case kill:
-		if f.again > 0 {
-			return fmt.Sprintf("kill node %d for %v, and again %v after its start", f.node+1, rounded(f.hold), rounded(f.again))
+		if f.rekill > 0 {
+			return fmt.Sprintf("kill node %d for %v, and again %v after its start", f.node+1, rounded(f.duration), rounded(f.rekill))
 		}
 	}
-	return fmt.Sprintf("%s node %d for %v", f.kind, f.node+1, rounded(f.hold))
+	return fmt.Sprintf("%s node %d for %v", f.kind, f.node+1, rounded(f.duration))
 }
 
 // schedule draws the faults: all kinds once, in any order, and then again.
@@ -113,19 +113,19 @@ func (s *schedule) next(leader func(*rand.Rand) int) fault {
 	}
 	switch f.kind {
 	case kill:
-		f.hold = s.between(0, downMax)
-		if s.rng.IntN(againIn) == 0 {
-			f.again = s.between(0, againMax)
+		f.duration = s.between(0, maxDowntime)
+		if s.rng.IntN(rekillOneIn) == 0 {
+			f.rekill = s.between(0, maxRekillDelay)
 		}
 	case killMost, killAll:
-		f.hold = s.between(0, time.Second)
+		f.duration = s.between(0, time.Second)
 	case pause:
-		f.hold = s.between(troubleMin, troubleMax)
+		f.duration = s.between(minFaultTime, maxFaultTime)
 	case isolate, oneWay:
-		f.hold = s.between(troubleMin, troubleMax)
-		f.reset, f.deaf = s.rng.IntN(2) == 0, s.rng.IntN(2) == 0
+		f.duration = s.between(minFaultTime, maxFaultTime)
+		f.reset, f.inbound = s.rng.IntN(2) == 0, s.rng.IntN(2) == 0
 	case slow:
-		f.hold = s.between(troubleMin, troubleMax)
+		f.duration = s.between(minFaultTime, maxFaultTime)
 		if s.rng.IntN(2) == 0 {
 			f.slowed.Delay = s.between(5*time.Millisecond, 100*time.Millisecond)
 		} else {
@@ -141,7 +141,7 @@ func (s *schedule) between(least, most time.Duration) time.Duration {
 
 // inject lets a fault happen and repairs what it has broken, as far as that is not the cluster's own task. It reports
 // whether it happened.
-func (c *campaign) inject(ctx context.Context, f *fault) (happened bool, err error) {
+func (c *chaosTest) inject(ctx context.Context, f *fault) (injected bool, err error) {
 	switch f.kind {
 	case kill:
 		return true, c.killOne(ctx, *f)
@@ -151,10 +151,10 @@ func (c *campaign) inject(ctx context.Context, f *fault) (happened bool, err err
 		if err := c.nodes.Node(f.node).Pause(); err != nil {
 			return false, err
 		}
-		return true, errors.Join(c.hold(ctx, f.hold), c.nodes.Node(f.node).Resume())
+		return true, errors.Join(c.wait(ctx, f.duration), c.nodes.Node(f.node).Resume())
 	case isolate, oneWay:
-		c.cut(*f)
-		err := c.hold(ctx, f.hold)
+		c.partitionNode(*f)
+		err := c.wait(ctx, f.duration)
 		c.links.Heal(f.node)
 		if f.reset {
 			c.links.Reset(f.node)
@@ -162,7 +162,7 @@ func (c *campaign) inject(ctx context.Context, f *fault) (happened bool, err err
 		return true, err
 	case slow:
 		c.links.Slow(f.node, f.slowed)
-		err := c.hold(ctx, f.hold)
+		err := c.wait(ctx, f.duration)
 		c.links.Heal(f.node)
 		return true, err
 	case restart:
@@ -173,21 +173,21 @@ func (c *campaign) inject(ctx context.Context, f *fault) (happened bool, err err
 	panic("unknown kind of fault: " + f.kind)
 }
 
-func (c *campaign) killOne(ctx context.Context, f fault) error {
+func (c *chaosTest) killOne(ctx context.Context, f fault) error {
 	if err := c.nodes.Node(f.node).Kill(); err != nil {
 		return err
 	}
-	if err := errors.Join(c.hold(ctx, f.hold), c.nodes.Start(f.node)); err != nil || f.again == 0 {
+	if err := errors.Join(c.wait(ctx, f.duration), c.nodes.Start(f.node)); err != nil || f.rekill == 0 {
 		return err
 	}
-	if err := c.hold(ctx, f.again); err != nil {
+	if err := c.wait(ctx, f.rekill); err != nil {
 		return err
 	}
 	return errors.Join(c.nodes.Node(f.node).Kill(), c.nodes.Start(f.node))
 }
 
 // cut cuts a node off, in one direction or in both.
-func (c *campaign) cut(f fault) {
+func (c *chaosTest) partitionNode(f fault) {
 	if f.kind == isolate {
 		c.links.Isolate(f.node)
 		return
@@ -195,7 +195,7 @@ func (c *campaign) cut(f fault) {
 	for other := range c.nodes.Nodes() {
 		switch {
 		case other == f.node:
-		case f.deaf:
+		case f.inbound:
 			c.links.Set(other, f.node, brokerproc.Condition{Cut: true})
 		default:
 			c.links.Set(f.node, other, brokerproc.Condition{Cut: true})
@@ -204,7 +204,7 @@ func (c *campaign) cut(f fault) {
 }
 
 // killSeveral kills all processes, or all but one, as nearly at once as one process can.
-func (c *campaign) killSeveral(ctx context.Context, f fault) error {
+func (c *chaosTest) killSeveral(ctx context.Context, f fault) error {
 	var victims []int
 	for i := range c.nodes.Nodes() {
 		if f.kind == killAll || i != f.node {
@@ -221,7 +221,7 @@ func (c *campaign) killSeveral(ctx context.Context, f fault) error {
 			return err
 		}
 	}
-	if err := c.hold(ctx, f.hold); err != nil {
+	if err := c.wait(ctx, f.duration); err != nil {
 		return err
 	}
 	for _, i := range victims {
@@ -233,21 +233,21 @@ func (c *campaign) killSeveral(ctx context.Context, f fault) error {
 }
 
 // restartOne stops a node in good order and starts it again. Another status than 0 is a violation.
-func (c *campaign) restartOne(ctx context.Context, node int) error {
-	within, cancel := context.WithTimeout(ctx, endWithin)
+func (c *chaosTest) restartOne(ctx context.Context, node int) error {
+	within, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
-	begun := time.Now()
+	start := time.Now()
 	code, err := c.nodes.Node(node).Terminate(within)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		c.Violate("node %d has not ended %v after SIGTERM: %v", node+1, endWithin, err)
+		c.Violate("node %d has not ended %v after SIGTERM: %v", node+1, shutdownTimeout, err)
 		return errors.Join(c.nodes.Node(node).Kill(), c.nodes.Start(node))
-	case code != c.nodes.GoodEnd():
+	case code != c.nodes.CleanExitStatus():
 		c.Violate("SIGTERM ended node %d with status %d:\n%s", node+1, code, c.nodes.Node(node).Output())
 	}
-	c.drains = append(c.drains, time.Since(begun))
+	c.shutdownTimes = append(c.shutdownTimes, time.Since(start))
 	return c.nodes.Start(node)
 }
 
@@ -256,17 +256,17 @@ const codeElectionNotNeeded = 84
 
 // transferOne asks for the preferred leader of a partition that another replica leads, at a node that is drawn. Without
 // such a partition nothing happens.
-func (c *campaign) transferOne(ctx context.Context, f *fault) (happened bool, err error) {
+func (c *chaosTest) transferOne(ctx context.Context, f *fault) (injected bool, err error) {
 	f.partition = c.routes.notPreferred()
-	if f.partition == nobody {
+	if f.partition == noNode {
 		return false, nil
 	}
 	p := c.Partitions[f.partition]
-	conn, hangUp, err := c.dial(ctx, c.draw.IntN(c.nodes.Nodes()))
+	conn, closeConn, err := c.dial(ctx, c.rng.IntN(c.nodes.Nodes()))
 	if err != nil {
 		return false, err
 	}
-	defer hangUp()
+	defer closeConn()
 	err = conn.ElectPreferredLeader(p.Topic, p.Index)
 	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) {
 		if code.Code != codeElectionNotNeeded {

@@ -20,10 +20,10 @@ import (
 
 const (
 	// kafkaPatience takes the place of patience: a JVM starts slowly on a machine that has much to do.
-	kafkaPatience = 3 * time.Minute
+	kafkaSettleTimeout = 3 * time.Minute
 	// anotherName is added to a producer's name in the history when it begins anew: what it has left in doubt may be stored
 	// late, and that would be no wrong order of what it sends from then on.
-	anotherName = 10_000
+	nameStep = 10_000
 )
 
 // errKcatGaveUp ends a run of kcat that does not say any more which record is meant.
@@ -32,7 +32,7 @@ var errKcatGaveUp = errors.New("kcat gave up a record")
 // startKafka collects and starts nodes of Apache Kafka. Their settings are its defaults, but for the replication factors, for
 // min.insync.replicas, without which it would promise nothing, and for log.retention.ms: the batches of the producers of our
 // own say that they are of 1970.
-func (c *campaign) startKafka(ctx context.Context, dir string) error {
+func (c *chaosTest) startKafka(ctx context.Context, dir string) error {
 	lib, err := apachekafka.Download(ctx, filepath.Join(dir, "jars"))
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (c *campaign) startKafka(ctx context.Context, dir string) error {
 
 // controller is the node that leads the controllers, or nobody. Apache Kafka names any node in its metadata, so that it is
 // asked for the leader of its quorum.
-func (c *campaign) controller() int {
+func (c *chaosTest) controller() int {
 	if !c.cfg.kafka {
 		return c.routes.controller()
 	}
@@ -61,14 +61,14 @@ func (c *campaign) controller() int {
 			return leader
 		}
 	}
-	return nobody
+	return noNode
 }
 
 // quorumLeader asks one node of Apache Kafka which node leads the controllers.
-func (c *campaign) quorumLeader(node int) (int, error) {
-	conn, err := rawclient.Dial(c.nodes.Addr(node), rawclient.Options{Timeout: askWithin})
+func (c *chaosTest) quorumLeader(node int) (int, error) {
+	conn, err := rawclient.Dial(c.nodes.Addr(node), rawclient.Options{Timeout: pollTimeout})
 	if err != nil {
-		return nobody, err
+		return noNode, err
 	}
 	defer conn.Close()
 	req := kmsg.NewPtrDescribeQuorumRequest()
@@ -76,21 +76,21 @@ func (c *campaign) quorumLeader(node int) (int, error) {
 	topic.Topic = "__cluster_metadata"
 	topic.Partitions = append(topic.Partitions, kmsg.NewDescribeQuorumRequestTopicPartition())
 	req.Topics = append(req.Topics, topic)
-	answer, err := rawclient.Roundtrip[*kmsg.DescribeQuorumResponse](conn, req)
+	resp, err := rawclient.Roundtrip[*kmsg.DescribeQuorumResponse](conn, req)
 	if err != nil {
-		return nobody, err
+		return noNode, err
 	}
-	if err := kerr.ErrorForCode(answer.ErrorCode); err != nil {
-		return nobody, err
+	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+		return noNode, err
 	}
-	if len(answer.Topics) != 1 || len(answer.Topics[0].Partitions) != 1 {
-		return nobody, errors.New("the answer has no leader")
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return noNode, errors.New("the answer has no leader")
 	}
-	return int(answer.Topics[0].Partitions[0].LeaderID) - 1, nil // ids count from 1
+	return int(resp.Topics[0].Partitions[0].LeaderID) - 1, nil // ids count from 1
 }
 
 // refusal is a batch that was right and was refused: with which code, and what was known of it.
-type refusal struct {
+type rejection struct {
 	code  int16
 	known string
 }
@@ -104,10 +104,10 @@ const (
 )
 
 // refusals counts them.
-type refusals map[refusal]int
+type rejections map[rejection]int
 
 // String is one line for each code and kind.
-func (r refusals) String() string {
+func (r rejections) String() string {
 	var lines []string
 	for what, times := range r {
 		name := "an unknown code"
@@ -121,16 +121,16 @@ func (r refusals) String() string {
 }
 
 // refuse counts one. It reports whether the same batch may be sent again, as a client would.
-func (c *campaign) refuse(code int16, known string) (again bool) {
+func (c *chaosTest) countRejection(code int16, known string) (again bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.refusals[refusal{code, known}]++
+	c.rejections[rejection{code, known}]++
 	return kerr.IsRetriable(kerr.ErrorForCode(code))
 }
 
 // refusedByKafka counts an answer that OnceMQ may not give. After one that a client cannot retry the producer goes on as
 // another one.
-func (p *producer) refusedByKafka(s *sent, code int16) error {
+func (p *producer) rejectedByKafka(s *sent, code int16) error {
 	known := knownNothing
 	switch {
 	case s.base != -1:
@@ -138,35 +138,35 @@ func (p *producer) refusedByKafka(s *sent, code int16) error {
 	case s.tries > 1:
 		known = knownSent
 	}
-	if p.c.refuse(code, known) {
+	if p.c.countRejection(code, known) {
 		return errAgain
 	}
-	p.beginAnew()
+	p.reset()
 	return errWrong
 }
 
 // beginAnew makes a producer another one, with an id of its own: what is in doubt stays so.
-func (p *producer) beginAnew() {
+func (p *producer) reset() {
 	p.id, p.recent = -1, nil
-	p.name += anotherName
+	p.name += nameStep
 }
 
 // refusedByKafka counts an answer to a probe, as that of a producer.
-func (p *probe) refusedByKafka(code int16) {
-	if !p.c.refuse(code, knownProbe) {
-		p.refused.Store(true)
+func (p *probe) rejectedByKafka(code int16) {
+	if !p.c.countRejection(code, knownProbe) {
+		p.fatal.Store(true)
 	}
 }
 
 // beginAnew makes a probe another producer.
-func (p *probe) beginAnew(ctx context.Context) {
+func (p *probe) reset(ctx context.Context) {
 	p.id, p.next = -1, 0
-	p.name += anotherName
-	p.identify(ctx)
+	p.name += nameStep
+	p.initProducerID(ctx)
 }
 
 // beginAnew replaces a client that has given up, and reports whether it could.
-func (f *franz) beginAnew() bool {
+func (f *franz) reset() bool {
 	client, err := newFranzClient(f.c)
 	if err != nil {
 		f.c.Violate("%v", err)
@@ -175,30 +175,30 @@ func (f *franz) beginAnew() bool {
 	f.client.Close()
 	f.client = client
 	f.gaveUp.Store(false)
-	f.name += anotherName
+	f.name += nameStep
 	clear(f.numbers)
 	return true
 }
 
 // playKafka runs load and report. What could not be measured is an error, and what was measured until then is printed.
-func (c *campaign) playKafka(ctx context.Context) error {
+func (c *chaosTest) runKafka(ctx context.Context) error {
 	err := c.load(ctx)
 	if ctx.Err() != nil {
 		return err
 	}
 	if errors.Is(err, harness.ErrViolated) { // of settle
-		err = fmt.Errorf("the cluster did not become whole in %v: %s", c.patience, c.routes.why())
+		err = fmt.Errorf("the cluster did not become whole in %v: %s", c.settleTimeout, c.routes.why())
 	}
-	return errors.Join(err, c.verdict(ctx))
+	return errors.Join(err, c.verify(ctx))
 }
 
 // kafkaReport prints what was measured of Apache Kafka. Nothing of it is an error: what could not be measured was one before.
-func (c *campaign) kafkaReport() error {
+func (c *chaosTest) kafkaReport() error {
 	c.report("the replicas on disk were not compared")
 	fmt.Fprintln(c.Out, c.Check())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	fmt.Fprint(c.Out, c.refusals)
+	fmt.Fprint(c.Out, c.rejections)
 	for _, f := range c.Findings() {
 		fmt.Fprintf(c.Out, "%d times what would be a violation of OnceMQ, first: %s\n", f.Count, f.First)
 	}

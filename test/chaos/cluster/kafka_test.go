@@ -11,9 +11,9 @@ import (
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 )
 
-func newKafkaTestCampaign(t *testing.T) *campaign {
+func newKafkaFixture(t *testing.T) *chaosTest {
 	t.Helper()
-	c := newTestCampaign(t)
+	c := newFixture(t)
 	c.cfg.kafka = true
 	c.Tolerate()
 	return c
@@ -29,7 +29,7 @@ func TestKafkaFlags(t *testing.T) {
 }
 
 // Without the programs that it needs the campaign says so.
-func TestKafkaIsMissing(t *testing.T) {
+func TestKafkaNeedsJavaAndMaven(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	t.Setenv("TMPDIR", t.TempDir())
 	var out strings.Builder
@@ -41,46 +41,46 @@ func TestKafkaIsMissing(t *testing.T) {
 
 // A producer of which the first batch was answered and the second was not goes on after each answer as a client would: with
 // the same batches, or as another producer. Nothing is a violation, and the refusals are counted.
-func TestKafkaRefuses(t *testing.T) {
+func TestKafkaRejectionsAreCounted(t *testing.T) {
 	for _, test := range []struct {
-		name    string
-		answers []kmsg.Response
-		counted refusal
-		err     error
-		anew    bool
+		name      string
+		responses []kmsg.Response
+		counted   rejection
+		err       error
+		anew      bool
 	}{
-		{"a stored batch is out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, refusal{45, knownStored}, errWrong, true},
-		{"one in doubt is", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, refusal{45, knownSent}, errWrong, true},
-		{"the id is unknown", []kmsg.Response{fakebroker.Produced(59, -1)}, refusal{59, knownStored}, errWrong, true},
-		{"no such topic now", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, refusal{3, knownStored}, errAgain, false},
-		{"its disk", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, refusal{56, knownStored}, errAgain, false},
+		{"a stored batch is out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, knownStored}, errWrong, true},
+		{"one in doubt is", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, knownSent}, errWrong, true},
+		{"the id is unknown", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, knownStored}, errWrong, true},
+		{"no such topic now", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, knownStored}, errAgain, false},
+		{"its disk", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, knownStored}, errAgain, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newKafkaTestCampaign(t)
+			c := newKafkaFixture(t)
 			p := c.producers[0]
 			p.begin(4, 0)
 			if err := p.stored(p.newBatch(), 0); err != nil {
 				t.Fatal(err)
 			}
 			p.newBatch().tries = 1
-			conn, _ := fakebroker.Client(t, test.answers...)
+			conn, _ := fakebroker.Client(t, test.responses...)
 			if err := p.confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}
-			if len(c.refusals) != 1 || c.refusals[test.counted] != 1 {
-				t.Errorf("counted %v, want %v", c.refusals, test.counted)
+			if len(c.rejections) != 1 || c.rejections[test.counted] != 1 {
+				t.Errorf("counted %v, want %v", c.rejections, test.counted)
 			}
-			if anew := p.id == -1 && len(p.recent) == 0 && p.name == anotherName; anew != test.anew {
+			if anew := p.id == -1 && len(p.recent) == 0 && p.name == nameStep; anew != test.anew {
 				t.Errorf("begins anew: %v, want %v", anew, test.anew)
 			}
-			noted(t, c, "")
+			wantViolation(t, c, "")
 		})
 	}
 }
 
 // Another offset for a retry is counted by the checker, and the run goes on.
-func TestKafkaContradictsItself(t *testing.T) {
-	c := newKafkaTestCampaign(t)
+func TestKafkaOffsetMismatchIsCounted(t *testing.T) {
+	c := newKafkaFixture(t)
 	p := c.producers[0]
 	p.begin(4, 0)
 	s := p.newBatch()
@@ -94,11 +94,11 @@ func TestKafkaContradictsItself(t *testing.T) {
 	if p.at.History.Check().Contradicted == 0 || len(c.Findings()) != 1 {
 		t.Errorf("%v, %v", p.at.History.Check(), c.Findings())
 	}
-	noted(t, c, "")
+	wantViolation(t, c, "")
 }
 
-func TestRefusals(t *testing.T) {
-	r := refusals{{45, knownStored}: 14, {45, knownNothing}: 1, {-77, knownProbe}: 2}
+func TestRejectionsString(t *testing.T) {
+	r := rejections{{45, knownStored}: 14, {45, knownNothing}: 1, {-77, knownProbe}: 2}
 	const want = "batches of probes answered -77 (UNKNOWN_SERVER_ERROR): 2\n" +
 		"batches that were sent for the first time answered 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 1\n" +
 		"valid retries of batches whose success had been answered answered 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 14\n"

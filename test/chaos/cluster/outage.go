@@ -31,12 +31,12 @@ type outages struct {
 func newOutages() *outages { return &outages{of: make(map[row][]time.Duration)} }
 
 // add notes one.
-func (o *outages) add(k kind, r role, away time.Duration) {
-	o.of[row{k, r}] = append(o.of[row{k, r}], away)
+func (o *outages) add(k kind, r role, outage time.Duration) {
+	o.of[row{k, r}] = append(o.of[row{k, r}], outage)
 }
 
 // judged reports whether a majority was up all the time.
-func (r row) judged() bool { return r.kind.majority() }
+func (r row) limited() bool { return r.kind.majority() }
 
 // majority reports whether most nodes work through a fault of a kind.
 func (k kind) majority() bool { return k != killAll && k != killMost }
@@ -57,7 +57,7 @@ func (o *outages) String() string {
 			}
 		}
 	}
-	if all := o.judged(ofLeader); len(all) > 0 {
+	if all := o.withMajority(ofLeader); len(all) > 0 {
 		o.line(&b, "all", "partitions whose leader it was", all)
 	}
 	return b.String()
@@ -70,27 +70,27 @@ func (o *outages) line(b *strings.Builder, fault, role string, all []time.Durati
 }
 
 // judged are the outages of these roles while a majority was up.
-func (o *outages) judged(roles ...role) []time.Duration {
+func (o *outages) withMajority(roles ...role) []time.Duration {
 	var all []time.Duration
-	for r, away := range o.of {
-		if r.judged() && slices.Contains(roles, r.role) {
-			all = append(all, away...)
+	for r, outage := range o.of {
+		if r.limited() && slices.Contains(roles, r.role) {
+			all = append(all, outage...)
 		}
 	}
 	return all
 }
 
 // percentileOf is how many outages there must be for a percentile: of fewer, the 99th is the worst.
-const percentileOf = 100
+const minPercentileSamples = 100
 
 // judge holds the outages against bounds; 0 is none. The percentile is that of the partitions whose leader it happened to,
 // if those are percentileOf at least, the worst that of all.
-func (o *outages) judge(p99, worst time.Duration) error {
+func (o *outages) checkLimits(p99, worst time.Duration) error {
 	var errs []error
-	if led := slices.Sorted(slices.Values(o.judged(ofLeader))); p99 > 0 && len(led) >= percentileOf && percentile(led, 99) > p99 {
+	if led := slices.Sorted(slices.Values(o.withMajority(ofLeader))); p99 > 0 && len(led) >= minPercentileSamples && percentile(led, 99) > p99 {
 		errs = append(errs, fmt.Errorf("partitions were away for %v at the 99th percentile, at most %v is promised", rounded(percentile(led, 99)), p99))
 	}
-	if all := o.judged(ofLeader, ofOthers); worst > 0 && len(all) > 0 && slices.Max(all) > worst {
+	if all := o.withMajority(ofLeader, ofOthers); worst > 0 && len(all) > 0 && slices.Max(all) > worst {
 		errs = append(errs, fmt.Errorf("a partition was away for %v, at most %v is promised", rounded(slices.Max(all)), worst))
 	}
 	return errors.Join(errs...)
@@ -99,7 +99,7 @@ func (o *outages) judge(p99, worst time.Duration) error {
 // measure notes how long each partition was away by a fault that began and was over at these times, and says which was away
 // for the longest time, and since when. leaders are those before it. Everything up to now counts: what comes late of a fault
 // is its doing as well.
-func (c *campaign) measure(f fault, leaders []int, begun, over time.Time) string {
+func (c *chaosTest) measure(f fault, leaders []int, start, over time.Time) string {
 	now := time.Now()
 	longest, which := time.Duration(0), "none"
 	for i, p := range c.probes {
@@ -107,13 +107,13 @@ func (c *campaign) measure(f fault, leaders []int, begun, over time.Time) string
 		switch {
 		case !f.kind.majority():
 			r, floor = ofAll, over
-		case i == f.partition, f.node != nobody && leaders[i] == f.node:
+		case i == f.partition, f.node != noNode && leaders[i] == f.node:
 			r = ofLeader
 		}
-		away, since := p.away(floor, begun, now)
-		c.outages.add(f.kind, r, away)
-		if away > longest {
-			longest, which = away, fmt.Sprintf("%v (%s) for %v from %v on", p.at, r, rounded(away), rounded(since.Sub(begun)))
+		outage, since := p.outage(floor, start, now)
+		c.outages.add(f.kind, r, outage)
+		if outage > longest {
+			longest, which = outage, fmt.Sprintf("%v (%s) for %v from %v on", p.at, r, rounded(outage), rounded(since.Sub(start)))
 		}
 	}
 	return which
@@ -128,10 +128,10 @@ func rounded(d time.Duration) time.Duration {
 
 // phases measure how many records are stored in a second: all of the time, and while one node is down, frozen or cut off.
 type phases struct {
-	last        time.Time
-	written     int64
-	inFault     bool
-	whole, hurt throughput
+	last              time.Time
+	written           int64
+	inFault           bool
+	healthy, degraded throughput
 }
 
 // throughput is how many records were stored in how much time.
@@ -151,14 +151,14 @@ func (p *phases) begin(written int64) { p.last, p.written = time.Now(), written 
 
 // fault ends a time in which all was whole.
 func (p *phases) fault(f fault, written int64) {
-	p.enter(&p.whole, written)
+	p.enter(&p.healthy, written)
 	p.inFault = f.kind == kill || f.kind == pause || f.kind == isolate
 }
 
 // over ends the time of a fault.
 func (p *phases) over(written int64) {
 	if p.inFault {
-		p.enter(&p.hurt, written)
+		p.enter(&p.degraded, written)
 	}
 	p.inFault = false
 	p.begin(written)

@@ -15,41 +15,41 @@ import (
 
 const (
 	// probeEvery is the pace of a probe.
-	probeEvery = 20 * time.Millisecond
+	probeInterval = 20 * time.Millisecond
 	// probeWithin bounds the wait for one answer: a node that is frozen costs the probe so much each time.
-	probeWithin = 200 * time.Millisecond
+	probeTimeout = 200 * time.Millisecond
 )
 
 // probe stores one record after the other in a partition and notes when each was stored: how long the partition is away is
 // how long nothing was. A record is sent again, to all nodes at once, until it is stored: as the same batch of one producer,
 // so that it is there once.
 type probe struct {
-	c     *campaign
-	at    *harness.Partition
-	name  int32
-	id    batch.ProducerID
-	next  int64
-	home  int                 // the node that stored the last one, or nobody
-	conns []*rawclient.Client // one to each node, or nil
+	c        *chaosTest
+	at       *harness.Partition
+	name     int32
+	id       batch.ProducerID
+	next     int64
+	lastNode int                 // the node that stored the last one, or nobody
+	conns    []*rawclient.Client // one to each node, or nil
 	// refused: by Apache Kafka, for good; it is gone on with another id.
-	refused atomic.Bool
+	fatal atomic.Bool
 
 	mu        sync.Mutex
 	successes []time.Time // in their order
 }
 
-func newProbe(c *campaign, partition int) *probe {
+func newProbe(c *chaosTest, partition int) *probe {
 	return &probe{
 		c: c, at: c.Partitions[partition], name: int32(probeName + partition), id: -1,
-		home: nobody, conns: make([]*rawclient.Client, c.nodes.Nodes()),
+		lastNode: noNode, conns: make([]*rawclient.Client, c.nodes.Nodes()),
 	}
 }
 
 // run probes until stop is closed or ctx ends. What was sent last is stored before that, unless ctx ends.
 func (p *probe) run(ctx context.Context, stop <-chan struct{}) {
-	defer p.hangUp()
-	p.identify(ctx)
-	ticker := time.NewTicker(probeEvery)
+	defer p.closeConn()
+	p.initProducerID(ctx)
+	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
 	for {
 		p.storeOne(ctx)
@@ -64,11 +64,11 @@ func (p *probe) run(ctx context.Context, stop <-chan struct{}) {
 }
 
 // identify sees to a producer id.
-func (p *probe) identify(ctx context.Context) {
+func (p *probe) initProducerID(ctx context.Context) {
 	for p.id == -1 && ctx.Err() == nil {
 		for node := range p.conns {
 			if p.id == -1 {
-				p.id, _, _ = p.c.askForID(ctx, node)
+				p.id, _, _ = p.c.requestID(ctx, node)
 			}
 		}
 		p.c.Backoff(ctx)
@@ -81,16 +81,16 @@ func (p *probe) storeOne(ctx context.Context) {
 	raw := rawclient.Idempotent(p.id, 0, batch.Sequence(p.next), value).Bytes()
 	id := p.at.History.Invoke(p.name, p.next, 1)
 	p.next++
-	p.refused.Store(false) // by one node while another one stored it
+	p.fatal.Store(false) // by one node while another one stored it
 	for ctx.Err() == nil {
-		if p.home != nobody && p.attempt(p.home, raw, id) {
+		if p.lastNode != noNode && p.attempt(p.lastNode, raw, id) {
 			return
 		}
-		if p.home = p.everywhere(raw, id); p.home != nobody {
+		if p.lastNode = p.broadcast(raw, id); p.lastNode != noNode {
 			return
 		}
-		if p.refused.Swap(false) {
-			p.beginAnew(ctx)
+		if p.fatal.Swap(false) {
+			p.reset(ctx)
 			return
 		}
 		select {
@@ -103,7 +103,7 @@ func (p *probe) storeOne(ctx context.Context) {
 }
 
 // everywhere sends a batch to all nodes at once and returns one that has stored it, or nobody.
-func (p *probe) everywhere(raw []byte, id history.SendID) int {
+func (p *probe) broadcast(raw []byte, id history.SendID) int {
 	stored := make([]bool, len(p.conns))
 	var attempts sync.WaitGroup
 	for node := range p.conns {
@@ -118,7 +118,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 	conn := p.conns[node]
 	if conn == nil {
 		var err error
-		if conn, err = rawclient.Dial(p.c.nodes.Addr(node), rawclient.Options{Timeout: probeWithin}); err != nil {
+		if conn, err = rawclient.Dial(p.c.nodes.Addr(node), rawclient.Options{Timeout: probeTimeout}); err != nil {
 			return false
 		}
 		p.conns[node] = conn
@@ -137,7 +137,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 	case harness.CodeNotLeader, harness.CodeTimedOut, harness.CodeNotEnoughReplicas, harness.CodeNotEnoughReplicasAfterAppend:
 	default:
 		if p.c.cfg.kafka {
-			p.refusedByKafka(a.Code)
+			p.rejectedByKafka(a.Code)
 			return false
 		}
 		p.c.Violate("probe, node %d, %v: error code %d %s to a batch that is right", node+1, p.at, a.Code, a.Text)
@@ -145,7 +145,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 	return false
 }
 
-func (p *probe) hangUp() {
+func (p *probe) closeConn() {
 	for _, conn := range p.conns {
 		if conn != nil {
 			_ = conn.Close()
@@ -162,7 +162,7 @@ func (p *probe) success(at time.Time) {
 // away returns the longest time between two successes, of which the first is before to and the second after from. What is
 // before from counts only when the partition could have been there then: away counts from floor on, when that is later. It
 // forgets the successes that no later call needs. begun is when it was stored last before.
-func (p *probe) away(floor, from, to time.Time) (longest time.Duration, begun time.Time) {
+func (p *probe) outage(floor, from, to time.Time) (longest time.Duration, start time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	first, _ := slices.BinarySearchFunc(p.successes, from, time.Time.Compare)
@@ -172,9 +172,9 @@ func (p *probe) away(floor, from, to time.Time) (longest time.Duration, begun ti
 			last = floor
 		}
 		if d := p.successes[i].Sub(last); d > longest {
-			longest, begun = d, last
+			longest, start = d, last
 		}
 	}
 	p.successes = slices.Delete(p.successes, 0, max(first-1, 0))
-	return longest, begun
+	return longest, start
 }

@@ -47,7 +47,7 @@ type sent struct {
 // unknown is sent again, byte for byte and in order, over the next connection, to whichever node leads then, until there is
 // an answer.
 type producer struct {
-	c         *campaign
+	c         *chaosTest
 	partition int
 	at        *harness.Partition
 	name      int32 // in the history
@@ -62,7 +62,7 @@ type producer struct {
 	caught    int64     // the generation that this producer last reported to have caught up with
 }
 
-func newProducer(c *campaign, name int32) *producer {
+func newProducer(c *chaosTest, name int32) *producer {
 	partition := int(name) % len(c.Partitions)
 	return &producer{
 		c: c, partition: partition, at: c.Partitions[partition], name: name, id: -1,
@@ -92,14 +92,14 @@ func (p *producer) run(ctx context.Context, stop <-chan struct{}) {
 // connection is the life of one connection. Its error says only why it ended; what a broker did wrong is noted.
 func (p *producer) connection(ctx context.Context, stop <-chan struct{}) error {
 	generation := p.c.generation.Load()
-	if err := p.identify(ctx); err != nil {
+	if err := p.initProducerID(ctx); err != nil {
 		return err
 	}
-	conn, hangUp, err := p.c.dialLeader(ctx, p.partition)
+	conn, closeConn, err := p.c.dialLeader(ctx, p.partition)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	for range 2 {
 		if err := p.confirm(conn); err != nil {
 			return err
@@ -118,11 +118,11 @@ func (p *producer) connection(ctx context.Context, stop <-chan struct{}) error {
 
 // identify sees to a producer id: now and then a new one, from any node, or a new epoch. Everything that is in doubt under
 // the old one is confirmed first, so a change waits until nothing is.
-func (p *producer) identify(ctx context.Context) error {
+func (p *producer) initProducerID(ctx context.Context) error {
 	doubt := slices.ContainsFunc(p.recent, func(s *sent) bool { return s.base == -1 })
 	switch {
 	case p.id == -1 || !doubt && p.rng.IntN(newIDIn) == 0:
-		id, epoch, err := p.c.askForID(ctx, p.rng.IntN(p.c.nodes.Nodes()))
+		id, epoch, err := p.c.requestID(ctx, p.rng.IntN(p.c.nodes.Nodes()))
 		if err == nil {
 			p.begin(id, epoch)
 		}
@@ -136,12 +136,12 @@ func (p *producer) identify(ctx context.Context) error {
 }
 
 // askForID asks a node for a producer id. It may say that it has none yet, and nothing else.
-func (c *campaign) askForID(ctx context.Context, node int) (batch.ProducerID, batch.Epoch, error) {
-	conn, hangUp, err := harness.DialTo(ctx, c.nodes.Addr(node), idWithin)
+func (c *chaosTest) requestID(ctx context.Context, node int) (batch.ProducerID, batch.Epoch, error) {
+	conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(node), idWithin)
 	if err != nil {
 		return -1, -1, err
 	}
-	defer hangUp()
+	defer closeConn()
 	id, epoch, err := conn.InitProducerID()
 	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && code.Code != harness.CodeCoordinatorLoading {
 		c.Violate("node %d: %v", node+1, err)
@@ -174,7 +174,7 @@ func (p *producer) confirm(conn *rawclient.Client) error {
 
 func (p *producer) request(s *sent) *kmsg.ProduceRequest {
 	req := rawclient.ProduceRequest(produceVersion, p.at.Topic, p.at.Index, s.bytes)
-	req.TimeoutMillis = int32(answerAsked / time.Millisecond)
+	req.TimeoutMillis = int32(produceTimeout / time.Millisecond)
 	return req
 }
 
@@ -256,7 +256,7 @@ func (p *producer) broken(conn *rawclient.Client, inFlight []*sent, err error) e
 }
 
 func (p *producer) idle(ctx context.Context, stop <-chan struct{}, d time.Duration) {
-	timer := time.NewTimer(min(d, retryEvery))
+	timer := time.NewTimer(min(d, retryBackoff))
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -284,11 +284,11 @@ func (p *producer) send(ctx context.Context, conn *rawclient.Client, s *sent, al
 
 // echo sends a batch that is on its way to another node, or to the same one. That it is refused there says nothing.
 func (p *producer) echo(ctx context.Context, s *sent) error {
-	conn, hangUp, err := p.c.dial(ctx, p.rng.IntN(p.c.nodes.Nodes()))
+	conn, closeConn, err := p.c.dial(ctx, p.rng.IntN(p.c.nodes.Nodes()))
 	if err != nil {
 		return nil
 	}
-	defer hangUp()
+	defer closeConn()
 	s.tries++
 	p.c.stats.resent.Add(1)
 	if err := conn.Send(p.request(s)); err != nil {
@@ -363,7 +363,7 @@ func (p *producer) receive(conn *rawclient.Client, s *sent, behind bool) error {
 		return errAgain
 	}
 	if p.c.cfg.kafka {
-		return p.refusedByKafka(s, a.Code)
+		return p.rejectedByKafka(s, a.Code)
 	}
 	p.c.Violate("producer %d (id %d epoch %d), %v: error code %d %s to a batch that is right, known offset %d",
 		p.name, p.id, p.epoch, p.at, a.Code, a.Text, s.base)
@@ -380,7 +380,7 @@ func (p *producer) stored(s *sent, base batch.Offset) error {
 	if s.base != base {
 		p.c.Violate("producer %d (id %d epoch %d), %v: a batch was stored at %d, its retry was answered %d",
 			p.name, p.id, p.epoch, p.at, s.base, base)
-		p.beginAnew()
+		p.reset()
 		return errWrong
 	}
 	return nil

@@ -19,20 +19,20 @@ import (
 
 // checkedData is as much of what `oncemq check-data --json` prints as is needed.
 type checkedData struct {
-	Sound      bool     `json:"sound"`
-	Damage     []string `json:"damage"`
+	OK         bool     `json:"sound"`
+	Corruption []string `json:"damage"`
 	Partitions []struct {
 		Topic     string `json:"topic"`
 		Partition int32  `json:"partition"`
 		Directory string `json:"directory"`
-		Sound     bool   `json:"sound"`
+		OK        bool   `json:"sound"`
 		WhyNot    string `json:"why_not"`
 	} `json:"partitions"`
 }
 
 // compareReplicas demands that each data directory is sound, and that all replicas of a partition hold the same batches. The
 // nodes must have ended. It returns how many batches each replica holds, of all partitions together.
-func (c *campaign) compareReplicas(ctx context.Context) (batches int, err error) {
+func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error) {
 	type held struct {
 		node int
 		log  []storedBatch
@@ -44,7 +44,7 @@ func (c *campaign) compareReplicas(ctx context.Context) (batches int, err error)
 		if err != nil {
 			return 0, err
 		}
-		if !found.Sound {
+		if !found.OK {
 			c.Violate("node %d: the data directory is damaged: %+v", node+1, found)
 			continue
 		}
@@ -63,8 +63,8 @@ func (c *campaign) compareReplicas(ctx context.Context) (batches int, err error)
 			c.Violate("%v has %d replicas on disk, want %d", p, len(all), want)
 		}
 		for _, other := range all {
-			if wrong := difference(all[0].log, other.log); wrong != "" {
-				c.Violate("%v: the replicas of nodes %d and %d differ: %s", p, all[0].node+1, other.node+1, wrong)
+			if problem := difference(all[0].log, other.log); problem != "" {
+				c.Violate("%v: the replicas of nodes %d and %d differ: %s", p, all[0].node+1, other.node+1, problem)
 			}
 		}
 		if len(all) > 0 {

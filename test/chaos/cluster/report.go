@@ -12,7 +12,7 @@ import (
 )
 
 // written is how many records were acknowledged to the producers of our own and to franz-go.
-func (c *campaign) written() int64 {
+func (c *chaosTest) written() int64 {
 	n := c.stats.records.Load()
 	for _, f := range c.franz {
 		n += f.stored.Load()
@@ -22,28 +22,28 @@ func (c *campaign) written() int64 {
 
 // finish demands, when nobody writes any more, that the cluster is whole and that each node serves, and reads everything
 // back.
-func (c *campaign) finish(ctx context.Context) error {
+func (c *chaosTest) finish(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	var asking sync.WaitGroup
-	asking.Go(func() { c.routes.run(ctx) })
-	defer asking.Wait()
+	var polling sync.WaitGroup
+	polling.Go(func() { c.routes.run(ctx) })
+	defer polling.Wait()
 	defer cancel()
-	c.sleep(ctx, quiet)
+	c.sleep(ctx, quietPeriod)
 	since := time.Now()
 	for !c.routes.settled(since) && ctx.Err() == nil {
-		if time.Since(since) > c.patience {
+		if time.Since(since) > c.settleTimeout {
 			c.Violate("at the end the cluster is not whole: %s", c.routes.why())
 			break
 		}
-		c.sleep(ctx, askEvery)
+		c.sleep(ctx, pollInterval)
 	}
 	for node := range c.nodes.Nodes() {
-		if _, _, err := c.askForID(ctx, node); err != nil {
+		if _, _, err := c.requestID(ctx, node); err != nil {
 			c.Violate("at the end node %d gives no producer id: %v", node+1, err)
 		}
 	}
 	for i, p := range c.Partitions {
-		if err := c.patiently(ctx, i, func(conn *rawclient.Client) error { return c.ReadBackOne(conn, p) }); err != nil {
+		if err := c.withRetries(ctx, i, func(conn *rawclient.Client) error { return c.ReadBackOne(conn, p) }); err != nil {
 			return fmt.Errorf("read %v back: %w", p, err)
 		}
 	}
@@ -51,14 +51,14 @@ func (c *campaign) finish(ctx context.Context) error {
 }
 
 // patiently gives work as many connections to the leader of a partition as it needs.
-func (c *campaign) patiently(ctx context.Context, partition int, work func(*rawclient.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, c.patience)
+func (c *chaosTest) withRetries(ctx context.Context, partition int, work func(*rawclient.Client) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	for {
-		conn, hangUp, err := c.dialLeader(ctx, partition)
+		conn, closeConn, err := c.dialLeader(ctx, partition)
 		if err == nil {
 			err = work(conn)
-			hangUp()
+			closeConn()
 		}
 		if err == nil || ctx.Err() != nil {
 			return err
@@ -68,11 +68,11 @@ func (c *campaign) patiently(ctx context.Context, partition int, work func(*rawc
 }
 
 // verdict reads everything back, stops all nodes in good order, compares their logs and judges what was read.
-func (c *campaign) verdict(ctx context.Context) error {
+func (c *chaosTest) verify(ctx context.Context) error {
 	if err := c.finish(ctx); err != nil {
 		return err
 	}
-	within, cancel := context.WithTimeout(ctx, c.patience)
+	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	if c.cfg.kafka {
 		return c.kafkaReport()
@@ -92,25 +92,25 @@ func (c *campaign) verdict(ctx context.Context) error {
 	if c.cfg.nodes < 3 { // without one of them there is no majority
 		return nil
 	}
-	return c.outages.judge(c.cfg.p99, c.cfg.worst)
+	return c.outages.checkLimits(c.cfg.p99, c.cfg.worst)
 }
 
 // report prints what was measured, and at its end what is known of the replicas.
-func (c *campaign) report(replicas string) {
+func (c *chaosTest) report(replicas string) {
 	fmt.Fprint(c.Out, c.outages)
-	drains := slices.Sorted(slices.Values(c.drains))
-	if len(drains) > 0 {
-		fmt.Fprintf(c.Out, "SIGTERM to the end: median %v, longest %v\n", rounded(percentile(drains, 50)), rounded(drains[len(drains)-1]))
+	shutdownTimes := slices.Sorted(slices.Values(c.shutdownTimes))
+	if len(shutdownTimes) > 0 {
+		fmt.Fprintf(c.Out, "SIGTERM to the end: median %v, longest %v\n", rounded(percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))
 	}
-	for _, f := range c.foreigners {
-		fmt.Fprintf(c.Out, "%s was answered %d records\n", f.title, len(f.sent)-f.open)
+	for _, f := range c.externals {
+		fmt.Fprintf(c.Out, "%s was answered %d records\n", f.title, len(f.sent)-f.unacked)
 	}
 	var times string
 	for _, k := range c.cfg.faults {
-		times += fmt.Sprintf(", %s %d", k, c.happened[k])
+		times += fmt.Sprintf(", %s %d", k, c.injected[k])
 	}
 	fmt.Fprintf(c.Out, "records stored: %d; a second while all was whole: %v, while a node was down, frozen or cut off: %v\n",
-		c.written(), c.phases.whole, c.phases.hurt)
+		c.written(), c.phases.healthy, c.phases.degraded)
 	fmt.Fprintf(c.Out, "seed %d%s; batches %d, sent again %d, retriable answers %d, refused and given up %d, out of order behind one %d, "+
 		"producer ids %d; %s\n", c.cfg.seed, times, c.stats.acknowledged.Load(), c.stats.resent.Load(),
 		c.stats.retriable.Load(), c.stats.refused.Load(), c.stats.pipelines.Load(), len(c.ids), replicas)

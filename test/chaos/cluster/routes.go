@@ -17,16 +17,16 @@ import (
 
 const (
 	// askEvery is how often each node is asked who leads.
-	askEvery = 50 * time.Millisecond
+	pollInterval = 50 * time.Millisecond
 	// askWithin bounds the wait for such an answer.
-	askWithin = time.Second
+	pollTimeout = time.Second
 	// codeLeaderNotAvailable says that a partition has no leader now.
 	codeLeaderNotAvailable = 5
-	nobody                 = -1
+	noNode                 = -1
 )
 
 // said is what a node said of one partition.
-type said struct {
+type partitionView struct {
 	leader    int // node, or nobody
 	epoch     int32
 	preferred int // node, or nobody
@@ -38,63 +38,63 @@ type said struct {
 type view struct {
 	at         time.Time // before it was asked
 	controller int       // node, or nobody
-	partitions []said
+	partitions []partitionView
 }
 
 // routes knows who leads each partition, as the nodes say it. Any goroutine may ask.
 type routes struct {
-	c *campaign
+	c *chaosTest
 
 	mu      sync.Mutex
-	views   []view // the last one of each node
-	newest  []said // of each partition: what was said of the highest epoch
-	problem string // why settled said no last
+	views   []view          // the last one of each node
+	newest  []partitionView // of each partition: what was said of the highest epoch
+	problem string          // why settled said no last
 }
 
-func newRoutes(c *campaign) *routes {
+func newRoutes(c *chaosTest) *routes {
 	r := &routes{c: c, views: make([]view, c.nodes.Nodes())}
 	for range c.Partitions {
-		r.newest = append(r.newest, said{leader: nobody, epoch: -1, preferred: nobody})
+		r.newest = append(r.newest, partitionView{leader: noNode, epoch: -1, preferred: noNode})
 	}
 	return r
 }
 
 // run asks all nodes again and again until ctx ends.
 func (r *routes) run(ctx context.Context) {
-	var asking sync.WaitGroup
+	var polling sync.WaitGroup
 	for node := range r.views {
-		asking.Go(func() {
+		polling.Go(func() {
 			for ctx.Err() == nil {
 				r.follow(ctx, node)
-				r.c.sleep(ctx, askEvery)
+				r.c.sleep(ctx, pollInterval)
 			}
 		})
 	}
-	asking.Wait()
+	polling.Wait()
 }
 
 // follow asks one node until the connection breaks.
 func (r *routes) follow(ctx context.Context, node int) {
-	conn, hangUp, err := harness.DialTo(ctx, r.c.nodes.Addr(node), askWithin)
+	conn, closeConn, err := harness.DialTo(ctx, r.c.nodes.Addr(node), pollTimeout)
 	if err != nil {
 		return
 	}
-	defer hangUp()
+	defer closeConn()
 	for ctx.Err() == nil {
 		at := time.Now()
-		answer, err := conn.Metadata(r.c.topicNames()...)
+		resp, err := conn.Metadata(r.c.topicNames()...)
 		if err != nil {
 			return
 		}
-		r.note(node, at, answer)
-		r.c.sleep(ctx, askEvery)
+		r.update(node, at, resp)
+		r.c.sleep(ctx, pollInterval)
 	}
 }
 
 // nodesOf returns the node of each broker id in an answer.
-func (r *routes) nodesOf(answer *kmsg.MetadataResponse) func(int32) int {
+func (r *routes) nodesOf(resp *kmsg.MetadataResponse) func(int32) int {
 	nodes := make(map[int32]int)
-	for _, b := range answer.Brokers {
+	for _, b := range resp.Brokers {
 		addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 		if node := slices.Index(r.c.nodes.Addrs(), addr); node >= 0 {
 			nodes[b.NodeID] = node
@@ -104,30 +104,30 @@ func (r *routes) nodesOf(answer *kmsg.MetadataResponse) func(int32) int {
 		if node, ok := nodes[id]; ok {
 			return node
 		}
-		return nobody
+		return noNode
 	}
 }
 
 // note takes up what a node said. A topic that it does not know, and two leaders of one epoch, are violations.
-func (r *routes) note(node int, at time.Time, answer *kmsg.MetadataResponse) {
-	nodeOf := r.nodesOf(answer)
-	v := view{at: at, controller: nodeOf(answer.ControllerID), partitions: make([]said, len(r.c.Partitions))}
+func (r *routes) update(node int, at time.Time, resp *kmsg.MetadataResponse) {
+	nodeOf := r.nodesOf(resp)
+	v := view{at: at, controller: nodeOf(resp.ControllerID), partitions: make([]partitionView, len(r.c.Partitions))}
 	known := make(map[string]kmsg.MetadataResponseTopic)
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		if t.Topic != nil {
 			known[*t.Topic] = t
 		}
 	}
 	for i, p := range r.c.Partitions {
-		v.partitions[i] = said{leader: nobody, epoch: -1, preferred: nobody}
+		v.partitions[i] = partitionView{leader: noNode, epoch: -1, preferred: noNode}
 		t := known[p.Topic.Name]
 		if t.ErrorCode != 0 && t.ErrorCode != codeLeaderNotAvailable || t.ErrorCode == 0 && t.TopicID != p.Topic.ID {
 			r.c.Violate("node %d, metadata of %v: error code %d, topic id %x, want %x", node+1, p, t.ErrorCode, t.TopicID, p.Topic.ID)
 			continue
 		}
-		for _, told := range t.Partitions {
-			if told.Partition == p.Index {
-				v.partitions[i] = saidOf(told, nodeOf)
+		for _, reported := range t.Partitions {
+			if reported.Partition == p.Index {
+				v.partitions[i] = viewOf(reported, nodeOf)
 			}
 		}
 	}
@@ -139,19 +139,19 @@ func (r *routes) note(node int, at time.Time, answer *kmsg.MetadataResponse) {
 	}
 }
 
-func saidOf(told kmsg.MetadataResponseTopicPartition, nodeOf func(int32) int) said {
-	s := said{leader: nodeOf(told.Leader), epoch: told.LeaderEpoch, preferred: nobody, replicas: len(told.Replicas), inSync: len(told.ISR)}
-	if len(told.Replicas) > 0 {
-		s.preferred = nodeOf(told.Replicas[0])
+func viewOf(reported kmsg.MetadataResponseTopicPartition, nodeOf func(int32) int) partitionView {
+	s := partitionView{leader: nodeOf(reported.Leader), epoch: reported.LeaderEpoch, preferred: noNode, replicas: len(reported.Replicas), inSync: len(reported.ISR)}
+	if len(reported.Replicas) > 0 {
+		s.preferred = nodeOf(reported.Replicas[0])
 	}
 	return s
 }
 
 // merge takes up what was said of a partition. r.mu is held.
-func (r *routes) merge(partition int, s said) {
+func (r *routes) merge(partition int, s partitionView) {
 	old := &r.newest[partition]
 	switch {
-	case s.leader == nobody: // it does not know who is next
+	case s.leader == noNode: // it does not know who is next
 	case s.epoch == old.epoch && s.leader != old.leader:
 		r.c.Violate("%v has two leaders in epoch %d: nodes %d and %d", r.c.Partitions[partition], s.epoch, old.leader+1, s.leader+1)
 	case s.epoch >= old.epoch:
@@ -179,9 +179,9 @@ func (r *routes) leaders() []int {
 func (r *routes) controller() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	newest := view{controller: nobody}
+	newest := view{controller: noNode}
 	for _, v := range r.views {
-		if v.controller != nobody && v.at.After(newest.at) {
+		if v.controller != noNode && v.at.After(newest.at) {
 			newest = v
 		}
 	}
@@ -193,11 +193,11 @@ func (r *routes) notPreferred() (partition int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, s := range r.newest {
-		if s.leader != nobody && s.preferred != nobody && s.leader != s.preferred {
+		if s.leader != noNode && s.preferred != noNode && s.leader != s.preferred {
 			return i
 		}
 	}
-	return nobody
+	return noNode
 }
 
 // settled reports whether all nodes, asked after a time, said the same leader of each partition, and that all its replicas
@@ -213,7 +213,7 @@ func (r *routes) settled(since time.Time) bool {
 		}
 		for i, s := range v.partitions {
 			first := r.views[0].partitions[i]
-			if s.leader == nobody || s.leader != first.leader || s.epoch != first.epoch || s.inSync != s.replicas || s.replicas == 0 {
+			if s.leader == noNode || s.leader != first.leader || s.epoch != first.epoch || s.inSync != s.replicas || s.replicas == 0 {
 				r.problem = fmt.Sprintf("node %d says of %v: leader %d, epoch %d, %d of %d replicas in sync; node 1: leader %d, epoch %d",
 					node+1, r.c.Partitions[i], s.leader+1, s.epoch, s.inSync, s.replicas, first.leader+1, first.epoch)
 				return false
@@ -231,9 +231,9 @@ func (r *routes) why() string {
 }
 
 // dialLeader opens a connection to the leader of a partition.
-func (c *campaign) dialLeader(ctx context.Context, partition int) (conn *rawclient.Client, hangUp func(), err error) {
+func (c *chaosTest) dialLeader(ctx context.Context, partition int) (conn *rawclient.Client, closeConn func(), err error) {
 	node := c.routes.leader(partition)
-	if node == nobody {
+	if node == noNode {
 		return nil, nil, errAgain
 	}
 	return c.dial(ctx, node)

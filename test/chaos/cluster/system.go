@@ -21,7 +21,7 @@ type system interface {
 	// AwaitReady waits until all nodes serve and returns how long after its start the last one did.
 	AwaitReady(ctx context.Context) (time.Duration, error)
 	// GoodEnd is the exit status after SIGTERM.
-	GoodEnd() int
+	CleanExitStatus() int
 	// Close kills all nodes that still run.
 	Close() error
 }
@@ -55,7 +55,7 @@ func (o oncemq) Node(i int) process { return o.Cluster.Node(i) }
 func (o oncemq) Data(i int) string { return o.Config(i).Data }
 
 // GoodEnd implements system.
-func (o oncemq) GoodEnd() int { return 0 }
+func (o oncemq) CleanExitStatus() int { return 0 }
 
 // kafkaNodes are nodes of Apache Kafka.
 type kafkaNodes struct{ *apachekafka.Cluster }
@@ -64,4 +64,4 @@ type kafkaNodes struct{ *apachekafka.Cluster }
 func (k kafkaNodes) Node(i int) process { return k.Cluster.Node(i) }
 
 // GoodEnd implements system.
-func (k kafkaNodes) GoodEnd() int { return apachekafka.TerminatedStatus }
+func (k kafkaNodes) CleanExitStatus() int { return apachekafka.TerminatedStatus }

@@ -13,16 +13,16 @@ import (
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-func newTestCampaign() *campaign {
-	c := newCampaign(config{producers: 1, seed: 1}, io.Discard)
+func newFixture() *chaosTest {
+	c := newChaosTest(config{producers: 1, seed: 1}, io.Discard)
 	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	c.producers = []*producer{newProducer(c, 0)}
 	return c
 }
 
 // answering returns a client whose requests are answered, in order, with these messages.
-func answering(t *testing.T, answers ...kmsg.Response) *rawclient.Client {
-	c, _ := fakebroker.Client(t, answers...)
+func fakeClient(t *testing.T, events ...kmsg.Response) *rawclient.Client {
+	c, _ := fakebroker.Client(t, events...)
 	return c
 }
 
@@ -36,10 +36,10 @@ func producerID(id int64) kmsg.Response {
 // kind of answer to its retries. The campaign must see through all that are wrong, and take none that is right amiss.
 func TestConfirm(t *testing.T) {
 	tests := []struct {
-		name    string
-		answers []kmsg.Response
-		wrong   string // part of the violation; empty when there is none
-		err     bool
+		name      string
+		events    []kmsg.Response
+		violation string // part of the violation; empty when there is none
+		err       bool
 	}{
 		{"as before, twice", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "", false},
 		{"another offset", []kmsg.Response{producerID(9), fakebroker.Produced(0, 8), fakebroker.Produced(0, 9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 9)}, "was answered 8", false},
@@ -56,24 +56,24 @@ func TestConfirm(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			c := newTestCampaign()
+			c := newFixture()
 			c.newID(4, 0)
 			p := c.producers[0]
 			p.begin(4, 0)
 			first, _ := p.next(p.lanes[0]), p.next(p.lanes[0])
 			first.base = 0
 			c.Partitions[0].History.Stored(first.id, 0)
-			err := p.confirm(answering(t, test.answers...))
+			err := p.confirm(fakeClient(t, test.events...))
 			if (err != nil) != test.err {
 				t.Errorf("error %v, want one: %v", err, test.err)
 			}
-			noted(t, c, test.wrong)
+			wantViolation(t, c, test.violation)
 		})
 	}
 }
 
 func TestWindowKeepsTheLastFive(t *testing.T) {
-	c := newTestCampaign()
+	c := newFixture()
 	p := c.producers[0]
 	p.begin(1, 0)
 	p.lanes[0].next = 2147483647 // the next batch wraps

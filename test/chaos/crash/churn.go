@@ -14,8 +14,8 @@ import (
 
 const (
 	// churnEvery bounds the pause between two lives of a topic.
-	churnEvery      = 30 * time.Millisecond
-	churnBatchesMax = 6
+	maxChurnPause   = 30 * time.Millisecond
+	maxChurnBatches = 6
 
 	codeUnknownTopic   = 3
 	codeTopicExists    = 36
@@ -23,34 +23,34 @@ const (
 )
 
 // life is where a topic stands.
-type life int
+type topicState int
 
 const (
-	absent   life = iota // a deletion was answered, or it never was
-	creating             // asked for, not answered
-	alive                // a creation was answered
-	deleting             // asked for, not answered
+	absent   topicState = iota // a deletion was answered, or it never was
+	creating                   // asked for, not answered
+	alive                      // a creation was answered
+	deleting                   // asked for, not answered
 )
 
 // churn creates a topic, writes some batches to it, deletes it, and begins anew under the same name. Nobody else knows
 // the topic, so all that is in it is known: record n has the value n.
 type churn struct {
-	c     *campaign
-	rng   *rand.Rand
-	topic rawclient.Topic
-	life  life
-	left  int // batches that are still to be written in this life
-	ids   map[[16]byte]struct{}
-	ended time.Time // just before the last life was first asked to end
+	c         *chaosTest
+	rng       *rand.Rand
+	topic     rawclient.Topic
+	state     topicState
+	left      int // batches that are still to be written in this life
+	ids       map[[16]byte]struct{}
+	deletedAt time.Time // just before the last life was first asked to end
 
-	producer batch.ProducerID // -1: none yet
-	next     batch.Sequence
-	stored   int64     // records in the topic
-	doubt    []byte    // a batch that is sent and not answered
-	first    time.Time // just before it was sent first
+	producer  batch.ProducerID // -1: none yet
+	next      batch.Sequence
+	stored    int64     // records in the topic
+	unacked   []byte    // a batch that is sent and not answered
+	firstSent time.Time // just before it was sent first
 }
 
-func newChurn(c *campaign, i int) *churn {
+func newChurn(c *chaosTest, i int) *churn {
 	return &churn{
 		c: c, rng: rand.New(rand.NewPCG(c.cfg.seed, 4+uint64(i)<<32)), topic: rawclient.Topic{Name: fmt.Sprintf("churn-%d", i)},
 		ids: make(map[[16]byte]struct{}), producer: -1,
@@ -63,7 +63,7 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 		return err
 	}
 	for {
-		if t.life == absent && !pause(ctx, stop, t.rng, churnEvery) {
+		if t.state == absent && !pause(ctx, stop, t.rng, maxChurnPause) {
 			return ctx.Err()
 		}
 		select {
@@ -72,13 +72,13 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 		default:
 		}
 		var err error
-		switch t.life {
+		switch t.state {
 		case absent, creating:
 			err = t.create(conn)
 		case deleting:
 			err = t.delete(conn)
 		case alive:
-			if t.left == 0 && t.doubt == nil {
+			if t.left == 0 && t.unacked == nil {
 				err = t.delete(conn)
 			} else {
 				err = t.write(conn)
@@ -92,7 +92,7 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 
 // unexpected notes an error code that is neither one of these nor "not now".
 func (t *churn) unexpected(err error) error {
-	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !again(code.Code) {
+	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !retriable(code.Code) {
 		t.c.Violate("%v", err)
 	}
 	return err
@@ -108,10 +108,10 @@ func codeOf(err error) int16 {
 // create begins a life. Its producer is a new one, or the one of the life before, which goes on as a client does that has
 // not noticed, and may do so as long as a producer is remembered.
 func (t *churn) create(conn *rawclient.Client) error {
-	doubt := t.life == creating
-	t.life = creating
+	retrying := t.state == creating
+	t.state = creating
 	topic, err := conn.CreateTopic(t.topic.Name, 1)
-	if doubt && codeOf(err) == codeTopicExists {
+	if retrying && codeOf(err) == codeTopicExists {
 		topic, err = conn.FindTopic(t.topic.Name)
 	}
 	if err != nil {
@@ -120,7 +120,7 @@ func (t *churn) create(conn *rawclient.Client) error {
 	if _, known := t.ids[topic.ID]; known {
 		t.c.Violate("topic %s has an id that it had before", topic.Name)
 	}
-	if t.producer == -1 || t.rng.IntN(2) == 0 || time.Since(t.ended) >= memory {
+	if t.producer == -1 || t.rng.IntN(2) == 0 || time.Since(t.deletedAt) >= producerExpiry {
 		id, epoch, err := conn.InitProducerID()
 		if err != nil {
 			return err // created is found out once more
@@ -129,31 +129,31 @@ func (t *churn) create(conn *rawclient.Client) error {
 		t.producer, t.next = id, 0
 	}
 	t.ids[topic.ID] = struct{}{}
-	t.topic, t.life, t.stored, t.left = topic, alive, 0, t.rng.IntN(churnBatchesMax)
+	t.topic, t.state, t.stored, t.left = topic, alive, 0, t.rng.IntN(maxChurnBatches)
 	return nil
 }
 
 // write sends the batch that is not answered yet, or a new one.
 func (t *churn) write(conn *rawclient.Client) error {
-	retry := t.doubt != nil
+	retry := t.unacked != nil
 	if !retry {
 		payload := history.AppendPayload(nil, history.Value{Number: t.stored}, t.rng.IntN(payloadMax))
-		t.doubt, t.first = rawclient.Idempotent(t.producer, 0, t.next, payload).Bytes(), time.Now()
+		t.unacked, t.firstSent = rawclient.Idempotent(t.producer, 0, t.next, payload).Bytes(), time.Now()
 	}
-	a, err := conn.Produce(produceVersion, t.topic, 0, t.doubt)
+	a, err := conn.Produce(produceVersion, t.topic, 0, t.unacked)
 	switch {
-	case retry && time.Since(t.first) >= memory:
-		t.giveUp()
+	case retry && time.Since(t.firstSent) >= producerExpiry:
+		t.abandon()
 		return nil
 	case err != nil:
 		return err
-	case again(a.Code):
+	case retriable(a.Code):
 		return errAgain
 	case a.Code != 0 || a.Base != batch.Offset(t.stored):
 		t.c.Violate("topic %s, producer %d: error code %d %s, offset %d to a batch that is right, want %d",
 			t.topic.Name, t.producer, a.Code, a.Text, a.Base, t.stored)
 	}
-	t.doubt = nil
+	t.unacked = nil
 	t.stored++
 	t.next++
 	t.left--
@@ -161,30 +161,30 @@ func (t *churn) write(conn *rawclient.Client) error {
 }
 
 // giveUp ends a life in which a retry came so late that the topic may have forgotten its producer, and hold it twice.
-func (t *churn) giveUp() {
+func (t *churn) abandon() {
 	t.c.stats.late.Add(1)
-	t.doubt, t.producer = nil, -1
-	t.life, t.ended = deleting, time.Now()
+	t.unacked, t.producer = nil, -1
+	t.state, t.deletedAt = deleting, time.Now()
 }
 
 func (t *churn) delete(conn *rawclient.Client) error {
-	doubt := t.life == deleting
-	if !doubt {
-		t.life, t.ended = deleting, time.Now()
+	retrying := t.state == deleting
+	if !retrying {
+		t.state, t.deletedAt = deleting, time.Now()
 	}
-	if err := conn.DeleteTopic(t.topic.Name); err != nil && !(doubt && codeOf(err) == codeUnknownTopic) {
+	if err := conn.DeleteTopic(t.topic.Name); err != nil && !(retrying && codeOf(err) == codeUnknownTopic) {
 		return t.unexpected(err)
 	}
-	t.life = absent
+	t.state = absent
 	t.c.stats.topics.Add(1)
-	offer(t.c.deleted)
+	notify(t.c.deleted)
 	return t.check(conn)
 }
 
 // check holds the topic against what is known: one that was deleted is not there, under its name or its id, and one that
 // was created is, with all that was stored in it. A batch in doubt is sent again first.
 func (t *churn) check(conn *rawclient.Client) error {
-	switch t.life {
+	switch t.state {
 	case absent:
 		return t.checkAbsent(conn)
 	case alive:
@@ -205,7 +205,7 @@ func (t *churn) checkAbsent(conn *rawclient.Client) error {
 	}
 	raw := rawclient.Plain([]byte("too late")).Bytes()
 	a, err := conn.Produce(topicIDVersion, t.topic, 0, raw)
-	if err == nil && a.Code != codeUnknownTopicID && !again(a.Code) {
+	if err == nil && a.Code != codeUnknownTopicID && !retriable(a.Code) {
 		t.c.Violate("topic %s was deleted, and a produce to its id is answered with code %d", t.topic.Name, a.Code)
 	}
 	return err
@@ -215,12 +215,12 @@ func (t *churn) checkAbsent(conn *rawclient.Client) error {
 const topicIDVersion = 13
 
 func (t *churn) checkAlive(conn *rawclient.Client) error {
-	if t.doubt != nil {
-		if time.Since(t.first) >= memory {
-			t.giveUp()
+	if t.unacked != nil {
+		if time.Since(t.firstSent) >= producerExpiry {
+			t.abandon()
 			return nil
 		}
-		if err := t.write(conn); err != nil || t.life != alive {
+		if err := t.write(conn); err != nil || t.state != alive {
 			return err
 		}
 	}

@@ -18,33 +18,33 @@ const (
 	// refuse one that begins with ONCEMQ_.
 	diskVariable = "CAMPAIGN_KILL_DISK"
 	// fullMax bounds how long the disk is full at a time, roomMax the time between.
-	fullMax, roomMax = 300 * time.Millisecond, 700 * time.Millisecond
+	maxFullTime, maxFreeTime = 300 * time.Millisecond, 700 * time.Millisecond
 )
 
 // disk is a small file system that is there for this campaign alone.
 type disk struct {
-	c      *campaign
+	c      *chaosTest
 	dir    string
 	rng    *rand.Rand
 	filled int // how often it was full
 }
 
-func newDisk(c *campaign) *disk {
+func newDisk(c *chaosTest) *disk {
 	return &disk{c: c, dir: os.Getenv(diskVariable), rng: rand.New(rand.NewPCG(c.cfg.seed, 5))}
 }
 
 func (d *disk) data() string { return filepath.Join(d.dir, "data") }
 
 // fillUp takes all room that there is, and gives it back, again and again until stop is closed.
-func (d *disk) fillUp(ctx context.Context, stop <-chan struct{}) {
+func (d *disk) fillRepeatedly(ctx context.Context, stop <-chan struct{}) {
 	name := filepath.Join(d.dir, "ballast")
-	for pause(ctx, stop, d.rng, roomMax) {
+	for pause(ctx, stop, d.rng, maxFreeTime) {
 		if err := smalldisk.Fill(name, 0); err != nil {
 			d.c.Violate("fill the disk: %v", err)
 			return
 		}
 		d.filled++
-		pause(ctx, stop, d.rng, fullMax)
+		pause(ctx, stop, d.rng, maxFullTime)
 		if err := os.Remove(name); err != nil {
 			d.c.Violate("make room on the disk: %v", err)
 			return
@@ -54,7 +54,7 @@ func (d *disk) fillUp(ctx context.Context, stop <-chan struct{}) {
 
 // ownDisk gives the campaign a disk. It runs this program again where it may mount what nobody else sees, and returns how
 // that ended; in that inner run it mounts the disk.
-func ownDisk(ctx context.Context, cfg config) (inner bool, err error) {
+func mountPrivateDisk(ctx context.Context, cfg config) (inner bool, err error) {
 	unable := func(err error) error { return runner.Exit(2, fmt.Errorf("--disk: %w", err)) }
 	if dir := os.Getenv(diskVariable); dir != "" {
 		if err := smalldisk.Mount(dir, cfg.disk); err != nil {

@@ -14,21 +14,21 @@ import (
 
 const (
 	// roomWait bounds the pause before a producer that found no room is sent again.
-	roomWait = 5 * time.Millisecond
+	limitBackoff = 5 * time.Millisecond
 	// comebackIn: one batch in so many is of a producer that has sent before.
-	comebackIn, comebacksMax = 4, 1000
+	reuseOneIn, maxReusable = 4, 1000
 )
 
 // flood makes a producer for nearly each batch, on a partition where nobody else writes, so that there are many to be
 // forgotten. Now and then an earlier one goes on where it was, forgotten or not.
 type flood struct {
-	c       *campaign
+	c       *chaosTest
 	p       *harness.Partition
 	name    int32 // in the history
 	rng     *rand.Rand
 	number  int64
 	earlier []oneShot // the last ones, at most comebacksMax
-	doubt   *oneShot  // sent, and not answered yet
+	unacked *oneShot  // sent, and not answered yet
 }
 
 // oneShot is a producer and its last batch.
@@ -38,17 +38,17 @@ type oneShot struct {
 	sent
 }
 
-func newFlood(c *campaign, name int32) *flood {
+func newFlood(c *chaosTest, name int32) *flood {
 	return &flood{c: c, p: c.Partitions[len(c.Partitions)-1], name: name, rng: rand.New(rand.NewPCG(c.cfg.seed, 3))}
 }
 
 // connection sends one batch after the other until stop is closed and the last one is answered.
 func (f *flood) connection(ctx context.Context, conn *rawclient.Client, stop <-chan struct{}) error {
 	for {
-		if f.doubt != nil {
+		if f.unacked != nil {
 			if stored, err := f.send(conn); err != nil {
 				return err
-			} else if !stored && !pause(ctx, nil, f.rng, roomWait) {
+			} else if !stored && !pause(ctx, nil, f.rng, limitBackoff) {
 				return ctx.Err()
 			}
 			continue
@@ -60,16 +60,16 @@ func (f *flood) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 			return nil
 		default:
 		}
-		if err := f.begin(conn); err != nil {
+		if err := f.nextBatch(conn); err != nil {
 			return err
 		}
 	}
 }
 
 // begin draws who sends the next batch, and makes it.
-func (f *flood) begin(conn *rawclient.Client) error {
+func (f *flood) nextBatch(conn *rawclient.Client) error {
 	var s oneShot
-	if n := len(f.earlier); n > 0 && f.rng.IntN(comebackIn) == 0 {
+	if n := len(f.earlier); n > 0 && f.rng.IntN(reuseOneIn) == 0 {
 		at := f.rng.IntN(n)
 		s.id, s.next = f.earlier[at].id, f.earlier[at].next
 		f.earlier[at] = f.earlier[n-1]
@@ -87,19 +87,19 @@ func (f *flood) begin(conn *rawclient.Client) error {
 	s.sent.id = f.p.History.Invoke(f.name, f.number, 1)
 	s.next++
 	f.number++
-	f.doubt = &s
+	f.unacked = &s
 	return nil
 }
 
 // send sends the batch that is not answered yet. It reports false when there is no room now.
 func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
-	s := f.doubt
+	s := f.unacked
 	retry := !s.first.IsZero()
 	if !retry {
 		s.first = time.Now()
 	}
 	a, err := conn.Produce(produceVersion, f.p.Topic, f.p.Index, s.bytes)
-	if retry && time.Since(s.first) >= memory {
+	if retry && time.Since(s.first) >= producerExpiry {
 		f.p.History.MayRepeat(s.sent.id) // the partition may have forgotten it meanwhile
 	}
 	switch {
@@ -108,15 +108,15 @@ func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 	case a.Code == 0:
 		f.p.History.Stored(s.sent.id, a.Base)
 		f.c.stats.oneShots.Add(1)
-		f.doubt = nil
-		if f.earlier = append(f.earlier, *s); len(f.earlier) > comebacksMax {
+		f.unacked = nil
+		if f.earlier = append(f.earlier, *s); len(f.earlier) > maxReusable {
 			f.earlier = f.earlier[1:]
 		}
 		return true, nil
 	case a.Code == codeNotEnoughReplicas:
 		s.first = time.Time{} // it is certain that it was not stored
 		return false, nil
-	case again(a.Code):
+	case retriable(a.Code):
 		return false, errAgain
 	}
 	f.c.Violate("flood (id %d), %v: error code %d %s to a batch that is right", s.id, f.p, a.Code, a.Text)

@@ -91,7 +91,7 @@ func parseFlags(args []string) (config, error) {
 func main() {
 	runner.Main("kill", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.disk > 0 {
-			if inner, err := ownDisk(ctx, cfg); !inner {
+			if inner, err := mountPrivateDisk(ctx, cfg); !inner {
 				return err
 			}
 		}

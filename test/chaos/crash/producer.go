@@ -56,7 +56,7 @@ type lane struct {
 }
 
 // remembered reports whether the partition cannot have forgotten the producer before now.
-func (l *lane) remembered() bool { return time.Since(l.touched) < memory }
+func (l *lane) remembered() bool { return time.Since(l.touched) < producerExpiry }
 
 // drop gives up the last batches, because the partition may have forgotten the producer: a retry might be stored anew, and
 // one whose answer did not come may have been. It reports whether what became of one of them is unknown.
@@ -74,7 +74,7 @@ func (l *lane) drop() (doubt bool) {
 // producer is an idempotent producer with rules of its own, not those of a client library: whatever is unknown is
 // sent again, byte for byte and in order, over the next connection, until there is an answer.
 type producer struct {
-	c      *campaign
+	c      *chaosTest
 	name   int32 // in the history
 	rng    *rand.Rand
 	id     batch.ProducerID // -1 before the first
@@ -82,12 +82,12 @@ type producer struct {
 	lanes  []*lane
 	doubt  bool  // what became of a batch of this epoch will not be known
 	number int64 // of the next value
-	begun  time.Time
+	start  time.Time
 	sent   int
 	caught int64 // the generation that this producer last reported to have caught up with
 }
 
-func newProducer(c *campaign, name int32) *producer {
+func newProducer(c *chaosTest, name int32) *producer {
 	p := &producer{c: c, name: name, id: -1, rng: rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name)))}
 	for _, part := range c.Partitions {
 		p.lanes = append(p.lanes, &lane{Partition: part})
@@ -105,7 +105,7 @@ var (
 
 // run produces until stop is closed and everything is answered, or until ctx ends.
 func (p *producer) run(ctx context.Context, stop <-chan struct{}) {
-	p.begun = time.Now()
+	p.start = time.Now()
 	for ctx.Err() == nil {
 		if p.connection(ctx, stop) == nil {
 			return
@@ -118,11 +118,11 @@ func (p *producer) run(ctx context.Context, stop <-chan struct{}) {
 // the broker did wrong is noted.
 func (p *producer) connection(ctx context.Context, stop <-chan struct{}) error {
 	generation := p.c.generation.Load()
-	conn, hangUp, err := p.c.Dial(ctx)
+	conn, closeConn, err := p.c.Dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	echo, hangUpEcho, err := p.c.Dial(ctx)
 	if err != nil {
 		return err
@@ -218,7 +218,7 @@ func (p *producer) produce(ctx context.Context, conn, echo *rawclient.Client, st
 			if err := p.receive(conn, inFlight[0].lane, inFlight[0].sent, false); err != nil {
 				return err
 			}
-			offer(p.c.answered)
+			notify(p.c.acked)
 			inFlight = inFlight[1:]
 		}
 		return nil
@@ -280,13 +280,13 @@ func (p *producer) send(conn, echo *rawclient.Client, l *lane, s *sent, alone bo
 		if err := p.receive(echo, l, s, true); err != nil {
 			return err
 		}
-		offer(p.c.retryAnswered)
+		notify(p.c.duplicateAcked)
 	}
 	return nil
 }
 
 // offer tells the controller that a moment has come, if it waits for one.
-func offer(moment chan<- struct{}) {
+func notify(moment chan<- struct{}) {
 	select {
 	case moment <- struct{}{}:
 	default:
@@ -299,7 +299,7 @@ func (p *producer) ahead() time.Duration {
 		return 0
 	}
 	each := time.Second * time.Duration(p.c.cfg.producers) / time.Duration(p.c.cfg.rate)
-	return time.Duration(p.sent)*each - time.Since(p.begun)
+	return time.Duration(p.sent)*each - time.Since(p.start)
 }
 
 // next makes the lane's next batch and notes that it is about to be sent.
@@ -331,7 +331,7 @@ func (p *producer) next(l *lane) *sent {
 const codeNotEnoughReplicas = 19
 
 // again reports whether a code has the meaning "not now": the batch is sent again.
-func again(code int16) bool {
+func retriable(code int16) bool {
 	return slices.Contains([]int16{harness.CodeNotLeader, harness.CodeTimedOut, codeNotEnoughReplicas, harness.CodeStorage}, code)
 }
 
@@ -339,11 +339,11 @@ func again(code int16) bool {
 // this connection were answered with success, so an answer that the sequence is wrong is a violation, never a
 // consequence of an earlier one. Of a retry that holds only as long as the partition must remember the producer.
 func (p *producer) receive(conn *rawclient.Client, l *lane, s *sent, retry bool) error {
-	answer, err := conn.Receive()
+	event, err := conn.Receive()
 	if err != nil {
 		return err
 	}
-	a, err := rawclient.ProduceResultOf(answer)
+	a, err := rawclient.ProduceResultOf(event)
 	if err != nil {
 		p.c.Violate("producer %d, %v: %v", p.name, l, err)
 		return err
@@ -358,10 +358,10 @@ func (p *producer) receive(conn *rawclient.Client, l *lane, s *sent, retry bool)
 	}
 	switch {
 	case a.Code == 0:
-	case again(a.Code):
+	case retriable(a.Code):
 		p.c.stats.retriable.Add(1)
 		if a.Code == harness.CodeStorage {
-			p.c.stats.noRoom.Add(1)
+			p.c.stats.outOfSpace.Add(1)
 		}
 		return errAgain
 	default:

@@ -11,8 +11,8 @@ import (
 )
 
 // progress prints the line of one kill.
-func (c *campaign) progress(when moment, after time.Duration) {
-	last := c.readies[len(c.readies)-1]
+func (c *chaosTest) progress(when killPoint, after time.Duration) {
+	last := c.startupTimes[len(c.startupTimes)-1]
 	fmt.Fprintf(c.Out, "kill %d/%d %s, after %v: %d batches acknowledged, %d sent again, last start ready in %v\n",
 		c.killed, c.cfg.kills, when, after.Round(time.Millisecond/10), c.stats.acknowledged.Load(), c.stats.resent.Load(),
 		last.Round(time.Millisecond/10))
@@ -20,17 +20,17 @@ func (c *campaign) progress(when moment, after time.Duration) {
 
 // verdict stops the broker in good order, starts it once more, has every producer confirm its last batches a last
 // time, reads everything back and judges it.
-func (c *campaign) verdict(ctx context.Context) error {
+func (c *chaosTest) verify(ctx context.Context) error {
 	if err := c.restart(ctx); err != nil {
 		return err
 	}
 	for _, p := range c.producers {
-		if err := c.patiently(ctx, p.confirm); err != nil {
+		if err := c.withRetries(ctx, p.confirm); err != nil {
 			return fmt.Errorf("confirm the last batches of producer %d: %w", p.name, err)
 		}
 	}
 	for _, t := range c.churns {
-		if err := c.patiently(ctx, t.check); err != nil {
+		if err := c.withRetries(ctx, t.check); err != nil {
 			return fmt.Errorf("check %s: %w", t.topic.Name, err)
 		}
 	}
@@ -46,8 +46,8 @@ func (c *campaign) verdict(ctx context.Context) error {
 		len(c.ids), c.stats.oneShots.Load(), c.stats.trims.Load(), c.stats.topics.Load(), c.cfg.seed)
 	fmt.Fprintln(c.Out, sum)
 	if c.disk != nil {
-		fmt.Fprintf(c.Out, "the disk was full %d times, %d batches were refused for that\n", c.disk.filled, c.stats.noRoom.Load())
-		if c.disk.filled == 0 || c.stats.noRoom.Load() == 0 {
+		fmt.Fprintf(c.Out, "the disk was full %d times, %d batches were refused for that\n", c.disk.filled, c.stats.outOfSpace.Load())
+		if c.disk.filled == 0 || c.stats.outOfSpace.Load() == 0 {
 			return errors.New("nothing was proved: no batch came when the disk was full")
 		}
 	}
@@ -57,7 +57,7 @@ func (c *campaign) verdict(ctx context.Context) error {
 	return nil
 }
 
-func (c *campaign) restart(ctx context.Context) error {
+func (c *chaosTest) restart(ctx context.Context) error {
 	if err := c.Stop(ctx); err != nil {
 		return err
 	}
@@ -68,8 +68,8 @@ func (c *campaign) restart(ctx context.Context) error {
 }
 
 // patiently gives work as many connections as it needs.
-func (c *campaign) patiently(ctx context.Context, work func(*rawclient.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, catchUpWithin)
+func (c *chaosTest) withRetries(ctx context.Context, work func(*rawclient.Client) error) error {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	last := errors.New("the broker cannot be reached")
 	c.reconnect(ctx, nil, func(_ context.Context, conn *rawclient.Client, _ <-chan struct{}) error {
@@ -84,10 +84,10 @@ func (c *campaign) patiently(ctx context.Context, work func(*rawclient.Client) e
 type readyTimes struct{ min, median, max time.Duration }
 
 // readyTimes sums up how long the restarts took.
-func (c *campaign) readyTimes() readyTimes {
-	if len(c.readies) == 0 {
+func (c *chaosTest) readyTimes() readyTimes {
+	if len(c.startupTimes) == 0 {
 		return readyTimes{}
 	}
-	sorted := slices.Sorted(slices.Values(c.readies))
+	sorted := slices.Sorted(slices.Values(c.startupTimes))
 	return readyTimes{min: sorted[0], median: sorted[len(sorted)/2], max: sorted[len(sorted)-1]}
 }

@@ -12,21 +12,21 @@ import (
 )
 
 // trimEvery bounds the pause between two deletions of records.
-const trimEvery = 100 * time.Millisecond
+const maxTrimPause = 100 * time.Millisecond
 
 // trimmer deletes records: the oldest ones of a partition, up to an offset that is drawn.
 type trimmer struct {
-	c   *campaign
+	c   *chaosTest
 	rng *rand.Rand
 }
 
-func newTrimmer(c *campaign) *trimmer {
+func newTrimmer(c *chaosTest) *trimmer {
 	return &trimmer{c: c, rng: rand.New(rand.NewPCG(c.cfg.seed, 2))}
 }
 
 // connection deletes until the connection breaks or stop is closed.
 func (t *trimmer) connection(ctx context.Context, conn *rawclient.Client, stop <-chan struct{}) error {
-	for pause(ctx, stop, t.rng, trimEvery) {
+	for pause(ctx, stop, t.rng, maxTrimPause) {
 		if err := t.trim(conn, t.c.Partitions[t.rng.IntN(len(t.c.Partitions))]); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (t *trimmer) delete(conn *rawclient.Client, p *harness.Partition, before ba
 	asked := max(batch.Offset(p.RequestedStart.Load()), before)
 	p.RequestedStart.Store(int64(asked))
 	got, err := conn.DeleteRecords(p.Topic, p.Index, before)
-	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !again(code.Code) {
+	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !retriable(code.Code) {
 		t.c.Violate("%v: %v", p, err)
 	}
 	if err != nil {
@@ -65,6 +65,6 @@ func (t *trimmer) delete(conn *rawclient.Client, p *harness.Partition, before ba
 	}
 	p.ConfirmedStart.Store(int64(got))
 	t.c.stats.trims.Add(1)
-	offer(t.c.trimmed)
+	notify(t.c.trimmed)
 	return nil
 }

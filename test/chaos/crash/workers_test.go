@@ -34,21 +34,21 @@ func described(code int16, id byte) kmsg.Response {
 }
 
 // noted demands that the campaign noted a violation with this text, or none when it is empty.
-func noted(t *testing.T, c *campaign, wrong string) {
+func wantViolation(t *testing.T, c *chaosTest, violation string) {
 	t.Helper()
 	broken := c.Err()
-	if wrong == "" && broken != nil {
+	if violation == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
-	if wrong != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
-		t.Errorf("noted %v, want %q", broken, wrong)
+	if violation != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), violation)) {
+		t.Errorf("noted %v, want %q", broken, violation)
 	}
 }
 
 // A retry that is answered when the partition may have forgotten its producer is not judged; one before is.
 func TestLateAnswers(t *testing.T) {
 	for _, late := range []bool{false, true} {
-		c := newTestCampaign()
+		c := newFixture()
 		p := c.producers[0]
 		p.begin(4, 0)
 		l := p.lanes[0]
@@ -56,9 +56,9 @@ func TestLateAnswers(t *testing.T) {
 		s.base, s.retrying = 0, true
 		l.History.Stored(s.id, 0)
 		if late {
-			l.touched = time.Now().Add(-memory)
+			l.touched = time.Now().Add(-producerExpiry)
 		}
-		conn := answering(t, fakebroker.Produced(0, 7))
+		conn := fakeClient(t, fakebroker.Produced(0, 7))
 		if err := conn.Send(rawclient.ProduceRequest(produceVersion, l.Topic, 0, s.bytes)); err != nil {
 			t.Fatal(err)
 		}
@@ -67,9 +67,9 @@ func TestLateAnswers(t *testing.T) {
 			t.Errorf("late %v: %v", late, err)
 		}
 		if late {
-			noted(t, c, "")
+			wantViolation(t, c, "")
 		} else {
-			noted(t, c, "was answered 7")
+			wantViolation(t, c, "was answered 7")
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestLateAnswers(t *testing.T) {
 // Where the producer may be forgotten nothing is sent again, and one with something in doubt goes on with a new id.
 func TestConfirmOfTheForgotten(t *testing.T) {
 	for _, doubt := range []bool{false, true} {
-		c := newTestCampaign()
+		c := newFixture()
 		p := c.producers[0]
 		p.begin(4, 0)
 		l := p.lanes[0]
@@ -85,14 +85,14 @@ func TestConfirmOfTheForgotten(t *testing.T) {
 		if !doubt {
 			s.base = 0
 		}
-		l.touched = time.Now().Add(-memory)
+		l.touched = time.Now().Add(-producerExpiry)
 		other := &lane{Partition: c.Partitions[0]}
 		p.lanes = append(p.lanes, other)
 		p.next(other)
-		if err := p.confirm(answering(t, producerID(8), fakebroker.Produced(harness.CodeStorage, -1))); !errors.Is(err, errAgain) {
+		if err := p.confirm(fakeClient(t, producerID(8), fakebroker.Produced(harness.CodeStorage, -1))); !errors.Is(err, errAgain) {
 			t.Fatal(err)
 		}
-		if err := p.confirm(answering(t, producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 0))); err != nil {
+		if err := p.confirm(fakeClient(t, producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 0))); err != nil {
 			t.Fatal(err)
 		}
 		if len(l.recent) > 0 || doubt && p.id != 9 {
@@ -101,13 +101,13 @@ func TestConfirmOfTheForgotten(t *testing.T) {
 	}
 }
 
-func TestTrim(t *testing.T) {
+func TestTrimChecksLogStartOffset(t *testing.T) {
 	for _, test := range []struct {
-		name   string
-		before batch.Offset
-		answer kmsg.Response
-		kept   int64
-		wrong  string
+		name      string
+		before    batch.Offset
+		event     kmsg.Response
+		kept      int64
+		violation string
 	}{
 		{"as asked", 7, recordsDeleted(0, 7), 7, ""},
 		{"as asked before", 3, recordsDeleted(0, 5), 5, ""}, // without an answer
@@ -117,29 +117,29 @@ func TestTrim(t *testing.T) {
 		{"refused", 7, recordsDeleted(harness.CodeOffsetOutOfRange, -1), 0, "error code 1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newTestCampaign()
+			c := newFixture()
 			p := c.Partitions[0]
 			p.RequestedStart.Store(5)
-			_ = newTrimmer(c).delete(answering(t, test.answer), p, test.before)
+			_ = newTrimmer(c).delete(fakeClient(t, test.event), p, test.before)
 			if p.ConfirmedStart.Load() != test.kept {
 				t.Errorf("kept %d, want %d", p.ConfirmedStart.Load(), test.kept)
 			}
-			noted(t, c, test.wrong)
+			wantViolation(t, c, test.violation)
 		})
 	}
-	c := newTestCampaign()
-	if err := newTrimmer(c).trim(answering(t, fakebroker.Listed(3), fakebroker.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
+	c := newFixture()
+	if err := newTrimmer(c).trim(fakeClient(t, fakebroker.Listed(3), fakebroker.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
 		t.Errorf("with nothing there: %v, asked for %d", err, c.Partitions[0].RequestedStart.Load())
 	}
 }
 
-func TestChurnNotices(t *testing.T) {
+func TestChurnDetectsViolations(t *testing.T) {
 	record := rawclient.Plain(history.AppendPayload(nil, history.Value{}, 40)).Bytes()
 	for _, test := range []struct {
-		name    string
-		life    life
-		answers []kmsg.Response
-		wrong   string
+		name      string
+		life      topicState
+		events    []kmsg.Response
+		violation string
 	}{
 		{"gone", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(codeUnknownTopicID, -1)}, ""},
 		{"a deleted topic is there", absent, []kmsg.Response{described(0, 1)}, "is there"},
@@ -150,22 +150,22 @@ func TestChurnNotices(t *testing.T) {
 		{"empty", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(0)}, "holds 0 records"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newTestCampaign()
+			c := newFixture()
 			churn := newChurn(c, 0)
-			churn.life, churn.topic.ID, churn.stored = test.life, [16]byte{1}, 1
+			churn.state, churn.topic.ID, churn.stored = test.life, [16]byte{1}, 1
 			churn.ids[churn.topic.ID] = struct{}{}
-			_ = churn.check(answering(t, test.answers...))
-			noted(t, c, test.wrong)
+			_ = churn.check(fakeClient(t, test.events...))
+			wantViolation(t, c, test.violation)
 		})
 	}
 }
 
-func TestFlood(t *testing.T) {
+func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 	for _, test := range []struct {
-		name   string
-		answer kmsg.Response
-		doubt  bool
-		wrong  string
+		name      string
+		event     kmsg.Response
+		doubt     bool
+		violation string
 	}{
 		{"stored", fakebroker.Produced(0, 3), false, ""},
 		{"no room", fakebroker.Produced(codeNotEnoughReplicas, -1), true, ""},
@@ -173,17 +173,17 @@ func TestFlood(t *testing.T) {
 		{"out of order", fakebroker.Produced(45, -1), true, "error code 45"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newTestCampaign()
+			c := newFixture()
 			f := newFlood(c, 1)
-			conn := answering(t, producerID(9), test.answer)
-			if err := f.begin(conn); err != nil {
+			conn := fakeClient(t, producerID(9), test.event)
+			if err := f.nextBatch(conn); err != nil {
 				t.Fatal(err)
 			}
 			_, _ = f.send(conn)
-			if (f.doubt != nil) != test.doubt {
-				t.Errorf("in doubt: %v, want %v", f.doubt != nil, test.doubt)
+			if (f.unacked != nil) != test.doubt {
+				t.Errorf("in doubt: %v, want %v", f.unacked != nil, test.doubt)
 			}
-			noted(t, c, test.wrong)
+			wantViolation(t, c, test.violation)
 		})
 	}
 }

@@ -17,10 +17,10 @@ import (
 const (
 	// fullWithin bounds the time until the disk is full and everybody is refused, goOnWithin the time until everybody
 	// writes again after there is space.
-	fullWithin = 60 * time.Second
-	goOnWithin = 20 * time.Second
+	fillTimeout   = 60 * time.Second
+	resumeTimeout = 20 * time.Second
 	// pollEvery is how often the controller looks whether what it waits for is true.
-	pollEvery = 2 * time.Millisecond
+	pollInterval = 2 * time.Millisecond
 	// topicPartitions is how many partitions the topic under load has.
 	topicPartitions = 3
 )
@@ -31,7 +31,7 @@ var settings = []string{"log.segment.bytes=1048576", "log.retention.ms=-1", "log
 
 // campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the consumer
 // are goroutines of their own.
-type campaign struct {
+type chaosTest struct {
 	*harness.Harness
 	cfg       config
 	disk      disk
@@ -47,7 +47,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
-	c := newCampaign(cfg, out)
+	c := newChaosTest(cfg, out)
 	if c.Binary, err = runner.Binary(ctx, cfg.binary, work); err != nil {
 		return err
 	}
@@ -63,15 +63,15 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err := c.prepare(ctx); err != nil {
 		return err
 	}
-	return c.Run(ctx, c.underLoad, c.verdict)
+	return c.Run(ctx, c.load, c.verify)
 }
 
-func newCampaign(cfg config, out io.Writer) *campaign {
-	return &campaign{Harness: harness.New(out, answerWithin, retryEvery), cfg: cfg}
+func newChaosTest(cfg config, out io.Writer) *chaosTest {
+	return &chaosTest{Harness: harness.New(out, answerWithin, retryEvery), cfg: cfg}
 }
 
 // prepare starts the broker and creates the topic.
-func (c *campaign) prepare(ctx context.Context) (err error) {
+func (c *chaosTest) prepare(ctx context.Context) (err error) {
 	_, total, err := c.disk.space()
 	if err != nil {
 		return err
@@ -80,11 +80,11 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 	if err := c.startReady(ctx); err != nil {
 		return err
 	}
-	admin, hangUp, err := c.Dial(ctx)
+	admin, closeConn, err := c.Dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	if err := c.CreateTopic(admin, "full", topicPartitions); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 }
 
 // startReady starts the broker and waits until it is ready.
-func (c *campaign) startReady(ctx context.Context) error {
+func (c *chaosTest) startReady(ctx context.Context) error {
 	if err := c.Start(settings); err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (c *campaign) startReady(ctx context.Context) error {
 }
 
 // underLoad runs the producers and the consumer, and the rounds beside them.
-func (c *campaign) underLoad(ctx context.Context) error {
+func (c *chaosTest) load(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	for _, p := range c.producers {
@@ -129,16 +129,16 @@ func (c *campaign) underLoad(ctx context.Context) error {
 
 // await waits until a condition holds. It fails when that takes too long and when the campaign cannot go on: after a
 // violation, when the broker ends by itself, when the user interrupts.
-func (c *campaign) await(ctx context.Context, within time.Duration, what string, holds func() bool) error {
-	timer := time.NewTimer(within)
+func (c *chaosTest) await(ctx context.Context, timeout time.Duration, what string, holds func() bool) error {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	ticker := time.NewTicker(pollEvery)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for !holds() {
 		select {
 		case <-ticker.C:
 		case <-timer.C:
-			return fmt.Errorf("wait for %s: %w within %v:\n%s\n%s", what, errTimeout, within, c.state(), c.Broker.Output())
+			return fmt.Errorf("wait for %s: %w within %v:\n%s\n%s", what, errTimeout, timeout, c.state(), c.Broker.Output())
 		case <-c.Violated():
 			return harness.ErrViolated
 		case <-c.Broker.Done():
@@ -151,11 +151,11 @@ func (c *campaign) await(ctx context.Context, within time.Duration, what string,
 }
 
 // state says how far everybody is.
-func (c *campaign) state() string {
+func (c *chaosTest) state() string {
 	free, total, err := c.disk.space()
 	text := fmt.Sprintf("%s of %s free (%v)", mebibytes(free), mebibytes(total), err)
 	for _, p := range c.producers {
-		text += fmt.Sprintf("\nproducer %d to %v: %d of %v stored, %d refusals in a row", p.name, p.partition, p.stored.Load(), &p.quota, p.inRow.Load())
+		text += fmt.Sprintf("\nproducer %d to %v: %d of %v stored, %d refusals in a row", p.name, p.partition, p.stored.Load(), &p.quota, p.consecutive.Load())
 	}
 	return text + fmt.Sprintf("\nfranz-go: %d of %v stored", c.franz.stored.Load(), &c.franz.quota)
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func newTestProducer() *producer {
-	c := newCampaign(config{producers: 1, seed: 1}, io.Discard)
+	c := newChaosTest(config{producers: 1, seed: 1}, io.Discard)
 	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	p := newProducer(c, 0)
 	p.id, p.epoch = 9, 0
@@ -44,11 +44,11 @@ func answering(t *testing.T, answers ...answer) (c *rawclient.Client, requests <
 // that is right amiss, and keep exactly what is not stored.
 func TestBurst(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		answers []answer
-		pending []int // of the two, by number
-		inRow   int64
-		wrong   string // part of the violation; empty when there is none
+		name        string
+		answers     []answer
+		pending     []int // of the two, by number
+		consecutive int64
+		violation   string // part of the violation; empty when there is none
 	}{
 		{"stored", []answer{{0, 0}, {0, 7}}, nil, 0, ""},
 		{"refused", []answer{{harness.CodeStorage, -1}, {harness.CodeStorage, -1}}, []int{0, 1}, 2, ""},
@@ -76,16 +76,16 @@ func TestBurst(t *testing.T) {
 			for _, i := range c.pending {
 				want = append(want, batches[i])
 			}
-			if !slices.Equal(p.pending, want) || p.inRow.Load() != c.inRow || len(p.last) != 2-len(want) {
+			if !slices.Equal(p.pending, want) || p.consecutive.Load() != c.consecutive || len(p.last) != 2-len(want) {
 				t.Errorf("%d are pending, want %d; %d refusals in a row, want %d; %d are known as stored",
-					len(p.pending), len(want), p.inRow.Load(), c.inRow, len(p.last))
+					len(p.pending), len(want), p.consecutive.Load(), c.consecutive, len(p.last))
 			}
-			mustBreak(t, p.c, c.wrong)
+			wantViolation(t, p.c, c.violation)
 		})
 	}
 }
 
-func mustBreak(t *testing.T, c *campaign, want string) {
+func wantViolation(t *testing.T, c *chaosTest, want string) {
 	t.Helper()
 	if err := c.Err(); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
 		t.Errorf("violations %v, want %q", err, want)
@@ -95,10 +95,10 @@ func mustBreak(t *testing.T, c *campaign, want string) {
 // What is stored is sent again, but no more of it than the broker must remember beside what is pending.
 func TestConfirm(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		pending int
-		answers []answer
-		wrong   string
+		name      string
+		pending   int
+		answers   []answer
+		violation string
 	}{
 		{"as before", 0, []answer{{0, 0}, {0, 1}, {0, 2}, {0, 3}, {0, 4}}, ""},
 		{"beside two that are pending", 2, []answer{{0, 2}, {0, 3}, {0, 4}}, ""},
@@ -124,7 +124,7 @@ func TestConfirm(t *testing.T) {
 			if n := <-requests; n != len(c.answers) {
 				t.Errorf("%d batches were sent again, want %d", n, len(c.answers))
 			}
-			mustBreak(t, p.c, c.wrong)
+			wantViolation(t, p.c, c.violation)
 		})
 	}
 }

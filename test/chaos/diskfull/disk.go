@@ -14,9 +14,9 @@ import (
 
 // disk is the small file system.
 type disk struct {
-	dir      string
-	mounted  bool
-	stranger string // a file that is not the broker's
+	dir     string
+	mounted bool
+	ballast string // a file that is not the broker's
 }
 
 // runMounted runs this command again where it may mount a small file system that nobody else sees.
@@ -30,13 +30,13 @@ func runMounted(ctx context.Context, cfg config) error {
 
 func openDisk(cfg config, work string) (disk, error) {
 	if cfg.dir != "" {
-		return disk{dir: cfg.dir, stranger: filepath.Join(cfg.dir, "stranger")}, checkSmall(cfg.dir)
+		return disk{dir: cfg.dir, ballast: filepath.Join(cfg.dir, "stranger")}, checkSmall(cfg.dir)
 	}
 	dir := filepath.Join(work, "small")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return disk{}, fmt.Errorf("make a place for the file system: %w", err)
 	}
-	return disk{dir: dir, mounted: true, stranger: filepath.Join(dir, "stranger")}, smalldisk.Mount(dir, cfg.sizeMiB)
+	return disk{dir: dir, mounted: true, ballast: filepath.Join(dir, "stranger")}, smalldisk.Mount(dir, cfg.sizeMiB)
 }
 
 // checkSmall keeps the campaign from filling a disk that others need.
@@ -60,11 +60,13 @@ func (d disk) close() error {
 
 // take fills the file system with a file of the stranger's, to the last byte, and goes on taking what becomes free for a
 // while.
-func (d disk) take(greedFor time.Duration) error { return smalldisk.Fill(d.stranger, greedFor) }
+func (d disk) fillWithBallast(keepFull time.Duration) error {
+	return smalldisk.Fill(d.ballast, keepFull)
+}
 
 // giveBack removes the stranger's file.
-func (d disk) giveBack() error {
-	if err := os.Remove(d.stranger); err != nil {
+func (d disk) removeBallast() error {
+	if err := os.Remove(d.ballast); err != nil {
 		return fmt.Errorf("remove the stranger's file: %w", err)
 	}
 	return nil

@@ -20,7 +20,7 @@ const (
 
 // franz produces with franz-go, as it is, to all partitions. A full disk must be nothing to it but a pause.
 type franz struct {
-	c      *campaign
+	c      *chaosTest
 	name   int32 // in the history
 	rng    *rand.Rand
 	client *kgo.Client
@@ -32,7 +32,7 @@ type franz struct {
 // newFranz makes the client. StopProducerOnDataLossDetected makes a wrong refusal by the broker an error; by default
 // franz-go would number its batches anew and send them again. AlwaysRetryEOF: by default it takes a connection that ends
 // before its first answer for one that needs TLS, and gives up.
-func newFranz(c *campaign, name int32) (*franz, error) {
+func newFranz(c *chaosTest, name int32) (*franz, error) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(c.Addr()),
 		kgo.DefaultProduceTopic(c.Partitions[0].Topic.Name),

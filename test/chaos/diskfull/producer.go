@@ -46,7 +46,7 @@ type sent struct {
 // producer is an idempotent producer of one partition, with rules of its own: whatever was refused or is unknown is sent
 // again, byte for byte and in order, before anything new, until there is an answer.
 type producer struct {
-	c         *campaign
+	c         *chaosTest
 	name      int32 // in the history
 	partition *harness.Partition
 	rng       *rand.Rand
@@ -59,13 +59,13 @@ type producer struct {
 	pending []*sent    // sent, and not known to be stored, oldest first
 	last    []*sent    // stored last, at most window, oldest first
 
-	stored   atomic.Int64 // batches
-	refusals atomic.Int64
-	inRow    atomic.Int64 // refusals since something was stored; an answer that came when its time was over counts for fullAfter
-	quota    quota
+	stored      atomic.Int64 // batches
+	rejections  atomic.Int64
+	consecutive atomic.Int64 // refusals since something was stored; an answer that came when its time was over counts for fullAfter
+	quota       quota
 }
 
-func newProducer(c *campaign, name int32) *producer {
+func newProducer(c *chaosTest, name int32) *producer {
 	p := &producer{c: c, name: name, id: -1, rng: rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name)))}
 	p.partition = c.Partitions[int(name)%len(c.Partitions)]
 	return p
@@ -157,7 +157,7 @@ func (p *producer) burst(conn *rawclient.Client) error {
 		}
 		switch {
 		case a.Code == 0 && refused:
-			p.wrong(s, a, "although the batch before it was refused")
+			p.violation(s, a, "although the batch before it was refused")
 		case a.Code == 0:
 			p.store(s, a.Base)
 			continue
@@ -168,7 +168,7 @@ func (p *producer) burst(conn *rawclient.Client) error {
 			p.refuse(1)
 			refused = true
 		default:
-			p.wrong(s, a, "to a batch that is right")
+			p.violation(s, a, "to a batch that is right")
 		}
 		again = true
 	}
@@ -179,11 +179,11 @@ func (p *producer) burst(conn *rawclient.Client) error {
 }
 
 func (p *producer) refuse(weight int64) {
-	p.refusals.Add(1)
-	p.inRow.Add(weight)
+	p.rejections.Add(1)
+	p.consecutive.Add(weight)
 }
 
-func (p *producer) wrong(s *sent, a rawclient.ProduceResult, why string) {
+func (p *producer) violation(s *sent, a rawclient.ProduceResult, why string) {
 	p.c.Violate("producer %d (id %d), %v: answer %d %s, offset %d, %s (known offset %d)", p.name, p.id, p.partition, a.Code, a.Text, a.Base, why, s.base)
 }
 
@@ -198,17 +198,17 @@ func (p *producer) store(s *sent, base batch.Offset) {
 		p.last = p.last[1:]
 	}
 	p.stored.Add(1)
-	p.inRow.Store(0)
+	p.consecutive.Store(0)
 }
 
 // confirm sends again, over a connection of its own, what was stored last and is remembered for certain: everything that is
 // pending may have been accepted meanwhile, and have taken its place.
 func (p *producer) confirm(ctx context.Context) error {
-	conn, hangUp, err := p.c.Dial(ctx)
+	conn, closeConn, err := p.c.Dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	return p.confirmOver(conn)
 }
 
@@ -230,7 +230,7 @@ func (p *producer) confirmOver(conn *rawclient.Client) error {
 			return fmt.Errorf("producer %d, a batch at %v @ %d: %w", p.name, p.partition, s.base, err)
 		}
 		if a.Code != 0 || a.Base != s.base {
-			p.wrong(s, a, "to a batch that is stored")
+			p.violation(s, a, "to a batch that is stored")
 			continue
 		}
 		p.partition.History.Stored(s.id, a.Base)

@@ -20,15 +20,15 @@ type offset struct {
 	// read before it is overwritten.
 	committer sync.Mutex
 
-	mu   sync.Mutex
-	sure int64 // the highest that was acknowledged or read; -1: none
-	sent int64 // the highest that was sent
+	mu        sync.Mutex
+	confirmed int64 // the highest that was acknowledged or read; -1: none
+	sent      int64 // the highest that was sent
 }
 
 func (o *offset) floor() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.sure
+	return o.confirmed
 }
 
 func (o *offset) next() int64 {
@@ -39,18 +39,18 @@ func (o *offset) next() int64 {
 }
 
 // learn takes note of an offset that the broker has said is committed, in answer to a request before which floor was sure.
-func (o *offset) learn(floor, said int64) error {
+func (o *offset) observe(floor, reported int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if said < floor || said > o.sent {
-		return fmt.Errorf("the committed offset is %d, after %d was committed; the last one sent is %d", said, floor, o.sent)
+	if reported < floor || reported > o.sent {
+		return fmt.Errorf("the committed offset is %d, after %d was committed; the last one sent is %d", reported, floor, o.sent)
 	}
-	o.sure = max(o.sure, said)
+	o.confirmed = max(o.confirmed, reported)
 	return nil
 }
 
 // noteOf is the metadata of a commit. It is long, so that the log is written anew often while it is killed.
-func noteOf(offset int64) string {
+func commitMetadata(offset int64) string {
 	if offset < 0 {
 		return ""
 	}
@@ -65,7 +65,7 @@ type client struct {
 	coordinators map[*group]string
 }
 
-func (c *campaign) newClient(stream int) *client {
+func (c *chaosTest) newClient(stream int) *client {
 	return &client{c.brokers.Addrs(), c.random(stream), map[string]*rawclient.Client{}, map[*group]string{}}
 }
 
@@ -77,8 +77,8 @@ func (c *client) close() {
 
 func (c *client) to(addr string) (conn *rawclient.Client, err error) {
 	if c.conns[addr] == nil {
-		if conn, err = rawclient.Dial(addr, rawclient.Options{Timeout: patience}); err != nil {
-			return nil, fmt.Errorf("%w: %w", errNotNow, err)
+		if conn, err = rawclient.Dial(addr, rawclient.Options{Timeout: waitTimeout}); err != nil {
+			return nil, fmt.Errorf("%w: %w", errRetriable, err)
 		}
 		c.conns[addr] = conn
 	}
@@ -86,39 +86,39 @@ func (c *client) to(addr string) (conn *rawclient.Client, err error) {
 }
 
 // askNode returns the answer of a node when it has no error code. A node that is there and says nothing has broken a promise.
-func askNode[A kmsg.Response](c *client, addr string, req kmsg.Request, code func(A) int16) (answer A, err error) {
+func callNode[A kmsg.Response](c *client, addr string, req kmsg.Request, code func(A) int16) (resp A, err error) {
 	conn, err := c.to(addr)
 	if err != nil {
-		return answer, err
+		return resp, err
 	}
-	if answer, err = rawclient.Roundtrip[A](conn, req); errors.Is(err, os.ErrDeadlineExceeded) {
-		return answer, err
+	if resp, err = rawclient.Roundtrip[A](conn, req); errors.Is(err, os.ErrDeadlineExceeded) {
+		return resp, err
 	} else if err != nil {
 		delete(c.conns, addr)
-		return answer, errors.Join(errNotNow, err, conn.Close())
+		return resp, errors.Join(errRetriable, err, conn.Close())
 	}
-	switch err = kerr.ErrorForCode(code(answer)); err {
+	switch err = kerr.ErrorForCode(code(resp)); err {
 	case kerr.CoordinatorLoadInProgress, kerr.CoordinatorNotAvailable, kerr.NotCoordinator:
-		return answer, fmt.Errorf("%w: %w", errNotNow, err)
+		return resp, fmt.Errorf("%w: %w", errRetriable, err)
 	}
-	return answer, err
+	return resp, err
 }
 
 // ask is askNode of a group's coordinator, which any node must be able to name.
-func ask[A kmsg.Response](c *client, g *group, req kmsg.Request, code func(A) int16) (answer A, err error) {
+func callCoordinator[A kmsg.Response](c *client, g *group, req kmsg.Request, code func(A) int16) (resp A, err error) {
 	if c.coordinators[g] == "" {
-		found, err := askNode(c, c.nodes[c.random.IntN(len(c.nodes))], &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: g.name},
+		found, err := callNode(c, c.nodes[c.random.IntN(len(c.nodes))], &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: g.name},
 			func(a *kmsg.FindCoordinatorResponse) int16 { return a.ErrorCode })
 		if err != nil {
-			return answer, fmt.Errorf("find the coordinator of %s: %w", g.name, err)
+			return resp, fmt.Errorf("find the coordinator of %s: %w", g.name, err)
 		}
 		c.coordinators[g] = net.JoinHostPort(found.Host, fmt.Sprint(found.Port))
 	}
-	if answer, err = askNode(c, c.coordinators[g], req, code); err != nil {
+	if resp, err = callNode(c, c.coordinators[g], req, code); err != nil {
 		delete(c.coordinators, g)
-		return answer, fmt.Errorf("%s of %s: %w", kmsg.NameForKey(req.Key()), g.name, err)
+		return resp, fmt.Errorf("%s of %s: %w", kmsg.NameForKey(req.Key()), g.name, err)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // read holds the committed offsets of a group against what is known of them.
@@ -128,7 +128,7 @@ func (c *client) read(g *group) error {
 	for p := range floors {
 		asked.Partitions, floors[p] = append(asked.Partitions, int32(p)), g.offsets[p].floor()
 	}
-	a, err := ask(c, g, &kmsg.OffsetFetchRequest{Version: 7, Group: g.name, Topics: []kmsg.OffsetFetchRequestTopic{asked}},
+	a, err := callCoordinator(c, g, &kmsg.OffsetFetchRequest{Version: 7, Group: g.name, Topics: []kmsg.OffsetFetchRequestTopic{asked}},
 		func(a *kmsg.OffsetFetchResponse) int16 { return a.ErrorCode })
 	if err != nil {
 		return err
@@ -137,10 +137,10 @@ func (c *client) read(g *group) error {
 		return fmt.Errorf("the offsets of %s are %+v", g.name, a.Topics)
 	}
 	for p, row := range a.Topics[0].Partitions {
-		if err := errors.Join(kerr.ErrorForCode(row.ErrorCode), g.offsets[p].learn(floors[p], row.Offset)); err != nil {
+		if err := errors.Join(kerr.ErrorForCode(row.ErrorCode), g.offsets[p].observe(floors[p], row.Offset)); err != nil {
 			return fmt.Errorf("%s, partition %d: %w", g.name, p, err)
 		}
-		if row.Metadata == nil || *row.Metadata != noteOf(row.Offset) {
+		if row.Metadata == nil || *row.Metadata != commitMetadata(row.Offset) {
 			return fmt.Errorf("%s, partition %d: offset %d has other metadata than were committed with it", g.name, p, row.Offset)
 		}
 	}
@@ -150,21 +150,21 @@ func (c *client) read(g *group) error {
 // commit has the member that has a partition commit its next offset, in the generation that it was told before all kills.
 func (c *client) commit(g *group, p int) error {
 	next := g.offsets[p].next()
-	row := kmsg.OffsetCommitRequestTopicPartition{Partition: int32(p), Offset: next, LeaderEpoch: -1, Metadata: new(noteOf(next))}
-	_, err := ask(c, g, &kmsg.OffsetCommitRequest{
+	row := kmsg.OffsetCommitRequestTopicPartition{Partition: int32(p), Offset: next, LeaderEpoch: -1, Metadata: new(commitMetadata(next))}
+	_, err := callCoordinator(c, g, &kmsg.OffsetCommitRequest{
 		Version: 8, Group: g.name, Generation: g.generation, MemberID: g.members[p].id,
 		Topics: []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{row}}},
 	}, func(a *kmsg.OffsetCommitResponse) int16 { return a.Topics[0].Partitions[0].ErrorCode })
 	if err != nil {
 		return err
 	}
-	return g.offsets[p].learn(next, next)
+	return g.offsets[p].observe(next, next)
 }
 
 // intact demands that a group has its offsets, and all its members in their generation.
-func (c *client) intact(g *group) error {
+func (c *client) checkGroup(g *group) error {
 	for _, m := range g.members {
-		if _, err := ask(c, g, g.heartbeat(m), func(a *kmsg.HeartbeatResponse) int16 { return a.ErrorCode }); err != nil {
+		if _, err := callCoordinator(c, g, g.heartbeat(m), func(a *kmsg.HeartbeatResponse) int16 { return a.ErrorCode }); err != nil {
 			return err
 		}
 	}

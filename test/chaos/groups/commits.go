@@ -14,17 +14,17 @@ const (
 	// workers is how many requests are on their way at a time.
 	workers = 12
 	// betweenKillsMax bounds the commits between two kills. About half of them are of the first group, whose coordinator is killed.
-	betweenKillsMax = 1000
+	maxCommitsPerKill = 1000
 )
 
 // tally counts what the workers were answered.
-type tally struct {
+type counters struct {
 	reads, commits atomic.Int64
 	unknown        atomic.Int64 // commits that met no coordinator, or lost it: they may hold or not
 }
 
 // commitThroughKills is the second half of the campaign.
-func (c *campaign) commitThroughKills(parent context.Context) error {
+func (c *chaosTest) commitThroughKills(parent context.Context) error {
 	ctx, end := context.WithCancelCause(parent)
 	failed := make([]error, workers)
 	var running sync.WaitGroup
@@ -36,33 +36,33 @@ func (c *campaign) commitThroughKills(parent context.Context) error {
 	}
 	admin := c.newClient(0)
 	defer admin.close()
-	away, err := c.killAgainAndAgain(ctx, admin)
+	failover, err := c.killRepeatedly(ctx, admin)
 	end(nil)
 	running.Wait()
 	if err := errors.Join(append(failed, err)...); err != nil {
 		return err
 	}
 	for _, g := range c.all {
-		if err := persist(parent, func() error { return admin.intact(g) }); err != nil {
+		if err := retry(parent, func() error { return admin.checkGroup(g) }); err != nil {
 			return err
 		}
 	}
-	if c.tally.unknown.Load() == 0 {
+	if c.counters.unknown.Load() == 0 {
 		return errors.New("nothing was proved: no kill has met a commit")
 	}
-	slices.Sort(away)
+	slices.Sort(failover)
 	fmt.Fprintf(c.out, "%d kills: %d commits acknowledged, %d cut off, %d reads; no offset went back or was missing, no member lost its place\n",
-		c.kills, c.tally.commits.Load(), c.tally.unknown.Load(), c.tally.reads.Load())
-	fmt.Fprintf(c.out, "from a kill to the next answer: median %d ms, worst %d ms\n", away[len(away)/2].Milliseconds(), away[len(away)-1].Milliseconds())
+		c.kills, c.counters.commits.Load(), c.counters.unknown.Load(), c.counters.reads.Load())
+	fmt.Fprintf(c.out, "from a kill to the next answer: median %d ms, worst %d ms\n", failover[len(failover)/2].Milliseconds(), failover[len(failover)-1].Milliseconds())
 	return nil
 }
 
 // work reads and commits until ctx ends, or a promise is broken.
-func (c *campaign) work(ctx context.Context, worker *client) error {
+func (c *chaosTest) work(ctx context.Context, worker *client) error {
 	defer worker.close()
 	for ctx.Err() == nil {
 		g := c.all[worker.random.IntN(2)*worker.random.IntN(len(c.all))]
-		err := persist(ctx, func() error { return c.turn(worker, g, worker.random.IntN(partitions)) })
+		err := retry(ctx, func() error { return c.readAndCommit(worker, g, worker.random.IntN(partitions)) })
 		if err != nil && err != context.Cause(ctx) {
 			return err
 		}
@@ -71,7 +71,7 @@ func (c *campaign) work(ctx context.Context, worker *client) error {
 }
 
 // turn reads the offsets of a group, and commits one unless another worker does: then it reads while that commit is on its way.
-func (c *campaign) turn(worker *client, g *group, p int) error {
+func (c *chaosTest) readAndCommit(worker *client, g *group, p int) error {
 	commits := g.offsets[p].committer.TryLock()
 	if commits {
 		defer g.offsets[p].committer.Unlock()
@@ -79,25 +79,25 @@ func (c *campaign) turn(worker *client, g *group, p int) error {
 	if err := worker.read(g); err != nil {
 		return err
 	}
-	if c.tally.reads.Add(1); !commits {
+	if c.counters.reads.Add(1); !commits {
 		return nil
 	}
 	if err := worker.commit(g, p); err != nil {
-		c.tally.unknown.Add(1)
+		c.counters.unknown.Add(1)
 		return err
 	}
-	c.tally.commits.Add(1)
+	c.counters.commits.Add(1)
 	return nil
 }
 
 // killAgainAndAgain returns how long the first group was without a coordinator after each kill.
-func (c *campaign) killAgainAndAgain(ctx context.Context, admin *client) (away []time.Duration, err error) {
+func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client) (failover []time.Duration, err error) {
 	random := c.random(-1)
 	for range c.kills {
-		due := c.tally.commits.Load() + 1 + random.Int64N(betweenKillsMax)
-		err := persist(ctx, func() error {
-			if c.tally.commits.Load() < due {
-				return fmt.Errorf("%w: too few commits", errNotNow)
+		due := c.counters.commits.Load() + 1 + random.Int64N(maxCommitsPerKill)
+		err := retry(ctx, func() error {
+			if c.counters.commits.Load() < due {
+				return fmt.Errorf("%w: too few commits", errRetriable)
 			}
 			return admin.read(c.all[0])
 		})
@@ -106,30 +106,30 @@ func (c *campaign) killAgainAndAgain(ctx context.Context, admin *client) (away [
 		}
 		took, err := c.kill(ctx, admin, slices.Index(admin.nodes, admin.coordinators[c.all[0]]))
 		if err != nil {
-			return nil, fmt.Errorf("kill %d: %w", len(away)+1, err)
+			return nil, fmt.Errorf("kill %d: %w", len(failover)+1, err)
 		}
-		away = append(away, took)
+		failover = append(failover, took)
 	}
-	return away, nil
+	return failover, nil
 }
 
 // kill kills a node and starts it again. In a cluster another one must have taken its place before that.
-func (c *campaign) kill(ctx context.Context, admin *client, node int) (away time.Duration, err error) {
+func (c *chaosTest) kill(ctx context.Context, admin *client, node int) (failover time.Duration, err error) {
 	begun := time.Now()
 	start := func() error { return c.brokers.Start(node) }
-	answered := func() error {
-		err := persist(ctx, func() error { return admin.read(c.all[0]) })
-		away = time.Since(begun)
+	awaitResponse := func() error {
+		err := retry(ctx, func() error { return admin.read(c.all[0]) })
+		failover = time.Since(begun)
 		return err
 	}
-	steps := []func() error{c.brokers.Node(node).Kill, answered, start}
+	steps := []func() error{c.brokers.Node(node).Kill, awaitResponse, start}
 	if c.nodes == 1 {
-		steps[1], steps[2] = start, answered
+		steps[1], steps[2] = start, awaitResponse
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return 0, err
 		}
 	}
-	return away, c.awaitReady(ctx)
+	return failover, c.awaitReady(ctx)
 }

@@ -14,17 +14,17 @@ func TestFlags(t *testing.T) {
 }
 
 // The checker can fail: 0 and 1 were acknowledged, and 2 was sent.
-func TestWrongOffsetsAreNoticed(t *testing.T) {
-	o := &offset{sure: 1, sent: 2}
+func TestWrongOffsetsAreDetected(t *testing.T) {
+	o := &offset{confirmed: 1, sent: 2}
 	for _, step := range []struct {
-		what  string
-		said  int64
-		right bool
+		what     string
+		reported int64
+		right    bool
 	}{
 		{"missing", -1, false}, {"gone back", 0, false}, {"never sent", 3, false},
 		{"acknowledged", 1, true}, {"on its way", 2, true}, {"below what was read", 1, false},
 	} {
-		if err := o.learn(o.floor(), step.said); (err == nil) != step.right {
+		if err := o.observe(o.floor(), step.reported); (err == nil) != step.right {
 			t.Errorf("%s: %v", step.what, err)
 		}
 	}

@@ -26,9 +26,9 @@ import (
 
 const (
 	// patience bounds each wait for the brokers.
-	patience = time.Minute
+	waitTimeout = time.Minute
 	// retryEvery is the pause before somebody asks again who found no coordinator.
-	retryEvery = 5 * time.Millisecond
+	retryBackoff = 5 * time.Millisecond
 	// topic is what all groups read. Of its partitions each of the first members has one.
 	topic      = "read"
 	partitions = 3
@@ -62,12 +62,12 @@ func parseFlags(args []string) (config, error) {
 func main() { runner.Main("groups", parseFlags, run) }
 
 // campaign is one run.
-type campaign struct {
+type chaosTest struct {
 	config
-	out     io.Writer
-	brokers *brokerproc.Cluster
-	all     []*group
-	tally   tally
+	out      io.Writer
+	brokers  *brokerproc.Cluster
+	all      []*group
+	counters counters
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) error {
@@ -76,14 +76,14 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
 	fmt.Fprintf(out, "seed %d, nodes: %d, groups: %d, members of each: %d\n", cfg.seed, cfg.nodes, cfg.groups, cfg.members)
-	c := campaign{config: cfg, out: out}
-	if err := c.play(ctx, dir); err != nil {
+	c := chaosTest{config: cfg, out: out}
+	if err := c.runIn(ctx, dir); err != nil {
 		return runner.Failed(cfg.seed, fmt.Errorf("%w\ndata and logs are kept in %s", err, dir))
 	}
 	return os.RemoveAll(dir)
 }
 
-func (c *campaign) play(ctx context.Context, dir string) (err error) {
+func (c *chaosTest) runIn(ctx context.Context, dir string) (err error) {
 	binary, err := runner.Binary(ctx, c.binary, dir)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (c *campaign) play(ctx context.Context, dir string) (err error) {
 }
 
 // prepare makes the topic, and waits until each group has a coordinator that has read its log.
-func (c *campaign) prepare(ctx context.Context) error {
+func (c *chaosTest) prepare(ctx context.Context) error {
 	if err := c.awaitReady(ctx); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c *campaign) prepare(ctx context.Context) error {
 	for i := range c.groups {
 		g := newGroup(fmt.Sprint("group-", i))
 		c.all = append(c.all, g)
-		if err := persist(ctx, func() error { return admin.read(g) }); err != nil {
+		if err := retry(ctx, func() error { return admin.read(g) }); err != nil {
 			return err
 		}
 		g.formedAt = admin.coordinators[g]
@@ -130,31 +130,31 @@ func (c *campaign) prepare(ctx context.Context) error {
 	return nil
 }
 
-func (c *campaign) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *chaosTest) awaitReady(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	_, err := c.brokers.AwaitReady(ctx)
 	return err
 }
 
 // random is one of the streams of the seed.
-func (c *campaign) random(stream int) *rand.Rand {
+func (c *chaosTest) random(stream int) *rand.Rand {
 	return rand.New(rand.NewPCG(c.seed, uint64(stream)))
 }
 
 // errNotNow is what may come of a request while a coordinator is away. Any other error is a broken promise.
-var errNotNow = errors.New("not now")
+var errRetriable = errors.New("not now")
 
 // persist tries something until it ends otherwise than with errNotNow.
-func persist(ctx context.Context, try func() error) error {
+func retry(ctx context.Context, try func() error) error {
 	for begun := time.Now(); ; {
-		if err := try(); !errors.Is(err, errNotNow) {
+		if err := try(); !errors.Is(err, errRetriable) {
 			return err
-		} else if time.Since(begun) > patience {
-			return fmt.Errorf("after %v still %w", patience, err)
+		} else if time.Since(begun) > waitTimeout {
+			return fmt.Errorf("after %v still %w", waitTimeout, err)
 		}
 		select {
-		case <-time.After(retryEvery):
+		case <-time.After(retryBackoff):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // session is the longest that a broker allows by default: members say that they live only by what they commit.
-const session = 30 * time.Minute
+const sessionTimeout = 30 * time.Minute
 
 // group is a consumer group. While it rebalances one goroutine speaks for all its members; after that only offsets change.
 type group struct {
@@ -35,13 +35,13 @@ type member struct {
 func newGroup(name string) *group {
 	g := &group{name: name}
 	for i := range g.offsets {
-		g.offsets[i].sure, g.offsets[i].sent = -1, -1
+		g.offsets[i].confirmed, g.offsets[i].sent = -1, -1
 	}
 	return g
 }
 
 // rebalance takes all groups through three generations. Each step is taken by all of them at once.
-func (c *campaign) rebalance(ctx context.Context) error {
+func (c *chaosTest) rebalance(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil) // closes the connections
 	for _, step := range []struct {
@@ -73,7 +73,7 @@ func (c *campaign) rebalance(ctx context.Context) error {
 func (g *group) grow(ctx context.Context, by int) error {
 	old := g.members
 	for range by {
-		conn, _, err := harness.DialTo(ctx, g.formedAt, patience)
+		conn, _, err := harness.DialTo(ctx, g.formedAt, waitTimeout)
 		if err != nil {
 			return err
 		}
@@ -110,13 +110,13 @@ func (g *group) loseLeader(ctx context.Context) error {
 // rejoin has members join again when a heartbeat tells them to, and completes the rebalance.
 func (g *group) rejoin(ctx context.Context, members []*member) error {
 	for _, m := range members {
-		err := persist(ctx, func() error {
+		err := retry(ctx, func() error {
 			a, err := rawclient.Roundtrip[*kmsg.HeartbeatResponse](m.conn, g.heartbeat(m))
 			switch {
 			case err != nil:
 				return err
 			case a.ErrorCode == 0: // who joins has another connection, and may come later
-				return fmt.Errorf("%w: no rebalance", errNotNow)
+				return fmt.Errorf("%w: no rebalance", errRetriable)
 			case a.ErrorCode != kerr.RebalanceInProgress.Code:
 				return fmt.Errorf("heartbeat: %w", kerr.ErrorForCode(a.ErrorCode))
 			}
@@ -137,20 +137,20 @@ func (g *group) awaitGeneration() error {
 	g.generation++
 	leader := ""
 	for i, m := range g.members {
-		answer, err := m.conn.Receive()
+		resp, err := m.conn.Receive()
 		if err != nil {
 			return fmt.Errorf("join: %w", err)
 		}
-		a, told := answer.(*kmsg.JoinGroupResponse), 0
+		a, wantMembers := resp.(*kmsg.JoinGroupResponse), 0
 		if i == 0 {
 			leader = a.LeaderID
 		}
 		if m.id == leader {
-			g.members[0], g.members[i], told = m, g.members[0], len(g.members)
+			g.members[0], g.members[i], wantMembers = m, g.members[0], len(g.members)
 		}
-		if a.ErrorCode != 0 || a.Generation != g.generation || a.LeaderID != leader || len(a.Members) != told {
+		if a.ErrorCode != 0 || a.Generation != g.generation || a.LeaderID != leader || len(a.Members) != wantMembers {
 			return fmt.Errorf("join: code %d, generation %d, leader %s, %d members; want 0, %d, %s, %d",
-				a.ErrorCode, a.Generation, a.LeaderID, len(a.Members), g.generation, leader, told)
+				a.ErrorCode, a.Generation, a.LeaderID, len(a.Members), g.generation, leader, wantMembers)
 		}
 	}
 	if g.members[0].id != leader {
@@ -179,11 +179,11 @@ func (g *group) assign() error {
 		}
 	}
 	for i, m := range g.members {
-		answer, err := m.conn.Receive()
+		resp, err := m.conn.Receive()
 		if err != nil {
 			return fmt.Errorf("sync: %w", err)
 		}
-		if a, want := answer.(*kmsg.SyncGroupResponse), assignments[i].MemberAssignment; a.ErrorCode != 0 || !bytes.Equal(a.MemberAssignment, want) {
+		if a, want := resp.(*kmsg.SyncGroupResponse), assignments[i].MemberAssignment; a.ErrorCode != 0 || !bytes.Equal(a.MemberAssignment, want) {
 			return fmt.Errorf("sync: code %d and %q, want 0 and %q", a.ErrorCode, a.MemberAssignment, want)
 		}
 	}
@@ -193,7 +193,7 @@ func (g *group) assign() error {
 func (g *group) join(id string) *kmsg.JoinGroupRequest {
 	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{topic}}
 	return &kmsg.JoinGroupRequest{
-		Version: 9, Group: g.name, MemberID: id, SessionTimeoutMillis: int32(session.Milliseconds()), RebalanceTimeoutMillis: int32(session.Milliseconds()),
+		Version: 9, Group: g.name, MemberID: id, SessionTimeoutMillis: int32(sessionTimeout.Milliseconds()), RebalanceTimeoutMillis: int32(sessionTimeout.Milliseconds()),
 		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
 	}
 }

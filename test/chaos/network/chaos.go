@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	readyWithin = 30 * time.Second
+	readyTimeout = 30 * time.Second
 	// roundWithin and recordWithin bound a round: a client that takes longer is stuck.
-	roundWithin, recordWithin = 2 * time.Minute, 5 * time.Millisecond
+	roundTimeout, timeoutPerRecord = 2 * time.Minute, 5 * time.Millisecond
 	// clientWithin is for limits of clients that are not to be met.
-	clientWithin = 24 * time.Hour
+	retryForever = 24 * time.Hour
 	// delayMax bounds a delay by the proxy, pieceMax a piece in bytes.
-	delayMax, pieceMax = 20 * time.Millisecond, 16
+	maxDelay, maxFragment = 20 * time.Millisecond, 16
 )
 
 // rates are the faults at --faults 1, for each request and each answer. A held connection costs its client a timeout.
@@ -38,7 +38,7 @@ var rates = faultproxy.Rates{
 }
 
 // campaign is one run.
-type campaign struct {
+type chaosTest struct {
 	cfg      config
 	out      io.Writer
 	dir      string                         // of all that is written; kept after a violation
@@ -49,34 +49,34 @@ type campaign struct {
 	tap      *wiretap
 
 	rounds        int
-	verdict       history.Result
+	result        history.Result
 	withoutOffset int64
 	traffic       map[string]traffic // by client
 
-	mu         sync.Mutex
-	violations []string
-	broken     int // violations, also those that are not kept
+	mu             sync.Mutex
+	violations     []string
+	violationCount int // violations, also those that are not kept
 }
 
 var errViolated = errors.New("a promise was broken, or nothing was proved")
 
 // violate notes that something is not as promised.
-func (c *campaign) violate(format string, args ...any) {
+func (c *chaosTest) violate(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.broken++; c.broken <= problemsMax {
+	if c.violationCount++; c.violationCount <= maxProblems {
 		c.violations = append(c.violations, fmt.Sprintf(format, args...))
 	}
 }
 
 // violated returns the violations as an error, nil when there are none.
-func (c *campaign) violated() error {
+func (c *chaosTest) violated() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.broken == 0 {
+	if c.violationCount == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: %d violations, the first:\n  %s", errViolated, c.broken, strings.Join(c.violations, "\n  "))
+	return fmt.Errorf("%w: %d violations, the first:\n  %s", errViolated, c.violationCount, strings.Join(c.violations, "\n  "))
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
@@ -84,7 +84,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
-	c := &campaign{cfg: cfg, out: out, dir: dir, tap: newWiretap(), programs: make(map[string]extproducer.Command), traffic: make(map[string]traffic)}
+	c := &chaosTest{cfg: cfg, out: out, dir: dir, tap: newWiretap(), programs: make(map[string]extproducer.Command), traffic: make(map[string]traffic)}
 	defer func() {
 		if c.broker != nil {
 			err = errors.Join(err, c.broker.Kill())
@@ -101,23 +101,23 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err := c.prepare(ctx); err != nil {
 		return err
 	}
-	begun := time.Now()
+	start := time.Now()
 	for {
 		if err := c.round(ctx); err != nil {
 			return errors.Join(err, c.violated())
 		}
-		if c.violated() != nil || time.Since(begun) >= cfg.duration {
+		if c.violated() != nil || time.Since(start) >= cfg.duration {
 			break
 		}
 	}
-	c.proved()
+	c.checkCoverage()
 	err = c.violated()
-	c.report(time.Since(begun), err == nil)
+	c.report(time.Since(start), err == nil)
 	return err
 }
 
 // prepare finds or builds all programs and starts the broker behind the proxy.
-func (c *campaign) prepare(ctx context.Context) (err error) {
+func (c *chaosTest) prepare(ctx context.Context) (err error) {
 	fmt.Fprintf(c.out, "lossy campaign: seed %d, %d records each of %s, files in %s\n",
 		c.cfg.seed, c.cfg.records, strings.Join(c.cfg.clients, ", "), c.dir)
 	if slices.Contains(c.cfg.clients, "kcat") {
@@ -145,9 +145,9 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 		scaled[f] *= c.cfg.faults
 	}
 	c.proxy, err = faultproxy.Start(faultproxy.Options{
-		Broker: kafka, Seed: c.cfg.seed, Rates: scaled, MaxDelay: delayMax, MaxFragmentBytes: pieceMax,
+		Broker: kafka, Seed: c.cfg.seed, Rates: scaled, MaxDelay: maxDelay, MaxFragmentBytes: maxFragment,
 		OnRequest:  func(conn uint64, frame []byte) { c.tap.request(conn, frame) },
-		OnResponse: func(conn uint64, frame []byte) { c.tap.answer(conn, frame) },
+		OnResponse: func(conn uint64, frame []byte) { c.tap.response(conn, frame) },
 	})
 	if err != nil {
 		return err
@@ -157,14 +157,14 @@ func (c *campaign) prepare(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	_, err = c.broker.AwaitReady(ctx)
 	return err
 }
 
 // round runs all clients on a topic of their own and judges what is in it.
-func (c *campaign) round(ctx context.Context) error {
+func (c *chaosTest) round(ctx context.Context) error {
 	conn, err := rawclient.Dial(c.broker.Addr(), rawclient.Options{})
 	if err != nil {
 		return err
@@ -174,7 +174,7 @@ func (c *campaign) round(ctx context.Context) error {
 	if r.topic, err = conn.CreateTopic(fmt.Sprintf("lossy-%d", c.rounds), partitions); err != nil {
 		return err
 	}
-	c.tap.name(r.topic)
+	c.tap.addTopic(r.topic)
 	for i := range r.histories {
 		r.histories[i] = history.New()
 	}
@@ -183,16 +183,16 @@ func (c *campaign) round(ctx context.Context) error {
 			c: c, round: r, client: name, name: int32(c.rounds*len(c.cfg.clients) + i), count: c.cfg.records})
 	}
 	c.rounds++
-	begun := time.Now()
+	start := time.Now()
 	if err := c.load(ctx, r); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.out, "round %d: clients done after %.1f s\n", c.rounds, time.Since(begun).Seconds())
-	verdict, err := r.readBack(c, conn)
+	fmt.Fprintf(c.out, "round %d: clients done after %.1f s\n", c.rounds, time.Since(start).Seconds())
+	result, err := r.readBack(c, conn)
 	if err != nil {
 		return err
 	}
-	c.judge(r, verdict)
+	c.checkRound(r, result)
 	if c.violated() != nil {
 		return r.dump(c)
 	}
@@ -200,9 +200,9 @@ func (c *campaign) round(ctx context.Context) error {
 }
 
 // load runs the clients until all of them have got their last answer.
-func (c *campaign) load(ctx context.Context, r *round) error {
-	within := roundWithin + recordWithin*time.Duration(c.cfg.records)
-	limited, cancel := context.WithTimeout(ctx, within)
+func (c *chaosTest) load(ctx context.Context, r *round) error {
+	timeout := roundTimeout + timeoutPerRecord*time.Duration(c.cfg.records)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var running sync.WaitGroup
 	for _, p := range r.producers {
@@ -221,13 +221,13 @@ func (c *campaign) load(ctx context.Context, r *round) error {
 		return fmt.Errorf("the broker ended by itself:\n%s", c.broker.Output())
 	}
 	if limited.Err() != nil && ctx.Err() == nil {
-		c.violate("the clients were not done after %v", within) // the log may tell why
+		c.violate("the clients were not done after %v", timeout) // the log may tell why
 	}
 	return ctx.Err()
 }
 
 // judge adds up what a round has shown.
-func (c *campaign) judge(r *round, verdict history.Result) {
+func (c *chaosTest) checkRound(r *round, result history.Result) {
 	c.tap.mu.Lock() // connections that end may still have something to say
 	defer c.tap.mu.Unlock()
 	want := 0
@@ -237,24 +237,24 @@ func (c *campaign) judge(r *round, verdict history.Result) {
 		seen := c.tap.traffic(p.String())
 		sum := c.traffic[p.client]
 		sum.batches += seen.batches
-		sum.again += seen.again
+		sum.resent += seen.resent
 		sum.deduplicated += seen.deduplicated
 		sum.early += seen.early
 		sum.retriable += seen.retriable
 		c.traffic[p.client] = sum
 	}
-	c.verdict = c.verdict.Plus(verdict)
-	if !verdict.OK() {
-		c.violate("the log is not what was sent: %v", verdict)
+	c.result = c.result.Plus(result)
+	if !result.OK() {
+		c.violate("the log is not what was sent: %v", result)
 	}
-	if verdict.Records != want {
-		c.violate("%d records were read, %d sent", verdict.Records, want)
+	if result.Records != want {
+		c.violate("%d records were read, %d sent", result.Records, want)
 	}
 	for _, text := range c.tap.problems {
 		c.violate("%s", text)
 	}
-	if c.tap.broken > len(c.tap.problems) {
-		c.violate("%d more of this kind", c.tap.broken-len(c.tap.problems))
+	if c.tap.violationCount > len(c.tap.problems) {
+		c.violate("%d more of this kind", c.tap.violationCount-len(c.tap.problems))
 	}
 	if err := c.proxy.Err(); err != nil {
 		c.violate("proxy: %v", err)
@@ -263,7 +263,7 @@ func (c *campaign) judge(r *round, verdict history.Result) {
 
 // proved demands that every kind of fault has happened, and that each client had to send batches again that the
 // broker had already stored: otherwise a run without violations says nothing.
-func (c *campaign) proved() {
+func (c *chaosTest) checkCoverage() {
 	counts := c.proxy.Counts()
 	for _, f := range faultproxy.Faults() {
 		if counts[f] == 0 {
@@ -278,21 +278,21 @@ func (c *campaign) proved() {
 }
 
 // report prints the figures and the verdict.
-func (c *campaign) report(took time.Duration, ok bool) {
+func (c *chaosTest) report(took time.Duration, ok bool) {
 	fmt.Fprintf(c.out, "faults: %v\n", c.proxy.Counts())
 	deduplicated := 0
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.cfg.clients))) {
 		t := c.traffic[name]
 		deduplicated += t.deduplicated
 		fmt.Fprintf(c.out, "%s: %d batches, sent again %d times, of these answered as duplicates %d, "+
-			"sent ahead of a lost one %d, retriable answers %d\n", name, t.batches, t.again, t.deduplicated, t.early, t.retriable)
+			"sent ahead of a lost one %d, retriable answers %d\n", name, t.batches, t.resent, t.deduplicated, t.early, t.retriable)
 	}
-	fmt.Fprintln(c.out, c.verdict)
+	fmt.Fprintln(c.out, c.result)
 	word := "OK, every record once, in order, at the acknowledged offset"
 	if !ok {
 		word = "FAILED"
 	}
 	fmt.Fprintf(c.out, "lossy: %s: rounds %d, connections %d, records %d (without an offset %d), "+
 		"duplicates recognised %d, %.1f s, seed %d\n",
-		word, c.rounds, c.proxy.Connections(), c.verdict.Records, c.withoutOffset, deduplicated, took.Seconds(), c.cfg.seed)
+		word, c.rounds, c.proxy.Connections(), c.result.Records, c.withoutOffset, deduplicated, took.Seconds(), c.cfg.seed)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // The whole campaign over a network that loses nothing must fail, though nothing went wrong: it has proved nothing.
-func TestQuietNetwork(t *testing.T) {
+func TestRunWithoutFaultsIsInconclusive(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // a campaign that fails keeps its files
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -38,7 +38,7 @@ func TestQuietNetwork(t *testing.T) {
 
 // newTestProducer returns a producer whose records have all been sent.
 func newTestProducer(count int64) *producer {
-	p := &producer{c: &campaign{cfg: config{seed: 1}}, round: &round{}, client: "test", count: count}
+	p := &producer{c: &chaosTest{cfg: config{seed: 1}}, round: &round{}, client: "test", count: count}
 	for i := range p.round.histories {
 		p.round.histories[i] = history.New()
 	}
@@ -123,7 +123,7 @@ func TestReports(t *testing.T) {
 }
 
 // A child that ends early, or badly, is an error and never a hang.
-func TestConverse(t *testing.T) {
+func TestRunChildNeverHangs(t *testing.T) {
 	tests := []struct{ name, script, wrong string }{
 		{"reads all", "cat >/dev/null; echo one", ""},
 		{"reads nothing", "exec <&-; echo one", ""},
@@ -140,7 +140,7 @@ func TestConverse(t *testing.T) {
 			p := newTestProducer(0)
 			p.count = 10_000 // more than a pipe holds
 			got := 0
-			err = converse(cmd, p, answers, func(line string) error {
+			err = runChild(cmd, p, answers, func(line string) error {
 				if got++; line != "one" {
 					return fmt.Errorf("what is %q?", line)
 				}

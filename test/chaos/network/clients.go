@@ -16,7 +16,7 @@ import (
 
 const (
 	// answerWithin is how long the clients wait for an answer before they give a connection up.
-	answerWithin = 500 * time.Millisecond
+	requestTimeout = 500 * time.Millisecond
 	// backoff is their pause before they try again.
 	backoff = 10 * time.Millisecond
 	// batchRecords and batchBytes keep batches small, so that there are many for the proxy to lose.
@@ -25,7 +25,7 @@ const (
 )
 
 // client sends all that feed gives, and tells p what became of it. It returns after the last answer.
-type client func(ctx context.Context, c *campaign, p *producer) error
+type client func(ctx context.Context, c *chaosTest, p *producer) error
 
 // clients has all clients by the names that --clients knows.
 var clients = map[string]client{"franz-go": runFranz, "sarama": runProgram, "java": runProgram, "kcat": runKcat}
@@ -33,7 +33,7 @@ var clients = map[string]client{"franz-go": runFranz, "sarama": runProgram, "jav
 // runFranz produces with franz-go in this process. StopProducerOnDataLossDetected makes a wrong refusal by the broker
 // an error; by default franz-go would number its batches anew and send them again. AlwaysRetryEOF: by default it takes
 // a connection that ends before its first answer for one that needs TLS, and gives up.
-func runFranz(ctx context.Context, c *campaign, p *producer) error {
+func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
 	client, err := kgo.NewClient(
 		kgo.ClientID(p.String()),
 		kgo.SeedBrokers(c.proxy.Addr()),
@@ -44,9 +44,9 @@ func runFranz(ctx context.Context, c *campaign, p *producer) error {
 		kgo.ProducerLinger(0),
 		kgo.StopProducerOnDataLossDetected(),
 		kgo.AlwaysRetryEOF(),
-		kgo.ProduceRequestTimeout(answerWithin),
-		kgo.RequestTimeoutOverhead(answerWithin),
-		kgo.RetryTimeout(clientWithin),
+		kgo.ProduceRequestTimeout(requestTimeout),
+		kgo.RequestTimeoutOverhead(requestTimeout),
+		kgo.RetryTimeout(retryForever),
 		kgo.RequestRetries(1_000_000),
 		kgo.UnknownTopicRetries(-1),
 		kgo.RetryBackoffFn(func(int) time.Duration { return backoff }),
@@ -76,19 +76,19 @@ func runFranz(ctx context.Context, c *campaign, p *producer) error {
 var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
 // runProgram runs the program of a client.
-func runProgram(ctx context.Context, c *campaign, p *producer) error {
+func runProgram(ctx context.Context, c *chaosTest, p *producer) error {
 	args := c.programs[p.client](extproducer.Options{
 		Brokers: c.proxy.Addr(), Topic: p.round.topic.Name, ClientID: p.String(),
-		RequestTimeout: answerWithin, BatchRecords: batchRecords, BatchBytes: batchBytes,
+		RequestTimeout: requestTimeout, BatchRecords: batchRecords, BatchBytes: batchBytes,
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
-	answers, err := cmd.StdoutPipe()
+	reports, err := cmd.StdoutPipe()
 	if err != nil {
 		return fmt.Errorf("open a pipe: %w", err)
 	}
-	err = converse(cmd, p, answers,
+	err = runChild(cmd, p, reports,
 		func(line string) error { return readProgram(p, line) },
 		func(r record) []byte { return fmt.Appendf(nil, "%d %s\n", r.partition, r.line) })
 	if err != nil {
@@ -112,7 +112,7 @@ func readProgram(p *producer, line string) error {
 }
 
 // converse runs a child process: it writes the records of p to it and reads its answers line by line.
-func converse(cmd *exec.Cmd, p *producer, answers io.Reader, read func(string) error, write func(record) []byte) error {
+func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) error, write func(record) []byte) error {
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return fmt.Errorf("open a pipe: %w", err)
@@ -132,7 +132,7 @@ func converse(cmd *exec.Cmd, p *producer, answers io.Reader, read func(string) e
 		fed <- in.Close()
 	}()
 	var wrong error
-	lines := bufio.NewScanner(answers)
+	lines := bufio.NewScanner(reports)
 	for lines.Scan() {
 		if err := read(lines.Text()); err != nil && wrong == nil {
 			wrong = err

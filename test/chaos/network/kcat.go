@@ -14,16 +14,16 @@ import (
 func kcatOptions(broker, topic, clientID string) kcat.Options {
 	return kcat.Options{
 		Brokers: broker, Topic: topic, ClientID: clientID,
-		RequestTimeout: answerWithin, Backoff: backoff, BatchRecords: batchRecords, BatchBytes: batchBytes,
+		RequestTimeout: requestTimeout, Backoff: backoff, BatchRecords: batchRecords, BatchBytes: batchBytes,
 	}
 }
 
 // kcatReports reads what kcat prints. It tells the partition and the offset of each record, but not which record it
 // means: the reports of a partition come in the order of its records.
 type kcatReports struct {
-	p    *producer
-	seen [partitions]int64
-	said []string // the last lines that are no reports
+	p      *producer
+	seen   [partitions]int64
+	stderr []string // the last lines that are no reports
 }
 
 func (k *kcatReports) read(line string) error {
@@ -32,8 +32,8 @@ func (k *kcatReports) read(line string) error {
 		k.p.failed(-1, line)
 		return nil
 	case !strings.HasPrefix(line, "% Message delivered"):
-		if k.said = append(k.said, line); len(k.said) > problemsMax {
-			k.said = slices.Delete(k.said, 0, 1)
+		if k.stderr = append(k.stderr, line); len(k.stderr) > maxProblems {
+			k.stderr = slices.Delete(k.stderr, 0, 1)
 		}
 		return nil
 	}
@@ -54,7 +54,7 @@ func (k *kcatReports) read(line string) error {
 }
 
 // runKcat runs kcat, which picks the partition by the record's key.
-func runKcat(ctx context.Context, c *campaign, p *producer) error {
+func runKcat(ctx context.Context, c *chaosTest, p *producer) error {
 	cmd := exec.CommandContext(ctx, c.kcat, kcat.Args(kcatOptions(c.proxy.Addr(), p.round.topic.Name, p.String()))...)
 	answers, err := cmd.StderrPipe()
 	if err != nil {
@@ -62,10 +62,10 @@ func runKcat(ctx context.Context, c *campaign, p *producer) error {
 	}
 	keys := kcat.Keys(partitions)
 	reports := kcatReports{p: p}
-	err = converse(cmd, p, answers, reports.read,
+	err = runChild(cmd, p, answers, reports.read,
 		func(r record) []byte { return fmt.Appendf(nil, "%s\t%s\n", keys[r.partition], r.line) })
 	if err != nil {
-		return fmt.Errorf("%w: %s", err, strings.Join(reports.said, "\n"))
+		return fmt.Errorf("%w: %s", err, strings.Join(reports.stderr, "\n"))
 	}
 	return nil
 }

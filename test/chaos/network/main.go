@@ -40,7 +40,7 @@ type config struct {
 }
 
 // faultsMax keeps the sum of the rates well below 1.
-const faultsMax = 5
+const maxFaults = 5
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
@@ -63,8 +63,8 @@ func parseFlags(args []string) (config, error) {
 	if cfg.records < 1 || cfg.duration < 0 {
 		return cfg, fmt.Errorf("--records must be at least 1, --duration at least 0")
 	}
-	if !(cfg.faults >= 0 && cfg.faults <= faultsMax) {
-		return cfg, fmt.Errorf("--faults %v is outside 0 to %d", cfg.faults, faultsMax)
+	if !(cfg.faults >= 0 && cfg.faults <= maxFaults) {
+		return cfg, fmt.Errorf("--faults %v is outside 0 to %d", cfg.faults, maxFaults)
 	}
 	if cfg.seed == 0 {
 		cfg.seed = uint64(time.Now().UnixNano())

@@ -20,7 +20,7 @@ import (
 const partitions = 3
 
 // payloadMax is the size in bytes of the largest payload, before it is written as base64 to be one line of text.
-const payloadMax = 150
+const maxPayload = 150
 
 // round is one topic, and a producer of each client that writes to it.
 type round struct {
@@ -39,7 +39,7 @@ type record struct {
 
 // producer is the records of one client in one round, and what it said about them.
 type producer struct {
-	c      *campaign
+	c      *chaosTest
 	round  *round
 	client string
 	name   int32 // in the history; different in every round
@@ -66,7 +66,7 @@ func (p *producer) all() iter.Seq[record] {
 		rng := rand.New(rand.NewPCG(p.c.cfg.seed, 1+uint64(p.name)))
 		for number := range p.count {
 			value := history.Value{Producer: p.name, Number: number}
-			payload := history.AppendPayload(nil, value, rng.IntN(payloadMax))
+			payload := history.AppendPayload(nil, value, rng.IntN(maxPayload))
 			r := record{
 				number:    number,
 				partition: rng.Int32N(partitions),
@@ -132,7 +132,7 @@ func (p *producer) produce(ctx context.Context) {
 }
 
 // readBack reads the log from the broker itself, around the proxy, and gives it to the judges.
-func (r *round) readBack(c *campaign, conn *rawclient.Client) (history.Result, error) {
+func (r *round) readBack(c *chaosTest, conn *rawclient.Client) (history.Result, error) {
 	var sum history.Result
 	for i, h := range r.histories {
 		log, end, err := conn.ReadLog(rawclient.FetchVersion, r.topic, int32(i))
@@ -140,7 +140,7 @@ func (r *round) readBack(c *campaign, conn *rawclient.Client) (history.Result, e
 			return sum, err
 		}
 		r.logs[i] = log
-		c.tap.judge(r.topic.Name, int32(i), log)
+		c.tap.checkLog(r.topic.Name, int32(i), log)
 		h.Read(history.Read{End: end, Records: c.records(r, i, log)})
 		sum = sum.Plus(h.CheckRealTime().WithPrefix(fmt.Sprintf("%s/%d", r.topic.Name, i)))
 	}
@@ -148,7 +148,7 @@ func (r *round) readBack(c *campaign, conn *rawclient.Client) (history.Result, e
 }
 
 // records returns what the batches hold. A value that is not what was sent is a violation.
-func (c *campaign) records(r *round, partition int, log []rawclient.Batch) (all []history.Record) {
+func (c *chaosTest) records(r *round, partition int, log []rawclient.Batch) (all []history.Record) {
 	for _, b := range log {
 		for i, line := range b.Records {
 			offset := b.BaseOffset + batch.Offset(i)
@@ -168,7 +168,7 @@ func (c *campaign) records(r *round, partition int, log []rawclient.Batch) (all 
 }
 
 // dump writes what each batch of the log is, for the search of whose fault a violation is, and says where.
-func (r *round) dump(c *campaign) error {
+func (r *round) dump(c *chaosTest) error {
 	for i, log := range r.logs {
 		var text strings.Builder
 		for _, b := range log {

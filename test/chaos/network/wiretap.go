@@ -16,7 +16,7 @@ import (
 const produceKey = 0
 
 // problemsMax bounds the problems that are kept as text.
-const problemsMax = 10
+const maxProblems = 10
 
 // batchKey names a batch as the broker's decision does.
 type batchKey struct {
@@ -59,10 +59,10 @@ func (k batchKey) end() batchKey {
 }
 
 // wired is what the proxy saw of one batch.
-type wired struct {
+type seenBatch struct {
 	crc      uint32
-	answers  int          // how often the broker answered that it is stored, whether the client got to know it or not
-	answered uint64       // event of the first of these answers
+	acks     int          // how often the broker answered that it is stored, whether the client got to know it or not
+	firstAck uint64       // event of the first of these answers
 	conn     uint64       // over which that came
 	base     batch.Offset // as answered; -1 before
 }
@@ -70,7 +70,7 @@ type wired struct {
 // traffic counts the produces of one client.
 type traffic struct {
 	batches      int // different ones
-	again        int // sent again, whole
+	resent       int // sent again, whole
 	deduplicated int // answered again: the broker knew them
 	early        int // refused with right: the batch before was lost on the way
 	retriable    int // answered with an error that asks to try again
@@ -96,29 +96,29 @@ type exchange struct {
 // wiretap sees all that the proxy sees, also the answers that it swallows, and holds the broker to them: every
 // answer to a batch is the same, no right batch is refused, and what is in the log at the end is what was answered.
 type wiretap struct {
-	mu       sync.Mutex
-	events   uint64                // requests and answers so far
-	pending  map[uint64][]exchange // by connection, oldest first
-	topics   map[[16]byte]string   // names by id
-	batches  map[batchKey]*wired
-	ends     map[batchKey]*wired // the same, by the key's end
-	clients  map[string]*traffic
-	problems []string
-	broken   int // problems, also those that are not kept
+	mu             sync.Mutex
+	events         uint64                // requests and answers so far
+	pending        map[uint64][]exchange // by connection, oldest first
+	topics         map[[16]byte]string   // names by id
+	batches        map[batchKey]*seenBatch
+	ends           map[batchKey]*seenBatch // the same, by the key's end
+	clients        map[string]*traffic
+	problems       []string
+	violationCount int // problems, also those that are not kept
 }
 
 func newWiretap() *wiretap {
 	return &wiretap{
 		pending: make(map[uint64][]exchange),
 		topics:  make(map[[16]byte]string),
-		batches: make(map[batchKey]*wired),
-		ends:    make(map[batchKey]*wired),
+		batches: make(map[batchKey]*seenBatch),
+		ends:    make(map[batchKey]*seenBatch),
 		clients: make(map[string]*traffic),
 	}
 }
 
 func (w *wiretap) problem(format string, args ...any) {
-	if w.broken++; w.broken <= problemsMax {
+	if w.violationCount++; w.violationCount <= maxProblems {
 		w.problems = append(w.problems, fmt.Sprintf(format, args...))
 	}
 }
@@ -127,7 +127,7 @@ func (w *wiretap) problem(format string, args ...any) {
 func (w *wiretap) request(conn uint64, frame []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	x, body, err := readHead(frame[4:])
+	x, body, err := readHeader(frame[4:])
 	w.events++
 	x.sent = w.events
 	if err == nil && x.key == produceKey {
@@ -139,18 +139,18 @@ func (w *wiretap) request(conn uint64, frame []byte) {
 	w.pending[conn] = append(w.pending[conn], x)
 }
 
-var errCut = errors.New("it ends too early")
+var errTruncated = errors.New("it ends too early")
 
 // readHead reads the request header and returns what follows it.
-func readHead(b []byte) (x exchange, body []byte, err error) {
+func readHeader(b []byte) (x exchange, body []byte, err error) {
 	if len(b) < 10 {
-		return x, nil, errCut
+		return x, nil, errTruncated
 	}
 	x.key, x.version = int16(binary.BigEndian.Uint16(b)), int16(binary.BigEndian.Uint16(b[2:]))
 	x.correlation = int32(binary.BigEndian.Uint32(b[4:]))
 	size := max(0, int(int16(binary.BigEndian.Uint16(b[8:])))) // -1 is null
 	if b = b[10:]; len(b) < size {
-		return x, nil, errCut
+		return x, nil, errTruncated
 	}
 	x.client, body = string(b[:size]), b[size:]
 	req := kmsg.RequestForKey(x.key)
@@ -190,13 +190,13 @@ func (w *wiretap) produce(x *exchange, body []byte) error {
 			b := w.batches[k]
 			switch {
 			case b == nil:
-				b = &wired{crc: crc, base: -1}
+				b = &seenBatch{crc: crc, base: -1}
 				w.batches[k], w.ends[k.end()] = b, b
 				count.batches++
 			case b.crc != crc:
 				w.problem("%s: %v was sent again with other content", x.client, k)
 			default:
-				count.again++
+				count.resent++
 			}
 			x.batches[partitionKey{t.Topic, t.TopicID, p.Partition}] = k
 		}
@@ -214,7 +214,7 @@ func (w *wiretap) traffic(client string) *traffic {
 }
 
 // answer is called with every answer of the broker.
-func (w *wiretap) answer(conn uint64, frame []byte) {
+func (w *wiretap) response(conn uint64, frame []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	waiting := w.pending[conn]
@@ -246,18 +246,18 @@ const (
 )
 
 func (w *wiretap) produced(conn uint64, x exchange, body []byte) error {
-	answer := kmsg.NewPtrProduceResponse()
-	answer.SetVersion(x.version)
-	if answer.IsFlexible() {
+	resp := kmsg.NewPtrProduceResponse()
+	resp.SetVersion(x.version)
+	if resp.IsFlexible() {
 		if len(body) < 1 || body[0] != 0 {
 			return errors.New("tagged fields in the header")
 		}
 		body = body[1:]
 	}
-	if err := answer.ReadFrom(body); err != nil {
+	if err := resp.ReadFrom(body); err != nil {
 		return err
 	}
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			key := partitionKey{t.Topic, t.TopicID, p.Partition}
 			k, asked := x.batches[key]
@@ -266,7 +266,7 @@ func (w *wiretap) produced(conn uint64, x exchange, body []byte) error {
 			}
 			delete(x.batches, key)
 			if b := w.batches[k]; b != nil { // else the round was judged meanwhile
-				w.fate(conn, x, k, b, p)
+				w.checkResult(conn, x, k, b, p)
 			}
 		}
 	}
@@ -277,21 +277,21 @@ func (w *wiretap) produced(conn uint64, x exchange, body []byte) error {
 }
 
 // fate notes what the broker answered to one batch.
-func (w *wiretap) fate(conn uint64, x exchange, k batchKey, b *wired, p kmsg.ProduceResponseTopicPartition) {
+func (w *wiretap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
 	count := w.traffic(x.client)
 	switch {
 	case p.ErrorCode == codeNotLeader, p.ErrorCode == codeTimedOut:
 		count.retriable++
-	case p.ErrorCode == codeOutOfOrder && w.missing(conn, x, k, b):
+	case p.ErrorCode == codeOutOfOrder && w.predecessorMissing(conn, x, k, b):
 		count.early++
 	case p.ErrorCode != 0:
-		w.problem("%s: a batch was refused with code %d, earlier answered with success %d times: %v", x.client, p.ErrorCode, b.answers, k)
-	case b.answers == 0:
-		b.answers, b.answered, b.conn, b.base = 1, w.events, conn, batch.Offset(p.BaseOffset)
+		w.problem("%s: a batch was refused with code %d, earlier answered with success %d times: %v", x.client, p.ErrorCode, b.acks, k)
+	case b.acks == 0:
+		b.acks, b.firstAck, b.conn, b.base = 1, w.events, conn, batch.Offset(p.BaseOffset)
 	case b.base != batch.Offset(p.BaseOffset):
 		w.problem("%s: a batch is at %d, its retry was answered %d: %v", x.client, b.base, p.BaseOffset, k)
 	default:
-		b.answers++
+		b.acks++
 		count.deduplicated++
 	}
 }
@@ -300,16 +300,16 @@ func (w *wiretap) fate(conn uint64, x exchange, k batchKey, b *wired, p kmsg.Pro
 // not when it had been answered as stored before this one was sent, or on the same connection before the answer to
 // this one. franz-go does send a batch whose predecessor is lost: when a connection is cut it goes on, over the next
 // one, with the requests that it has prepared, before it repeats the lost ones. It takes no notice of the refusal.
-func (w *wiretap) missing(conn uint64, x exchange, k batchKey, b *wired) bool {
-	if b.answers > 0 || k.first == 0 {
+func (w *wiretap) predecessorMissing(conn uint64, x exchange, k batchKey, b *seenBatch) bool {
+	if b.acks > 0 || k.first == 0 {
 		return false
 	}
 	before := w.ends[k.start()]
-	return before == nil || before.answers == 0 || before.answered > x.sent && before.conn != conn
+	return before == nil || before.acks == 0 || before.firstAck > x.sent && before.conn != conn
 }
 
 // name tells the name of a topic, before anything is sent to it.
-func (w *wiretap) name(topic rawclient.Topic) {
+func (w *wiretap) addTopic(topic rawclient.Topic) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.topics[topic.ID] = topic.Name
@@ -317,7 +317,7 @@ func (w *wiretap) name(topic rawclient.Topic) {
 
 // judge holds the log of one partition, read from the broker itself, against what was sent and answered, and forgets
 // that.
-func (w *wiretap) judge(topic string, partition int32, log []rawclient.Batch) {
+func (w *wiretap) checkLog(topic string, partition int32, log []rawclient.Batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	type producer struct {
@@ -341,7 +341,7 @@ func (w *wiretap) judge(topic string, partition int32, log []rawclient.Batch) {
 			w.problem("offset %d: nobody sent %v", l.BaseOffset, k)
 		case b.crc != crc:
 			w.problem("offset %d: other content than was sent: %v", l.BaseOffset, k)
-		case b.answers > 0 && b.base != l.BaseOffset:
+		case b.acks > 0 && b.base != l.BaseOffset:
 			w.problem("offset %d: answered was %d: %v", l.BaseOffset, b.base, k)
 		}
 		last, known := producers[k.id]
@@ -357,7 +357,7 @@ func (w *wiretap) judge(topic string, partition int32, log []rawclient.Batch) {
 		if k.topic != topic || k.partition != partition {
 			continue
 		}
-		if b.answers > 0 && !stored[k] {
+		if b.acks > 0 && !stored[k] {
 			w.problem("answered with offset %d and not in the log: %v", b.base, k)
 		}
 		delete(w.batches, k)

@@ -37,12 +37,12 @@ import (
 )
 
 //go:embed scenarios.txt
-var stories string
+var scenarios string
 
 // settings are those of the broker: a group does not wait for others before its first generation.
 var settings = []string{"group.initial.rebalance.delay.ms=0"}
 
-const readyWithin = time.Minute
+const readyTimeout = time.Minute
 
 func main() {
 	kafka := flag.Bool("kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
@@ -72,23 +72,23 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
-	told, err := play(ctx, bootstrap, stories)
+	actual, err := play(ctx, bootstrap, scenarios)
 	switch {
 	case err != nil:
 		return err
 	case write:
-		if err := os.WriteFile(filepath.Join("test", "conformance", "groups", "scenarios.txt"), []byte(told), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join("test", "conformance", "groups", "scenarios.txt"), []byte(actual), 0o644); err != nil {
 			return fmt.Errorf("write the answers: %w", err)
 		}
 	default:
-		return compare(os.Stdout, stories, told)
+		return compare(os.Stdout, scenarios, actual)
 	}
 	return nil
 }
 
 // start starts a broker, and returns its HOST:PORT and what ends it.
 func start(ctx context.Context, kafka bool, binary, dir string) (addr string, stop func() error, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, 5*readyTimeout)
 	defer cancel()
 	if kafka {
 		lib, err := apachekafka.Download(ctx, dir)
@@ -121,11 +121,11 @@ func start(ctx context.Context, kafka bool, binary, dir string) (addr string, st
 
 // compare prints each command that was answered in another way.
 func compare(out io.Writer, want, got string) error {
-	wanted, told, failed := commands(want), commands(got), 0
+	wanted, actual, failed := commands(want), commands(got), 0
 	for i, w := range wanted {
-		if w != told[i] {
+		if w != actual[i] {
 			failed++
-			fmt.Fprintf(out, "%sexpected was\n%s\n", told[i], w)
+			fmt.Fprintf(out, "%sexpected was\n%s\n", actual[i], w)
 		}
 	}
 	if failed > 0 {

@@ -18,18 +18,18 @@ import (
 
 const (
 	// quiet is how long nothing comes when all answers to a command are there.
-	quiet = 400 * time.Millisecond
+	quietPeriod = 400 * time.Millisecond
 	// waitMax is how long a member may wait for the others.
-	waitMax = 2 * time.Minute
+	responseTimeout = 2 * time.Minute
 )
 
 // player plays one story after the other.
 type player struct {
-	broker  string // HOST:PORT
-	run     string // begins the names of groups, so that a broker can be asked twice
-	story   int
-	members map[string]*member
-	answers chan answer
+	broker    string // HOST:PORT
+	run       string // begins the names of groups, so that a broker can be asked twice
+	scenario  int
+	members   map[string]*member
+	responses chan response
 }
 
 // member is what a member of a group knows of itself.
@@ -39,20 +39,20 @@ type member struct {
 	generation int32
 }
 
-type answer struct {
+type response struct {
 	to   string // a member
 	read func() string
 	err  error
 }
 
 // play gives all commands of the stories to a broker, and returns the stories with the answers that came.
-func play(ctx context.Context, broker, stories string) (string, error) {
-	p := &player{broker: broker, run: strconv.FormatInt(time.Now().UnixNano(), 36), answers: make(chan answer, 100)}
+func play(ctx context.Context, broker, scenarios string) (string, error) {
+	p := &player{broker: broker, run: strconv.FormatInt(time.Now().UnixNano(), 36), responses: make(chan response, 100)}
 	if err := p.prepare(ctx); err != nil {
 		return "", err
 	}
 	var out strings.Builder
-	for line := range strings.Lines(stories) {
+	for line := range strings.Lines(scenarios) {
 		if line[0] == '\t' {
 			continue
 		}
@@ -63,11 +63,11 @@ func play(ctx context.Context, broker, stories string) (string, error) {
 		if err := p.command(ctx, parse(line)); err != nil {
 			return "", fmt.Errorf("%s: %w", strings.TrimSpace(line), err)
 		}
-		told, err := p.collect(ctx)
+		actual, err := p.collect(ctx)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", strings.TrimSpace(line), err)
 		}
-		for _, text := range told {
+		for _, text := range actual {
 			fmt.Fprintf(&out, "\t%s\n", text)
 		}
 	}
@@ -83,21 +83,21 @@ func (p *player) prepare(ctx context.Context) error {
 		topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, 2, 1
 		create.Topics = append(create.Topics, topic)
 	}
-	if _, err := p.ask(create); err != nil {
+	if _, err := p.roundTrip(create); err != nil {
 		return err
 	}
 	for ready := 0; ready < 5; {
-		if err := pause(ctx, quiet); err != nil {
+		if err := pause(ctx, quietPeriod); err != nil {
 			return err
 		}
 		find := kmsg.NewPtrFindCoordinatorRequest()
 		find.Version, find.CoordinatorKey = 2, "g"
-		if _, err := p.ask(find); err != nil {
+		if _, err := p.roundTrip(find); err != nil {
 			return err
 		}
 		heartbeat := kmsg.NewPtrHeartbeatRequest()
 		heartbeat.Version, heartbeat.Group = 4, fmt.Sprint("g", ready) // several partitions of __consumer_offsets
-		r, err := p.ask(heartbeat)
+		r, err := p.roundTrip(heartbeat)
 		if err != nil {
 			return err
 		}
@@ -118,8 +118,8 @@ func pause(ctx context.Context, d time.Duration) error {
 }
 
 // ask sends a request over a connection of its own, and waits for the answer.
-func (p *player) ask(r kmsg.Request) (kmsg.Response, error) {
-	c, err := rawclient.Dial(p.broker, rawclient.Options{Timeout: waitMax})
+func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) {
+	c, err := rawclient.Dial(p.broker, rawclient.Options{Timeout: responseTimeout})
 	if err != nil {
 		return nil, err
 	}
@@ -133,23 +133,23 @@ func (p *player) ask(r kmsg.Request) (kmsg.Response, error) {
 // send sends a request, and does not wait. read makes a line of the answer, and is called when the command is over.
 func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string) {
 	go func() {
-		a, err := p.ask(r)
-		p.answers <- answer{to: to, read: func() string { return read(a) }, err: err}
+		a, err := p.roundTrip(r)
+		p.responses <- response{to: to, read: func() string { return read(a) }, err: err}
 	}()
 }
 
 // collect returns what comes until nothing comes any more, by the names of those who are answered.
-func (p *player) collect(ctx context.Context) (told []string, err error) {
+func (p *player) collect(ctx context.Context) (actual []string, err error) {
 	for {
 		select {
-		case a := <-p.answers:
+		case a := <-p.responses:
 			if a.err != nil {
 				return nil, a.err
 			}
-			told = append(told, a.to+": "+a.read())
-		case <-time.After(quiet):
-			slices.Sort(told)
-			return told, nil
+			actual = append(actual, a.to+": "+a.read())
+		case <-time.After(quietPeriod):
+			slices.Sort(actual)
+			return actual, nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -176,18 +176,18 @@ func parse(line string) command {
 	return c
 }
 
-func (c command) text(key, otherwise string) string {
+func (c command) text(key, fallback string) string {
 	if value, ok := c.set[key]; ok {
 		return value
 	}
-	return otherwise
+	return fallback
 }
 
-func (c command) millis(key string, otherwise time.Duration) int32 {
+func (c command) millis(key string, fallback time.Duration) int32 {
 	if d, err := time.ParseDuration(c.set[key]); err == nil {
-		otherwise = d
+		fallback = d
 	}
-	return int32(otherwise.Milliseconds())
+	return int32(fallback.Milliseconds())
 }
 
 func (p *player) member(name string) *member {
@@ -199,10 +199,10 @@ func (p *player) member(name string) *member {
 
 // command has a member, or an operator, do something.
 func (p *player) command(ctx context.Context, c command) error {
-	group := fmt.Sprintf("%s-%d-%s", p.run, p.story, c.text("group", "g"))
+	group := fmt.Sprintf("%s-%d-%s", p.run, p.scenario, c.text("group", "g"))
 	switch c.name {
 	case "new":
-		p.story++
+		p.scenario++
 		p.members = map[string]*member{}
 		return nil
 	case "pass":

@@ -8,9 +8,9 @@ import (
 )
 
 // Each command of the stories is one that a player knows, and an answer that is another one is noticed.
-func TestStories(t *testing.T) {
-	p := &player{broker: "127.0.0.1:0", answers: make(chan answer, 1000)} // nobody listens there
-	all := commands(stories)
+func TestScenariosParseAndMismatchIsDetected(t *testing.T) {
+	p := &player{broker: "127.0.0.1:0", responses: make(chan response, 1000)} // nobody listens there
+	all := commands(scenarios)
 	if len(all) < 100 {
 		t.Errorf("%d commands", len(all))
 	}
@@ -23,7 +23,7 @@ func TestStories(t *testing.T) {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
-	if err := compare(io.Discard, stories, strings.Replace(stories, "FENCED", "KNOWN", 1)); err == nil {
+	if err := compare(io.Discard, scenarios, strings.Replace(scenarios, "FENCED", "KNOWN", 1)); err == nil {
 		t.Error("another answer is not noticed")
 	}
 }

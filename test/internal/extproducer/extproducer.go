@@ -68,9 +68,9 @@ func Java(ctx context.Context, dir string) (Command, error) {
 		return nil, fmt.Errorf("write the Java producer: %w", err)
 	}
 	return func(o Options) []string {
-		answer := strconv.FormatInt(o.RequestTimeout.Milliseconds(), 10)
+		timeout := strconv.FormatInt(o.RequestTimeout.Milliseconds(), 10)
 		args := []string{"java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(lib, "*"), source, o.Topic,
-			"bootstrap.servers=" + o.Brokers, "client.id=" + o.ClientID, "request.timeout.ms=" + answer, "retry.backoff.ms=10",
+			"bootstrap.servers=" + o.Brokers, "client.id=" + o.ClientID, "request.timeout.ms=" + timeout, "retry.backoff.ms=10",
 			"retry.backoff.max.ms=100", "reconnect.backoff.ms=10", "reconnect.backoff.max.ms=100", "batch.size=" + strconv.Itoa(o.BatchBytes)}
 		if o.MetadataInterval > 0 {
 			args = append(args, fmt.Sprint("metadata.max.age.ms=", o.MetadataInterval.Milliseconds()))
@@ -82,14 +82,14 @@ func Java(ctx context.Context, dir string) (Command, error) {
 // Answer reads a line that a program has printed about a record. An offset of -1 stands for one that is not said. The text is
 // the error of a record that was given up; ok is false for a line that is about none.
 func ParseReport(line string) (number, offset int64, text string, ok bool) {
-	fate, rest, _ := strings.Cut(line, " ")
+	status, rest, _ := strings.Cut(line, " ")
 	first, rest, _ := strings.Cut(rest, " ")
 	number, err := strconv.ParseInt(first, 10, 64)
 	switch {
 	case err != nil:
-	case fate == "failed":
+	case status == "failed":
 		return number, -1, rest, true
-	case fate == "stored":
+	case status == "stored":
 		offset, err = strconv.ParseInt(rest, 10, 64)
 		return number, offset, "", err == nil
 	}

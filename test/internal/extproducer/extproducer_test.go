@@ -2,7 +2,7 @@ package extproducer
 
 import "testing"
 
-func TestAnswer(t *testing.T) {
+func TestParseReport(t *testing.T) {
 	for line, want := range map[string]struct {
 		number, offset int64
 		text           string

@@ -14,14 +14,14 @@ import (
 )
 
 // requestsMax is how many requests may come before the first is answered.
-const requestsMax = 64
+const maxPending = 64
 
 // Answering returns a client whose requests are answered, in order, with these messages. It gets the number of requests
 // that came, when the client has hung up.
-func Client(t *testing.T, answers ...kmsg.Response) (c *rawclient.Client, requests <-chan int) {
+func Client(t *testing.T, responses ...kmsg.Response) (c *rawclient.Client, requests <-chan int) {
 	ours, theirs := net.Pipe()
 	t.Cleanup(func() { _ = ours.Close(); _ = theirs.Close() })
-	frames, count := make(chan []byte, requestsMax), make(chan int, 1)
+	frames, count := make(chan []byte, maxPending), make(chan int, 1)
 	go func() { // requests are read as they come; answers wait for their request
 		defer close(frames)
 		n := 0
@@ -39,12 +39,12 @@ func Client(t *testing.T, answers ...kmsg.Response) (c *rawclient.Client, reques
 		}
 	}()
 	go func() {
-		for _, answer := range answers {
+		for _, resp := range responses {
 			frame, ok := <-frames
 			if !ok {
 				return
 			}
-			if _, err := theirs.Write(answerTo(frame, answer)); err != nil {
+			if _, err := theirs.Write(encodeResponse(frame, resp)); err != nil {
 				return
 			}
 		}
@@ -52,13 +52,13 @@ func Client(t *testing.T, answers ...kmsg.Response) (c *rawclient.Client, reques
 	return rawclient.New(ours, rawclient.Options{}), count
 }
 
-func answerTo(request []byte, answer kmsg.Response) []byte {
-	answer.SetVersion(int16(binary.BigEndian.Uint16(request[2:])))
+func encodeResponse(request []byte, resp kmsg.Response) []byte {
+	resp.SetVersion(int16(binary.BigEndian.Uint16(request[2:])))
 	frame := append([]byte{0, 0, 0, 0}, request[4:8]...)
-	if answer.IsFlexible() {
+	if resp.IsFlexible() {
 		frame = append(frame, 0)
 	}
-	frame = answer.AppendTo(frame)
+	frame = resp.AppendTo(frame)
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	return frame
 }

@@ -13,14 +13,14 @@ import (
 )
 
 // followWait is how long a fetch waits for data before the consumer turns to the next partition.
-const followWait = 5 * time.Millisecond
+const fetchMaxWait = 5 * time.Millisecond
 
 // Consumer reads all partitions while they are written, across all restarts: what it has seen once must still be there,
 // at the same offset, when the log is read at the end, unless it was deleted.
 type Consumer struct {
-	s      *Harness
-	notNow []int16
-	cursor []cursor // one for each partition of the stage
+	s         *Harness
+	retriable []int16
+	cursor    []cursor // one for each partition of the stage
 }
 
 type cursor struct {
@@ -31,8 +31,8 @@ type cursor struct {
 }
 
 // NewConsumer returns a consumer of all partitions of the stage. The error codes notNow may be answered to a fetch.
-func NewConsumer(s *Harness, notNow ...int16) *Consumer {
-	return &Consumer{s: s, notNow: notNow, cursor: make([]cursor, len(s.Partitions))}
+func NewConsumer(s *Harness, retriable ...int16) *Consumer {
+	return &Consumer{s: s, retriable: retriable, cursor: make([]cursor, len(s.Partitions))}
 }
 
 // Position is the offset up to which a partition was read. Any goroutine may ask.
@@ -43,14 +43,14 @@ func (r *Consumer) Position(partition int) batch.Offset {
 // Run reads until ctx ends.
 func (r *Consumer) Run(ctx context.Context) { r.s.Reconnect(ctx, r.follow) }
 
-var errEnded = errors.New("the connection broke, or nothing can be read now")
+var errReconnect = errors.New("the connection broke, or nothing can be read now")
 
 // follow reads until the connection breaks.
 func (r *Consumer) follow(_ context.Context, conn *rawclient.Client) error {
 	for {
 		for i, p := range r.s.Partitions {
 			if !r.poll(conn, p, &r.cursor[i]) {
-				return errEnded
+				return errReconnect
 			}
 		}
 	}
@@ -65,33 +65,33 @@ func (r *Consumer) FollowOne(conn *rawclient.Client, partition int) {
 
 // poll fetches once. It reports whether the connection is still good.
 func (r *Consumer) poll(conn *rawclient.Client, p *Partition, at *cursor) bool {
-	kept := batch.Offset(p.ConfirmedStart.Load())
-	answer, err := conn.Fetch(rawclient.FetchVersion, p.Topic, p.Index, at.read.End, followWait)
+	confirmed := batch.Offset(p.ConfirmedStart.Load())
+	resp, err := conn.Fetch(rawclient.FetchVersion, p.Topic, p.Index, at.read.End, fetchMaxWait)
 	if err != nil {
 		return false
 	}
-	asked := batch.Offset(p.RequestedStart.Load())
+	requested := batch.Offset(p.RequestedStart.Load())
 	switch {
-	case slices.Contains(r.notNow, answer.Code):
+	case slices.Contains(r.retriable, resp.Code):
 		return false
-	case answer.Code == CodeOffsetOutOfRange && at.read.End < asked:
+	case resp.Code == CodeOffsetOutOfRange && at.read.End < requested:
 		return r.skip(conn, p, at)
-	case answer.Code != 0:
-		r.s.Violate("consumer, %v: error code %d to a fetch at offset %d", p, answer.Code, at.read.End)
+	case resp.Code != 0:
+		r.s.Violate("consumer, %v: error code %d to a fetch at offset %d", p, resp.Code, at.read.End)
 		return false
-	case answer.HighWatermark < at.highWatermark:
-		r.s.Violate("consumer, %v: the high watermark fell from %d to %d", p, at.highWatermark, answer.HighWatermark)
-	case answer.LogStart < kept || answer.LogStart > asked:
-		r.s.Violate("consumer, %v: the log starts at %d; deleted is all before %d, asked was for %d", p, answer.LogStart, kept, asked)
+	case resp.HighWatermark < at.highWatermark:
+		r.s.Violate("consumer, %v: the high watermark fell from %d to %d", p, at.highWatermark, resp.HighWatermark)
+	case resp.LogStart < confirmed || resp.LogStart > requested:
+		r.s.Violate("consumer, %v: the log starts at %d; deleted is all before %d, asked was for %d", p, resp.LogStart, confirmed, requested)
 	}
-	at.highWatermark = max(at.highWatermark, answer.HighWatermark)
-	at.read.Records = r.s.records(p, at.read.Records, at.read.End, answer.Batches)
-	if n := len(answer.Batches); n > 0 {
-		at.read.End = answer.Batches[n-1].NextOffset()
+	at.highWatermark = max(at.highWatermark, resp.HighWatermark)
+	at.read.Records = r.s.records(p, at.read.Records, at.read.End, resp.Batches)
+	if n := len(resp.Batches); n > 0 {
+		at.read.End = resp.Batches[n-1].NextOffset()
 		at.end.Store(int64(at.read.End))
 	}
-	if at.read.End > answer.HighWatermark {
-		r.s.Violate("consumer, %v: offset %d was served above the high watermark %d", p, at.read.End-1, answer.HighWatermark)
+	if at.read.End > resp.HighWatermark {
+		r.s.Violate("consumer, %v: offset %d was served above the high watermark %d", p, at.read.End-1, resp.HighWatermark)
 	}
 	return true
 }
@@ -102,9 +102,9 @@ func (r *Consumer) skip(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	if err != nil {
 		return false
 	}
-	if asked := batch.Offset(p.RequestedStart.Load()); start <= at.read.End || start > asked {
+	if requested := batch.Offset(p.RequestedStart.Load()); start <= at.read.End || start > requested {
 		r.s.Violate("consumer, %v: offset %d is out of range, but the log starts at %d, asked was to delete what is before %d",
-			p, at.read.End, start, asked)
+			p, at.read.End, start, requested)
 		return false
 	}
 	at.done = append(at.done, at.read)
@@ -124,11 +124,11 @@ func (r *Consumer) Report() {
 
 // ReadBack reads every partition from its log start to its end, for the checker. No records are deleted meanwhile.
 func (s *Harness) ReadBack(ctx context.Context) error {
-	conn, hangUp, err := s.Dial(ctx)
+	conn, closeConn, err := s.Dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer closeConn()
 	for _, p := range s.Partitions {
 		if err := s.ReadBackOne(conn, p); err != nil {
 			return err
@@ -143,8 +143,8 @@ func (s *Harness) ReadBackOne(conn *rawclient.Client, p *Partition) error {
 	if err != nil {
 		return err
 	}
-	if kept, asked := batch.Offset(p.ConfirmedStart.Load()), batch.Offset(p.RequestedStart.Load()); start < kept || start > asked {
-		s.Violate("%v: the log starts at %d; deleted is all before %d, asked was for %d", p, start, kept, asked)
+	if kept, requested := batch.Offset(p.ConfirmedStart.Load()), batch.Offset(p.RequestedStart.Load()); start < kept || start > requested {
+		s.Violate("%v: the log starts at %d; deleted is all before %d, asked was for %d", p, start, kept, requested)
 	}
 	log, end, err := conn.ReadLog(rawclient.FetchVersion, p.Topic, p.Index)
 	if err != nil {

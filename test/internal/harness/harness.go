@@ -27,9 +27,9 @@ import (
 
 const (
 	// readyWithin bounds a start, and a stop in good order.
-	readyWithin = 60 * time.Second
+	readyTimeout = 60 * time.Second
 	// violationsMax bounds the violations that are kept as text.
-	violationsMax = 10
+	maxViolations = 10
 )
 
 // Error codes that may be answered to a right request.
@@ -70,8 +70,8 @@ type Harness struct {
 	Broker     *brokerproc.Broker // of the last start
 	Partitions []*Partition
 
-	answerWithin, retryEvery time.Duration
-	addr, http               string // the same in every generation
+	responseTimeout, retryBackoff time.Duration
+	addr, http                    string // the same in every generation
 
 	violated   chan struct{} // closed at the first violation
 	mu         sync.Mutex
@@ -82,8 +82,8 @@ type Harness struct {
 
 // New returns a stage without a broker. answerWithin bounds the wait for one answer, retryEvery is the pause before a
 // broker that cannot be reached is tried again.
-func New(out io.Writer, answerWithin, retryEvery time.Duration) *Harness {
-	return &Harness{Out: out, answerWithin: answerWithin, retryEvery: retryEvery, violated: make(chan struct{})}
+func New(out io.Writer, responseTimeout, retryBackoff time.Duration) *Harness {
+	return &Harness{Out: out, responseTimeout: responseTimeout, retryBackoff: retryBackoff, violated: make(chan struct{})}
 }
 
 // Violate notes that the broker broke a promise. After Tolerate it only counts it.
@@ -91,13 +91,13 @@ func (s *Harness) Violate(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tolerant {
-		s.find(format, args)
+		s.addFinding(format, args)
 		return
 	}
 	if len(s.violations) == 0 {
 		close(s.violated)
 	}
-	if len(s.violations) < violationsMax {
+	if len(s.violations) < maxViolations {
 		s.violations = append(s.violations, fmt.Sprintf(format, args...))
 	}
 }
@@ -116,11 +116,11 @@ func (s *Harness) Err() error {
 }
 
 // Play runs the load and, unless it could not go on for another reason than a violation, the verdict.
-func (s *Harness) Run(ctx context.Context, load, verdict func(context.Context) error) error {
+func (s *Harness) Run(ctx context.Context, load, verify func(context.Context) error) error {
 	if err := load(ctx); err != nil && !errors.Is(err, ErrViolated) {
 		return errors.Join(err, s.Err())
 	}
-	if err := verdict(ctx); err != nil {
+	if err := verify(ctx); err != nil {
 		return errors.Join(err, s.Err())
 	}
 	return s.Err()
@@ -161,14 +161,14 @@ func (s *Harness) Start(settings []string) error {
 
 // AwaitReady waits until the broker is ready and returns how long after its start that was.
 func (s *Harness) AwaitReady(ctx context.Context) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	return s.Broker.AwaitReady(ctx)
 }
 
 // Stop ends the broker with SIGTERM. Another status than 0 is a violation.
 func (s *Harness) Stop(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	code, err := s.Broker.Terminate(ctx)
 	if err != nil {
@@ -184,13 +184,13 @@ func (s *Harness) Stop(ctx context.Context) error {
 func (s *Harness) Addr() string { return s.addr }
 
 // Dial opens a connection that ends with hangUp, or with ctx.
-func (s *Harness) Dial(ctx context.Context) (conn *rawclient.Client, hangUp func(), err error) {
-	return DialTo(ctx, s.addr, s.answerWithin)
+func (s *Harness) Dial(ctx context.Context) (conn *rawclient.Client, closeConn func(), err error) {
+	return DialTo(ctx, s.addr, s.responseTimeout)
 }
 
 // DialTo opens a connection to a broker that ends with hangUp, or with ctx. within bounds the wait for it and for each answer.
-func DialTo(ctx context.Context, addr string, within time.Duration) (conn *rawclient.Client, hangUp func(), err error) {
-	conn, err = rawclient.Dial(addr, rawclient.Options{Timeout: within})
+func DialTo(ctx context.Context, addr string, timeout time.Duration) (conn *rawclient.Client, closeConn func(), err error) {
+	conn, err = rawclient.Dial(addr, rawclient.Options{Timeout: timeout})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -221,10 +221,10 @@ func (s *Harness) AddTopic(topic rawclient.Topic, partitions int) {
 // only why the connection ended.
 func (s *Harness) Reconnect(ctx context.Context, work func(context.Context, *rawclient.Client) error) {
 	for ctx.Err() == nil {
-		conn, hangUp, err := s.Dial(ctx)
+		conn, closeConn, err := s.Dial(ctx)
 		if err == nil {
 			err = work(ctx, conn)
-			hangUp()
+			closeConn()
 		}
 		if err == nil {
 			return
@@ -236,7 +236,7 @@ func (s *Harness) Reconnect(ctx context.Context, work func(context.Context, *raw
 // Pause waits before the broker is asked again, or until ctx ends.
 func (s *Harness) Backoff(ctx context.Context) {
 	select {
-	case <-time.After(s.retryEvery):
+	case <-time.After(s.retryBackoff):
 	case <-ctx.Done():
 	}
 }

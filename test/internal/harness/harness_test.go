@@ -17,21 +17,21 @@ import (
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 )
 
-func newTestStage(out io.Writer) *Harness {
+func newTestHarness(out io.Writer) *Harness {
 	s := New(out, time.Second, time.Millisecond)
 	s.Partitions = []*Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	return s
 }
 
 // noted demands that the stage noted a violation with this text, or none when it is empty.
-func noted(t *testing.T, s *Harness, wrong string) {
+func wantViolation(t *testing.T, s *Harness, violation string) {
 	t.Helper()
 	broken := s.Err()
-	if wrong == "" && broken != nil {
+	if violation == "" && broken != nil {
 		t.Errorf("noted as a violation: %v", broken)
 	}
-	if wrong != "" && (!errors.Is(broken, ErrViolated) || !strings.Contains(broken.Error(), wrong)) {
-		t.Errorf("noted %v, want %q", broken, wrong)
+	if violation != "" && (!errors.Is(broken, ErrViolated) || !strings.Contains(broken.Error(), violation)) {
+		t.Errorf("noted %v, want %q", broken, violation)
 	}
 }
 
@@ -39,15 +39,15 @@ func fetched(code int16, highWatermark int64, records []byte) kmsg.Response {
 	return fakebroker.Fetched(0, code, highWatermark, records)
 }
 
-func TestConsumerNotices(t *testing.T) {
+func TestConsumerDetectsViolations(t *testing.T) {
 	payload := history.AppendPayload(nil, history.Value{Number: 1}, 40)
 	changed := append([]byte(nil), payload...)
 	changed[30]++
 	good, bad := rawclient.Plain(payload).Bytes(), rawclient.Plain(changed).Bytes()
 	tests := []struct {
-		name  string
-		polls []kmsg.Response
-		wrong string
+		name      string
+		polls     []kmsg.Response
+		violation string
 	}{
 		{"nothing wrong", []kmsg.Response{fetched(0, 0, nil), fetched(0, 1, good), fetched(0, 1, nil)}, ""},
 		{"not ready", []kmsg.Response{fetched(CodeNotLeader, -1, nil)}, ""},
@@ -59,23 +59,23 @@ func TestConsumerNotices(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			s := newTestStage(io.Discard)
+			s := newTestHarness(io.Discard)
 			r := NewConsumer(s, CodeNotLeader)
 			conn, _ := fakebroker.Client(t, test.polls...)
 			for range test.polls {
 				r.poll(conn, s.Partitions[0], &r.cursor[0])
 			}
-			noted(t, s, test.wrong)
+			wantViolation(t, s, test.violation)
 		})
 	}
 }
 
-func TestConsumerBelowTheLogStart(t *testing.T) {
+func TestConsumerChecksLogStartOffset(t *testing.T) {
 	for _, test := range []struct {
-		name        string
-		asked, kept int64
-		polls       []kmsg.Response
-		wrong       string
+		name            string
+		requested, kept int64
+		polls           []kmsg.Response
+		violation       string
 	}{
 		{"deleted before it was read", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(5), fakebroker.Listed(5), fakebroker.Fetched(5, 0, 5, nil)}, ""},
 		{"not so much was to be deleted", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(6), fakebroker.Listed(6)}, "asked was to delete what is before 5"},
@@ -84,26 +84,26 @@ func TestConsumerBelowTheLogStart(t *testing.T) {
 		{"more is gone", 5, 5, []kmsg.Response{fakebroker.Fetched(6, 0, 6, nil)}, "the log starts at 6"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newTestStage(io.Discard)
-			s.Partitions[0].RequestedStart.Store(test.asked)
+			s := newTestHarness(io.Discard)
+			s.Partitions[0].RequestedStart.Store(test.requested)
 			s.Partitions[0].ConfirmedStart.Store(test.kept)
 			r := NewConsumer(s, CodeNotLeader, CodeStorage)
 			conn, _ := fakebroker.Client(t, test.polls...)
 			for r.poll(conn, s.Partitions[0], &r.cursor[0]) && r.cursor[0].highWatermark == 0 {
 			}
-			noted(t, s, test.wrong)
+			wantViolation(t, s, test.violation)
 		})
 	}
 }
 
 // After a violation the verdict is still given; after another end of the load it is not.
-func TestPlay(t *testing.T) {
+func TestRunVerifiesAfterViolation(t *testing.T) {
 	ended := errors.New("the user interrupts")
 	for _, test := range []struct {
-		name         string
-		load         error
-		broken       bool
-		judged, fine bool
+		name           string
+		load           error
+		broken         bool
+		verified, fine bool
 	}{
 		{"nothing wrong", nil, false, true, true},
 		{"interrupted", ended, false, false, false},
@@ -111,26 +111,26 @@ func TestPlay(t *testing.T) {
 		{"violated at the end", nil, true, true, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newTestStage(io.Discard)
-			judged := false
+			s := newTestHarness(io.Discard)
+			verified := false
 			err := s.Run(t.Context(), func(context.Context) error {
 				if test.broken {
 					s.Violate("this")
 				}
 				return test.load
 			}, func(context.Context) error {
-				judged = true
+				verified = true
 				return nil
 			})
-			if judged != test.judged || (err == nil) != test.fine {
-				t.Errorf("judged %v, error %v", judged, err)
+			if verified != test.verified || (err == nil) != test.fine {
+				t.Errorf("judged %v, error %v", verified, err)
 			}
 		})
 	}
 }
 
 // The data directory goes when all was right, stays when not, and is copied where it would not stay.
-func TestEnd(t *testing.T) {
+func TestFinishKeepsDataOnFailure(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		err    error
@@ -144,7 +144,7 @@ func TestEnd(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			dir := t.TempDir()
 			var out strings.Builder
-			s := newTestStage(&out)
+			s := newTestHarness(&out)
 			s.Data = filepath.Join(dir, "data")
 			if err := errors.Join(os.Mkdir(s.Data, 0o700), os.WriteFile(filepath.Join(s.Data, "file"), nil, 0o600)); err != nil {
 				t.Fatal(err)

@@ -22,7 +22,7 @@ func (s *Harness) Tolerate() {
 }
 
 // find counts one. There are as many kinds as there are formats. s.mu is held.
-func (s *Harness) find(format string, args []any) {
+func (s *Harness) addFinding(format string, args []any) {
 	f := s.findings[format]
 	if f.Count++; f.Count == 1 {
 		f.First = fmt.Sprintf(format, args...)

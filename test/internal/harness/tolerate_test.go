@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestTolerate(t *testing.T) {
+func TestTolerateCountsViolations(t *testing.T) {
 	s := New(io.Discard, time.Second, time.Second)
 	s.Tolerate()
 	s.Violate("%d times", 1)

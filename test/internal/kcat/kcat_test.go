@@ -14,7 +14,7 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-func TestDelivered(t *testing.T) {
+func TestParseDelivery(t *testing.T) {
 	if p, o, err := ParseDelivery("% Message delivered to partition 3 (offset 41)"); p != 3 || o != 41 || err != nil {
 		t.Errorf("partition %d, offset %d, %v", p, o, err)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // stopWithin bounds how long the inner run may take to end after ctx.
-const stopWithin = 30 * time.Second
+const stopTimeout = 30 * time.Second
 
 // Again runs this program again in a user and a mount namespace of its own, with these arguments and with env (NAME=VALUE)
 // on top of the environment, and returns its exit status. When ctx ends it is sent SIGTERM. An error means that it did not
@@ -25,7 +25,7 @@ func Reexec(ctx context.Context, args []string, env ...string) (status int, err 
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = stopWithin
+	cmd.WaitDelay = stopTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}},

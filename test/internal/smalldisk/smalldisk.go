@@ -14,13 +14,13 @@ import (
 )
 
 // Fill writes to a file until its file system is full to the last byte, and goes on taking what becomes free for a while.
-func Fill(name string, greedFor time.Duration) (err error) {
+func Fill(name string, keepFull time.Duration) (err error) {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("open a file to fill the disk: %w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	end := time.Now().Add(greedFor)
+	end := time.Now().Add(keepFull)
 	chunk := make([]byte, 1<<20)
 	for size := len(chunk); ; {
 		_, err := f.Write(chunk[:size])

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestFillSaysWhyItCannot(t *testing.T) {
+func TestFillReportsOpenError(t *testing.T) {
 	if err := Fill(t.TempDir()+"/nowhere/file", 0); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("error %v", err)
 	}
