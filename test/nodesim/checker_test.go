@@ -37,7 +37,7 @@ type violation struct {
 }
 
 // verdict is the result of checking a history.
-type verdict struct {
+type checkResult struct {
 	violations []violation    // the first of each rule
 	counts     map[string]int // what the checker could verify or explain
 }
@@ -59,14 +59,14 @@ type span struct {
 }
 
 type checker struct {
-	verdict
+	checkResult
 	*history
 	clusterRetention []span
 }
 
 // check finds what no legal execution explains.
-func check(h *history) verdict {
-	c := &checker{verdict: verdict{counts: map[string]int{}}, history: h}
+func check(h *history) checkResult {
+	c := &checker{checkResult: checkResult{counts: map[string]int{}}, history: h}
 	if len(h.failures) > 0 {
 		c.report(runFailed)
 	}
@@ -78,7 +78,7 @@ func check(h *history) verdict {
 	for _, name := range slices.Sorted(maps.Keys(byTopic)) {
 		c.checkTopic(byTopic[name])
 	}
-	return c.verdict
+	return c.checkResult
 }
 
 func (c *checker) report(r rule, evidence ...*op) {
@@ -121,7 +121,7 @@ func (c *checker) checkExistence(t *incarnation, ops []*op) {
 		switch {
 		case read.id == t.id && t.deleted <= read.start:
 			c.report(topicUndeleted, read)
-		case read.id != t.id && t.seen <= read.start && read.end <= t.doomed:
+		case read.id != t.id && t.seen <= read.start && read.end <= t.notDeletedBefore:
 			c.report(topicLost, t.create, read)
 		case read.id == t.id:
 			for _, o := range ops {
@@ -185,7 +185,7 @@ func (c *checker) checkPartition(t *incarnation, ops []*op, retention []span) {
 					c.counts[recordsTrimmed]++
 				case c.recordMayExpire(t, ack, retention, sent[ack.value], read.end):
 					c.counts[recordsExpired]++
-				case read.end <= t.doomed:
+				case read.end <= t.notDeletedBefore:
 					c.report(recordDeleted, ack, read)
 				}
 				break
@@ -320,7 +320,7 @@ func (c *checker) checkOffsets(topics *incarnations, ops []*op) {
 		for _, t := range topics.all {
 			commits := filter(ops, func(o *op) bool { return o.kind == commitOffset && o.ok() && o.end <= read.start && t.reached(o) })
 			switch {
-			case len(commits) == 0 || t.doomed < read.end:
+			case len(commits) == 0 || t.notDeletedBefore < read.end:
 			case c.commitMayExpire(r, read):
 				c.counts[commitsExpired]++
 			default:
@@ -346,7 +346,7 @@ func (c *checker) commitMayExpire(commits register, read *op) bool {
 }
 
 // describe explains a verdict's violations, followed by the history that led to the first one.
-func (v verdict) describe(h *history) string {
+func (v checkResult) describe(h *history) string {
 	var rules []string
 	var text strings.Builder
 	for _, violation := range v.violations {

@@ -29,16 +29,16 @@ type nemesis struct {
 	settings staticSettings // of a node that is configured like the others
 	// odd is the only node that gets wrong settings or a wrong clock. With two such nodes a majority
 	// could legally delete almost anything.
-	odd nodeID
+	misconfigured nodeID
 
 	countsMu sync.Mutex
 	counts   map[string]int
 }
 
 // start injects faults while the workload is active. Each fault has ended when the clients have.
-func (n *nemesis) start(d dice) {
-	loop := func(pauseMax time.Duration, fault func(dice)) {
-		n.spawn(d, func(d dice) {
+func (n *nemesis) start(d rng) {
+	loop := func(pauseMax time.Duration, fault func(rng)) {
+		n.spawn(d, func(d rng) {
 			for n.hold(d, time.Second, pauseMax); n.active(); n.hold(d, time.Second, pauseMax) {
 				fault(d)
 			}
@@ -50,7 +50,7 @@ func (n *nemesis) start(d dice) {
 }
 
 // hold waits for a random time, but not beyond the end of the workload.
-func (n *nemesis) hold(d dice, low, high time.Duration) {
+func (n *nemesis) hold(d rng, low, high time.Duration) {
 	pause(min(d.between(low, high), n.until-n.now()))
 }
 
@@ -62,7 +62,7 @@ func (n *nemesis) count(kind string) {
 
 // breakLinks cuts or delays links of one node for a while: all of them, or the one to a peer that is
 // usually the metadata leader.
-func (n *nemesis) breakLinks(d dice) {
+func (n *nemesis) breakLinks(d rng) {
 	leader := n.metadataLeader()
 	peer := cmp.Or(leader, d.node())
 	if d.chance(25) {
@@ -93,7 +93,7 @@ func (n *nemesis) breakLinks(d dice) {
 	}
 	n.note("%s: %v %v; the metadata leader is %v", kind, links, fault, leader)
 	n.net.set(fault, links...)
-	n.provoke(d.fork(), victim)
+	n.raceAdminRequests(d.fork(), victim)
 	if kind == longDelay {
 		// The delay grows in steps that are too short for the peers to give the connection up, so
 		// that a call can arrive after its caller has timed out and retried.
@@ -119,8 +119,8 @@ func (n *nemesis) breakLinks(d dice) {
 }
 
 // restart stops a node, cleanly or not, and starts it again; the odd node often with other settings.
-func (n *nemesis) restart(d dice) {
-	id := pick(d, n.odd, d.node())
+func (n *nemesis) restart(d rng) {
+	id := pick(d, n.misconfigured, d.node())
 	if d.chance(50) {
 		n.count(cleanRestart)
 		n.note("%v stops", id)
@@ -132,7 +132,7 @@ func (n *nemesis) restart(d dice) {
 	}
 	n.hold(d, 0, pick(d, time.Second, 7*time.Second))
 	settings := n.settings
-	if id == n.odd && d.chance(75) {
+	if id == n.misconfigured && d.chance(75) {
 		n.count(otherSettings)
 		settings = staticSettings{records: pick(d, 7*day, 2*time.Second), offsets: time.Minute}
 	}
@@ -140,13 +140,13 @@ func (n *nemesis) restart(d dice) {
 }
 
 // skewClock steps the odd node's clock by days for a while.
-func (n *nemesis) skewClock(d dice) {
+func (n *nemesis) skewClock(d rng) {
 	kind, skew := clockAhead, pick(d, 8*day, 100*day)
 	if d.chance(40) {
 		kind, skew = clockBehind, -skew
 	}
 	n.count(kind)
-	n.stepClock(n.odd, skew)
+	n.stepClock(n.misconfigured, skew)
 	n.hold(d, time.Second, 12*time.Second)
-	n.stepClock(n.odd, 0)
+	n.stepClock(n.misconfigured, 0)
 }

@@ -220,7 +220,7 @@ func TestCheckerOffsets(t *testing.T) {
 }
 
 // A failure shows the rule, the requests that break it, and what led to them.
-func TestVerdictIsReadable(t *testing.T) {
+func TestResultIsReadable(t *testing.T) {
 	h := &history{
 		ops:   []*op{created(1, idA, forever), produced(3, 100, 0), committed(4, 1000), fetched(5, idA, 1)},
 		notes: []note{{2 * time.Second, "node2 loses power"}},

@@ -14,7 +14,7 @@ import (
 var keepAll = staticSettings{records: forever, offsets: 7 * day}
 
 // scene is a healthy cluster for a scripted failure.
-type scene struct {
+type scenario struct {
 	*cluster
 	t *testing.T
 	// leader leads the metadata group. victim is another node, and the coordinator of group.
@@ -24,10 +24,10 @@ type scene struct {
 }
 
 // play runs a script, and then the same recovery and checker as a random run.
-func play(t *testing.T, name string, script func(*scene)) {
+func runScenario(t *testing.T, name string, script func(*scenario)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			s := &scene{cluster: startCluster(1, keepAll), t: t, topic: topicRef{name: "orders"}}
+			s := &scenario{cluster: startCluster(1, keepAll), t: t, topic: topicRef{name: "orders"}}
 			defer s.finish(t, strings.ReplaceAll(t.Name(), "/", " "))
 			for _, group := range busyGroups {
 				coordinator := s.awaitCoordinator(group)
@@ -45,7 +45,7 @@ func play(t *testing.T, name string, script func(*scene)) {
 	})
 }
 
-func (s *scene) must(o *op) *op {
+func (s *scenario) must(o *op) *op {
 	s.t.Helper()
 	if !o.ok() {
 		s.t.Fatalf("%v", o)
@@ -54,7 +54,7 @@ func (s *scene) must(o *op) *op {
 }
 
 // retry repeats a request until it succeeds.
-func (s *scene) retry(request func() *op) (last *op) {
+func (s *scenario) retry(request func() *op) (last *op) {
 	s.t.Helper()
 	s.eventually("a request succeeds", func() bool {
 		last = request()
@@ -64,19 +64,19 @@ func (s *scene) retry(request func() *op) (last *op) {
 }
 
 // create creates the topic with one partition, led by the victim.
-func (s *scene) create(retention time.Duration, replicas int) *op {
+func (s *scenario) create(retention time.Duration, replicas int) *op {
 	s.t.Helper()
 	return s.must(s.createTopic(s.leader, s.topic.name, retention, append([]nodeID{s.victim}, s.victim.others()...)[:replicas]))
 }
 
 // write has the victim acknowledge a record, and returns its value.
-func (s *scene) write(age time.Duration) int64 {
+func (s *scenario) write(age time.Duration) int64 {
 	s.t.Helper()
 	r := s.freshRecord(age)
 	return s.retry(func() *op { return s.produce(s.victim, s.topic, 0, r) }).value
 }
 
-func (s *scene) freshRecord(age time.Duration) record {
+func (s *scenario) freshRecord(age time.Duration) record {
 	s.t.Helper()
 	producer, ok := s.newProducer(s.leader)
 	if !ok {
@@ -86,7 +86,7 @@ func (s *scene) freshRecord(age time.Duration) record {
 }
 
 // wantLog demands that the partition of a created topic holds exactly these values.
-func (s *scene) wantLog(created *op, want ...int64) {
+func (s *scenario) wantLog(created *op, want ...int64) {
 	s.t.Helper()
 	read := s.onAnyNode("the log is read", func(to nodeID) *op { return s.readLog(to, topicRef{created.topic, created.id}, 0) })
 	if !slices.Equal(read.values, want) {
@@ -94,21 +94,21 @@ func (s *scene) wantLog(created *op, want ...int64) {
 	}
 }
 
-func (s *scene) wantOffset(want int64) {
+func (s *scenario) wantOffset(want int64) {
 	s.t.Helper()
 	if read := s.onAnyNode("the offset is read", func(to nodeID) *op { return s.fetchOffset(to, s.group, s.topic.name) }); read.offset != want {
 		s.t.Errorf("%v, want offset %d", read, want)
 	}
 }
 
-func (s *scene) wantRetriable(o *op) {
+func (s *scenario) wantRetriable(o *op) {
 	s.t.Helper()
 	if !o.ok() && !kerr.IsRetriable(kerr.ErrorForCode(o.code)) {
 		s.t.Errorf("%v, want a retriable error", o)
 	}
 }
 
-func (s *scene) breakLinks(fault linkFault, links []link) (heal func()) {
+func (s *scenario) breakLinks(fault linkFault, links []link) (heal func()) {
 	s.note("%v %v", links, fault)
 	s.net.set(fault, links...)
 	return func() {
@@ -122,17 +122,17 @@ func (s *scene) breakLinks(fault linkFault, links []link) (heal func()) {
 var staleness = []struct {
 	name     string
 	replicas int
-	links    func(*scene) []link
+	links    func(*scenario) []link
 }{
-	{"link to the metadata leader cut", 3, func(s *scene) []link { return both(s.victim, s.leader) }},
-	{"link from the metadata leader cut", 3, func(s *scene) []link { return []link{{s.leader, s.victim}} }},
-	{"only replica isolated", 1, func(s *scene) []link { return linksOf(s.victim) }},
+	{"link to the metadata leader cut", 3, func(s *scenario) []link { return both(s.victim, s.leader) }},
+	{"link from the metadata leader cut", 3, func(s *scenario) []link { return []link{{s.leader, s.victim}} }},
+	{"only replica isolated", 1, func(s *scenario) []link { return linksOf(s.victim) }},
 }
 
 // A partition leader that has missed a change of retention.ms to -1 does not apply the old value.
 func TestStaleRetentionDeletesNothing(t *testing.T) {
 	for _, stale := range staleness {
-		play(t, stale.name, func(s *scene) {
+		runScenario(t, stale.name, func(s *scenario) {
 			created := s.create(8*time.Second, stale.replicas)
 			want := []int64{s.write(0)}
 			heal := s.breakLinks(linkFault{cut: true}, stale.links(s))
@@ -148,7 +148,7 @@ func TestStaleRetentionDeletesNothing(t *testing.T) {
 // Once a deletion is acknowledged, no node acknowledges a record into the deleted topic.
 func TestNoRecordGoesToADeletedTopic(t *testing.T) {
 	for _, stale := range staleness {
-		play(t, stale.name, func(s *scene) {
+		runScenario(t, stale.name, func(s *scenario) {
 			s.create(forever, 1) // with more replicas, those that know of the deletion block the write
 			s.write(0)
 			heal := s.breakLinks(linkFault{cut: true}, stale.links(s))
@@ -173,7 +173,7 @@ func TestNoRecordGoesToADeletedTopic(t *testing.T) {
 // A coordinator that lags behind the metadata does not confuse two topics of the same name.
 func TestOffsetsFollowARecreatedTopic(t *testing.T) {
 	for name, fault := range map[string]linkFault{"link cut": {cut: true}, "link delayed": {delay: 400 * time.Millisecond}} {
-		play(t, name, func(s *scene) {
+		runScenario(t, name, func(s *scenario) {
 			s.create(forever, 3)
 			s.must(s.commitOffset(s.victim, s.group, s.topic))
 			heal := s.breakLinks(fault, both(s.victim, s.leader))
@@ -197,7 +197,7 @@ func TestOffsetsFollowARecreatedTopic(t *testing.T) {
 // A forwarded config change whose response is lost does not undo a later change when it is retried.
 func TestForwardedChangeTakesEffectOnce(t *testing.T) {
 	for name, resource := range map[string]string{"topic": "orders", "cluster-wide": allBrokers} {
-		play(t, name, func(s *scene) {
+		runScenario(t, name, func(s *scenario) {
 			s.create(forever, 3)
 			// The delay lets the victim confirm its metadata and forward the change before the cut.
 			links := []link{{s.leader, s.victim}}
@@ -224,7 +224,7 @@ func TestForwardedChangeTakesEffectOnce(t *testing.T) {
 }
 
 // restart restarts a node and waits until it responds.
-func (s *scene) restart(id nodeID, settings staticSettings) {
+func (s *scenario) restart(id nodeID, settings staticSettings) {
 	s.t.Helper()
 	s.stop(id)
 	s.start(id, settings)
@@ -233,11 +233,13 @@ func (s *scene) restart(id nodeID, settings staticSettings) {
 
 // One node's settings or clock delete no record, even on the leader. Those of a majority do.
 func TestRetentionNeedsAMajority(t *testing.T) {
-	for name, misconfigure := range map[string]func(*scene, nodeID){
-		"static setting": func(s *scene, id nodeID) { s.restart(id, staticSettings{records: 7 * day, offsets: keepAll.offsets}) },
-		"clock ahead":    func(s *scene, id nodeID) { s.stepClock(id, 8*day) },
+	for name, misconfigure := range map[string]func(*scenario, nodeID){
+		"static setting": func(s *scenario, id nodeID) {
+			s.restart(id, staticSettings{records: 7 * day, offsets: keepAll.offsets})
+		},
+		"clock ahead": func(s *scenario, id nodeID) { s.stepClock(id, 8*day) },
 	} {
-		play(t, name, func(s *scene) {
+		runScenario(t, name, func(s *scenario) {
 			retention := inherited
 			if name == "clock ahead" {
 				retention = oldAge + 7*day
@@ -259,12 +261,14 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 // The coordinator's settings or clock alone expire no committed offset. A majority's settings do.
 func TestOffsetExpiryNeedsAMajority(t *testing.T) {
 	short := staticSettings{records: forever, offsets: time.Minute}
-	commit := func(s *scene) *op { return s.retry(func() *op { return s.commitOffset(s.victim, s.group, s.topic) }) }
-	coordinate := func(s *scene, d time.Duration) {
+	commit := func(s *scenario) *op {
+		return s.retry(func() *op { return s.commitOffset(s.victim, s.group, s.topic) })
+	}
+	coordinate := func(s *scenario, d time.Duration) {
 		s.retry(func() *op { return s.fetchOffset(s.victim, s.group, s.topic.name) })
 		pause(d)
 	}
-	play(t, "static setting", func(s *scene) {
+	runScenario(t, "static setting", func(s *scenario) {
 		s.create(forever, 3)
 		committed := commit(s)
 		s.restart(s.victim, short)
@@ -275,7 +279,7 @@ func TestOffsetExpiryNeedsAMajority(t *testing.T) {
 		coordinate(s, 10*time.Second)
 		s.wantOffset(noOffset)
 	})
-	play(t, "clock ahead", func(s *scene) {
+	runScenario(t, "clock ahead", func(s *scenario) {
 		s.create(forever, 3)
 		committed := commit(s)
 		s.stepClock(s.victim, 8*day)
@@ -284,7 +288,7 @@ func TestOffsetExpiryNeedsAMajority(t *testing.T) {
 		s.wantOffset(committed.offset)
 		s.stepClock(s.victim, 0)
 	})
-	play(t, "clock behind at the commit", func(s *scene) {
+	runScenario(t, "clock behind at the commit", func(s *scenario) {
 		s.create(forever, 3)
 		s.stepClock(s.victim, -8*day)
 		s.restart(s.victim, keepAll)

@@ -64,11 +64,11 @@ func TestSeeds(t *testing.T) {
 
 // runSeed makes one random run, checks it, and returns what happened how often.
 func runSeed(t *testing.T, seed uint64) map[string]int {
-	d := newDice(seed)
+	d := newRNG(seed)
 	settings := staticSettings{records: pick(d, forever, forever, 60*day), offsets: pick(d, 7*day, 7*day, 7*day, time.Minute)}
 	c := startCluster(seed, settings)
 	w := &workload{cluster: c, until: faultPeriod}
-	n := &nemesis{workload: w, settings: settings, odd: d.node(), counts: map[string]int{}}
+	n := &nemesis{workload: w, settings: settings, misconfigured: d.node(), counts: map[string]int{}}
 	c.awaitCoordinator(busyGroups[0])
 	for _, name := range topicNames {
 		d := d.fork()

@@ -15,12 +15,12 @@ type incarnation struct {
 	create   *op        // nil: its creation was not acknowledged
 	replicas [][]nodeID // as far as they were seen
 
-	born    time.Duration // it did not exist before
-	seen    time.Duration // it was created by then
-	doomed  time.Duration // it was not deleted before
-	deleted time.Duration // its deletion was acknowledged then
-	closed  time.Duration // no node may acknowledge writes to it after
-	sole    time.Duration // all earlier topics of its name are closed after
+	notBefore        time.Duration // it did not exist before
+	seen             time.Duration // it was created by then
+	notDeletedBefore time.Duration // it was not deleted before
+	deleted          time.Duration // its deletion was acknowledged then
+	closed           time.Duration // no node may acknowledge writes to it after
+	soleFrom         time.Duration // all earlier topics of its name are closed after
 }
 
 // incarnations are the topics of one name.
@@ -41,8 +41,8 @@ func findIncarnations(ops []*op) *incarnations {
 	// A deletion by name without a response may have hit whatever had the name while it ran.
 	for _, blind := range filter(ops, func(o *op) bool { return o.kind == deleteTopic && o.id == topicID{} && !o.rejected() }) {
 		for _, t := range ts.all {
-			if t.born < blind.end {
-				t.doomed = min(t.doomed, blind.start)
+			if t.notBefore < blind.end {
+				t.notDeletedBefore = min(t.notDeletedBefore, blind.start)
 			}
 		}
 		ts.incomplete = ts.incomplete || slices.ContainsFunc(ops, func(o *op) bool {
@@ -52,19 +52,19 @@ func findIncarnations(ops []*op) *incarnations {
 	for _, t := range ts.all {
 		t.closed = t.deleted
 		for _, later := range ts.all {
-			if later != t && later.doomed >= t.seen {
+			if later != t && later.notDeletedBefore >= t.seen {
 				t.closed = min(t.closed, later.seen+staleMax)
 			}
 		}
 	}
 	for _, t := range ts.all {
 		for _, earlier := range ts.all {
-			if earlier != t && earlier.doomed < t.seen {
-				t.sole = max(t.sole, earlier.closed)
+			if earlier != t && earlier.notDeletedBefore < t.seen {
+				t.soleFrom = max(t.soleFrom, earlier.closed)
 			}
 		}
-		if ts.incomplete || t.sole > t.seen+staleMax {
-			t.sole = t.seen + staleMax
+		if ts.incomplete || t.soleFrom > t.seen+staleMax {
+			t.soleFrom = t.seen + staleMax
 		}
 	}
 	return ts
@@ -73,7 +73,7 @@ func findIncarnations(ops []*op) *incarnations {
 func (ts *incarnations) observe(o *op) {
 	t := ts.byID(o.id)
 	if t == nil {
-		t = &incarnation{name: o.topic, id: o.id, seen: never, doomed: never, deleted: never}
+		t = &incarnation{name: o.topic, id: o.id, seen: never, notDeletedBefore: never, deleted: never}
 		ts.all = append(ts.all, t)
 	}
 	t.seen = min(t.seen, o.end)
@@ -82,9 +82,9 @@ func (ts *incarnations) observe(o *op) {
 	}
 	switch o.kind {
 	case createTopic:
-		t.create, t.born = o, o.start
+		t.create, t.notBefore = o, o.start
 	case deleteTopic:
-		t.doomed = min(t.doomed, o.start)
+		t.notDeletedBefore = min(t.notDeletedBefore, o.start)
 		if o.ok() {
 			t.deleted = min(t.deleted, o.end)
 		}
@@ -100,12 +100,12 @@ func (ts *incarnations) byID(id topicID) *incarnation {
 
 // mayReach reports whether a request may legally have been applied to t.
 func (t *incarnation) mayReach(o *op) bool {
-	return (o.id == topicID{} || o.id == t.id) && t.born < o.end && o.start < t.closed
+	return (o.id == topicID{} || o.id == t.id) && t.notBefore < o.end && o.start < t.closed
 }
 
 // reached reports whether a successful request can only have been applied to t.
 func (t *incarnation) reached(o *op) bool {
-	return t.mayReach(o) && (o.id == t.id || o.start >= t.sole && o.end <= t.doomed)
+	return t.mayReach(o) && (o.id == t.id || o.start >= t.soleFrom && o.end <= t.notDeletedBefore)
 }
 
 // mayLiveAt reports whether a request may have reached an incarnation that is not closed at a time.

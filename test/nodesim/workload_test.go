@@ -28,17 +28,17 @@ var (
 )
 
 // dice is the random source of one goroutine.
-type dice struct{ *rand.Rand }
+type rng struct{ *rand.Rand }
 
-func newDice(seed uint64) dice { return dice{rand.New(rand.NewPCG(seed, 0))} }
+func newRNG(seed uint64) rng { return rng{rand.New(rand.NewPCG(seed, 0))} }
 
-func (d dice) fork() dice              { return newDice(d.Uint64()) }
-func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
-func (d dice) node() nodeID            { return pick(d, nodes...) }
-func pick[T any](d dice, from ...T) T  { return from[d.IntN(len(from))] }
+func (d rng) fork() rng               { return newRNG(d.Uint64()) }
+func (d rng) chance(percent int) bool { return d.IntN(100) < percent }
+func (d rng) node() nodeID            { return pick(d, nodes...) }
+func pick[T any](d rng, from ...T) T  { return from[d.IntN(len(from))] }
 
 // between returns whole milliseconds from low to high.
-func (d dice) between(low, high time.Duration) time.Duration {
+func (d rng) between(low, high time.Duration) time.Duration {
 	return (low + time.Duration(d.Int64N(int64(high-low)+1))).Truncate(time.Millisecond)
 }
 
@@ -54,15 +54,15 @@ type workload struct {
 func (w *workload) active() bool { return w.now() < w.until }
 
 // spawn runs a client.
-func (w *workload) spawn(d dice, client func(dice)) {
+func (w *workload) spawn(d rng, client func(rng)) {
 	own := d.fork()
 	w.clients.Go(func() { client(own) })
 }
 
 // every starts a client at random intervals with the given mean. It does not wait for the previous
 // one, so a node that does not respond does not slow the requests to the others.
-func (w *workload) every(d dice, mean time.Duration, client func(dice)) {
-	w.spawn(d, func(d dice) {
+func (w *workload) every(d rng, mean time.Duration, client func(rng)) {
+	w.spawn(d, func(d rng) {
 		for pause(d.between(0, 2*mean)); w.active(); pause(d.between(0, 2*mean)) {
 			w.spawn(d, client)
 		}
@@ -70,27 +70,27 @@ func (w *workload) every(d dice, mean time.Duration, client func(dice)) {
 }
 
 // start starts all clients.
-func (w *workload) start(d dice) {
+func (w *workload) start(d rng) {
 	for _, name := range topicNames {
 		for partition := range int32(partitionsMax) {
-			w.spawn(d, func(d dice) { w.runProducer(d, name, partition) })
-			w.spawn(d, func(d dice) { w.runConsumer(d, name, partition) })
+			w.spawn(d, func(d rng) { w.runProducer(d, name, partition) })
+			w.spawn(d, func(d rng) { w.runConsumer(d, name, partition) })
 		}
-		w.every(d, time.Second, func(d dice) { w.learn(w.describeTopic(d.node(), name)) })
-		w.every(d, 25*time.Second, func(d dice) { w.addPartitions(d.node(), name, 2+d.IntN(partitionsMax-1)) })
-		w.every(d, 8*time.Second, func(d dice) { w.changeRetention(d, name) })
-		w.every(d, time.Second, func(d dice) { w.describeConfig(d.node(), name) })
+		w.every(d, time.Second, func(d rng) { w.learn(w.describeTopic(d.node(), name)) })
+		w.every(d, 25*time.Second, func(d rng) { w.addPartitions(d.node(), name, 2+d.IntN(partitionsMax-1)) })
+		w.every(d, 8*time.Second, func(d rng) { w.changeRetention(d, name) })
+		w.every(d, time.Second, func(d rng) { w.describeConfig(d.node(), name) })
 		if name != stableTopic {
-			w.spawn(d, func(d dice) { w.runOwner(d, name) })
+			w.spawn(d, func(d rng) { w.runOwner(d, name) })
 		}
 	}
-	w.every(d, 15*time.Second, func(d dice) { w.changeRetention(d, allBrokers) })
-	w.every(d, time.Second, func(d dice) { w.describeConfig(d.node(), allBrokers) })
+	w.every(d, 15*time.Second, func(d rng) { w.changeRetention(d, allBrokers) })
+	w.every(d, time.Second, func(d rng) { w.describeConfig(d.node(), allBrokers) })
 	for _, group := range busyGroups {
-		w.spawn(d, func(d dice) { w.runGroup(d, group, topicNames, w.until) })
+		w.spawn(d, func(d rng) { w.runGroup(d, group, topicNames, w.until) })
 	}
 	for _, group := range idleGroups {
-		w.spawn(d, func(d dice) { w.runGroup(d, group, topicNames[:1], d.between(2*time.Second, w.until/3)) })
+		w.spawn(d, func(d rng) { w.runGroup(d, group, topicNames[:1], d.between(2*time.Second, w.until/3)) })
 	}
 }
 
@@ -110,20 +110,20 @@ func (w *workload) described(name string) *op {
 }
 
 // ref names a topic as older clients do or, less often, by id.
-func (w *workload) ref(d dice, name string) topicRef {
+func (w *workload) ref(d rng, name string) topicRef {
 	if d.chance(30) {
 		return topicRef{name, w.described(name).id}
 	}
 	return topicRef{name: name}
 }
 
-func randomRetention(d dice) time.Duration {
+func randomRetention(d rng) time.Duration {
 	return pick(d, d.between(2*time.Second, 8*time.Second), d.between(2*time.Second, 8*time.Second),
 		7*day, 60*day, forever, forever, inherited, inherited, inherited)
 }
 
 // create creates a topic with one or three replicas per partition.
-func (w *workload) create(d dice, to nodeID, name string) *op {
+func (w *workload) create(d rng, to nodeID, name string) *op {
 	replicas := make([][]nodeID, 1+d.IntN(2))
 	single := d.chance(50)
 	for i := range replicas {
@@ -136,14 +136,14 @@ func (w *workload) create(d dice, to nodeID, name string) *op {
 }
 
 // runOwner deletes a topic now and then and creates it again, mostly at once.
-func (w *workload) runOwner(d dice, name string) {
+func (w *workload) runOwner(d rng, name string) {
 	for pause(d.between(5*time.Second, 25*time.Second)); w.active(); pause(d.between(5*time.Second, 25*time.Second)) {
 		w.recreate(d, name, nodes...)
 	}
 }
 
 // recreate deletes and creates a topic through some of the nodes.
-func (w *workload) recreate(d dice, name string, through ...nodeID) {
+func (w *workload) recreate(d rng, name string, through ...nodeID) {
 	for w.active() {
 		o := w.deleteTopic(pick(d, through...), w.ref(d, name))
 		if o.ok() || o.code == kerr.UnknownTopicOrPartition.Code {
@@ -164,7 +164,7 @@ func (w *workload) recreate(d dice, name string, through ...nodeID) {
 
 // changeRetention alters a config. An undecided change to a short retention would excuse every
 // later deletion, so such a change goes only to a node that has just responded.
-func (w *workload) changeRetention(d dice, name string) {
+func (w *workload) changeRetention(d rng, name string) {
 	to, retention := d.node(), randomRetention(d)
 	if retention == forever || w.describeConfig(to, name).ok() {
 		w.alterConfig(to, name, retention)
@@ -173,7 +173,7 @@ func (w *workload) changeRetention(d dice, name string) {
 
 // runProducer writes to one partition. It stays with a node for as long as that acknowledges, as a
 // client with stale metadata would, and sends some acknowledged batches again.
-func (w *workload) runProducer(d dice, name string, partition int32) {
+func (w *workload) runProducer(d rng, name string, partition int32) {
 	// Retention deletes only a prefix, so old records need partitions without fresh ones.
 	oldPercent := pick(d, 0, 30, 100, 100)
 	to := d.node()
@@ -204,7 +204,7 @@ func (w *workload) runProducer(d dice, name string, partition int32) {
 }
 
 // runConsumer reads one partition again and again, and sometimes deletes a part of what it read.
-func (w *workload) runConsumer(d dice, name string, partition int32) {
+func (w *workload) runConsumer(d rng, name string, partition int32) {
 	for to := d.node(); w.active(); pause(d.between(100*time.Millisecond, time.Second)) {
 		topic := w.described(name)
 		if int(partition) >= len(topic.replicas) {
@@ -220,7 +220,7 @@ func (w *workload) runConsumer(d dice, name string, partition int32) {
 }
 
 // runGroup commits offsets until a time, and reads them to the end of the run.
-func (w *workload) runGroup(d dice, group string, topics []string, commitUntil time.Duration) {
+func (w *workload) runGroup(d rng, group string, topics []string, commitUntil time.Duration) {
 	for to := d.node(); w.active(); pause(d.between(10*time.Millisecond, 300*time.Millisecond)) {
 		var o *op
 		switch name := pick(d, topics...); {
@@ -239,10 +239,10 @@ func (w *workload) runGroup(d dice, group string, topics []string, commitUntil t
 
 // provoke makes the admin requests that are most dangerous while a node's links are failing.
 // Requests at random times would rarely fall into the second or two that matter.
-func (w *workload) provoke(d dice, victim nodeID) {
+func (w *workload) raceAdminRequests(d rng, victim nodeID) {
 	healthy := victim.others()
 	if d.chance(60) {
-		w.spawn(d, func(d dice) {
+		w.spawn(d, func(d rng) {
 			for range 3 {
 				w.raceConfig(d, victim)
 			}
@@ -252,7 +252,7 @@ func (w *workload) provoke(d dice, victim nodeID) {
 		// Only a partition without other replicas can go on by itself on the victim.
 		alone := slices.ContainsFunc(w.described(name).replicas, func(ids []nodeID) bool { return slices.Equal(ids, []nodeID{victim}) })
 		if d.chance(20) || alone && d.chance(50) {
-			w.spawn(d, func(d dice) {
+			w.spawn(d, func(d rng) {
 				pause(d.between(0, time.Second))
 				w.recreate(d, name, healthy...)
 			})
@@ -260,14 +260,14 @@ func (w *workload) provoke(d dice, victim nodeID) {
 	}
 	for _, name := range append(slices.Clone(topicNames), allBrokers) {
 		if d.chance(40) {
-			w.spawn(d, func(d dice) { w.alterConfig(pick(d, healthy...), name, forever) })
+			w.spawn(d, func(d rng) { w.alterConfig(pick(d, healthy...), name, forever) })
 		}
 	}
 }
 
 // raceConfig alters a config through the victim. If another node shows the change before the victim
 // has responded, it overwrites the change there, so that a second application becomes visible.
-func (w *workload) raceConfig(d dice, victim nodeID) {
+func (w *workload) raceConfig(d rng, victim nodeID) {
 	name, other := pick(d, append(slices.Clone(topicNames), allBrokers)...), pick(d, victim.others()...)
 	retention := d.between(60*day, 61*day) // recognizable, and it expires nothing
 	responded := make(chan struct{})

@@ -16,30 +16,30 @@ import (
 )
 
 const (
-	foundingPauseMin = 50 * time.Millisecond
-	foundingPauseMax = time.Second
+	minBackoff = 50 * time.Millisecond
+	maxBackoff = time.Second
 	// askTimeout is how long one question may take.
-	askTimeout = 2 * time.Second
+	requestTimeout = 2 * time.Second
 	// repeatWaiting is after how many pauses in all it is said again what is waited for.
-	repeatWaiting = 10 * time.Second
+	waitLogInterval = 10 * time.Second
 )
 
 // Ask puts one question to the node at an address and returns its answer.
-type RequestFunc func(ctx context.Context, address string, question []byte) ([]byte, error)
+type RequestFunc func(ctx context.Context, address string, request []byte) ([]byte, error)
 
 // foundingAnswer is an answer: who the answering node is, or why it does not answer.
-type foundingAnswer struct {
+type response struct {
 	identityRecord
-	Refused string `json:"refused,omitempty"`
+	Rejected string `json:"refused,omitempty"`
 }
 
 // heard is which first founders were told that this node is blank, since a round of questions began.
-type heard struct {
+type firstFounderDisks struct {
 	disk  metadata.ID // of the first one; zero: none
 	other bool        // and another one
 }
 
-func (h *heard) tell(disk metadata.ID) {
+func (h *firstFounderDisks) add(disk metadata.ID) {
 	if h.disk == (metadata.ID{}) {
 		h.disk = disk
 	}
@@ -47,62 +47,62 @@ func (h *heard) tell(disk metadata.ID) {
 }
 
 // only says whether nobody was told but the first founder with a disk.
-func (h *heard) only(disk metadata.ID) bool {
+func (h *firstFounderDisks) only(disk metadata.ID) bool {
 	return !h.other && (h.disk == metadata.ID{} || h.disk == disk)
 }
 
 // Answer answers a question of another founder, or what may not be one. It waits for the disk while the cluster is being
 // written. Question and answer have at most 64 KiB.
-func (i *Identity) HandleRequest(question []byte) []byte {
-	asker, err := decodeQuestion(question)
+func (i *Identity) HandleRequest(request []byte) []byte {
+	requester, err := decodeRequest(request)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if err == nil {
-		err = i.mayAnswer(asker)
+		err = i.checkRequester(requester)
 	}
 	if err != nil {
-		i.logRefusal(asker, err.Error())
-		return mustMarshal(refusal{Version: identityVersion, Refused: err.Error()})
+		i.logRejection(requester, err.Error())
+		return mustMarshal(rejection{Version: identityVersion, Rejected: err.Error()})
 	}
-	if !i.record.founded() && asker.Node == 1 {
-		i.heard.tell(asker.Disk)
+	if !i.record.bootstrapped() && requester.Node == 1 {
+		i.blankReportedTo.add(requester.Disk)
 	}
-	if i.record.founded() && i.record.Disks[asker.Node-1] != asker.Disk {
-		i.logRefusal(asker, "its data directory is empty, or another one than when the cluster was founded")
+	if i.record.bootstrapped() && i.record.Disks[requester.Node-1] != requester.Disk {
+		i.logRejection(requester, "its data directory is empty, or another one than when the cluster was founded")
 	} else {
-		delete(i.refused, asker.Node)
+		delete(i.lastRejection, requester.Node)
 	}
-	told := i.record
-	told.Started = false // nobody else's concern
-	return mustMarshal(told)
+	resp := i.record
+	resp.Started = false // nobody else's concern
+	return mustMarshal(resp)
 }
 
 // refusal is an answer that says nothing else.
-type refusal struct {
-	Version int    `json:"version"`
-	Refused string `json:"refused"`
+type rejection struct {
+	Version  int    `json:"version"`
+	Rejected string `json:"refused"`
 }
 
-func decodeQuestion(b []byte) (*identityRecord, error) {
+func decodeRequest(b []byte) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
 		return nil, fmt.Errorf("question of %d bytes", len(b))
 	}
-	var asker identityRecord
-	if err := decodeVersioned(b, &asker); err != nil {
+	var requester identityRecord
+	if err := decodeVersioned(b, &requester); err != nil {
 		return nil, fmt.Errorf("question: %w", err)
 	}
-	if err := asker.check(); err != nil {
+	if err := requester.check(); err != nil {
 		return nil, fmt.Errorf("question: %w", err)
 	}
-	return &asker, nil
+	return &requester, nil
 }
 
-func (i *Identity) mayAnswer(asker *identityRecord) error {
+func (i *Identity) checkRequester(requester *identityRecord) error {
 	switch {
-	case !slices.Equal(asker.Founders, i.record.Founders):
+	case !slices.Equal(requester.Founders, i.record.Founders):
 		return fmt.Errorf("the lists of founders differ: node %d has %s, node %d has %s",
-			asker.Node, listed(asker.Founders), i.record.Node, listed(i.record.Founders))
-	case asker.Node == i.record.Node:
+			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
+	case requester.Node == i.record.Node:
 		return fmt.Errorf("two nodes are started as founder %d, %s", i.record.Node, i.cfg.Self)
 	case i.failed != nil:
 		return fmt.Errorf("node %d could not write its identity", i.record.Node)
@@ -111,69 +111,69 @@ func (i *Identity) mayAnswer(asker *identityRecord) error {
 }
 
 // logRefusal logs why a founder was refused, once for each reason. mu is held.
-func (i *Identity) logRefusal(asker *identityRecord, reason string) {
+func (i *Identity) logRejection(requester *identityRecord, reason string) {
 	node, address := uint32(0), ""
-	if asker != nil {
-		node, address = asker.Node, asker.Founders[asker.Node-1]
+	if requester != nil {
+		node, address = requester.Node, requester.Founders[requester.Node-1]
 	}
-	if i.refused[node] == reason {
+	if i.lastRejection[node] == reason {
 		return
 	}
-	i.refused[node] = reason
+	i.lastRejection[node] = reason
 	i.cfg.Logger.Warn("a founder was refused", "founder", node, "address", address, "reason", reason)
 }
 
 // decodeAnswer reads the answer of the node at a place in this node's list.
-func (i *Identity) decodeAnswer(b []byte, node uint32) (*identityRecord, error) {
+func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
 		return nil, fmt.Errorf("answer of %d bytes", len(b))
 	}
-	var answer foundingAnswer
-	if err := decodeVersioned(b, &answer); err != nil {
+	var resp response
+	if err := decodeVersioned(b, &resp); err != nil {
 		return nil, fmt.Errorf("its answer cannot be read: %w", err)
 	}
-	if answer.Refused != "" {
-		return nil, fmt.Errorf("it refuses: %.1000q", answer.Refused)
+	if resp.Rejected != "" {
+		return nil, fmt.Errorf("it refuses: %.1000q", resp.Rejected)
 	}
-	if err := answer.check(); err != nil {
+	if err := resp.check(); err != nil {
 		return nil, fmt.Errorf("its answer cannot be: %w", err)
 	}
-	if !slices.Equal(answer.Founders, i.cfg.Founders) {
-		return nil, fmt.Errorf("the lists of founders differ: it has %s, this node has %s", listed(answer.Founders), listed(i.cfg.Founders))
+	if !slices.Equal(resp.Founders, i.cfg.Founders) {
+		return nil, fmt.Errorf("the lists of founders differ: it has %s, this node has %s", formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
 	}
-	if answer.Node != node {
-		return nil, fmt.Errorf("it says that it is founder %d", answer.Node)
+	if resp.Node != node {
+		return nil, fmt.Errorf("it says that it is founder %d", resp.Node)
 	}
-	if answer.founded() && answer.Disks[node-1] != answer.Disk {
+	if resp.bootstrapped() && resp.Disks[node-1] != resp.Disk {
 		return nil, errors.New("it says that it is another one than the founder")
 	}
-	return &answer.identityRecord, nil
+	return &resp.identityRecord, nil
 }
 
 // Found returns once the cluster is founded and this node knows it, durably: at once when it was founded before. It asks
 // again after 50 ms to 1 s, as long as ctx allows, and logs what it waits for: whenever that changes, and again after 10 s or a little more. After a full disk
 // (vfs.IsFull) it may be called again. Errors: ErrEmptied; those of the file system; ctx's cause.
-func (i *Identity) Bootstrap(ctx context.Context, ask RequestFunc) error {
-	pause := foundingPauseMin
+func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
+	backoff := minBackoff
 	logged, since := "", time.Duration(0)
 	for !i.Bootstrapped() {
-		answers := i.askAll(ctx, ask)
-		waiting, err := i.decide(answers)
+		results := i.queryPeers(ctx, send)
+		waiting, err := i.decide(results)
 		if err != nil {
 			return err
 		}
 		if waiting == "" {
 			continue
 		}
-		if (waiting != logged || since >= repeatWaiting) && ctx.Err() == nil {
+		if (waiting != logged || since >= waitLogInterval) && ctx.Err() == nil {
 			i.cfg.Logger.Info("waiting for the founders of the cluster", "node", i.Node(), "waiting", waiting)
 			logged, since = waiting, 0
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep(ctx, backoff); err != nil {
 			return fmt.Errorf("found the cluster: %w", err)
 		}
-		since += pause
-		pause = min(2*pause, foundingPauseMax)
+		since += backoff
+		backoff = min(2*backoff, maxBackoff)
 	}
 	return nil
 }
@@ -190,55 +190,55 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // told is what one of the others answered.
-type told struct {
+type peerResult struct {
 	Founder
-	answer *identityRecord // nil: err says why
-	err    error
+	resp *identityRecord // nil: err says why
+	err  error
 }
 
 // askAll asks all others once, at the same time.
-func (i *Identity) askAll(ctx context.Context, ask RequestFunc) []told {
+func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
 	i.mu.Lock()
-	i.heard = heard{}
-	question := mustMarshal(i.record)
+	i.blankReportedTo = firstFounderDisks{}
+	request := mustMarshal(i.record)
 	i.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	var answers []told
+	var results []peerResult
 	for _, peer := range i.Peers() {
-		answers = append(answers, told{Founder: peer})
+		results = append(results, peerResult{Founder: peer})
 	}
 	var all sync.WaitGroup
-	for at := range answers {
-		t := &answers[at]
+	for at := range results {
+		t := &results[at]
 		all.Go(func() {
-			b, err := ask(ctx, t.Address, question)
+			b, err := send(ctx, t.Address, request)
 			if err != nil {
 				t.err = errors.New("it does not answer") // the reason changes from time to time, and would be logged again
 				return
 			}
-			t.answer, t.err = i.decodeAnswer(b, t.Node)
+			t.resp, t.err = i.decodeResponse(b, t.Node)
 		})
 	}
 	all.Wait()
-	return answers
+	return results
 }
 
 // decide founds the cluster or takes it over, when the answers of one round allow it; else it says what is missing.
-func (i *Identity) decide(answers []told) (waiting string, err error) {
+func (i *Identity) decide(results []peerResult) (waiting string, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	var missing []string
 	disks := make([]metadata.ID, len(i.record.Founders))
 	disks[i.record.Node-1] = i.record.Disk
-	for _, t := range answers {
+	for _, t := range results {
 		switch {
 		case t.err != nil:
 			missing = append(missing, fmt.Sprintf("founder %d (%s): %v", t.Node, t.Address, t.err))
-		case t.answer.founded():
-			return i.takeOver(t.answer)
+		case t.resp.bootstrapped():
+			return i.adoptCluster(t.resp)
 		default:
-			disks[t.Node-1] = t.answer.Disk
+			disks[t.Node-1] = t.resp.Disk
 		}
 	}
 	switch {
@@ -248,7 +248,7 @@ func (i *Identity) decide(answers []told) (waiting string, err error) {
 		return fmt.Sprintf("founder 1 (%s): it has not founded yet", i.record.Founders[0]), nil
 	}
 	next := i.record
-	if next.Cluster, err = i.draw(); err != nil {
+	if next.Cluster, err = i.randomID(); err != nil {
 		return "", err
 	}
 	next.Disks = disks
@@ -256,7 +256,7 @@ func (i *Identity) decide(answers []told) (waiting string, err error) {
 }
 
 // takeOver makes the cluster that another founder knows this node's own. mu is held.
-func (i *Identity) takeOver(from *identityRecord) (waiting string, err error) {
+func (i *Identity) adoptCluster(from *identityRecord) (waiting string, err error) {
 	own := i.record
 	switch {
 	case from.Disks[own.Node-1] != own.Disk:
@@ -266,7 +266,7 @@ func (i *Identity) takeOver(from *identityRecord) (waiting string, err error) {
 	case own.Node == 1:
 		return "", fmt.Errorf("%w: %s has lost what it knew: node %d knows cluster %s, which this directory has founded",
 			ErrEmptied, i.cfg.Dir, from.Node, FormatClusterID(from.Cluster))
-	case !i.heard.only(from.Disks[0]):
+	case !i.blankReportedTo.only(from.Disks[0]):
 		return "founder 1 was started anew meanwhile", nil
 	}
 	next := own

@@ -76,10 +76,10 @@ type Identity struct {
 	record identityRecord
 	// failed is the error of the last write. What the file holds is unknown then, and until a write succeeds nothing is
 	// said about it.
-	failed error
-	heard  heard
+	failed          error
+	blankReportedTo firstFounderDisks
 	// refused is what askers were last refused for, by the number that they gave: each reason is logged once.
-	refused map[uint32]string
+	lastRejection map[uint32]string
 }
 
 // identityRecord is the file's content, and what founders tell each other.
@@ -95,7 +95,7 @@ type identityRecord struct {
 	Started bool `json:"started,omitempty"`
 }
 
-func (r *identityRecord) founded() bool { return r.Cluster != metadata.ID{} }
+func (r *identityRecord) bootstrapped() bool { return r.Cluster != metadata.ID{} }
 
 // check says what no founder writes.
 func (r *identityRecord) check() error {
@@ -106,7 +106,7 @@ func (r *identityRecord) check() error {
 	if r.Node < 1 || r.Node > uint32(n) || r.Disk == (metadata.ID{}) {
 		return fmt.Errorf("node %d of %d founders, disk %x", r.Node, n, r.Disk)
 	}
-	if !r.founded() {
+	if !r.bootstrapped() {
 		if len(r.Disks) > 0 || r.Started {
 			return errors.New("disks without a cluster")
 		}
@@ -144,34 +144,34 @@ func checkFounders(founders []string) error {
 // What it returns is durable, and so are the directories that lead to it. After a full disk (vfs.IsFull) it may be called
 // again. Errors: ErrFounders, ErrDamage, ErrNewerFormat, and those of the file system.
 func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
-	place := slices.Index(cfg.Founders, cfg.Self)
+	position := slices.Index(cfg.Founders, cfg.Self)
 	if err := checkFounders(cfg.Founders); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrFounders, err)
 	}
-	if place < 0 {
-		return nil, fmt.Errorf("%w: this node's address %s is not among them: %s", ErrFounders, cfg.Self, listed(cfg.Founders))
+	if position < 0 {
+		return nil, fmt.Errorf("%w: this node's address %s is not among them: %s", ErrFounders, cfg.Self, formatFounders(cfg.Founders))
 	}
 	used, err := hasState(cfg.FS, cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
-	i := &Identity{cfg: cfg, refused: map[uint32]string{}}
+	i := &Identity{cfg: cfg, lastRejection: map[uint32]string{}}
 	record, err := readIdentity(cfg.FS, cfg.Dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && used:
 		return nil, fmt.Errorf("%w: %s is the data directory of a cluster of one node, which was not founded by several; "+
 			"start it without founders, or give this node an empty directory", ErrFounders, cfg.Dir)
 	case errors.Is(err, fs.ErrNotExist):
-		if err := i.create(uint32(place) + 1); err != nil {
+		if err := i.create(uint32(position) + 1); err != nil {
 			return nil, err
 		}
 		return i, nil
 	case err != nil:
 		return nil, err
-	case !slices.Equal(record.Founders, cfg.Founders) || record.Node != uint32(place)+1:
+	case !slices.Equal(record.Founders, cfg.Founders) || record.Node != uint32(position)+1:
 		return nil, fmt.Errorf("%w: %s belongs to founder %d of %s; it was started as %s of %s", ErrFounders,
-			cfg.Dir, record.Node, listed(record.Founders), cfg.Self, listed(cfg.Founders))
-	case used && !record.founded():
+			cfg.Dir, record.Node, formatFounders(record.Founders), cfg.Self, formatFounders(cfg.Founders))
+	case used && !record.bootstrapped():
 		return nil, fmt.Errorf("%w: %s has a state file, but its identity does not know the cluster", ErrCorrupt, cfg.Dir)
 	case !used && record.Started:
 		return nil, fmt.Errorf("%w: %s has lost its state file, and with it the votes of this node", ErrCorrupt, cfg.Dir)
@@ -194,7 +194,7 @@ func CheckStandalone(fsys vfs.FS, dir string) error {
 		return err
 	}
 	return fmt.Errorf("%w: %s belongs to founder %d of %s; it must be started with this list of founders", ErrFounders,
-		dir, record.Node, listed(record.Founders))
+		dir, record.Node, formatFounders(record.Founders))
 }
 
 // ReadFounders returns the list of founders to which a data directory belongs; nil: that of a cluster of one. It changes
@@ -213,7 +213,7 @@ func ReadFounders(fsys vfs.FS, dir string) ([]string, error) {
 // Founded says whether the cluster is founded: before that Cluster is zero and Peers has no disks.
 func (i *Identity) Bootstrapped() bool {
 	r := i.read()
-	return r.founded()
+	return r.bootstrapped()
 }
 
 // Cluster is the id of the cluster.
@@ -231,7 +231,7 @@ func (i *Identity) Peers() []Founder {
 	var peers []Founder
 	for at, address := range r.Founders {
 		peer := Founder{Node: uint32(at) + 1, Address: address}
-		if r.founded() {
+		if r.bootstrapped() {
 			peer.Disk = r.Disks[at]
 		}
 		if peer.Node != r.Node {
@@ -264,7 +264,7 @@ func (i *Identity) read() identityRecord {
 func (i *Identity) create(node uint32) error {
 	record := identityRecord{Version: identityVersion, Node: node, Founders: slices.Clone(i.cfg.Founders)}
 	var err error
-	if record.Disk, err = i.draw(); err != nil {
+	if record.Disk, err = i.randomID(); err != nil {
 		return err
 	}
 	if err := i.cfg.FS.MkdirAll(i.cfg.Dir); err != nil {
@@ -279,7 +279,7 @@ func (i *Identity) create(node uint32) error {
 }
 
 // draw draws an id that is not zero.
-func (i *Identity) draw() (id metadata.ID, err error) {
+func (i *Identity) randomID() (id metadata.ID, err error) {
 	for id == (metadata.ID{}) {
 		if _, err := io.ReadFull(i.cfg.Random, id[:]); err != nil {
 			return id, fmt.Errorf("draw an id: %w", err)
@@ -345,7 +345,7 @@ func decodeIdentity(name string, b []byte) (*identityRecord, error) {
 	if err := record.check(); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrCorrupt, name, err)
 	}
-	if record.founded() && record.Disks[record.Node-1] != record.Disk {
+	if record.bootstrapped() && record.Disks[record.Node-1] != record.Disk {
 		return nil, fmt.Errorf("%w: %s: the cluster knows another disk", ErrCorrupt, name)
 	}
 	return &record, nil
@@ -383,7 +383,7 @@ func hasState(fsys vfs.FS, dir string) (bool, error) {
 	}), nil
 }
 
-func listed(founders []string) string { return strings.Join(founders, ",") }
+func formatFounders(founders []string) string { return strings.Join(founders, ",") }
 
 var errNewerVersion = errors.New("it is of a newer version of oncemq")
 

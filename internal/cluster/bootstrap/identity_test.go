@@ -13,15 +13,15 @@ import (
 )
 
 // TestFoundersAndDirectory: a data directory is started again only as what it was.
-func TestFoundersAndDirectory(t *testing.T) {
+func TestDirectoryMustMatchFounders(t *testing.T) {
 	alone := memfs.New()
 	if err := alone.MkdirAll("var/data"); err != nil {
 		t.Fatal(err)
 	}
 	setFile(t, alone, "var/data/"+statePrefix+"0000000000000001", nil)
-	several := memfs.New()
-	f := newFounders(t, 6)
-	f.mustStart(several, three[1])
+	member := memfs.New()
+	f := newTestNetwork(t, 6)
+	f.mustStart(member, three[1])
 	for _, c := range []struct {
 		name, self string
 		fs         vfs.FS
@@ -29,8 +29,8 @@ func TestFoundersAndDirectory(t *testing.T) {
 		want       string
 	}{
 		{"of a cluster of one", three[0], alone, three, "is the data directory of a cluster of one node"},
-		{"of another node", three[2], several, three, "belongs to founder 2"},
-		{"of another list", three[1], several, three[:2], "belongs to founder 2"},
+		{"of another node", three[2], member, three, "belongs to founder 2"},
+		{"of another list", three[1], member, three[:2], "belongs to founder 2"},
 		{"not in the list", "h4:9192", memfs.New(), three, "h4:9192 is not among them"},
 		{"no list", three[0], memfs.New(), nil, "not among"},
 		{"twice in the list", three[0], memfs.New(), []string{three[0], three[0]}, "twice"},
@@ -50,7 +50,7 @@ func TestFoundersAndDirectory(t *testing.T) {
 	if _, err := OpenIdentity(f.config(memfs.New(), "h:1", many(FoundersMax))); err != nil {
 		t.Error(err)
 	}
-	if err := CheckStandalone(several, "var/data"); !errors.Is(err, ErrFounders) {
+	if err := CheckStandalone(member, "var/data"); !errors.Is(err, ErrFounders) {
 		t.Errorf("alone: %v", err)
 	}
 	if err := errors.Join(CheckStandalone(alone, "var/data"), CheckStandalone(memfs.New(), "var/data")); err != nil {
@@ -94,9 +94,9 @@ func setFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 }
 
 // TestIdentityDamage: each flipped bit and each missing byte is noticed, and so is what another version wrote.
-func TestIdentityDamage(t *testing.T) {
+func TestCorruptIdentityIsDetected(t *testing.T) {
 	fs := memfs.New()
-	f := newFounders(t, 7)
+	f := newTestNetwork(t, 7)
 	f.mustStart(fs, three[0])
 	whole := identityFile(t, fs)
 	for at := range whole {
@@ -133,15 +133,15 @@ func TestIdentityDamage(t *testing.T) {
 }
 
 // TestStateLost: a founder that has lost its state file, or the knowledge of its cluster, does not start.
-func TestStateLost(t *testing.T) {
+func TestLostStateIsCorruption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
-		f := newFounders(t, 8)
+		f := newTestNetwork(t, 8)
 		i := f.mustStart(fs, three[0])
 		blank := identityFile(t, fs)
 		f.mustStart(memfs.New(), three[1])
 		f.mustStart(memfs.New(), three[2])
-		if err := i.Bootstrap(t.Context(), f.ask); err != nil {
+		if err := i.Bootstrap(t.Context(), f.send); err != nil {
 			t.Fatal(err)
 		}
 		f.mustStart(fs, three[0]) // the state file was not made yet

@@ -32,7 +32,7 @@ func Assign(brokers []Broker, load map[int32]Load, partitions int32, replication
 		chosen[i] = p.choose(int(replication))
 		p.turn++
 	}
-	p.levelLeaders(chosen)
+	p.balanceLeaders(chosen)
 	assignment := make([][]int32, partitions)
 	for i, replicas := range chosen {
 		for _, c := range replicas {
@@ -53,10 +53,10 @@ type placement struct {
 
 type candidate struct {
 	Load
-	id    int32
-	place int // among the nodes
-	rack  int
-	taken bool // has a replica of the partition at hand
+	id       int32
+	position int // among the nodes
+	rack     int
+	taken    bool // has a replica of the partition at hand
 }
 
 func newPlacement(brokers []Broker, load map[int32]Load) *placement {
@@ -69,7 +69,7 @@ func newPlacement(brokers []Broker, load map[int32]Load) *placement {
 			racks[b.Rack] = rack
 			p.racks = append(p.racks, 0)
 		}
-		p.nodes = append(p.nodes, &candidate{Load: load[b.ID], id: b.ID, place: len(p.nodes), rack: rack})
+		p.nodes = append(p.nodes, &candidate{Load: load[b.ID], id: b.ID, position: len(p.nodes), rack: rack})
 		p.turn += load[b.ID].Replicas
 	}
 	return p
@@ -83,7 +83,7 @@ func (p *placement) choose(replication int) []*candidate {
 	}
 	replicas := make([]*candidate, replication)
 	for i := range replicas {
-		best := p.least(p.nodes, func(c *candidate) (int, int) {
+		best := p.best(p.nodes, func(c *candidate) (int, int) {
 			if c.taken {
 				return replication, 0 // no rack has as many
 			}
@@ -94,61 +94,61 @@ func (p *placement) choose(replication int) []*candidate {
 		p.racks[best.rack]++
 		replicas[i] = best
 	}
-	leader := p.least(replicas, func(c *candidate) (int, int) { return c.Leaders, c.Replicas })
+	leader := p.best(replicas, func(c *candidate) (int, int) { return c.Leaders, c.Replicas })
 	leader.Leaders++
-	lead(replicas, leader)
+	makePreferred(replicas, leader)
 	return replicas
 }
 
 // least returns the one with the least key; among equals, whose turn it is.
-func (p *placement) least(of []*candidate, key func(*candidate) (int, int)) *candidate {
+func (p *placement) best(of []*candidate, key func(*candidate) (int, int)) *candidate {
 	n := len(p.nodes)
 	return slices.MinFunc(of, func(a, b *candidate) int {
 		a1, a2 := key(a)
 		b1, b2 := key(b)
 		return cmp.Or(cmp.Compare(a1, b1), cmp.Compare(a2, b2),
-			cmp.Compare((a.place+n-p.turn%n)%n, (b.place+n-p.turn%n)%n))
+			cmp.Compare((a.position+n-p.turn%n)%n, (b.position+n-p.turn%n)%n))
 	})
 }
 
 // lead makes one of the replicas the first.
-func lead(replicas []*candidate, leader *candidate) {
+func makePreferred(replicas []*candidate, leader *candidate) {
 	at := slices.Index(replicas, leader)
 	replicas[0], replicas[at] = replicas[at], replicas[0]
 }
 
 // levelLeaders hands the preferred leadership of partitions on, along chains of nodes that have replicas in common, until
 // no chain leads from a node to another one that has it of two partitions less.
-func (p *placement) levelLeaders(chosen [][]*candidate) {
-	for p.handOn(chosen) {
+func (p *placement) balanceLeaders(chosen [][]*candidate) {
+	for p.shiftLeadership(chosen) {
 	}
 }
 
 // handOn hands leadership on along one chain, if there is one that makes it more even.
-func (p *placement) handOn(chosen [][]*candidate) bool {
+func (p *placement) shiftLeadership(chosen [][]*candidate) bool {
 	led := map[*candidate][][]*candidate{}
 	for _, replicas := range chosen {
 		led[replicas[0]] = append(led[replicas[0]], replicas)
 	}
 	for _, from := range p.nodes {
 		// by is the partition by which the search came to a node.
-		by := map[*candidate][]*candidate{from: nil}
+		via := map[*candidate][]*candidate{from: nil}
 		for queue := []*candidate{from}; len(queue) > 0; queue = queue[1:] {
 			if to := queue[0]; to.Leaders < from.Leaders-1 {
 				to.Leaders++
 				from.Leaders--
 				for to != from {
-					replicas := by[to]
+					replicas := via[to]
 					previous := replicas[0]
-					lead(replicas, to)
+					makePreferred(replicas, to)
 					to = previous
 				}
 				return true
 			}
 			for _, replicas := range led[queue[0]] {
 				for _, next := range replicas[1:] {
-					if _, seen := by[next]; !seen {
-						by[next] = replicas
+					if _, seen := via[next]; !seen {
+						via[next] = replicas
 						queue = append(queue, next)
 					}
 				}

@@ -45,7 +45,7 @@ func TestAssign(t *testing.T) {
 	}
 }
 
-func TestAssignRefuses(t *testing.T) {
+func TestAssignRejectsInvalidArguments(t *testing.T) {
 	for _, c := range []struct {
 		partitions  int32
 		replication int16
@@ -68,7 +68,7 @@ func TestAssignRefuses(t *testing.T) {
 
 // TestAssignIsFair: whatever the cluster, the replicas of a partition are on different nodes and on as many racks as there
 // can be; on equal nodes replicas and leaders differ by at most one.
-func TestAssignIsFair(t *testing.T) {
+func TestAssignIsBalanced(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		racks := rapid.SliceOfN(rapid.SampledFrom([]string{"", "a", "b", "c"}), 1, 9).Draw(t, "racks")
 		equal := rapid.Bool().Draw(t, "equal nodes")

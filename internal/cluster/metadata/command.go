@@ -38,8 +38,8 @@ type Command interface {
 }
 
 const (
-	typeCluster       = 1
-	typeStart         = 2
+	typeCreateCluster = 1
+	typeRegisterNode  = 2
 	typeCreateTopic   = 3
 	typeDeleteTopic   = 4
 	typeAlterTopic    = 5
@@ -127,8 +127,8 @@ type AddPartitions struct {
 	Partitions [][]int32 `json:"partitions"`
 }
 
-func (*CreateCluster) commandType() uint16 { return typeCluster }
-func (*RegisterNode) commandType() uint16  { return typeStart }
+func (*CreateCluster) commandType() uint16 { return typeCreateCluster }
+func (*RegisterNode) commandType() uint16  { return typeRegisterNode }
 func (*CreateTopic) commandType() uint16   { return typeCreateTopic }
 func (*DeleteTopic) commandType() uint16   { return typeDeleteTopic }
 func (*AlterTopic) commandType() uint16    { return typeAlterTopic }
@@ -152,9 +152,9 @@ func Decode(b []byte) (Command, error) {
 	}
 	var c Command
 	switch t := binary.BigEndian.Uint16(b); t {
-	case typeCluster:
+	case typeCreateCluster:
 		c = &CreateCluster{}
-	case typeStart:
+	case typeRegisterNode:
 		c = &RegisterNode{}
 	case typeCreateTopic:
 		c = &CreateTopic{}

@@ -24,11 +24,11 @@ type deletions struct {
 	names index[*deletion] // by name, of each name the last one
 	// before is the latest time of the deletions that are not remembered any more, 0 when there are none.
 	before int64
-	groups index[groups] // of all deleted topics, ascending; neighbours are one
+	groups index[groupRange] // of all deleted topics, ascending; neighbours are one
 }
 
 // groups are the group ids from first to last.
-type groups struct{ first, last uint64 }
+type groupRange struct{ first, last uint64 }
 
 // DeletedAt says when a topic of this name was last deleted, in milliseconds of the wall clock of whoever proposed it,
 // which may have been wrong; ok is false when that never happened. Of more than DeletedNamesMax deletions the oldest are
@@ -49,13 +49,13 @@ func (v *View) GroupDeleted(group uint64) bool {
 }
 
 // findName returns where the last deletion of a topic of this name is or would be.
-func (d *deletions) findName(name string) (place, bool) {
-	return d.names.find(func(made *deletion) int { return strings.Compare(made.name, name) })
+func (d *deletions) findName(name string) (position, bool) {
+	return d.names.find(func(entry *deletion) int { return strings.Compare(entry.name, name) })
 }
 
 // findGroup returns where the deleted groups that this one is among are or would be.
-func (d *deletions) findGroup(group uint64) (place, bool) {
-	return d.groups.find(func(g groups) int {
+func (d *deletions) findGroup(group uint64) (position, bool) {
+	return d.groups.find(func(g groupRange) int {
 		switch {
 		case g.last < group:
 			return -1
@@ -67,13 +67,13 @@ func (d *deletions) findGroup(group uint64) (place, bool) {
 }
 
 // add takes note of a deletion by its name.
-func (d *deletions) add(made *deletion) {
-	p, found := d.findName(made.name)
+func (d *deletions) add(entry *deletion) {
+	p, found := d.findName(entry.name)
 	if found {
 		d.names = d.names.removed(p)
-		p, _ = d.findName(made.name)
+		p, _ = d.findName(entry.name)
 	}
-	d.names = d.names.inserted(p, made)
+	d.names = d.names.inserted(p, entry)
 }
 
 // drop forgets the oldest deletion, of which only its time remains.
@@ -86,7 +86,7 @@ func (d *deletions) drop(oldest *deletion) {
 
 // addGroups takes note of the groups of a deleted topic.
 func (d *deletions) addGroups(partitions []Partition) {
-	run := groups{partitions[0].Group, partitions[0].Group}
+	run := groupRange{partitions[0].Group, partitions[0].Group}
 	for _, p := range partitions[1:] {
 		if p.Group != run.last+1 {
 			d.addRun(run)
@@ -98,7 +98,7 @@ func (d *deletions) addGroups(partitions []Partition) {
 }
 
 // addRun takes note of deleted groups, and makes them one with those that end before or begin behind them.
-func (d *deletions) addRun(run groups) {
+func (d *deletions) addRun(run groupRange) {
 	if p, found := d.findGroup(run.first - 1); found {
 		run.first = d.groups.at(p).first
 		d.groups = d.groups.removed(p)
@@ -112,44 +112,44 @@ func (d *deletions) addRun(run groups) {
 }
 
 // bodyDeletions is the part of the body that tells of deleted topics.
-type bodyDeletions struct {
-	Deleted       []bodyDeletion `json:"deleted"` // oldest first
-	DeletedBefore int64          `json:"deleted_before"`
-	DeletedGroups []bodyGroups   `json:"deleted_groups"`
+type snapshotDeletions struct {
+	Deleted       []snapshotDeletion   `json:"deleted"` // oldest first
+	DeletedBefore int64                `json:"deleted_before"`
+	DeletedGroups []snapshotGroupRange `json:"deleted_groups"`
 }
 
-type bodyDeletion struct {
+type snapshotDeletion struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
 	Time int64  `json:"time"`
 }
 
-type bodyGroups struct {
+type snapshotGroupRange struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
 }
 
-func (b *bodyDeletions) isEmpty() bool {
+func (b *snapshotDeletions) isEmpty() bool {
 	return len(b.Deleted) == 0 && b.DeletedBefore == 0 && len(b.DeletedGroups) == 0
 }
 
-func (s *State) bodyDeletions() bodyDeletions {
-	b := bodyDeletions{
-		Deleted:       make([]bodyDeletion, len(s.deletions)),
+func (s *State) snapshotDeletions() snapshotDeletions {
+	b := snapshotDeletions{
+		Deleted:       make([]snapshotDeletion, len(s.deletions)),
 		DeletedBefore: s.view.deleted.before,
-		DeletedGroups: []bodyGroups{}, // not null when there is none
+		DeletedGroups: []snapshotGroupRange{}, // not null when there is none
 	}
 	for i, d := range s.deletions {
-		b.Deleted[i] = bodyDeletion{Name: d.name, ID: d.id, Time: d.time}
+		b.Deleted[i] = snapshotDeletion{Name: d.name, ID: d.id, Time: d.time}
 	}
 	for _, g := range s.view.deleted.groups.all() {
-		b.DeletedGroups = append(b.DeletedGroups, bodyGroups{First: g.first, Last: g.last})
+		b.DeletedGroups = append(b.DeletedGroups, snapshotGroupRange{First: g.first, Last: g.last})
 	}
 	return b
 }
 
 // addDeletions reads what bodyDeletions wrote, but for the bounds of the groups. The topics must be there.
-func (s *State) addDeletions(b *bodyDeletions) error {
+func (s *State) addDeletions(b *snapshotDeletions) error {
 	if len(b.Deleted) > DeletedNamesMax || b.DeletedBefore < 0 {
 		return fmt.Errorf("%d deletions, and those before %d", len(b.Deleted), b.DeletedBefore)
 	}
@@ -171,12 +171,12 @@ func (s *State) addDeletions(b *bodyDeletions) error {
 			last = append(last, d)
 		}
 	}
-	if !slices.IsSortedFunc(b.DeletedGroups, func(a, b bodyGroups) int { return cmp.Compare(a.First, b.First) }) {
+	if !slices.IsSortedFunc(b.DeletedGroups, func(a, b snapshotGroupRange) int { return cmp.Compare(a.First, b.First) }) {
 		return errors.New("deleted groups are not ascending")
 	}
-	deleted := make([]groups, len(b.DeletedGroups))
+	deleted := make([]groupRange, len(b.DeletedGroups))
 	for i, g := range b.DeletedGroups {
-		deleted[i] = groups{g.First, g.Last}
+		deleted[i] = groupRange{g.First, g.Last}
 	}
 	s.view.deleted = deletions{names: newIndex(last), before: b.DeletedBefore, groups: newIndex(deleted)}
 	return nil

@@ -12,12 +12,12 @@ import (
 )
 
 // made creates a topic of n partitions, and deleted deletes it.
-func made(t testing.TB, s *State, name string, id uint64, n int) {
+func mustCreate(t testing.TB, s *State, name string, id uint64, n int) {
 	t.Helper()
 	apply(t, s, &CreateTopic{Name: name, ID: number(id), Partitions: slices.Repeat([][]int32{{1}}, n)})
 }
 
-func deleted(t testing.TB, s *State, name string, id uint64, time int64) {
+func mustDelete(t testing.TB, s *State, name string, id uint64, time int64) {
 	t.Helper()
 	apply(t, s, &DeleteTopic{Name: name, ID: number(id), Time: time})
 }
@@ -40,14 +40,14 @@ func checkChunks[T any](t *testing.T, x index[T], order func(a, b T) int) {
 
 // Of more deletions than are remembered the oldest ones leave their latest time, for every name that is not known. Names
 // come again: what counts is the last time.
-func TestDeletedNamesAreBounded(t *testing.T) {
+func TestOldestDeletionsAreEvicted(t *testing.T) {
 	const seed, more = 3, 300
 	rng := rand.New(rand.NewPCG(seed, seed))
-	type forgotten struct {
+	type entry struct {
 		name string
 		time int64
 	}
-	var all []forgotten
+	var all []entry
 	s := newCluster(t)
 	check := func(v *View) {
 		t.Helper()
@@ -75,12 +75,12 @@ func TestDeletedNamesAreBounded(t *testing.T) {
 		checkChunks(t, v.deleted.names, func(a, b *deletion) int { return strings.Compare(a.name, b.name) })
 	}
 	for i := range DeletedNamesMax + more {
-		d := forgotten{name: fmt.Sprint("u", i), time: rng.Int64N(1000) - 100}
+		d := entry{name: fmt.Sprint("u", i), time: rng.Int64N(1000) - 100}
 		if rng.IntN(30) == 0 {
 			d.name = fmt.Sprint("t", rng.IntN(500))
 		}
-		made(t, s, d.name, uint64(i+1), 1)
-		deleted(t, s, d.name, uint64(i+1), d.time)
+		mustCreate(t, s, d.name, uint64(i+1), 1)
+		mustDelete(t, s, d.name, uint64(i+1), d.time)
 		all = append(all, d)
 		if i%1000 == 999 || i > DeletedNamesMax-3 && (i < DeletedNamesMax+3 || i%50 == 0) {
 			check(s.View())
@@ -97,7 +97,7 @@ func TestDeletedNamesAreBounded(t *testing.T) {
 		t.Fatal("parsing changed the state")
 	}
 	for _, s := range []*State{s, parsed} {
-		made(t, s, "again", more, 1) // the id of the newest deletion that is not remembered
+		mustCreate(t, s, "again", more, 1) // the id of the newest deletion that is not remembered
 		r, err := s.Apply(Encode(&CreateTopic{Name: "again-2", ID: number(more + 1), Partitions: [][]int32{{1}}}))
 		must(t, err)
 		if !errors.Is(r.Rejected, ErrInvalidTopicID) {
@@ -114,7 +114,7 @@ func TestManyDeletions(t *testing.T) {
 	s := newCluster(t)
 	gone := map[uint64]bool{}
 	for i := range n {
-		made(t, s, fmt.Sprintf("t%05d", i*7919%n), uint64(i+1), 1+i%3)
+		mustCreate(t, s, fmt.Sprintf("t%05d", i*7919%n), uint64(i+1), 1+i%3)
 	}
 	full := s.View()
 	check := func(v *View, want int) {
@@ -124,7 +124,7 @@ func TestManyDeletions(t *testing.T) {
 		}
 		checkChunks(t, v.names, func(a, b *Topic) int { return compareNames(a.Name, b.Name) })
 		checkChunks(t, v.ids, func(a, b *Topic) int { return bytes.Compare(a.ID[:], b.ID[:]) })
-		checkChunks(t, v.deleted.groups, func(a, b groups) int { return int(a.last+1) - int(b.first) })
+		checkChunks(t, v.deleted.groups, func(a, b groupRange) int { return int(a.last+1) - int(b.first) })
 		for g := range s.nextGroup + 2 {
 			if v.GroupDeleted(g) != gone[g] {
 				t.Fatalf("seed %d: group %d deleted: %t", seed, g, v.GroupDeleted(g))
@@ -185,19 +185,19 @@ func TestDeletedGroupsMerge(t *testing.T) {
 					t.Fatalf("seed %d: %v, group %d", seed, d.groups.all(), g)
 				}
 			}
-			checkChunks(t, d.groups, func(a, b groups) int { return int(a.last+1) - int(b.first) })
+			checkChunks(t, d.groups, func(a, b groupRange) int { return int(a.last+1) - int(b.first) })
 		}
 	}
 }
 
 // Deletion makes room for as many partitions as are gone.
-func TestDeletionGivesPartitionsBack(t *testing.T) {
+func TestDeletionFreesPartitionCapacity(t *testing.T) {
 	s := newCluster(t)
-	made(t, s, "a", 1, 3)
+	mustCreate(t, s, "a", 1, 3)
 	s.partitions = PartitionsMax
-	deleted(t, s, "a", 1, 0)
-	made(t, s, "b", 2, 2)
-	made(t, s, "c", 3, 1)
+	mustDelete(t, s, "a", 1, 0)
+	mustCreate(t, s, "b", 2, 2)
+	mustCreate(t, s, "c", 3, 1)
 	r, err := s.Apply(Encode(&CreateTopic{Name: "more", ID: number(4), Partitions: [][]int32{{1}}}))
 	must(t, err)
 	if !errors.Is(r.Rejected, ErrInvalidPartitions) {
@@ -208,7 +208,7 @@ func TestDeletionGivesPartitionsBack(t *testing.T) {
 // A topic of many partitions is deleted at the price of one.
 func TestDeletingManyPartitionsIsCheap(t *testing.T) {
 	s := newCluster(t)
-	made(t, s, "a", 1, PartitionsPerTopicMax)
+	mustCreate(t, s, "a", 1, PartitionsPerTopicMax)
 	command, before := Encode(&DeleteTopic{Name: "a", ID: number(1)}), *s
 	if n := testing.AllocsPerRun(3, func() {
 		*s = before
@@ -252,13 +252,13 @@ func TestIndexChunks(t *testing.T) {
 }
 
 // A base snapshot whose deletions no commands could have made is refused.
-func TestParseRefusesDeletions(t *testing.T) {
+func TestParseRejectsInvalidDeletions(t *testing.T) {
 	s := newCluster(t)
 	for id, name := range []string{"a", "b", "c", "d", "e"} {
-		made(t, s, name, uint64(id+1), 2)
+		mustCreate(t, s, name, uint64(id+1), 2)
 	}
-	deleted(t, s, "a", 1, 100)
-	deleted(t, s, "c", 3, 200)
+	mustDelete(t, s, "a", 1, 100)
+	mustDelete(t, s, "c", 3, 200)
 	good := string(s.AppendTo(nil))
 	if _, err := Parse([]byte(good)); err != nil {
 		t.Fatal(err)
@@ -296,7 +296,7 @@ func TestParseRefusesDeletions(t *testing.T) {
 }
 
 // More deletions than are ever remembered, and exactly as many.
-func TestParseBoundsDeletions(t *testing.T) {
+func TestParseEnforcesDeletionLimit(t *testing.T) {
 	text := string(newCluster(t).AppendTo(nil))
 	list := func(n int) string {
 		var b strings.Builder
@@ -319,8 +319,8 @@ func TestParseBoundsDeletions(t *testing.T) {
 func TestDeletionTimes(t *testing.T) {
 	s := newCluster(t)
 	for i, time := range []int64{math.MinInt64, -1, 0, 1, math.MaxInt64} {
-		made(t, s, "a", uint64(i+1), 1)
-		deleted(t, s, "a", uint64(i+1), time)
+		mustCreate(t, s, "a", uint64(i+1), 1)
+		mustDelete(t, s, "a", uint64(i+1), time)
 		parsed, err := Parse(s.AppendTo(nil))
 		must(t, err)
 		if at, ok := parsed.View().DeletedAt("a"); at != time || !ok {
@@ -332,7 +332,7 @@ func TestDeletionTimes(t *testing.T) {
 	}
 }
 
-func BenchmarkDeleteBeside10000Topics(b *testing.B) {
+func BenchmarkDeleteWith10000Topics(b *testing.B) {
 	s := manyTopics(b, 10_000)
 	topic, _ := s.View().ByName("topic-0001234")
 	command := Encode(&DeleteTopic{Name: topic.Name, ID: topic.ID})
@@ -347,14 +347,14 @@ func BenchmarkDeleteBeside10000Topics(b *testing.B) {
 }
 
 // BenchmarkCreateAgain creates and deletes a topic where as many deletions are remembered as ever.
-func BenchmarkCreateAgain(b *testing.B) {
+func BenchmarkCreateAndDelete(b *testing.B) {
 	s := newCluster(b)
 	id := uint64(0)
 	cycle := func() {
 		id++
 		name := fmt.Sprintf("topic-%d", id)
-		made(b, s, name, id, 1)
-		deleted(b, s, name, id, 1)
+		mustCreate(b, s, name, id, 1)
+		mustDelete(b, s, name, id, 1)
 	}
 	for range DeletedNamesMax {
 		cycle()

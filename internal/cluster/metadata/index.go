@@ -28,12 +28,12 @@ func newIndex[T any](list []T) index[T] {
 }
 
 // place is where in an index an element is or would be.
-type place struct{ chunk, at int }
+type position struct{ chunk, at int }
 
 // find looks for an element. order compares an element with the wanted one.
-func (x index[T]) find(order func(T) int) (p place, found bool) {
+func (x index[T]) find(order func(T) int) (p position, found bool) {
 	if len(x.chunks) == 0 {
-		return place{}, false
+		return position{}, false
 	}
 	// The last chunk that does not begin behind the wanted element; the first one if all do.
 	p.chunk = max(0, sort.Search(len(x.chunks), func(i int) bool { return order(x.chunks[i][0]) > 0 })-1)
@@ -42,22 +42,22 @@ func (x index[T]) find(order func(T) int) (p place, found bool) {
 	return p, p.at < len(chunk) && order(chunk[p.at]) == 0
 }
 
-func (x index[T]) at(p place) T { return x.chunks[p.chunk][p.at] }
+func (x index[T]) at(p position) T { return x.chunks[p.chunk][p.at] }
 
 // inserted returns an index that has e at a place too.
-func (x index[T]) inserted(p place, e T) index[T] {
+func (x index[T]) inserted(p position, e T) index[T] {
 	if len(x.chunks) == 0 {
 		return index[T]{[][]T{{e}}}
 	}
-	made := slices.Concat(x.chunks[p.chunk][:p.at], []T{e}, x.chunks[p.chunk][p.at:])
-	if len(made) > chunkMax {
-		return x.replaced(p.chunk, slices.Clone(made[:len(made)/2]), slices.Clone(made[len(made)/2:]))
+	grown := slices.Concat(x.chunks[p.chunk][:p.at], []T{e}, x.chunks[p.chunk][p.at:])
+	if len(grown) > chunkMax {
+		return x.replaced(p.chunk, slices.Clone(grown[:len(grown)/2]), slices.Clone(grown[len(grown)/2:]))
 	}
-	return x.replaced(p.chunk, made)
+	return x.replaced(p.chunk, grown)
 }
 
 // removed returns an index without the element at a place.
-func (x index[T]) removed(p place) index[T] {
+func (x index[T]) removed(p position) index[T] {
 	left := slices.Concat(x.chunks[p.chunk][:p.at], x.chunks[p.chunk][p.at+1:])
 	if len(left) == 0 {
 		return x.replaced(p.chunk)

@@ -35,16 +35,16 @@ func number(n uint64) (id ID) {
 }
 
 // TestStories runs the stories in testdata.
-func TestStories(t *testing.T) {
+func TestDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := New()
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			story := story{t, d}
+			tc := testCase{t, d}
 			switch d.Cmd {
 			case "show":
 				return show(s.View())
 			case "deleted":
-				return story.deleted(s.View())
+				return tc.deleted(s.View())
 			case "reload":
 				text := s.AppendTo(nil)
 				parsed, err := Parse(text)
@@ -52,21 +52,21 @@ func TestStories(t *testing.T) {
 				s = parsed
 				return string(text) + "\n"
 			case "raw":
-				kind := binary.BigEndian.AppendUint16(nil, uint16(story.number("type", 0)))
+				kind := binary.BigEndian.AppendUint16(nil, uint16(tc.number("type", 0)))
 				return outcome(s.Apply(append(kind, d.Input...)))
 			}
-			return outcome(s.Apply(Encode(story.command())))
+			return outcome(s.Apply(Encode(tc.command())))
 		})
 	})
 }
 
 // story reads the arguments of one line of a story.
-type story struct {
+type testCase struct {
 	t *testing.T
 	d *datadriven.TestData
 }
 
-func (s story) text(key, otherwise string) string {
+func (s testCase) text(key, otherwise string) string {
 	for _, arg := range s.d.CmdArgs {
 		if arg.Key == key {
 			return strings.Trim(strings.Join(arg.Vals, ","), "'")
@@ -75,7 +75,7 @@ func (s story) text(key, otherwise string) string {
 	return otherwise
 }
 
-func (s story) number(key string, otherwise uint64) uint64 {
+func (s testCase) number(key string, otherwise uint64) uint64 {
 	text := s.text(key, "")
 	if text == "" {
 		return otherwise
@@ -89,7 +89,7 @@ func (s story) number(key string, otherwise uint64) uint64 {
 	return n
 }
 
-func (s story) command() Command {
+func (s testCase) command() Command {
 	switch s.d.Cmd {
 	case "cluster":
 		return &CreateCluster{ID: number(s.number("id", 0)), FirstProducerIDBlock: uint32(s.number("first", 0))}
@@ -121,7 +121,7 @@ func (s story) command() Command {
 }
 
 // deleted shows when the topics of the names were deleted, and which of the first groups are.
-func (s story) deleted(v *View) string {
+func (s testCase) deleted(v *View) string {
 	return showDeleted(v, s.number("groups", 0), strings.Split(s.text("names", ""), ",")...)
 }
 
@@ -141,7 +141,7 @@ func showDeleted(v *View, groups uint64, names ...string) string {
 }
 
 // partitions reads "1,2/2,1": two partitions of two replicas; "-" is one without any.
-func (s story) partitions() [][]int32 {
+func (s testCase) partitions() [][]int32 {
 	text := s.text("replicas", "")
 	if text == "" {
 		return nil
@@ -307,7 +307,7 @@ func TestDeterminism(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		one, two := New(), New()
-		starts, groups := map[uint32]RegisterNode{}, map[uint64]ID{}
+		blocks, groups := map[uint32]RegisterNode{}, map[uint64]ID{}
 		var views []*View
 		var shown []string
 		for step := range 400 {
@@ -333,10 +333,10 @@ func TestDeterminism(t *testing.T) {
 			}
 			if r.ProducerIDBlock != 0 {
 				start := *c.(*RegisterNode)
-				if first, given := starts[r.ProducerIDBlock]; given && (first.Node != start.Node || first.Nonce != start.Nonce) {
+				if first, given := blocks[r.ProducerIDBlock]; given && (first.Node != start.Node || first.Nonce != start.Nonce) {
 					t.Fatalf("seed %d step %d: start number %d for %+v and %+v", seed, step, r.ProducerIDBlock, first, start)
 				}
-				starts[r.ProducerIDBlock] = start
+				blocks[r.ProducerIDBlock] = start
 			}
 			if r.Topic != nil {
 				checkTopic(t, one.View(), r.Topic)
@@ -354,8 +354,8 @@ func TestDeterminism(t *testing.T) {
 				t.Fatalf("seed %d: view %d has changed", seed, i)
 			}
 		}
-		if len(starts) < 5 || len(groups) < 20 {
-			t.Fatalf("seed %d: only %d starts and %d groups", seed, len(starts), len(groups))
+		if len(blocks) < 5 || len(groups) < 20 {
+			t.Fatalf("seed %d: only %d starts and %d groups", seed, len(blocks), len(groups))
 		}
 	}
 }
@@ -436,7 +436,7 @@ func TestManyTopics(t *testing.T) {
 }
 
 // The order in which topics came does not matter to the bytes, but for the ids that they were given.
-func TestBodyIsCanonical(t *testing.T) {
+func TestSnapshotIsCanonical(t *testing.T) {
 	names := []string{"a", "b", "c", "d", "e", "f", "a.", "-"}
 	var first []string
 	for seed := range uint64(20) {
@@ -479,7 +479,7 @@ func apply(t testing.TB, s *State, c Command) Result {
 	return r
 }
 
-func TestBounds(t *testing.T) {
+func TestApplyEnforcesLimits(t *testing.T) {
 	partitions := func(n int) [][]int32 { return slices.Repeat([][]int32{{1}}, n) }
 	s := newCluster(t)
 	id := uint64(10)
@@ -509,7 +509,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-func TestStartNumbersUsedUp(t *testing.T) {
+func TestProducerIDBlocksExhausted(t *testing.T) {
 	text := string(newCluster(t).AppendTo(nil))
 	text = strings.Replace(text, `"next_start_number":2`, fmt.Sprintf(`"next_start_number":%d`, ProducerIDBlockMax), 1)
 	s, err := Parse([]byte(text))
@@ -528,7 +528,7 @@ func TestStartNumbersUsedUp(t *testing.T) {
 }
 
 // A base snapshot that no commands could have made is refused.
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidState(t *testing.T) {
 	s := newCluster(t)
 	apply(t, s, &RegisterNode{Node: 2, Nonce: number(2), Host: "h", Port: 1})
 	apply(t, s, &CreateTopic{Name: "a", ID: number(7), Partitions: [][]int32{{1}, {1}}})
@@ -585,7 +585,7 @@ func TestProducerIDs(t *testing.T) {
 		}
 	}
 	// All but one of a start number's ids are used up.
-	ids.state.Store(3<<leftBits | 1)
+	ids.state.Store(3<<remainingBits | 1)
 	if id, ok := ids.Next(); !ok || id != 4<<32-1 {
 		t.Fatalf("last id %d (%t)", id, ok)
 	}
@@ -638,11 +638,11 @@ func TestProducerIDsConcurrently(t *testing.T) {
 			// As if most of its ids had been taken.
 			for {
 				old := ids.state.Load()
-				if left := old & (1<<leftBits - 1); left < each || ids.state.CompareAndSwap(old, old-left+each) {
+				if left := old & (1<<remainingBits - 1); left < each || ids.state.CompareAndSwap(old, old-left+each) {
 					break
 				}
 			}
-			for left := uint64(1); left > 0; left = ids.state.Load() & (1<<leftBits - 1) {
+			for left := uint64(1); left > 0; left = ids.state.Load() & (1<<remainingBits - 1) {
 				select {
 				case <-stop:
 					return
@@ -741,7 +741,7 @@ func BenchmarkCreate10000Topics(b *testing.B) {
 	}
 }
 
-func BenchmarkCreateBeside10000Topics(b *testing.B) {
+func BenchmarkCreateWith10000Topics(b *testing.B) {
 	s := manyTopics(b, 10_000)
 	command := Encode(&CreateTopic{Name: "one-more", ID: number(1 << 40), Partitions: [][]int32{{1}}})
 	before := *s

@@ -15,7 +15,7 @@ import (
 // searched from the beginning.
 type model struct {
 	cluster   ID
-	nextStart uint32
+	nextBlock uint32
 	nextGroup uint64
 	nodes     map[int32]modelNode
 	topics    []*Topic
@@ -25,7 +25,7 @@ type model struct {
 
 type modelNode struct {
 	nonce ID
-	start uint32
+	block uint32
 	at    string
 }
 
@@ -47,7 +47,7 @@ func (m *model) apply(command Command) Result {
 		case c.ID == ID{} || c.FirstProducerIDBlock == 0:
 			return Result{Rejected: ErrInvalidCluster}
 		}
-		m.cluster, m.nextStart = c.ID, c.FirstProducerIDBlock
+		m.cluster, m.nextBlock = c.ID, c.FirstProducerIDBlock
 		return Result{}
 	}
 	if m.cluster == (ID{}) {
@@ -55,7 +55,7 @@ func (m *model) apply(command Command) Result {
 	}
 	switch c := command.(type) {
 	case *RegisterNode:
-		return m.start(c)
+		return m.register(c)
 	case *CreateTopic:
 		return m.create(c)
 	case *DeleteTopic:
@@ -71,15 +71,15 @@ func (m *model) apply(command Command) Result {
 		if _, known := m.nodes[c.Node]; !known && c.Node != 0 {
 			return Result{Rejected: ErrInvalidNode}
 		}
-		after, refused := change(m.settings[c.Node], c.Change)
-		if refused == nil {
+		after, rejected := change(m.settings[c.Node], c.Change)
+		if rejected == nil {
 			m.settings[c.Node] = after
 		}
-		return Result{Rejected: refused}
+		return Result{Rejected: rejected}
 	case *AlterTopic:
-		return m.replace(c.Name, c.ID, func(t *Topic) (refused error) {
-			t.Settings, refused = change(t.Settings, c.Change)
-			return refused
+		return m.replace(c.Name, c.ID, func(t *Topic) (rejected error) {
+			t.Settings, rejected = change(t.Settings, c.Change)
+			return rejected
 		})
 	case *AddPartitions:
 		return m.replace(c.Name, c.ID, func(t *Topic) error { return m.grow(t, c) })
@@ -92,8 +92,8 @@ func (m *model) replace(name string, id ID, change func(*Topic) error) Result {
 	for i, t := range m.topics {
 		if t.Name == name && t.ID == id {
 			changed := *t
-			if refused := change(&changed); refused != nil {
-				return Result{Rejected: refused}
+			if rejected := change(&changed); rejected != nil {
+				return Result{Rejected: rejected}
 			}
 			m.topics[i] = &changed
 			return Result{Topic: &changed}
@@ -144,9 +144,9 @@ func (m *model) grow(t *Topic, c *AddPartitions) error {
 	return nil
 }
 
-func (m *model) start(c *RegisterNode) Result {
+func (m *model) register(c *RegisterNode) Result {
 	if n, ok := m.nodes[c.Node]; ok && n.nonce == c.Nonce {
-		return Result{ProducerIDBlock: n.start}
+		return Result{ProducerIDBlock: n.block}
 	}
 	if c.Node < 1 || c.Nonce == (ID{}) {
 		return Result{Rejected: ErrInvalidNode}
@@ -155,45 +155,45 @@ func (m *model) start(c *RegisterNode) Result {
 	if c.Rack != "" {
 		at += "@" + c.Rack
 	}
-	m.nodes[c.Node] = modelNode{c.Nonce, m.nextStart, at}
-	m.nextStart++
-	return Result{ProducerIDBlock: m.nextStart - 1}
+	m.nodes[c.Node] = modelNode{c.Nonce, m.nextBlock, at}
+	m.nextBlock++
+	return Result{ProducerIDBlock: m.nextBlock - 1}
 }
 
 func (m *model) create(c *CreateTopic) Result {
 	flat := func(name string) string { return strings.ReplaceAll(name, ".", "_") }
-	refused := error(nil)
+	rejected := error(nil)
 	for _, t := range m.topics {
 		switch {
 		case t.Name == c.Name && t.ID == c.ID:
 			return Result{Topic: t}
 		case t.Name == c.Name:
-			refused = ErrTopicExists
+			rejected = ErrTopicExists
 		case flat(t.Name) == flat(c.Name):
-			refused = ErrInvalidName
+			rejected = ErrInvalidName
 		}
 	}
 	sameID := func(t *Topic) bool { return t.ID == c.ID }
 	switch {
 	case c.Name == "." || c.Name == "..":
-		refused = ErrInvalidName
-	case refused != nil:
+		rejected = ErrInvalidName
+	case rejected != nil:
 	case c.ID == ID{} || slices.ContainsFunc(m.topics, sameID) ||
 		slices.ContainsFunc(m.deleted, func(d modelDeletion) bool { return sameID(d.topic) }):
-		refused = ErrInvalidTopicID
+		rejected = ErrInvalidTopicID
 	case len(c.Partitions) == 0:
-		refused = ErrInvalidPartitions
+		rejected = ErrInvalidPartitions
 	case c.Settings["x"] == "\n":
-		refused = ErrInvalidSetting
+		rejected = ErrInvalidSetting
 	default:
 		for _, replicas := range c.Partitions {
 			if _, known := m.nodes[replicas[0]]; !known {
-				refused = ErrInvalidAssignment
+				rejected = ErrInvalidAssignment
 			}
 		}
 	}
-	if refused != nil {
-		return Result{Rejected: refused}
+	if rejected != nil {
+		return Result{Rejected: rejected}
 	}
 	t := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
 	after := c.AfterDeletion
@@ -203,8 +203,8 @@ func (m *model) create(c *CreateTopic) Result {
 			break
 		}
 	}
-	if after && m.nextStart > c.ExpiryFloor {
-		t.ExpiryFloor = m.nextStart
+	if after && m.nextBlock > c.ExpiryFloor {
+		t.ExpiryFloor = m.nextBlock
 	}
 	for _, replicas := range c.Partitions {
 		t.Partitions = append(t.Partitions, Partition{Group: m.nextGroup, Replicas: replicas})
@@ -215,7 +215,7 @@ func (m *model) create(c *CreateTopic) Result {
 }
 
 // complaint says where a view does not tell what the model knows; empty: nowhere.
-func (m *model) complaint(v *View) string {
+func (m *model) mismatch(v *View) string {
 	if id, ok := v.Cluster(); id != m.cluster || ok != (m.cluster != ID{}) {
 		return "the cluster"
 	}
@@ -241,10 +241,10 @@ func (m *model) complaint(v *View) string {
 			return "topic " + t.Name
 		}
 	}
-	return m.complaintOfDeleted(v)
+	return m.deletionMismatch(v)
 }
 
-func (m *model) complaintOfDeleted(v *View) string {
+func (m *model) deletionMismatch(v *View) string {
 	gone := map[uint64]bool{}
 	last := map[string]int64{}
 	for _, d := range m.deleted {
@@ -352,7 +352,7 @@ func stateProgram(t *rapid.T) {
 			t.Fatal(err)
 		}
 		for _, v := range []*View{s.View(), parsed.View()} {
-			if what := m.complaint(v); what != "" {
+			if what := m.mismatch(v); what != "" {
 				t.Fatalf("after %+v: %s is wrong", c, what)
 			}
 		}

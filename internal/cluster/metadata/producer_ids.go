@@ -8,7 +8,7 @@ import (
 )
 
 // idsPerStart is the number of producer ids of one start number.
-const idsPerStart = 1 << 32
+const idsPerBlock = 1 << 32
 
 // ProducerIDs gives out producer ids from memory: the start number in the upper half, a counter from 0 in the lower. As
 // start numbers never repeat, neither do ids, whatever becomes of the node. The zero value has none to give. It is
@@ -20,16 +20,16 @@ type ProducerIDs struct {
 	state atomic.Uint64
 }
 
-const leftBits = 33
+const remainingBits = 33
 
 // Use begins with the ids of a start number, which is higher than any used before, and drops what was left of the old
 // one.
-func (p *ProducerIDs) Use(startNumber uint32) {
-	invariant.Check(startNumber <= ProducerIDBlockMax, "start number %d is too high", startNumber)
-	next := uint64(startNumber)<<leftBits | idsPerStart
+func (p *ProducerIDs) Use(block uint32) {
+	invariant.Check(block <= ProducerIDBlockMax, "start number %d is too high", block)
+	next := uint64(block)<<remainingBits | idsPerBlock
 	for {
 		old := p.state.Load()
-		invariant.Check(uint64(startNumber) > old>>leftBits, "start number %d is used a second time", startNumber)
+		invariant.Check(uint64(block) > old>>remainingBits, "start number %d is used a second time", block)
 		if p.state.CompareAndSwap(old, next) {
 			return
 		}
@@ -41,12 +41,12 @@ func (p *ProducerIDs) Use(startNumber uint32) {
 func (p *ProducerIDs) Next() (id batch.ProducerID, ok bool) {
 	for {
 		old := p.state.Load()
-		left := old & (1<<leftBits - 1)
-		if left == 0 {
+		remaining := old & (1<<remainingBits - 1)
+		if remaining == 0 {
 			return -1, false
 		}
 		if p.state.CompareAndSwap(old, old-1) {
-			return batch.ProducerID(old>>leftBits<<32 | (idsPerStart - left)), true
+			return batch.ProducerID(old>>remainingBits<<32 | (idsPerBlock - remaining)), true
 		}
 	}
 }

@@ -78,7 +78,7 @@ func (s *State) applyAlterTopic(c *AlterTopic) (*Topic, error) {
 }
 
 func (s *State) applyAlterNodes(c *AlterNodes) error {
-	if c.Node != AllNodes && !s.knows(c.Node) {
+	if c.Node != AllNodes && !s.isRegistered(c.Node) {
 		return fmt.Errorf("%w: node %d is not known", ErrInvalidNode, c.Node)
 	}
 	changed, err := c.Change.Apply(s.view.settings[c.Node])

@@ -6,7 +6,7 @@ import (
 )
 
 // change reads set=(name:value,...) unset=(name,...) replace=1.
-func (s story) change() Change {
+func (s testCase) change() Change {
 	c := Change{Replace: s.number("replace", 0) > 0}
 	if text := s.text("set", ""); text != "" {
 		c.Set = Settings{}

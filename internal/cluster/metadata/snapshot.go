@@ -13,18 +13,18 @@ import (
 )
 
 // body is the State as JSON, in the base snapshot of raft0. Lists are in the order of the State's.
-type body struct {
-	Cluster             ID          `json:"cluster"`
-	NextProducerIDBlock uint32      `json:"next_start_number"`
-	NextGroup           uint64      `json:"next_group"`
-	Nodes               []bodyNode  `json:"nodes"`
-	Topics              []bodyTopic `json:"topics"`
+type snapshot struct {
+	Cluster             ID              `json:"cluster"`
+	NextProducerIDBlock uint32          `json:"next_start_number"`
+	NextGroup           uint64          `json:"next_group"`
+	Nodes               []snapshotNode  `json:"nodes"`
+	Topics              []snapshotTopic `json:"topics"`
 	// Settings are those of the nodes by id, 0: of all.
 	Settings map[int32]Settings `json:"settings,omitempty"`
-	bodyDeletions
+	snapshotDeletions
 }
 
-type bodyNode struct {
+type snapshotNode struct {
 	ID              int32  `json:"id"`
 	Host            string `json:"host"`
 	Port            int32  `json:"port"`
@@ -33,41 +33,41 @@ type bodyNode struct {
 	Rack            string `json:"rack,omitempty"`
 }
 
-type bodyTopic struct {
-	Name        string          `json:"name"`
-	ID          ID              `json:"id"`
-	Rules       uint16          `json:"rules"`
-	ExpiryFloor uint32          `json:"floor"`
-	Settings    Settings        `json:"settings,omitempty"`
-	Partitions  []bodyPartition `json:"partitions"`
+type snapshotTopic struct {
+	Name        string              `json:"name"`
+	ID          ID                  `json:"id"`
+	Rules       uint16              `json:"rules"`
+	ExpiryFloor uint32              `json:"floor"`
+	Settings    Settings            `json:"settings,omitempty"`
+	Partitions  []snapshotPartition `json:"partitions"`
 }
 
-type bodyPartition struct {
+type snapshotPartition struct {
 	Group    uint64  `json:"group"`
 	Replicas []int32 `json:"replicas"`
 }
 
 // AppendTo appends the state in the form in which Parse reads it. Equal states append equal bytes.
 func (s *State) AppendTo(dst []byte) []byte {
-	b := body{
+	b := snapshot{
 		Cluster:             s.view.cluster,
-		NextProducerIDBlock: s.nextStart,
+		NextProducerIDBlock: s.nextBlock,
 		NextGroup:           s.nextGroup,
-		Nodes:               make([]bodyNode, len(s.nodes)),
-		Topics:              []bodyTopic{}, // not null when there is none
+		Nodes:               make([]snapshotNode, len(s.nodes)),
+		Topics:              []snapshotTopic{}, // not null when there is none
 		Settings:            s.view.settings,
-		bodyDeletions:       s.bodyDeletions(),
+		snapshotDeletions:   s.snapshotDeletions(),
 	}
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
-		b.Nodes[i] = bodyNode{ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, ProducerIDBlock: n.start, Rack: broker.Rack}
+		b.Nodes[i] = snapshotNode{ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, ProducerIDBlock: n.block, Rack: broker.Rack}
 	}
 	for _, t := range s.view.All() {
-		partitions := make([]bodyPartition, len(t.Partitions))
+		partitions := make([]snapshotPartition, len(t.Partitions))
 		for j, p := range t.Partitions {
-			partitions[j] = bodyPartition(p)
+			partitions[j] = snapshotPartition(p)
 		}
-		b.Topics = append(b.Topics, bodyTopic{
+		b.Topics = append(b.Topics, snapshotTopic{
 			Name: t.Name, ID: t.ID, Rules: t.Rules, ExpiryFloor: t.ExpiryFloor, Settings: t.Settings, Partitions: partitions,
 		})
 	}
@@ -81,7 +81,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 // Parse reads what AppendTo wrote. An unknown field is an ErrNewerVersion; a state that no commands could have made is
 // another error.
 func Parse(src []byte) (*State, error) {
-	var b body
+	var b snapshot
 	if err := decodeStrictly(src, &b); err != nil {
 		return nil, fmt.Errorf("%w: base snapshot of raft0: %w", ErrNewerVersion, err)
 	}
@@ -92,7 +92,7 @@ func Parse(src []byte) (*State, error) {
 	return s, nil
 }
 
-func (b *body) state() (*State, error) {
+func (b *snapshot) state() (*State, error) {
 	s := New()
 	if b.Cluster == (ID{}) {
 		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() {
@@ -103,7 +103,7 @@ func (b *body) state() (*State, error) {
 	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
 		return nil, fmt.Errorf("next start number %d, next group %d", b.NextProducerIDBlock, b.NextGroup)
 	}
-	s.view.cluster, s.nextStart, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
+	s.view.cluster, s.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
 	if err := s.addNodes(b.Nodes); err != nil {
 		return nil, err
 	}
@@ -120,18 +120,18 @@ func (b *body) state() (*State, error) {
 	if err := s.addTopics(topics); err != nil {
 		return nil, err
 	}
-	if err := s.addDeletions(&b.bodyDeletions); err != nil {
+	if err := s.addDeletions(&b.snapshotDeletions); err != nil {
 		return nil, err
 	}
 	return s, s.checkGroups(topics)
 }
 
-func (s *State) addNodes(nodes []bodyNode) error {
+func (s *State) addNodes(nodes []snapshotNode) error {
 	if len(nodes) > NodesMax {
 		return fmt.Errorf("%d nodes", len(nodes))
 	}
 	previous := int32(0)
-	starts := make(map[uint32]int32, len(nodes))
+	blocks := make(map[uint32]int32, len(nodes))
 	for _, n := range nodes {
 		broker := Broker{ID: n.ID, Host: n.Host, Port: n.Port, Rack: n.Rack}
 		if err := broker.check(); err != nil {
@@ -140,11 +140,11 @@ func (s *State) addNodes(nodes []bodyNode) error {
 		if n.ID <= previous {
 			return fmt.Errorf("node %d behind node %d", n.ID, previous)
 		}
-		if other, used := starts[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.nextStart || n.Nonce == (ID{}) {
-			return fmt.Errorf("node %d has start number %d (node %d: %t), next is %d", n.ID, n.ProducerIDBlock, other, used, s.nextStart)
+		if other, used := blocks[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.nextBlock || n.Nonce == (ID{}) {
+			return fmt.Errorf("node %d has start number %d (node %d: %t), next is %d", n.ID, n.ProducerIDBlock, other, used, s.nextBlock)
 		}
-		starts[n.ProducerIDBlock], previous = n.ID, n.ID
-		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, start: n.ProducerIDBlock})
+		blocks[n.ProducerIDBlock], previous = n.ID, n.ID
+		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, block: n.ProducerIDBlock})
 		s.view.brokers = append(s.view.brokers, broker)
 	}
 	return nil
@@ -153,7 +153,7 @@ func (s *State) addNodes(nodes []bodyNode) error {
 func (s *State) addSettings(settings map[int32]Settings) error {
 	for _, id := range slices.Sorted(maps.Keys(settings)) {
 		set := settings[id]
-		if id != AllNodes && !s.knows(id) || len(set) == 0 {
+		if id != AllNodes && !s.isRegistered(id) || len(set) == 0 {
 			return fmt.Errorf("%d settings of node %d", len(set), id)
 		}
 		if err := set.check(); err != nil {
@@ -165,7 +165,7 @@ func (s *State) addSettings(settings map[int32]Settings) error {
 }
 
 // readTopic returns a topic and counts its partitions.
-func (s *State) readTopic(b *bodyTopic) (*Topic, error) {
+func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 	if err := CheckTopicName(b.Name); err != nil {
 		return nil, err
 	}
@@ -212,17 +212,17 @@ func (s *State) addTopics(topics []*Topic) error {
 // neighbours are one.
 func (s *State) checkGroups(topics []*Topic) error {
 	type part struct {
-		groups
+		groupRange
 		deleted bool
 	}
 	parts := make([]part, 0, s.partitions)
 	for _, t := range topics {
 		for _, p := range t.Partitions {
-			parts = append(parts, part{groups: groups{p.Group, p.Group}})
+			parts = append(parts, part{groupRange: groupRange{p.Group, p.Group}})
 		}
 	}
 	for _, g := range s.view.deleted.groups.all() {
-		parts = append(parts, part{groups: g, deleted: true})
+		parts = append(parts, part{groupRange: g, deleted: true})
 	}
 	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.first, b.first) })
 	previous := part{}

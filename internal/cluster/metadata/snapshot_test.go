@@ -9,7 +9,7 @@ import (
 )
 
 // readable demands that a base snapshot is read as what it is, or refused.
-func readable(t *testing.T, what, text string, want bool) {
+func checkParse(t *testing.T, what, text string, want bool) {
 	t.Helper()
 	s, err := Parse([]byte(text))
 	switch {
@@ -23,7 +23,7 @@ func readable(t *testing.T, what, text string, want bool) {
 // Before there is a cluster there is nothing else.
 func TestParseWithoutCluster(t *testing.T) {
 	empty := string(New().AppendTo(nil))
-	readable(t, "nothing", empty, true)
+	checkParse(t, "nothing", empty, true)
 	for _, change := range [][2]string{
 		{`"next_start_number":0`, `"next_start_number":1`},
 		{`"next_group":1`, `"next_group":2`},
@@ -33,55 +33,55 @@ func TestParseWithoutCluster(t *testing.T) {
 		{`"deleted_before":0`, `"deleted_before":1`},
 		{`"deleted_groups":[]`, `"deleted_groups":[{"first":1,"last":1}]`},
 	} {
-		readable(t, change[1], strings.Replace(empty, change[0], change[1], 1), false)
+		checkParse(t, change[1], strings.Replace(empty, change[0], change[1], 1), false)
 	}
 }
 
 // A state that is full to its bounds can be read, and nothing beyond.
-func TestParseBounds(t *testing.T) {
+func TestParseEnforcesLimits(t *testing.T) {
 	s := newCluster(t)
 	groups := strings.Replace(string(s.AppendTo(nil)), `"deleted_groups":[]`, `"deleted_groups":[{"first":1,"last":4611686018427387903}]`, 1)
-	readable(t, "all groups", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387904`, 1), true)
+	checkParse(t, "all groups", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387904`, 1), true)
 	groups = strings.Replace(groups, "427387903}", "427387904}", 1)
-	readable(t, "a group too many", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387905`, 1), false)
+	checkParse(t, "a group too many", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387905`, 1), false)
 
 	for n := int32(2); n <= NodesMax; n++ {
 		apply(t, s, &RegisterNode{Node: n, Nonce: number(uint64(n)), Host: "h", Port: 1})
 	}
 	text := string(s.AppendTo(nil))
-	readable(t, "all nodes", text, true)
+	checkParse(t, "all nodes", text, true)
 	more := fmt.Sprintf(`,{"id":%d,"host":"h","port":1,"nonce":"%032x","start_number":%d}],"topics"`, NodesMax+1, 1, NodesMax+1)
 	text = strings.Replace(text, `],"topics"`, more, 1)
 	text = strings.Replace(text, fmt.Sprintf(`"next_start_number":%d`, NodesMax+1), fmt.Sprintf(`"next_start_number":%d`, NodesMax+2), 1)
-	readable(t, "a node too many", text, false)
+	checkParse(t, "a node too many", text, false)
 }
 
-func TestParseBoundsPartitions(t *testing.T) {
-	topic := func(number byte, first uint64, n int) bodyTopic {
-		made := bodyTopic{Name: fmt.Sprintf("t%03d", number), ID: ID{number}, Partitions: make([]bodyPartition, n)}
+func TestParseEnforcesPartitionLimits(t *testing.T) {
+	topic := func(number byte, first uint64, n int) snapshotTopic {
+		made := snapshotTopic{Name: fmt.Sprintf("t%03d", number), ID: ID{number}, Partitions: make([]snapshotPartition, n)}
 		for i := range made.Partitions {
-			made.Partitions[i] = bodyPartition{Group: first + uint64(i), Replicas: []int32{1}}
+			made.Partitions[i] = snapshotPartition{Group: first + uint64(i), Replicas: []int32{1}}
 		}
 		return made
 	}
-	var full []bodyTopic
+	var full []snapshotTopic
 	for i := range PartitionsMax / PartitionsPerTopicMax {
 		full = append(full, topic(byte(i+1), uint64(i*PartitionsPerTopicMax+1), PartitionsPerTopicMax))
 	}
 	for what, c := range map[string]struct {
-		topics    []bodyTopic
+		topics    []snapshotTopic
 		nextGroup uint64
 		want      bool
 	}{
-		"no partition":                       {[]bodyTopic{topic(1, 1, 0)}, 1, false},
+		"no partition":                       {[]snapshotTopic{topic(1, 1, 0)}, 1, false},
 		"all partitions of a topic":          {full[:1], PartitionsPerTopicMax + 1, true},
-		"one too many":                       {[]bodyTopic{topic(1, 1, PartitionsPerTopicMax+1)}, PartitionsPerTopicMax + 2, false},
+		"one too many":                       {[]snapshotTopic{topic(1, 1, PartitionsPerTopicMax+1)}, PartitionsPerTopicMax + 2, false},
 		"all partitions":                     {full, PartitionsMax + 1, true},
 		"one too many of all topics":         {append(full, topic(200, PartitionsMax+1, 1)), PartitionsMax + 2, false},
 		"one too many at one of many topics": {append(full[:5:5], topic(100, 5*PartitionsPerTopicMax+1, PartitionsPerTopicMax+1)), 6*PartitionsPerTopicMax + 2, false},
 	} {
-		b := body{Cluster: ID{1}, NextProducerIDBlock: 2, NextGroup: c.nextGroup, Topics: c.topics}
-		b.Nodes = []bodyNode{{ID: 1, Host: "h", Port: 1, Nonce: ID{1}, ProducerIDBlock: 1}}
+		b := snapshot{Cluster: ID{1}, NextProducerIDBlock: 2, NextGroup: c.nextGroup, Topics: c.topics}
+		b.Nodes = []snapshotNode{{ID: 1, Host: "h", Port: 1, Nonce: ID{1}, ProducerIDBlock: 1}}
 		if _, err := b.state(); (err == nil) != c.want {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -89,7 +89,7 @@ func TestParseBoundsPartitions(t *testing.T) {
 }
 
 // What is wrong is named.
-func TestParseSaysWhatIsWrong(t *testing.T) {
+func TestParseErrorNamesProblem(t *testing.T) {
 	s := newCluster(t)
 	for i, name := range []string{"a", "b", "c"} {
 		apply(t, s, &CreateTopic{Name: name, ID: number(uint64(i + 7)), Partitions: [][]int32{{1}}})
@@ -109,7 +109,7 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 }
 
 // A command that is cut off is told from one of a type that is not known.
-func TestDecodeSaysWhatIsWrong(t *testing.T) {
+func TestDecodeErrorNamesProblem(t *testing.T) {
 	for _, c := range []struct {
 		command []byte
 		want    string

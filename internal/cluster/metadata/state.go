@@ -61,7 +61,7 @@ type Result struct {
 // State is the metadata. It belongs to one goroutine; others read its Views.
 type State struct {
 	view       *View
-	nextStart  uint32 // from 1 to StartNumberMax+1; 0: no cluster yet
+	nextBlock  uint32 // from 1 to StartNumberMax+1; 0: no cluster yet
 	nextGroup  uint64
 	partitions int    // of all topics
 	nodes      []node // ascending by id
@@ -75,7 +75,7 @@ type State struct {
 type node struct {
 	id    int32
 	nonce ID     // of its newest Start
-	start uint32 // the number that it got
+	block uint32 // the number that it got
 }
 
 // New returns the state before the first command.
@@ -94,15 +94,15 @@ func (s *State) Apply(command []byte) (Result, error) {
 		return Result{}, err
 	}
 	if c, ok := decoded.(*CreateCluster); ok {
-		return Result{Rejected: s.applyCluster(c)}, nil
+		return Result{Rejected: s.applyCreateCluster(c)}, nil
 	}
-	if s.nextStart == 0 {
+	if s.nextBlock == 0 {
 		return Result{Rejected: ErrNoCluster}, nil
 	}
 	var result Result
 	switch c := decoded.(type) {
 	case *RegisterNode:
-		result.ProducerIDBlock, result.Rejected = s.applyStart(c)
+		result.ProducerIDBlock, result.Rejected = s.applyRegisterNode(c)
 	case *CreateTopic:
 		result.Topic, result.Rejected = s.applyCreateTopic(c)
 	case *DeleteTopic:
@@ -119,8 +119,8 @@ func (s *State) Apply(command []byte) (Result, error) {
 	return result, nil
 }
 
-func (s *State) applyCluster(c *CreateCluster) error {
-	if s.nextStart != 0 {
+func (s *State) applyCreateCluster(c *CreateCluster) error {
+	if s.nextBlock != 0 {
 		return ErrClusterExists
 	}
 	if c.ID == (ID{}) {
@@ -131,14 +131,14 @@ func (s *State) applyCluster(c *CreateCluster) error {
 	}
 	next := *s.view
 	next.cluster = c.ID
-	s.view, s.nextStart = &next, c.FirstProducerIDBlock
+	s.view, s.nextBlock = &next, c.FirstProducerIDBlock
 	return nil
 }
 
-func (s *State) applyStart(c *RegisterNode) (uint32, error) {
+func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	at, known := slices.BinarySearchFunc(s.nodes, c.Node, func(n node, id int32) int { return cmp.Compare(n.id, id) })
 	if known && s.nodes[at].nonce == c.Nonce {
-		return s.nodes[at].start, nil
+		return s.nodes[at].block, nil
 	}
 	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack}
 	if err := broker.check(); err != nil {
@@ -149,21 +149,21 @@ func (s *State) applyStart(c *RegisterNode) (uint32, error) {
 		return 0, fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)
 	case !known && len(s.nodes) == NodesMax:
 		return 0, fmt.Errorf("%w: node %d would be number %d, allowed are %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)
-	case s.nextStart > ProducerIDBlockMax:
+	case s.nextBlock > ProducerIDBlockMax:
 		return 0, ErrProducerIDBlocksExhausted
 	}
 	next := *s.view
 	next.brokers = slices.Clone(next.brokers)
-	started := node{id: c.Node, nonce: c.Nonce, start: s.nextStart}
+	registered := node{id: c.Node, nonce: c.Nonce, block: s.nextBlock}
 	if known {
-		s.nodes[at], next.brokers[at] = started, broker
+		s.nodes[at], next.brokers[at] = registered, broker
 	} else {
-		s.nodes = slices.Insert(s.nodes, at, started)
+		s.nodes = slices.Insert(s.nodes, at, registered)
 		next.brokers = slices.Insert(next.brokers, at, broker)
 	}
 	s.view = &next
-	s.nextStart++
-	return started.start, nil
+	s.nextBlock++
+	return registered.block, nil
 }
 
 // check says what is wrong with a broker.
@@ -213,8 +213,8 @@ func CheckHost(host string) error {
 }
 
 func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
-	if made, ok := s.view.ByName(c.Name); ok && made.ID == c.ID {
-		return made, nil
+	if existing, ok := s.view.ByName(c.Name); ok && existing.ID == c.ID {
+		return existing, nil
 	}
 	if err := s.view.CheckNewTopic(c.Name); err != nil {
 		return nil, err
@@ -241,7 +241,7 @@ func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
 	}
 	deleted, ok := s.view.DeletedAt(c.Name)
 	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
-		topic.ExpiryFloor = max(topic.ExpiryFloor, s.nextStart)
+		topic.ExpiryFloor = max(topic.ExpiryFloor, s.nextBlock)
 	}
 	s.view = s.view.with(topic)
 	return topic, nil
@@ -272,12 +272,12 @@ func (s *State) applyAddPartitions(c *AddPartitions) (*Topic, error) {
 	if err != nil {
 		return nil, err
 	}
-	have, wanted := len(topic.Partitions), c.From+len(c.Partitions)
+	have, total := len(topic.Partitions), c.From+len(c.Partitions)
 	switch {
 	case len(c.Partitions) == 0 || c.From < 1 || c.From > PartitionsPerTopicMax-len(c.Partitions):
 		return nil, fmt.Errorf("%w: %d more than %d for topic %q, allowed are %d in all",
 			ErrInvalidPartitions, len(c.Partitions), c.From, c.Name, PartitionsPerTopicMax)
-	case wanted <= have && slices.EqualFunc(topic.Partitions[c.From:wanted], c.Partitions, Partition.isOn):
+	case total <= have && slices.EqualFunc(topic.Partitions[c.From:total], c.Partitions, Partition.isOn):
 		return topic, nil
 	case c.From != have:
 		return nil, fmt.Errorf("%w: topic %q has %d partitions by now", ErrInvalidPartitions, c.Name, have)
@@ -298,10 +298,10 @@ func (s *State) applyDeleteTopic(c *DeleteTopic) (*Topic, error) {
 		return nil, err
 	}
 	next := s.view.without(topic)
-	made := &deletion{name: c.Name, id: c.ID, time: c.Time}
-	next.deleted.add(made)
+	entry := &deletion{name: c.Name, id: c.ID, time: c.Time}
+	next.deleted.add(entry)
 	next.deleted.addGroups(topic.Partitions)
-	s.deletions, s.deletedIDs[c.ID] = append(s.deletions, made), true
+	s.deletions, s.deletedIDs[c.ID] = append(s.deletions, entry), true
 	if oldest := s.deletions[0]; len(s.deletions) > DeletedNamesMax {
 		next.deleted.drop(oldest)
 		s.deletions = s.deletions[1:]
@@ -321,7 +321,7 @@ func (s *State) checkReplicas(replicas []int32) error {
 		if slices.Contains(replicas[:i], id) {
 			return fmt.Errorf("node %d twice", id)
 		}
-		if !s.knows(id) {
+		if !s.isRegistered(id) {
 			return fmt.Errorf("node %d is not known", id)
 		}
 	}
@@ -329,7 +329,7 @@ func (s *State) checkReplicas(replicas []int32) error {
 }
 
 // knows says whether a node has started before.
-func (s *State) knows(id int32) bool {
+func (s *State) isRegistered(id int32) bool {
 	_, known := slices.BinarySearchFunc(s.nodes, id, func(n node, id int32) int { return cmp.Compare(n.id, id) })
 	return known
 }

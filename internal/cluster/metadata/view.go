@@ -100,11 +100,11 @@ func (v *View) CheckNewTopic(name string) error {
 }
 
 // findName returns where the topic with this name, or one that collides with it, is or would be.
-func (v *View) findName(name string) (place, bool) {
+func (v *View) findName(name string) (position, bool) {
 	return v.names.find(func(t *Topic) int { return compareNames(t.Name, name) })
 }
 
-func (v *View) findID(id [16]byte) (place, bool) {
+func (v *View) findID(id [16]byte) (position, bool) {
 	return v.ids.find(func(t *Topic) int { return bytes.Compare(t.ID[:], id[:]) })
 }
 

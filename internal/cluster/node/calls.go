@@ -17,7 +17,7 @@ const (
 	callPropose = 1
 	// callConfirm asks the metadata leader for its commit index (ReadIndex). The request is empty,
 	// the response a proposed.
-	callConfirm = 2
+	callReadIndex = 2
 	// callTransfer asks a leader to transfer a partition's leadership; see transfer.go.
 	callTransfer = 3
 	// callProposeOnce is callPropose with deduplication. The request is the index for
@@ -36,9 +36,9 @@ const (
 
 const (
 	// callPatience is the timeout of one call.
-	callPatience = 3 * time.Second
+	callTimeout = 3 * time.Second
 	// callPause is the backoff after a failed call to the metadata leader.
-	callPause = 50 * time.Millisecond
+	callBackoff = 50 * time.Millisecond
 )
 
 var errMalformedCall = errors.New("malformed peer request")

@@ -14,42 +14,42 @@ import (
 
 // Whatever is done to topics and settings at the same time, and whoever is away meanwhile: in the end all nodes agree, each
 // partition has a leader, each replica obeys what the metadata says, and no file and no room is taken by what is gone.
-func TestChurn(t *testing.T) {
+func TestNodesConvergeAfterTopicChurn(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, []int{1, 3}[seed%2])
+				c := startCluster(t, []int{1, 3}[seed%2])
 				defer c.stopAll()
 				churn(t, c, rand.New(rand.NewPCG(seed, 7)))
 				time.Sleep(2 * time.Minute)
-				compare(t, c)
+				checkAgainstMetadata(t, c)
 			})
 		})
 	}
 }
 
 // churn leaves all nodes running.
-func churn(t *testing.T, c *crew, rng *rand.Rand) {
-	c.change = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
+func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
+	c.configure = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
 	count := len(c.nodes)
 	for range 12 {
-		away := -1
+		down := -1
 		if rng.IntN(3) > 0 {
-			away = rng.IntN(count)
+			down = rng.IntN(count)
 			if rng.IntN(2) == 0 {
-				c.stop(away)
+				c.stop(down)
 			} else {
-				c.kill(away)
+				c.kill(down)
 			}
 			if count == 1 {
 				c.startAll()
-				away = -1
+				down = -1
 			}
 		}
 		var all sync.WaitGroup
 		for range 6 {
 			at, name, kind, value, long := rng.IntN(count), fmt.Sprintf("t%d", rng.IntN(2)), rng.IntN(6), rng.IntN(9), rng.IntN(3)
-			if at == away {
+			if at == down {
 				at = (at + 1) % count
 			}
 			n := c.nodes[at]
@@ -72,8 +72,8 @@ func churn(t *testing.T, c *crew, rng *rand.Rand) {
 			})
 		}
 		all.Wait()
-		if away >= 0 {
-			if err := c.start(away); err != nil {
+		if down >= 0 {
+			if err := c.start(down); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -81,12 +81,12 @@ func churn(t *testing.T, c *crew, rng *rand.Rand) {
 }
 
 // compare checks each node against the metadata that it shows itself.
-func compare(t *testing.T, c *crew) {
+func checkAgainstMetadata(t *testing.T, c *testCluster) {
 	for i, n := range c.nodes {
 		if err := n.refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		here, view := 0, n.Topics()
+		local, view := 0, n.Topics()
 		for _, topic := range view.All() {
 			want := *partitionSettings(n.cfg.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).ForTopic(topic.Settings))
 			for p := range topic.Partitions {
@@ -98,13 +98,13 @@ func compare(t *testing.T, c *crew) {
 					t.Errorf("node %d: %s/%d obeys others", i+1, topic.Name, p)
 				}
 			}
-			here += n.countHere(replicasOf(topic))
+			local += n.countLocal(replicasOf(topic))
 		}
-		if left := n.room.free(); left != n.cfg.PartitionsMax-here {
-			t.Errorf("node %d: room for %d, and %d here of %d", i+1, left, here, n.cfg.PartitionsMax)
+		if left := n.partitionLimit.available(); left != n.cfg.PartitionsMax-local {
+			t.Errorf("node %d: room for %d, and %d here of %d", i+1, left, local, n.cfg.PartitionsMax)
 		}
-		if files, err := n.env.FS.List(n.groupsDir()); err != nil || len(files) != here+1 {
-			t.Errorf("node %d: %d groups, %v, and %d here", i+1, len(files), err, here)
+		if files, err := n.env.FS.List(n.groupsDir()); err != nil || len(files) != local+1 {
+			t.Errorf("node %d: %d groups, %v, and %d here", i+1, len(files), err, local)
 		}
 	}
 }

@@ -27,66 +27,66 @@ import (
 
 // wires is a network in memory: each node listens at its address, a node that is cut off reaches nobody, and what a node
 // that is frozen sends or receives stands still.
-type wires struct {
+type testNetwork struct {
 	mu        sync.Mutex
 	thawed    sync.Cond // frozen shrank, or a connection was closed
 	frozen    map[string]bool
-	listeners map[string]*socket
+	listeners map[string]*testListener
 	open      map[net.Conn][2]string // both ends, with the addresses of who dialed and who was dialed
-	cutOff    map[string]bool
+	isolated  map[string]bool
 	// held are the directions of links, as sender and receiver, in which no byte arrives.
 	held map[[2]string]bool
 }
 
-func newWires() *wires {
-	w := &wires{listeners: map[string]*socket{}, open: map[net.Conn][2]string{}, cutOff: map[string]bool{}, frozen: map[string]bool{},
+func newTestNetwork() *testNetwork {
+	w := &testNetwork{listeners: map[string]*testListener{}, open: map[net.Conn][2]string{}, isolated: map[string]bool{}, frozen: map[string]bool{},
 		held: map[[2]string]bool{}}
 	w.thawed.L = &w.mu
 	return w
 }
 
 // end is a node's end of a connection.
-type end struct {
+type testConn struct {
 	net.Conn
-	wires       *wires
+	net         *testNetwork
 	node, other string
 	closed      bool // of wires.mu
 }
 
-func (e *end) pass() {
-	e.wires.mu.Lock()
-	defer e.wires.mu.Unlock()
-	for e.wires.frozen[e.node] && !e.closed {
-		e.wires.thawed.Wait()
+func (e *testConn) awaitThaw() {
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	for e.net.frozen[e.node] && !e.closed {
+		e.net.thawed.Wait()
 	}
 }
 
-func (e *end) Read(b []byte) (int, error) {
+func (e *testConn) Read(b []byte) (int, error) {
 	n, err := e.Conn.Read(b)
-	e.pass()
+	e.awaitThaw()
 	return n, err
 }
 
-func (e *end) Write(b []byte) (int, error) {
-	e.pass()
-	e.wires.mu.Lock()
-	for e.wires.held[[2]string{e.node, e.other}] && !e.closed {
-		e.wires.thawed.Wait()
+func (e *testConn) Write(b []byte) (int, error) {
+	e.awaitThaw()
+	e.net.mu.Lock()
+	for e.net.held[[2]string{e.node, e.other}] && !e.closed {
+		e.net.thawed.Wait()
 	}
-	e.wires.mu.Unlock()
+	e.net.mu.Unlock()
 	return e.Conn.Write(b)
 }
 
-func (e *end) Close() error {
-	e.wires.mu.Lock()
-	defer e.wires.mu.Unlock()
+func (e *testConn) Close() error {
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
 	e.closed = true
-	e.wires.thawed.Broadcast()
+	e.net.thawed.Broadcast()
 	return e.Conn.Close()
 }
 
 // freeze freezes nodes until the function that it returns is called.
-func (w *wires) freeze(nodes ...string) (thaw func()) {
+func (w *testNetwork) freeze(nodes ...string) (thaw func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, node := range nodes {
@@ -101,7 +101,7 @@ func (w *wires) freeze(nodes ...string) (thaw func()) {
 }
 
 // hold keeps back what one node sends to another, until the function that it returns is called.
-func (w *wires) hold(from, to string) (release func()) {
+func (w *testNetwork) hold(from, to string) (release func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.held[[2]string{from, to}] = true
@@ -114,23 +114,23 @@ func (w *wires) hold(from, to string) (release func()) {
 }
 
 // socket is a listener.
-type socket struct {
-	wires   *wires
+type testListener struct {
+	net     *testNetwork
 	address string
 	calls   chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
 }
 
-func (w *wires) listen(address string) *socket {
-	s := &socket{wires: w, address: address, calls: make(chan net.Conn), closed: make(chan struct{})}
+func (w *testNetwork) listen(address string) *testListener {
+	s := &testListener{net: w, address: address, calls: make(chan net.Conn), closed: make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.listeners[address] = s
 	return s
 }
 
-func (s *socket) Accept() (net.Conn, error) {
+func (s *testListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.calls:
 		return c, nil
@@ -139,26 +139,26 @@ func (s *socket) Accept() (net.Conn, error) {
 	}
 }
 
-func (s *socket) Close() error {
+func (s *testListener) Close() error {
 	s.once.Do(func() {
 		close(s.closed)
-		s.wires.mu.Lock()
-		defer s.wires.mu.Unlock()
-		if s.wires.listeners[s.address] == s {
-			delete(s.wires.listeners, s.address)
+		s.net.mu.Lock()
+		defer s.net.mu.Unlock()
+		if s.net.listeners[s.address] == s {
+			delete(s.net.listeners, s.address)
 		}
 	})
 	return nil
 }
 
-func (s *socket) Addr() net.Addr { return &net.UnixAddr{Name: s.address, Net: "memory"} }
+func (s *testListener) Addr() net.Addr { return &net.UnixAddr{Name: s.address, Net: "memory"} }
 
 // dialer returns what a node dials with.
-func (w *wires) dialer(from string) func(context.Context, string) (net.Conn, error) {
+func (w *testNetwork) dialer(from string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		w.mu.Lock()
 		s, ok := w.listeners[to]
-		if !ok || w.cutOff[from] || w.cutOff[to] {
+		if !ok || w.isolated[from] || w.isolated[to] {
 			w.mu.Unlock()
 			return nil, errors.New("connection refused")
 		}
@@ -166,8 +166,8 @@ func (w *wires) dialer(from string) func(context.Context, string) (net.Conn, err
 		w.open[near], w.open[far] = [2]string{from, to}, [2]string{from, to}
 		w.mu.Unlock()
 		select {
-		case s.calls <- &end{Conn: far, wires: w, node: to, other: from}:
-			return &end{Conn: near, wires: w, node: from, other: to}, nil
+		case s.calls <- &testConn{Conn: far, net: w, node: to, other: from}:
+			return &testConn{Conn: near, net: w, node: from, other: to}, nil
 		case <-s.closed:
 		case <-ctx.Done():
 		}
@@ -177,10 +177,10 @@ func (w *wires) dialer(from string) func(context.Context, string) (net.Conn, err
 }
 
 // cut ends all connections of a node, and lets none be made until it is joined.
-func (w *wires) cut(address string) {
+func (w *testNetwork) isolate(address string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.cutOff[address] = true
+	w.isolated[address] = true
 	for c, ends := range w.open {
 		if ends[0] == address || ends[1] == address {
 			_ = c.Close()
@@ -189,24 +189,24 @@ func (w *wires) cut(address string) {
 	}
 }
 
-func (w *wires) join(address string) {
+func (w *testNetwork) reconnect(address string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.cutOff, address)
+	delete(w.isolated, address)
 }
 
 // crew is a cluster of several nodes, each on a file system of its own. It lives in a bubble of synctest.
-type crew struct {
-	t        *testing.T
-	wires    *wires
-	founders []string
-	fs       []vfs.FS
-	mu       sync.Mutex
-	nodes    []*Node // nil: it does not run; changed with mu held
-	boots    []byte  // of the machines
-	change   func(*Config)
-	clocks   [7]skewedClock
-	logs     []strings.Builder // of the nodes, if they are wanted
+type testCluster struct {
+	t         *testing.T
+	net       *testNetwork
+	founders  []string
+	fs        []vfs.FS
+	mu        sync.Mutex
+	nodes     []*Node // nil: it does not run; changed with mu held
+	boots     []byte  // of the machines
+	configure func(*Config)
+	clocks    [7]skewedClock
+	logs      []strings.Builder // of the nodes, if they are wanted
 }
 
 // skewedClock is a wall clock that a test can step.
@@ -215,9 +215,9 @@ type skewedClock struct{ ahead atomic.Int64 }
 func (c *skewedClock) Now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 
 // form makes a cluster, and closes what of it runs at the end of the test.
-func form(t *testing.T, count int) *crew {
+func startCluster(t *testing.T, count int) *testCluster {
 	t.Helper()
-	c := &crew{t: t, wires: newWires(), fs: make([]vfs.FS, count), nodes: make([]*Node, count), boots: make([]byte, count)}
+	c := &testCluster{t: t, net: newTestNetwork(), fs: make([]vfs.FS, count), nodes: make([]*Node, count), boots: make([]byte, count)}
 	for i := range count {
 		c.founders = append(c.founders, fmt.Sprintf("node%d:9192", i+1))
 		c.fs[i] = memfs.New()
@@ -226,7 +226,7 @@ func form(t *testing.T, count int) *crew {
 	return c
 }
 
-func (c *crew) startAll() {
+func (c *testCluster) startAll() {
 	c.t.Helper()
 	var all sync.WaitGroup
 	for i := range c.nodes {
@@ -243,17 +243,17 @@ func (c *crew) startAll() {
 }
 
 // start starts a node; i counts from 0.
-func (c *crew) start(i int) error {
+func (c *testCluster) start(i int) error {
 	address := c.founders[i]
-	c.wires.join(address)
+	c.net.reconnect(address)
 	cfg := config
-	cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, address, c.wires.listen(address)
+	cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, address, c.net.listen(address)
 	cfg.Host, cfg.Port = fmt.Sprintf("kafka%d", i+1), 9092
-	if c.change != nil {
-		c.change(&cfg)
+	if c.configure != nil {
+		c.configure(&cfg)
 	}
 	e := env(c.t, c.fs[i], c.boots[i])
-	e.Dial, e.Clock = c.wires.dialer(address), &c.clocks[i]
+	e.Dial, e.Clock = c.net.dialer(address), &c.clocks[i]
 	if c.logs != nil {
 		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil)) // which writes one line at a time
 	}
@@ -268,19 +268,19 @@ func (c *crew) start(i int) error {
 }
 
 // set puts a node, or none, in a place, and returns the one before.
-func (c *crew) set(i int, n *Node) (before *Node) {
+func (c *testCluster) set(i int, n *Node) (before *Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before, c.nodes[i] = c.nodes[i], n
 	return before
 }
 
-func (c *crew) stop(i int) {
+func (c *testCluster) stop(i int) {
 	c.t.Helper()
 	closeNode(c.t, c.set(i, nil))
 }
 
-func (c *crew) stopAll() {
+func (c *testCluster) stopAll() {
 	c.t.Helper()
 	var all sync.WaitGroup
 	for i, n := range slices.Clone(c.nodes) {
@@ -293,9 +293,9 @@ func (c *crew) stopAll() {
 
 // kill ends a node as the end of its process would: nobody hears of it again, and its files are as they were at that
 // moment.
-func (c *crew) kill(i int) {
+func (c *testCluster) kill(i int) {
 	c.t.Helper()
-	c.wires.cut(c.founders[i])
+	c.net.isolate(c.founders[i])
 	n := c.set(i, nil)
 	c.fs[i] = c.fs[i].(*memfs.FS).KillClone()
 	if err := n.Close(); err != nil {
@@ -304,9 +304,9 @@ func (c *crew) kill(i int) {
 }
 
 // powerOff ends a node and its machine: of what was not synced, only a part is on the disk.
-func (c *crew) powerOff(i int, rng *rand.Rand) {
+func (c *testCluster) powerOff(i int, rng *rand.Rand) {
 	c.t.Helper()
-	c.wires.cut(c.founders[i])
+	c.net.isolate(c.founders[i])
 	n := c.set(i, nil)
 	c.fs[i] = c.fs[i].(*memfs.FS).CrashClone(50, rng)
 	c.boots[i]++
@@ -316,12 +316,12 @@ func (c *crew) powerOff(i int, rng *rand.Rand) {
 }
 
 // becomes waits until a condition holds, for at most a minute of the bubble's time. It returns how long that took.
-func becomes(t testing.TB, what string, holds func() bool) time.Duration {
+func eventually(t testing.TB, what string, condition func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
-	for ; !holds(); <-look.C {
+	ticker := time.NewTicker(5 * time.Millisecond)
+	defer ticker.Stop()
+	for ; !condition(); <-ticker.C {
 		if time.Since(start) > time.Minute {
 			t.Fatalf("in vain: %s", what)
 		}
@@ -330,10 +330,10 @@ func becomes(t testing.TB, what string, holds func() bool) time.Duration {
 }
 
 // sees waits until a node has a topic.
-func (c *crew) sees(i int, name string) *metadata.Topic {
+func (c *testCluster) awaitTopic(i int, name string) *metadata.Topic {
 	c.t.Helper()
 	var topic *metadata.Topic
-	becomes(c.t, fmt.Sprintf("node %d sees %s", i+1, name), func() (ok bool) {
+	eventually(c.t, fmt.Sprintf("node %d sees %s", i+1, name), func() (ok bool) {
 		topic, ok = c.nodes[i].Topics().ByName(name)
 		return ok
 	})
@@ -341,10 +341,10 @@ func (c *crew) sees(i int, name string) *metadata.Topic {
 }
 
 // leader waits until all running nodes agree on who leads a partition, and returns its place among the nodes.
-func (c *crew) leader(topic *metadata.Topic, partition int32) int {
+func (c *testCluster) leader(topic *metadata.Topic, partition int32) int {
 	c.t.Helper()
 	var leader int32
-	becomes(c.t, fmt.Sprintf("one leader of %s/%d", topic.Name, partition), func() bool {
+	eventually(c.t, fmt.Sprintf("one leader of %s/%d", topic.Name, partition), func() bool {
 		leader = -1
 		for _, n := range c.nodes {
 			if n == nil {
@@ -365,52 +365,52 @@ func newTopic(name string, partitions int32, replication int16) NewTopic {
 	return NewTopic{Name: name, Partitions: partitions, Replication: replication}
 }
 
-func (c *crew) create(i int, topic NewTopic) *metadata.Topic {
+func (c *testCluster) create(i int, topic NewTopic) *metadata.Topic {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 	defer cancel()
-	made, err := c.nodes[i].CreateTopic(ctx, topic, false)
+	created, err := c.nodes[i].CreateTopic(ctx, topic, false)
 	if err != nil {
 		c.t.Fatalf("create %s on node %d: %v", topic.Name, i+1, err)
 	}
-	return made
+	return created
 }
 
 // Nodes found a cluster, and are themselves again after a restart.
-func TestNodesFoundACluster(t *testing.T) {
+func TestBootstrapKeepsIdentityAcrossRestarts(t *testing.T) {
 	for _, count := range []int{1, 2, 3, 5} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testFounding(t, count) })
+			synctest.Test(t, func(t *testing.T) { testBootstrap(t, count) })
 		})
 	}
 }
 
-func testFounding(t *testing.T, count int) {
-	c := form(t, count)
+func testBootstrap(t *testing.T, count int) {
+	c := startCluster(t, count)
 	id := c.nodes[0].ClusterID()
-	var starts []batch.ProducerID
+	var blocks []batch.ProducerID
 	for restart := range 3 {
 		for i, n := range c.nodes {
 			if n.ClusterID() != id || n.NodeID() != int32(i)+1 {
 				t.Errorf("restart %d: node %d is node %d of cluster %s", restart, i+1, n.NodeID(), n.ClusterID())
 			}
-			starts = append(starts, producerID(t, n)>>32)
-			becomes(t, "all brokers", func() bool { return len(n.Brokers()) == count })
+			blocks = append(blocks, producerID(t, n)>>32)
+			eventually(t, "all brokers", func() bool { return len(n.Brokers()) == count })
 		}
 		c.stopAll()
 		c.startAll()
 	}
 	c.stopAll()
-	slices.Sort(starts)
-	if different := len(slices.Compact(slices.Clone(starts))); different != len(starts) {
-		t.Errorf("start numbers %v", starts)
+	slices.Sort(blocks)
+	if different := len(slices.Compact(slices.Clone(blocks))); different != len(blocks) {
+		t.Errorf("start numbers %v", blocks)
 	}
 }
 
 // The directory of a stopped node is whole, and a replica whose group has others is not to be cut.
-func TestInspectANodeOfSeveral(t *testing.T) {
+func TestInspectClusterMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		c.create(0, newTopic("payments", 2, 3))
 		c.stopAll()
 		for i, fs := range c.fs {
@@ -425,7 +425,7 @@ func TestInspectANodeOfSeveral(t *testing.T) {
 			}
 		}
 		log := filesOf(t, c.fs[0], 1, ".log")[0]
-		change(t, c.fs[0], log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		rewriteFile(t, c.fs[0], log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 		if lost, err := DiscardCorrupt(env(t, c.fs[0], 0), config.Dir, "payments", 0, confirmed); err == nil {
 			t.Errorf("a replica of several is cut: %+v", lost)
 		}
@@ -433,18 +433,18 @@ func TestInspectANodeOfSeveral(t *testing.T) {
 }
 
 // A topic that is created, or deleted, on any node is so on all.
-func TestTopicsOfAllNodes(t *testing.T) {
+func TestTopicChangesReachAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		for i := range c.nodes {
 			topic := c.create(i, newTopic(fmt.Sprintf("topic%d", i), 3, -1))
 			for j, n := range c.nodes {
-				seen := c.sees(j, topic.Name)
+				seen := c.awaitTopic(j, topic.Name)
 				for p := range int32(3) {
 					if l := seen.Partitions[p].Replicas; len(l) != 3 {
 						t.Errorf("replicas %v", l)
 					}
-					if took := becomes(t, "a leader", func() bool { return n.Leadership(seen, p).Ready }); took > time.Second {
+					if took := eventually(t, "a leader", func() bool { return n.Leadership(seen, p).Ready }); took > time.Second {
 						t.Errorf("node %d knows the leader of %s/%d after %v", j+1, seen.Name, p, took)
 					}
 				}
@@ -453,12 +453,12 @@ func TestTopicsOfAllNodes(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		for i, n := range c.nodes {
-			topic := c.sees((i+1)%3, fmt.Sprintf("topic%d", i))
+			topic := c.awaitTopic((i+1)%3, fmt.Sprintf("topic%d", i))
 			if err := n.DeleteTopic(ctx, topic); err != nil {
 				t.Error(err)
 			}
 			for _, other := range c.nodes {
-				becomes(t, "deletion", func() bool { _, there := other.Topics().ByName(topic.Name); return !there })
+				eventually(t, "deletion", func() bool { _, there := other.Topics().ByName(topic.Name); return !there })
 			}
 		}
 		c.stopAll()
@@ -466,9 +466,9 @@ func TestTopicsOfAllNodes(t *testing.T) {
 }
 
 // What was stored by a leader that is killed then has its old offset when it is sent again to the next one.
-func TestRetryAtTheNextLeader(t *testing.T) {
+func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		id := producerID(t, c.nodes[0])
 		first := c.leader(topic, 0)
@@ -509,9 +509,9 @@ func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id
 
 // A node whose disk was emptied does not come back under its old identity, and a directory of a founder is opened with the
 // same founders only.
-func TestIdentityIsKept(t *testing.T) {
+func TestFounderRejectsWrongDataDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		c.stop(2)
 		whole := c.fs[2]
 		if _, err := Open(t.Context(), env(t, whole, 1), config); !errors.Is(err, bootstrap.ErrFounders) {
@@ -530,9 +530,9 @@ func TestIdentityIsKept(t *testing.T) {
 }
 
 // A node waits for a majority, and stops when it is told to while it waits.
-func TestStartWithoutAMajority(t *testing.T) {
+func TestStartWaitsForMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		c.stopAll()
 		if err := c.start(0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a node alone is ready: %v", err)
@@ -543,17 +543,17 @@ func TestStartWithoutAMajority(t *testing.T) {
 }
 
 // A start that waits says whom it waits for: soon, and then every 10 s.
-func TestStartSaysWhomItWaitsFor(t *testing.T) {
+func TestStartLogsMissingPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		c.stopAll()
 		c.logs = make([]strings.Builder, 3)
 		if err := c.start(0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a node alone is ready: %v", err)
 		}
-		said := c.logs[0].String()
-		if n := strings.Count(said, `not_connected="node2:9192, node3:9192"`); n != 6 {
-			t.Errorf("said %d times in a minute:\n%s", n, said)
+		logs := c.logs[0].String()
+		if n := strings.Count(logs, `not_connected="node2:9192, node3:9192"`); n != 6 {
+			t.Errorf("said %d times in a minute:\n%s", n, logs)
 		}
 		c.startAll()
 		c.stopAll()

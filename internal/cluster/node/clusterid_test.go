@@ -12,7 +12,7 @@ import (
 
 func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		otherID := c.nodes[0].ClusterID()
 		c.stopAll()
 		for i := range c.fs {
@@ -28,11 +28,11 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 			}
 		}
 
-		c.change = func(cfg *Config) { cfg.ClusterID = otherID }
+		c.configure = func(cfg *Config) { cfg.ClusterID = otherID }
 		if err := c.start(0); !errors.Is(err, ErrWrongCluster) {
 			t.Errorf("start with another cluster's id: %v, want ErrWrongCluster", err)
 		}
-		c.change = func(cfg *Config) { cfg.ClusterID = id }
+		c.configure = func(cfg *Config) { cfg.ClusterID = id }
 		c.startAll()
 		c.stopAll()
 
@@ -53,7 +53,7 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 // belongs to that cluster.
 func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 1)
+		c := startCluster(t, 1)
 		c.stopAll()
 		c.fs[0] = memfs.New()
 		e := env(t, c.fs[0], 0)
@@ -66,7 +66,7 @@ func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.change = func(cfg *Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
+		c.configure = func(cfg *Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
 		c.startAll()
 		c.stopAll()
 	})

@@ -23,14 +23,14 @@ import (
 )
 
 // small has segments of a few entries, so that a short script has several of them, with their base snapshots.
-func small() Config {
+func smallSegments() Config {
 	cfg := config
 	cfg.Settings.SegmentEntries = 8
 	return cfg
 }
 
 // change gives a file another content, on the disk itself.
-func change(t testing.TB, fs vfs.FS, name string, f func([]byte) []byte) {
+func rewriteFile(t testing.TB, fs vfs.FS, name string, f func([]byte) []byte) {
 	t.Helper()
 	b := f(bytes.Clone(content(t, fs, name)))
 	file, err := fs.Open(name)
@@ -61,10 +61,10 @@ func readAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets 
 }
 
 // openSaying opens a node that logs into said.
-func openSaying(t testing.TB, fs vfs.FS, cfg Config, said *logBuffer) *Node {
+func openWithLog(t testing.TB, fs vfs.FS, cfg Config, logs *logBuffer) *Node {
 	t.Helper()
 	e := env(t, fs, 1)
-	e.Logger = said.logger()
+	e.Logger = logs.logger()
 	n, err := Open(t.Context(), e, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func openSaying(t testing.TB, fs vfs.FS, cfg Config, said *logBuffer) *Node {
 func lastBatch(b []byte) int { return bytes.LastIndex(b, []byte("record")) - batch.HeaderSize }
 
 // filled is a closed node with the topics "damaged" and "whole", five batches of one producer in each. It returns the ids.
-func filled(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerID) {
+func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerID) {
 	t.Helper()
 	n := openWith(t, fs, cfg)
 	id = producerID(t, n)
@@ -94,22 +94,22 @@ func filled(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerID) {
 
 // Damage in one partition keeps that one offline, and says where. The node is up, the other partition serves, and the
 // damaged one goes on when its operator gives up what is damaged: then any producer may begin anywhere in it.
-func TestDamagedPartition(t *testing.T) {
+func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	fs := memfs.New()
-	id := filled(t, fs, config)
+	id := createFilledTopics(t, fs, config)
 	log := filesOf(t, fs, 1, ".log")[0]
 	var position int
-	change(t, fs, log, func(b []byte) []byte {
+	rewriteFile(t, fs, log, func(b []byte) []byte {
 		position = lastBatch(b)
 		b[len(b)-1] ^= 1
 		return b
 	})
 	where := fmt.Sprintf("%s is damaged at byte %d", filepath.Base(log), position)
 
-	var said logBuffer
-	n := openSaying(t, fs, config, &said)
-	if got := said.count("level=ERROR"); got != 1 || said.count(where) != 1 || said.count("topic=damaged partition=0") != 1 {
-		t.Errorf("%d errors are logged, want one with %q:\n%s", got, where, &said)
+	var logs logBuffer
+	n := openWithLog(t, fs, config, &logs)
+	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=damaged partition=0") != 1 {
+		t.Errorf("%d errors are logged, want one with %q:\n%s", got, where, &logs)
 	}
 	offline := func(err error) {
 		t.Helper()
@@ -117,17 +117,17 @@ func TestDamagedPartition(t *testing.T) {
 			t.Errorf("answers %v, want ErrOffline with %q", err, where)
 		}
 	}
-	damaged, _ := n.Topics().ByName("damaged")
-	whole, _ := n.Topics().ByName("whole")
-	offline(produce(t, n, damaged, id, 4).Err)
-	offline(produce(t, n, damaged, id, 5).Err)
-	p, _ := n.Partition(damaged.ID, 0)
+	corrupt, _ := n.Topics().ByName("damaged")
+	intact, _ := n.Topics().ByName("whole")
+	offline(produce(t, n, corrupt, id, 4).Err)
+	offline(produce(t, n, corrupt, id, 5).Err)
+	p, _ := n.Partition(corrupt.ID, 0)
 	_, err := p.Read(nil, 0, 1000, true)
 	offline(err)
 	if st := p.Status(); st.Ready || st.Offline == nil || st.Term != 2 { // that in which it was filled
 		t.Errorf("status %+v", st)
 	}
-	if a := produce(t, n, whole, id, 4); a.Err != nil || a.Base != 4 {
+	if a := produce(t, n, intact, id, 4); a.Err != nil || a.Base != 4 {
 		t.Errorf("retry on the other partition: %+v", a)
 	}
 	if _, err := Inspect(env(t, fs, 1), config.Dir); !errors.Is(err, ErrInUse) {
@@ -135,17 +135,17 @@ func TestDamagedPartition(t *testing.T) {
 	}
 	closeNode(t, n)
 
-	testGiveUp(t, fs, filepath.Base(log), position)
+	testDiscardCorrupt(t, fs, filepath.Base(log), position)
 
 	n = open(t, fs, 1)
 	defer closeNode(t, n)
-	if _, offsets := readAll(t, n, damaged); len(offsets) != 4 || offsets[3] != 3 {
+	if _, offsets := readAll(t, n, corrupt); len(offsets) != 4 || offsets[3] != 3 {
 		t.Errorf("after giving up there are the batches %v", offsets)
 	}
-	if a := produce(t, n, damaged, id+1<<32, 17); a.Err != nil || a.Base != 4 {
+	if a := produce(t, n, corrupt, id+1<<32, 17); a.Err != nil || a.Base != 4 {
 		t.Errorf("after giving up a new producer begins in the middle: %+v", a)
 	}
-	if a := produce(t, n, damaged, id, 3); a.Err != nil || a.Base != 3 || a.Decision.Outcome != dedupe.Duplicate {
+	if a := produce(t, n, corrupt, id, 3); a.Err != nil || a.Base != 3 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("retry of a batch that is there: %+v", a)
 	}
 	if len(filesOf(t, fs, 1, ".cut")) == 0 {
@@ -154,7 +154,7 @@ func TestDamagedPartition(t *testing.T) {
 }
 
 // testGiveUp has the partition "damaged" be inspected and given up: the others are not to be.
-func testGiveUp(t *testing.T, fs vfs.FS, file string, position int) {
+func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 	t.Helper()
 	e := env(t, fs, 1)
 	found, err := Inspect(e, config.Dir)
@@ -191,11 +191,11 @@ func testGiveUp(t *testing.T, fs vfs.FS, file string, position int) {
 }
 
 // Whatever is missing or unreadable of a partition, only that one is offline.
-func TestQuarantine(t *testing.T) {
-	const damaged = 1 // its group
-	dir := filepath.Join(config.Dir, groupsName, groupName(damaged))
+func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
+	const corruptGroup = 1 // its group
+	dir := filepath.Join(config.Dir, groupsName, groupName(corruptGroup))
 	removeAll := func(t *testing.T, fs *memfs.FS, suffix string) {
-		for _, name := range filesOf(t, fs, damaged, suffix) {
+		for _, name := range filesOf(t, fs, corruptGroup, suffix) {
 			if err := fs.Remove(name); err != nil {
 				t.Fatal(err)
 			}
@@ -216,31 +216,31 @@ func TestQuarantine(t *testing.T) {
 		{"no segments", func(t *testing.T, fs *memfs.FS) vfs.FS { removeAll(t, fs, ".log"); return fs }},
 		{"files of another group", func(t *testing.T, fs *memfs.FS) vfs.FS {
 			foreign := content(t, fs, filesOf(t, fs, 2, ".log")[0])
-			change(t, fs, filesOf(t, fs, damaged, ".log")[0], func([]byte) []byte { return foreign })
+			rewriteFile(t, fs, filesOf(t, fs, corruptGroup, ".log")[0], func([]byte) []byte { return foreign })
 			return fs
 		}},
 		{"cut below the mark", func(t *testing.T, fs *memfs.FS) vfs.FS {
-			change(t, fs, filesOf(t, fs, damaged, ".log")[0], func(b []byte) []byte { return b[:lastBatch(b)] })
+			rewriteFile(t, fs, filesOf(t, fs, corruptGroup, ".log")[0], func(b []byte) []byte { return b[:lastBatch(b)] })
 			return fs
 		}},
 		{"the disk cannot read it", func(t *testing.T, fs *memfs.FS) vfs.FS {
-			return errfs.Wrap(fs, errfs.PathSuffix(filesOf(t, fs, damaged, ".log")[0], errfs.On(errfs.OpRead, errfs.EIO)))
+			return errfs.Wrap(fs, errfs.PathSuffix(filesOf(t, fs, corruptGroup, ".log")[0], errfs.On(errfs.OpRead, errfs.EIO)))
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			mem := memfs.New()
-			id := filled(t, mem, config)
+			id := createFilledTopics(t, mem, config)
 			fs := c.do(t, mem)
-			var said logBuffer
-			n := openSaying(t, fs, config, &said)
+			var logs logBuffer
+			n := openWithLog(t, fs, config, &logs)
 			for name, want := range map[string]error{"damaged": replica.ErrOffline, "whole": nil} {
 				topic, _ := n.Topics().ByName(name)
 				if a := produce(t, n, topic, id, 4); !errors.Is(a.Err, want) {
 					t.Errorf("%s answers %+v", name, a)
 				}
 			}
-			if got := said.count("level=ERROR"); got != 1 || said.count("is damaged and stays offline") != 1 || said.count(groupName(damaged)) == 0 {
-				t.Errorf("%d errors are logged:\n%s", got, &said)
+			if got := logs.count("level=ERROR"); got != 1 || logs.count("is damaged and stays offline") != 1 || logs.count(groupName(corruptGroup)) == 0 {
+				t.Errorf("%d errors are logged:\n%s", got, &logs)
 			}
 			deleteTopic(t, n, "damaged") // a way out, when there is nothing to save
 			awaitRemoval(t, n)
@@ -253,37 +253,37 @@ func TestQuarantine(t *testing.T) {
 
 // Damage of what all partitions depend on ends the start, and nothing is changed. Never are a partition's files taken for
 // those of a deleted topic because raft0 has forgotten it.
-func TestDamagedMetadata(t *testing.T) {
-	raft0Files := func(t *testing.T, fs *memfs.FS) []string { return filesOf(t, fs, raft0, "") }
+func TestCorruptMetadataFailsStart(t *testing.T) {
+	metadataFiles := func(t *testing.T, fs *memfs.FS) []string { return filesOf(t, fs, metadataGroup, "") }
 	for _, c := range []struct {
 		name string
 		do   func(t *testing.T, fs *memfs.FS)
 	}{
 		{"raft0 is gone", func(t *testing.T, fs *memfs.FS) {
-			for _, name := range raft0Files(t, fs) {
+			for _, name := range metadataFiles(t, fs) {
 				if err := fs.Remove(name); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}},
 		{"raft0 is empty", func(t *testing.T, fs *memfs.FS) {
-			for _, name := range raft0Files(t, fs) {
-				change(t, fs, name, func([]byte) []byte { return nil })
+			for _, name := range metadataFiles(t, fs) {
+				rewriteFile(t, fs, name, func([]byte) []byte { return nil })
 			}
 		}},
 		{"raft0's log has a bad byte", func(t *testing.T, fs *memfs.FS) {
-			change(t, fs, filesOf(t, fs, raft0, ".log")[0], func(b []byte) []byte { b[200] ^= 1; return b })
+			rewriteFile(t, fs, filesOf(t, fs, metadataGroup, ".log")[0], func(b []byte) []byte { b[200] ^= 1; return b })
 		}},
 		{"raft0's log is as of birth", func(t *testing.T, fs *memfs.FS) {
-			change(t, fs, filesOf(t, fs, raft0, ".log")[0], func(b []byte) []byte { return b[:96] })
+			rewriteFile(t, fs, filesOf(t, fs, metadataGroup, ".log")[0], func(b []byte) []byte { return b[:96] })
 		}},
 		{"the state file has a bad byte", func(t *testing.T, fs *memfs.FS) {
-			change(t, fs, filepath.Join(config.Dir, "state-0000000000000001"), func(b []byte) []byte { b[100] ^= 1; return b })
+			rewriteFile(t, fs, filepath.Join(config.Dir, "state-0000000000000001"), func(b []byte) []byte { b[100] ^= 1; return b })
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fs := memfs.New()
-			filled(t, fs, config)
+			createFilledTopics(t, fs, config)
 			c.do(t, fs)
 			before := listing(t, fs, config.Dir)
 			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
@@ -325,14 +325,14 @@ func listing(t testing.TB, fs vfs.FS, dir string) string {
 
 // TestDerivedFiles damages each file that is neither log nor state, after the process was killed: the node starts, says so
 // in a line, and serves the same records; retries of the last five batches get their offsets.
-func TestDerivedFiles(t *testing.T) {
+func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 	var killed *memfs.FS
 	var topic *metadata.Topic
 	var id batch.ProducerID
 	var want []byte
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
-		n := openWith(t, mem, small())
+		n := openWith(t, mem, smallSegments())
 		id, topic = producerID(t, n), create(t, n, "payments", 1)
 		for i := range batch.Sequence(30) {
 			if a := produce(t, n, topic, id, i); a.Err != nil {
@@ -348,7 +348,7 @@ func TestDerivedFiles(t *testing.T) {
 		closeNode(t, n)
 	})
 	files := 0
-	for _, g := range []seglog.GroupID{raft0, 1} {
+	for _, g := range []seglog.GroupID{metadataGroup, 1} {
 		for _, suffix := range []string{".idx", ".base"} {
 			names := filesOf(t, killed, g, suffix)
 			for i, name := range names {
@@ -357,10 +357,10 @@ func TestDerivedFiles(t *testing.T) {
 				if suffix == ".base" && i < len(names)-1 {
 					lines = 0 // nobody reads an older one before it is needed
 				}
-				for kind, damage := range derivedDamage(t) {
+				for kind, corrupt := range derivedCorruptions(t) {
 					t.Run(fmt.Sprintf("%s of group %d %s", filepath.Base(name), g, kind), func(t *testing.T) {
 						fs := killed.KillClone()
-						damage(fs, name)
+						corrupt(fs, name)
 						synctest.Test(t, func(t *testing.T) { testDerived(t, fs, name, lines, topic, id, want) })
 					})
 				}
@@ -372,9 +372,9 @@ func TestDerivedFiles(t *testing.T) {
 	}
 }
 
-func derivedDamage(t *testing.T) map[string]func(fs *memfs.FS, name string) {
+func derivedCorruptions(t *testing.T) map[string]func(fs *memfs.FS, name string) {
 	changed := func(f func([]byte) []byte) func(*memfs.FS, string) {
-		return func(fs *memfs.FS, name string) { change(t, fs, name, f) }
+		return func(fs *memfs.FS, name string) { rewriteFile(t, fs, name, f) }
 	}
 	return map[string]func(fs *memfs.FS, name string){
 		"removed": func(fs *memfs.FS, name string) {
@@ -389,9 +389,9 @@ func derivedDamage(t *testing.T) map[string]func(fs *memfs.FS, name string) {
 }
 
 func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *metadata.Topic, id batch.ProducerID, want []byte) {
-	var said logBuffer
+	var logs logBuffer
 	for start := range 2 {
-		n := openSaying(t, fs, small(), &said)
+		n := openWithLog(t, fs, smallSegments(), &logs)
 		if got, _ := readAll(t, n, topic); !bytes.Equal(got, want) {
 			t.Errorf("start %d: %d bytes of records, or others, want %d", start, len(got), len(want))
 		}
@@ -403,16 +403,16 @@ func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *
 		synctest.Wait()
 		closeNode(t, n)
 	}
-	if got := said.lines(filepath.Base(name)); got != wantLines || said.count("\n") != got {
-		t.Errorf("%d lines name the file, want %d:\n%s", got, wantLines, &said)
+	if got := logs.lines(filepath.Base(name)); got != wantLines || logs.count("\n") != got {
+		t.Errorf("%d lines name the file, want %d:\n%s", got, wantLines, &logs)
 	}
 }
 
 // Whether all logs were read back since the machine came up decides how the next start judges a bad end. One that the disk
 // could not read was not; one that is damaged was.
-func TestRecoveryIsFinished(t *testing.T) {
+func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 	mem := memfs.New()
-	filled(t, mem, config)
+	createFilledTopics(t, mem, config)
 	log := filesOf(t, mem, 1, ".log")[0]
 	unreadable := errfs.Wrap(mem, errfs.PathSuffix(log, errfs.On(errfs.OpRead, errfs.EIO)))
 	for i, start := range []struct {
@@ -423,7 +423,7 @@ func TestRecoveryIsFinished(t *testing.T) {
 		{mem, 1, true}, {unreadable, 2, false}, {mem, 2, false}, {mem, 2, true}, {mem, 3, false}, {mem, 3, true},
 	} {
 		if i == 4 {
-			change(t, mem, log, func(b []byte) []byte { b[lastBatch(b)+70] ^= 1; return b })
+			rewriteFile(t, mem, log, func(b []byte) []byte { b[lastBatch(b)+70] ^= 1; return b })
 		}
 		n := open(t, start.fs, start.boot)
 		if n.sameBoot != start.same {
@@ -434,9 +434,9 @@ func TestRecoveryIsFinished(t *testing.T) {
 }
 
 // A copy of a directory, which has no LOCK, is inspected and left as it is. Where no node was, nothing is said.
-func TestInspectCopy(t *testing.T) {
+func TestInspectLeavesCopyUnchanged(t *testing.T) {
 	fs := memfs.New()
-	filled(t, fs, config)
+	createFilledTopics(t, fs, config)
 	if err := fs.Remove(filepath.Join(config.Dir, lockName)); err != nil {
 		t.Fatal(err)
 	}
@@ -466,15 +466,15 @@ func TestInspectCopy(t *testing.T) {
 
 // Damage that clients meet again and again, in several places by turns, stands in the log once for each place, and for a
 // bounded number of them.
-func TestDamageIsSaidOnce(t *testing.T) {
-	var said logBuffer
-	h := host{logger: said.logger()}
+func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
+	var logs logBuffer
+	h := host{logger: logs.logger()}
 	for range 3 {
-		for place := range damagesSaid + 5 {
+		for place := range maxCorruptionLogs + 5 {
 			h.ReportCorruption(fmt.Errorf("byte %d", place))
 		}
 	}
-	if got := said.count("level=ERROR"); got != damagesSaid {
-		t.Errorf("%d lines, want %d", got, damagesSaid)
+	if got := logs.count("level=ERROR"); got != maxCorruptionLogs {
+		t.Errorf("%d lines, want %d", got, maxCorruptionLogs)
 	}
 }

@@ -10,17 +10,17 @@ import (
 )
 
 // endReplica closes the replica of a deleted topic, and has the files of its group removed.
-func (n *Node) endReplica(j job) {
+func (n *Node) deleteReplica(j job) {
 	t := j.topic.topic
 	if err := j.topic.slot(j.partition).close(); err != nil {
 		n.env.Logger.Warn("closing a partition of a deleted topic", "topic", t.Name, "partition", j.partition, "error", err)
 	}
 	group := seglog.GroupID(t.Partitions[j.partition].Group)
-	n.members.leave(group) // behind close: who was opening it has made it a member
-	n.room.empty(1)
+	n.members.remove(group) // behind close: who was opening it has made it a member
+	n.partitionLimit.free(1)
 	n.remove(group)
 	if j.topic.unclosed.Add(-1) == 0 {
-		n.placer.ended(j.topic)
+		n.placer.markClosed(j.topic)
 	}
 }
 
@@ -39,14 +39,14 @@ func (n *Node) resumeDeletions() error {
 	}
 	slices.Sort(groups)
 	view := n.Topics()
-	owned := ownedGroups(view)
+	live := liveGroups(view)
 	for _, t := range n.placer.endReplay() {
 		for _, p := range t.Partitions {
-			owned[seglog.GroupID(p.Group)] = true // it is removed when its replica is closed
+			live[seglog.GroupID(p.Group)] = true // it is removed when its replica is closed
 		}
 	}
 	for _, g := range slices.Compact(groups) {
-		if n.mayRemove(g, view, owned) {
+		if n.mayRemove(g, view, live) {
 			n.remove(g)
 		}
 	}
@@ -56,16 +56,16 @@ func (n *Node) resumeDeletions() error {
 // mayRemove decides about a group that has files or a record here. It is removed only if its deletion was begun, or if
 // raft0 says that its topic was deleted: one of which raft0 knows nothing is left alone, and reported, since it may be
 // raft0 that has lost something.
-func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, owned map[seglog.GroupID]bool) bool {
-	group, born := n.state.Group(g)
+func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.GroupID]bool) bool {
+	group, exists := n.state.Group(g)
 	switch {
-	case owned[g]:
+	case live[g]:
 		return false
 	case view.GroupDeleted(uint64(g)):
 		return true // even if only its tombstone is left, which is then released
-	case born && !group.Live:
+	case exists && !group.Live:
 		return false
-	case born && !n.state.HasReplica(g):
+	case exists && !n.state.HasReplica(g):
 		return true // it has a delete intent
 	}
 	n.env.Logger.Error("a group belongs to no topic, and to none that was deleted: it is left as it is", "dir", n.groupConfig(g, [16]byte{}, -1).Dir)
@@ -73,8 +73,8 @@ func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, owned map[seglog
 }
 
 // ownedGroups are the groups of all topics, and raft0.
-func ownedGroups(view *metadata.View) map[seglog.GroupID]bool {
-	owned := map[seglog.GroupID]bool{raft0: true}
+func liveGroups(view *metadata.View) map[seglog.GroupID]bool {
+	owned := map[seglog.GroupID]bool{metadataGroup: true}
 	for _, t := range view.All() {
 		for _, p := range t.Partitions {
 			owned[seglog.GroupID(p.Group)] = true

@@ -74,9 +74,9 @@ func producerID(t testing.TB, n *Node) batch.ProducerID {
 // topics do not notice, and there is room for as many partitions as before.
 func TestDeleteTopic(t *testing.T) {
 	fs := memfs.New()
-	bounded := config
-	bounded.PartitionsMax = 4
-	n := openWith(t, fs, bounded)
+	limited := config
+	limited.PartitionsMax = 4
+	n := openWith(t, fs, limited)
 	id := producerID(t, n)
 	stays := create(t, n, "stays", 1)
 	for range 3 { // more than there is room for, were it not given back
@@ -106,7 +106,7 @@ func TestDeleteTopic(t *testing.T) {
 		}
 	}
 	closeNode(t, n)
-	n = openWith(t, fs, bounded)
+	n = openWith(t, fs, limited)
 	defer closeNode(t, n)
 	if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 4, Replication: -1}, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
 		t.Fatalf("there is room for more partitions than there may be: %v", err)
@@ -121,7 +121,7 @@ func TestDeleteTopic(t *testing.T) {
 
 // A topic of the same name is a new one, with offsets from 0. Made soon after the deletion it does not stop the producers
 // that lived through it; made later it demands of everybody to begin at 0, as every new topic does.
-func TestTopicIsMadeAgain(t *testing.T) {
+func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
 		const expiration = 3 * time.Minute
@@ -142,15 +142,15 @@ func TestTopicIsMadeAgain(t *testing.T) {
 				closeNode(t, n)
 				n = openWith(t, fs, short)
 			}
-			made := create(t, n, "payments", 1)
-			if made.ID == old.ID {
+			created := create(t, n, "payments", 1)
+			if created.ID == old.ID {
 				t.Fatal("the new topic has the id of the old one")
 			}
-			a := produce(t, n, made, id, 3)
+			a := produce(t, n, created, id, 3)
 			if lived := wait < expiration; lived != (a.Err == nil) || lived && a.Base != 0 {
 				t.Fatalf("after %v: the producer goes on with %+v", wait, a)
 			}
-			if a := produce(t, n, made, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, replica.ErrRejected) {
+			if a := produce(t, n, created, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, replica.ErrRejected) {
 				t.Fatalf("after %v: a producer of a later start begins in the middle: %+v", wait, a)
 			}
 			deleteTopic(t, n, "payments")
@@ -161,7 +161,7 @@ func TestTopicIsMadeAgain(t *testing.T) {
 }
 
 // A wall clock that was set back makes a deletion lie in the future: it counts as lately.
-func TestDeletedInTheFuture(t *testing.T) {
+func TestFutureDeletionCountsAsRecent(t *testing.T) {
 	fs := memfs.New()
 	e := env(t, fs, 1)
 	now := time.Now()
@@ -185,7 +185,7 @@ func TestDeletedInTheFuture(t *testing.T) {
 
 // Many create, fill and delete the same few topics at the same time, until the node is closed over it. What is left is what
 // raft0 says, and the next start finds nothing to repair.
-func TestManyCreateAndDelete(t *testing.T) {
+func TestConcurrentCreateAndDelete(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	id := producerID(t, n)
@@ -240,7 +240,7 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.use(state, report.SameBoot)
+	n.setState(state, report.SameBoot)
 	deleted := map[string]bool{}
 	again, state0 := 0, metadata.New()
 	_, err = raftlog.ReadGroup(n.metadataConfig(), func(e seglog.Entry) error {
@@ -248,15 +248,15 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 			return nil
 		}
 		result, err := state0.Apply(e.Data)
-		switch made := result.Topic; {
+		switch created := result.Topic; {
 		case result.Deleted != nil:
 			deleted[result.Deleted.Name] = true
-		case made != nil:
-			if deleted[made.Name] {
+		case created != nil:
+			if deleted[created.Name] {
 				again++
 			}
-			if deleted[made.Name] != (made.ExpiryFloor > 0) {
-				t.Errorf("%s is created behind its deletion: %v, its floor is %d", made.Name, deleted[made.Name], made.ExpiryFloor)
+			if deleted[created.Name] != (created.ExpiryFloor > 0) {
+				t.Errorf("%s is created behind its deletion: %v, its floor is %d", created.Name, deleted[created.Name], created.ExpiryFloor)
 			}
 		}
 		return err
@@ -268,14 +268,14 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 
 // A group that no topic has is left alone and reported, whatever state it is in: perhaps it is raft0 that has lost
 // something.
-func TestUnknownGroupIsLeftAlone(t *testing.T) {
+func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	create(t, n, "payments", 1)
 	cfg := n.groupConfig(77, [16]byte{1}, 0)
-	cfg.InitialSnapshot = birth(cfg.Identity, []uint64{uint64(cfg.Identity.Replica)}, dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil))
-	made, err := n.openGroup(cfg, n.env.Logger)
-	if err = errors.Join(err, made.Close()); err != nil {
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, []uint64{uint64(cfg.Identity.Replica)}, dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil))
+	created, err := n.openGroup(cfg, n.env.Logger)
+	if err = errors.Join(err, created.Close()); err != nil {
 		t.Fatal(err)
 	}
 	closeNode(t, n)
@@ -299,7 +299,7 @@ func TestUnknownGroupIsLeftAlone(t *testing.T) {
 }
 
 // The files of a topic that cannot be removed are no trouble for anybody, and are tried again at the next start.
-func TestRemovalFails(t *testing.T) {
+func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	mem := memfs.New()
 	var log logBuffer
 	e := env(t, errfs.Wrap(mem, errfs.PathSuffix(".base", errfs.On(errfs.OpRemove, errfs.EIO))), 1)
@@ -325,7 +325,7 @@ func TestRemovalFails(t *testing.T) {
 }
 
 // DeleteTopic does not wait longer than its caller has time.
-func TestDeleteWithoutTime(t *testing.T) {
+func TestDeleteTopicWithCanceledContext(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	topic := create(t, n, "payments", 1)
@@ -342,12 +342,12 @@ func TestDeleteWithoutTime(t *testing.T) {
 // The machine goes down before each operation on the disk of a topic's whole life: it is made, filled, deleted, made again
 // under the same name, filled again, and has its records deleted, while segments are begun and removed. What was answered
 // holds, and nothing is left of what is gone.
-func TestCrashOverATopicsLife(t *testing.T) {
+func TestCrashDuringTopicLifecycle(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	for at := rand.IntN(*stride); ; at += *stride {
 		rng := rand.New(rand.NewPCG(seed, uint64(at)))
-		if !crashInLife(t, at, []int{0, 50}[rng.IntN(2)], rng) {
+		if !crashInLifecycle(t, at, []int{0, 50}[rng.IntN(2)], rng) {
 			if at < 100 {
 				t.Fatalf("the script has only %d operations", at)
 			}
@@ -357,19 +357,19 @@ func TestCrashOverATopicsLife(t *testing.T) {
 }
 
 // life is what was answered: how often the topic was made and deleted, and how many batches are in the last one.
-type life struct {
-	id                     batch.ProducerID
-	made, begun, deletions int // begun: deletions that were asked for
-	batches                batch.Sequence
-	each                   batch.Sequence // batches of a topic that is full
-	logStart               batch.Offset
+type topicHistory struct {
+	id                                   batch.ProducerID
+	created, deletionsStarted, deletions int // begun: deletions that were asked for
+	batches                              batch.Sequence
+	batchesPerTopic                      batch.Sequence // batches of a topic that is full
+	logStart                             batch.Offset
 }
 
-func crashInLife(t *testing.T, at, percent int, rng *rand.Rand) bool {
+func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 	mem := memfs.New()
 	var mu sync.Mutex
-	answered := life{each: 8}
-	var atCrash life
+	acked := topicHistory{batchesPerTopic: 8}
+	var atCrash topicHistory
 	var left *memfs.FS
 	count := 0
 	fs := errfs.Wrap(mem, onOp(func(op errfs.Op) {
@@ -379,7 +379,7 @@ func crashInLife(t *testing.T, at, percent int, rng *rand.Rand) bool {
 			return
 		}
 		if count == at {
-			left, atCrash = mem.CrashClone(percent, rng), answered
+			left, atCrash = mem.CrashClone(percent, rng), acked
 		}
 		count++
 	}))
@@ -389,21 +389,21 @@ func crashInLife(t *testing.T, at, percent int, rng *rand.Rand) bool {
 	cfg.Settings.SegmentEntries = 4
 	n := openWith(t, fs, cfg)
 	id := producerID(t, n)
-	note(func() { answered.id = id })
+	note(func() { acked.id = id })
 	var topic *metadata.Topic
 	for round := range batch.Sequence(2) {
 		topic = create(t, n, "topic", 2)
-		note(func() { answered.made++ })
-		for i := range answered.each {
-			if a := produce(t, n, topic, id, answered.each*round+i); a.Err != nil {
+		note(func() { acked.created++ })
+		for i := range acked.batchesPerTopic {
+			if a := produce(t, n, topic, id, acked.batchesPerTopic*round+i); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			note(func() { answered.batches++ })
+			note(func() { acked.batches++ })
 		}
 		if round == 0 {
-			note(func() { answered.begun++ })
+			note(func() { acked.deletionsStarted++ })
 			deleteTopic(t, n, "topic")
-			note(func() { answered.deletions++; answered.batches = 0 })
+			note(func() { acked.deletions++; acked.batches = 0 })
 			awaitRemoval(t, n)
 		}
 	}
@@ -413,7 +413,7 @@ func crashInLife(t *testing.T, at, percent int, rng *rand.Rand) bool {
 		if err != nil {
 			t.Fatal(err)
 		}
-		note(func() { answered.logStart = start })
+		note(func() { acked.logStart = start })
 		p.ScheduleMaintenance(replica.TaskRetention)
 	}
 	closeNode(t, n)
@@ -424,7 +424,7 @@ func crashInLife(t *testing.T, at, percent int, rng *rand.Rand) bool {
 	return true
 }
 
-func (l life) check(t *testing.T, fs *memfs.FS, when string) {
+func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 	t.Helper()
 	n, err := Open(t.Context(), env(t, fs, 2), config)
 	if err != nil {
@@ -432,8 +432,8 @@ func (l life) check(t *testing.T, fs *memfs.FS, when string) {
 	}
 	defer closeNode(t, n)
 	topic, there := n.Topics().ByName("topic")
-	must := l.made > l.begun
-	may := must || l.made == l.deletions || l.begun > l.deletions
+	must := l.created > l.deletionsStarted
+	may := must || l.created == l.deletions || l.deletionsStarted > l.deletions
 	if must && !there || there && !may {
 		t.Fatalf("%s: the topic is there: %v, %+v", when, there, l)
 	}
@@ -456,7 +456,7 @@ func (l life) check(t *testing.T, fs *memfs.FS, when string) {
 		t.Fatalf("%s: %+v of %+v", when, p.Status(), l)
 	}
 	for i := max(0, l.batches-4); i < l.batches; i++ {
-		if a := produce(t, n, topic, l.id, l.each*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Outcome != dedupe.Duplicate {
+		if a := produce(t, n, topic, l.id, l.batchesPerTopic*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Outcome != dedupe.Duplicate {
 			t.Fatalf("%s: retry of batch %d of %+v: %+v", when, i, l, a)
 		}
 	}

@@ -51,7 +51,7 @@ type offsetsWrite struct {
 // other error or a crash, repeat the call unless Inspect finds the partition sound.
 func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
-	plan, err := n.giveUp(topic, partition, confirm)
+	plan, err := n.discardCorrupt(topic, partition, confirm)
 	if n.state != nil {
 		err = errors.Join(err, n.state.Close())
 	}
@@ -64,7 +64,7 @@ func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(Di
 	return plan, nil
 }
 
-func (n *Node) giveUp(name string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
+func (n *Node) discardCorrupt(name string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
 	view, err := n.lockAndReadMetadata()
 	if err != nil {
 		return DiscardPlan{}, err
@@ -73,7 +73,7 @@ func (n *Node) giveUp(name string, partition int32, confirm func(DiscardPlan) er
 	if !ok || partition < 0 || int(partition) >= len(topic.Partitions) {
 		return DiscardPlan{}, metadata.ErrUnknownTopic
 	}
-	plan, err := n.planGiveUp(view, topic, partition)
+	plan, err := n.planDiscard(view, topic, partition)
 	if err == nil {
 		err = confirm(plan)
 	}
@@ -84,7 +84,7 @@ func (n *Node) giveUp(name string, partition int32, confirm func(DiscardPlan) er
 	if err != nil {
 		return plan, err
 	}
-	n.use(state, report.SameBoot)
+	n.setState(state, report.SameBoot)
 	// The offsets go first: once the log is repaired, a repeated call finds nothing left to do.
 	for _, w := range plan.clamps {
 		if err := raftlog.AppendBatches(n.partitionConfig(w.topic, w.partition), w.batches); err != nil {
@@ -110,7 +110,7 @@ func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.use(state, report.SameBoot)
+	n.setState(state, report.SameBoot)
 	if err := n.readFounders(); err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 	return n.readTopics()
 }
 
-func (n *Node) planGiveUp(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {
+func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {
 	if replicas := topic.Partitions[partition].Replicas; !n.holdsOnlyReplica(topic, partition) {
 		return DiscardPlan{}, fmt.Errorf("the partition has replicas on nodes %v, not only on this node", replicas)
 	}
@@ -155,7 +155,7 @@ func (n *Node) holdsOnlyReplica(t *metadata.Topic, partition int32) bool {
 // planClamps adds the affected groups of one partition of __consumer_offsets to the plan.
 func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int32) error {
 	cfg, writable := n.partitionConfig(offsets, index), n.holdsOnlyReplica(offsets, index)
-	if _, born := n.state.Group(cfg.Identity.Group); !born { // on other nodes, or still empty
+	if _, exists := n.state.Group(cfg.Identity.Group); !exists { // on other nodes, or still empty
 		plan.GroupsComplete = plan.GroupsComplete && writable
 		return nil
 	}

@@ -36,7 +36,7 @@ func fillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Seque
 		}
 	}
 	p, _ := n.Partition(topic.ID, 0)
-	becomes(t, "all batches committed", func() bool { return p.Status().HighWatermark == batch.Offset(count) })
+	eventually(t, "all batches committed", func() bool { return p.Status().HighWatermark == batch.Offset(count) })
 	if _, err := p.DeleteRecords(t.Context(), start); err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func fillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Seque
 // corruptBatch flips a bit in the nth batch of the first segment of a topic's partition 0.
 func corruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 	t.Helper()
-	change(t, fs, filesOf(t, fs, seglog.GroupID(topic.Partitions[0].Group), ".log")[0], func(b []byte) []byte {
+	rewriteFile(t, fs, filesOf(t, fs, seglog.GroupID(topic.Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 		at := 0
 		for range nth + 1 {
 			at += bytes.Index(b[at:], []byte("record")) + 1
@@ -57,13 +57,13 @@ func corruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 }
 
 // A replica of three is never repaired alone, whichever of its files are corrupt.
-func TestGiveUpRejectsReplicatedPartition(t *testing.T) {
+func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		leader := c.leader(topic, 0)
 		fillAndTrim(t, c.nodes[leader], topic, 5, 5) // drops the first segment and its snapshot
-		becomes(t, "the first segment dropped", func() bool {
+		eventually(t, "the first segment dropped", func() bool {
 			bases := filesOf(t, c.fs[leader], 1, ".base")
 			return len(bases) == 1 && !strings.HasSuffix(bases[0], "02.base")
 		})
@@ -71,7 +71,7 @@ func TestGiveUpRejectsReplicatedPartition(t *testing.T) {
 		for _, suffixes := range [][]string{{".base"}, {".log"}, {".base", ".log"}} {
 			fs := c.fs[leader].(*memfs.FS).KillClone()
 			for _, suffix := range suffixes {
-				change(t, fs, filesOf(t, fs, 1, suffix)[0], func(b []byte) []byte { b[30] ^= 1; return b })
+				rewriteFile(t, fs, filesOf(t, fs, 1, suffix)[0], func(b []byte) []byte { b[30] ^= 1; return b })
 			}
 			before := listing(t, fs, config.Dir)
 			found, err := Inspect(env(t, fs, 0), config.Dir)
@@ -86,7 +86,7 @@ func TestGiveUpRejectsReplicatedPartition(t *testing.T) {
 }
 
 // After the repair the partition serves every live record, no deleted one, and detects retries.
-func TestGiveUpBelowLogStartKeepsLiveRecords(t *testing.T) {
+func TestDiscardBelowLogStartKeepsLiveRecords(t *testing.T) {
 	const count, start = 12, 8
 	mem := memfs.New()
 	n := open(t, mem, 1)
@@ -183,7 +183,7 @@ func withGroups(t *testing.T) (fs *memfs.FS, topic *metadata.Topic, names []stri
 
 // Wherever the process or the machine stops, a repeated call leaves every committed offset inside
 // the kept records.
-func TestGiveUpClampsCommittedOffsets(t *testing.T) {
+func TestDiscardClampsCommittedOffsets(t *testing.T) {
 	mem, topic, names := withGroups(t)
 	corruptBatch(t, mem, topic, 2) // the first live record
 	corruptBatch(t, mem, topic, 6) // offset 7, since the search no longer finds offset 2
@@ -220,7 +220,7 @@ func TestGiveUpClampsCommittedOffsets(t *testing.T) {
 }
 
 // A corrupt __consumer_offsets must be repaired first, or its offsets would escape the clamp.
-func TestGiveUpWithCorruptOffsetsTopic(t *testing.T) {
+func TestDiscardWithCorruptOffsetsTopic(t *testing.T) {
 	fs, topic, names := withGroups(t)
 	corruptBatch(t, fs, topic, 5)
 	corruptBatch(t, fs, &metadata.Topic{Partitions: []metadata.Partition{{Group: 3}}}, 22) // after the groups in names
@@ -242,7 +242,7 @@ func TestGiveUpWithCorruptOffsetsTopic(t *testing.T) {
 }
 
 // Corruption in the outdated part of __consumer_offsets does not take a committed offset back.
-func TestGiveUpBelowLogStartKeepsCommittedOffsets(t *testing.T) {
+func TestDiscardBelowLogStartKeepsCommittedOffsets(t *testing.T) {
 	fs, cfg := memfs.New(), config
 	cfg.Settings.OffsetsPartitions = 1
 	n := openWith(t, fs, cfg)
@@ -268,7 +268,7 @@ func TestGiveUpBelowLogStartKeepsCommittedOffsets(t *testing.T) {
 }
 
 // No broker can start between the confirmation and the change, even in a directory without LOCK.
-func TestGiveUpHoldsLockDuringConfirmation(t *testing.T) {
+func TestDiscardHoldsLockDuringConfirmation(t *testing.T) {
 	fs, topic, _ := withGroups(t)
 	corruptBatch(t, fs, topic, 5)
 	before := listing(t, fs, config.Dir)

@@ -24,12 +24,12 @@ import (
 
 // counted leaves out what the watch over the free space does: it comes at times of its own, and so would shift the numbers
 // of all other operations. It tells which operation fails.
-type counted struct {
+type loggedInjector struct {
 	errfs.Injector
 	log *slog.Logger
 }
 
-func (c counted) Inject(op errfs.Op) error {
+func (c loggedInjector) Inject(op errfs.Op) error {
 	if op.Kind == errfs.OpSpace || strings.HasSuffix(op.Path, diskspace.ReserveFile) {
 		return nil
 	}
@@ -49,11 +49,11 @@ var faults = []errfs.Injector{errfs.ShortWrite(1, syscall.EIO), errfs.ShortWrite
 // TestEachOperationFails fails each operation of a node's life in turn, once: it starts, has topics made, filled, deleted and
 // made again, with several segments, and stops. Whatever fails, either all goes on, or the node ends and says why; what was
 // answered is true, and the next start finds nothing wrong.
-func TestEachOperationFails(t *testing.T) {
+func TestDiskErrorDuringTopicLifecycle(t *testing.T) {
 	for _, fault := range faults {
 		for at := rand.IntN(*stride); ; at += *stride {
 			index := errfs.OnIndex(at, fault)
-			synctest.Test(t, func(t *testing.T) { failIn(t, index) })
+			synctest.Test(t, func(t *testing.T) { runLifecycleWithFault(t, index) })
 			if t.Failed() {
 				t.Fatalf("operation %d: %s", at, fault)
 			}
@@ -69,9 +69,9 @@ func TestEachOperationFails(t *testing.T) {
 
 // TestStartFails fails each operation of a start in turn, on what a killed process has left: segments that were begun, a
 // topic whose deletion was. The start succeeds all the same or says why it does not, and the next one finds nothing wrong.
-func TestStartFails(t *testing.T) {
+func TestDiskErrorDuringStart(t *testing.T) {
 	var killed *memfs.FS
-	before := life{each: 10}
+	before := topicHistory{batchesPerTopic: 10}
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
 		removing := make(chan struct{})
@@ -80,7 +80,7 @@ func TestStartFails(t *testing.T) {
 				<-removing
 			}
 		}))
-		n := openWith(t, stuck, small())
+		n := openWith(t, stuck, smallSegments())
 		if before.run(t, n, new(atomic.Bool)); t.Failed() {
 			t.Fatal("the script fails without a fault")
 		}
@@ -92,12 +92,12 @@ func TestStartFails(t *testing.T) {
 		for at := rand.IntN(*stride); ; at += *stride {
 			index := errfs.OnIndex(at, fault)
 			synctest.Test(t, func(t *testing.T) {
-				answered := before
+				acked := before
 				mem := killed.KillClone()
-				answered.live(t, mem, index, func(n *Node, ended *atomic.Bool) {
+				acked.runWithFault(t, mem, index, func(n *Node, ended *atomic.Bool) {
 					topic, _ := n.Topics().ByName("topic")
-					if answered.produce(t, n, topic, 2*answered.each, ended) {
-						answered.batches++
+					if acked.produce(t, n, topic, 2*acked.batchesPerTopic, ended) {
+						acked.batches++
 					}
 				})
 			})
@@ -115,27 +115,27 @@ func TestStartFails(t *testing.T) {
 }
 
 // failIn runs the script up to its end, or to the node's, and starts the node again on what is left.
-func failIn(t *testing.T, index *errfs.Index) {
-	answered := life{each: 10}
-	answered.live(t, memfs.New(), index, func(n *Node, ended *atomic.Bool) { answered.run(t, n, ended) })
+func runLifecycleWithFault(t *testing.T, index *errfs.Index) {
+	acked := topicHistory{batchesPerTopic: 10}
+	acked.runWithFault(t, memfs.New(), index, func(n *Node, ended *atomic.Bool) { acked.run(t, n, ended) })
 }
 
 // live starts a node on a disk that fails once, has script use it, and looks at what is left when it has ended.
-func (l *life) live(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*Node, *atomic.Bool)) {
-	var said logBuffer
+func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*Node, *atomic.Bool)) {
+	var logs logBuffer
 	defer func() {
 		if t.Failed() {
-			t.Log(said.String())
+			t.Log(logs.String())
 		}
 	}()
-	e := env(t, errfs.Wrap(mem, counted{index, said.logger()}), 1)
-	e.Logger = said.logger()
+	e := env(t, errfs.Wrap(mem, loggedInjector{index, logs.logger()}), 1)
+	e.Logger = logs.logger()
 	var ended atomic.Bool
 	e.Fatal = func(err error) {
 		ended.Store(true)
 		e.Logger.Error("fatal", "error", err)
 	}
-	n, err := Open(t.Context(), e, small())
+	n, err := Open(t.Context(), e, smallSegments())
 	if err == nil {
 		script(n, &ended)
 		err = n.Close()
@@ -147,7 +147,7 @@ func (l *life) live(t *testing.T, mem *memfs.FS, index *errfs.Index, script func
 }
 
 // run makes a topic, fills and deletes it, and does it again, as long as the node lives. What fails is tried again.
-func (l *life) run(t *testing.T, n *Node, ended *atomic.Bool) {
+func (l *topicHistory) run(t *testing.T, n *Node, ended *atomic.Bool) {
 	id, err := n.NextProducerID()
 	if err != nil {
 		t.Fatal(err)
@@ -158,15 +158,15 @@ func (l *life) run(t *testing.T, n *Node, ended *atomic.Bool) {
 		if topic == nil {
 			return
 		}
-		l.made++
-		for i := range l.each {
-			if !l.produce(t, n, topic, l.each*round+i, ended) {
+		l.created++
+		for i := range l.batchesPerTopic {
+			if !l.produce(t, n, topic, l.batchesPerTopic*round+i, ended) {
 				return
 			}
 			l.batches++
 		}
 		if round == 0 {
-			l.begun++
+			l.deletionsStarted++
 			l.batches = 0
 			if !l.delete(t, n, topic, ended) {
 				return
@@ -178,7 +178,7 @@ func (l *life) run(t *testing.T, n *Node, ended *atomic.Bool) {
 
 // until tries a step again, for a minute at most, until it succeeds; false: the node has ended, or the partition cannot be
 // read and is offline.
-func until(t *testing.T, ended *atomic.Bool, step func() error) bool {
+func retryUntil(t *testing.T, ended *atomic.Bool, step func() error) bool {
 	t.Helper()
 	var err error
 	for range 60 {
@@ -194,8 +194,8 @@ func until(t *testing.T, ended *atomic.Bool, step func() error) bool {
 	return false
 }
 
-func (l *life) create(t *testing.T, n *Node, ended *atomic.Bool) (topic *metadata.Topic) {
-	until(t, ended, func() (err error) {
+func (l *topicHistory) create(t *testing.T, n *Node, ended *atomic.Bool) (topic *metadata.Topic) {
+	retryUntil(t, ended, func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		topic, err = n.CreateTopic(ctx, NewTopic{Name: "topic", Partitions: 2, Replication: -1}, false)
@@ -208,8 +208,8 @@ func (l *life) create(t *testing.T, n *Node, ended *atomic.Bool) (topic *metadat
 	return topic
 }
 
-func (l *life) produce(t *testing.T, n *Node, topic *metadata.Topic, i batch.Sequence, ended *atomic.Bool) bool {
-	return until(t, ended, func() error {
+func (l *topicHistory) produce(t *testing.T, n *Node, topic *metadata.Topic, i batch.Sequence, ended *atomic.Bool) bool {
+	return retryUntil(t, ended, func() error {
 		p, ok := n.Partition(topic.ID, 0)
 		if !ok {
 			return errors.New("no partition")
@@ -220,7 +220,7 @@ func (l *life) produce(t *testing.T, n *Node, topic *metadata.Topic, i batch.Seq
 		}
 		select {
 		case a := <-d:
-			if want := batch.Offset(i - l.each*batch.Sequence(l.deletions)); a.Err == nil && a.Base != want {
+			if want := batch.Offset(i - l.batchesPerTopic*batch.Sequence(l.deletions)); a.Err == nil && a.Base != want {
 				t.Errorf("batch %d is answered with offset %d", i, a.Base)
 			}
 			if errors.Is(a.Err, replica.ErrRejected) {
@@ -233,8 +233,8 @@ func (l *life) produce(t *testing.T, n *Node, topic *metadata.Topic, i batch.Seq
 	})
 }
 
-func (l *life) delete(t *testing.T, n *Node, topic *metadata.Topic, ended *atomic.Bool) bool {
-	return until(t, ended, func() error {
+func (l *topicHistory) delete(t *testing.T, n *Node, topic *metadata.Topic, ended *atomic.Bool) bool {
+	return retryUntil(t, ended, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		err := n.DeleteTopic(ctx, topic)

@@ -26,7 +26,7 @@ type recentDeletions struct {
 	snapshot time.Time
 }
 
-func (d *recentDeletions) note(name string) {
+func (d *recentDeletions) record(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.byName == nil {
@@ -36,7 +36,7 @@ func (d *recentDeletions) note(name string) {
 	d.byName[name], d.byName[anyTopic] = now, now
 }
 
-func (d *recentDeletions) noteSnapshot() {
+func (d *recentDeletions) recordSnapshot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.snapshot = monotonicNow()
@@ -67,7 +67,7 @@ func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletio
 // awaitDeletion waits until each peer has applied the deletions of a name, or its lease has expired.
 // Peers of the first release hold no lease and are not waited for.
 func (n *Node) awaitDeletion(ctx context.Context, name string) error {
-	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.several() {
+	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.multiNode() {
 		return nil
 	}
 	remaining := -elapsed(n.deletions.fencedAt(name))

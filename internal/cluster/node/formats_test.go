@@ -92,11 +92,11 @@ func writeExample(t *testing.T) *memfs.FS {
 	if !ok {
 		t.Fatal("no partition 0")
 	}
-	answer := make(done, 1)
-	if err := partition.Submit(&replica.Submission{Batch: raw, Header: header, Done: answer}); err != nil {
+	ack := make(done, 1)
+	if err := partition.Submit(&replica.Submission{Batch: raw, Header: header, Done: ack}); err != nil {
 		t.Fatal(err)
 	}
-	if ack := <-answer; ack.Err != nil || ack.Base != 0 {
+	if ack := <-ack; ack.Err != nil || ack.Base != 0 {
 		t.Fatalf("answered %+v", ack)
 	}
 	closeNode(t, n)

@@ -28,23 +28,23 @@ const (
 var errNoLeader = errors.New("the cluster has no leader at the moment: a majority of its nodes is needed")
 
 // errSeveralRoutes marks the error of one copy of a call whose other copies may have taken effect.
-var errSeveralRoutes = errors.New("the call was sent by several routes")
+var errMultipleRoutes = errors.New("the call was sent by several routes")
 
 // proposed is what raft0's leader answers. Fields that are not known are passed over, so that versions mix.
-type proposed struct {
+type leaderResponse struct {
 	// Index is where the leader's raft0 stood when it answered: what it says is true of every node that has come so far.
 	Index uint64 `json:"index"`
 	// Refusal is the number in refusals of the reason for which the command was refused, 0: it was not; Text tells why.
-	Refusal     int    `json:"refusal,omitempty"`
-	Text        string `json:"text,omitempty"`
-	StartNumber uint32 `json:"start_number,omitempty"`
+	Rejection       int    `json:"refusal,omitempty"`
+	Text            string `json:"text,omitempty"`
+	ProducerIDBlock uint32 `json:"start_number,omitempty"`
 	// Unknown stands for replica.ErrOutcomeUnknown, in the response to a callProposeOnce.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
 // refusals are the reasons of refused commands by their numbers between nodes, which never change. 0 is none, and 1 any
 // that has no number.
-var refusals = []error{
+var rejectionCodes = []error{
 	nil, errors.New("refused"),
 	metadata.ErrTopicExists, metadata.ErrUnknownTopic, metadata.ErrInvalidName, metadata.ErrInvalidPartitions, metadata.ErrInvalidReplication,
 	metadata.ErrInvalidTopicID, metadata.ErrInvalidNode, metadata.ErrInvalidCluster, metadata.ErrClusterExists, metadata.ErrNoCluster,
@@ -52,45 +52,45 @@ var refusals = []error{
 }
 
 // refused is a refusal as another node told it.
-type refused struct {
+type remoteRejection struct {
 	kind error
 	text string
 }
 
-func (r *refused) Error() string { return r.text }
-func (r *refused) Unwrap() error { return r.kind }
+func (r *remoteRejection) Error() string { return r.text }
+func (r *remoteRejection) Unwrap() error { return r.kind }
 
-func (p *proposed) refuse(err error) {
+func (p *leaderResponse) setRejection(err error) {
 	if err == nil {
 		return
 	}
-	p.Refusal, p.Text = 1, err.Error()
-	for i, kind := range refusals[2:] {
+	p.Rejection, p.Text = 1, err.Error()
+	for i, kind := range rejectionCodes[2:] {
 		if errors.Is(err, kind) {
-			p.Refusal = i + 2
+			p.Rejection = i + 2
 		}
 	}
 }
 
-func (p *proposed) refusal() error {
+func (p *leaderResponse) rejection() error {
 	switch {
-	case p.Refusal == 0:
+	case p.Rejection == 0:
 		return nil
-	case p.Refusal < 0 || p.Refusal >= len(refusals):
-		return &refused{refusals[1], p.Text}
+	case p.Rejection < 0 || p.Rejection >= len(rejectionCodes):
+		return &remoteRejection{rejectionCodes[1], p.Text}
 	}
-	return &refused{refusals[p.Refusal], p.Text}
+	return &remoteRejection{rejectionCodes[p.Rejection], p.Text}
 }
 
 // propose has the metadata leader apply a command, and waits until this node's View shows the
 // result; Result.Topic is not set. It retries until ctx ends. After an error the command may have
 // been applied, but it never takes effect twice.
 func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result, error) {
-	if !n.cluster.several() {
+	if !n.cluster.multiNode() {
 		return n.metadata.Propose(ctx, c)
 	}
-	f := forwarded{command: c, encoded: metadata.Encode(c)}
-	var response proposed
+	f := forwardedCommand{command: c, encoded: metadata.Encode(c)}
+	var response leaderResponse
 	err := n.retryAtLeader(ctx, func(ctx context.Context) (err error) {
 		response, err = n.attempt(ctx, &f)
 		return err
@@ -101,7 +101,7 @@ func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result
 	if response.Unknown {
 		return metadata.Result{}, replica.ErrOutcomeUnknown
 	}
-	result := metadata.Result{ProducerIDBlock: response.StartNumber, Rejected: response.refusal()}
+	result := metadata.Result{ProducerIDBlock: response.ProducerIDBlock, Rejected: response.rejection()}
 	if _, deletes := c.(*metadata.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Rejected, metadata.ErrUnknownTopic) {
 		result.Rejected = nil // an earlier attempt has deleted it
 	}
@@ -109,7 +109,7 @@ func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result
 }
 
 // forwarded is a command and the state of its retries.
-type forwarded struct {
+type forwardedCommand struct {
 	command metadata.Command
 	encoded []byte
 	// after is a commit index that was confirmed before the first attempt; 0: none yet.
@@ -120,7 +120,7 @@ type forwarded struct {
 
 // repeatable reports whether applying the command again is harmless. Package meta recognizes a
 // repeat of every command but a change of settings, which would undo the changes in between.
-func (f *forwarded) repeatable() bool {
+func (f *forwardedCommand) repeatable() bool {
 	switch f.command.(type) {
 	case *metadata.AlterTopic, *metadata.AlterNodes:
 		return false
@@ -129,10 +129,10 @@ func (f *forwarded) repeatable() bool {
 }
 
 // attempt sends a command to the metadata leader once.
-func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
+func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse, error) {
 	if f.after == 0 {
 		if err := n.Refresh(ctx); err != nil {
-			return proposed{}, err
+			return leaderResponse{}, err
 		}
 		f.after = n.metadata.Applied()
 	}
@@ -141,7 +141,7 @@ func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
 		case n.forwarding <- struct{}{}:
 			defer func() { <-n.forwarding }()
 		case <-ctx.Done():
-			return proposed{}, context.Cause(ctx)
+			return leaderResponse{}, context.Cause(ctx)
 		}
 	}
 	f.attempts++
@@ -149,13 +149,13 @@ func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
 	response, err := n.callMetadata(ctx, callProposeOnce, request)
 	switch {
 	case isUnsupported(err, callProposeOnce): // the leader runs a version that cannot deduplicate
-		if (f.attempts > 1 || errors.Is(err, errSeveralRoutes)) && !f.repeatable() {
-			return proposed{Unknown: true}, nil
+		if (f.attempts > 1 || errors.Is(err, errMultipleRoutes)) && !f.repeatable() {
+			return leaderResponse{Unknown: true}, nil
 		}
 		return n.callMetadata(ctx, callPropose, f.encoded)
 	case err == nil && response.Unknown && f.repeatable():
 		f.after = 0
-		return proposed{}, replica.ErrOutcomeUnknown
+		return leaderResponse{}, replica.ErrOutcomeUnknown
 	}
 	return response, err
 }
@@ -163,12 +163,12 @@ func (n *Node) attempt(ctx context.Context, f *forwarded) (proposed, error) {
 // refresh waits until this node's View shows everything that was committed when refresh was
 // called, and extends the lease.
 func (n *Node) refresh(ctx context.Context) error {
-	if !n.cluster.several() {
+	if !n.cluster.multiNode() {
 		return nil
 	}
 	return n.retryAtLeader(ctx, func(ctx context.Context) error {
 		asked := monotonicNow()
-		_, err := n.callMetadata(ctx, callConfirm, nil)
+		_, err := n.callMetadata(ctx, callReadIndex, nil)
 		if err == nil {
 			n.lease.extend(asked)
 		}
@@ -188,7 +188,7 @@ func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) 
 			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error()) // the last attempt may say no, but not those before it
 		case <-n.running.Done():
 			return fmt.Errorf("%w: %s", replica.ErrStopped, err.Error())
-		case <-time.After(callPause):
+		case <-time.After(callBackoff):
 		}
 	}
 }
@@ -200,10 +200,10 @@ func (n *Node) MetadataLeader() transport.NodeID {
 
 // callMetadata calls the metadata leader, and waits until this node has applied everything that the
 // leader had applied when it responded.
-func (n *Node) callMetadata(ctx context.Context, method uint8, body []byte) (proposed, error) {
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+func (n *Node) callMetadata(ctx context.Context, method uint8, body []byte) (leaderResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	var response proposed
+	var response leaderResponse
 	reply, err := n.callLeader(ctx, method, body)
 	if err != nil {
 		return response, err
@@ -232,7 +232,7 @@ func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byt
 	defer cancel()
 	routes := n.routesToLeader(leader, method, body)
 	results := make(chan result, len(routes))
-	check := time.NewTicker(callPause)
+	check := time.NewTicker(callBackoff)
 	defer check.Stop()
 	var hedgeAt time.Time
 	for pending, err := 0, errNoLeader; ; {
@@ -251,7 +251,7 @@ func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byt
 		case r := <-results:
 			switch unsupported := isUnsupported(r.err, method); {
 			case unsupported && len(routes) < cap(results)-1:
-				return nil, fmt.Errorf("%w: %w", errSeveralRoutes, r.err)
+				return nil, fmt.Errorf("%w: %w", errMultipleRoutes, r.err)
 			case unsupported || r.err == nil:
 				return r.reply, r.err
 			}
@@ -295,7 +295,7 @@ func (n *Node) routesToLeader(leader transport.NodeID, method uint8, body []byte
 func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var result metadata.Result
 	var err error
-	if method == callConfirm {
+	if method == callReadIndex {
 		err = n.metadata.ReadIndex(ctx)
 	} else {
 		result, err = n.serveProposal(ctx, method, body)
@@ -304,8 +304,8 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 	if err != nil && !unknown {
 		return nil, err
 	}
-	response := proposed{Index: uint64(n.metadata.Applied()), StartNumber: result.ProducerIDBlock, Unknown: unknown}
-	response.refuse(result.Rejected)
+	response := leaderResponse{Index: uint64(n.metadata.Applied()), ProducerIDBlock: result.ProducerIDBlock, Unknown: unknown}
+	response.setRejection(result.Rejected)
 	return json.Marshal(response)
 }
 

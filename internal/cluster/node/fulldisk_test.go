@@ -20,7 +20,7 @@ import (
 )
 
 // tight is for a disk of some MiB: segments of 64 batches of text16.
-func tight() Config {
+func smallDiskConfig() Config {
 	cfg := config
 	cfg.Settings.SegmentEntries = 64
 	cfg.Settings.DiskLowWaterBytes, cfg.Settings.DiskReserveBytes = 256<<10, 256<<10
@@ -35,7 +35,7 @@ func smallDisk() *memfs.FS {
 }
 
 // openTight opens a node and waits until it has its reserve.
-func openTight(t testing.TB, mem *memfs.FS, cfg Config) *Node {
+func openWithReserve(t testing.TB, mem *memfs.FS, cfg Config) *Node {
 	t.Helper()
 	n := openWith(t, mem, cfg)
 	advance(time.Second)
@@ -91,10 +91,10 @@ func checkSpace(t testing.TB, mem *memfs.FS, least int64) {
 // The disk fills up by what is produced. Batches are refused before anything is written and before the disk is really full;
 // retries of stored ones, reads, DeleteRecords and the deletion of topics go on; and what they free lets the refused
 // batch in, once, without a restart.
-func TestDiskFillsUp(t *testing.T) {
+func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
-		n := openTight(t, mem, tight())
+		n := openWithReserve(t, mem, smallDiskConfig())
 		defer closeNode(t, n)
 		id := producerID(t, n)
 		other, topic := create(t, n, "other", 1), create(t, n, "payments", 1)
@@ -139,12 +139,12 @@ func TestDiskFillsUp(t *testing.T) {
 
 // Somebody else fills the disk, so that a write fails in its middle. What was accepted is kept and finished when there
 // is room: nothing is failed, nothing is stored twice, nothing ends. The reserve is that room, the first time.
-func TestDiskIsFilled(t *testing.T) {
+func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
-		cfg := tight()
+		cfg := smallDiskConfig()
 		cfg.Settings.DiskLowWaterBytes = 1 // so that batches go on until a write fails
-		n := openTight(t, mem, cfg)
+		n := openWithReserve(t, mem, cfg)
 		defer closeNode(t, n)
 		w := &diskFiller{mem: mem}
 		id := producerID(t, n)
@@ -174,19 +174,19 @@ func TestDiskIsFilled(t *testing.T) {
 }
 
 // testParked has a batch wait for the disk for a while, and lets it be written then.
-func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, answer done) {
+func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack done) {
 	retry := send(t, n, topic, id, waits)
 	if a := await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, replica.ErrDiskFull) {
 		t.Fatalf("a new batch is answered with %+v", a)
 	}
 	advance(time.Minute)
-	if len(answer) > 0 || len(retry) > 0 {
+	if len(ack) > 0 || len(retry) > 0 {
 		t.Fatal("a batch that is not on disk was answered")
 	}
 	readAll(t, n, topic)
 	w.clear(t)
 	advance(2 * diskspace.MinFullDuration)
-	for _, d := range []done{answer, retry} {
+	for _, d := range []done{ack, retry} {
 		if a := <-d; a.Err != nil || a.Base != batch.Offset(waits) {
 			t.Fatalf("the batch that waited: %+v", a)
 		}
@@ -201,12 +201,12 @@ func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id 
 
 // A node is stopped, and started again, while the disk is full and the reserve is used up. The stop does not wait for room.
 // The start does, if it needs any, and goes on by itself.
-func TestRestartOnAFullDisk(t *testing.T) {
+func TestRestartOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
-		cfg := tight()
+		cfg := smallDiskConfig()
 		cfg.Settings.DiskLowWaterBytes = 1
-		n := openTight(t, mem, cfg)
+		n := openWithReserve(t, mem, cfg)
 		w := &diskFiller{mem: mem}
 		id := producerID(t, n)
 		topic := create(t, n, "payments", 1)
@@ -249,13 +249,13 @@ func TestRestartOnAFullDisk(t *testing.T) {
 
 // There is no room to make the partitions of a new topic, in spite of the low-water mark. The topic exists, its partitions
 // answer as a full disk does, and come to be when there is room; or go, when the topic is deleted before.
-func TestNoRoomForATopic(t *testing.T) {
+func TestCreateTopicOnFullDisk(t *testing.T) {
 	for _, removed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := smallDisk()
-			cfg := tight()
+			cfg := smallDiskConfig()
 			cfg.Settings.DiskLowWaterBytes = 1
-			n := openTight(t, mem, cfg)
+			n := openWithReserve(t, mem, cfg)
 			w := &diskFiller{mem: mem}
 			id := producerID(t, n)
 			w.fill(t, 0)
@@ -296,12 +296,12 @@ func TestNoRoomForATopic(t *testing.T) {
 }
 
 // switched is an injector that can be switched on.
-type switched struct {
+type toggledInjector struct {
 	errfs.Injector
 	on atomic.Bool
 }
 
-func (s *switched) Inject(op errfs.Op) error {
+func (s *toggledInjector) Inject(op errfs.Op) error {
 	if s.on.Load() {
 		return s.Injector.Inject(op)
 	}
@@ -310,11 +310,11 @@ func (s *switched) Inject(op errfs.Op) error {
 
 // To remove the files of a topic something has to be written first. When there is no room even for that, they are removed
 // when there is.
-func TestNoRoomToRemoveFiles(t *testing.T) {
+func TestRemovalResumesAfterFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
-		full := &switched{Injector: errfs.PathSuffix("state-0000000000000001.tmp", errfs.On(errfs.OpWrite, errfs.ENOSPC))}
-		n := openWith(t, errfs.Wrap(mem, full), tight())
+		full := &toggledInjector{Injector: errfs.PathSuffix("state-0000000000000001.tmp", errfs.On(errfs.OpWrite, errfs.ENOSPC))}
+		n := openWith(t, errfs.Wrap(mem, full), smallDiskConfig())
 		defer closeNode(t, n)
 		create(t, n, "payments", 3)
 		full.on.Store(true)
@@ -333,10 +333,10 @@ func TestNoRoomToRemoveFiles(t *testing.T) {
 
 // A partition that cannot be made, for any reason but the loss of what was written, does not end the node: it is offline, and
 // made later.
-func TestPartitionIsMadeLater(t *testing.T) {
+func TestFailedPartitionCreationIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bad := &switched{Injector: errfs.On(errfs.OpCreate, errfs.Fail(syscall.EMFILE))}
-		n := openWith(t, errfs.Wrap(memfs.New(), bad), tight())
+		bad := &toggledInjector{Injector: errfs.On(errfs.OpCreate, errfs.Fail(syscall.EMFILE))}
+		n := openWith(t, errfs.Wrap(memfs.New(), bad), smallDiskConfig())
 		defer closeNode(t, n)
 		id := producerID(t, n)
 		bad.on.Store(true)
@@ -357,12 +357,12 @@ func TestPartitionIsMadeLater(t *testing.T) {
 }
 
 // When the disk fills up, retention does not wait for its time: what has expired makes room at once.
-func TestRetentionMakesRoom(t *testing.T) {
+func TestFullDiskTriggersRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
-		cfg := tight()
+		cfg := smallDiskConfig()
 		cfg.Settings.RetentionInterval, cfg.Settings.Retention = 1000*time.Hour, time.Hour
-		n := openTight(t, mem, cfg)
+		n := openWithReserve(t, mem, cfg)
 		defer closeNode(t, n)
 		id, topic := producerID(t, n), create(t, n, "payments", 1)
 		for i := range batch.Sequence(200) {
@@ -382,8 +382,8 @@ func TestRetentionMakesRoom(t *testing.T) {
 }
 
 // A start that meets a full disk, in the state file or in raft0, uses the reserve.
-func TestReserveIsForTheStart(t *testing.T) {
-	for _, suffix := range []string{"state-0000000000000001", groupName(raft0) + "/00000000000000000002.log"} {
+func TestStartOnFullDiskUsesReserve(t *testing.T) {
+	for _, suffix := range []string{"state-0000000000000001", groupName(metadataGroup) + "/00000000000000000002.log"} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := memfs.New()
 			n := open(t, mem, 1)
@@ -396,7 +396,7 @@ func TestReserveIsForTheStart(t *testing.T) {
 			closeNode(t, n)
 			full := errfs.OnIndex(0, errfs.ENOSPC)
 			given := false
-			n = open(t, errfs.Wrap(left, both{
+			n = open(t, errfs.Wrap(left, injectorPair{
 				errfs.PathSuffix(suffix, errfs.On(errfs.OpWrite, full)),
 				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, onOp(func(errfs.Op) { given = true }))),
 			}), 1)
@@ -409,7 +409,7 @@ func TestReserveIsForTheStart(t *testing.T) {
 }
 
 // both asks two injectors.
-type both [2]errfs.Injector
+type injectorPair [2]errfs.Injector
 
-func (b both) Inject(op errfs.Op) error { return errors.Join(b[0].Inject(op), b[1].Inject(op)) }
-func (b both) String() string           { return b[0].String() + ", " + b[1].String() }
+func (b injectorPair) Inject(op errfs.Op) error { return errors.Join(b[0].Inject(op), b[1].Inject(op)) }
+func (b injectorPair) String() string           { return b[0].String() + ", " + b[1].String() }

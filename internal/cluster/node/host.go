@@ -16,12 +16,12 @@ type host struct {
 	group  seglog.GroupID
 	logger *slog.Logger // names the partition
 
-	mu   sync.Mutex
-	said map[string]bool // the damage that was logged, at most damagesSaid
+	mu     sync.Mutex
+	logged map[string]bool // the damage that was logged, at most damagesSaid
 }
 
 // damagesSaid is how many different places of damage in one partition the log tells.
-const damagesSaid = 100
+const maxCorruptionLogs = 100
 
 var _ replica.Host = (*host)(nil)
 
@@ -32,7 +32,7 @@ func (h *host) DiskFull() bool { return h.node.space.Full() }
 // the topic's deletion implies a View that shows the deletion, while the replica may still be open.
 func (h *host) MetadataStale() bool {
 	n := h.node
-	return n.cluster.several() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
+	return n.cluster.multiNode() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
 }
 
 // ProducerExpirationMin implements replica.Host.
@@ -73,13 +73,13 @@ func (h *host) ReportCorruption(err error) {
 	text := err.Error()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.said[text] || len(h.said) == damagesSaid {
+	if h.logged[text] || len(h.logged) == maxCorruptionLogs {
 		return
 	}
-	if h.said == nil {
-		h.said = make(map[string]bool)
+	if h.logged == nil {
+		h.logged = make(map[string]bool)
 	}
-	h.said[text] = true
+	h.logged[text] = true
 	h.logger.Error("stored data is damaged", "error", err)
 }
 

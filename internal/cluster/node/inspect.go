@@ -79,23 +79,23 @@ func (n *Node) inspect() (Inspection, error) {
 	if err := n.lockExisting(); err != nil {
 		return result, err
 	}
-	unread := n.readFounders()
+	foundersErr := n.readFounders()
 	result.MultiNode = len(n.cluster.founders) > 1
 	state, report, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
-	if isDamage(err) {
+	if isCorruption(err) {
 		result.Problems = []string{err.Error()}
 		return result, nil
 	}
 	if err != nil {
 		return result, err
 	}
-	n.use(state, report.SameBoot)
+	n.setState(state, report.SameBoot)
 	result.Cluster, result.Node = n.ClusterID(), n.NodeID()
-	if isDamage(unread) {
-		result.Problems = []string{unread.Error()}
+	if isCorruption(foundersErr) {
+		result.Problems = []string{foundersErr.Error()}
 		return result, nil
-	} else if unread != nil {
-		return result, unread
+	} else if foundersErr != nil {
+		return result, foundersErr
 	}
 	view, err := n.readTopics()
 	if isNewer(err) {
@@ -103,7 +103,7 @@ func (n *Node) inspect() (Inspection, error) {
 	}
 	own := n.inspectGroup(n.metadataConfig())
 	result.Groups = []GroupInspection{own}
-	for _, problem := range []string{own.OpenError, textOf(err)} {
+	for _, problem := range []string{own.OpenError, errorText(err)} {
 		if problem != "" && len(result.Problems) == 0 {
 			result.Problems = []string{"raft0: " + problem}
 		}
@@ -114,7 +114,7 @@ func (n *Node) inspect() (Inspection, error) {
 	return result, nil
 }
 
-func textOf(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
@@ -176,10 +176,10 @@ func (n *Node) readTopics() (*metadata.View, error) {
 }
 
 func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
-	owned := ownedGroups(view)
+	live := liveGroups(view)
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
-			if _, born := n.state.Group(seglog.GroupID(p.Group)); !born {
+			if _, exists := n.state.Group(seglog.GroupID(p.Group)); !exists {
 				if slices.Contains(p.Replicas, n.NodeID()) {
 					result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d is not made yet: a start makes it", t.Name, i))
 				}
@@ -193,19 +193,19 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 	})
 	for _, g := range n.state.Groups() {
 		switch known, _ := n.state.Group(g); {
-		case !known.Live || owned[g]:
+		case !known.Live || live[g]:
 		case view.GroupDeleted(uint64(g)):
 			result.Groups = append(result.Groups, GroupInspection{
-				Group: g, Dir: within(g), Deleted: true, Unfinished: []string{"delete"},
+				Group: g, Dir: relativeGroupDir(g), Deleted: true, Unfinished: []string{"delete"},
 			})
 		default:
-			result.Warnings = append(result.Warnings, within(g)+" belongs to no topic, and to none that was deleted: a start leaves it as it is")
+			result.Warnings = append(result.Warnings, relativeGroupDir(g)+" belongs to no topic, and to none that was deleted: a start leaves it as it is")
 		}
 	}
 }
 
 // within is the directory of a group, within the data directory.
-func within(g seglog.GroupID) string { return filepath.Join(groupsName, groupName(g)) }
+func relativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName, groupName(g)) }
 
 func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
 	result := n.inspectGroup(n.partitionConfig(t, partition))
@@ -215,8 +215,8 @@ func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspect
 
 func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	found := raftlog.Inspect(cfg)
-	result := GroupInspection{Group: cfg.Identity.Group, Dir: within(cfg.Identity.Group)}
-	result.Opens, result.OpenError = found.Err == nil, textOf(found.Err)
+	result := GroupInspection{Group: cfg.Identity.Group, Dir: relativeGroupDir(cfg.Identity.Group)}
+	result.Opens, result.OpenError = found.Err == nil, errorText(found.Err)
 	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)

@@ -38,13 +38,13 @@ func (l *lease) valid() bool { return int64(elapsed(l.epoch)) < l.expiry.Load() 
 
 // MetadataCurrent reports whether Topics shows every change that was committed more than 5 s ago.
 // While it is false the node's partitions reject writes. It does not block.
-func (n *Node) MetadataCurrent() bool { return !n.cluster.several() || n.lease.valid() }
+func (n *Node) MetadataCurrent() bool { return !n.cluster.multiNode() || n.lease.valid() }
 
 // renewLease confirms the metadata until the node is closed.
 func (n *Node) renewLease() {
 	lapsed := false
 	n.repeat(leaseRenewal, nil, func() {
-		ctx, cancel := context.WithTimeout(n.running, callPatience)
+		ctx, cancel := context.WithTimeout(n.running, callTimeout)
 		defer cancel()
 		err := n.refresh(ctx)
 		switch valid := n.lease.valid(); {

@@ -16,7 +16,7 @@ import (
 
 // roles waits until the nodes know each other, and returns the places of the metadata leader and of
 // its two followers.
-func (c *crew) roles() (leader, follower, third int) {
+func (c *testCluster) roles() (leader, follower, third int) {
 	c.t.Helper()
 	advance(2 * statusInterval)
 	leader = int(c.nodes[0].MetadataLeader()) - 1
@@ -24,7 +24,7 @@ func (c *crew) roles() (leader, follower, third int) {
 }
 
 // createOn creates a topic of one partition with replicas at these places, the leader first.
-func (c *crew) createOn(name string, settings map[string]string, places ...int) *metadata.Topic {
+func (c *testCluster) createOn(name string, settings map[string]string, places ...int) *metadata.Topic {
 	c.t.Helper()
 	var replicas []int32
 	for _, i := range places {
@@ -34,12 +34,12 @@ func (c *crew) createOn(name string, settings map[string]string, places ...int) 
 }
 
 // linkFaults are the ways in which the link between a follower and the metadata leader fails.
-var linkFaults = map[string]func(c *crew, leader, follower string){
-	"to the leader":   func(c *crew, leader, follower string) { c.wires.hold(follower, leader) },
-	"from the leader": func(c *crew, leader, follower string) { c.wires.hold(leader, follower) },
-	"both ways": func(c *crew, leader, follower string) {
-		c.wires.hold(follower, leader)
-		c.wires.hold(leader, follower)
+var linkFaults = map[string]func(c *testCluster, leader, follower string){
+	"to the leader":   func(c *testCluster, leader, follower string) { c.net.hold(follower, leader) },
+	"from the leader": func(c *testCluster, leader, follower string) { c.net.hold(leader, follower) },
+	"both ways": func(c *testCluster, leader, follower string) {
+		c.net.hold(follower, leader)
+		c.net.hold(leader, follower)
 	},
 }
 
@@ -49,7 +49,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 	for name, fail := range linkFaults {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, 3)
+				c := startCluster(t, 3)
 				defer c.stopAll()
 				leader, follower, _ := c.roles()
 				topic := c.createOn("payments", nil, follower)
@@ -63,7 +63,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 						t.Fatalf("the lease expired %v after the link failed", elapsed)
 					}
 				}
-				if got := c.sees(follower, "payments").Settings["retention.ms"]; got != "-1" {
+				if got := c.awaitTopic(follower, "payments").Settings["retention.ms"]; got != "-1" {
 					t.Errorf("retention.ms = %q, want -1", got)
 				}
 				c.createOn("orders", nil, follower)
@@ -80,10 +80,10 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 	for _, segmentEntries := range []int{1 << 20, 4} {
 		t.Run(fmt.Sprintf("%d entries a segment", segmentEntries), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, 3)
+				c := startCluster(t, 3)
 				defer c.stopAll()
 				c.stopAll()
-				c.change = func(cfg *Config) { cfg.Settings.SegmentEntries = segmentEntries }
+				c.configure = func(cfg *Config) { cfg.Settings.SegmentEntries = segmentEntries }
 				c.startAll()
 				leader, follower, _ := c.roles()
 				c.stop(follower)
@@ -103,8 +103,8 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 				if got := len(c.nodes[follower].Topics().All()); got != 13 {
 					t.Errorf("%d topics, want 13", got)
 				}
-				fromSnapshot := len(filesOf(t, c.fs[follower], raft0, ".log")) > 0 &&
-					!strings.HasSuffix(filesOf(t, c.fs[follower], raft0, ".log")[0], "00000002.log")
+				fromSnapshot := len(filesOf(t, c.fs[follower], metadataGroup, ".log")) > 0 &&
+					!strings.HasSuffix(filesOf(t, c.fs[follower], metadataGroup, ".log")[0], "00000002.log")
 				if want := segmentEntries == 4; fromSnapshot != want {
 					t.Errorf("log begins at a snapshot: %t, want %t", fromSnapshot, want)
 				}
@@ -136,13 +136,13 @@ func TestChunksOutOfOrderAreRejected(t *testing.T) {
 
 // Losing the metadata leader, by a crash or a freeze, never interrupts the others' leases.
 func TestLeaseOutlastsMetadataFailover(t *testing.T) {
-	for name, lose := range map[string]func(c *crew, leader int) (undo func()){
-		"killed": func(c *crew, leader int) func() { c.kill(leader); return func() {} },
-		"frozen": func(c *crew, leader int) func() { return c.wires.freeze(c.founders[leader]) },
+	for name, lose := range map[string]func(c *testCluster, leader int) (undo func()){
+		"killed": func(c *testCluster, leader int) func() { c.kill(leader); return func() {} },
+		"frozen": func(c *testCluster, leader int) func() { return c.net.freeze(c.founders[leader]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, 3)
+				c := startCluster(t, 3)
 				defer c.stopAll()
 				leader, follower, third := c.roles()
 				defer lose(c, leader)()
@@ -163,13 +163,13 @@ func deleteAndFence(ctx context.Context, n *Node, topic *metadata.Topic) error {
 // When the deletion of a topic, or the creation of its successor, has been acknowledged, an isolated
 // node accepts no more writes to it, not even in the moment when it rejoins.
 func TestDeletionFencesAnIsolatedNode(t *testing.T) {
-	for name, replace := range map[string]func(c *crew, i int, topic *metadata.Topic){
-		"deletion": func(c *crew, i int, topic *metadata.Topic) {
+	for name, replace := range map[string]func(c *testCluster, i int, topic *metadata.Topic){
+		"deletion": func(c *testCluster, i int, topic *metadata.Topic) {
 			if err := deleteAndFence(c.t.Context(), c.nodes[i], topic); err != nil {
 				c.t.Fatal(err)
 			}
 		},
-		"creation after a deletion that timed out": func(c *crew, i int, topic *metadata.Topic) {
+		"creation after a deletion that timed out": func(c *testCluster, i int, topic *metadata.Topic) {
 			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 			defer cancel()
 			if err := deleteAndFence(ctx, c.nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
@@ -180,12 +180,12 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, 3)
+				c := startCluster(t, 3)
 				defer c.stopAll()
 				leader, follower, _ := c.roles()
 				n, topic := c.nodes[follower], c.createOn("payments", nil, follower)
 				id := producerID(t, n)
-				c.wires.cut(c.founders[follower])
+				c.net.isolate(c.founders[follower])
 				if a := produceAt(t, n, topic, 0, id, 0); a.Err != nil {
 					t.Fatalf("within the lease: %v", a.Err)
 				}
@@ -193,8 +193,8 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, replica.ErrNotLeader) || n.Stats().MetadataCurrent {
 					t.Errorf("write to the deleted topic: %+v", a)
 				}
-				c.wires.join(c.founders[follower])
-				becomes(t, "a new lease", n.MetadataCurrent)
+				c.net.reconnect(c.founders[follower])
+				eventually(t, "a new lease", n.MetadataCurrent)
 				if h := (&host{node: n, group: 1}); !h.MetadataStale() {
 					t.Error("a replica of the deleted topic that is still open would accept writes")
 				}
@@ -206,7 +206,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 // Deleting and creating a topic again waits for no lease while all nodes respond.
 func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.roles()
 		for i := range 6 {
@@ -232,7 +232,7 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 	for name, fail := range linkFaults {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, 3)
+				c := startCluster(t, 3)
 				defer c.stopAll()
 				leader, follower, _ := c.roles()
 				topic := c.createOn("payments", nil, leader)
@@ -240,27 +240,27 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 					return metadata.Change{Set: metadata.Settings{"retention.ms": value}}
 				}
 				n, command := c.nodes[follower], &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: set("1000")}
-				c.sees(follower, topic.Name)
-				f := forwarded{command: command, encoded: metadata.Encode(command), after: n.metadata.Applied()}
+				c.awaitTopic(follower, topic.Name)
+				f := forwardedCommand{command: command, encoded: metadata.Encode(command), after: n.metadata.Applied()}
 				fail(c, c.founders[leader], c.founders[follower])
 				first := make(chan struct{})
 				go func() {
 					defer close(first)
 					_, _ = n.attempt(t.Context(), &f) // may time out
 				}()
-				becomes(t, "the first change", func() bool { return c.sees(leader, topic.Name).Settings["retention.ms"] == "1000" })
+				eventually(t, "the first change", func() bool { return c.awaitTopic(leader, topic.Name).Settings["retention.ms"] == "1000" })
 				if err := c.nodes[leader].AlterTopic(t.Context(), topic, set("-1")); err != nil {
 					t.Fatal(err)
 				}
-				c.wires.hold(c.founders[leader], c.founders[follower])()
-				c.wires.hold(c.founders[follower], c.founders[leader])()
+				c.net.hold(c.founders[leader], c.founders[follower])()
+				c.net.hold(c.founders[follower], c.founders[leader])()
 				<-first
 				c.kill(leader) // the retry goes to another leader
 				err := n.retryAtLeader(t.Context(), func(ctx context.Context) error {
 					_, err := n.attempt(ctx, &f)
 					return err
 				})
-				if got := c.sees(follower, topic.Name).Settings["retention.ms"]; err != nil || got != "-1" {
+				if got := c.awaitTopic(follower, topic.Name).Settings["retention.ms"]; err != nil || got != "-1" {
 					t.Errorf("after the retry: retention.ms = %s, %v; want -1", got, err)
 				}
 			})
@@ -279,7 +279,7 @@ func TestUnsupportedMethodIsRecognized(t *testing.T) {
 // Peer requests that are too short, or that would relay a call twice, fail.
 func TestMalformedCallsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
 		for method, bodies := range map[uint8][][]byte{
 			callProposeOnce: {nil, make([]byte, 7)},
@@ -288,7 +288,7 @@ func TestMalformedCallsAreRejected(t *testing.T) {
 			callRelay:       {make([]byte, 4), relayRequest(3, callRelay, nil), relayRequest(toLeader, callPropose, nil)},
 		} {
 			for _, body := range bodies {
-				if _, err := (peering{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, errMalformedCall) {
+				if _, err := (peerHandler{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, errMalformedCall) {
 					t.Errorf("method %d, body %x: %v", method, body, err)
 				}
 			}

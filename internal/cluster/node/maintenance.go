@@ -11,34 +11,34 @@ const (
 	// retryInterval is how often everything is tried again that has failed.
 	retryInterval = time.Minute
 	// reliefInterval is how often the number of producers is compared with the node's cap.
-	reliefInterval = time.Second
+	evictionInterval = time.Second
 	// reliefPause is the pause after a round that found nobody to evict, as a part of the age at which there can be one.
-	reliefPause = 16
+	evictionBackoffDivisor = 16
 )
 
 // keepHouse has all replicas do what is due now and then, until the node is closed.
-func (n *Node) keepHouse() {
-	retry, relief := time.NewTicker(retryInterval), time.NewTicker(reliefInterval)
+func (n *Node) runMaintenance() {
+	retry, eviction := time.NewTicker(retryInterval), time.NewTicker(evictionInterval)
 	defer retry.Stop()
-	defer relief.Stop()
-	var r reliever
+	defer eviction.Stop()
+	var r producerEvictor
 	for {
 		select {
 		case <-n.running.Done():
 			return
 		case <-retry.C:
-			n.doChores(replica.TaskRetrySnapshots)
-			n.retireLeaders()
+			n.scheduleOnAll(replica.TaskRetrySnapshots)
+			n.pruneLeaders()
 			n.deletions.prune()
 			n.resume()
-		case now := <-relief.C:
-			r.relieve(n, now)
+		case now := <-eviction.C:
+			r.step(n, now)
 		}
 	}
 }
 
 // repeat runs a task at each interval, and whenever wanted is signalled, until the node is closed.
-func (n *Node) repeat(interval time.Duration, wanted <-chan struct{}, task func()) {
+func (n *Node) repeat(interval time.Duration, trigger <-chan struct{}, task func()) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
@@ -46,7 +46,7 @@ func (n *Node) repeat(interval time.Duration, wanted <-chan struct{}, task func(
 		case <-n.running.Done():
 			return
 		case <-ticker.C:
-		case <-wanted:
+		case <-trigger:
 		}
 		task()
 	}
@@ -61,10 +61,10 @@ func signal(c chan<- struct{}) {
 }
 
 // doChores asks every replica to do chores. It does not wait for any of them.
-func (n *Node) doChores(chores replica.MaintenanceTask) {
-	n.metadata.ScheduleMaintenance(chores)
+func (n *Node) scheduleOnAll(tasks replica.MaintenanceTask) {
+	n.metadata.ScheduleMaintenance(tasks)
 	for _, p := range n.placer.replicas() {
-		p.ScheduleMaintenance(chores)
+		p.ScheduleMaintenance(tasks)
 	}
 }
 
@@ -74,46 +74,46 @@ func (n *Node) doChores(chores replica.MaintenanceTask) {
 // A partition only tells how long its least recently used producer has been idle, as of its last look, and it looks when
 // it is asked to expire or evict some. So this goes in rounds: in the first all look, in each that follows those go that
 // were idle for at least 7/8 of the longest time that any partition tells.
-type reliever struct {
-	active bool
-	looked bool      // all have been asked to look since active
-	next   time.Time // no round before
+type producerEvictor struct {
+	active  bool
+	scanned bool      // all have been asked to look since active
+	next    time.Time // no round before
 }
 
-func (r *reliever) relieve(n *Node, now time.Time) {
-	have, most := n.producers.Load(), int64(n.cfg.Settings.ProducersPerNode)
-	surplus := have - most*90/100
-	if r.active = surplus > 0 && (r.active || have > most*95/100); !r.active {
-		r.looked = false
+func (r *producerEvictor) step(n *Node, now time.Time) {
+	count, limit := n.producers.Load(), int64(n.cfg.Settings.ProducersPerNode)
+	surplus := count - limit*90/100
+	if r.active = surplus > 0 && (r.active || count > limit*95/100); !r.active {
+		r.scanned = false
 		return
 	}
 	if now.Before(r.next) {
 		return
 	}
-	if !r.looked {
-		r.looked = true
-		n.doChores(replica.TaskExpireProducers)
+	if !r.scanned {
+		r.scanned = true
+		n.scheduleOnAll(replica.TaskExpireProducers)
 		return
 	}
 	minAge := n.settings().ProducerEvictionMinAge
-	candidates, idle := idlest(n.candidates(), minAge)
+	candidates, idle := idlest(n.evictionCandidates(), minAge)
 	if len(candidates) == 0 {
-		r.next = now.Add(minAge / reliefPause)
+		r.next = now.Add(minAge / evictionBackoffDivisor)
 		return
 	}
-	var among int64
+	var total int64
 	for _, c := range candidates {
-		among += int64(c.producers)
+		total += int64(c.producers)
 	}
 	for _, c := range candidates {
 		// In proportion to what it has, rounded up: how many of them were idle for so long only the partition knows.
-		share := (surplus*int64(c.producers) + among - 1) / among
+		share := (surplus*int64(c.producers) + total - 1) / total
 		c.partition.EvictIdle(idle, int(share))
 	}
 }
 
 // candidate is a partition that has producers to evict, as far as it tells.
-type candidate struct {
+type evictionCandidate struct {
 	partition *replica.Replica
 	oldest    time.Duration // idle time of the least recently used one
 	producers int
@@ -121,11 +121,11 @@ type candidate struct {
 
 // candidates returns what all partitions that can forget somebody tell of their producers. One that is offline cannot, and
 // its oldest must not set the age that the others' are measured by.
-func (n *Node) candidates() []candidate {
-	var all []candidate
+func (n *Node) evictionCandidates() []evictionCandidate {
+	var all []evictionCandidate
 	for _, p := range n.placer.replicas() {
 		if s := p.Status(); s.Ready {
-			all = append(all, candidate{p, s.OldestIdle, s.Producers})
+			all = append(all, evictionCandidate{p, s.OldestIdle, s.Producers})
 		}
 	}
 	return all
@@ -133,10 +133,10 @@ func (n *Node) candidates() []candidate {
 
 // idlest returns those of all partitions whose least recently used producers are about the least recently used ones of
 // them all, and how long these were idle at least: not less than minAge. It reuses all.
-func idlest(all []candidate, minAge time.Duration) ([]candidate, time.Duration) {
+func idlest(all []evictionCandidate, minAge time.Duration) ([]evictionCandidate, time.Duration) {
 	idle := minAge
 	for _, c := range all {
 		idle = max(idle, c.oldest/8*7)
 	}
-	return slices.DeleteFunc(all, func(c candidate) bool { return c.producers == 0 || c.oldest < idle }), idle
+	return slices.DeleteFunc(all, func(c evictionCandidate) bool { return c.producers == 0 || c.oldest < idle }), idle
 }

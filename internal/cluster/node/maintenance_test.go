@@ -15,11 +15,11 @@ import (
 
 // The node remembers no more producers than it may, whatever each partition may. The least recently used ones of all
 // partitions go, none that is too young; a new one is refused, retriably, while all are.
-func TestProducersOfANode(t *testing.T) {
+func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const most, minAge = 40, 10 * time.Minute
+		const limit, minAge = 40, 10 * time.Minute
 		cfg := config
-		cfg.Settings.ProducersPerNode = most
+		cfg.Settings.ProducersPerNode = limit
 		cfg.Settings.ProducerExpiration, cfg.Settings.ProducerEvictionMinAge = 100*time.Hour, minAge
 		fs := memfs.New()
 		n := openWith(t, fs, cfg)
@@ -37,7 +37,7 @@ func TestProducersOfANode(t *testing.T) {
 				t.Fatalf("the steady producer, batch %d: %v", i, a.Err)
 			}
 			advance(time.Minute)
-			if have := n.producers.Load(); have > most*95/100 || i > most && have < most*80/100 {
+			if have := n.producers.Load(); have > limit*95/100 || i > limit && have < limit*80/100 {
 				t.Fatalf("%d producers are remembered after %d", have, i)
 			}
 		}
@@ -50,7 +50,7 @@ func TestProducersOfANode(t *testing.T) {
 		if a := produce(t, n, topics[0], first, 7); a.Err != nil {
 			t.Fatalf("the oldest producer is not forgotten: %+v", a)
 		}
-		testCap(t, n, topics, first+200)
+		testProducerLimit(t, n, topics, first+200)
 		held := n.producers.Load()
 		deleteTopic(t, n, "b")
 		if left := n.producers.Load(); left >= held || left < 2 {
@@ -70,12 +70,12 @@ func TestProducersOfANode(t *testing.T) {
 }
 
 // testCap has more new producers come than the node may remember before any is old enough.
-func testCap(t *testing.T, n *Node, topics []*metadata.Topic, next batch.ProducerID) {
-	refused := 0
+func testProducerLimit(t *testing.T, n *Node, topics []*metadata.Topic, next batch.ProducerID) {
+	rejected := 0
 	for i := range batch.ProducerID(n.cfg.Settings.ProducersPerNode) {
 		switch a := produce(t, n, topics[i%2], next+i, 0); {
 		case errors.Is(a.Err, replica.ErrTooManyProducers):
-			refused++
+			rejected++
 		case a.Err != nil:
 			t.Fatal(a.Err)
 		}
@@ -84,7 +84,7 @@ func testCap(t *testing.T, n *Node, topics []*metadata.Topic, next batch.Produce
 			t.Fatalf("%d producers are remembered", have)
 		}
 	}
-	if refused == 0 {
+	if rejected == 0 {
 		t.Fatal("none is refused")
 	}
 	advance(2 * n.cfg.Settings.ProducerEvictionMinAge)
@@ -94,9 +94,9 @@ func testCap(t *testing.T, n *Node, topics []*metadata.Topic, next batch.Produce
 }
 
 // Expiry and retention are looked for as often as they are to be, without anybody producing.
-func TestChores(t *testing.T) {
+func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := small()
+		cfg := smallSegments()
 		cfg.Settings.ProducerExpiryInterval, cfg.Settings.RetentionInterval = 10*time.Minute, 30*time.Minute
 		cfg.Settings.ProducerExpiration, cfg.Settings.Retention = time.Hour, 5*time.Hour
 		fs := memfs.New()
@@ -129,25 +129,25 @@ func TestChores(t *testing.T) {
 }
 
 // A partition that is offline has nobody to give, and does not say how old those of the others must be.
-func TestOfflineIsNoCandidate(t *testing.T) {
+func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	create(t, n, "a", 2)
 	topic := create(t, n, "b", 1)
-	if got := len(n.candidates()); got != 3 {
+	if got := len(n.evictionCandidates()); got != 3 {
 		t.Errorf("%d candidates", got)
 	}
 	b, _ := n.placer.find(topic.ID, 0)
 	before := b.partitions[0].replica.Swap(replica.OpenOffline(1, errors.New("input/output error")))
 	defer b.partitions[0].replica.Store(before)
-	if got := len(n.candidates()); got != 2 {
+	if got := len(n.evictionCandidates()); got != 2 {
 		t.Errorf("%d candidates, with one partition offline", got)
 	}
 }
 
 // The reliever leaves those alone that have nobody old enough, and takes from the others in proportion.
 func TestIdlest(t *testing.T) {
-	c := []candidate{{nil, 10 * time.Hour, 5}, {nil, 9 * time.Hour, 1}, {nil, 8 * time.Hour, 1}, {nil, 0, 7}, {nil, 10 * time.Hour, 0}}
+	c := []evictionCandidate{{nil, 10 * time.Hour, 5}, {nil, 9 * time.Hour, 1}, {nil, 8 * time.Hour, 1}, {nil, 0, 7}, {nil, 10 * time.Hour, 0}}
 	got, idle := idlest(slices.Clone(c), time.Hour)
 	if want := 10 * time.Hour / 8 * 7; idle != want || !slices.Equal(got, c[:2]) {
 		t.Errorf("%v of %v", got, idle)

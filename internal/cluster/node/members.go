@@ -14,28 +14,28 @@ import (
 const tickInterval = 100 * time.Millisecond
 
 // members are the replicas here of groups of several: those that exchange messages with other nodes, and tick.
-type members struct {
+type memberSet struct {
 	mu      sync.RWMutex
 	byGroup map[seglog.GroupID]replica.Member
 	list    []replica.Member // of byGroup; nil when it is to be made
 }
 
-func (m *members) init() { m.byGroup = make(map[seglog.GroupID]replica.Member) }
+func (m *memberSet) init() { m.byGroup = make(map[seglog.GroupID]replica.Member) }
 
-func (m *members) join(g seglog.GroupID, r replica.Member) {
+func (m *memberSet) add(g seglog.GroupID, r replica.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.byGroup[g], m.list = r, nil
 }
 
-func (m *members) leave(g seglog.GroupID) {
+func (m *memberSet) remove(g seglog.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.byGroup, g)
 	m.list = nil
 }
 
-func (m *members) of(g seglog.GroupID) (replica.Member, bool) {
+func (m *memberSet) get(g seglog.GroupID) (replica.Member, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	r, ok := m.byGroup[g]
@@ -43,7 +43,7 @@ func (m *members) of(g seglog.GroupID) (replica.Member, bool) {
 }
 
 // all returns all members. The list is nobody's to change.
-func (m *members) all() []replica.Member {
+func (m *memberSet) all() []replica.Member {
 	m.mu.RLock()
 	list := m.list
 	m.mu.RUnlock()

@@ -15,7 +15,7 @@ import (
 )
 
 // raft0 is the group that holds the cluster's metadata.
-const raft0 = 0
+const metadataGroup = 0
 
 // ErrNotReady: the node has no start number at the moment, so it cannot give out a producer id; it is on its way.
 var ErrNotReady = errors.New("no producer ids available yet")
@@ -24,7 +24,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	cfg := n.metadataConfig()
 	logger := n.env.Logger.With("group", "raft0")
 	var log *raftlog.Log
-	err := n.withRoom(func() (err error) {
+	err := n.retryWithReserve(func() (err error) {
 		log, err = n.openGroup(cfg, logger)
 		return err
 	})
@@ -32,21 +32,21 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		return err
 	}
 	deleted := func(t *metadata.Topic) {
-		n.removal.noteDeletion(log.AppliedIndex())
-		n.deleted(t)
+		n.removal.recordDeletion(log.AppliedIndex())
+		n.topicDeleted(t)
 	}
-	replicaConfig := n.replicaConfig(log, raft0, n.governors(), logger)
-	if n.cluster.several() {
+	replicaConfig := n.replicaConfig(log, metadataGroup, n.metadataVoters(), logger)
+	if n.cluster.multiNode() {
 		replicaConfig.Peers = metadataPeers{n}
 	}
 	n.metadata, err = replica.OpenMetadata(cfg.Identity.Replica, replicaConfig,
-		replica.Listener{Topic: n.changed, Deleted: deleted, Nodes: n.obey, Snapshot: n.deletions.noteSnapshot})
+		replica.Listener{Topic: n.topicChanged, Deleted: deleted, Nodes: n.applyBrokerSettings, Snapshot: n.deletions.recordSnapshot})
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
-	if n.cluster.several() {
-		n.members.join(raft0, n.metadata)
-		n.governs.Store(true)
+	if n.cluster.multiNode() {
+		n.members.add(metadataGroup, n.metadata)
+		n.metadataOpen.Store(true)
 		n.tasks.Go(n.renewLease)
 	}
 	return n.metadata.WaitOpen(ctx)
@@ -54,14 +54,14 @@ func (n *Node) openMetadata(ctx context.Context) error {
 
 // startRun gets this run's start number, and founds the cluster first, if it is new. Of several nodes that do so at the same
 // time one does, and all may go on. In a cluster of several it waits for a majority.
-func (n *Node) startRun(ctx context.Context) error {
-	defer n.tellWaiting()()
+func (n *Node) register(ctx context.Context) error {
+	defer n.logWhileWaiting()()
 	for {
-		err := n.takeStartNumber(ctx)
+		err := n.acquireProducerIDBlock(ctx)
 		if !errors.Is(err, metadata.ErrNoCluster) {
 			return err
 		}
-		first, err := n.drawFirstStartNumber()
+		first, err := n.randomFirstBlock()
 		if err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (n *Node) startRun(ctx context.Context) error {
 
 // drawFirstStartNumber draws from 1 to FirstStartNumberMax, evenly: a cluster that is made again in the same place must
 // not give out the ids of the one before.
-func (n *Node) drawFirstStartNumber() (uint32, error) {
+func (n *Node) randomFirstBlock() (uint32, error) {
 	for {
 		var b [4]byte
 		if _, err := io.ReadFull(n.env.Random, b[:]); err != nil {
@@ -89,7 +89,7 @@ func (n *Node) drawFirstStartNumber() (uint32, error) {
 	}
 }
 
-func (n *Node) takeStartNumber(ctx context.Context) error {
+func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
 	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack}
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
 		return fmt.Errorf("draw a nonce: %w", err)
@@ -111,7 +111,7 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 	if n.renewing.CompareAndSwap(false, true) {
 		n.tasks.Go(func() {
 			defer n.renewing.Store(false)
-			if err := n.takeStartNumber(n.running); err != nil {
+			if err := n.acquireProducerIDBlock(n.running); err != nil {
 				n.env.Logger.Error("no producer ids left", "error", err)
 			}
 		})
@@ -124,7 +124,7 @@ func (n *Node) Brokers() []metadata.Broker { return n.metadata.View().Brokers() 
 
 // Up reports whether a node of the cluster is up, as far as this one sees: it is connected to it, or is it.
 func (n *Node) Up(node int32) bool {
-	return node == n.NodeID() || n.cluster.several() && n.cluster.transport.Connected(transport.NodeID(node))
+	return node == n.NodeID() || n.cluster.multiNode() && n.cluster.transport.Connected(transport.NodeID(node))
 }
 
 // Space returns how many bytes can still be written on the disk of the data directory, and how many it has in all.

@@ -16,7 +16,7 @@ import (
 )
 
 // TestNewerBase: a base snapshot whose body only a newer version reads is no damage, and no failure of unknown kind.
-func TestNewerBase(t *testing.T) {
+func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 	for _, c := range []struct {
 		name, group string
 		newer       func(body []byte) []byte
@@ -31,7 +31,7 @@ func TestNewerBase(t *testing.T) {
 			n := open(t, fs, 1)
 			create(t, n, "payments", 1)
 			closeNode(t, n)
-			changeBase(t, fs, filepath.Join(config.Dir, "groups", c.group), c.newer)
+			rewriteSnapshot(t, fs, filepath.Join(config.Dir, "groups", c.group), c.newer)
 			reserve := filepath.Join(config.Dir, diskspace.ReserveFile)
 			if err := fs.Remove(reserve); err != nil && !errors.Is(err, iofs.ErrNotExist) {
 				t.Fatal(err)
@@ -39,14 +39,14 @@ func TestNewerBase(t *testing.T) {
 			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrNewerFormat) {
 				t.Errorf("opened with %v, want ErrNewerFormat", err)
 			}
-			if _, err := fs.Open(reserve); c.group == groupName(raft0) && !errors.Is(err, iofs.ErrNotExist) {
+			if _, err := fs.Open(reserve); c.group == groupName(metadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
 				t.Errorf("a reserve is made in a directory of a newer version: %v", err)
 			}
 		})
 	}
 }
 
-func changeBase(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte) {
+func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte) {
 	t.Helper()
 	base, err := raftlog.ReadSnapshot(fs, filepath.Join(dir, "00000000000000000002.base"))
 	if err != nil {
@@ -60,7 +60,7 @@ func changeBase(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte)
 
 // TestTopicOfNewerRules: a topic that a newer version created, and whose partition was not born before that version
 // ended, stops this one with the class that tells an operator which version to use.
-func TestTopicOfNewerRules(t *testing.T) {
+func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 	fs := memfs.New()
 	e := env(t, fs, 1)
 	fatal := make(chan error, 1)

@@ -39,7 +39,7 @@ var (
 )
 
 // flushers is how many groups are written and synced at the same time: the file system merges what syncs in parallel.
-const flushers = 16
+const flusherCount = 16
 
 // What lies in a data directory, beside the state file and the reserve.
 const (
@@ -51,7 +51,7 @@ const (
 	// The id of a node that founds its own cluster.
 	firstNode = 1
 	// The count of this node's disks: part of each replica's id.
-	diskLife = 1
+	diskGeneration = 1
 )
 
 // Env is everything that a node takes from its surroundings.
@@ -102,40 +102,40 @@ type Config struct {
 
 // Node is a running node.
 type Node struct {
-	env      Env
-	cfg      Config
-	obeyed   atomic.Pointer[settings.Values] // see settings
-	lock     io.Closer
-	state    *raftlog.StateFile
-	sameBoot bool
+	env       Env
+	cfg       Config
+	effective atomic.Pointer[settings.Values] // see settings
+	lock      io.Closer
+	state     *raftlog.StateFile
+	sameBoot  bool
 	// recovered: the state file says that all logs were read back since the machine came up. unread: one could not be.
-	recovered, unread atomic.Bool
-	flushers          *raftlog.Flushers
-	cluster           cluster
-	members           members
-	leaders           *leaders.Table
-	balancer          balancer
-	refreshes         refreshes
-	lease             lease
-	deletions         recentDeletions
-	peers             peerStatuses
-	relay             relay
-	metadata          *replica.Controller
+	recovered, unreadable atomic.Bool
+	flushers              *raftlog.Flushers
+	cluster               cluster
+	members               memberSet
+	leaders               *leaders.Table
+	balancer              balancer
+	refreshes             refreshes
+	lease                 lease
+	deletions             recentDeletions
+	peers                 peerStatuses
+	relay                 relay
+	metadata              *replica.Controller
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
 	// retentionWanted requests a retention check before the next regular one. Its capacity is 1.
-	retentionWanted chan struct{}
+	retentionRequested chan struct{}
 	// producerExpirationMin is the time.Duration that a majority of the nodes last agreed on.
 	producerExpirationMin atomic.Int64
 	// governs: raft0 is open here, so that other nodes may ask what it decides. draining: no leadership is wanted here.
-	governs, draining atomic.Bool
-	ids               metadata.ProducerIDs
-	renewing          atomic.Bool
-	room              room
-	placer            placer
-	removal           removal
-	space             *diskspace.Monitor
-	jobs              background
+	metadataOpen, draining atomic.Bool
+	ids                    metadata.ProducerIDs
+	renewing               atomic.Bool
+	partitionLimit         partitionLimit
+	placer                 placer
+	removal                removal
+	space                  *diskspace.Monitor
+	jobs                   workerPool
 	// producers are those that the partitions remember; see host.
 	producers atomic.Int64
 	// expired and evicted are the producers that were forgotten by entries of replicas here.
@@ -159,9 +159,9 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, metadata.PartitionsMax)
-	n := &Node{env: env, cfg: cfg, forwarding: make(chan struct{}, forwardingMax), retentionWanted: make(chan struct{}, 1)}
+	n := &Node{env: env, cfg: cfg, forwarding: make(chan struct{}, forwardingMax), retentionRequested: make(chan struct{}, 1)}
 	n.lease.epoch = monotonicNow()
-	n.obeyed.Store(&cfg.Settings)
+	n.effective.Store(&cfg.Settings)
 	if err := n.open(ctx); err != nil {
 		return nil, errors.Join(classify(err), n.Close())
 	}
@@ -174,15 +174,15 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.initSpace()
-	if err := n.withRoom(func() error { return n.openState(ctx) }); err != nil {
+	if err := n.retryWithReserve(func() error { return n.openState(ctx) }); err != nil {
 		return err
 	}
-	n.flushers = raftlog.NewFlushers(flushers, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
+	n.flushers = raftlog.NewFlushers(flusherCount, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.start()
 	n.initPartitions()
 	n.tasks.Go(func() { n.space.Run(n.running) })
-	if n.cluster.several() {
+	if n.cluster.multiNode() {
 		n.joinPeers()
 	}
 	if err := n.openMetadata(ctx); err != nil {
@@ -192,11 +192,11 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}
-	if err := n.placer.settled(ctx); err != nil {
+	if err := n.placer.awaitAllOpen(ctx); err != nil {
 		return err
 	}
-	n.tasks.Go(n.keepHouse)
-	n.tasks.Go(func() { n.repeat(n.cfg.Settings.RetentionInterval, n.retentionWanted, n.applyRetention) })
+	n.tasks.Go(n.runMaintenance)
+	n.tasks.Go(func() { n.repeat(n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention) })
 	n.tasks.Go(func() { n.repeat(n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers) })
 	return n.finishRecovery()
 }
@@ -206,33 +206,33 @@ func (n *Node) open(ctx context.Context) error {
 // this run has proposed.
 func (n *Node) openPartitions(ctx context.Context) error {
 	n.placer.start()
-	if !n.cluster.several() {
+	if !n.cluster.multiNode() {
 		if err := n.resumeDeletions(); err != nil {
 			return err
 		}
 	}
-	n.tasks.Go(n.place)
-	if err := n.startRun(ctx); err != nil {
+	n.tasks.Go(n.runPlacer)
+	if err := n.register(ctx); err != nil {
 		return err
 	}
-	if n.cluster.several() {
+	if n.cluster.multiNode() {
 		return n.resumeDeletions()
 	}
 	return nil
 }
 
 func (n *Node) initPartitions() {
-	n.room.init(n.cfg.PartitionsMax)
+	n.partitionLimit.init(n.cfg.PartitionsMax)
 	n.members.init()
 	n.leaders = leaders.New(n.state.Node().Node)
 	n.balancer.init()
-	n.placer.init(n.NodeID(), &n.room)
+	n.placer.init(n.NodeID(), &n.partitionLimit)
 }
 
 // withRoom carries out a step of the start. When the disk is full, the reserve is for that.
-func (n *Node) withRoom(step func() error) error {
+func (n *Node) retryWithReserve(step func() error) error {
 	err := step()
-	if isFull(err) && n.space.ReleaseReserve() {
+	if isDiskFull(err) && n.space.ReleaseReserve() {
 		err = step()
 	}
 	return err
@@ -242,11 +242,11 @@ func (n *Node) withRoom(step func() error) error {
 // entry is judged as after the end of the process alone. It does nothing while some have not been read: those that are tried
 // again, after which it is called again, and those that the disk could not read. One that is damaged was read.
 func (n *Node) finishRecovery() error {
-	if n.recovered.Load() || n.unread.Load() || n.placer.waiting() {
+	if n.recovered.Load() || n.unreadable.Load() || n.placer.hasPostponed() {
 		return nil
 	}
 	err := n.state.FinishRecovery()
-	if isFull(err) {
+	if isDiskFull(err) {
 		n.space.ReportFull(err)
 		return nil
 	}
@@ -279,7 +279,7 @@ func (n *Node) initSpace() {
 		Retry: func() { n.flushers.Retry() },
 		OnFull: func() {
 			if n.ready.Load() {
-				signal(n.retentionWanted) // what has expired since the last look makes room
+				signal(n.retentionRequested) // what has expired since the last look makes room
 			}
 		},
 		OnRecovered: n.resume,
@@ -309,11 +309,11 @@ func (n *Node) openState(ctx context.Context) error {
 	}
 	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
 	if err == nil {
-		n.use(state, report.SameBoot)
+		n.setState(state, report.SameBoot)
 		if report.TruncatedBytes > 0 {
 			n.env.Logger.Info("cut a torn end off the state file", "bytes", report.TruncatedBytes)
 		}
-		return n.confirmIdentity()
+		return n.verifyIdentityOrClose()
 	}
 	if !errors.Is(err, raftlog.ErrNoState) {
 		return err
@@ -325,11 +325,11 @@ func (n *Node) openState(ctx context.Context) error {
 	if len(groups) > 0 {
 		return fmt.Errorf("%w: %s holds groups, but %s has no state file", ErrCorrupt, n.groupsDir(), n.cfg.Dir)
 	}
-	return n.found(ctx)
+	return n.createState(ctx)
 }
 
 // found makes the state file of a new node. The directories that lead to it are durable before.
-func (n *Node) found(ctx context.Context) error {
+func (n *Node) createState(ctx context.Context) error {
 	if err := n.env.FS.MkdirAll(n.groupsDir()); err != nil {
 		return fmt.Errorf("make directory for groups: %w", err)
 	}
@@ -341,15 +341,15 @@ func (n *Node) found(ctx context.Context) error {
 		return err
 	}
 	state, err := raftlog.CreateState(n.env.FS, n.cfg.Dir, identity, n.env.Boot)
-	n.use(state, true)
+	n.setState(state, true)
 	if err != nil {
 		return err
 	}
 	n.logClusterCreated()
-	return n.confirmIdentity()
+	return n.verifyIdentityOrClose()
 }
 
-func (n *Node) use(state *raftlog.StateFile, sameBoot bool) {
+func (n *Node) setState(state *raftlog.StateFile, sameBoot bool) {
 	n.state, n.sameBoot = state, sameBoot
 	n.recovered.Store(sameBoot)
 }
@@ -364,7 +364,7 @@ func (n *Node) Close() error {
 		n.tasks.Wait()
 		errs = append(errs, n.placer.closeAll())
 	}
-	n.governs.Store(false)
+	n.metadataOpen.Store(false)
 	if n.metadata != nil {
 		errs = append(errs, n.metadata.Close())
 	}
@@ -396,7 +396,7 @@ func (n *Node) groupsDir() string { return filepath.Join(n.cfg.Dir, groupsName) 
 func groupName(g seglog.GroupID) string { return fmt.Sprintf("%016x", uint64(g)) }
 
 func (n *Node) replicaID() seglog.ReplicaID {
-	return seglog.ReplicaID(n.state.Node().Node)<<32 | diskLife
+	return seglog.ReplicaID(n.state.Node().Node)<<32 | diskGeneration
 }
 
 // groupConfig says where a group lies and who it is.
@@ -423,7 +423,7 @@ func classify(err error) error {
 	if isNewer(err) {
 		return fmt.Errorf("%w: %w", ErrNewerFormat, err)
 	}
-	if isDamage(err) && !errors.Is(err, ErrCorrupt) {
+	if isCorruption(err) && !errors.Is(err, ErrCorrupt) {
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return err
@@ -434,12 +434,12 @@ func isNewer(err error) bool {
 		errors.Is(err, metadata.ErrNewerVersion) || errors.Is(err, bootstrap.ErrNewerFormat) || errors.Is(err, dedupe.ErrUnknownRules)
 }
 
-func isDamage(err error) bool {
+func isCorruption(err error) bool {
 	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) || isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
 		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err)
 }
 
-func isFull(err error) bool { return errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err) }
+func isDiskFull(err error) bool { return errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err) }
 
 func isA[E error](err error) bool {
 	_, ok := errors.AsType[E](err)

@@ -133,7 +133,7 @@ func submit(t testing.TB, n *Node, topic *metadata.Topic, s *replica.Submission)
 	}
 }
 
-func TestFoundAndRestart(t *testing.T) {
+func TestSingleNodeKeepsStateAcrossRestarts(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	cluster := n.ClusterID()
@@ -177,7 +177,7 @@ func TestFoundAndRestart(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestCreateTopicRejectsInvalidRequests(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	create(t, n, "there", 1)
@@ -208,28 +208,28 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func TestManyCreateTheSameTopic(t *testing.T) {
+func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
-	var made atomic.Int32
+	var created atomic.Int32
 	var all sync.WaitGroup
 	for range 32 {
 		all.Go(func() {
 			switch _, err := n.CreateTopic(t.Context(), NewTopic{Name: "one", Partitions: 4, Replication: 1}, false); {
 			case err == nil:
-				made.Add(1)
+				created.Add(1)
 			case !errors.Is(err, metadata.ErrTopicExists):
 				t.Error(err)
 			}
 		})
 	}
 	all.Wait()
-	if made.Load() != 1 {
-		t.Fatalf("made %d times", made.Load())
+	if created.Load() != 1 {
+		t.Fatalf("made %d times", created.Load())
 	}
 }
 
-func TestOneProcessAtATime(t *testing.T) {
+func TestSecondProcessFailsWithErrInUse(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	defer closeNode(t, n)
@@ -249,7 +249,7 @@ func TestOneProcessAtATime(t *testing.T) {
 	}
 }
 
-func TestLostStateFileIsDamage(t *testing.T) {
+func TestLostStateFileIsCorruption(t *testing.T) {
 	fs := memfs.New()
 	closeNode(t, open(t, fs, 1))
 	names, err := fs.List(config.Dir)
@@ -268,7 +268,7 @@ func TestLostStateFileIsDamage(t *testing.T) {
 	}
 }
 
-func TestStopWhileOpening(t *testing.T) {
+func TestOpenWithCanceledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Open(ctx, env(t, memfs.New(), 1), config); !errors.Is(err, context.Canceled) {
@@ -303,14 +303,14 @@ func TestCrashAtEveryOperation(t *testing.T) {
 func crashAt(t *testing.T, n, percent int, rng *mathrand.Rand) bool {
 	mem := memfs.New()
 	var mu sync.Mutex
-	var answered, atCrash script
+	var acked, atCrash ackedState
 	var left *memfs.FS
 	count := 0
 	fs := errfs.Wrap(mem, onOp(func(errfs.Op) {
 		mu.Lock()
 		defer mu.Unlock()
 		if count == n {
-			left, atCrash = mem.CrashClone(percent, rng), answered
+			left, atCrash = mem.CrashClone(percent, rng), acked
 		}
 		count++
 	}))
@@ -321,14 +321,14 @@ func crashAt(t *testing.T, n, percent int, rng *mathrand.Rand) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	note(func() { answered.id = id })
+	note(func() { acked.id = id })
 	topic := create(t, node, "topic", 2)
-	note(func() { answered.topic = topic })
+	note(func() { acked.topic = topic })
 	for i := range batch.Sequence(3) {
 		if a := produce(t, node, topic, id, i); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		note(func() { answered.batches++ })
+		note(func() { acked.batches++ })
 	}
 	closeNode(t, node)
 	if left == nil {
@@ -339,13 +339,13 @@ func crashAt(t *testing.T, n, percent int, rng *mathrand.Rand) bool {
 }
 
 // script is what was answered before the crash.
-type script struct {
+type ackedState struct {
 	id      batch.ProducerID
 	topic   *metadata.Topic
 	batches batch.Sequence
 }
 
-func (s script) check(t *testing.T, fs vfs.FS, when string) {
+func (s ackedState) check(t *testing.T, fs vfs.FS, when string) {
 	t.Helper()
 	n, err := Open(t.Context(), env(t, fs, 2), config)
 	if err != nil {

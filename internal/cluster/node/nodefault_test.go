@@ -18,7 +18,7 @@ import (
 )
 
 // any returns a node that runs.
-func (c *crew) any(rng *rand.Rand) *Node {
+func (c *testCluster) randomNode(rng *rand.Rand) *Node {
 	for {
 		c.mu.Lock()
 		n := c.nodes[rng.IntN(len(c.nodes))]
@@ -31,8 +31,8 @@ func (c *crew) any(rng *rand.Rand) *Node {
 
 // disturb takes one node after the other away, and gives it back: it is killed, or its machine is, it is cut off, or stopped as
 // an operator does.
-func (c *crew) disturb(rng *rand.Rand, rounds int) {
-	pause := func(most time.Duration) { <-time.After(time.Duration(rng.Int64N(int64(most)))) }
+func (c *testCluster) injectFaults(rng *rand.Rand, rounds int) {
+	pause := func(limit time.Duration) { <-time.After(time.Duration(rng.Int64N(int64(limit)))) }
 	back := func(i int) {
 		if err := c.start(i); err != nil {
 			c.t.Errorf("node %d does not come back: %v", i+1, err)
@@ -46,9 +46,9 @@ func (c *crew) disturb(rng *rand.Rand, rounds int) {
 			pause(4 * time.Second)
 			back(i)
 		case 1:
-			c.wires.cut(c.founders[i])
+			c.net.isolate(c.founders[i])
 			pause(6 * time.Second)
-			c.wires.join(c.founders[i])
+			c.net.reconnect(c.founders[i])
 		case 2:
 			c.powerOff(i, rng)
 			pause(4 * time.Second)
@@ -64,7 +64,7 @@ func (c *crew) disturb(rng *rand.Rand, rounds int) {
 
 // sender is a producer that sends one batch after the other until each is answered, to whomever leads.
 type sender struct {
-	crew    *crew
+	cluster *testCluster
 	topic   *metadata.Topic
 	id      batch.ProducerID
 	offsets []batch.Offset // of the batches that were answered
@@ -83,18 +83,18 @@ func (s *sender) run(rng *rand.Rand, stop <-chan struct{}) {
 
 // send sends a batch until it is stored.
 func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (batch.Offset, bool) {
-	t := s.crew.t
+	t := s.cluster.t
 	for {
 		select {
 		case <-stop:
 			return 0, false
 		case <-time.After(10 * time.Millisecond):
 		}
-		n := s.crew.any(rng)
+		n := s.cluster.randomNode(rng)
 		if leader := n.Leadership(s.topic, 0).Leader; leader > 0 && leader != n.NodeID() {
-			s.crew.mu.Lock()
-			n = s.crew.nodes[leader-1]
-			s.crew.mu.Unlock()
+			s.cluster.mu.Lock()
+			n = s.cluster.nodes[leader-1]
+			s.cluster.mu.Unlock()
 		}
 		if n == nil {
 			continue
@@ -125,7 +125,7 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 
 // check demands that each batch is stored once, where it was answered to be, and in order.
 func (s *sender) check(n *Node) {
-	all, _ := readAll(s.crew.t, n, s.topic)
+	all, _ := readAll(s.cluster.t, n, s.topic)
 	var next batch.Sequence
 	for left := all; len(left) > 0; left = left[12+binary.BigEndian.Uint32(left[8:]):] {
 		h, ok := batch.ParseHeader(left)
@@ -133,17 +133,17 @@ func (s *sender) check(n *Node) {
 			continue
 		}
 		if h.BaseSequence != next || int(next) < len(s.offsets) && s.offsets[next] != h.BaseOffset {
-			s.crew.t.Errorf("producer %x: sequence %d stands at %d, where %d is expected", s.id, h.BaseSequence, h.BaseOffset, next)
+			s.cluster.t.Errorf("producer %x: sequence %d stands at %d, where %d is expected", s.id, h.BaseSequence, h.BaseOffset, next)
 		}
 		next = h.BaseSequence + 1
 	}
 	if int(next) < len(s.offsets) {
-		s.crew.t.Errorf("producer %x: %d batches are answered, %d stored", s.id, len(s.offsets), next)
+		s.cluster.t.Errorf("producer %x: %d batches are answered, %d stored", s.id, len(s.offsets), next)
 	}
 }
 
 // administer creates and deletes topics on any node until it is stopped.
-func (c *crew) administer(rng *rand.Rand, stop <-chan struct{}) {
+func (c *testCluster) churnTopics(rng *rand.Rand, stop <-chan struct{}) {
 	for i := 0; ; i++ {
 		select {
 		case <-stop:
@@ -151,49 +151,49 @@ func (c *crew) administer(rng *rand.Rand, stop <-chan struct{}) {
 		case <-time.After(time.Duration(rng.IntN(500)) * time.Millisecond):
 		}
 		ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
-		n := c.any(rng)
+		n := c.randomNode(rng)
 		if topics := n.Topics().All(); len(topics) > 6 {
 			t := topics[rng.IntN(len(topics))]
 			if t.Name[0] == 'x' {
 				err := n.DeleteTopic(ctx, t)
-				allowed(c.t, "delete", err, metadata.ErrUnknownTopic)
+				checkAdminError(c.t, "delete", err, metadata.ErrUnknownTopic)
 			}
 		} else {
 			_, err := n.CreateTopic(ctx, newTopic(fmt.Sprintf("x%d", rng.IntN(10)), 1+rng.Int32N(3), int16(1+rng.IntN(3))), false)
-			allowed(c.t, "create", err, metadata.ErrTopicExists)
+			checkAdminError(c.t, "create", err, metadata.ErrTopicExists)
 		}
 		cancel()
 	}
 }
 
 // allowed demands that a change ends well, with the refusal that others may have caused, or without an answer in time.
-func allowed(t *testing.T, what string, err, refusal error) {
+func checkAdminError(t *testing.T, what string, err, rejection error) {
 	t.Helper()
-	if err != nil && !errors.Is(err, refusal) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, replica.ErrStopped) {
+	if err != nil && !errors.Is(err, rejection) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, replica.ErrStopped) {
 		t.Errorf("%s: %v", what, err)
 	}
 }
 
 // agree waits until all nodes have the same topics, with a leader for each partition, and groups of no other.
-func (c *crew) agree() {
+func (c *testCluster) awaitConvergence() {
 	c.t.Helper()
-	becomes(c.t, "the nodes agree", func() bool {
+	eventually(c.t, "the nodes agree", func() bool {
 		for i, n := range c.nodes {
 			if !sameTopics(c.nodes[0].Topics(), n.Topics()) {
 				return false
 			}
-			here := 0
+			local := 0
 			for _, t := range n.Topics().All() {
 				for p := range t.Partitions {
 					if !n.Leadership(t, int32(p)).Ready {
 						return false
 					}
 					if slices.Contains(t.Partitions[p].Replicas, n.NodeID()) {
-						here++
+						local++
 					}
 				}
 			}
-			if len(groupDirs(c.t, c.fs[i])) != here {
+			if len(groupDirs(c.t, c.fs[i])) != local {
 				return false
 			}
 		}
@@ -207,7 +207,7 @@ func sameTopics(a, b *metadata.View) bool {
 
 // Whatever becomes of one node at a time, and of the machines of all in the end, what was answered is stored once, in order,
 // where it was answered to be; and all nodes have the same topics.
-func TestOneNodeAtATimeFails(t *testing.T) {
+func TestRollingFaultsLoseNothing(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testFaults(t, seed) })
@@ -216,28 +216,28 @@ func TestOneNodeAtATimeFails(t *testing.T) {
 }
 
 func testFaults(t *testing.T, seed uint64) {
-	c := form(t, 3)
+	c := startCluster(t, 3)
 	var all sync.WaitGroup
 	stop := make(chan struct{})
 	var senders []*sender
 	for i := range uint64(3) {
 		topic := c.create(int(i), newTopic(fmt.Sprintf("payments%d", i), 1, 3))
 		for j := range uint64(2) {
-			s := &sender{crew: c, topic: topic, id: producerID(t, c.nodes[j])}
+			s := &sender{cluster: c, topic: topic, id: producerID(t, c.nodes[j])}
 			senders = append(senders, s)
 			all.Go(func() { s.run(rand.New(rand.NewPCG(seed, 10*i+j)), stop) })
 		}
 	}
-	all.Go(func() { c.administer(rand.New(rand.NewPCG(seed, 100)), stop) })
-	c.disturb(rand.New(rand.NewPCG(seed, 200)), 12)
+	all.Go(func() { c.churnTopics(rand.New(rand.NewPCG(seed, 100)), stop) })
+	c.injectFaults(rand.New(rand.NewPCG(seed, 200)), 12)
 	close(stop)
 	all.Wait()
-	c.agree()
+	c.awaitConvergence()
 	for i := range c.nodes {
 		c.powerOff(i, rand.New(rand.NewPCG(seed, uint64(300+i))))
 	}
 	c.startAll()
-	c.agree()
+	c.awaitConvergence()
 	for _, s := range senders {
 		if len(s.offsets) < 20 {
 			t.Errorf("producer %x: only %d batches are stored", s.id, len(s.offsets))

@@ -21,7 +21,7 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	settings := &n.cfg.Settings
 	replication := settings.OffsetsReplication
 	if replication < 0 {
-		replication = n.replicationMost()
+		replication = n.defaultReplication()
 	}
 	topic, err := n.createTopic(ctx, NewTopic{
 		Name: metadata.OffsetsTopic, Partitions: settings.OffsetsPartitions, Replication: replication,

@@ -12,12 +12,12 @@ import (
 
 // A node has many times more files than the process may have open. It works, and starts again, also with a bound on its
 // open files that is too high: then it notices when no further file can be opened.
-func TestMoreFilesThanMayBeOpen(t *testing.T) {
-	for _, bound := range []int{8, 1000} {
+func TestMoreFilesThanOpenFileLimit(t *testing.T) {
+	for _, limit := range []int{8, 1000} {
 		mem := memfs.New()
 		scarce := errfs.NewFileLimit(mem, 48)
-		cfg := small()
-		cfg.OpenFiles = bound
+		cfg := smallSegments()
+		cfg.OpenFiles = limit
 		n := openWith(t, scarce, cfg)
 		id := producerID(t, n)
 		var topics []*metadata.Topic

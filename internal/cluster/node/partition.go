@@ -21,21 +21,21 @@ import (
 )
 
 // place opens and closes queued replicas until the node is closed.
-func (n *Node) place() {
+func (n *Node) runPlacer() {
 	stopped := context.AfterFunc(n.running, n.placer.close)
 	defer stopped()
 	var workers sync.WaitGroup
-	for range placers {
+	for range placerWorkers {
 		workers.Go(func() {
 			for {
 				j, ok := n.placer.next()
 				if !ok {
 					return
 				}
-				if j.kind == closeForGood {
-					n.endReplica(j)
+				if j.kind == closeAndDelete {
+					n.deleteReplica(j)
 				} else {
-					n.beginReplica(j)
+					n.openReplica(j)
 				}
 			}
 		})
@@ -47,7 +47,7 @@ func (n *Node) place() {
 //
 // While old metadata is replayed, only existing replicas are opened. A missing one may belong to a
 // topic that a later entry deletes, and must be neither created nor reported as corrupt.
-func (n *Node) beginReplica(j job) {
+func (n *Node) openReplica(j job) {
 	group := seglog.GroupID(j.topic.topic.Partitions[j.partition].Group)
 	if !n.state.HasReplica(group) && n.placer.hold(j) {
 		return
@@ -60,8 +60,8 @@ func (n *Node) beginReplica(j job) {
 			n.env.Fatal(err)
 		}
 	}
-	if j.kind == openAgain {
-		n.placer.tried()
+	if j.kind == openRetry {
+		n.placer.retryDone()
 		if err := n.finishRecovery(); err != nil {
 			n.env.Fatal(err)
 		}
@@ -77,7 +77,7 @@ func (n *Node) beginReplica(j job) {
 func (n *Node) openSlot(j job) error {
 	s := j.topic.slot(j.partition)
 	logger := n.env.Logger.With("topic", j.topic.topic.Name, "partition", j.partition)
-	p, err := n.fill(s, j, logger)
+	p, err := n.fillSlot(s, j, logger)
 	if p == nil || err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (n *Node) openSlot(j job) error {
 }
 
 // fill puts into the slot what there is for it: a replica, which is returned, or one that is offline from the beginning.
-func (n *Node) fill(s *slot, j job, logger *slog.Logger) (*replica.Replica, error) {
+func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*replica.Replica, error) {
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if j.topic.deleted.Load() {
@@ -103,12 +103,12 @@ func (n *Node) fill(s *slot, j job, logger *slog.Logger) (*replica.Replica, erro
 			p.ApplyConfig(j.topic.settings.Load)
 		}
 		return p, nil
-	case isDamage(err) || isUnreadable(err):
+	case isCorruption(err) || isUnreadable(err):
 		logger.Error("the partition is damaged and stays offline; `oncemq check-data` tells what is lost without its damaged part", "error", err)
 		if isUnreadable(err) {
-			n.unread.Store(true)
+			n.unreadable.Store(true)
 		}
-	case isFull(err):
+	case isDiskFull(err):
 		logger.Error("no room on the disk for the partition: it is offline until there is some", "error", err)
 		n.space.ReportFull(err)
 		n.placer.postpone(j)
@@ -149,17 +149,17 @@ func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Log
 		return nil, errors.Join(err, log.Close())
 	}
 	if len(nodes) > 1 {
-		n.members.join(cfg.Identity.Group, p)
+		n.members.add(cfg.Identity.Group, p)
 	}
 	return p, nil
 }
 
 // openGroup opens a group, which is made when there is none.
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	switch known, born := n.state.Group(cfg.Identity.Group); {
-	case born && !known.Live:
+	switch known, exists := n.state.Group(cfg.Identity.Group); {
+	case exists && !known.Live:
 		return nil, fmt.Errorf("%w: the state file says that the replica in %s was removed", ErrCorrupt, cfg.Dir)
-	case !born:
+	case !exists:
 		if err := raftlog.CreateGroup(cfg, *cfg.InitialSnapshot); err != nil {
 			return nil, err
 		}
@@ -171,12 +171,12 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if err != nil {
 		return nil, err
 	}
-	reportOpening(cfg, log, report, logger)
+	logRecovery(cfg, log, report, logger)
 	return log, nil
 }
 
 // reportOpening tells what opening a group has put right, or is going to: each file in a line.
-func reportOpening(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger *slog.Logger) {
+func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger *slog.Logger) {
 	if r.TruncatedBytes > 0 {
 		logger.Warn("cut a torn end off the log", "bytes", r.TruncatedBytes, "saved_as", r.QuarantineFile)
 	}
@@ -185,12 +185,12 @@ func reportOpening(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logge
 	}
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}
-	for _, damage := range r.CorruptSnapshots {
-		name := damage.Path
+	for _, corruption := range r.CorruptSnapshots {
+		name := corruption.Path
 		if name == cfg.Dir {
 			name = file(cfg.InitialSnapshot.Index + 1) // there is none at all: this one is missed
 		}
-		logger.Warn("a base snapshot is damaged or missing and is made anew", "file", name, "error", damage.Detail)
+		logger.Warn("a base snapshot is damaged or missing and is made anew", "file", name, "error", corruption.Detail)
 		bad[name] = true
 	}
 	for _, first := range log.MissingSnapshots() {
@@ -202,7 +202,7 @@ func reportOpening(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logge
 
 // birth is the base snapshot that a group begins with; voters are its replicas, ascending, and body is the state in it. It
 // follows from what raft0 knows, that of raft0 from who founded the cluster: all replicas have the same.
-func birth(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
+func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
 	return &raftlog.Snapshot{
 		Cluster: id.Cluster, Group: id.Group,
 		Index: 1, Term: 1,
@@ -213,13 +213,13 @@ func birth(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
 
 // metadataConfig is the configuration of raft0.
 func (n *Node) metadataConfig() raftlog.Config {
-	cfg := n.groupConfig(raft0, [16]byte{}, -1)
-	cfg.InitialSnapshot = birth(cfg.Identity, votersOn(n.governors()), metadata.New().AppendTo(nil))
+	cfg := n.groupConfig(metadataGroup, [16]byte{}, -1)
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(n.metadataVoters()), metadata.New().AppendTo(nil))
 	return cfg
 }
 
 // governors are the nodes that have a replica of raft0.
-func (n *Node) governors() []int32 {
+func (n *Node) metadataVoters() []int32 {
 	if n.cluster.founders == nil {
 		return []int32{n.NodeID()}
 	}
@@ -239,7 +239,7 @@ func votersOn(nodes []int32) []uint64 {
 // partitionConfig is the configuration of a partition's group.
 func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
-	cfg.InitialSnapshot = birth(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
 	return cfg
 }
 

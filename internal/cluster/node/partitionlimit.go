@@ -7,57 +7,57 @@ import "sync"
 // there is room for. A topic that another node creates is opened all the same.
 //
 // Invariant: left is the bound without the replicas of the topics that there are, and without promised.
-type room struct {
-	mu       sync.Mutex
-	left     int
-	promised map[[16]byte]int // to topics that are being created, or get more partitions, by their ids
+type partitionLimit struct {
+	mu        sync.Mutex
+	remaining int
+	reserved  map[[16]byte]int // to topics that are being created, or get more partitions, by their ids
 }
 
-func (r *room) init(partitionsMax int) {
-	r.left, r.promised = partitionsMax, make(map[[16]byte]int)
+func (r *partitionLimit) init(partitionsMax int) {
+	r.remaining, r.reserved = partitionsMax, make(map[[16]byte]int)
 }
 
 // free is how many partitions more there is room for, not below 0.
-func (r *room) free() int {
+func (r *partitionLimit) available() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return max(r.left, 0)
+	return max(r.remaining, 0)
 }
 
-func (r *room) has(partitions int) bool { return partitions <= r.free() }
+func (r *partitionLimit) has(partitions int) bool { return partitions <= r.available() }
 
 // take takes room for the partitions of a topic that is about to be created, or about to get more, if there is any and nobody
 // has done so for this topic.
-func (r *room) take(topic [16]byte, partitions int) bool {
+func (r *partitionLimit) reserve(topic [16]byte, partitions int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, taken := r.promised[topic]; taken || partitions > max(r.left, 0) {
+	if _, taken := r.reserved[topic]; taken || partitions > max(r.remaining, 0) {
 		return false
 	}
-	r.promised[topic] = partitions
-	r.left -= partitions
+	r.reserved[topic] = partitions
+	r.remaining -= partitions
 	return true
 }
 
 // giveBack gives back what was taken for partitions that are not going to be created.
-func (r *room) giveBack(topic [16]byte) {
+func (r *partitionLimit) release(topic [16]byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.left += r.promised[topic]
-	delete(r.promised, topic)
+	r.remaining += r.reserved[topic]
+	delete(r.reserved, topic)
 }
 
 // fill counts the partitions of a topic that are created, whether room was taken for it here or not.
-func (r *room) fill(topic [16]byte, partitions int) {
+func (r *partitionLimit) commit(topic [16]byte, partitions int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.left += r.promised[topic] - partitions
-	delete(r.promised, topic)
+	r.remaining += r.reserved[topic] - partitions
+	delete(r.reserved, topic)
 }
 
 // empty gives back the room of partitions that are deleted.
-func (r *room) empty(partitions int) {
+func (r *partitionLimit) free(partitions int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.left += partitions
+	r.remaining += partitions
 }

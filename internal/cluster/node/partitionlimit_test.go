@@ -15,11 +15,11 @@ import (
 
 // A node creates no more partitions than it can have open, whoever asks, also after a restart. What was refused uses up
 // nothing.
-func TestPartitionsAreBounded(t *testing.T) {
+func TestPartitionLimitIsEnforced(t *testing.T) {
 	fs := memfs.New()
-	bounded := config
-	bounded.PartitionsMax = 8
-	refused := func(n *Node, partitions int32) {
+	limited := config
+	limited.PartitionsMax = 8
+	wantRejected := func(n *Node, partitions int32) {
 		t.Helper()
 		for _, validateOnly := range []bool{true, false} {
 			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: partitions, Replication: -1}, validateOnly); !errors.Is(err, metadata.ErrInvalidPartitions) {
@@ -27,7 +27,7 @@ func TestPartitionsAreBounded(t *testing.T) {
 			}
 		}
 	}
-	n := openWith(t, fs, bounded)
+	n := openWith(t, fs, limited)
 	var all sync.WaitGroup
 	for range 32 {
 		all.Go(func() {
@@ -38,18 +38,18 @@ func TestPartitionsAreBounded(t *testing.T) {
 		})
 	}
 	all.Wait()
-	refused(n, 6)
+	wantRejected(n, 6)
 	if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "dry", Partitions: 5, Replication: -1}, true); err != nil {
 		t.Error(err)
 	}
 	create(t, n, "two", 4)
-	refused(n, 2)
+	wantRejected(n, 2)
 	closeNode(t, n)
-	n = openWith(t, fs, bounded)
+	n = openWith(t, fs, limited)
 	defer closeNode(t, n)
-	refused(n, 2)
+	wantRejected(n, 2)
 	create(t, n, "three", 1)
-	refused(n, 1)
+	wantRejected(n, 1)
 	if topics := n.Topics().All(); len(topics) != 3 {
 		t.Errorf("%d topics", len(topics))
 	}
@@ -57,7 +57,7 @@ func TestPartitionsAreBounded(t *testing.T) {
 
 // Nothing is begun for a caller who has no time left: a request that names ten thousand topics must not create them all
 // after it was answered.
-func TestNothingIsCreatedWithoutTime(t *testing.T) {
+func TestCreateTopicWithCanceledContext(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -99,16 +99,16 @@ func (f *gatedFile) SyncData() error {
 }
 
 // The refused one of two creations of a topic gives its room back, also when its caller has gone before it was refused.
-func TestRoomOfARefusedTopic(t *testing.T) {
+func TestRejectedTopicReleasesReservation(t *testing.T) {
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
 	defer closeNode(t, n)
-	before := n.room.free()
+	before := n.partitionLimit.available()
 	taken := func(topics int) {
 		t.Helper()
-		for deadline := time.Now().Add(30 * time.Second); n.room.free() != before-3*topics; runtime.Gosched() {
+		for deadline := time.Now().Add(30 * time.Second); n.partitionLimit.available() != before-3*topics; runtime.Gosched() {
 			if time.Now().After(deadline) {
-				t.Fatalf("room for %d partitions before, %d with %d topics", before, n.room.free(), topics)
+				t.Fatalf("room for %d partitions before, %d with %d topics", before, n.partitionLimit.available(), topics)
 			}
 		}
 	}
@@ -139,18 +139,18 @@ func TestRoomOfARefusedTopic(t *testing.T) {
 }
 
 // Who deletes a topic waits no longer than it may, whatever others that change topics wait for.
-func TestDeletionWaitsNoLongerThanItMay(t *testing.T) {
+func TestDeleteTopicHonorsDeadline(t *testing.T) {
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
 	defer closeNode(t, n)
-	topic, before := create(t, n, "x", 1), n.room.free()
+	topic, before := create(t, n, "x", 1), n.partitionLimit.available()
 	fs.gate.Lock()
 	created, deleted := make(chan error, 1), make(chan error, 1)
 	go func() {
 		_, err := n.CreateTopic(t.Context(), NewTopic{Name: "y", Partitions: 1, Replication: -1}, false)
 		created <- err
 	}()
-	for n.room.free() == before {
+	for n.partitionLimit.available() == before {
 		runtime.Gosched()
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)

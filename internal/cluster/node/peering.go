@@ -28,7 +28,7 @@ type cluster struct {
 	founders  []int32          // all nodes, ascending; nil: this node alone
 }
 
-func (c *cluster) several() bool { return len(c.peers) > 0 }
+func (c *cluster) multiNode() bool { return len(c.peers) > 0 }
 
 // openIdentity finds out which of the founders this node is, and answers the questions of the others from then on. A node
 // without founders must not have been one.
@@ -57,25 +57,25 @@ func (n *Node) openIdentity() error {
 func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	identity := n.cluster.identity
 	if identity == nil {
-		alone := raftlog.NodeIdentity{Node: firstNode}
-		if _, err := io.ReadFull(n.env.Random, alone.Cluster[:]); err != nil {
-			return alone, fmt.Errorf("draw cluster id: %w", err)
+		standalone := raftlog.NodeIdentity{Node: firstNode}
+		if _, err := io.ReadFull(n.env.Random, standalone.Cluster[:]); err != nil {
+			return standalone, fmt.Errorf("draw cluster id: %w", err)
 		}
-		return alone, nil
+		return standalone, nil
 	}
-	err := identity.Bootstrap(ctx, func(ctx context.Context, address string, question []byte) ([]byte, error) {
-		return transport.BootstrapQuery(ctx, n.env.Dial, address, question)
+	err := identity.Bootstrap(ctx, func(ctx context.Context, address string, request []byte) ([]byte, error) {
+		return transport.BootstrapQuery(ctx, n.env.Dial, address, request)
 	})
 	return raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}, err
 }
 
 // confirmIdentity compares the state file, which is open, with who this node is among the founders. When it fails the file is
 // closed again.
-func (n *Node) confirmIdentity() error {
+func (n *Node) verifyIdentityOrClose() error {
 	if n.cluster.identity == nil {
 		return nil
 	}
-	err := n.checkIdentity(n.cluster.identity)
+	err := n.adoptIdentity(n.cluster.identity)
 	if err != nil {
 		err = errors.Join(err, n.state.Close())
 		n.state = nil
@@ -84,10 +84,10 @@ func (n *Node) confirmIdentity() error {
 }
 
 // checkIdentity demands that the state file is that of a founder, and takes over from him who the others are.
-func (n *Node) checkIdentity(identity *bootstrap.Identity) error {
-	if own := n.state.Node(); own.Cluster != identity.Cluster() || own.Node != identity.Node() {
+func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
+	if stored := n.state.Node(); stored.Cluster != identity.Cluster() || stored.Node != identity.Node() {
 		return fmt.Errorf("%w: the state file in %s is of node %d of cluster %s, its identity is node %d of cluster %s", ErrCorrupt,
-			n.cfg.Dir, own.Node, bootstrap.FormatClusterID(own.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
+			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
 	}
 	n.cluster.founders = []int32{int32(identity.Node())}
 	n.cluster.peers = nil
@@ -107,7 +107,7 @@ func (n *Node) joinPeers() {
 	n.producerExpirationMin.Store(math.MaxInt64) // until the nodes have been asked
 	n.cluster.transport = n.cluster.listener.Join(transport.Config{
 		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
-		Dial: n.env.Dial, Logger: n.env.Logger, Handler: peering{n},
+		Dial: n.env.Dial, Logger: n.env.Logger, Handler: peerHandler{n},
 	})
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
@@ -122,15 +122,15 @@ func (n *Node) joinPeers() {
 
 const (
 	// waitingAfter is how long a start waits for a majority before it says so, and waitingAgain how often it says it again.
-	waitingAfter = time.Second
-	waitingAgain = 10 * time.Second
+	waitLogDelay    = time.Second
+	waitLogInterval = 10 * time.Second
 )
 
 // tellWaiting says whom a start waits for, until the function that it returns is called.
-func (n *Node) tellWaiting() (stop func()) {
+func (n *Node) logWhileWaiting() (stop func()) {
 	ctx, cancel := context.WithCancel(n.running)
 	n.tasks.Go(func() {
-		for wait := waitingAfter; ; wait = waitingAgain {
+		for wait := waitLogDelay; ; wait = waitLogInterval {
 			select {
 			case <-ctx.Done():
 				return
@@ -170,27 +170,27 @@ func (n *Node) leavePeers() error {
 }
 
 // peering is the node as its transport sees it. No method but Call may block.
-type peering struct{ node *Node }
+type peerHandler struct{ node *Node }
 
-var _ transport.Handler = peering{}
+var _ transport.Handler = peerHandler{}
 
 // Message implements peer.Handler. A message for a replica that is not open here, or not of the node that it claims to be
 // from, is dropped: Raft says everything again that is still of interest.
-func (p peering) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
+func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
 	if seglog.ReplicaID(m.GetTo()) != p.node.replicaID() || nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) {
 		return
 	}
-	if r, ok := p.node.members.of(group); ok {
+	if r, ok := p.node.members.get(group); ok {
 		r.Receive(m)
 	}
 }
 
 // Unreachable implements peer.Handler. Only a leader keeps account of what it has sent; the others are left asleep, for this
 // comes ten times a second while a node is away.
-func (p peering) Unreachable(node transport.NodeID) {
+func (p peerHandler) Unreachable(node transport.NodeID) {
 	var relayed replica.Member // the metadata group, if its messages take another way
 	if _, ok := p.node.relayFor(node); ok {
-		relayed, _ = p.node.members.of(raft0)
+		relayed, _ = p.node.members.get(metadataGroup)
 	}
 	for _, r := range p.node.members.all() {
 		if r != relayed && r.Leadership().Leader == p.node.replicaID() {
@@ -200,21 +200,21 @@ func (p peering) Unreachable(node transport.NodeID) {
 }
 
 // SnapshotSent implements peer.Handler.
-func (p peering) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
-	if r, known := p.node.members.of(group); known {
+func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
+	if r, known := p.node.members.get(group); known {
 		r.ReportSnapshot(to, ok)
 	}
 }
 
 // Up implements peer.Handler.
-func (p peering) Up(node transport.NodeID) {
+func (p peerHandler) Up(node transport.NodeID) {
 	p.node.leaders.RequestFullSync(uint32(node))
 	p.node.balancer.nodeUp()
 	p.node.peers.wake(node)
 }
 
 // Down implements peer.Handler.
-func (p peering) Down(node transport.NodeID) {
+func (p peerHandler) Down(node transport.NodeID) {
 	p.node.leaders.NodeDown(uint32(node))
 	p.node.leaders.SetDraining(uint32(node), false) // and comes back as one that stays
 	for _, r := range p.node.members.all() {
@@ -224,12 +224,12 @@ func (p peering) Down(node transport.NodeID) {
 
 // Superseded implements peer.Handler. What this process has stored and voted is no longer what its node has: it must not
 // serve any more, and the transport has cut it off already.
-func (p peering) Superseded(by transport.NodeID, reason string) {
+func (p peerHandler) Superseded(by transport.NodeID, reason string) {
 	p.node.env.Fatal(fmt.Errorf("%w, says node %d: %s", ErrSuperseded, by, reason))
 }
 
 // Told implements peer.Handler. A kind that this version does not know is of a newer one, and nothing that matters to it.
-func (p peering) Notified(from transport.NodeID, kind uint8, body []byte) {
+func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	switch kind {
 	case notifyLeaders:
 		p.node.receiveRows(uint32(from), body)
@@ -241,14 +241,14 @@ func (p peering) Notified(from transport.NodeID, kind uint8, body []byte) {
 }
 
 // Call implements peer.Handler.
-func (p peering) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
-	if !p.node.governs.Load() {
+func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
+	if !p.node.metadataOpen.Load() {
 		return nil, errNoLeader // the start has not come so far, or the end has begun
 	}
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	switch method {
-	case callPropose, callConfirm, callProposeOnce:
+	case callPropose, callReadIndex, callProposeOnce:
 		return p.node.serveAsLeader(ctx, method, body)
 	case callRelay:
 		return p.node.serveRelay(ctx, body)

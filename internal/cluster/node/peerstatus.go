@@ -118,7 +118,7 @@ func (p *peerStatuses) awaitedIndex() seglog.Index {
 func (n *Node) watchPeer(node transport.NodeID) {
 	var logged Drift
 	n.repeat(statusInterval, n.peers.wakers[node], func() {
-		status, err := n.askStatus(n.running, node, n.peers.awaitedIndex())
+		status, err := n.fetchStatus(n.running, node, n.peers.awaitedIndex())
 		if err != nil {
 			return
 		}
@@ -130,7 +130,7 @@ func (n *Node) watchPeer(node transport.NodeID) {
 }
 
 // askStatus calls a peer, which first waits up to statusInterval to apply a metadata index.
-func (n *Node) askStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
+func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	reply, err := n.cluster.transport.Call(ctx, node, callStatus, binary.BigEndian.AppendUint64(nil, uint64(index)))

@@ -14,35 +14,35 @@ import (
 )
 
 // placers is how many replicas are opened or closed at the same time.
-const placers = 16
+const placerWorkers = 16
 
 // placer knows the replicas of this node, and those that are still to be opened or closed.
 type placer struct {
 	node   int32 // this node
-	room   *room
+	limit  *partitionLimit
 	mu     sync.Mutex
-	filled sync.Cond              // jobs grew, or the placer is closed
-	topics map[[16]byte][]*placed // ascending
+	wakeup sync.Cond                    // jobs grew, or the placer is closed
+	topics map[[16]byte][]*partitionSet // ascending
 	// deleted are topics some of whose replicas are still to be closed.
-	deleted   map[*placed]struct{}
+	deleted   map[*partitionSet]struct{}
 	jobs      []job // at most two a partition
 	postponed []job // to open those that cannot be opened at the moment
-	resumed   int   // jobs of the kind openAgain that have not ended
+	retrying  int   // jobs of the kind openAgain that have not ended
 	started   bool
 	closed    bool
 	// replaying is set from start until endReplay, while the metadata may be older than this run.
 	// early are the topics deleted in that time, and held are the jobs that wait for its end.
-	replaying bool
-	early     []*metadata.Topic
-	held      []job
+	replaying       bool
+	deletedInReplay []*metadata.Topic
+	held            []job
 }
 
 // placed are partitions of a topic whose replicas are open, or about to be: those that it had when this node first heard of it,
 // or those that were added later.
-type placed struct {
+type partitionSet struct {
 	topic      *metadata.Topic // as it was then
 	first      int32
-	here       []int32       // the partitions that have a replica on this node, ascending
+	local      []int32       // the partitions that have a replica on this node, ascending
 	partitions []slot        // from first on; of those that are not here empty
 	remaining  atomic.Int32  // of here, to be opened
 	done       chan struct{} // closed when remaining is 0
@@ -65,7 +65,7 @@ type slot struct {
 
 // job is to open a partition's replica, or to close it because the topic is deleted.
 type job struct {
-	topic     *placed
+	topic     *partitionSet
 	partition int32
 	kind      jobKind
 }
@@ -74,15 +74,15 @@ type jobKind uint8
 
 const (
 	openFirst jobKind = iota
-	openAgain         // it was postponed before
-	closeForGood
+	openRetry         // it was postponed before
+	closeAndDelete
 )
 
-func (p *placer) init(node int32, room *room) {
-	p.node, p.room = node, room
-	p.filled.L = &p.mu
-	p.topics = make(map[[16]byte][]*placed)
-	p.deleted = make(map[*placed]struct{})
+func (p *placer) init(node int32, limit *partitionLimit) {
+	p.node, p.limit = node, limit
+	p.wakeup.L = &p.mu
+	p.topics = make(map[[16]byte][]*partitionSet)
+	p.deleted = make(map[*partitionSet]struct{})
 }
 
 // add queues the partitions of a topic that are not queued yet, and has all of them obey settings. It is called from raft0's
@@ -93,41 +93,41 @@ func (p *placer) add(t *metadata.Topic, settings *replica.Settings) {
 	known := p.topics[t.ID]
 	first := 0
 	for _, k := range known {
-		k.obey(settings)
+		k.applyConfig(settings)
 		first += len(k.partitions)
 	}
 	if first == len(t.Partitions) {
 		return
 	}
-	topic := &placed{
+	topic := &partitionSet{
 		topic: t, first: int32(first), partitions: make([]slot, len(t.Partitions)-first),
 		done: make(chan struct{}), allClosed: make(chan struct{}),
 	}
 	topic.settings.Store(settings)
 	for i := first; i < len(t.Partitions); i++ {
 		if slices.Contains(t.Partitions[i].Replicas, p.node) {
-			topic.here = append(topic.here, int32(i))
+			topic.local = append(topic.local, int32(i))
 		}
 	}
-	topic.remaining.Store(int32(len(topic.here)))
-	topic.unclosed.Store(int32(len(topic.here)))
-	if len(topic.here) == 0 {
+	topic.remaining.Store(int32(len(topic.local)))
+	topic.unclosed.Store(int32(len(topic.local)))
+	if len(topic.local) == 0 {
 		close(topic.done)
 	}
 	p.topics[t.ID] = append(known, topic)
-	p.room.fill(t.ID, len(topic.here))
+	p.limit.commit(t.ID, len(topic.local))
 	p.queue(topic, openFirst)
 }
 
 // slot returns that of a partition.
-func (t *placed) slot(partition int32) *slot { return &t.partitions[partition-t.first] }
+func (t *partitionSet) slot(partition int32) *slot { return &t.partitions[partition-t.first] }
 
 // obey has the replicas obey other settings. One that is being opened is told by who opens it.
-func (t *placed) obey(settings *replica.Settings) {
+func (t *partitionSet) applyConfig(settings *replica.Settings) {
 	if *t.settings.Swap(settings) == *settings {
 		return
 	}
-	for _, i := range t.here {
+	for _, i := range t.local {
 		if r := t.slot(i).replica.Load(); r != nil {
 			r.ApplyConfig(t.settings.Load)
 		}
@@ -139,28 +139,28 @@ func (p *placer) remove(t *metadata.Topic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.replaying {
-		p.early = append(p.early, t)
+		p.deletedInReplay = append(p.deletedInReplay, t)
 	}
 	for _, topic := range p.topics[t.ID] {
 		topic.deleted.Store(true)
 		switch {
 		case !p.started: // it was deleted by an earlier run of the node; see resumeDeletions
-			p.room.empty(len(topic.here))
-		case len(topic.here) == 0:
+			p.limit.free(len(topic.local))
+		case len(topic.local) == 0:
 			close(topic.allClosed)
 		default:
 			p.deleted[topic] = struct{}{}
-			p.queue(topic, closeForGood)
+			p.queue(topic, closeAndDelete)
 		}
 	}
 	delete(p.topics, t.ID)
 }
 
-func (p *placer) queue(topic *placed, kind jobKind) {
-	for _, i := range topic.here {
+func (p *placer) queue(topic *partitionSet, kind jobKind) {
+	for _, i := range topic.local {
 		p.jobs = append(p.jobs, job{topic, i, kind})
 	}
-	p.filled.Broadcast()
+	p.wakeup.Broadcast()
 }
 
 // start must be called before the first job runs: topics deleted from now on may have open
@@ -186,18 +186,18 @@ func (p *placer) hold(j job) bool {
 func (p *placer) endReplay() []*metadata.Topic {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	early := p.early
+	deleted := p.deletedInReplay
 	p.jobs = append(p.jobs, p.held...)
-	p.replaying, p.early, p.held = false, nil, nil
-	p.filled.Broadcast()
-	return early
+	p.replaying, p.deletedInReplay, p.held = false, nil, nil
+	p.wakeup.Broadcast()
+	return deleted
 }
 
 func (p *placer) next() (job, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.jobs) == 0 && !p.closed {
-		p.filled.Wait()
+		p.wakeup.Wait()
 	}
 	if p.closed {
 		return job{}, false
@@ -212,7 +212,7 @@ func (p *placer) next() (job, bool) {
 func (p *placer) postpone(j job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.postponed = append(p.postponed, job{j.topic, j.partition, openAgain})
+	p.postponed = append(p.postponed, job{j.topic, j.partition, openRetry})
 }
 
 // resume has all that was postponed tried again.
@@ -220,34 +220,34 @@ func (p *placer) resume() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.jobs = append(p.jobs, p.postponed...)
-	p.resumed += len(p.postponed)
+	p.retrying += len(p.postponed)
 	p.postponed = nil
-	p.filled.Broadcast()
+	p.wakeup.Broadcast()
 }
 
 // tried notes that a job that was postponed has ended, or was postponed once more.
-func (p *placer) tried() {
+func (p *placer) retryDone() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.resumed--
+	p.retrying--
 }
 
 // waiting says whether a replica could not be opened yet.
-func (p *placer) waiting() bool {
+func (p *placer) hasPostponed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.postponed)+p.resumed > 0
+	return len(p.postponed)+p.retrying > 0
 }
 
 func (p *placer) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	p.filled.Broadcast()
+	p.wakeup.Broadcast()
 }
 
 // find returns a partition, with those that came with it.
-func (p *placer) find(topic [16]byte, partition int32) (*placed, bool) {
+func (p *placer) find(topic [16]byte, partition int32) (*partitionSet, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, t := range p.topics[topic] {
@@ -273,7 +273,7 @@ func (p *placer) closing(topic [16]byte) <-chan struct{} {
 // closedChannel is closed.
 var closedChannel = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
-func (p *placer) all() []*placed {
+func (p *placer) all() []*partitionSet {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Concat(slices.Collect(maps.Values(p.topics))...)
@@ -283,7 +283,7 @@ func (p *placer) all() []*placed {
 func (p *placer) replicas() []*replica.Replica {
 	var list []*replica.Replica
 	for _, t := range p.all() {
-		for _, i := range t.here {
+		for _, i := range t.local {
 			if r := t.slot(i).replica.Load(); r != nil {
 				list = append(list, r)
 			}
@@ -293,16 +293,16 @@ func (p *placer) replicas() []*replica.Replica {
 }
 
 // settled waits until all topics that are known now are open; it returns the first failure.
-func (p *placer) settled(ctx context.Context) error {
+func (p *placer) awaitAllOpen(ctx context.Context) error {
 	for _, t := range p.all() {
-		if err := t.opened(ctx); err != nil {
+		if err := t.awaitOpen(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *placed) opened(ctx context.Context) error {
+func (t *partitionSet) awaitOpen(ctx context.Context) error {
 	select {
 	case <-t.done:
 	case <-ctx.Done():
@@ -315,11 +315,11 @@ func (t *placed) opened(ctx context.Context) error {
 }
 
 // usable waits as opened does, and returns why one of the partitions is offline that nobody else has, if one is.
-func (t *placed) usable(ctx context.Context) error {
-	if err := t.opened(ctx); err != nil {
+func (t *partitionSet) awaitUsable(ctx context.Context) error {
+	if err := t.awaitOpen(ctx); err != nil {
 		return err
 	}
-	for _, i := range t.here {
+	for _, i := range t.local {
 		if r := t.slot(i).replica.Load(); r != nil && len(t.topic.Partitions[i].Replicas) == 1 {
 			if err := r.Status().Offline; err != nil {
 				return fmt.Errorf("%w: %s/%d: %w", replica.ErrOffline, t.topic.Name, i, err)
@@ -330,7 +330,7 @@ func (t *placed) usable(ctx context.Context) error {
 }
 
 // ended notes that a topic has no replica any more.
-func (p *placer) ended(t *placed) {
+func (p *placer) markClosed(t *partitionSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.deleted, t)
@@ -346,7 +346,7 @@ func (p *placer) closeAll() error {
 	var mu sync.Mutex
 	var errs []error
 	for _, t := range topics {
-		for _, i := range t.here {
+		for _, i := range t.local {
 			all.Go(func() {
 				err := t.slot(i).close()
 				mu.Lock()

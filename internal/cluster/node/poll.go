@@ -35,7 +35,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 	var calls sync.WaitGroup
 	for _, other := range n.cluster.peers {
 		calls.Go(func() {
-			status, err := n.askStatus(ctx, other.ID, 0)
+			status, err := n.fetchStatus(ctx, other.ID, 0)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {

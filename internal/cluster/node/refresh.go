@@ -9,7 +9,7 @@ import (
 )
 
 // refreshPatience bounds a question of what is committed: a node that cannot learn it says so while clients still wait.
-const refreshPatience = 2 * time.Second
+const refreshTimeout = 2 * time.Second
 
 // refreshes are the questions of what is committed in raft0 that answers to clients wait for. One is under way at a time,
 // however many ask: those who come meanwhile share the next one, since the answer to this one may be older than they are.
@@ -29,13 +29,13 @@ type refreshRound struct {
 // exist. It waits for at most 2 s, and asks nobody in a cluster of one. Errors: of ctx; another one when that could not be
 // learned, as without a majority.
 func (n *Node) Refresh(ctx context.Context) error {
-	if !n.cluster.several() {
+	if !n.cluster.multiNode() {
 		return nil
 	}
 	if n.running.Err() != nil {
 		return replica.ErrStopped
 	}
-	ctx, cancel := context.WithTimeout(ctx, refreshPatience)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	round := n.joinRefresh()
 	select {
@@ -74,7 +74,7 @@ func (n *Node) runRefreshes() {
 		if round == nil {
 			return
 		}
-		ctx, cancel := context.WithTimeout(n.running, refreshPatience)
+		ctx, cancel := context.WithTimeout(n.running, refreshTimeout)
 		round.err = n.refresh(ctx)
 		cancel()
 		close(round.done)

@@ -15,7 +15,7 @@ import (
 // What was created on one node before Refresh is called on another one is there when that returns, however many call it.
 func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		for i := range 4 {
 			name := fmt.Sprintf("topic%d", i)
 			c.create(i%3, newTopic(name, 1, 3))
@@ -41,9 +41,9 @@ func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 // One question is under way at a time, and all who come meanwhile share the next one. Nobody waits for more than 2 s.
 func TestRefreshesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		n := c.nodes[0]
-		c.wires.cut(c.founders[0])
+		c.net.isolate(c.founders[0])
 		first := n.joinRefresh()
 		synctest.Wait()
 		second := n.joinRefresh()
@@ -60,7 +60,7 @@ func TestRefreshesAreShared(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if took := time.Since(start); took > refreshPatience {
+		if took := time.Since(start); took > refreshTimeout {
 			t.Errorf("told after %v", took)
 		}
 		<-first.done
@@ -73,8 +73,8 @@ func TestRefreshesAreShared(t *testing.T) {
 		if err := n.Refresh(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("nobody waits any more: %v", err)
 		}
-		c.wires.join(c.founders[0])
-		becomes(t, "an answer", func() bool { return n.Refresh(t.Context()) == nil })
+		c.net.reconnect(c.founders[0])
+		eventually(t, "an answer", func() bool { return n.Refresh(t.Context()) == nil })
 		c.stopAll()
 		if err := n.Refresh(t.Context()); !errors.Is(err, replica.ErrStopped) {
 			t.Errorf("a node that is closed: %v", err)

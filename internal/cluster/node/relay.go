@@ -70,7 +70,7 @@ func (n *Node) relayMessage(via transport.NodeID, m *pb.Message) bool {
 		}
 		n.relay.endSending(target)
 		if snapshot {
-			peering{n}.SnapshotSent(raft0, seglog.ReplicaID(m.GetTo()), err == nil)
+			peerHandler{n}.SnapshotSent(metadataGroup, seglog.ReplicaID(m.GetTo()), err == nil)
 		}
 	})
 	return true
@@ -102,7 +102,7 @@ func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
 		for _, field := range []int{int(n.NodeID()), offset, len(encoded)} {
 			request = binary.BigEndian.AppendUint32(request, uint32(field))
 		}
-		ctx, cancel := context.WithTimeout(n.running, callPatience)
+		ctx, cancel := context.WithTimeout(n.running, callTimeout)
 		_, err := n.cluster.transport.Call(ctx, via, callRelay, relayRequest(target, callRaftChunk, append(request, chunk...)))
 		cancel()
 		if err != nil {
@@ -116,14 +116,14 @@ func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
 // receiveRelayed delivers an encoded Raft message, or passes it on if it is for another node.
 func (n *Node) receiveRelayed(encoded []byte) {
 	m := new(pb.Message)
-	if !n.governs.Load() || proto.Unmarshal(encoded, m) != nil {
+	if !n.metadataOpen.Load() || proto.Unmarshal(encoded, m) != nil {
 		return
 	}
 	if target := targetOf(m); target != transport.NodeID(n.NodeID()) {
 		n.cluster.transport.Notify(target, notifyRaftMessage, encoded)
 		return
 	}
-	peering{n}.Message(transport.NodeOf(seglog.ReplicaID(m.GetFrom())), raft0, m)
+	peerHandler{n}.Message(transport.NodeOf(seglog.ReplicaID(m.GetFrom())), metadataGroup, m)
 }
 
 func (n *Node) serveRaftChunk(body []byte) error {
@@ -175,7 +175,7 @@ func (n *Node) serveRelay(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	target, method, request := transport.NodeID(binary.BigEndian.Uint32(body)), body[4], body[5:]
 	switch {
-	case target == toLeader && (method == callConfirm || method == callProposeOnce):
+	case target == toLeader && (method == callReadIndex || method == callProposeOnce):
 		switch target = n.MetadataLeader(); target {
 		case 0:
 			return nil, errNoLeader

@@ -29,7 +29,7 @@ type removal struct {
 
 // noteDeletion records a metadata index that covers a topic deletion. The metadata group's loop
 // calls it before the placer learns of the deletion, which is before Metadata.Applied advances.
-func (r *removal) noteDeletion(applied seglog.Index) {
+func (r *removal) recordDeletion(applied seglog.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.committed = applied
@@ -60,7 +60,7 @@ func (n *Node) removeNext() {
 	for i, err := range n.removeGroups(groups, committed) {
 		switch {
 		case err == nil, errors.Is(err, context.Canceled):
-		case isFull(err):
+		case isDiskFull(err):
 			n.space.ReportFull(err)
 			postponed = append(postponed, groups[i])
 		default:
@@ -80,7 +80,7 @@ func (n *Node) removeNext() {
 // removeGroups deletes Raft groups and returns one result for each. committed is a metadata index
 // that covers the deletion of their topics.
 func (n *Node) removeGroups(groups []seglog.GroupID, committed seglog.Index) []error {
-	if _, err := n.state.SetCommit(raft0, committed); err != nil {
+	if _, err := n.state.SetCommit(metadataGroup, committed); err != nil {
 		return slices.Repeat([]error{err}, len(groups))
 	}
 	configs := make([]raftlog.Config, len(groups))

@@ -19,7 +19,7 @@ import (
 
 // restartWatched starts node 1 on disk and fails if the start logs an error, creates a replica of
 // the deleted topic, or leaves its files behind.
-func restartWatched(t *testing.T, c *crew, disk *memfs.FS, deleted *metadata.Topic) {
+func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metadata.Topic) {
 	t.Helper()
 	c.logs = make([]strings.Builder, len(c.nodes))
 	c.fs[0] = errfs.Wrap(disk, onOp(func(op errfs.Op) {
@@ -32,8 +32,8 @@ func restartWatched(t *testing.T, c *crew, disk *memfs.FS, deleted *metadata.Top
 	if err := c.start(0); err != nil {
 		t.Fatal(err)
 	}
-	becomes(t, "only the live partition has files", func() bool { return len(groupDirs(t, disk)) == 1 })
-	c.leader(c.sees(0, "stays"), 0)
+	eventually(t, "only the live partition has files", func() bool { return len(groupDirs(t, disk)) == 1 })
+	c.leader(c.awaitTopic(0, "stays"), 0)
 	c.stop(0)
 	if log := c.logs[0].String(); strings.Contains(log, "level=ERROR") {
 		t.Errorf("the start logged an error:\n%s", log)
@@ -49,7 +49,7 @@ func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.use(state, report.SameBoot)
+	n.setState(state, report.SameBoot)
 	var configs []raftlog.Config
 	for p := range topic.Partitions {
 		configs = append(configs, n.partitionConfig(topic, int32(p)))
@@ -76,7 +76,7 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 	for _, history := range []string{"intact", "removed without a commit index", "never created"} {
 		t.Run(history, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := form(t, 3)
+				c := startCluster(t, 3)
 				defer c.stopAll()
 				c.create(0, newTopic("stays", 1, 3))
 				if history == "never created" {
@@ -84,7 +84,7 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 				}
 				gone := c.create(1, newTopic("gone", 3, 3))
 				if history != "never created" {
-					becomes(t, "node 1 has the replicas", func() bool { return len(groupDirs(t, c.fs[0])) == 4 })
+					eventually(t, "node 1 has the replicas", func() bool { return len(groupDirs(t, c.fs[0])) == 4 })
 					synctest.Wait()
 					c.stop(0)
 				}
@@ -111,7 +111,7 @@ func TestCrashDuringRemoval(t *testing.T) {
 }
 
 func crashDuringRemoval(t *testing.T, count int) {
-	c := form(t, count)
+	c := startCluster(t, count)
 	defer c.stopAll()
 	c.create(0, newTopic("stays", 1, int16(count)))
 	gone := c.create(0, newTopic("gone", 2, int16(count)))
@@ -150,7 +150,7 @@ func crashDuringRemoval(t *testing.T, count int) {
 			continue
 		}
 		begun++
-		if metadata, _ := state.Group(raft0); metadata.Commit < deletedAt {
+		if metadata, _ := state.Group(metadataGroup); metadata.Commit < deletedAt {
 			t.Fatalf("crash %d: commit index %d, want at least %d", i, metadata.Commit, deletedAt)
 		}
 		if count == 1 { // in a cluster, going back to an earlier disk would lose acknowledged entries

@@ -24,7 +24,7 @@ type ledPartition struct {
 // expired. The logs are read before the metadata is confirmed, so a record that was written after a
 // change of settings is never judged by the old ones.
 func (n *Node) applyRetention() {
-	n.doChores(replica.TaskRetention) // rolling and removing segments must not wait for other nodes
+	n.scheduleOnAll(replica.TaskRetention) // rolling and removing segments must not wait for other nodes
 	led := n.ledPartitions()
 	if len(led) == 0 {
 		return
@@ -41,7 +41,7 @@ func (n *Node) applyRetention() {
 		}
 		voters := topic.Partitions[l.index].Replicas
 		if len(voters) == 1 { // its node must not decide alone either
-			voters = n.governors()
+			voters = n.metadataVoters()
 		}
 		limit, ok := agree(p, voters, func(v voter) batch.Offset {
 			return l.extent.ExpiredBefore(partitionSettings(v.settings.ForTopic(topic.Settings)), v.now)
@@ -56,7 +56,7 @@ func (n *Node) ledPartitions() []ledPartition {
 	var led []ledPartition
 	for _, topic := range n.Topics().All() {
 		for index := range int32(len(topic.Partitions)) {
-			if r, here := n.Partition(topic.ID, index); here {
+			if r, local := n.Partition(topic.ID, index); local {
 				if extent, leads := r.Extent(); leads {
 					led = append(led, ledPartition{topic.ID, index, r, extent})
 				}
@@ -69,17 +69,17 @@ func (n *Node) ledPartitions() []ledPartition {
 // expireProducers has all partitions expire the producers that are idle for longer than the
 // producer.id.expiration.ms of this node and of a majority of the nodes.
 func (n *Node) expireProducers() {
-	if n.cluster.several() {
+	if n.cluster.multiNode() {
 		expiration := time.Duration(math.MaxInt64)
 		if p, err := n.takePoll(n.running); err == nil {
 			// Negated, since a shorter time expires more.
-			if agreed, ok := agree(p, n.governors(), func(v voter) time.Duration { return -v.settings.ProducerExpiration }); ok {
+			if agreed, ok := agree(p, n.metadataVoters(), func(v voter) time.Duration { return -v.settings.ProducerExpiration }); ok {
 				expiration = -agreed
 			}
 		}
 		n.producerExpirationMin.Store(int64(expiration))
 	}
-	n.doChores(replica.TaskExpireProducers)
+	n.scheduleOnAll(replica.TaskExpireProducers)
 }
 
 // OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and
@@ -90,7 +90,7 @@ func (n *Node) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	cutoff, ok := agree(p, n.governors(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	cutoff, ok := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
 	if !ok {
 		return time.Time{}, errNoMajority
 	}

@@ -17,10 +17,10 @@ import (
 const day = 24 * time.Hour
 
 // restartWith restarts all nodes with frequent checks, and with other settings on the first few.
-func (c *crew) restartWith(odd int, change func(*settings.Values)) {
+func (c *testCluster) restartWith(odd int, change func(*settings.Values)) {
 	c.t.Helper()
 	c.stopAll()
-	c.change = func(cfg *Config) {
+	c.configure = func(cfg *Config) {
 		cfg.Settings.RetentionInterval, cfg.Settings.ProducerExpiryInterval = time.Second, time.Second
 		if slices.Index(c.founders, cfg.PeerAddress) < odd {
 			change(&cfg.Settings)
@@ -29,7 +29,7 @@ func (c *crew) restartWith(odd int, change func(*settings.Values)) {
 	c.startAll()
 }
 
-func (c *crew) logStart(topic *metadata.Topic) batch.Offset {
+func (c *testCluster) logStart(topic *metadata.Topic) batch.Offset {
 	c.t.Helper()
 	p, _ := c.nodes[c.leader(topic, 0)].Partition(topic.ID, 0)
 	return p.Status().LogStart
@@ -49,7 +49,7 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 		for odd, want := range map[int]batch.Offset{1: 0, 2: 1} {
 			t.Run(name+" on "+countNodes(odd), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := form(t, 3)
+					c := startCluster(t, 3)
 					defer c.stopAll()
 					c.restartWith(odd, test.change)
 					topics := []*metadata.Topic{c.createOn("replicated", test.topic, 0, 1, 2), c.createOn("single", test.topic, 0)}
@@ -78,12 +78,12 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 // A leader that has not heard of a longer retention deletes nothing, with or without its lease.
 func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.restartWith(0, nil)
 		leader, follower, _ := c.roles()
 		n, topic := c.nodes[follower], c.createOn("payments", map[string]string{"retention.ms": "500"}, follower)
-		c.wires.cut(c.founders[follower])
+		c.net.isolate(c.founders[follower])
 		if err := c.nodes[leader].AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 			t.Fatal(a.Err)
 		}
 		advance(20 * time.Second)
-		c.wires.join(c.founders[follower])
+		c.net.reconnect(c.founders[follower])
 		advance(20 * time.Second)
 		if got := c.logStart(topic); got != 0 {
 			t.Errorf("log start = %d, want 0", got)
@@ -103,7 +103,7 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 func TestProducerExpirationNeedsAMajority(t *testing.T) {
 	for odd, expires := range map[int]bool{1: false, 2: true} {
 		synctest.Test(t, func(t *testing.T) {
-			c := form(t, 3)
+			c := startCluster(t, 3)
 			defer c.stopAll()
 			c.restartWith(odd, func(v *settings.Values) { v.ProducerExpiration = time.Second })
 			n, topic := c.nodes[0], c.createOn("payments", nil, 0, 1, 2)
@@ -121,7 +121,7 @@ func TestProducerExpirationNeedsAMajority(t *testing.T) {
 // and both differences are logged and measured.
 func TestOneNodeDrifts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		c.logs = make([]strings.Builder, 3)
 		c.restartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
@@ -140,7 +140,7 @@ func TestOneNodeDrifts(t *testing.T) {
 				t.Errorf("clock ahead by %v: %+v", ahead, drift)
 			}
 		}
-		c.wires.cut(c.founders[0])
+		c.net.isolate(c.founders[0])
 		if _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, replica.ErrStopped) {
 			t.Errorf("isolated node: %v", err)
 		}
@@ -186,7 +186,7 @@ func TestAgree(t *testing.T) {
 // producer that outlived the topic continues in its successor.
 func TestRecreationWithAPeersClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.roles()
 		n, topic := c.nodes[0], c.createOn("payments", nil, 0)

@@ -11,16 +11,16 @@ import (
 )
 
 // settings are what this node obeys now: as it was told at its start, and what was set since.
-func (n *Node) settings() *settings.Values { return n.obeyed.Load() }
+func (n *Node) settings() *settings.Values { return n.effective.Load() }
 
 // obey takes over the settings of nodes, and has all partitions follow. It is called from raft0's loop.
-func (n *Node) obey(view *metadata.View) {
+func (n *Node) applyBrokerSettings(view *metadata.View) {
 	now := effectiveSettings(n.cfg.Settings, view, n.NodeID())
-	if now == *n.obeyed.Swap(&now) {
+	if now == *n.effective.Swap(&now) {
 		return
 	}
 	for _, t := range view.All() {
-		n.changed(t)
+		n.topicChanged(t)
 	}
 }
 
@@ -30,7 +30,7 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 }
 
 // changed takes note of a topic that is created or changed. It is called from raft0's loop.
-func (n *Node) changed(t *metadata.Topic) {
+func (n *Node) topicChanged(t *metadata.Topic) {
 	n.placer.add(t, partitionSettings(n.settings().ForTopic(t.Settings)))
 }
 
@@ -86,7 +86,7 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	if err != nil || validateOnly {
 		return err
 	}
-	if err := n.orderPartitions(ctx, command.ID, command.Partitions, command); err != nil {
+	if err := n.proposePartitions(ctx, command.ID, command.Partitions, command); err != nil {
 		return err
 	}
 	grown, ok := n.Topics().ByID(command.ID)
@@ -119,5 +119,5 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 	if err != nil {
 		return nil, err
 	}
-	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, n.checkRoom(partitions)
+	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, n.checkCapacity(partitions)
 }

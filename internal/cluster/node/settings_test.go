@@ -15,7 +15,7 @@ import (
 )
 
 // obeyed are the settings of a topic's first partition on a node, nil when it has none.
-func obeyed(n *Node, topic *metadata.Topic) *replica.Settings {
+func effectiveSettingsOf(n *Node, topic *metadata.Topic) *replica.Settings {
 	t, ok := n.placer.find(topic.ID, 0)
 	if !ok {
 		return nil
@@ -27,19 +27,19 @@ func set(assignments map[string]string) metadata.Change { return metadata.Change
 
 // What is set while the nodes run reaches every replica on every node, counts in Kafka's order, and stays: over a restart, and
 // for a node that was away so long that it gets a snapshot of raft0.
-func TestSettingsWhileNodesRun(t *testing.T) {
+func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
-		c.change = func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
+		c.configure = func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
 		c.stopAll()
 		c.startAll()
 		topic := c.create(0, newTopic("payments", 2, 3))
 		sizes := func(want ...int) {
 			t.Helper()
 			for i, n := range c.nodes {
-				becomes(t, fmt.Sprintf("%d on node %d", want[i], i+1), func() bool {
-					s := obeyed(n, topic)
+				eventually(t, fmt.Sprintf("%d on node %d", want[i], i+1), func() bool {
+					s := effectiveSettingsOf(n, topic)
 					return s != nil && s.MaxMessageBytes == want[i]
 				})
 			}
@@ -62,9 +62,9 @@ func TestSettingsWhileNodesRun(t *testing.T) {
 		alter(c.start(2))
 		sizes(1901, 1901, 1901)
 		leader := c.nodes[c.leader(topic, 0)]
-		answer := make(done, 1)
-		submit(t, leader, topic, submissionOf(t, 1<<40, 0, answer, string(make([]byte, 1900))))
-		if a := <-answer; !errors.Is(a.Err, replica.ErrTooLarge) {
+		ack := make(done, 1)
+		submit(t, leader, topic, submissionOf(t, 1<<40, 0, ack, string(make([]byte, 1900))))
+		if a := <-ack; !errors.Is(a.Err, replica.ErrTooLarge) {
 			t.Errorf("a batch above the topic's max.message.bytes: %+v", a)
 		}
 		c.stopAll()
@@ -81,7 +81,7 @@ func TestSettingsWhileNodesRun(t *testing.T) {
 // Any node adds partitions to a topic, each of which has a leader then; of many that want the same at the same time one does it.
 func TestAddPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
 		topic := c.create(0, newTopic("payments", 2, 3))
 		var all sync.WaitGroup
@@ -102,7 +102,7 @@ func TestAddPartitions(t *testing.T) {
 				c.stopAll()
 				c.startAll()
 			}
-			grown := c.sees(1, "payments")
+			grown := c.awaitTopic(1, "payments")
 			if len(grown.Partitions) != 6 || grown.Partitions[5].Replicas[0] != 2 {
 				t.Fatalf("%+v", grown)
 			}
@@ -113,7 +113,7 @@ func TestAddPartitions(t *testing.T) {
 				}
 			}
 		}
-		if err := c.nodes[1].DeleteTopic(t.Context(), c.sees(1, "payments")); err != nil {
+		if err := c.nodes[1].DeleteTopic(t.Context(), c.awaitTopic(1, "payments")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
@@ -125,10 +125,10 @@ func TestAddPartitions(t *testing.T) {
 	})
 }
 
-func TestAddPartitionsRefusals(t *testing.T) {
-	bounded := config
-	bounded.PartitionsMax = 6
-	n := openWith(t, memfs.New(), bounded)
+func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
+	limited := config
+	limited.PartitionsMax = 6
+	n := openWith(t, memfs.New(), limited)
 	defer closeNode(t, n)
 	topic, other := create(t, n, "payments", 3), create(t, n, "other", 1)
 	for _, c := range []struct {
@@ -168,7 +168,7 @@ func TestAddPartitionsRefusals(t *testing.T) {
 
 // A producer that lived through the deletion of a topic goes on where it was, also on a partition that the new topic gets only
 // later; a new producer has to begin at the beginning there.
-func TestAddedPartitionAfterADeletion(t *testing.T) {
+func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	old := create(t, n, "payments", 2)
@@ -183,7 +183,7 @@ func TestAddedPartitionAfterADeletion(t *testing.T) {
 		t.Fatal(err)
 	}
 	topic := create(t, n, "payments", 1)
-	if err := n.takeStartNumber(t.Context()); err != nil { // as after a restart
+	if err := n.acquireProducerIDBlock(t.Context()); err != nil { // as after a restart
 		t.Fatal(err)
 	}
 	late, err := n.NextProducerID()
@@ -202,7 +202,7 @@ func TestAddedPartitionAfterADeletion(t *testing.T) {
 }
 
 // What happened to settings and topics one after the other reaches a node at once when it reads the log at its start.
-func TestGrownTopicBehindSettingsOfNodes(t *testing.T) {
+func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
 	files := memfs.New()
 	n := open(t, files, 1)
 	if err := n.AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})); err != nil {
@@ -233,11 +233,11 @@ func TestSamePartitionsAddedTwice(t *testing.T) {
 	if err := n.AddPartitions(t.Context(), topic, 2, nil, false); err != nil {
 		t.Fatal(err)
 	}
-	free := n.room.free()
-	if err := n.orderPartitions(t.Context(), second.ID, second.Partitions, second); err != nil {
+	free := n.partitionLimit.available()
+	if err := n.proposePartitions(t.Context(), second.ID, second.Partitions, second); err != nil {
 		t.Fatal(err)
 	}
-	if now := n.room.free(); now != free {
+	if now := n.partitionLimit.available(); now != free {
 		t.Errorf("room for %d partitions, and %d before", now, free)
 	}
 	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {

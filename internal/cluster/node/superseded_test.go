@@ -13,18 +13,18 @@ import (
 
 // A second process on a copy of a node's data directory ends with a clear error before it is ready, and the cluster does not
 // feel it: the one that runs keeps its place.
-func TestCopiedDirectory(t *testing.T) {
+func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 3, 3))
 		leader := c.leader(topic, 0)
 		id := producerID(t, c.nodes[leader])
 		e := env(t, c.fs[leader].(*memfs.FS).KillClone(), 0)
-		e.Dial = c.wires.dialer("elsewhere")
+		e.Dial = c.net.dialer("elsewhere")
 		fatal := make(chan error, 1)
 		e.Fatal = func(err error) { fatal <- err }
 		cfg := config
-		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.wires.listen("elsewhere")
+		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.net.listen("elsewhere")
 		ctx, cancel := context.WithCancel(t.Context())
 		opened := make(chan error, 1)
 		go func() {

@@ -49,7 +49,7 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	if err := n.refresh(ctx); err != nil { // a topic that another node has deleted is not in the way
 		return nil, err
 	}
-	if err := cmp.Or(n.Topics().CheckNewTopic(t.Name), n.checkReplicas(t, n.expected())); err != nil {
+	if err := cmp.Or(n.Topics().CheckNewTopic(t.Name), n.checkReplicas(t, n.expectedBrokers())); err != nil {
 		return nil, err
 	}
 	if err := n.awaitFounders(ctx, t); err != nil {
@@ -65,7 +65,7 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	case validateOnly:
 		return planned(command), nil
 	}
-	if err := n.orderPartitions(ctx, command.ID, command.Partitions, command); err != nil {
+	if err := n.proposePartitions(ctx, command.ID, command.Partitions, command); err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {
@@ -84,8 +84,8 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 // awaitPartitions waits until each partition of a topic from first on has a ready leader, or until the topic is deleted. It
 // returns why one cannot be made that has its only replica here.
 func (n *Node) awaitPartitions(ctx context.Context, topic *metadata.Topic, first int32) error {
-	if made, ok := n.placer.find(topic.ID, first); ok {
-		if err := made.usable(ctx); err != nil {
+	if created, ok := n.placer.find(topic.ID, first); ok {
+		if err := created.awaitUsable(ctx); err != nil {
 			return err
 		}
 	}
@@ -123,7 +123,7 @@ func (n *Node) planTopic(t NewTopic) (*metadata.CreateTopic, error) {
 		Name: t.Name, Partitions: partitions, Rules: dedupe.RulesVersion, Settings: t.Settings,
 		DeletedSince: n.deletedSince(),
 	}
-	if err := n.checkRoom(partitions); err != nil {
+	if err := n.checkCapacity(partitions); err != nil {
 		return nil, err
 	}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
@@ -133,9 +133,9 @@ func (n *Node) planTopic(t NewTopic) (*metadata.CreateTopic, error) {
 }
 
 // checkRoom says why partitions cannot be made at the moment.
-func (n *Node) checkRoom(partitions [][]int32) error {
-	if here := n.countHere(partitions); !n.room.has(here) {
-		return n.noRoom(here)
+func (n *Node) checkCapacity(partitions [][]int32) error {
+	if local := n.countLocal(partitions); !n.partitionLimit.has(local) {
+		return n.partitionLimitError(local)
 	}
 	if n.space.Full() {
 		return fmt.Errorf("%w: no partition is made", replica.ErrDiskFull)
@@ -170,7 +170,7 @@ func (n *Node) assign(view *metadata.View, t NewTopic) ([][]int32, error) {
 		return t.Assignment, err
 	}
 	replication := n.replication(t)
-	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.isThere(b.ID) })
+	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.isUp(b.ID) })
 	if len(brokers) < int(replication) {
 		brokers = view.Brokers() // those that are away get their replicas when they are back
 	}
@@ -183,16 +183,18 @@ func (n *Node) replication(t NewTopic) int16 {
 		if chosen := n.cfg.Settings.Replication; chosen > 0 {
 			return chosen
 		}
-		return n.replicationMost()
+		return n.defaultReplication()
 	}
 	return t.Replication
 }
 
 // replicationMost is how many replicas a partition has where nobody has said anything else.
-func (n *Node) replicationMost() int16 { return int16(min(replicationDefault, len(n.cluster.peers)+1)) }
+func (n *Node) defaultReplication() int16 {
+	return int16(min(replicationDefault, len(n.cluster.peers)+1))
+}
 
 // expected are the nodes of the cluster, those founders among them that are not known to clients yet.
-func (n *Node) expected() []metadata.Broker {
+func (n *Node) expectedBrokers() []metadata.Broker {
 	brokers := slices.Clone(n.Brokers())
 	for _, founder := range n.cluster.founders {
 		if !slices.ContainsFunc(brokers, func(b metadata.Broker) bool { return b.ID == founder }) {
@@ -218,8 +220,8 @@ func (n *Node) awaitFounders(ctx context.Context, t NewTopic) error {
 }
 
 // isThere says whether a node is this one, or connected.
-func (n *Node) isThere(node int32) bool {
-	return node == n.NodeID() || n.cluster.several() && n.cluster.transport.Connected(transport.NodeID(node))
+func (n *Node) isUp(node int32) bool {
+	return node == n.NodeID() || n.cluster.multiNode() && n.cluster.transport.Connected(transport.NodeID(node))
 }
 
 func countNodes(nodes int) string {
@@ -248,32 +250,32 @@ func loads(view *metadata.View) map[int32]metadata.Load {
 }
 
 // countHere counts the partitions that have a replica here.
-func (n *Node) countHere(partitions [][]int32) int {
-	here := 0
+func (n *Node) countLocal(partitions [][]int32) int {
+	local := 0
 	for _, replicas := range partitions {
 		if slices.Contains(replicas, n.NodeID()) {
-			here++
+			local++
 		}
 	}
-	return here
+	return local
 }
 
 // orderPartitions has a command applied that makes partitions of a topic. The room that they take here is given back when there
 // will be no such partitions, also when that turns out after the end of ctx: so at most as many proposals outlive their callers
 // as there is room for partitions.
-func (n *Node) orderPartitions(ctx context.Context, topic metadata.ID, partitions [][]int32, command metadata.Command) error {
-	here := n.countHere(partitions)
-	if !n.room.take(topic, here) {
-		return n.noRoom(here)
+func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partitions [][]int32, command metadata.Command) error {
+	local := n.countLocal(partitions)
+	if !n.partitionLimit.reserve(topic, local) {
+		return n.partitionLimitError(local)
 	}
 	result, err := n.propose(ctx, command)
 	switch {
-	case decided(err), n.cluster.several():
-		n.room.giveBack(topic) // a topic of another node takes its room when it is there, and so does this one
-	case ctx.Err() != nil && here > 0:
+	case outcomeKnown(err), n.cluster.multiNode():
+		n.partitionLimit.release(topic) // a topic of another node takes its room when it is there, and so does this one
+	case ctx.Err() != nil && local > 0:
 		n.tasks.Go(func() {
-			if _, err := n.propose(n.running, command); decided(err) {
-				n.room.giveBack(topic)
+			if _, err := n.propose(n.running, command); outcomeKnown(err) {
+				n.partitionLimit.release(topic)
 			}
 		})
 	}
@@ -283,12 +285,12 @@ func (n *Node) orderPartitions(ctx context.Context, topic metadata.ID, partition
 // decided says whether it is known what became of a command that makes partitions: those that it has made have their room by now,
 // and others, as when somebody else has made the same ones, need none. After another error they may exist, and their room stays
 // taken until the next start.
-func decided(err error) bool {
+func outcomeKnown(err error) bool {
 	return err == nil || errors.Is(err, replica.ErrNotLeader) || errors.Is(err, replica.ErrOffline)
 }
 
-func (n *Node) noRoom(partitions int) error {
-	free := n.room.free()
+func (n *Node) partitionLimitError(partitions int) error {
+	free := n.partitionLimit.available()
 	if partitions <= free {
 		return fmt.Errorf("%w: others are being added to the topic at the moment", metadata.ErrInvalidPartitions)
 	}
@@ -297,10 +299,10 @@ func (n *Node) noRoom(partitions int) error {
 }
 
 // awaitLeadership waits until the leadership of a partition is as wanted, as far as this node knows.
-func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, wanted func(Leadership) bool) error {
+func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, accept func(Leadership) bool) error {
 	for {
 		changed := n.leaders.Changed()
-		if wanted(n.Leadership(t, partition)) {
+		if accept(n.Leadership(t, partition)) {
 			return nil
 		}
 		if _, there := n.placer.find(t.ID, partition); !there {
@@ -343,11 +345,11 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 }
 
 // deleted takes note that a topic is deleted. It is called from raft0's loop.
-func (n *Node) deleted(t *metadata.Topic) {
-	n.deletions.note(t.Name)
+func (n *Node) topicDeleted(t *metadata.Topic) {
+	n.deletions.record(t.Name)
 	n.placer.remove(t)
 	n.leaders.WakeWatchers()
 }
 
 // retireLeaders keeps the table of leaders free of groups that are deleted for ever.
-func (n *Node) retireLeaders() { n.leaders.DropDeleted(n.Topics().GroupDeleted) }
+func (n *Node) pruneLeaders() { n.leaders.DropDeleted(n.Topics().GroupDeleted) }

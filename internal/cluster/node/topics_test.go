@@ -17,7 +17,7 @@ import (
 // good that the replication factor is wrong.
 func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &crew{t: t, wires: newWires(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
+		c := &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
 		for _, a := range []string{"node1:9192", "node2:9192", "node3:9192"} {
 			c.founders = append(c.founders, a)
 			c.fs = append(c.fs, memfs.New())
@@ -29,7 +29,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		third := transport.Listen(c.wires.listen(c.founders[2]), e.Logger, identity.HandleRequest)
+		third := transport.Listen(c.net.listen(c.founders[2]), e.Logger, identity.HandleRequest)
 		defer third.Close()
 		done := make(chan error, 2)
 		for i := range 2 {
@@ -76,9 +76,9 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 }
 
 // A topic that is deleted while its replicas are being opened leaves nothing behind.
-func TestDeletedWhileOpened(t *testing.T) {
+func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
 		n := c.nodes[0]
 		if err := n.awaitFounders(t.Context(), newTopic("brief", 8, 3)); err != nil {

@@ -29,16 +29,16 @@ var (
 const (
 	// transferPatience is how long a hand-over may take before it is tried again, or given up: an election timeout, in
 	// which Raft gives it up itself.
-	transferPatience = time.Second
+	transferTimeout = time.Second
 	// electTries is how often a hand-over that somebody asks for is tried. A replica counts as in sync for some time after it has
 	// fallen behind, and may decline.
-	electTries = 4
+	electAttempts = 4
 	// balanceWidth is how many leaderships are handed over at the same time to balance them, drainWidth to stop.
-	balanceWidth, drainWidth = 16, 64
+	balanceConcurrency, drainConcurrency = 16, 64
 	// drainMax is how long a node that stops waits for its leaderships to be taken over.
-	drainMax = 10 * time.Second
+	drainTimeout = 10 * time.Second
 	// settleTime is how long a node must have been back before that is done because of it.
-	settleTime = 5 * time.Second
+	rebalanceDelay = 5 * time.Second
 )
 
 // ElectLeader has the first of a partition's replicas take over its leadership, and returns when it leads, as far as this node
@@ -52,12 +52,12 @@ func (n *Node) ElectLeader(ctx context.Context, t *metadata.Topic, partition int
 	if n.Leadership(t, partition).Leader == preferred {
 		return ErrElectionNotNeeded
 	}
-	for range electTries {
-		if err := n.askTransfer(ctx, t, partition, preferred); err != nil {
+	for range electAttempts {
+		if err := n.requestTransfer(ctx, t, partition, preferred); err != nil {
 			return err
 		}
-		patient, cancel := context.WithTimeout(ctx, transferPatience)
-		err := n.awaitLeadership(patient, t, partition, func(l Leadership) bool { return l.Leader == preferred })
+		attemptCtx, cancel := context.WithTimeout(ctx, transferTimeout)
+		err := n.awaitLeadership(attemptCtx, t, partition, func(l Leadership) bool { return l.Leader == preferred })
 		cancel()
 		if err == nil || ctx.Err() != nil || n.running.Err() != nil {
 			return err
@@ -67,7 +67,7 @@ func (n *Node) ElectLeader(ctx context.Context, t *metadata.Topic, partition int
 }
 
 // askTransfer asks the leader of a partition, here or on another node, to hand it over.
-func (n *Node) askTransfer(ctx context.Context, t *metadata.Topic, partition, to int32) error {
+func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition, to int32) error {
 	known := n.Leadership(t, partition)
 	switch {
 	case known.Leader == -1:
@@ -83,7 +83,7 @@ func (n *Node) askTransfer(ctx context.Context, t *metadata.Topic, partition, to
 	}
 	body := binary.BigEndian.AppendUint64(nil, uint64(group))
 	body = binary.BigEndian.AppendUint32(body, uint32(to))
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if _, err := n.cluster.transport.Call(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {
 		return fmt.Errorf("%w: %s/%d, and node %d does not hand it over: %w", ErrNoLeader, t.Name, partition, known.Leader, err)
@@ -101,11 +101,11 @@ func (n *Node) serveTransfer(body []byte) error {
 
 // transfer begins to hand over the leadership of a group that leads here.
 func (n *Node) transfer(group seglog.GroupID, to int32) error {
-	r, ok := n.members.of(group)
+	r, ok := n.members.get(group)
 	if !ok {
 		return ErrNoLeader
 	}
-	if !slices.Contains(n.successors(r.Leadership()), to) {
+	if !slices.Contains(n.transferees(r.Leadership()), to) {
 		return fmt.Errorf("%w: node %d", ErrPreferredNotAvailable, to)
 	}
 	r.TransferLeadership(replicaOn(to))
@@ -115,10 +115,10 @@ func (n *Node) transfer(group seglog.GroupID, to int32) error {
 // nodeOf returns the node that hosts a replica.
 func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
 
-func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | diskLife }
+func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | diskGeneration }
 
 // successors are the nodes to which a replica here could hand its leadership over; none, if it does not lead.
-func (n *Node) successors(l replica.Leadership) []int32 {
+func (n *Node) transferees(l replica.Leadership) []int32 {
 	if l.Leader != n.replicaID() {
 		return nil
 	}
@@ -133,9 +133,9 @@ func (n *Node) successors(l replica.Leadership) []int32 {
 }
 
 // handOver hands leaderships over, width at a time. Each is given transferPatience, and then the next ones have their turn.
-func (n *Node) handOver(ctx context.Context, groups []led, width int) {
+func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concurrency int) {
 	var all sync.WaitGroup
-	free := make(chan struct{}, width)
+	free := make(chan struct{}, concurrency)
 	for _, g := range groups {
 		select {
 		case free <- struct{}{}:
@@ -146,23 +146,23 @@ func (n *Node) handOver(ctx context.Context, groups []led, width int) {
 		all.Go(func() {
 			defer func() { <-free }()
 			g.member.TransferLeadership(replicaOn(g.to))
-			patient, cancel := context.WithTimeout(ctx, transferPatience)
+			attemptCtx, cancel := context.WithTimeout(ctx, transferTimeout)
 			defer cancel()
-			n.awaitLoss(patient, g)
+			n.awaitStepDown(attemptCtx, g)
 		})
 	}
 	all.Wait()
 }
 
 // led is a leadership that this node has, and the node that is to have it.
-type led struct {
+type plannedTransfer struct {
 	group  seglog.GroupID
 	member replica.Member
 	to     int32
 }
 
 // awaitLoss waits until a replica here leads no more.
-func (n *Node) awaitLoss(ctx context.Context, g led) {
+func (n *Node) awaitStepDown(ctx context.Context, g plannedTransfer) {
 	for {
 		changed := n.leaders.Changed()
 		if g.member.Leadership().Leader != n.replicaID() {
@@ -194,38 +194,38 @@ func (b *balancer) nodeUp() {
 func (n *Node) balance() {
 	ticker := time.NewTicker(n.cfg.Settings.LeaderBalanceInterval)
 	defer ticker.Stop()
-	settled := time.NewTimer(settleTime)
+	settled := time.NewTimer(rebalanceDelay)
 	defer settled.Stop()
 	for {
 		select {
 		case <-n.running.Done():
 			return
 		case <-n.balancer.woken:
-			settled.Reset(settleTime)
+			settled.Reset(rebalanceDelay)
 			continue
 		case <-settled.C:
 		case <-ticker.C:
 		}
 		if !n.draining.Load() {
-			n.handOver(n.running, n.misplaced(), balanceWidth)
+			n.transferAll(n.running, n.balanceTransfers(), balanceConcurrency)
 		}
 	}
 }
 
 // misplaced are the leaderships of partitions that others are preferred for, and could take over.
-func (n *Node) misplaced() []led {
-	var list []led
+func (n *Node) balanceTransfers() []plannedTransfer {
+	var list []plannedTransfer
 	for _, t := range n.placer.all() {
-		for _, i := range t.here {
+		for _, i := range t.local {
 			p := t.topic.Partitions[i]
 			to := p.Replicas[0]
 			if to == n.NodeID() {
 				continue
 			}
 			group := seglog.GroupID(p.Group)
-			r, ok := n.members.of(group)
-			if ok && slices.Contains(n.successors(r.Leadership()), to) {
-				list = append(list, led{group, r, to})
+			r, ok := n.members.get(group)
+			if ok && slices.Contains(n.transferees(r.Leadership()), to) {
+				list = append(list, plannedTransfer{group, r, to})
 			}
 		}
 	}
@@ -235,44 +235,44 @@ func (n *Node) misplaced() []led {
 // Drain hands all leaderships over that others can take, so that nobody waits for an election when the node stops. It returns
 // when none is left, at the end of ctx, or after ten seconds, whichever comes first. It may be called again.
 func (n *Node) Drain(ctx context.Context) {
-	if !n.cluster.several() {
+	if !n.cluster.multiNode() {
 		return
 	}
 	n.draining.Store(true)
 	for _, p := range n.cluster.peers {
 		n.cluster.transport.Notify(p.ID, notifyDraining, nil) // one that misses it hands back what it is given, at worst
 	}
-	ctx, cancel := context.WithTimeout(ctx, drainMax)
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	for round := 0; ctx.Err() == nil && n.running.Err() == nil; round++ {
-		rest := n.departing(round)
+		rest := n.drainTransfers(round)
 		if len(rest) == 0 {
 			return
 		}
-		n.handOver(ctx, rest, drainWidth)
+		n.transferAll(ctx, rest, drainConcurrency)
 	}
 }
 
 // departing are the leaderships that others could take over, each for the one that comes first in its assignment; in further
 // rounds for the one behind it, since the first may be connected and do nothing.
-func (n *Node) departing(round int) []led {
-	var list []led
+func (n *Node) drainTransfers(round int) []plannedTransfer {
+	var list []plannedTransfer
 	add := func(g seglog.GroupID, r replica.Member, order []int32) {
-		able := n.successors(r.Leadership())
-		if len(able) == 0 {
+		candidates := n.transferees(r.Leadership())
+		if len(candidates) == 0 {
 			return
 		}
-		slices.SortFunc(able, func(a, b int32) int { return cmp.Compare(slices.Index(order, a), slices.Index(order, b)) })
-		list = append(list, led{g, r, able[round%len(able)]})
+		slices.SortFunc(candidates, func(a, b int32) int { return cmp.Compare(slices.Index(order, a), slices.Index(order, b)) })
+		list = append(list, plannedTransfer{g, r, candidates[round%len(candidates)]})
 	}
 	for _, t := range n.placer.all() {
-		for _, i := range t.here {
+		for _, i := range t.local {
 			p := t.topic.Partitions[i]
-			if r, ok := n.members.of(seglog.GroupID(p.Group)); ok {
+			if r, ok := n.members.get(seglog.GroupID(p.Group)); ok {
 				add(seglog.GroupID(p.Group), r, p.Replicas)
 			}
 		}
 	}
-	add(raft0, n.metadata, n.governors())
+	add(metadataGroup, n.metadata, n.metadataVoters())
 	return list
 }

@@ -29,9 +29,9 @@ func leading(n *Node, topic *metadata.Topic) int {
 
 // awaitInSync waits until so many Raft groups have a leader that counts all nodes as in sync. The
 // table of leaders cannot tell: it lists all replicas while the leader is unknown.
-func (c *crew) awaitInSync(groups int) {
+func (c *testCluster) awaitInSync(groups int) {
 	c.t.Helper()
-	becomes(c.t, "all replicas in sync", func() bool {
+	eventually(c.t, "all replicas in sync", func() bool {
 		inSync := 0
 		for _, n := range c.nodes {
 			for _, r := range n.members.all() {
@@ -45,9 +45,9 @@ func (c *crew) awaitInSync(groups int) {
 }
 
 // A node that is to stop hands over what it leads, raft0 too, and nobody waits for an election.
-func TestDrain(t *testing.T) {
+func TestDrainTransfersAllLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(1, newTopic("many", 9, 3))
 		for i, n := range c.nodes {
 			c.awaitInSync(len(topic.Partitions) + 1)
@@ -76,9 +76,9 @@ func TestDrain(t *testing.T) {
 }
 
 // Nodes that all stop at the same time do not hand leaderships to each other for long.
-func TestAllDrain(t *testing.T) {
+func TestConcurrentDrainsFinishQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 9, 3))
 		for i := range topic.Partitions {
 			c.leader(topic, int32(i))
@@ -97,14 +97,14 @@ func TestAllDrain(t *testing.T) {
 }
 
 // A node whose successors are connected and do nothing drains for 6 s at most, as it is told, and closes soon after that.
-func TestDrainToFrozenSuccessors(t *testing.T) {
+func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 9, 3))
 		for i := range topic.Partitions {
 			c.leader(topic, int32(i))
 		}
-		thaw := c.wires.freeze(c.founders[1], c.founders[2])
+		thaw := c.net.freeze(c.founders[1], c.founders[2])
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
 		c.nodes[0].Drain(ctx)
@@ -123,9 +123,9 @@ func TestDrainToFrozenSuccessors(t *testing.T) {
 }
 
 // A node that drains alone waits for nobody.
-func TestDrainWithoutSuccessors(t *testing.T) {
+func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 3, 3))
 		for i := range topic.Partitions {
 			c.leader(topic, int32(i))
@@ -142,9 +142,9 @@ func TestDrainWithoutSuccessors(t *testing.T) {
 }
 
 // The preferred replica leads again when it is asked for on any node, and some seconds after its node is back.
-func TestPreferredLeader(t *testing.T) {
+func TestPreferredLeaderElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -170,7 +170,7 @@ func TestPreferredLeader(t *testing.T) {
 				t.Fatal(err)
 			}
 			if asked >= 0 {
-				becomes(t, "the preferred one is in sync", func() bool {
+				eventually(t, "the preferred one is in sync", func() bool {
 					l := c.nodes[asked].Leadership(topic, 0)
 					return l.Ready && len(l.InSync) == 3
 				})
@@ -178,9 +178,9 @@ func TestPreferredLeader(t *testing.T) {
 					t.Errorf("elect on node %d: %v", asked+1, err)
 				}
 			}
-			if took := becomes(t, "the preferred one leads", func() bool {
+			if took := eventually(t, "the preferred one leads", func() bool {
 				return c.nodes[0].Leadership(topic, 0).Leader == int32(preferred)+1
-			}); asked < 0 && took > settleTime+2*time.Second {
+			}); asked < 0 && took > rebalanceDelay+2*time.Second {
 				t.Errorf("balanced after %v", took)
 			}
 		}
@@ -189,19 +189,19 @@ func TestPreferredLeader(t *testing.T) {
 }
 
 // Who leads instead of the preferred replica gives the leadership back at the next look, as often as is set, or never.
-func TestBalanceAsSet(t *testing.T) {
+func TestLeaderBalanceFollowsSettings(t *testing.T) {
 	for interval, want := range map[time.Duration]bool{time.Minute: true, 20 * time.Minute: false, 0: false} {
 		synctest.Test(t, func(t *testing.T) {
-			c := form(t, 3)
+			c := startCluster(t, 3)
 			defer c.stopAll()
-			c.change = func(cfg *Config) {
+			c.configure = func(cfg *Config) {
 				cfg.Settings.LeaderBalance, cfg.Settings.LeaderBalanceInterval = interval > 0, max(interval, time.Minute)
 			}
 			c.stopAll()
 			c.startAll()
 			topic := c.create(0, newTopic("payments", 1, 3))
 			preferred := topic.Partitions[0].Replicas[0]
-			time.Sleep(2 * settleTime)
+			time.Sleep(2 * rebalanceDelay)
 			leader := c.nodes[c.leader(topic, 0)]
 			if err := leader.transfer(seglog.GroupID(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
 				t.Fatal(err)
@@ -215,9 +215,9 @@ func TestBalanceAsSet(t *testing.T) {
 }
 
 // A damaged replica is quarantined, and its partition serves.
-func TestDamagedReplicaOfSeveral(t *testing.T) {
+func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		id := producerID(t, c.nodes[0])
 		leader := c.leader(topic, 0)
@@ -228,7 +228,7 @@ func TestDamagedReplicaOfSeveral(t *testing.T) {
 		}
 		c.stop(leader)
 		log := filesOf(t, c.fs[leader], 1, ".log")[0]
-		change(t, c.fs[leader], log, func(b []byte) []byte {
+		rewriteFile(t, c.fs[leader], log, func(b []byte) []byte {
 			b[lastBatch(b)+batch.HeaderSize] ^= 1
 			return b
 		})
@@ -254,16 +254,16 @@ func TestDamagedReplicaOfSeveral(t *testing.T) {
 // A preferred leader whose disk is full does not take over. To ask for it, and again and again, keeps no producer waiting.
 func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		id := producerID(t, c.nodes[0])
 		preferred := c.leader(topic, 0)
 		c.nodes[preferred].space.ReportFull(nil)
-		becomes(t, "another one leads", func() bool { return c.leader(topic, 0) != preferred })
+		eventually(t, "another one leads", func() bool { return c.leader(topic, 0) != preferred })
 		leader := c.nodes[c.leader(topic, 0)]
-		becomes(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
+		eventually(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
 		// The deadline falls within ElectLeader's last try, while the disk still counts as full.
-		ctx, cancel := context.WithTimeout(t.Context(), electTries*transferPatience-transferPatience/2)
+		ctx, cancel := context.WithTimeout(t.Context(), electAttempts*transferTimeout-transferTimeout/2)
 		defer cancel()
 		elected := make(chan error, 1)
 		go func() { elected <- leader.ElectLeader(ctx, topic, 0) }()
@@ -282,9 +282,9 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 }
 
 // A preferred replica that is in sync and does not take over, here for its full disk, is refused within 5 s.
-func TestPreferredLeaderDeclines(t *testing.T) {
+func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := form(t, 3)
+		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		defer c.stopAll()
 		preferred := int(topic.Partitions[0].Replicas[0]) - 1
