@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // What creates or deletes something waits for it as long as the request says, but no longer than changeTimeoutMax. Of the
@@ -43,7 +43,7 @@ const internalText = "the topic is the brokers' own"
 // changeCode is the code of a change of the metadata that failed. When the node stops, or the metadata's leader was
 // deposed, it may be made nevertheless, which is what a timeout says.
 func changeCode(err error) code {
-	if errors.Is(err, replica.ErrStopped) || errors.Is(err, replica.ErrLeadershipLost) {
+	if errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrLeadershipLost) {
 		return codeRequestTimedOut
 	}
 	code, _ := codeOf(err)

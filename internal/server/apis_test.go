@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // served runs f in a bubble of virtual time with a client of a server on node.
@@ -113,7 +114,7 @@ func TestInitProducerID(t *testing.T) {
 				}
 			}
 		}
-		node.ProducerIDErr = replica.ErrNotLeader
+		node.ProducerIDErr = raftgroup.ErrNotLeader
 		req := kmsg.NewPtrInitProducerIDRequest()
 		if resp := ask[*kmsg.InitProducerIDResponse](c, req); resp.ErrorCode != 14 || resp.ProducerID != -1 {
 			t.Errorf("not ready: %+v", resp)
@@ -160,7 +161,7 @@ func TestFindNoCoordinator(t *testing.T) {
 
 func TestListOffsets(t *testing.T) {
 	node := twoPartitions()
-	node.At("t", 0).SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.NextOffset, s.Term = 3, 6, 9, 4 })
+	node.At("t", 0).SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.NextOffset, s.Term = 3, 6, 9, 4 })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		list := func(v int16, name string, partition int32, epoch int32, timestamp int64) string {
 			req := kmsg.NewPtrListOffsetsRequest()
@@ -214,7 +215,7 @@ func TestListOffsets(t *testing.T) {
 					t.Errorf("v%d: leader epochs: %s", v, got)
 				}
 			}
-			node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = false })
+			node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false })
 			code := 78
 			if v < 5 {
 				code = 5
@@ -222,7 +223,7 @@ func TestListOffsets(t *testing.T) {
 			if got := list(v, "t", 1, -1, -1); got != want(code, -1, -1) {
 				t.Errorf("v%d: not ready: %s", v, got)
 			}
-			node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = true })
+			node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = true })
 		}
 	})
 }
@@ -274,7 +275,7 @@ func TestMetadata(t *testing.T) {
 	node := newFakeNode()
 	node.AddTopic("b", 1)
 	node.AddTopic("a", 2)
-	node.At("a", 1).SetStatus(func(s *replica.Status) { s.Ready = false })
+	node.At("a", 1).SetStatus(func(s *partition.Status) { s.Ready = false })
 	delete(node.Partitions, partitionKey{topicID("b"), 0})
 	served(t, Config{NoAutoCreateTopics: true}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 13; v++ {
@@ -354,7 +355,7 @@ func TestAutoCreate(t *testing.T) {
 			t.Errorf("created %s", got)
 		}
 		for err, code := range map[error]int{
-			replica.ErrNotLeader: 5, replica.ErrStopped: 5, context.DeadlineExceeded: 5, metadata.ErrTopicExists: 5, errDisk: 5,
+			raftgroup.ErrNotLeader: 5, raftgroup.ErrStopped: 5, context.DeadlineExceeded: 5, metadata.ErrTopicExists: 5, errDisk: 5,
 			metadata.ErrInvalidPartitions: 37, metadata.ErrInvalidReplication: 38,
 		} {
 			node.CreateErr = err
@@ -525,7 +526,7 @@ func TestCreateTopicsRefusals(t *testing.T) {
 func TestCreateTopicsErrorsOfTheNode(t *testing.T) {
 	node := newFakeNode()
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		for err, code := range map[error]int16{replica.ErrNotLeader: 41, errDisk: -1, metadata.ErrInvalidPartitions: 37} {
+		for err, code := range map[error]int16{raftgroup.ErrNotLeader: 41, errDisk: -1, metadata.ErrInvalidPartitions: 37} {
 			node.CreateErr = err
 			if row := ask[*kmsg.CreateTopicsResponse](c, createOf(7, nil)).Topics[0]; row.ErrorCode != code || *row.ErrorMessage != err.Error() {
 				t.Errorf("%v: %+v", err, row)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
@@ -35,16 +35,16 @@ type instantPartition struct {
 	next batch.Offset
 }
 
-func (p *instantPartition) Submit(s *replica.Submission) error {
+func (p *instantPartition) Submit(s *partition.Submission) error {
 	p.next++
 	s.Done.ReleaseBuffer()
-	s.Done.Done(replica.Ack{Base: p.next})
+	s.Done.Done(partition.Ack{Base: p.next})
 	return nil
 }
 
 func (p *instantPartition) ReadIndex(context.Context) error { return nil }
-func (p *instantPartition) Status() replica.Status {
-	return replica.Status{Ready: true, Term: 2, HighWatermark: 10, NextOffset: 10}
+func (p *instantPartition) Status() partition.Status {
+	return partition.Status{Ready: true, Term: 2, HighWatermark: 10, NextOffset: 10}
 }
 func (p *instantPartition) Available(batch.Offset, int) (int, error) { return len(p.data), nil }
 func (p *instantPartition) Read(dst []byte, _ batch.Offset, _ int, _ bool) ([]byte, error) {

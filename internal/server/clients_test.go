@@ -12,7 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // franz is a client of franz-go.
@@ -70,14 +71,14 @@ func TestFranzAdmin(t *testing.T) {
 func TestFranzRetriesWhatPasses(t *testing.T) {
 	node := newFakeNode()
 	node.AddTopic("t", 1)
-	refusals := []error{replica.ErrDiskFull, replica.ErrTooManyProducers, replica.ErrNotLeader}
-	node.At("t", 0).AckFunc = func(h batch.Header) replica.Ack {
+	refusals := []error{partition.ErrDiskFull, partition.ErrTooManyProducers, raftgroup.ErrNotLeader}
+	node.At("t", 0).AckFunc = func(h batch.Header) partition.Ack {
 		if len(refusals) == 0 {
-			return replica.Ack{Base: 0}
+			return partition.Ack{Base: 0}
 		}
 		err := refusals[0]
 		refusals = refusals[1:]
-		return replica.Ack{Base: -1, Err: err}
+		return partition.Ack{Base: -1, Err: err}
 	}
 	h := start(t, Config{}, node)
 	defer h.Stop()

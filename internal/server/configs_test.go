@@ -10,7 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 const (
@@ -232,7 +232,7 @@ func TestAlterConfigs(t *testing.T) {
 		if resp := ask[*kmsg.IncrementalAlterConfigsResponse](c, twice); len(resp.Resources) != 1 || resp.Resources[0].ErrorCode != 42 {
 			t.Errorf("named twice: %+v", resp)
 		}
-		node.ChangeErr = replica.ErrNotLeader
+		node.ChangeErr = raftgroup.ErrNotLeader
 		if got := changed(c, orders, set, false, "retention.ms=1"); !strings.HasPrefix(got, "41 ") {
 			t.Errorf("without a leader of the metadata: %s", got)
 		}

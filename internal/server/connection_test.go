@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // Whatever is wrong with a frame: the connection is closed, with one line in the log, and others are served.
@@ -105,7 +105,7 @@ func TestHalfClosedConnectionIsAnswered(t *testing.T) {
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
 	p.Hold()
-	p.Arrived = make(chan *replica.Submission, 2)
+	p.Arrived = make(chan *partition.Submission, 2)
 	h := &harness{t: t, Node: node, Log: &lines{}, Done: make(chan error, 1)}
 	var err error
 	if h.Server, err = newServer(Config{}, node, slog.New(h.Log)); err != nil {

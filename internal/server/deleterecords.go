@@ -8,7 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // deleteRecords answers DeleteRecords (KIP-107), version 0 to 2: each partition by itself. A log start that it reports is
@@ -62,7 +62,7 @@ func (t *recordDeletion) execute(ctx context.Context, s *Server) {
 		t.code = codeRequestTimedOut
 		return
 	}
-	partition, _, code := s.LeaderPartition(t.topic, t.index, -1)
+	replica, _, code := s.LeaderPartition(t.topic, t.index, -1)
 	if t.code = code; code != codeNone {
 		return
 	}
@@ -71,12 +71,12 @@ func (t *recordDeletion) execute(ctx context.Context, s *Server) {
 		return
 	}
 	var err error
-	if t.logStart, err = partition.DeleteRecords(ctx, t.before); errors.Is(err, replica.ErrOutOfRange) {
+	if t.logStart, err = replica.DeleteRecords(ctx, t.before); errors.Is(err, partition.ErrOutOfRange) {
 		// A leader that was deposed and does not know it would say so of what it has not heard of.
-		if _, t.code = s.ConfirmLeader(ctx, partition, t.topic, t.index, -1); t.code != codeNone {
+		if _, t.code = s.ConfirmLeader(ctx, replica, t.topic, t.index, -1); t.code != codeNone {
 			return
 		}
-		t.logStart, err = partition.DeleteRecords(ctx, t.before)
+		t.logStart, err = replica.DeleteRecords(ctx, t.before)
 	}
 	if err == nil {
 		return

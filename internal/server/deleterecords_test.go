@@ -8,7 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // trimOf makes a DeleteRecords request of topic "t" with an offset for each partition, from 0 on.
@@ -83,7 +84,7 @@ func TestDeleteRecordsErrors(t *testing.T) {
 			return trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, req))
 		}
 		for err, code := range map[error]int{
-			replica.ErrNotLeader: 6, replica.ErrStopped: 6, replica.ErrOffline: 56, replica.ErrDiskFull: 56, replica.ErrOutOfRange: 1,
+			raftgroup.ErrNotLeader: 6, raftgroup.ErrStopped: 6, raftgroup.ErrOffline: 56, partition.ErrDiskFull: 56, partition.ErrOutOfRange: 1,
 		} {
 			p.DeleteErr = err
 			if got := ask(trimOf(2, 1, 1)); got != fmt.Sprintf("t/0:%d@-1 t/1:0@1", code) {
@@ -105,8 +106,8 @@ func TestDeleteRecordsErrors(t *testing.T) {
 				t.Errorf("timeout %d: %s after %v", timeout, got, took)
 			}
 		}
-		p.SetStatus(func(s *replica.Status) { s.Ready = false })
-		node.At("t", 1).SetStatus(func(s *replica.Status) { s.Offline = errDisk })
+		p.SetStatus(func(s *partition.Status) { s.Ready = false })
+		node.At("t", 1).SetStatus(func(s *partition.Status) { s.Offline = errDisk })
 		if got := ask(trimOf(2, 1, 1)); got != "t/0:6@-1 t/1:56@-1" {
 			t.Error(got)
 		}

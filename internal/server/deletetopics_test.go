@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // deletionOf makes a DeleteTopics request of names and, as #name, ids.
@@ -135,8 +136,8 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 	}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for err, code := range map[error]int16{
-			replica.ErrNotLeader: 41, errDisk: -1, replica.ErrStopped: 7, context.Canceled: 7,
-			fmt.Errorf("%w: a", metadata.ErrUnknownTopic): 3, fmt.Errorf("%w: %w", replica.ErrDiskFull, errDisk): 56,
+			raftgroup.ErrNotLeader: 41, errDisk: -1, raftgroup.ErrStopped: 7, context.Canceled: 7,
+			fmt.Errorf("%w: a", metadata.ErrUnknownTopic): 3, fmt.Errorf("%w: %w", partition.ErrDiskFull, errDisk): 56,
 		} {
 			node.DeleteErr = err
 			row := ask[*kmsg.DeleteTopicsResponse](c, deletionOf(6, "a")).Topics[0]

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 func TestDescribeCluster(t *testing.T) {
@@ -53,7 +53,7 @@ func TestDescribeLogDirs(t *testing.T) {
 	node.Mu.Lock()
 	node.PlaceTopic("elsewhere", [][]int32{{fakeNodeID}}, nil)
 	node.Mu.Unlock()
-	node.At("elsewhere", 0).SetStatus(func(s *replica.Status) { s.Offline = errDisk })
+	node.At("elsewhere", 0).SetStatus(func(s *partition.Status) { s.Offline = errDisk })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(1); v <= 4; v++ {
 			for want, topics := range map[string][]kmsg.DescribeLogDirsRequestTopic{
@@ -101,7 +101,7 @@ func TestDescribeTopicPartitions(t *testing.T) {
 		}
 	}
 	slices.Sort(all)
-	node.At("a", 0).SetStatus(func(s *replica.Status) { s.Ready = false })
+	node.At("a", 0).SetStatus(func(s *partition.Status) { s.Ready = false })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for limit := int32(-1); limit < 25; limit++ {
 			for _, names := range [][]string{nil, {"c", "b.b", "x", "c"}} {

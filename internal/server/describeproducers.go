@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // producersMax is how many producers one answer describes, unless one partition alone has more.
@@ -99,7 +99,7 @@ func (a *producerQuery) find(ctx context.Context, s *Server) {
 func (a *producerQuery) row(ctx context.Context, windows bool) kmsg.DescribeProducersResponseTopicPartition {
 	row := kmsg.NewDescribeProducersResponseTopicPartition()
 	row.Partition = a.index
-	var remembered replica.Producers
+	var remembered partition.Producers
 	if a.code == codeNone {
 		var err error
 		if remembered, err = a.leader.Producers(ctx); err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // remember has a partition remember n producers of seven batches each.
@@ -25,7 +26,7 @@ func (p *fakePartition) SetProducers(n int) {
 			base += 10
 		}
 	}
-	var producers replica.Producers
+	var producers partition.Producers
 	for next := uint64(0); ; {
 		if producers.List, next = table.AppendProducerStates(producers.List, next); next == 0 {
 			break
@@ -34,7 +35,7 @@ func (p *fakePartition) SetProducers(n int) {
 	dedupe.SortProducerStates(producers.List)
 	producers.LogTime = table.Clock() + 90_000
 	p.producers = producers
-	p.SetStatus(func(s *replica.Status) { s.Producers = n })
+	p.SetStatus(func(s *partition.Status) { s.Producers = n })
 }
 
 func describeProducersOf(windows bool, topic string, partitions ...int32) *kmsg.DescribeProducersRequest {
@@ -84,19 +85,19 @@ func TestDescribeProducersRefusals(t *testing.T) {
 			}
 		}
 		p := node.At("t", 0)
-		p.ConfirmFunc = func(context.Context) error { return replica.ErrNotLeader }
+		p.ConfirmFunc = func(context.Context) error { return raftgroup.ErrNotLeader }
 		expect("deposed", 6, "does not lead")
-		p.ConfirmFunc, p.ReadErr = nil, replica.ErrNotLeader
+		p.ConfirmFunc, p.ReadErr = nil, raftgroup.ErrNotLeader
 		expect("deposed meanwhile", 6, "not the leader")
-		p.SetStatus(func(s *replica.Status) { s.Offline = errDisk })
+		p.SetStatus(func(s *partition.Status) { s.Offline = errDisk })
 		expect("offline", 56, "offline")
-		p.SetStatus(func(s *replica.Status) { s.Offline, s.Ready = nil, false })
+		p.SetStatus(func(s *partition.Status) { s.Offline, s.Ready = nil, false })
 		expect("not ready", 6, "does not lead")
 
 		// An answer is bounded: what a request names again and again, too.
 		contended := node.At("t", 1)
 		contended.SetProducers(1000)
-		contended.SetStatus(func(s *replica.Status) { s.Producers = producersMax/2 + 1 })
+		contended.SetStatus(func(s *partition.Status) { s.Producers = producersMax/2 + 1 })
 		rows := ask[*kmsg.DescribeProducersResponse](c, describeProducersOf(false, "t", 1, 1, 1)).Topics[0].Partitions
 		if rows[0].ErrorCode != 0 || rows[1].ErrorCode != 42 || rows[2].ErrorCode != 42 || !strings.Contains(*rows[1].ErrorMessage, "at most 250000 producers") {
 			t.Errorf("too many: %d %d %d", rows[0].ErrorCode, rows[1].ErrorCode, rows[2].ErrorCode)

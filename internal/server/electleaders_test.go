@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // electionOf asks for the election of partitions of topic "t"; without any, of all there are.
@@ -95,7 +95,7 @@ func TestElectLeadersErrors(t *testing.T) {
 	node := threeNodes()
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for err, want := range map[error]string{
-			replica.ErrStopped: "0 t/3:7 t/4:7", replica.ErrNotLeader: "0 t/3:5 t/4:5", ErrElectionNotNeeded: "0", nil: "0 t/3:0 t/4:0",
+			raftgroup.ErrStopped: "0 t/3:7 t/4:7", raftgroup.ErrNotLeader: "0 t/3:5 t/4:5", ErrElectionNotNeeded: "0", nil: "0 t/3:0 t/4:0",
 		} {
 			node.ElectFunc = func(string, int32) error { return err }
 			if got := elected(ask[*kmsg.ElectLeadersResponse](c, electionOf(2))); got != want {

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
@@ -77,22 +79,22 @@ const (
 	codeUnsupportedEndpointType    code = 115
 )
 
-// errorCodes maps every error that the node and its partitions document. replica.ErrRefused and replica.ErrStopped are
+// errorCodes maps every error that the node and its partitions document. partition.ErrRefused and raftgroup.ErrStopped are
 // not in it: the code of a refusal is the decision's, and after a stop nothing may be answered.
 var errorCodes = []struct {
 	err  error
 	code code
 }{
-	{replica.ErrNotLeader, codeNotLeaderOrFollower},
-	{replica.ErrTooLarge, codeMessageTooLarge},
-	{replica.ErrTimestamp, codeInvalidTimestamp},
-	{replica.ErrOffline, codeStorageError},
-	{replica.ErrCorrupt, codeStorageError},
-	{replica.ErrDiskFull, codeStorageError},
-	{replica.ErrTooManyProducers, codeNotEnoughReplicas},
-	{replica.ErrNotEnoughReplicas, codeNotEnoughReplicas},
-	{replica.ErrLeadershipLost, codeNotEnoughAfterAppend},
-	{replica.ErrOutOfRange, codeOffsetOutOfRange},
+	{raftgroup.ErrNotLeader, codeNotLeaderOrFollower},
+	{partition.ErrTooLarge, codeMessageTooLarge},
+	{partition.ErrTimestamp, codeInvalidTimestamp},
+	{raftgroup.ErrOffline, codeStorageError},
+	{partition.ErrCorrupt, codeStorageError},
+	{partition.ErrDiskFull, codeStorageError},
+	{partition.ErrTooManyProducers, codeNotEnoughReplicas},
+	{partition.ErrNotEnoughReplicas, codeNotEnoughReplicas},
+	{raftgroup.ErrLeadershipLost, codeNotEnoughAfterAppend},
+	{partition.ErrOutOfRange, codeOffsetOutOfRange},
 	{metadata.ErrInvalidName, codeInvalidTopic},
 	{metadata.ErrTopicExists, codeTopicAlreadyExists},
 	{metadata.ErrUnknownTopic, codeUnknownTopicOrPartition},
@@ -108,7 +110,7 @@ var errorCodes = []struct {
 	{ErrPreferredNotAvailable, codePreferredNotAvailable},
 	{coordinator.ErrLoading, codeCoordinatorLoadInProgress},
 	{coordinator.ErrNotCoordinator, codeNotCoordinator},
-	{replica.ErrOutcomeUnknown, codeRequestTimedOut},
+	{controller.ErrOutcomeUnknown, codeRequestTimedOut},
 	{classic.ErrMetadataTooLarge, codeOffsetMetadataTooLarge},
 	{classic.ErrCommitTooLarge, codeInvalidCommitOffsetSize},
 	{classic.ErrIllegalGeneration, codeIllegalGeneration},
@@ -195,20 +197,20 @@ func decisionCode(v dedupe.Outcome) (code, bool) {
 
 // ackCode is the code and the text of a partition's answer. It is false when nothing may be answered: whether the batch
 // is stored is not known then, and only a closed connection says so.
-func ackCode(ack replica.Ack, h batch.Header) (code, string, bool) {
+func ackCode(ack partition.Ack, h batch.Header) (code, string, bool) {
 	switch {
 	case ack.Err == nil:
 		return codeNone, "", true
-	case errors.Is(ack.Err, replica.ErrRejected):
+	case errors.Is(ack.Err, partition.ErrRejected):
 		c, ok := decisionCode(ack.Decision.Outcome)
 		return c, decisionText(ack.Decision, h.Identity()), ok
-	case errors.Is(ack.Err, replica.ErrStopped):
+	case errors.Is(ack.Err, raftgroup.ErrStopped):
 		return codeUnknownServerError, "", false
-	case errors.Is(ack.Err, replica.ErrTooLarge):
+	case errors.Is(ack.Err, partition.ErrTooLarge):
 		return codeMessageTooLarge, fmt.Sprintf("%v, got %d: send smaller batches, or allow larger ones", ack.Err, h.Size), true
-	case errors.Is(ack.Err, replica.ErrDiskFull):
+	case errors.Is(ack.Err, partition.ErrDiskFull):
 		return codeStorageError, fmt.Sprintf("%v: nothing new is stored until there is room; delete records or topics, keep less (log.retention.*), or make the disk larger, and send this again", ack.Err), true
-	case errors.Is(ack.Err, replica.ErrLeadershipLost):
+	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
 		return codeNotEnoughAfterAppend, fmt.Sprintf("%v: it is not known whether it is stored, and sending it again finds out", ack.Err), true
 	default:
 		c, ok := codeOf(ack.Err)
@@ -220,7 +222,7 @@ func ackCode(ack replica.Ack, h batch.Header) (code, string, bool) {
 // offset that does not exist. Who was cut off, as a leader that was deposed is, cannot know what has become of a change;
 // the new leader makes it anew.
 func readCode(err error) code {
-	if errors.Is(err, replica.ErrStopped) || errors.Is(err, replica.ErrLeadershipLost) {
+	if errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrLeadershipLost) {
 		return codeNotLeaderOrFollower
 	}
 	if c, ok := codeOf(err); ok {

@@ -16,10 +16,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 func TestCodesAreKafkas(t *testing.T) {
@@ -73,7 +75,7 @@ func declaredErrors(t *testing.T, dir string) []string {
 				for _, spec := range group.Specs {
 					for _, name := range spec.(*ast.ValueSpec).Names {
 						if strings.HasPrefix(name.Name, "Err") {
-							names = append(names, dir+"."+name.Name)
+							names = append(names, filepath.Base(dir)+"."+name.Name)
 						}
 					}
 				}
@@ -90,39 +92,41 @@ func TestEveryErrorHasACode(t *testing.T) {
 		err  error
 		code code
 	}{
-		"replica.ErrNotLeader":            {replica.ErrNotLeader, 6},
-		"replica.ErrTooLarge":             {replica.ErrTooLarge, 10},
-		"replica.ErrTimestamp":            {replica.ErrTimestamp, 32},
-		"replica.ErrOffline":              {replica.ErrOffline, 56},
-		"replica.ErrDamaged":              {replica.ErrCorrupt, 56},
-		"replica.ErrDiskFull":             {replica.ErrDiskFull, 56},
-		"replica.ErrTooManyProducers":     {replica.ErrTooManyProducers, 19},
-		"replica.ErrNotEnoughReplicas":    {replica.ErrNotEnoughReplicas, 19},
-		"replica.ErrCutOff":               {replica.ErrLeadershipLost, 20},
-		"replica.ErrOutcomeUnknown":       {replica.ErrOutcomeUnknown, 7},
-		"replica.ErrOutOfRange":           {replica.ErrOutOfRange, 1},
-		"server.ErrNoLeader":              {ErrNoLeader, 5},
-		"server.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},
-		"server.ErrPreferredNotAvailable": {ErrPreferredNotAvailable, 80},
-		"replica.ErrRefused":              {replica.ErrRejected, none}, // the decision's
-		"replica.ErrStopped":              {replica.ErrStopped, none},  // the connection is closed
-		"replica.ErrNewerLog":             {replica.ErrNewerLog, none}, // ends the process
-		"meta.ErrInvalidName":             {metadata.ErrInvalidName, 17},
-		"meta.ErrTopicExists":             {metadata.ErrTopicExists, 36},
-		"meta.ErrUnknownTopic":            {metadata.ErrUnknownTopic, 3},
-		"meta.ErrInvalidPartitions":       {metadata.ErrInvalidPartitions, 37},
-		"meta.ErrInvalidReplication":      {metadata.ErrInvalidReplication, 38},
-		"meta.ErrInvalidAssignment":       {metadata.ErrInvalidAssignment, 39},
-		"meta.ErrInvalidSetting":          {metadata.ErrInvalidSetting, 40},
-		"meta.ErrNewerVersion":            {metadata.ErrNewerVersion, none}, // ends the process
-		"meta.ErrInvalidTopicID":          {metadata.ErrInvalidTopicID, none},
-		"meta.ErrInvalidNode":             {metadata.ErrInvalidNode, none},
-		"meta.ErrInvalidCluster":          {metadata.ErrInvalidCluster, none},
-		"meta.ErrClusterExists":           {metadata.ErrClusterExists, none},
-		"meta.ErrNoCluster":               {metadata.ErrNoCluster, none},
-		"meta.ErrStartNumbersUsedUp":      {metadata.ErrProducerIDBlocksExhausted, none},
+		"raftgroup.ErrNotLeader":                {raftgroup.ErrNotLeader, 6},
+		"partition.ErrTooLarge":                 {partition.ErrTooLarge, 10},
+		"partition.ErrTimestamp":                {partition.ErrTimestamp, 32},
+		"raftgroup.ErrOffline":                  {raftgroup.ErrOffline, 56},
+		"partition.ErrCorrupt":                  {partition.ErrCorrupt, 56},
+		"partition.ErrDiskFull":                 {partition.ErrDiskFull, 56},
+		"partition.ErrTooManyProducers":         {partition.ErrTooManyProducers, 19},
+		"partition.ErrNotEnoughReplicas":        {partition.ErrNotEnoughReplicas, 19},
+		"raftgroup.ErrLeadershipLost":           {raftgroup.ErrLeadershipLost, 20},
+		"controller.ErrOutcomeUnknown":          {controller.ErrOutcomeUnknown, 7},
+		"partition.ErrOutOfRange":               {partition.ErrOutOfRange, 1},
+		"server.ErrNoLeader":                    {ErrNoLeader, 5},
+		"server.ErrElectionNotNeeded":           {ErrElectionNotNeeded, 84},
+		"server.ErrPreferredNotAvailable":       {ErrPreferredNotAvailable, 80},
+		"partition.ErrRejected":                 {partition.ErrRejected, none}, // the decision's
+		"raftgroup.ErrStopped":                  {raftgroup.ErrStopped, none},  // the connection is closed
+		"raftgroup.ErrNewerLog":                 {raftgroup.ErrNewerLog, none}, // ends the process
+		"metadata.ErrInvalidName":               {metadata.ErrInvalidName, 17},
+		"metadata.ErrTopicExists":               {metadata.ErrTopicExists, 36},
+		"metadata.ErrUnknownTopic":              {metadata.ErrUnknownTopic, 3},
+		"metadata.ErrInvalidPartitions":         {metadata.ErrInvalidPartitions, 37},
+		"metadata.ErrInvalidReplication":        {metadata.ErrInvalidReplication, 38},
+		"metadata.ErrInvalidAssignment":         {metadata.ErrInvalidAssignment, 39},
+		"metadata.ErrInvalidSetting":            {metadata.ErrInvalidSetting, 40},
+		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none}, // ends the process
+		"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},
+		"metadata.ErrInvalidNode":               {metadata.ErrInvalidNode, none},
+		"metadata.ErrInvalidCluster":            {metadata.ErrInvalidCluster, none},
+		"metadata.ErrClusterExists":             {metadata.ErrClusterExists, none},
+		"metadata.ErrNoCluster":                 {metadata.ErrNoCluster, none},
+		"metadata.ErrProducerIDBlocksExhausted": {metadata.ErrProducerIDBlocksExhausted, none},
 	}
-	declared := slices.Concat(declaredErrors(t, "replication/replica"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server"))
+	declared := slices.Concat(
+		declaredErrors(t, "replication/raftgroup"), declaredErrors(t, "replication/partition"),
+		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server"))
 	slices.Sort(declared)
 	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
 		t.Errorf("declared are %v\nthe table of this test has %v", declared, listed)
@@ -197,24 +201,24 @@ func TestEveryDecisionHasACodeAndAText(t *testing.T) {
 // No answer says "not stored" of a batch whose outcome is not known.
 func TestAckCodes(t *testing.T) {
 	for _, x := range []struct {
-		ack  replica.Ack
+		ack  partition.Ack
 		code code
 		ok   bool
 	}{
-		{replica.Ack{}, 0, true},
-		{replica.Ack{Decision: dedupe.Decision{Outcome: dedupe.Duplicate}}, 0, true},
-		{replica.Ack{Err: replica.ErrStopped}, -1, false},
-		{replica.Ack{Err: fmt.Errorf("%w: %w", replica.ErrStopped, errDisk)}, -1, false},
-		{replica.Ack{Err: errDisk}, -1, false},
-		{replica.Ack{Err: replica.ErrRejected}, -1, false}, // refused without a verdict
-		{replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
-		{replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
-		{replica.Ack{Err: fmt.Errorf("%w: %w", replica.ErrNotLeader, errDisk)}, 6, true},
-		{replica.Ack{Err: replica.ErrOffline}, 56, true},
-		{replica.Ack{Err: fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas)}, 19, true},
-		{replica.Ack{Err: replica.ErrLeadershipLost}, 20, true},
-		{replica.Ack{Err: fmt.Errorf("%w: no room", replica.ErrDiskFull)}, 56, true},
-		{replica.Ack{Err: fmt.Errorf("%w: 10 are remembered", replica.ErrTooManyProducers)}, 19, true},
+		{partition.Ack{}, 0, true},
+		{partition.Ack{Decision: dedupe.Decision{Outcome: dedupe.Duplicate}}, 0, true},
+		{partition.Ack{Err: raftgroup.ErrStopped}, -1, false},
+		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, errDisk)}, -1, false},
+		{partition.Ack{Err: errDisk}, -1, false},
+		{partition.Ack{Err: partition.ErrRejected}, -1, false}, // refused without a verdict
+		{partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
+		{partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
+		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrNotLeader, errDisk)}, 6, true},
+		{partition.Ack{Err: raftgroup.ErrOffline}, 56, true},
+		{partition.Ack{Err: fmt.Errorf("%w: 1 of 2", partition.ErrNotEnoughReplicas)}, 19, true},
+		{partition.Ack{Err: raftgroup.ErrLeadershipLost}, 20, true},
+		{partition.Ack{Err: fmt.Errorf("%w: no room", partition.ErrDiskFull)}, 56, true},
+		{partition.Ack{Err: fmt.Errorf("%w: 10 are remembered", partition.ErrTooManyProducers)}, 19, true},
 	} {
 		code, text, ok := ackCode(x.ack, batch.Header{})
 		if code != x.code || ok != x.ok || ok && (code == 0) != (text == "") {

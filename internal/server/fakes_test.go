@@ -17,7 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
@@ -339,7 +340,7 @@ func (n *fakeNode) DeleteTopic(ctx context.Context, topic *metadata.Topic) error
 	for i := range topic.Partitions {
 		key := partitionKey{topic.ID, int32(i)}
 		if p := n.Partitions[key]; p != nil {
-			p.SetStatus(func(s *replica.Status) { s.Ready = false }) // as one that is closed
+			p.SetStatus(func(s *partition.Status) { s.Ready = false }) // as one that is closed
 		}
 		delete(n.Partitions, key)
 	}
@@ -349,22 +350,22 @@ func (n *fakeNode) DeleteTopic(ctx context.Context, topic *metadata.Topic) error
 // fakePartition is a partition in memory. It answers at once, from a goroutine of its own, unless it is held.
 type fakePartition struct {
 	Mu          sync.Mutex
-	State       replica.Status
+	State       partition.Status
 	Data        []byte
 	Batches     []placed
-	watchers    map[replica.Watcher]struct{}
+	watchers    map[partition.Watcher]struct{}
 	ReadErr     error
 	Stopped     bool
-	AckFunc     func(batch.Header) replica.Ack // of the next batches, when set
+	AckFunc     func(batch.Header) partition.Ack // of the next batches, when set
 	Held        bool
-	Pending     []*replica.Submission
-	Arrived     chan *replica.Submission // when set, receives what arrives
-	SubmitGate  chan struct{}            // when set, Submit waits for it
+	Pending     []*partition.Submission
+	Arrived     chan *partition.Submission // when set, receives what arrives
+	SubmitGate  chan struct{}              // when set, Submit waits for it
 	DeleteErr   error
 	DeleteGate  chan struct{}               // when set, DeleteRecords waits for it, or for its context
 	ConfirmFunc func(context.Context) error // when set, Confirm is this
 	// producers is what Producers returns.
-	producers replica.Producers
+	producers partition.Producers
 }
 
 type placed struct {
@@ -374,12 +375,12 @@ type placed struct {
 
 func newFakePartition() *fakePartition {
 	return &fakePartition{
-		State:    replica.Status{Ready: true, Term: 3},
-		watchers: make(map[replica.Watcher]struct{}),
+		State:    partition.Status{Ready: true, Term: 3},
+		watchers: make(map[partition.Watcher]struct{}),
 	}
 }
 
-func (p *fakePartition) Submit(s *replica.Submission) error {
+func (p *fakePartition) Submit(s *partition.Submission) error {
 	p.Mu.Lock()
 	full := p.SubmitGate
 	p.Mu.Unlock()
@@ -389,7 +390,7 @@ func (p *fakePartition) Submit(s *replica.Submission) error {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	if p.Stopped {
-		return replica.ErrStopped
+		return raftgroup.ErrStopped
 	}
 	if p.Arrived != nil {
 		p.Arrived <- s
@@ -432,7 +433,7 @@ func (p *fakePartition) Size() int64 {
 	return int64(len(p.Data))
 }
 
-func (p *fakePartition) Producers(context.Context) (replica.Producers, error) {
+func (p *fakePartition) Producers(context.Context) (partition.Producers, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return p.producers, p.ReadErr
@@ -458,7 +459,7 @@ func (p *fakePartition) DeleteRecords(ctx context.Context, before batch.Offset) 
 	case err != nil:
 		return -1, err
 	case before < 0 || before > p.State.HighWatermark:
-		return -1, replica.ErrOutOfRange
+		return -1, partition.ErrOutOfRange
 	}
 	p.State.LogStart = max(p.State.LogStart, before)
 	p.notify()
@@ -477,7 +478,7 @@ func (p *fakePartition) Finish(n int) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	for _, s := range p.Pending[:n] {
-		ack := replica.Ack{Base: p.State.NextOffset, LogStart: p.State.LogStart}
+		ack := partition.Ack{Base: p.State.NextOffset, LogStart: p.State.LogStart}
 		if p.AckFunc != nil {
 			ack = p.AckFunc(s.Header)
 		}
@@ -517,7 +518,7 @@ func (p *fakePartition) notify() {
 }
 
 // set changes the status.
-func (p *fakePartition) SetStatus(change func(*replica.Status)) {
+func (p *fakePartition) SetStatus(change func(*partition.Status)) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	change(&p.State)
@@ -531,19 +532,19 @@ func (p *fakePartition) Append(b []byte) {
 	p.place(b)
 }
 
-func (p *fakePartition) Status() replica.Status {
+func (p *fakePartition) Status() partition.Status {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return p.State
 }
 
-func (p *fakePartition) Watch(w replica.Watcher) {
+func (p *fakePartition) Watch(w partition.Watcher) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	p.watchers[w] = struct{}{}
 }
 
-func (p *fakePartition) Unwatch(w replica.Watcher) {
+func (p *fakePartition) Unwatch(w partition.Watcher) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	delete(p.watchers, w)

@@ -13,7 +13,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // fetchOf makes a Fetch request of topic "t" with an offset for each partition, from 0 on, that waits for nothing.
@@ -155,10 +156,10 @@ func TestFetchDiverging(t *testing.T) {
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
 	for _, term := range []batch.Term{2, 2, 5} { // 0 to 5 in term 2, 6 to 8 in term 5
-		p.SetStatus(func(s *replica.Status) { s.Term = term })
+		p.SetStatus(func(s *partition.Status) { s.Term = term })
 		p.Append(plain(3, "x"))
 	}
-	p.SetStatus(func(s *replica.Status) { s.Term = 7 })
+	p.SetStatus(func(s *partition.Status) { s.Term = 7 })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(12); v <= 17; v++ {
 			for _, x := range []struct {
@@ -190,7 +191,7 @@ func TestFetchErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := twoPartitions()
 		p := node.At("t", 0)
-		p.SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.Term = 3, 6, 3 })
+		p.SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.Term = 3, 6, 3 })
 		h := start(t, Config{}, node)
 		defer h.Stop()
 		c := h.Client()
@@ -231,7 +232,7 @@ func TestFetchErrors(t *testing.T) {
 		// At the high watermark, below the end, there is nothing yet.
 		req := fetchOf(15, 7)
 		wantFetched(t, askAny(c, req), "0:0<6")
-		p.SetStatus(func(s *replica.Status) { s.Ready = false })
+		p.SetStatus(func(s *partition.Status) { s.Ready = false })
 		if got := ask(offset(3)); got != "0:6" {
 			t.Errorf("not ready: %q", got)
 		}
@@ -239,11 +240,11 @@ func TestFetchErrors(t *testing.T) {
 			t.Errorf("an error waited for data: %v", took)
 		}
 		h.WantNoLog()
-		p.SetStatus(func(s *replica.Status) { s.Ready = true })
+		p.SetStatus(func(s *partition.Status) { s.Ready = true })
 		for _, x := range []struct {
 			err  error
 			want string
-		}{{errDisk, "0:56"}, {errDisk, "0:56"}, {replica.ErrNotLeader, "0:6"}, {replica.ErrOffline, "0:56"}, {replica.ErrCorrupt, "0:56"}, {replica.ErrOutOfRange, "0:6"}, {replica.ErrStopped, "0:6"}} {
+		}{{errDisk, "0:56"}, {errDisk, "0:56"}, {raftgroup.ErrNotLeader, "0:6"}, {raftgroup.ErrOffline, "0:56"}, {partition.ErrCorrupt, "0:56"}, {partition.ErrOutOfRange, "0:6"}, {raftgroup.ErrStopped, "0:6"}} {
 			p.Mu.Lock()
 			p.ReadErr = x.err
 			p.Mu.Unlock()
@@ -280,7 +281,7 @@ func TestLongPoll(t *testing.T) {
 		"too little":              {162, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
 		"enough of both":          {322, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1); n.At("t", 1).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<6[3-5]"},
 		"the minimum is too much": {1 << 30, 5000, func(n *fakeNode) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
-		"not ready any more": {1, 5000, func(n *fakeNode) { n.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = false }) },
+		"not ready any more": {1, 5000, func(n *fakeNode) { n.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false }) },
 			time.Second, "0:0<9 1:6"},
 		"a wait beyond reason": {1, 1<<31 - 1, func(*fakeNode) {}, fetchWaitMax, "0:0<9 1:0<3"},
 	} {

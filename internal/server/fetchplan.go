@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // fetchedName is what a client names a topic by: below version 13 the name, from there on the id. The other one is zero.
@@ -106,13 +106,13 @@ func (p *fetchedPartition) planWithin(s *Server, room int, first bool) {
 // look finds out how the partition is. It is watched before that, if at all, so that nothing is missed after it.
 func (p *fetchedPartition) load(s *Server) {
 	p.sized, p.size = false, 0
-	partition, code := s.LocalPartition(p.topic.found, p.index)
-	var status replica.Status
+	replica, code := s.LocalPartition(p.topic.found, p.index)
+	var status partition.Status
 	if code == codeNone {
 		if p.changes != nil {
-			p.watch(partition)
+			p.watch(replica)
 		}
-		status, code = led(partition, p.epoch)
+		status, code = led(replica, p.epoch)
 	}
 	if code == codeNone && p.term != 0 && p.term != status.Term {
 		code = codeNotLeaderOrFollower // it is another leader than the one that the client began to wait for
@@ -122,11 +122,11 @@ func (p *fetchedPartition) load(s *Server) {
 	}
 	begins := p.term == 0
 	p.loaded, p.term = true, status.Term
-	if p.from < status.LogStart || p.from > status.NextOffset || begins && p.diverges(partition) {
-		p.outOfRange = partition
+	if p.from < status.LogStart || p.from > status.NextOffset || begins && p.diverges(replica) {
+		p.outOfRange = replica
 		return
 	}
-	p.partition, p.highWatermark, p.logStart = partition, status.HighWatermark, status.LogStart
+	p.partition, p.highWatermark, p.logStart = replica, status.HighWatermark, status.LogStart
 }
 
 // parts tells whether the client seems to have read what is not in the log.
@@ -156,7 +156,7 @@ func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, s *Server) {
 }
 
 // part says where the log has parted from what the client has read, or has it ask again.
-func (p *fetchedPartition) setDiverging(status replica.Status) {
+func (p *fetchedPartition) setDiverging(status partition.Status) {
 	epoch, end, err := p.outOfRange.EpochEnd(p.lastFetchedEpoch)
 	switch {
 	case err != nil || p.continuesLog(epoch, end):

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
@@ -78,10 +78,10 @@ func TestFetchSession(t *testing.T) {
 				{func() { node.At("u", 0).Append(plain(1, "u")) }, "", "u/0:0<3[2-2]"},
 				{nil, "", "u/0:0<3[2-2]"}, // it did not say that it has them
 				{nil, "u/0@3", ""},
-				{func() { node.At("t", 1).SetStatus(func(s *replica.Status) { s.LogStart = 2 }) }, "", "t/1:0<3"},
-				{func() { node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = false }) }, "", "t/1:6"},
+				{func() { node.At("t", 1).SetStatus(func(s *partition.Status) { s.LogStart = 2 }) }, "", "t/1:0<3"},
+				{func() { node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false }) }, "", "t/1:6"},
 				{nil, "", "t/1:6"},
-				{func() { node.At("t", 1).SetStatus(func(s *replica.Status) { s.Ready = true }) }, "", "t/1:0<3"},
+				{func() { node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = true }) }, "", "t/1:0<3"},
 				{nil, "-t/1 t/0@3", "t/0:0<9[3-5][6-8]"},
 				{func() { node.At("t", 1).Append(plain(1, "x")) }, "t/0@9", ""},
 				{nil, "t/1@4", "t/1:0<4"},
@@ -225,8 +225,8 @@ func TestFetchSessionWaits(t *testing.T) {
 		}{
 			1: {func() {}, 5 * time.Second, ""},
 			2: {func() { node.At("t", 1).Append(plain(1, "x")) }, time.Second, "t/1:0<4[3-3]"},
-			3: {func() { node.At("u", 99).SetStatus(func(s *replica.Status) { s.Term++ }) }, 5 * time.Second, ""},
-			4: {func() { node.At("u", 99).SetStatus(func(s *replica.Status) { s.Ready = false }) }, time.Second, "u/99:6"},
+			3: {func() { node.At("u", 99).SetStatus(func(s *partition.Status) { s.Term++ }) }, 5 * time.Second, ""},
+			4: {func() { node.At("u", 99).SetStatus(func(s *partition.Status) { s.Ready = false }) }, time.Second, "u/99:6"},
 		} {
 			if epoch == 0 {
 				continue
@@ -309,7 +309,7 @@ func TestFetchSessionOfRecreatedTopic(t *testing.T) {
 func TestFetchSessionOfReopenedPartition(t *testing.T) {
 	node := twoPartitions()
 	broken := node.At("t", 0)
-	broken.SetStatus(func(s *replica.Status) { s.Ready, s.Offline = false, errDisk })
+	broken.SetStatus(func(s *partition.Status) { s.Ready, s.Offline = false, errDisk })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		id := int32(0)
 		fetch := func(epoch int32, want string) {
@@ -403,11 +403,11 @@ func happen(draw *rand.Rand, node *fakeNode, place string) {
 	}
 	switch draw.IntN(6) {
 	case 0:
-		p.SetStatus(func(s *replica.Status) { s.Ready = !s.Ready })
+		p.SetStatus(func(s *partition.Status) { s.Ready = !s.Ready })
 	case 1:
-		p.SetStatus(func(s *replica.Status) { s.Term++ })
+		p.SetStatus(func(s *partition.Status) { s.Term++ })
 	case 2:
-		p.SetStatus(func(s *replica.Status) { s.LogStart = min(s.LogStart+1, s.HighWatermark) })
+		p.SetStatus(func(s *partition.Status) { s.LogStart = min(s.LogStart+1, s.HighWatermark) })
 	default:
 		p.Append(plain(1, "x"))
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // grouped runs a test on a server that coordinates groups, and has topics t and u.
@@ -84,7 +85,7 @@ func TestNoListWithoutCoordinator(t *testing.T) {
 		h.Server.coordinator.Start()
 		defer h.Server.coordinator.Close()
 		want("loaded", codeNone)
-		node.At(metadata.OffsetsTopic, 2).SetStatus(func(s *replica.Status) { s.Ready = false })
+		node.At(metadata.OffsetsTopic, 2).SetStatus(func(s *partition.Status) { s.Ready = false })
 		want("no leader", codeCoordinatorLoadInProgress)
 		node.SetLeader(metadata.OffsetsTopic, 2, 8, 4)
 		want("led elsewhere", codeNone)
@@ -286,7 +287,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 		}
 		h.Node.Mu.Lock()
 		h.Node.Apply(&metadata.DeleteTopic{Name: "t", ID: topicID("t")})
-		h.Node.RefreshFunc = func() error { return replica.ErrNotLeader }
+		h.Node.RefreshFunc = func() error { return raftgroup.ErrNotLeader }
 		h.Node.Mu.Unlock()
 		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
 			t.Errorf("while nobody knows: %s", got)
@@ -411,7 +412,7 @@ func TestGroupsAdministered(t *testing.T) {
 func TestGroupsWithoutCoordinator(t *testing.T) {
 	grouped(t, func(t *testing.T, h *harness, c *client) {
 		for i := range int32(5) {
-			h.Node.At(metadata.OffsetsTopic, i).SetStatus(func(s *replica.Status) { s.Ready = false })
+			h.Node.At(metadata.OffsetsTopic, i).SetStatus(func(s *partition.Status) { s.Ready = false })
 		}
 		synctest.Wait()
 		for v := int16(1); v <= 10; v++ {
@@ -426,7 +427,7 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 				t.Errorf("v%d: fetch: %s", v, got)
 			}
 		}
-		h.Node.At(metadata.OffsetsTopic, 0).SetStatus(func(s *replica.Status) { s.Ready, s.Term = true, 9 })
+		h.Node.At(metadata.OffsetsTopic, 0).SetStatus(func(s *partition.Status) { s.Ready, s.Term = true, 9 })
 		h.Node.AddTopic("v", 1) // the node hears of changes by this
 		synctest.Wait()
 		other := h.Client()
@@ -457,7 +458,7 @@ func TestGroupsAreLoaded(t *testing.T) {
 		p.Mu.Lock()
 		p.ReadErr = errDisk
 		p.Mu.Unlock()
-		p.SetStatus(func(s *replica.Status) { s.Term++ })
+		p.SetStatus(func(s *partition.Status) { s.Term++ })
 		h.Node.AddTopic("v", 1) // the node hears of changes by this
 		synctest.Wait()
 		beat, sync := kmsg.NewPtrHeartbeatRequest(), kmsg.NewPtrSyncGroupRequest()

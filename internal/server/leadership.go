@@ -6,7 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // confirmMax bounds how long one request waits until this node knows that it leads. A leader that hears from no other
@@ -27,17 +27,17 @@ func (s *Server) LocalPartition(topic *metadata.Topic, index int32) (Partition, 
 
 // leader finds a partition that leads and is ready, in the leader epoch that the client knows (KIP-320); a negative
 // epoch is any.
-func (s *Server) LeaderPartition(topic *metadata.Topic, index, epoch int32) (Partition, replica.Status, code) {
+func (s *Server) LeaderPartition(topic *metadata.Topic, index, epoch int32) (Partition, partition.Status, code) {
 	p, code := s.LocalPartition(topic, index)
 	if code != codeNone {
-		return nil, replica.Status{}, code
+		return nil, partition.Status{}, code
 	}
 	status, code := led(p, epoch)
 	return p, status, code
 }
 
 // led says how a partition is, and with which code it cannot serve a client that knows a leader epoch.
-func led(p Partition, epoch int32) (status replica.Status, code code) {
+func led(p Partition, epoch int32) (status partition.Status, code code) {
 	status = p.Status()
 	switch {
 	case status.Offline != nil:
@@ -53,9 +53,9 @@ func led(p Partition, epoch int32) (status replica.Status, code code) {
 }
 
 // confirm has a leader confirm that it leads, and then looks once more; see leader.
-func (s *Server) ConfirmLeader(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (replica.Status, code) {
+func (s *Server) ConfirmLeader(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (partition.Status, code) {
 	if err := p.ReadIndex(ctx); err != nil {
-		return replica.Status{}, codeNotLeaderOrFollower
+		return partition.Status{}, codeNotLeaderOrFollower
 	}
 	again, status, code := s.LeaderPartition(topic, index, epoch)
 	if code == codeNone && again != p {

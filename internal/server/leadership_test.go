@@ -13,7 +13,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // threeNodes is a cluster of the nodes 7, 8 and 9 with a topic of five partitions: this node leads partition 0, node 8 leads
@@ -28,7 +29,7 @@ func threeNodes() *fakeNode {
 	node.PlaceTopic("t", [][]int32{{7, 8, 9}, {8}, {9, 7, 8}, {7, 8, 9}, {8, 7, 9}}, nil)
 	node.Mu.Unlock()
 	for i := range int32(3) {
-		node.At("t", i+2).SetStatus(func(s *replica.Status) { s.Ready = false })
+		node.At("t", i+2).SetStatus(func(s *partition.Status) { s.Ready = false })
 	}
 	for i := int32(0); i < 5; i += 2 {
 		node.At("t", i).Append(plain(3, ""))
@@ -44,7 +45,7 @@ func threeNodes() *fakeNode {
 // Any node tells of all partitions, wherever they are.
 func TestMetadataOfACluster(t *testing.T) {
 	node := threeNodes()
-	node.At("t", 2).State.Offline = replica.ErrOffline
+	node.At("t", 2).State.Offline = raftgroup.ErrOffline
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 13; v++ {
 			resp := ask[*kmsg.MetadataResponse](c, metadataOf(v, "t"))
@@ -101,7 +102,7 @@ func rackLength(rack *string) int {
 func TestProduceNamesTheLeader(t *testing.T) {
 	node := threeNodes()
 	for i := int32(2); i < 5; i++ {
-		node.At("t", i).AckFunc = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: replica.ErrNotLeader} }
+		node.At("t", i).AckFunc = func(batch.Header) partition.Ack { return partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader} }
 	}
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(3); v <= 13; v++ {
@@ -197,7 +198,7 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 			t.Error(got)
 		}
 		// It did not lead any more.
-		confirm(func(context.Context) error { return replica.ErrNotLeader })
+		confirm(func(context.Context) error { return raftgroup.ErrNotLeader })
 		if got := listed(c, 7, 1); got != "0:78@-1" {
 			t.Error(got)
 		}
@@ -207,7 +208,7 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 		}
 		// It leads again, in another term, than the client knows.
 		confirm(func(context.Context) error {
-			p.SetStatus(func(s *replica.Status) { s.Ready = false })
+			p.SetStatus(func(s *partition.Status) { s.Ready = false })
 			return nil
 		})
 		if got := listed(c, 7, 1); got != "0:6@-1" {
@@ -245,14 +246,14 @@ func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
 		want    string
 	}{
 		"confirmed": {nil, 0, "0:1 1:0<3[0-2]"},
-		"deposed":   {func(*fakePartition) error { return replica.ErrNotLeader }, 0, "0:6 1:0<3[0-2]"},
+		"deposed":   {func(*fakePartition) error { return raftgroup.ErrNotLeader }, 0, "0:6 1:0<3[0-2]"},
 		"not known": {func(*fakePartition) error { return nil }, confirmMax, "0:6 1:0<3[0-2]"},
 		"not so": {func(p *fakePartition) error {
 			p.Append(plain(3, ""))
 			return nil
 		}, 0, "0:6 1:0<3[0-2]"},
 		"offline now": {func(p *fakePartition) error {
-			p.SetStatus(func(s *replica.Status) { s.Offline = errDisk })
+			p.SetStatus(func(s *partition.Status) { s.Offline = errDisk })
 			return nil
 		}, 0, "0:56 1:0<3[0-2]"},
 	} {
@@ -289,7 +290,7 @@ func TestTrimsOutOfRangeAreConfirmed(t *testing.T) {
 		p.Append(plain(3, ""))
 		return nil
 	}
-	node.At("t", 1).ConfirmFunc = func(context.Context) error { return replica.ErrNotLeader }
+	node.At("t", 1).ConfirmFunc = func(context.Context) error { return raftgroup.ErrNotLeader }
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 12, 12))); got != "t/0:0@12 t/1:6@-1" {
 			t.Error(got)
@@ -297,7 +298,7 @@ func TestTrimsOutOfRangeAreConfirmed(t *testing.T) {
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 100))); got != "t/0:1@-1" {
 			t.Error(got)
 		}
-		p.DeleteErr = replica.ErrLeadershipLost
+		p.DeleteErr = raftgroup.ErrLeadershipLost
 		if got := trimmed(t, ask[*kmsg.DeleteRecordsResponse](c, trimOf(2, 13))); got != "t/0:6@-1" {
 			t.Error(got)
 		}
@@ -316,7 +317,7 @@ func TestNewTermEndsAWaitingFetch(t *testing.T) {
 		req.MaxWaitMillis = 60_000
 		c.Send(req)
 		synctest.Wait()
-		node.At("t", 0).SetStatus(func(s *replica.Status) { s.Term = 5 })
+		node.At("t", 0).SetStatus(func(s *partition.Status) { s.Term = 5 })
 		wantFetched(t, c.Receive(), "0:6 1:0<3")
 		wantFetched(t, askAny(c, fetchOf(12, 9, 3)), "0:0<9 1:0<3")
 	})
@@ -344,10 +345,10 @@ func TestAcksAndReplicas(t *testing.T) {
 		p.Held = false
 		p.Mu.Unlock()
 		for err, want := range map[error]string{
-			fmt.Errorf("%w: 1 of 2", replica.ErrNotEnoughReplicas): "0:19@-1,-1", replica.ErrLeadershipLost: "0:20@-1,-1",
+			fmt.Errorf("%w: 1 of 2", partition.ErrNotEnoughReplicas): "0:19@-1,-1", raftgroup.ErrLeadershipLost: "0:20@-1,-1",
 		} {
 			p.Mu.Lock()
-			p.AckFunc = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }
+			p.AckFunc = func(batch.Header) partition.Ack { return partition.Ack{Base: -1, Err: err} }
 			p.Mu.Unlock()
 			resp := ask[*kmsg.ProduceResponse](c, one(11, -1, plain(1, "")))
 			if got := answers(resp); got != want || !strings.Contains(message(resp), err.Error()) {
@@ -361,7 +362,7 @@ func TestAcksAndReplicas(t *testing.T) {
 // it, and number what follows anew.
 func TestNoUnknownErrors(t *testing.T) {
 	for _, e := range errorCodes {
-		if c, text, ok := ackCode(replica.Ack{Err: fmt.Errorf("x: %w", e.err)}, batch.Header{}); !ok || c <= codeNone || text == "" {
+		if c, text, ok := ackCode(partition.Ack{Err: fmt.Errorf("x: %w", e.err)}, batch.Header{}); !ok || c <= codeNone || text == "" {
 			t.Errorf("%v: produce answers %d %q", e.err, c, text)
 		}
 		if c := readCode(e.err); c <= codeNone {

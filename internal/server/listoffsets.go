@@ -8,7 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // The timestamps that stand for a place instead of a time.
@@ -136,7 +136,7 @@ func (l *lookup) execute(ctx context.Context, s *Server, c *call) {
 		l.code = codeUnsupportedVersion
 		return
 	}
-	var status replica.Status
+	var status partition.Status
 	if status, l.code = s.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != codeNone {
 		return
 	}

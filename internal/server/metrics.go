@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // judgement is what became of a batch that reached its partition, and why.
@@ -39,14 +40,14 @@ var errorLabels = []struct {
 	err error
 	batchLabels
 }{
-	{replica.ErrTooLarge, batchLabels{"refused", "too_large"}},
-	{replica.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
-	{replica.ErrStopped, batchLabels{"uncertain", "stopped"}},
-	{replica.ErrDiskFull, batchLabels{"postponed", "disk_full"}},
-	{replica.ErrTooManyProducers, batchLabels{"postponed", "too_many_producers"}},
-	{replica.ErrNotEnoughReplicas, batchLabels{"postponed", "not_enough_replicas"}},
-	{replica.ErrOffline, batchLabels{"postponed", "offline"}},
-	{replica.ErrNotLeader, batchLabels{"postponed", "not_leader"}},
+	{partition.ErrTooLarge, batchLabels{"refused", "too_large"}},
+	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
+	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
+	{partition.ErrDiskFull, batchLabels{"postponed", "disk_full"}},
+	{partition.ErrTooManyProducers, batchLabels{"postponed", "too_many_producers"}},
+	{partition.ErrNotEnoughReplicas, batchLabels{"postponed", "not_enough_replicas"}},
+	{raftgroup.ErrOffline, batchLabels{"postponed", "offline"}},
+	{raftgroup.ErrNotLeader, batchLabels{"postponed", "not_leader"}},
 }
 
 // metrics are the server's figures that are counted as they come up. The others are read when they are asked for.
@@ -110,7 +111,7 @@ func (m *metrics) Collectors() []prometheus.Collector {
 }
 
 // judged counts the answer of a partition.
-func (m *metrics) CountBatch(h *batch.Header, ack *replica.Ack) {
+func (m *metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 	switch {
 	case ack.Err == nil:
 		m.byReason[ack.Decision.Reason].Inc()
@@ -118,7 +119,7 @@ func (m *metrics) CountBatch(h *batch.Header, ack *replica.Ack) {
 			m.storedRecords.Add(float64(h.Count))
 			m.storedBytes.Add(float64(h.Size))
 		}
-	case errors.Is(ack.Err, replica.ErrRejected):
+	case errors.Is(ack.Err, partition.ErrRejected):
 		m.byReason[ack.Decision.Reason].Inc()
 	default:
 		for _, u := range errorLabels {

@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // Error codes are found wherever a response has them.
@@ -40,7 +40,7 @@ func TestJudgements(t *testing.T) {
 // BenchmarkMetrics is what a produce of one batch costs for its figures.
 func BenchmarkMetrics(b *testing.B) {
 	m := newMetrics(apis)
-	h, ack := batch.Header{Count: 100, Size: 64 << 10}, replica.Ack{Decision: dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.NextInSequence}}
+	h, ack := batch.Header{Count: 100, Size: 64 << 10}, partition.Ack{Decision: dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.NextInSequence}}
 	begun := time.Now()
 	b.ReportAllocs()
 	for b.Loop() {

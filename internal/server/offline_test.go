@@ -7,15 +7,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // A partition that is offline says so, and the other one of its topic is served as before.
 func TestOfflinePartition(t *testing.T) {
 	node := twoPartitions()
-	reason := fmt.Errorf("%w: %w", replica.ErrOffline, errDisk)
+	reason := fmt.Errorf("%w: %w", raftgroup.ErrOffline, errDisk)
 	p := node.At("t", 0)
-	p.State = replica.Status{Offline: reason}
+	p.State = partition.Status{Offline: reason}
 	p.ReadErr, p.DeleteErr = reason, reason
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(0); v <= 13; v++ {

@@ -7,13 +7,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 func TestOffsetForLeaderEpoch(t *testing.T) {
 	node := twoPartitions() // all of epoch 3
 	p := node.At("t", 0)
-	p.SetStatus(func(s *replica.Status) { s.Term = 5 })
+	p.SetStatus(func(s *partition.Status) { s.Term = 5 })
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 		for v := int16(2); v <= 4; v++ {
 			expect := func(partition, current, epoch int32, want string) {
@@ -34,9 +35,9 @@ func TestOffsetForLeaderEpoch(t *testing.T) {
 			expect(0, 4, 3, "74 -1@-1")
 			expect(0, 6, 3, "75 -1@-1")
 			expect(2, 6, 3, "3 -1@-1")
-			p.ConfirmFunc = func(context.Context) error { return replica.ErrNotLeader }
+			p.ConfirmFunc = func(context.Context) error { return raftgroup.ErrNotLeader }
 			expect(0, -1, 3, "6 -1@-1")
-			p.ConfirmFunc, p.ReadErr = nil, replica.ErrCorrupt
+			p.ConfirmFunc, p.ReadErr = nil, partition.ErrCorrupt
 			expect(0, -1, 3, "56 -1@-1")
 			p.ReadErr = nil
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -101,7 +101,7 @@ type Topics interface {
 	// nevertheless, or soon.
 	DeleteTopic(ctx context.Context, topic *metadata.Topic) error
 	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. Errors
-	// are replica.ErrStopped and ctx's.
+	// are raftgroup.ErrStopped and ctx's.
 	AwaitDeletions(ctx context.Context) error
 	// AlterTopic changes the settings of a topic, which are checked. It returns when the partitions here obey. Errors are those
 	// of package meta, or of ctx: then they may be changed nevertheless, or soon.
@@ -120,9 +120,9 @@ type Partition interface {
 	// Submit hands over one batch. Batches submitted by one caller are decided in that order. It waits while the
 	// partition has accepted as many bytes as it may hold, and fails only when the partition is stopped: then
 	// neither Taken nor Done of the submission is called.
-	Submit(*replica.Submission) error
+	Submit(*partition.Submission) error
 	// DeleteRecords moves the log start up to before, or up to the high watermark when before is -1, and returns the
-	// log start when that is on disk: it may be higher. It fails with replica.ErrOutOfRange when before is above the
+	// log start when that is on disk: it may be higher. It fails with partition.ErrOutOfRange when before is above the
 	// high watermark or otherwise negative, with another error of package replica, or with that of ctx: then the log
 	// start may be moved nevertheless.
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
@@ -131,11 +131,11 @@ type Partition interface {
 	ReadIndex(ctx context.Context) error
 	// Producers is what the partition remembers of its producers, all counted in that was committed before the call. Nobody
 	// may change it. Errors are those of package replica, or of ctx.
-	Producers(ctx context.Context) (replica.Producers, error)
+	Producers(ctx context.Context) (partition.Producers, error)
 	// Size is how many bytes the partition has on the disk.
 	Size() int64
 	// Status is cheap: every request asks for it.
-	Status() replica.Status
+	Status() partition.Status
 }
 
 // Log is what a reader needs of a partition. From the high watermark on there is nothing.
@@ -157,6 +157,6 @@ type Log interface {
 	NewestTime(from, limit batch.Offset) (int64, error)
 	// Watch has w told, once, of the next change of the high watermark, the log start, Status.Ready or Status.Term, unless
 	// Unwatch comes first. It is told without a wait, and must not call the partition then.
-	Watch(w replica.Watcher)
-	Unwatch(w replica.Watcher)
+	Watch(w partition.Watcher)
+	Unwatch(w partition.Watcher)
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // partitionsKept is the most partitions that a call may have to be used again.
@@ -57,19 +58,19 @@ type producedPartition struct {
 	index      int32
 	rejection  rejection // with a code: the partition is not asked
 	partition  Partition
-	submission replica.Submission
+	submission partition.Submission
 
-	ack   replica.Ack
+	ack   partition.Ack
 	acked atomic.Bool // ack is set
 }
 
-// Taken implements replica.Done.
+// Taken implements partition.Done.
 func (p *producedPartition) ReleaseBuffer() {
 	p.call.frame.Release()
 }
 
-// Done implements replica.Done.
-func (p *producedPartition) Done(ack replica.Ack) {
+// Done implements partition.Done.
+func (p *producedPartition) Done(ack partition.Ack) {
 	p.call.metrics.CountBatch(&p.submission.Header, &ack)
 	p.ack = ack
 	p.acked.Store(true)
@@ -189,7 +190,7 @@ func (c *produceCall) submit() {
 			// Taken nor Done. Whether it accepted the same batch before nobody can tell any more, and code 6 does not:
 			// clients ask where the partition is now. (When the node stops, partitions close after all connections.)
 			p.ReleaseBuffer()
-			p.Done(replica.Ack{Base: -1, Err: replica.ErrNotLeader})
+			p.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		}
 	}
 	c.closeOne()

@@ -6,7 +6,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 const (
@@ -117,28 +118,28 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	if fault.Class() == batch.ClassTransactional {
 		return reject(codeTransactionalIDNotAllowed, noTransactions)
 	}
-	partition, code := k.server.LocalPartition(topic, p.index)
+	replica, code := k.server.LocalPartition(topic, p.index)
 	switch {
 	case code != codeNone:
 		p.rejection = reject(k.notFound(code, topic))
-	case k.rejectDuplicate(partitionKey{topic.ID, p.index}, i, partition):
+	case k.rejectDuplicate(partitionKey{topic.ID, p.index}, i, replica):
 	case metadata.IsInternal(topic.Name):
 		p.rejection = reject(codeInvalidTopic, internalText)
 	case fault != batch.FaultNone:
 		p.rejection = reject(faultCode(fault), faultText(fault, header, len(records)))
 		if p.rejection.code == codeInvalidRecord {
-			p.rejection.logStart = partition.Status().LogStart
+			p.rejection.logStart = replica.Status().LogStart
 		}
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
 		p.rejection = reject(codeUnsupportedCompressionType, "expected version 7 of Produce or a newer one for zstd: use a newer client, or another compression")
 	default:
 		header, oldest, err := k.server.ValidateRecords(records, header)
 		if err != nil {
-			p.rejection = rejection{codeInvalidRecord, err.Error(), partition.Status().LogStart}
+			p.rejection = rejection{codeInvalidRecord, err.Error(), replica.Status().LogStart}
 			break
 		}
-		p.partition = partition
-		p.submission = replica.Submission{Batch: records, Header: header, MinTimestamp: oldest, Acks: k.req.Acks, Done: p}
+		p.partition = replica
+		p.submission = partition.Submission{Batch: records, Header: header, MinTimestamp: oldest, Acks: k.req.Acks, Done: p}
 	}
 	return rejection{}
 }
@@ -147,7 +148,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 func (k *produceCheck) notFound(c code, topic *metadata.Topic) (code, string) {
 	switch {
 	case c == codeNotLeaderOrFollower:
-		return c, replica.ErrNotLeader.Error()
+		return c, raftgroup.ErrNotLeader.Error()
 	case topic == nil && k.topics.Unconfirmed:
 		return codeNotLeaderOrFollower, unsureText
 	case topic != nil:

@@ -12,7 +12,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // answers prints a Produce response in one line: partition:code@base,start.
@@ -280,7 +281,7 @@ func TestRefusedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := newFakeNode()
 		node.AddTopic("t", 2)
-		node.At("t", 0).SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark, s.NextOffset = 5, 5, 5 })
+		node.At("t", 0).SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.NextOffset = 5, 5, 5 })
 		h := start(t, Config{}, node)
 		defer h.Stop()
 		c := h.Client()
@@ -356,21 +357,21 @@ func TestPartitionVerdicts(t *testing.T) {
 		c := h.Client()
 		defer c.Close()
 		for name, x := range map[string]struct {
-			ack  replica.Ack
+			ack  partition.Ack
 			want string
 			text string
 		}{
-			"duplicate":    {replica.Ack{Base: 40, LogStart: 50, Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Base: 40, Last: 42}}, "0:0@40,50", ""},
-			"out of order": {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}, "0:45@-1,50", "expected sequence 4, got 7: 3 records before it are missing"},
-			"fenced":       {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("x: %w", replica.ErrRejected), Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}, "0:47@-1,50", "epoch 6"},
-			"too large":    {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrTooLarge}, "0:10@-1,-1", "got 84: send smaller"},
-			"not leader":   {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrNotLeader}, "0:6@-1,-1", "leader"},
-			"offline":      {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: %w", replica.ErrOffline, errDisk)}, "0:56@-1,-1", errDisk.Error()},
-			"disk full":    {replica.Ack{Base: -1, LogStart: 50, Err: replica.ErrDiskFull}, "0:56@-1,-1", "disk is full: nothing new is stored until there is room; delete"},
-			"many":         {replica.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: wait", replica.ErrTooManyProducers)}, "0:19@-1,-1", "too many producers: wait"},
+			"duplicate":    {partition.Ack{Base: 40, LogStart: 50, Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Base: 40, Last: 42}}, "0:0@40,50", ""},
+			"out of order": {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}, "0:45@-1,50", "expected sequence 4, got 7: 3 records before it are missing"},
+			"fenced":       {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("x: %w", partition.ErrRejected), Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}, "0:47@-1,50", "epoch 6"},
+			"too large":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrTooLarge}, "0:10@-1,-1", "got 84: send smaller"},
+			"not leader":   {partition.Ack{Base: -1, LogStart: 50, Err: raftgroup.ErrNotLeader}, "0:6@-1,-1", "leader"},
+			"offline":      {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: %w", raftgroup.ErrOffline, errDisk)}, "0:56@-1,-1", errDisk.Error()},
+			"disk full":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrDiskFull}, "0:56@-1,-1", "disk is full: nothing new is stored until there is room; delete"},
+			"many":         {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: wait", partition.ErrTooManyProducers)}, "0:19@-1,-1", "too many producers: wait"},
 		} {
 			p.Mu.Lock()
-			p.AckFunc = func(batch.Header) replica.Ack { return x.ack }
+			p.AckFunc = func(batch.Header) partition.Ack { return x.ack }
 			p.Mu.Unlock()
 			resp := ask[*kmsg.ProduceResponse](c, one(11, -1, records(3, 5, 7, 3, "")))
 			if got := answers(resp); got != x.want || !strings.Contains(message(resp), x.text) {
@@ -388,10 +389,10 @@ func TestNothingIsAnsweredWhenTheOutcomeIsNotKnown(t *testing.T) {
 		p := node.At("t", 0)
 		h := start(t, Config{}, node)
 		defer h.Stop()
-		for _, err := range []error{replica.ErrStopped, errDisk} {
+		for _, err := range []error{raftgroup.ErrStopped, errDisk} {
 			c := h.Client()
 			p.Mu.Lock()
-			p.AckFunc = func(batch.Header) replica.Ack { return replica.Ack{Base: -1, Err: err} }
+			p.AckFunc = func(batch.Header) partition.Ack { return partition.Ack{Base: -1, Err: err} }
 			p.Mu.Unlock()
 			c.Send(one(9, -1, plain(1, "")))
 			c.WantClosed()
@@ -424,11 +425,11 @@ func TestAnswersBeforeAnUnknownOutcomeAreWritten(t *testing.T) {
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
 		p.Hold()
-		p.AckFunc = func(h batch.Header) replica.Ack {
+		p.AckFunc = func(h batch.Header) partition.Ack {
 			if h.Count == 2 {
-				return replica.Ack{Base: -1, Err: replica.ErrStopped}
+				return partition.Ack{Base: -1, Err: raftgroup.ErrStopped}
 			}
-			return replica.Ack{Base: 44}
+			return partition.Ack{Base: 44}
 		}
 		h := start(t, Config{}, node)
 		defer h.Stop()

@@ -11,7 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // A refusal says how much is missing, as a table that has stored some batches decides.
@@ -43,19 +44,19 @@ func TestRefusedBatchesInTheLog(t *testing.T) {
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
 	served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
-		refuse := func(n int, ack replica.Ack) {
+		refuse := func(n int, ack partition.Ack) {
 			p.Mu.Lock()
-			p.AckFunc = func(batch.Header) replica.Ack { return ack }
+			p.AckFunc = func(batch.Header) partition.Ack { return ack }
 			p.Mu.Unlock()
 			for range n {
 				ask[*kmsg.ProduceResponse](c, one(11, -1, records(3, 0, 7, 3, "")))
 			}
 		}
-		gap := replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}
-		old := replica.Ack{Err: replica.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}
+		gap := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}
+		old := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}
 		refuse(50, gap)
 		refuse(50, old)
-		refuse(50, replica.Ack{Err: replica.ErrNotLeader}) // a client finds its way
+		refuse(50, partition.Ack{Err: raftgroup.ErrNotLeader}) // a client finds its way
 		<-time.After(loglimit.Interval)
 		refuse(50, gap)
 		got := strings.Join(h.Log.Lines(), "\n")

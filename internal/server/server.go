@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // Server answers Kafka requests for one node. It is made by New and holds no connection until Serve. It is a
@@ -79,7 +79,7 @@ func (s *Server) api(key wire.Key) (api, bool) {
 // storageFailed leaves a line in the log about a partition that could not be read or changed, but for what the partition
 // has told already: clients ask again and again, and each line would say the same.
 func (s *Server) LogStorageError(what string, topic *metadata.Topic, index int32, offset batch.Offset, err error) {
-	if _, known := codeOf(err); known || errors.Is(err, replica.ErrStopped) {
+	if _, known := codeOf(err); known || errors.Is(err, raftgroup.ErrStopped) {
 		return
 	}
 	if unsaid, now := s.StorageErrorLog.Due(s.Now()); now {

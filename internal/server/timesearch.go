@@ -6,7 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // timeSearch looks for a record by its timestamp. Which batch has one its log knows from the headers; that one is read and looked
@@ -73,7 +73,7 @@ func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch 
 	// What is read counts as a part of the answer, as a fetch of it would.
 	mem, ok := s.handler.Budgets.Responses.Reserve(int64(bufferSize(size)), s.call.Aborted, nil)
 	if !ok {
-		return batch.Header{}, replica.ErrStopped
+		return batch.Header{}, raftgroup.ErrStopped
 	}
 	defer mem.Release()
 	f := s.handler.Frames.Get(size)

@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -64,7 +65,7 @@ func TestSearchByTime(t *testing.T) {
 		}
 		end := ends[rng.IntN(len(ends))]
 		start := rng.IntN(end + 1)
-		p.SetStatus(func(s *replica.Status) { s.LogStart, s.HighWatermark = batch.Offset(start), batch.Offset(end) })
+		p.SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark = batch.Offset(start), batch.Offset(end) })
 		served(t, Config{}, node, func(t *testing.T, h *harness, c *client) {
 			for timestamp := int64(timestampNewest); timestamp < 100; timestamp++ {
 				if timestamp == timestampEarliest || timestamp == timestampLatest {
@@ -121,10 +122,10 @@ func TestSearchInDamagedBatches(t *testing.T) {
 		"a codec in name only":        {func() []byte { b := plain(1, ""); b[22] = 4; return seal(b) }(), nil, "87:-1@-1/-1", true},
 		"a bomb":                      {bomb(codec("gzip"), inflatedMost), nil, "87:-1@-1/-1", true},
 		"a disk that fails":           {plain(1, ""), errDisk, "56:-1@-1/-1", true},
-		"damage":                      {plain(1, ""), replica.ErrCorrupt, "56:-1@-1/-1", false},
-		"a log start that has moved":  {plain(1, ""), replica.ErrOutOfRange, "78:-1@-1/-1", false},
-		"a leader that was deposed":   {plain(1, ""), replica.ErrNotLeader, "78:-1@-1/-1", false},
-		"a partition that is stopped": {plain(1, ""), replica.ErrStopped, "78:-1@-1/-1", false},
+		"damage":                      {plain(1, ""), partition.ErrCorrupt, "56:-1@-1/-1", false},
+		"a log start that has moved":  {plain(1, ""), partition.ErrOutOfRange, "78:-1@-1/-1", false},
+		"a leader that was deposed":   {plain(1, ""), raftgroup.ErrNotLeader, "78:-1@-1/-1", false},
+		"a partition that is stopped": {plain(1, ""), raftgroup.ErrStopped, "78:-1@-1/-1", false},
 	} {
 		node := newFakeNode()
 		node.AddTopic("t", 1)

@@ -20,7 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -492,7 +492,7 @@ func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 }
 
 // produceAt stores one batch of one record for acks=all, and returns its answer.
-func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id batch.ProducerID, sequence int32) replica.Ack {
+func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id batch.ProducerID, sequence int32) partition.Ack {
 	t.Helper()
 	p, ok := n.Partition(topic.ID, partition)
 	if !ok {

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -113,7 +113,7 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	}
 	offline := func(err error) {
 		t.Helper()
-		if !errors.Is(err, replica.ErrOffline) || !strings.Contains(err.Error(), where) {
+		if !errors.Is(err, raftgroup.ErrOffline) || !strings.Contains(err.Error(), where) {
 			t.Errorf("answers %v, want ErrOffline with %q", err, where)
 		}
 	}
@@ -233,7 +233,7 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 			fs := c.do(t, mem)
 			var logs logBuffer
 			n := openWithLog(t, fs, config, &logs)
-			for name, want := range map[string]error{"damaged": replica.ErrOffline, "whole": nil} {
+			for name, want := range map[string]error{"damaged": raftgroup.ErrOffline, "whole": nil} {
 				topic, _ := n.Topics().ByName(name)
 				if a := produce(t, n, topic, id, 4); !errors.Is(a.Err, want) {
 					t.Errorf("%s answers %+v", name, a)

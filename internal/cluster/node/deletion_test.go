@@ -15,7 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -94,7 +95,7 @@ func TestDeleteTopic(t *testing.T) {
 		if _, ok := n.Partition(gone.ID, 0); ok {
 			t.Fatal("its partition is there")
 		}
-		if err := held.Submit(&replica.Submission{Done: make(done, 1)}); !errors.Is(err, replica.ErrStopped) {
+		if err := held.Submit(&partition.Submission{Done: make(done, 1)}); !errors.Is(err, raftgroup.ErrStopped) {
 			t.Fatalf("its partition takes batches: %v", err)
 		}
 		if err := n.DeleteTopic(t.Context(), gone); !errors.Is(err, metadata.ErrUnknownTopic) {
@@ -150,7 +151,7 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 			if lived := wait < expiration; lived != (a.Err == nil) || lived && a.Base != 0 {
 				t.Fatalf("after %v: the producer goes on with %+v", wait, a)
 			}
-			if a := produce(t, n, created, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, replica.ErrRejected) {
+			if a := produce(t, n, created, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, partition.ErrRejected) {
 				t.Fatalf("after %v: a producer of a later start begins in the middle: %+v", wait, a)
 			}
 			deleteTopic(t, n, "payments")
@@ -414,7 +415,7 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 			t.Fatal(err)
 		}
 		note(func() { acked.logStart = start })
-		p.ScheduleMaintenance(replica.TaskRetention)
+		p.ScheduleMaintenance(raftgroup.TaskRetention)
 	}
 	closeNode(t, n)
 	if left == nil {

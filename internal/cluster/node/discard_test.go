@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -116,20 +116,20 @@ func TestDiscardBelowLogStartKeepsLiveRecords(t *testing.T) {
 }
 
 // commitOffset appends a commit to partition 0 of __consumer_offsets. Offset -1 deletes it.
-func commitOffset(t *testing.T, n *Node, name string, topic *metadata.Topic, partition int32, offset int64) {
+func commitOffset(t *testing.T, n *Node, name string, topic *metadata.Topic, index int32, offset int64) {
 	t.Helper()
 	offsets, err := n.OffsetsTopic(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	key := kmsg.OffsetCommitKey{Version: 1, Group: name, Topic: topic.Name, Partition: partition}
+	key := kmsg.OffsetCommitKey{Version: 1, Group: name, Topic: topic.Name, Partition: index}
 	var value []byte
 	if offset >= 0 {
 		value = (&kmsg.OffsetCommitValue{Version: 4, Offset: offset, TopicID: topic.ID, Metadata: "record"}).AppendTo(nil)
 	}
 	b := record.Append(make([]byte, batch.HeaderSize), 0, key.AppendTo(nil), value)
 	d := make(done, 1)
-	submit(t, n, offsets, &replica.Submission{Batch: b, Header: batch.PutHeader(b, 1, 1000), Done: d})
+	submit(t, n, offsets, &partition.Submission{Batch: b, Header: batch.PutHeader(b, 1, 1000), Done: d})
 	if a := <-d; a.Err != nil {
 		t.Fatal(a.Err)
 	}

@@ -16,7 +16,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -186,7 +187,7 @@ func retryUntil(t *testing.T, ended *atomic.Bool, step func() error) bool {
 			synctest.Wait() // for what goes on in the background
 			return true
 		}
-		if advance(time.Second); ended.Load() || errors.Is(err, replica.ErrOffline) && errors.Is(err, syscall.EIO) {
+		if advance(time.Second); ended.Load() || errors.Is(err, raftgroup.ErrOffline) && errors.Is(err, syscall.EIO) {
 			return false
 		}
 	}
@@ -223,7 +224,7 @@ func (l *topicHistory) produce(t *testing.T, n *Node, topic *metadata.Topic, i b
 			if want := batch.Offset(i - l.batchesPerTopic*batch.Sequence(l.deletions)); a.Err == nil && a.Base != want {
 				t.Errorf("batch %d is answered with offset %d", i, a.Base)
 			}
-			if errors.Is(a.Err, replica.ErrRejected) {
+			if errors.Is(a.Err, partition.ErrRejected) {
 				t.Errorf("batch %d is refused: %+v", i, a.Decision)
 			}
 			return a.Err

@@ -35,7 +35,7 @@
 // DeleteTopic answers when those here are closed; the background pool removes the files, in batches (removal.go), and a
 // start goes on with that.
 //
-// The path of a leadership: a replica says what it knows of its group (replica.Host); the table of leaders keeps the newest
+// The path of a leadership: a replica says what it knows of its group (partition.Host); the table of leaders keeps the newest
 // (leaders.go); each node tells the others what it leads, and what it leads no more (gossip.go); clients are sent to whom the
 // table names. Leaderships go to the preferred replica when it is back, and to others before a node stops (transfer.go).
 //

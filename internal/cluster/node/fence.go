@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // fenceDelay is how long after a commit all leases that predate it have expired. The margin allows
@@ -61,7 +61,7 @@ func (d *recentDeletions) fencedAt(name string) time.Time {
 }
 
 // AwaitDeletions waits until no node accepts writes to any topic that Topics shows as deleted. That
-// takes up to 5.5 s while a node is unreachable. Errors are ctx's and replica.ErrStopped.
+// takes up to 5.5 s while a node is unreachable. Errors are ctx's and raftgroup.ErrStopped.
 func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
 
 // awaitDeletion waits until each peer has applied the deletions of a name, or its lease has expired.
@@ -87,7 +87,7 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 		case <-expired.C:
 			return nil
 		case <-n.running.Done():
-			return replica.ErrStopped
+			return raftgroup.ErrStopped
 		case <-ctx.Done():
 			return fmt.Errorf("%w: an unreachable node may still accept writes to a deleted topic", context.Cause(ctx))
 		}

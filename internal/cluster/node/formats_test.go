@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
@@ -88,12 +88,12 @@ func writeExample(t *testing.T) *memfs.FS {
 	if fault != batch.FaultNone {
 		t.Fatal(fault)
 	}
-	partition, ok := n.Partition(topic.ID, 0)
+	replica, ok := n.Partition(topic.ID, 0)
 	if !ok {
 		t.Fatal("no partition 0")
 	}
 	ack := make(done, 1)
-	if err := partition.Submit(&replica.Submission{Batch: raw, Header: header, Done: ack}); err != nil {
+	if err := replica.Submit(&partition.Submission{Batch: raw, Header: header, Done: ack}); err != nil {
 		t.Fatal(err)
 	}
 	if ack := <-ack; ack.Err != nil || ack.Base != 0 {

@@ -9,9 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -38,7 +39,7 @@ type leaderResponse struct {
 	Rejection       int    `json:"refusal,omitempty"`
 	Text            string `json:"text,omitempty"`
 	ProducerIDBlock uint32 `json:"start_number,omitempty"`
-	// Unknown stands for replica.ErrOutcomeUnknown, in the response to a callProposeOnce.
+	// Unknown stands for controller.ErrOutcomeUnknown, in the response to a callProposeOnce.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
@@ -99,7 +100,7 @@ func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result
 		return metadata.Result{}, err
 	}
 	if response.Unknown {
-		return metadata.Result{}, replica.ErrOutcomeUnknown
+		return metadata.Result{}, controller.ErrOutcomeUnknown
 	}
 	result := metadata.Result{ProducerIDBlock: response.ProducerIDBlock, Rejected: response.rejection()}
 	if _, deletes := c.(*metadata.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Rejected, metadata.ErrUnknownTopic) {
@@ -155,7 +156,7 @@ func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse
 		return n.callMetadata(ctx, callPropose, f.encoded)
 	case err == nil && response.Unknown && f.repeatable():
 		f.after = 0
-		return leaderResponse{}, replica.ErrOutcomeUnknown
+		return leaderResponse{}, controller.ErrOutcomeUnknown
 	}
 	return response, err
 }
@@ -187,7 +188,7 @@ func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) 
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error()) // the last attempt may say no, but not those before it
 		case <-n.running.Done():
-			return fmt.Errorf("%w: %s", replica.ErrStopped, err.Error())
+			return fmt.Errorf("%w: %s", raftgroup.ErrStopped, err.Error())
 		case <-time.After(callBackoff):
 		}
 	}
@@ -300,7 +301,7 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 	} else {
 		result, err = n.serveProposal(ctx, method, body)
 	}
-	unknown := errors.Is(err, replica.ErrOutcomeUnknown)
+	unknown := errors.Is(err, controller.ErrOutcomeUnknown)
 	if err != nil && !unknown {
 		return nil, err
 	}

@@ -13,7 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -53,14 +54,14 @@ func send(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, seq
 }
 
 // await waits for an answer, for a minute at most.
-func await(t testing.TB, d done) replica.Ack {
+func await(t testing.TB, d done) partition.Ack {
 	t.Helper()
 	select {
 	case a := <-d:
 		return a
 	case <-time.After(time.Minute):
 		t.Error("no answer")
-		return replica.Ack{Err: replica.ErrStopped}
+		return partition.Ack{Err: raftgroup.ErrStopped}
 	}
 }
 
@@ -101,7 +102,7 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 		if a := await(t, send(t, n, other, id, 0)); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		next := sendUntil(t, n, topic, id, 0, replica.ErrDiskFull)
+		next := sendUntil(t, n, topic, id, 0, partition.ErrDiskFull)
 		for round := range 3 {
 			checkSpace(t, mem, 100<<10)
 			for i := range batch.Sequence(5) {
@@ -109,10 +110,10 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 					t.Fatalf("round %d: retry of batch %d: %+v", round, next-1-i, a)
 				}
 			}
-			if a := await(t, send(t, n, other, id, 1)); !errors.Is(a.Err, replica.ErrDiskFull) {
+			if a := await(t, send(t, n, other, id, 1)); !errors.Is(a.Err, partition.ErrDiskFull) {
 				t.Fatalf("round %d: the other partition answers %+v", round, a)
 			}
-			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 1, Replication: -1}, false); !errors.Is(err, replica.ErrDiskFull) {
+			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 1, Replication: -1}, false); !errors.Is(err, partition.ErrDiskFull) {
 				t.Fatalf("round %d: a topic is created: %v", round, err)
 			}
 			readAll(t, n, topic)
@@ -124,7 +125,7 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 				t.Fatalf("round %d: delete records: %d, %v, want %d", round, start, err, next)
 			}
 			advance(10 * time.Second)
-			next = sendUntil(t, n, topic, id, next, replica.ErrDiskFull)
+			next = sendUntil(t, n, topic, id, next, partition.ErrDiskFull)
 		}
 		deleteTopic(t, n, "payments")
 		advance(10 * time.Second)
@@ -151,7 +152,7 @@ func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 		topic := create(t, n, "payments", 1)
 		w.fill(t, 40<<10)
 		// The disk has room for two batches of 16 KiB, the reserve for some more.
-		next := sendUntil(t, n, topic, id, 0, replica.ErrDiskFull)
+		next := sendUntil(t, n, topic, id, 0, partition.ErrDiskFull)
 		if next < 2 || next > 4 {
 			t.Fatalf("%d batches found room", next)
 		}
@@ -176,7 +177,7 @@ func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 // testParked has a batch wait for the disk for a while, and lets it be written then.
 func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack done) {
 	retry := send(t, n, topic, id, waits)
-	if a := await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, replica.ErrDiskFull) {
+	if a := await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, partition.ErrDiskFull) {
 		t.Fatalf("a new batch is answered with %+v", a)
 	}
 	advance(time.Minute)
@@ -222,7 +223,7 @@ func TestRestartOnFullDisk(t *testing.T) {
 		if err := n.Close(); err != nil {
 			t.Errorf("close: %v", err)
 		}
-		if a := <-d; !errors.Is(a.Err, replica.ErrStopped) {
+		if a := <-d; !errors.Is(a.Err, raftgroup.ErrStopped) {
 			t.Errorf("the batch that waited is answered with %+v", a)
 		}
 
@@ -267,7 +268,7 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 			_, err := n.CreateTopic(ctx, NewTopic{Name: "payments", Partitions: 3, Replication: -1}, false)
 			cancel()
 			// One that was made in spite of all may wait with its first entry.
-			if !errors.Is(err, replica.ErrDiskFull) && !errors.Is(err, context.DeadlineExceeded) {
+			if !errors.Is(err, partition.ErrDiskFull) && !errors.Is(err, context.DeadlineExceeded) {
 				t.Fatalf("created: %v", err)
 			}
 			topic, ok := n.Topics().ByName("payments")
@@ -340,11 +341,11 @@ func TestFailedPartitionCreationIsRetried(t *testing.T) {
 		defer closeNode(t, n)
 		id := producerID(t, n)
 		bad.on.Store(true)
-		if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Partitions: 2, Replication: -1}, false); !errors.Is(err, replica.ErrOffline) || !errors.Is(err, syscall.EMFILE) {
+		if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Partitions: 2, Replication: -1}, false); !errors.Is(err, raftgroup.ErrOffline) || !errors.Is(err, syscall.EMFILE) {
 			t.Fatalf("created: %v", err)
 		}
 		topic, _ := n.Topics().ByName("payments")
-		if a := produce(t, n, topic, id, 0); !errors.Is(a.Err, replica.ErrOffline) {
+		if a := produce(t, n, topic, id, 0); !errors.Is(a.Err, raftgroup.ErrOffline) {
 			t.Errorf("answers %+v", a)
 		}
 		advance(2 * retryInterval)

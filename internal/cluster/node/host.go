@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -23,27 +24,29 @@ type host struct {
 // damagesSaid is how many different places of damage in one partition the log tells.
 const maxCorruptionLogs = 100
 
-var _ replica.Host = (*host)(nil)
+func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger) partition.Host {
+	return &host{node: n, group: group, logger: logger}
+}
 
-// DiskFull implements replica.Host.
+// DiskFull implements partition.Host.
 func (h *host) DiskFull() bool { return h.node.space.Full() }
 
-// MetadataStale implements replica.Host. The lease is read first: a lease that was renewed after
+// MetadataStale implements partition.Host. The lease is read first: a lease that was renewed after
 // the topic's deletion implies a View that shows the deletion, while the replica may still be open.
 func (h *host) MetadataStale() bool {
 	n := h.node
 	return n.cluster.multiNode() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
 }
 
-// ProducerExpirationMin implements replica.Host.
+// ProducerExpirationMin implements partition.Host.
 func (h *host) ProducerExpirationMin() time.Duration {
 	return time.Duration(h.node.producerExpirationMin.Load())
 }
 
-// Background implements replica.Host.
+// Background implements partition.Host.
 func (h *host) Background(job func()) { h.node.jobs.add(job) }
 
-// ReserveProducer implements replica.Host.
+// ReserveProducer implements partition.Host.
 func (h *host) ReserveProducer() bool {
 	for {
 		have := h.node.producers.Load()
@@ -56,10 +59,10 @@ func (h *host) ReserveProducer() bool {
 	}
 }
 
-// CountProducers implements replica.Host.
+// CountProducers implements partition.Host.
 func (h *host) CountProducers(n int) { h.node.producers.Add(int64(n)) }
 
-// Forgot implements replica.Host.
+// Forgot implements partition.Host.
 func (h *host) ProducersRemoved(n int, evicted bool) {
 	if evicted {
 		h.node.evicted.Add(int64(n))
@@ -68,7 +71,7 @@ func (h *host) ProducersRemoved(n int, evicted bool) {
 	}
 }
 
-// Damaged implements replica.Host. A client that asks for damaged records again and again makes one line for each place.
+// Damaged implements partition.Host. A client that asks for damaged records again and again makes one line for each place.
 func (h *host) ReportCorruption(err error) {
 	text := err.Error()
 	h.mu.Lock()
@@ -83,7 +86,7 @@ func (h *host) ReportCorruption(err error) {
 	h.logger.Error("stored data is damaged", "error", err)
 }
 
-// Led implements replica.Host.
-func (h *host) LeadershipChanged(l replica.Leadership) {
+// Led implements partition.Host.
+func (h *host) LeadershipChanged(l raftgroup.Leadership) {
 	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
 }

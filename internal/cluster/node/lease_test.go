@@ -11,7 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // roles waits until the nodes know each other, and returns the places of the metadata leader and of
@@ -190,7 +190,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 					t.Fatalf("within the lease: %v", a.Err)
 				}
 				replace(c, leader, topic)
-				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, replica.ErrNotLeader) || n.Stats().MetadataCurrent {
+				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, raftgroup.ErrNotLeader) || n.Stats().MetadataCurrent {
 					t.Errorf("write to the deleted topic: %+v", a)
 				}
 				c.net.reconnect(c.founders[follower])

@@ -4,7 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 const (
@@ -27,7 +28,7 @@ func (n *Node) runMaintenance() {
 		case <-n.running.Done():
 			return
 		case <-retry.C:
-			n.scheduleOnAll(replica.TaskRetrySnapshots)
+			n.scheduleOnAll(raftgroup.TaskRetrySnapshots)
 			n.pruneLeaders()
 			n.deletions.prune()
 			n.resume()
@@ -61,7 +62,7 @@ func signal(c chan<- struct{}) {
 }
 
 // doChores asks every replica to do chores. It does not wait for any of them.
-func (n *Node) scheduleOnAll(tasks replica.MaintenanceTask) {
+func (n *Node) scheduleOnAll(tasks raftgroup.MaintenanceTask) {
 	n.metadata.ScheduleMaintenance(tasks)
 	for _, p := range n.placer.replicas() {
 		p.ScheduleMaintenance(tasks)
@@ -92,7 +93,7 @@ func (r *producerEvictor) step(n *Node, now time.Time) {
 	}
 	if !r.scanned {
 		r.scanned = true
-		n.scheduleOnAll(replica.TaskExpireProducers)
+		n.scheduleOnAll(raftgroup.TaskExpireProducers)
 		return
 	}
 	minAge := n.settings().ProducerEvictionMinAge
@@ -114,7 +115,7 @@ func (r *producerEvictor) step(n *Node, now time.Time) {
 
 // candidate is a partition that has producers to evict, as far as it tells.
 type evictionCandidate struct {
-	partition *replica.Replica
+	partition *partition.Replica
 	oldest    time.Duration // idle time of the least recently used one
 	producers int
 }

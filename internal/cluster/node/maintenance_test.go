@@ -9,7 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -43,7 +43,7 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 		}
 		for i := range batch.ProducerID(20) { // they are remembered: a gap is noticed
 			id := first + 199 - i
-			if a := produce(t, n, topics[id%2^first%2], id, 7); !errors.Is(a.Err, replica.ErrRejected) {
+			if a := produce(t, n, topics[id%2^first%2], id, 7); !errors.Is(a.Err, partition.ErrRejected) {
 				t.Fatalf("one of the youngest producers, %d, is forgotten: %+v", i, a)
 			}
 		}
@@ -74,7 +74,7 @@ func testProducerLimit(t *testing.T, n *Node, topics []*metadata.Topic, next bat
 	rejected := 0
 	for i := range batch.ProducerID(n.cfg.Settings.ProducersPerNode) {
 		switch a := produce(t, n, topics[i%2], next+i, 0); {
-		case errors.Is(a.Err, replica.ErrTooManyProducers):
+		case errors.Is(a.Err, partition.ErrTooManyProducers):
 			rejected++
 		case a.Err != nil:
 			t.Fatal(a.Err)
@@ -138,7 +138,7 @@ func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
 		t.Errorf("%d candidates", got)
 	}
 	b, _ := n.placer.find(topic.ID, 0)
-	before := b.partitions[0].replica.Swap(replica.OpenOffline(1, errors.New("input/output error")))
+	before := b.partitions[0].replica.Swap(partition.OpenOffline(1, errors.New("input/output error")))
 	defer b.partitions[0].replica.Store(before)
 	if got := len(n.evictionCandidates()); got != 2 {
 		t.Errorf("%d candidates, with one partition offline", got)

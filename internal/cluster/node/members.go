@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -16,13 +16,13 @@ const tickInterval = 100 * time.Millisecond
 // members are the replicas here of groups of several: those that exchange messages with other nodes, and tick.
 type memberSet struct {
 	mu      sync.RWMutex
-	byGroup map[seglog.GroupID]replica.Member
-	list    []replica.Member // of byGroup; nil when it is to be made
+	byGroup map[seglog.GroupID]raftgroup.Member
+	list    []raftgroup.Member // of byGroup; nil when it is to be made
 }
 
-func (m *memberSet) init() { m.byGroup = make(map[seglog.GroupID]replica.Member) }
+func (m *memberSet) init() { m.byGroup = make(map[seglog.GroupID]raftgroup.Member) }
 
-func (m *memberSet) add(g seglog.GroupID, r replica.Member) {
+func (m *memberSet) add(g seglog.GroupID, r raftgroup.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.byGroup[g], m.list = r, nil
@@ -35,7 +35,7 @@ func (m *memberSet) remove(g seglog.GroupID) {
 	m.list = nil
 }
 
-func (m *memberSet) get(g seglog.GroupID) (replica.Member, bool) {
+func (m *memberSet) get(g seglog.GroupID) (raftgroup.Member, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	r, ok := m.byGroup[g]
@@ -43,7 +43,7 @@ func (m *memberSet) get(g seglog.GroupID) (replica.Member, bool) {
 }
 
 // all returns all members. The list is nobody's to change.
-func (m *memberSet) all() []replica.Member {
+func (m *memberSet) all() []raftgroup.Member {
 	m.mu.RLock()
 	list := m.list
 	m.mu.RUnlock()

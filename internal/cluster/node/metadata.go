@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
@@ -35,12 +35,13 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		n.removal.recordDeletion(log.AppliedIndex())
 		n.topicDeleted(t)
 	}
-	replicaConfig := n.replicaConfig(log, metadataGroup, n.metadataVoters(), logger)
+	replicaConfig := n.replicaConfig(log, n.metadataVoters(), logger)
+	replicaConfig.Host = n.newHost(metadataGroup, logger)
 	if n.cluster.multiNode() {
 		replicaConfig.Peers = metadataPeers{n}
 	}
-	n.metadata, err = replica.OpenMetadata(cfg.Identity.Replica, replicaConfig,
-		replica.Listener{Topic: n.topicChanged, Deleted: deleted, Nodes: n.applyBrokerSettings, Snapshot: n.deletions.recordSnapshot})
+	n.metadata, err = controller.Open(cfg.Identity.Replica, replicaConfig,
+		controller.Listener{Topic: n.topicChanged, Deleted: deleted, Nodes: n.applyBrokerSettings, Snapshot: n.deletions.recordSnapshot})
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}

@@ -16,10 +16,11 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -57,7 +58,7 @@ const (
 // Env is everything that a node takes from its surroundings.
 type Env struct {
 	FS     vfs.FS
-	Clock  replica.Clock
+	Clock  raftgroup.Clock
 	Random io.Reader // cryptographically secure
 	Logger *slog.Logger
 	// Dial connects to another node; nil: over TCP.
@@ -120,7 +121,7 @@ type Node struct {
 	deletions             recentDeletions
 	peers                 peerStatuses
 	relay                 relay
-	metadata              *replica.Controller
+	metadata              *controller.Controller
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
 	// retentionWanted requests a retention check before the next regular one. Its capacity is 1.
@@ -430,7 +431,7 @@ func classify(err error) error {
 }
 
 func isNewer(err error) bool {
-	return isA[*raftlog.NewerFormatError](err) || isA[*seglog.FormatError](err) || errors.Is(err, replica.ErrNewerLog) ||
+	return isA[*raftlog.NewerFormatError](err) || isA[*seglog.FormatError](err) || errors.Is(err, raftgroup.ErrNewerLog) ||
 		errors.Is(err, metadata.ErrNewerVersion) || errors.Is(err, bootstrap.ErrNewerFormat) || errors.Is(err, dedupe.ErrUnknownRules)
 }
 

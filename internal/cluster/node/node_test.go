@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -85,18 +85,18 @@ func create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topi
 	return topic
 }
 
-type done chan replica.Ack
+type done chan partition.Ack
 
-func (done) ReleaseBuffer()       {}
-func (d done) Done(a replica.Ack) { d <- a }
+func (done) ReleaseBuffer()         {}
+func (d done) Done(a partition.Ack) { d <- a }
 
 // submission is a batch of one record, of now. done gets its answer.
-func submission(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d done) *replica.Submission {
+func submission(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d done) *partition.Submission {
 	t.Helper()
 	return submissionOf(t, id, sequence, d, "record")
 }
 
-func submissionOf(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d done, text string) *replica.Submission {
+func submissionOf(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d done, text string) *partition.Submission {
 	t.Helper()
 	b := append(make([]byte, batch.HeaderSize), text...)
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
@@ -111,18 +111,18 @@ func submissionOf(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d 
 	if fault != batch.FaultNone {
 		t.Fatal(fault)
 	}
-	return &replica.Submission{Batch: b, Header: h, Done: d}
+	return &partition.Submission{Batch: b, Header: h, Done: d}
 }
 
 // produce stores one batch of one record and returns its answer.
-func produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) replica.Ack {
+func produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) partition.Ack {
 	t.Helper()
 	d := make(done, 1)
 	submit(t, n, topic, submission(t, id, sequence, d))
 	return <-d
 }
 
-func submit(t testing.TB, n *Node, topic *metadata.Topic, s *replica.Submission) {
+func submit(t testing.TB, n *Node, topic *metadata.Topic, s *partition.Submission) {
 	t.Helper()
 	p, ok := n.Partition(topic.ID, 0)
 	if !ok {

@@ -14,7 +14,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // any returns a node that runs.
@@ -114,7 +115,7 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 			switch {
 			case a.Err == nil:
 				return a.Base, true
-			case errors.Is(a.Err, replica.ErrRejected):
+			case errors.Is(a.Err, partition.ErrRejected):
 				t.Errorf("producer %x, sequence %d: refused: %+v", s.id, sequence, a)
 				return 0, false
 			}
@@ -169,7 +170,7 @@ func (c *testCluster) churnTopics(rng *rand.Rand, stop <-chan struct{}) {
 // allowed demands that a change ends well, with the refusal that others may have caused, or without an answer in time.
 func checkAdminError(t *testing.T, what string, err, rejection error) {
 	t.Helper()
-	if err != nil && !errors.Is(err, rejection) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, replica.ErrStopped) {
+	if err != nil && !errors.Is(err, rejection) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, raftgroup.ErrStopped) {
 		t.Errorf("%s: %v", what, err)
 	}
 }

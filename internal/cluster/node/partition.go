@@ -15,7 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -88,7 +89,7 @@ func (n *Node) openSlot(j job) error {
 }
 
 // fill puts into the slot what there is for it: a replica, which is returned, or one that is offline from the beginning.
-func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*replica.Replica, error) {
+func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica, error) {
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if j.topic.deleted.Load() {
@@ -112,7 +113,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*replica.Replica, 
 		logger.Error("no room on the disk for the partition: it is offline until there is some", "error", err)
 		n.space.ReportFull(err)
 		n.placer.postpone(j)
-		err = fmt.Errorf("%w: %w", replica.ErrDiskFull, err)
+		err = fmt.Errorf("%w: %w", partition.ErrDiskFull, err)
 	case n.ready.Load() && !isNewer(err) && !errors.Is(err, seglog.ErrSync):
 		// Nothing in it was answered yet, so nothing is in doubt.
 		logger.Error("the partition cannot be opened at the moment: it is offline, and is tried again", "error", err)
@@ -121,7 +122,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*replica.Replica, 
 		return nil, err
 	}
 	recorded, _ := n.state.Group(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group))
-	s.replica.Store(replica.OpenOffline(batch.Term(recorded.Term), err))
+	s.replica.Store(partition.OpenOffline(batch.Term(recorded.Term), err))
 	return nil, nil
 }
 
@@ -131,7 +132,7 @@ func isUnreadable(err error) bool {
 	return ok && bad.Op == "read" && errors.Is(bad, syscall.EIO)
 }
 
-func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Logger) (*replica.Replica, error) {
+func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
 	t := j.topic.topic
 	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("begin with rules %d: %w", t.Rules, dedupe.ErrUnknownRules)
@@ -142,9 +143,8 @@ func (n *Node) openPartition(j job, settings *replica.Settings, logger *slog.Log
 		return nil, err
 	}
 	nodes := t.Partitions[j.partition].Replicas
-	replicaConfig := n.replicaConfig(log, cfg.Identity.Group, nodes, logger)
-	replicaConfig.Settings = settings
-	p, err := replica.OpenPartition(cfg.Identity.Replica, replicaConfig)
+	replicaConfig := n.replicaConfig(log, nodes, logger)
+	p, err := partition.Open(cfg.Identity.Replica, replicaConfig, n.newHost(cfg.Identity.Group, logger), settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
@@ -244,10 +244,9 @@ func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Confi
 }
 
 // replicaConfig is the configuration of a replica of a group on nodes, the preferred leader first.
-func (n *Node) replicaConfig(log *raftlog.Log, group seglog.GroupID, nodes []int32, logger *slog.Logger) replica.Config {
-	cfg := replica.Config{
+func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logger) raftgroup.Config {
+	cfg := raftgroup.Config{
 		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
-		Host: &host{node: n, group: group, logger: logger},
 	}
 	if len(nodes) > 1 {
 		cfg.Peers, cfg.Preferred, cfg.After = n.cluster.transport, nodes[0] == n.NodeID(), afterFunc
@@ -258,7 +257,7 @@ func (n *Node) replicaConfig(log *raftlog.Log, group seglog.GroupID, nodes []int
 func afterFunc(d time.Duration, f func()) { time.AfterFunc(d, f) }
 
 // Partition returns the replica of a partition; ok is false when there is no such partition or it is not open yet.
-func (n *Node) Partition(topic [16]byte, partition int32) (p *replica.Replica, ok bool) {
+func (n *Node) Partition(topic [16]byte, partition int32) (p *partition.Replica, ok bool) {
 	t, ok := n.placer.find(topic, partition)
 	if !ok {
 		return nil, false

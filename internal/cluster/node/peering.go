@@ -14,7 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -188,7 +188,7 @@ func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.
 // Unreachable implements peer.Handler. Only a leader keeps account of what it has sent; the others are left asleep, for this
 // comes ten times a second while a node is away.
 func (p peerHandler) Unreachable(node transport.NodeID) {
-	var relayed replica.Member // the metadata group, if its messages take another way
+	var relayed raftgroup.Member // the metadata group, if its messages take another way
 	if _, ok := p.node.relayFor(node); ok {
 		relayed, _ = p.node.members.get(metadataGroup)
 	}

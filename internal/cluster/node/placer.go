@@ -10,7 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // placers is how many replicas are opened or closed at the same time.
@@ -48,7 +49,7 @@ type partitionSet struct {
 	done       chan struct{} // closed when remaining is 0
 	failure    atomic.Pointer[error]
 	// settings are what the replicas obey, or soon will.
-	settings atomic.Pointer[replica.Settings]
+	settings atomic.Pointer[partition.Settings]
 
 	deleted   atomic.Bool
 	unclosed  atomic.Int32  // of here, of a deleted topic
@@ -57,7 +58,7 @@ type partitionSet struct {
 
 // slot is where a partition's replica is.
 type slot struct {
-	replica atomic.Pointer[replica.Replica]
+	replica atomic.Pointer[partition.Replica]
 	// busy is held by the one worker that opens or closes the replica. A topic may be deleted while its creation is
 	// still being carried out: who closes waits for who opens.
 	busy sync.Mutex
@@ -87,7 +88,7 @@ func (p *placer) init(node int32, limit *partitionLimit) {
 
 // add queues the partitions of a topic that are not queued yet, and has all of them obey settings. It is called from raft0's
 // loop, before anybody hears of what is new, and does not block.
-func (p *placer) add(t *metadata.Topic, settings *replica.Settings) {
+func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.topics[t.ID]
@@ -123,7 +124,7 @@ func (p *placer) add(t *metadata.Topic, settings *replica.Settings) {
 func (t *partitionSet) slot(partition int32) *slot { return &t.partitions[partition-t.first] }
 
 // obey has the replicas obey other settings. One that is being opened is told by who opens it.
-func (t *partitionSet) applyConfig(settings *replica.Settings) {
+func (t *partitionSet) applyConfig(settings *partition.Settings) {
 	if *t.settings.Swap(settings) == *settings {
 		return
 	}
@@ -280,8 +281,8 @@ func (p *placer) all() []*partitionSet {
 }
 
 // replicas returns the replicas that are open.
-func (p *placer) replicas() []*replica.Replica {
-	var list []*replica.Replica
+func (p *placer) replicas() []*partition.Replica {
+	var list []*partition.Replica
 	for _, t := range p.all() {
 		for _, i := range t.local {
 			if r := t.slot(i).replica.Load(); r != nil {
@@ -322,7 +323,7 @@ func (t *partitionSet) awaitUsable(ctx context.Context) error {
 	for _, i := range t.local {
 		if r := t.slot(i).replica.Load(); r != nil && len(t.topic.Partitions[i].Replicas) == 1 {
 			if err := r.Status().Offline; err != nil {
-				return fmt.Errorf("%w: %s/%d: %w", replica.ErrOffline, t.topic.Name, i, err)
+				return fmt.Errorf("%w: %s/%d: %w", raftgroup.ErrOffline, t.topic.Name, i, err)
 			}
 		}
 	}

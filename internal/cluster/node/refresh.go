@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // refreshPatience bounds a question of what is committed: a node that cannot learn it says so while clients still wait.
@@ -33,7 +33,7 @@ func (n *Node) Refresh(ctx context.Context) error {
 		return nil
 	}
 	if n.running.Err() != nil {
-		return replica.ErrStopped
+		return raftgroup.ErrStopped
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // What was created on one node before Refresh is called on another one is there when that returns, however many call it.
@@ -76,7 +76,7 @@ func TestRefreshesAreShared(t *testing.T) {
 		c.net.reconnect(c.founders[0])
 		eventually(t, "an answer", func() bool { return n.Refresh(t.Context()) == nil })
 		c.stopAll()
-		if err := n.Refresh(t.Context()); !errors.Is(err, replica.ErrStopped) {
+		if err := n.Refresh(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("a node that is closed: %v", err)
 		}
 	})

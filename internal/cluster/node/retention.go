@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 var errNoMajority = errors.New("fewer than a majority of the nodes responded")
@@ -16,15 +17,15 @@ var errNoMajority = errors.New("fewer than a majority of the nodes responded")
 type ledPartition struct {
 	topic   [16]byte
 	index   int32
-	replica *replica.Replica
-	extent  replica.LogExtent
+	replica *partition.Replica
+	extent  partition.LogExtent
 }
 
 // applyRetention deletes the records that the leader and a majority of the replicas consider
 // expired. The logs are read before the metadata is confirmed, so a record that was written after a
 // change of settings is never judged by the old ones.
 func (n *Node) applyRetention() {
-	n.scheduleOnAll(replica.TaskRetention) // rolling and removing segments must not wait for other nodes
+	n.scheduleOnAll(raftgroup.TaskRetention) // rolling and removing segments must not wait for other nodes
 	led := n.ledPartitions()
 	if len(led) == 0 {
 		return
@@ -79,7 +80,7 @@ func (n *Node) expireProducers() {
 		}
 		n.producerExpirationMin.Store(int64(expiration))
 	}
-	n.scheduleOnAll(replica.TaskExpireProducers)
+	n.scheduleOnAll(raftgroup.TaskExpireProducers)
 }
 
 // OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and

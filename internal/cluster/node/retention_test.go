@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 const day = 24 * time.Hour
@@ -141,7 +141,7 @@ func TestOneNodeDrifts(t *testing.T) {
 			}
 		}
 		c.net.isolate(c.founders[0])
-		if _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, replica.ErrStopped) {
+		if _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("isolated node: %v", err)
 		}
 		c.stopAll()

@@ -7,7 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // settings are what this node obeys now: as it was told at its start, and what was set since.
@@ -35,8 +35,8 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 }
 
 // partitionSettings are what a partition obeys whose topic has these settings.
-func partitionSettings(v settings.Values) *replica.Settings {
-	return &replica.Settings{
+func partitionSettings(v settings.Values) *partition.Settings {
+	return &partition.Settings{
 		MaxMessageBytes:        v.MessageBytes,
 		TimestampBeforeMax:     v.TimestampBeforeMax,
 		TimestampAfterMax:      v.TimestampAfterMax,
@@ -53,7 +53,7 @@ func partitionSettings(v settings.Values) *replica.Settings {
 }
 
 // AlterTopic changes the settings of a topic, as a View had it, which the caller has checked. When it returns the partitions here
-// obey; those of other nodes do soon. Errors are meta's refusals; those of replica.Metadata.Propose; or ctx's: then the settings
+// obey; those of other nodes do soon. Errors are meta's refusals; those of partition.Metadata.Propose; or ctx's: then the settings
 // may be changed nevertheless, or soon.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
 	return n.alter(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})

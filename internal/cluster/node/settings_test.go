@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // obeyed are the settings of a topic's first partition on a node, nil when it has none.
-func effectiveSettingsOf(n *Node, topic *metadata.Topic) *replica.Settings {
+func effectiveSettingsOf(n *Node, topic *metadata.Topic) *partition.Settings {
 	t, ok := n.placer.find(topic.ID, 0)
 	if !ok {
 		return nil
@@ -64,7 +64,7 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 		leader := c.nodes[c.leader(topic, 0)]
 		ack := make(done, 1)
 		submit(t, leader, topic, submissionOf(t, 1<<40, 0, ack, string(make([]byte, 1900))))
-		if a := <-ack; !errors.Is(a.Err, replica.ErrTooLarge) {
+		if a := <-ack; !errors.Is(a.Err, partition.ErrTooLarge) {
 			t.Errorf("a batch above the topic's max.message.bytes: %+v", a)
 		}
 		c.stopAll()
@@ -196,7 +196,7 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 	if a := produceAt(t, n, topic, 1, alive, 1); a.Err != nil || a.Base != 0 {
 		t.Errorf("a producer that lived through it: %+v", a)
 	}
-	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, replica.ErrRejected) {
+	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, partition.ErrRejected) {
 		t.Errorf("the second batch of a new producer: %+v", a)
 	}
 }

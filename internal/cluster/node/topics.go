@@ -11,7 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // replicationDefault is the replication factor of a cluster that has as many nodes, unless default.replication.factor says another.
@@ -32,7 +33,7 @@ type NewTopic struct {
 
 // CreateTopic creates a topic and returns when each of its partitions has a ready leader. With validateOnly it only says
 // whether it would, and what it returns has the replicas that the topic would have, and no groups. Errors are meta's refusals;
-// replica.ErrDiskFull; replica.ErrOffline, when the topic exists and a partition that has its only replica here cannot be made at
+// partition.ErrDiskFull; raftgroup.ErrOffline, when the topic exists and a partition that has its only replica here cannot be made at
 // the moment; or ctx's: then the topic may exist nevertheless.
 func (n *Node) CreateTopic(ctx context.Context, t NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	if err := metadata.CheckReserved(t.Name); err != nil {
@@ -138,7 +139,7 @@ func (n *Node) checkCapacity(partitions [][]int32) error {
 		return n.partitionLimitError(local)
 	}
 	if n.space.Full() {
-		return fmt.Errorf("%w: no partition is made", replica.ErrDiskFull)
+		return fmt.Errorf("%w: no partition is made", partition.ErrDiskFull)
 	}
 	return nil
 }
@@ -286,7 +287,7 @@ func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partiti
 // and others, as when somebody else has made the same ones, need none. After another error they may exist, and their room stays
 // taken until the next start.
 func outcomeKnown(err error) bool {
-	return err == nil || errors.Is(err, replica.ErrNotLeader) || errors.Is(err, replica.ErrOffline)
+	return err == nil || errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline)
 }
 
 func (n *Node) partitionLimitError(partitions int) error {
@@ -311,7 +312,7 @@ func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition
 		select {
 		case <-changed:
 		case <-n.running.Done():
-			return replica.ErrStopped
+			return raftgroup.ErrStopped
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -320,7 +321,7 @@ func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition
 
 // DeleteTopic deletes a topic, as a View had it, and returns when its partitions here are closed. Other nodes may accept
 // writes to it until AwaitDeletions has returned. Files go later. Errors are meta.ErrUnknownTopic, when it is gone already; those of
-// replica.Metadata.Propose; or ctx's: then the topic may be deleted nevertheless, or soon.
+// partition.Metadata.Propose; or ctx's: then the topic may be deleted nevertheless, or soon.
 func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -337,7 +338,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 		select {
 		case <-closing:
 		case <-n.running.Done():
-			return replica.ErrStopped
+			return raftgroup.ErrStopped
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -118,7 +118,7 @@ func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
 func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | diskGeneration }
 
 // successors are the nodes to which a replica here could hand its leadership over; none, if it does not lead.
-func (n *Node) transferees(l replica.Leadership) []int32 {
+func (n *Node) transferees(l raftgroup.Leadership) []int32 {
 	if l.Leader != n.replicaID() {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concur
 // led is a leadership that this node has, and the node that is to have it.
 type plannedTransfer struct {
 	group  seglog.GroupID
-	member replica.Member
+	member raftgroup.Member
 	to     int32
 }
 
@@ -257,7 +257,7 @@ func (n *Node) Drain(ctx context.Context) {
 // rounds for the one behind it, since the first may be connected and do nothing.
 func (n *Node) drainTransfers(round int) []plannedTransfer {
 	var list []plannedTransfer
-	add := func(g seglog.GroupID, r replica.Member, order []int32) {
+	add := func(g seglog.GroupID, r raftgroup.Member, order []int32) {
 		candidates := n.transferees(r.Leadership())
 		if len(candidates) == 0 {
 			return

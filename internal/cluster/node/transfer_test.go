@@ -11,7 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -244,7 +244,7 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 				t.Errorf("batch %d: %+v", i, a)
 			}
 		}
-		if a := produceAt(t, c.nodes[leader], topic, 0, id, 10); !errors.Is(a.Err, replica.ErrOffline) {
+		if a := produceAt(t, c.nodes[leader], topic, 0, id, 10); !errors.Is(a.Err, raftgroup.ErrOffline) {
 			t.Errorf("the damaged replica answers %+v", a)
 		}
 		c.stopAll()

@@ -7,7 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // What is answered when there is no state to answer from. Clients ask again by themselves.
@@ -37,13 +37,13 @@ type Node interface {
 	OffsetExpiryCutoff(ctx context.Context) (time.Time, error)
 }
 
-// Partition is a replica of a partition of __consumer_offsets; see replica.Partition.
+// Partition is a replica of a partition of __consumer_offsets; see partition.Partition.
 type Partition interface {
-	Submit(*replica.Submission) error
+	Submit(*partition.Submission) error
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
 	ReadIndex(ctx context.Context) error
-	Watch(w replica.Watcher)
-	Unwatch(w replica.Watcher)
-	Status() replica.Status
+	Watch(w partition.Watcher)
+	Unwatch(w partition.Watcher)
+	Status() partition.Status
 }

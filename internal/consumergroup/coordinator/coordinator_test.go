@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // The partition of a group is where Kafka looks for it.
@@ -184,7 +184,7 @@ func TestAppendFails(t *testing.T) {
 		if err := n.commitOffset("g", 1); err != nil {
 			t.Fatal(err)
 		}
-		c.set(func() { c.fail = replica.ErrDiskFull })
+		c.set(func() { c.fail = partition.ErrDiskFull })
 		if err := n.commitOffset("g", 2); !errors.Is(err, ErrNotCoordinator) {
 			t.Fatalf("on a full disk: %v", err)
 		}
@@ -212,7 +212,7 @@ func TestAppendFailsBehindAnother(t *testing.T) {
 		synctest.Wait()
 		c.set(func() { c.held = true })
 		first := new(call).run(func() error { return n.commitOffset("g", 1) })
-		c.set(func() { c.fail = replica.ErrDiskFull })
+		c.set(func() { c.fail = partition.ErrDiskFull })
 		if err := n.commitOffset("g", 2); !errors.Is(err, ErrNotCoordinator) {
 			t.Fatalf("on a full disk: %v", err)
 		}
@@ -263,11 +263,11 @@ func TestDamagedRecord(t *testing.T) {
 			t.Fatal(err)
 		}
 		b, h, _ := encode([]classic.Record{{Key: []byte("nonsense")}, {Key: []byte{0, 99}, Value: []byte{1}}}, 1)
-		c.append(&replica.Submission{Batch: b, Header: h})
+		c.append(&partition.Submission{Batch: b, Header: h})
 		compressed := append([]byte(nil), b...)
 		compressed[22] = 1
 		compressed = compressed[:batch.SetMaxTimestamp(compressed, 1).Size]
-		c.append(&replica.Submission{Batch: compressed})
+		c.append(&partition.Submission{Batch: compressed})
 		c.elect(n, 0)
 		synctest.Wait()
 		if at, err := n.committed("g"); at != 7 || err != nil {

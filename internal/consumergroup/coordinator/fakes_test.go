@@ -16,7 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // cluster is a few nodes with a replica each of __consumer_offsets, which has one partition, in memory. What is committed is there
@@ -54,9 +55,9 @@ type fakeNode struct {
 	groups   *Coordinator
 	skew     time.Duration  // of its wall clock
 	stale    *metadata.View // if set, the node is cut off from the metadata and from its peers' clocks
-	believes replica.Status
-	pending  []*replica.Submission // accepted, not committed
-	watchers map[replica.Watcher]struct{}
+	believes partition.Status
+	pending  []*partition.Submission // accepted, not committed
+	watchers map[partition.Watcher]struct{}
 	changed  chan struct{}
 	learned  chan struct{} // closed when the replica learns that it leads no more
 }
@@ -82,7 +83,7 @@ func within(t *testing.T, n int, config Config, test func(t *testing.T, c *clust
 			config.SweepInterval = time.Hour
 		}
 		for range n {
-			node := &fakeNode{cluster: c, watchers: make(map[replica.Watcher]struct{}), changed: make(chan struct{})}
+			node := &fakeNode{cluster: c, watchers: make(map[partition.Watcher]struct{}), changed: make(chan struct{})}
 			node.groups = New(config, node, &c.rng, slog.New(c.lines), node.now)
 			c.nodes = append(c.nodes, node)
 		}
@@ -162,7 +163,7 @@ func (c *cluster) elect(n *fakeNode, inherited int) {
 		n.depose()
 	}
 	n.learned = make(chan struct{})
-	n.believes = replica.Status{Ready: true, Term: c.term}
+	n.believes = partition.Status{Ready: true, Term: c.term}
 	n.update()
 	close(n.changed)
 	n.changed = make(chan struct{})
@@ -182,7 +183,7 @@ func (n *fakeNode) depose() {
 	close(n.learned)
 	n.learned = nil
 	for _, s := range n.pending {
-		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrLeadershipLost})
+		s.Done.Done(partition.Ack{Base: -1, Err: raftgroup.ErrLeadershipLost})
 	}
 	n.pending = nil
 	n.wake()
@@ -202,7 +203,7 @@ func (n *fakeNode) wake() {
 }
 
 // append puts a batch into the log of all.
-func (c *cluster) append(s *replica.Submission) {
+func (c *cluster) append(s *partition.Submission) {
 	b := slices.Clone(s.Batch)
 	batch.SetOffsetAndTerm(b, c.next, c.term)
 	h, err := batch.CheckStored(b)
@@ -227,7 +228,7 @@ func (c *cluster) commit() {
 	base := c.next
 	c.append(s)
 	n.update()
-	s.Done.Done(replica.Ack{Base: base})
+	s.Done.Done(partition.Ack{Base: base})
 }
 
 func (n *fakeNode) Topics() *metadata.View {
@@ -285,26 +286,26 @@ func (n *fakeNode) Changed() <-chan struct{} {
 	return n.changed
 }
 
-func (n *fakeNode) Status() replica.Status {
+func (n *fakeNode) Status() partition.Status {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.believes
 }
 
-func (n *fakeNode) Submit(s *replica.Submission) error {
+func (n *fakeNode) Submit(s *partition.Submission) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s.Done.ReleaseBuffer()
 	switch {
 	case !n.believes.Ready || s.Term != n.believes.Term:
-		s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrNotLeader})
+		s.Done.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		return nil
 	case n.fail != nil:
-		s.Done.Done(replica.Ack{Base: -1, Err: n.fail})
+		s.Done.Done(partition.Ack{Base: -1, Err: n.fail})
 		return nil
 	}
 	if n.judging {
-		n.judging, n.judged = false, func() { s.Done.Done(replica.Ack{Base: -1, Err: replica.ErrTimestamp}) }
+		n.judging, n.judged = false, func() { s.Done.Done(partition.Ack{Base: -1, Err: partition.ErrTimestamp}) }
 		return nil
 	}
 	n.pending = append(n.pending, s)
@@ -322,11 +323,11 @@ func (n *fakeNode) ReadIndex(ctx context.Context) error {
 		if leads {
 			return nil
 		}
-		return replica.ErrNotLeader
+		return raftgroup.ErrNotLeader
 	}
 	select {
 	case <-learned:
-		return replica.ErrNotLeader
+		return raftgroup.ErrNotLeader
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -357,7 +358,7 @@ func (n *fakeNode) Read(dst []byte, from batch.Offset, maxBytes int, _ bool) ([]
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.believes.Ready {
-		return dst, replica.ErrNotLeader
+		return dst, raftgroup.ErrNotLeader
 	}
 	for _, b := range n.batches {
 		if h := b.header; h.NextOffset() > from && h.NextOffset() <= n.believes.HighWatermark && (len(dst) == 0 || len(dst)+h.Size <= maxBytes) {
@@ -367,13 +368,13 @@ func (n *fakeNode) Read(dst []byte, from batch.Offset, maxBytes int, _ bool) ([]
 	return dst, nil
 }
 
-func (n *fakeNode) Watch(w replica.Watcher) {
+func (n *fakeNode) Watch(w partition.Watcher) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.watchers[w] = struct{}{}
 }
 
-func (n *fakeNode) Unwatch(w replica.Watcher) {
+func (n *fakeNode) Unwatch(w partition.Watcher) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.watchers, w)

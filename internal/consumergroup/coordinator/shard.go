@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 const (
@@ -79,7 +79,7 @@ type sent struct {
 
 // landed is how a batch has ended.
 type landed struct {
-	replica.Ack
+	partition.Ack
 	number int64
 }
 
@@ -169,7 +169,7 @@ func (s *shard) serve() error {
 // bell rings when the partition has changed.
 type bell chan struct{}
 
-// Changed implements replica.Watcher.
+// Changed implements partition.Watcher.
 func (b bell) Changed() {
 	select {
 	case b <- struct{}{}:
@@ -254,7 +254,7 @@ func (s *shard) submit() error {
 		if s.submitted > 0 && s.submittedBytes+b.header.Size > wayBytes {
 			return nil
 		}
-		err := s.partition.Submit(&replica.Submission{
+		err := s.partition.Submit(&partition.Submission{
 			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, Done: landing{s.landed, b.number},
 		})
 		if err != nil {
@@ -272,11 +272,11 @@ type landing struct {
 	number int64
 }
 
-// Taken implements replica.Done.
+// Taken implements partition.Done.
 func (landing) ReleaseBuffer() {}
 
-// Done implements replica.Done.
-func (l landing) Done(ack replica.Ack) { l.to <- landed{ack, l.number} }
+// Done implements partition.Done.
+func (l landing) Done(ack partition.Ack) { l.to <- landed{ack, l.number} }
 
 // land takes note of how a batch has ended. One that fails may be told before those in front of it: it ends all. Or after one behind
 // it, when a majority had to confirm the refusal: then that one ends all.

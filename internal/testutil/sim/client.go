@@ -11,7 +11,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
@@ -25,7 +26,7 @@ const startNumber = 1
 // that is not answered, in order, to whoever leads, and a new incarnation when it has given up.
 type producer struct {
 	world      *world
-	spec       *partition
+	spec       *groupSpec
 	idempotent bool
 	acks       int16
 
@@ -61,7 +62,7 @@ type send struct {
 }
 
 // enlist makes the clients of a partition.
-func (w *world) enlist(spec *partition) {
+func (w *world) enlist(spec *groupSpec) {
 	for i := range w.swarm.Producers + w.swarm.Anonymous {
 		c := &producer{world: w, spec: spec, idempotent: i < w.swarm.Producers, acks: -1}
 		if !c.idempotent {
@@ -226,19 +227,19 @@ func (c *producer) giveUp() {
 }
 
 // answered takes the answer to an attempt.
-func (c *producer) answered(a *attempt, ack replica.Ack) {
+func (c *producer) answered(a *attempt, ack partition.Ack) {
 	s := a.send
 	c.world.trace.add(c.world.now, "g%d producer %d batch %d: %d %v", c.spec.group, s.number, s.place, ack.Base, ack.Err)
 	c.world.counts[outcome(ack)]++
 	switch {
 	case ack.Err == nil:
 		c.stored(s, ack.Base)
-	case errors.Is(ack.Err, replica.ErrRejected):
+	case errors.Is(ack.Err, partition.ErrRejected):
 		c.refused(a, ack.Decision)
-	case errors.Is(ack.Err, replica.ErrLeadershipLost), errors.Is(ack.Err, replica.ErrStopped):
+	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost), errors.Is(ack.Err, raftgroup.ErrStopped):
 		c.unknown(s)
-	case errors.Is(ack.Err, replica.ErrNotLeader), errors.Is(ack.Err, replica.ErrDiskFull), errors.Is(ack.Err, replica.ErrOffline),
-		errors.Is(ack.Err, replica.ErrTooManyProducers), errors.Is(ack.Err, replica.ErrNotEnoughReplicas):
+	case errors.Is(ack.Err, raftgroup.ErrNotLeader), errors.Is(ack.Err, partition.ErrDiskFull), errors.Is(ack.Err, raftgroup.ErrOffline),
+		errors.Is(ack.Err, partition.ErrTooManyProducers), errors.Is(ack.Err, partition.ErrNotEnoughReplicas):
 		c.failed(s)
 	default:
 		c.world.fail("group %d: unexpected answer: %v", c.spec.group, ack.Err)
@@ -246,11 +247,11 @@ func (c *producer) answered(a *attempt, ack replica.Ack) {
 }
 
 // outcome names an answer for the counts.
-func outcome(ack replica.Ack) string {
+func outcome(ack partition.Ack) string {
 	switch {
 	case ack.Err == nil:
 		return "answer: " + ack.Decision.Outcome.String()
-	case errors.Is(ack.Err, replica.ErrRejected):
+	case errors.Is(ack.Err, partition.ErrRejected):
 		return "answer: " + ack.Decision.Reason.String()
 	default:
 		text, _, _ := strings.Cut(ack.Err.Error(), ":")

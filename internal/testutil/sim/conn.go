@@ -6,7 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // conn is a client's connection to a process: requests arrive in order, and are answered in order.
@@ -29,7 +29,7 @@ type attempt struct {
 	bytes    []byte
 	taken    bool
 	done     bool // ack is the answer
-	ack      replica.Ack
+	ack      partition.Ack
 }
 
 // dial connects to a node: mostly to the one that leads.
@@ -69,7 +69,7 @@ func (c *conn) send(a *attempt) {
 }
 
 // offline answers in place of a replica that could not be opened.
-var offline = replica.OpenOffline(0, errRotten)
+var offline = partition.OpenOffline(0, errRotten)
 
 // submit hands a batch to the partition.
 func (p *process) submit(a *attempt) {
@@ -83,18 +83,18 @@ func (p *process) submit(a *attempt) {
 	group := a.producer.spec.group
 	w.trace.add(w.now, "g%d producer %d batch %d at %d", group, a.send.number, a.send.place, p.node.id)
 	p.waiting++
-	partition := offline
+	replica := offline
 	if m != nil {
-		partition = m.partition
+		replica = m.partition
 		defer m.wake()
 	}
-	err := partition.Submit(&replica.Submission{Batch: a.bytes, Header: header, Acks: a.producer.acks, Done: a})
+	err := replica.Submit(&partition.Submission{Batch: a.bytes, Header: header, Acks: a.producer.acks, Done: a})
 	if err != nil {
 		w.fail("node %d group %d: submit: %v", p.node.id, group, err)
 	}
 }
 
-// Taken implements replica.Done. The connection's buffer is overwritten by the next request.
+// Taken implements partition.Done. The connection's buffer is overwritten by the next request.
 func (a *attempt) ReleaseBuffer() {
 	if a.taken {
 		a.producer.world.fail("a batch is taken twice")
@@ -105,8 +105,8 @@ func (a *attempt) ReleaseBuffer() {
 	}
 }
 
-// Done implements replica.Done.
-func (a *attempt) Done(ack replica.Ack) {
+// Done implements partition.Done.
+func (a *attempt) Done(ack partition.Ack) {
 	c, w := a.conn, a.producer.world
 	if !a.taken || a.done {
 		w.fail("an answer before the batch is taken, or a second one")

@@ -96,7 +96,7 @@ func (w *world) rot(n *node) {
 
 // durable draws a file of a replica, and says how many of its bytes are durable beyond doubt: what is wrong with others may
 // be what a write has left that was interrupted, and is cut off.
-func (n *node) durable(spec *partition) (name string, size int64) {
+func (n *node) durable(spec *groupSpec) (name string, size int64) {
 	names, err := n.disk.List(spec.dir())
 	state, _, err2 := raftlog.OpenState(n.disk.KillClone(), dataDir, [16]byte{n.boot})
 	if errors.Join(err, err2) != nil {
@@ -150,7 +150,7 @@ func (n *node) flip(name string, at int64, bits byte) error {
 
 // reread reads all that the rotten replica of a partition holds: it is what is committed, or is said to be damaged. At the end there
 // may be what a deposed leader has left, which nobody has cut off yet.
-func (w *world) reread(spec *partition) {
+func (w *world) reread(spec *groupSpec) {
 	m := w.replica(spec, spec.rotten)
 	if m == nil {
 		return
@@ -180,7 +180,7 @@ func (m *member) excused(err error) bool {
 }
 
 // replica returns the replica of a group on a node, nil when there is none that runs.
-func (w *world) replica(spec *partition, id uint32) *member {
+func (w *world) replica(spec *groupSpec, id uint32) *member {
 	if n := w.node(id); n != nil && n.process != nil {
 		return n.process.replicas[spec.group]
 	}

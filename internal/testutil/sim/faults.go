@@ -5,7 +5,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -50,8 +51,8 @@ func (w *world) plan() {
 	w.every(s.Transfer, w.transfer)
 	w.every(s.Leap, func() { w.leap(w.victim()) })
 	w.every(s.Rest, w.rest)
-	w.every(s.Retain, func() { w.housekeep(replica.TaskRetention) })
-	w.every(s.Expire, func() { w.housekeep(replica.TaskExpireProducers) })
+	w.every(s.Retain, func() { w.housekeep(raftgroup.TaskRetention) })
+	w.every(s.Expire, func() { w.housekeep(raftgroup.TaskExpireProducers) })
 }
 
 // victim draws a node: half of the time one that leads.
@@ -182,7 +183,7 @@ func (n *node) cutOff() {
 
 // depose has the others of a group take their leader's process for gone, while nothing passes between it and them: they elect
 // another one, and what the leader goes on to take in is of no use. Soon it is to lead again.
-func (w *world) depose(spec *partition) {
+func (w *world) depose(spec *groupSpec) {
 	m := w.leader(spec)
 	if m == nil {
 		return
@@ -200,7 +201,7 @@ func (w *world) depose(spec *partition) {
 		l.cut = true
 	}
 	if w.swarm.Expire > 0 {
-		w.after(w.between(0, 100*time.Millisecond), func() { w.housekeep(replica.TaskExpireProducers) })
+		w.after(w.between(0, 100*time.Millisecond), func() { w.housekeep(raftgroup.TaskExpireProducers) })
 	}
 	w.after(w.between(100*time.Millisecond, 1500*time.Millisecond), func() {
 		w.trace.add(w.now, "node %d is back", n.id)
@@ -228,13 +229,13 @@ func (w *world) transfer() {
 }
 
 // leadAgain is handOver as long as anything may happen.
-func (w *world) leadAgain(spec *partition, to uint32) {
+func (w *world) leadAgain(spec *groupSpec, to uint32) {
 	if !w.healed {
 		w.handOver(spec, to)
 	}
 }
 
-func (w *world) handOver(spec *partition, to uint32) {
+func (w *world) handOver(spec *groupSpec, to uint32) {
 	if m := w.leader(spec); m != nil && !m.process.frozen {
 		w.trace.add(w.now, "g%d: leader %d hands over to %d", spec.group, m.process.node.id, to)
 		m.raft.TransferLeadership(replicaOn(to))
@@ -242,11 +243,11 @@ func (w *world) handOver(spec *partition, to uint32) {
 	}
 }
 
-func (w *world) housekeep(chores replica.MaintenanceTask) {
+func (w *world) housekeep(chores raftgroup.MaintenanceTask) {
 	for _, n := range w.nodes {
 		if p := n.process; p != nil && !p.frozen {
 			for _, m := range p.ordered() {
-				if partition, ok := m.raft.(*replica.Replica); ok && chores == replica.TaskRetention {
+				if partition, ok := m.raft.(*partition.Replica); ok && chores == raftgroup.TaskRetention {
 					partition.ApplyRetention(math.MaxInt64)
 				} else {
 					m.raft.ScheduleMaintenance(chores)
@@ -258,7 +259,7 @@ func (w *world) housekeep(chores replica.MaintenanceTask) {
 }
 
 // leader returns the member that serves the group in the newest term, nil when there is none.
-func (w *world) leader(spec *partition) *member {
+func (w *world) leader(spec *groupSpec) *member {
 	var newest *member
 	for _, id := range spec.nodes {
 		p := w.node(id).process
@@ -294,7 +295,7 @@ func (w *world) heal() {
 	}
 }
 
-func (p *partition) voters() []uint64 {
+func (p *groupSpec) voters() []uint64 {
 	var ids []uint64
 	for _, n := range p.nodes {
 		ids = append(ids, uint64(replicaOn(n)))
@@ -303,6 +304,6 @@ func (p *partition) voters() []uint64 {
 }
 
 // dir is where a group's files lie.
-func (p *partition) dir() string { return groupDir(p.group) }
+func (p *groupSpec) dir() string { return groupDir(p.group) }
 
 func groupDir(g seglog.GroupID) string { return dataDir + "/groups/" + string(rune('0'+g)) }

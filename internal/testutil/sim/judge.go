@@ -27,7 +27,7 @@ func (w *world) judge() {
 }
 
 // judgePartition reads the whole partition, and compares its replicas.
-func (w *world) judgePartition(p *partition) {
+func (w *world) judgePartition(p *groupSpec) {
 	m := w.leader(p)
 	if m == nil {
 		w.fail("group %d has no leader", p.group)

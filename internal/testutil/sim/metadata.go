@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
@@ -16,7 +16,7 @@ import (
 // metadata is raft0 and those who change it: nodes that want start numbers, and topics that come and go.
 type metadataModel struct {
 	world *world
-	*partition
+	*groupSpec
 	ids     uint64
 	numbers map[uint32]metadata.ID // start numbers that were answered, with the nonce that got them
 	topics  []*topic
@@ -44,11 +44,11 @@ func (c *catalogue) command(e seglog.Entry) error {
 }
 
 func newMetadata(w *world) *metadataModel {
-	spec := &partition{history: history.New(), ledger: newLedger(&catalogue{metadata.New()})}
+	spec := &groupSpec{history: history.New(), ledger: newLedger(&catalogue{metadata.New()})}
 	for _, n := range w.nodes {
 		spec.nodes = append(spec.nodes, n.id)
 	}
-	m := &metadataModel{world: w, partition: spec, numbers: map[uint32]metadata.ID{}}
+	m := &metadataModel{world: w, groupSpec: spec, numbers: map[uint32]metadata.ID{}}
 	w.every(50*time.Millisecond, m.act)
 	return m
 }
@@ -64,7 +64,7 @@ func (m *metadataModel) mint() (id metadata.ID) {
 func (m *metadataModel) act() {
 	w := m.world
 	p := w.node(m.nodes[w.rng.IntN(len(m.nodes))]).process
-	if l := w.leader(m.partition); l != nil && !w.chance(200) {
+	if l := w.leader(m.groupSpec); l != nil && !w.chance(200) {
 		p = l.process
 	}
 	if w.closing || p == nil || p.frozen {
@@ -131,7 +131,7 @@ func (m *metadataModel) change(to *member, t *topic) {
 func (m *metadataModel) create(to *member, t *topic) {
 	gone := t.deleted // one that is deleted meanwhile may be there still, at a node that is behind
 	m.propose(to, t.create, func(r metadata.Result, err error) {
-		t.possible = t.possible || !errors.Is(err, replica.ErrNotLeader) && !errors.Is(err, replica.ErrOffline)
+		t.possible = t.possible || !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, raftgroup.ErrOffline)
 		if err != nil {
 			return
 		}
@@ -170,7 +170,7 @@ func (m *member) watchMetadata() {
 // judge looks at raft0 at the end: all replicas have applied all, and show what was answered.
 func (m *metadataModel) judge() {
 	w := m.world
-	leader := w.leader(m.partition)
+	leader := w.leader(m.groupSpec)
 	if leader == nil {
 		w.fail("raft0 has no leader")
 		return

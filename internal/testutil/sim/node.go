@@ -7,8 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -60,19 +62,19 @@ type job struct {
 
 // raftMember is what all kinds of replica are.
 type raftMember interface {
-	replica.Member
-	ScheduleMaintenance(replica.MaintenanceTask)
+	raftgroup.Member
+	ScheduleMaintenance(raftgroup.MaintenanceTask)
 	Close() error
 }
 
 // member is a replica of one group in a process.
 type member struct {
 	process   *process
-	spec      *partition
+	spec      *groupSpec
 	log       *raftlog.Log
 	raft      raftMember
-	partition *replica.Replica    // nil of raft0
-	metadata  *replica.Controller // nil of a partition
+	partition *partition.Replica     // nil of raft0
+	metadata  *controller.Controller // nil of a partition
 	step      func() bool
 	due       bool // an event that steps it is on its way
 	watched   watched
@@ -164,7 +166,7 @@ func (p *process) open() error {
 }
 
 // openLog opens a group's files, after its birth if need be.
-func (p *process) openLog(spec *partition, sameBoot bool) (*raftlog.Log, error) {
+func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) {
 	n := p.node
 	cfg := raftlog.Config{
 		FS: n.disk, Dir: spec.dir(), State: p.state, SameBoot: sameBoot,
@@ -192,32 +194,33 @@ func (p *process) openLog(spec *partition, sameBoot bool) (*raftlog.Log, error) 
 
 func (m *member) open() error {
 	n := m.process.node
-	settings := n.world.swarm.Settings
-	settings.MinInSync = n.world.swarm.MinInSync
 	m.watched = watched{bases: map[seglog.Index]bool{}}
-	cfg := replica.Config{
+	cfg := raftgroup.Config{
 		Log: m.log, Flushers: m.process.flushers, Clock: &n.clock, Logger: n.world.logger.With("node", n.id, "group", m.spec.group),
-		Settings: &settings, Host: &host{m}, Peers: &peers{m.process},
+		Host: &host{m}, Peers: &peers{m.process},
 		Stepped: func(step func() bool) { m.step = step },
 	}
 	return m.openWith(cfg)
 }
 
-func (m *member) openWith(cfg replica.Config) (err error) {
+func (m *member) openWith(cfg raftgroup.Config) (err error) {
 	id := replicaOn(m.process.node.id)
 	if m.spec.group == 0 {
 		ignore := func(*metadata.Topic) {}
-		m.metadata, err = replica.OpenMetadata(id, cfg, replica.Listener{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})
+		m.metadata, err = controller.Open(id, cfg, controller.Listener{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})
 		m.raft = m.metadata
 		return err
 	}
-	m.partition, err = replica.OpenPartition(id, cfg)
+	swarm := m.process.node.world.swarm
+	settings := swarm.Settings
+	settings.MinInSync = swarm.MinInSync
+	m.partition, err = partition.Open(id, cfg, &host{m}, &settings)
 	m.raft = m.partition
 	return err
 }
 
 // identity is that of the group's replica on a node.
-func (p *partition) identity(node uint32) seglog.Identity {
+func (p *groupSpec) identity(node uint32) seglog.Identity {
 	id := seglog.Identity{Cluster: clusterID, Group: p.group, Replica: replicaOn(node), Partition: -1}
 	if p.group > 0 {
 		id.Topic, id.Partition = [16]byte{2}, int32(p.group)
@@ -256,7 +259,7 @@ func (p *process) retries() {
 			p.wake()
 		}
 		for _, m := range p.ordered() {
-			m.raft.ScheduleMaintenance(replica.TaskRetrySnapshots)
+			m.raft.ScheduleMaintenance(raftgroup.TaskRetrySnapshots)
 		}
 		p.retries()
 	})
@@ -355,13 +358,13 @@ func (p *process) end() {
 	}
 }
 
-// host implements replica.Host.
+// host implements partition.Host.
 type host struct{ member *member }
 
-// DiskFull implements replica.Host.
+// DiskFull implements partition.Host.
 func (h *host) DiskFull() bool { return h.member.process.node.full }
 
-// Background implements replica.Host.
+// Background implements partition.Host.
 func (h *host) Background(run func()) {
 	p := h.member.process
 	if len(p.jobs) < jobsMax {
@@ -369,22 +372,22 @@ func (h *host) Background(run func()) {
 	}
 }
 
-// ReserveProducer implements replica.Host.
+// ReserveProducer implements partition.Host.
 func (h *host) ReserveProducer() bool { return true }
 
-// MetadataStale implements replica.Host.
+// MetadataStale implements partition.Host.
 func (h *host) MetadataStale() bool { return false }
 
-// ProducerExpirationMin implements replica.Host.
+// ProducerExpirationMin implements partition.Host.
 func (h *host) ProducerExpirationMin() time.Duration { return 0 }
 
-// CountProducers implements replica.Host.
+// CountProducers implements partition.Host.
 func (h *host) CountProducers(int) {}
 
-// Forgot implements replica.Host.
+// Forgot implements partition.Host.
 func (h *host) ProducersRemoved(int, bool) {}
 
-// Damaged implements replica.Host.
+// Damaged implements partition.Host.
 func (h *host) ReportCorruption(err error) {
 	m := h.member
 	w := m.process.node.world
@@ -396,8 +399,8 @@ func (h *host) ReportCorruption(err error) {
 	w.fail("node %d group %d: damaged: %v", m.process.node.id, m.spec.group, err)
 }
 
-// Led implements replica.Host.
-func (h *host) LeadershipChanged(l replica.Leadership) { h.member.led(l) }
+// Led implements partition.Host.
+func (h *host) LeadershipChanged(l raftgroup.Leadership) { h.member.led(l) }
 
 func newLogger(w *world) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
 // read has a consumer read a part of the partition from a node that serves it.
-func (w *world) read(spec *partition) {
+func (w *world) read(spec *groupSpec) {
 	m := w.leader(spec)
 	if m == nil || m.process.frozen {
 		return
@@ -25,7 +26,7 @@ func (w *world) read(spec *partition) {
 func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
 	data, err := m.partition.Read(nil, from, most, true)
 	if err != nil {
-		if !errors.Is(err, replica.ErrNotLeader) && !errors.Is(err, replica.ErrOutOfRange) && !m.excused(err) {
+		if !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, partition.ErrOutOfRange) && !m.excused(err) {
 			w.fail("node %d group %d: read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
 		}
 		return from
@@ -56,7 +57,7 @@ func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
 }
 
 // confirm asks for a linearizable read: what was answered before it was sent must be visible.
-func (w *world) confirm(spec *partition) {
+func (w *world) confirm(spec *groupSpec) {
 	p := w.node(spec.nodes[w.rng.IntN(len(spec.nodes))]).process
 	if m := w.leader(spec); m != nil && w.chance(400) {
 		p = m.process
@@ -74,7 +75,7 @@ func (w *world) confirm(spec *partition) {
 	}
 	heard := func() {
 		w.trace.add(w.now, "g%d: confirmed at %d: %d, %v", spec.group, p.node.id, high, err)
-		if served && errors.Is(err, replica.ErrNotLeader) {
+		if served && errors.Is(err, raftgroup.ErrNotLeader) {
 			w.counts[readsDropped]++
 		}
 		if err == nil && high < floor {
@@ -88,7 +89,7 @@ func (w *world) confirm(spec *partition) {
 }
 
 // deleteRecords has a client move the log start.
-func (w *world) deleteRecords(spec *partition) {
+func (w *world) deleteRecords(spec *groupSpec) {
 	m := w.leader(spec)
 	if w.closing || m == nil || m.process.frozen {
 		return

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -14,7 +14,7 @@ import (
 // of rules that are not known is never decided here.
 
 // switchRules appends the entry to the log of a replica that was just born.
-func (p *partition) switchRules(cfg seglog.Config) error {
+func (p *groupSpec) switchRules(cfg seglog.Config) error {
 	log, _, err := seglog.Open(cfg, seglog.OpenOptions{})
 	if err != nil {
 		return err
@@ -28,10 +28,10 @@ func (p *partition) switchRules(cfg seglog.Config) error {
 }
 
 // newer reports whether the partition's log is of a version that is not known here.
-func (p *partition) newer() bool { return p.rules > dedupe.RulesVersion }
+func (p *groupSpec) newer() bool { return p.rules > dedupe.RulesVersion }
 
 // judgeNewer: nobody serves a partition whose log is newer, and whoever has found that out says so.
-func (w *world) judgeNewer(p *partition) {
+func (w *world) judgeNewer(p *groupSpec) {
 	for _, id := range p.nodes {
 		m := w.replica(p, id)
 		if m == nil {
@@ -41,7 +41,7 @@ func (w *world) judgeNewer(p *partition) {
 		if s.Ready || s.HighWatermark > 0 {
 			w.fail("node %d group %d serves what it does not know the rules of: %+v", id, p.group, s)
 		}
-		if errors.Is(s.Offline, replica.ErrNewerLog) {
+		if errors.Is(s.Offline, raftgroup.ErrNewerLog) {
 			w.counts[newerRefused]++
 		}
 	}

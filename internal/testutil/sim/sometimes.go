@@ -3,7 +3,7 @@ package sim
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -36,7 +36,7 @@ var Sometimes = []string{
 }
 
 // watchRole notes when a replica steps down, and when it leads again.
-func (m *member) watchRole(before, now replica.Status) {
+func (m *member) watchRole(before, now partition.Status) {
 	w, log := m.process.node.world, m.log.Segments()
 	switch {
 	case before.Ready && !now.Ready:

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // Swarm is what one seed has drawn: the cluster, its load, and which faults there are. Of each kind of fault about half of
@@ -43,7 +43,7 @@ type Swarm struct {
 	SegmentBytes                    int64
 	SegmentEntries                  int
 	Retain, Expire, Delete          time.Duration // mean times between two of them
-	Settings                        replica.Settings
+	Settings                        partition.Settings
 	Producers, Anonymous            int           // of each partition
 	Rules                           uint16        // to which the log of the last partition switches; 0: to none
 	Wrap                            bool          // producers begin a little below the last sequence
@@ -136,7 +136,7 @@ func (d drawer) faults(s *Swarm) {
 func (d drawer) settings(s *Swarm) {
 	s.Retain, s.Expire, s.Delete = d.maybe(200*time.Millisecond, 2*time.Second), d.maybe(200*time.Millisecond, 2*time.Second),
 		d.maybe(500*time.Millisecond, 4*time.Second)
-	s.Settings = replica.Settings{
+	s.Settings = partition.Settings{
 		MaxMessageBytes: 1 << 20, ProducerExpiration: 24 * time.Hour, ProducerEvictionMinAge: 15 * time.Minute, ProducersMax: 1000,
 		TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: math.MaxInt64,
 		Retention: -1, RetentionBytes: -1, SegmentAge: 24 * time.Hour,

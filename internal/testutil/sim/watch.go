@@ -9,14 +9,15 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/replica"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // watched is what was seen of one replica in one run of its process.
 type watched struct {
-	status replica.Status
+	status partition.Status
 	last   seglog.Index // of the log
 	seen   seglog.Index // committed entries up to here were compared
 	bases  map[seglog.Index]bool
@@ -28,7 +29,7 @@ type watched struct {
 }
 
 // led takes what a replica says of its group's leader.
-func (m *member) led(l replica.Leadership) {
+func (m *member) led(l raftgroup.Leadership) {
 	w := m.process.node.world
 	w.trace.add(w.now, "node %d g%d: leader %x term %d ready %t in sync %d", m.process.node.id, m.spec.group, l.Leader, l.Term, l.Ready, len(l.InSync))
 	if l.Leader == 0 {
@@ -53,7 +54,7 @@ func (m *member) watch() {
 	m.watched.status = now
 	switch {
 	case now.Offline != nil:
-		newer := m.spec.newer() && errors.Is(now.Offline, replica.ErrNewerLog)
+		newer := m.spec.newer() && errors.Is(now.Offline, raftgroup.ErrNewerLog)
 		if !errors.Is(now.Offline, errSync) && !m.excused(now.Offline) && !newer {
 			w.fail("node %d group %d is offline: %v", n, m.spec.group, now.Offline)
 		}

@@ -68,9 +68,9 @@ type world struct {
 
 	nodes      []*node
 	net        *network
-	partitions []*partition
+	partitions []*groupSpec
 	raft0      *metadataModel
-	groups     []*partition // raft0's, and the partitions
+	groups     []*groupSpec // raft0's, and the partitions
 	clients    []*producer
 	calls      *calls
 	faults     []string
@@ -78,7 +78,7 @@ type world struct {
 }
 
 // partition is one group.
-type partition struct {
+type groupSpec struct {
 	group   seglog.GroupID
 	nodes   []uint32 // that have a replica, ascending
 	history *history.History
@@ -87,7 +87,7 @@ type partition struct {
 	rules   uint16 // its log begins with an entry that switches to these; 0: it does not
 }
 
-func (p *partition) on(node uint32) bool { return slices.Contains(p.nodes, node) }
+func (p *groupSpec) on(node uint32) bool { return slices.Contains(p.nodes, node) }
 
 // Run runs a seed. It belongs into a bubble of testing/synctest, in a test with a deterministic crypto/rand.
 func Run(seed uint64, o Options) *Result {
@@ -125,9 +125,9 @@ func newWorld(seed uint64, o Options) *world {
 	}
 	w.net = newNetwork(w)
 	w.raft0 = newMetadata(w)
-	w.groups = []*partition{w.raft0.partition}
+	w.groups = []*groupSpec{w.raft0.groupSpec}
 	for g := range w.swarm.Partitions {
-		p := &partition{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(&table{Table: dedupe.New(dedupe.RulesVersion, w.swarm.floor())})}
+		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(&table{Table: dedupe.New(dedupe.RulesVersion, w.swarm.floor())})}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
 		}

@@ -1,0 +1,167 @@
+package partition
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// apply implements machine.
+func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
+	c, isCommand := raftlog.DecodeCommand(e.GetData())
+	var err error
+	if isCommand {
+		err = p.applyCommand(now, c)
+	} else {
+		err = p.applyBatch(now, e)
+	}
+	if err != nil {
+		return err
+	}
+	if f := p.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
+		p.onApplied(f)
+		if f.heldBytes > submissionBytes { // Raft holds the batch no more
+			p.freed += f.heldBytes - submissionBytes
+			f.heldBytes = submissionBytes
+		}
+		p.releaseReplicated()
+	}
+	return nil
+}
+
+// applyBatch decides again (invariant 4) and makes the batch visible.
+func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
+	h, ok := batch.ParseHeader(e.GetData())
+	invariant.Check(ok, "an entry without a batch header is applied")
+	if h.BaseOffset != p.highWatermark {
+		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.highWatermark)}
+	}
+	id := h.Identity()
+	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
+		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
+	}
+	if p.MultiVoter() {
+		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), h.BaseOffset, now)
+		p.priorWindows.Save(p.table, id.ID)
+	}
+	p.table.Record(id, h.BaseOffset)
+	p.firstBatches.Applied(id)
+	p.highWatermark = h.NextOffset()
+	p.next = max(p.next, p.highWatermark)
+	if p.segmentClock < 0 {
+		p.segmentClock = p.table.Clock()
+	}
+	return nil
+}
+
+func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
+	newer := func() error {
+		return fmt.Errorf("%w: kind %d version %d, payload of %d bytes", raftgroup.ErrNewerLog, c.Kind, c.Version, len(c.Payload))
+	}
+	if c.Version != 1 {
+		return newer()
+	}
+	number := int64(-1)
+	if len(c.Payload) == 8 {
+		number = int64(binary.BigEndian.Uint64(c.Payload))
+	}
+	switch {
+	case c.Kind == seglog.KindClock && number >= 0:
+		p.table.SetClock(number)
+		if p.clockApplied = now; !p.Ready() {
+			p.inheritedClock = p.table.Clock()
+		}
+	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:
+		list, err := dedupe.ParseExpired(c.Payload)
+		if err != nil {
+			return fmt.Errorf("%w: %w", newer(), err)
+		}
+		p.table.Expire(list)
+		p.firstBatches.ProducersRemoved(list)
+		p.priorWindows.ProducersRemoved(list)
+	case c.Kind == seglog.KindLogStart && number >= 0:
+		if batch.Offset(number) > p.highWatermark {
+			return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", number, p.highWatermark)}
+		}
+		p.logStart = max(p.logStart, batch.Offset(number))
+		p.startMoved = true
+	case c.Kind == seglog.KindChecksum && len(c.Payload) == 8:
+		p.verifyChecksum(now, uint64(number))
+	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
+		p.table.RaiseAllWatermarks()
+	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
+		if err := p.table.SetRules(binary.BigEndian.Uint16(c.Payload)); err != nil {
+			return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
+		}
+	default:
+		return newer()
+	}
+	return nil
+}
+
+// land tells the head that an entry of this replica is applied. The head of a replica that has stepped down since knows
+// nothing of it.
+func (p *stateMachine) onApplied(f *inFlight) {
+	leads := p.stillLeads(f)
+	switch c := f.command; {
+	case c == nil:
+		if leads {
+			p.head.Applied(f.id)
+		}
+	default:
+		if c.remove != nil {
+			p.host.ProducersRemoved(len(c.remove), c.kind == seglog.KindEvict)
+			if leads {
+				p.head.ExpireApplied(c.remove)
+			}
+		}
+		if c.applied != nil {
+			c.applied()
+		}
+	}
+}
+
+// leads reports whether the leader that proposed an entry still leads.
+func (p *stateMachine) stillLeads(f *inFlight) bool { return p.TermStart() > 0 && f.term == p.Term() }
+
+// cut implements machine.
+func (p *stateMachine) Snapshot() raftgroup.Snapshot {
+	p.segmentClock = -1
+	return raftgroup.Snapshot{
+		LogStart: p.logStart, NextOffset: p.highWatermark,
+		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes,
+	}
+}
+
+// The copy of a table takes about producerBytes a producer, and tableBytes for its marks; no less than what it is written
+// as.
+const (
+	producerBytes = 160
+	tableBytes    = 10 << 10
+)
+
+// MismatchError: a committed entry is not what the rule would have made (invariant 4).
+type MismatchError struct {
+	// Header is that of the batch; Size 0: the entry is none.
+	Header   batch.Header
+	Decision dedupe.Decision
+	Detail   string
+}
+
+func (e *MismatchError) Error() string {
+	h := e.Header
+	if h.Size == 0 {
+		return "committed entry does not follow the rule: " + e.Detail
+	}
+	return fmt.Sprintf("committed batch at offset %d (producer %d epoch %d sequence %d, %d records) does not follow the rule: %s",
+		h.BaseOffset, h.ProducerID, h.ProducerEpoch, h.BaseSequence, h.Count, e.Detail)
+}

@@ -1,0 +1,230 @@
+package partition
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+)
+
+// disks looks, at the moment at which an answer is given, at what the disks of the three nodes would have if all machines
+// went down there.
+type disks struct {
+	*cluster
+	answers int
+	left    []outage
+}
+
+// powerCutIn: behind one answer in so many the machines come back, two at a time.
+const powerCutIn = 10
+
+// outage is what the disks have when an answer was given, and the answer.
+type outage struct {
+	fs   []*memfs.FS
+	sent []byte
+	base batch.Offset
+}
+
+// witness is a submission at whose answer the disks are looked at.
+type witness struct {
+	*pending
+	d    *disks
+	sent []byte
+}
+
+// Done implements Completion.
+func (w *witness) Done(a Ack) {
+	if a.Err == nil {
+		w.d.look(w.sent, a.Base)
+	}
+	w.pending.Done(a)
+}
+
+func newDisks(t *testing.T, seed uint64, minInSync int) *disks {
+	d := &disks{cluster: newCluster(t, seed, func(c *cluster) {
+		c.minInSync = minInSync
+		c.loss, c.late = int(seed%2)*10, 30*time.Millisecond
+	})}
+	for _, n := range d.nodes { // as the program does before it opens a node
+		must(t, errors.Join(n.fs.SyncDir("data"), n.fs.SyncDir(".")))
+	}
+	return d
+}
+
+// submit hands a batch over with acks=all.
+func (d *disks) submit(n *clusterNode, sent []byte) *pending {
+	mine := bytes.Clone(sent)
+	h, fault := batch.CheckProduce(mine)
+	if fault != batch.FaultNone {
+		d.t.Fatalf("test batch is bad: %v", fault)
+	}
+	w := &witness{pending: newPending(), d: d, sent: sent}
+	w.batch, w.size = mine, len(mine)
+	must(d.t, n.p.Submit(&Submission{Batch: mine, Header: h, Acks: -1, Done: w}))
+	d.open = append(d.open, w.pending)
+	return w.pending
+}
+
+// look demands that the disks of a majority, and of as many as min.insync.replicas asks for, have a batch.
+func (d *disks) look(sent []byte, base batch.Offset) {
+	left := outage{sent: sent, base: base}
+	have := 0
+	for _, n := range d.nodes {
+		fs := n.fs.CrashClone(0, nil)
+		left.fs = append(left.fs, fs)
+		if d.has(fs, sent[batch.HeaderSize:]) {
+			have++
+		}
+	}
+	if have < max(2, d.minInSync) {
+		d.t.Errorf("answered with offset %d, and %d disks have it", base, have)
+	}
+	d.answers++
+	if d.answers%powerCutIn == 0 {
+		d.left = append(d.left, left)
+	}
+}
+
+// has reports whether a file of the log has these bytes in it.
+func (d *disks) has(fs *memfs.FS, record []byte) bool {
+	const dir = "data/groups/7"
+	names, err := fs.List(dir)
+	must(d.t, err)
+	for _, name := range names {
+		f, err := fs.Open(filepath.Join(dir, name))
+		must(d.t, err)
+		size, err := f.Size()
+		must(d.t, err)
+		content := make([]byte, size)
+		_, _ = f.ReadAt(content, 0)
+		must(d.t, f.Close())
+		if bytes.Contains(content, record) {
+			return true
+		}
+	}
+	return false
+}
+
+// turn lets the nodes go on, each as fast as the seed has it.
+func (d *disks) turn() {
+	for range 4 {
+		d.deliver()
+		for _, n := range d.nodes {
+			if !n.stopped && d.rng.IntN(2) == 0 {
+				n.step()
+			}
+			if !n.stopped && !n.frozen && d.rng.IntN(3) == 0 {
+				n.flushers.Step()
+			}
+		}
+	}
+	d.pass(time.Duration(d.rng.IntN(20)) * 10 * time.Millisecond)
+}
+
+// Acknowledged before it is on disk (nats-io/nats-server issue 7564): the answer left, and a power cut took the record from all
+// machines. Right is: at the moment of each answer the disks of two of three have it, or of three where three are asked for,
+// if nothing but what was synced survives; and any two of the three machines come back with it, and answer its retry
+// with the same offset.
+func TestClusterAnswersFromTheDisks(t *testing.T) {
+	for seed := range uint64(6) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			d := newDisks(t, seed, 1+int(seed%3))
+			next := make([]batch.Sequence, 3)
+			for round := range 24 {
+				l := d.leader()
+				if round%10 == 9 && d.minInSync < 3 {
+					_, slow := d.others(l)
+					slow.frozen = !slow.frozen
+				}
+				if round%13 == 12 {
+					a, _ := d.others(l)
+					l.p.TransferLeadership(replicaOf(a.n))
+				}
+				for id := range next {
+					raw := d.batch(id, next[id])
+					p := d.submit(l, raw)
+					if d.rng.IntN(3) == 0 {
+						d.submit(l, raw) // a retry waits for the same disks
+					}
+					d.turn()
+					for tries := 0; !p.ended() || p.ack.Err != nil; tries++ {
+						if tries > 200 {
+							t.Fatalf("batch %d of %d is not stored: %v", next[id], id, p.ack.Err)
+						}
+						if p.ended() {
+							p = d.submit(d.leader(), raw)
+						}
+						d.turn()
+					}
+					next[id]++
+				}
+			}
+			for _, o := range d.left {
+				for away := range o.fs {
+					o.comesBack(t, away)
+				}
+			}
+			t.Logf("%d answers, %d power cuts", d.answers, 3*len(d.left))
+		})
+	}
+}
+
+func (d *disks) batch(id int, first batch.Sequence) []byte {
+	return batchOf(batch.ProducerID(id+1), 0, first, 1, fmt.Appendf(nil, "<record %d of %d>", first, id))
+}
+
+// comesBack starts two of the three machines behind the power cut, and sends the batch again.
+func (o outage) comesBack(t *testing.T, away int) {
+	t.Helper()
+	c := &cluster{t: t, rng: rand.New(rand.NewPCG(uint64(away), 17)), clock: replicatest.NewClock(), cut: map[[2]int]bool{}, minInSync: 1}
+	for i, fs := range o.fs {
+		n := &clusterNode{testHost: &testHost{}, c: c, n: i + 1, fs: fs.CrashClone(0, nil), stopped: i == away}
+		c.nodes = append(c.nodes, n)
+		if !n.stopped {
+			n.recover()
+			n.start()
+		}
+	}
+	l := c.leader()
+	p := l.submit(o.sent, -1)
+	c.until("an answer", p.ended)
+	if p.ack.Err != nil || p.ack.Base != o.base || p.ack.Decision.Outcome != dedupe.Duplicate {
+		t.Errorf("answered with offset %d before the power cut, and without node %d behind it: %+v", o.base, away+1, p.ack)
+	}
+	for _, n := range c.nodes {
+		if !n.stopped {
+			for n.flushers.Step() {
+			}
+			must(t, n.p.Close())
+			n.flushers.Close()
+			must(t, n.state.Close())
+		}
+	}
+}
+
+// recover is what a start does when the machine has been down: nothing is trusted that was not synced.
+func (n *clusterNode) recover() {
+	t := n.c.t
+	t.Helper()
+	state, report, err := raftlog.OpenState(n.fs, "data", [16]byte{2})
+	must(t, err)
+	if report.SameBoot {
+		t.Error("the state file takes a power cut for the end of a process")
+	}
+	identity := testIdentity
+	identity.Replica = replicaOf(n.n)
+	log, _, err := raftlog.OpenGroup(raftlog.Config{
+		FS: n.fs, Dir: "data/groups/7", Identity: identity, State: state, SegmentBytes: segmentBytes,
+	})
+	must(t, err)
+	must(t, errors.Join(state.FinishRecovery(), log.Close(), state.Close()))
+}

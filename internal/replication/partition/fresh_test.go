@@ -1,0 +1,42 @@
+package partition
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// Whenever batches come: each is fresh for half of seglog.FreshFor, none for all of it, and none that an earlier process has stored.
+func TestFresh(t *testing.T) {
+	disk, random := memfs.New(), rand.New(rand.NewPCG(1, 2))
+	s := openStack(t, disk, 1)
+	var stored []time.Time
+	store := func() {
+		must(t, s.produce(batchOf(-1, -1, -1, 1, []byte("payment"))).Err)
+		stored = append(stored, s.clock.Now())
+	}
+	for range 200 {
+		if s.clock.Advance(time.Duration(random.IntN(25)) * time.Second); random.IntN(2) == 0 {
+			store()
+		}
+		for offset, at := range stored {
+			ranges, age := s.partition.Fresh(batch.Offset(offset), 1<<20), s.clock.Now().Sub(at)
+			if fresh := len(ranges) > 0; fresh && age >= seglog.FreshFor || !fresh && age <= seglog.FreshFor/2 {
+				t.Fatalf("offset %d, after %v: fresh is %v", offset, age, fresh)
+			}
+		}
+	}
+	store()
+	s.close()
+	s = openStack(t, disk, 1)
+	defer s.close()
+	store()
+	last := batch.Offset(len(stored) - 1)
+	if before, after := s.partition.Fresh(last-1, 1<<20), s.partition.Fresh(last, 1<<20); len(before) != 0 || len(after) != 1 {
+		t.Errorf("%d ranges from before the restart, %d from after it", len(before), len(after))
+	}
+}

@@ -1,0 +1,87 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// Many ask for the producers while these go on: everybody is told of all that were there, at least as far as they were when
+// asked about.
+func TestProducers(t *testing.T) {
+	s := openStack(t, memfs.New(), 1)
+	const producers = 10_000 // several parts
+	for id := range batch.ProducerID(producers) {
+		s.accepted(next(id, 0))
+	}
+	s.clock.Advance(time.Second)
+	var asking sync.WaitGroup
+	for range 20 {
+		asking.Go(func() {
+			for range 5 {
+				known, err := s.partition.Producers(t.Context())
+				if err != nil || len(known.List) != producers {
+					t.Errorf("%d producers, %v", len(known.List), err)
+					return
+				}
+				for i := range known.List {
+					if r := &known.List[i]; r.ID != batch.ProducerID(i) || known.LogTime-r.Clock() != 1000 {
+						t.Errorf("place %d: %+v at %d", i, *r, known.LogTime)
+						return
+					}
+				}
+			}
+		})
+	}
+	for sequence := range batch.Sequence(200) {
+		s.accepted(next(7, sequence+1))
+	}
+	asking.Wait()
+	known, err := s.partition.Producers(t.Context())
+	must(t, err)
+	if r := &known.List[7]; r.LastSequence() != 200 || r.Batches() != 5 {
+		t.Errorf("producer 7: %+v", *r)
+	}
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := s.partition.Producers(gone); err != nil && !errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+	s.close()
+	if _, err := s.partition.Producers(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {
+		t.Errorf("closed: %v", err)
+	}
+	if _, err := OpenOffline(3, errors.New("damage")).Producers(t.Context()); !errors.Is(err, raftgroup.ErrOffline) {
+		t.Errorf("offline: %v", err)
+	}
+}
+
+// A partition that is closed while somebody asks leaves nobody waiting.
+func TestProducersOfOneThatCloses(t *testing.T) {
+	for i := range 20 {
+		s := openStack(t, memfs.New(), 1)
+		s.accepted(next(1, 0))
+		var asking sync.WaitGroup
+		for range 8 {
+			asking.Go(func() {
+				for {
+					if _, err := s.partition.Producers(t.Context()); err != nil {
+						if !errors.Is(err, raftgroup.ErrStopped) {
+							t.Error(fmt.Errorf("round %d: %w", i, err))
+						}
+						return
+					}
+				}
+			})
+		}
+		s.close()
+		asking.Wait()
+	}
+}

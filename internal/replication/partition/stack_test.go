@@ -1,0 +1,422 @@
+package partition
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+)
+
+const (
+	testReplica = seglog.ReplicaID(1<<32 | 1)
+	testGroup   = seglog.GroupID(7)
+)
+
+var testIdentity = seglog.Identity{Cluster: [16]byte{1}, Group: testGroup, Replica: testReplica, Topic: [16]byte{2}, Partition: 0}
+
+// testMaxMessageBytes is max.message.bytes in the tests.
+const testMaxMessageBytes = 1048588
+
+func testSettings() *Settings {
+	return &Settings{
+		MaxMessageBytes:    testMaxMessageBytes,
+		TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: math.MaxInt64,
+		ProducerExpiration: 24 * time.Hour, ProducerEvictionMinAge: 15 * time.Minute, ProducersMax: 100_000,
+		Retention: -1, RetentionBytes: -1, SegmentAge: 7 * 24 * time.Hour,
+	}
+}
+
+// testHost is the node of one replica.
+type testHost struct {
+	full atomic.Bool
+
+	mu        sync.Mutex
+	stale     atomic.Bool
+	producers int
+	cap       int // 0: none
+	damage    []error
+	held      bool // background jobs wait in jobs
+	jobs      []func()
+}
+
+func (h *testHost) DiskFull() bool { return h.full.Load() }
+
+func (h *testHost) MetadataStale() bool { return h.stale.Load() }
+
+func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }
+
+func (h *testHost) Background(job func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.held {
+		h.jobs = append(h.jobs, job)
+		return
+	}
+	go job()
+}
+
+// hold keeps back the background jobs that come from now on; release runs them, and those that follow.
+func (h *testHost) hold() (release func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.held = true
+	return func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.held = false
+		for _, job := range h.jobs {
+			go job()
+		}
+		h.jobs = nil
+	}
+}
+
+func (h *testHost) ReserveProducer() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.cap > 0 && h.producers >= h.cap {
+		return false
+	}
+	h.producers++
+	return true
+}
+
+func (h *testHost) CountProducers(n int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.producers += n
+}
+
+func (h *testHost) ProducersRemoved(int, bool) {}
+
+func (h *testHost) LeadershipChanged(raftgroup.Leadership) {}
+
+func (h *testHost) ReportCorruption(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.damage = append(h.damage, err)
+}
+
+// counted is how many producers the node counts.
+func (h *testHost) counted() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.producers
+}
+
+func (h *testHost) damaged() []error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.damage)
+}
+
+// stack is one partition over its real log, state file and flushers.
+type stack struct {
+	t         testing.TB
+	fs        vfs.FS
+	state     *raftlog.StateFile
+	flushers  *raftlog.Flushers
+	log       *raftlog.Log
+	clock     *replicatest.Clock
+	settings  *Settings
+	host      *testHost
+	partition *Replica
+}
+
+// segmentBytes bounds the segments of the tests' logs.
+var segmentBytes = int64(64 << 10)
+
+// setSegmentBytes has a test use segments of another size.
+func setSegmentBytes(t testing.TB, n int64) {
+	before := segmentBytes
+	segmentBytes = n
+	t.Cleanup(func() { segmentBytes = before })
+}
+
+func stackConfig(fs vfs.FS, state *raftlog.StateFile, sameBoot bool) raftlog.Config {
+	return raftlog.Config{FS: fs, Dir: "data/groups/7", Identity: testIdentity, State: state, SameBoot: sameBoot, SegmentBytes: segmentBytes}
+}
+
+// openStack opens a partition, which is born first if fs holds none, and waits until it is ready.
+func openStack(t testing.TB, fs vfs.FS, boot byte) *stack {
+	t.Helper()
+	return openFiles(t, fs, boot).opened()
+}
+
+// openWith opens a partition with settings of its own.
+func openWith(t testing.TB, fs vfs.FS, boot byte, change func(*Settings)) *stack {
+	t.Helper()
+	s := openFiles(t, fs, boot)
+	change(s.settings)
+	return s.opened()
+}
+
+// openFiles opens all that lies under a partition; opened or start starts the partition itself. boot counts the machine's
+// runs: another one than when the files were written says that the machine went down in between.
+func openFiles(t testing.TB, fs vfs.FS, boot byte) *stack {
+	t.Helper()
+	return openFilesWith(t, fs, boot, newborn())
+}
+
+// openFilesWith opens the files of a partition that is born, if need be, with the offsets and the table of a base.
+func openFilesWith(t testing.TB, fs vfs.FS, boot byte, base raftlog.Snapshot) *stack {
+	t.Helper()
+	state, log, err := openLog(fs, boot, base)
+	must(t, err)
+	return newStack(t, fs, state, log)
+}
+
+func newStack(t testing.TB, fs vfs.FS, state *raftlog.StateFile, log *raftlog.Log) *stack {
+	return &stack{t: t, fs: fs, state: state, log: log, clock: replicatest.NewClock(), settings: testSettings(), host: &testHost{}}
+}
+
+// newborn is the base snapshot of a partition that remembers nobody.
+func newborn() raftlog.Snapshot {
+	return raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil)}
+}
+
+// openLog opens the files; it closes what it has opened when it returns an error.
+func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile, _ *raftlog.Log, err error) {
+	if err := errors.Join(fs.MkdirAll("data/groups"), fs.SyncDir("data"), fs.SyncDir(".")); err != nil {
+		return nil, nil, err
+	}
+	state, report, err := raftlog.OpenState(fs, "data", [16]byte{boot})
+	if errors.Is(err, raftlog.ErrNoState) {
+		report.SameBoot = true
+		state, err = raftlog.CreateState(fs, "data", raftlog.NodeIdentity{Cluster: testIdentity.Cluster, Node: 1}, [16]byte{boot})
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	cfg := stackConfig(fs, state, report.SameBoot)
+	if _, born := state.Group(testGroup); !born {
+		base.Cluster, base.Group, base.Index, base.Term = testIdentity.Cluster, testGroup, 1, 1
+		base.Members.Voters = []uint64{uint64(testReplica)}
+		if err := raftlog.CreateGroup(cfg, base); err != nil {
+			return nil, nil, errors.Join(err, state.Close())
+		}
+	}
+	log, _, err := raftlog.OpenGroup(cfg)
+	if err != nil {
+		return nil, nil, errors.Join(err, state.Close())
+	}
+	if err := state.FinishRecovery(); err != nil {
+		return nil, nil, errors.Join(err, log.Close(), state.Close())
+	}
+	return state, log, nil
+}
+
+// opened starts the partition, which nothing fatal is to befall, and waits until it is ready.
+func (s *stack) opened() *stack {
+	s.t.Helper()
+	s.start(s.noFatal)
+	must(s.t, s.partition.WaitOpen(s.t.Context()))
+	return s
+}
+
+func (s *stack) noFatal(err error) { s.t.Errorf("fatal: %v", err) }
+
+func (s *stack) start(fatal func(error)) {
+	s.t.Helper()
+	s.startWith(raftlog.Events{Fatal: fatal, Full: func(error) {}})
+}
+
+func (s *stack) startWith(events raftlog.Events) {
+	s.t.Helper()
+	s.flushers = raftlog.NewFlushers(2, s.state, events)
+	var err error
+	s.partition, err = Open(testReplica, s.config(), s.host, s.settings)
+	must(s.t, err)
+}
+
+func (s *stack) config() raftgroup.Config {
+	return raftgroup.Config{Log: s.log, Flushers: s.flushers, Clock: s.clock, Logger: quiet()}
+}
+
+func (s *stack) close() {
+	s.t.Helper()
+	must(s.t, s.partition.Close())
+	s.flushers.Close()
+	must(s.t, s.state.Close())
+}
+
+// do runs f in the partition's loop, and returns when it has run and the turn is published.
+func (s *stack) do(f func(now time.Time)) {
+	s.t.Helper()
+	ran := make(chan struct{})
+	if !s.partition.loop.Post(func(now time.Time) {
+		f(now)
+		s.partition.sm.afterTurn = append(s.partition.sm.afterTurn, func() { close(ran) })
+	}) {
+		s.t.Fatal("the partition is closed")
+	}
+	select {
+	case <-ran:
+	case <-time.After(30 * time.Second):
+		s.t.Fatal("the loop does not come to a task")
+	}
+}
+
+// settle waits until nothing is on its way any more: no entry, no chore, no base snapshot, no removal.
+func (s *stack) settle() {
+	s.t.Helper()
+	var busy string
+	looks := 0 // a task that was due may stand in the mailbox behind the first look
+	for deadline := time.Now().Add(30 * time.Second); looks < 2; looks++ {
+		s.do(func(time.Time) { busy = s.partition.loop.TestHooks().Busy() })
+		if busy == "" {
+			continue
+		}
+		if looks = -1; time.Now().After(deadline) {
+			s.t.Fatalf("the partition does not settle: %s", busy)
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// housekeep does chores and waits until they are done.
+func (s *stack) housekeep(tasks raftgroup.MaintenanceTask) {
+	s.t.Helper()
+	housekeep(s.partition, tasks)
+	s.settle()
+}
+
+// housekeep has chores done; Retain deletes all that the partition itself considers expired.
+func housekeep(p *Replica, tasks raftgroup.MaintenanceTask) {
+	if tasks&raftgroup.TaskRetention != 0 {
+		p.ApplyRetention(math.MaxInt64)
+	}
+	p.ScheduleMaintenance(tasks &^ raftgroup.TaskRetention)
+}
+
+// roll ends the active segment, and waits until the next one has its base snapshot.
+func (s *stack) roll() {
+	s.t.Helper()
+	s.do(func(time.Time) { s.partition.sm.RequestRoll() })
+	s.settle()
+}
+
+// kinds returns what stands in the log: the kinds of its entries, from the first retained one on.
+func (s *stack) kinds() []seglog.Kind {
+	s.t.Helper()
+	var kinds []seglog.Kind
+	log := s.log.Segments()
+	for i := log.FirstIndex(); i <= log.LastIndex(); i++ {
+		e, err := log.Entry(i)
+		must(s.t, err)
+		kinds = append(kinds, e.Kind)
+	}
+	return kinds
+}
+
+func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// pending is a submission whose end the test waits for.
+type pending struct {
+	taken, done chan struct{}
+	ack         Ack
+	batch       []byte // the partition's until it is taken
+	size        int
+	dead        bool // the process that had it is gone
+}
+
+func newPending() *pending { return &pending{taken: make(chan struct{}), done: make(chan struct{})} }
+
+// Taken has the next request overwrite the batch, as it does in a connection's buffer.
+func (p *pending) ReleaseBuffer() {
+	for i := range p.batch {
+		p.batch[i] = 0xee
+	}
+	close(p.taken)
+}
+
+func (p *pending) Done(a Ack) {
+	select {
+	case <-p.taken:
+	default:
+		panic("done before taken")
+	}
+	p.ack = a
+	close(p.done)
+}
+
+func (p *pending) wait(t testing.TB) Ack {
+	t.Helper()
+	select {
+	case <-p.done:
+		return p.ack
+	case <-time.After(30 * time.Second):
+		t.Fatal("no answer")
+		return Ack{}
+	}
+}
+
+// submit hands a copy of b over; the partition may scribble on it.
+func (s *stack) submit(b []byte) *pending {
+	s.t.Helper()
+	mine := append([]byte(nil), b...)
+	h, fault := batch.CheckProduce(mine)
+	if fault != batch.FaultNone {
+		s.t.Fatalf("test batch is bad: %v", fault)
+	}
+	p := newPending()
+	p.batch, p.size = mine, len(mine)
+	must(s.t, s.partition.Submit(&Submission{Batch: mine, Header: h, Done: p}))
+	return p
+}
+
+func (s *stack) produce(b []byte) Ack {
+	s.t.Helper()
+	return s.submit(b).wait(s.t)
+}
+
+// stored reads the partition from offset 0 and returns its batches.
+func (s *stack) stored() [][]byte {
+	s.t.Helper()
+	var all [][]byte
+	for next := batch.Offset(0); ; {
+		data, err := s.partition.Read(nil, next, 1<<20, true)
+		must(s.t, err)
+		if len(data) == 0 {
+			return all
+		}
+		for len(data) > 0 {
+			h, err := batch.CheckStored(data)
+			must(s.t, err)
+			if h.BaseOffset != next {
+				s.t.Fatalf("batch at offset %d, want %d", h.BaseOffset, next)
+			}
+			all = append(all, data[:h.Size])
+			data, next = data[h.Size:], h.NextOffset()
+		}
+	}
+}
+
+// entryOf is a committed entry.
+func entryOf(index uint64, data []byte) *pb.Entry {
+	return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Data: data}
+}
+
+var batchOf = replicatest.Batch

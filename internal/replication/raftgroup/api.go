@@ -1,0 +1,118 @@
+package raftgroup
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file holds the methods of Core that a StateMachine calls, apart from Propose, ReadIndex and
+// UpdateISR. All of them must be called on the loop goroutine, or before the loop starts.
+
+// Log returns the replica's log.
+func (c *Core) Log() *raftlog.Log { return c.log }
+
+// MultiVoter reports whether the Raft group had more than one voter when the replica was opened.
+func (c *Core) MultiVoter() bool { return c.multi }
+
+// Term returns the current Raft term.
+func (c *Core) Term() batch.Term { return c.term }
+
+// Leader returns the known leader, or 0.
+func (c *Core) Leader() seglog.ReplicaID { return c.leader }
+
+// TermStart returns the index of the first entry of this leader's term, or 0 if this replica is not
+// the leader.
+func (c *Core) TermStart() seglog.Index { return c.termStart }
+
+// Applied returns the index of the last applied entry.
+func (c *Core) Applied() seglog.Index { return c.applied }
+
+// LastIndex returns the index of the last entry that Raft has accepted, written or not.
+func (c *Core) LastIndex() seglog.Index { return c.lastIndex }
+
+// Now returns the time of the current turn.
+func (c *Core) Now() time.Time { return c.now }
+
+// SetNow sets the time that Now returns. The Core sets it only when it processes Raft's output,
+// which comes after Handler.Admit in a turn.
+func (c *Core) SetNow(now time.Time) { c.now = now }
+
+// CaughtUp reports whether this replica is the leader and has applied the first entry of its term,
+// and therefore every entry of earlier leaders. Going offline does not change the result.
+func (c *Core) CaughtUp() bool { return c.termStart > 0 && c.applied >= c.termStart }
+
+// Ready reports whether the replica serves requests: it is CaughtUp and not offline.
+func (c *Core) Ready() bool { return c.offline == nil && c.CaughtUp() }
+
+// CheckReady returns nil if the replica may propose. Otherwise it returns ErrNotLeader, or
+// ErrOffline with the cause.
+func (c *Core) CheckReady() error {
+	switch {
+	case c.offline != nil:
+		return fmt.Errorf("%w: %w", ErrOffline, c.offline)
+	case !c.Ready():
+		return ErrNotLeader
+	default:
+		return nil
+	}
+}
+
+// Offline returns why the replica is offline: nil while it runs, ErrStopped after a clean close.
+func (c *Core) Offline() error { return c.offline }
+
+// OfflineError returns the error for a request to an offline replica: ErrStopped after a clean
+// close, otherwise ErrOffline with the cause.
+func (c *Core) OfflineError() error {
+	if c.offline == ErrStopped {
+		return ErrStopped
+	}
+	return fmt.Errorf("%w: %w", ErrOffline, c.offline)
+}
+
+// ConfigureISR sets min.insync.replicas and replica.lag.time.max.ms. A maxLag of 0 keeps the current
+// value, initially 30 s. It may call StateMachine.Replicated.
+func (c *Core) ConfigureISR(minInSync int, maxLag time.Duration) {
+	c.followers.configure(minInSync, maxLag)
+	c.updateMatch()
+}
+
+// ISR returns the in-sync replicas in ascending order. It is meaningful only on a leader. The caller
+// must not modify the slice.
+func (c *Core) ISR() []seglog.ReplicaID { return c.followers.isr }
+
+// MajoritySuffices reports whether every committed entry satisfies min.insync.replicas.
+func (c *Core) MajoritySuffices() bool { return c.followers.majoritySuffices() }
+
+// FlushedIndex returns the last entry that this leader has fsynced. It stays 0 in a single-voter
+// group, where an entry commits as soon as it is fsynced.
+func (c *Core) FlushedIndex() seglog.Index { return c.followers.flushed }
+
+// MinISRIndex returns the last entry that min.insync.replicas replicas have fsynced, or MaxIndex if
+// MajoritySuffices.
+func (c *Core) MinISRIndex() seglog.Index { return c.followers.minISRIndex }
+
+// SetHealthChecks makes the replica avoid leadership while diskFull or metadataStale reports true
+// (invariants 8 and 9). Neither function may block.
+func (c *Core) SetHealthChecks(diskFull, metadataStale func() bool) {
+	c.health.full, c.health.stale = diskFull, metadataStale
+}
+
+// Diverged returns the value last passed to SetDiverged.
+func (c *Core) Diverged() bool { return c.health.diverged }
+
+// SetDiverged records whether the state machine differs from the leader's. A diverged replica leads
+// only if no other replica does.
+func (c *Core) SetDiverged(diverged bool) { c.health.diverged = diverged }
+
+// Defer runs f on the loop goroutine in the next turn, unless the replica is offline or closed.
+func (c *Core) Defer(f func(now time.Time)) { c.deferred = append(c.deferred, f) }
+
+// RequestRoll rolls the active segment after this turn, unless the segment is empty.
+func (c *Core) RequestRoll() { c.rollRequested = true }
+
+// RequestSweep deletes the segments below StateMachine.LogStart after this turn (invariant 4).
+func (c *Core) RequestSweep() { c.sweepRequested = true }

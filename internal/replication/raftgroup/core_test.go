@@ -1,0 +1,93 @@
+package raftgroup
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// newLog creates the in-memory log of a single-voter group.
+func newLog(t *testing.T) *raftlog.Log {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	fs, cluster := memfs.New(), [16]byte{1}
+	must(fs.MkdirAll("data/groups"))
+	state, err := raftlog.CreateState(fs, "data", raftlog.NodeIdentity{Cluster: cluster, Node: 1}, [16]byte{1})
+	must(err)
+	cfg := raftlog.Config{
+		FS: fs, Dir: "data/groups/0", State: state, SameBoot: true,
+		Identity: seglog.Identity{Cluster: cluster, Replica: 1<<32 | 1, Partition: -1},
+	}
+	must(raftlog.CreateGroup(cfg, raftlog.Snapshot{
+		Cluster: cluster, Index: 1, Term: 1, Members: raftlog.Members{Voters: []uint64{1<<32 | 1}},
+	}))
+	log, _, err := raftlog.OpenGroup(cfg)
+	must(err)
+	t.Cleanup(func() { must(errors.Join(log.Close(), state.Close())) })
+	return log
+}
+
+// What must not change unseen: entries are applied as stubs, which an accounting of uncommitted bytes does not survive;
+// a follower stamps no offsets; and no storage write is waited for.
+func TestRaftConfig(t *testing.T) {
+	cfg := raftConfig(1, &storage{Log: newLog(t)}, slog.New(slog.DiscardHandler))
+	if cfg.MaxUncommittedEntriesSize != 0 || !cfg.DisableProposalForwarding || !cfg.AsyncStorageWrites || !cfg.PreVote || !cfg.CheckQuorum {
+		t.Fatalf("%+v", cfg)
+	}
+}
+
+// failOnly is a StateMachine that supports only Fail.
+type failOnly struct{ StateMachine }
+
+func (failOnly) Fail(error) {}
+
+// recordingHost is a Host that supports only ReportCorruption.
+type recordingHost struct {
+	Host
+	reported []error
+}
+
+func (h *recordingHost) ReportCorruption(err error) { h.reported = append(h.reported, err) }
+
+// The first reason for going offline stays: what fails afterwards follows from it.
+func TestFirstFailureStays(t *testing.T) {
+	host := &recordingHost{}
+	l := &Loop[int]{core: &Core{sm: failOnly{}}, logger: slog.New(slog.DiscardHandler), host: host}
+	first := errors.New("first")
+	l.check(nil)
+	l.check(first)
+	l.check(errors.New("second"))
+	l.goOffline(errors.New("third"))
+	if l.core.offline != first || !slices.Equal(host.reported, []error{first}) {
+		t.Fatalf("offline because of %v, the node was told of %v", l.core.offline, host.reported)
+	}
+}
+
+// A panic that follows a failed log read becomes an error. Any other panic is a bug and propagates.
+func TestGuardRecoversOnlyStoragePanics(t *testing.T) {
+	broken := errors.New("input/output error")
+	st := &storage{}
+	if err := st.guard(func() error { st.failed = broken; panic(broken) }); err != broken {
+		t.Fatalf("a panic because of the storage: %v", err)
+	}
+	defer func() {
+		if recover() != "bug" {
+			t.Fatal("a panic that has another reason is kept quiet")
+		}
+	}()
+	_ = (&storage{}).guard(func() error { panic("bug") })
+}

@@ -1,0 +1,103 @@
+package raftgroup
+
+import (
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// Whoever came first gets in first. Otherwise a large batch could wait for ever while small ones pass it.
+func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box := newMailbox[string]()
+		if !box.put("first", MaxHeldBytes/2) {
+			t.Fatal("closed")
+		}
+		var out []string
+		var mu sync.Mutex
+		enter := func(name string, size int) {
+			go func() {
+				box.put(name, size)
+				mu.Lock()
+				defer mu.Unlock()
+				out = append(out, name)
+			}()
+			synctest.Wait()
+		}
+		entered := func(want ...string) {
+			t.Helper()
+			synctest.Wait()
+			mu.Lock()
+			defer mu.Unlock()
+			if !slices.Equal(out, want) {
+				t.Fatalf("inside are %q, want %q", out, want)
+			}
+		}
+		enter("larger than all", 2*MaxHeldBytes)
+		enter("small", 1)
+		enter("half", MaxHeldBytes/2)
+		enter("last", 1)
+		entered()
+		box.release(MaxHeldBytes/2 - 1)
+		entered()
+		box.release(1) // nothing is held: the large one passes, alone
+		entered("larger than all")
+		box.release(2 * MaxHeldBytes)
+		entered("larger than all", "small", "half", "last")
+		in, _ := box.take(mail[string]{}, false)
+		if want := []string{"first", "larger than all", "small", "half", "last"}; !slices.Equal(in.submissions, want) {
+			t.Fatalf("taken %q", in.submissions)
+		}
+		box.release(1 + MaxHeldBytes/2 + 1)
+		if box.held != 0 {
+			t.Fatalf("%d bytes held", box.held)
+		}
+	})
+}
+
+// Exactly the bound fits.
+func TestMailboxBound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box := newMailbox[int]()
+		box.put(1, MaxHeldBytes-1)
+		box.put(2, 1)
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			box.put(3, 1)
+		}()
+		synctest.Wait()
+		select {
+		case <-ended:
+			t.Fatal("one byte more than the bound")
+		default:
+		}
+		box.close()
+		<-ended
+		if box.put(4, 1) || box.held != MaxHeldBytes {
+			t.Fatalf("put into a closed mailbox, %d bytes held", box.held)
+		}
+		if in, more := box.take(mail[int]{}, true); !more || !slices.Equal(in.submissions, []int{1, 2}) {
+			t.Fatalf("taken %v, more %v", in.submissions, more)
+		}
+		if _, more := box.take(mail[int]{}, true); more {
+			t.Fatal("more of a closed and empty mailbox")
+		}
+	})
+}
+
+// The largest batch finds room in a mailbox in which other messages wait: one that was dropped is sent again only when it may have
+// been lost on its way, which for so many bytes takes a minute.
+func TestTheLargestBatchIsReceived(t *testing.T) {
+	box := newMailbox[int]()
+	box.receive(&pb.Message{Type: pb.MsgHeartbeat.Enum()})
+	for range 2 {
+		box.receive(&pb.Message{Type: pb.MsgApp.Enum(), Entries: []*pb.Entry{{Data: make([]byte, 64<<20)}}})
+	}
+	if in, _ := box.take(mail[int]{}, false); len(in.received) != 2 {
+		t.Errorf("%d messages are received, want the heartbeat and one batch", len(in.received))
+	}
+}

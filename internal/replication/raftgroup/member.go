@@ -1,0 +1,141 @@
+package raftgroup
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Peers carries Raft's messages to the other replicas of a group.
+type Peers interface {
+	// Send hands messages over, each to the node of its To. It never blocks and owns the messages; the data of their
+	// entries must not be changed. What does not fit is dropped, and Unreachable tells of it.
+	Send(group seglog.GroupID, messages []*pb.Message)
+}
+
+// Leadership is what a replica knows of who leads its group.
+type Leadership struct {
+	Leader seglog.ReplicaID // 0: unknown
+	Term   batch.Term
+	Ready  bool // this replica leads and serves
+	// InSync are the replicas in sync, ascending, this one included; of a leader only.
+	InSync []seglog.ReplicaID
+}
+
+// Member is the node's interface to a replica of any Raft group. Its methods are safe for concurrent
+// use, and only ReadIndex blocks.
+type Member interface {
+	// Tick advances Raft's clock by 100 ms. Ticks that arrive before the next turn count once.
+	Tick()
+	// Receive queues a Raft message from another replica. The queue holds 4,096 messages and 16 MiB,
+	// or 8 MiB plus one larger message. Messages beyond that, and invalid ones, are dropped.
+	Receive(m *pb.Message)
+	// ReportNodeDown reports that a node's process has exited. If that node was the leader, the
+	// replicas campaign in ID order until one wins, without waiting for the election timeout.
+	ReportNodeDown(node uint32)
+	// ReportUnreachable reports that messages to a node were dropped.
+	ReportUnreachable(node uint32)
+	// ReportSnapshot reports the result of sending a MsgSnap. It must be called once for each.
+	ReportSnapshot(to seglog.ReplicaID, ok bool)
+	// TransferLeadership starts a leadership transfer if this replica is the leader and the
+	// transferee has nearly caught up. Submissions wait for the transfer for at most 500 ms.
+	TransferLeadership(to seglog.ReplicaID)
+	// ReadIndex returns nil if this replica was a ready leader at some time after the call.
+	// Everything committed by then is applied and published. It returns ErrNotLeader if the replica
+	// is not the leader or steps down first, ErrOffline, ErrStopped, or the context's error.
+	ReadIndex(ctx context.Context) error
+	// Leadership returns the replica's current view of its Raft group's leadership.
+	Leadership() Leadership
+}
+
+var _ Member = (*Loop[any])(nil)
+
+// Tick implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) Tick() {
+	if l != nil && l.core.MultiVoter() {
+		l.box.tick()
+	}
+}
+
+// Receive implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) Receive(m *pb.Message) {
+	if l != nil && l.core.MultiVoter() {
+		l.box.receive(m)
+	}
+}
+
+// ReportNodeDown implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) ReportNodeDown(node uint32) {
+	l.postIfOnline(func(now time.Time) error {
+		l.core.nodeDown(now, node)
+		return nil
+	})
+}
+
+// ReportUnreachable implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) ReportUnreachable(node uint32) {
+	l.postIfOnline(func(time.Time) error {
+		if v := l.core.voter(node); v != 0 {
+			l.core.unreachable(v)
+		}
+		return nil
+	})
+}
+
+// ReportSnapshot implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) ReportSnapshot(to seglog.ReplicaID, ok bool) {
+	status := raft.SnapshotFailure
+	if ok {
+		status = raft.SnapshotFinish
+	}
+	l.postIfOnline(func(time.Time) error {
+		l.core.node.ReportSnapshot(uint64(to), status)
+		return nil
+	})
+}
+
+// TransferLeadership implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) {
+	l.postIfOnline(func(now time.Time) error { return l.core.maybeTransfer(now, to) })
+}
+
+// tell has f run in the loop of a group of several, unless the replica is offline then.
+func (l *Loop[S]) postIfOnline(f func(now time.Time) error) {
+	if l == nil || !l.core.MultiVoter() {
+		return
+	}
+	l.box.post(func(now time.Time) {
+		if l.core.offline == nil {
+			l.check(f(now))
+		}
+	})
+}
+
+// ReadIndex implements Member.
+func (l *Loop[S]) ReadIndex(ctx context.Context) error {
+	confirmed := make(chan error, 1)
+	posted := l.box.post(func(time.Time) {
+		l.core.ReadIndex(func(err error) {
+			l.core.afterPublish = append(l.core.afterPublish, func() { confirmed <- err })
+		})
+	})
+	if !posted {
+		return ErrStopped
+	}
+	select {
+	case err := <-confirmed:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Leadership implements Member.
+func (l *Loop[S]) Leadership() Leadership {
+	return *l.leadership.Load()
+}

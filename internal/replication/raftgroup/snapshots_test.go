@@ -1,0 +1,57 @@
+package raftgroup
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// What waits to be written is bounded, and the newest is in it.
+func TestStockIsBounded(t *testing.T) {
+	s := &pendingSnapshots{}
+	add := func(index seglog.Index, size int) { s.add(index, 1, Snapshot{Size: size}) }
+	check := func(want ...seglog.Index) {
+		t.Helper()
+		var have []seglog.Index
+		sum := 0
+		for _, b := range s.queue {
+			have, sum = append(have, b.index), sum+b.state.Size
+		}
+		if !slices.Equal(have, want) || sum != s.bytes {
+			t.Fatalf("stock of %v with %d bytes in %d, want %v", have, sum, s.bytes, want)
+		}
+	}
+	for i := range seglog.Index(2 * maxPendingSnapshots) {
+		add(i+1, 10)
+	}
+	if len(s.queue) != maxPendingSnapshots || s.newest() != 2*maxPendingSnapshots {
+		t.Fatalf("%d in stock, the newest %d", len(s.queue), s.newest())
+	}
+	failed := s.take()
+	s.requeue(failed)
+	if len(s.queue) != maxPendingSnapshots || s.take().index != failed.index {
+		t.Fatal("what was given back is not the oldest")
+	}
+	add(100, 0)
+	s.requeue(failed) // there are as many newer ones
+	if len(s.queue) != maxPendingSnapshots || s.queue[0].index == failed.index {
+		t.Fatal("given back to a full stock")
+	}
+	add(101, maxPendingSnapshotBytes+1)
+	check(101)
+	large := s.take()
+	check()
+	if s.newest() != 0 {
+		t.Fatalf("newest %d of none", s.newest())
+	}
+	s.requeue(large)
+	check(101)
+	add(102, maxPendingSnapshotBytes/2)
+	add(103, maxPendingSnapshotBytes/2)
+	check(102, 103)
+	s.requeue(large)
+	check(102, 103)
+	add(104, 1)
+	check(103, 104)
+}
