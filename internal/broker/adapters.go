@@ -7,17 +7,18 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
-	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// serverNode adapts a node to server.Node.
+// serverNode adapts a node to request.Node.
 type serverNode struct {
 	*node.Node
 	dir string // the data directory, absolute
 }
 
-func (n serverNode) Disk() server.Disk {
-	disk := server.Disk{Dir: n.dir}
+func (n serverNode) Disk() request.Disk {
+	disk := request.Disk{Dir: n.dir}
 	var err error
 	if disk.Usable, disk.Total, err = n.Space(); err != nil {
 		disk.Usable, disk.Total = -1, -1
@@ -25,7 +26,7 @@ func (n serverNode) Disk() server.Disk {
 	return disk
 }
 
-func (n serverNode) Partition(topic [16]byte, index int32) (server.Partition, bool) {
+func (n serverNode) Partition(topic [16]byte, index int32) (request.Partition, bool) {
 	p, ok := n.Node.Partition(topic, index)
 	if !ok {
 		return nil, false
@@ -33,11 +34,11 @@ func (n serverNode) Partition(topic [16]byte, index int32) (server.Partition, bo
 	return p, true
 }
 
-func (n serverNode) Leadership(topic *metadata.Topic, partition int32) server.Leadership {
-	return server.Leadership(n.Node.Leadership(topic, partition))
+func (n serverNode) Leadership(topic *metadata.Topic, partition int32) request.Leadership {
+	return request.Leadership(n.Node.Leadership(topic, partition))
 }
 
-func (n serverNode) CreateTopic(ctx context.Context, topic server.NewTopic, validateOnly bool) (*metadata.Topic, error) {
+func (n serverNode) CreateTopic(ctx context.Context, topic request.NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	return n.Node.CreateTopic(ctx, node.NewTopic(topic), validateOnly)
 }
 
@@ -45,11 +46,11 @@ func (n serverNode) ElectLeader(ctx context.Context, topic *metadata.Topic, part
 	err := n.Node.ElectLeader(ctx, topic, partition)
 	switch {
 	case errors.Is(err, node.ErrNoLeader):
-		return server.ErrNoLeader
+		return errcode.ErrNoLeader
 	case errors.Is(err, node.ErrElectionNotNeeded):
-		return server.ErrElectionNotNeeded
+		return errcode.ErrElectionNotNeeded
 	case errors.Is(err, node.ErrPreferredNotAvailable):
-		return server.ErrPreferredNotAvailable
+		return errcode.ErrPreferredNotAvailable
 	}
 	return err
 }

@@ -2,6 +2,9 @@ package server
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // The most that an ApiVersions response has on the wire, beside and for each row.
@@ -11,11 +14,11 @@ const (
 )
 
 // apiVersions answers ApiVersions (KIP-35), version 0 to 4, from the dispatch table.
-func (s *Server) apiVersions(c *call, req *kmsg.ApiVersionsRequest) error {
+func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) error {
 	return c.Reply(apiVersionsBytes+len(s.apis)*apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
 		if c.Version() >= 3 && !(validSoftwareName(req.ClientSoftwareName) && validSoftwareName(req.ClientSoftwareVersion)) {
-			resp.ErrorCode = int16(codeInvalidRequest)
+			resp.ErrorCode = int16(errcode.InvalidRequest)
 			return resp
 		}
 		for _, a := range s.apis {
@@ -27,11 +30,11 @@ func (s *Server) apiVersions(c *call, req *kmsg.ApiVersionsRequest) error {
 
 // unsupportedApiVersions answers an ApiVersions request of a version that is not served, whose body cannot be read: in
 // the encoding of version 0, which every client can read, with the row that tells it which versions to use (KIP-511).
-func unsupportedApiVersions(c *call, a api) error {
+func unsupportedApiVersions(c *request.Call, a api) error {
 	c.Prefix.Version = 0
 	return c.Reply(apiVersionsBytes+apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
-		resp.ErrorCode = int16(codeUnsupportedVersion)
+		resp.ErrorCode = int16(errcode.UnsupportedVersion)
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{apiVersionsRow(a)}
 		return resp
 	})

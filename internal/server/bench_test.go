@@ -2,17 +2,21 @@ package server
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"net"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/server/fetch/session"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // loopConn gives the same bytes over and over, as a socket does: with a copy. What is written is forgotten.
@@ -20,6 +24,17 @@ type loopConn struct {
 	streamConn
 	frame []byte
 	at    int
+	head  [19]byte // start of the latest write
+}
+
+func (c *loopConn) Write(b []byte) (int, error) {
+	copy(c.head[:], b)
+	return len(b), nil
+}
+
+// sessionID returns the session ID of the Fetch response (v12 or later) that was written last.
+func (c *loopConn) sessionID() int32 {
+	return int32(binary.BigEndian.Uint32(c.head[15:]))
 }
 
 func (c *loopConn) Read(b []byte) (int, error) {
@@ -30,7 +45,7 @@ func (c *loopConn) Read(b []byte) (int, error) {
 
 // instantPartition answers at once and has one batch at every offset.
 type instantPartition struct {
-	fakePartition
+	fakenode.Partition
 	data []byte
 	next batch.Offset
 }
@@ -53,22 +68,22 @@ func (p *instantPartition) Read(dst []byte, _ batch.Offset, _ int, _ bool) ([]by
 
 // instantNode has such partitions only.
 type instantNode struct {
-	*fakeNode
+	*fakenode.Node
 	view      *metadata.View
-	partition Partition
+	partition request.Partition
 }
 
-func (n *instantNode) Topics() *metadata.View                      { return n.view }
-func (n *instantNode) Partition([16]byte, int32) (Partition, bool) { return n.partition, true }
+func (n *instantNode) Topics() *metadata.View                              { return n.view }
+func (n *instantNode) Partition([16]byte, int32) (request.Partition, bool) { return n.partition, true }
 
 func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartition) {
-	node := newFakeNode()
+	node := fakenode.New()
 	node.AddTopic("t", 1000)
-	s, err := newServer(Config{}, &instantNode{node, node.Topics(), partition}, slog.New(slog.DiscardHandler))
+	s, err := New(Config{}, &instantNode{node, node.Topics(), partition}, nil, slog.New(slog.DiscardHandler), time.Now)
 	if err != nil {
 		b.Fatal(err)
 	}
-	var nc net.Conn = &loopConn{frame: frameOf(req, 1)}
+	var nc net.Conn = &loopConn{frame: kafkatest.Frame(req, 1)}
 	c := newConnection(s, newConnections(), nc, b.Context(), make(chan struct{}))
 	b.ReportAllocs()
 	for b.Loop() {
@@ -94,11 +109,11 @@ func BenchmarkProduce(b *testing.B) {
 				continue
 			}
 			b.Run(fmt.Sprintf("partitions=%d/bytes=%d", partitions, size), func(b *testing.B) {
-				req := one(9, -1, nil)
+				req := kafkatest.ProduceOne(9, -1, nil)
 				req.Topics[0].Partitions = nil
 				for i := range partitions {
 					p := kmsg.NewProduceRequestTopicPartition()
-					p.Partition, p.Records = int32(i), plain(10, string(make([]byte, size-batch.HeaderSize)))
+					p.Partition, p.Records = int32(i), kafkatest.Plain(10, string(make([]byte, size-batch.HeaderSize)))
 					req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
 				}
 				b.SetBytes(int64(partitions * size))
@@ -112,8 +127,8 @@ func BenchmarkFetch(b *testing.B) {
 	for _, partitions := range []int{1, 100} {
 		for _, size := range []int{1 << 10, 64 << 10} {
 			b.Run(fmt.Sprintf("partitions=%d/bytes=%d", partitions, size), func(b *testing.B) {
-				data := plain(10, string(make([]byte, size-batch.HeaderSize)))
-				req := fetchOf(12, make([]int64, partitions)...)
+				data := kafkatest.Plain(10, string(make([]byte, size-batch.HeaderSize)))
+				req := kafkatest.Fetch(12, make([]int64, partitions)...)
 				req.MaxWaitMillis = 500
 				b.SetBytes(int64(partitions * size))
 				benchmarkRequest(b, req, &instantPartition{data: data})
@@ -125,11 +140,11 @@ func BenchmarkFetch(b *testing.B) {
 // BenchmarkFetchOfMany is a fetch of a consumer of 1,000 partitions that has read all of them, or all but a batch of one, with a
 // session and without.
 func BenchmarkFetchOfMany(b *testing.B) {
-	const partitions, id = 1000, 5
-	node := newFakeNode()
+	const partitions = 1000
+	node := fakenode.New()
 	node.AddTopic("t", partitions)
-	node.At("t", 0).Append(plain(1, "x"))
-	all := fetchOf(13, make([]int64, partitions)...)
+	node.At("t", 0).Append(kafkatest.Plain(1, "x"))
+	all := kafkatest.Fetch(13, make([]int64, partitions)...)
 	for _, useSession := range []bool{false, true} {
 		for batches := range int64(2) {
 			b.Run(fmt.Sprintf("session=%v/batches=%d", useSession, batches), func(b *testing.B) {
@@ -137,11 +152,10 @@ func BenchmarkFetchOfMany(b *testing.B) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				s.sessions.cache = session.New[*sessionPartitions](session.Limits{Sessions: 1, Bytes: 1 << 30}, func() int32 { return id })
 				nc := &loopConn{}
 				c := newConnection(s, newConnections(), nc, b.Context(), make(chan struct{}))
 				fetch := func(req *kmsg.FetchRequest) {
-					nc.frame = frameOf(req, 1)
+					nc.frame = kafkatest.Frame(req, 1)
 					size, err := c.readHead()
 					if err == nil {
 						err = c.serveRequest(size)
@@ -156,8 +170,8 @@ func BenchmarkFetchOfMany(b *testing.B) {
 				if useSession {
 					all.SessionEpoch = 0
 					fetch(all)
-					next = fetchOf(13, make([]int64, batches)...)
-					next.SessionID, next.SessionEpoch = id, 0
+					next = kafkatest.Fetch(13, make([]int64, batches)...)
+					next.SessionID, next.SessionEpoch = nc.sessionID(), 0
 				}
 				b.ReportAllocs()
 				for b.Loop() {

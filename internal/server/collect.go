@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 var (
@@ -42,11 +43,11 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	}
 	gauge(connectionsDesc, open)
 	gauge(waitingDesc, waiting)
-	sessions, size, evicted := s.sessions.stats()
+	sessions, size, evicted := s.Fetch.SessionStats()
 	gauge(sessionsDesc, int64(sessions))
 	gauge(rememberedDesc, int64(size.Partitions))
 	to <- prometheus.MustNewConstMetric(evictedDesc, prometheus.CounterValue, float64(evicted))
-	for _, b := range s.Budgets.named() {
+	for _, b := range namedBudgets(&s.Budgets) {
 		mem, most := b.budget.Reserved(), b.budget.Limit()
 		gauge(heldDesc, mem, b.name)
 		gauge(heldMaxDesc, most, b.name)
@@ -59,7 +60,7 @@ type namedBudget struct {
 	budget *memlimit.Budget
 }
 
-func (b *budgets) named() []namedBudget {
+func namedBudgets(b *request.Budgets) []namedBudget {
 	return []namedBudget{
 		{"produce", &b.Produce}, {"produce_large_begun", &b.ProduceLargeStart}, {"produce_large", &b.ProduceLarge}, {"produce_partitions", &b.ProducePartitions},
 		{"request", &b.Requests}, {"group_assignments", &b.Assignments}, {"request_decoded", &b.Decoded}, {"answer", &b.Responses},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
@@ -25,8 +26,6 @@ const (
 	readAhead = 1 << 10
 	// firstStep bounds the memory taken for a frame before more of it than that has arrived.
 	firstStep = 1<<20 + 1<<14 // the class of 1 MiB, whole
-	// outKept is the largest response buffer that a connection keeps.
-	outKept = 16 << 10
 )
 
 // ending is why a connection ends.
@@ -141,6 +140,9 @@ func (c *connection) read() closeReason {
 		if e := (closeReason{}); errors.As(err, &e) {
 			return e
 		}
+		if errors.Is(err, request.ErrAborted) {
+			return quiet(err)
+		}
 		if err != nil {
 			return logged(err)
 		}
@@ -225,7 +227,7 @@ func (c *connection) readFailure(err error, begun bool) error {
 
 // readFrame reads what follows the head of a request, with room taken as it arrives: a client that announces much
 // and sends little costs firstStep bytes, for which lent is. It takes over lent; the frame has a loan for all of it.
-func (c *connection) readFrame(size int, mem memlimit.Reservation) (*frame, error) {
+func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Frame, error) {
 	f := c.server.Frames.Get(min(size, firstStep))
 	f.Mem = mem
 	for have := 0; ; {
@@ -248,13 +250,13 @@ func (c *connection) readFrame(size int, mem memlimit.Reservation) (*frame, erro
 
 // grow puts a larger frame in the place of one that is full. Where only its beginning is lent it waits until the
 // whole is, so that nothing else has to be waited for until it is complete.
-func (c *connection) grow(f **frame, size, have int) error {
+func (c *connection) grow(f **request.Frame, size, have int) error {
 	full, mem := *f, (*f).Mem
 	if mem.Budget() != &c.server.Budgets.ProduceLargeStart {
 		full.Mem = memlimit.Reservation{}
 	} else {
 		var err error
-		if mem, err = c.reserveMemory(&c.server.Budgets.ProduceLarge, bufferSize(size)); err != nil {
+		if mem, err = c.reserveMemory(&c.server.Budgets.ProduceLarge, request.BufferSize(size)); err != nil {
 			return err
 		}
 	}
@@ -287,10 +289,10 @@ func (c *connection) serveRequest(size int) error {
 	}
 	c.awaitProduces()
 	from := &c.server.Budgets.Requests
-	if size > requestBytesMax {
+	if size > request.SmallRequestBytesMax {
 		from = &c.server.Budgets.Assignments
 	}
-	mem, err := c.reserveMemory(from, bufferSize(size)-ownBytes)
+	mem, err := c.reserveMemory(from, request.BufferSize(size)-request.UnmeteredBytes)
 	if err != nil {
 		return err
 	}
@@ -305,9 +307,9 @@ func (c *connection) serveRequest(size int) error {
 }
 
 // carryOut carries out a request that is no produce, and writes the answer. It takes over the frame.
-func (c *connection) execute(a api, supported bool, f *frame, size int) error {
-	call := call{
-		Env: c.server, Ctx: c.ctx, Stopping: c.stopping, Aborted: c.aborted,
+func (c *connection) execute(a api, supported bool, f *request.Frame, size int) error {
+	call := request.Call{
+		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Aborted: c.aborted,
 		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Frame: f, Out: c.out[:0], Plain: c.plain(),
 	}
 	defer call.Release()
@@ -318,13 +320,13 @@ func (c *connection) execute(a api, supported bool, f *frame, size int) error {
 	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err != nil {
 		f.Release()
 	} else {
-		err = a.handle(c.server, &call)
+		err = a.handle(&call)
 	}
 	if err == nil {
 		call.DecodedMem.Release()
 		err = c.sendSpliced(call.Out, call.Splices)
 	}
-	if call.OutFrame == nil && cap(call.Out) <= outKept {
+	if call.OutFrame == nil && cap(call.Out) <= request.KeptBufferBytes {
 		c.out = call.Out[:0]
 	}
 	return err

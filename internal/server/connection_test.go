@@ -1,8 +1,7 @@
-package server
+package server_test
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -19,12 +18,16 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
 // Whatever is wrong with a frame: the connection is closed, with one line in the log, and others are served.
 func TestBadFramesCloseTheirConnection(t *testing.T) {
-	good := frameOf(metadataOf(9, "t"), 1)
-	produce := frameOf(one(9, -1, plain(1, "")), 1)
+	good := kafkatest.Frame(kafkatest.Metadata(9, "t"), 1)
+	produce := kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")), 1)
 	change := func(b []byte, at int, to ...byte) []byte {
 		b = bytes.Clone(b)
 		copy(b[at:], to)
@@ -62,9 +65,9 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 		"produce with trailing bytes":  {append(change(produce, 3, byte(len(produce)-4+1)), 0), false, "1 bytes follow"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			node := newFakeNode()
+			node := fakenode.New()
 			node.AddTopic("t", 1)
-			h := start(t, Config{}, node)
+			h := servertest.Start(t, server.Config{}, node)
 			defer h.Stop()
 			c := h.Client()
 			c.Raw <- x.bytes
@@ -78,7 +81,7 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 			h.WantLog("connection closed", "remote=pipe", x.words)
 			other := h.Client()
 			defer other.Close()
-			wantAnswers(t, ask[*kmsg.ProduceResponse](other, one(9, -1, plain(1, ""))), "0:0@0,0")
+			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](other, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), "0:0@0,0")
 			if t.Failed() {
 				t.Log(name)
 			}
@@ -87,13 +90,13 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 }
 
 func TestEndsThatLeaveNoLine(t *testing.T) {
-	served(t, Config{}, newFakeNode(), func(t *testing.T, h *harness, c *client) {
+	servertest.Run(t, server.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		h.Client().Close() // at once
-		ask[*kmsg.MetadataResponse](c, metadataOf(9))
+		kafkatest.Ask[*kmsg.MetadataResponse](c, kafkatest.Metadata(9))
 		c.Close() // between two requests
 		synctest.Wait()
 		gone := h.Client()
-		gone.Send(metadataOf(9), metadataOf(9)) // answers that nobody reads
+		gone.Send(kafkatest.Metadata(9), kafkatest.Metadata(9)) // answers that nobody reads
 		gone.Close()
 		synctest.Wait()
 	})
@@ -101,30 +104,23 @@ func TestEndsThatLeaveNoLine(t *testing.T) {
 
 // What the client has closed is only its own direction: its requests are answered.
 func TestHalfClosedConnectionIsAnswered(t *testing.T) {
-	node := newFakeNode()
+	node := fakenode.New()
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
 	p.Hold()
 	p.Arrived = make(chan *partition.Submission, 2)
-	h := &harness{t: t, Node: node, Log: &lines{}, Done: make(chan error, 1)}
-	var err error
-	if h.Server, err = newServer(Config{}, node, slog.New(h.Log)); err != nil {
-		t.Fatal(err)
-	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	h.Cancel = cancel
-	go func() { h.Done <- h.Server.Serve(ctx, l) }()
+	h := servertest.StartOn(t, server.Config{}, node, l)
 	defer h.Stop()
 	nc, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	if _, err := nc.Write(append(frameOf(one(9, -1, plain(1, "")), 1), frameOf(one(9, -1, plain(1, "")), 2)...)); err != nil {
+	if _, err := nc.Write(append(kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")), 1), kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")), 2)...)); err != nil {
 		t.Fatal(err)
 	}
 	if err := nc.(*net.TCPConn).CloseWrite(); err != nil {
@@ -142,8 +138,8 @@ func TestHalfClosedConnectionIsAnswered(t *testing.T) {
 
 // A client that announces 100 MiB and sends little costs little.
 func TestLyingLengthCostsBoundedMemory(t *testing.T) {
-	node := newFakeNode()
-	h := start(t, Config{QueuedRequestBytesMax: -1}, node)
+	node := fakenode.New()
+	h := servertest.Start(t, server.Config{QueuedRequestBytesMax: -1}, node)
 	defer h.Stop()
 	head := []byte{0x06, 0x3f, 0xff, 0xff, 0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0}
 	var before, after runtime.MemStats
@@ -158,7 +154,7 @@ func TestLyingLengthCostsBoundedMemory(t *testing.T) {
 	}
 	h.Stop()
 	runtime.ReadMemStats(&after)
-	if got := (after.TotalAlloc - before.TotalAlloc) / n; got > 2*firstStep {
+	if got := (after.TotalAlloc - before.TotalAlloc) / n; got > 2*server.FirstStep {
 		t.Errorf("%d bytes allocated for a connection", got)
 	}
 	if lines := h.Log.Lines(); len(lines) != n || !strings.Contains(lines[0], "cut off") {
@@ -169,17 +165,17 @@ func TestLyingLengthCostsBoundedMemory(t *testing.T) {
 
 // Frames of every size arrive whole, however they are cut up on their way, and buffers are used again.
 func TestFramesOfEverySize(t *testing.T) {
-	node := newFakeNode()
+	node := fakenode.New()
 	node.AddTopic("t", 1)
-	h := start(t, Config{}, node)
+	h := servertest.Start(t, server.Config{}, node)
 	defer h.Stop()
 	c := h.Client()
 	defer c.Close()
 	offset := 0
 	for _, size := range []int{0, 1, 4000, 4090, 5000, 65_536, 1 << 20, 1<<20 + 1<<14, 1<<20 + 1<<14 + 1, 3 << 20, 9 << 20} {
 		payload := bytes.Repeat([]byte{byte(size), byte(size >> 8), 'x'}, size/3+1)[:size]
-		resp := ask[*kmsg.ProduceResponse](c, one(9, -1, plain(1, string(payload))))
-		wantAnswers(t, resp, fmt.Sprintf("0:0@%d,0", offset))
+		resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, string(payload))))
+		kafkatest.WantProduced(t, resp, fmt.Sprintf("0:0@%d,0", offset))
 		offset++
 		p := node.At("t", 0)
 		p.Mu.Lock()
@@ -194,7 +190,7 @@ func TestFramesOfEverySize(t *testing.T) {
 // However many connections are closed for what they send, the log is not flooded with them.
 func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := start(t, Config{}, newFakeNode())
+		h := servertest.Start(t, server.Config{}, fakenode.New())
 		defer h.Stop()
 		for range 250 {
 			c := h.Client()
@@ -218,11 +214,11 @@ func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
 
 func TestMaxConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := start(t, Config{MaxConnections: 2}, newFakeNode())
+		h := servertest.Start(t, server.Config{MaxConnections: 2}, fakenode.New())
 		defer h.Stop()
 		a, b := h.Client(), h.Client()
 		defer b.Close()
-		ask[*kmsg.MetadataResponse](a, metadataOf(9))
+		kafkatest.Ask[*kmsg.MetadataResponse](a, kafkatest.Metadata(9))
 		for range 5 {
 			h.Client().WantClosed()
 		}
@@ -236,7 +232,7 @@ func TestMaxConnections(t *testing.T) {
 		synctest.Wait()
 		d := h.Client()
 		defer d.Close()
-		ask[*kmsg.MetadataResponse](d, metadataOf(9))
+		kafkatest.Ask[*kmsg.MetadataResponse](d, kafkatest.Metadata(9))
 		h.WantNoLog()
 	})
 }
@@ -244,30 +240,30 @@ func TestMaxConnections(t *testing.T) {
 // A stop lets what is in flight finish, wakes those that wait for data, and reads nothing further.
 func TestStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := twoPartitions()
+		node := fakenode.TwoPartitions()
 		p := node.At("t", 0)
 		p.Hold()
-		h := start(t, Config{}, node)
+		h := servertest.Start(t, server.Config{}, node)
 		idle, producer, consumer := h.Client(), h.Client(), h.Client()
 		defer idle.Close()
 		defer producer.Close()
 		defer consumer.Close()
-		ask[*kmsg.MetadataResponse](idle, metadataOf(9))
-		producer.Send(one(9, -1, plain(1, "")), one(9, -1, plain(1, "")))
-		fetch := fetchOf(12, 9)
+		kafkatest.Ask[*kmsg.MetadataResponse](idle, kafkatest.Metadata(9))
+		producer.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")), kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
+		fetch := kafkatest.Fetch(12, 9)
 		fetch.MaxWaitMillis = 60_000
 		consumer.Send(fetch)
 		synctest.Wait()
 		began := time.Now()
 		h.Cancel()
 		synctest.Wait()
-		wantFetched(t, consumer.Receive(), "0:0<9")
+		kafkatest.WantFetched(t, consumer.Receive(), "0:0<9")
 		consumer.WantClosed()
 		idle.WantClosed()
 		time.Sleep(3 * time.Second)
 		p.Finish(2)
-		wantAnswers(t, producer.Receive(), "0:0@9,0")
-		wantAnswers(t, producer.Receive(), "0:0@10,0")
+		kafkatest.WantProduced(t, producer.Receive(), "0:0@9,0")
+		kafkatest.WantProduced(t, producer.Receive(), "0:0@10,0")
 		producer.WantClosed()
 		h.Stop()
 		if took := time.Since(began); took != 3*time.Second {
@@ -285,18 +281,18 @@ func TestStop(t *testing.T) {
 // A request for metadata that waits for the topic it creates is answered, so that its client asks another node.
 func TestStopEndsAutoCreation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := twoPartitions()
+		node := fakenode.TwoPartitions()
 		node.CreateGate = make(chan struct{})
-		h := start(t, Config{}, node)
+		h := servertest.Start(t, server.Config{}, node)
 		c := h.Client()
 		defer c.Close()
-		req := metadataOf(9, "new")
+		req := kafkatest.Metadata(9, "new")
 		req.AllowAutoTopicCreation = true
 		c.Send(req)
 		synctest.Wait()
 		began := time.Now()
 		h.Cancel()
-		if got := described(t, c.Receive().(*kmsg.MetadataResponse)); got != "new:5" || time.Since(began) != 0 {
+		if got := servertest.FormatMetadata(t, c.Receive().(*kmsg.MetadataResponse)); got != "new:5" || time.Since(began) != 0 {
 			t.Errorf("%s after %v", got, time.Since(began))
 		}
 		h.Stop()
@@ -306,13 +302,13 @@ func TestStopEndsAutoCreation(t *testing.T) {
 // What does not finish in time is cut.
 func TestStopHasABound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := twoPartitions()
+		node := fakenode.TwoPartitions()
 		node.At("t", 0).Hold()
-		h := start(t, Config{StopTimeout: 2 * time.Second}, node)
+		h := servertest.Start(t, server.Config{StopTimeout: 2 * time.Second}, node)
 		producer, creator := h.Client(), h.Client()
-		producer.Send(one(9, -1, plain(1, "")))
+		producer.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
 		node.CreateGate = make(chan struct{})
-		creator.Send(createOf(7, nil))
+		creator.Send(kafkatest.CreateTopics(7, nil))
 		synctest.Wait()
 		began := time.Now()
 		h.Cancel()
@@ -328,7 +324,7 @@ func TestStopHasABound(t *testing.T) {
 
 // failingListener fails a few times, as for a lack of file descriptors, and then for good.
 type failingListener struct {
-	*pipeListener
+	*kafkatest.PipeListener
 	fails int
 }
 
@@ -341,13 +337,13 @@ func (l *failingListener) Accept() (net.Conn, error) {
 
 func TestAcceptFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lines := &lines{}
-		s, err := newServer(Config{}, newFakeNode(), slog.New(lines))
+		lines := &servertest.LogRecorder{}
+		s, err := server.New(server.Config{}, fakenode.New(), nil, slog.New(lines), time.Now)
 		if err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		err = s.Serve(t.Context(), &failingListener{pipeListener: newPipeListener(), fails: 10})
+		err = s.Serve(t.Context(), &failingListener{PipeListener: kafkatest.NewPipeListener(), fails: 10})
 		if !errors.Is(err, net.ErrClosed) || len(lines.Lines()) != 10 || time.Since(began) < 3*time.Second {
 			t.Errorf("%v after %v, %q", err, time.Since(began), lines.Lines())
 		}
@@ -355,8 +351,8 @@ func TestAcceptFailures(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
-	for _, bad := range []Config{{MaxConnections: -1}, {RequestBytesMax: 1<<30 + 1}, {FetchBytesMax: -5}, {NumPartitions: -1}} {
-		if _, err := newServer(bad, newFakeNode(), slog.New(slog.DiscardHandler)); err == nil {
+	for _, bad := range []server.Config{{MaxConnections: -1}, {RequestBytesMax: 1<<30 + 1}, {FetchBytesMax: -5}, {NumPartitions: -1}} {
+		if _, err := server.New(bad, fakenode.New(), nil, slog.New(slog.DiscardHandler), time.Now); err == nil {
 			t.Errorf("%+v is accepted", bad)
 		}
 	}

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"fmt"
@@ -14,14 +14,19 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
 // floodEach is what a connection may cost beside what the budgets count: two goroutines and small buffers, the end of the
 // client included, and what it may hold of answers and of decoded requests without asking.
-const floodEach = 20<<10 + 2*ownBytes
+const perConnectionBytes = 20<<10 + 2*request.UnmeteredBytes
 
 // live is how much of the heap is in use.
-func live() int64 {
+func liveHeapBytes() int64 {
 	var m runtime.MemStats
 	for range 3 { // pooled buffers survive two
 		runtime.GC()
@@ -31,7 +36,7 @@ func live() int64 {
 }
 
 // flood opens connections that all send the same and read nothing.
-func (h *harness) flood(clients int, bytes []byte) (close func()) {
+func flood(h *servertest.Harness, clients int, bytes []byte) (close func()) {
 	var conns []net.Conn
 	for range clients {
 		nc := h.Listener.Dial()
@@ -58,28 +63,28 @@ type floodCase struct {
 }
 
 func (x floodCase) run(t *testing.T) {
-	node := newFakeNode()
+	node := fakenode.New()
 	node.AddTopic("t", 1)
-	node.At("t", 0).Append(plain(1, strings.Repeat("x", 1<<20-batch.HeaderSize)))
+	node.At("t", 0).Append(kafkatest.Plain(1, strings.Repeat("x", 1<<20-batch.HeaderSize)))
 	node.AddTopic("wide", 5000)
-	h := start(t, Config{QueuedRequestBytesMax: x.budget, ConnectionIdleMax: -1}, node)
+	h := servertest.Start(t, server.Config{QueuedRequestBytesMax: x.budget, ConnectionIdleMax: -1}, node)
 	defer h.Stop()
 	kinds := &h.Server.Budgets
 	for _, b := range []*memlimit.Budget{&kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
 		b.SetLimit(x.budget)
 	}
-	before := live()
-	defer h.flood(x.clients/5, x.hostile)()
+	before := liveHeapBytes()
+	defer flood(h, x.clients/5, x.hostile)()
 	good := h.Client()
 	defer good.Close()
 	began := time.Now()
 	good.Send(x.good)
 	synctest.Wait()
-	defer h.flood(x.clients-x.clients/5, x.hostile)()
-	held := live() - before
+	defer flood(h, x.clients-x.clients/5, x.hostile)()
+	held := liveHeapBytes() - before
 	good.Receive()
 	took := time.Since(began)
-	bound := x.kinds*x.budget + int64(x.clients)*floodEach
+	bound := x.kinds*x.budget + int64(x.clients)*perConnectionBytes
 	t.Logf("%s: %d clients hold %d KiB, at most %d; the good one was answered after %v", x.name, x.clients, held>>10, bound>>10, took)
 	if held > bound {
 		t.Errorf("%s: %d bytes are held, want at most %d", x.name, held, bound)
@@ -93,39 +98,39 @@ func (x floodCase) run(t *testing.T) {
 // bounded, and clients that do neither get through while the crowd is there.
 func TestFloods(t *testing.T) {
 	const large, rounds = 1 << 20, 30 * time.Second
-	produce := one(9, -1, plain(1, strings.Repeat("x", large-batch.HeaderSize)))
-	larger := one(9, -1, plain(1, strings.Repeat("x", 5*large)))
-	fetch := fetchOf(12, 0)
+	produce := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", large-batch.HeaderSize)))
+	larger := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 5*large)))
+	fetch := kafkatest.Fetch(12, 0)
 	fetch.MaxBytes, fetch.Topics[0].Partitions[0].PartitionMaxBytes = large, large
-	wide := metadataOf(9, "wide")
-	creations := createOf(7, nil)
+	wide := kafkatest.Metadata(9, "wide")
+	creations := kafkatest.CreateTopics(7, nil)
 	creations.ValidateOnly = true
 	for i := range 300 {
 		topic := creations.Topics[0]
 		topic.Topic = fmt.Sprintf("creation-%d", i)
 		creations.Topics = append(creations.Topics, topic)
 	}
-	refused := one(9, -1, nil)
+	refused := kafkatest.ProduceOne(9, -1, nil)
 	refused.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, 500)
-	idle := fetchOf(4, slices.Repeat([]int64{1}, 4000)...) // the end of the log, 4000 times
+	idle := kafkatest.Fetch(4, slices.Repeat([]int64{1}, 4000)...) // the end of the log, 4000 times
 	for i := range idle.Topics[0].Partitions {
 		idle.Topics[0].Partitions[i].Partition = 0
 	}
 	waiting := *idle
 	waiting.MaxWaitMillis = 300_000
-	largest := fetchOf(4, make([]int64, 32_000)...)
+	largest := kafkatest.Fetch(4, make([]int64, 32_000)...)
 	for _, x := range []floodCase{
-		{"half a produce", 500, 48 << 20, 1, frameOf(produce, 1)[:large/2], produce, rounds},
-		{"the head of a produce", 500, 48 << 20, 1, frameOf(produce, 1)[:12], produce, rounds},
-		{"much announced, little sent", 100, 48 << 20, 1, append([]byte{5}, frameOf(produce, 1)[1:large/4]...), larger, rounds},
-		{"much announced, little sent, to ordinary ones", 200, 48 << 20, 1, append([]byte{5}, frameOf(produce, 1)[1:large/4]...), produce, 0},
-		{"half a large produce", 40, 48 << 20, 1, frameOf(larger, 1)[:3*large], larger, rounds},
-		{"fetches whose answer is not read", 500, 24 << 20, 1, frameOf(fetch, 1), fetch, rounds},
-		{"half a fetch", 150, 8 << 20, 1, frameOf(largest, 1)[:400_000], idle, rounds},
-		{"metadata", 150, 8 << 20, 1, frameOf(wide, 1), wide, rounds},
-		{"creations", 150, 8 << 20, 1, frameOf(creations, 1), creations, rounds},
-		{"refusals", 150, 8 << 20, 1, slices.Repeat(frameOf(refused, 1), 3), refused, rounds},
-		{"fetches that wait", 150, 8 << 20, 3, frameOf(&waiting, 1), idle, rounds},
+		{"half a produce", 500, 48 << 20, 1, kafkatest.Frame(produce, 1)[:large/2], produce, rounds},
+		{"the head of a produce", 500, 48 << 20, 1, kafkatest.Frame(produce, 1)[:12], produce, rounds},
+		{"much announced, little sent", 100, 48 << 20, 1, append([]byte{5}, kafkatest.Frame(produce, 1)[1:large/4]...), larger, rounds},
+		{"much announced, little sent, to ordinary ones", 200, 48 << 20, 1, append([]byte{5}, kafkatest.Frame(produce, 1)[1:large/4]...), produce, 0},
+		{"half a large produce", 40, 48 << 20, 1, kafkatest.Frame(larger, 1)[:3*large], larger, rounds},
+		{"fetches whose answer is not read", 500, 24 << 20, 1, kafkatest.Frame(fetch, 1), fetch, rounds},
+		{"half a fetch", 150, 8 << 20, 1, kafkatest.Frame(largest, 1)[:400_000], idle, rounds},
+		{"metadata", 150, 8 << 20, 1, kafkatest.Frame(wide, 1), wide, rounds},
+		{"creations", 150, 8 << 20, 1, kafkatest.Frame(creations, 1), creations, rounds},
+		{"refusals", 150, 8 << 20, 1, slices.Repeat(kafkatest.Frame(refused, 1), 3), refused, rounds},
+		{"fetches that wait", 150, 8 << 20, 3, kafkatest.Frame(&waiting, 1), idle, rounds},
 	} {
 		synctest.Test(t, x.run)
 	}

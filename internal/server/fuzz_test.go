@@ -10,29 +10,18 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
-
-// streamConn is a connection that reads from bytes and forgets what is written.
-type streamConn struct {
-	*bytes.Reader
-	net.Conn // nil: no other method is called
-	written  int
-}
-
-func (c *streamConn) Read(b []byte) (int, error)      { return c.Reader.Read(b) }
-func (c *streamConn) Write(b []byte) (int, error)     { c.written += len(b); return len(b), nil }
-func (c *streamConn) Close() error                    { return nil }
-func (c *streamConn) RemoteAddr() net.Addr            { return &net.TCPAddr{} }
-func (c *streamConn) SetReadDeadline(time.Time) error { return nil }
 
 // Whatever a client sends: nothing panics, each connection ends, and no frame is left over or released twice.
 func FuzzConnection(f *testing.F) {
-	seeds := []kmsg.Request{metadataOf(9, "t", "new"), metadataOf(0), one(9, -1, plain(1, "seed")), one(13, 0, plain(1, "")), fetchOf(12, 0, 0), sessionFetch(13, 0, 0, "t/0@0 t/1@0"), createOf(7, nil)}
+	seeds := []kmsg.Request{kafkatest.Metadata(9, "t", "new"), kafkatest.Metadata(0), kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "seed")), kafkatest.ProduceOne(13, 0, kafkatest.Plain(1, "")), kafkatest.Fetch(12, 0, 0), kafkatest.SessionFetch(13, 0, 0, "t/0@0 t/1@0"), kafkatest.CreateTopics(7, nil)}
 	for _, a := range apis {
 		for v := a.min; v <= a.max; v++ {
 			req := kmsg.RequestForKey(int16(a.key))
@@ -42,13 +31,13 @@ func FuzzConnection(f *testing.F) {
 	}
 	var all []byte
 	for _, req := range seeds {
-		f.Add(frameOf(req, 1))
-		all = append(all, frameOf(req, 2)...)
+		f.Add(kafkatest.Frame(req, 1))
+		all = append(all, kafkatest.Frame(req, 2)...)
 	}
 	f.Add(all)
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			s, err := newServer(Config{}, twoPartitions(), slog.New(slog.DiscardHandler))
+			s, err := newServer(Config{}, fakenode.TwoPartitions(), slog.New(slog.DiscardHandler))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -81,16 +70,16 @@ func FuzzAnswers(f *testing.F) {
 		f.Add(uint8(slices.IndexFunc(apis, func(a api) bool { return int16(a.key) == req.Key() })), req.GetVersion(), req.AppendTo(nil))
 	}
 	for v := range int16(7) {
-		add(deletionOf(v, "t", "a", "", strings.Repeat("long", 70), "a"))
-		add(createOf(v, nil))
-		add(metadataOf(v+7, "t", "new", "b d"))
+		add(kafkatest.DeleteTopics(v, "t", "a", "", strings.Repeat("long", 70), "a"))
+		add(kafkatest.CreateTopics(v, nil))
+		add(kafkatest.Metadata(v+7, "t", "new", "b d"))
 	}
-	add(deletionOf(6, "#t", "t", "#u"))
+	add(kafkatest.DeleteTopics(6, "#t", "t", "#u"))
 	for v := range int16(3) {
-		add(trimOf(v, -1, 2, 5, -9))
+		add(kafkatest.DeleteRecords(v, -1, 2, 5, -9))
 	}
-	add(fetchOf(12, 0, 0))
-	add(describeProducersOf(true, "t", 0, 1, 2))
+	add(kafkatest.Fetch(12, 0, 0))
+	add(kafkatest.DescribeProducers(true, "t", 0, 1, 2))
 	add(&kmsg.DescribeLogDirsRequest{Version: 4, Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "t", Partitions: []int32{0, 1}}}})
 	add(&kmsg.DescribeTopicPartitionsRequest{
 		Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "t"}, {Topic: "long"}}, ResponsePartitionLimit: 1,
@@ -105,16 +94,17 @@ func FuzzAnswers(f *testing.F) {
 			return
 		}
 		synctest.Test(t, func(t *testing.T) {
-			s, err := newServer(Config{}, twoPartitions(), slog.New(slog.DiscardHandler))
+			s, err := newServer(Config{}, fakenode.TwoPartitions(), slog.New(slog.DiscardHandler))
 			if err != nil {
 				t.Fatal(err)
 			}
-			c := call{
-				Env: s, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: version, CorrelationID: 7},
+			a, _ := s.api(a.key)
+			c := request.Call{
+				Env: s.Env, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: version, CorrelationID: 7},
 				Body: body, Frame: s.Frames.Get(len(body)), RemoteAddr: &net.TCPAddr{},
 			}
-			if err := a.handle(s, &c); err == nil {
-				room := outKept
+			if err := a.handle(&c); err == nil {
+				room := request.KeptBufferBytes
 				if c.OutFrame != nil {
 					room = len(c.OutFrame.Buf)
 				}
@@ -140,7 +130,7 @@ func TestLargestAnswers(t *testing.T) {
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i%26), 'a' + byte(i/26%26), 'a' + byte(i/676%26), 'a' + byte(i/17576)})
 	}
-	topics := metadataOf(8)
+	topics := kafkatest.Metadata(8)
 	for i := range 85_000 {
 		topic := kmsg.NewMetadataRequestTopic()
 		topic.Topic = kmsg.StringPtr(name(i))
@@ -148,7 +138,7 @@ func TestLargestAnswers(t *testing.T) {
 	}
 	coordinators := kmsg.NewPtrFindCoordinatorRequest()
 	coordinators.Version, coordinators.CoordinatorKeys = 6, make([]string, 65_000)
-	creation := createOf(7, nil)
+	creation := kafkatest.CreateTopics(7, nil)
 	creation.ValidateOnly = true
 	creation.Topics = nil
 	for i := range 9_000 {
@@ -158,20 +148,20 @@ func TestLargestAnswers(t *testing.T) {
 	}
 	offsets := kmsg.NewPtrListOffsetsRequest()
 	offsets.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: make([]kmsg.ListOffsetsRequestTopicPartition, 32_000)}}
-	fetch := fetchOf(4, make([]int64, 32_000)...)
+	fetch := kafkatest.Fetch(4, make([]int64, 32_000)...)
 	// A produce of 65,535 partitions that are refused, each with a text.
-	produce := one(9, -1, nil)
+	produce := kafkatest.ProduceOne(9, -1, nil)
 	produce.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, 65_535)
 	// A produce whose names are all unknown, and come back.
-	names := one(9, -1, nil)
+	names := kafkatest.ProduceOne(9, -1, nil)
 	names.Topics[0].Topic = strings.Repeat("n", 32_000)
 	names.Topics = slices.Repeat(names.Topics, wire.ProduceNameBytesMax/32_000)
 	unknown := make([]string, 100_000)
 	for i := range unknown {
 		unknown[i] = name(i)
 	}
-	trims := trimOf(2, make([]int64, 32_000)...)
-	configs, many := describeOf(4), twoPartitions()
+	trims := kafkatest.DeleteRecords(2, make([]int64, 32_000)...)
+	configs, many := &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true, IncludeDocumentation: true}, fakenode.TwoPartitions()
 	for i := range 20_000 {
 		topic := kmsg.NewDescribeConfigsRequestResource()
 		topic.ResourceType, topic.ResourceName = kmsg.ConfigResourceTypeTopic, name(i)
@@ -185,13 +175,13 @@ func TestLargestAnswers(t *testing.T) {
 		pages.Topics = append(pages.Topics, kmsg.DescribeTopicPartitionsRequestTopic{Topic: topic})
 	}
 	requests := []kmsg.Request{
-		names, topics, coordinators, creation, offsets, fetch, produce, deletionOf(5, unknown...), trims, configs,
-		epochs, pages, describeProducersOf(true, "t", make([]int32, 16_000)...), describeProducersOf(false, "u", make([]int32, 16_000)...),
+		names, topics, coordinators, creation, offsets, fetch, produce, kafkatest.DeleteTopics(5, unknown...), trims, configs,
+		epochs, pages, kafkatest.DescribeProducers(true, "t", make([]int32, 16_000)...), kafkatest.DescribeProducers(false, "u", make([]int32, 16_000)...),
 	}
 	for _, req := range requests {
-		stream := frameOf(req, 1)
+		stream := kafkatest.Frame(req, 1)
 		nc := &streamConn{Reader: bytes.NewReader(stream)}
-		node := twoPartitions()
+		node := fakenode.TwoPartitions()
 		if req == configs {
 			node = many
 		}
@@ -213,11 +203,11 @@ func TestLargestAnswers(t *testing.T) {
 
 // What an answer takes while it is made is what is lent for it.
 func TestAnswersTakeWhatIsLent(t *testing.T) {
-	node := newFakeNode()
+	node := fakenode.New()
 	node.AddTopic("wide", 10_000)
 	coordinators := kmsg.NewPtrFindCoordinatorRequest()
 	coordinators.Version, coordinators.CoordinatorKeys = 6, make([]string, 30_000)
-	creation := createOf(7, nil)
+	creation := kafkatest.CreateTopics(7, nil)
 	creation.ValidateOnly = true
 	creation.Topics = slices.Repeat(creation.Topics, 1000)
 	for i := range creation.Topics {
@@ -225,7 +215,7 @@ func TestAnswersTakeWhatIsLent(t *testing.T) {
 	}
 	offsets := kmsg.NewPtrListOffsetsRequest()
 	offsets.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "wide", Partitions: make([]kmsg.ListOffsetsRequestTopicPartition, 10_000)}}
-	for _, req := range []kmsg.Request{metadataOf(13, "wide"), metadataOf(7, "wide"), coordinators, creation, offsets} {
+	for _, req := range []kmsg.Request{kafkatest.Metadata(13, "wide"), kafkatest.Metadata(7, "wide"), coordinators, creation, offsets} {
 		s, err := newServer(Config{}, node, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
@@ -235,10 +225,10 @@ func TestAnswersTakeWhatIsLent(t *testing.T) {
 		decode := func() {
 			_ = (wire.Prefix{Key: a.key, Version: req.GetVersion()}).Decode(kmsg.RequestForKey(req.Key()), body)
 		}
-		c := call{Env: s, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, Body: body, Frame: s.Frames.Get(0)}
-		n := allocated(func() { err = a.handle(s, &c) }) - allocated(decode)
+		c := request.Call{Env: s.Env, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, Body: body, Frame: s.Frames.Get(0)}
+		n := allocated(func() { err = a.handle(&c) }) - allocated(decode)
 		t.Logf("%s: %d bytes allocated for an answer of %d in a buffer of %d", a.key, n, len(c.Out), cap(c.Out))
-		if err != nil || c.OutFrame == nil || n > answerAmplification*int64(len(c.OutFrame.Buf)) {
+		if err != nil || c.OutFrame == nil || n > request.ResponseAmplification*int64(len(c.OutFrame.Buf)) {
 			t.Errorf("%s: %d bytes allocated for an answer of %d, %v", a.key, n, len(c.Out), err)
 		}
 	}

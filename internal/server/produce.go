@@ -10,6 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // partitionsKept is the most partitions that a call may have to be used again.
@@ -28,8 +30,8 @@ type produceCall struct {
 	timeout  time.Duration
 	deadline time.Time
 	size     int // of the frame
-	frame    *frame
-	metrics  *metrics
+	frame    *request.Frame
+	metrics  *request.Metrics
 	// lent is for the frame, and then for what the partitions keep of it: it is given back when all have answered.
 	// producing is for the call itself, and is given back when nobody uses it any more: users are the partitions, as one,
 	// and the writing goroutine, which may be done with the call long before them (timeout_ms).
@@ -57,7 +59,7 @@ type producedPartition struct {
 	call       *produceCall
 	index      int32
 	rejection  rejection // with a code: the partition is not asked
-	partition  Partition
+	partition  request.Partition
 	submission partition.Submission
 
 	ack   partition.Ack
@@ -125,7 +127,7 @@ func (c *connection) produce(size int) error {
 	if size > firstStep {
 		b = &c.server.Budgets.ProduceLargeStart
 	}
-	mem, err := c.reserveMemory(b, bufferSize(min(size, firstStep)))
+	mem, err := c.reserveMemory(b, request.BufferSize(min(size, firstStep)))
 	if err != nil {
 		return err
 	}
@@ -145,7 +147,7 @@ func (c *connection) produce(size int) error {
 }
 
 // newProduceCall makes a call of a request, checked as far as possible without its partitions.
-func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
+func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, error) {
 	_, body, err := c.prefix.ParseHeader(f.Buf[:size])
 	if err != nil {
 		return nil, err
@@ -158,7 +160,7 @@ func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
 	if entries := req.Topics + req.Partitions; entries > 2 {
 		var ok bool
 		if producing, ok = c.server.Budgets.ProducePartitions.Reserve(int64(entries)*producedBytes, c.aborted, nil); !ok {
-			return nil, errGone
+			return nil, request.ErrAborted
 		}
 	}
 	call := c.server.newProduceCall(&req)
@@ -180,7 +182,7 @@ func (c *connection) newProduceCall(f *frame, size int) (*produceCall, error) {
 func (c *produceCall) submit() {
 	for i := range c.partitions {
 		p := &c.partitions[i]
-		if p.rejection.code != codeNone {
+		if p.rejection.code != errcode.None {
 			continue
 		}
 		c.open.Add(1)

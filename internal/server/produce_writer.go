@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
@@ -149,14 +151,14 @@ func (w *produceWriter) respond(call *produceCall) {
 	start := len(w.out)
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
 	e.Begin(len(call.topics))
-	leaders := hints{Env: w.c.server}
+	leaders := request.LeaderHints{Env: w.c.server.Env}
 	partitions := call.partitions
 	for i := range call.topics {
 		topic := &call.topics[i]
 		e.Topic(topic.name, topic.id, topic.partitions)
 		for j := range partitions[:topic.partitions] {
 			result, err := partitions[j].result()
-			if err == nil && call.acks == 0 && result.Code != int16(codeNone) && result.Code != int16(codeRequestTimedOut) {
+			if err == nil && call.acks == 0 && result.Code != int16(errcode.None) && result.Code != int16(errcode.RequestTimedOut) {
 				err = fmt.Errorf("produce with acks=0 failed with error code %d: %s", result.Code, result.Message)
 			}
 			if err != nil {
@@ -165,8 +167,8 @@ func (w *produceWriter) respond(call *produceCall) {
 				return
 			}
 			w.c.server.rejectionLog.record(w.c, topic.name, &partitions[j], result)
-			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(codeNone) {
-				result.Leader = leaders.For(topic.topic, result.Index, code(result.Code))
+			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
+				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
 			w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			e.Partition(result)
@@ -184,24 +186,24 @@ func (w *produceWriter) respond(call *produceCall) {
 // result is the answer for the partition as it stands. An error means that there is none.
 func (p *producedPartition) result() (wire.ProduceResult, error) {
 	r := wire.ProduceResult{Index: p.index, BaseOffset: -1, LogStartOffset: -1}
-	if p.rejection.code != codeNone {
+	if p.rejection.code != errcode.None {
 		r.Code, r.Message, r.LogStartOffset = int16(p.rejection.code), p.rejection.text, int64(p.rejection.logStart)
 		return r, nil
 	}
 	if !p.acked.Load() {
-		r.Code = int16(codeRequestTimedOut)
+		r.Code = int16(errcode.RequestTimedOut)
 		r.Message = fmt.Sprintf("not stored on enough disks within %v: it may be yet, and sending it again finds out", p.call.timeout)
 		return r, nil
 	}
-	code, text, ok := ackCode(p.ack, p.submission.Header)
+	code, text, ok := errcode.OfAck(p.ack, p.submission.Header)
 	if !ok {
 		return r, fmt.Errorf("%w: %w", errOutcomeUnknown, p.ack.Err)
 	}
 	r.Code, r.Message = int16(code), text
 	switch code {
-	case codeNone:
+	case errcode.None:
 		r.BaseOffset, r.LogStartOffset = int64(p.ack.Base), int64(p.ack.LogStart)
-	case codeOutOfOrderSequenceNumber, codeInvalidProducerEpoch:
+	case errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
 		r.LogStartOffset = int64(p.ack.LogStart)
 	}
 	return r, nil

@@ -7,17 +7,9 @@ import (
 	"net"
 	"syscall"
 
+	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
-
-// spliceBytesMin is how many bytes of one partition are worth system calls of their own. Fewer are copied into the response.
-const spliceBytesMin = 64 << 10
-
-// splice is a part of a response that is not in its buffer: the kernel sends it from the file (sendfile).
-type splice struct {
-	At      int // it belongs in front of this byte of the buffer
-	Batches seglog.Range
-}
 
 // plain tells whether what is written to the connection's socket is what the client reads.
 func (c *connection) plain() bool {
@@ -26,7 +18,7 @@ func (c *connection) plain() bool {
 }
 
 // sendSpliced writes a response with the parts that are in files, which are in the order of their places.
-func (c *connection) sendSpliced(b []byte, splices []splice) error {
+func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	sent := 0
 	for _, s := range splices {
 		if err := c.send(b[sent:s.At]); err != nil {

@@ -11,60 +11,53 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/admin"
+	"github.com/oncemq/oncemq/internal/server/fetch"
+	"github.com/oncemq/oncemq/internal/server/groups"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // Server answers Kafka requests for one node. It is made by New and holds no connection until Serve. It is a
 // prometheus.Collector of its figures.
 type Server struct {
-	Config       Config
-	Node         Node
-	coordinator  *coordinator.Coordinator
-	Log          *slog.Logger
-	Now          func() time.Time
-	apis         []api
-	downTicks    atomic.Pointer[map[int32]int64] // for how many ticks brokers are away; replaced, never changed
-	Frames       frames
-	produceCalls sync.Pool // of *produceCall
-	Budgets      budgets
-	// What compressed batches are inflated with.
-	Decompressors inflaters
-	sessions      fetchSessions
-	Metrics       *metrics
-	serving       atomic.Pointer[connections] // of the last Serve; nil before it
-	// changes ends, by endChanges, when nothing may be waited for any more that a request changes.
-	changeCtx     context.Context
-	cancelChanges context.CancelFunc
-	// For the log: partitions that cannot be read or changed, connections that are refused, and those that are closed
-	// because of what they sent or did not take, or could not be accepted.
-	StorageErrorLog, connLimitLog, closeLog, acceptErrorLog loglimit.Line
-	rejectionLog                                            rejectionLog
+	*request.Env
+
+	// Fetch is exported because the tests of package fetch inspect its sessions.
+	Fetch  *fetch.Handler
+	groups *groups.Handler
+	admin  *admin.Handler
+	apis   []api
+
+	produceCalls sync.Pool                   // of *produceCall
+	serving      atomic.Pointer[connections] // of the latest Serve; nil before the first
+
+	// Log rate limiters for connections rejected at max.connections, connections closed because
+	// of the client's behavior, and Accept errors.
+	connLimitLog, closeLog, acceptErrorLog loglimit.Line
+	rejectionLog                           rejectionLog
 }
 
+// Config holds the broker settings that the server and its handlers use.
+type Config = request.Config
+
 // New makes a server. groups are the consumer groups of the same node. It fails when a setting is out of its bounds. now is the clock.
-func New(config Config, node Node, groups *coordinator.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
-	config, err := config.withDefaults()
+func New(config Config, node request.Node, coord *coordinator.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
+	env, err := request.NewEnv(config, node, log, now)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Config: config, Node: node, coordinator: groups, Log: log, Now: now, apis: apis}
-	s.changeCtx, s.cancelChanges = context.WithCancel(context.Background())
-	s.StorageErrorLog.Most, s.connLimitLog.Most, s.closeLog.Most, s.acceptErrorLog.Most = 1, 1, 100, 10
-	s.downTicks.Store(new(map[int32]int64))
-	s.Metrics = newMetrics(s.apis)
-	s.Budgets.setLimits(config.QueuedRequestBytesMax)
-	s.sessions.init(config.FetchSessionsMax)
-	s.Decompressors = newInflaters()
+	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
+	s.connLimitLog.Most, s.closeLog.Most, s.acceptErrorLog.Most = 1, 100, 10
+	s.apis = s.dispatchTable()
+	keys := make([]wire.Key, len(s.apis))
+	for i, a := range s.apis {
+		keys[i] = a.key
+	}
+	env.Metrics = request.NewMetrics(keys)
 	return s, nil
 }
-
-// BeginStop ends the waits of requests that change something, now and from now on: they are answered with a timeout, and
-// what they asked for may happen yet. It may be called while Serve runs, before its context ends.
-func (s *Server) BeginStop() { s.cancelChanges() }
 
 // api finds the row of an API in the dispatch table.
 func (s *Server) api(key wire.Key) (api, bool) {
@@ -74,17 +67,6 @@ func (s *Server) api(key wire.Key) (api, bool) {
 		}
 	}
 	return api{}, false
-}
-
-// storageFailed leaves a line in the log about a partition that could not be read or changed, but for what the partition
-// has told already: clients ask again and again, and each line would say the same.
-func (s *Server) LogStorageError(what string, topic *metadata.Topic, index int32, offset batch.Offset, err error) {
-	if _, known := codeOf(err); known || errors.Is(err, raftgroup.ErrStopped) {
-		return
-	}
-	if unsaid, now := s.StorageErrorLog.Due(s.Now()); now {
-		s.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "err", err, "similar", unsaid)
-	}
 }
 
 // Accepting pauses after a failure, such as a lack of file descriptors, for a time that doubles between these.

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"fmt"
@@ -11,6 +11,11 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
 // When partitions answer slowly, requests pile up to the bound and no further. Then producers wait, and nobody else; and
@@ -18,19 +23,19 @@ import (
 func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 	const producers, pipeline, payload = 20, 3, 100 << 10
 	synctest.Test(t, func(t *testing.T) {
-		node := newFakeNode()
+		node := fakenode.New()
 		node.AddTopic("t", producers+1)
 		for i := range producers {
 			node.At("t", int32(i)).Hold()
 		}
-		h := start(t, Config{QueuedRequestBytesMax: 2 << 20, ConnectionIdleMax: -1}, node)
+		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 2 << 20, ConnectionIdleMax: -1}, node)
 		defer h.Stop()
-		var all []*client
+		var all []*kafkatest.Client
 		for i := range producers {
 			c := h.Client()
 			defer c.Close()
 			for sequence := range pipeline {
-				req := one(9, -1, records(batch.ProducerID(i), 0, batch.Sequence(sequence), 1, strings.Repeat("x", payload)))
+				req := kafkatest.ProduceOne(9, -1, kafkatest.Batch(batch.ProducerID(i), 0, batch.Sequence(sequence), 1, strings.Repeat("x", payload)))
 				req.Topics[0].Partitions[0].Partition = int32(i)
 				req.TimeoutMillis = 3_600_000
 				c.Send(req)
@@ -47,7 +52,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 			}
 			return n
 		}
-		most := (1 << 20) / bufferSize(payload)
+		most := (1 << 20) / request.BufferSize(payload)
 		if n := held(); n != most {
 			t.Errorf("%d requests are with the partitions, want %d", n, most)
 		}
@@ -55,7 +60,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 		consumer := h.Client()
 		defer consumer.Close()
 		consumer.WantOpen()
-		wantFetched(t, askAny(consumer, fetchOf(12, 0)), "0:0<0")
+		kafkatest.WantFetched(t, kafkatest.RoundTrip(consumer, kafkatest.Fetch(12, 0)), "0:0<0")
 		for left := producers * pipeline; left > 0; {
 			n := held()
 			if n == 0 || n > most {
@@ -72,7 +77,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 		}
 		for i, c := range all {
 			for sequence := range pipeline {
-				wantAnswers(t, c.Receive(), fmt.Sprintf("%d:0@%d,0", i, sequence))
+				kafkatest.WantProduced(t, c.Receive(), fmt.Sprintf("%d:0@%d,0", i, sequence))
 			}
 		}
 		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
@@ -85,10 +90,10 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 // Budgets that are smaller than any request let one at a time through, and nobody waits for ever.
 func TestTinyBudgets(t *testing.T) {
 	const connections, rounds = 8, 30
-	node := newFakeNode()
+	node := fakenode.New()
 	node.AddTopic("t", 2*connections)
 	synctest.Test(t, func(t *testing.T) {
-		h := start(t, Config{QueuedRequestBytesMax: 1}, node)
+		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 1}, node)
 		defer h.Stop()
 		kinds := &h.Server.Budgets
 		for _, b := range []*memlimit.Budget{&kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
@@ -97,14 +102,14 @@ func TestTinyBudgets(t *testing.T) {
 		for k := range connections {
 			c := h.Client()
 			defer c.Close()
-			metadata := metadataOf(9, strings.Repeat("long", 12_000), "t")
+			metadata := kafkatest.Metadata(9, strings.Repeat("long", 12_000), "t")
 			for i := range rounds {
-				req := produceOf(9, -1, map[string][][]byte{"t": make([][]byte, 2)})
+				req := kafkatest.Produce(9, -1, map[string][][]byte{"t": make([][]byte, 2)})
 				for j := range req.Topics[0].Partitions {
 					p := &req.Topics[0].Partitions[j]
-					p.Partition, p.Records = int32(2*k+j), records(batch.ProducerID(k), 0, batch.Sequence(i), 1, strings.Repeat("x", i*37%3000))
+					p.Partition, p.Records = int32(2*k+j), kafkatest.Batch(batch.ProducerID(k), 0, batch.Sequence(i), 1, strings.Repeat("x", i*37%3000))
 				}
-				fetch := fetchOf(12, 0, 0)
+				fetch := kafkatest.Fetch(12, 0, 0)
 				fetch.Topics[0].Partitions[0].Partition, fetch.Topics[0].Partitions[1].Partition = int32(2*k), int32(2*k+1)
 				c.Send(req, req, metadata, fetch)
 			}
@@ -120,7 +125,7 @@ func TestTinyBudgets(t *testing.T) {
 					if topics := c.Receive().(*kmsg.MetadataResponse).Topics; len(topics) != 2 || topics[0].ErrorCode != 17 || topics[1].ErrorCode != 0 {
 						t.Errorf("connection %d round %d: %d topics", k, i, len(topics))
 					}
-					if got := fetched(t, c.Receive().(*kmsg.FetchResponse)); strings.Count(got, ":0<") != 2 {
+					if got := kafkatest.FormatFetch(t, c.Receive().(*kmsg.FetchResponse)); strings.Count(got, ":0<") != 2 {
 						t.Errorf("connection %d round %d: %s", k, i, got)
 					}
 				}
@@ -138,28 +143,28 @@ func TestTinyBudgets(t *testing.T) {
 // Whoever waits for memory when the server stops, or when its connection is cut, waits no longer.
 func TestEndsOfThoseThatWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := newFakeNode()
+		node := fakenode.New()
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
 		p.Hold()
-		h := start(t, Config{QueuedRequestBytesMax: 1, ConnectionIdleMax: -1}, node)
+		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 1, ConnectionIdleMax: -1}, node)
 		produces := &h.Server.Budgets.Produce
 		deaf, holds, waits := h.Client(), h.Client(), h.Client()
-		unknown := one(9, -1, plain(1, ""))
+		unknown := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
 		unknown.Topics[0].Topic = "unknown"
 		deaf.Send(unknown) // whose answer is not taken
 		synctest.Wait()
-		patient := one(9, -1, plain(1, ""))
+		patient := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
 		patient.TimeoutMillis = 600_000
 		holds.Send(patient)
 		synctest.Wait()
-		deaf.Send(one(9, -1, plain(1, "")))
-		waits.Send(one(9, -1, plain(1, "")))
+		deaf.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
+		waits.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
 		synctest.Wait()
 		if n := produces.Waiters(); n != 2 {
 			t.Fatalf("%d requests wait", n)
 		}
-		time.Sleep(stallTimeout + 2*tick)
+		time.Sleep(server.StallTimeout + 2*request.Tick)
 		synctest.Wait()
 		h.WantLog("the client did not take its answer", "connections=1")
 		deaf.Close()
@@ -170,7 +175,7 @@ func TestEndsOfThoseThatWaitForMemory(t *testing.T) {
 		h.Cancel()
 		waits.WantClosed()
 		p.Finish(1)
-		wantAnswers(t, holds.Receive(), "0:0@0,0")
+		kafkatest.WantProduced(t, holds.Receive(), "0:0@0,0")
 		holds.Close()
 		h.Stop()
 		if took := time.Since(began); took > 0 || produces.Reserved() != 0 {

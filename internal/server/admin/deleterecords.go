@@ -1,0 +1,97 @@
+package admin
+
+import (
+	"context"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// deleteRecords answers DeleteRecords (KIP-107), version 0 to 2: each partition by itself. A log start that it reports is
+// on disk: the records before it will never be served again.
+func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest) error {
+	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
+	defer cancel()
+	find := h.ConfirmedResolver(ctx)
+	const response, topic, partition = 16, 16, 16 // at least the fixed parts of each
+	size, partitions := response, 0
+	for i := range req.Topics {
+		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
+		partitions += len(req.Topics[i].Partitions)
+	}
+	deletions := make([]recordDeletion, 0, partitions)
+	for i := range req.Topics {
+		found := find.ByName(req.Topics[i].Topic)
+		for _, p := range req.Topics[i].Partitions {
+			deletions = append(deletions, recordDeletion{topic: found, unconfirmed: found == nil && find.Unconfirmed, index: p.Partition, before: batch.Offset(p.Offset)})
+		}
+	}
+	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
+	return c.Reply(size, func() kmsg.Response {
+		resp := kmsg.NewPtrDeleteRecordsResponse()
+		resp.Topics = make([]kmsg.DeleteRecordsResponseTopic, len(req.Topics))
+		for i := range req.Topics {
+			topic := &resp.Topics[i]
+			topic.Topic = req.Topics[i].Topic
+			topic.Partitions = make([]kmsg.DeleteRecordsResponseTopicPartition, len(req.Topics[i].Partitions))
+			for j := range topic.Partitions {
+				topic.Partitions[j] = deletions[j].row()
+			}
+			deletions = deletions[len(topic.Partitions):]
+		}
+		return resp
+	})
+}
+
+// trim is a partition whose records before an offset are to be deleted.
+type recordDeletion struct {
+	topic       *metadata.Topic // nil: it does not exist
+	unconfirmed bool            // the topic may exist
+	index       int32
+	before      batch.Offset
+	code        errcode.Code
+	logStart    batch.Offset
+}
+
+func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
+	if t.unconfirmed {
+		t.code = errcode.RequestTimedOut
+		return
+	}
+	replica, _, code := h.LeaderPartition(t.topic, t.index, -1)
+	if t.code = code; code != errcode.None {
+		return
+	}
+	if metadata.IsInternal(t.topic.Name) {
+		t.code = errcode.InvalidTopic
+		return
+	}
+	var err error
+	if t.logStart, err = replica.DeleteRecords(ctx, t.before); errors.Is(err, partition.ErrOutOfRange) {
+		// A leader that was deposed and does not know it would say so of what it has not heard of.
+		if _, t.code = h.ConfirmLeader(ctx, replica, t.topic, t.index, -1); t.code != errcode.None {
+			return
+		}
+		t.logStart, err = replica.DeleteRecords(ctx, t.before)
+	}
+	if err == nil {
+		return
+	}
+	h.LogStorageError("delete records failed", t.topic, t.index, t.before, err)
+	t.code = errcode.OfRead(err)
+}
+
+func (t *recordDeletion) row() kmsg.DeleteRecordsResponseTopicPartition {
+	row := kmsg.NewDeleteRecordsResponseTopicPartition()
+	row.Partition, row.ErrorCode, row.LowWatermark = t.index, int16(t.code), -1
+	if t.code == errcode.None {
+		row.LowWatermark = int64(t.logStart)
+	}
+	return row
+}

@@ -1,0 +1,56 @@
+package admin
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// The kinds of endpoint that DescribeCluster can be asked for.
+const (
+	endpointBrokers     = 1
+	endpointControllers = 2
+)
+
+// describeCluster answers DescribeCluster (KIP-700, KIP-919, KIP-1073), version 0 to 2: the nodes that are up, as far as this one
+// sees, and on demand the others as fenced ones.
+func (h *Handler) DescribeCluster(c *request.Call, req *kmsg.DescribeClusterRequest) error {
+	code, text := errcode.None, ""
+	switch {
+	case c.Version() == 0 || req.EndpointType == endpointBrokers:
+	case req.EndpointType == endpointControllers:
+		code, text = errcode.MismatchedEndpointType, "this is a broker, which takes what controllers do: ask for brokers"
+	default:
+		code, text = errcode.UnsupportedEndpointType, fmt.Sprintf("endpoint type %d is not known", req.EndpointType)
+	}
+	var brokers []metadata.Broker
+	if code == errcode.None {
+		brokers = h.Node.Brokers()
+	}
+	return c.Reply(metadataSize(brokers, nil)+len(text), func() kmsg.Response {
+		resp := kmsg.NewPtrDescribeClusterResponse()
+		resp.ClusterID, resp.EndpointType = h.Node.ClusterID(), req.EndpointType
+		if code != errcode.None {
+			resp.ErrorCode, resp.ErrorMessage = int16(code), &text
+			return resp
+		}
+		resp.ControllerID = h.Node.NodeID() // as in Metadata
+		for i := range brokers {
+			b := &brokers[i]
+			row := kmsg.NewDescribeClusterResponseBroker()
+			row.NodeID, row.Host, row.Port, row.IsFenced = b.ID, b.Host, b.Port, !h.Node.Up(b.ID)
+			if row.IsFenced && !req.IncludeFencedBrokers {
+				continue
+			}
+			if b.Rack != "" {
+				row.Rack = &b.Rack
+			}
+			resp.Brokers = append(resp.Brokers, row)
+		}
+		return resp
+	})
+}

@@ -1,0 +1,28 @@
+// Package admin serves Metadata and the APIs that create, delete, configure and describe topics,
+// partitions and brokers.
+//
+// Any node accepts changes to the metadata and forwards them to the metadata leader. The resources
+// of one request succeed or fail independently. A change that times out may still take effect.
+// Each API has its own file.
+package admin
+
+import (
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// Handler serves the Metadata and admin APIs. It is safe for concurrent use.
+type Handler struct {
+	*request.Env
+	// downTicks maps each unavailable broker to the number of ticks it has been down. The map is
+	// replaced, never modified.
+	downTicks atomic.Pointer[map[int32]int64]
+}
+
+// New returns a Handler. The caller must call CountDownBrokers once per request.Tick.
+func New(env *request.Env) *Handler {
+	h := &Handler{Env: env}
+	h.downTicks.Store(new(map[int32]int64))
+	return h
+}

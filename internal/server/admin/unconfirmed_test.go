@@ -1,0 +1,26 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+)
+
+func TestFinderUnsure(t *testing.T) {
+	node := fakenode.New()
+	node.RefreshFunc = func() error { return errors.New("no majority") }
+	h := New(&request.Env{Node: node})
+	find := h.Resolver(context.Background())
+	row := h.metadataByName(&find, new("none"), true)
+	if row.code != errcode.LeaderNotAvailable || len(node.Created) > 0 {
+		t.Errorf("metadata: code %d, created %v", row.code, node.Created)
+	}
+	d := topicDeletion{name: new("none")}
+	if d.find(&find); d.code != errcode.RequestTimedOut {
+		t.Errorf("delete: code %d", d.code)
+	}
+}

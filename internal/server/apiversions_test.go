@@ -1,0 +1,54 @@
+package server_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+func TestApiVersions(t *testing.T) {
+	want := "0:0-13 1:4-17 2:0-11 3:0-13 8:1-10 9:1-10 10:0-6 11:0-9 12:0-4 13:0-5 14:0-5 15:0-6 16:0-5 18:0-4 19:0-7 20:0-6 21:0-2 22:0-5 23:2-4 32:0-4 33:0-2 35:1-4 37:0-3 42:0-3 43:0-2 44:0-1 46:0-0 47:0-0 60:0-2 61:0-0 75:0-0"
+	rows := func(resp *kmsg.ApiVersionsResponse) string {
+		var s []string
+		for _, k := range resp.ApiKeys {
+			s = append(s, fmt.Sprintf("%d:%d-%d", k.ApiKey, k.MinVersion, k.MaxVersion))
+		}
+		return strings.Join(s, " ")
+	}
+	servertest.Run(t, server.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for v := int16(0); v <= 4; v++ {
+			req := kmsg.NewPtrApiVersionsRequest()
+			req.Version, req.ClientSoftwareName, req.ClientSoftwareVersion = v, "franz-go", "v1.22.3"
+			resp := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, req)
+			if got := rows(resp); resp.ErrorCode != 0 || got != want {
+				t.Errorf("v%d: error %d, %s", v, resp.ErrorCode, got)
+			}
+			for _, word := range []string{"", "-a", "a-", ".", "a b", "a\n", "ü"} {
+				req.ClientSoftwareVersion = word
+				resp := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, req)
+				if refused := resp.ErrorCode == 42 && len(resp.ApiKeys) == 0; refused != (v >= 3) {
+					t.Errorf("v%d: version %q: error %d", v, word, resp.ErrorCode)
+				}
+			}
+		}
+		// A newer version is answered in the encoding of version 0, with the one row that tells what to use instead.
+		for _, v := range []int16{5, 9, 32767} {
+			c.Raw <- []byte{0, 0, 0, 11, 0, 18, byte(v >> 8), byte(v), 0, 0, 0, 9, 1, 2, 3} // what follows the prefix is unknown
+			body, err := c.ReceiveFrame()
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp := kmsg.NewPtrApiVersionsResponse()
+			if err := resp.ReadFrom(body[4:]); err != nil || body[3] != 9 || resp.ErrorCode != 35 || rows(resp) != "18:0-4" || len(body) != 4+2+4+6 {
+				t.Errorf("v%d: %x, %v", v, body, err)
+			}
+		}
+	})
+}

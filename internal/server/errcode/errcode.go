@@ -1,0 +1,240 @@
+// Package errcode defines the Kafka error codes that the broker returns, and maps the errors of
+// partitions, metadata and the group coordinator to codes and client-facing messages.
+//
+// Clients decide by the code whether to retry, so a code must never say "not stored" about a batch
+// whose outcome is unknown.
+package errcode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/fetch/session"
+)
+
+// code is a Kafka error code.
+type Code int16
+
+// The codes that this broker answers.
+const (
+	UnknownServerError         Code = -1
+	None                       Code = 0
+	OffsetOutOfRange           Code = 1
+	CorruptMessage             Code = 2
+	UnknownTopicOrPartition    Code = 3
+	LeaderNotAvailable         Code = 5
+	NotLeaderOrFollower        Code = 6
+	RequestTimedOut            Code = 7
+	MessageTooLarge            Code = 10
+	OffsetMetadataTooLarge     Code = 12
+	CoordinatorLoadInProgress  Code = 14
+	CoordinatorNotAvailable    Code = 15
+	NotCoordinator             Code = 16
+	InvalidTopic               Code = 17
+	NotEnoughReplicas          Code = 19
+	NotEnoughAfterAppend       Code = 20 // NOT_ENOUGH_REPLICAS_AFTER_APPEND
+	InvalidRequiredAcks        Code = 21
+	IllegalGeneration          Code = 22
+	InconsistentGroupProtocol  Code = 23
+	InvalidGroupID             Code = 24
+	UnknownMemberID            Code = 25
+	InvalidSessionTimeout      Code = 26
+	RebalanceInProgress        Code = 27
+	InvalidCommitOffsetSize    Code = 28
+	InvalidTimestamp           Code = 32
+	UnsupportedVersion         Code = 35
+	TopicAlreadyExists         Code = 36
+	InvalidPartitions          Code = 37
+	InvalidReplicationFactor   Code = 38
+	InvalidReplicaAssignment   Code = 39
+	InvalidConfig              Code = 40
+	NotController              Code = 41
+	InvalidRequest             Code = 42
+	OutOfOrderSequenceNumber   Code = 45
+	InvalidProducerEpoch       Code = 47
+	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+	StorageError               Code = 56
+	NonEmptyGroup              Code = 68
+	GroupIDNotFound            Code = 69
+	FetchSessionIDNotFound     Code = 70
+	InvalidFetchSessionEpoch   Code = 71
+	FencedLeaderEpoch          Code = 74
+	UnknownLeaderEpoch         Code = 75
+	UnsupportedCompressionType Code = 76
+	OffsetNotAvailable         Code = 78
+	MemberIDRequired           Code = 79
+	PreferredNotAvailable      Code = 80 // PREFERRED_LEADER_NOT_AVAILABLE
+	GroupMaxSizeReached        Code = 81
+	FencedInstanceID           Code = 82
+	ElectionNotNeeded          Code = 84
+	GroupSubscribedToTopic     Code = 86
+	InvalidRecord              Code = 87
+	UnknownTopicID             Code = 100
+	FetchSessionTopicIDError   Code = 106
+	MismatchedEndpointType     Code = 114
+	UnsupportedEndpointType    Code = 115
+)
+
+// errorCodes maps every error that the node and its partitions document. partition.ErrRefused and raftgroup.ErrStopped are
+// not in it: the code of a refusal is the decision's, and after a stop nothing may be answered.
+var errorCodes = []struct {
+	err  error
+	code Code
+}{
+	{raftgroup.ErrNotLeader, NotLeaderOrFollower},
+	{partition.ErrTooLarge, MessageTooLarge},
+	{partition.ErrTimestamp, InvalidTimestamp},
+	{raftgroup.ErrOffline, StorageError},
+	{partition.ErrCorrupt, StorageError},
+	{partition.ErrDiskFull, StorageError},
+	{partition.ErrTooManyProducers, NotEnoughReplicas},
+	{partition.ErrNotEnoughReplicas, NotEnoughReplicas},
+	{raftgroup.ErrLeadershipLost, NotEnoughAfterAppend},
+	{partition.ErrOutOfRange, OffsetOutOfRange},
+	{metadata.ErrInvalidName, InvalidTopic},
+	{metadata.ErrTopicExists, TopicAlreadyExists},
+	{metadata.ErrUnknownTopic, UnknownTopicOrPartition},
+	{metadata.ErrInvalidPartitions, InvalidPartitions},
+	{metadata.ErrInvalidReplication, InvalidReplicationFactor},
+	{metadata.ErrInvalidAssignment, InvalidReplicaAssignment},
+	{metadata.ErrInvalidSetting, InvalidConfig},
+	{session.ErrNotFound, FetchSessionIDNotFound},
+	{session.ErrEpoch, InvalidFetchSessionEpoch},
+	{session.ErrTopicID, FetchSessionTopicIDError},
+	{ErrNoLeader, LeaderNotAvailable},
+	{ErrElectionNotNeeded, ElectionNotNeeded},
+	{ErrPreferredNotAvailable, PreferredNotAvailable},
+	{coordinator.ErrLoading, CoordinatorLoadInProgress},
+	{coordinator.ErrNotCoordinator, NotCoordinator},
+	{controller.ErrOutcomeUnknown, RequestTimedOut},
+	{classic.ErrMetadataTooLarge, OffsetMetadataTooLarge},
+	{classic.ErrCommitTooLarge, InvalidCommitOffsetSize},
+	{classic.ErrIllegalGeneration, IllegalGeneration},
+	{classic.ErrInconsistentProtocol, InconsistentGroupProtocol},
+	{classic.ErrInvalidGroupID, InvalidGroupID},
+	{classic.ErrUnknownMember, UnknownMemberID},
+	{classic.ErrInvalidSessionTimeout, InvalidSessionTimeout},
+	{classic.ErrRebalanceInProgress, RebalanceInProgress},
+	{classic.ErrNonEmptyGroup, NonEmptyGroup},
+	{classic.ErrGroupNotFound, GroupIDNotFound},
+	{classic.ErrMemberIDRequired, MemberIDRequired},
+	{classic.ErrGroupFull, GroupMaxSizeReached},
+	{classic.ErrFencedInstance, FencedInstanceID},
+	{classic.ErrGroupSubscribed, GroupSubscribedToTopic},
+	{classic.ErrStateLimit, CoordinatorNotAvailable},
+	{context.DeadlineExceeded, RequestTimedOut},
+	{context.Canceled, RequestTimedOut},
+}
+
+// codeOf is the code of an error. It is false for one that is not in the table.
+func Of(err error) (Code, bool) {
+	for _, e := range errorCodes {
+		if errors.Is(err, e.err) {
+			return e.code, true
+		}
+	}
+	return UnknownServerError, false
+}
+
+// groupCode is the code of what a coordinator has answered.
+func OfGroup(err error) int16 {
+	if err == nil {
+		return int16(None)
+	}
+	c, _ := Of(err)
+	return int16(c)
+}
+
+// faultCode is the code of a batch that was refused before any decision about it.
+func OfFault(f batch.Fault) Code {
+	switch f.Class() {
+	case batch.ClassCorrupt:
+		return CorruptMessage
+	case batch.ClassTransactional:
+		return TransactionalIDNotAllowed
+	case batch.ClassTimestamp:
+		return InvalidTimestamp
+	default:
+		return InvalidRecord
+	}
+}
+
+// decisionCode is the code of a batch that the partition decided not to store.
+func ofDecision(v dedupe.Outcome) (Code, bool) {
+	switch v {
+	case dedupe.Fenced:
+		return InvalidProducerEpoch, true
+	case dedupe.OutOfOrder:
+		return OutOfOrderSequenceNumber, true
+	default:
+		return UnknownServerError, false
+	}
+}
+
+// ackCode is the code and the text of a partition's answer. It is false when nothing may be answered: whether the batch
+// is stored is not known then, and only a closed connection says so.
+func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
+	switch {
+	case ack.Err == nil:
+		return None, "", true
+	case errors.Is(ack.Err, partition.ErrRejected):
+		c, ok := ofDecision(ack.Decision.Outcome)
+		return c, decisionMessage(ack.Decision, h.Identity()), ok
+	case errors.Is(ack.Err, raftgroup.ErrStopped):
+		return UnknownServerError, "", false
+	case errors.Is(ack.Err, partition.ErrTooLarge):
+		return MessageTooLarge, fmt.Sprintf("%v, got %d: send smaller batches, or allow larger ones", ack.Err, h.Size), true
+	case errors.Is(ack.Err, partition.ErrDiskFull):
+		return StorageError, fmt.Sprintf("%v: nothing new is stored until there is room; delete records or topics, keep less (log.retention.*), or make the disk larger, and send this again", ack.Err), true
+	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
+		return NotEnoughAfterAppend, fmt.Sprintf("%v: it is not known whether it is stored, and sending it again finds out", ack.Err), true
+	default:
+		c, ok := Of(ack.Err)
+		return c, ack.Err.Error(), ok
+	}
+}
+
+// readCode is the code of a failed read, or of a failed change of the log start: retriable, whatever it was, but for an
+// offset that does not exist. Who was cut off, as a leader that was deposed is, cannot know what has become of a change;
+// the new leader makes it anew.
+func OfRead(err error) Code {
+	if errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrLeadershipLost) {
+		return NotLeaderOrFollower
+	}
+	if c, ok := Of(err); ok {
+		return c
+	}
+	return StorageError
+}
+
+// changeCode is the code of a change of the metadata that failed. When the node stops, or the metadata's leader was
+// deposed, it may be made nevertheless, which is what a timeout says.
+func OfChange(err error) Code {
+	if errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrLeadershipLost) {
+		return RequestTimedOut
+	}
+	code, _ := Of(err)
+	if code == NotLeaderOrFollower {
+		return NotController // the leader that is missing is the metadata's
+	}
+	return code
+}
+
+// The ways in which an election of the preferred leader can end without one.
+var (
+	// ErrNoLeader: the partition has no leader at the moment (Kafka code 5).
+	ErrNoLeader = errors.New("the partition has no leader at the moment")
+	// ErrElectionNotNeeded: the preferred leader leads already (Kafka code 84).
+	ErrElectionNotNeeded = errors.New("the preferred replica leads already")
+	// ErrPreferredNotAvailable: the preferred leader is not in sync, or its node is away (Kafka code 80).
+	ErrPreferredNotAvailable = errors.New("the preferred replica is not in sync")
+)

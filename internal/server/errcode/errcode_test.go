@@ -1,0 +1,243 @@
+package errcode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+var errDisk = errors.New("disk on fire")
+
+func TestCodesAreKafkas(t *testing.T) {
+	for code, name := range map[Code]string{
+		UnknownServerError: "UNKNOWN_SERVER_ERROR", OffsetOutOfRange: "OFFSET_OUT_OF_RANGE", CorruptMessage: "CORRUPT_MESSAGE",
+		UnknownTopicOrPartition: "UNKNOWN_TOPIC_OR_PARTITION", LeaderNotAvailable: "LEADER_NOT_AVAILABLE",
+		NotLeaderOrFollower: "NOT_LEADER_FOR_PARTITION", RequestTimedOut: "REQUEST_TIMED_OUT", MessageTooLarge: "MESSAGE_TOO_LARGE",
+		CoordinatorLoadInProgress: "COORDINATOR_LOAD_IN_PROGRESS", InvalidTopic: "INVALID_TOPIC_EXCEPTION",
+		NotEnoughReplicas: "NOT_ENOUGH_REPLICAS", NotEnoughAfterAppend: "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
+		PreferredNotAvailable: "PREFERRED_LEADER_NOT_AVAILABLE", ElectionNotNeeded: "ELECTION_NOT_NEEDED",
+		InvalidRequiredAcks: "INVALID_REQUIRED_ACKS", InvalidTimestamp: "INVALID_TIMESTAMP", UnsupportedVersion: "UNSUPPORTED_VERSION",
+		TopicAlreadyExists: "TOPIC_ALREADY_EXISTS", InvalidPartitions: "INVALID_PARTITIONS",
+		InvalidReplicationFactor: "INVALID_REPLICATION_FACTOR", InvalidReplicaAssignment: "INVALID_REPLICA_ASSIGNMENT",
+		InvalidConfig: "INVALID_CONFIG", NotController: "NOT_CONTROLLER", InvalidRequest: "INVALID_REQUEST",
+		OutOfOrderSequenceNumber: "OUT_OF_ORDER_SEQUENCE_NUMBER", InvalidProducerEpoch: "INVALID_PRODUCER_EPOCH",
+		TransactionalIDNotAllowed: "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", StorageError: "KAFKA_STORAGE_ERROR",
+		FetchSessionIDNotFound: "FETCH_SESSION_ID_NOT_FOUND", InvalidFetchSessionEpoch: "INVALID_FETCH_SESSION_EPOCH",
+		FetchSessionTopicIDError: "FETCH_SESSION_TOPIC_ID_ERROR", FencedLeaderEpoch: "FENCED_LEADER_EPOCH",
+		UnknownLeaderEpoch: "UNKNOWN_LEADER_EPOCH", UnsupportedCompressionType: "UNSUPPORTED_COMPRESSION_TYPE",
+		OffsetNotAvailable: "OFFSET_NOT_AVAILABLE", InvalidRecord: "INVALID_RECORD", UnknownTopicID: "UNKNOWN_TOPIC_ID",
+		MismatchedEndpointType: "MISMATCHED_ENDPOINT_TYPE", UnsupportedEndpointType: "UNSUPPORTED_ENDPOINT_TYPE",
+	} {
+		var e *kerr.Error
+		if !errors.As(kerr.ErrorForCode(int16(code)), &e) || e.Message != name {
+			t.Errorf("code %d is %v, want %s", code, e, name)
+		}
+	}
+}
+
+// declaredErrors finds the names of the exported sentinel errors of a package.
+func declaredErrors(t *testing.T, dir string) []string {
+	files, err := filepath.Glob(filepath.Join("../..", dir, "*.go"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no files in %s: %v", dir, err)
+	}
+	var names []string
+	for _, file := range files {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		parsed, err := parser.ParseFile(token.NewFileSet(), file, source, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, decl := range parsed.Decls {
+			if group, ok := decl.(*ast.GenDecl); ok && group.Tok == token.VAR {
+				for _, spec := range group.Specs {
+					for _, name := range spec.(*ast.ValueSpec).Names {
+						if strings.HasPrefix(name.Name, "Err") {
+							names = append(names, filepath.Base(dir)+"."+name.Name)
+						}
+					}
+				}
+			}
+		}
+	}
+	return names
+}
+
+// Every sentinel error of the packages below has its code, or its reason to have none.
+func TestEveryErrorHasACode(t *testing.T) {
+	const none = Code(-99)
+	table := map[string]struct {
+		err  error
+		code Code
+	}{
+		"raftgroup.ErrNotLeader":                {raftgroup.ErrNotLeader, 6},
+		"partition.ErrTooLarge":                 {partition.ErrTooLarge, 10},
+		"partition.ErrTimestamp":                {partition.ErrTimestamp, 32},
+		"raftgroup.ErrOffline":                  {raftgroup.ErrOffline, 56},
+		"partition.ErrCorrupt":                  {partition.ErrCorrupt, 56},
+		"partition.ErrDiskFull":                 {partition.ErrDiskFull, 56},
+		"partition.ErrTooManyProducers":         {partition.ErrTooManyProducers, 19},
+		"partition.ErrNotEnoughReplicas":        {partition.ErrNotEnoughReplicas, 19},
+		"raftgroup.ErrLeadershipLost":           {raftgroup.ErrLeadershipLost, 20},
+		"controller.ErrOutcomeUnknown":          {controller.ErrOutcomeUnknown, 7},
+		"partition.ErrOutOfRange":               {partition.ErrOutOfRange, 1},
+		"errcode.ErrNoLeader":                   {ErrNoLeader, 5},
+		"errcode.ErrElectionNotNeeded":          {ErrElectionNotNeeded, 84},
+		"errcode.ErrPreferredNotAvailable":      {ErrPreferredNotAvailable, 80},
+		"partition.ErrRejected":                 {partition.ErrRejected, none}, // the decision's
+		"raftgroup.ErrStopped":                  {raftgroup.ErrStopped, none},  // the connection is closed
+		"raftgroup.ErrNewerLog":                 {raftgroup.ErrNewerLog, none}, // ends the process
+		"metadata.ErrInvalidName":               {metadata.ErrInvalidName, 17},
+		"metadata.ErrTopicExists":               {metadata.ErrTopicExists, 36},
+		"metadata.ErrUnknownTopic":              {metadata.ErrUnknownTopic, 3},
+		"metadata.ErrInvalidPartitions":         {metadata.ErrInvalidPartitions, 37},
+		"metadata.ErrInvalidReplication":        {metadata.ErrInvalidReplication, 38},
+		"metadata.ErrInvalidAssignment":         {metadata.ErrInvalidAssignment, 39},
+		"metadata.ErrInvalidSetting":            {metadata.ErrInvalidSetting, 40},
+		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none}, // ends the process
+		"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},
+		"metadata.ErrInvalidNode":               {metadata.ErrInvalidNode, none},
+		"metadata.ErrInvalidCluster":            {metadata.ErrInvalidCluster, none},
+		"metadata.ErrClusterExists":             {metadata.ErrClusterExists, none},
+		"metadata.ErrNoCluster":                 {metadata.ErrNoCluster, none},
+		"metadata.ErrProducerIDBlocksExhausted": {metadata.ErrProducerIDBlocksExhausted, none},
+	}
+	declared := slices.Concat(
+		declaredErrors(t, "replication/raftgroup"), declaredErrors(t, "replication/partition"),
+		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server/errcode"))
+	slices.Sort(declared)
+	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
+		t.Errorf("declared are %v\nthe table of this test has %v", declared, listed)
+	}
+	for name, x := range table {
+		got, ok := Of(fmt.Errorf("wrapped: %w", x.err))
+		if x.code == none && (ok || got != UnknownServerError) || x.code != none && (!ok || got != x.code) {
+			t.Errorf("%s: code %d, %v; want %d", name, got, ok, x.code)
+		}
+	}
+	for _, err := range []error{context.DeadlineExceeded, context.Canceled} {
+		if got, _ := Of(err); got != RequestTimedOut {
+			t.Errorf("%v: %d", err, got)
+		}
+	}
+}
+
+// last fails when a value behind the last one that a test walks over has a name: then there is one more.
+func wantLastValue(t *testing.T, beyond fmt.Stringer) {
+	t.Helper()
+	defer func() {
+		if recover() == nil {
+			t.Errorf("there is another %T: %s", beyond, beyond)
+		}
+	}()
+	_ = beyond.String()
+}
+
+func TestEveryFaultHasACode(t *testing.T) {
+	wantLastValue(t, batch.FaultTimestampType+1)
+	for f := batch.FaultNone + 1; f <= batch.FaultTimestampType; f++ {
+		want := map[batch.FaultClass]Code{batch.ClassCorrupt: 2, batch.ClassInvalid: 87, batch.ClassTransactional: 53, batch.ClassTimestamp: 32}[f.Class()]
+		if got := OfFault(f); got != want || want == 0 {
+			t.Errorf("%s: code %d, want %d", f, got, want)
+		}
+		if text := FaultMessage(f, batch.Header{}, 1); !strings.HasPrefix(text, f.String()) || strings.Contains(text, "%!") {
+			t.Errorf("%s: text %q", f, text)
+		}
+	}
+}
+
+func TestEveryDecisionHasACodeAndAText(t *testing.T) {
+	wantLastValue(t, dedupe.OutOfOrder+1)
+	wantLastValue(t, dedupe.UnknownProducerNotFromZero+1)
+	for v := dedupe.Outcome(0); v <= dedupe.OutOfOrder; v++ {
+		want := map[dedupe.Outcome]Code{dedupe.Fenced: 47, dedupe.OutOfOrder: 45}[v]
+		got, ok := ofDecision(v)
+		if ok != (want != 0) || ok && got != want {
+			t.Errorf("%s: code %d, %v", v, got, ok)
+		}
+	}
+	seen := make(map[string]dedupe.Reason)
+	for r := dedupe.NoProducer; r <= dedupe.UnknownProducerNotFromZero; r++ {
+		text := decisionMessage(dedupe.Decision{Reason: r, Expected: 33, SeenEpoch: 55}, batch.Identity{ID: 11, Epoch: 22, First: 44, Last: 46})
+		if !strings.HasSuffix(text, "(producer 11, epoch 22)") || strings.Contains(text, "%!") {
+			t.Errorf("%s: %q", r, text)
+		}
+		if other, again := seen[text]; again {
+			t.Errorf("%s and %s have the same text", r, other)
+		}
+		seen[text] = r
+		want := "expected sequence 33, got 44"
+		if r == dedupe.OldEpoch {
+			want = "expected epoch 55 or a newer one, got 22"
+		}
+		if refused := r >= dedupe.OldEpoch; refused != strings.HasPrefix(text, want) {
+			t.Errorf("%s: %q does not begin with %q", r, text, want)
+		}
+	}
+}
+
+// No answer says "not stored" of a batch whose outcome is not known.
+func TestAckCodes(t *testing.T) {
+	for _, x := range []struct {
+		ack  partition.Ack
+		code Code
+		ok   bool
+	}{
+		{partition.Ack{}, 0, true},
+		{partition.Ack{Decision: dedupe.Decision{Outcome: dedupe.Duplicate}}, 0, true},
+		{partition.Ack{Err: raftgroup.ErrStopped}, -1, false},
+		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, errDisk)}, -1, false},
+		{partition.Ack{Err: errDisk}, -1, false},
+		{partition.Ack{Err: partition.ErrRejected}, -1, false}, // refused without a verdict
+		{partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
+		{partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
+		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrNotLeader, errDisk)}, 6, true},
+		{partition.Ack{Err: raftgroup.ErrOffline}, 56, true},
+		{partition.Ack{Err: fmt.Errorf("%w: 1 of 2", partition.ErrNotEnoughReplicas)}, 19, true},
+		{partition.Ack{Err: raftgroup.ErrLeadershipLost}, 20, true},
+		{partition.Ack{Err: fmt.Errorf("%w: no room", partition.ErrDiskFull)}, 56, true},
+		{partition.Ack{Err: fmt.Errorf("%w: 10 are remembered", partition.ErrTooManyProducers)}, 19, true},
+	} {
+		code, text, ok := OfAck(x.ack, batch.Header{})
+		if code != x.code || ok != x.ok || ok && (code == 0) != (text == "") {
+			t.Errorf("%+v: %d %q %v", x.ack, code, text, ok)
+		}
+	}
+}
+
+// No error that a partition documents becomes UNKNOWN_SERVER_ERROR in the answer of a produce or a read: clients give up on
+// it, and number what follows anew.
+func TestNoUnknownErrors(t *testing.T) {
+	for _, e := range errorCodes {
+		if c, text, ok := OfAck(partition.Ack{Err: fmt.Errorf("x: %w", e.err)}, batch.Header{}); !ok || c <= None || text == "" {
+			t.Errorf("%v: produce answers %d %q", e.err, c, text)
+		}
+		if c := OfRead(e.err); c <= None {
+			t.Errorf("%v: a read answers %d", e.err, c)
+		}
+	}
+}

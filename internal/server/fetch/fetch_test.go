@@ -1,0 +1,412 @@
+package fetch_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/fetch"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+func TestFetchEveryVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.TwoPartitions()
+		h := servertest.Start(t, request.Config{}, node)
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		for v := int16(4); v <= 17; v++ {
+			req := kafkatest.Fetch(v, 3, 3, 0)
+			unknown := kmsg.NewFetchRequestTopic()
+			unknown.Topic, unknown.TopicID = "u", kafkatest.TopicID("u")
+			unknown.Partitions = kafkatest.Fetch(v, 0).Topics[0].Partitions
+			req.Topics = append(req.Topics, unknown)
+			resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
+			code := 3
+			if v >= 13 {
+				code = 100
+			}
+			kafkatest.WantFetched(t, resp, fmt.Sprintf("0:0<9[3-5][6-8] 1:0<3 2:3 0:%d", code))
+			p := resp.Topics[0].Partitions[0]
+			if !bytes.Equal(p.RecordBatches, node.At("t", 0).Data[161:]) {
+				t.Errorf("v%d: the records are not those of the log", v)
+			}
+			if v >= 5 && (p.LogStartOffset != 0 || resp.Topics[0].Partitions[2].LogStartOffset != -1) {
+				t.Errorf("v%d: log start offset %d", v, p.LogStartOffset)
+			}
+			if v < 13 && resp.Topics[0].Topic != "t" || v >= 13 && resp.Topics[0].TopicID != kafkatest.TopicID("t") {
+				t.Errorf("v%d: topic %+v", v, resp.Topics[0])
+			}
+		}
+		h.WantNoLog()
+	})
+}
+
+func TestFetchLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := servertest.Start(t, request.Config{FetchBytesMax: 161 * 3}, fakenode.TwoPartitions())
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		for _, x := range []struct {
+			total, partition int32
+			offset           int64
+			want             string
+		}{
+			{1 << 20, 1 << 20, 0, "0:0<9[0-2][3-5][6-8] 1:0<3"}, // the broker's own limit
+			{1 << 20, 322, 0, "0:0<9[0-2][3-5] 1:0<3[0-2]"},
+			{1 << 20, 321, 0, "0:0<9[0-2] 1:0<3[0-2]"},
+			{1 << 20, 161, 1, "0:0<9[0-2] 1:0<3[0-2]"}, // from the middle of a batch
+			{321, 1 << 20, 0, "0:0<9[0-2] 1:0<3"},
+			{322, 161, 0, "0:0<9[0-2] 1:0<3[0-2]"},
+			{1 << 20, 100, 0, "0:0<9[0-2] 1:0<3"}, // the first batch, whatever the limits (KIP-74)
+			{0, 0, 4, "0:0<9[3-5] 1:0<3"},
+			{-1, -1, 4, "0:0<9[3-5] 1:0<3"},
+			{1 << 20, 0, 9, "0:0<9 1:0<3[0-2]"}, // the first that has data
+		} {
+			req := kafkatest.Fetch(11, x.offset, 0)
+			req.MaxBytes = x.total
+			for i := range req.Topics[0].Partitions {
+				req.Topics[0].Partitions[i].PartitionMaxBytes = x.partition
+			}
+			resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
+			if got := kafkatest.FormatFetch(t, resp); got != x.want {
+				t.Errorf("%+v: fetched %q", x, got)
+			}
+		}
+	})
+}
+
+// A client that says which epoch it has read last is told where the log has parted from that, at once and without records.
+func TestFetchDiverging(t *testing.T) {
+	node := fakenode.New()
+	node.AddTopic("t", 1)
+	p := node.At("t", 0)
+	for _, term := range []batch.Term{2, 2, 5} { // 0 to 5 in term 2, 6 to 8 in term 5
+		p.SetStatus(func(s *partition.Status) { s.Term = term })
+		p.Append(kafkatest.Plain(3, "x"))
+	}
+	p.SetStatus(func(s *partition.Status) { s.Term = 7 })
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for v := int16(12); v <= 17; v++ {
+			for _, x := range []struct {
+				from  int64
+				epoch int32
+				want  string
+			}{
+				{3, 2, "0:0<9[3-5][6-8]"}, {6, 2, "0:0<9[6-8]"}, {6, -1, "0:0<9[6-8]"}, {8, 5, "0:0<9[6-8]"},
+				{7, 2, "0:0<9 2@6"}, {7, 4, "0:0<9 2@6"}, {3, 4, "0:0<9 2@6"}, {9, 6, "0:0<9 5@9"}, {4, 8, "0:1"}, {4, 0, "0:0<9 0@0"},
+			} {
+				req := kafkatest.Fetch(v, x.from)
+				req.MaxWaitMillis = 60_000
+				req.Topics[0].Partitions[0].LastFetchedEpoch = x.epoch
+				begun := time.Now()
+				resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
+				got := kafkatest.FormatFetch(t, resp)
+				if d := resp.Topics[0].Partitions[0].DivergingEpoch; d.Epoch >= 0 {
+					got += fmt.Sprintf(" %d@%d", d.Epoch, d.EndOffset)
+				}
+				if got != x.want || time.Since(begun) > 0 {
+					t.Errorf("v%d %+v: %s after %v", v, x, got, time.Since(begun))
+				}
+			}
+		}
+	})
+}
+
+func TestFetchErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.TwoPartitions()
+		p := node.At("t", 0)
+		p.SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.Term = 3, 6, 3 })
+		h := servertest.Start(t, request.Config{}, node)
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		ask := func(change func(*kmsg.FetchRequest)) string {
+			req := kafkatest.Fetch(15, 3)
+			req.MaxWaitMillis = 60_000
+			change(req)
+			return kafkatest.FormatFetch(t, kafkatest.Ask[*kmsg.FetchResponse](c, req))
+		}
+		offset := func(n int64) func(*kmsg.FetchRequest) {
+			return func(r *kmsg.FetchRequest) { r.Topics[0].Partitions[0].FetchOffset = n }
+		}
+		epoch := func(n int32) func(*kmsg.FetchRequest) {
+			return func(r *kmsg.FetchRequest) { r.Topics[0].Partitions[0].CurrentLeaderEpoch = n }
+		}
+		began := time.Now()
+		for _, x := range []struct{ name, got, want string }{
+			{"below the start", ask(offset(2)), "0:1"},
+			{"negative", ask(offset(-1)), "0:1"},
+			{"above the end", ask(offset(10)), "0:1"},
+			{"epoch", ask(epoch(3)), "0:0<6[3-5]"},
+			{"older epoch", ask(epoch(2)), "0:74"},
+			{"newer epoch", ask(epoch(4)), "0:75"},
+			{"session goes on", ask(func(r *kmsg.FetchRequest) { r.SessionID, r.SessionEpoch = 8, 1 }), "error 70 session 0"},
+			{"session goes on without an id", ask(func(r *kmsg.FetchRequest) { r.SessionEpoch = 5 }), "error 70 session 0"},
+			{"session ends", ask(func(r *kmsg.FetchRequest) { r.SessionID = 8 }), "0:0<6[3-5]"},
+			{"follower", ask(func(r *kmsg.FetchRequest) { r.ReplicaState.ID = 2 }), "0:42"},
+			{"follower, old", ask(func(r *kmsg.FetchRequest) { r.Version, r.ReplicaID = 12, 2 }), "0:42"},
+			{"debugging consumer", ask(func(r *kmsg.FetchRequest) { r.Version, r.ReplicaID = 12, -2 }), "0:0<6[3-5]"},
+			{"no partitions", ask(func(r *kmsg.FetchRequest) { r.Topics[0].Partitions = nil }), ""},
+			{"no topics", ask(func(r *kmsg.FetchRequest) { r.Topics = nil }), ""},
+		} {
+			if x.got != x.want {
+				t.Errorf("%s: fetched %q, want %q", x.name, x.got, x.want)
+			}
+		}
+		// At the high watermark, below the end, there is nothing yet.
+		req := kafkatest.Fetch(15, 7)
+		kafkatest.WantFetched(t, kafkatest.RoundTrip(c, req), "0:0<6")
+		p.SetStatus(func(s *partition.Status) { s.Ready = false })
+		if got := ask(offset(3)); got != "0:6" {
+			t.Errorf("not ready: %q", got)
+		}
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("an error waited for data: %v", took)
+		}
+		h.WantNoLog()
+		p.SetStatus(func(s *partition.Status) { s.Ready = true })
+		for _, x := range []struct {
+			err  error
+			want string
+		}{{fakenode.ErrDisk, "0:56"}, {fakenode.ErrDisk, "0:56"}, {raftgroup.ErrNotLeader, "0:6"}, {raftgroup.ErrOffline, "0:56"}, {partition.ErrCorrupt, "0:56"}, {partition.ErrOutOfRange, "0:6"}, {raftgroup.ErrStopped, "0:6"}} {
+			p.Mu.Lock()
+			p.ReadErr = x.err
+			p.Mu.Unlock()
+			if got := ask(offset(3)); got != x.want {
+				t.Errorf("%v: %q", x.err, got)
+			}
+		}
+		// What the partition has told already is not told again, and the rest not again and again.
+		h.WantLog("topic=t", "partition=0", "offset=3", fakenode.ErrDisk.Error())
+	})
+}
+
+func TestLongPoll(t *testing.T) {
+	batch1 := kafkatest.Plain(3, strings.Repeat("n", 75)) // 161 bytes
+	for name, x := range map[string]struct {
+		min   int32
+		wait  int32
+		event func(*fakenode.Node)
+		took  time.Duration
+		want  string
+	}{
+		"data is there":           {1, 5000, nil, 0, ""},
+		"nothing comes":           {1, 5000, func(*fakenode.Node) {}, 5 * time.Second, "0:0<9 1:0<3"},
+		"no wait":                 {1, 0, func(*fakenode.Node) {}, 0, "0:0<9 1:0<3"},
+		"no minimum":              {0, 5000, func(*fakenode.Node) {}, 0, "0:0<9 1:0<3"},
+		"a commit":                {1, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<3"},
+		"a commit elsewhere":      {1, 5000, func(n *fakenode.Node) { n.At("t", 1).Append(batch1) }, time.Second, "0:0<9 1:0<6[3-5]"},
+		"too little":              {162, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
+		"enough of both":          {322, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1); n.At("t", 1).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<6[3-5]"},
+		"the minimum is too much": {1 << 30, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
+		"not ready any more": {1, 5000, func(n *fakenode.Node) { n.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false }) },
+			time.Second, "0:0<9 1:6"},
+		"a wait beyond reason": {1, 1<<31 - 1, func(*fakenode.Node) {}, fetch.FetchWaitMax, "0:0<9 1:0<3"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			node := fakenode.TwoPartitions()
+			h := servertest.Start(t, request.Config{}, node)
+			defer h.Stop()
+			c := h.Client()
+			defer c.Close()
+			req := kafkatest.Fetch(12, 9, 3)
+			if x.event == nil {
+				req.Topics[0].Partitions[0].FetchOffset = 8
+				x.want = "0:0<9[6-8] 1:0<3"
+			}
+			req.MinBytes, req.MaxWaitMillis = x.min, x.wait
+			began := time.Now()
+			c.Send(req)
+			if x.event != nil {
+				go func() {
+					time.Sleep(time.Second)
+					x.event(node)
+				}()
+			}
+			resp := c.Receive()
+			if took := time.Since(began); took != x.took {
+				t.Errorf("%s: took %v, want %v", name, took, x.took)
+			}
+			kafkatest.WantFetched(t, resp, x.want)
+			synctest.Wait()
+			if n := node.At("t", 0).Watchers() + node.At("t", 1).Watchers(); n != 0 {
+				t.Errorf("%s: %d watches are left", name, n)
+			}
+			time.Sleep(2 * time.Second)
+		})
+	}
+}
+
+// More than the response may have is not waited for.
+func TestLongPollForMoreThanFits(t *testing.T) {
+	servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		req := kafkatest.Fetch(12, 0)
+		req.MinBytes, req.MaxBytes, req.MaxWaitMillis = 5000, 161, 60_000
+		began := time.Now()
+		kafkatest.WantFetched(t, kafkatest.RoundTrip(c, req), "0:0<9[0-2]")
+		if took := time.Since(began); took > 0 {
+			t.Errorf("took %v", took)
+		}
+	})
+}
+
+// A fetch that waits holds what it needs for that, and no more: most hold nothing.
+func TestFetchesThatWaitHoldLittle(t *testing.T) {
+	for partitions, want := range map[int]int64{20: 0, 1000: 1001*fetch.FetchedBytes + 1 - request.UnmeteredBytes} {
+		servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+			req := kafkatest.Fetch(12, slices.Repeat([]int64{9}, partitions)...)
+			req.MaxWaitMillis = 5000
+			for i := range req.Topics[0].Partitions {
+				req.Topics[0].Partitions[i].Partition = 0
+			}
+			c.Send(req)
+			synctest.Wait()
+			if mem := h.Server.Budgets.Decoded.Reserved(); mem != want {
+				t.Errorf("%d partitions: %d bytes are lent, want %d", partitions, mem, want)
+			}
+			c.Receive()
+			synctest.Wait()
+			if mem := h.Server.Budgets.Decoded.Reserved(); mem != 0 {
+				t.Errorf("%d partitions: %d bytes are still lent", partitions, mem)
+			}
+		})
+	}
+}
+
+// A partition that a request names twice is watched once.
+func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.TwoPartitions()
+		h := servertest.Start(t, request.Config{}, node)
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		req := kafkatest.Fetch(12, 9, 9)
+		req.Topics[0].Partitions[1].Partition = 0
+		req.MaxWaitMillis = 10_000
+		c.Send(req)
+		synctest.Wait()
+		node.At("t", 0).Append(kafkatest.Plain(1, ""))
+		kafkatest.WantFetched(t, c.Receive(), "0:0<10[9-9] 0:0<10[9-9]")
+	})
+}
+
+// Clients that ask for much and do not read the answer hold a bounded amount of memory together; each gets something,
+// and when the answers are read there is room again.
+func TestAnswersThatAreNotReadHoldBoundedMemory(t *testing.T) {
+	const batchBytes, logBytes, bytesMax, clients = 32 << 10, 2 << 20, 3 << 20, 30
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.New()
+		node.AddTopic("t", 1)
+		one := kafkatest.Plain(1, strings.Repeat("x", batchBytes-batch.HeaderSize))
+		for range logBytes / batchBytes {
+			node.At("t", 0).Append(one)
+		}
+		h := servertest.Start(t, request.Config{}, node)
+		defer h.Stop()
+		h.Server.Budgets.Responses.SetLimit(bytesMax)
+		req := kafkatest.Fetch(12, 0)
+		req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = logBytes, logBytes
+		for range 2 {
+			var slow []*kafkatest.Client
+			for range clients {
+				c := h.Client()
+				defer c.Close()
+				c.Send(req)
+				synctest.Wait()
+				slow = append(slow, c)
+			}
+			total := 0
+			for i, c := range slow {
+				n := len(c.Receive().(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches)
+				if total += n; n < batchBytes || i == 0 && n < bytesMax/3 {
+					t.Errorf("answer %d has %d bytes", i, n)
+				}
+			}
+			if total > bytesMax+clients*request.UnmeteredBytes {
+				t.Errorf("%d clients hold %d bytes of answers that they do not read", clients, total)
+			}
+			synctest.Wait()
+		}
+	})
+}
+
+// OFFSET_OUT_OF_RANGE sends a consumer elsewhere, to where it skips or repeats records: only a leader that has confirmed
+// says it, and only of what is still so then.
+func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
+	for name, x := range map[string]struct {
+		confirm func(*fakenode.Partition) error
+		took    time.Duration
+		want    string
+	}{
+		"confirmed": {nil, 0, "0:1 1:0<3[0-2]"},
+		"deposed":   {func(*fakenode.Partition) error { return raftgroup.ErrNotLeader }, 0, "0:6 1:0<3[0-2]"},
+		"not known": {func(*fakenode.Partition) error { return nil }, request.ConfirmTimeout, "0:6 1:0<3[0-2]"},
+		"not so": {func(p *fakenode.Partition) error {
+			p.Append(kafkatest.Plain(3, ""))
+			return nil
+		}, 0, "0:6 1:0<3[0-2]"},
+		"offline now": {func(p *fakenode.Partition) error {
+			p.SetStatus(func(s *partition.Status) { s.Offline = fakenode.ErrDisk })
+			return nil
+		}, 0, "0:56 1:0<3[0-2]"},
+	} {
+		node := fakenode.TwoPartitions()
+		p := node.At("t", 0)
+		if x.confirm != nil {
+			p.ConfirmFunc = func(ctx context.Context) error {
+				if x.took > 0 {
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				return x.confirm(p)
+			}
+		}
+		servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+			began := time.Now()
+			req := kafkatest.Fetch(12, 10, 0)
+			req.MaxWaitMillis = 60_000
+			if got := kafkatest.FormatFetch(t, kafkatest.Ask[*kmsg.FetchResponse](c, req)); got != x.want {
+				t.Errorf("%s: %s, want %s", name, got, x.want)
+			}
+			if took := time.Since(began); took != x.took {
+				t.Errorf("%s: took %v", name, took)
+			}
+		})
+	}
+}
+
+// A fetch that waits began with one leader; when there was another one since, it ends, even if this node leads again.
+func TestNewTermEndsAWaitingFetch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.TwoPartitions()
+		h := servertest.Start(t, request.Config{}, node)
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		req := kafkatest.Fetch(12, 9, 3)
+		req.MaxWaitMillis = 60_000
+		c.Send(req)
+		synctest.Wait()
+		node.At("t", 0).SetStatus(func(s *partition.Status) { s.Term = 5 })
+		kafkatest.WantFetched(t, c.Receive(), "0:6 1:0<3")
+		kafkatest.WantFetched(t, kafkatest.RoundTrip(c, kafkatest.Fetch(12, 9, 3)), "0:0<9 1:0<3")
+	})
+}

@@ -1,0 +1,169 @@
+package fetch_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/fetch"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+func TestListOffsets(t *testing.T) {
+	node := fakenode.TwoPartitions()
+	node.At("t", 0).SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.NextOffset, s.Term = 3, 6, 9, 4 })
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		list := func(v int16, name string, partition int32, epoch int32, timestamp int64) string {
+			req := kmsg.NewPtrListOffsetsRequest()
+			req.Version = v
+			topic, p := kmsg.NewListOffsetsRequestTopic(), kmsg.NewListOffsetsRequestTopicPartition()
+			topic.Topic, p.Partition, p.Timestamp, p.CurrentLeaderEpoch, p.MaxNumOffsets = name, partition, timestamp, epoch, 10
+			topic.Partitions = append(topic.Partitions, p)
+			req.Topics = append(req.Topics, topic)
+			resp := kafkatest.Ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions[0]
+			if resp.Partition != partition || resp.Timestamp != -1 && v > 0 {
+				t.Errorf("v%d: %+v", v, resp)
+			}
+			if v == 0 {
+				return fmt.Sprintf("%d %v", resp.ErrorCode, resp.OldStyleOffsets)
+			}
+			return fmt.Sprintf("%d %d/%d", resp.ErrorCode, resp.Offset, resp.LeaderEpoch)
+		}
+		for v := int16(0); v <= 11; v++ {
+			want := func(code int, offset, epoch int) string {
+				switch {
+				case v == 0 && code == 0:
+					return fmt.Sprintf("0 [%d]", offset)
+				case v == 0:
+					return fmt.Sprintf("%d []", code)
+				case v < 4:
+					epoch = -1
+				}
+				return fmt.Sprintf("%d %d/%d", code, offset, epoch)
+			}
+			noTimes := 0
+			if v == 0 {
+				noTimes = 35
+			}
+			for _, x := range []struct {
+				name      string
+				partition int32
+				epoch     int32
+				timestamp int64
+				want      string
+			}{
+				{"t", 0, -1, -1, want(0, 6, 4)}, {"t", 0, -1, -2, want(0, 3, 4)}, {"t", 1, -1, -1, want(0, 3, 3)},
+				{"t", 0, -1, 1 << 40, want(noTimes, -1, -1)},
+				{"t", 2, -1, -1, want(3, -1, -1)}, {"t", -1, -1, -1, want(3, -1, -1)}, {"u", 0, -1, -1, want(3, -1, -1)},
+			} {
+				if got := list(v, x.name, x.partition, x.epoch, x.timestamp); got != x.want {
+					t.Errorf("v%d %+v: %s", v, x, got)
+				}
+			}
+			if v >= 4 {
+				if got := list(v, "t", 0, 3, -1) + " " + list(v, "t", 0, 5, -1) + " " + list(v, "t", 0, 4, -1); got != "74 -1/-1 75 -1/-1 0 6/4" {
+					t.Errorf("v%d: leader epochs: %s", v, got)
+				}
+			}
+			node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false })
+			code := 78
+			if v < 5 {
+				code = 5
+			}
+			if got := list(v, "t", 1, -1, -1); got != want(code, -1, -1) {
+				t.Errorf("v%d: not ready: %s", v, got)
+			}
+			node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = true })
+		}
+	})
+}
+
+// listed asks for the latest offset of the partitions of topic "t" from 0 to n-1.
+func latestOffsets(c *kafkatest.Client, version int16, n int) string {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Version = version
+	topic := kmsg.NewListOffsetsRequestTopic()
+	topic.Topic = "t"
+	for i := range n {
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = int32(i), fetch.TimestampLatest
+		topic.Partitions = append(topic.Partitions, p)
+	}
+	req.Topics = append(req.Topics, topic)
+	var s []string
+	for _, p := range kafkatest.Ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions {
+		s = append(s, fmt.Sprintf("%d:%d@%d", p.Partition, p.ErrorCode, p.Offset))
+	}
+	return strings.Join(s, " ")
+}
+
+// An offset is told by a leader that has confirmed that it leads; who cannot says so in time, and nobody waits for it
+// longer than that.
+func TestListOffsetsAreConfirmed(t *testing.T) {
+	node := fakenode.ThreeNodes()
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		if got := latestOffsets(c, 1, 5) + ", " + latestOffsets(c, 5, 5); got != "0:0@3 1:6@-1 2:6@-1 3:5@-1 4:5@-1, 0:0@3 1:6@-1 2:6@-1 3:78@-1 4:78@-1" {
+			t.Error(got)
+		}
+		p := node.At("t", 0)
+		confirm := func(f func(context.Context) error) {
+			p.Mu.Lock()
+			p.ConfirmFunc = f
+			p.Mu.Unlock()
+		}
+		// What is committed at the confirmation counts.
+		confirm(func(context.Context) error {
+			p.Append(kafkatest.Plain(2, ""))
+			return nil
+		})
+		if got := latestOffsets(c, 7, 1); got != "0:0@5" {
+			t.Error(got)
+		}
+		// It did not lead any more.
+		confirm(func(context.Context) error { return raftgroup.ErrNotLeader })
+		if got := latestOffsets(c, 7, 1); got != "0:78@-1" {
+			t.Error(got)
+		}
+		node.SetLeader("t", 0, 9, 9, 9)
+		if got := latestOffsets(c, 7, 1); got != "0:6@-1" {
+			t.Error(got)
+		}
+		// It leads again, in another term, than the client knows.
+		confirm(func(context.Context) error {
+			p.SetStatus(func(s *partition.Status) { s.Ready = false })
+			return nil
+		})
+		if got := latestOffsets(c, 7, 1); got != "0:6@-1" {
+			t.Error(got)
+		}
+	})
+}
+
+func TestOnePartitionThatCannotConfirm(t *testing.T) {
+	node := fakenode.New()
+	node.AddTopic("t", 200)
+	stuck := func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	node.At("t", 0).ConfirmFunc, node.At("t", 150).ConfirmFunc = stuck, stuck
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		began := time.Now()
+		got := latestOffsets(c, 7, 200)
+		if took := time.Since(began); took != request.ConfirmTimeout {
+			t.Errorf("took %v", took)
+		}
+		if strings.Count(got, ":0@0") != 198 || !strings.Contains(got, "150:78@-1") || !strings.HasPrefix(got, "0:78@-1") {
+			t.Error(got)
+		}
+	})
+}

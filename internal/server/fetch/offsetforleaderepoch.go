@@ -1,0 +1,84 @@
+package fetch
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// offsetForLeaderEpoch answers OffsetForLeaderEpoch (KIP-101, KIP-320), version 2 to 4: where the records of a leader epoch end. A
+// consumer that was further has read what no majority had, and goes back. So only a leader may say it that has confirmed that
+// it leads.
+func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeaderEpochRequest) error {
+	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
+	defer cancel()
+	find := h.Resolver(ctx)
+	const response, topic, partition = 16, 16, 24 // more than the fixed parts of each
+	size := response
+	var ends []epochEnd
+	for i := range req.Topics {
+		found := find.ByName(req.Topics[i].Topic)
+		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
+		for j := range req.Topics[i].Partitions {
+			ends = append(ends, epochEnd{topic: found, unconfirmed: found == nil && find.Unconfirmed, requested: &req.Topics[i].Partitions[j]})
+		}
+	}
+	request.Parallel(len(ends), func(i int) { ends[i].find(ctx, h) })
+	return c.Reply(size, func() kmsg.Response {
+		resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
+		resp.Topics = make([]kmsg.OffsetForLeaderEpochResponseTopic, len(req.Topics))
+		for i := range req.Topics {
+			topic := &resp.Topics[i]
+			topic.Topic = req.Topics[i].Topic
+			topic.Partitions = make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, len(req.Topics[i].Partitions))
+			for j := range topic.Partitions {
+				topic.Partitions[j] = ends[j].row()
+			}
+			ends = ends[len(topic.Partitions):]
+		}
+		return resp
+	})
+}
+
+// epochEnd is the end of a leader epoch of a partition.
+type epochEnd struct {
+	topic       *metadata.Topic // nil: it does not exist
+	unconfirmed bool            // the topic may exist
+	requested   *kmsg.OffsetForLeaderEpochRequestTopicPartition
+	code        errcode.Code
+	epoch       int32
+	offset      batch.Offset
+}
+
+func (e *epochEnd) find(ctx context.Context, h *Handler) {
+	if e.unconfirmed {
+		e.code = errcode.NotLeaderOrFollower
+		return
+	}
+	leader, _, code := h.LeaderPartition(e.topic, e.requested.Partition, e.requested.CurrentLeaderEpoch)
+	if code == errcode.None {
+		_, code = h.ConfirmLeader(ctx, leader, e.topic, e.requested.Partition, e.requested.CurrentLeaderEpoch)
+	}
+	if e.code = code; code != errcode.None {
+		return
+	}
+	var err error
+	if e.epoch, e.offset, err = leader.EpochEnd(e.requested.LeaderEpoch); err != nil {
+		h.LogStorageError("finding the end of a leader epoch failed", e.topic, e.requested.Partition, -1, err)
+		e.code = errcode.OfRead(err)
+	}
+}
+
+func (e *epochEnd) row() kmsg.OffsetForLeaderEpochResponseTopicPartition {
+	row := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
+	row.Partition, row.ErrorCode, row.LeaderEpoch, row.EndOffset = e.requested.Partition, int16(e.code), -1, -1
+	if e.code == errcode.None {
+		row.LeaderEpoch, row.EndOffset = e.epoch, int64(e.offset)
+	}
+	return row
+}

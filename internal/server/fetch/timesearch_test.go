@@ -1,0 +1,174 @@
+package fetch_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/fetch"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// offsetAt asks partition 0 of topic "t" for the offset at a timestamp: code:offset@time/epoch.
+func offsetAt(c *kafkatest.Client, version int16, timestamp int64) string {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Version = version
+	topic, p := kmsg.NewListOffsetsRequestTopic(), kmsg.NewListOffsetsRequestTopicPartition()
+	topic.Topic, p.Timestamp = "t", timestamp
+	topic.Partitions = append(topic.Partitions, p)
+	req.Topics = append(req.Topics, topic)
+	got := kafkatest.Ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions[0]
+	return fmt.Sprintf("%d:%d@%d/%d", got.ErrorCode, got.Offset, got.Timestamp, got.LeaderEpoch)
+}
+
+// timed are the timestamps of a log, by offset.
+type timestampLog []int64
+
+// first is the slow way: every record, one after the other.
+func (log timestampLog) first(start, end int, timestamp int64) string {
+	if timestamp == fetch.TimestampNewest {
+		for _, t := range log[start:end] {
+			timestamp = max(timestamp, t)
+		}
+	}
+	for offset := start; offset < end && timestamp >= 0; offset++ {
+		if log[offset] >= timestamp {
+			return fmt.Sprintf("0:%d@%d/3", offset, log[offset])
+		}
+	}
+	return "0:-1@-1/-1"
+}
+
+// Timestamps in any order, batches of any length and codec, a log start and a high watermark anywhere: what is found is what
+// the slow way finds.
+func TestSearchByTime(t *testing.T) {
+	for seed := range uint64(30) {
+		rng := rand.New(rand.NewPCG(seed, 5))
+		node := fakenode.New()
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		var log timestampLog
+		ends := []int{0} // of batches
+		for range 1 + rng.IntN(12) {
+			b := rawclient.Plain(make([][]byte, 1+rng.IntN(5))...)
+			for range b.Records {
+				b.Times = append(b.Times, max(int64(len(log))*rng.Int64N(3)+rng.Int64N(20)-10, -1))
+			}
+			log = append(log, b.Times...)
+			ends = append(ends, len(log))
+			p.Append(rawclient.Codecs[rng.IntN(len(rawclient.Codecs))].Compress(b.Bytes()))
+		}
+		end := ends[rng.IntN(len(ends))]
+		start := rng.IntN(end + 1)
+		p.SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark = batch.Offset(start), batch.Offset(end) })
+		servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+			for timestamp := int64(fetch.TimestampNewest); timestamp < 100; timestamp++ {
+				if timestamp == fetch.TimestampEarliest || timestamp == fetch.TimestampLatest {
+					continue
+				}
+				if got, want := offsetAt(c, 11, timestamp), log.first(start, end, timestamp); got != want {
+					t.Errorf("seed %d, time %d in %v from %d below %d: %s, want %s", seed, timestamp, log, start, end, got, want)
+				}
+			}
+		})
+	}
+}
+
+// Each special timestamp is answered from the version on that has it. Without tiered storage two of them are nowhere.
+func TestSpecialTimestamps(t *testing.T) {
+	node := fakenode.New()
+	node.AddTopic("t", 1)
+	b := rawclient.Plain(nil, nil, nil)
+	b.Times = []int64{5, 9, 7}
+	node.At("t", 0).Append(b.Bytes())
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for _, x := range []struct {
+			timestamp int64
+			since     int16
+			want      string
+		}{
+			{-1, 1, "0:3@-1"}, {-2, 1, "0:0@-1"}, {-3, 7, "0:1@9"}, {-4, 8, "0:0@-1"}, {-5, 9, "0:-1@-1"}, {-6, 11, "0:-1@-1"},
+			{-7, 12, ""}, {-1 << 63, 12, ""}, {0, 1, "0:0@5"}, {6, 1, "0:1@9"}, {10, 1, "0:-1@-1"}, {1<<63 - 1, 1, "0:-1@-1"},
+		} {
+			for v := int16(1); v <= 11; v++ {
+				want := x.want
+				if v < x.since {
+					want = "35:-1@-1"
+				}
+				if got := offsetAt(c, v, x.timestamp); !strings.HasPrefix(got, want+"/") {
+					t.Errorf("v%d, %d: %s, want %s", v, x.timestamp, got, want)
+				}
+			}
+		}
+	})
+}
+
+// What cannot be read is an error of this partition, and no other harm.
+func TestSearchInDamagedBatches(t *testing.T) {
+	broken := kafkatest.Plain(2, "")
+	broken[rawclient.BatchHeaderSize+3]++
+	for name, x := range map[string]struct {
+		stored []byte
+		err    error
+		want   string
+		logged bool
+	}{
+		"records that are none":       {kafkatest.Seal(broken), nil, "87:-1@-1/-1", true},
+		"a codec in name only":        {func() []byte { b := kafkatest.Plain(1, ""); b[22] = 4; return kafkatest.Seal(b) }(), nil, "87:-1@-1/-1", true},
+		"a bomb":                      {kafkatest.Zeros(kafkatest.Codec("gzip"), request.DecompressedBytesMax), nil, "87:-1@-1/-1", true},
+		"a disk that fails":           {kafkatest.Plain(1, ""), fakenode.ErrDisk, "56:-1@-1/-1", true},
+		"damage":                      {kafkatest.Plain(1, ""), partition.ErrCorrupt, "56:-1@-1/-1", false},
+		"a log start that has moved":  {kafkatest.Plain(1, ""), partition.ErrOutOfRange, "78:-1@-1/-1", false},
+		"a leader that was deposed":   {kafkatest.Plain(1, ""), raftgroup.ErrNotLeader, "78:-1@-1/-1", false},
+		"a partition that is stopped": {kafkatest.Plain(1, ""), raftgroup.ErrStopped, "78:-1@-1/-1", false},
+	} {
+		node := fakenode.New()
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Append(x.stored)
+		p.ReadErr = x.err
+		servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+			for _, timestamp := range []int64{fetch.TimestampNewest, 0} {
+				if got := offsetAt(c, 7, timestamp); got != x.want {
+					t.Errorf("%s, time %d: %s, want %s", name, timestamp, got, x.want)
+				}
+			}
+			if x.logged {
+				h.WantLog("search by time failed")
+			}
+		})
+	}
+}
+
+// A request can have each partition searched once.
+func TestSearchTwiceInOneRequest(t *testing.T) {
+	servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		req := kmsg.NewPtrListOffsetsRequest()
+		req.Version = 7
+		topic := kmsg.NewListOffsetsRequestTopic()
+		topic.Topic = "t"
+		for _, requested := range [][2]int64{{0, 0}, {1, 0}, {0, fetch.TimestampNewest}, {0, fetch.TimestampLatest}, {0, fetch.TimestampLatest}} {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition, p.Timestamp = int32(requested[0]), requested[1]
+			topic.Partitions = append(topic.Partitions, p)
+		}
+		req.Topics = append(req.Topics, topic)
+		var got []string
+		for _, p := range kafkatest.Ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions {
+			got = append(got, fmt.Sprintf("%d:%d@%d", p.Partition, p.ErrorCode, p.Offset))
+		}
+		if want := "0:0@0 1:0@0 0:42@-1 0:0@9 0:0@9"; strings.Join(got, " ") != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	})
+}

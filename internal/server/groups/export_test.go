@@ -1,0 +1,4 @@
+package groups
+
+// OrEmpty is exported for the tests in package groups_test.
+var OrEmpty = orEmpty

@@ -1,0 +1,74 @@
+package groups_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+func TestFindGroupCoordinator(t *testing.T) {
+	node := fakenode.New()
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for v := int16(0); v <= 6; v++ {
+			if a := kafkatest.FindCoordinator(c, v, "g"); a.ErrorCode != 0 || a.Key != "g" || a.NodeID != fakenode.ID || a.Host != "broker.example" || a.Port != 9092 {
+				t.Errorf("v%d: %+v", v, a)
+			}
+		}
+		if len(node.Created) != 1 {
+			t.Errorf("created are %+v", node.Created)
+		}
+		for i := range int32(5) {
+			node.SetLeader(metadata.OffsetsTopic, i, -1, 4)
+		}
+		for v := int16(0); v <= 6; v++ {
+			if a := kafkatest.FindCoordinator(c, v, "g"); a.ErrorCode != int16(errcode.CoordinatorNotAvailable) || a.NodeID != -1 {
+				t.Errorf("v%d without a leader: %+v", v, a)
+			}
+		}
+	})
+}
+
+// Whoever looks for a coordinator that there is not is told so for good.
+func TestFindNoCoordinator(t *testing.T) {
+	servertest.Run(t, request.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for v := int16(1); v <= 6; v++ { // version 0 is for groups
+			for kind, want := range map[int8]struct {
+				code int16
+				text string
+			}{1: {53, "no transactions: remove transactional.id"}, 2: {42, "type 2"}, -1: {42, "type -1"}} {
+				if kind == 1 && v > 3 { // the code with which Java shows the text
+					want.code = 35
+				}
+				req := kmsg.NewPtrFindCoordinatorRequest()
+				req.Version, req.CoordinatorType, req.CoordinatorKey, req.CoordinatorKeys = v, kind, "k", []string{"k", "l"}
+				resp := kafkatest.Ask[*kmsg.FindCoordinatorResponse](c, req)
+				rows := resp.Coordinators
+				if kind == 1 && v == 3 { // this node, which refuses what comes next
+					if here := h.Node.Brokers()[0]; resp.ErrorCode != 0 || resp.NodeID != here.ID || resp.Host != here.Host || resp.Port != here.Port {
+						t.Errorf("v3 of a transaction: %+v", resp)
+					}
+					continue
+				}
+				if v < 4 {
+					row := kmsg.FindCoordinatorResponseCoordinator{NodeID: resp.NodeID, Port: resp.Port, ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage}
+					rows = []kmsg.FindCoordinatorResponseCoordinator{row}
+				} else if len(rows) != 2 || rows[0].Key != "k" || rows[1].Key != "l" {
+					t.Errorf("v%d: %+v", v, rows)
+				}
+				for _, row := range rows {
+					if row.ErrorCode != want.code || row.NodeID != -1 || row.Port != -1 || !strings.Contains(*row.ErrorMessage, want.text) {
+						t.Errorf("v%d type %d: %+v", v, kind, row)
+					}
+				}
+			}
+		}
+	})
+}

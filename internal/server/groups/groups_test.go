@@ -1,0 +1,438 @@
+package groups_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/groups"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+// No list is given while some groups would be in nobody's: their partition is not taken over yet, or has no leader.
+func TestNoListWithoutCoordinator(t *testing.T) {
+	node := fakenode.New()
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		want := func(when string, want errcode.Code) {
+			synctest.Wait()
+			if got := kafkatest.Ask[*kmsg.ListGroupsResponse](c, kmsg.NewPtrListGroupsRequest()).ErrorCode; got != int16(want) {
+				t.Errorf("%s: code %d, want %d", when, got, want)
+			}
+		}
+		kafkatest.FindCoordinator(c, 4, "g")
+		want("not taken over", errcode.CoordinatorLoadInProgress)
+		h.Coordinator.Start()
+		defer h.Coordinator.Close()
+		want("loaded", errcode.None)
+		node.At(metadata.OffsetsTopic, 2).SetStatus(func(s *partition.Status) { s.Ready = false })
+		want("no leader", errcode.CoordinatorLoadInProgress)
+		node.SetLeader(metadata.OffsetsTopic, 2, 8, 4)
+		want("led elsewhere", errcode.None)
+	})
+}
+
+// joined has a member join a group of its own, and returns its answer to the last JoinGroup.
+func join(c *kafkatest.Client, version int16, group string, instance *string) *kmsg.JoinGroupResponse {
+	c.T.Helper()
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Version, req.Group, req.InstanceID = version, group, instance
+	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis, req.ProtocolType = 10_000, 10_000, "consumer"
+	for _, name := range []string{"range", "sticky"} {
+		req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: []byte("subscription " + name)})
+	}
+	a := kafkatest.Ask[*kmsg.JoinGroupResponse](c, req)
+	if again := version >= 4 && instance == nil; (a.ErrorCode == int16(errcode.MemberIDRequired)) != again {
+		c.T.Errorf("v%d: first answer %+v", version, a)
+	} else if again {
+		req.MemberID = a.MemberID
+		a = kafkatest.Ask[*kmsg.JoinGroupResponse](c, req)
+	}
+	return a
+}
+
+// A member joins, gets its assignment, lives, is described and leaves, by each version of each request.
+func TestGroupEveryVersion(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for v := int16(0); v <= 9; v++ {
+			group := fmt.Sprint("group ", v)
+			var instance *string
+			if v >= 5 && v%2 == 1 {
+				instance = kmsg.StringPtr("instance")
+			}
+			a := join(c, v, group, instance)
+			if a.ErrorCode != 0 || a.Generation != 1 || a.LeaderID != a.MemberID || !strings.HasPrefix(a.MemberID, "test-") && instance == nil ||
+				len(a.Members) != 1 || string(a.Members[0].ProtocolMetadata) != "subscription "+*a.Protocol || v >= 7 && *a.ProtocolType != "consumer" {
+				t.Fatalf("v%d: join: %+v", v, a)
+			}
+			sync := kmsg.NewPtrSyncGroupRequest()
+			sync.Version, sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = min(v, 5), group, a.MemberID, 1, instance
+			sync.ProtocolType, sync.Protocol = a.ProtocolType, a.Protocol
+			sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: a.MemberID, MemberAssignment: []byte("all of it")}}
+			if a := kafkatest.Ask[*kmsg.SyncGroupResponse](c, sync); a.ErrorCode != 0 || string(a.MemberAssignment) != "all of it" {
+				t.Fatalf("v%d: sync: %+v", v, a)
+			}
+			beat := kmsg.NewPtrHeartbeatRequest()
+			beat.Version, beat.Group, beat.MemberID, beat.Generation = min(v, 4), group, a.MemberID, 1
+			if a := kafkatest.Ask[*kmsg.HeartbeatResponse](c, beat); a.ErrorCode != 0 {
+				t.Errorf("v%d: heartbeat: %+v", v, a)
+			}
+			describe := kmsg.NewPtrDescribeGroupsRequest()
+			describe.Version, describe.Groups = min(v, 6), []string{group, group}
+			d := kafkatest.Ask[*kmsg.DescribeGroupsResponse](c, describe).Groups
+			if len(d) != 1 || d[0].State != "Stable" || d[0].Protocol != *a.Protocol || len(d[0].Members) != 1 || d[0].Members[0].ClientHost != "/pipe" ||
+				string(d[0].Members[0].MemberAssignment) != "all of it" {
+				t.Errorf("v%d: described as %+v", v, d)
+			}
+			leave := kmsg.NewPtrLeaveGroupRequest()
+			leave.Version, leave.Group, leave.MemberID = min(v, 5), group, a.MemberID
+			leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: "nobody"}, {MemberID: a.MemberID}}
+			l := kafkatest.Ask[*kmsg.LeaveGroupResponse](c, leave)
+			if l.ErrorCode != 0 || v >= 3 && (l.Members[0].ErrorCode != int16(errcode.UnknownMemberID) || l.Members[1].ErrorCode != 0) {
+				t.Errorf("v%d: leave: %+v", v, l)
+			}
+			if a := kafkatest.Ask[*kmsg.HeartbeatResponse](c, beat); a.ErrorCode != int16(errcode.UnknownMemberID) {
+				t.Errorf("v%d: heartbeat of who has left: %+v", v, a)
+			}
+		}
+	})
+}
+
+// Members that wait for the others of their group, for minutes, hold nothing that those need to come.
+func TestMembersThatWaitHoldNothing(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		wantNothingLent := func(what string) {
+			t.Helper()
+			synctest.Wait()
+			if mem := h.Server.Budgets.Decoded.Reserved(); mem != 0 {
+				t.Errorf("%s: %d bytes are lent", what, mem)
+			}
+		}
+		clients := []*kafkatest.Client{c, h.Client()}
+		defer clients[1].Close()
+		join := kmsg.NewPtrJoinGroupRequest()
+		join.Version, join.Group, join.SessionTimeoutMillis, join.ProtocolType = 3, "g", 10_000, "consumer"
+		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: make([]byte, 20_000)}}
+		for _, c := range clients {
+			c.Send(join)
+		}
+		wantNothingLent("while members join")
+		for _, c := range clients {
+			a := c.Receive().(*kmsg.JoinGroupResponse)
+			if a.MemberID == a.LeaderID {
+				continue
+			}
+			sync := kmsg.NewPtrSyncGroupRequest()
+			sync.Group, sync.MemberID, sync.Generation = "g", a.MemberID, a.Generation
+			sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberAssignment: make([]byte, 20_000)}}
+			c.Send(sync)
+			wantNothingLent("while a member waits for its assignment")
+		}
+	})
+}
+
+// offsetsOf asks for offsets of a group: of partitions of a topic, or with none of them all. It returns a line.
+func offsetsOf(c *kafkatest.Client, version int16, group, topic string, partitions ...int32) string {
+	c.T.Helper()
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Version, req.Group = version, group
+	g := kmsg.NewOffsetFetchRequestGroup()
+	if g.Group = group; partitions != nil {
+		g.Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, TopicID: kafkatest.TopicID(topic), Partitions: partitions}}
+		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: partitions}}
+	}
+	req.Groups = []kmsg.OffsetFetchRequestGroup{g}
+	resp := kafkatest.Ask[*kmsg.OffsetFetchResponse](c, req)
+	line := fmt.Sprint(resp.ErrorCode)
+	say := func(name string, p kmsg.OffsetFetchResponseGroupTopicPartition) {
+		line += fmt.Sprintf(" %s/%d:%d:%d:%q", name, p.Partition, p.ErrorCode, p.Offset, groups.OrEmpty(p.Metadata))
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			say(t.Topic, kmsg.OffsetFetchResponseGroupTopicPartition{Partition: p.Partition, ErrorCode: p.ErrorCode, Offset: p.Offset, Metadata: p.Metadata})
+		}
+	}
+	for _, g := range resp.Groups {
+		line = fmt.Sprint(g.ErrorCode)
+		for _, t := range g.Topics {
+			if t.Topic == "" { // it is named by its id
+				t.Topic = strings.TrimRight(string(t.TopicID[:15]), "\x00")
+			}
+			for _, p := range t.Partitions {
+				say(t.Topic, p)
+			}
+		}
+	}
+	return line
+}
+
+func TestOffsetsEveryVersion(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for v := int16(1); v <= 10; v++ {
+			group, unknown := fmt.Sprint("group ", v), errcode.UnknownTopicOrPartition
+			nothing := `0 nowhere/0:0:-1:""`
+			if v == 10 {
+				unknown, nothing = errcode.UnknownTopicID, `0 nowhere/0:100:-1:""`
+			}
+			if got := offsetsOf(c, v, group, "t", 0); got != `0 t/0:0:-1:""` {
+				t.Errorf("v%d: of an unknown group: %s", v, got)
+			}
+			want := []int16{int16(errcode.UnknownTopicOrPartition), 0, int16(errcode.UnknownTopicOrPartition), int16(unknown), int16(unknown), int16(unknown)}
+			if got := kafkatest.Commit(c, v, group, 40+int64(v), -1, 1, 2); !slices.Equal(got, want) {
+				t.Errorf("v%d: codes %v, want %v", v, got, want)
+			}
+			committed := fmt.Sprintf(`t/1:0:%d:"note"`, 40+v)
+			if got := offsetsOf(c, v, group, "t", 0, 1); got != `0 t/0:0:-1:"" `+committed {
+				t.Errorf("v%d: %s", v, got)
+			}
+			if got := offsetsOf(c, v, group, "nowhere", 0); got != nothing {
+				t.Errorf("v%d: of an unknown topic: %s", v, got)
+			}
+			if got := offsetsOf(c, v, group, ""); v >= 2 && got != "0 "+committed {
+				t.Errorf("v%d: all: %s", v, got)
+			}
+		}
+	})
+}
+
+// What was committed for a topic that is deleted is gone, also when there is another one of that name. A node that may be behind
+// does not say so.
+func TestOffsetsOfDeletedTopics(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		if codes := kafkatest.Commit(c, 8, "g", 5, 0); codes[0] != 0 {
+			t.Fatal(codes)
+		}
+		h.Node.Mu.Lock()
+		h.Node.Apply(&metadata.DeleteTopic{Name: "t", ID: kafkatest.TopicID("t")})
+		h.Node.RefreshFunc = func() error { return raftgroup.ErrNotLeader }
+		h.Node.Mu.Unlock()
+		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
+			t.Errorf("while nobody knows: %s", got)
+		}
+		h.Node.Mu.Lock()
+		h.Node.RefreshFunc = nil
+		h.Node.Mu.Unlock()
+		for _, when := range []string{"deleted", "made anew"} {
+			if got, all := offsetsOf(c, 8, "g", "t", 0), offsetsOf(c, 8, "g", ""); got != `0 t/0:0:-1:""` || all != "0" {
+				t.Errorf("%s: %s, all: %s", when, got, all)
+			}
+			if when == "deleted" {
+				h.Node.Mu.Lock()
+				h.Node.Apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakenode.ID}}})
+				h.Node.Mu.Unlock()
+			}
+		}
+	})
+}
+
+// A request for several groups takes a while: what a later one has committed for a topic that was made meanwhile is there.
+func TestOffsetsOfTopicMadeMeanwhile(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		if codes := kafkatest.Commit(c, 8, "a", 5, 0); codes[0] != 0 {
+			t.Fatal(codes)
+		}
+		refreshes := 0
+		h.Node.Mu.Lock()
+		h.Node.Apply(&metadata.DeleteTopic{Name: "t", ID: kafkatest.TopicID("t")})
+		h.Node.RefreshFunc = func() error {
+			h.Node.Mu.Lock()
+			defer h.Node.Mu.Unlock()
+			if refreshes++; refreshes == 2 {
+				h.Node.Apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakenode.ID}}})
+			}
+			return nil
+		}
+		h.Node.Mu.Unlock()
+		if _, err := h.Coordinator.Commit(coordinator.Caller{}, classic.Membership{Group: "b", Generation: -1}, []classic.Commit{{
+			Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: metadata.ID{77}, Offset: 9},
+		}}); err != nil {
+			t.Fatal(err)
+		}
+		req := kmsg.NewPtrOffsetFetchRequest()
+		req.Version, req.Groups = 8, []kmsg.OffsetFetchRequestGroup{{Group: "a"}, {Group: "b"}}
+		for _, g := range kafkatest.Ask[*kmsg.OffsetFetchResponse](c, req).Groups {
+			if want := int(g.Group[0] - 'a'); g.ErrorCode != 0 || len(g.Topics) != want {
+				t.Errorf("%+v", g)
+			}
+		}
+	})
+}
+
+// Groups are listed by state and type, described when there are none, and deleted with their offsets.
+func TestGroupsAdministered(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		kafkatest.Commit(c, 8, "empty", 5, 0, 1)
+		join(c, 9, "busy", nil)
+		list := func(version int16, states, types []string) (names []string) {
+			req := kmsg.NewPtrListGroupsRequest()
+			req.Version, req.StatesFilter, req.TypesFilter = version, states, types
+			for _, g := range kafkatest.Ask[*kmsg.ListGroupsResponse](c, req).Groups {
+				names = append(names, g.Group+g.GroupState+g.GroupType)
+			}
+			slices.Sort(names)
+			return names
+		}
+		for v := int16(0); v <= 5; v++ {
+			want := []string{"busy", "empty"}
+			if v == 4 {
+				want = []string{"busyCompletingRebalance", "emptyEmpty"}
+			} else if v == 5 {
+				want = []string{"busyCompletingRebalanceclassic", "emptyEmptyclassic"}
+			}
+			if got := list(v, nil, nil); !slices.Equal(got, want) {
+				t.Errorf("v%d: %v", v, got)
+			}
+		}
+		if got := list(5, []string{"empty"}, []string{"Classic"}); len(got) != 1 {
+			t.Errorf("the empty ones are %v", got)
+		}
+		if got := list(5, nil, []string{"consumer"}); len(got) != 0 {
+			t.Errorf("of another type are %v", got)
+		}
+		for v := int16(0); v <= 6; v++ {
+			req := kmsg.NewPtrDescribeGroupsRequest()
+			req.Version, req.Groups = v, []string{"none"}
+			if g := kafkatest.Ask[*kmsg.DescribeGroupsResponse](c, req).Groups[0]; g.State != "Dead" || (g.ErrorCode == int16(errcode.GroupIDNotFound)) != (v == 6) {
+				t.Errorf("v%d: %+v", v, g)
+			}
+		}
+		offsets := kmsg.NewPtrOffsetDeleteRequest()
+		offsets.Group = "empty"
+		offsets.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 1}}}}
+		if a := kafkatest.Ask[*kmsg.OffsetDeleteResponse](c, offsets); a.ErrorCode != 0 || a.Topics[0].Partitions[0] != (kmsg.OffsetDeleteResponseTopicPartition{Partition: 1}) {
+			t.Errorf("%+v", a)
+		}
+		if got := offsetsOf(c, 8, "empty", ""); got != `0 t/0:0:5:"note"` {
+			t.Errorf("after one is deleted: %s", got)
+		}
+		offsets.Group = "none"
+		if a := kafkatest.Ask[*kmsg.OffsetDeleteResponse](c, offsets); a.ErrorCode != int16(errcode.GroupIDNotFound) {
+			t.Errorf("%+v", a)
+		}
+		for v := int16(0); v <= 3; v++ {
+			kafkatest.Commit(c, 8, "empty", 5, 0)
+			req := kmsg.NewPtrDeleteGroupsRequest()
+			req.Version, req.Groups = v, []string{"empty", "busy", "none"}
+			var codes []int16
+			for _, g := range kafkatest.Ask[*kmsg.DeleteGroupsResponse](c, req).Groups {
+				codes = append(codes, g.ErrorCode)
+			}
+			if !slices.Equal(codes, []int16{0, int16(errcode.NonEmptyGroup), int16(errcode.GroupIDNotFound)}) {
+				t.Errorf("v%d: %v", v, codes)
+			}
+		}
+	})
+}
+
+// Who waits for the rest of a group is told to look for another coordinator when the server stops, and so is everybody whose
+// coordinator is none.
+func TestGroupsWithoutCoordinator(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for i := range int32(5) {
+			h.Node.At(metadata.OffsetsTopic, i).SetStatus(func(s *partition.Status) { s.Ready = false })
+		}
+		synctest.Wait()
+		for v := int16(1); v <= 10; v++ {
+			if codes := kafkatest.Commit(c, v, "g", 5, 0); codes[0] != int16(errcode.NotCoordinator) {
+				t.Errorf("v%d: commit: %v", v, codes)
+			}
+			want := "16"
+			if v == 1 { // there is no other place for it
+				want = `0 t/0:16:-1:""`
+			}
+			if got := offsetsOf(c, v, "g", "t", 0); got != want {
+				t.Errorf("v%d: fetch: %s", v, got)
+			}
+		}
+		h.Node.At(metadata.OffsetsTopic, 0).SetStatus(func(s *partition.Status) { s.Ready, s.Term = true, 9 })
+		h.Node.AddTopic("v", 1) // the node hears of changes by this
+		synctest.Wait()
+		other := h.Client()
+		defer other.Close()
+		req := kmsg.NewPtrJoinGroupRequest()
+		req.Group, req.SessionTimeoutMillis, req.RebalanceTimeoutMillis, req.ProtocolType = "d", 10_000, 10_000, "consumer"
+		req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+		req.InstanceID = kmsg.StringPtr("instance")
+		req.Version = 5
+		answered := make(chan kmsg.Response, 1)
+		go func() { answered <- kafkatest.Ask[kmsg.Response](other, req) }()
+		synctest.Wait()
+		if len(answered) > 0 {
+			t.Fatalf("a join does not wait: %+v", <-answered)
+		}
+		h.Cancel()
+		if a := (<-answered).(*kmsg.JoinGroupResponse); a.ErrorCode != int16(errcode.NotCoordinator) {
+			t.Errorf("join when the server stops: %+v", a)
+		}
+	})
+}
+
+// While groups are loaded members are told what makes them go on, and not give up.
+func TestGroupsAreLoaded(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		kafkatest.Commit(c, 8, "d", 5, 0) // it is in partition 0
+		p := h.Node.At(metadata.OffsetsTopic, 0)
+		p.Mu.Lock()
+		p.ReadErr = fakenode.ErrDisk
+		p.Mu.Unlock()
+		p.SetStatus(func(s *partition.Status) { s.Term++ })
+		h.Node.AddTopic("v", 1) // the node hears of changes by this
+		synctest.Wait()
+		beat, sync := kmsg.NewPtrHeartbeatRequest(), kmsg.NewPtrSyncGroupRequest()
+		beat.Group, sync.Group = "d", "d"
+		if a := kafkatest.Ask[*kmsg.HeartbeatResponse](c, beat); a.ErrorCode != 0 {
+			t.Errorf("heartbeat: code %d", a.ErrorCode)
+		}
+		if a := kafkatest.Ask[*kmsg.SyncGroupResponse](c, sync); a.ErrorCode != int16(errcode.RebalanceInProgress) {
+			t.Errorf("sync: code %d", a.ErrorCode)
+		}
+		if codes := kafkatest.Commit(c, 8, "d", 5, 0); codes[0] != int16(errcode.CoordinatorLoadInProgress) {
+			t.Errorf("commit: %v", codes)
+		}
+		h.WantLog("read from the log anew", fakenode.ErrDisk.Error())
+	})
+}
+
+// Clients read the topic of the groups, and do nothing else to it.
+func TestInternalTopic(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		meta1 := kafkatest.Ask[*kmsg.MetadataResponse](c, kafkatest.Metadata(9, metadata.OffsetsTopic, "t"))
+		if !meta1.Topics[0].IsInternal || meta1.Topics[1].IsInternal {
+			t.Errorf("metadata: %+v", meta1.Topics)
+		}
+		a := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.Produce(9, -1, map[string][][]byte{metadata.OffsetsTopic: {kafkatest.Plain(1, "x")}}))
+		if code := a.Topics[0].Partitions[0].ErrorCode; code != int16(errcode.InvalidTopic) {
+			t.Errorf("produce: code %d", code)
+		}
+		trim := kmsg.NewPtrDeleteRecordsRequest()
+		trim.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: metadata.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
+		if code := kafkatest.Ask[*kmsg.DeleteRecordsResponse](c, trim).Topics[0].Partitions[0].ErrorCode; code != int16(errcode.InvalidTopic) {
+			t.Errorf("delete records: code %d", code)
+		}
+		grow := kmsg.NewPtrCreatePartitionsRequest()
+		grow.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: metadata.OffsetsTopic, Count: 100}}
+		if code := kafkatest.Ask[*kmsg.CreatePartitionsResponse](c, grow).Topics[0].ErrorCode; code != int16(errcode.InvalidTopic) {
+			t.Errorf("create partitions: code %d", code)
+		}
+		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
+		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: metadata.OffsetsTopic}}
+		for name, want := range map[string]errcode.Code{"retention.ms": errcode.InvalidConfig, "retention.bytes": errcode.InvalidConfig, "segment.bytes": errcode.None} {
+			alter.Resources[0].Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: kmsg.StringPtr("1000000")}}
+			if got := kafkatest.Ask[*kmsg.IncrementalAlterConfigsResponse](c, alter).Resources[0].ErrorCode; got != int16(want) {
+				t.Errorf("set %s: code %d, want %d", name, got, want)
+			}
+		}
+	})
+}

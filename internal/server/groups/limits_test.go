@@ -1,0 +1,95 @@
+package groups_test
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+// Ten thousand members, each on its connection, become one group and get their assignments. Another group commits meanwhile.
+func TestTenThousandMembers(t *testing.T) {
+	node := fakenode.New()
+	node.AddTopic("t", 1)
+	servertest.RunWithCoordinator(t, request.Config{MaxConnections: 10_001}, node, func(t *testing.T, h *servertest.Harness, other *kafkatest.Client) {
+		members := make([]*kafkatest.Client, 10_000)
+		for i := range members {
+			members[i] = h.Client()
+			defer members[i].Close()
+			members[i].Send(&kmsg.JoinGroupRequest{
+				Version: 3, Group: "crowd", SessionTimeoutMillis: 10_000, RebalanceTimeoutMillis: 10_000, ProtocolType: "consumer",
+				Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: make([]byte, 100)}},
+			})
+		}
+		if codes := kafkatest.Commit(other, 8, "other", 1, 0); codes[0] != 0 {
+			t.Errorf("another group commits: %v", codes)
+		}
+		share := func(id string) []byte { return []byte(strings.Repeat(id, 5)) }
+		ids := make([]string, len(members))
+		for i, m := range members {
+			a := m.Receive().(*kmsg.JoinGroupResponse)
+			if ids[i] = a.MemberID; a.ErrorCode != 0 || a.Generation != 1 {
+				t.Fatalf("member %d joins: code %d, generation %d", i, a.ErrorCode, a.Generation)
+			}
+			sync := &kmsg.SyncGroupRequest{Version: 5, Group: "crowd", MemberID: a.MemberID, Generation: 1}
+			for _, m := range a.Members {
+				sync.GroupAssignment = append(sync.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m.MemberID, MemberAssignment: share(m.MemberID)})
+			}
+			m.Send(sync)
+		}
+		for i, m := range members {
+			if a := m.Receive().(*kmsg.SyncGroupResponse); a.ErrorCode != 0 || !slices.Equal(a.MemberAssignment, share(ids[i])) {
+				t.Fatalf("member %d syncs: %+v", i, a)
+			}
+		}
+	})
+}
+
+// Neither the log nor an answer becomes a thousand times the request.
+func TestOffsetsAreNotMultiplied(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		again := make([]int32, 5000)
+		if codes := kafkatest.Commit(c, 8, strings.Repeat("g", 16_000), 1, again...); codes[0] != int16(errcode.InvalidCommitOffsetSize) {
+			t.Errorf("a commit of 80 MB: code %d", codes[0])
+		}
+		kafkatest.Commit(c, 8, "g", 1, 0)
+		for v := int16(1); v <= 10; v++ {
+			if got, want := offsetsOf(c, v, "g", "t", again...), offsetsOf(c, v, "g", "t", 0); got != want {
+				t.Errorf("v%d: %.100s, want %s", v, got, want)
+			}
+		}
+	})
+}
+
+// Large assignments that are announced and never come keep no other request waiting.
+func TestAnnouncedAssignmentsHoldNobodyUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := servertest.Start(t, request.Config{}, fakenode.TwoPartitions())
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		head := kafkatest.Frame(kmsg.NewPtrSyncGroupRequest(), 1)[:wire.LengthSize+wire.PrefixSize]
+		binary.BigEndian.PutUint32(head, 5<<20)
+		for range 40 {
+			liar := h.Client()
+			defer liar.Close()
+			liar.Raw <- head
+		}
+		synctest.Wait()
+		begun := time.Now()
+		if kafkatest.Commit(c, 8, "g", 1, make([]int32, 5000)...); time.Since(begun) > 0 {
+			t.Errorf("a large commit has waited for %v", time.Since(begun))
+		}
+	})
+}

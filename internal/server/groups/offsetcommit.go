@@ -1,0 +1,74 @@
+package groups
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// offsetCommit answers OffsetCommit, version 1 to 10: partitions that do not exist have an error of their own, and the others are
+// committed together. The retention time of versions 2 to 4 is passed over, as in Kafka.
+func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) error {
+	find := h.ConfirmedResolver(c.Ctx)
+	const response, topic, partition = 16, 32, 16 // more than the fixed parts of each
+	size := response
+	resp := kmsg.NewPtrOffsetCommitResponse()
+	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
+	var offsets []classic.Commit
+	var rows []*kmsg.OffsetCommitResponseTopicPartition // one for each of offsets
+	for i := range req.Topics {
+		requested, out := &req.Topics[i], &resp.Topics[i]
+		known, missing := resolveOffsetTopic(&find, c.Version(), requested.Topic, requested.TopicID)
+		out.Topic, out.TopicID = requested.Topic, requested.TopicID
+		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(requested.Partitions))
+		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
+		for j, p := range requested.Partitions {
+			row := &out.Partitions[j]
+			row.Partition = p.Partition
+			switch {
+			case missing != errcode.None:
+				row.ErrorCode = int16(missing)
+			case p.Partition < 0 || int(p.Partition) >= len(known.Partitions):
+				row.ErrorCode = int16(errcode.UnknownTopicOrPartition)
+			default:
+				rows = append(rows, row)
+				offsets = append(offsets, classic.Commit{
+					Partition: classic.Partition{Topic: known.Name, Index: p.Partition},
+					Offset:    classic.Offset{TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata)},
+				})
+			}
+		}
+	}
+	if len(offsets) > 0 {
+		errs, err := h.coordinator.Commit(callerOf(c), classic.Membership{
+			Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
+		}, offsets)
+		for i, row := range rows {
+			if row.ErrorCode = errcode.OfGroup(err); err == nil {
+				row.ErrorCode = errcode.OfGroup(errs[i])
+			}
+		}
+	}
+	return c.Reply(size, func() kmsg.Response { return resp })
+}
+
+// topicIDOffsetsMin is the first version of OffsetCommit and OffsetFetch that names topics by their ids (KIP-848).
+const topicIDOffsetsMin = 10
+
+// committed finds a topic that an offset is committed for, or the code for one that is not there. A node
+// that cannot confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
+func resolveOffsetTopic(f *request.TopicResolver, version int16, name string, id [16]byte) (*metadata.Topic, errcode.Code) {
+	if version >= topicIDOffsetsMin {
+		if topic := f.ByID(id); topic != nil {
+			return topic, errcode.None
+		}
+		return nil, f.NotFoundCode(errcode.UnknownTopicID, errcode.NotCoordinator)
+	}
+	if topic := f.ByName(name); topic != nil {
+		return topic, errcode.None
+	}
+	return nil, f.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator)
+}

@@ -1,0 +1,47 @@
+package request
+
+import (
+	"sync"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// Many connections at once get the same answers as one, and none waits for ever.
+func TestInflatersAreShared(t *testing.T) {
+	f := newDecompressors()
+	var group sync.WaitGroup
+	for i := range 16 {
+		group.Go(func() {
+			codec := rawclient.Codecs[1+i%5]
+			for size := range 20 {
+				raw := kafkatest.Zeros(codec, size*i*1000)
+				h, _ := batch.ParseHeader(raw)
+				if err := f.Decompress(raw, h, func(plain []byte) error {
+					if len(plain) < size*i*1000 {
+						t.Errorf("%s: %d bytes", codec.Name, len(plain))
+					}
+					return nil
+				}); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	group.Wait()
+}
+
+func TestLookInsideAllocatesNothing(t *testing.T) {
+	var s Env
+	raw := kafkatest.Plain(100, "x")
+	h, _ := batch.ParseHeader(raw)
+	if n := testing.AllocsPerRun(10, func() {
+		if _, _, err := s.ValidateRecords(raw, h); err != nil {
+			t.Fatal(err)
+		}
+	}); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

@@ -1,0 +1,39 @@
+package fakenode
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// groupsNode is how a coordinator sees the node.
+type coordinatorNode struct {
+	request.Node
+	changed func() <-chan struct{}
+}
+
+func (coordinatorNode) ClusterTime() time.Time { return time.Now() }
+
+func (coordinatorNode) OffsetExpiryCutoff(context.Context) (time.Time, error) {
+	return time.Now().Add(-time.Hour), nil
+}
+
+func (n coordinatorNode) Changed() <-chan struct{} { return n.changed() }
+
+func (n coordinatorNode) Partition(topic [16]byte, index int32) (coordinator.Partition, bool) {
+	return n.Node.Partition(topic, index)
+}
+
+// NewCoordinator returns a group coordinator on node. It is not started.
+func NewCoordinator(node *Node, log *slog.Logger) *coordinator.Coordinator {
+	settings := classic.Settings{
+		SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 10_000, OffsetMetadataMax: 4096,
+		OffsetsRetention: 3600_000,
+	}
+	return coordinator.New(coordinator.Config{Groups: settings, SweepInterval: time.Minute}, coordinatorNode{node, node.Changed}, rand.Reader, log, time.Now)
+}

@@ -1,0 +1,312 @@
+// Package fakenode is an in-memory request.Node for testing the Kafka server.
+//
+// Tests inject errors and delays through exported fields. While a server is running, a test must
+// hold Mu to access a field that a request in flight may use.
+package fakenode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+)
+
+const ID = 7
+
+// Key identifies a partition.
+type Key struct {
+	Topic [16]byte
+	Index int32
+}
+
+// fakeNode is a node whose topics come into being at once.
+type Node struct {
+	Mu            sync.Mutex
+	state         *metadata.State
+	Partitions    map[Key]*Partition
+	nextID        batch.ProducerID
+	ProducerIDErr error
+	RefreshFunc   func() error // when set, Refresh is this, without the lock
+	Refreshes     int
+	CreateErr     error
+	CreateGate    chan struct{} // when set, CreateTopic waits for it, or for its context
+	Created       []request.NewTopic
+	leaders       map[Key]request.Leadership // of partitions that are led elsewhere, or not at all
+	ElectFunc     func(topic string, index int32) error
+	Elected       []string
+	Down          map[int32]bool
+	DeleteErr     error
+	FenceErr      error
+	ChangeErr     error
+	changed       chan struct{}
+	DeleteGates   map[string]chan struct{} // DeleteTopic of a name that is in it waits for the channel, or for its context
+}
+
+func New() *Node {
+	n := &Node{state: metadata.New(), Partitions: make(map[Key]*Partition), nextID: 1 << 32}
+	n.Apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
+	n.Apply(&metadata.RegisterNode{Node: ID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
+	return n
+}
+
+func (n *Node) Apply(c metadata.Command) {
+	if result, err := n.state.Apply(metadata.Encode(c)); err != nil || result.Rejected != nil {
+		panic(errors.Join(err, result.Rejected))
+	}
+}
+
+// add makes a topic whose partitions append at once.
+func (n *Node) AddTopic(name string, partitions int) *metadata.Topic {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.PlaceTopic(name, slices.Repeat([][]int32{{ID}}, partitions), nil)
+}
+
+// place makes a topic; the caller holds the lock. The partitions with a replica here are led here.
+func (n *Node) PlaceTopic(name string, assignment [][]int32, settings metadata.Settings) *metadata.Topic {
+	id := kafkatest.TopicID(name)
+	n.Apply(&metadata.CreateTopic{Name: name, ID: id, Partitions: assignment, Settings: settings})
+	for i, replicas := range assignment {
+		if slices.Contains(replicas, ID) {
+			n.Partitions[Key{Topic: id, Index: int32(i)}] = NewPartition()
+		}
+	}
+	if n.changed != nil {
+		close(n.changed)
+		n.changed = nil
+	}
+	topic, _ := n.state.View().ByName(name)
+	return topic
+}
+
+func (n *Node) At(name string, index int32) *Partition {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.Partitions[Key{Topic: kafkatest.TopicID(name), Index: index}]
+}
+
+func (n *Node) NodeID() int32     { return ID }
+func (n *Node) ClusterID() string { return "bm9uc2Vuc2Utbm9uc2Vuc2U" }
+func (n *Node) Brokers() []metadata.Broker {
+	return n.Topics().Brokers()
+}
+
+func (n *Node) Up(node int32) bool { return !n.Down[node] }
+
+func (n *Node) Disk() request.Disk { return request.Disk{Dir: "/data", Usable: 5, Total: 9} }
+
+// join adds a node to the cluster.
+func (n *Node) AddBroker(id int32, rack string) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Apply(&metadata.RegisterNode{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
+}
+
+// lead says who leads a partition; -1: nobody.
+func (n *Node) SetLeader(name string, index, leader, epoch int32, inSync ...int32) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if n.leaders == nil {
+		n.leaders = make(map[Key]request.Leadership)
+	}
+	n.leaders[Key{Topic: kafkatest.TopicID(name), Index: index}] = request.Leadership{Leader: leader, Epoch: epoch, InSync: inSync, Ready: leader >= 0}
+}
+
+func (n *Node) Leadership(topic *metadata.Topic, index int32) request.Leadership {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	key := Key{Topic: topic.ID, Index: index}
+	if known, ok := n.leaders[key]; ok {
+		return known
+	}
+	known := request.Leadership{Leader: -1, Epoch: 1, InSync: topic.Partitions[index].Replicas}
+	if p, ok := n.Partitions[key]; ok {
+		status := p.Status()
+		known.Epoch = max(known.Epoch, int32(status.Term))
+		if status.Ready {
+			known.Leader, known.Ready = ID, true
+		}
+	}
+	return known
+}
+
+func (n *Node) ElectLeader(ctx context.Context, topic *metadata.Topic, index int32) error {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Elected = append(n.Elected, fmt.Sprintf("%s/%d", topic.Name, index))
+	if n.ElectFunc == nil {
+		return nil
+	}
+	return n.ElectFunc(topic.Name, index)
+}
+
+func (n *Node) Refresh(context.Context) error {
+	n.Mu.Lock()
+	n.Refreshes++
+	refresh := n.RefreshFunc
+	n.Mu.Unlock()
+	if refresh == nil {
+		return nil
+	}
+	return refresh()
+}
+
+func (n *Node) Topics() *metadata.View {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.state.View()
+}
+
+func (n *Node) Partition(topic [16]byte, index int32) (request.Partition, bool) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if p, ok := n.Partitions[Key{Topic: topic, Index: index}]; ok {
+		return p, true
+	}
+	return nil, false
+}
+
+func (n *Node) NextProducerID() (batch.ProducerID, error) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.nextID++
+	return n.nextID - 1, n.ProducerIDErr
+}
+
+func (n *Node) CreateTopic(ctx context.Context, wanted request.NewTopic, validateOnly bool) (*metadata.Topic, error) {
+	n.Mu.Lock()
+	err, creating := n.CreateErr, n.CreateGate
+	invalid := n.state.View().CheckNewTopic(wanted.Name)
+	brokers := n.state.View().Brokers()
+	n.Mu.Unlock()
+	if creating != nil {
+		select {
+		case <-creating:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case invalid != nil:
+		return nil, invalid
+	case wanted.Partitions < 1 || wanted.Partitions > 1000:
+		return nil, metadata.ErrInvalidPartitions
+	case wanted.Replication != -1 && (wanted.Replication < 1 || int(wanted.Replication) > len(brokers)):
+		return nil, metadata.ErrInvalidReplication
+	}
+	assignment := wanted.Assignment
+	if assignment != nil {
+		if err := metadata.CheckAssignment(assignment, brokers); err != nil {
+			return nil, err
+		}
+	} else {
+		var replicas []int32
+		replication := int(wanted.Replication)
+		if replication == -1 {
+			replication = min(len(brokers), 3)
+		}
+		for _, b := range brokers[:replication] {
+			replicas = append(replicas, b.ID)
+		}
+		assignment = slices.Repeat([][]int32{replicas}, int(wanted.Partitions))
+	}
+	if validateOnly {
+		topic := &metadata.Topic{Name: wanted.Name, Settings: wanted.Settings}
+		for _, replicas := range assignment {
+			topic.Partitions = append(topic.Partitions, metadata.Partition{Replicas: replicas})
+		}
+		return topic, nil
+	}
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Created = append(n.Created, wanted)
+	return n.PlaceTopic(wanted.Name, assignment, wanted.Settings), nil
+}
+
+func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
+	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
+		return topic, nil
+	}
+	return n.CreateTopic(ctx, request.NewTopic{Name: metadata.OffsetsTopic, Partitions: 5, Replication: -1}, false)
+}
+
+// Changed returns a channel that is closed when the next topic is made.
+func (n *Node) Changed() <-chan struct{} {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if n.changed == nil {
+		n.changed = make(chan struct{})
+	}
+	return n.changed
+}
+
+func (n *Node) AlterTopic(_ context.Context, topic *metadata.Topic, change metadata.Change) error {
+	return n.change(&metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
+}
+
+func (n *Node) AlterNodes(_ context.Context, node int32, change metadata.Change) error {
+	return n.change(&metadata.AlterNodes{Node: node, Change: change})
+}
+
+func (n *Node) AddPartitions(_ context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
+	if assignment == nil && int(count) > len(topic.Partitions) {
+		assignment = slices.Repeat([][]int32{{ID}}, int(count)-len(topic.Partitions))
+	}
+	if validateOnly && len(assignment) > 0 {
+		return nil
+	}
+	return n.change(&metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: len(topic.Partitions), Partitions: assignment})
+}
+
+// change applies a command, unless changeErr is set.
+func (n *Node) change(c metadata.Command) error {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if n.ChangeErr != nil {
+		return n.ChangeErr
+	}
+	result, err := n.state.Apply(metadata.Encode(c))
+	return errors.Join(err, result.Rejected)
+}
+
+func (n *Node) AwaitDeletions(context.Context) error {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.FenceErr
+}
+
+func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
+	n.Mu.Lock()
+	err, deleting := n.DeleteErr, n.DeleteGates[topic.Name]
+	n.Mu.Unlock()
+	if deleting != nil {
+		select {
+		case <-deleting:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	result, err := n.state.Apply(metadata.Encode(&metadata.DeleteTopic{Name: topic.Name, ID: topic.ID}))
+	for i := range topic.Partitions {
+		key := Key{Topic: topic.ID, Index: int32(i)}
+		if p := n.Partitions[key]; p != nil {
+			p.SetStatus(func(s *partition.Status) { s.Ready = false }) // as one that is closed
+		}
+		delete(n.Partitions, key)
+	}
+	return errors.Join(err, result.Rejected)
+}

@@ -1,0 +1,311 @@
+package fakenode
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// fakePartition is a partition in memory. It answers at once, from a goroutine of its own, unless it is held.
+type Partition struct {
+	Mu          sync.Mutex
+	State       partition.Status
+	Data        []byte
+	Batches     []StoredBatch
+	watchers    map[partition.Watcher]struct{}
+	ReadErr     error
+	Stopped     bool
+	AckFunc     func(batch.Header) partition.Ack // of the next batches, when set
+	Held        bool
+	Pending     []*partition.Submission
+	Arrived     chan *partition.Submission // when set, receives what arrives
+	SubmitGate  chan struct{}              // when set, Submit waits for it
+	DeleteErr   error
+	DeleteGate  chan struct{}               // when set, DeleteRecords waits for it, or for its context
+	ConfirmFunc func(context.Context) error // when set, Confirm is this
+	// producers is what Producers returns.
+	producers partition.Producers
+}
+
+type StoredBatch struct {
+	Header batch.Header
+	At     int
+}
+
+func NewPartition() *Partition {
+	return &Partition{
+		State:    partition.Status{Ready: true, Term: 3},
+		watchers: make(map[partition.Watcher]struct{}),
+	}
+}
+
+func (p *Partition) Submit(s *partition.Submission) error {
+	p.Mu.Lock()
+	full := p.SubmitGate
+	p.Mu.Unlock()
+	if full != nil {
+		<-full
+	}
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	if p.Stopped {
+		return raftgroup.ErrStopped
+	}
+	if p.Arrived != nil {
+		p.Arrived <- s
+	}
+	p.Pending = append(p.Pending, s)
+	if !p.Held {
+		go p.Finish(1)
+	}
+	return nil
+}
+
+func (p *Partition) ReadIndex(ctx context.Context) error {
+	p.Mu.Lock()
+	confirm := p.ConfirmFunc
+	p.Mu.Unlock()
+	if confirm == nil {
+		return nil
+	}
+	return confirm(ctx)
+}
+
+func (p *Partition) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	if p.ReadErr != nil || epoch > int32(p.State.Term) {
+		return -1, -1, p.ReadErr
+	}
+	last = epoch
+	for _, b := range p.Batches {
+		if int32(b.Header.Term) <= epoch {
+			last, end = int32(b.Header.Term), b.Header.NextOffset()
+		}
+	}
+	return last, end, nil
+}
+
+func (p *Partition) Size() int64 {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return int64(len(p.Data))
+}
+
+func (p *Partition) Producers(context.Context) (partition.Producers, error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return p.producers, p.ReadErr
+}
+
+func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
+	p.Mu.Lock()
+	err, trimming := p.DeleteErr, p.DeleteGate
+	p.Mu.Unlock()
+	if trimming != nil {
+		select {
+		case <-trimming:
+		case <-ctx.Done():
+			return -1, ctx.Err()
+		}
+	}
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	if before == -1 {
+		before = p.State.HighWatermark
+	}
+	switch {
+	case err != nil:
+		return -1, err
+	case before < 0 || before > p.State.HighWatermark:
+		return -1, partition.ErrOutOfRange
+	}
+	p.State.LogStart = max(p.State.LogStart, before)
+	p.notify()
+	return p.State.LogStart, nil
+}
+
+// hold keeps submissions until finish.
+func (p *Partition) Hold() {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.Held = true
+}
+
+// finish answers the first n submissions that wait, in order.
+func (p *Partition) Finish(n int) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for _, s := range p.Pending[:n] {
+		ack := partition.Ack{Base: p.State.NextOffset, LogStart: p.State.LogStart}
+		if p.AckFunc != nil {
+			ack = p.AckFunc(s.Header)
+		}
+		if ack.Err == nil && ack.Decision.Outcome != dedupe.Duplicate {
+			p.place(s.Batch)
+		}
+		// What the frame holds from here on is not this batch any more.
+		for i := range s.Batch {
+			s.Batch[i] = 0xdd
+		}
+		s.Done.ReleaseBuffer()
+		s.Done.Done(ack)
+	}
+	p.Pending = slices.Delete(p.Pending, 0, n)
+}
+
+// place appends a batch; the caller holds the lock.
+func (p *Partition) place(b []byte) {
+	b = slices.Clone(b)
+	batch.SetOffsetAndTerm(b, p.State.NextOffset, p.State.Term)
+	h, err := batch.CheckStored(b)
+	if err != nil {
+		panic(err)
+	}
+	p.Batches = append(p.Batches, StoredBatch{h, len(p.Data)})
+	p.Data = append(p.Data, b...)
+	p.State.NextOffset = h.NextOffset()
+	p.State.HighWatermark = h.NextOffset()
+	p.notify()
+}
+
+func (p *Partition) notify() {
+	for w := range p.watchers {
+		w.Changed()
+	}
+	clear(p.watchers)
+}
+
+// set changes the status.
+func (p *Partition) SetStatus(change func(*partition.Status)) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	change(&p.State)
+	p.notify()
+}
+
+// append places a batch as if some client had produced it.
+func (p *Partition) Append(b []byte) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.place(b)
+}
+
+func (p *Partition) Status() partition.Status {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return p.State
+}
+
+func (p *Partition) Watch(w partition.Watcher) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.watchers[w] = struct{}{}
+}
+
+func (p *Partition) Unwatch(w partition.Watcher) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	delete(p.watchers, w)
+}
+
+func (p *Partition) Watchers() int {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	return len(p.watchers)
+}
+
+func (p *Partition) Available(from batch.Offset, maxBytes int) (int, error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	b, err := p.find(from, maxBytes, true)
+	return len(b), err
+}
+
+func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	b, err := p.find(from, maxBytes, minOne)
+	return append(dst, b...), err
+}
+
+func (p *Partition) Fresh(batch.Offset, int) []seglog.Range { return nil } // it has no files
+
+// FindTime looks at each batch in turn.
+func (p *Partition) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for _, b := range p.Batches {
+		if h := b.Header; h.NextOffset() > from && h.BaseOffset < limit && h.MaxTimestamp >= timestamp {
+			return h.BaseOffset, p.ReadErr
+		}
+	}
+	return limit, p.ReadErr
+}
+
+func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	newest := int64(-1)
+	for _, b := range p.Batches {
+		if b.Header.NextOffset() > from && b.Header.BaseOffset < limit {
+			newest = max(newest, b.Header.MaxTimestamp)
+		}
+	}
+	return newest, p.ReadErr
+}
+
+var ErrDisk = errors.New("disk on fire")
+
+func (p *Partition) find(from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+	if p.ReadErr != nil {
+		return nil, p.ReadErr
+	}
+	start, end := -1, -1
+	for _, b := range p.Batches {
+		if b.Header.NextOffset() <= from || b.Header.NextOffset() > p.State.HighWatermark {
+			continue
+		}
+		if start < 0 {
+			start, end = b.At, b.At
+		}
+		if next := b.At + b.Header.Size; next-start <= maxBytes || minOne && end == start {
+			end = next
+			continue
+		}
+		break
+	}
+	if start < 0 {
+		return nil, nil
+	}
+	return p.Data[start:end], nil
+}
+
+// remember has a partition remember n producers of seven batches each.
+func (p *Partition) SetProducers(n int) {
+	table, base := dedupe.New(dedupe.RulesVersion, 0), batch.Offset(0)
+	table.SetClock(1_700_000_000_000)
+	for id := range batch.ProducerID(n) {
+		for k := range batch.Sequence(7) {
+			table.Record(batch.Identity{ID: id, Epoch: 2, First: 10 * k, Last: 10*k + 9}, base)
+			base += 10
+		}
+	}
+	var producers partition.Producers
+	for next := uint64(0); ; {
+		if producers.List, next = table.AppendProducerStates(producers.List, next); next == 0 {
+			break
+		}
+	}
+	dedupe.SortProducerStates(producers.List)
+	producers.LogTime = table.Clock() + 90_000
+	p.producers = producers
+	p.SetStatus(func(s *partition.Status) { s.Producers = n })
+}

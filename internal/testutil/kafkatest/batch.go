@@ -1,0 +1,44 @@
+package kafkatest
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// records makes a batch of n records for a producer. The batch ends with the payload: it is in the last header of the last record.
+func Batch(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence, n int32, payload string) []byte {
+	b := rawclient.Idempotent(id, epoch, sequence, make([][]byte, n-1)...)
+	raw := b.Bytes()
+	last := binary.AppendVarint([]byte{0, 0}, int64(n-1))
+	last = append(last, 1, 1, 2, 0) // no key, no value, one header with an empty key
+	last = append(binary.AppendVarint(last, int64(len(payload))), payload...)
+	raw = append(binary.AppendVarint(raw, int64(len(last))), last...)
+	binary.BigEndian.PutUint32(raw[rawclient.FieldBatchLength:], uint32(len(raw)-12))
+	binary.BigEndian.PutUint32(raw[rawclient.FieldLastOffsetDelta:], uint32(n-1))
+	binary.BigEndian.PutUint32(raw[rawclient.FieldCount:], uint32(n))
+	return Seal(raw)
+}
+
+// plain makes a batch without a producer.
+func Plain(n int32, payload string) []byte {
+	return Batch(-1, -1, -1, n, payload)
+}
+
+// seal writes the checksum.
+func Seal(b []byte) []byte {
+	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
+	return b
+}
+
+func Codec(name string) rawclient.Codec {
+	return rawclient.Codecs[slices.IndexFunc(rawclient.Codecs, func(c rawclient.Codec) bool { return c.Name == name })]
+}
+
+// bomb is a batch of one record of zeros.
+func Zeros(c rawclient.Codec, size int) []byte {
+	return c.Compress(rawclient.Plain(make([]byte, size)).Bytes())
+}

@@ -1,0 +1,131 @@
+// Package kafkatest is a Kafka client for unit tests: an in-memory connection, builders
+// for batches and requests, and formatters that reduce a response to one comparable line.
+//
+// It does not import the server, so the server's internal tests can use it too.
+package kafkatest
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"net"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// client is a connection to the server. Sending does not wait: a pipe holds nothing, and the server may be writing.
+type Client struct {
+	T             testing.TB
+	Conn          net.Conn
+	Raw           chan []byte
+	once          sync.Once
+	CorrelationID int32
+	Sent          []kmsg.Request
+}
+
+// NewClient returns a client that owns conn.
+func NewClient(t testing.TB, conn net.Conn) *Client {
+	c := &Client{T: t, Conn: conn, Raw: make(chan []byte, 1000)}
+	go func() {
+		for b := range c.Raw {
+			c.Conn.Write(b) // fails when the server has closed the connection, which is seen when reading
+		}
+	}()
+	return c
+}
+
+// Close closes the connection. It is idempotent.
+func (c *Client) Close() {
+	c.once.Do(func() {
+		close(c.Raw)
+		c.Conn.Close()
+	})
+}
+
+// frameOf encodes a request.
+func Frame(req kmsg.Request, correlation int32) []byte {
+	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, correlation)
+}
+
+// send sends requests without waiting for answers.
+func (c *Client) Send(reqs ...kmsg.Request) {
+	c.T.Helper()
+	for _, req := range reqs {
+		c.CorrelationID++
+		c.Sent = append(c.Sent, req)
+		c.Raw <- Frame(req, c.CorrelationID)
+	}
+}
+
+// receive reads the answer to the oldest request without one. It checks that the response is whole and nothing more.
+func (c *Client) Receive() kmsg.Response {
+	c.T.Helper()
+	body, err := c.ReceiveFrame()
+	if err != nil {
+		c.T.Fatalf("receive: %v", err)
+	}
+	req := c.Sent[0]
+	c.Sent = c.Sent[1:]
+	want := c.CorrelationID - int32(len(c.Sent))
+	if got := int32(binary.BigEndian.Uint32(body)); got != want {
+		c.T.Fatalf("receive: correlation id %d, want %d", got, want)
+	}
+	body = body[4:]
+	if key := wire.Key(req.Key()); key != wire.KeyApiVersions && key.Flexible(req.GetVersion()) {
+		if body[0] != 0 {
+			c.T.Fatal("response header has tags")
+		}
+		body = body[1:]
+	}
+	resp := req.ResponseKind()
+	resp.SetVersion(req.GetVersion())
+	if err := resp.ReadFrom(body); err != nil {
+		c.T.Fatalf("decode %T v%d: %v", resp, resp.GetVersion(), err)
+	}
+	if again := resp.AppendTo(nil); !bytes.Equal(again, body) {
+		c.T.Fatalf("%T v%d: response of %d bytes is not the %d bytes that it decodes to:\n%x\n%x", resp, resp.GetVersion(), len(body), len(again), body, again)
+	}
+	return resp
+}
+
+func (c *Client) ReceiveFrame() ([]byte, error) {
+	var length [4]byte
+	if _, err := io.ReadFull(c.Conn, length[:]); err != nil {
+		return nil, err
+	}
+	body := make([]byte, binary.BigEndian.Uint32(length[:]))
+	_, err := io.ReadFull(c.Conn, body)
+	return body, err
+}
+
+// ended wants the server to have closed the connection without a byte more.
+func (c *Client) WantClosed() {
+	c.T.Helper()
+	if n, err := c.Conn.Read(make([]byte, 1)); n > 0 || err != io.EOF {
+		c.T.Fatalf("connection is not closed: %d bytes, %v", n, err)
+	}
+	c.Close()
+}
+
+// ask sends a request and returns its answer.
+func Ask[R kmsg.Response](c *Client, req kmsg.Request) R {
+	c.T.Helper()
+	c.Send(req)
+	return c.Receive().(R)
+}
+
+func RoundTrip(c *Client, req kmsg.Request) kmsg.Response {
+	c.T.Helper()
+	c.Send(req)
+	return c.Receive()
+}
+
+// open wants the connection to be served.
+func (c *Client) WantOpen() {
+	c.T.Helper()
+	Ask[*kmsg.MetadataResponse](c, Metadata(9))
+}
