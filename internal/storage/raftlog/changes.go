@@ -12,9 +12,9 @@ import (
 
 // change is what is to be done with the log between two entries of a flush. With neither cut nor base a segment begins.
 type change struct {
-	after int          // so many entries of the flush are to be in the log before
-	cut   seglog.Index // the entries from it on are to go; 0: none
-	base  *Snapshot    // all is to go, and the log to begin anew behind it; nil: not so
+	after        int          // so many entries of the flush are to be in the log before
+	truncateFrom seglog.Index // the entries from it on are to go; 0: none
+	snap         *Snapshot    // all is to go, and the log to begin anew behind it; nil: not so
 }
 
 // gather takes from flushing what is to be written and answered.
@@ -32,9 +32,9 @@ func (w *Writer) gather() {
 			continue
 		}
 		if s := m.GetSnapshot(); s != nil {
-			base := w.baseOf(s)
-			w.changes = append(w.changes, change{after: len(w.entries), base: &base})
-			next = base.Index + 1
+			snap := w.decodeSnapshot(s)
+			w.changes = append(w.changes, change{after: len(w.entries), snap: &snap})
+			next = snap.Index + 1
 		}
 		next = w.gatherEntries(m.GetEntries(), next)
 		w.responses = append(w.responses, m.GetResponses()...)
@@ -47,7 +47,7 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 	for i, e := range entries {
 		index := seglog.Index(e.GetIndex())
 		if i == 0 && index < next {
-			w.changes = append(w.changes, change{after: len(w.entries), cut: index})
+			w.changes = append(w.changes, change{after: len(w.entries), truncateFrom: index})
 			next = index
 		}
 		invariant.Check(index == next, "group %d is to store entry %d, and %d is next", w.log.group, index, next)
@@ -59,15 +59,15 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 }
 
 // baseOf returns the base snapshot that a snapshot of Raft is.
-func (w *Writer) baseOf(s *pb.Snapshot) Snapshot {
-	base, err := DecodeSnapshot("in a snapshot", s.GetData())
+func (w *Writer) decodeSnapshot(s *pb.Snapshot) Snapshot {
+	snap, err := DecodeSnapshot("in a snapshot", s.GetData())
 	meta, identity := s.GetMetadata(), w.log.cfg.Identity
 	invariant.Check(err == nil, "a snapshot of group %d was not verified: %v", w.log.group, err)
-	invariant.Check(base.Cluster == identity.Cluster && base.Group == identity.Group &&
-		uint64(base.Index) == meta.GetIndex() && uint64(base.Term) == meta.GetTerm(),
+	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&
+		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
 		"group %d gets the snapshot of group %d, index %d, term %d as one of index %d, term %d",
-		identity.Group, base.Group, base.Index, base.Term, meta.GetIndex(), meta.GetTerm())
-	return base.first()
+		identity.Group, snap.Group, snap.Index, snap.Term, meta.GetIndex(), meta.GetTerm())
+	return snap.asLogStart()
 }
 
 // write appends what is left of the entries, and changes the log where that is due.
@@ -84,7 +84,7 @@ func (w *Writer) write() error {
 		if err != nil || len(w.changes) == 0 {
 			return err
 		}
-		if err := w.carryOut(w.changes[0]); err != nil {
+		if err := w.execute(w.changes[0]); err != nil {
 			return err
 		}
 		w.changes = slices.Delete(w.changes, 0, 1)
@@ -92,16 +92,16 @@ func (w *Writer) write() error {
 }
 
 // carryOut makes one change. After ErrFull it goes on where it stopped.
-func (w *Writer) carryOut(c change) error {
+func (w *Writer) execute(c change) error {
 	var err error
 	switch {
-	case c.base != nil:
+	case c.snap != nil:
 		// Before the intent: a mark that is written behind it would name what is gone.
-		w.flushers.markers.forget(w.log.group)
-		err = w.log.install(*c.base)
-	case c.cut > 0:
-		w.flushers.markers.forget(w.log.group)
-		err = w.log.cutFrom(c.cut)
+		w.flushers.checkpointer.cancel(w.log.group)
+		err = w.log.install(*c.snap)
+	case c.truncateFrom > 0:
+		w.flushers.checkpointer.cancel(w.log.group)
+		err = w.log.truncateWithIntent(c.truncateFrom)
 	default:
 		return w.log.segments.Roll()
 	}
@@ -110,8 +110,8 @@ func (w *Writer) carryOut(c change) error {
 	}
 	// The sink may know segments that are gone, and knows that a base snapshot has its segment.
 	w.segment = min(w.segment, w.log.segments.End().Segment)
-	if c.base != nil {
-		w.segment = c.base.Index + 1
+	if c.snap != nil {
+		w.segment = c.snap.Index + 1
 	}
 	return nil
 }

@@ -13,46 +13,46 @@ import (
 
 // marker writes the durable marks of all groups that were flushed within the last markInterval. A mark is a lower
 // bound and needs no sync, so one goroutine and one write a group and interval are enough.
-type marker struct {
+type checkpointer struct {
 	state *StateFile
 	fatal func(error)
 
 	writing sync.Mutex // taken before mu: held while a mark is on its way from ends to the state file
 
-	mu   sync.Mutex
-	ends map[seglog.GroupID]seglog.RecoveryPoint
+	mu      sync.Mutex
+	pending map[seglog.GroupID]seglog.RecoveryPoint
 
-	first chan struct{} // capacity 1: ends is not empty any more
-	quit  chan struct{}
-	done  sync.WaitGroup
+	nonEmpty chan struct{} // capacity 1: ends is not empty any more
+	quit     chan struct{}
+	done     sync.WaitGroup
 }
 
-func (m *marker) init(state *StateFile, fatal func(error)) {
+func (m *checkpointer) init(state *StateFile, fatal func(error)) {
 	m.state, m.fatal = state, fatal
-	m.ends = make(map[seglog.GroupID]seglog.RecoveryPoint)
-	m.first, m.quit = make(chan struct{}, 1), make(chan struct{})
+	m.pending = make(map[seglog.GroupID]seglog.RecoveryPoint)
+	m.nonEmpty, m.quit = make(chan struct{}, 1), make(chan struct{})
 }
 
 // stop writes the outstanding marks and ends the goroutine.
-func (m *marker) stop() {
+func (m *checkpointer) stop() {
 	close(m.quit)
 	m.done.Wait()
 }
 
 // later has the mark of group raised to end within markInterval.
-func (m *marker) later(group seglog.GroupID, end seglog.RecoveryPoint) {
+func (m *checkpointer) schedule(group seglog.GroupID, end seglog.RecoveryPoint) {
 	m.mu.Lock()
-	m.ends[group] = end
+	m.pending[group] = end
 	m.mu.Unlock()
 	m.wake()
 }
 
-func (m *marker) run() {
+func (m *checkpointer) run() {
 	for stopped := false; !stopped; {
 		select {
-		case <-m.first:
+		case <-m.nonEmpty:
 			select {
-			case <-time.After(markInterval):
+			case <-time.After(checkpointInterval):
 			case <-m.quit:
 				stopped = true
 			}
@@ -67,9 +67,9 @@ func (m *marker) run() {
 }
 
 // write writes the marks that wait. Those that find no room wait for the next interval: an older mark is still true.
-func (m *marker) write() error {
+func (m *checkpointer) write() error {
 	m.mu.Lock()
-	groups := slices.Sorted(maps.Keys(m.ends))
+	groups := slices.Sorted(maps.Keys(m.pending))
 	m.mu.Unlock()
 	for _, group := range groups {
 		err := m.writeOne(group)
@@ -84,12 +84,12 @@ func (m *marker) write() error {
 	return nil
 }
 
-func (m *marker) writeOne(group seglog.GroupID) error {
+func (m *checkpointer) writeOne(group seglog.GroupID) error {
 	m.writing.Lock()
 	defer m.writing.Unlock()
 	m.mu.Lock()
-	end, waits := m.ends[group]
-	delete(m.ends, group)
+	end, waits := m.pending[group]
+	delete(m.pending, group)
 	m.mu.Unlock()
 	if !waits {
 		return nil
@@ -98,8 +98,8 @@ func (m *marker) writeOne(group seglog.GroupID) error {
 	if errors.Is(err, ErrDiskFull) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if _, newer := m.ends[group]; !newer {
-			m.ends[group] = end
+		if _, newer := m.pending[group]; !newer {
+			m.pending[group] = end
 		}
 	}
 	return err
@@ -107,17 +107,17 @@ func (m *marker) writeOne(group seglog.GroupID) error {
 
 // forget drops the mark of a group that waits, and returns when none is on its way to the state file: what it names is about
 // to be removed. Whoever removes it is the only one who calls later for the group.
-func (m *marker) forget(group seglog.GroupID) {
+func (m *checkpointer) cancel(group seglog.GroupID) {
 	m.writing.Lock()
 	defer m.writing.Unlock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.ends, group)
+	delete(m.pending, group)
 }
 
-func (m *marker) wake() {
+func (m *checkpointer) wake() {
 	select {
-	case m.first <- struct{}{}:
+	case m.nonEmpty <- struct{}{}:
 	default:
 	}
 }

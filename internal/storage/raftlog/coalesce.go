@@ -10,18 +10,18 @@ import (
 // first of their responses. On a full disk that may be in days, and Raft goes on: a leader sends an empty MsgApp at each
 // response to a heartbeat, replicas ask for votes, terms rise. Behind a message that brings entries or a snapshot there is
 // therefore one at most that brings neither, and one Roll: what comes later becomes a part of these.
-func queued(pending []*pb.Message, m *pb.Message) []*pb.Message {
-	if brings(m) {
+func coalesce(pending []*pb.Message, m *pb.Message) []*pb.Message {
+	if changesLog(m) {
 		return append(pending, m)
 	}
 	for _, p := range slices.Backward(pending) {
 		switch {
-		case brings(p):
+		case changesLog(p):
 			return append(pending, m)
 		case m == nil && p == nil: // nothing has come that could follow in a segment of its own
 			return pending
 		case m != nil && p != nil:
-			join(p, m)
+			mergeInto(p, m)
 			return pending
 		}
 	}
@@ -29,15 +29,15 @@ func queued(pending []*pb.Message, m *pb.Message) []*pb.Message {
 }
 
 // brings says whether a message changes the log.
-func brings(m *pb.Message) bool { return m.GetSnapshot() != nil || len(m.GetEntries()) > 0 }
+func changesLog(m *pb.Message) bool { return m.GetSnapshot() != nil || len(m.GetEntries()) > 0 }
 
 // join makes m, which does not change the log, a part of an earlier message like it.
-func join(earlier, m *pb.Message) {
+func mergeInto(earlier, m *pb.Message) {
 	if m.GetTerm() != 0 { // as recordVote has it: the newest is what counts
 		earlier.Term, earlier.Vote, earlier.Commit = m.Term, m.Vote, m.Commit
 	}
 	for _, r := range m.GetResponses() {
-		earlier.Responses = answered(earlier.Responses, r)
+		earlier.Responses = addResponse(earlier.Responses, r)
 	}
 }
 
@@ -48,7 +48,7 @@ func join(earlier, m *pb.Message) {
 // To another replica each of them could as well be lost on its way, and the newest is never missing. Those to the replica
 // itself tell how far its log is on disk, or that its own vote is: of the same term the newest tells it all, and those of an
 // older term are ignored.
-func answered(responses []*pb.Message, r *pb.Message) []*pb.Message {
+func addResponse(responses []*pb.Message, r *pb.Message) []*pb.Message {
 	at := slices.IndexFunc(responses, func(old *pb.Message) bool {
 		return old.GetType() == r.GetType() && old.GetTo() == r.GetTo() && old.GetReject() == r.GetReject()
 	})

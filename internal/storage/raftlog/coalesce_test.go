@@ -41,16 +41,16 @@ func randomMessage(rng *rand.Rand, term, next uint64) *pb.Message {
 
 // What waits is bounded by what brings entries or snapshots. All of that is there in order, with its own responses; the newest
 // term and vote are; and a response is left out only when another one that is there says as much.
-func TestWhatWaitsIsBounded(t *testing.T) {
+func TestCoalesceLimitsQueueAndLosesNothing(t *testing.T) {
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		var pending, bringing, given []*pb.Message
+		var pending, changing, given []*pb.Message
 		var term, vote, next uint64 = 1, 0, 2
 		rolls := 0 // those that have something before them, or are the first
 		after := true
 		for range 3000 {
 			if rng.IntN(10) == 0 {
-				pending = queued(pending, nil)
+				pending = coalesce(pending, nil)
 				if after {
 					rolls++
 				}
@@ -62,18 +62,18 @@ func TestWhatWaitsIsBounded(t *testing.T) {
 			if m.Term != nil {
 				vote = m.GetVote()
 			}
-			if brings(m) {
+			if changesLog(m) {
 				next++
 				after = true
-				bringing = append(bringing, m)
+				changing = append(changing, m)
 			}
 			given = append(given, m.GetResponses()...)
-			pending = queued(pending, m)
+			pending = coalesce(pending, m)
 		}
-		if most := 3*len(bringing) + 2; len(pending) > most {
-			t.Fatalf("seed %d: %d wait, %d bring something", seed, len(pending), len(bringing))
+		if most := 3*len(changing) + 2; len(pending) > most {
+			t.Fatalf("seed %d: %d wait, %d bring something", seed, len(pending), len(changing))
 		}
-		checkPending(t, pending, bringing, given, rolls)
+		checkPending(t, pending, changing, given, rolls)
 		w := &Writer{}
 		for _, m := range pending {
 			if m.GetTerm() != 0 {
@@ -86,22 +86,22 @@ func TestWhatWaitsIsBounded(t *testing.T) {
 	}
 }
 
-func checkPending(t *testing.T, pending, bringing, given []*pb.Message, rolls int) {
+func checkPending(t *testing.T, pending, changing, given []*pb.Message, rolls int) {
 	t.Helper()
 	var got, left []*pb.Message
 	for _, m := range pending {
 		switch {
 		case m == nil:
 			rolls--
-		case brings(m):
+		case changesLog(m):
 			got = append(got, m)
 		case len(m.GetResponses()) > 2*3*2+1+4: // the first came with 4 at most
 			t.Fatalf("%d responses in one message", len(m.GetResponses()))
 		}
 		left = append(left, m.GetResponses()...)
 	}
-	if !slices.Equal(got, bringing) || rolls != 0 {
-		t.Fatalf("%d of %d messages that bring something, %d rolls are missing", len(got), len(bringing), rolls)
+	if !slices.Equal(got, changing) || rolls != 0 {
+		t.Fatalf("%d of %d messages that bring something, %d rolls are missing", len(got), len(changing), rolls)
 	}
 	at := 0
 	for n, r := range given {
@@ -138,7 +138,7 @@ func (*quietLogger) Warningf(string, ...any) {}
 type waitingFollower struct {
 	*followerScript
 	node   *raft.RawNode
-	told   []*pb.Message // to others, from the writer
+	sent   []*pb.Message // to others, from the writer
 	stable int           // responses that told Raft of what is on disk
 }
 
@@ -157,7 +157,7 @@ func newWaitingFollower(t *testing.T) *waitingFollower {
 }
 
 // turn hands what Raft wants to be written to the writer.
-func (f *waitingFollower) turn() {
+func (f *waitingFollower) processReady() {
 	for f.node.HasReady() {
 		f.log.BeginReady()
 		ready := f.node.Ready()
@@ -175,16 +175,16 @@ func (f *waitingFollower) step(t *testing.T, m *pb.Message) {
 	t.Helper()
 	m.To = new(uint64(logReplica))
 	must(t, f.node.Step(m))
-	f.turn()
+	f.processReady()
 }
 
 // carry has all carried out, and delivers it.
-func (f *waitingFollower) carry(t *testing.T) {
+func (f *waitingFollower) flushAll(t *testing.T) {
 	t.Helper()
-	for f.answers = nil; f.flush.Step(); f.answers = nil {
-		for _, m := range f.answers {
+	for f.responses = nil; f.flush.Step(); f.responses = nil {
+		for _, m := range f.responses {
 			if m.GetTo() != uint64(logReplica) {
-				f.told = append(f.told, m)
+				f.sent = append(f.sent, m)
 				continue
 			}
 			if m.GetType() == pb.MsgStorageAppendResp {
@@ -192,14 +192,14 @@ func (f *waitingFollower) carry(t *testing.T) {
 			}
 			must(t, f.node.Step(m))
 		}
-		f.turn()
+		f.processReady()
 	}
 	must(t, f.failed)
 }
 
 // While a follower waits for room on its disk, leaders probe it, ask it for votes and follow each other for days, and it asks for
 // votes itself: what waits does not grow, and with room Raft is told what is on disk, and the last leader.
-func TestWaitingFollowerStaysSmall(t *testing.T) {
+func TestParkedFollowerQueueDoesNotGrow(t *testing.T) {
 	f := newWaitingFollower(t)
 	other := func(n uint64) *uint64 { return new(uint64(logReplica) + n<<32) }
 	app := func(from, term, index, logTerm uint64, entries ...*pb.Entry) *pb.Message {
@@ -216,7 +216,7 @@ func TestWaitingFollowerStaysSmall(t *testing.T) {
 			for range 40 {
 				f.node.Tick()
 			}
-			f.turn()
+			f.processReady()
 			leader, term = 3-leader, term+1
 			for _, kind := range []pb.MessageType{pb.MsgPreVote, pb.MsgVote} {
 				f.step(t, &pb.Message{
@@ -232,19 +232,19 @@ func TestWaitingFollowerStaysSmall(t *testing.T) {
 	if len(f.w.pending) > 2 || responses > 16 {
 		t.Fatalf("%d messages wait, with %d responses", len(f.w.pending), responses)
 	}
-	f.carry(t)
-	accepted := slices.ContainsFunc(f.told, func(m *pb.Message) bool {
+	f.flushAll(t)
+	accepted := slices.ContainsFunc(f.sent, func(m *pb.Message) bool {
 		return m.GetType() == pb.MsgAppResp && m.GetTo() == *other(leader) && m.GetTerm() == term && !m.GetReject() && m.GetIndex() == 3
 	})
 	if !accepted {
-		t.Fatalf("the leader of term %d was not told: %v", term, f.told)
+		t.Fatalf("the leader of term %d was not told: %v", term, f.sent)
 	}
 	if known, _ := f.cfg.State.Group(1); known.Term != term || known.Vote != *other(leader) {
 		t.Fatalf("recorded are term %d and vote %x, of term %d", known.Term, known.Vote, term)
 	}
 	f.stable = 0
 	f.step(t, app(leader, term, 3, 5))
-	if f.carry(t); f.stable != 0 {
+	if f.flushAll(t); f.stable != 0 {
 		t.Fatal("Raft does not know that its log is on disk")
 	}
 	must(t, f.close())

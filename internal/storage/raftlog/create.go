@@ -13,7 +13,7 @@ import (
 )
 
 // unusedBytesMax is the size of a segment without an entry.
-const unusedBytesMax = seglog.HeaderBytes
+const emptySegmentBytes = seglog.HeaderBytes
 
 // CreateGroup writes a new group's base snapshot and its first segment and records the replica, in this order, all
 // durable on return. What a crash in the middle leaves behind has no record in the state file: it was never used and
@@ -22,26 +22,26 @@ const unusedBytesMax = seglog.HeaderBytes
 //
 // After ErrFull the call may be repeated, unless the state file knows the group by now (StateFile.Group): then its birth is
 // going to be completed with the next record of any group, and it can be opened.
-func CreateGroup(cfg Config, base Snapshot) error {
-	if err := createGroup(cfg, base); err != nil {
+func CreateGroup(cfg Config, snap Snapshot) error {
+	if err := createGroup(cfg, snap); err != nil {
 		return fmt.Errorf("create group %d: %w", cfg.Identity.Group, asFull(err))
 	}
 	return nil
 }
 
-func createGroup(cfg Config, base Snapshot) error {
-	known, born := cfg.State.Group(cfg.Identity.Group)
-	invariant.Check(!born || !known.Live, "group %d is born twice", cfg.Identity.Group)
-	if err := removeUnborn(cfg); err != nil {
+func createGroup(cfg Config, snap Snapshot) error {
+	known, exists := cfg.State.Group(cfg.Identity.Group)
+	invariant.Check(!exists || !known.Live, "group %d is born twice", cfg.Identity.Group)
+	if err := removeUnused(cfg); err != nil {
 		return err
 	}
 	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
 		return err
 	}
-	if err := WriteSnapshot(cfg.FS, cfg.Dir, base); err != nil {
+	if err := WriteSnapshot(cfg.FS, cfg.Dir, snap); err != nil {
 		return err
 	}
-	segments, err := seglog.Create(cfg.segments(), base.Index+1, base.Term, base.NextOffset)
+	segments, err := seglog.Create(cfg.segments(), snap.Index+1, snap.Term, snap.NextOffset)
 	if err != nil {
 		return err
 	}
@@ -51,11 +51,11 @@ func createGroup(cfg Config, base Snapshot) error {
 	if err := cfg.FS.SyncDir(filepath.Dir(cfg.Dir)); err != nil {
 		return err
 	}
-	return cfg.State.CreateReplica(cfg.Identity.Group, cfg.Identity.Replica, uint64(base.Term))
+	return cfg.State.CreateReplica(cfg.Identity.Group, cfg.Identity.Replica, uint64(snap.Term))
 }
 
 // removeUnborn removes what an earlier attempt has left. The directory is synced when the base is in it.
-func removeUnborn(cfg Config) error {
+func removeUnused(cfg Config) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -89,8 +89,8 @@ func checkUnused(fsys vfs.FS, path string) error {
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	if size > unusedBytesMax {
-		return &seglog.CorruptionError{File: path, Position: unusedBytesMax, Detail: "it holds entries, and the state file has no record of its replica"}
+	if size > emptySegmentBytes {
+		return &seglog.CorruptionError{File: path, Position: emptySegmentBytes, Detail: "it holds entries, and the state file has no record of its replica"}
 	}
 	return nil
 }

@@ -81,8 +81,8 @@ func removeDirectories(ctx context.Context, groups []Config, errs []error) {
 // removeDirectory removes a group's directory and its files, without a sync. Log entries are
 // removed only under a delete intent.
 func removeDirectory(cfg Config) error {
-	remove := removeUnborn
-	if begun, _ := cfg.State.unfinished(cfg.Identity.Group); begun.intent == intentDelete {
+	remove := removeUnused
+	if active, _ := cfg.State.pendingIntent(cfg.Identity.Group); active.intent == intentDelete {
 		remove = removeFiles
 	}
 	err := remove(cfg)
@@ -114,7 +114,7 @@ func (s *StateFile) HasReplica(g seglog.GroupID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state := s.table.groups[g]
-	return state.Live && state.born() && s.table.intents[g].record.intent != intentDelete
+	return state.Live && state.created() && s.table.intents[g].record.intent != intentDelete
 }
 
 // tombstone returns the record that marks a group's replica as gone, if it is recorded as live.
@@ -122,7 +122,7 @@ func (s *StateFile) tombstone(g seglog.GroupID) (r stateRecord, needed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state := s.table.groups[g]
-	return stateRecord{recordType: recordReplica, group: g, replica: state.Replica, life: replicaGone}, state.Live
+	return stateRecord{recordType: recordReplica, group: g, replica: state.Replica, life: replicaDeleted}, state.Live
 }
 
 // ReleaseTombstone lets the next rewrite of the state file drop a deleted group, from the file and

@@ -106,11 +106,11 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 			if other, _ := state.Group(0); other.Commit != commit {
 				t.Fatalf("before %v: group %d is deleted, but the earlier record is lost", op, g)
 			}
-			known, born := state.Group(g)
+			known, exists := state.Group(g)
 			if _, err := disk.List(cfg.Dir); !known.Live && !errors.Is(err, fs.ErrNotExist) {
 				t.Fatalf("before %v: group %d is gone, but its directory exists", op, g)
 			}
-			dropped = dropped || !born
+			dropped = dropped || !exists
 		}
 		must(t, errors.Join(DeleteGroups(t.Context(), configs)...))
 		if left, _ := disk.List("groups"); len(left) != 1 || len(state.deleting()) > 0 {
@@ -162,7 +162,7 @@ func TestReleasedTombstonesDoNotAccumulate(t *testing.T) {
 		must(t, deleteOne(cfg))
 		state.ReleaseTombstone(g)
 	}
-	if kept := len(state.Groups()); kept > groups/4 || state.end > stateRewriteMin {
+	if kept := len(state.Groups()); kept > groups/4 || state.end > minStateRewriteBytes {
 		t.Errorf("%d groups and %d bytes are kept", kept, state.end)
 	}
 }

@@ -18,8 +18,8 @@ import (
 func cleanGroup(t *testing.T, n int) (*groupScript, *memfs.FS) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, n)
-	c.put(t, logStartAt(batch.Offset(c.stages[len(c.stages)-1].nextOffset)))
-	must(t, c.flush.markers.write())
+	c.put(t, logStartAt(batch.Offset(c.states[len(c.states)-1].nextOffset)))
+	must(t, c.flush.checkpointer.write())
 	return c, mem
 }
 
@@ -70,7 +70,7 @@ func crashEach(t *testing.T, c groupScript, disk *memfs.FS, first seglog.Index) 
 
 // Killed in DropBefore, between the removal of a segment and the sync of the directory. The mark is the end of the log, so
 // the next start syncs nothing. The next DropBefore, and the machine goes down: the second removal is on disk, the first not.
-func TestDropAfterKilledDrop(t *testing.T) {
+func TestDropAfterKilledDropSurvivesCrash(t *testing.T) {
 	c, mem := cleanGroup(t, 4)
 	firsts := c.firsts()
 	disk := killBefore(mem, errfs.OpSyncDir, 1, func(i errfs.Injector, arm func()) {
@@ -85,19 +85,19 @@ func TestDropAfterKilledDrop(t *testing.T) {
 
 // Killed in AddBase, between the renaming and the sync of the directory: the next start finds the base snapshot and
 // trusts its name. DropBefore then takes away what it replaces, and the machine goes down.
-func TestDropAfterKilledBase(t *testing.T) {
+func TestDropAfterKilledAddSnapshotSurvivesCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
-	must(t, c.w.carry([]*pb.Message{nil}))
-	c.put(t, logStartAt(c.stages[len(c.stages)-1].nextOffset))
-	must(t, c.flush.markers.write())
+	must(t, c.w.flushNow([]*pb.Message{nil}))
+	c.put(t, logStartAt(c.states[len(c.states)-1].nextOffset))
+	must(t, c.flush.checkpointer.write())
 	second := c.firsts()[1]
 	disk := killBefore(mem, errfs.OpSyncDir, 1, func(i errfs.Injector, arm func()) {
 		c.fs = errfs.Wrap(mem, i)
 		must(t, c.close())
 		must(t, c.open(boot1))
 		arm()
-		must(t, c.log.AddSnapshot(c.base(second-1)))
+		must(t, c.log.AddSnapshot(c.snap(second-1)))
 	})
 	if disk == nil {
 		t.Fatal("no kill")
@@ -107,10 +107,10 @@ func TestDropAfterKilledBase(t *testing.T) {
 
 // The directory cannot be synced while a base is made. The error belongs to all that was done in the directory, and the
 // next sync of it, that of a new segment, would succeed without having written: the log is at its end.
-func TestFailedSyncOfDirectoryIsFinal(t *testing.T) {
+func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
-	must(t, c.w.carry([]*pb.Message{nil}))
+	must(t, c.w.flushNow([]*pb.Message{nil}))
 	armed := false
 	c.fs = errfs.Wrap(mem, injectWhen(func(op errfs.Op) error {
 		if armed && op.Kind == errfs.OpSyncDir {
@@ -121,11 +121,11 @@ func TestFailedSyncOfDirectoryIsFinal(t *testing.T) {
 	must(t, c.close())
 	must(t, c.open(boot1))
 	armed = true
-	if err := c.log.AddSnapshot(c.base(c.firsts()[1] - 1)); !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
+	if err := c.log.AddSnapshot(c.snap(c.firsts()[1] - 1)); !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("add base: %v", err)
 	}
 	armed = false
-	if err := c.w.carry([]*pb.Message{nil}); !errors.Is(err, seglog.ErrSync) {
+	if err := c.w.flushNow([]*pb.Message{nil}); !errors.Is(err, seglog.ErrSync) {
 		t.Errorf("roll: %v", err)
 	}
 	if err := c.log.segments.Append(nil); !errors.Is(err, seglog.ErrSync) {

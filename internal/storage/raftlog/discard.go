@@ -23,13 +23,13 @@ const badSuffix = ".bad"
 //
 // After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
 func DiscardCorrupt(cfg Config, empty []byte) error {
-	if err := giveUp(cfg, empty); err != nil {
+	if err := discardCorrupt(cfg, empty); err != nil {
 		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
 	}
 	return nil
 }
 
-func giveUp(cfg Config, empty []byte) error {
+func discardCorrupt(cfg Config, empty []byte) error {
 	i := Inspect(cfg)
 	switch {
 	case i.Err == nil && !i.Salvageable:
@@ -37,7 +37,7 @@ func giveUp(cfg Config, empty []byte) error {
 	case !i.Salvageable:
 		return i.Err
 	}
-	if err := i.carryOut(cfg, empty); err != nil {
+	if err := i.execute(cfg, empty); err != nil {
 		return err
 	}
 	return Inspect(cfg).Err
@@ -45,14 +45,14 @@ func giveUp(cfg Config, empty []byte) error {
 
 // carryOut executes the plan. The log start is made durable, in the snapshots and the intent,
 // before any file that records it is set aside.
-func (i *Inspection) carryOut(cfg Config, empty []byte) error {
-	s := i.salvage
-	if err := setBasesAside(cfg, i.unusableBase); err != nil {
+func (i *Inspection) execute(cfg Config, empty []byte) error {
+	s := i.plan
+	if err := quarantineSnapshots(cfg, i.unusableSnapshot); err != nil {
 		return err
 	}
 	if s.fresh {
-		s.base.Body = empty
-		if err := WriteSnapshot(cfg.FS, cfg.Dir, s.base); err != nil {
+		s.snap.Body = empty
+		if err := WriteSnapshot(cfg.FS, cfg.Dir, s.snap); err != nil {
 			return err
 		}
 	}
@@ -65,11 +65,11 @@ func (i *Inspection) carryOut(cfg Config, empty []byte) error {
 		return err
 	}
 	if s.from > 0 {
-		if err := beginGiveUp(cfg, s.from, i.Loss.Kept().First); err != nil {
+		if err := beginDiscard(cfg, s.from, i.Loss.Kept().First); err != nil {
 			return err
 		}
 	}
-	if s.cutsHead {
+	if s.trimsHead {
 		if err := seglog.DiscardCorruptBefore(cfg.segments(), s.run.First); err != nil {
 			return err
 		}
@@ -77,22 +77,22 @@ func (i *Inspection) carryOut(cfg Config, empty []byte) error {
 	if s.from == 0 {
 		return nil
 	}
-	return carryOutGiveUp(cfg, s.from)
+	return executeDiscard(cfg, s.from)
 }
 
 // unusableBase reports whether a snapshot inside the kept run would keep the group from opening.
 // Snapshots after the run are set aside with their entries, under the intent.
-func (i *Inspection) unusableBase(index seglog.Index) bool {
-	s := i.salvage
-	if index < s.base.Index || index == s.base.Index && !s.fresh || index >= s.run.Next {
+func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
+	s := i.plan
+	if index < s.snap.Index || index == s.snap.Index && !s.fresh || index >= s.run.Next {
 		return false
 	}
-	b, ok := i.goodBase(index)
+	b, ok := i.validSnapshot(index)
 	return !ok || index+1 != s.run.Next || b.NextOffset != s.run.NextOffset || b.Term != s.run.LastTerm
 }
 
 // setBasesAside durably renames the snapshots that which selects.
-func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
+func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
 		if !which(index) {
 			continue
 		}
-		path := basePath(cfg.Dir, index)
+		path := snapshotPath(cfg.Dir, index)
 		if err := cfg.FS.Rename(path, path+badSuffix); err != nil {
 			return fmt.Errorf("set base snapshot aside: %w", err)
 		}
@@ -112,16 +112,16 @@ func setBasesAside(cfg Config, which func(seglog.Index) bool) error {
 // raiseLogStart rewrites the snapshots of the kept run whose log start is below that run. Otherwise
 // OpenGroup would report missing segments.
 func (i *Inspection) raiseLogStart(cfg Config) error {
-	s := i.salvage
+	s := i.plan
 	for _, b := range i.Snapshots {
-		stays := b.Err == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableBase(b.Index)
-		if !stays || b.base.LogStart >= s.run.FirstOffset || b.base.NextOffset < s.run.FirstOffset {
+		stays := b.Err == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableSnapshot(b.Index)
+		if !stays || b.snap.LogStart >= s.run.FirstOffset || b.snap.NextOffset < s.run.FirstOffset {
 			continue
 		}
-		base, err := checkedBase(cfg, b.Index)
+		snap, err := readGroupSnapshot(cfg, b.Index)
 		if err == nil {
-			base.LogStart = s.run.FirstOffset
-			err = WriteSnapshot(cfg.FS, cfg.Dir, base)
+			snap.LogStart = s.run.FirstOffset
+			err = WriteSnapshot(cfg.FS, cfg.Dir, snap)
 		}
 		if err != nil {
 			return err
@@ -132,12 +132,12 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 
 // beginGiveUp records the intent to remove the entries from index from on. The record carries the
 // log start in its otherwise unused term field, because the entry that set it may be among them.
-func beginGiveUp(cfg Config, from seglog.Index, logStart batch.Offset) error {
+func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
 	group := cfg.Identity.Group
-	begin := stateRecord{recordType: recordIntent, group: group, intent: intentGiveUp, index: from, term: uint64(logStart)}
-	if begun, unfinished := cfg.State.unfinished(group); unfinished && begun != begin {
+	begin := stateRecord{recordType: recordIntent, group: group, intent: intentDiscard, index: from, term: uint64(logStart)}
+	if active, pending := cfg.State.pendingIntent(group); pending && active != begin {
 		// The log was corrupted further since an interrupted attempt.
-		if err := cfg.State.finish(group, seglog.RecoveryPoint{}); err != nil {
+		if err := cfg.State.finishIntent(group, seglog.RecoveryPoint{}); err != nil {
 			return err
 		}
 	}
@@ -148,24 +148,24 @@ func beginGiveUp(cfg Config, from seglog.Index, logStart batch.Offset) error {
 func logStartOfIntent(r stateRecord) batch.Offset { return batch.Offset(r.term) }
 
 // carryOutGiveUp executes the intent to remove the entries from index from on. It is idempotent.
-func carryOutGiveUp(cfg Config, from seglog.Index) error {
-	begun, _ := cfg.State.unfinished(cfg.Identity.Group)
+func executeDiscard(cfg Config, from seglog.Index) error {
+	active, _ := cfg.State.pendingIntent(cfg.Identity.Group)
 	if err := seglog.DiscardCorrupt(cfg.segments(), from); err != nil {
 		return err
 	}
-	if err := setBasesAside(cfg, func(index seglog.Index) bool { return index >= from }); err != nil {
+	if err := quarantineSnapshots(cfg, func(index seglog.Index) bool { return index >= from }); err != nil {
 		return err
 	}
 	segments, err := openRest(cfg)
 	if err != nil {
 		return err
 	}
-	err = appendClosingEntries(cfg, segments, logStartOfIntent(begun))
+	err = appendClosingEntries(cfg, segments, logStartOfIntent(active))
 	end := segments.End()
 	if err = errors.Join(err, segments.Close()); err != nil {
 		return err
 	}
-	return cfg.State.finish(cfg.Identity.Group, end)
+	return cfg.State.finishIntent(cfg.Identity.Group, end)
 }
 
 // appendClosingEntries durably restores the log start and marks all producers as possibly expired.
@@ -174,7 +174,7 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 	if err != nil {
 		return err
 	}
-	if err := rollToBase(cfg, segments); err != nil {
+	if err := rollToSnapshot(cfg, segments); err != nil {
 		return err
 	}
 	var entries []seglog.Entry
@@ -190,7 +190,7 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 }
 
 // rollToBase starts a segment for a snapshot at the end of the log, whose own segment was removed.
-func rollToBase(cfg Config, segments *seglog.Log) error {
+func rollToSnapshot(cfg Config, segments *seglog.Log) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err == nil && slices.Contains(indexes, segments.LastIndex()) {
 		err = segments.Roll()
@@ -209,7 +209,7 @@ func openRest(cfg Config) (*seglog.Log, error) {
 		segments, _, err := seglog.Open(cfg.segments(), seglog.OpenOptions{SameBoot: cfg.SameBoot, From: left[len(left)-1]})
 		return segments, err
 	}
-	found, err := findBases(cfg)
+	found, err := findSnapshots(cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ type site struct {
 
 // newTrimmed returns a closed group with segments of three batches, and its sites. An entry after
 // the last batch but one moves the log start to start. No segment has been dropped.
-func newTrimmed(t *testing.T, segments int, start batch.Offset) (*patient, []site) {
+func newTrimmed(t *testing.T, segments int, start batch.Offset) (*closedGroup, []site) {
 	t.Helper()
 	mem := newStateFS(t)
 	c := newGroupScript(t, 1, mem, mem)
@@ -37,17 +37,17 @@ func newTrimmed(t *testing.T, segments int, start batch.Offset) (*patient, []sit
 		}
 		c.put(t, storedBatch(offset, batch.Term(c.term), "a record"))
 	}
-	p := &patient{groupScript: c, disk: mem, firsts: c.firsts()}
+	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
 	must(t, c.close())
-	p.disk = mem.CrashClone(100, c.luck) // makes the index files and the mark durable
+	p.disk = mem.CrashClone(100, c.crashRNG) // makes the index files and the mark durable
 	var sites []site
 	for _, first := range p.firsts {
 		path := c.path(first, ".log")
 		content := []byte(filesOf(t, mem, c.cfg.Dir)[filepath.Base(path)])
 		for index, at := first-1, int64(0); at < int64(len(content)); index++ {
 			s := site{path: path, position: at, length: 12 + int64(binary.BigEndian.Uint32(content[at+8:]))}
-			if s.offset, s.next = c.stages[index-1].nextOffset, c.stages[index-1].nextOffset; index >= first {
-				s.offset = c.stages[index-2].nextOffset
+			if s.offset, s.next = c.states[index-1].nextOffset, c.states[index-1].nextOffset; index >= first {
+				s.offset = c.states[index-2].nextOffset
 			}
 			sites, at = append(sites, s), at+s.length
 		}
@@ -56,7 +56,7 @@ func newTrimmed(t *testing.T, segments int, start batch.Offset) (*patient, []sit
 }
 
 // flip returns a copy of the disk with one bit flipped in each site, at a byte chosen by n.
-func (p *patient) flip(t *testing.T, n int64, sites ...site) *memfs.FS {
+func (p *closedGroup) flip(t *testing.T, n int64, sites ...site) *memfs.FS {
 	t.Helper()
 	disk := p.disk.KillClone()
 	for _, s := range sites {
@@ -74,14 +74,14 @@ func (p *patient) flip(t *testing.T, n int64, sites ...site) *memfs.FS {
 }
 
 // treatTrimmed repairs the group and verifies the announced loss against the true log start.
-func (p *patient) treatTrimmed(t *testing.T, disk *memfs.FS, start batch.Offset, what string, sites ...site) {
+func (p *closedGroup) discardTrimmedAndCheck(t *testing.T, disk *memfs.FS, start batch.Offset, what string, sites ...site) {
 	t.Helper()
 	loss := p.inspect(t, disk, boot1).Loss
-	p.treat(t, disk, boot1, what)
+	p.discardAndCheck(t, disk, boot1, what)
 	if loss.Head.First != start || loss.Kept().First < start {
 		t.Fatalf("%s: loss = %+v, but the log start was %d", what, loss, start)
 	}
-	if end := p.stages[len(p.stages)-1].nextOffset; loss.Tail.Next != end {
+	if end := p.states[len(p.states)-1].nextOffset; loss.Tail.Next != end {
 		t.Fatalf("%s: loss = %+v, but the log ended at offset %d", what, loss, end)
 	}
 	live := func(s site) bool { return s.next > start }
@@ -92,7 +92,7 @@ func (p *patient) treatTrimmed(t *testing.T, disk *memfs.FS, start batch.Offset,
 
 // One or two corrupt sites, at every position relative to the log start and to the segment and
 // snapshot boundaries.
-func TestGiveUpCorruptionAtEveryPosition(t *testing.T) {
+func TestDiscardCorruptionAtEveryPosition(t *testing.T) {
 	for _, segments := range []int{1, 3} {
 		for start := range batch.Offset(3 * segments) {
 			p, sites := newTrimmed(t, segments, start)
@@ -100,7 +100,7 @@ func TestGiveUpCorruptionAtEveryPosition(t *testing.T) {
 				for b := a; b < len(sites); b++ {
 					corrupt := slices.Compact([]site{sites[a], sites[b]})
 					what := fmt.Sprintf("%d segments, log start %d, corrupt %+v", segments, start, corrupt)
-					p.treatTrimmed(t, p.flip(t, int64(7*a+11*b)+int64(start), corrupt...), start, what, corrupt...)
+					p.discardTrimmedAndCheck(t, p.flip(t, int64(7*a+11*b)+int64(start), corrupt...), start, what, corrupt...)
 				}
 			}
 		}
@@ -108,21 +108,21 @@ func TestGiveUpCorruptionAtEveryPosition(t *testing.T) {
 }
 
 // The entry that moved the log start is itself corrupt, in any byte.
-func TestGiveUpRecoversCorruptLogStartEntry(t *testing.T) {
+func TestDiscardRecoversCorruptLogStartEntry(t *testing.T) {
 	p, sites := newTrimmed(t, 2, 4)
 	entry := sites[len(sites)-2]
 	for n := range entry.length {
-		p.treatTrimmed(t, p.flip(t, n, entry), 4, fmt.Sprint("byte ", n), entry)
+		p.discardTrimmedAndCheck(t, p.flip(t, n, entry), 4, fmt.Sprint("byte ", n), entry)
 	}
 	disk := p.flip(t, 47, entry)
-	spoil(t, disk, entry.path, entry.position+18)
+	corruptByte(t, disk, entry.path, entry.position+18)
 	if i := p.inspect(t, disk, boot1); i.LogStart != 0 || i.Log.LogStartLimit != 5 {
 		t.Errorf("beyond correction: log start = %d, limit = %d, want 0 and 5", i.LogStart, i.Log.LogStartLimit)
 	}
 }
 
 // Without index files, a corrupt record below the log start still costs no live record.
-func TestGiveUpBelowLogStartWithoutIndex(t *testing.T) {
+func TestDiscardBelowLogStartWithoutIndex(t *testing.T) {
 	p, sites := newTrimmed(t, 2, 5)
 	for _, s := range sites {
 		if s.next == s.offset || s.next > 5 {
@@ -132,18 +132,18 @@ func TestGiveUpBelowLogStartWithoutIndex(t *testing.T) {
 		for _, first := range p.firsts {
 			must(t, disk.Remove(p.path(first, ".idx")))
 		}
-		p.treatTrimmed(t, disk, 5, fmt.Sprintf("%+v", s), s)
+		p.discardTrimmedAndCheck(t, disk, 5, fmt.Sprintf("%+v", s), s)
 	}
 }
 
 // trimmedCases are the plans that copy a segment, repair a header or carry the log start in the
 // intent.
-func trimmedCases(t *testing.T) []illness {
+func trimmedCases(t *testing.T) []corruptCase {
 	t.Helper()
 	p, sites := newTrimmed(t, 2, 4) // sites: header, empty, 0, 1, 2; header, 3, 4, log start, 5
 	q, early := newTrimmed(t, 2, 1)
 	r, late := newTrimmed(t, 2, 5)
-	return []illness{
+	return []corruptCase{
 		{"below the log start in the last segment", p, p.flip(t, 30, sites[6])},
 		{"the header below the log start", p, p.flip(t, 30, sites[5])},
 		{"below the log start and at the end", p, p.flip(t, 30, sites[6], sites[9])},

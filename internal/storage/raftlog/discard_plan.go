@@ -10,37 +10,37 @@ import (
 )
 
 // salvage is the plan of GiveUp. A log cannot have gaps, so exactly one run of valid entries stays.
-type salvage struct {
+type discardPlan struct {
 	run  seglog.Run
-	base Snapshot // the snapshot from which the run is replayed
+	snap Snapshot // the snapshot from which the run is replayed
 	// fresh reports that no valid snapshot fits the run, so base must be written without producers.
 	fresh bool
 	// cutsHead reports that something before the run must be removed or repaired.
-	cutsHead bool
+	trimsHead bool
 	// from is the first entry to remove, or 0 if the end of the log stays as it is.
 	from seglog.Index
 }
 
 // plan decides whether GiveUp can repair the group, and what is lost.
-func (i *Inspection) plan(cfg Config) {
-	if !i.mayGiveUp(cfg) {
+func (i *Inspection) makePlan(cfg Config) {
+	if !i.mayDiscard(cfg) {
 		return
 	}
 	runs := i.candidateRuns(cfg)
-	begun, resuming := cfg.State.unfinished(cfg.Identity.Group)
+	active, resuming := cfg.State.pendingIntent(cfg.Identity.Group)
 	if resuming {
-		runs = slices.DeleteFunc(runs, func(r seglog.Run) bool { return r.First > begun.index })
+		runs = slices.DeleteFunc(runs, func(r seglog.Run) bool { return r.First > active.index })
 	}
 	if len(runs) == 0 {
 		return
 	}
-	s := &i.salvage
+	s := &i.plan
 	i.chooseRun(cfg, runs)
 	segments := i.Log.Segments
-	s.cutsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.LogStart
+	s.trimsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.LogStart
 	i.Loss = i.loss()
 	if resuming {
-		s.from = min(s.run.Next, begun.index)
+		s.from = min(s.run.Next, active.index)
 	} else if i.Loss.Truncates || i.mustReplaceEnd() {
 		s.from = s.run.Next
 	}
@@ -50,11 +50,11 @@ func (i *Inspection) plan(cfg Config) {
 // mayGiveUp reports whether the group is a partition with one replica whose only problem is its
 // log. Both the metadata, through Config.Birth, and every valid snapshot must list a single voter:
 // removing entries from one of several replicas would let it diverge from the others.
-func (i *Inspection) mayGiveUp(cfg Config) bool {
-	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.base.Members.single() }
+func (i *Inspection) mayDiscard(cfg Config) bool {
+	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.single() }
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
 	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
-		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentGiveUp]) &&
+		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentDiscard]) &&
 		(cfg.InitialSnapshot == nil || cfg.InitialSnapshot.Members.single()) && !slices.ContainsFunc(i.Snapshots, replicated) &&
 		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, isForeign)
 }
@@ -74,9 +74,9 @@ func isForeign(f seglog.Finding) bool {
 // the log does not reach it.
 func (i *Inspection) candidateRuns(cfg Config) []seglog.Run {
 	runs, segments := slices.Clone(i.Log.Runs), i.Log.Segments
-	newest, ok := i.goodBase(i.newestGood())
-	if birth := cfg.InitialSnapshot; !ok && birth != nil && (len(segments) == 0 || segments[0].First == birth.Index+1) {
-		newest, ok = *birth, true
+	newest, ok := i.validSnapshot(i.newestValid())
+	if initial := cfg.InitialSnapshot; !ok && initial != nil && (len(segments) == 0 || segments[0].First == initial.Index+1) {
+		newest, ok = *initial, true
 	}
 	if ok && (len(runs) == 0 || runs[len(runs)-1].Next <= newest.Index) {
 		runs = append(runs, emptyRunAfter(newest))
@@ -94,10 +94,10 @@ func emptyRunAfter(b Snapshot) seglog.Run {
 // chooseRun selects the run to keep and its snapshot. It prefers the run of the newest usable
 // snapshot, whose producer state is exact, but skips runs that hold only deleted records.
 func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
-	s := &i.salvage
+	s := &i.plan
 	k := len(runs) - 1
 	for ; k > 0; k-- {
-		if b, ok := i.baseIn(cfg, runs[k]); ok && slices.ContainsFunc(i.Log.Segments, b.fits) {
+		if b, ok := i.snapshotIn(cfg, runs[k]); ok && slices.ContainsFunc(i.Log.Segments, b.matchesSegment) {
 			break
 		}
 	}
@@ -108,53 +108,53 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	if s.run.NextOffset < i.LogStart { // nothing valid reaches the log start: begin again there
 		s.run = emptyRunAfter(Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.LogStart})
 	}
-	base, ok := i.baseIn(cfg, s.run)
+	snap, ok := i.snapshotIn(cfg, s.run)
 	if !ok {
-		base = Snapshot{
+		snap = Snapshot{
 			Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: s.run.First - 1, Term: s.run.PreviousTerm,
 			Members:  Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
 			LogStart: s.run.FirstOffset, NextOffset: s.run.FirstOffset,
 		}
 	}
-	s.base, s.fresh = base, !ok
-	if first, ok := i.baseAtStart(cfg, s.run); ok {
+	s.snap, s.fresh = snap, !ok
+	if first, ok := i.snapshotAtStart(cfg, s.run); ok {
 		s.run.PreviousTerm = first.Term
 	}
 }
 
 // baseIn returns the newest valid snapshot from which a run can be replayed.
-func (i *Inspection) baseIn(cfg Config, run seglog.Run) (Snapshot, bool) {
+func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (Snapshot, bool) {
 	for _, b := range slices.Backward(i.Snapshots) {
 		inside := run.First <= b.Index && b.Index < run.Next
-		if b.Err == nil && inside && slices.ContainsFunc(i.Log.Segments, b.base.fits) {
-			return b.base, true
+		if b.Err == nil && inside && slices.ContainsFunc(i.Log.Segments, b.snap.matchesSegment) {
+			return b.snap, true
 		}
 	}
-	return i.baseAtStart(cfg, run)
+	return i.snapshotAtStart(cfg, run)
 }
 
 // baseAtStart returns the valid snapshot of the state just before a run, if there is one.
-func (i *Inspection) baseAtStart(cfg Config, run seglog.Run) (Snapshot, bool) {
-	b, ok := i.goodBase(run.First - 1)
-	if birth := cfg.InitialSnapshot; !ok && birth != nil && birth.Index+1 == run.First {
-		b, ok = *birth, true
+func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (Snapshot, bool) {
+	b, ok := i.validSnapshot(run.First - 1)
+	if initial := cfg.InitialSnapshot; !ok && initial != nil && initial.Index+1 == run.First {
+		b, ok = *initial, true
 	}
 	termFits := b.Term == run.PreviousTerm || !run.AtHeader && b.Term < run.PreviousTerm
 	return b, ok && termFits && b.NextOffset == run.FirstOffset
 }
 
 // goodBase returns the snapshot at an index, without its body, if it is valid.
-func (i *Inspection) goodBase(index seglog.Index) (Snapshot, bool) {
+func (i *Inspection) validSnapshot(index seglog.Index) (Snapshot, bool) {
 	for _, b := range i.Snapshots {
 		if b.Index == index && b.Err == nil {
-			return b.base, true
+			return b.snap, true
 		}
 	}
 	return Snapshot{}, false
 }
 
 // newestGood returns the index of the newest valid snapshot, or 0 if there is none.
-func (i *Inspection) newestGood() seglog.Index {
+func (i *Inspection) newestValid() seglog.Index {
 	for _, b := range slices.Backward(i.Snapshots) {
 		if b.Err == nil {
 			return b.Index
@@ -165,21 +165,21 @@ func (i *Inspection) newestGood() seglog.Index {
 
 // knownNext returns the index after the last entry that is known to have been in the log.
 func (i *Inspection) knownNext() seglog.Index {
-	return max(i.Log.Next, i.State.Commit+1, i.newestGood()+1)
+	return max(i.Log.Next, i.State.Commit+1, i.newestValid()+1)
 }
 
 // loss compares the kept run with everything that is known of the log.
 func (i *Inspection) loss() Loss {
-	s := i.salvage
-	newest, _ := i.goodBase(i.newestGood())
+	s := i.plan
+	newest, _ := i.validSnapshot(i.newestValid())
 	loss := Loss{
 		Head: OffsetRange{i.LogStart, max(i.LogStart, s.run.FirstOffset)},
 		Tail: OffsetRange{s.run.NextOffset, max(s.run.NextOffset, i.Log.NextOffset, newest.NextOffset)},
 	}
 	// A snapshot or a durable mark can name a later segment that is missing, and may have had entries.
-	marked := func(g seglog.SegmentInfo) bool { return g.First == i.State.RecoveryPoint.Segment }
-	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.fits) ||
-		i.State.RecoveryPoint.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, marked)
+	hasPoint := func(g seglog.SegmentInfo) bool { return g.First == i.State.RecoveryPoint.Segment }
+	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.matchesSegment) ||
+		i.State.RecoveryPoint.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, hasPoint)
 	loss.Truncates = loss.Tail.Len() > 0 || i.knownNext() > s.run.Next || !i.Log.EndsClean || lostSegment ||
 		!s.run.AtHeader && s.run.Next == s.run.First
 	return loss
@@ -188,9 +188,9 @@ func (i *Inspection) loss() Loss {
 // mustReplaceEnd reports whether the end of the log needs the intent although no entry is lost
 // there: to mark the producers, to replace the durable mark, or to drop an unusable snapshot.
 func (i *Inspection) mustReplaceEnd() bool {
-	s, mark := i.salvage, i.State.RecoveryPoint
-	return s.fresh || !s.cutsHead || s.base.Index != i.newestGood() ||
-		!s.run.AtHeader && s.base.Index < s.run.First ||
-		mark.Segment < s.run.First && mark.Index >= s.run.First ||
+	s, point := i.plan, i.State.RecoveryPoint
+	return s.fresh || !s.trimsHead || s.snap.Index != i.newestValid() ||
+		!s.run.AtHeader && s.snap.Index < s.run.First ||
+		point.Segment < s.run.First && point.Index >= s.run.First ||
 		slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.Index == 0 || f.Index > s.run.First })
 }

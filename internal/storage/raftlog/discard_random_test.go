@@ -51,7 +51,7 @@ func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 
 // Whatever is damaged: Inspect says what OpenGroup finds, and when it says that GiveUp helps, one call does,
 // and the group then has exactly the announced offsets and nothing that was not in it.
-func TestAnyDamage(t *testing.T) {
+func TestDiscardRepairsRandomCorruption(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(*mangleSeeds) {
 		rng := rand.New(rand.NewPCG(seed, 77))
@@ -68,7 +68,7 @@ func TestAnyDamage(t *testing.T) {
 		for n := range 6 {
 			disk := left.KillClone()
 			what := fmt.Sprintf("seed %d/%d, boot %d:%s", seed, n, boot[0], mangle(t, disk, c.cfg.Dir, rng))
-			seen[(&patient{groupScript: c, disk: disk}).recover(t, disk, boot, what)]++
+			seen[(&closedGroup{groupScript: c, disk: disk}).recover(t, disk, boot, what)]++
 		}
 	}
 	for _, result := range []string{"healthy", "given up"} {
@@ -79,7 +79,7 @@ func TestAnyDamage(t *testing.T) {
 }
 
 // recover has a damaged group inspected, opened and given up, and says what it was.
-func (p *patient) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
+func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
 	t.Helper()
 	i := p.inspect(t, disk, boot)
 	l, _, err := OpenGroup(p.on(t, disk.KillClone(), boot))
@@ -96,9 +96,9 @@ func (p *patient) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what stri
 		return "unsalvageable"
 	}
 	cfg := p.on(t, disk, boot)
-	gave := DiscardCorrupt(cfg, []byte(emptyBody))
-	if l, _, err = OpenGroup(cfg); err != nil || gave != nil {
-		t.Errorf("%s: given up for %v: %v, opened: %v", what, i.Err, gave, err)
+	discardErr := DiscardCorrupt(cfg, []byte(emptyBody))
+	if l, _, err = OpenGroup(cfg); err != nil || discardErr != nil {
+		t.Errorf("%s: given up for %v: %v, opened: %v", what, i.Err, discardErr, err)
 		return "given up"
 	}
 	p.checkLoss(t, l, i.Loss, what)
@@ -107,7 +107,7 @@ func (p *patient) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what stri
 		switch {
 		case err != nil:
 			t.Errorf("%s: %v", what, err)
-		case int(index) > len(p.stages) || !bytes.Equal(fromLog(index, e).GetData(), p.stages[index-1].entry.GetData()):
+		case int(index) > len(p.states) || !bytes.Equal(fromLog(index, e).GetData(), p.states[index-1].entry.GetData()):
 			t.Errorf("%s: entry %d is another one", what, index)
 		}
 	}

@@ -18,25 +18,25 @@ import (
 )
 
 // patient is a group of three segments, closed, and what a test knows of it.
-type patient struct {
+type closedGroup struct {
 	*groupScript
 	disk   *memfs.FS
 	firsts []seglog.Index
 	names  []string // of its files
 }
 
-func newPatient(t testing.TB) *patient {
+func newClosedGroup(t testing.TB) *closedGroup {
 	t.Helper()
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
-	p := &patient{groupScript: c, disk: mem, firsts: c.firsts()}
+	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
 	must(t, c.close())
 	p.names = slices.Sorted(maps.Keys(filesOf(t, mem, c.cfg.Dir)))
 	return p
 }
 
 // on returns the group's configuration on another disk.
-func (p *patient) on(t testing.TB, fsys vfs.FS, boot [16]byte) Config {
+func (p *closedGroup) on(t testing.TB, fsys vfs.FS, boot [16]byte) Config {
 	t.Helper()
 	state, report := openState(t, fsys, boot)
 	cfg := p.cfg
@@ -45,7 +45,7 @@ func (p *patient) on(t testing.TB, fsys vfs.FS, boot [16]byte) Config {
 }
 
 // inspect inspects without being able to change anything.
-func (p *patient) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspection {
+func (p *closedGroup) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspection {
 	t.Helper()
 	fsys := errfs.Wrap(disk, readOnly{t})
 	state, report, err := ReadState(fsys, stateDir, boot)
@@ -59,7 +59,7 @@ const emptyBody = "knows nothing"
 
 // treat demands that Inspect says what OpenGroup says, and that GiveUp makes a group of the damaged one that can be opened,
 // with all before and behind what is lost. It returns what happened.
-func (p *patient) treat(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
+func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
 	t.Helper()
 	i := p.inspect(t, disk, boot)
 	probe := disk.KillClone()
@@ -90,7 +90,7 @@ func (p *patient) treat(t *testing.T, disk *memfs.FS, boot [16]byte, what string
 	if after := sizeOf(t, disk, cfg.Dir, ".log", ".cut"); after < before {
 		t.Fatalf("%s: of %d bytes of log %d are left", what, before, after)
 	}
-	return p.checkTreated(t, cfg, i.Loss, what)
+	return p.checkDiscarded(t, cfg, i.Loss, what)
 }
 
 func sizeOf(t testing.TB, disk *memfs.FS, dir string, suffixes ...string) (size int) {
@@ -104,7 +104,7 @@ func sizeOf(t testing.TB, disk *memfs.FS, dir string, suffixes ...string) (size 
 }
 
 // checkTreated opens a group that was given up in part.
-func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string) string {
+func (p *closedGroup) checkDiscarded(t *testing.T, cfg Config, loss Loss, what string) string {
 	t.Helper()
 	if after := Inspect(cfg); after.Err != nil || after.Salvageable || after.PendingIntent != "" {
 		t.Fatalf("%s: after giving up: %+v", what, after)
@@ -125,20 +125,20 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 	for i := first; i <= last; i++ {
 		entry, err := l.segments.Entry(i)
 		must(t, err)
-		if want := p.stages[i-1].entry; !bytes.Equal(fromLog(i, entry).GetData(), want.GetData()) {
+		if want := p.states[i-1].entry; !bytes.Equal(fromLog(i, entry).GetData(), want.GetData()) {
 			t.Fatalf("%s: entry %d is another one", what, i)
 		}
 	}
 	p.checkLoss(t, l, loss, what)
-	if last < p.last() && !loss.Truncates || loss.Tail.Next > p.stages[len(p.stages)-1].nextOffset {
+	if last < p.last() && !loss.Truncates || loss.Tail.Next > p.states[len(p.states)-1].nextOffset {
 		t.Fatalf("%s: %d of %d entries are left, but the announced loss is %+v", what, last, p.last(), loss)
 	}
-	base := l.LoadedSnapshot()
-	s := stage{body: base.Body, nextOffset: base.NextOffset, logStart: base.LogStart}
-	if string(base.Body) == emptyBody {
+	snap := l.LoadedSnapshot()
+	s := modelState{body: snap.Body, nextOffset: snap.NextOffset, logStart: snap.LogStart}
+	if string(snap.Body) == emptyBody {
 		result += ", forgotten"
-	} else if want := p.base(base.Index); !bytes.Equal(base.Body, want.Body) || base.NextOffset != want.NextOffset || base.LogStart < want.LogStart {
-		t.Fatalf("%s: base %+v, want %+v", what, base, want)
+	} else if want := p.snap(snap.Index); !bytes.Equal(snap.Body, want.Body) || snap.NextOffset != want.NextOffset || snap.LogStart < want.LogStart {
+		t.Fatalf("%s: base %+v, want %+v", what, snap, want)
 	}
 	if start := l.segments.FirstOffset(); start > s.logStart && l.logStart < start {
 		t.Fatalf("%s: the log starts at %d, with %d", what, l.logStart, start)
@@ -147,7 +147,7 @@ func (p *patient) checkTreated(t *testing.T, cfg Config, loss Loss, what string)
 }
 
 // lastOriginal returns the index of the last entry that GiveUp did not append.
-func (p *patient) lastOriginal(l *Log) seglog.Index {
+func (p *closedGroup) lastOriginal(l *Log) seglog.Index {
 	last := l.segments.LastIndex()
 	if e, err := l.segments.Entry(last); err != nil || e.Kind != seglog.KindRaiseWatermarks {
 		return last
@@ -159,7 +159,7 @@ func (p *patient) lastOriginal(l *Log) seglog.Index {
 }
 
 // checkLoss verifies that the log serves exactly the offsets that were announced.
-func (p *patient) checkLoss(t *testing.T, l *Log, loss Loss, what string) {
+func (p *closedGroup) checkLoss(t *testing.T, l *Log, loss Loss, what string) {
 	t.Helper()
 	if served := (OffsetRange{l.logStart, l.segments.NextOffset()}); served != loss.Kept() {
 		t.Fatalf("%s: the log serves %v, but the announced loss is %+v", what, served, loss)
@@ -167,7 +167,7 @@ func (p *patient) checkLoss(t *testing.T, l *Log, loss Loss, what string) {
 }
 
 // change writes other bytes into a file of the group.
-func (p *patient) change(t testing.TB, name string, change func([]byte) []byte) *memfs.FS {
+func (p *closedGroup) change(t testing.TB, name string, change func([]byte) []byte) *memfs.FS {
 	t.Helper()
 	disk := p.disk.KillClone()
 	path := filepath.Join(p.cfg.Dir, name)
@@ -176,19 +176,19 @@ func (p *patient) change(t testing.TB, name string, change func([]byte) []byte) 
 	if b := change(content); b != nil {
 		writeFile(t, disk, path, b)
 	}
-	return disk.CrashClone(100, p.luck) // makes the change durable
+	return disk.CrashClone(100, p.crashRNG) // makes the change durable
 }
 
 // Bytes of each file are changed, with and without a machine crash behind it.
-func TestEachByteOfAGroupFlipped(t *testing.T) {
-	p := newPatient(t)
+func TestDiscardRepairsAnyFlippedByte(t *testing.T) {
+	p := newClosedGroup(t)
 	seen := map[string]int{}
 	for n, name := range p.names {
 		size := len(filesOf(t, p.disk, p.cfg.Dir)[name])
 		for i := n % *groupStride; i < size; i += *groupStride {
 			for _, boot := range [][16]byte{boot1, boot2} {
 				disk := p.change(t, name, func(b []byte) []byte { b[i] ^= 0x20; return b })
-				result := p.treat(t, disk, boot, fmt.Sprintf("byte %d of %d of %s, %v", i, size, name, boot[0]))
+				result := p.discardAndCheck(t, disk, boot, fmt.Sprintf("byte %d of %d of %s, %v", i, size, name, boot[0]))
 				seen[filepath.Ext(name)+" "+result]++
 			}
 		}
@@ -202,17 +202,17 @@ func TestEachByteOfAGroupFlipped(t *testing.T) {
 }
 
 // Each file is missing, or ends anywhere.
-func TestEachFileOfAGroupMissing(t *testing.T) {
-	p := newPatient(t)
+func TestDiscardRepairsAnyMissingOrShortFile(t *testing.T) {
+	p := newClosedGroup(t)
 	seen := map[string]int{}
 	for _, name := range p.names {
 		size := len(filesOf(t, p.disk, p.cfg.Dir)[name])
 		for _, boot := range [][16]byte{boot1, boot2} {
 			disk := p.change(t, name, func([]byte) []byte { return nil })
-			seen[p.treat(t, disk, boot, name+" is missing")]++
+			seen[p.discardAndCheck(t, disk, boot, name+" is missing")]++
 			for length := 0; length < size; length += 1 + size/20 {
 				disk := p.change(t, name, func(b []byte) []byte { return b[:length] })
-				seen[p.treat(t, disk, boot, fmt.Sprintf("%s has %d bytes of %d", name, length, size))]++
+				seen[p.discardAndCheck(t, disk, boot, fmt.Sprintf("%s has %d bytes of %d", name, length, size))]++
 			}
 		}
 	}
@@ -224,25 +224,25 @@ func TestEachFileOfAGroupMissing(t *testing.T) {
 
 // No base snapshot is good: the log is kept, and begins with a state that knows nothing; when something is missing before it
 // as well.
-func TestGiveUpAllBases(t *testing.T) {
-	p := newPatient(t)
+func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
+	p := newClosedGroup(t)
 	for _, bad := range []bool{true, false} {
 		for kept := range p.firsts {
 			disk := p.disk.KillClone()
 			for n, first := range p.firsts {
-				must(t, disk.Remove(p.path(first, baseSuffix)))
+				must(t, disk.Remove(p.path(first, snapshotSuffix)))
 				if bad {
-					writeFile(t, disk, p.path(first, baseSuffix), []byte("OMQBASE1 no more"))
+					writeFile(t, disk, p.path(first, snapshotSuffix), []byte("OMQBASE1 no more"))
 				}
 				if n < kept {
 					must(t, disk.Remove(p.path(first, ".log")))
 					must(t, disk.Remove(p.path(first, ".idx")))
 				}
 			}
-			if result := p.treat(t, disk, boot1, fmt.Sprint("bases bad: ", bad)); !strings.HasSuffix(result, "end, forgotten") {
+			if result := p.discardAndCheck(t, disk, boot1, fmt.Sprint("bases bad: ", bad)); !strings.HasSuffix(result, "end, forgotten") {
 				t.Fatalf("bases bad: %v, without %d segments: %s", bad, kept, result)
 			}
-			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], baseSuffix))+badSuffix]; there != bad {
+			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshotSuffix))+badSuffix]; there != bad {
 				t.Fatalf("bad base kept: %v, want %v", there, bad)
 			}
 		}
@@ -250,8 +250,8 @@ func TestGiveUpAllBases(t *testing.T) {
 }
 
 // What the state file knows is behind the end of the log.
-func TestGiveUpWhatIsMissingAtTheEnd(t *testing.T) {
-	p := newPatient(t)
+func TestDiscardRepairsLogShorterThanStateFile(t *testing.T) {
+	p := newClosedGroup(t)
 	const beyond = 5
 	for _, what := range []string{"mark", "commit"} {
 		disk := p.disk.KillClone()
@@ -264,7 +264,7 @@ func TestGiveUpWhatIsMissingAtTheEnd(t *testing.T) {
 			must(t, err)
 		}
 		must(t, state.Close())
-		if result := p.treat(t, disk, boot1, what); result != "end" {
+		if result := p.discardAndCheck(t, disk, boot1, what); result != "end" {
 			t.Fatalf("%s: %s", what, result)
 		}
 	}
@@ -272,23 +272,23 @@ func TestGiveUpWhatIsMissingAtTheEnd(t *testing.T) {
 
 // The last segment is missing, and nothing says so but its base snapshot: what was in it is lost, and with it what it told of
 // producers.
-func TestGiveUpAfterALostSegment(t *testing.T) {
+func TestDiscardDetectsLostLastSegmentBySnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
-	p := &patient{groupScript: c, disk: mem, firsts: c.firsts()}
-	clear(c.flush.markers.ends) // no mark was written yet
+	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
+	clear(c.flush.checkpointer.pending) // no mark was written yet
 	must(t, c.close())
 	must(t, mem.Remove(p.path(p.firsts[2], ".log")))
-	if result := p.treat(t, mem, boot1, "no mark"); result != "end" {
+	if result := p.discardAndCheck(t, mem, boot1, "no mark"); result != "end" {
 		t.Fatalf("%s", result)
 	}
 }
 
 // The machine, or the process, goes down before each operation of giving up: what is found opens, or can be given up again,
 // with the same result.
-func TestGiveUpEveryCrash(t *testing.T) {
-	for _, c := range append(newPatient(t).cases(t), trimmedCases(t)...) {
-		p := c.patient
+func TestDiscardSurvivesEveryCrash(t *testing.T) {
+	for _, c := range append(newClosedGroup(t).cases(t), trimmedCases(t)...) {
+		p := c.group
 		mem := c.disk.KillClone()
 		loss := p.inspect(t, mem, boot1).Loss
 		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
@@ -302,33 +302,33 @@ func TestGiveUpEveryCrash(t *testing.T) {
 				t.Fatalf("%s, before %v: %v", c.name, op, err)
 			}
 			must(t, l.Close())
-			p.checkTreated(t, cfg, loss, fmt.Sprintf("%s, before %v", c.name, op))
+			p.checkDiscarded(t, cfg, loss, fmt.Sprintf("%s, before %v", c.name, op))
 		}
-		judge := func(op errfs.Op) {
+		crashCheck := func(op errfs.Op) {
 			if op.Kind == errfs.OpRead || op.Kind == errfs.OpList || op.Kind == errfs.OpSize {
 				return
 			}
-			for _, percent := range []int{0, p.luck.IntN(101)} {
-				check(mem.CrashClone(percent, p.luck), boot2, op)
+			for _, percent := range []int{0, p.crashRNG.IntN(101)} {
+				check(mem.CrashClone(percent, p.crashRNG), boot2, op)
 			}
 			check(mem.KillClone(), boot1, op)
 		}
-		cfg := p.on(t, errfs.Wrap(mem, hook(judge)), boot1)
+		cfg := p.on(t, errfs.Wrap(mem, hook(crashCheck)), boot1)
 		must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
-		p.checkTreated(t, cfg, loss, c.name)
+		p.checkDiscarded(t, cfg, loss, c.name)
 		check(mem.CrashClone(0, nil), boot2, errfs.Op{Path: "the end"})
 	}
 }
 
 // illness is a damaged group.
-type illness struct {
-	name    string
-	patient *patient
-	disk    *memfs.FS
+type corruptCase struct {
+	name  string
+	group *closedGroup
+	disk  *memfs.FS
 }
 
 // cases are damages of each kind.
-func (p *patient) cases(t testing.TB) []illness {
+func (p *closedGroup) cases(t testing.TB) []corruptCase {
 	t.Helper()
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
@@ -336,9 +336,9 @@ func (p *patient) cases(t testing.TB) []illness {
 	segment := func(n int) string { return filepath.Base(p.path(p.firsts[n], ".log")) }
 	noBases := p.disk.KillClone()
 	for _, first := range p.firsts {
-		must(t, noBases.Remove(p.path(first, baseSuffix)))
+		must(t, noBases.Remove(p.path(first, snapshotSuffix)))
 	}
-	return []illness{
+	return []corruptCase{
 		{"an entry of the last segment", p, p.change(t, segment(2), flip(150))},
 		{"the header of the last segment", p, p.change(t, segment(2), flip(30))},
 		{"the header of an old segment", p, p.change(t, segment(1), flip(30))},
@@ -350,9 +350,9 @@ func (p *patient) cases(t testing.TB) []illness {
 }
 
 // Each operation of giving up fails: the call says so, or did without; afterwards it can be repeated.
-func TestGiveUpEveryError(t *testing.T) {
-	for _, c := range append(newPatient(t).cases(t), trimmedCases(t)...) {
-		p := c.patient
+func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
+	for _, c := range append(newClosedGroup(t).cases(t), trimmedCases(t)...) {
+		p := c.group
 		loss := p.inspect(t, c.disk, boot1).Loss
 		for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(20, syscall.ENOSPC)} {
 			for n := i; ; n += *groupStride {
@@ -384,37 +384,37 @@ func TestGiveUpEveryError(t *testing.T) {
 					t.Fatalf("%s, %s: %v", c.name, injector, err)
 				}
 				must(t, l.Close())
-				p.checkTreated(t, cfg, loss, c.name)
+				p.checkDiscarded(t, cfg, loss, c.name)
 			}
 		}
 	}
 }
 
 // What GiveUp does not touch.
-func TestGiveUpRefuses(t *testing.T) {
-	p := newPatient(t)
-	damaged := p.cases(t)[0].disk
+func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
+	p := newClosedGroup(t)
+	corrupt := p.cases(t)[0].disk
 	for name, change := range map[string]func(*testing.T, *memfs.FS, *Config){
 		"three voters": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			for _, first := range p.firsts {
-				base := p.base(first - 1)
-				base.Members.Voters = []uint64{1, 2, uint64(logReplica)}
-				must(t, WriteSnapshot(disk, cfg.Dir, base))
+				snap := p.snap(first - 1)
+				snap.Members.Voters = []uint64{1, 2, uint64(logReplica)}
+				must(t, WriteSnapshot(disk, cfg.Dir, snap))
 			}
 		},
 		"a learner": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			for _, first := range p.firsts {
-				base := p.base(first - 1)
-				base.Members.Learners = []uint64{9}
-				must(t, WriteSnapshot(disk, cfg.Dir, base))
+				snap := p.snap(first - 1)
+				snap.Members.Learners = []uint64{9}
+				must(t, WriteSnapshot(disk, cfg.Dir, snap))
 			}
 		},
 		"three replicas in the metadata, and no valid snapshot": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			for _, first := range p.firsts {
-				spoil(t, disk, p.path(first, baseSuffix), 20)
+				corruptByte(t, disk, p.path(first, snapshotSuffix), 20)
 			}
 			must(t, disk.Remove(p.path(p.firsts[0], ".log")))
-			cfg.InitialSnapshot = new(p.base(1))
+			cfg.InitialSnapshot = new(p.snap(1))
 			cfg.InitialSnapshot.Members.Voters = []uint64{1, 2, uint64(logReplica)}
 		},
 		"another replica's": func(t *testing.T, disk *memfs.FS, cfg *Config) { cfg.Identity.Replica++ },
@@ -426,7 +426,7 @@ func TestGiveUpRefuses(t *testing.T) {
 		},
 		"a strange file": func(t *testing.T, disk *memfs.FS, cfg *Config) { writeFile(t, disk, cfg.Dir+"/2.log", []byte("x")) },
 	} {
-		disk := damaged.KillClone()
+		disk := corrupt.KillClone()
 		cfg := p.on(t, disk, boot1)
 		change(t, disk, &cfg)
 		before := fmt.Sprint(filesOf(t, disk, cfg.Dir))
@@ -438,7 +438,7 @@ func TestGiveUpRefuses(t *testing.T) {
 			t.Errorf("%s: files were changed", name)
 		}
 	}
-	raft0 := p.on(t, damaged.KillClone(), boot1)
+	raft0 := p.on(t, corrupt.KillClone(), boot1)
 	raft0.Identity.Group = 0
 	if i := Inspect(raft0); i.Err == nil || i.Salvageable {
 		t.Errorf("raft0: %+v", i)
@@ -446,8 +446,8 @@ func TestGiveUpRefuses(t *testing.T) {
 }
 
 // ReadGroup gives what a start would rebuild the state from, and changes nothing.
-func TestReadGroup(t *testing.T) {
-	p := newPatient(t)
+func TestReadGroupReturnsReplayableState(t *testing.T) {
+	p := newClosedGroup(t)
 	for _, test := range []struct {
 		name string
 		disk *memfs.FS
@@ -455,28 +455,28 @@ func TestReadGroup(t *testing.T) {
 	}{
 		{"whole", p.disk, p.last()},
 		{"damaged end", p.change(t, filepath.Base(p.path(p.firsts[2], ".log")), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), p.last() - 1},
-		{"bad base", p.change(t, filepath.Base(p.path(p.firsts[2], baseSuffix)), func(b []byte) []byte { return b[:9] }), p.last()},
+		{"bad base", p.change(t, filepath.Base(p.path(p.firsts[2], snapshotSuffix)), func(b []byte) []byte { return b[:9] }), p.last()},
 	} {
 		fsys := errfs.Wrap(test.disk, readOnly{t})
 		state, report, err := ReadState(fsys, stateDir, boot1)
 		must(t, err)
 		cfg := p.cfg
 		cfg.FS, cfg.State, cfg.SameBoot = fsys, state, report.SameBoot
-		var s stage
+		var s modelState
 		index := seglog.Index(0)
 		var entries []seglog.Entry
-		base, err := ReadGroup(cfg, func(e seglog.Entry) error {
+		snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
 			e.Data = bytes.Clone(e.Data)
 			entries = append(entries, e)
 			return nil
 		})
 		must(t, err)
-		s, index = stage{body: base.Body, nextOffset: base.NextOffset, logStart: base.LogStart}, base.Index
+		s, index = modelState{body: snap.Body, nextOffset: snap.NextOffset, logStart: snap.LogStart}, snap.Index
 		for _, e := range entries {
 			index++
 			s = s.after(fromLog(index, e))
 		}
-		if index != test.last || !bytes.Equal(s.body, p.stages[index-1].body) {
+		if index != test.last || !bytes.Equal(s.body, p.states[index-1].body) {
 			t.Fatalf("%s: read up to %d, want %d, or another state", test.name, index, test.last)
 		}
 		stop := errors.New("enough")

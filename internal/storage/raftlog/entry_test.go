@@ -11,7 +11,7 @@ import (
 )
 
 // What another replica may send and what not, behind an entry of term 3.
-func TestCheckEntry(t *testing.T) {
+func TestCheckEntryRejectsInvalidEntries(t *testing.T) {
 	changed := func(at int, b byte) []byte {
 		data := storedBatch(5, 3, "payload")
 		data[at] = b
@@ -57,7 +57,7 @@ func TestCheckEntry(t *testing.T) {
 }
 
 // Whatever it lets through can be written, but for the offset.
-func TestCheckEntryAgreesWithTheLog(t *testing.T) {
+func TestEntriesAcceptedByCheckEntryCanBeAppended(t *testing.T) {
 	mem := newStateFS(t)
 	l := newLog(t, mem, createState(t, mem), 1)
 	rng := rand.New(rand.NewPCG(3, 3))

@@ -15,8 +15,8 @@ import (
 const (
 	// A durable mark is written when this much time has passed since the first flush that it does not cover, or this
 	// many bytes were flushed: it bounds what a restart must check closely and write again.
-	markInterval = time.Second
-	markBytes    = 64 << 20
+	checkpointInterval = time.Second
+	checkpointBytes    = 64 << 20
 )
 
 // ErrFull says that the disk has no room for what was to be written. Nothing is broken: the call may be repeated when there
@@ -37,8 +37,8 @@ func asFull(err error) error {
 func IsCorruption(err error) bool {
 	_, log := errors.AsType[*seglog.CorruptionError](err)
 	_, format := errors.AsType[*seglog.FormatError](err)
-	_, base := errors.AsType[*SnapshotCorruptionError](err)
-	return (log || format || base) && !errors.Is(err, seglog.ErrSync)
+	_, snap := errors.AsType[*SnapshotCorruptionError](err)
+	return (log || format || snap) && !errors.Is(err, seglog.ErrSync)
 }
 
 // Events are what a node hears from its flushers. They are called by several goroutines and must not block.
@@ -66,7 +66,7 @@ type Flushers struct {
 	stepped bool // there is no goroutine; set at the beginning
 	done    sync.WaitGroup
 
-	markers marker
+	checkpointer checkpointer
 }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 there is no goroutine: whoever made them calls Step
@@ -74,9 +74,9 @@ type Flushers struct {
 func NewFlushers(n int, state *StateFile, events Events) *Flushers {
 	f := &Flushers{state: state, events: events, stepped: n == 0}
 	f.work.L = &f.mu
-	f.markers.init(state, events.Fatal)
+	f.checkpointer.init(state, events.Fatal)
 	if !f.stepped {
-		f.markers.done.Go(f.markers.run)
+		f.checkpointer.done.Go(f.checkpointer.run)
 	}
 	for range n {
 		f.done.Go(f.run)
@@ -94,7 +94,7 @@ func (f *Flushers) Step() bool {
 	if w == nil {
 		return false
 	}
-	f.carry(w)
+	f.flushWriter(w)
 	return true
 }
 
@@ -102,7 +102,7 @@ func (f *Flushers) Step() bool {
 // goroutines, and for one caller at a time.
 func (f *Flushers) WriteRecoveryPoints() {
 	invariant.Check(f.stepped, "flushers that run by themselves write their marks")
-	if err := f.markers.write(); err != nil {
+	if err := f.checkpointer.write(); err != nil {
 		f.events.Fatal(err)
 	}
 }
@@ -122,7 +122,7 @@ func (f *Flushers) Close() {
 		return
 	}
 	f.done.Wait()
-	f.markers.stop()
+	f.checkpointer.stop()
 }
 
 // Retry has all parked groups write again. A group that finds no room again is parked again. It may be called at any time
@@ -158,17 +158,17 @@ func (f *Flushers) run() {
 		if w == nil {
 			return
 		}
-		f.carry(w)
+		f.flushWriter(w)
 	}
 }
 
 // carry carries out what a writer that was taken has to write.
-func (f *Flushers) carry(w *Writer) {
+func (f *Flushers) flushWriter(w *Writer) {
 	err := w.flush()
 	if err != nil {
 		err = fmt.Errorf("flush group %d: %w", w.log.group, err)
 	}
-	f.settle(w, err)
+	f.finishFlush(w, err)
 }
 
 // next waits for a writer that has something to write; nil when the flushers are closed and none has.
@@ -199,7 +199,7 @@ func (f *Flushers) take() *Writer {
 }
 
 // settle decides what becomes of a writer after a flush, and tells those who are to know.
-func (f *Flushers) settle(w *Writer, err error) {
+func (f *Flushers) finishFlush(w *Writer, err error) {
 	f.mu.Lock()
 	switch full := errors.Is(err, ErrDiskFull); {
 	case err == nil:
@@ -208,14 +208,14 @@ func (f *Flushers) settle(w *Writer, err error) {
 		if len(w.pending) > 0 {
 			f.enqueue(w)
 		} else {
-			w.become(writerIdle)
+			w.setState(writerIdle)
 		}
 	case full && !w.closing && !f.closed:
 		f.parked = append(f.parked, w)
-		w.become(writerParked)
+		w.setState(writerParked)
 		defer f.events.Full(err) // when it can be found in parked, so that a Retry out of it finds it
 	default:
-		w.become(writerBroken)
+		w.setState(writerFailed)
 		if !full && !IsCorruption(err) {
 			defer f.events.Fatal(err)
 		}
@@ -226,7 +226,7 @@ func (f *Flushers) settle(w *Writer, err error) {
 
 // enqueue puts w at the end of the line. The caller holds the lock.
 func (f *Flushers) enqueue(w *Writer) {
-	w.become(writerQueued)
+	w.setState(writerQueued)
 	f.waiting = append(f.waiting, w)
 	f.work.Signal()
 }

@@ -37,7 +37,7 @@ func fatalIn(t testing.TB) Events {
 }
 
 // carry is a flush of messages, without a flusher.
-func (w *Writer) carry(messages []*pb.Message) error {
+func (w *Writer) flushNow(messages []*pb.Message) error {
 	w.flushing = messages
 	return w.flush()
 }
@@ -46,16 +46,16 @@ func (w *Writer) carry(messages []*pb.Message) error {
 // every operation on a file the marker writes what it has, and the disk is looked at as a machine crash leaves it in
 // the worst case, all of the state file there and of the log only what is durable. A mark above the log's end is
 // damage, so the log must open, with all that was answered.
-func TestMarksNeverRunAhead(t *testing.T) {
+func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	mem := newStateFS(t)
 	var f *Flushers
-	answered := seglog.Index(1)
+	acked := seglog.Index(1)
 	checks := 0
-	judge := func(op errfs.Op) {
+	crashCheck := func(op errfs.Op) {
 		if f == nil || !strings.Contains(op.Path, "groups") {
 			return
 		}
-		must(t, f.markers.write())
+		must(t, f.checkpointer.write())
 		must(t, f.state.file.SyncData())
 		disk := mem.CrashClone(0, nil)
 		state, _ := openState(t, disk, boot2)
@@ -63,14 +63,14 @@ func TestMarksNeverRunAhead(t *testing.T) {
 		if err != nil {
 			t.Fatalf("before %v: %v", op, err)
 		}
-		if last := l.segments.LastIndex(); last < answered {
-			t.Fatalf("before %v: answered for entry %d, the log ends at %d", op, answered, last)
+		if last := l.segments.LastIndex(); last < acked {
+			t.Fatalf("before %v: answered for entry %d, the log ends at %d", op, acked, last)
 		}
 		must(t, l.Close())
 		must(t, state.Close())
 		checks++
 	}
-	fs := errfs.Wrap(mem, hook(judge))
+	fs := errfs.Wrap(mem, hook(crashCheck))
 	state, cfg := createState(t, mem), logConfig(fs, nil, 1)
 	cfg.State, cfg.SegmentBytes = state, 1500
 	must(t, mem.MkdirAll("groups"))
@@ -83,13 +83,13 @@ func TestMarksNeverRunAhead(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 
-	f = &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	f = &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	w := f.NewWriter(l, sink{func(responses []*pb.Message) {
 		if n := len(responses); n > 0 {
-			answered = seglog.Index(responses[n-1].GetIndex())
+			acked = seglog.Index(responses[n-1].GetIndex())
 		}
 	}, func(err error) { t.Error(err) }})
-	must(t, w.carry([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
+	must(t, w.flushNow([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
 	rng := rand.New(rand.NewPCG(1, 1))
 	next := uint64(3)
 	for range 60 {
@@ -104,9 +104,9 @@ func TestMarksNeverRunAhead(t *testing.T) {
 			messages = append(messages, storageAppend(0, 0, next-1, entries...))
 		}
 		if rng.IntN(3) == 0 {
-			w.unmarked = markBytes // so that this flush writes its mark itself
+			w.bytesSinceCheckpoint = checkpointBytes // so that this flush writes its mark itself
 		}
-		must(t, w.carry(messages))
+		must(t, w.flushNow(messages))
 	}
 	if s, _ := state.Group(1); s.RecoveryPoint.Segment == 2 || checks < 100 {
 		t.Fatalf("mark %+v after %d checks", s.RecoveryPoint, checks)
@@ -115,7 +115,7 @@ func TestMarksNeverRunAhead(t *testing.T) {
 }
 
 // A group is marked within markInterval, and at once after markBytes; not with every flush.
-func TestMarksAreLazy(t *testing.T) {
+func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newStateFS(t)
 		state := createState(t, fs)
@@ -123,7 +123,7 @@ func TestMarksAreLazy(t *testing.T) {
 		f := NewFlushers(1, state, fatalIn(t))
 		defer f.Close()
 		w := f.NewWriter(l, sink{func([]*pb.Message) {}, func(err error) { t.Error(err) }})
-		mark := func(want seglog.Index) {
+		point := func(want seglog.Index) {
 			t.Helper()
 			synctest.Wait()
 			if s, _ := state.Group(1); s.RecoveryPoint.Index != want {
@@ -131,30 +131,30 @@ func TestMarksAreLazy(t *testing.T) {
 			}
 		}
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
-		mark(0)
+		point(0)
 		w.Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-		mark(0)
-		time.Sleep(markInterval) // virtual
-		mark(3)
-		w.unmarked = markBytes - 1
+		point(0)
+		time.Sleep(checkpointInterval) // virtual
+		point(3)
+		w.bytesSinceCheckpoint = checkpointBytes - 1
 		w.Submit(storageAppend(0, 0, 4, entry(4, 2, storedBatch(1, 2, "x"))))
-		mark(4)
+		point(4)
 		w.Submit(storageAppend(0, 0, 5, entry(5, 2, storedBatch(2, 2, "x"))))
-		mark(4)
-		time.Sleep(2 * markInterval)
-		mark(5)
+		point(4)
+		time.Sleep(2 * checkpointInterval)
+		point(5)
 	})
 }
 
 // The votes of one flush are one record, the newest, on disk before any answer; a vote that is recorded is not again.
-func TestVotesOfOneFlush(t *testing.T) {
+func TestFlushRecordsNewestVoteOnce(t *testing.T) {
 	mem := newStateFS(t)
 	state := createState(t, mem)
 	l := newLog(t, mem, state, 1)
 	f := &Flushers{state: state}
 	var disk *memfs.FS
 	w := f.NewWriter(l, sink{func([]*pb.Message) { disk = mem.CrashClone(0, nil) }, nil})
-	must(t, w.carry([]*pb.Message{
+	must(t, w.flushNow([]*pb.Message{
 		storageAppend(2, 0, 0), storageAppend(2, uint64(logReplica), 0), storageAppend(0, 0, 0), storageAppend(4, 0, 0),
 	}))
 	onDisk, _ := openState(t, disk, boot1)
@@ -162,11 +162,11 @@ func TestVotesOfOneFlush(t *testing.T) {
 		t.Fatalf("on disk when answered: %+v", s)
 	}
 	written := state.written
-	must(t, w.carry([]*pb.Message{storageAppend(4, 0, 0), storageAppend(0, 0, 0)}))
+	must(t, w.flushNow([]*pb.Message{storageAppend(4, 0, 0), storageAppend(0, 0, 0)}))
 	if state.written != written {
 		t.Fatal("the same vote is recorded again")
 	}
-	must(t, w.carry([]*pb.Message{storageAppend(4, uint64(logReplica), 0)}))
+	must(t, w.flushNow([]*pb.Message{storageAppend(4, uint64(logReplica), 0)}))
 	onDisk, _ = openState(t, disk, boot1)
 	if s, _ := onDisk.Group(1); s.Term != 4 || s.Vote != uint64(logReplica) {
 		t.Fatalf("on disk when answered: %+v", s)
@@ -175,7 +175,7 @@ func TestVotesOfOneFlush(t *testing.T) {
 
 // When a flush fails, at whichever operation, its group is told, the process is to end, and nothing of the group is
 // answered or written any more; the other groups go on.
-func TestFailedFlush(t *testing.T) {
+func TestFailedFlushIsFatalAndStopsWriter(t *testing.T) {
 	for _, failure := range []string{"state- write", "state- syncdata", ".log write", ".log syncdata", ".idx write"} {
 		t.Run(failure, func(t *testing.T) {
 			suffix, kind, _ := strings.Cut(failure, " ")
@@ -193,9 +193,9 @@ func TestFailedFlush(t *testing.T) {
 				}
 				fatal.Add(1)
 			}})
-			var answers atomic.Int32
+			var responses atomic.Int32
 			broken := make(chan struct{})
-			w := f.NewWriter(l, sink{func([]*pb.Message) { answers.Add(1) }, func(err error) {
+			w := f.NewWriter(l, sink{func([]*pb.Message) { responses.Add(1) }, func(err error) {
 				if !errors.Is(err, syscall.EIO) || failed.Add(1) > 1 {
 					t.Errorf("failed: %v", err)
 				}
@@ -215,8 +215,8 @@ func TestFailedFlush(t *testing.T) {
 				<-done
 			}
 			f.Close()
-			if answers.Load() != 0 || failed.Load() != 1 || fatal.Load() < 1 {
-				t.Fatalf("%d answers, told %d times, fatal %d times", answers.Load(), failed.Load(), fatal.Load())
+			if responses.Load() != 0 || failed.Load() != 1 || fatal.Load() < 1 {
+				t.Fatalf("%d answers, told %d times, fatal %d times", responses.Load(), failed.Load(), fatal.Load())
 			}
 			if last := l.segments.LastIndex(); last > 2 {
 				t.Fatalf("entry %d was written behind the failed one", last)
@@ -237,7 +237,7 @@ func (i injectIf) Inject(op errfs.Op) error {
 func (i injectIf) String() string { return "if" }
 
 // Close of a writer waits for its group, and for no other.
-func TestWriterCloseWaits(t *testing.T) {
+func TestWriterCloseWaitsOnlyForOwnGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
 		state := createState(t, mem)
@@ -279,24 +279,24 @@ func TestWriterCloseWaits(t *testing.T) {
 }
 
 // An entry of a removed directory is never deleted for want of a record: what a cut-off birth leaves behind has none.
-func TestNothingWithEntriesIsMadeAnew(t *testing.T) {
+func TestCreateGroupNeverReplacesEntries(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	l := newLog(t, fs, state, 1)
 	empty, err := fs.Open("groups/b/00000000000000000002.log")
 	must(t, err)
-	if size, err := empty.Size(); err != nil || size != unusedBytesMax {
+	if size, err := empty.Size(); err != nil || size != emptySegmentBytes {
 		t.Fatalf("a segment without entries has %d bytes, %v", size, err)
 	}
-	header := make([]byte, unusedBytesMax)
+	header := make([]byte, emptySegmentBytes)
 	_, err = empty.ReadAt(header, 0)
 	must(t, err)
-	if previous := binary.BigEndian.Uint32(header[12:]); previous != uint32(l.base.Term) {
-		t.Fatalf("the segment follows term %d, the base has term %d", previous, l.base.Term)
+	if previous := binary.BigEndian.Uint32(header[12:]); previous != uint32(l.snap.Term) {
+		t.Fatalf("the segment follows term %d, the base has term %d", previous, l.snap.Term)
 	}
 	must(t, empty.Close())
 	flushOne(t, state, l, storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
-	bug(t, "a second birth", func() { _ = CreateGroup(logConfig(fs, state, 1), l.base) })
+	wantPanic(t, "a second birth", func() { _ = CreateGroup(logConfig(fs, state, 1), l.snap) })
 	must(t, l.Close())
 	l, _, err = OpenGroup(logConfig(fs, state, 1))
 	must(t, err)
@@ -309,9 +309,9 @@ func TestNothingWithEntriesIsMadeAnew(t *testing.T) {
 	state = createState(t, fs)
 	before, err := fs.List("groups/b")
 	must(t, err)
-	err = CreateGroup(logConfig(fs, state, 1), l.base)
-	damage, ok := errors.AsType[*seglog.CorruptionError](err)
-	if !ok || !strings.Contains(damage.File, "groups/b/") {
+	err = CreateGroup(logConfig(fs, state, 1), l.snap)
+	corruption, ok := errors.AsType[*seglog.CorruptionError](err)
+	if !ok || !strings.Contains(corruption.File, "groups/b/") {
 		t.Fatalf("a group with entries is made anew: %v", err)
 	}
 	if after, _ := fs.List("groups/b"); len(after) != len(before) {
@@ -320,7 +320,7 @@ func TestNothingWithEntriesIsMadeAnew(t *testing.T) {
 }
 
 // A term is a leader epoch of Kafka's, a signed number of 32 bits: the last one is not passed.
-func TestTermsEnd(t *testing.T) {
+func TestOpenRejectsExhaustedTerm(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	must(t, newLog(t, fs, state, 1).Close())
@@ -328,8 +328,8 @@ func TestTermsEnd(t *testing.T) {
 		_, err := state.SetVote(1, term, uint64(logReplica))
 		must(t, err)
 		l, _, err := OpenGroup(logConfig(fs, state, 1))
-		_, refused := errors.AsType[*seglog.CorruptionError](err)
-		if want := term >= 1<<31-1; refused != want {
+		_, rejected := errors.AsType[*seglog.CorruptionError](err)
+		if want := term >= 1<<31-1; rejected != want {
 			t.Fatalf("term %d: %v", term, err)
 		}
 		if err == nil {
@@ -339,49 +339,49 @@ func TestTermsEnd(t *testing.T) {
 }
 
 // The machine goes down before each operation of a birth: then the group is born whole, or is made anew.
-func TestBirthEveryCrash(t *testing.T) {
+func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		mem := newStateFS(t)
 		must(t, mem.MkdirAll("groups"))
 		must(t, mem.SyncDir("/"))
 		state := createState(t, mem)
-		base := Snapshot{
+		snap := Snapshot{
 			Cluster: [16]byte{1}, Group: 1, Index: 1, Term: 1,
 			Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 		}
 		ended := false
-		judge := func(op errfs.Op) {
+		crashCheck := func(op errfs.Op) {
 			disk := mem.CrashClone(int(seed%5)*25, rng)
 			state, _ := openState(t, disk, boot2)
 			cfg := logConfig(disk, state, 1)
-			_, born := state.Group(1)
-			if ended && !born {
+			_, exists := state.Group(1)
+			if ended && !exists {
 				t.Fatalf("seed %d: the birth has ended and is lost", seed)
 			}
-			if !born {
-				if err := CreateGroup(cfg, base); err != nil {
+			if !exists {
+				if err := CreateGroup(cfg, snap); err != nil {
 					t.Fatalf("seed %d, before %v: %v", seed, op, err)
 				}
 			}
 			l, _, err := OpenGroup(cfg)
 			if err != nil {
-				t.Fatalf("seed %d, before %v, born: %v: %v", seed, op, born, err)
+				t.Fatalf("seed %d, before %v, born: %v: %v", seed, op, exists, err)
 			}
 			must(t, l.Close())
 			must(t, state.Close())
 		}
-		fs := errfs.Wrap(mem, hook(judge))
+		fs := errfs.Wrap(mem, hook(crashCheck))
 		state.fs = fs
-		must(t, CreateGroup(logConfig(fs, state, 1), base))
+		must(t, CreateGroup(logConfig(fs, state, 1), snap))
 		ended = true
-		judge(errfs.Op{Path: "the end"})
+		crashCheck(errfs.Op{Path: "the end"})
 		must(t, state.Close())
 	}
 }
 
 // Close carries out what waits, also that of a group to which no flusher has come yet.
-func TestFlushersCloseCarriesOut(t *testing.T) {
+func TestFlushersCloseFlushesQueuedWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
 		state := createState(t, mem)
@@ -395,9 +395,9 @@ func TestFlushersCloseCarriesOut(t *testing.T) {
 		f := NewFlushers(1, state, fatalIn(t))
 		first, second := newLog(t, fs, state, 0), newLog(t, fs, state, 1)
 		shut.Store(true)
-		var answers atomic.Int32
+		var responses atomic.Int32
 		for _, l := range []*Log{first, second} {
-			f.NewWriter(l, sink{func([]*pb.Message) { answers.Add(1) }, nil}).Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
+			f.NewWriter(l, sink{func([]*pb.Message) { responses.Add(1) }, nil}).Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 			synctest.Wait()
 		}
 		var all sync.WaitGroup
@@ -405,14 +405,14 @@ func TestFlushersCloseCarriesOut(t *testing.T) {
 		synctest.Wait()
 		close(gate)
 		all.Wait()
-		if answers.Load() != 2 {
-			t.Fatalf("%d of 2 answered at the end", answers.Load())
+		if responses.Load() != 2 {
+			t.Fatalf("%d of 2 answered at the end", responses.Load())
 		}
 	})
 }
 
 // A mark that cannot be written ends the process like any other write: the state file is of no use any more.
-func TestFailedMarkIsFatal(t *testing.T) {
+func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failing atomic.Bool
 		fs := errfs.Wrap(newStateFS(t), injectIf(func(op errfs.Op) bool { return failing.Load() && op.Kind == errfs.OpWrite }))
@@ -430,7 +430,7 @@ func TestFailedMarkIsFatal(t *testing.T) {
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		w.Close()
 		failing.Store(true)
-		time.Sleep(2 * markInterval) // virtual
+		time.Sleep(2 * checkpointInterval) // virtual
 		if fatal.Load() != 1 {
 			t.Fatalf("fatal %d times", fatal.Load())
 		}
@@ -454,9 +454,9 @@ func threeEntries(t *testing.T, fs *memfs.FS, state *StateFile) {
 
 // What the node knows of a log is what decides about a bad entry: below the durable mark it is damage; above it, after
 // the machine went down, the log ends there; and when only the process ended, valid entries behind it are damage.
-func TestMarkAndBootDecide(t *testing.T) {
+func TestRecoveryPointAndBootDecideCorruption(t *testing.T) {
 	for _, c := range []struct {
-		marked, sameBoot, damage bool
+		hasPoint, sameBoot, corruption bool
 	}{{false, false, false}, {false, true, true}, {true, false, true}, {true, true, true}} {
 		fs := newStateFS(t)
 		state := createState(t, fs)
@@ -465,7 +465,7 @@ func TestMarkAndBootDecide(t *testing.T) {
 		must(t, err)
 		size, err := file.Size()
 		must(t, err)
-		if c.marked {
+		if c.hasPoint {
 			_, err := state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 4, Segment: 2, Position: uint32(size)})
 			must(t, err)
 		}
@@ -476,7 +476,7 @@ func TestMarkAndBootDecide(t *testing.T) {
 		cfg := logConfig(fs, state, 1)
 		cfg.SameBoot = c.sameBoot
 		l, report, err := OpenGroup(cfg)
-		if _, damage := errors.AsType[*seglog.CorruptionError](err); damage != c.damage {
+		if _, corruption := errors.AsType[*seglog.CorruptionError](err); corruption != c.corruption {
 			t.Errorf("%+v: %v", c, err)
 		}
 		if err == nil {
@@ -490,7 +490,7 @@ func TestMarkAndBootDecide(t *testing.T) {
 
 // The newest base snapshot is where a restart begins: what lies before it is not applied again, although the log still
 // has it. A recorded commit index is Raft's at the start.
-func TestNewestBaseCounts(t *testing.T) {
+func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	l := newLog(t, fs, state, 1)
@@ -537,7 +537,7 @@ func TestNewestBaseCounts(t *testing.T) {
 }
 
 // As many entries as fit into a size, to the byte, and one at least; what is handed out is the caller's to keep.
-func TestEntriesFitIntoTheSize(t *testing.T) {
+func TestEntriesRespectsMaxSize(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	threeEntries(t, fs, state)
@@ -567,13 +567,13 @@ func TestEntriesFitIntoTheSize(t *testing.T) {
 
 // The first byte of a command is agreed between nodes, and whatever is neither a command nor a batch does not get into a
 // log.
-func TestFormsOfEntries(t *testing.T) {
+func TestCommandEncodingAndInvalidEntryData(t *testing.T) {
 	if got := EncodeCommand(seglog.KindClock, []byte{5}); !bytes.Equal(got, []byte{0xff, 17, 0, 1, 5}) {
 		t.Errorf("command %x", got)
 	}
 	high := storedBatch(0, 2, "x")
 	high[0] = 0x80
 	for name, data := range map[string][]byte{"short": make([]byte, batch.HeaderSize-1), "negative offset": high} {
-		bug(t, name, func() { toLog(entry(2, 2, data)) })
+		wantPanic(t, name, func() { toLog(entry(2, 2, data)) })
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // The machine, or the process, goes down before each operation on the file system while a replica follows changing leaders:
 // what was answered is there, and what was overwritten never comes back behind what is newer.
-func TestFollowerEveryCrash(t *testing.T) {
+func TestFollowerSurvivesEveryCrash(t *testing.T) {
 	var installs, cuts, repeats, dropped int
 	removes := func(op errfs.Op) bool {
 		return strings.HasPrefix(op.Path, "groups/") &&
@@ -30,18 +30,18 @@ func TestFollowerEveryCrash(t *testing.T) {
 				if c == nil || c.log == nil {
 					return
 				}
-				if c.writing && removes(op) && c.luck.IntN(2) == 0 { // their time may come at any moment
-					must(t, c.flush.markers.write())
+				if c.writing && removes(op) && c.crashRNG.IntN(2) == 0 { // their time may come at any moment
+					must(t, c.flush.checkpointer.write())
 				}
 				if operations%*groupStride != 0 {
 					return
 				}
-				for _, percent := range []int{0, 100, c.luck.IntN(101)} {
-					c.checkDisk(t, mem.CrashClone(percent, c.luck), boot2)
+				for _, percent := range []int{0, 100, c.crashRNG.IntN(101)} {
+					c.checkDisk(t, mem.CrashClone(percent, c.crashRNG), boot2)
 				}
 				c.checkDisk(t, mem.KillClone(), boot1)
-				if c.luck.IntN(4) == 0 {
-					mem.WriteBack(c.luck.IntN(101), c.luck)
+				if c.crashRNG.IntN(4) == 0 {
+					mem.WriteBack(c.crashRNG.IntN(101), c.crashRNG)
 				}
 			})))
 			must(t, c.open(boot1))
@@ -59,7 +59,7 @@ func TestFollowerEveryCrash(t *testing.T) {
 }
 
 // Each operation fails once while a replica follows changing leaders.
-func TestFollowerEveryError(t *testing.T) {
+func TestFollowerSurvivesEveryError(t *testing.T) {
 	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
 		for n := i % *groupStride; ; n += *groupStride {
 			injector := errfs.OnIndex(n, failure)
@@ -88,25 +88,25 @@ func followUntilError(t *testing.T, injector *errfs.Index) {
 	if err != nil && !injector.Reached() {
 		t.Fatalf("%s: %v", injector, err)
 	}
-	for _, percent := range []int{0, c.luck.IntN(101)} {
-		c.checkDisk(t, mem.CrashClone(percent, c.luck), boot2)
+	for _, percent := range []int{0, c.crashRNG.IntN(101)} {
+		c.checkDisk(t, mem.CrashClone(percent, c.crashRNG), boot2)
 	}
 	c.checkDisk(t, mem.KillClone(), boot1)
 }
 
 // The process is killed in the middle of an overwriting or an install, and the machine goes down while the next one carries
 // that out.
-func TestFollowerCrashWhileResuming(t *testing.T) {
+func TestFollowerSurvivesCrashWhileResumingIntent(t *testing.T) {
 	seen := map[intent]int{}
 	for seed := range uint64(*groupSeeds) {
 		mem := newStateFS(t)
 		var c *followerScript
 		c = newFollowerScript(t, seed+50, mem, errfs.Wrap(mem, hook(func(op errfs.Op) {
-			if c == nil || !c.writing || !strings.HasPrefix(op.Path, "groups/") || c.luck.IntN(40) != 0 {
+			if c == nil || !c.writing || !strings.HasPrefix(op.Path, "groups/") || c.crashRNG.IntN(40) != 0 {
 				return
 			}
-			if begun, unfinished := resumeWithCrashes(t, c, mem.KillClone()); unfinished {
-				seen[begun]++
+			if active, pending := resumeWithCrashes(t, c, mem.KillClone()); pending {
+				seen[active]++
 			}
 		})))
 		must(t, c.open(boot1))
@@ -131,28 +131,28 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent,
 			return
 		}
 		checking = true
-		for _, percent := range []int{0, c.luck.IntN(101)} {
-			c.checkDisk(t, disk.CrashClone(percent, c.luck), boot2)
+		for _, percent := range []int{0, c.crashRNG.IntN(101)} {
+			c.checkDisk(t, disk.CrashClone(percent, c.crashRNG), boot2)
 		}
 		c.checkDisk(t, disk.KillClone(), boot1)
 		checking = false
 	}))
 	state, report, err := OpenState(cfg.FS, stateDir, boot1)
 	must(t, err)
-	begun, unfinished := state.unfinished(1)
+	active, pending := state.pendingIntent(1)
 	cfg.State, cfg.SameBoot = state, report.SameBoot
-	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[begun.intent] {
+	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[active.intent] {
 		t.Fatalf("inspected: %+v", i)
 	}
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
 	must(t, l.Close())
 	must(t, state.Close())
-	return begun.intent, unfinished
+	return active.intent, pending
 }
 
 // Base snapshots are made, and segments dropped, in the background while a snapshot takes the place of the log.
-func TestBasesBesideAnInstall(t *testing.T) {
+func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 	for seed := range uint64(20) {
 		mem := newStateFS(t)
 		c := newFollowerScript(t, seed+90, mem, mem)
@@ -162,27 +162,27 @@ func TestBasesBesideAnInstall(t *testing.T) {
 		}
 		c.applied = c.now.last()
 		c.log.Applied(c.applied)
-		var bases []Snapshot
+		var snapshots []Snapshot
 		for _, s := range c.log.Segments().Segments()[1:] {
-			bases = append(bases, c.base(c.now, s.First-1))
+			snapshots = append(snapshots, c.snap(c.now, s.First-1))
 		}
 		var background sync.WaitGroup
 		background.Go(func() {
-			for _, b := range bases {
+			for _, b := range snapshots {
 				if err := c.log.AddSnapshot(b); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 		background.Go(func() {
-			for _, b := range bases {
+			for _, b := range snapshots {
 				if err := c.log.DropBefore(b.Index + 1); err != nil && !strings.Contains(err.Error(), "no base snapshot") {
 					t.Error(err)
 				}
 			}
 		})
 		installed := c.snapshot(c.applied)
-		c.submit(installed.snapshot(), nil)
+		c.submit(installed.toRaft(), nil)
 		for c.flush.Step() {
 		}
 		c.log.Restored(installed)

@@ -20,17 +20,17 @@ import (
 // branch is a log as Raft may have it at one moment: stages[i] is behind entry first+i, and the first one is a base snapshot.
 type branch struct {
 	first  seglog.Index
-	stages []stage
+	states []modelState
 }
 
-func (b branch) last() seglog.Index              { return b.first + seglog.Index(len(b.stages)) - 1 }
-func (b branch) at(index seglog.Index) stage     { return b.stages[index-b.first] }
-func (b branch) before(from seglog.Index) branch { return branch{b.first, b.stages[:from-b.first]} }
+func (b branch) last() seglog.Index               { return b.first + seglog.Index(len(b.states)) - 1 }
+func (b branch) at(index seglog.Index) modelState { return b.states[index-b.first] }
+func (b branch) before(from seglog.Index) branch  { return branch{b.first, b.states[:from-b.first]} }
 
 // with returns the branch with one entry more. It shares nothing that changes.
 func (b branch) with(e *pb.Entry) branch {
-	stages := slices.Clip(b.stages)
-	return branch{b.first, append(stages, b.at(b.last()).after(e))}
+	states := slices.Clip(b.states)
+	return branch{b.first, append(states, b.at(b.last()).after(e))}
 }
 
 // possible is a log that a crash may leave: a branch, or its beginning up to low at least.
@@ -42,50 +42,50 @@ type possible struct {
 // followerScript drives a replica of a group of three at random, as one that follows changing leaders, and remembers what it
 // may and must hold.
 type followerScript struct {
-	rng, luck *rand.Rand
-	fs        vfs.FS
-	cfg       Config
-	log       *Log
-	flush     *Flushers
-	w         *Writer
+	rng, crashRNG *rand.Rand
+	fs            vfs.FS
+	cfg           Config
+	log           *Log
+	flush         *Flushers
+	w             *Writer
 
-	now      branch     // with all that was submitted
-	possible []possible // what a crash may leave now
-	term     uint64
-	applied  seglog.Index
-	cutOff   branch // what the last overwriting took away, with all before
-	dropped  seglog.Index
-	begun    []seglog.Index // by Carried: they want a base
-	answers  []*pb.Message
-	expected []uint64 // the indexes that the answers must have, in order
+	now         branch     // with all that was submitted
+	possible    []possible // what a crash may leave now
+	term        uint64
+	applied     seglog.Index
+	overwritten branch // what the last overwriting took away, with all before
+	dropped     seglog.Index
+	rolled      []seglog.Index // by Carried: they want a base
+	responses   []*pb.Message
+	expected    []uint64 // the indexes that the answers must have, in order
 	// answering: the newest message that was submitted, and is not carried out, changes nothing.
-	answering bool
-	installs  int
-	cuts      int
-	repeats   int // of what an earlier overwriting had taken away
-	full      int
-	onFull    func()
-	failed    error
-	writing   bool // a flush is under way
+	lastIsResponseOnly bool
+	installs           int
+	cuts               int
+	repeats            int // of what an earlier overwriting had taken away
+	full               int
+	onFull             func()
+	failed             error
+	writing            bool // a flush is under way
 }
 
 func newFollowerScript(t testing.TB, seed uint64, mem *memfs.FS, fsys vfs.FS) *followerScript {
 	t.Helper()
 	c := &followerScript{
-		rng: rand.New(rand.NewPCG(seed, 15)), luck: rand.New(rand.NewPCG(seed, 16)), fs: fsys,
-		now: branch{1, []stage{{body: []byte("birth"), term: 1}}}, term: 1, applied: 1, onFull: func() {},
+		rng: rand.New(rand.NewPCG(seed, 15)), crashRNG: rand.New(rand.NewPCG(seed, 16)), fs: fsys,
+		now: branch{1, []modelState{{body: []byte("birth"), term: 1}}}, term: 1, applied: 1, onFull: func() {},
 	}
 	must(t, mem.MkdirAll("groups"))
 	must(t, mem.SyncDir("/"))
 	c.cfg = logConfig(mem, createState(t, mem), 1)
 	c.cfg.SegmentBytes = 2000
-	must(t, CreateGroup(c.cfg, c.base(c.now, 1)))
+	must(t, CreateGroup(c.cfg, c.snap(c.now, 1)))
 	must(t, c.cfg.State.Close())
 	c.possible = []possible{{c.now, 1}}
 	return c
 }
 
-func (c *followerScript) base(b branch, index seglog.Index) Snapshot {
+func (c *followerScript) snap(b branch, index seglog.Index) Snapshot {
 	s := b.at(index)
 	return Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
@@ -108,7 +108,7 @@ func (c *followerScript) open(boot [16]byte) error {
 	if err := state.FinishRecovery(); err != nil {
 		return errors.Join(err, log.Close(), state.Close())
 	}
-	c.cfg, c.log, c.begun = cfg, log, log.MissingSnapshots()
+	c.cfg, c.log, c.rolled = cfg, log, log.MissingSnapshots()
 	c.flush = NewFlushers(0, state, Events{
 		Fatal: func(err error) { c.failed = err },
 		Full: func(error) {
@@ -129,8 +129,8 @@ func (c *followerScript) close() error {
 }
 
 func (c *followerScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
-	c.begun = append(c.begun, rolled...)
-	c.answers = append(c.answers, responses...)
+	c.rolled = append(c.rolled, rolled...)
+	c.responses = append(c.responses, responses...)
 }
 
 func (c *followerScript) Failed(err error) { c.failed = err }
@@ -164,7 +164,7 @@ func (c *followerScript) step(boot [16]byte) error {
 func (c *followerScript) write() error {
 	low, applied := c.now.last(), c.applied
 	var restored []Snapshot
-	c.answers, c.expected, c.answering = nil, nil, false
+	c.responses, c.expected, c.lastIsResponseOnly = nil, nil, false
 	for range c.rng.IntN(3) + 1 {
 		if c.rng.IntN(5) == 0 {
 			c.w.Roll()
@@ -173,9 +173,9 @@ func (c *followerScript) write() error {
 		from := c.now.last() + 1
 		switch kind := c.rng.IntN(12); {
 		case kind == 0:
-			base := c.snapshot(max(applied, c.applied))
-			snapshot, restored = base.snapshot(), append(restored, base)
-			applied, low, from = base.Index, base.Index, base.Index+1
+			snap := c.snapshot(max(applied, c.applied))
+			snapshot, restored = snap.toRaft(), append(restored, snap)
+			applied, low, from = snap.Index, snap.Index, snap.Index+1
 			c.possible = append(c.possible, possible{c.now, low})
 		case kind < 5 && c.now.last() > applied:
 			from = applied + 1 + seglog.Index(c.rng.IntN(int(c.now.last()-applied)))
@@ -203,7 +203,7 @@ func (c *followerScript) write() error {
 		}
 	}
 	c.possible = []possible{{c.now, c.now.last()}}
-	return c.checkAnswers()
+	return c.checkResponses()
 }
 
 // submit submits a message with two answers, one of them for another replica.
@@ -214,17 +214,17 @@ func (c *followerScript) submit(snapshot *pb.Snapshot, entries []*pb.Entry) {
 	m.Responses = append([]*pb.Message{{
 		Type: pb.MsgAppResp.Enum(), To: new(uint64(logReplica) + 1<<32), From: new(uint64(logReplica)), Index: new(index),
 	}}, m.GetResponses()...)
-	if joined := !brings(m) && c.answering; joined { // it takes the place of the one before
+	if joined := !changesLog(m) && c.lastIsResponseOnly; joined { // it takes the place of the one before
 		c.expected = c.expected[:len(c.expected)-2]
 	}
-	c.answering = !brings(m)
+	c.lastIsResponseOnly = !changesLog(m)
 	c.expected = append(c.expected, index, index)
 	c.w.Submit(m)
 }
 
-func (c *followerScript) checkAnswers() error {
+func (c *followerScript) checkResponses() error {
 	var got []uint64
-	for _, m := range c.answers {
+	for _, m := range c.responses {
 		got = append(got, m.GetIndex())
 	}
 	if !slices.Equal(got, c.expected) {
@@ -243,9 +243,9 @@ func (c *followerScript) snapshot(applied seglog.Index) Snapshot {
 	}
 	s := leader.at(leader.last())
 	s.logStart, s.entry = s.nextOffset, nil
-	c.now = branch{leader.last(), []stage{s}}
-	c.cutOff = branch{}
-	return c.base(c.now, c.now.first)
+	c.now = branch{leader.last(), []modelState{s}}
+	c.overwritten = branch{}
+	return c.snap(c.now, c.now.first)
 }
 
 // entries returns the entries of one message that begins with from, and makes them the end of the log.
@@ -254,10 +254,10 @@ func (c *followerScript) entries(from seglog.Index) []*pb.Entry {
 	var entries []*pb.Entry
 	if from <= c.now.last() {
 		c.cuts++
-		old := c.cutOff
-		c.cutOff = c.now
+		old := c.overwritten
+		c.overwritten = c.now
 		// Sometimes a leader comes who has what an earlier one had, and an entry of its own term behind it (t1, t2, t1).
-		if again := len(old.stages) > 0 && old.first == c.now.first && old.last() >= from &&
+		if again := len(old.states) > 0 && old.first == c.now.first && old.last() >= from &&
 			bytes.Equal(old.at(from-1).body, c.now.at(from-1).body) && c.rng.IntN(2) == 0; again {
 			c.repeats++
 			for i := from; i <= old.last(); i++ {
@@ -298,12 +298,12 @@ func (c *followerScript) apply() error {
 	to := c.applied + seglog.Index(c.rng.IntN(int(c.now.last()-c.applied)+1))
 	c.applied = to
 	c.log.Applied(to)
-	for _, first := range slices.Clone(c.begun) {
+	for _, first := range slices.Clone(c.rolled) {
 		if first-1 > to || first <= c.now.first {
 			continue
 		}
 		for {
-			err := c.log.AddSnapshot(c.base(c.now, first-1))
+			err := c.log.AddSnapshot(c.snap(c.now, first-1))
 			if err == nil {
 				break
 			}
@@ -313,7 +313,7 @@ func (c *followerScript) apply() error {
 			c.onFull()
 		}
 	}
-	c.begun = slices.DeleteFunc(c.begun, func(first seglog.Index) bool { return first-1 <= to })
+	c.rolled = slices.DeleteFunc(c.rolled, func(first seglog.Index) bool { return first-1 <= to })
 	return nil
 }
 
@@ -339,12 +339,12 @@ func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) 
 	if len(found.CorruptSnapshots) > 0 {
 		t.Fatalf("bad bases: %v", found.CorruptSnapshots)
 	}
-	if _, unfinished := state.unfinished(1); unfinished {
+	if _, pending := state.pendingIntent(1); pending {
 		t.Fatal("an intent was not carried out")
 	}
 	is := c.whichLog(t, l)
 	for _, first := range l.MissingSnapshots() {
-		must(t, l.AddSnapshot(c.base(is, first-1)))
+		must(t, l.AddSnapshot(c.snap(is, first-1)))
 	}
 	hard, _, err := l.InitialState()
 	must(t, err)
@@ -383,12 +383,12 @@ func (c *followerScript) whichLog(t testing.TB, l *Log) branch {
 // differs says how an open log is not what is possible, "" when it is.
 func (c *followerScript) differs(l *Log, p possible) string {
 	first, last := l.Segments().FirstIndex(), l.Segments().LastIndex()
-	base := l.LoadedSnapshot()
+	snap := l.LoadedSnapshot()
 	switch {
 	case last < p.low || last > p.last() || first <= p.first:
 		return fmt.Sprintf("from %d to %d, at least %d", p.first, p.last(), p.low)
-	case base.Index > last || base.Index < p.first || !bytes.Equal(base.Body, p.at(base.Index).body):
-		return fmt.Sprintf("another base at %d", base.Index)
+	case snap.Index > last || snap.Index < p.first || !bytes.Equal(snap.Body, p.at(snap.Index).body):
+		return fmt.Sprintf("another base at %d", snap.Index)
 	}
 	s := p.at(first - 1)
 	for i := first; i <= last; i++ {
@@ -407,7 +407,7 @@ func (c *followerScript) differs(l *Log, p possible) string {
 	if err != nil || len(run) != int(last+1-first) || s.nextOffset != l.Segments().NextOffset() || !bytes.Equal(s.body, p.at(last).body) {
 		return fmt.Sprintf("%d entries in runs, next offset %d, %v", len(run), l.Segments().NextOffset(), err)
 	}
-	if want := int(last - base.Index); len(l.ring) != want || want > 0 && l.ring[want-1].GetTerm() != p.at(last).term {
+	if want := int(last - snap.Index); len(l.ring) != want || want > 0 && l.ring[want-1].GetTerm() != p.at(last).term {
 		return fmt.Sprintf("%d entries in the ring", len(l.ring))
 	}
 	return ""

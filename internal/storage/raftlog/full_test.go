@@ -20,11 +20,11 @@ import (
 
 // Each operation of a script that can find no room finds none, at some byte. The flush says so, keeps what it has not
 // written, and goes on with it; whatever is killed meanwhile, all that was answered is there, and each entry once.
-func TestGroupFullAtEveryOperation(t *testing.T) {
+func TestGroupResumesAfterFullDiskAtEveryOperation(t *testing.T) {
 	met := 0
-	for i, room := range []int{0, 1, 39, 61, 97, 300} {
+	for i, fits := range []int{0, 1, 39, 61, 97, 300} {
 		for n := i % *groupStride; ; n += *groupStride {
-			injector := errfs.OnIndex(n, errfs.ShortWrite(room, syscall.ENOSPC))
+			injector := errfs.OnIndex(n, errfs.ShortWrite(fits, syscall.ENOSPC))
 			met += groupOnFullDisk(t, injector)
 			if !injector.Reached() {
 				if n < 60 {
@@ -42,11 +42,11 @@ func TestGroupFullAtEveryOperation(t *testing.T) {
 func groupOnFullDisk(t *testing.T, injector *errfs.Index) int {
 	t.Helper()
 	mem := newStateFS(t)
-	c := newGroupScript(t, 4, mem, errfs.Wrap(mem, needsRoom{injector}))
+	c := newGroupScript(t, 4, mem, errfs.Wrap(mem, needsSpace{injector}))
 	c.onFull = func() {
 		if c.log != nil {
 			c.checkDisk(t, mem.KillClone(), boot1)
-			c.checkDisk(t, mem.CrashClone(c.luck.IntN(101), c.luck), boot2)
+			c.checkDisk(t, mem.CrashClone(c.crashRNG.IntN(101), c.crashRNG), boot2)
 		}
 	}
 	err := c.repeat(func() error { return c.open(boot1) })
@@ -58,8 +58,8 @@ func groupOnFullDisk(t *testing.T, injector *errfs.Index) int {
 	if err != nil {
 		t.Fatalf("%s: %v", injector, err)
 	}
-	if last := c.checkLog(t, c.log); last != c.last() || c.answered != last {
-		t.Fatalf("%s: the log ends at %d, answered %d, written %d", injector, last, c.answered, c.last())
+	if last := c.checkLog(t, c.log); last != c.last() || c.acked != last {
+		t.Fatalf("%s: the log ends at %d, answered %d, written %d", injector, last, c.acked, c.last())
 	}
 	must(t, c.close())
 	c.checkDisk(t, mem.CrashClone(0, nil), boot2)
@@ -67,9 +67,9 @@ func groupOnFullDisk(t *testing.T, injector *errfs.Index) int {
 }
 
 // needsRoom asks only for operations that a full disk refuses.
-type needsRoom struct{ errfs.Injector }
+type needsSpace struct{ errfs.Injector }
 
-func (i needsRoom) Inject(op errfs.Op) error {
+func (i needsSpace) Inject(op errfs.Op) error {
 	switch op.Kind {
 	case errfs.OpCreate, errfs.OpWrite:
 		return i.Injector.Inject(op)
@@ -111,10 +111,10 @@ func (e *events) count() int {
 
 // collector is a Sink that remembers.
 type collector struct {
-	mu       sync.Mutex
-	answered []uint64
-	rolled   []seglog.Index
-	failed   error
+	mu     sync.Mutex
+	acked  []uint64
+	rolled []seglog.Index
+	failed error
 }
 
 func (c *collector) Flushed(responses []*pb.Message, rolled []seglog.Index) {
@@ -122,7 +122,7 @@ func (c *collector) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	defer c.mu.Unlock()
 	c.rolled = append(c.rolled, rolled...)
 	for _, m := range responses {
-		c.answered = append(c.answered, m.GetIndex())
+		c.acked = append(c.acked, m.GetIndex())
 	}
 }
 
@@ -135,12 +135,12 @@ func (c *collector) Failed(err error) {
 func (c *collector) String() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return fmt.Sprintf("answered %v rolled %v failed %t", c.answered, c.rolled, c.failed != nil)
+	return fmt.Sprintf("answered %v rolled %v failed %t", c.acked, c.rolled, c.failed != nil)
 }
 
 // A real disk that fills up: groups are parked, more is submitted to them, Retry without room parks them again, and with room
 // all of it is written and answered, each once and in order. A group that needs no room goes on meanwhile.
-func TestDiskFillsUpAndEmpties(t *testing.T) {
+func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
 		state := createState(t, mem)
@@ -205,7 +205,7 @@ func TestDiskFillsUpAndEmpties(t *testing.T) {
 		synctest.Wait()
 		submit("afterwards")
 		for g, s := range sinks {
-			if fmt.Sprint(s.answered) != fmt.Sprint(want) || s.failed != nil || f.Parked() != 0 {
+			if fmt.Sprint(s.acked) != fmt.Sprint(want) || s.failed != nil || f.Parked() != 0 {
 				t.Fatalf("group %d: %v, want %v", g, s, want)
 			}
 			entries, err := logs[g].Entries(2, next, 1<<40)
@@ -220,7 +220,7 @@ func TestDiskFillsUpAndEmpties(t *testing.T) {
 
 // A writer that is closed while its group is parked, or that is parked while it is being closed, does not wait: it tries once
 // more, then its sink is told, and nothing comes behind.
-func TestCloseWhileParked(t *testing.T) {
+func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
 	for _, how := range []string{"writer", "begin first", "flushers", "with room"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -276,7 +276,7 @@ func TestCloseWhileParked(t *testing.T) {
 
 // Rolls happen where they were asked for, in order with the entries, and are reported with the flush that made them; one
 // behind another, or in an empty segment, is none.
-func TestRollsInOrder(t *testing.T) {
+func TestRollsKeepOrderWithEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
 		gate := make(chan struct{})
@@ -328,14 +328,14 @@ func TestRollsInOrder(t *testing.T) {
 }
 
 // A segment is made known although making its successor, or its first entry, found no room at first.
-func TestRollMeetsFullDisk(t *testing.T) {
+func TestRollIsReportedAfterFullDisk(t *testing.T) {
 	for n := 0; ; n++ {
 		mem := newStateFS(t)
 		state := createState(t, mem)
 		must(t, newLog(t, mem, state, 1).Close())
 		injector := errfs.OnIndex(n, errfs.ShortWrite(20, syscall.ENOSPC))
 		armed := false
-		cfg := logConfig(errfs.Wrap(mem, needsRoom{injectEachIf(func(op errfs.Op) error {
+		cfg := logConfig(errfs.Wrap(mem, needsSpace{injectEachIf(func(op errfs.Op) error {
 			if armed {
 				return injector.Inject(op)
 			}
@@ -345,14 +345,14 @@ func TestRollMeetsFullDisk(t *testing.T) {
 		l, _, err := OpenGroup(cfg)
 		must(t, err)
 		armed = true
-		f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+		f := &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 		s := &collector{}
 		w := f.NewWriter(l, s)
 		w.flushing = []*pb.Message{
 			storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)), storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "a"))), nil,
 		}
 		for err = w.flush(); errors.Is(err, ErrDiskFull); err = w.flush() {
-			if len(s.answered)+len(s.rolled) > 0 {
+			if len(s.acked)+len(s.rolled) > 0 {
 				t.Fatalf("write %d: answered before all is written: %v", n, s)
 			}
 		}

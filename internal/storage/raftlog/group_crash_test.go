@@ -17,27 +17,27 @@ var (
 )
 
 // The machine, or the process, goes down before each operation on the file system of a random script.
-func TestGroupEveryCrash(t *testing.T) {
+func TestGroupSurvivesEveryCrash(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(*groupSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			mem := newStateFS(t)
 			var c *groupScript
 			operations := int(seed)
-			judge := func(op errfs.Op) {
+			crashCheck := func(op errfs.Op) {
 				operations++
 				if c.log == nil || operations%*groupStride != 0 {
 					return
 				}
-				for _, percent := range []int{0, 100, c.luck.IntN(101)} {
-					c.checkDisk(t, mem.CrashClone(percent, c.luck), boot2)
+				for _, percent := range []int{0, 100, c.crashRNG.IntN(101)} {
+					c.checkDisk(t, mem.CrashClone(percent, c.crashRNG), boot2)
 				}
 				c.checkDisk(t, mem.KillClone(), boot1)
-				if c.luck.IntN(4) == 0 {
-					mem.WriteBack(c.luck.IntN(101), c.luck)
+				if c.crashRNG.IntN(4) == 0 {
+					mem.WriteBack(c.crashRNG.IntN(101), c.crashRNG)
 				}
 			}
-			c = newGroupScript(t, seed, mem, errfs.Wrap(mem, hook(judge)))
+			c = newGroupScript(t, seed, mem, errfs.Wrap(mem, hook(crashCheck)))
 			must(t, c.open(boot1))
 			for range 40 {
 				must(t, c.step(boot1))
@@ -45,7 +45,7 @@ func TestGroupEveryCrash(t *testing.T) {
 			must(t, c.close())
 			c.checkDisk(t, mem.CrashClone(0, nil), boot2)
 			seen["dropped"] = seen["dropped"] || c.dropped > 2
-			seen["based"] = seen["based"] || len(c.based) > 2
+			seen["based"] = seen["based"] || len(c.snapshotted) > 2
 		})
 	}
 	if len(seen) != 2 {
@@ -55,7 +55,7 @@ func TestGroupEveryCrash(t *testing.T) {
 
 // Each operation of a script fails once. What does not end the process can be repeated; what does leaves all that was
 // answered to the next one.
-func TestGroupEveryError(t *testing.T) {
+func TestGroupSurvivesEveryError(t *testing.T) {
 	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
 		for n := i % *groupStride; ; n += *groupStride {
 			injector := errfs.OnIndex(n, failure)
@@ -90,8 +90,8 @@ func groupUntilError(t *testing.T, injector *errfs.Index) {
 	if err != nil && !injector.Reached() {
 		t.Fatalf("%s: %v", injector, err)
 	}
-	for _, percent := range []int{0, c.luck.IntN(101)} {
-		c.checkDisk(t, mem.CrashClone(percent, c.luck), boot2)
+	for _, percent := range []int{0, c.crashRNG.IntN(101)} {
+		c.checkDisk(t, mem.CrashClone(percent, c.crashRNG), boot2)
 	}
 	c.checkDisk(t, mem.KillClone(), boot1)
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // stage is what a group must be behind an entry.
-type stage struct {
+type modelState struct {
 	entry      *pb.Entry // nil behind the birth
 	body       []byte    // of a base snapshot that stands here: a sum over all that was applied
 	nextOffset batch.Offset
@@ -30,61 +30,61 @@ type stage struct {
 
 // groupScript drives one group at random and remembers what it must hold.
 type groupScript struct {
-	rng   *rand.Rand // of the script
-	luck  *rand.Rand // of the crashes
-	fs    vfs.FS
-	cfg   Config
-	log   *Log
-	flush *Flushers
-	w     *Writer
+	rng      *rand.Rand // of the script
+	crashRNG *rand.Rand // of the crashes
+	fs       vfs.FS
+	cfg      Config
+	log      *Log
+	flush    *Flushers
+	w        *Writer
 
-	stages   []stage      // [i] is behind entry 1 + i; what may be written, answered or not
-	term     uint64       // the newest one
-	answered seglog.Index // the last entry that was answered
-	first    seglog.Index // FirstIndex is at most this: DropBefore was called with it
-	dropped  seglog.Index // and at least this: DropBefore has returned
-	applied  seglog.Index // what is dropped was decided with this entry applied
-	based    []seglog.Index
-	rolled   []seglog.Index // by Carried, since the log was opened
-	full     int            // times that a call found no room
-	onFull   func()
-	failed   error // the error that ended the process
-	steady   bool  // write does not roll
+	states      []modelState // [i] is behind entry 1 + i; what may be written, answered or not
+	term        uint64       // the newest one
+	acked       seglog.Index // the last entry that was answered
+	first       seglog.Index // FirstIndex is at most this: DropBefore was called with it
+	dropped     seglog.Index // and at least this: DropBefore has returned
+	applied     seglog.Index // what is dropped was decided with this entry applied
+	snapshotted []seglog.Index
+	rolled      []seglog.Index // by Carried, since the log was opened
+	full        int            // times that a call found no room
+	onFull      func()
+	failed      error // the error that ended the process
+	steady      bool  // write does not roll
 }
 
 func newGroupScript(t testing.TB, seed uint64, mem *memfs.FS, fs vfs.FS) *groupScript {
 	t.Helper()
 	c := &groupScript{
-		rng: rand.New(rand.NewPCG(seed, 5)), luck: rand.New(rand.NewPCG(seed, 6)), fs: fs,
-		stages: []stage{{body: []byte("birth"), term: 1}}, term: 1, answered: 1, first: 2, dropped: 2,
+		rng: rand.New(rand.NewPCG(seed, 5)), crashRNG: rand.New(rand.NewPCG(seed, 6)), fs: fs,
+		states: []modelState{{body: []byte("birth"), term: 1}}, term: 1, acked: 1, first: 2, dropped: 2,
 		onFull: func() {},
 	}
 	must(t, mem.MkdirAll("groups"))
 	must(t, mem.SyncDir("/"))
 	c.cfg = logConfig(mem, createState(t, mem), 1)
 	c.cfg.SegmentBytes = 2500
-	must(t, CreateGroup(c.cfg, c.base(1)))
+	must(t, CreateGroup(c.cfg, c.snap(1)))
 	must(t, c.cfg.State.Close())
 	return c
 }
 
 // base is the base snapshot that stands at an index.
-func (c *groupScript) base(index seglog.Index) Snapshot {
-	s := c.stages[index-1]
+func (c *groupScript) snap(index seglog.Index) Snapshot {
+	s := c.states[index-1]
 	return Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
 		Members: Members{Voters: []uint64{uint64(logReplica)}}, LogStart: s.logStart, NextOffset: s.nextOffset, Body: s.body,
 	}
 }
 
-func (c *groupScript) last() seglog.Index { return seglog.Index(len(c.stages)) }
+func (c *groupScript) last() seglog.Index { return seglog.Index(len(c.states)) }
 
 // after returns the stage behind an entry.
-func (s stage) after(e *pb.Entry) stage {
+func (s modelState) after(e *pb.Entry) modelState {
 	applied := stub(e)
 	b := binary.BigEndian.AppendUint64(s.body, e.GetIndex())
 	b = binary.BigEndian.AppendUint64(b, e.GetTerm())
-	next := stage{entry: e, nextOffset: s.nextOffset, logStart: s.logStart, term: e.GetTerm()}
+	next := modelState{entry: e, nextOffset: s.nextOffset, logStart: s.logStart, term: e.GetTerm()}
 	next.body = binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(append(b, applied.GetData()...)))
 	switch logged := toLog(e); logged.Kind {
 	case seglog.KindBatch:
@@ -112,7 +112,7 @@ func (c *groupScript) open(boot [16]byte) error {
 		return errors.Join(err, log.Close(), state.Close())
 	}
 	c.cfg, c.log, c.rolled = cfg, log, nil
-	c.flush = &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	c.flush = &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	c.w = c.flush.NewWriter(log, c)
 	return nil
 }
@@ -120,14 +120,14 @@ func (c *groupScript) open(boot [16]byte) error {
 func (c *groupScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	c.rolled = append(c.rolled, rolled...)
 	for _, m := range responses {
-		c.answered = max(c.answered, seglog.Index(m.GetIndex()))
+		c.acked = max(c.acked, seglog.Index(m.GetIndex()))
 	}
 }
 
 func (c *groupScript) Failed(err error) { c.failed = err }
 
 func (c *groupScript) close() error {
-	return errors.Join(c.flush.markers.write(), c.log.Close(), c.cfg.State.Close())
+	return errors.Join(c.flush.checkpointer.write(), c.log.Close(), c.cfg.State.Close())
 }
 
 // repeat makes a call again as long as it finds no room.
@@ -151,11 +151,11 @@ func (c *groupScript) step(boot [16]byte) error {
 		c.w.flushing = []*pb.Message{nil}
 		return c.repeat(c.w.flush)
 	case 7, 8:
-		return c.addBase()
+		return c.addSnapshot()
 	case 9:
 		return c.drop()
 	case 10:
-		return c.flush.markers.write()
+		return c.flush.checkpointer.write()
 	case 11:
 		if err := c.close(); err != nil {
 			return err
@@ -177,7 +177,7 @@ func (c *groupScript) write() error {
 		var entries []*pb.Entry
 		for range c.rng.IntN(4) {
 			e := c.entry()
-			c.stages = append(c.stages, c.stages[len(c.stages)-1].after(e))
+			c.states = append(c.states, c.states[len(c.states)-1].after(e))
 			entries = append(entries, e)
 		}
 		c.log.Staged(entries)
@@ -197,17 +197,17 @@ func (c *groupScript) put(t testing.TB, data []byte) {
 		c.term++
 	}
 	e := entry(uint64(c.last())+1, c.term, data)
-	c.stages = append(c.stages, c.stages[len(c.stages)-1].after(e))
+	c.states = append(c.states, c.states[len(c.states)-1].after(e))
 	c.log.Staged([]*pb.Entry{e})
-	must(t, c.w.carry([]*pb.Message{storageAppend(c.term, uint64(logReplica), uint64(c.last()), e)}))
+	must(t, c.w.flushNow([]*pb.Message{storageAppend(c.term, uint64(logReplica), uint64(c.last()), e)}))
 }
 
 // roll begins a segment with a base snapshot.
 func (c *groupScript) roll(t testing.TB) {
 	t.Helper()
-	must(t, c.w.carry([]*pb.Message{nil}))
-	must(t, c.log.AddSnapshot(c.base(c.last())))
-	c.based = append(c.based, c.last()+1)
+	must(t, c.w.flushNow([]*pb.Message{nil}))
+	must(t, c.log.AddSnapshot(c.snap(c.last())))
+	c.snapshotted = append(c.snapshotted, c.last()+1)
 }
 
 // logStartAt is the command that moves the log start.
@@ -217,7 +217,7 @@ func logStartAt(offset batch.Offset) []byte {
 
 // entry is the next one.
 func (c *groupScript) entry() *pb.Entry {
-	s, index := c.stages[len(c.stages)-1], uint64(c.last())+1
+	s, index := c.states[len(c.states)-1], uint64(c.last())+1
 	switch c.rng.IntN(8) {
 	case 0:
 		c.term++
@@ -232,12 +232,12 @@ func (c *groupScript) entry() *pb.Entry {
 }
 
 // addBase makes the base snapshot of a segment, if one has none.
-func (c *groupScript) addBase() error {
+func (c *groupScript) addSnapshot() error {
 	for _, s := range c.log.Segments().Segments() {
 		if !c.log.HasSnapshot(s.First) && s.First > c.dropped && c.rng.IntN(2) == 0 {
-			err := c.repeat(func() error { return c.log.AddSnapshot(c.base(s.First - 1)) })
+			err := c.repeat(func() error { return c.log.AddSnapshot(c.snap(s.First - 1)) })
 			if err == nil {
-				c.based = append(c.based, s.First)
+				c.snapshotted = append(c.snapshotted, s.First)
 			}
 			return err
 		}
@@ -248,8 +248,8 @@ func (c *groupScript) addBase() error {
 // drop drops what is below the log start.
 func (c *groupScript) drop() error {
 	for _, s := range slices.Backward(c.log.Segments().Segments()) {
-		if c.log.HasSnapshot(s.First) && s.FirstOffset <= c.stages[c.answered-1].logStart && s.First > c.first {
-			c.first, c.applied = s.First, c.answered
+		if c.log.HasSnapshot(s.First) && s.FirstOffset <= c.states[c.acked-1].logStart && s.First > c.first {
+			c.first, c.applied = s.First, c.acked
 			if err := c.log.DropBefore(s.First); err != nil {
 				return err
 			}
@@ -262,17 +262,17 @@ func (c *groupScript) drop() error {
 
 // truncate takes entries away that are not applied.
 func (c *groupScript) truncate(boot [16]byte) error {
-	newest := max(c.applied, c.log.bases.indexes[len(c.log.bases.indexes)-1])
+	newest := max(c.applied, c.log.snapshots.indexes[len(c.log.snapshots.indexes)-1])
 	if newest >= c.last() {
 		return nil
 	}
 	from := newest + 1 + seglog.Index(c.rng.IntN(int(c.last()-newest)))
-	c.answered = min(c.answered, from-1)
+	c.acked = min(c.acked, from-1)
 	if err := c.repeat(func() error { return c.log.Truncate(from) }); err != nil {
 		return err
 	}
-	c.stages = c.stages[:from-1]
-	if _, unfinished := c.cfg.State.unfinished(1); unfinished {
+	c.states = c.states[:from-1]
+	if _, pending := c.cfg.State.pendingIntent(1); pending {
 		return errors.New("a truncation has ended and is not done")
 	}
 	return errors.Join(c.close(), c.repeat(func() error { return c.open(boot) }))
@@ -297,20 +297,20 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 		t.Fatalf("first index %d, segments from %d, dropped %d to %d", first, l.Segments().FirstIndex(), c.dropped, c.first)
 	}
 	for _, s := range l.Segments().Segments() {
-		if slices.Contains(c.based, s.First) && !l.HasSnapshot(s.First) {
+		if slices.Contains(c.snapshotted, s.First) && !l.HasSnapshot(s.First) {
 			t.Fatalf("the base of segment %d is gone", s.First)
 		}
 	}
 	for _, first := range l.MissingSnapshots() {
-		must(t, l.AddSnapshot(c.base(first-1)))
+		must(t, l.AddSnapshot(c.snap(first-1)))
 	}
-	f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	f := &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	hard, _, err := l.InitialState()
 	must(t, err)
 	term := hard.GetTerm() + 1
 	w := f.NewWriter(l, sink{func([]*pb.Message) {}, nil})
 	next := storageAppend(term, uint64(logReplica), uint64(last)+1, entry(uint64(last)+1, term, nil))
-	must(t, w.carry([]*pb.Message{next}))
+	must(t, w.flushNow([]*pb.Message{next}))
 	must(t, l.Close())
 	l, _, err = OpenGroup(cfg)
 	must(t, err)
@@ -326,29 +326,29 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 	t.Helper()
 	last := l.Segments().LastIndex()
-	if last < c.answered || last > c.last() {
-		t.Fatalf("the log ends at %d, answered was %d, written %d", last, c.answered, c.last())
+	if last < c.acked || last > c.last() {
+		t.Fatalf("the log ends at %d, answered was %d, written %d", last, c.acked, c.last())
 	}
-	base := l.LoadedSnapshot()
-	if want := c.base(base.Index); !bytes.Equal(base.Body, want.Body) || base.NextOffset != want.NextOffset || base.LogStart != want.LogStart {
-		t.Fatalf("base %+v, want %+v", base, want)
+	snap := l.LoadedSnapshot()
+	if want := c.snap(snap.Index); !bytes.Equal(snap.Body, want.Body) || snap.NextOffset != want.NextOffset || snap.LogStart != want.LogStart {
+		t.Fatalf("base %+v, want %+v", snap, want)
 	}
-	s := stage{body: base.Body, nextOffset: base.NextOffset, logStart: base.LogStart}
+	s := modelState{body: snap.Body, nextOffset: snap.NextOffset, logStart: snap.LogStart}
 	l.BeginReady()
-	entries, err := l.Entries(uint64(base.Index)+1, uint64(last)+1, 1<<40)
+	entries, err := l.Entries(uint64(snap.Index)+1, uint64(last)+1, 1<<40)
 	l.EndReady()
 	must(t, err)
 	for _, e := range entries {
 		s = s.after(e)
 	}
-	if want := c.stages[last-1]; !bytes.Equal(s.body, want.body) || s.nextOffset != want.nextOffset || s.logStart != want.logStart {
-		t.Fatalf("rebuilt from base %d up to %d: another state", base.Index, last)
+	if want := c.states[last-1]; !bytes.Equal(s.body, want.body) || s.nextOffset != want.nextOffset || s.logStart != want.logStart {
+		t.Fatalf("rebuilt from base %d up to %d: another state", snap.Index, last)
 	}
 	first, _ := l.FirstIndex()
 	entries, err = l.Entries(first, uint64(last)+1, 1<<40)
 	must(t, err)
 	for i, e := range entries {
-		want := c.stages[int(first)+i-1].entry
+		want := c.states[int(first)+i-1].entry
 		if term, err := l.Term(e.GetIndex()); err != nil || term != want.GetTerm() {
 			t.Fatalf("term of %d: %d, %v", e.GetIndex(), term, err)
 		}
@@ -363,5 +363,5 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 }
 
 func (c *groupScript) String() string {
-	return fmt.Sprintf("%d entries, answered %d, first %d to %d, bases %v", c.last(), c.answered, c.dropped, c.first, c.based)
+	return fmt.Sprintf("%d entries, answered %d, first %d to %d, bases %v", c.last(), c.acked, c.dropped, c.first, c.snapshotted)
 }

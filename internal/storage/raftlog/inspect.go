@@ -28,7 +28,7 @@ type Inspection struct {
 	Salvageable bool
 	Loss        Loss
 
-	salvage salvage // when it is Salvageable
+	plan discardPlan // when it is Salvageable
 }
 
 // BaseInspection is one base snapshot.
@@ -37,7 +37,7 @@ type SnapshotInspection struct {
 	Path  string
 	Err   error // nil: it is good
 
-	base Snapshot
+	snap Snapshot
 }
 
 // Loss describes what GiveUp discards. Records below the log start were already deleted and do not
@@ -72,40 +72,40 @@ func (l Loss) First() batch.Offset {
 func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
 
 var intentNames = map[intent]string{
-	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentGiveUp: "give up",
+	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentDiscard: "give up",
 }
 
 // Inspect reads a group that is not open and says what OpenGroup would find. It changes nothing; the state file may be
 // one of ReadState.
 func Inspect(cfg Config) Inspection {
 	var i Inspection
-	known, born := cfg.State.Group(cfg.Identity.Group)
+	known, exists := cfg.State.Group(cfg.Identity.Group)
 	i.State = known
-	begun, unfinished := cfg.State.unfinished(cfg.Identity.Group)
-	if unfinished {
-		i.PendingIntent = intentNames[begun.intent]
+	active, pending := cfg.State.pendingIntent(cfg.Identity.Group)
+	if pending {
+		i.PendingIntent = intentNames[active.intent]
 	}
-	if !born || !known.Live {
+	if !exists || !known.Live {
 		i.Err = errors.New("no replica of the group lives here")
 		return i
 	}
-	if unfinished && begun.intent == intentInstall {
+	if pending && active.intent == intentInstall {
 		// What is there of a log goes, whatever it is like; all hangs on the base snapshot that takes its place.
-		_, i.Err = arrived(cfg, begun.index)
+		_, i.Err = readReceived(cfg, active.index)
 		return i
 	}
 	if i.Err = i.readAll(cfg); i.Err != nil {
 		return i
 	}
-	if unfinished && begun.intent == intentGiveUp {
-		i.LogStart = max(i.LogStart, logStartOfIntent(begun))
+	if pending && active.intent == intentDiscard {
+		i.LogStart = max(i.LogStart, logStartOfIntent(active))
 	}
-	found, err := findBases(cfg)
+	found, err := findSnapshots(cfg)
 	if err == nil {
-		err = i.judge(cfg, found.newest)
+		err = i.checkOpenable(cfg, found.newest)
 	}
 	if i.Err = err; err != nil || len(i.Log.Findings) > 0 {
-		i.plan(cfg)
+		i.makePlan(cfg)
 	}
 	return i
 }
@@ -117,11 +117,11 @@ func (i *Inspection) readAll(cfg Config) error {
 		return err
 	}
 	for _, index := range indexes {
-		base, err := checkedBase(cfg, index)
-		if base.Body = nil; err == nil {
-			i.LogStart = max(i.LogStart, base.LogStart)
+		snap, err := readGroupSnapshot(cfg, index)
+		if snap.Body = nil; err == nil {
+			i.LogStart = max(i.LogStart, snap.LogStart)
 		}
-		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: basePath(cfg.Dir, index), Err: err, base: base})
+		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: snapshotPath(cfg.Dir, index), Err: err, snap: snap})
 	}
 	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot})
 	i.LogStart = max(i.LogStart, i.Log.LogStart)
@@ -129,9 +129,9 @@ func (i *Inspection) readAll(cfg Config) error {
 }
 
 // judge finds out what OpenGroup would say if base were the newest that is good.
-func (i *Inspection) judge(cfg Config, base Snapshot) error {
-	found := findings{term: base.Term, logStart: base.LogStart}
-	log, err := inspectFrom(cfg, base, func(e seglog.Entry) error {
+func (i *Inspection) checkOpenable(cfg Config, snap Snapshot) error {
+	found := logSummary{term: snap.Term, logStart: snap.LogStart}
+	log, err := inspectFrom(cfg, snap, func(e seglog.Entry) error {
 		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
 		return nil
 	})
@@ -142,7 +142,7 @@ func (i *Inspection) judge(cfg Config, base Snapshot) error {
 		return err
 	}
 	found.segments, found.last = log.Segments, endOf(log.Segments)
-	return judge(cfg.Dir, base, i.State, found)
+	return validateGroup(cfg.Dir, snap, i.State, found)
 }
 
 // firstFinding returns the first corruption in a log as a *seglog.DamageError, or nil.
@@ -156,9 +156,9 @@ func firstFinding(log seglog.Inspection) error {
 
 // inspectFrom inspects the log as OpenGroup would read it if base were the newest that is good. It visits the entries
 // behind base, in order, up to the end or to damage.
-func inspectFrom(cfg Config, base Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
+func inspectFrom(cfg Config, snap Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
-	next := base.Index + 1
+	next := snap.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: next,
 		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
@@ -175,7 +175,7 @@ func inspectFrom(cfg Config, base Snapshot, visit func(seglog.Entry) error) (seg
 // with the entries behind it, in order, as far as they are whole: of a batch with its header only, of a frame with the whole
 // payload. An entry is valid during the call; an error of visit ends the reading. The state file may be one of ReadState.
 func ReadGroup(cfg Config, visit func(seglog.Entry) error) (Snapshot, error) {
-	found, err := findBases(cfg)
+	found, err := findSnapshots(cfg)
 	if err == nil {
 		_, err = inspectFrom(cfg, found.newest, visit)
 	}

@@ -16,10 +16,10 @@ import (
 // parkedInstall is a replica in a log of several segments with a base each, to which a snapshot comes while the disk is full.
 type parkedInstall struct {
 	*followerScript
-	mem   *memfs.FS
-	bases []Snapshot // of its segments, ascending
-	armed bool       // the snapshot is on its way
-	ended bool       // it is installed
+	mem       *memfs.FS
+	snapshots []Snapshot // of its segments, ascending
+	armed     bool       // the snapshot is on its way
+	ended     bool       // it is installed
 }
 
 func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parkedInstall {
@@ -45,18 +45,18 @@ func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parke
 	p.applied = p.now.last()
 	p.log.Applied(p.applied)
 	for _, s := range p.log.Segments().Segments()[1:] {
-		p.bases = append(p.bases, p.base(p.now, s.First-1))
+		p.snapshots = append(p.snapshots, p.snap(p.now, s.First-1))
 	}
-	for _, b := range p.bases[:2] {
+	for _, b := range p.snapshots[:2] {
 		must(t, p.log.AddSnapshot(b))
 	}
 	return p
 }
 
 // beside does what the keeper may do at any time while the install waits for room.
-func (p *parkedInstall) beside(t *testing.T, what int) {
+func (p *parkedInstall) runBackgroundWork(t *testing.T, what int) {
 	t.Helper()
-	b := p.bases[min(what, len(p.bases)-1)]
+	b := p.snapshots[min(what, len(p.snapshots)-1)]
 	err := p.log.AddSnapshot(b)
 	for errors.Is(err, ErrDiskFull) {
 		err = p.log.AddSnapshot(b)
@@ -76,14 +76,14 @@ func (p *parkedInstall) install(t *testing.T) {
 	installed := p.snapshot(p.applied)
 	p.possible = append(p.possible, possible{p.now, installed.Index})
 	p.armed = true
-	p.submit(installed.snapshot(), nil)
+	p.submit(installed.toRaft(), nil)
 	for p.flush.Step() {
 	}
 	p.ended = true
 	must(t, p.failed)
 	p.possible = p.possible[1:]
 	p.log.Restored(installed)
-	if _, err := ReadSnapshot(p.mem, basePath(p.cfg.Dir, installed.Index)); err != nil {
+	if _, err := ReadSnapshot(p.mem, snapshotPath(p.cfg.Dir, installed.Index)); err != nil {
 		t.Fatalf("the snapshot was answered, and is not on disk: %v", err)
 	}
 	if _, err := p.log.Snapshot(); err != nil {
@@ -95,9 +95,9 @@ func (p *parkedInstall) install(t *testing.T) {
 }
 
 // takesRoom asks only for operations that a file system that is full may refuse without a word about what is on disk.
-type takesRoom struct{ errfs.Injector }
+type mayNeedSpace struct{ errfs.Injector }
 
-func (i takesRoom) Inject(op errfs.Op) error {
+func (i mayNeedSpace) Inject(op errfs.Op) error {
 	switch op.Kind {
 	case errfs.OpCreate, errfs.OpWrite, errfs.OpRename, errfs.OpRemove:
 		return i.Injector.Inject(op)
@@ -107,16 +107,16 @@ func (i takesRoom) Inject(op errfs.Op) error {
 
 // An install meets a full disk at each of its operations, and before it is repeated bases are made and segments dropped: the
 // snapshot is there from its intent on, whatever ends the process meanwhile.
-func TestKeeperBesideAParkedInstall(t *testing.T) {
+func TestParkedInstallSurvivesBackgroundSnapshots(t *testing.T) {
 	for seed := range uint64(4) {
 		for n := 0; ; n++ {
 			injector := errfs.OnIndex(n, errfs.ENOSPC)
-			p := newParkedInstall(t, seed+7, takesRoom{injector})
+			p := newParkedInstall(t, seed+7, mayNeedSpace{injector})
 			p.onFull = func() {
-				p.beside(t, int(seed))
+				p.runBackgroundWork(t, int(seed))
 				p.checkDisk(t, p.mem.KillClone(), boot1)
-				for _, percent := range []int{0, 100, p.luck.IntN(101)} {
-					p.checkDisk(t, p.mem.CrashClone(percent, p.luck), boot2)
+				for _, percent := range []int{0, 100, p.crashRNG.IntN(101)} {
+					p.checkDisk(t, p.mem.CrashClone(percent, p.crashRNG), boot2)
 				}
 			}
 			p.install(t)
@@ -134,8 +134,8 @@ func TestKeeperBesideAParkedInstall(t *testing.T) {
 }
 
 // What has arrived is lost, or damaged, while the install waits for room: it is written again, and nothing is removed before.
-func TestParkedInstallWritesAgainWhatIsLost(t *testing.T) {
-	for name, spoil := range map[string]func(*testing.T, *parkedInstall, string){
+func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
+	for name, corruptByte := range map[string]func(*testing.T, *parkedInstall, string){
 		"lost": func(t *testing.T, p *parkedInstall, path string) { must(t, p.mem.Remove(path)) },
 		"damaged": func(t *testing.T, p *parkedInstall, path string) {
 			file, err := p.mem.Open(path)
@@ -144,14 +144,14 @@ func TestParkedInstallWritesAgainWhatIsLost(t *testing.T) {
 			must(t, file.Close())
 		},
 	} {
-		for _, suffix := range []string{arrivedSuffix, ""} {
+		for _, suffix := range []string{receivedSuffix, ""} {
 			t.Run(name+suffix, func(t *testing.T) {
 				var p *parkedInstall
 				full, arrived := true, false
 				p = newParkedInstall(t, 7, injectEachIf(func(op errfs.Op) error {
 					arrived = arrived || op.Kind == errfs.OpRename
 					atIntent := arrived && op.Kind == errfs.OpWrite && strings.HasPrefix(op.Path, stateDir+"/state")
-					atRemove := op.Kind == errfs.OpRemove && strings.HasSuffix(op.Path, baseSuffix)
+					atRemove := op.Kind == errfs.OpRemove && strings.HasSuffix(op.Path, snapshotSuffix)
 					if full && (suffix != "" && atIntent || suffix == "" && atRemove) {
 						return syscall.ENOSPC
 					}
@@ -159,7 +159,7 @@ func TestParkedInstallWritesAgainWhatIsLost(t *testing.T) {
 				}))
 				p.onFull = func() {
 					full = false
-					spoil(t, p, basePath(p.cfg.Dir, p.now.first)+suffix)
+					corruptByte(t, p, snapshotPath(p.cfg.Dir, p.now.first)+suffix)
 				}
 				p.install(t)
 				if p.full != 1 {
@@ -171,11 +171,11 @@ func TestParkedInstallWritesAgainWhatIsLost(t *testing.T) {
 }
 
 // No base snapshot is removed for one that is not there.
-func TestTakePlaceOfNothing(t *testing.T) {
+func TestPromoteMissingSnapshotRemovesNothing(t *testing.T) {
 	p := newParkedInstall(t, 7, injectEachIf(func(errfs.Op) error { return nil }))
 	before, err := ListSnapshots(p.mem, p.cfg.Dir)
 	must(t, err)
-	if err := takePlace(p.cfg, p.applied+seglog.Index(3)); err == nil {
+	if err := promoteReceived(p.cfg, p.applied+seglog.Index(3)); err == nil {
 		t.Fatal("the place is taken")
 	}
 	after, err := ListSnapshots(p.mem, p.cfg.Dir)

@@ -9,19 +9,19 @@ import (
 )
 
 // resume carries out what an unfinished intent wants before the log can be opened, and notes what it wants afterwards.
-func (l *Log) resume() error {
-	begun, unfinished := l.cfg.State.unfinished(l.group)
+func (l *Log) resumeIntent() error {
+	active, pending := l.cfg.State.pendingIntent(l.group)
 	switch {
-	case !unfinished:
+	case !pending:
 		return nil
-	case begun.intent == intentGiveUp:
-		return carryOutGiveUp(l.cfg, begun.index)
-	case begun.intent == intentInstall:
-		return carryOutInstall(l.cfg, begun.index)
-	case begun.intent == intentDelete:
+	case active.intent == intentDiscard:
+		return executeDiscard(l.cfg, active.index)
+	case active.intent == intentInstall:
+		return executeInstall(l.cfg, active.index)
+	case active.intent == intentDelete:
 		return fmt.Errorf("the group is being deleted: %w", fs.ErrNotExist)
 	}
-	l.cut = begun.index
+	l.truncateFrom = active.index
 	return nil
 }
 
@@ -30,11 +30,11 @@ func (l *Log) resume() error {
 // used in between. After ErrFull the call may be repeated. It is for a log that no Writer was made for.
 func (l *Log) Truncate(from seglog.Index) error {
 	invariant.Check(from > l.applied, "truncation of group %d at the applied index %d", l.group, from)
-	if l.cut == 0 && from > l.segments.LastIndex() {
+	if l.truncateFrom == 0 && from > l.segments.LastIndex() {
 		return nil
 	}
-	l.cut = from
-	err := l.cutFrom(from)
+	l.truncateFrom = from
+	err := l.truncateWithIntent(from)
 	if err == nil {
 		err = l.finishTruncate()
 	}
@@ -47,38 +47,38 @@ func (l *Log) Truncate(from seglog.Index) error {
 // cutFrom removes the entries from index from on, durable on return, for whoever writes the log: by then no mark of what goes
 // is on its way. A crash in the middle leaves an intent. After ErrFull the call is to be repeated before anything else is
 // written. The mark then names what is left, all of which is on disk.
-func (l *Log) cutFrom(from seglog.Index) error {
+func (l *Log) truncateWithIntent(from seglog.Index) error {
 	state, _ := l.cfg.State.Group(l.group)
-	newest := l.bases.newest()
+	newest := l.snapshots.newest()
 	invariant.Check(from > newest && from > state.Commit,
 		"group %d is to lose the entries from %d on, and has a base snapshot at %d and %d recorded as committed", l.group, from, newest, state.Commit)
 	err := l.cfg.State.record(stateRecord{recordType: recordIntent, group: l.group, intent: intentTruncate, index: from})
 	if err != nil {
 		return err
 	}
-	return l.carryOutTruncate(from)
+	return l.executeTruncate(from)
 }
 
 // carryOutTruncate does what the intent to remove the entries from index from on wants.
-func (l *Log) carryOutTruncate(from seglog.Index) error {
+func (l *Log) executeTruncate(from seglog.Index) error {
 	if l.segments.LastIndex() >= from {
 		if err := l.segments.TruncateSuffix(from); err != nil {
 			return err
 		}
 	} // else it was done before, or the entries were not on disk: what is left is
-	return l.cfg.State.finish(l.group, l.segments.End())
+	return l.cfg.State.finishIntent(l.group, l.segments.End())
 }
 
 // finishTruncate does what the intent to remove the entries from cut on wants, if there is one, and takes them out of the
 // ring.
 func (l *Log) finishTruncate() error {
-	if l.cut == 0 {
+	if l.truncateFrom == 0 {
 		return nil
 	}
-	if err := l.carryOutTruncate(l.cut); err != nil {
+	if err := l.executeTruncate(l.truncateFrom); err != nil {
 		return err
 	}
-	l.cutRing(max(l.cut, l.behind+1))
-	l.cut = 0
+	l.truncateRing(max(l.truncateFrom, l.ringBase+1))
+	l.truncateFrom = 0
 	return nil
 }

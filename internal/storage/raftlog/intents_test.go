@@ -48,7 +48,7 @@ func twoGroups(t testing.TB, mem *memfs.FS) *groupScript {
 
 // The machine, or the process, goes down before each operation of a deletion: the group is whole, or its deletion is known to
 // be unfinished and the next call ends it. When DeleteGroups has returned it is gone for good.
-func TestDeleteEveryCrash(t *testing.T) {
+func TestDeleteSurvivesEveryCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := twoGroups(t, mem)
 	ended := false
@@ -58,19 +58,19 @@ func TestDeleteEveryCrash(t *testing.T) {
 		cfg := c.cfg
 		cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 		known, _ := state.Group(1)
-		switch unfinished := state.deleting(); {
+		switch pending := state.deleting(); {
 		case !known.Live:
 			seen["gone"] = true
 		case ended:
 			t.Fatalf("before %v: the deletion has ended and is lost", op)
-		case len(unfinished) == 0:
+		case len(pending) == 0:
 			seen["whole"] = true
 			l, _, err := OpenGroup(cfg)
 			must(t, err)
 			c.checkLog(t, l)
 			must(t, l.Close())
-		case !slices.Equal(unfinished, []seglog.GroupID{1}):
-			t.Fatalf("before %v: to be deleted: %v", op, unfinished)
+		case !slices.Equal(pending, []seglog.GroupID{1}):
+			t.Fatalf("before %v: to be deleted: %v", op, pending)
 		default:
 			seen["unfinished"] = true
 			if _, _, err := OpenGroup(cfg); !errors.Is(err, fs.ErrNotExist) {
@@ -87,25 +87,25 @@ func TestDeleteEveryCrash(t *testing.T) {
 		state, _ = openState(t, disk.CrashClone(0, nil), boot2)
 		deleted(t, disk, state)
 	}
-	judge := func(op errfs.Op) {
+	crashCheck := func(op errfs.Op) {
 		for _, percent := range []int{0, 100, 30, 70} {
-			check(mem.CrashClone(percent, c.luck), boot2, op)
+			check(mem.CrashClone(percent, c.crashRNG), boot2, op)
 		}
 		check(mem.KillClone(), boot1, op)
 	}
 	cfg := c.cfg
-	cfg.FS = errfs.Wrap(mem, hook(judge))
+	cfg.FS = errfs.Wrap(mem, hook(crashCheck))
 	cfg.State, _ = openState(t, cfg.FS, boot1)
 	must(t, deleteOne(cfg))
 	ended = true
-	judge(errfs.Op{Path: "the end"})
+	crashCheck(errfs.Op{Path: "the end"})
 	if len(seen) != 3 {
 		t.Fatalf("seen only %v", seen)
 	}
 }
 
 // Each operation of a deletion fails: the call says so, and the next one ends it, in this process or another.
-func TestDeleteEveryError(t *testing.T) {
+func TestDeleteCanBeRetriedAfterEveryError(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ENOSPC, errfs.ShortWrite(20, syscall.ENOSPC)} {
 		for n := 0; ; n++ {
 			mem := newStateFS(t)
@@ -147,7 +147,7 @@ func TestDeleteEveryError(t *testing.T) {
 }
 
 // A group that was never born, or not to the end, is deleted as well; what lies in its place but holds entries is not.
-func TestDeleteUnborn(t *testing.T) {
+func TestDeleteUnrecordedGroupOnlyIfEmpty(t *testing.T) {
 	mem := newStateFS(t)
 	state := createState(t, mem)
 	cfg := logConfig(mem, state, 1)
@@ -162,14 +162,14 @@ func TestDeleteUnborn(t *testing.T) {
 		t.Fatalf("left: %v", err)
 	}
 	must(t, mem.MkdirAll(cfg.Dir))
-	writeFile(t, mem, cfg.Dir+"/00000000000000000002.log", make([]byte, unusedBytesMax+1))
+	writeFile(t, mem, cfg.Dir+"/00000000000000000002.log", make([]byte, emptySegmentBytes+1))
 	if err := deleteOne(cfg); err == nil {
 		t.Fatal("entries without a record are deleted")
 	}
 }
 
 // A mark that the marker has not written yet comes when the replica is gone. It is no news.
-func TestMarkAfterDeletion(t *testing.T) {
+func TestRecoveryPointAfterDeletionIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
 		state := createState(t, mem)
@@ -192,8 +192,8 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 	for _, kept := range []int{1, 3, 5} {
 		mem := newStateFS(t)
 		c := builtGroup(t, mem, mem, 2)
-		must(t, c.flush.markers.write())
-		from := c.log.base.Index + seglog.Index(kept) + 8
+		must(t, c.flush.checkpointer.write())
+		from := c.log.snap.Index + seglog.Index(kept) + 8
 		for c.last() < from+3 {
 			must(t, c.write())
 		}
@@ -202,25 +202,25 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		must(t, c.log.Close())
 		must(t, c.cfg.State.Close())
 		must(t, c.open(boot1))
-		c.stages, c.answered = c.stages[:from-1], from-1
+		c.states, c.acked = c.states[:from-1], from-1
 		if last := c.checkLog(t, c.log); last != from-1 || len(c.log.ring) != int(last-c.log.applied) {
 			t.Fatalf("the log ends at %d with %d entries to apply", last, len(c.log.ring))
 		}
 		if known, _ := c.cfg.State.Group(1); known.RecoveryPoint.Index >= from {
 			t.Fatalf("mark %+v", known.RecoveryPoint)
 		}
-		if _, unfinished := c.cfg.State.unfinished(1); unfinished {
+		if _, pending := c.cfg.State.pendingIntent(1); pending {
 			t.Fatal("the intent is not done")
 		}
 		must(t, c.log.Truncate(from)) // behind the end
-		bug(t, "truncation of what is applied", func() { _ = c.log.Truncate(c.log.applied) })
+		wantPanic(t, "truncation of what is applied", func() { _ = c.log.Truncate(c.log.applied) })
 		must(t, c.write())
 		must(t, c.close())
 	}
 }
 
 // Rewriting the state file keeps what is unfinished, under another sequence, also when it happens between beginning and end.
-func TestIntentsThroughRewriting(t *testing.T) {
+func TestIntentsSurviveStateRewrite(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	for g := range seglog.GroupID(4) {
@@ -228,7 +228,7 @@ func TestIntentsThroughRewriting(t *testing.T) {
 	}
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentTruncate, index: 9}))
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 2, intent: intentDelete}))
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentGiveUp, index: 7}))
+	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDiscard, index: 7}))
 	before := stateGroups(s)
 	for range 2 {
 		s.rewrite()
@@ -242,25 +242,25 @@ func TestIntentsThroughRewriting(t *testing.T) {
 			t.Fatalf("%v became %v", before, after)
 		}
 	}
-	bug(t, "an intent before the end of another one", func() {
+	wantPanic(t, "an intent before the end of another one", func() {
 		s, _ := openState(t, mem.KillClone(), boot1)
-		_ = s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentGiveUp, index: 9})
+		_ = s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDiscard, index: 9})
 	})
 	s.rewrite()
-	must(t, s.finish(1, seglog.RecoveryPoint{})) // under its new sequence
+	must(t, s.finishIntent(1, seglog.RecoveryPoint{})) // under its new sequence
 	openState(t, mem.KillClone(), boot1)
-	must(t, s.finish(1, seglog.RecoveryPoint{}))                                             // again
+	must(t, s.finishIntent(1, seglog.RecoveryPoint{}))                                       // again
 	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDelete})) // takes the place of the other
 	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
 		t.Fatalf("to be deleted: %v", got)
 	}
-	gone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaGone}
+	gone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
 	must(t, s.record(gone))
 	must(t, s.record(gone)) // again
 	s.rewrite()
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
-	if _, unfinished := s.unfinished(1); unfinished || !slices.Equal(s.deleting(), []seglog.GroupID{3}) {
+	if _, pending := s.pendingIntent(1); pending || !slices.Equal(s.deleting(), []seglog.GroupID{3}) {
 		t.Fatalf("%v", stateGroups(s))
 	}
 	wantGroup(t, s, 2, GroupState{Replica: 70})
@@ -268,15 +268,15 @@ func TestIntentsThroughRewriting(t *testing.T) {
 }
 
 // A birth that finds no room at any of its operations is repeated as its documentation says.
-func TestBirthOnFullDisk(t *testing.T) {
-	for _, room := range []int{0, 50} {
+func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
+	for _, fits := range []int{0, 50} {
 		for n := 0; ; n++ {
 			mem := newStateFS(t)
 			must(t, mem.MkdirAll("groups"))
 			must(t, mem.SyncDir("/"))
-			injector := errfs.OnIndex(n, errfs.ShortWrite(room, syscall.ENOSPC))
+			injector := errfs.OnIndex(n, errfs.ShortWrite(fits, syscall.ENOSPC))
 			armed := false
-			fs := errfs.Wrap(mem, needsRoom{injectEachIf(func(op errfs.Op) error {
+			fs := errfs.Wrap(mem, needsSpace{injectEachIf(func(op errfs.Op) error {
 				if armed {
 					return injector.Inject(op)
 				}
@@ -285,24 +285,24 @@ func TestBirthOnFullDisk(t *testing.T) {
 			state := createState(t, fs)
 			armed = true
 			cfg := logConfig(fs, state, 1)
-			base := Snapshot{
+			snap := Snapshot{
 				Cluster: cfg.Identity.Cluster, Group: 1, Index: 1, Term: 1,
 				Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 			}
-			err := CreateGroup(cfg, base)
+			err := CreateGroup(cfg, snap)
 			armed = false
 			if injector.Reached() && !errors.Is(err, ErrDiskFull) {
 				t.Fatalf("%s: %v", injector, err)
 			}
-			if _, born := state.Group(1); !born {
-				err = CreateGroup(cfg, base)
+			if _, exists := state.Group(1); !exists {
+				err = CreateGroup(cfg, snap)
 				must(t, err)
 			}
 			l, _, err := OpenGroup(cfg)
 			must(t, err)
-			f := &Flushers{state: state, markers: marker{state: state, ends: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+			f := &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 			s := &collector{}
-			must(t, f.NewWriter(l, s).carry([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
+			must(t, f.NewWriter(l, s).flushNow([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
 			must(t, l.Close())
 			disk := mem.CrashClone(0, nil)
 			cfg.State, _ = openState(t, disk, boot2)

@@ -36,7 +36,7 @@ func killedSometimes(t *testing.T, seed uint64) []killed {
 			return
 		}
 		now := *c
-		now.stages, now.based = slices.Clone(c.stages), slices.Clone(c.based)
+		now.states, now.snapshotted = slices.Clone(c.states), slices.Clone(c.snapshotted)
 		all = append(all, killed{now, mem.KillClone(), op})
 	})))
 	must(t, c.open(boot1))
@@ -49,25 +49,25 @@ func killedSometimes(t *testing.T, seed uint64) []killed {
 
 // The process is killed, starts again and goes on, and then the machine goes down: what the first process has left
 // without a sync is not lost, nor does it break the log.
-func TestKillThenCrash(t *testing.T) {
+func TestGroupSurvivesKillThenCrash(t *testing.T) {
 	for seed := range uint64(*nestedSeeds) {
 		for n, k := range killedSometimes(t, seed) {
 			t.Run(fmt.Sprintf("seed=%d/kill=%d", seed, n), func(t *testing.T) {
 				k.rng = rand.New(rand.NewPCG(seed, uint64(n)+1000))
-				k.luck = rand.New(rand.NewPCG(seed, uint64(n)+2000))
+				k.crashRNG = rand.New(rand.NewPCG(seed, uint64(n)+2000))
 				on := true
 				k.fs = errfs.Wrap(k.disk, hook(func(op errfs.Op) {
 					if !on || op.Kind == errfs.OpRead || op.Kind == errfs.OpSize || op.Kind == errfs.OpList {
 						return
 					}
 					on = false
-					for _, percent := range []int{0, 50, k.luck.IntN(101)} {
-						k.checkDisk(t, k.disk.CrashClone(percent, k.luck), boot2)
+					for _, percent := range []int{0, 50, k.crashRNG.IntN(101)} {
+						k.checkDisk(t, k.disk.CrashClone(percent, k.crashRNG), boot2)
 					}
 					on = true
 				}))
 				must(t, k.open(boot1))
-				k.stages = k.stages[:k.log.Segments().LastIndex()]
+				k.states = k.states[:k.log.Segments().LastIndex()]
 				k.term = max(k.log.hard.GetTerm(), 1)
 				for range 3 {
 					must(t, k.step(boot1))

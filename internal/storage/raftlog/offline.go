@@ -46,7 +46,7 @@ func AppendBatches(cfg Config, batches [][]byte) error {
 }
 
 func (l *Log) appendBatches(batches [][]byte) error {
-	if !l.base.Members.single() {
+	if !l.snap.Members.single() {
 		return errors.New("the group has several replicas")
 	}
 	term, err := l.segments.Term(l.segments.LastIndex())

@@ -32,15 +32,15 @@ import (
 //	56     voters, learners, outgoing, learners_next: each u16 count, u64 replica ids ascending
 //	then   log start i64, next offset i64, body
 const (
-	baseMagic      = "OMQBASE1"
-	baseFormat     = 1
-	baseHeaderSize = 56
-	baseSuffix     = ".base"
+	snapshotMagic      = "OMQBASE1"
+	snapshotFormat     = 1
+	snapshotHeaderSize = 56
+	snapshotSuffix     = ".base"
 	// baseBytesMax is the longest base snapshot, in bytes: far above the state of the 100,000 producers that a
 	// partition may remember, or of the largest cluster.
-	baseBytesMax  = 1 << 30
-	basePartition = 1
-	baseRaft0     = 2
+	maxSnapshotBytes      = 1 << 30
+	snapshotKindPartition = 1
+	snapshotKindMetadata  = 2
 )
 
 // Members is a group's membership. Ids are replica ids, strictly ascending; outside of a membership change only Voters
@@ -91,7 +91,7 @@ func (e *SnapshotCorruptionError) Error() string {
 }
 
 // check returns what is wrong with the values of a base.
-func (b Snapshot) check() error {
+func (b Snapshot) validate() error {
 	if b.Index == 0 || b.Index+1 == 0 || b.LogStart < 0 || b.NextOffset < b.LogStart {
 		return fmt.Errorf("index %d, log start %d, next offset %d", b.Index, b.LogStart, b.NextOffset)
 	}
@@ -115,21 +115,21 @@ func (b Snapshot) check() error {
 
 func (b Snapshot) kind() byte {
 	if b.Group == 0 {
-		return baseRaft0
+		return snapshotKindMetadata
 	}
-	return basePartition
+	return snapshotKindPartition
 }
 
 // AppendTo appends the bytes of the base snapshot. It is a bug if they would be refused by DecodeBase.
 func (b Snapshot) AppendTo(dst []byte) []byte {
-	if err := b.check(); err != nil {
+	if err := b.validate(); err != nil {
 		invariant.Bug("base snapshot of group %d: %v", b.Group, err)
 	}
 	be := binary.BigEndian
 	start := len(dst)
-	dst = append(dst, baseMagic...)
+	dst = append(dst, snapshotMagic...)
 	dst = be.AppendUint64(dst, 0) // length and CRC, set below
-	dst = be.AppendUint16(dst, baseFormat)
+	dst = be.AppendUint16(dst, snapshotFormat)
 	dst = append(dst, b.kind(), 0)
 	if b.Members.AutoLeave {
 		dst[len(dst)-1] = 1
@@ -148,13 +148,13 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	dst = be.AppendUint64(dst, uint64(b.NextOffset))
 	dst = append(dst, b.Body...)
 	made := dst[start:]
-	invariant.Check(len(made) <= baseBytesMax, "base snapshot of group %d has %d bytes", b.Group, len(made))
+	invariant.Check(len(made) <= maxSnapshotBytes, "base snapshot of group %d has %d bytes", b.Group, len(made))
 	be.PutUint32(made[8:], uint32(len(made)-12))
-	be.PutUint32(made[12:], baseCRC(made))
+	be.PutUint32(made[12:], snapshotCRC(made))
 	return dst
 }
 
-func baseCRC(b []byte) uint32 {
+func snapshotCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, b[:12]), castagnoli, b[16:])
 }
 
@@ -162,50 +162,50 @@ func baseCRC(b []byte) uint32 {
 // *NewerFormatError.
 func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	be := binary.BigEndian
-	damaged := func(format string, args ...any) (Snapshot, error) {
+	corruptf := func(format string, args ...any) (Snapshot, error) {
 		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
 	}
-	if len(b) < baseHeaderSize || string(b[:8]) != baseMagic {
-		return damaged("it does not begin with %q", baseMagic)
+	if len(b) < snapshotHeaderSize || string(b[:8]) != snapshotMagic {
+		return corruptf("it does not begin with %q", snapshotMagic)
 	}
 	if length := be.Uint32(b[8:]); int64(length) != int64(len(b))-12 {
-		return damaged("it has %d bytes and should have %d", len(b), int64(length)+12)
+		return corruptf("it has %d bytes and should have %d", len(b), int64(length)+12)
 	}
-	if have, want := baseCRC(b), be.Uint32(b[12:]); have != want {
-		return damaged("its CRC is %08x and should be %08x", have, want)
+	if have, want := snapshotCRC(b), be.Uint32(b[12:]); have != want {
+		return corruptf("its CRC is %08x and should be %08x", have, want)
 	}
-	if format := be.Uint16(b[16:]); format != baseFormat {
-		detail := fmt.Sprintf("base snapshot has format %d, known is %d", format, baseFormat)
+	if format := be.Uint16(b[16:]); format != snapshotFormat {
+		detail := fmt.Sprintf("base snapshot has format %d, known is %d", format, snapshotFormat)
 		return Snapshot{}, &NewerFormatError{File: path, Position: 16, Detail: detail}
 	}
-	base := Snapshot{
+	snap := Snapshot{
 		Group: seglog.GroupID(be.Uint64(b[36:])),
 		Index: seglog.Index(be.Uint64(b[44:])),
 		Term:  batch.Term(be.Uint32(b[52:])),
 	}
-	copy(base.Cluster[:], b[20:])
-	if b[18] != base.kind() || b[19] > 1 {
-		return damaged("kind %d with auto_leave %d for group %d", b[18], b[19], base.Group)
+	copy(snap.Cluster[:], b[20:])
+	if b[18] != snap.kind() || b[19] > 1 {
+		return corruptf("kind %d with auto_leave %d for group %d", b[18], b[19], snap.Group)
 	}
-	base.Members.AutoLeave = b[19] == 1
-	rest := b[baseHeaderSize:]
+	snap.Members.AutoLeave = b[19] == 1
+	rest := b[snapshotHeaderSize:]
 	for _, ids := range []*[]uint64{
-		&base.Members.Voters, &base.Members.Learners, &base.Members.Outgoing, &base.Members.LearnersNext,
+		&snap.Members.Voters, &snap.Members.Learners, &snap.Members.Outgoing, &snap.Members.LearnersNext,
 	} {
 		var ok bool
 		if *ids, rest, ok = readIDs(rest); !ok {
-			return damaged("its membership is cut off")
+			return corruptf("its membership is cut off")
 		}
 	}
 	if len(rest) < 16 {
-		return damaged("its offsets are cut off")
+		return corruptf("its offsets are cut off")
 	}
-	base.LogStart, base.NextOffset = batch.Offset(be.Uint64(rest)), batch.Offset(be.Uint64(rest[8:]))
-	base.Body = rest[16:]
-	if err := base.check(); err != nil {
-		return damaged("%v", err)
+	snap.LogStart, snap.NextOffset = batch.Offset(be.Uint64(rest)), batch.Offset(be.Uint64(rest[8:]))
+	snap.Body = rest[16:]
+	if err := snap.validate(); err != nil {
+		return corruptf("%v", err)
 	}
-	return base, nil
+	return snap, nil
 }
 
 // readIDs reads one list of replica ids from the beginning of b.
@@ -224,15 +224,15 @@ func readIDs(b []byte) (ids []uint64, rest []byte, ok bool) {
 }
 
 // basePath names the base snapshot at an index after the first entry behind it.
-func basePath(dir string, index seglog.Index) string {
-	return filepath.Join(dir, fmt.Sprintf("%020d%s", uint64(index)+1, baseSuffix))
+func snapshotPath(dir string, index seglog.Index) string {
+	return filepath.Join(dir, fmt.Sprintf("%020d%s", uint64(index)+1, snapshotSuffix))
 }
 
 // WriteBase writes a base snapshot into the directory of its group, durable with its name on return. One that is there
 // already is replaced. After a crash it is there whole or not at all.
-func WriteSnapshot(fsys vfs.FS, dir string, base Snapshot) error {
-	path := basePath(dir, base.Index)
-	file, err := writeDurable(fsys, dir, path, base.AppendTo(nil))
+func WriteSnapshot(fsys vfs.FS, dir string, snap Snapshot) error {
+	path := snapshotPath(dir, snap.Index)
+	file, err := writeDurable(fsys, dir, path, snap.AppendTo(nil))
 	if err == nil {
 		err = file.Close()
 	}
@@ -249,26 +249,26 @@ func ReadSnapshot(fsys vfs.FS, path string) (Snapshot, error) {
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("read base snapshot: %w", err)
 	}
-	b, err := readBounded(file, path)
+	b, err := readSnapshotBytes(file, path)
 	if err = errors.Join(err, file.Close()); err != nil {
 		return Snapshot{}, fmt.Errorf("read base snapshot %s: %w", path, err)
 	}
-	base, err := DecodeSnapshot(path, b)
+	snap, err := DecodeSnapshot(path, b)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	if index, ok := parseBaseName(filepath.Base(path)); !ok || index != base.Index {
-		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it stands at index %d", base.Index)}
+	if index, ok := parseSnapshotName(filepath.Base(path)); !ok || index != snap.Index {
+		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it stands at index %d", snap.Index)}
 	}
-	return base, nil
+	return snap, nil
 }
 
-func readBounded(file vfs.File, path string) ([]byte, error) {
+func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {
 	size, err := file.Size()
 	if err != nil {
 		return nil, err
 	}
-	if size > baseBytesMax {
+	if size > maxSnapshotBytes {
 		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it has %d bytes", size)}
 	}
 	b := make([]byte, size)
@@ -286,15 +286,15 @@ func ListSnapshots(fsys vfs.FS, dir string) ([]seglog.Index, error) {
 	}
 	var indexes []seglog.Index
 	for _, name := range names { // ascending, and so are the indexes: the names have one length
-		if index, ok := parseBaseName(name); ok {
+		if index, ok := parseSnapshotName(name); ok {
 			indexes = append(indexes, index)
 		}
 	}
 	return indexes, nil
 }
 
-func parseBaseName(name string) (seglog.Index, bool) {
-	digits, ok := strings.CutSuffix(name, baseSuffix)
+func parseSnapshotName(name string) (seglog.Index, bool) {
+	digits, ok := strings.CutSuffix(name, snapshotSuffix)
 	first, err := strconv.ParseUint(digits, 10, 64)
 	if !ok || err != nil || len(digits) != 20 || first < 2 {
 		return 0, false

@@ -51,24 +51,24 @@ func (c *groupScript) path(first seglog.Index, suffix string) string {
 
 // Each byte of the newest base snapshot is changed, and it ends anywhere: the one before it is used, the state is the
 // same, and its place is wanted again.
-func TestEachByteOfABaseFlipped(t *testing.T) {
+func TestCorruptSnapshotFallsBackToOlder(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
 	must(t, c.close())
 	firsts := c.firsts()
 	newest := firsts[2]
-	content := []byte(filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(newest, baseSuffix))])
-	damaged := func(b []byte) {
+	content := []byte(filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(newest, snapshotSuffix))])
+	corrupt := func(b []byte) {
 		t.Helper()
 		disk := mem.KillClone()
-		must(t, disk.Remove(c.path(newest, baseSuffix)))
-		writeFile(t, disk, c.path(newest, baseSuffix), b)
+		must(t, disk.Remove(c.path(newest, snapshotSuffix)))
+		writeFile(t, disk, c.path(newest, snapshotSuffix), b)
 		l := c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 })
 		if l.LoadedSnapshot().Index != firsts[1]-1 || !slices.Equal(l.MissingSnapshots(), []seglog.Index{newest}) || l.HasSnapshot(newest) {
 			t.Fatalf("base at %d, wanted %v", l.LoadedSnapshot().Index, l.MissingSnapshots())
 		}
 		c.checkLog(t, l)
-		must(t, l.AddSnapshot(c.base(newest-1)))
+		must(t, l.AddSnapshot(c.snap(newest-1)))
 		if len(l.MissingSnapshots()) > 0 || !l.HasSnapshot(newest) {
 			t.Fatal("it is still wanted")
 		}
@@ -84,9 +84,9 @@ func TestEachByteOfABaseFlipped(t *testing.T) {
 		for _, mask := range []byte{1, 0xff} {
 			flipped := slices.Clone(content)
 			flipped[i] ^= mask
-			damaged(flipped)
+			corrupt(flipped)
 		}
-		damaged(content[:i])
+		corrupt(content[:i])
 	}
 }
 
@@ -116,27 +116,27 @@ func writeFile(t testing.TB, fsys vfs.FS, name string, b []byte) {
 
 // A base snapshot that the disk cannot read, and one of another group or cluster, are passed over as well. One of a newer
 // version is not: what that version has written is not to be judged here.
-func TestBasesThatArePassedOver(t *testing.T) {
+func TestUnreadableOrForeignSnapshotIsSkipped(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 2)
 	must(t, c.close())
 	newest := c.firsts()[1]
-	path := c.path(newest, baseSuffix)
+	path := c.path(newest, snapshotSuffix)
 	unreadable := errfs.Wrap(mem.KillClone(), errfs.PathSuffix(filepath.Base(path), errfs.On(errfs.OpRead, errfs.EIO)))
 	must(t, c.reopen(t, unreadable, func(r Report) bool {
 		return len(r.CorruptSnapshots) == 1 && strings.Contains(r.CorruptSnapshots[0].Error(), path)
 	}).Close())
 	for _, change := range []func(*Snapshot){func(b *Snapshot) { b.Group++ }, func(b *Snapshot) { b.Cluster[3]++ }} {
-		disk, other := mem.KillClone(), c.base(newest-1)
+		disk, other := mem.KillClone(), c.snap(newest-1)
 		change(&other)
 		must(t, WriteSnapshot(disk, c.cfg.Dir, other))
 		must(t, c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 }).Close())
 	}
 	disk := mem.KillClone()
-	newer := c.base(newest - 1).AppendTo(nil)
+	newer := c.snap(newest - 1).AppendTo(nil)
 	newer[17]++
 	must(t, disk.Remove(path))
-	writeFile(t, disk, path, sealBase(newer))
+	writeFile(t, disk, path, sealSnapshot(newer))
 	state, _ := openState(t, disk, boot1)
 	cfg := c.cfg
 	cfg.FS, cfg.State = disk, state
@@ -148,16 +148,16 @@ func TestBasesThatArePassedOver(t *testing.T) {
 
 // Without a good base snapshot the group is damaged, and nothing is touched; unless the log goes back to the birth, and that
 // is known.
-func TestNoBaseIsGood(t *testing.T) {
+func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 2)
 	must(t, c.close())
 	for _, how := range []string{"bad", "missing"} {
 		disk := mem.KillClone()
 		for _, first := range c.firsts() {
-			must(t, disk.Remove(c.path(first, baseSuffix)))
+			must(t, disk.Remove(c.path(first, snapshotSuffix)))
 			if how == "bad" {
-				writeFile(t, disk, c.path(first, baseSuffix), []byte("OMQBASE1 no more"))
+				writeFile(t, disk, c.path(first, snapshotSuffix), []byte("OMQBASE1 no more"))
 			}
 		}
 		state, _ := openState(t, disk, boot1)
@@ -165,13 +165,13 @@ func TestNoBaseIsGood(t *testing.T) {
 		cfg.FS, cfg.State = disk, state
 		before := filesOf(t, disk, cfg.Dir)
 		_, _, err := OpenGroup(cfg)
-		if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.HasPrefix(damage.Path, cfg.Dir) {
+		if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.HasPrefix(corruption.Path, cfg.Dir) {
 			t.Fatalf("%s: %v", how, err)
 		}
 		if after := filesOf(t, disk, cfg.Dir); fmt.Sprint(after) != fmt.Sprint(before) {
 			t.Fatalf("%s: files were changed", how)
 		}
-		cfg.InitialSnapshot = new(c.base(1))
+		cfg.InitialSnapshot = new(c.snap(1))
 		l, report, err := OpenGroup(cfg)
 		must(t, err)
 		if len(report.CorruptSnapshots) == 0 || !slices.Equal(l.MissingSnapshots(), c.firsts()[1:]) {
@@ -182,7 +182,7 @@ func TestNoBaseIsGood(t *testing.T) {
 		must(t, c.reopen(t, disk, func(Report) bool { return true }).Close()) // without knowing the birth
 
 		// Of a log that does not go back to it, the birth says nothing.
-		must(t, disk.Remove(c.path(2, baseSuffix)))
+		must(t, disk.Remove(c.path(2, snapshotSuffix)))
 		must(t, disk.Rename(c.path(2, ".log"), c.path(2, ".gone")))
 		if _, _, err = OpenGroup(cfg); err == nil {
 			t.Fatalf("%s: opened although the first segment is missing", how)
@@ -191,7 +191,7 @@ func TestNoBaseIsGood(t *testing.T) {
 }
 
 // Raft is served from the oldest base snapshot on, from its file, and what is between it and the newest one is there.
-func TestStorageGoesBackToTheOldestBase(t *testing.T) {
+func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 4)
 	must(t, c.close())
@@ -205,16 +205,16 @@ func TestStorageGoesBackToTheOldestBase(t *testing.T) {
 		snapshot, err := l.Snapshot()
 		must(t, err)
 		m := snapshot.GetMetadata()
-		base, err := DecodeSnapshot("snapshot", snapshot.GetData())
+		snap, err := DecodeSnapshot("snapshot", snapshot.GetData())
 		must(t, err)
-		if base.LogStart != base.NextOffset {
-			t.Fatalf("the log of who takes the snapshot starts at %d, not at %d", base.LogStart, base.NextOffset)
+		if snap.LogStart != snap.NextOffset {
+			t.Fatalf("the log of who takes the snapshot starts at %d, not at %d", snap.LogStart, snap.NextOffset)
 		}
-		if seglog.Index(m.GetIndex()) != oldest || m.GetTerm() != c.stages[oldest-1].term || !bytes.Equal(base.Body, c.stages[oldest-1].body) ||
+		if seglog.Index(m.GetIndex()) != oldest || m.GetTerm() != c.states[oldest-1].term || !bytes.Equal(snap.Body, c.states[oldest-1].body) ||
 			!slices.Equal(m.GetConfState().GetVoters(), []uint64{uint64(logReplica)}) {
 			t.Fatalf("snapshot %v, want that of index %d", snapshot, oldest)
 		}
-		if term, err := l.Term(uint64(oldest)); err != nil || term != c.stages[oldest-1].term {
+		if term, err := l.Term(uint64(oldest)); err != nil || term != c.states[oldest-1].term {
 			t.Fatalf("term of the oldest base: %d, %v", term, err)
 		}
 		if _, err := l.Term(uint64(oldest) - 1); err != raft.ErrCompacted {
@@ -237,11 +237,11 @@ func TestStorageGoesBackToTheOldestBase(t *testing.T) {
 	if l.LoadedSnapshot().Body != nil || l.LoadedSnapshot().Index != firsts[3]-1 {
 		t.Fatalf("released: %+v", l.LoadedSnapshot())
 	}
-	l.base.Body = c.stages[l.base.Index-1].body // for checkLog
+	l.snap.Body = c.states[l.snap.Index-1].body // for checkLog
 
 	// The oldest one turns out to be damaged: the next one is the oldest.
-	must(t, mem.Remove(c.path(firsts[1], baseSuffix)))
-	writeFile(t, mem, c.path(firsts[1], baseSuffix), []byte("nothing"))
+	must(t, mem.Remove(c.path(firsts[1], snapshotSuffix)))
+	writeFile(t, mem, c.path(firsts[1], snapshotSuffix), []byte("nothing"))
 	if snapshot, err := l.Snapshot(); err != nil || seglog.Index(snapshot.GetMetadata().GetIndex()) != firsts[2]-1 {
 		t.Fatalf("snapshot %v, %v", snapshot, err)
 	}
@@ -250,29 +250,29 @@ func TestStorageGoesBackToTheOldestBase(t *testing.T) {
 }
 
 // What AddBase and DropBefore refuse.
-func TestChangesOfBasesAreChecked(t *testing.T) {
+func TestAddSnapshotAndDropBeforeCheckArguments(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
 	l, firsts := c.log, c.firsts()
 	if err := l.DropBefore(firsts[1] + 1); err == nil || !strings.Contains(err.Error(), "no base snapshot") {
 		t.Fatalf("drop before an entry in the middle: %v", err)
 	}
-	must(t, l.AddSnapshot(c.base(firsts[1]))) // in the middle of a segment: the one that began there was cut off
+	must(t, l.AddSnapshot(c.snap(firsts[1]))) // in the middle of a segment: the one that began there was cut off
 	if l.HasSnapshot(firsts[1] + 1) {
 		t.Fatal("a base without a segment")
 	}
-	wrong := c.base(firsts[2] - 1)
+	wrong := c.snap(firsts[2] - 1)
 	wrong.NextOffset++
 	l, c.log = c.reopen(t, mem.KillClone(), func(Report) bool { return true }), nil
-	bug(t, "a base of another offset", func() { _ = l.AddSnapshot(wrong) })
+	wantPanic(t, "a base of another offset", func() { _ = l.AddSnapshot(wrong) })
 	l = c.reopen(t, mem.KillClone(), func(Report) bool { return true })
 	must(t, l.DropBefore(firsts[2]))
-	must(t, l.AddSnapshot(c.base(firsts[1]-1))) // it comes too late
+	must(t, l.AddSnapshot(c.snap(firsts[1]-1))) // it comes too late
 	if l.HasSnapshot(firsts[1]) {
 		t.Fatal("a segment that is gone has a base")
 	}
 	must(t, l.Close())
-	for name, err := range map[string]error{"add": l.AddSnapshot(c.base(firsts[2] - 1)), "drop": l.DropBefore(firsts[2])} {
+	for name, err := range map[string]error{"add": l.AddSnapshot(c.snap(firsts[2] - 1)), "drop": l.DropBefore(firsts[2])} {
 		if !errors.Is(err, fs.ErrClosed) {
 			t.Errorf("%s after close: %v", name, err)
 		}
@@ -280,16 +280,16 @@ func TestChangesOfBasesAreChecked(t *testing.T) {
 }
 
 // Left-overs of a drop and of a base snapshot that was being written go with the next start; what is nobody's stays.
-func TestLeftoverBases(t *testing.T) {
+func TestOpenRemovesLeftoverSnapshots(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 2)
-	c.put(t, logStartAt(c.stages[len(c.stages)-1].nextOffset))
+	c.put(t, logStartAt(c.states[len(c.states)-1].nextOffset))
 	c.roll(t)
 	firsts := c.firsts()
 	must(t, c.log.DropBefore(firsts[2]))
 	must(t, c.close())
-	left := []string{c.path(2, baseSuffix), c.path(firsts[1], baseSuffix), c.path(firsts[2], baseSuffix) + temporarySuffix}
-	stays := []string{c.path(2, baseSuffix) + badSuffix, c.path(9, ".cut"), filepath.Join(c.cfg.Dir, "note")}
+	left := []string{c.path(2, snapshotSuffix), c.path(firsts[1], snapshotSuffix), c.path(firsts[2], snapshotSuffix) + temporarySuffix}
+	stays := []string{c.path(2, snapshotSuffix) + badSuffix, c.path(9, ".cut"), filepath.Join(c.cfg.Dir, "note")}
 	for _, name := range append(slices.Clone(left), stays...) {
 		writeFile(t, mem, name, []byte("x"))
 	}
@@ -311,7 +311,7 @@ func TestLeftoverBases(t *testing.T) {
 }
 
 // Old segments may be missing when the log start says so, in the base or in an entry behind it; else they are lost.
-func TestMissingSegments(t *testing.T) {
+func TestSegmentsMayBeMissingOnlyBelowLogStart(t *testing.T) {
 	mem := newStateFS(t)
 	c := newGroupScript(t, 7, mem, mem)
 	must(t, c.open(boot1))
@@ -335,7 +335,7 @@ func TestMissingSegments(t *testing.T) {
 		cfg := c.cfg
 		cfg.FS, cfg.State = test.disk, state
 		l, _, err := OpenGroup(cfg)
-		if _, damage := errors.AsType[*seglog.CorruptionError](err); damage == test.good || err != nil && !damage {
+		if _, corruption := errors.AsType[*seglog.CorruptionError](err); corruption == test.good || err != nil && !corruption {
 			t.Fatalf("%s: %v", test.name, err)
 		}
 		if err == nil {
@@ -345,7 +345,7 @@ func TestMissingSegments(t *testing.T) {
 }
 
 // The loop asks while segments are dropped and base snapshots are made beside it.
-func TestDropBesideTheLoop(t *testing.T) {
+func TestStorageReadsDuringBackgroundDrop(t *testing.T) {
 	mem := newStateFS(t)
 	const segments = 12
 	c := builtGroup(t, mem, mem, segments)
@@ -363,7 +363,7 @@ func TestDropBesideTheLoop(t *testing.T) {
 	others.Go(func() {
 		for range 3 {
 			for _, first := range firsts {
-				if err := l.AddSnapshot(c.base(first - 1)); err != nil {
+				if err := l.AddSnapshot(c.snap(first - 1)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -391,7 +391,7 @@ func TestDropBesideTheLoop(t *testing.T) {
 }
 
 // A base snapshot that finds no room, or cannot be written, changes nothing and leaves nothing; the next attempt succeeds.
-func TestAddBaseOnFullDisk(t *testing.T) {
+func TestFailedAddSnapshotCanBeRetried(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.ENOSPC, errfs.ShortWrite(30, syscall.ENOSPC), errfs.EIO} {
 		for _, kind := range []errfs.Kind{errfs.OpCreate, errfs.OpWrite, errfs.OpSyncData, errfs.OpRename} {
 			mem := newStateFS(t)
@@ -403,18 +403,18 @@ func TestAddBaseOnFullDisk(t *testing.T) {
 				return nil
 			}))), 2)
 			first := c.firsts()[1]
-			must(t, mem.Remove(c.path(first, baseSuffix)))
-			c.log.bases.remove(func(index seglog.Index) bool { return index == first-1 })
+			must(t, mem.Remove(c.path(first, snapshotSuffix)))
+			c.log.snapshots.remove(func(index seglog.Index) bool { return index == first-1 })
 			armed = true
-			err := c.log.AddSnapshot(c.base(first - 1))
+			err := c.log.AddSnapshot(c.snap(first - 1))
 			if err == nil || errors.Is(err, ErrDiskFull) != vfs.IsDiskFull(err) || c.log.HasSnapshot(first) {
 				t.Fatalf("%v %s: %v", failure, kind, err)
 			}
-			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, baseSuffix))+temporarySuffix]; left && vfs.IsDiskFull(err) {
+			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, snapshotSuffix))+temporarySuffix]; left && vfs.IsDiskFull(err) {
 				t.Fatalf("%v %s: a part of it is left on the full disk", failure, kind)
 			}
 			armed = false
-			must(t, c.log.AddSnapshot(c.base(first-1)))
+			must(t, c.log.AddSnapshot(c.snap(first-1)))
 			must(t, c.close())
 		}
 	}

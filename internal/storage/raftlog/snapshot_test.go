@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func testBases() []Snapshot {
+func testSnapshots() []Snapshot {
 	return []Snapshot{
 		{
 			Cluster: [16]byte{0xc1, 15: 0xc2}, Group: 3, Index: 1, Term: 1,
@@ -37,17 +37,17 @@ func testBases() []Snapshot {
 }
 
 // The bytes are a promise to the next version: this test changes only together with the format number.
-func TestBaseBytes(t *testing.T) {
+func TestSnapshotGoldenBytes(t *testing.T) {
 	want := "4f4d514241534531" + "00000050" + "0c2b3b01" + "0001" + "01" + "00" +
 		"c10000000000000000000000000000c2" + "0000000000000003" + "0000000000000001" + "00000001" +
 		"0001" + "0000000100000001" + "0000" + "0000" + "0000" +
 		"0000000000000000" + "0000000000000000" + "626f6479"
-	if got := hex.EncodeToString(testBases()[0].AppendTo(nil)); got != want {
+	if got := hex.EncodeToString(testSnapshots()[0].AppendTo(nil)); got != want {
 		t.Fatalf("got\n%s, want\n%s", got, want)
 	}
 }
 
-func TestStateRecordBytes(t *testing.T) {
+func TestStateRecordGoldenBytes(t *testing.T) {
 	b, _ := appendRecord(nil, link{sequence: 5, durable: 4, previous: 0x01020304},
 		stateRecord{recordType: recordVote, group: 9, term: 3, vote: 1<<32 | 1})
 	want := "4f4d5331" + "0000001a" + "0000000000000005" + "0000000000000004" + "01020304" + "384cf310" +
@@ -57,28 +57,28 @@ func TestStateRecordBytes(t *testing.T) {
 	}
 }
 
-func TestBaseComesBack(t *testing.T) {
+func TestSnapshotRoundTrip(t *testing.T) {
 	mem := newStateFS(t)
 	var want []seglog.Index
-	for _, base := range testBases() {
+	for _, snap := range testSnapshots() {
 		prefix := []byte("before")
-		b := base.AppendTo(slices.Clone(prefix))
+		b := snap.AppendTo(slices.Clone(prefix))
 		if !bytes.HasPrefix(b, prefix) {
 			t.Fatal("AppendTo does not append")
 		}
 		got, err := DecodeSnapshot("x", b[len(prefix):])
 		must(t, err)
-		if !reflect.DeepEqual(got, base) {
-			t.Fatalf("decoded %+v, want %+v", got, base)
+		if !reflect.DeepEqual(got, snap) {
+			t.Fatalf("decoded %+v, want %+v", got, snap)
 		}
-		must(t, WriteSnapshot(mem, stateDir, base))
-		got, err = ReadSnapshot(mem, basePath(stateDir, base.Index))
+		must(t, WriteSnapshot(mem, stateDir, snap))
+		got, err = ReadSnapshot(mem, snapshotPath(stateDir, snap.Index))
 		must(t, err)
-		if !reflect.DeepEqual(got, base) {
-			t.Fatalf("read %+v, want %+v", got, base)
+		if !reflect.DeepEqual(got, snap) {
+			t.Fatalf("read %+v, want %+v", got, snap)
 		}
-		if !slices.Contains(want, base.Index) {
-			want = append(want, base.Index)
+		if !slices.Contains(want, snap.Index) {
+			want = append(want, snap.Index)
 		}
 	}
 	for _, name := range []string{"00000000000000000002.log", "2.base", "00000000000000000001.base", "00000000000000000009.base.tmp"} {
@@ -91,13 +91,13 @@ func TestBaseComesBack(t *testing.T) {
 	if !slices.Equal(indexes, want) {
 		t.Fatalf("listed %v, want %v", indexes, want)
 	}
-	if got, want := basePath("/g", 1), "/g/00000000000000000002.base"; got != want {
+	if got, want := snapshotPath("/g", 1), "/g/00000000000000000002.base"; got != want {
 		t.Fatalf("path %s, want %s", got, want)
 	}
 }
 
-func TestBaseConfState(t *testing.T) {
-	m := testBases()[1].Members
+func TestMembersConvertToConfState(t *testing.T) {
+	m := testSnapshots()[1].Members
 	c := m.confState()
 	got := Members{c.GetVoters(), c.GetLearners(), c.GetVotersOutgoing(), c.GetLearnersNext(), c.GetAutoLeave()}
 	if !reflect.DeepEqual(got, m) {
@@ -106,15 +106,15 @@ func TestBaseConfState(t *testing.T) {
 }
 
 // Every byte counts, and so does the length.
-func TestBaseEveryByteFlipped(t *testing.T) {
-	for _, base := range testBases() {
-		b := base.AppendTo(nil)
+func TestDecodeSnapshotDetectsEveryFlippedByte(t *testing.T) {
+	for _, snap := range testSnapshots() {
+		b := snap.AppendTo(nil)
 		for i := range b {
 			for _, mask := range []byte{0x01, 0x80, 0xff} {
 				flipped := slices.Clone(b)
 				flipped[i] ^= mask
 				_, err := DecodeSnapshot("g/1.base", flipped)
-				if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || damage.Path != "g/1.base" {
+				if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || corruption.Path != "g/1.base" {
 					t.Fatalf("byte %d ^ %#x: %v", i, mask, err)
 				}
 			}
@@ -131,8 +131,8 @@ func TestBaseEveryByteFlipped(t *testing.T) {
 }
 
 // Values that nobody writes are refused although their CRC is right, and it is a bug to write them.
-func TestBaseThatNobodyWrites(t *testing.T) {
-	good := testBases()[1]
+func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
+	good := testSnapshots()[1]
 	for name, change := range map[string]func(*Snapshot){
 		"index 0":          func(b *Snapshot) { b.Index = 0 },
 		"last index":       func(b *Snapshot) { b.Index = 1<<64 - 1 },
@@ -142,9 +142,9 @@ func TestBaseThatNobodyWrites(t *testing.T) {
 		"below start":      func(b *Snapshot) { b.NextOffset = b.LogStart - 1 },
 		"negative offsets": func(b *Snapshot) { b.LogStart, b.NextOffset = -2, -1 },
 	} {
-		base := good
-		change(&base)
-		bug(t, name, func() { base.AppendTo(nil) })
+		snap := good
+		change(&snap)
+		wantPanic(t, name, func() { snap.AppendTo(nil) })
 	}
 	for name, change := range map[string]func([]byte){
 		"kind of raft0": func(b []byte) { b[18] = 2 },
@@ -156,7 +156,7 @@ func TestBaseThatNobodyWrites(t *testing.T) {
 	} {
 		b := good.AppendTo(nil)
 		change(b)
-		if _, err := DecodeSnapshot("x", sealBase(b)); err == nil {
+		if _, err := DecodeSnapshot("x", sealSnapshot(b)); err == nil {
 			t.Errorf("%s is not found", name)
 		} else if _, ok := errors.AsType[*SnapshotCorruptionError](err); !ok {
 			t.Errorf("%s: %v", name, err)
@@ -164,50 +164,50 @@ func TestBaseThatNobodyWrites(t *testing.T) {
 	}
 	b := good.AppendTo(nil)
 	b[17] = 2
-	_, err := DecodeSnapshot("x", sealBase(b))
+	_, err := DecodeSnapshot("x", sealSnapshot(b))
 	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
 		t.Errorf("format 2: %v", err)
 	}
 }
 
 // sealBase makes length and CRC right, in place.
-func sealBase(b []byte) []byte {
-	if len(b) >= baseHeaderSize {
-		copy(b, baseMagic)
+func sealSnapshot(b []byte) []byte {
+	if len(b) >= snapshotHeaderSize {
+		copy(b, snapshotMagic)
 		n := uint32(len(b) - 12)
 		copy(b[8:], []byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)})
-		sum := baseCRC(b)
+		sum := snapshotCRC(b)
 		copy(b[12:], []byte{byte(sum >> 24), byte(sum >> 16), byte(sum >> 8), byte(sum)})
 	}
 	return b
 }
 
-func TestReadBaseUnderAnotherName(t *testing.T) {
+func TestReadSnapshotRejectsWrongFileName(t *testing.T) {
 	mem := newStateFS(t)
-	must(t, WriteSnapshot(mem, stateDir, testBases()[0]))
-	other := basePath(stateDir, 8)
-	must(t, mem.Rename(basePath(stateDir, 1), other))
+	must(t, WriteSnapshot(mem, stateDir, testSnapshots()[0]))
+	other := snapshotPath(stateDir, 8)
+	must(t, mem.Rename(snapshotPath(stateDir, 1), other))
 	_, err := ReadSnapshot(mem, other)
-	if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(damage.Detail, "index 1") {
+	if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(corruption.Detail, "index 1") {
 		t.Fatalf("error %v", err)
 	}
 }
 
 // The machine goes down before each operation of writing a base where there is an older one of the same index: one of
 // the two is there whole. When WriteBase has returned, it is the new one.
-func TestBaseEveryCrash(t *testing.T) {
-	older := testBases()[0]
+func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
+	older := testSnapshots()[0]
 	newer := older
 	newer.Body = bytes.Repeat([]byte("new"), 5000)
 	mem := newStateFS(t)
 	must(t, WriteSnapshot(mem, stateDir, older))
 	rng := rand.New(rand.NewPCG(1, 1))
 	crashes := 0
-	judge := func(errfs.Op) {
+	crashCheck := func(errfs.Op) {
 		for _, percent := range []int{0, 30, 70, 100} {
 			crashes++
 			clone := mem.CrashClone(percent, rng)
-			got, err := ReadSnapshot(clone, basePath(stateDir, 1))
+			got, err := ReadSnapshot(clone, snapshotPath(stateDir, 1))
 			must(t, err)
 			if !reflect.DeepEqual(got, older) && !reflect.DeepEqual(got, newer) {
 				t.Fatal("neither the old base nor the new one")
@@ -215,27 +215,27 @@ func TestBaseEveryCrash(t *testing.T) {
 			must(t, WriteSnapshot(clone, stateDir, newer)) // in spite of left-overs
 		}
 	}
-	must(t, WriteSnapshot(errfs.Wrap(mem, hook(judge)), stateDir, newer))
+	must(t, WriteSnapshot(errfs.Wrap(mem, hook(crashCheck)), stateDir, newer))
 	if crashes < 20 {
 		t.Fatalf("only %d crashes", crashes)
 	}
-	got, err := ReadSnapshot(mem.CrashClone(0, nil), basePath(stateDir, 1))
+	got, err := ReadSnapshot(mem.CrashClone(0, nil), snapshotPath(stateDir, 1))
 	must(t, err)
 	if !reflect.DeepEqual(got, newer) {
 		t.Fatal("the base is not durable when WriteBase returns")
 	}
 }
 
-func TestBaseEveryError(t *testing.T) {
-	base := testBases()[0]
+func TestSnapshotIOCanBeRetriedAfterEveryError(t *testing.T) {
+	snap := testSnapshots()[0]
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(30, syscall.ENOSPC)} {
 		for n := 0; ; n++ {
 			mem := newStateFS(t)
 			injector := errfs.OnIndex(n, failure)
 			faulty := errfs.Wrap(mem, injector)
-			err := WriteSnapshot(faulty, stateDir, base)
+			err := WriteSnapshot(faulty, stateDir, snap)
 			if err == nil {
-				_, err = ReadSnapshot(faulty, basePath(stateDir, 1))
+				_, err = ReadSnapshot(faulty, snapshotPath(stateDir, 1))
 			}
 			if err == nil {
 				_, err = ListSnapshots(faulty, stateDir)
@@ -247,41 +247,41 @@ func TestBaseEveryError(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), stateDir) {
 				t.Fatalf("%s: error %v", injector, err)
 			}
-			must(t, WriteSnapshot(mem, stateDir, base))
-			_, err = ReadSnapshot(mem, basePath(stateDir, 1))
+			must(t, WriteSnapshot(mem, stateDir, snap))
+			_, err = ReadSnapshot(mem, snapshotPath(stateDir, 1))
 			must(t, err)
 		}
 	}
 }
 
-func FuzzDecodeBase(f *testing.F) {
-	for _, base := range testBases() {
-		f.Add(base.AppendTo(nil))
+func FuzzDecodeSnapshot(f *testing.F) {
+	for _, snap := range testSnapshots() {
+		f.Add(snap.AppendTo(nil))
 	}
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if base, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(base.AppendTo(nil), b) {
+		if snap, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the bytes")
 		}
-		b = sealBase(slices.Clone(b))
-		if base, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(base.AppendTo(nil), b) {
+		b = sealSnapshot(slices.Clone(b))
+		if snap, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the sealed bytes")
 		}
 	})
 }
 
 // A lying length must not make ReadBase allocate.
-func TestReadBaseIsBounded(t *testing.T) {
+func TestReadSnapshotRejectsCorruptLength(t *testing.T) {
 	mem := memfs.New()
 	must(t, mem.MkdirAll(stateDir))
-	must(t, WriteSnapshot(mem, stateDir, testBases()[0]))
-	path := basePath(stateDir, 1)
+	must(t, WriteSnapshot(mem, stateDir, testSnapshots()[0]))
+	path := snapshotPath(stateDir, 1)
 	f, err := mem.Open(path)
 	must(t, err)
 	must(t, f.WriteVAt([][]byte{{0xff, 0xff, 0xff, 0xff}}, 8))
 	must(t, f.Close())
 	_, err = ReadSnapshot(mem, path)
-	if damage, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(fmt.Sprint(damage), path) {
+	if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(fmt.Sprint(corruption), path) {
 		t.Fatalf("error %v", err)
 	}
 }

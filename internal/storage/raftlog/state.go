@@ -19,7 +19,7 @@ var (
 )
 
 // stateRewriteMin is the size in bytes below which a state file is never written anew.
-const stateRewriteMin = 1 << 20
+const minStateRewriteBytes = 1 << 20
 
 // NodeIdentity is who a data directory belongs to.
 type NodeIdentity struct {
@@ -53,21 +53,21 @@ type StateFile struct {
 	dir  string
 	boot [16]byte // of the machine now; recorded by FinishRecovery
 
-	mu         sync.Mutex
-	turn       *sync.Cond // a sync has ended
-	table      *stateTable
-	file       vfs.File
-	name       string
-	generation uint64
-	end        int64
-	written    uint64 // sequence of the last record
-	durable    uint64 // sequence up to which records are on disk
-	sum        uint32 // CRC of the last record
-	buf        []byte // records of an append that are not in the file yet
-	ahead      link   // of what comes behind buf
-	postponed  int64  // size below which the file is not rewritten, because there was no room for it
-	syncing    bool
-	err        error
+	mu              sync.Mutex
+	syncDone        *sync.Cond // a sync has ended
+	table           *stateTable
+	file            vfs.File
+	name            string
+	generation      uint64
+	end             int64
+	written         uint64 // sequence of the last record
+	durable         uint64 // sequence up to which records are on disk
+	sum             uint32 // CRC of the last record
+	buf             []byte // records of an append that are not in the file yet
+	nextLink        link   // of what comes behind buf
+	nextRewriteSize int64  // size below which the file is not rewritten, because there was no room for it
+	syncing         bool
+	err             error
 }
 
 // Node returns who the file belongs to.
@@ -83,7 +83,7 @@ func (s *StateFile) Group(g seglog.GroupID) (state GroupState, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state, ok = s.table.groups[g]
-	if !ok || !state.born() {
+	if !ok || !state.created() {
 		return GroupState{}, false
 	}
 	return state, true
@@ -94,13 +94,13 @@ func (s *StateFile) Groups() []seglog.GroupID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ids := s.table.groupIDs()
-	born := ids[:0]
+	exists := ids[:0]
 	for _, g := range ids {
-		if s.table.groups[g].born() {
-			born = append(born, g)
+		if s.table.groups[g].created() {
+			exists = append(exists, g)
 		}
 	}
-	return born
+	return exists
 }
 
 // Birth records a new replica with the term that its base snapshot has and no vote, durable on return. The files of
@@ -127,22 +127,22 @@ func (s *StateFile) SetCommit(g seglog.GroupID, index seglog.Index) (StatePositi
 
 // SetMark writes a group's durable mark: the caller has synced the log up to it. A mark that is not above the one
 // recorded changes nothing. It needs no sync: an older mark is still true.
-func (s *StateFile) SetRecoveryPoint(g seglog.GroupID, mark seglog.RecoveryPoint) (StatePosition, error) {
-	return s.append(markRecord(g, mark))
+func (s *StateFile) SetRecoveryPoint(g seglog.GroupID, point seglog.RecoveryPoint) (StatePosition, error) {
+	return s.append(recoveryPointRecord(g, point))
 }
 
-func markRecord(g seglog.GroupID, mark seglog.RecoveryPoint) stateRecord {
+func recoveryPointRecord(g seglog.GroupID, point seglog.RecoveryPoint) stateRecord {
 	return stateRecord{
-		recordType: recordMark, group: g, index: mark.Index, segment: mark.Segment, position: mark.Position,
+		recordType: recordRecoveryPoint, group: g, index: point.Index, segment: point.Segment, position: point.Position,
 	}
 }
 
 // unfinished returns the intent of a group that was begun and is not done.
-func (s *StateFile) unfinished(g seglog.GroupID) (stateRecord, bool) {
+func (s *StateFile) pendingIntent(g seglog.GroupID) (stateRecord, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	begun, ok := s.table.intents[g]
-	return begun.record, ok
+	active, ok := s.table.intents[g]
+	return active.record, ok
 }
 
 // record writes records of a group, durable on return.
@@ -156,10 +156,10 @@ func (s *StateFile) record(records ...stateRecord) error {
 
 // finish records that the unfinished intent of a group is done, durable on return: were it carried out again later, it
 // would take away what was written since. mark is what is on disk then; its zero value: nothing new is known.
-func (s *StateFile) finish(g seglog.GroupID, mark seglog.RecoveryPoint) error {
+func (s *StateFile) finishIntent(g seglog.GroupID, point seglog.RecoveryPoint) error {
 	records := []stateRecord{{recordType: recordDone, group: g}}
-	if mark != (seglog.RecoveryPoint{}) {
-		records = append(records, markRecord(g, mark))
+	if point != (seglog.RecoveryPoint{}) {
+		records = append(records, recoveryPointRecord(g, point))
 	}
 	return s.record(records...)
 }
@@ -183,7 +183,7 @@ func (s *StateFile) Sync(pos StatePosition) error {
 	invariant.Check(uint64(pos) <= s.written, "sync of the state file beyond its end")
 	for s.err == nil && s.durable < uint64(pos) {
 		if s.syncing {
-			s.turn.Wait()
+			s.syncDone.Wait()
 			continue
 		}
 		s.syncWritten()
@@ -208,7 +208,7 @@ func (s *StateFile) syncWritten() {
 	} else {
 		s.durable = written
 	}
-	s.turn.Broadcast()
+	s.syncDone.Broadcast()
 }
 
 // append writes records at the end of the file, in one write, and adds them to the table. Those that say nothing new
@@ -216,12 +216,12 @@ func (s *StateFile) syncWritten() {
 func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.complete(); err != nil {
+	if err := s.writeBuffered(); err != nil {
 		return 0, err
 	}
 	next := link{sequence: s.written, durable: s.durable, previous: s.sum}
 	for _, r := range records {
-		if s.table.says(r) {
+		if s.table.isRedundant(r) {
 			continue
 		}
 		if r.recordType == recordDone {
@@ -234,8 +234,8 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 		}
 		s.buf, next.previous = appendRecord(s.buf, next, r)
 	}
-	s.ahead = next
-	if err := s.complete(); err != nil {
+	s.nextLink = next
+	if err := s.writeBuffered(); err != nil {
 		return 0, err
 	}
 	if s.mustRewrite() && !s.syncing {
@@ -245,7 +245,7 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 }
 
 // complete writes what is in buf. Called with mu held.
-func (s *StateFile) complete() error {
+func (s *StateFile) writeBuffered() error {
 	if s.err != nil || len(s.buf) == 0 {
 		return s.err
 	}
@@ -257,7 +257,7 @@ func (s *StateFile) complete() error {
 		return s.fail("append to", err)
 	}
 	s.end += int64(len(s.buf))
-	s.written, s.sum = s.ahead.sequence, s.ahead.previous
+	s.written, s.sum = s.nextLink.sequence, s.nextLink.previous
 	s.buf = s.buf[:0]
 	return nil
 }
@@ -277,10 +277,10 @@ func (s *StateFile) Close() error {
 	if errors.Is(s.err, errStateReadOnly) {
 		return nil
 	}
-	_ = s.complete() // s.err tells
+	_ = s.writeBuffered() // s.err tells
 	for s.syncing || s.err == nil && s.durable < s.written {
 		if s.syncing {
-			s.turn.Wait()
+			s.syncDone.Wait()
 			continue
 		}
 		s.syncWritten()

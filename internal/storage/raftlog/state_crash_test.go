@@ -29,13 +29,13 @@ type groupRecord struct {
 
 // stateScript drives a state file at random and remembers what it must hold.
 type stateScript struct {
-	rng   *rand.Rand // of the script
-	luck  *rand.Rand // of the crashes
-	state *StateFile
+	rng      *rand.Rand // of the script
+	crashRNG *rand.Rand // of the crashes
+	state    *StateFile
 	// history has the groups as each call would leave them, the one under way included.
 	history []map[seglog.GroupID]groupRecord
 	// promised is the element of history that was synced last.
-	promised int
+	synced int
 	// written has, for each element of history, the file's last sequence behind it.
 	written []uint64
 	// full is called when a call finds no room; the call is repeated then.
@@ -44,10 +44,10 @@ type stateScript struct {
 
 func newStateScript(seed uint64) *stateScript {
 	return &stateScript{
-		rng:     rand.New(rand.NewPCG(seed, 1)),
-		luck:    rand.New(rand.NewPCG(seed, 2)),
-		history: []map[seglog.GroupID]groupRecord{{}},
-		full:    func(error) {},
+		rng:      rand.New(rand.NewPCG(seed, 1)),
+		crashRNG: rand.New(rand.NewPCG(seed, 2)),
+		history:  []map[seglog.GroupID]groupRecord{{}},
+		full:     func(error) {},
 	}
 }
 
@@ -72,7 +72,7 @@ func (c *stateScript) call() error {
 			err = c.state.record()
 		}
 		if err == nil {
-			c.promised = len(c.history) - 1
+			c.synced = len(c.history) - 1
 		}
 		return err
 	}
@@ -86,7 +86,7 @@ func (c *stateScript) call() error {
 	}
 	if err == nil && c.rng.IntN(3) == 0 {
 		if err = c.state.Sync(pos); err == nil {
-			c.promised = len(c.history) - 1
+			c.synced = len(c.history) - 1
 		}
 	}
 	return err
@@ -110,8 +110,8 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (State
 		if d := seglog.Index(c.rng.IntN(3)); d > 0 {
 			state.RecoveryPoint = seglog.RecoveryPoint{Index: state.RecoveryPoint.Index + d, Segment: 2, Position: c.rng.Uint32()}
 		}
-		mark := state.RecoveryPoint
-		return func() (StatePosition, error) { return c.state.SetRecoveryPoint(g, mark) }
+		point := state.RecoveryPoint
+		return func() (StatePosition, error) { return c.state.SetRecoveryPoint(g, point) }
 	case 4:
 		record := c.chooseIntent(g, state)
 		return func() (StatePosition, error) { return c.state.append(record) }
@@ -120,20 +120,20 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (State
 
 // chooseIntent begins an intent, or ends the one that is begun. Group 0 is never deleted.
 func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRecord {
-	begun := state.intent
-	if begun.intent == intentDelete {
+	active := state.intent
+	if active.intent == intentDelete {
 		*state = groupRecord{GroupState: GroupState{Replica: state.Replica}}
-		return stateRecord{recordType: recordReplica, group: g, replica: state.Replica, life: replicaGone}
+		return stateRecord{recordType: recordReplica, group: g, replica: state.Replica, life: replicaDeleted}
 	}
 	state.intent = stateRecord{recordType: recordIntent, group: g, intent: intentDelete}
 	if g > 0 && c.rng.IntN(3) == 0 {
 		return state.intent
 	}
-	if begun.intent != 0 {
+	if active.intent != 0 {
 		state.intent = stateRecord{}
 		return stateRecord{recordType: recordDone, group: g}
 	}
-	state.intent.intent = []intent{intentTruncate, intentGiveUp}[c.rng.IntN(2)]
+	state.intent.intent = []intent{intentTruncate, intentDiscard}[c.rng.IntN(2)]
 	state.intent.index = 2 + seglog.Index(c.rng.IntN(int(state.RecoveryPoint.Index)+3))
 	state.Commit = min(state.Commit, state.intent.index-1)
 	if state.RecoveryPoint.Index >= state.intent.index || state.RecoveryPoint.Segment >= state.intent.index {
@@ -148,11 +148,11 @@ func stateGroups(s *StateFile) map[seglog.GroupID]groupRecord {
 	groups := map[seglog.GroupID]groupRecord{}
 	for _, g := range s.Groups() {
 		state, _ := s.Group(g)
-		intent, _ := s.unfinished(g)
+		intent, _ := s.pendingIntent(g)
 		groups[g] = groupRecord{state, intent}
 	}
 	for g, state := range s.table.groups {
-		if !state.born() && state.Replica > 70 { // a crash has cut short the birth of the one after it
+		if !state.created() && state.Replica > 70 { // a crash has cut short the birth of the one after it
 			groups[g] = groupRecord{GroupState: GroupState{Replica: state.Replica - 70}}
 		}
 	}
@@ -181,7 +181,7 @@ func (c *stateScript) checkCrash(t *testing.T, mem *memfs.FS, boot [16]byte, fro
 	held := stateGroups(s)
 	must(t, s.file.Close())
 	before := stateBytes(t, mem)
-	s, report := openState(t, mem.CrashClone(c.luck.IntN(101), c.luck), boot)
+	s, report := openState(t, mem.CrashClone(c.crashRNG.IntN(101), c.crashRNG), boot)
 	if report.TruncatedBytes != 0 || !maps.Equal(stateGroups(s), held) {
 		t.Fatalf("opening again: %+v, %v; first: %v", report, stateGroups(s), held)
 	}
@@ -218,24 +218,24 @@ func (h hook) Inject(op errfs.Op) error { h(op); return nil }
 func (h hook) String() string           { return "hook" }
 
 // The machine, or the process, goes down before each operation on the file system of a random script.
-func TestStateEveryCrash(t *testing.T) {
+func TestStateSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(*stateSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			mem := newStateFS(t)
 			c := newStateScript(seed)
-			judge := func(errfs.Op) {
-				if c.promised == 0 { // the group that checkCrash uses may not be there
+			crashCheck := func(errfs.Op) {
+				if c.synced == 0 { // the group that checkCrash uses may not be there
 					return
 				}
-				c.checkCrash(t, mem.CrashClone(0, nil), boot2, c.promised)
-				c.checkCrash(t, mem.CrashClone(100, nil), boot2, c.promised)
-				c.checkCrash(t, mem.CrashClone(c.luck.IntN(101), c.luck), boot2, c.promised)
+				c.checkCrash(t, mem.CrashClone(0, nil), boot2, c.synced)
+				c.checkCrash(t, mem.CrashClone(100, nil), boot2, c.synced)
+				c.checkCrash(t, mem.CrashClone(c.crashRNG.IntN(101), c.crashRNG), boot2, c.synced)
 				c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
 			}
-			c.state = createState(t, errfs.Wrap(mem, hook(judge)))
+			c.state = createState(t, errfs.Wrap(mem, hook(crashCheck)))
 			must(t, c.state.CreateReplica(0, 70, 1))
 			c.history = append(c.history, c.groups())
-			c.promised = 1
+			c.synced = 1
 			for range 60 {
 				must(t, c.step())
 			}
@@ -245,11 +245,11 @@ func TestStateEveryCrash(t *testing.T) {
 }
 
 // A directory in which the first state file is being made has none or a whole one.
-func TestStateCrashInCreation(t *testing.T) {
+func TestCreateStateIsAtomic(t *testing.T) {
 	mem := newStateFS(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	crashes := 0
-	judge := func(errfs.Op) {
+	crashCheck := func(errfs.Op) {
 		for _, percent := range []int{0, 50, 100} {
 			crashes++
 			clone := mem.CrashClone(percent, rng)
@@ -267,8 +267,8 @@ func TestStateCrashInCreation(t *testing.T) {
 			openState(t, clone.CrashClone(0, nil), boot2)
 		}
 	}
-	createState(t, errfs.Wrap(mem, hook(judge)))
-	judge(errfs.Op{})
+	createState(t, errfs.Wrap(mem, hook(crashCheck)))
+	crashCheck(errfs.Op{})
 	if _, _, err := OpenState(mem.CrashClone(0, nil), stateDir, boot2); err != nil {
 		t.Fatalf("the file is not durable when CreateState returns: %v", err)
 	}
@@ -278,31 +278,31 @@ func TestStateCrashInCreation(t *testing.T) {
 }
 
 // The file reaches the size at which it is rewritten, and the machine goes down before each operation of that.
-func TestStateCrashInRewriting(t *testing.T) {
+func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := newStateScript(1)
 	armed, judged := false, 0
-	judge := func(op errfs.Op) {
+	crashCheck := func(op errfs.Op) {
 		if !armed {
 			return
 		}
 		judged++
 		for _, percent := range []int{0, 50, 100} {
-			c.checkCrash(t, mem.CrashClone(percent, c.luck), boot2, c.promised)
+			c.checkCrash(t, mem.CrashClone(percent, c.crashRNG), boot2, c.synced)
 		}
 		c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
 	}
-	c.state = createState(t, errfs.Wrap(mem, hook(judge)))
+	c.state = createState(t, errfs.Wrap(mem, hook(crashCheck)))
 	for len(c.history) < 200 {
 		must(t, c.step())
 	}
-	for i := seglog.Index(1000); c.state.end < stateRewriteMin-2*recordSize(recordMark); i++ {
+	for i := seglog.Index(1000); c.state.end < minStateRewriteBytes-2*recordSize(recordRecoveryPoint); i++ {
 		_, err := c.state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2})
 		must(t, err)
 	}
 	must(t, c.state.Sync(StatePosition(c.state.written)))
 	c.history = append(c.history, c.groups())
-	c.promised = len(c.history) - 1
+	c.synced = len(c.history) - 1
 	armed = true
 	for c.state.generation == 1 {
 		must(t, c.step())
@@ -327,7 +327,7 @@ func TestStateCrashInRewriting(t *testing.T) {
 
 // Each operation of a script, of opening and of rewriting fails once, by an error or by a short write. Each call
 // succeeds or returns an error with the file's name; the error stays; and the next process finds all that was promised.
-func TestStateEveryError(t *testing.T) {
+func TestStateSurvivesEveryError(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(45, syscall.EIO)} {
 		for n := 0; ; n++ {
 			injector := errfs.OnIndex(n, failure)
@@ -382,12 +382,12 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 	}
 	for _, clone := range []*memfs.FS{mem.KillClone(), mem.CrashClone(0, nil), mem.CrashClone(100, nil)} {
 		s, _, err := OpenState(clone, stateDir, boot2)
-		if errors.Is(err, ErrNoState) && c.promised == 0 {
+		if errors.Is(err, ErrNoState) && c.synced == 0 {
 			continue
 		}
 		must(t, err)
-		if _, ok := c.find(s, c.promised); !ok {
-			t.Fatalf("%s: held %v, promised %v", injector, stateGroups(s), c.history[c.promised])
+		if _, ok := c.find(s, c.synced); !ok {
+			t.Fatalf("%s: held %v, promised %v", injector, stateGroups(s), c.history[c.synced])
 		}
 	}
 }
@@ -395,7 +395,7 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 // Each byte of a small file is changed. Opening reports damage; or takes the last write for torn, or, when the machine
 // was down, the writes that no later record says were durable; or takes no notice (padding). It never finds a state
 // that was not written.
-func TestStateEveryByteFlipped(t *testing.T) {
+func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 	mem := newStateFS(t)
 	c := newStateScript(5)
 	c.state = createState(t, mem)
@@ -414,7 +414,7 @@ func TestStateEveryByteFlipped(t *testing.T) {
 				clone := newStateFS(t)
 				writeStateFile(t, clone, flipped)
 				s, report, err := OpenState(clone, stateDir, boot)
-				if _, damaged := errors.AsType[*StateCorruptionError](err); damaged {
+				if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt {
 					outcomes["damage"]++
 					continue
 				}
@@ -440,7 +440,7 @@ func TestStateEveryByteFlipped(t *testing.T) {
 
 // A file is durable as a whole before it gets its name, and its records say so: with or without a machine crash, no
 // changed byte in it is taken for a torn tail.
-func TestRewrittenFileIsProven(t *testing.T) {
+func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	for g := range seglog.GroupID(5) {
@@ -456,7 +456,7 @@ func TestRewrittenFileIsProven(t *testing.T) {
 		clone := newStateFS(t)
 		writeStateFile(t, clone, flipped)
 		s, report, err := OpenState(clone, stateDir, boot2)
-		if _, damaged := errors.AsType[*StateCorruptionError](err); damaged {
+		if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt {
 			continue
 		}
 		must(t, err)
@@ -505,9 +505,9 @@ func FuzzOpenState(f *testing.F) {
 		for _, boot := range [][16]byte{boot1, boot2} {
 			s, _, err := OpenState(mem.KillClone(), stateDir, boot)
 			if err != nil {
-				_, damage := errors.AsType[*StateCorruptionError](err)
+				_, corruption := errors.AsType[*StateCorruptionError](err)
 				_, newer := errors.AsType[*NewerFormatError](err)
-				if !damage && !newer {
+				if !corruption && !newer {
 					t.Fatalf("unexpected error %v", err)
 				}
 				continue
@@ -572,7 +572,7 @@ func (f *slowSyncFile) SyncData() error {
 }
 
 // While one flusher's fdatasync runs, thirty others write and wait: one more fdatasync serves them all.
-func TestSyncIsShared(t *testing.T) {
+func TestConcurrentSyncsShareOneFsync(t *testing.T) {
 	fsys := &slowSyncFS{FS: newStateFS(t), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
 	fsys.release <- struct{}{}
 	s := createState(t, fsys)
@@ -614,7 +614,7 @@ func TestSyncIsShared(t *testing.T) {
 }
 
 // The file reaches its size while a sync runs on it: it is replaced by the next sync, not under the one that runs.
-func TestNoRewritingUnderSync(t *testing.T) {
+func TestRewriteWaitsForRunningSync(t *testing.T) {
 	fsys := &slowSyncFS{FS: newStateFS(t), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
 	for range 2 {
 		fsys.release <- struct{}{}
@@ -633,7 +633,7 @@ func TestNoRewritingUnderSync(t *testing.T) {
 		}
 	})
 	<-fsys.started
-	for i := seglog.Index(2); s.end < stateRewriteMin+1000; i++ {
+	for i := seglog.Index(2); s.end < minStateRewriteBytes+1000; i++ {
 		if pos, err = s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2}); err != nil {
 			t.Fatal(err)
 		}
@@ -652,7 +652,7 @@ func TestNoRewritingUnderSync(t *testing.T) {
 }
 
 // Many goroutines vote for their groups, mark and read, over several rewritings. Every vote that was synced survives.
-func TestStateConcurrently(t *testing.T) {
+func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	const workers, rounds = 8, 500

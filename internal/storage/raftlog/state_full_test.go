@@ -21,10 +21,10 @@ import (
 
 // Each write of a script finds no room, at some byte. The call says so and can be repeated; what a kill or a crash leaves at
 // that moment has all that was promised; and in the end nothing is missing and nothing is there twice.
-func TestStateFullAtEveryWrite(t *testing.T) {
-	for _, room := range []int{0, 1, 31, 60, 500} {
+func TestStateResumesAfterFullDiskAtEveryWrite(t *testing.T) {
+	for _, fits := range []int{0, 1, 31, 60, 500} {
 		for n := 1; ; n++ { // without the first one nothing begins
-			injector := errfs.OnIndex(n, errfs.ShortWrite(room, syscall.ENOSPC))
+			injector := errfs.OnIndex(n, errfs.ShortWrite(fits, syscall.ENOSPC))
 			stateOnFullDisk(t, errfs.On(errfs.OpWrite, injector), n == 7)
 			if !injector.Reached() {
 				if n < 25 {
@@ -44,10 +44,10 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 		if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), stateDir) {
 			t.Fatalf("%s: error %v", injector, err)
 		}
-		if c.promised > 0 {
+		if c.synced > 0 {
 			c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
-			c.checkCrash(t, mem.CrashClone(100, nil), boot2, c.promised)
-			c.checkCrash(t, mem.CrashClone(50, c.luck), boot2, c.promised)
+			c.checkCrash(t, mem.CrashClone(100, nil), boot2, c.synced)
+			c.checkCrash(t, mem.CrashClone(50, c.crashRNG), boot2, c.synced)
 		}
 	}
 	c.state = createState(t, errfs.Wrap(mem, injector))
@@ -55,7 +55,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 		c.full(err)
 	}
 	c.history = append(c.history, c.groups())
-	c.promised = 1
+	c.synced = 1
 	for i := range 30 {
 		must(t, c.step())
 		if i == 15 && rewrites {
@@ -73,7 +73,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 
 // There is no room for a second file. The old one goes on, nothing of the attempt is left, and the next attempts wait until the
 // file has grown; with room it is rewritten.
-func TestNoRoomForRewriting(t *testing.T) {
+func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
@@ -86,14 +86,14 @@ func TestNoRoomForRewriting(t *testing.T) {
 	next := seglog.Index(2)
 	grow := func(until func() bool) {
 		for ; !until(); next++ {
-			mem.SetCapacity((s.end + recordSize(recordMark) + 4095) / 4096 * 4096) // enough for this record
+			mem.SetCapacity((s.end + recordSize(recordRecoveryPoint) + 4095) / 4096 * 4096) // enough for this record
 			_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: next, Segment: 2})
 			must(t, err)
 		}
 	}
 	grow(func() bool { return attempts == 1 })
 	size := s.end
-	if size < stateRewriteMin || s.generation != 1 {
+	if size < minStateRewriteBytes || s.generation != 1 {
 		t.Fatalf("generation %d, %d bytes", s.generation, size)
 	}
 	names, err := mem.List(stateDir)
@@ -102,7 +102,7 @@ func TestNoRoomForRewriting(t *testing.T) {
 		t.Fatalf("left: %v", names)
 	}
 	grow(func() bool { return attempts == 2 })
-	if grown := s.end - size; grown < stateRewriteMin || s.generation != 1 {
+	if grown := s.end - size; grown < minStateRewriteBytes || s.generation != 1 {
 		t.Fatalf("the second attempt after %d bytes, generation %d", grown, s.generation)
 	}
 	must(t, s.Sync(StatePosition(s.written)))
@@ -112,8 +112,8 @@ func TestNoRoomForRewriting(t *testing.T) {
 		must(t, err)
 		next++
 	}
-	if attempts != 3 || s.postponed != 0 {
-		t.Fatalf("%d attempts, the next one from %d bytes on", attempts, s.postponed)
+	if attempts != 3 || s.nextRewriteSize != 0 {
+		t.Fatalf("%d attempts, the next one from %d bytes on", attempts, s.nextRewriteSize)
 	}
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
@@ -121,7 +121,7 @@ func TestNoRoomForRewriting(t *testing.T) {
 }
 
 // A record that a full disk has not let in is completed by whoever writes next, of any group, and before that in any case.
-func TestUnfinishedRecordComesFirst(t *testing.T) {
+func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 	mem := newStateFS(t)
 	failing := true
 	full := injectEachIf(func(op errfs.Op) error {
@@ -146,7 +146,7 @@ func TestUnfinishedRecordComesFirst(t *testing.T) {
 }
 
 // Rewriting the file takes along what a full disk has not let in, and that is not written once more.
-func TestRewritingTakesUnfinishedRecordsAlong(t *testing.T) {
+func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	mem := newStateFS(t)
 	failing := false
 	s := createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
@@ -174,22 +174,22 @@ func TestRewritingTakesUnfinishedRecordsAlong(t *testing.T) {
 }
 
 // A mark that comes while older ones are being refused is not overwritten by them.
-func TestNewerMarkStays(t *testing.T) {
+func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
 	mem := newStateFS(t)
 	full := true
-	m := marker{ends: map[seglog.GroupID]seglog.RecoveryPoint{}, first: make(chan struct{}, 1)}
+	m := checkpointer{pending: map[seglog.GroupID]seglog.RecoveryPoint{}, nonEmpty: make(chan struct{}, 1)}
 	m.state = createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
 		if op.Kind != errfs.OpWrite || op.Off < 500 || !full {
 			return nil
 		}
-		m.later(2, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 900})
+		m.schedule(2, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 900})
 		return syscall.ENOSPC
 	})))
 	for g := range seglog.GroupID(3) {
 		must(t, m.state.CreateReplica(g, 70, 1))
 	}
 	for g := range seglog.GroupID(3) {
-		m.later(g, seglog.RecoveryPoint{Index: 5, Segment: 2, Position: 500})
+		m.schedule(g, seglog.RecoveryPoint{Index: 5, Segment: 2, Position: 500})
 	}
 	must(t, m.write())
 	full = false
@@ -208,7 +208,7 @@ func (i injectEachIf) Inject(op errfs.Op) error { return i(op) }
 func (i injectEachIf) String() string           { return "each if" }
 
 // Closing on a full disk ends; what was promised to nobody is not there afterwards.
-func TestCloseOnFullDisk(t *testing.T) {
+func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
@@ -227,7 +227,7 @@ func TestCloseOnFullDisk(t *testing.T) {
 }
 
 // Marks wait until there is room; nothing ends for want of it.
-func TestMarksOnFullDisk(t *testing.T) {
+func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
 		var full atomic.Bool
@@ -250,11 +250,11 @@ func TestMarksOnFullDisk(t *testing.T) {
 		full.Store(true)
 		writers[0].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
 		synctest.Wait()
-		writers[1].unmarked = markBytes // this one writes its mark with the flush
+		writers[1].bytesSinceCheckpoint = checkpointBytes // this one writes its mark with the flush
 		writers[1].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-		time.Sleep(10 * markInterval) // virtual
+		time.Sleep(10 * checkpointInterval) // virtual
 		full.Store(false)
-		time.Sleep(2 * markInterval)
+		time.Sleep(2 * checkpointInterval)
 		synctest.Wait()
 		for g, want := range []seglog.Index{3, 3, 2} {
 			if s, _ := state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
@@ -265,7 +265,7 @@ func TestMarksOnFullDisk(t *testing.T) {
 }
 
 // ReadState sees what OpenState would see, and leaves a torn tail, older generations and unfinished ones as they are.
-func TestReadState(t *testing.T) {
+func TestReadStateChangesNothing(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))

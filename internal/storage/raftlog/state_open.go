@@ -17,7 +17,7 @@ const (
 	statePrefix     = "state-"
 	temporarySuffix = ".tmp"
 	// stateBytesMax bounds what opening reads into memory: four times the live size of a million groups.
-	stateBytesMax = 1 << 30
+	maxStateBytes = 1 << 30
 )
 
 // StateReport says what OpenState found.
@@ -49,7 +49,7 @@ func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*Stat
 		return nil, err
 	}
 	s := &StateFile{fs: fsys, dir: dir, boot: boot, table: newStateTable()}
-	s.turn = sync.NewCond(&s.mu)
+	s.syncDone = sync.NewCond(&s.mu)
 	node := stateRecord{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: id}
 	if err := s.table.apply(node, 0); err != nil {
 		invariant.Bug("new state file: %v", err)
@@ -76,7 +76,7 @@ func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport,
 	if err != nil {
 		return nil, StateReport{}, err
 	}
-	err = s.settle(read)
+	err = s.repairTail(read)
 	if err == nil {
 		// Before the older ones go: the newest may have got its name just before a crash.
 		err = fsys.SyncDir(dir)
@@ -125,7 +125,7 @@ func readNewest(fsys vfs.FS, dir string, boot [16]byte, found stateFiles) (*Stat
 		return nil, stateContent{}, fmt.Errorf("%s: %w", dir, ErrNoState)
 	}
 	s := &StateFile{fs: fsys, dir: dir, boot: boot, generation: found.generations[len(found.generations)-1]}
-	s.turn = sync.NewCond(&s.mu)
+	s.syncDone = sync.NewCond(&s.mu)
 	s.name = filepath.Join(dir, stateName(s.generation))
 	file, err := fsys.Open(s.name)
 	if err != nil {
@@ -144,8 +144,8 @@ func (s *StateFile) read() (read stateContent, err error) {
 	if read.size, err = s.file.Size(); err != nil {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
-	if read.size > stateBytesMax {
-		return read, &StateCorruptionError{File: s.name, Position: stateBytesMax, Detail: "the file is too long"}
+	if read.size > maxStateBytes {
+		return read, &StateCorruptionError{File: s.name, Position: maxStateBytes, Detail: "the file is too long"}
 	}
 	read.bytes = make([]byte, aligned(int(read.size)))
 	if n, err := s.file.ReadAt(read.bytes[:read.size], 0); n < int(read.size) {
@@ -157,24 +157,24 @@ func (s *StateFile) read() (read stateContent, err error) {
 	}
 	s.table, s.end, s.sum = read.table, read.end, read.sum
 	s.written, s.durable = read.last.sequence, read.last.sequence
-	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.cut}
+	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
 	return read, nil
 }
 
 // settle cuts the torn tail and writes the records again of which the file does not prove that they are on disk: when
 // a sync failed, the page cache shows bytes that the disk never got, as clean, and no later sync would write them.
-func (s *StateFile) settle(r stateContent) error {
+func (s *StateFile) repairTail(r stateContent) error {
 	if r.end < r.size {
 		// On its own before anything else is written, lest a remainder of the tail comes back behind new records.
 		if err := errors.Join(s.file.Truncate(r.end), s.file.SyncData()); err != nil {
 			return fmt.Errorf("cut state file at %d: %w", r.end, err)
 		}
 	}
-	if r.suspect == r.end {
+	if r.unprovenFrom == r.end {
 		return nil
 	}
-	if err := s.file.WriteVAt([][]byte{r.bytes[r.suspect:r.end]}, r.suspect); err != nil {
-		return fmt.Errorf("write state file again from %d: %w", r.suspect, asFull(err))
+	if err := s.file.WriteVAt([][]byte{r.bytes[r.unprovenFrom:r.end]}, r.unprovenFrom); err != nil {
+		return fmt.Errorf("write state file again from %d: %w", r.unprovenFrom, asFull(err))
 	}
 	if err := s.file.SyncData(); err != nil {
 		return fmt.Errorf("sync state file: %w", err)

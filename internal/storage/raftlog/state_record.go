@@ -22,7 +22,7 @@ const (
 	stateHeaderSize = 32
 	stateAlign      = 8
 	statePrefixSize = 10   // type, version and group
-	statePayloadMax = 1024 // far above every type, so that a lying length costs nothing
+	maxStatePayload = 1024 // far above every type, so that a lying length costs nothing
 	stateVersion    = 1    // of every type's body
 	stateFormat     = 1    // of the file
 )
@@ -33,14 +33,14 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type recordType uint8
 
 const (
-	recordNode    recordType = 1 // always the first of a file, and only there
-	recordBoot    recordType = 2
-	recordReplica recordType = 3
-	recordVote    recordType = 4
-	recordCommit  recordType = 5
-	recordMark    recordType = 6
-	recordIntent  recordType = 7
-	recordDone    recordType = 8
+	recordNode          recordType = 1 // always the first of a file, and only there
+	recordBoot          recordType = 2
+	recordReplica       recordType = 3
+	recordVote          recordType = 4
+	recordCommit        recordType = 5
+	recordRecoveryPoint recordType = 6
+	recordIntent        recordType = 7
+	recordDone          recordType = 8
 )
 
 // intent is what a recordIntent is about to do with a group's files.
@@ -50,13 +50,13 @@ const (
 	intentTruncate intent = 1 // remove the entries from index on
 	intentInstall  intent = 2 // begin the log anew behind the entry index of a term, with the base snapshot that stands there
 	intentDelete   intent = 3 // remove all files; the record of the replica that is gone ends it
-	intentGiveUp   intent = 4 // go on without the entries from index on, which are damaged
+	intentDiscard  intent = 4 // go on without the entries from index on, which are damaged
 )
 
 // The states in the body of a recordReplica.
 const (
-	replicaLive uint8 = 1
-	replicaGone uint8 = 2
+	replicaLive    uint8 = 1
+	replicaDeleted uint8 = 2
 )
 
 // stateRecord is one record. Which fields mean something depends on the type.
@@ -129,7 +129,7 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 		dst = be.AppendUint64(dst, r.vote)
 	case recordCommit:
 		dst = be.AppendUint64(dst, uint64(r.index))
-	case recordMark:
+	case recordRecoveryPoint:
 		dst = be.AppendUint64(dst, uint64(r.index))
 		dst = be.AppendUint64(dst, uint64(r.segment))
 		dst = be.AppendUint32(dst, r.position)
@@ -159,7 +159,7 @@ func readRecord(b []byte) (at link, payload []byte, sum uint32, size int, ok boo
 		return link{}, nil, 0, 0, false
 	}
 	length := binary.BigEndian.Uint32(b[4:])
-	if length < statePrefixSize || length > statePayloadMax || int(length) > len(b)-stateHeaderSize {
+	if length < statePrefixSize || length > maxStatePayload || int(length) > len(b)-stateHeaderSize {
 		return link{}, nil, 0, 0, false
 	}
 	end := stateHeaderSize + int(length)
@@ -209,7 +209,7 @@ func parsePayload(p []byte) (stateRecord, error) {
 		r.term, r.vote = be.Uint64(b), be.Uint64(b[8:])
 	case recordCommit:
 		r.index = seglog.Index(be.Uint64(b))
-	case recordMark:
+	case recordRecoveryPoint:
 		r.index, r.segment = seglog.Index(be.Uint64(b)), seglog.Index(be.Uint64(b[8:]))
 		r.position = be.Uint32(b[16:])
 	case recordIntent:
@@ -222,12 +222,12 @@ func parsePayload(p []byte) (stateRecord, error) {
 
 // bodySizes has the length of each type's body in bytes.
 var bodySizes = map[recordType]int{
-	recordNode:    24,
-	recordBoot:    16,
-	recordReplica: 9,
-	recordVote:    16,
-	recordCommit:  8,
-	recordMark:    20,
-	recordIntent:  17,
-	recordDone:    8,
+	recordNode:          24,
+	recordBoot:          16,
+	recordReplica:       9,
+	recordVote:          16,
+	recordCommit:        8,
+	recordRecoveryPoint: 20,
+	recordIntent:        17,
+	recordDone:          8,
 }

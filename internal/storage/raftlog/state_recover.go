@@ -38,8 +38,8 @@ type recovery struct {
 	end   int64  // where the next record goes
 	// suspect is where the records begin of which the file does not prove that they were on disk: they may be in
 	// the page cache only, in spite of a sync that failed.
-	suspect int64
-	cut     int64 // bytes of the torn tail behind end, zeros at the file's end not counted
+	unprovenFrom int64
+	tornBytes    int64 // bytes of the torn tail behind end, zeros at the file's end not counted
 }
 
 // recoverState reads the content b of a state file, whose length is a multiple of 8. sameBoot decides from the table
@@ -58,21 +58,21 @@ func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recov
 		return r, err
 	}
 	missing := r.last.sequence + 1
-	behind, durable := searchRecords(b[r.end:], missing)
+	validAfter, durable := searchRecords(b[r.end:], missing)
 	r.last.durable = max(r.last.durable, durable)
 	if r.last.durable >= missing {
 		detail := fmt.Sprintf("record %d was on disk and is not valid", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
-	if behind && sameBoot(r.table) {
+	if validAfter && sameBoot(r.table) {
 		detail := fmt.Sprintf("record %d is not valid, but one behind it is, and the machine was not down", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
-	r.suspect = r.end
+	r.unprovenFrom = r.end
 	if unproven := r.last.sequence - r.last.durable; unproven <= uint64(len(starts)) && unproven > 0 {
-		r.suspect = starts[len(starts)-int(unproven)]
+		r.unprovenFrom = starts[len(starts)-int(unproven)]
 	}
-	r.cut = int64(len(bytes.TrimRight(b[r.end:], "\x00")))
+	r.tornBytes = int64(len(bytes.TrimRight(b[r.end:], "\x00")))
 	return r, nil
 }
 

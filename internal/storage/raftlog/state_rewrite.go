@@ -13,7 +13,7 @@ import (
 
 // mustRewrite says whether so little of the file is live that it is to be written anew. Called with mu held.
 func (s *StateFile) mustRewrite() bool {
-	return s.end >= max(stateRewriteMin, 4*s.table.live, s.postponed)
+	return s.end >= max(minStateRewriteBytes, 4*s.table.live, s.nextRewriteSize)
 }
 
 // rewrite replaces the file by one that holds only the live records, and everything is durable then. Called with mu
@@ -24,7 +24,7 @@ func (s *StateFile) rewrite() {
 	old, oldName := s.file, s.name
 	err := s.writeGeneration(s.generation + 1)
 	if errors.Is(err, ErrDiskFull) {
-		s.postponed = s.end + stateRewriteMin
+		s.nextRewriteSize = s.end + minStateRewriteBytes
 		return
 	}
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *StateFile) writeGeneration(generation uint64) error {
 	s.file, s.name, s.generation = file, name, generation
 	s.table, s.end, s.sum = table, int64(len(buf)), next.previous
 	s.written, s.durable = next.sequence, next.sequence
-	s.buf, s.postponed = s.buf[:0], 0
+	s.buf, s.nextRewriteSize = s.buf[:0], 0
 	return nil
 }
 

@@ -38,45 +38,45 @@ type stateTable struct {
 	identity NodeIdentity
 	boot     [16]byte
 	groups   map[seglog.GroupID]GroupState
-	intents  map[seglog.GroupID]begunIntent
+	intents  map[seglog.GroupID]activeIntent
 	// released are the groups whose tombstones a rewrite drops; see StateFile.ReleaseTombstone.
 	released map[seglog.GroupID]bool
 	live     int64
 }
 
 // begunIntent is an intent that was begun and is not done.
-type begunIntent struct {
+type activeIntent struct {
 	record   stateRecord
 	sequence uint64 // of the record
 }
 
 func newStateTable() *stateTable {
 	return &stateTable{
-		groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]begunIntent{},
+		groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]activeIntent{},
 		released: map[seglog.GroupID]bool{},
 	}
 }
 
 // says reports whether a record would change nothing: marks and commits are lower bounds, so a lower one is no news. A
 // mark that arrives after its replica was deleted is ignored too, even if the tombstone was dropped.
-func (t *stateTable) says(r stateRecord) bool {
+func (t *stateTable) isRedundant(r stateRecord) bool {
 	s, known := t.groups[r.group]
 	switch r.recordType {
 	case recordBoot:
 		return t.boot == r.boot
 	case recordReplica:
-		return r.life == replicaGone && known && s == GroupState{Replica: r.replica}
+		return r.life == replicaDeleted && known && s == GroupState{Replica: r.replica}
 	case recordVote:
 		return s.Live && s.Term == r.term && s.Vote == r.vote
 	case recordCommit:
 		return s.Live && r.index <= s.Commit
-	case recordMark:
+	case recordRecoveryPoint:
 		return !s.Live || r.index <= s.RecoveryPoint.Index
 	case recordIntent:
 		return t.intents[r.group].record == r
 	case recordDone:
-		_, unfinished := t.intents[r.group]
-		return !unfinished
+		_, pending := t.intents[r.group]
+		return !pending
 	}
 	return false
 }
@@ -92,7 +92,7 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	case recordIntent:
 		return t.applyIntent(r, sequence)
 	case recordDone:
-		if begun, ok := t.intents[r.group]; !ok || begun.sequence != r.intentSequence {
+		if active, ok := t.intents[r.group]; !ok || active.sequence != r.intentSequence {
 			return fmt.Errorf("group %d: end of an intent %d that was not begun", r.group, r.intentSequence)
 		}
 		t.endIntent(r.group)
@@ -130,7 +130,7 @@ func (t *stateTable) release(g seglog.GroupID) {
 
 // endIntent forgets the unfinished intent of a group, if there is one.
 func (t *stateTable) endIntent(g seglog.GroupID) {
-	if _, begun := t.intents[g]; begun {
+	if _, active := t.intents[g]; active {
 		t.live -= recordSize(recordIntent)
 		delete(t.intents, g)
 	}
@@ -157,12 +157,12 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 	if !ok || !state.Live {
 		return fmt.Errorf("group %d: intent for a replica that is not live", r.group)
 	}
-	begun, unfinished := t.intents[r.group]
-	if unfinished && r.intent != intentDelete {
-		return fmt.Errorf("group %d: intent %d before the end of intent %d", r.group, sequence, begun.sequence)
+	active, pending := t.intents[r.group]
+	if pending && r.intent != intentDelete {
+		return fmt.Errorf("group %d: intent %d before the end of intent %d", r.group, sequence, active.sequence)
 	}
 	switch r.intent {
-	case intentTruncate, intentGiveUp:
+	case intentTruncate, intentDiscard:
 		if r.index < 2 {
 			return fmt.Errorf("group %d: intent to cut the log at index %d", r.group, r.index)
 		}
@@ -185,7 +185,7 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		return &newerError{fmt.Sprintf("group %d: unknown intent %d", r.group, r.intent)}
 	}
 	t.endIntent(r.group)
-	t.intents[r.group] = begunIntent{record: r, sequence: sequence}
+	t.intents[r.group] = activeIntent{record: r, sequence: sequence}
 	t.live += recordSize(recordIntent)
 	return nil
 }
@@ -212,7 +212,7 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 			return s, fmt.Errorf("commit falls from %d to %d", s.Commit, r.index)
 		}
 		s.Commit = r.index
-	case recordMark:
+	case recordRecoveryPoint:
 		if r.index <= s.RecoveryPoint.Index {
 			return s, fmt.Errorf("durable mark falls from %d to %d", s.RecoveryPoint.Index, r.index)
 		}
@@ -227,11 +227,11 @@ func (s GroupState) afterReplica(r stateRecord, known bool) (GroupState, error) 
 		return s, fmt.Errorf("replica id 0")
 	case r.life == replicaLive && !known:
 		return GroupState{Replica: r.replica, Live: true}, nil
-	case r.life == replicaLive && !s.born() && r.replica >= s.Replica:
+	case r.life == replicaLive && !s.created() && r.replica >= s.Replica:
 		return GroupState{Replica: r.replica, Live: true}, nil
 	case r.life == replicaLive && !s.Live && r.replica > s.Replica:
 		return GroupState{Replica: r.replica, Live: true}, nil
-	case r.life == replicaGone && (!known || s.Live && r.replica == s.Replica):
+	case r.life == replicaDeleted && (!known || s.Live && r.replica == s.Replica):
 		return GroupState{Replica: r.replica}, nil
 	}
 	return s, fmt.Errorf("replica %d becomes %d while replica %d (live: %t) is recorded", r.replica, r.life, s.Replica, s.Live)
@@ -247,14 +247,14 @@ func (s GroupState) size() int64 {
 		size += recordSize(recordCommit)
 	}
 	if s.RecoveryPoint.Index != 0 {
-		size += recordSize(recordMark)
+		size += recordSize(recordRecoveryPoint)
 	}
 	return size
 }
 
 // born says whether the birth is whole. A crash can leave the replica record without the first vote behind it; then
 // nobody was told of the replica, and it is made anew.
-func (s GroupState) born() bool { return !s.Live || s.Term != 0 }
+func (s GroupState) created() bool { return !s.Live || s.Term != 0 }
 
 // groupIDs returns all groups, unborn ones too, ascending.
 func (t *stateTable) groupIDs() []seglog.GroupID {
@@ -272,7 +272,7 @@ func (t *stateTable) records() []stateRecord {
 			continue
 		}
 		s := t.groups[g]
-		life := replicaGone
+		life := replicaDeleted
 		if s.Live {
 			life = replicaLive
 		}
@@ -284,10 +284,10 @@ func (t *stateTable) records() []stateRecord {
 			list = append(list, stateRecord{recordType: recordCommit, group: g, index: s.Commit})
 		}
 		if m := s.RecoveryPoint; m.Index != 0 {
-			list = append(list, markRecord(g, m))
+			list = append(list, recoveryPointRecord(g, m))
 		}
-		if begun, ok := t.intents[g]; ok {
-			list = append(list, begun.record)
+		if active, ok := t.intents[g]; ok {
+			list = append(list, active.record)
 		}
 	}
 	return list

@@ -60,7 +60,7 @@ func synced(t testing.TB, s *StateFile) func(StatePosition, error) {
 }
 
 // bug runs f and demands that it ends in a failed invariant.
-func bug(t *testing.T, name string, f func()) {
+func wantPanic(t *testing.T, name string, f func()) {
 	t.Helper()
 	defer func() {
 		t.Helper()
@@ -78,7 +78,7 @@ func wantGroup(t testing.TB, s *StateFile, g seglog.GroupID, want GroupState) {
 	}
 }
 
-func TestStateComesBack(t *testing.T) {
+func TestStateRoundTrip(t *testing.T) {
 	mem := newStateFS(t)
 	if _, _, err := OpenState(mem, stateDir, boot1); !errors.Is(err, ErrNoState) {
 		t.Fatalf("empty directory: %v", err)
@@ -91,8 +91,8 @@ func TestStateComesBack(t *testing.T) {
 	must(t, s.CreateReplica(0, 71, 1))
 	synced(t, s)(s.SetVote(4, 2, 70))
 	synced(t, s)(s.SetCommit(4, 9))
-	mark := seglog.RecoveryPoint{Index: 8, Segment: 2, Position: 1000}
-	synced(t, s)(s.SetRecoveryPoint(4, mark))
+	point := seglog.RecoveryPoint{Index: 8, Segment: 2, Position: 1000}
+	synced(t, s)(s.SetRecoveryPoint(4, point))
 	must(t, s.Close())
 	if err := s.Sync(1); !errors.Is(err, errStateClosed) {
 		t.Fatalf("sync of a closed file: %v", err)
@@ -115,13 +115,13 @@ func TestStateComesBack(t *testing.T) {
 		t.Fatalf("groups %s", got)
 	}
 	wantGroup(t, s, 0, GroupState{Replica: 71, Live: true, Term: 1})
-	wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70, Commit: 9, RecoveryPoint: mark})
+	wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70, Commit: 9, RecoveryPoint: point})
 	if _, ok := s.Group(5); ok {
 		t.Fatal("group 5 is known")
 	}
 }
 
-func TestStateNeverGoesBack(t *testing.T) {
+func TestStateNeverRegresses(t *testing.T) {
 	s := createState(t, newStateFS(t))
 	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
@@ -138,18 +138,18 @@ func TestStateNeverGoesBack(t *testing.T) {
 		t.Fatalf("%d bytes written for no news", s.end-end)
 	}
 
-	bug(t, "older term", func() { _, _ = s.SetVote(1, 4, 0) })
+	wantPanic(t, "older term", func() { _, _ = s.SetVote(1, 4, 0) })
 	s = createState(t, newStateFS(t))
 	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
-	bug(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
-	bug(t, "vote of nobody", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
-	bug(t, "second birth", func() {
+	wantPanic(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
+	wantPanic(t, "vote of nobody", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
+	wantPanic(t, "second birth", func() {
 		s := createState(t, newStateFS(t))
 		must(t, s.CreateReplica(1, 70, 1))
 		_ = s.CreateReplica(1, 71, 1)
 	})
-	bug(t, "sync of what is not written", func() { _ = createState(t, newStateFS(t)).Sync(1000) })
+	wantPanic(t, "sync of what is not written", func() { _ = createState(t, newStateFS(t)).Sync(1000) })
 }
 
 // The machine comes up, and the process is killed while it still reads its logs back: the next one must know that the
@@ -176,13 +176,13 @@ func TestSameBootOnlyAfterRecovery(t *testing.T) {
 }
 
 // The replica record of a birth survives, the vote behind it does not: nobody was promised anything.
-func TestBirthCutShort(t *testing.T) {
+func TestReplicaWithoutVoteIsNotCreated(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	end := s.end
 	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
-	cutFile(t, mem, end+recordSize(recordReplica)+40)
+	truncateStateFile(t, mem, end+recordSize(recordReplica)+40)
 
 	s, report := openState(t, mem, boot1)
 	if report.TruncatedBytes == 0 || report.TruncatedBytes > 40 {
@@ -197,7 +197,7 @@ func TestBirthCutShort(t *testing.T) {
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
 }
 
-func cutFile(t testing.TB, mem *memfs.FS, size int64) {
+func truncateStateFile(t testing.TB, mem *memfs.FS, size int64) {
 	t.Helper()
 	f, err := mem.Open(stateDir + "/" + stateName(1))
 	must(t, err)
@@ -208,7 +208,7 @@ func cutFile(t testing.TB, mem *memfs.FS, size int64) {
 
 // A page is lost, and the one behind it is not. That is damage if the records in the lost page had been synced; if not,
 // nobody was promised them.
-func TestHoleInFile(t *testing.T) {
+func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 	const pages = 3
 	fill := func(t *testing.T, syncEach bool) (*memfs.FS, int64) {
 		mem := newStateFS(t)
@@ -253,7 +253,7 @@ func TestHoleInFile(t *testing.T) {
 
 // fdatasync fails and the process ends; the page cache shows the vote to the next process as if it were safe. Once that
 // one has opened the file, the vote must outlive the machine.
-func TestVoteAfterFailedSync(t *testing.T) {
+func TestVoteIsDurableAfterFailedSyncAndReopen(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
@@ -281,7 +281,7 @@ func TestVoteAfterFailedSync(t *testing.T) {
 	wantGroup(t, s, 1, want)
 }
 
-func TestFailedWriteStays(t *testing.T) {
+func TestFailedStateWriteIsPermanent(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
@@ -308,7 +308,7 @@ func TestFailedWriteStays(t *testing.T) {
 }
 
 // What a later version may write is refused with the place, and the files stay as they are.
-func TestStateOfANewerVersion(t *testing.T) {
+func TestOpenStateRejectsNewerFormat(t *testing.T) {
 	node := stateRecord{recordType: recordNode, format: 1, oldestReader: 1, identity: testNode}
 	newer := node
 	newer.format, newer.oldestReader = 3, 2
@@ -318,17 +318,17 @@ func TestStateOfANewerVersion(t *testing.T) {
 	vote := stateRecord{recordType: recordVote, group: 1, term: 1}
 	intent := stateRecord{recordType: recordIntent, group: 1, intent: intentTruncate, index: 5}
 	done := stateRecord{recordType: recordDone, group: 1, intentSequence: 5}
-	mark := stateRecord{recordType: recordMark, group: 1, index: 5}
+	point := stateRecord{recordType: recordRecoveryPoint, group: 1, index: 5}
 	unknown := stateRecord{recordType: 99}
 	for _, test := range []struct {
-		name    string
-		records []stateRecord
-		refused bool
+		name     string
+		records  []stateRecord
+		rejected bool
 	}{
 		{"newer format that may be read", []stateRecord{readable}, false},
 		{"newer format", []stateRecord{newer}, true},
 		{"unknown record", []stateRecord{node, unknown}, true},
-		{"finished intent", []stateRecord{node, replica, vote, mark, intent, done}, false},
+		{"finished intent", []stateRecord{node, replica, vote, point, intent, done}, false},
 		{"unknown intent", []stateRecord{node, replica, vote, {recordType: recordIntent, group: 1, intent: 5, index: 5}}, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -336,7 +336,7 @@ func TestStateOfANewerVersion(t *testing.T) {
 			writeRecords(t, mem, test.records)
 			s, _, err := OpenState(mem, stateDir, boot1)
 			newer, isNewer := errors.AsType[*NewerFormatError](err)
-			if isNewer != test.refused || err != nil && !isNewer {
+			if isNewer != test.rejected || err != nil && !isNewer {
 				t.Fatalf("error %v", err)
 			}
 			if isNewer {
@@ -375,16 +375,16 @@ func writeStateFile(t testing.TB, mem *memfs.FS, b []byte) {
 }
 
 // Records with a right CRC that no version writes are damage: the table refuses them.
-func TestStateThatNobodyWrites(t *testing.T) {
+func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 	node := stateRecord{recordType: recordNode, format: 1, oldestReader: 1, identity: testNode}
 	replica := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaLive}
 	vote := func(term, vote uint64) stateRecord {
 		return stateRecord{recordType: recordVote, group: 1, term: term, vote: vote}
 	}
-	gone := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaGone}
+	gone := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaDeleted}
 	next := stateRecord{recordType: recordReplica, group: 1, replica: 71, life: replicaLive}
-	mark := func(index seglog.Index) stateRecord {
-		return stateRecord{recordType: recordMark, group: 1, index: index}
+	point := func(index seglog.Index) stateRecord {
+		return stateRecord{recordType: recordRecoveryPoint, group: 1, index: index}
 	}
 	commit := func(index seglog.Index) stateRecord {
 		return stateRecord{recordType: recordCommit, group: 1, index: index}
@@ -403,7 +403,7 @@ func TestStateThatNobodyWrites(t *testing.T) {
 		{"vote changes", []stateRecord{node, replica, vote(2, 1), vote(2, 2)}, false},
 		{"vote is withdrawn", []stateRecord{node, replica, vote(2, 1), vote(2, 0)}, false},
 		{"vote without replica", []stateRecord{node, vote(2, 1)}, false},
-		{"mark falls", []stateRecord{node, replica, vote(1, 0), mark(5), mark(4)}, false},
+		{"mark falls", []stateRecord{node, replica, vote(1, 0), point(5), point(4)}, false},
 		{"commit falls", []stateRecord{node, replica, vote(1, 0), commit(5), commit(4)}, false},
 		{"vote of a replica that is gone", []stateRecord{node, replica, vote(1, 0), gone, vote(2, 0)}, false},
 		{"replica comes back", []stateRecord{node, replica, vote(1, 0), gone, replica}, false},
@@ -415,11 +415,11 @@ func TestStateThatNobodyWrites(t *testing.T) {
 			mem := newStateFS(t)
 			writeRecords(t, mem, test.records)
 			_, _, err := OpenState(mem, stateDir, boot1)
-			damage, isDamage := errors.AsType[*StateCorruptionError](err)
-			if isDamage == test.good || err != nil && !isDamage {
+			corruption, isCorruption := errors.AsType[*StateCorruptionError](err)
+			if isCorruption == test.good || err != nil && !isCorruption {
 				t.Fatalf("error %v", err)
 			}
-			if isDamage && (damage.File == "" || damage.Detail == "") {
+			if isCorruption && (corruption.File == "" || corruption.Detail == "") {
 				t.Fatalf("no coordinate: %v", err)
 			}
 		})
@@ -428,7 +428,7 @@ func TestStateThatNobodyWrites(t *testing.T) {
 
 // A record that is whole but does not continue the one before it, by its sequence or by the CRC that it names, is what
 // an older torn tail may leave behind a cut. It is no part of the state.
-func TestBrokenChain(t *testing.T) {
+func TestRecordOutsideChainIsTruncated(t *testing.T) {
 	node := stateRecord{recordType: recordNode, format: 1, oldestReader: 1, identity: testNode}
 	replica := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaLive}
 	vote := stateRecord{recordType: recordVote, group: 1, term: 1}
@@ -465,7 +465,7 @@ func TestBrokenChain(t *testing.T) {
 }
 
 // Left-overs of a crash in the middle of rewriting go, and strange files stay.
-func TestLeftOversAreRemoved(t *testing.T) {
+func TestOpenStateRemovesLeftovers(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))

@@ -46,7 +46,7 @@ func newLog(t testing.TB, fs vfs.FS, state *StateFile, group seglog.GroupID) *Lo
 }
 
 // storedBatch is a batch with a place, of one record.
-func storedBatch(base batch.Offset, term batch.Term, payload string) []byte {
+func storedBatch(offset batch.Offset, term batch.Term, payload string) []byte {
 	b := append(make([]byte, batch.HeaderSize), payload...)
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	b[16] = 2
@@ -54,7 +54,7 @@ func storedBatch(base batch.Offset, term batch.Term, payload string) []byte {
 	binary.BigEndian.PutUint16(b[51:], ^uint16(0))
 	binary.BigEndian.PutUint32(b[53:], ^uint32(0))
 	binary.BigEndian.PutUint32(b[57:], 1)
-	batch.SetOffsetAndTerm(b, base, term)
+	batch.SetOffsetAndTerm(b, offset, term)
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
@@ -64,16 +64,16 @@ func entry(index, term uint64, data []byte) *pb.Entry {
 }
 
 // storageAppend is a MsgStorageAppend as Raft makes it, answered by a response with the given index.
-func storageAppend(term, vote, answer uint64, entries ...*pb.Entry) *pb.Message {
+func storageAppend(term, vote, responseIndex uint64, entries ...*pb.Entry) *pb.Message {
 	m := &pb.Message{Type: pb.MsgStorageAppend.Enum(), Entries: entries}
 	if term > 0 {
 		m.Term, m.Vote, m.Commit = new(term), new(vote), new(uint64(1))
 	}
-	m.Responses = []*pb.Message{{Type: pb.MsgStorageAppendResp.Enum(), Index: new(answer)}}
+	m.Responses = []*pb.Message{{Type: pb.MsgStorageAppendResp.Enum(), Index: new(responseIndex)}}
 	return m
 }
 
-func TestEntriesKeepTheirForm(t *testing.T) {
+func TestEntryConversionRoundTrip(t *testing.T) {
 	for name, e := range map[string]*pb.Entry{
 		"empty":          entry(2, 3, nil),
 		"batch":          entry(2, 3, storedBatch(5, 3, "payload")),
@@ -130,14 +130,14 @@ func TestStorageBoundsAndTerms(t *testing.T) {
 	}
 	snapshot, err := l.Snapshot()
 	must(t, err)
-	base, err := DecodeSnapshot("snapshot", snapshot.GetData())
-	if err != nil || snapshot.GetMetadata().GetIndex() != 1 || base.Index != 1 || string(base.Body) != "body" {
+	snap, err := DecodeSnapshot("snapshot", snapshot.GetData())
+	if err != nil || snapshot.GetMetadata().GetIndex() != 1 || snap.Index != 1 || string(snap.Body) != "body" {
 		t.Errorf("snapshot %v, %v", snapshot, err)
 	}
 }
 
 // Inside Ready a batch is its header, everything else is whole, and no file is read.
-func TestStubsInsideReady(t *testing.T) {
+func TestEntriesInsideReadyReadNoFile(t *testing.T) {
 	mem := newStateFS(t)
 	var reads atomic.Int64
 	fs := errfs.Wrap(mem, errfs.On(errfs.OpRead, hook(func(errfs.Op) { reads.Add(1) })))
@@ -168,7 +168,7 @@ func TestStubsInsideReady(t *testing.T) {
 		if err != nil || len(got) != 1 || got[0].GetIndex() != 5 {
 			t.Fatalf("stubs %v, %v", got, err)
 		}
-		bug(t, "an applied entry inside Ready", func() { l.BeginReady(); defer l.EndReady(); _, _ = l.Entries(4, 6, 100) })
+		wantPanic(t, "an applied entry inside Ready", func() { l.BeginReady(); defer l.EndReady(); _, _ = l.Entries(4, 6, 100) })
 	}
 	check(l)
 	must(t, l.Close())
@@ -191,7 +191,7 @@ func flushOne(t testing.TB, state *StateFile, l *Log, m *pb.Message) {
 	<-done
 }
 
-func TestHardStateComesBack(t *testing.T) {
+func TestHardStateSurvivesReopen(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	l := newLog(t, fs, state, 1)
@@ -210,7 +210,7 @@ func TestHardStateComesBack(t *testing.T) {
 	}
 }
 
-func TestLostVoteIsDamage(t *testing.T) {
+func TestLostVoteIsCorruption(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	l := newLog(t, fs, state, 1)
@@ -223,7 +223,7 @@ func TestLostVoteIsDamage(t *testing.T) {
 	}
 }
 
-func TestCommittedBeyondTheEndIsDamage(t *testing.T) {
+func TestCommitBeyondLogEndIsCorruption(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	l := newLog(t, fs, state, 1)
@@ -236,7 +236,7 @@ func TestCommittedBeyondTheEndIsDamage(t *testing.T) {
 	}
 }
 
-func TestUnbornDirectoryIsMadeAnew(t *testing.T) {
+func TestCreateGroupReplacesUnusedDirectory(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	cfg := logConfig(fs, state, 1)
@@ -292,7 +292,7 @@ func orderedFS(mem *memfs.FS, o *order) vfs.FS {
 	}))
 }
 
-func TestOrderOfOneFlush(t *testing.T) {
+func TestFlushSyncsVoteThenEntriesThenResponds(t *testing.T) {
 	var o order
 	fs := orderedFS(newStateFS(t), &o)
 	state := createState(t, fs)
@@ -313,7 +313,7 @@ func TestOrderOfOneFlush(t *testing.T) {
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "answer"}) {
 		t.Errorf("an entry of the same term: %v", got)
 	}
-	w.unmarked = markBytes
+	w.bytesSinceCheckpoint = checkpointBytes
 	w.Submit(storageAppend(2, uint64(logReplica), 4, entry(4, 2, storedBatch(1, 2, "x"))))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "write state", "answer"}) {
@@ -332,7 +332,7 @@ func TestOrderOfOneFlush(t *testing.T) {
 }
 
 // Many groups over few flushers: each group's answers come in its own order, and all of them.
-func TestGroupsKeepTheirOrder(t *testing.T) {
+func TestResponsesKeepOrderWithinGroup(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
 	f := NewFlushers(3, state, fatalIn(t))

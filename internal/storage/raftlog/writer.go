@@ -32,7 +32,7 @@ const (
 	writerQueued             // in Flushers.waiting, or being flushed
 	writerParked             // in Flushers.parked: its flush has met a full disk
 	// writerBroken: its flush has failed. No flusher takes it up again: what follows must not be written behind a hole.
-	writerBroken
+	writerFailed
 )
 
 // Writer carries out one group's storage messages.
@@ -42,22 +42,22 @@ type Writer struct {
 	sink     Sink
 
 	// Under the lock of flushers.
-	state   writerState
-	pending []*pb.Message // what the next flush will carry out, in order (queued); nil stands for Roll
-	closing bool          // a full disk is a failure
-	settled sync.Cond     // state has changed
+	state        writerState
+	pending      []*pb.Message // what the next flush will carry out, in order (queued); nil stands for Roll
+	closing      bool          // a full disk is a failure
+	stateChanged sync.Cond     // state has changed
 
 	// Of the one flusher that carries out this group's messages.
-	flushing   []*pb.Message // what this flush carries out; empty: there is none
-	gathered   bool          // the fields down to responses hold what is in flushing
-	entries    []seglog.Entry
-	appended   int      // how many of entries are in the log
-	changes    []change // in order; those done are gone
-	size       int64    // of entries, in bytes
-	responses  []*pb.Message
-	term, vote uint64       // as recorded
-	segment    seglog.Index // the newest one that sink knows
-	unmarked   int64        // bytes that the durable mark does not cover
+	flushing             []*pb.Message // what this flush carries out; empty: there is none
+	gathered             bool          // the fields down to responses hold what is in flushing
+	entries              []seglog.Entry
+	appended             int      // how many of entries are in the log
+	changes              []change // in order; those done are gone
+	size                 int64    // of entries, in bytes
+	responses            []*pb.Message
+	term, vote           uint64       // as recorded
+	segment              seglog.Index // the newest one that sink knows
+	bytesSinceCheckpoint int64        // bytes that the durable mark does not cover
 }
 
 // NewWriter returns the writer of a group.
@@ -67,14 +67,14 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 		term: log.hard.GetTerm(), vote: log.hard.GetVote(),
 		segment: log.segments.End().Segment,
 	}
-	w.settled.L = &f.mu
+	w.stateChanged.L = &f.mu
 	return w
 }
 
 // become changes the state. The caller holds the lock.
-func (w *Writer) become(state writerState) {
+func (w *Writer) setState(state writerState) {
 	w.state = state
-	w.settled.Broadcast()
+	w.stateChanged.Broadcast()
 }
 
 // BeginClose says that the writer is going to be closed: from now on it does not wait for room on the disk any more. One
@@ -100,7 +100,7 @@ func (w *Writer) Close() {
 			w.flushers.mu.Lock()
 			continue
 		}
-		w.settled.Wait()
+		w.stateChanged.Wait()
 	}
 }
 
@@ -112,7 +112,7 @@ func (w *Writer) Close() {
 func (w *Writer) Submit(m *pb.Message) {
 	invariant.Check(m.GetType() == pb.MsgStorageAppend, "not a storage message")
 	if s := m.GetSnapshot(); s != nil {
-		w.log.restoring(seglog.Index(s.GetMetadata().GetIndex()), m.GetEntries())
+		w.log.beginRestore(seglog.Index(s.GetMetadata().GetIndex()), m.GetEntries())
 	}
 	w.queue(m)
 }
@@ -124,7 +124,7 @@ func (w *Writer) queue(m *pb.Message) {
 	w.flushers.mu.Lock()
 	defer w.flushers.mu.Unlock()
 	invariant.Check(!w.flushers.closed, "storage message after close")
-	w.pending = queued(w.pending, m)
+	w.pending = coalesce(w.pending, m)
 	if w.state == writerIdle {
 		w.flushers.enqueue(w)
 	}
@@ -145,7 +145,7 @@ func (w *Writer) flush() error {
 		if err := w.log.segments.Sync(); err != nil {
 			return err
 		}
-		if err := w.mark(); err != nil {
+		if err := w.advanceRecoveryPoint(); err != nil {
 			return err
 		}
 	}
@@ -186,29 +186,29 @@ func (w *Writer) rolled() []seglog.Index {
 	if newest == w.segment {
 		return nil
 	}
-	var begun []seglog.Index
+	var started []seglog.Index
 	for _, s := range w.log.segments.Segments() {
 		if s.First > w.segment {
-			begun = append(begun, s.First)
+			started = append(started, s.First)
 		}
 	}
 	w.segment = newest
-	return begun
+	return started
 }
 
 // mark sees to it that the durable mark follows the flushed end of the log. On a full disk an older mark has to do.
-func (w *Writer) mark() error {
+func (w *Writer) advanceRecoveryPoint() error {
 	end := w.log.segments.End()
-	if w.unmarked += w.size; w.unmarked >= markBytes {
+	if w.bytesSinceCheckpoint += w.size; w.bytesSinceCheckpoint >= checkpointBytes {
 		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
 		if err == nil {
-			w.unmarked = 0
+			w.bytesSinceCheckpoint = 0
 			return nil
 		}
 		if !errors.Is(err, ErrDiskFull) {
 			return err
 		}
 	}
-	w.flushers.markers.later(w.log.group, end)
+	w.flushers.checkpointer.schedule(w.log.group, end)
 	return nil
 }

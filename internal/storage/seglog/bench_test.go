@@ -10,10 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// TestAppendAllocations: nothing is allocated per entry. What is left is the kernel's vector of a large write, and the
-// growing index.
-func TestAppendAllocations(t *testing.T) {
-	m := newMaker(1)
+// The remaining allocations are the iovec of a large write and the growing index.
+func TestAppendDoesNotAllocatePerEntry(t *testing.T) {
+	m := newEntryGen(1)
 	cfg := testConfig(vfs.OS())
 	cfg.Dir = t.TempDir()
 	cfg.SegmentBytes, cfg.SegmentEntries = 0, 0
@@ -21,7 +20,7 @@ func TestAppendAllocations(t *testing.T) {
 	const runs, perCall = 10, 1000
 	calls := make([][]Entry, runs+1)
 	for i := range calls {
-		calls[i] = m.several(perCall, 200)
+		calls[i] = m.randomEntries(perCall, 200)
 	}
 	next := 0
 	allocs := testing.AllocsPerRun(runs, func() {
@@ -29,13 +28,13 @@ func TestAppendAllocations(t *testing.T) {
 		next++
 	})
 	if allocs > 25 {
-		t.Errorf("%v allocations for %d entries", allocs, perCall)
+		t.Errorf("%v allocations for %d entries, want at most 25", allocs, perCall)
 	}
 	must(t, l.Close())
 }
 
-// BenchmarkAppendSync appends batches and makes them durable, and does the same, with the same number of bytes, by a
-// bare pwrite and fdatasync, in turns: "ratio" is bare time by ours, 1 is perfect.
+// BenchmarkAppendSync alternates Append and Sync with a bare pwrite and fdatasync of the same size.
+// "ratio" is the bare time divided by the log's time; 1 means no overhead.
 func BenchmarkAppendSync(b *testing.B) {
 	for _, size := range []int{4 << 10, 64 << 10, 1 << 20} {
 		for _, batches := range []int{1, 16} {
@@ -45,7 +44,7 @@ func BenchmarkAppendSync(b *testing.B) {
 }
 
 func benchmarkAppendSync(b *testing.B, size, batches int) {
-	m := newMaker(1)
+	m := newEntryGen(1)
 	cfg := Config{FS: vfs.OS(), Dir: b.TempDir(), Identity: testIdentity}
 	l := create(b, cfg)
 	raw, err := cfg.FS.Create(filepath.Join(b.TempDir(), "raw"))
@@ -69,7 +68,7 @@ func benchmarkAppendSync(b *testing.B, size, batches int) {
 		_, err := raw.WriteAt(payload, position)
 		must(b, err)
 		must(b, raw.SyncData())
-		if position += int64(size); position >= 1<<30 { // as a segment
+		if position += int64(size); position >= 1<<30 { // like a segment roll
 			must(b, raw.Truncate(0))
 			position = 0
 		}
@@ -91,7 +90,7 @@ func benchmarkAppendSync(b *testing.B, size, batches int) {
 		}
 	}
 	b.StopTimer()
-	b.ReportMetric(0, "ns/op") // of both together
+	b.ReportMetric(0, "ns/op") // would cover both
 	b.ReportMetric(float64(ours.Nanoseconds())/float64(b.N), "log-ns/op")
 	b.ReportMetric(float64(bare.Nanoseconds())/float64(b.N), "bare-ns/op")
 	b.ReportMetric(float64(bare)/float64(ours), "ratio")
@@ -99,13 +98,13 @@ func benchmarkAppendSync(b *testing.B, size, batches int) {
 	must(b, raw.Close())
 }
 
-// BenchmarkRead locates and reads 64 KiB of batches of 4 KiB, at the end of the log, from memory's index, and in a
-// sealed segment, from the file's.
+// BenchmarkRead locates and reads 64 KiB of 4 KiB batches, in the active segment (index in memory)
+// and in a sealed one (index on disk).
 func BenchmarkRead(b *testing.B) {
-	m := newMaker(1)
+	m := newEntryGen(1)
 	cfg := Config{FS: vfs.OS(), Dir: b.TempDir(), Identity: testIdentity, SegmentBytes: 64 << 20}
 	l := create(b, cfg)
-	for range 28000 { // the active segment has about 11,000 of them
+	for range 28000 { // about 11,000 end up in the active segment
 		must(b, l.Append([]Entry{m.batch(10, 4<<10-batch.HeaderSize)}))
 	}
 	for _, where := range []struct {
@@ -134,11 +133,11 @@ func BenchmarkRead(b *testing.B) {
 	must(b, l.Close())
 }
 
-// BenchmarkCheckRange checks 64 KiB that are in memory, which is what Read does beyond copying them from the file.
+// BenchmarkCheckRange verifies 64 KiB in memory, which is all that Read does besides copying.
 func BenchmarkCheckRange(b *testing.B) {
 	for _, size := range []int{1 << 10, 4 << 10, 64 << 10} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
-			m := newMaker(1)
+			m := newEntryGen(1)
 			var bytes []byte
 			for len(bytes) < 64<<10 {
 				bytes = append(bytes, m.batch(10, size-batch.HeaderSize).Data...)
@@ -154,9 +153,10 @@ func BenchmarkCheckRange(b *testing.B) {
 	}
 }
 
-// BenchmarkOpenFrom opens a log of ten segments of 64 MiB with the last one read, which has 1 MiB, and whole.
+// BenchmarkOpenFrom opens a log of nine 64 MiB segments and one of 1 MiB, scanning only the last or
+// all of them.
 func BenchmarkOpenFrom(b *testing.B) {
-	m := newMaker(1)
+	m := newEntryGen(1)
 	cfg := Config{FS: vfs.OS(), Dir: b.TempDir(), Identity: testIdentity}
 	l := create(b, cfg)
 	const size = 64 << 10
@@ -169,13 +169,13 @@ func BenchmarkOpenFrom(b *testing.B) {
 		}
 	}
 	must(b, l.Sync())
-	floor := l.End()
+	point := l.End()
 	must(b, l.Close())
-	for _, from := range []Index{floor.Segment, 0} {
+	for _, from := range []Index{point.Segment, 0} {
 		b.Run(fmt.Sprintf("%t", from > 0), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				l, _, err := Open(cfg, OpenOptions{RecoveryPoint: floor, From: from})
+				l, _, err := Open(cfg, OpenOptions{RecoveryPoint: point, From: from})
 				must(b, err)
 				must(b, l.Close())
 			}
@@ -183,9 +183,9 @@ func BenchmarkOpenFrom(b *testing.B) {
 	}
 }
 
-// BenchmarkOpen reads a log of 256 MiB back, checksums included.
+// BenchmarkOpen scans a log of 256 MiB, including checksums.
 func BenchmarkOpen(b *testing.B) {
-	m := newMaker(1)
+	m := newEntryGen(1)
 	cfg := Config{FS: vfs.OS(), Dir: b.TempDir(), Identity: testIdentity}
 	l := create(b, cfg)
 	const total, size = 256 << 20, 64 << 10
@@ -193,12 +193,12 @@ func BenchmarkOpen(b *testing.B) {
 		must(b, l.Append([]Entry{m.batch(10, size-batch.HeaderSize)}))
 	}
 	must(b, l.Sync())
-	floor := l.End()
+	point := l.End()
 	must(b, l.Close())
 	b.SetBytes(total)
 	b.ReportAllocs()
 	for b.Loop() {
-		l, _, err := Open(cfg, OpenOptions{RecoveryPoint: floor})
+		l, _, err := Open(cfg, OpenOptions{RecoveryPoint: point})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -8,23 +8,24 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Timestamps may go up and down, within a batch and from one to the next. An index record has the largest one of the segment up to
-// and with its entry, so what is asked here is answered by a binary search and the header of one batch. Only where from lies behind
-// the beginning of its segment, and something before it is as new as what is looked for, the index says nothing of the batches
-// from there on, until one is newer still: then their headers are read, in order.
+// Timestamps can go up and down within and between batches. Each index record holds the running
+// maximum of its segment, so a time lookup needs a binary search and one batch header. The
+// exception is a search that starts inside a segment after a timestamp at least as large as the
+// target. The index then says nothing about the following batches until a larger timestamp appears,
+// so their headers are read in order.
 
-// FindTime returns the offset of the first batch that has a timestamp of at least so many milliseconds since 1970, by its header,
-// from the one that holds from on and with an offset below limit; limit when there is none. ErrOutOfRange: from is below
-// FirstOffset.
+// FindTime returns the offset of the first batch whose header has a maximum timestamp of at least
+// timestamp (Unix milliseconds), or limit if there is none. It searches from the batch that holds
+// from up to offset limit, exclusive. It returns ErrOutOfRange if from is below FirstOffset.
 func (l *Log) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
 	var found batch.Offset
-	err := l.attempt(func() error {
+	err := l.retryRead(func() error {
 		found = limit
 		return l.search(from, limit, func(v view, k, n, end int) (done bool, err error) {
 			if v.tailOf(k).maxTimestamp < timestamp {
 				return false, nil
 			}
-			first, err := v.firstSince(k, timestamp)
+			first, err := v.firstAtOrAfterTime(k, timestamp)
 			if err != nil || first >= end {
 				return false, err
 			}
@@ -38,23 +39,24 @@ func (l *Log) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset,
 		})
 	})
 	if err != nil {
-		return 0, fmt.Errorf("find time %d from offset %d on in log %s: %w", timestamp, from, l.cfg.Dir, err)
+		return 0, fmt.Errorf("find timestamp %d from offset %d in log %s: %w", timestamp, from, l.cfg.Dir, err)
 	}
 	return found, nil
 }
 
-// NewestTime returns the largest timestamp of the batches from the one that holds from on and with an offset below limit, by their
-// headers, in milliseconds since 1970; -1 when there is none. ErrOutOfRange: from is below FirstOffset.
+// NewestTime returns the largest header timestamp (Unix milliseconds) from the batch that holds
+// from up to offset limit, exclusive, or -1 if there is none. It returns ErrOutOfRange if from is
+// below FirstOffset.
 func (l *Log) NewestTime(from, limit batch.Offset) (int64, error) {
 	var newest int64
-	err := l.attempt(func() error {
+	err := l.retryRead(func() error {
 		newest = -1
 		return l.search(from, limit, func(v view, k, n, end int) (done bool, err error) {
-			last, err := v.newestUpTo(k, end-1)
+			last, err := v.maxTimestampThrough(k, end-1)
 			if err != nil || last <= newest {
 				return false, err
 			}
-			before, err := v.newestUpTo(k, n-1)
+			before, err := v.maxTimestampThrough(k, n-1)
 			if err == nil && before < last {
 				newest = last
 			} else if err == nil {
@@ -67,13 +69,13 @@ func (l *Log) NewestTime(from, limit batch.Offset) (int64, error) {
 		})
 	})
 	if err != nil {
-		return 0, fmt.Errorf("find the newest time from offset %d on in log %s: %w", from, l.cfg.Dir, err)
+		return 0, fmt.Errorf("find max timestamp from offset %d in log %s: %w", from, l.cfg.Dir, err)
 	}
 	return newest, nil
 }
 
-// search calls in for each segment that has entries from the one that holds from on and below limit, until it is done: they are
-// those from number n on and below end.
+// search calls in for each segment k that has entries in the offset range [from, limit), with their
+// record numbers [n, end), until in reports done.
 func (l *Log) search(from, limit batch.Offset, in func(v view, k, n, end int) (done bool, err error)) error {
 	v := l.view()
 	limit = min(limit, v.tail.offset)
@@ -84,7 +86,7 @@ func (l *Log) search(from, limit batch.Offset, in func(v view, k, n, end int) (d
 		return nil
 	}
 	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > from }) - 1
-	n, err := v.holds(k, from)
+	n, err := v.recordHolding(k, from)
 	for done := false; err == nil && !done && k < len(v.segments) && v.segments[k].firstOffset < limit; k, n = k+1, 0 {
 		end := v.tailOf(k).entries
 		if v.tailOf(k).offset > limit {
@@ -94,11 +96,12 @@ func (l *Log) search(from, limit batch.Offset, in func(v view, k, n, end int) (d
 			done, err = in(v, k, n, end)
 		}
 	}
-	return l.late(err, v.segments[0], v.segments[len(v.segments)-1])
+	return l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
 }
 
-// holds returns the number of the record in segment number k whose batch holds from, which is proved of a sealed segment.
-func (v view) holds(k int, from batch.Offset) (int, error) {
+// recordHolding returns the number of the record in segment k whose batch holds offset from. For a
+// sealed segment it verifies this against the batch header.
+func (v view) recordHolding(k int, from batch.Offset) (int, error) {
 	n, err := v.search(k, from)
 	if err != nil || k == len(v.segments)-1 {
 		return n, err
@@ -110,24 +113,25 @@ func (v view) holds(k int, from batch.Offset) (int, error) {
 	})
 	if err == nil && !right {
 		s := v.segments[k]
-		err = s.damage(headerSize, fmt.Sprintf("the index has offset %d in entry %d, and it is not there", from, s.first+Index(n)))
+		err = s.corruptionAt(headerSize, fmt.Sprintf("index maps offset %d to entry %d, which does not hold it", from, s.first+Index(n)))
 	}
 	return n, err
 }
 
-// firstSince returns the number of the first record of segment number k up to which there is a timestamp as large. That it is,
-// and that the one before it is not, is proved.
-func (v view) firstSince(k int, timestamp int64) (int, error) {
+// firstAtOrAfterTime returns the number of the first record in segment k whose running maximum
+// reaches timestamp. It verifies that record and the one before it.
+func (v view) firstAtOrAfterTime(k int, timestamp int64) (int, error) {
 	first, err := v.firstRecord(k, func(r record) bool { return r.maxTimestamp >= timestamp })
 	for n := first - 1; err == nil && n <= first && n < v.tailOf(k).entries; n++ {
-		_, err = v.newestUpTo(k, n)
+		_, err = v.maxTimestampThrough(k, n)
 	}
 	return first, err
 }
 
-// newestUpTo returns the largest timestamp of segment number k up to and with record n; -1 before the first. Of a sealed segment
-// the record comes from a file without a checksum, so it must agree with the one before it and with the batch.
-func (v view) newestUpTo(k, n int) (int64, error) {
+// maxTimestampThrough returns the largest timestamp in segment k up to and including record n, or
+// -1 if n is negative. Index files have no checksum, so a sealed segment's record is verified
+// against the previous record and the batch.
+func (v view) maxTimestampThrough(k, n int) (int64, error) {
 	if n < 0 {
 		return -1, nil
 	}
@@ -148,13 +152,13 @@ func (v view) newestUpTo(k, n int) (int64, error) {
 		})
 	}
 	if err == nil && newest != r.maxTimestamp {
-		err = s.damage(int64(r.position), fmt.Sprintf("the index has %d as the largest timestamp up to here, and it is %d", r.maxTimestamp, newest))
+		err = s.corruptionAt(int64(r.position), fmt.Sprintf("index has max timestamp %d, expected %d", r.maxTimestamp, newest))
 	}
 	return newest, err
 }
 
-// eachHeader calls yield with the header of each batch of segment number k from record n on and below end, until it returns false.
-// Each entry, frames too, is compared with its record.
+// eachHeader calls yield with the header of each batch among records [n, end) of segment k until it
+// returns false. Every entry, including frames, is verified against its record.
 func (v view) eachHeader(k, n, end int, yield func(batch.Header) bool) error {
 	var bad error
 	err := v.each(k, n, func(r record) bool {

@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// byTime is the slow way: every header, one after the other.
-func byTime(entries []Entry, from, limit batch.Offset, timestamp int64) (found batch.Offset, newest int64) {
+// findTimeLinear is the reference for FindTime and NewestTime: it checks every header.
+func findTimeLinear(entries []Entry, from, limit batch.Offset, timestamp int64) (found batch.Offset, newest int64) {
 	found, newest = limit, -1
 	for _, e := range entries {
 		if e.Kind != KindBatch {
@@ -27,16 +27,16 @@ func byTime(entries []Entry, from, limit batch.Offset, timestamp int64) (found b
 	return found, newest
 }
 
-// Whatever the order of the timestamps, and wherever the search begins and ends, it finds what the slow way finds.
-func TestFindTimeAgainstSlowWay(t *testing.T) {
+// The results match for any timestamp order and any search range.
+func TestFindTimeMatchesLinearSearch(t *testing.T) {
 	for seed := range uint64(60) {
-		m := newMaker(seed)
+		m := newEntryGen(seed)
 		l := create(t, testConfig(newDisk(t)))
-		entries := m.several(int(10+seed*3), 300)
+		entries := m.randomEntries(int(10+seed*3), 300)
 		rising := int64(0)
 		for i := range entries {
 			if h, ok := batch.ParseHeader(entries[i].Data); entries[i].Kind == KindBatch && ok && seed%3 > 0 {
-				rising += m.rng.Int64N(10) - int64(seed%3) // mostly in order, or nearly
+				rising += m.rng.Int64N(10) - int64(seed%3) // mostly ascending
 				batch.SetMaxTimestamp(entries[i].Data[:h.Size], rising)
 			}
 		}
@@ -44,7 +44,7 @@ func TestFindTimeAgainstSlowWay(t *testing.T) {
 		if seed%4 == 0 {
 			must(t, l.DropBefore(l.Segments()[len(l.Segments())/2].First))
 		}
-		var ends []batch.Offset // of batches
+		var ends []batch.Offset // end offsets of the batches
 		for _, e := range entries {
 			if h, _ := batch.ParseHeader(e.Data); e.Kind == KindBatch && h.BaseOffset >= l.FirstOffset() {
 				ends = append(ends, h.NextOffset())
@@ -67,12 +67,12 @@ func checkByTime(t *testing.T, l *Log, entries []Entry, limit batch.Offset, rng 
 	t.Helper()
 	from := l.FirstOffset() + batch.Offset(rng.Int64N(int64(limit-l.FirstOffset()+1)))
 	timestamp := rng.Int64N(1000)
-	want, newestWanted := byTime(entries, from, limit, timestamp)
+	want, wantNewest := findTimeLinear(entries, from, limit, timestamp)
 	found, err := l.FindTime(from, limit, timestamp)
 	if err != nil || found != want {
-		t.Fatalf("time %d from %d below %d: offset %d, %v, want %d", timestamp, from, limit, found, err, want)
+		t.Fatalf("FindTime(timestamp %d, from %d, limit %d) = %d, %v, want %d", timestamp, from, limit, found, err, want)
 	}
-	if newest, err := l.NewestTime(from, limit); err != nil || newest != newestWanted {
-		t.Fatalf("the newest from %d below %d: %d, %v, want %d", from, limit, newest, err, newestWanted)
+	if newest, err := l.NewestTime(from, limit); err != nil || newest != wantNewest {
+		t.Fatalf("NewestTime(%d, %d) = %d, %v, want %d", from, limit, newest, err, wantNewest)
 	}
 }

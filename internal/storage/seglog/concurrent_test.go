@@ -11,12 +11,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// TestConcurrentReaders reads by all ways while entries are appended, synced and segments rolled. Whatever a reader is
-// shown is whole, and remains what it was.
-func TestConcurrentReaders(t *testing.T) {
-	m := newMaker(12)
-	entries := m.several(1500, 120)
-	offsets := offsetsBehind(entries)
+// All read methods run during appends, syncs and rolls, and see only complete, unchanging entries.
+func TestReadsDuringAppendsSeeCompleteEntries(t *testing.T) {
+	m := newEntryGen(12)
+	entries := m.randomEntries(1500, 120)
+	offsets := nextOffsets(entries)
 	cfg := testConfig(vfs.OS())
 	cfg.Dir = t.TempDir()
 	l := create(t, cfg)
@@ -26,7 +25,7 @@ func TestConcurrentReaders(t *testing.T) {
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(uint64(reader), 5))
 			for last := false; !last; {
-				last = done.Load() // read once more when all is there
+				last = done.Load() // read once more after the last append
 				readSome(t, l, entries, offsets, rng)
 			}
 		})
@@ -45,10 +44,10 @@ func TestConcurrentReaders(t *testing.T) {
 	must(t, l.Close())
 }
 
-// offsetsBehind returns the offset behind each entry of a log from its beginning.
-func offsetsBehind(entries []Entry) []batch.Offset {
+// nextOffsets returns the offset after each entry of a whole log.
+func nextOffsets(entries []Entry) []batch.Offset {
 	offsets := make([]batch.Offset, len(entries))
-	at := place{index: 2, term: 1}
+	at := logPosition{index: 2, term: 1}
 	for k, e := range entries {
 		at = follow(at, e)
 		offsets[k] = at.offset
@@ -56,13 +55,14 @@ func offsetsBehind(entries []Entry) []batch.Offset {
 	return offsets
 }
 
-// readSome reads an entry and some batches. It says whether they had been dropped when it came.
+// readSome reads an entry and some batches, and reports whether they had already been dropped.
 func readSome(t *testing.T, l *Log, entries []Entry, offsets []batch.Offset, rng *rand.Rand) (late bool) {
-	first, next, last := l.FirstIndex(), l.NextOffset(), l.LastIndex() // in this order: what next tells is at or before last
+	// in this order, so that next is not beyond last
+	first, next, last := l.FirstIndex(), l.NextOffset(), l.LastIndex()
 	if last < first {
 		return false
 	}
-	gone := func(err error) bool {
+	removed := func(err error) bool {
 		isGone := errors.Is(err, ErrOutOfRange) && l.FirstIndex() > first
 		late = late || isGone
 		return isGone
@@ -72,11 +72,11 @@ func readSome(t *testing.T, l *Log, entries []Entry, offsets []batch.Offset, rng
 		i = last - min(Index(rng.IntN(5)), last-first)
 	}
 	got, err := l.Entry(i)
-	if !gone(err) && (err != nil || !equal(got, entries[i-2])) {
-		t.Errorf("entry %d: %v", i, err)
+	if !removed(err) && (err != nil || !equal(got, entries[i-2])) {
+		t.Errorf("Entry(%d) differs or failed: %v", i, err)
 	}
-	if term, err := l.Term(i); !gone(err) && (err != nil || term != entries[i-2].Term) {
-		t.Errorf("term of entry %d: %d, %v", i, term, err)
+	if term, err := l.Term(i); !removed(err) && (err != nil || term != entries[i-2].Term) {
+		t.Errorf("Term(%d) = %d, %v, want the appended term", i, term, err)
 	}
 	from := batch.Offset(0)
 	if first > 2 {
@@ -90,11 +90,11 @@ func readSome(t *testing.T, l *Log, entries []Entry, offsets []batch.Offset, rng
 	if err == nil {
 		var b []byte
 		if b, err = l.Read(nil, ranges); err == nil && !holds(b, entries, int64(from)) {
-			t.Errorf("read offset %d of %d: %d bytes of something else", from, next, len(b))
+			t.Errorf("read from offset %d to %d returned %d wrong bytes", from, next, len(b))
 		}
 	}
-	if err != nil && !gone(err) {
-		t.Errorf("read offset %d of %d: %v", from, next, err)
+	if err != nil && !removed(err) {
+		t.Errorf("read from offset %d to %d: %v", from, next, err)
 	}
 	return late
 }

@@ -11,32 +11,32 @@ import (
 
 // TestDamage changes each byte of each file of a log that is closed, and opens it whole and in part: Open finds it, or
 // all that is read is what was stored, or is refused. What a durable mark covers is never missing.
-func TestDamage(t *testing.T) {
-	s := newStored(t)
-	total, found, refused := 0, 0, 0
+func TestCorruptByteIsNeverServed(t *testing.T) {
+	s := newStoredLog(t)
+	total, found, readFailures := 0, 0, 0
 	for name := range files(t, s.disk, testDir) {
 		content := s.file(t, name)
-		for at := 0; at < len(content); at += step() {
+		for at := 0; at < len(content); at += byteStride() {
 			changed := bytes.Clone(content)
 			changed[at] ^= []byte{1, 0x80, 0x55}[at%3]
-			damaged := s.with(t, name, changed)
+			corrupted := s.with(t, name, changed)
 			for _, opt := range []OpenOptions{
-				{RecoveryPoint: s.floor, SameBoot: true}, {RecoveryPoint: s.floor, From: 18}, {SameBoot: true}, {From: 10}, {From: 18, SameBoot: true},
+				{RecoveryPoint: s.point, SameBoot: true}, {RecoveryPoint: s.point, From: 18}, {SameBoot: true}, {From: 10}, {From: 18, SameBoot: true},
 			} {
 				where := fmt.Sprintf("byte %d of %s, %+v", at, name, opt)
-				once := damaged.clone()
+				once := corrupted.clone()
 				l, _, err := Open(once.cfg, opt)
 				total++
 				if err != nil {
 					found++
-					isDamage(t, err, testDir)
+					checkCorruption(t, err, testDir)
 					continue
 				}
 				if l.LastIndex() != 24 && opt.RecoveryPoint != (RecoveryPoint{}) || l.LastIndex() < 17 {
 					t.Fatalf("%s: the log ends with entry %d", where, l.LastIndex())
 				}
-				if s.readsRight(t, l, where) {
-					refused++
+				if s.checkReads(t, l, where) {
+					readFailures++
 					if opt.From == 0 {
 						t.Fatalf("%s: all was read by Open, and a read fails", where)
 					}
@@ -45,18 +45,18 @@ func TestDamage(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d opened: %d times Open found the damage, %d times a read", total, found, refused)
-	if found == 0 || refused == 0 {
+	t.Logf("%d opened: %d times Open found the damage, %d times a read", total, found, readFailures)
+	if found == 0 || readFailures == 0 {
 		t.Error("that tests nothing")
 	}
 }
 
 // readsRight reads all of the log by all ways: each read returns what was stored, or *DamageError. It says whether one
 // did.
-func (s *stored) readsRight(t *testing.T, l *Log, where string) (noticed bool) {
+func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool) {
 	t.Helper()
 	saw := func(err error) bool {
-		isDamage(t, err, testDir)
+		checkCorruption(t, err, testDir)
 		noticed = noticed || err != nil
 		return err == nil
 	}
@@ -86,19 +86,19 @@ func (s *stored) readsRight(t *testing.T, l *Log, where string) (noticed bool) {
 
 // TestReadsCheck: what changes below a log that is open is noticed by each read that meets it, or made right when it is
 // in the index.
-func TestReadsCheck(t *testing.T) {
-	s := newStored(t)
+func TestReadsDetectCorruptionAfterOpen(t *testing.T) {
+	s := newStoredLog(t)
 	for _, name := range []string{storedNames[0] + logSuffix, storedNames[0] + indexSuffix, s.last + logSuffix} {
 		content := s.file(t, name)
-		for at := 0; at < len(content); at += step() {
+		for at := 0; at < len(content); at += byteStride() {
 			where := fmt.Sprintf("byte %d of %s", at, name)
 			once := s.clone()
-			l, _ := open(t, once.cfg, OpenOptions{RecoveryPoint: s.floor})
+			l, _ := open(t, once.cfg, OpenOptions{RecoveryPoint: s.point})
 			file, err := once.disk.Open(filepath.Join(testDir, name))
 			must(t, err)
 			_, err = file.WriteAt([]byte{content[at] ^ 0x55}, int64(at))
 			must(t, err)
-			noticed, isIndex := s.readsRight(t, l, where), strings.HasSuffix(name, indexSuffix)
+			noticed, isIndex := s.checkReads(t, l, where), strings.HasSuffix(name, indexSuffix)
 			switch {
 			case isIndex && noticed:
 				t.Fatalf("%s: the log is whole, and a read fails", where)
@@ -114,7 +114,7 @@ func TestReadsCheck(t *testing.T) {
 // holds says whether b is batches from the one of an offset on, as they are among the entries.
 func holds(b []byte, entries []Entry, offset int64) bool {
 	for _, e := range entries {
-		if e.Kind != KindBatch || int64(follow(place{}, e).offset) <= offset {
+		if e.Kind != KindBatch || int64(follow(logPosition{}, e).offset) <= offset {
 			continue
 		}
 		if len(b) == 0 {
@@ -128,10 +128,10 @@ func holds(b []byte, entries []Entry, offset int64) bool {
 	return len(b) == 0
 }
 
-func isDamage(t *testing.T, err error, dir string) {
+func checkCorruption(t *testing.T, err error, dir string) {
 	t.Helper()
-	damage, ok := errors.AsType[*CorruptionError](err)
-	if err != nil && (!ok || filepath.Dir(damage.File) != dir) {
+	corruption, ok := errors.AsType[*CorruptionError](err)
+	if err != nil && (!ok || filepath.Dir(corruption.File) != dir) {
 		t.Fatalf("got %v", err)
 	}
 }

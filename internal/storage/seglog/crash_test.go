@@ -10,22 +10,21 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var campaign = flag.Int("campaign", 1,
-	"multiplies the number of seeds of the random tests; above 1, tests that go over bytes leave out none")
+var seedFactor = flag.Int("campaign", 1,
+	"multiplier for the number of seeds in random tests; above 1, byte-by-byte tests skip no byte")
 
-// step is the distance of the bytes that such tests look at. It has no divisor in common with the size of any record.
-func step() int {
-	if *campaign > 1 {
+// byteStride returns the step of byte-by-byte tests. It is coprime with the record size.
+func byteStride() int {
+	if *seedFactor > 1 {
 		return 1
 	}
 	return 7
 }
 
-// TestScript uses a log at random, with kills and power losses between the operations, and compares it with the model.
-// What was synced is there, the log is a beginning of what was appended, and opening what was recovered once more
-// changes nothing.
-func TestScript(t *testing.T) {
-	for seed := range uint64(8 * *campaign) {
+// A log is used at random with process and machine crashes between operations. Synced entries
+// survive, the log is a prefix of what was appended, and a second recovery changes nothing.
+func TestRandomScriptMatchesModel(t *testing.T) {
+	for seed := range uint64(8 * *seedFactor) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := newScript(t, seed)
 			for range 80 {
@@ -37,12 +36,12 @@ func TestScript(t *testing.T) {
 }
 
 type script struct {
-	*user
+	*modelDriver
 	fs *memfs.FS
 }
 
-// smallConfig has segments of a random size that is small enough for a script to make many. One seed of four has so many
-// entries that an index has several pages, which a crash may leave or not.
+// smallConfig has random segment limits small enough that a script creates many segments. For one
+// seed in four an index spans several pages, which a crash keeps or loses independently.
 func smallConfig(fs *memfs.FS, seed uint64) Config {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	cfg := testConfig(fs)
@@ -57,7 +56,7 @@ func smallConfig(fs *memfs.FS, seed uint64) Config {
 
 func newScript(t testing.TB, seed uint64) *script {
 	disk := newDisk(t)
-	return &script{newUser(t, seed, smallConfig(disk, seed)), disk}
+	return &script{newModelDriver(t, seed, smallConfig(disk, seed)), disk}
 }
 
 func (s *script) step() {
@@ -81,55 +80,55 @@ func (s *script) step() {
 	}
 }
 
-// crash goes on with a disk as it was left, opens the log that is on it, and then once more.
+// crash switches to the disk that a crash left and recovers the log twice.
 func (s *script) crash(disk *memfs.FS, sameBoot bool) {
 	s.t.Helper()
 	s.fs, s.cfg.FS = disk, disk
 	synced := s.last()
-	must(s.t, s.user.open(OpenOptions{RecoveryPoint: s.mark, SameBoot: sameBoot, From: s.anyFrom()}))
+	must(s.t, s.modelDriver.open(OpenOptions{RecoveryPoint: s.point, SameBoot: sameBoot, From: s.randomFrom()}))
 	if sameBoot && s.last() != synced {
-		s.t.Fatalf("the log ends with entry %d after a kill, it was %d", s.last(), synced)
+		s.t.Fatalf("last index after a process crash = %d, want %d", s.last(), synced)
 	}
 	l := s.log
-	mark, before := l.End(), files(s.t, disk, testDir)
-	for _, opt := range []OpenOptions{{RecoveryPoint: mark}, {RecoveryPoint: mark, SameBoot: true}, {RecoveryPoint: s.mark, SameBoot: true}, {RecoveryPoint: s.mark}} {
+	point, before := l.End(), files(s.t, disk, testDir)
+	for _, opt := range []OpenOptions{{RecoveryPoint: point}, {RecoveryPoint: point, SameBoot: true}, {RecoveryPoint: s.point, SameBoot: true}, {RecoveryPoint: s.point}} {
 		again, report := open(s.t, s.cfg, opt)
-		if report.TruncatedBytes != 0 || report.QuarantineFile != "" || opt.RecoveryPoint == mark && report.RewrittenBytes != 0 {
-			s.t.Fatalf("the second recovery still has to do: %+v", report)
+		if report.TruncatedBytes != 0 || report.QuarantineFile != "" || opt.RecoveryPoint == point && report.RewrittenBytes != 0 {
+			s.t.Fatalf("second recovery report = %+v, want no repairs", report)
 		}
 		if !mapsEqual(before, files(s.t, disk, testDir)) {
-			s.t.Fatalf("the second recovery changes files")
+			s.t.Fatalf("second recovery changed files")
 		}
 		must(s.t, again.Close())
 	}
-	// What Open returns is durable.
-	lost, report := open(s.t, testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: mark})
-	if err := s.known.holdsIn(lost); err != nil || report.RewrittenBytes != 0 {
-		s.t.Fatalf("what was recovered was not on disk: %+v, %v", report, err)
+	// A recovered log is durable.
+	lost, report := open(s.t, testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: point})
+	if err := s.expected.check(lost); err != nil || report.RewrittenBytes != 0 {
+		s.t.Fatalf("recovered log was not durable: %+v, %v", report, err)
 	}
 	must(s.t, lost.Close())
 	s.finish()
 }
 
-// TestEveryCrash ends the process and the machine before each single operation on the disk of a script, also those of
-// Open, TruncateSuffix, DropBefore and Abandon.
-func TestEveryCrash(t *testing.T) {
+// The process and the machine crash before each disk operation of a script, including those of
+// Open, TruncateSuffix, DropBefore and DiscardCorrupt.
+func TestRecoversFromCrashBeforeEveryOperation(t *testing.T) {
 	total, kinds := 0, map[string]int{}
-	for seed := range uint64(2 * *campaign) {
+	for seed := range uint64(2 * *seedFactor) {
 		disk, rng := newDisk(t), rand.New(rand.NewPCG(seed, 7))
 		cfg := smallConfig(disk, seed)
-		w := &watch{disk: disk, rng: rng}
-		w.user = newUser(t, seed, cfg)
+		w := &crashRecorder{disk: disk, rng: rng}
+		w.modelDriver = newModelDriver(t, seed, cfg)
 		must(t, w.close())
-		w.cfg.FS = errfs.Wrap(disk, w) // from here on each operation leaves clones of the disk
-		must(t, w.user.open(OpenOptions{RecoveryPoint: w.mark}))
+		w.cfg.FS = errfs.Wrap(disk, w) // from here on each operation clones the disk
+		must(t, w.modelDriver.open(OpenOptions{RecoveryPoint: w.point}))
 		for step := range 16 {
 			op := w.next()
-			switch { // the first ones remove several segments at once
+			switch { // the first steps remove several segments at once
 			case seed == 0 && step < 9 && step%3 != 2:
 				op = w.append()
 			case seed == 0 && step < 9:
-				op = []operation{w.truncate(w.first + 2), w.drop(w.firsts[len(w.firsts)-1]), w.abandonEnd(w.first + 1)}[step/3]
+				op = []operation{w.truncate(w.first + 2), w.drop(w.firsts[len(w.firsts)-1]), w.discardEnd(w.first + 1)}[step/3]
 			}
 			w.during = op.name
 			if err := op.do(); err != nil {
@@ -143,12 +142,12 @@ func TestEveryCrash(t *testing.T) {
 		}
 		total += len(w.crashes)
 	}
-	t.Logf("%d crashes, before %v", total, kinds)
+	t.Logf("%d crashes, by operation: %v", total, kinds)
 }
 
-// crash is the disk and what is known at one moment.
+// crash is the disk and the expected state at one moment.
 type crash struct {
-	known
+	expected
 	disk     *memfs.FS
 	op       errfs.Op
 	during   string
@@ -156,23 +155,23 @@ type crash struct {
 	from     Index
 }
 
-// watch is an injector that injects nothing, but takes clones.
-type watch struct {
-	*user
+// crashRecorder is an injector that clones the disk before each operation and injects nothing.
+type crashRecorder struct {
+	*modelDriver
 	disk    *memfs.FS
 	rng     *rand.Rand
 	during  string
 	crashes []*crash
 }
 
-func (w *watch) String() string { return "watch" }
+func (w *crashRecorder) String() string { return "watch" }
 
-func (w *watch) Inject(op errfs.Op) error {
+func (w *crashRecorder) Inject(op errfs.Op) error {
 	if reads(op) {
-		return nil // nothing has changed since the operation before
+		return nil // nothing changed since the previous operation
 	}
 	add := func(disk *memfs.FS, sameBoot bool) {
-		c := &crash{known: w.known, disk: disk, op: op, during: w.during, sameBoot: sameBoot}
+		c := &crash{expected: w.expected, disk: disk, op: op, during: w.during, sameBoot: sameBoot}
 		if k := w.rng.IntN(len(w.firsts) + 1); k < len(w.firsts) {
 			c.from = w.firsts[k]
 		}
@@ -186,7 +185,7 @@ func (w *watch) Inject(op errfs.Op) error {
 	return nil
 }
 
-// reads tells operations that change nothing on the disk.
+// reads reports whether op leaves the disk unchanged.
 func reads(op errfs.Op) bool {
 	switch op.Kind {
 	case errfs.OpRead, errfs.OpOpen, errfs.OpSize, errfs.OpList, errfs.OpClose:
@@ -195,7 +194,7 @@ func reads(op errfs.Op) bool {
 	return false
 }
 
-// check recovers what a crash left, crashes again while that goes on, and recovers once more.
+// check recovers from the crash, crashes again during recovery, and recovers once more.
 func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 	t.Helper()
 	disk := c.disk.KillClone()
@@ -210,7 +209,7 @@ func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 		return nil
 	})
 	recovered := func(disk *memfs.FS, cfg Config, sameBoot bool, what string) *Log {
-		l, err := c.recover(cfg, OpenOptions{RecoveryPoint: c.mark, SameBoot: sameBoot, From: c.from})
+		l, err := c.recover(cfg, OpenOptions{RecoveryPoint: c.point, SameBoot: sameBoot, From: c.from})
 		if err != nil {
 			t.Fatalf("%s, %s, from %d: %v", where, what, c.from, err)
 		}
@@ -222,20 +221,20 @@ func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 		must(t, recovered(again[k], testConfig(again[k]), boots[k], "again").Close())
 	}
 	l := recovered(c.disk, testConfig(c.disk), c.sameBoot, "once")
-	// The log goes on where it ends.
-	m := newMaker(1000)
-	after := c.known
+	// The recovered log accepts appends.
+	m := newEntryGen(1000)
+	after := c.expected
 	after.entries = c.entries[: l.LastIndex()-1 : l.LastIndex()-1]
-	m.replace(after.entries)
-	some := m.several(5, 300)
+	m.resumeAfter(after.entries)
+	some := m.randomEntries(5, 300)
 	must(t, l.Append(some))
 	must(t, l.Sync())
 	must(t, l.Close())
 	after.entries = append(after.entries, some...)
 	after.synced, after.cut = after.last(), 0
-	l, err := after.recover(testConfig(c.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: c.mark, From: c.from})
+	l, err := after.recover(testConfig(c.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: c.point, From: c.from})
 	if err != nil {
-		t.Fatalf("%s: what was appended after the recovery: %v", where, err)
+		t.Fatalf("%s: entries appended after recovery: %v", where, err)
 	}
 	must(t, l.Close())
 }

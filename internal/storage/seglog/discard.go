@@ -21,7 +21,7 @@ import (
 func DiscardCorrupt(cfg Config, from Index) error {
 	cfg, err := cfg.withDefaults()
 	if err == nil {
-		err = abandon(cfg, from)
+		err = discardCorrupt(cfg, from)
 	}
 	if err != nil {
 		return fmt.Errorf("abandon log %s from entry %d: %w", cfg.Dir, from, err)
@@ -29,19 +29,19 @@ func DiscardCorrupt(cfg Config, from Index) error {
 	return nil
 }
 
-func abandon(cfg Config, from Index) error {
+func discardCorrupt(cfg Config, from Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
 	var kept Index // the last segment that keeps a part
-	var gone []Index
+	var removed []Index
 	for _, name := range names {
 		switch first, ok := parseName(name, logSuffix); {
 		case ok && first < from:
 			kept = max(kept, first)
 		case ok:
-			gone = append(gone, first)
+			removed = append(removed, first)
 		}
 	}
 	s := &segment{}
@@ -51,13 +51,13 @@ func abandon(cfg Config, from Index) error {
 		}
 	}
 	err = removeStrayIndexes(cfg, names)
-	for _, first := range slices.Backward(gone) {
+	for _, first := range slices.Backward(removed) {
 		if err == nil {
-			err = setAside(cfg, first)
+			err = quarantineSegment(cfg, first)
 		}
 	}
 	if err == nil && kept > 0 {
-		err = s.cutAside(cfg)
+		err = s.quarantineTail(cfg)
 	}
 	return errors.Join(err, s.close())
 }
@@ -79,11 +79,11 @@ func removeStrayIndexes(cfg Config, names []string) error {
 
 // openTo opens the segment that begins with first and reads it up to entry from, which comes behind its tail then.
 func openTo(cfg Config, first, from Index) (*segment, error) {
-	r := &recovery{cfg: cfg, segments: []*segment{newSegment(cfg.Dir, place{index: first})}}
+	r := &recovery{cfg: cfg, segments: []*segment{newSegment(cfg.Dir, logPosition{index: first})}}
 	s := r.segments[0]
 	err := r.openFiles(s)
 	if err == nil {
-		err = s.located(0, r.readHeader(s))
+		err = s.withPosition(0, r.readHeader(s))
 	}
 	if err == nil {
 		n := min(from-first, math.MaxUint32) // more than a segment can have
@@ -101,7 +101,7 @@ func DiscardCorruptBefore(cfg Config, first Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	for _, name := range names {
 		if i, ok := parseName(name, logSuffix); ok && i < first && err == nil {
-			err = setAside(cfg, i)
+			err = quarantineSegment(cfg, i)
 		}
 	}
 	if err != nil {
@@ -111,8 +111,8 @@ func DiscardCorruptBefore(cfg Config, first Index) error {
 }
 
 // setAside makes a segment a side file, and that durable (L9). Without it, its index is nothing.
-func setAside(cfg Config, first Index) error {
-	name, err := sideName(cfg, first, 0)
+func quarantineSegment(cfg Config, first Index) error {
+	name, err := quarantineName(cfg, first, 0)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func setAside(cfg Config, first Index) error {
 }
 
 // cutAside moves what lies behind the tail to a side file, unless it is nothing but zeros.
-func (s *segment) cutAside(cfg Config) error {
+func (s *segment) quarantineTail(cfg Config) error {
 	var w window
 	if err := w.open(s.file, windowBytes); err != nil {
 		return fmt.Errorf("find size of segment: %w", err)
@@ -136,9 +136,9 @@ func (s *segment) cutAside(cfg Config) error {
 		return fmt.Errorf("read segment %s: %w", s.name, err)
 	}
 	if !zeros {
-		if _, err := saveEnd(cfg, s, s.tail.position, w.size); err != nil {
+		if _, err := copyToQuarantine(cfg, s, s.tail.position, w.size); err != nil {
 			return err
 		}
 	}
-	return s.cutEnd()
+	return s.truncateToTail()
 }

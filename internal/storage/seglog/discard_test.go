@@ -14,10 +14,10 @@ import (
 )
 
 // sides returns the names of the side files, in order.
-func (s *stored) sides(t testing.TB) (names []string) {
+func (s *storedLog) quarantineFiles(t testing.TB) (names []string) {
 	t.Helper()
 	for name := range files(t, s.disk, testDir) {
-		if strings.HasSuffix(name, sideSuffix) {
+		if strings.HasSuffix(name, quarantineSuffix) {
 			names = append(names, name)
 		}
 	}
@@ -26,8 +26,8 @@ func (s *stored) sides(t testing.TB) (names []string) {
 }
 
 // TestAbandon takes the end out of a log at each entry, with the damage that there is.
-func TestAbandon(t *testing.T) {
-	s := newStored(t)
+func TestDiscardCorruptAtEveryEntry(t *testing.T) {
+	s := newStoredLog(t)
 	for from := Index(3); from <= 25; from++ {
 		left := s.clone()
 		k := int(from-2) / 8
@@ -47,14 +47,14 @@ func TestAbandon(t *testing.T) {
 			case first >= from:
 				want[name+"-0-0.cut"] = string(content)
 			case n == k && from < 25:
-				want[sideOf(t, left, first, int64(start))] = string(content[start:])
+				want[quarantineNameOf(t, left, first, int64(start))] = string(content[start:])
 			}
 		}
 		for range 2 {
-			must(t, DiscardCorrupt(left.oneByOne(t, func(names []string) bool { return slices.Equal(names, storedNames[:len(names)]) }), from))
+			must(t, DiscardCorrupt(left.checkingEachCrash(t, func(names []string) bool { return slices.Equal(names, storedNames[:len(names)]) }), from))
 			got := files(t, left.disk.CrashClone(0, nil), testDir)
 			for name := range got {
-				if !strings.HasSuffix(name, sideSuffix) {
+				if !strings.HasSuffix(name, quarantineSuffix) {
 					delete(got, name)
 				}
 			}
@@ -71,7 +71,7 @@ func TestAbandon(t *testing.T) {
 }
 
 // oneByOne returns the configuration with a disk that checks, before each operation, which segments a crash would leave.
-func (s *stored) oneByOne(t testing.TB, right func(names []string) bool) Config {
+func (s *storedLog) checkingEachCrash(t testing.TB, right func(names []string) bool) Config {
 	cfg := s.cfg
 	cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
 		for _, disk := range []vfs.FS{s.disk, s.disk.CrashClone(0, nil)} {
@@ -92,19 +92,19 @@ func (s *stored) oneByOne(t testing.TB, right func(names []string) bool) Config 
 	return cfg
 }
 
-func sideOf(t testing.TB, s *stored, first Index, position int64) string {
-	name, err := sideName(s.cfg, first, position)
+func quarantineNameOf(t testing.TB, s *storedLog, first Index, position int64) string {
+	name, err := quarantineName(s.cfg, first, position)
 	must(t, err)
 	return filepath.Base(name)
 }
 
 // TestAbandonAll leaves nothing, and a log can be made in its place, beside what was kept.
-func TestAbandonAll(t *testing.T) {
+func TestDiscardWholeLogAllowsCreate(t *testing.T) {
 	for from := range Index(3) {
-		s := newStored(t).with(t, storedNames[1]+indexSuffix, nil)
+		s := newStoredLog(t).with(t, storedNames[1]+indexSuffix, nil)
 		must(t, DiscardCorrupt(s.cfg, from))
 		must(t, DiscardCorrupt(s.cfg, from))
-		if names, err := s.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 3 || len(s.sides(t)) != 3 {
+		if names, err := s.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 3 || len(s.quarantineFiles(t)) != 3 {
 			t.Fatalf("left are %v, %v", names, err)
 		}
 		l, err := Create(s.cfg, 2, 1, 0)
@@ -112,33 +112,33 @@ func TestAbandonAll(t *testing.T) {
 		must(t, l.Append(s.entries))
 		must(t, l.Close())
 		must(t, DiscardCorrupt(s.cfg, 2))
-		if names := s.sides(t); len(names) != 6 {
+		if names := s.quarantineFiles(t); len(names) != 6 {
 			t.Fatalf("kept are %v", names)
 		}
 	}
 }
 
 // TestAbandonBefore takes damaged segments out at the beginning.
-func TestAbandonBefore(t *testing.T) {
-	s := newStored(t)
+func TestDiscardCorruptBeforeQuarantinesOldSegments(t *testing.T) {
+	s := newStoredLog(t)
 	for k, name := range storedNames {
 		bad := s.file(t, storedNames[0]+logSuffix)
 		bad[20] ^= 1
-		headless := s.with(t, storedNames[0]+logSuffix, bad)
-		refused[*CorruptionError](t, headless, OpenOptions{RecoveryPoint: s.floor})
+		badHeader := s.with(t, storedNames[0]+logSuffix, bad)
+		openFails[*CorruptionError](t, badHeader, OpenOptions{RecoveryPoint: s.point})
 		first := Index(2 + 8*k)
 		want := map[string]string{}
 		for _, name := range storedNames[:k] {
-			want[name+"-0-0.cut"] = string(headless.file(t, name+logSuffix))
+			want[name+"-0-0.cut"] = string(badHeader.file(t, name+logSuffix))
 		}
 		for range 2 {
-			must(t, DiscardCorruptBefore(headless.oneByOne(t, func(names []string) bool {
+			must(t, DiscardCorruptBefore(badHeader.checkingEachCrash(t, func(names []string) bool {
 				return slices.Equal(names, storedNames[3-len(names):])
 			}), first))
-			disk := headless.disk.CrashClone(0, nil)
-			for side, content := range want {
-				if got := readFile(t, disk, filepath.Join(testDir, side)); string(got) != content {
-					t.Fatalf("before %s: %s has %d bytes", name, side, len(got))
+			disk := badHeader.disk.CrashClone(0, nil)
+			for quarantined, content := range want {
+				if got := readFile(t, disk, filepath.Join(testDir, quarantined)); string(got) != content {
+					t.Fatalf("before %s: %s has %d bytes", name, quarantined, len(got))
 				}
 			}
 			if names, err := disk.List(testDir); err != nil || len(names) != 6-k {
@@ -146,27 +146,27 @@ func TestAbandonBefore(t *testing.T) {
 			}
 		}
 		if k > 0 {
-			l, _ := open(t, headless.cfg, OpenOptions{RecoveryPoint: s.floor})
-			checkFrom(t, l, first, s.entries, newMaker(1).rng)
+			l, _ := open(t, badHeader.cfg, OpenOptions{RecoveryPoint: s.point})
+			checkFrom(t, l, first, s.entries, newEntryGen(1).rng)
 		}
 	}
 }
 
 // TestAbandonRefuses what is not whole before the entry that it is to cut at, and changes nothing then.
-func TestAbandonRefuses(t *testing.T) {
-	s := newStored(t)
+func TestDiscardRejectsCorruptPrefix(t *testing.T) {
+	s := newStoredLog(t)
 	flipped := s.file(t, storedNames[1]+logSuffix)
 	flipped[headerSize+3] ^= 1
-	headless := s.file(t, storedNames[1]+logSuffix)
-	headless[3] ^= 1
+	badHeader := s.file(t, storedNames[1]+logSuffix)
+	badHeader[3] ^= 1
 	other := s.clone()
 	other.cfg.Identity.Partition++
 	for what, tt := range map[string]struct {
-		s    *stored
+		s    *storedLog
 		from Index
 	}{
 		"damage before it":  {s.with(t, storedNames[1]+logSuffix, flipped), 12},
-		"no header":         {s.with(t, storedNames[1]+logSuffix, headless), 11},
+		"no header":         {s.with(t, storedNames[1]+logSuffix, badHeader), 11},
 		"beyond the end":    {s, 26},
 		"far beyond":        {s, math.MaxUint64},
 		"a missing segment": {s.with(t, storedNames[1]+logSuffix, nil), 11},
@@ -175,9 +175,9 @@ func TestAbandonRefuses(t *testing.T) {
 	} {
 		before := files(t, tt.s.disk, testDir)
 		err := DiscardCorrupt(tt.s.cfg, tt.from)
-		_, isDamage := errors.AsType[*CorruptionError](err)
+		_, isCorruption := errors.AsType[*CorruptionError](err)
 		_, isIdentity := errors.AsType[*IdentityError](err)
-		if !isDamage && !isIdentity || isIdentity != (what == "somebody else's") || !mapsEqual(before, files(t, tt.s.disk, testDir)) {
+		if !isCorruption && !isIdentity || isIdentity != (what == "somebody else's") || !mapsEqual(before, files(t, tt.s.disk, testDir)) {
 			t.Errorf("%s: %v, or files were changed", what, err)
 		}
 	}
@@ -185,51 +185,51 @@ func TestAbandonRefuses(t *testing.T) {
 	later := s.with(t, s.last+logSuffix, []byte("garbage")).with(t, "00000000000000000077.log", []byte{})
 	must(t, DiscardCorrupt(later.cfg, 17))
 	later.opens(t, 15, OpenOptions{})
-	if names := later.sides(t); len(names) != 3 {
+	if names := later.quarantineFiles(t); len(names) != 3 {
 		t.Errorf("kept are %v", names)
 	}
 }
 
 // TestAbandonAtGap: the log ends before a missing segment, and there is nothing to cut off from the one before.
-func TestAbandonAtGap(t *testing.T) {
-	s := newStored(t)
+func TestDiscardAtMissingSegment(t *testing.T) {
+	s := newStoredLog(t)
 	gap := s.with(t, storedNames[1]+logSuffix, nil)
 	must(t, DiscardCorrupt(gap.cfg, 10))
 	gap.opens(t, 8, OpenOptions{SameBoot: true})
-	if names := gap.sides(t); !slices.Equal(names, []string{s.last + "-0-0.cut"}) {
+	if names := gap.quarantineFiles(t); !slices.Equal(names, []string{s.last + "-0-0.cut"}) {
 		t.Errorf("kept are %v", names)
 	}
 	// Zeros at the end are nothing to keep, and an index that names more than there is goes with it.
 	content := s.file(t, s.last+logSuffix)
-	zeros := s.with(t, s.last+logSuffix, append(bytes.Clone(content[:s.marks[3].Position]), make([]byte, 500)...))
+	zeros := s.with(t, s.last+logSuffix, append(bytes.Clone(content[:s.points[3].Position]), make([]byte, 500)...))
 	must(t, DiscardCorrupt(zeros.cfg, 21))
 	zeros.opens(t, 19, OpenOptions{SameBoot: true})
-	if names := zeros.sides(t); len(names) != 0 {
+	if names := zeros.quarantineFiles(t); len(names) != 0 {
 		t.Errorf("kept are %v", names)
 	}
 }
 
 // TestUnfinishedSideFile: a side file that a crash left unfinished goes at the next start.
-func TestUnfinishedSideFile(t *testing.T) {
-	s := newStored(t)
+func TestOpenRemovesUnfinishedQuarantineFile(t *testing.T) {
+	s := newStoredLog(t)
 	unfinished := s.with(t, s.last+"-300-0.cut.tmp", []byte("some"))
-	unfinished.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
+	unfinished.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
 	if names, err := unfinished.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 6 {
 		t.Errorf("left are %v, %v", names, err)
 	}
 	at := parseRecord(s.file(t, s.last+indexSuffix)[3*recordSize:]).position
-	name := sideOf(t, s, 18, int64(at))
-	again := s.with(t, name+unfinishedSuffix, []byte("some"))
+	name := quarantineNameOf(t, s, 18, int64(at))
+	again := s.with(t, name+tmpSuffix, []byte("some"))
 	must(t, DiscardCorrupt(again.cfg, 21))
-	if got := again.file(t, name); !bytes.Equal(got, s.file(t, s.last+logSuffix)[at:]) || len(again.sides(t)) != 1 {
+	if got := again.file(t, name); !bytes.Equal(got, s.file(t, s.last+logSuffix)[at:]) || len(again.quarantineFiles(t)) != 1 {
 		t.Errorf("%s has %d bytes", name, len(got))
 	}
 }
 
 // FuzzAbandon abandons a log with an arbitrary segment anywhere: it refuses, and changes nothing, or nothing of what
 // was there is lost and what is left ends where it is to.
-func FuzzAbandon(f *testing.F) {
-	s := newStored(f)
+func FuzzDiscardCorrupt(f *testing.F) {
+	s := newStoredLog(f)
 	for k, name := range storedNames {
 		content := s.file(f, name+logSuffix)
 		f.Add(content, uint8(k), uint64(8*k+5))
@@ -239,7 +239,7 @@ func FuzzAbandon(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content []byte, which uint8, from uint64) {
 		name := storedNames[int(which&127)%3]
 		if which >= 128 {
-			content = sealed(content)
+			content = withValidChecksums(content)
 		}
 		fuzzed := s.with(t, name+logSuffix, append([]byte{}, content...))
 		before := files(t, fuzzed.disk, testDir)
@@ -250,7 +250,7 @@ func FuzzAbandon(f *testing.F) {
 			return
 		}
 		after := files(t, fuzzed.disk, testDir)
-		keepsAll(t, before, after)
+		checkNothingLost(t, before, after)
 		for k, name := range storedNames {
 			if _, isLeft := after[name+logSuffix]; isLeft != (Index(2+8*k) < Index(from)) {
 				t.Fatalf("abandoned from %d on: segment %s is there: %v", from, name, isLeft)

@@ -1,10 +1,11 @@
-// Package seglog stores the log of one Raft group in segment files: appends, indexes, reads and recovers it.
+// Package seglog stores the log of one Raft group in segment files: it appends, indexes, reads and
+// recovers entries.
 //
-// The log of a partition is its Raft log. An entry is a record batch, stored byte for byte, or a zero-width frame, which
-// owns a Raft index but no offset. A segment is a file that begins with a header frame and goes on with entries in the
-// order of their index; it is named by its first index, in 20 digits. Beside it lies the index file, 32 bytes an
-// entry: made from the log, made again when it does not agree with it. Other files in the directory are nobody's
-// business here.
+// A partition's log is its Raft log. An entry is either a record batch, stored byte for byte, or a
+// frame, which takes a Raft index but no offset. A segment file holds a header frame and then
+// entries in index order, and is named after its first index in 20 digits. Its index file has 32
+// bytes per entry, is derived from the segment, and is rebuilt if the two disagree. Other files in
+// the directory are ignored.
 //
 //	00000000000000000002.log   header frame | entry 2 | entry 3 | ... | entry 99
 //	00000000000000000002.idx   record of 2  | record of 3  | ...
@@ -12,35 +13,43 @@
 //
 // # Invariants
 //
-//	(L1) Indexes run from FirstIndex to LastIndex, offsets from FirstOffset to NextOffset, both without a gap.
-//	(L2) A term is never lower than the one before it, and higher only at an entry of KindEmpty.
-//	(L3) A header frame and its directory entry are durable before the segment's first entry is written.
-//	(L4) A segment is durable before the first byte of the next one is written: only the last may end badly.
-//	(L5) Record k of an index file is written after the bytes that it names, and goes before they are cut off. It
-//	     describes entry first + k: an entry that the index names was whole when the process ended.
-//	(L6) A reader is shown only what is written whole, and that does not change any more. What is taken away from it, by
-//	     DropBefore, TruncateSuffix or Reset, it is told of by ErrOutOfRange; a read of what stays does not notice.
-//	(L7) Opening never cuts off what is valid, and changes nothing before it has read and judged all.
-//	(L8) After a failed sync nothing is written or reported durable any more: the pages that could not be written count
-//	     as clean, and another sync would succeed without them.
-//	(L9) Segments go one by one, from the beginning of the log or from its end, each for good before the next one: what
-//	     a crash leaves of them is a log without a gap. Only Reset takes all; that it was begun is kept elsewhere.
-//	(L10) What damage makes unusable is never deleted here: Open refuses it, and Abandon, and a cut after the end of the
-//	      machine, keep it in side files, which are on disk before the log is shortened.
+//	(L1)  Indexes from FirstIndex to LastIndex and offsets from FirstOffset to NextOffset have
+//	      no gaps.
+//	(L2)  Terms never decrease, and increase only at an entry of KindEmpty.
+//	(L3)  A segment's header and directory entry are durable before its first entry is written.
+//	(L4)  A segment is durable before the next one is started, so only the last segment can
+//	      have a torn tail.
+//	(L5)  Index record k describes entry first+k. It is written after that entry and truncated
+//	      before it, so an indexed entry was completely written when the process ended.
+//	(L6)  Readers see only complete entries, which never change. A read of data removed by
+//	      DropBefore, TruncateSuffix or Reset gets ErrOutOfRange; other reads are unaffected.
+//	(L7)  Open never truncates valid data, and changes nothing until it has validated all that
+//	      it reads.
+//	(L8)  After a failed fsync nothing is written or reported durable: the unwritten pages count
+//	      as clean, so another fsync would succeed without them.
+//	(L9)  Segments are removed one at a time from either end, each durably before the next, so
+//	      a crash leaves no gap. Only Reset removes all; its caller records that it has started.
+//	(L10) Corrupt data is never deleted. Open rejects it. DiscardCorrupt, and truncation after a
+//	      machine crash, make a quarantine file durable before they shorten the log.
 //
-// The appender may assume (L1) and (L2) of what is on disk and checks them of what it is given. Open proves (L1) to (L4)
-// of what it reads, which is all from OpenOptions.From on. Each read proves what it returns, checksums included: no
-// damage is ever returned, wherever it is and however old. A read that meets damage in a sealed segment first has the whole
-// segment read, once, as its index may be all that is wrong: then that is made right, and the read repeated. Range.Send
-// alone proves nothing: it is for batches that were only just appended (Freshness).
+// The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
+// (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,
+// including checksums, so corrupt data is never served, however old it is. A read that hits
+// corruption in a sealed segment first rescans that segment once, since only the index may be
+// wrong; the index is then rebuilt and the read retried. Only Range.Send verifies nothing: it is
+// for recently appended batches (see Freshness).
 //
-// # Path of the data
+// # Data path
 //
-// Append checks the entries, writes them with one pwritev from where they are, writes their index records, and shows
-// them to readers. Sync makes them durable; End is then the durable mark, which the caller keeps elsewhere and hands
-// to Open as the floor. Locate finds the batches for a range of offsets, FindTime one by its timestamp, Read copies
-// and checks them; sealed segments (all but the last) keep no index in memory. DropBefore takes whole segments from
-// the beginning, TruncateSuffix entries from the end, which another leader has others for, and Reset all, for a
-// snapshot; nothing else removes data in the course of events. When Open has found damage, Inspect tells how far it
-// goes, and BeginSegment, AbandonBefore and Abandon reduce the log to one Run of valid entries.
+// Append checks the entries, writes them from the caller's buffers with one pwritev, writes their
+// index records, and publishes them to readers. Sync makes them durable. End then returns the
+// recovery point, which the caller stores elsewhere and passes to Open.
+//
+// Locate finds the batches in an offset range, FindTime finds a batch by timestamp, and Read copies
+// and verifies batches. Sealed segments (all but the last) keep no index in memory.
+//
+// In normal operation only three calls remove data: DropBefore removes whole segments from the
+// start, TruncateSuffix removes entries that conflict with a new leader's, and Reset removes
+// everything for a snapshot. If Open finds corruption, Inspect reports its extent, and
+// BeginSegment, DiscardCorruptBefore and DiscardCorrupt reduce the log to one Run of valid entries.
 package seglog

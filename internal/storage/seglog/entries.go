@@ -6,11 +6,11 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// entriesBytesAtOnce bounds in bytes what Entries reads at once, unless one entry alone is larger.
-const entriesBytesAtOnce = 1 << 20
+// maxEntriesReadBytes limits one read by Entries, unless a single entry is larger.
+const maxEntriesReadBytes = 1 << 20
 
-// Entry returns a whole entry, its data freshly allocated, after checking it as Open does. ErrOutOfRange: there is no
-// such entry.
+// Entry returns entry i in newly allocated memory, verified as in Open. It returns ErrOutOfRange if
+// the log has no such entry.
 func (l *Log) Entry(i Index) (Entry, error) {
 	entries, err := l.Entries(i, i+1, 1)
 	if err != nil {
@@ -19,18 +19,19 @@ func (l *Log) Entry(i Index) (Entry, error) {
 	return entries[0], nil
 }
 
-// Entries returns whole entries from from on, before to, each checked as Open does; their data shares one fresh allocation.
-// It is those that one read gives: they lie in one segment, and have together no more than maxBytes in it, nor 1 MiB, but
-// always one. to must be above from. ErrOutOfRange: the log does not have all of them.
+// Entries returns a prefix of the entries [from, to), verified as in Open, whose data shares one
+// new allocation. It does a single read: the entries come from one segment and total at most
+// min(maxBytes, 1 MiB) on disk, but there is always at least one. to must be greater than from. It
+// returns ErrOutOfRange unless the log has the whole range.
 func (l *Log) Entries(from, to Index, maxBytes int64) ([]Entry, error) {
-	invariant.Check(from < to, "read the entries from %d to %d of log %s", from, to, l.cfg.Dir)
+	invariant.Check(from < to, "read of empty entry range [%d, %d) in log %s", from, to, l.cfg.Dir)
 	var entries []Entry
-	err := l.attempt(func() (err error) {
-		entries, err = l.entries(from, to, min(maxBytes, entriesBytesAtOnce))
+	err := l.retryRead(func() (err error) {
+		entries, err = l.entries(from, to, min(maxBytes, maxEntriesReadBytes))
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read entries from %d on of log %s: %w", from, l.cfg.Dir, err)
+		return nil, fmt.Errorf("read entries from %d in log %s: %w", from, l.cfg.Dir, err)
 	}
 	return entries, nil
 }
@@ -48,29 +49,31 @@ func (l *Log) entries(from, to Index, maxBytes int64) ([]Entry, error) {
 	}
 	run, err := v.run(k, n, end, maxBytes)
 	if err != nil {
-		return nil, l.late(err, s)
+		return nil, l.checkRemoved(err, s)
 	}
 	entries, err := s.entriesAt(run, from)
-	return entries, l.late(err, s)
+	return entries, l.checkRemoved(err, s)
 }
 
-// run returns the records from n on, before end, of segment number k whose entries have together no more than maxBytes, but
-// always one.
+// run returns the longest prefix of records [n, end) of segment k whose entries total at most
+// maxBytes, and at least one record.
 func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 	s := v.segments[k]
 	if k == len(v.segments)-1 {
-		return within(v.records[n:end], maxBytes), nil
+		return limitBytes(v.records[n:end], maxBytes), nil
 	}
 	first, err := s.readRecord(n)
 	if err != nil || int64(first.length) >= maxBytes || n+1 == end {
 		return []record{first}, err
 	}
-	// A batch does not say its index, so what tells that a record is not that of another batch is where those around it lie.
+	// A batch does not store its Raft index, so only the positions of its neighbors show that a
+	// record does not describe another batch.
 	records := make([]record, min(end+1, n+recordsPerRead+1, s.tail.entries)-n)
 	if err := s.readRecords(n, records); err != nil {
 		return nil, err
 	}
-	if n+len(records) == s.tail.entries { // no record follows; that it ends with the segment is checked by its neighbour
+	if n+len(records) == s.tail.entries {
+		// no record follows; readRecord checks that the last one ends with the segment
 		last, err := s.readRecord(s.tail.entries - 1)
 		if err != nil {
 			return nil, err
@@ -80,19 +83,20 @@ func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 	records[0] = first
 	for i := 1; i < len(records); i++ {
 		if r := records[i]; int64(r.position) != records[i-1].end() {
-			return nil, s.damage(records[i-1].end(), fmt.Sprintf(
-				"the entry before %d ends here, and the index has that at byte %d", s.first+Index(n+i), r.position))
+			return nil, s.corruptionAt(records[i-1].end(), fmt.Sprintf(
+				"index has entry %d at byte %d, but the previous entry ends here", s.first+Index(n+i), r.position))
 		}
 	}
 	usable := len(records)
 	if n+usable < s.tail.entries {
-		usable-- // nothing tells where that one ends
+		usable-- // the end of the last one is unverified
 	}
-	return within(records[:min(usable, end-n)], maxBytes), nil
+	return limitBytes(records[:min(usable, end-n)], maxBytes), nil
 }
 
-// within returns those records, from the first on, whose entries have together no more than maxBytes, but always one.
-func within(records []record, maxBytes int64) []record {
+// limitBytes returns the longest prefix of records whose entries total at most maxBytes, and at
+// least one record.
+func limitBytes(records []record, maxBytes int64) []record {
 	size := int64(0)
 	for i, r := range records {
 		if size += int64(r.length); size > maxBytes && i > 0 {
@@ -102,8 +106,8 @@ func within(records []record, maxBytes int64) []record {
 	return records
 }
 
-// entriesAt reads and checks, in one piece, the entries that records, which lie one behind the other, mean. The first one
-// has the index from.
+// entriesAt reads and verifies the entries of adjacent records with one read. The first has index
+// from.
 func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
 	start := int64(records[0].position)
 	b := make([]byte, records[len(records)-1].end()-start)
@@ -122,12 +126,12 @@ func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
 	return entries, nil
 }
 
-// parseAt checks that the bytes of an entry are those that a record means.
+// parseAt parses entry i and verifies it against its index record.
 func (s *segment) parseAt(b []byte, r record, i Index) (Entry, error) {
 	err := r.checkHeader(b, i)
 	var e Entry
 	if err == nil {
-		e, _, err = parseEntry(b, place{index: i, offset: r.offset, term: r.term})
+		e, _, err = parseEntry(b, logPosition{index: i, offset: r.offset, term: r.term})
 	}
-	return e, s.located(int64(r.position), err)
+	return e, s.withPosition(int64(r.position), err)
 }

@@ -6,29 +6,31 @@ import (
 )
 
 var (
-	// ErrOutOfRange: the log holds no such index or offset.
-	ErrOutOfRange = errors.New("outside of the log")
-	// ErrSync: a sync has failed. What was written since the last one may be lost although it can be read, and no later
-	// sync can tell (L8): the process must end and open the log anew. A TruncateSuffix that did not come to its end is
-	// the same. Errors that are not ErrSync left the log as it was, and the call may be repeated.
+	// ErrOutOfRange means that the log holds no such index or offset.
+	ErrOutOfRange = errors.New("out of range")
+	// ErrSync means that an fsync failed or TruncateSuffix did not complete. Writes since the last
+	// sync may be lost even though they are readable, and no later sync can detect that (L8), so
+	// the process must exit and reopen the log. Any other error leaves the log consistent, and the
+	// call may be retried.
 	ErrSync = errors.New("written data may not be on disk")
 )
 
-// errLate: a segment that a read was shown is not in the log any more.
-var errLate = fmt.Errorf("removed meanwhile: %w", ErrOutOfRange)
+// errSegmentRemoved means that a segment left the log during a read.
+var errSegmentRemoved = fmt.Errorf("segment removed during read: %w", ErrOutOfRange)
 
-// DamageError says that stored data is not what was stored there. No segment was changed.
+// CorruptionError reports that stored data differs from what was written. No segment was changed.
 type CorruptionError struct {
 	File     string
-	Position int64 // in bytes, where the damage begins
+	Position int64 // byte at which the corruption starts
 	Detail   string
 }
 
 func (e *CorruptionError) Error() string {
-	return fmt.Sprintf("%s is damaged at byte %d: %s", e.File, e.Position, e.Detail)
+	return fmt.Sprintf("%s is corrupt at byte %d: %s", e.File, e.Position, e.Detail)
 }
 
-// FormatError says that a file was written by a newer version, and that this one cannot read it. Nothing was changed.
+// FormatError reports a file written by a newer version that this one cannot read. Nothing was
+// changed.
 type FormatError struct {
 	File     string
 	Position int64
@@ -39,8 +41,8 @@ func (e *FormatError) Error() string {
 	return fmt.Sprintf("%s has a newer format at byte %d: %s; use the version that wrote it", e.File, e.Position, e.Detail)
 }
 
-// IdentityError says that a segment belongs to another cluster, group or replica than the one that it lies
-// with. Nothing was changed.
+// IdentityError reports a segment that belongs to another cluster, Raft group or replica. Nothing
+// was changed.
 type IdentityError struct {
 	File      string
 	Want, Got Identity
@@ -50,13 +52,13 @@ func (e *IdentityError) Error() string {
 	return fmt.Sprintf("%s belongs to %v, not to %v", e.File, e.Got, e.Want)
 }
 
-// String names all parts, as they stand in the header frame.
+// String lists the fields in the order of the header frame.
 func (i Identity) String() string {
 	return fmt.Sprintf("cluster %x group %d replica %d/%d topic %x partition %d",
 		i.Cluster, i.Group, i.Replica>>32, uint32(i.Replica), i.Topic, i.Partition)
 }
 
-// badEntry is why bytes are no valid entry.
-type badEntry string
+// invalidEntryError explains why bytes are not a valid entry.
+type invalidEntryError string
 
-func (b badEntry) Error() string { return string(b) }
+func (b invalidEntryError) Error() string { return string(b) }

@@ -11,12 +11,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// TestEveryFailure fails each single operation on the disk of a script, with an error of the disk, with no room, and
-// with no room behind a part of what was to be written. The error says where it happened and what failed. What the
-// contract lets go on goes on: the same call is repeated, after opening the log anew where that is demanded. In the
-// end all is as if nothing had failed, and as known on each disk that a crash right behind the failure leaves.
-func TestEveryFailure(t *testing.T) {
-	for seed := range uint64(*campaign) {
+// Each disk operation of a script fails in turn with EIO, ENOSPC or a short write. The error names
+// the location and the cause. The call is retried, after reopening the log where the contract
+// requires it. The final state is as if nothing had failed, and a crash right after the failure
+// recovers correctly.
+func TestRecoversFromErrorAtEveryOperation(t *testing.T) {
+	for seed := range uint64(*seedFactor) {
 		for name, kind := range map[string]func(n int) errfs.Injector{
 			"EIO":    func(int) errfs.Injector { return errfs.EIO },
 			"ENOSPC": func(int) errfs.Injector { return errfs.ENOSPC },
@@ -31,48 +31,49 @@ func TestEveryFailure(t *testing.T) {
 	}
 }
 
-// failEach fails operation n of the script of a seed, which is false when there is none.
+// failEach fails operation n of the seed's script. It returns false if the script has no such
+// operation.
 func failEach(t *testing.T, seed uint64, n int, kind errfs.Injector) bool {
 	t.Helper()
 	disk := newDisk(t)
 	injector := errfs.OnIndex(n, kind)
-	f := &failing{disk: disk, where: fmt.Sprintf("seed %d, %s", seed, injector)}
-	f.user = newUser(t, seed, smallConfig(disk, seed))
+	f := &failingDriver{disk: disk, where: fmt.Sprintf("seed %d, %s", seed, injector)}
+	f.modelDriver = newModelDriver(t, seed, smallConfig(disk, seed))
 	must(t, f.close())
 	f.cfg.FS = errfs.Wrap(disk, injector)
-	f.try(operation{"open", func() error { return f.user.open(OpenOptions{RecoveryPoint: f.mark, SameBoot: true}) }})
+	f.try(operation{"open", func() error { return f.modelDriver.open(OpenOptions{RecoveryPoint: f.point, SameBoot: true}) }})
 	for range 16 {
 		f.try(f.next())
 		f.finish()
 	}
-	f.try(operation{"check", f.user.check})
+	f.try(operation{"check", f.modelDriver.check})
 	f.try(operation{"sync", func() error { return f.log.Sync() }})
 	f.try(operation{"close", f.close})
-	if f.firstThen > 0 {
-		f.first = min(f.first, f.firstThen)
+	if f.firstAtSyncFailure > 0 {
+		f.first = min(f.first, f.firstAtSyncFailure)
 	}
-	l, err := f.recover(testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: f.mark})
+	l, err := f.recover(testConfig(disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: f.point})
 	if err != nil {
-		t.Fatalf("%s, in the end: %v", f.where, err)
+		t.Fatalf("%s, final recovery: %v", f.where, err)
 	}
 	checkFrom(t, l, l.FirstIndex(), f.entries, f.m.rng)
 	must(t, l.Close())
 	return injector.Reached()
 }
 
-// failing is a user on whose disk one operation fails.
-type failing struct {
-	*user
+// failingDriver is a modelDriver whose disk fails one operation.
+type failingDriver struct {
+	*modelDriver
 	disk   *memfs.FS
 	where  string
 	failed bool
-	// firstThen is where the log began when a sync failed, 0: none did. A segment whose removal was to be made durable then
-	// may be back after a crash of the machine, for good until it is dropped again.
-	firstThen Index
+	// firstAtSyncFailure is the log's first index when a sync failed, or 0. A segment whose removal
+	// that sync covered may reappear after a machine crash, until it is dropped again.
+	firstAtSyncFailure Index
 }
 
-// try does an operation, and once more when it failed.
-func (f *failing) try(op operation) {
+// try runs an operation and retries it once if it fails.
+func (f *failingDriver) try(op operation) {
 	f.t.Helper()
 	err := op.do()
 	if err == nil {
@@ -83,7 +84,7 @@ func (f *failing) try(op operation) {
 		f.t.Fatalf("%s: %v", where, err)
 	}
 	if f.failed = true; errors.Is(err, ErrSync) {
-		f.firstThen = f.first
+		f.firstAtSyncFailure = f.first
 	}
 	f.crash(f.disk.KillClone(), true, where)
 	for _, percent := range []int{0, 50, 100} {
@@ -92,33 +93,33 @@ func (f *failing) try(op operation) {
 	if f.log != nil && errors.Is(err, ErrSync) {
 		for _, use := range []error{f.log.Append(nil), f.log.Sync(), f.log.Roll(), f.log.DropBefore(f.log.FirstIndex()), f.log.TruncateSuffix(f.last())} {
 			if !errors.Is(use, ErrSync) {
-				f.t.Fatalf("%s: after %v: %v", where, err, use)
+				f.t.Fatalf("%s: after %v: err = %v, want ErrSync", where, err, use)
 			}
 		}
 		must(f.t, f.close())
-		f.reopenCut(where)
+		f.reopenAfterErrSync(where)
 	}
 	if op.name == "close" && f.log == nil {
 		return
 	}
 	if err := op.do(); err != nil {
-		f.t.Fatalf("%s, again: %v", where, err)
+		f.t.Fatalf("%s, retry: %v", where, err)
 	}
 }
 
-// reopenCut opens the log after an error that demands it.
-func (f *failing) reopenCut(where string) {
-	l, err := f.recover(f.cfg, OpenOptions{RecoveryPoint: f.mark, SameBoot: true})
+// reopenAfterErrSync reopens the log after an error that requires it.
+func (f *failingDriver) reopenAfterErrSync(where string) {
+	l, err := f.recover(f.cfg, OpenOptions{RecoveryPoint: f.point, SameBoot: true})
 	if err != nil {
-		f.t.Fatalf("%s, opened anew: %v", where, err)
+		f.t.Fatalf("%s, reopen: %v", where, err)
 	}
 	f.log = l
 }
 
-// crash recovers what is left on a disk.
-func (f *failing) crash(disk *memfs.FS, sameBoot bool, where string) {
+// crash recovers the log on a crashed disk.
+func (f *failingDriver) crash(disk *memfs.FS, sameBoot bool, where string) {
 	f.t.Helper()
-	l, err := f.recover(testConfig(disk), OpenOptions{RecoveryPoint: f.mark, SameBoot: sameBoot})
+	l, err := f.recover(testConfig(disk), OpenOptions{RecoveryPoint: f.point, SameBoot: sameBoot})
 	if err != nil {
 		f.t.Fatalf("%s, crash: %v", where, err)
 	}

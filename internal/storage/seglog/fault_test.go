@@ -11,11 +11,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// TestDiskFull lets the disk be full after each number of bytes, of the segment as of the index, and after each number
-// of files. Appending goes on where it stopped as soon as there is room, as if nothing had been.
-func TestDiskFull(t *testing.T) {
-	m := newMaker(6)
-	entries := m.several(12, 40)
+// The disk fills up after each number of bytes of the segment or index, and after each number of
+// files. Append resumes where it stopped once space is free.
+func TestAppendResumesAfterFullDisk(t *testing.T) {
+	m := newEntryGen(6)
+	entries := m.randomEntries(12, 40)
 	kinds := map[string]func(n int) errfs.Injector{
 		"segment": func(n int) errfs.Injector {
 			return errfs.PathSuffix(logSuffix, errfs.On(errfs.OpWrite, errfs.OnIndex(1, errfs.ShortWrite(n, syscall.ENOSPC))))
@@ -32,13 +32,13 @@ func TestDiskFull(t *testing.T) {
 	}
 	for name, kind := range kinds {
 		failures := 0
-		for n := 0; n < 500; n += step() {
+		for n := 0; n < 500; n += byteStride() {
 			disk := newDisk(t)
 			injector := kind(n)
 			cfg := testConfig(errfs.Wrap(disk, injector))
 			cfg.SegmentEntries = 7
 			l := create(t, cfg)
-			mark := l.End()
+			point := l.End()
 			err := l.Append(entries)
 			if err == nil {
 				t.Logf("%s: %d bytes are enough", name, n)
@@ -51,9 +51,9 @@ func TestDiskFull(t *testing.T) {
 			done := int(l.LastIndex() - l.FirstIndex() + 1)
 			check(t, l, entries[:done], m.rng)
 
-			// The process may end here, and the machine too.
+			// The process or the machine may crash here.
 			for _, left := range []Config{testConfig(disk.KillClone()), testConfig(disk.CrashClone(50, m.rng))} {
-				again, _ := open(t, left, OpenOptions{RecoveryPoint: mark, SameBoot: false})
+				again, _ := open(t, left, OpenOptions{RecoveryPoint: point, SameBoot: false})
 				if got := all(t, again); !prefixOf(got, entries) {
 					t.Fatalf("%s: recovered %d entries that were not appended", injector, len(got))
 				}
@@ -69,17 +69,17 @@ func TestDiskFull(t *testing.T) {
 			}
 		}
 		if failures == 0 {
-			t.Errorf("%s: nothing failed", name)
+			t.Errorf("%s: no failure was injected", name)
 		}
 	}
 }
 
-// TestOtherEntriesAfterFailure: after a failed write the caller goes on with other entries, of which the first is as
-// long as the first of those that failed. What the failed write left behind it must not come to life.
-func TestOtherEntriesAfterFailure(t *testing.T) {
-	m := newMaker(7)
+// After a failed write the caller appends a different entry with the length of the first failed
+// one. The remaining failed entries must not reappear.
+func TestFailedWriteIsNotResurrected(t *testing.T) {
+	m := newEntryGen(7)
 	failing := []Entry{m.batch(1, 50), m.batch(1, 50), m.batch(1, 50)}
-	other := newMaker(8).batch(1, 50)
+	other := newEntryGen(8).batch(1, 50)
 	disk := newDisk(t)
 	size := 0
 	for _, e := range failing {
@@ -95,16 +95,16 @@ func TestOtherEntriesAfterFailure(t *testing.T) {
 	check(t, l, []Entry{other}, m.rng)
 }
 
-// TestOtherEntriesAfterFailureAndCrash: what a failed write left was written to the disk by the kernel before it was cut
-// off. A crash does not put it behind the entry that took its place.
-func TestOtherEntriesAfterFailureAndCrash(t *testing.T) {
-	m := newMaker(7)
+// The kernel wrote back a failed write before it was truncated. After a crash it must not follow
+// the entry that replaced it.
+func TestFailedWriteIsNotResurrectedByCrash(t *testing.T) {
+	m := newEntryGen(7)
 	failing := []Entry{m.batch(1, 50), m.batch(1, 50), m.batch(1, 50)}
 	size := 0
 	for _, e := range failing {
 		size += len(e.Data)
 	}
-	other := newMaker(8).batch(1, 50)
+	other := newEntryGen(8).batch(1, 50)
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		disk := newDisk(t)
@@ -118,17 +118,17 @@ func TestOtherEntriesAfterFailureAndCrash(t *testing.T) {
 		disk.WriteBack(50, rng)
 		again, _ := open(t, testConfig(disk.CrashClone(50, rng)), OpenOptions{})
 		if got := all(t, again); !prefixOf(got, []Entry{other}) {
-			t.Fatalf("seed %d: %d entries that were not appended", seed, len(got))
+			t.Fatalf("seed %d: recovered %d entries that were not appended", seed, len(got))
 		}
 	}
 }
 
-// TestRollAfterFailure: what a failed write left at the end of a segment does not stay there when the next entry begins
-// another one: a sealed segment ends well.
-func TestRollAfterFailure(t *testing.T) {
-	m := newMaker(7)
+// Leftovers of a failed write are truncated when the next entry starts a new segment, so a sealed
+// segment ends cleanly.
+func TestRollTruncatesFailedWrite(t *testing.T) {
+	m := newEntryGen(7)
 	first, failing := m.batch(1, 50), m.batch(1, 50)
-	m.replace([]Entry{first})
+	m.resumeAfter([]Entry{first})
 	other := m.batch(1, 5000)
 	disk := newDisk(t)
 	cfg := testConfig(errfs.Wrap(disk, errfs.PathSuffix(logSuffix, errfs.On(errfs.OpWrite, errfs.OnIndex(2, errfs.ShortWrite(70, syscall.EIO))))))
@@ -139,26 +139,26 @@ func TestRollAfterFailure(t *testing.T) {
 	}
 	must(t, l.Append([]Entry{other}))
 	if len(l.segments) != 2 {
-		t.Fatalf("%d segments", len(l.segments))
+		t.Fatalf("segments = %d, want 2", len(l.segments))
 	}
 	l, _ = open(t, testConfig(disk.KillClone()), OpenOptions{SameBoot: true})
 	check(t, l, []Entry{first, other}, m.rng)
 }
 
-// TestOtherEntriesAfterFailedRoll: after a roll that failed at any operation the caller goes on with an entry that would
-// still fit into the old segment. No index is there twice.
-func TestOtherEntriesAfterFailedRoll(t *testing.T) {
+// After a roll fails at any operation, the caller appends an entry that would fit into the old
+// segment. No index is used twice.
+func TestAppendAfterFailedRollKeepsIndexesUnique(t *testing.T) {
 	for n := 0; ; n++ {
-		m := newMaker(7)
+		m := newEntryGen(7)
 		first, big := m.batch(1, 50), m.batch(1, 5000)
-		m.replace([]Entry{first})
+		m.resumeAfter([]Entry{first})
 		small, last := m.batch(1, 50), m.batch(1, 5000)
 		disk := newDisk(t)
 		inject := false
 		injector := errfs.OnIndex(n, errfs.ENOSPC)
 		cfg := testConfig(errfs.Wrap(disk, injectorFunc(func(op errfs.Op) error {
 			if !inject || op.Kind == errfs.OpSyncData || op.Kind == errfs.OpSyncDir {
-				return nil // their failure ends the process
+				return nil // a failed sync is fatal
 			}
 			return injector.Inject(op)
 		})))
@@ -184,33 +184,34 @@ func TestOtherEntriesAfterFailedRoll(t *testing.T) {
 	}
 }
 
-// TestFailedSync: the page cache shows what is not on the disk, and a sync that succeeds later says nothing about it.
-// Nothing may be reported durable any more; the next process writes everything above the mark again.
-func TestFailedSync(t *testing.T) {
-	m := newMaker(9)
+// After a failed fsync the page cache shows data that is not on disk, and later syncs do not cover
+// it. Nothing is reported durable, and the next process rewrites everything after the recovery
+// point.
+func TestFailedSyncIsPermanentUntilReopen(t *testing.T) {
+	m := newEntryGen(9)
 	disk := newDisk(t)
 	cfg := testConfig(disk)
 	l := create(t, cfg)
-	entries := m.several(10, 100)
+	entries := m.randomEntries(10, 100)
 	must(t, l.Append(entries))
 	must(t, l.Sync())
-	mark := l.End()
-	some := m.several(3, 100)
+	point := l.End()
+	some := m.randomEntries(3, 100)
 	must(t, l.Append(some))
 	disk.FailSync(syscall.EIO)
 	for range 2 {
 		if err := l.Sync(); !errors.Is(err, ErrSync) || !errors.Is(err, syscall.EIO) {
-			t.Fatalf("sync: %v", err)
+			t.Fatalf("Sync = %v, want ErrSync and EIO", err)
 		}
-		if err := l.Append(m.several(1, 10)); !errors.Is(err, ErrSync) {
-			t.Fatalf("append: %v", err)
+		if err := l.Append(m.randomEntries(1, 10)); !errors.Is(err, ErrSync) {
+			t.Fatalf("Append = %v, want ErrSync", err)
 		}
 	}
 	must(t, l.Close())
 	entries = append(entries, some...)
 
 	disk = disk.KillClone()
-	l, report := open(t, testConfig(disk), OpenOptions{RecoveryPoint: mark, SameBoot: true})
+	l, report := open(t, testConfig(disk), OpenOptions{RecoveryPoint: point, SameBoot: true})
 	check(t, l, entries, m.rng)
 	if report.RewrittenBytes == 0 {
 		t.Fatalf("%+v", report)
@@ -219,21 +220,21 @@ func TestFailedSync(t *testing.T) {
 	check(t, l, entries, m.rng)
 }
 
-// TestFailedSyncInRoll: a roll syncs the segment that it seals, the new one and the directory.
-func TestFailedSyncInRoll(t *testing.T) {
+// A roll syncs the sealed segment, the new segment and the directory.
+func TestFailedSyncInRollIsPermanent(t *testing.T) {
 	for name, injector := range map[string]errfs.Injector{
 		"old segment": errfs.PathSuffix("2"+logSuffix, errfs.On(errfs.OpSyncData, errfs.OnIndex(1, errfs.EIO))),
 		"new segment": errfs.PathSuffix("5"+logSuffix, errfs.On(errfs.OpSyncData, errfs.EIO)),
 		"directory":   errfs.On(errfs.OpSyncDir, errfs.OnIndex(1, errfs.EIO)),
 	} {
-		m := newMaker(9)
+		m := newEntryGen(9)
 		disk := newDisk(t)
 		cfg := testConfig(errfs.Wrap(disk, injector))
 		cfg.SegmentEntries = 3
 		l := create(t, cfg)
-		entries := m.several(3, 50)
+		entries := m.randomEntries(3, 50)
 		must(t, l.Append(entries))
-		more := m.several(1, 50)
+		more := m.randomEntries(1, 50)
 		for range 2 {
 			if err := l.Append(more); !errors.Is(err, ErrSync) || !errors.Is(err, syscall.EIO) {
 				t.Fatalf("%s: %v", name, err)
@@ -251,15 +252,15 @@ func TestFailedSyncInRoll(t *testing.T) {
 	}
 }
 
-// TestSearchInDamagedIndex damages records of an index that is larger than what a search reads at once. A read finds the
-// batch that it wants, or says that there is damage; it does not return another one.
-func TestSearchInDamagedIndex(t *testing.T) {
-	m := newMaker(13)
+// Records are corrupted in an index larger than one search chunk. A read returns the requested
+// batch or a *CorruptionError.
+func TestSearchInCorruptIndexNeverReturnsWrongBatch(t *testing.T) {
+	m := newEntryGen(13)
 	disk := newDisk(t)
 	cfg := testConfig(disk)
 	cfg.SegmentBytes, cfg.SegmentEntries = 0, 1000
 	l := create(t, cfg)
-	entries := m.several(1010, 10)
+	entries := m.randomEntries(1010, 10)
 	must(t, l.Append(entries))
 	idx := l.segments[0].idx
 	read := func(from batch.Offset) error {
@@ -269,15 +270,15 @@ func TestSearchInDamagedIndex(t *testing.T) {
 		}
 		b, err := l.Read(nil, ranges)
 		if err == nil && (len(b) == 0 || !holds(b, entries, int64(from))) {
-			t.Fatalf("the read of offset %d returns another one, %d bytes", from, len(b))
+			t.Fatalf("read from offset %d returned %d wrong bytes", from, len(b))
 		}
 		return err
 	}
-	for from := batch.Offset(0); from < l.NextOffset(); from += batch.Offset(step()) {
+	for from := batch.Offset(0); from < l.NextOffset(); from += batch.Offset(byteStride()) {
 		must(t, read(from))
 	}
 	noticed := 0
-	for range 800 * *campaign {
+	for range 800 * *seedFactor {
 		at := int64(m.rng.IntN(1000)*recordSize) + []int64{5, 6, 7}[m.rng.IntN(3)]
 		var b [1]byte
 		must(t, readFull(idx, b[:], at))
@@ -286,19 +287,18 @@ func TestSearchInDamagedIndex(t *testing.T) {
 			must(t, err)
 			if err = read(batch.Offset(m.rng.Int64N(int64(l.NextOffset())))); err != nil {
 				noticed++
-				isDamage(t, err, testDir)
+				checkCorruption(t, err, testDir)
 			}
 		}
 	}
 	if noticed == 0 {
-		t.Error("nothing was noticed")
+		t.Error("no corruption was detected")
 	}
 }
 
-// TestReadsAfterClose fail.
-func TestReadsAfterClose(t *testing.T) {
-	s := newStored(t)
-	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+func TestReadsFailAfterClose(t *testing.T) {
+	s := newStoredLog(t)
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 	ranges, err := l.Locate(0, l.NextOffset(), 1000, true, nil)
 	must(t, err)
 	must(t, l.Close())
@@ -307,7 +307,7 @@ func TestReadsAfterClose(t *testing.T) {
 	_, locateErr := l.Locate(0, l.NextOffset(), 1000, true, nil)
 	for _, err := range []error{err, entryErr, locateErr, l.Close()} {
 		if !errors.Is(err, fs.ErrClosed) {
-			t.Errorf("got %v", err)
+			t.Errorf("err = %v, want fs.ErrClosed", err)
 		}
 	}
 }

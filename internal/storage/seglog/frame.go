@@ -9,19 +9,19 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// A frame, big-endian. Length, term, marker and CRC lie where a batch has them, so that one reader walks both. No batch
-// begins as a frame does: the first 8 bytes would be a negative offset.
+// Frame layout, big-endian. Length, term, marker and CRC are at the same positions as in a batch,
+// so one reader handles both. No batch starts with the magic, which would be a negative offset.
 //
 //	at  size  field
 //	 0     8  FF4F4E43454D510A
 //	 8     4  total length - 12
-//	12     4  term; in a header frame the term of the entry before the segment
+//	12     4  term; in a header frame, the term of the entry before the segment
 //	16     1  81
 //	17     4  CRC-32C of 0-16 and 21-end
 //	21     1  kind
-//	22     2  version of the payload
-//	24     8  Raft index; in a header frame the first one of the segment
-//	32     8  next offset; in a header frame the first one of the segment
+//	22     2  payload version
+//	24     8  Raft index; in a header frame, the segment's first index
+//	32     8  next offset; in a header frame, the segment's first offset
 //	40     n  payload
 const (
 	frameMagic      = 0xFF4F4E43454D510A
@@ -37,26 +37,26 @@ const (
 	atIndex   = 24
 	atOffset  = 32
 
-	// lengthOrigin is where the length field begins to count.
+	// lengthOrigin is the position from which the length field counts.
 	lengthOrigin = 12
-	// prefixSize is what must be there to know the length of an entry.
+	// prefixSize is the number of bytes needed to know an entry's length.
 	prefixSize = 12
-	// entryBytesMax is the largest entry: its length field is a signed number of 32 bits, as in a batch.
-	entryBytesMax = lengthOrigin + math.MaxInt32
+	// maxEntryBytes is the largest entry size: the length field is an int32, as in a batch.
+	maxEntryBytes = lengthOrigin + math.MaxInt32
 )
 
-// The payload of a header frame: format u16, oldest format whose readers can read it u16, cluster 16 bytes, group u64,
-// replica u64, topic id 16 bytes, partition i32.
+// The payload of a header frame: format u16, oldest format that can read it u16, cluster ID 16
+// bytes, group u64, replica u64, topic ID 16 bytes, partition i32.
 const (
 	headerPayloadSize = 56
 	headerSize        = frameHeaderSize + headerPayloadSize
 	formatVersion     = 1
-	frameVersion      = 1 // of all payloads so far
+	frameVersion      = 1 // version of all current payloads
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// frame is a frame, decoded.
+// frame is a decoded frame.
 type frame struct {
 	kind    Kind
 	version uint16
@@ -66,7 +66,7 @@ type frame struct {
 	payload []byte
 }
 
-// putHeader writes all of the frame but the payload, which follows it, into dst.
+// putHeader encodes the frame without its payload into dst.
 func (f frame) putHeader(dst []byte) {
 	dst = dst[:frameHeaderSize]
 	binary.BigEndian.PutUint64(dst, frameMagic)
@@ -86,10 +86,11 @@ func frameCRC(header, payload []byte) uint32 {
 	return crc32.Update(crc, castagnoli, payload)
 }
 
-// isFrame tells a frame from a batch by the first 8 bytes.
+// isFrame distinguishes a frame from a batch by the first 8 bytes.
 func isFrame(b []byte) bool { return binary.BigEndian.Uint64(b) == frameMagic }
 
-// entryLength returns the length that the entry beginning with b, at least prefixSize bytes, says it has.
+// entryLength returns the declared length of the entry at the start of b, which must have at least
+// prefixSize bytes.
 func entryLength(b []byte) (int64, error) {
 	least := int64(batch.HeaderSize)
 	if isFrame(b) {
@@ -97,21 +98,21 @@ func entryLength(b []byte) (int64, error) {
 	}
 	length := lengthOrigin + int64(int32(binary.BigEndian.Uint32(b[atLength:])))
 	if length < least {
-		return 0, badEntry(fmt.Sprintf("a length of %d bytes is too small for an entry", length))
+		return 0, invalidEntryError(fmt.Sprintf("entry length %d is too small", length))
 	}
 	return length, nil
 }
 
-// parseFrame decodes the frame that b is, from the first byte to the last. The payload is a part of b.
+// parseFrame decodes b, which must be exactly one frame. The payload aliases b.
 func parseFrame(b []byte) (frame, error) {
 	if len(b) < frameHeaderSize || !isFrame(b) || b[atMarker] != frameMarker {
-		return frame{}, badEntry("not a frame")
+		return frame{}, invalidEntryError("not a frame")
 	}
 	if length, err := entryLength(b); err != nil || length != int64(len(b)) {
-		return frame{}, badEntry("the length of the frame is wrong")
+		return frame{}, invalidEntryError("frame length mismatch")
 	}
 	if binary.BigEndian.Uint32(b[atCRC:]) != frameCRC(b, b[frameHeaderSize:]) {
-		return frame{}, badEntry("the checksum of the frame is wrong")
+		return frame{}, invalidEntryError("frame checksum mismatch")
 	}
 	f := frame{
 		kind:    Kind(b[atKind]),
@@ -122,12 +123,12 @@ func parseFrame(b []byte) (frame, error) {
 		payload: b[frameHeaderSize:],
 	}
 	if f.term > math.MaxInt32 || f.offset < 0 {
-		return frame{}, badEntry("a frame with a term or an offset that no version writes")
+		return frame{}, invalidEntryError("frame has an invalid term or offset")
 	}
 	return f, nil
 }
 
-// isEntry tells the kinds of frame that stand for an entry.
+// isEntry reports whether frames of this kind are log entries.
 func (k Kind) isEntry() bool {
 	switch k {
 	case KindEmpty, KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart,
@@ -137,17 +138,17 @@ func (k Kind) isEntry() bool {
 	return false
 }
 
-// place is where in the log an entry is expected.
-type place struct {
+// logPosition is the place in the log at which an entry is expected.
+type logPosition struct {
 	index  Index
 	offset batch.Offset
-	term   batch.Term // of the entry before it
+	term   batch.Term // of the previous entry
 }
 
-// parseEntry decodes and checks the entry that b is, from the first byte to the last, at its place: all checksums,
-// (L1) and (L2). The header is that of a batch. Data is a part of b. The error is a badEntry, or a FormatError without
-// the file when b is right but its kind unknown.
-func parseEntry(b []byte, at place) (Entry, batch.Header, error) {
+// parseEntry decodes b, which must be exactly one entry, and verifies its checksum and, against at,
+// (L1) and (L2). The header is set only for a batch. Data aliases b. The error is an
+// invalidEntryError, or a *FormatError without a file if b is valid but its kind is unknown.
+func parseEntry(b []byte, at logPosition) (Entry, batch.Header, error) {
 	if len(b) >= prefixSize && isFrame(b) {
 		e, err := parseFrameEntry(b, at)
 		return e, batch.Header{}, err
@@ -155,38 +156,38 @@ func parseEntry(b []byte, at place) (Entry, batch.Header, error) {
 	h, err := batch.CheckStored(b)
 	switch {
 	case err != nil:
-		return Entry{}, h, badEntry(err.Error())
+		return Entry{}, h, invalidEntryError(err.Error())
 	case h.Size != len(b):
-		return Entry{}, h, badEntry("the length of the batch is wrong")
+		return Entry{}, h, invalidEntryError("batch length mismatch")
 	case h.BaseOffset != at.offset:
-		return Entry{}, h, badEntry(fmt.Sprintf("a batch at offset %d where %d must follow", h.BaseOffset, at.offset))
+		return Entry{}, h, invalidEntryError(fmt.Sprintf("batch has offset %d, expected %d", h.BaseOffset, at.offset))
 	case h.Term != at.term:
-		return Entry{}, h, badEntry(fmt.Sprintf("a batch of term %d after an entry of term %d", h.Term, at.term))
+		return Entry{}, h, invalidEntryError(fmt.Sprintf("batch has term %d, expected %d", h.Term, at.term))
 	}
 	return Entry{Kind: KindBatch, Term: h.Term, Data: b}, h, nil
 }
 
-func parseFrameEntry(b []byte, at place) (Entry, error) {
+func parseFrameEntry(b []byte, at logPosition) (Entry, error) {
 	f, err := parseFrame(b)
 	switch {
 	case err != nil:
 		return Entry{}, err
 	case f.index != at.index:
-		return Entry{}, badEntry(fmt.Sprintf("a frame of index %d where %d must follow", f.index, at.index))
+		return Entry{}, invalidEntryError(fmt.Sprintf("frame has index %d, expected %d", f.index, at.index))
 	case f.offset != at.offset:
-		return Entry{}, badEntry(fmt.Sprintf("a frame before offset %d where %d must follow", f.offset, at.offset))
+		return Entry{}, invalidEntryError(fmt.Sprintf("frame has next offset %d, expected %d", f.offset, at.offset))
 	case f.term != at.term && (f.term < at.term || f.kind != KindEmpty):
-		return Entry{}, badEntry(fmt.Sprintf("a frame of term %d and kind %d after an entry of term %d", f.term, f.kind, at.term))
+		return Entry{}, invalidEntryError(fmt.Sprintf("frame of term %d and kind %d cannot follow term %d", f.term, f.kind, at.term))
 	case f.kind == kindHeader || f.kind == KindBatch || f.version == 0:
-		return Entry{}, badEntry(fmt.Sprintf("a frame of kind %d, version %d is no entry", f.kind, f.version))
+		return Entry{}, invalidEntryError(fmt.Sprintf("frame of kind %d, version %d is not an entry", f.kind, f.version))
 	case !f.kind.isEntry():
-		return Entry{}, &FormatError{Detail: fmt.Sprintf("entry %d has the unknown kind %d", f.index, f.kind)}
+		return Entry{}, &FormatError{Detail: fmt.Sprintf("entry %d has unknown kind %d", f.index, f.kind)}
 	}
 	return Entry{Kind: f.kind, Version: f.version, Term: f.term, Data: f.payload}, nil
 }
 
-// appendHeader appends the header frame of a segment that begins at a place.
-func appendHeader(dst []byte, id Identity, at place) []byte {
+// appendHeader appends the header frame of a segment that starts at the given position.
+func appendHeader(dst []byte, id Identity, at logPosition) []byte {
 	payload := make([]byte, 0, headerPayloadSize)
 	payload = binary.BigEndian.AppendUint16(payload, formatVersion)
 	payload = binary.BigEndian.AppendUint16(payload, formatVersion)
@@ -202,30 +203,30 @@ func appendHeader(dst []byte, id Identity, at place) []byte {
 	return append(dst, payload...)
 }
 
-// parseHeader decodes the header frame with which the segment in b begins. The error is a badEntry, or a
-// FormatError without the file.
-func parseHeader(b []byte) (Identity, place, error) {
+// parseHeader decodes the header frame at the start of b. The error is an invalidEntryError, or a
+// *FormatError without a file.
+func parseHeader(b []byte) (Identity, logPosition, error) {
 	if len(b) < prefixSize || !isFrame(b) {
-		return Identity{}, place{}, badEntry("no header frame")
+		return Identity{}, logPosition{}, invalidEntryError("missing header frame")
 	}
 	length, err := entryLength(b)
 	if err != nil || length > int64(len(b)) {
-		return Identity{}, place{}, badEntry("the header frame is cut off")
+		return Identity{}, logPosition{}, invalidEntryError("truncated header frame")
 	}
 	f, err := parseFrame(b[:length])
 	switch {
 	case err != nil:
-		return Identity{}, place{}, err
+		return Identity{}, logPosition{}, err
 	case f.kind != kindHeader || len(f.payload) < 4:
-		return Identity{}, place{}, badEntry("the first frame is no header")
+		return Identity{}, logPosition{}, invalidEntryError("first frame is not a header")
 	}
 	format, oldest := binary.BigEndian.Uint16(f.payload), binary.BigEndian.Uint16(f.payload[2:])
 	switch {
 	case oldest > formatVersion:
-		return Identity{}, place{}, &FormatError{Detail: fmt.Sprintf(
-			"format %d, readable from format %d on, and this version reads up to %d", format, oldest, formatVersion)}
+		return Identity{}, logPosition{}, &FormatError{Detail: fmt.Sprintf(
+			"format %d needs a reader of format %d or later, this version reads up to %d", format, oldest, formatVersion)}
 	case oldest < 1 || format < oldest || len(f.payload) != headerPayloadSize:
-		return Identity{}, place{}, badEntry("the header frame is not one that any version writes")
+		return Identity{}, logPosition{}, invalidEntryError("invalid header frame")
 	}
 	p := f.payload[4:]
 	var id Identity
@@ -234,5 +235,5 @@ func parseHeader(b []byte) (Identity, place, error) {
 	id.Replica = ReplicaID(binary.BigEndian.Uint64(p[24:]))
 	copy(id.Topic[:], p[32:])
 	id.Partition = int32(binary.BigEndian.Uint32(p[48:]))
-	return id, place{index: f.index, offset: f.offset, term: f.term}, nil
+	return id, logPosition{index: f.index, offset: f.offset, term: f.term}, nil
 }

@@ -18,10 +18,10 @@ func unhex(t *testing.T, s string) []byte {
 	return b
 }
 
-// TestBytes pins the format: what is on disk stays readable. The checksums were computed by another implementation of
-// CRC-32C.
-func TestBytes(t *testing.T) {
-	header := appendHeader(nil, testIdentity, place{index: 100, offset: 5000, term: 7})
+// These bytes pin the on-disk format. The checksums come from an independent CRC-32C
+// implementation.
+func TestFormatGoldenBytes(t *testing.T) {
+	header := appendHeader(nil, testIdentity, logPosition{index: 100, offset: 5000, term: 7})
 	if want := unhex(t, "ff4f4e43454d510a 00000054 00000007 81 f0cb52cf 7f 0001 0000000000000064 0000000000001388"+
 		"0001 0001 01020300000000000000000000000000 0000000000000007 0000000300000005 09080700000000000000000000000000 00000004"); !bytes.Equal(header, want) {
 		t.Errorf("header frame:\n%x, want\n%x", header, want)
@@ -38,12 +38,11 @@ func TestBytes(t *testing.T) {
 		t.Errorf("index record:\n%x, want\n%x", encoded, want)
 	}
 	if parseRecord(encoded) != r {
-		t.Errorf("index record: got %+v, want %+v", parseRecord(encoded), r)
+		t.Errorf("parseRecord = %+v, want %+v", parseRecord(encoded), r)
 	}
 }
 
-// TestNames: only names that this package makes are segments.
-func TestNames(t *testing.T) {
+func TestOnlySegmentNamesParse(t *testing.T) {
 	if got := segmentName("/d", 42, logSuffix); got != "/d/00000000000000000042.log" {
 		t.Error(got)
 	}
@@ -55,15 +54,14 @@ func TestNames(t *testing.T) {
 		"0000000000000000004x.log", ".log", "00000000000000000042.idx", "00000000000000000042.log.old",
 	} {
 		if _, ok := parseName(name, logSuffix); ok {
-			t.Errorf("%s is taken for a segment", name)
+			t.Errorf("%s parsed as a segment name", name)
 		}
 	}
 }
 
-// TestEveryFlippedBit: an entry in which any bit was changed is not valid at its place.
-func TestEveryFlippedBit(t *testing.T) {
+func TestEveryFlippedBitInvalidatesEntry(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	at := place{index: 100, offset: 5000, term: 7}
+	at := logPosition{index: 100, offset: 5000, term: 7}
 	f := frame{kind: KindEmpty, version: 1, term: 9, index: 100, offset: 5000, payload: []byte("payload")}
 	b := make([]byte, frameHeaderSize)
 	f.putHeader(b)
@@ -74,16 +72,15 @@ func TestEveryFlippedBit(t *testing.T) {
 		}
 		for bit := range len(entry) * 8 {
 			entry[bit/8] ^= 1 << (bit % 8)
-			if _, _, err := parseEntry(entry, at); !isBad(err) {
-				t.Errorf("%s, bit %d of byte %d: %v", name, bit%8, bit/8, err)
+			if _, _, err := parseEntry(entry, at); !isInvalidEntry(err) {
+				t.Errorf("%s, bit %d of byte %d: err = %v, want an invalid entry", name, bit%8, bit/8, err)
 			}
 			entry[bit/8] ^= 1 << (bit % 8)
 		}
 	}
 }
 
-// TestEntryAtAnotherPlace: a valid entry is not valid where another one must follow.
-func TestEntryAtAnotherPlace(t *testing.T) {
+func TestEntryIsInvalidAtWrongPosition(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 3))
 	makeFrame := func(kind Kind, term batch.Term) []byte {
 		b := make([]byte, frameHeaderSize)
@@ -94,46 +91,48 @@ func TestEntryAtAnotherPlace(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		entry []byte
-		at    place
+		at    logPosition
 		ok    bool
 	}{
-		{"batch", b, place{100, 5000, 7}, true},
-		{"batch, other index", b, place{99, 5000, 7}, true}, // a batch does not say its index
-		{"batch, offset", b, place{100, 5001, 7}, false},
-		{"batch, term falls", b, place{100, 5000, 8}, false},
-		{"batch, term rises", b, place{100, 5000, 6}, false},
-		{"empty, new term", makeFrame(KindEmpty, 9), place{100, 5000, 7}, true},
-		{"empty, same term", makeFrame(KindEmpty, 7), place{100, 5000, 7}, true},
-		{"empty, term falls", makeFrame(KindEmpty, 6), place{100, 5000, 7}, false},
-		{"clock, same term", makeFrame(KindClock, 7), place{100, 5000, 7}, true},
-		{"clock, new term", makeFrame(KindClock, 8), place{100, 5000, 7}, false},
-		{"frame, index", makeFrame(KindClock, 7), place{101, 5000, 7}, false},
-		{"frame, offset", makeFrame(KindClock, 7), place{100, 4999, 7}, false},
-		{"header", makeFrame(kindHeader, 7), place{100, 5000, 7}, false},
-		{"kind of a batch", makeFrame(KindBatch, 7), place{100, 5000, 7}, false},
-		{"too long", append(bytes.Clone(b), 0), place{100, 5000, 7}, false},
-		{"huge term", makeFrame(KindEmpty, 1<<31), place{100, 5000, 7}, false},
+		{"batch", b, logPosition{100, 5000, 7}, true},
+		// a batch does not store its Raft index
+		{"batch, other index", b, logPosition{99, 5000, 7}, true},
+		{"batch, offset", b, logPosition{100, 5001, 7}, false},
+		{"batch, lower term", b, logPosition{100, 5000, 8}, false},
+		{"batch, higher term", b, logPosition{100, 5000, 6}, false},
+		{"empty, new term", makeFrame(KindEmpty, 9), logPosition{100, 5000, 7}, true},
+		{"empty, same term", makeFrame(KindEmpty, 7), logPosition{100, 5000, 7}, true},
+		{"empty, lower term", makeFrame(KindEmpty, 6), logPosition{100, 5000, 7}, false},
+		{"clock, same term", makeFrame(KindClock, 7), logPosition{100, 5000, 7}, true},
+		{"clock, new term", makeFrame(KindClock, 8), logPosition{100, 5000, 7}, false},
+		{"frame, index", makeFrame(KindClock, 7), logPosition{101, 5000, 7}, false},
+		{"frame, offset", makeFrame(KindClock, 7), logPosition{100, 4999, 7}, false},
+		{"header", makeFrame(kindHeader, 7), logPosition{100, 5000, 7}, false},
+		{"kind of a batch", makeFrame(KindBatch, 7), logPosition{100, 5000, 7}, false},
+		{"too long", append(bytes.Clone(b), 0), logPosition{100, 5000, 7}, false},
+		{"huge term", makeFrame(KindEmpty, 1<<31), logPosition{100, 5000, 7}, false},
 	} {
 		_, _, err := parseEntry(tt.entry, tt.at)
-		if tt.ok && err != nil || !tt.ok && !isBad(err) {
+		if tt.ok && err != nil || !tt.ok && !isInvalidEntry(err) {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}
 	var format *FormatError
-	if _, _, err := parseEntry(makeFrame(99, 7), place{100, 5000, 7}); !errors.As(err, &format) {
-		t.Errorf("a kind that only a newer version can have written: %v", err)
+	if _, _, err := parseEntry(makeFrame(99, 7), logPosition{100, 5000, 7}); !errors.As(err, &format) {
+		t.Errorf("unknown kind: err = %v, want a *FormatError", err)
 	}
 }
 
-// FuzzParseFrame: whatever the bytes, and what is parsed is what is written.
+// FuzzParseFrame checks that parsing never panics and that a parsed frame encodes to the same
+// bytes.
 func FuzzParseFrame(f *testing.F) {
 	b := make([]byte, frameHeaderSize)
 	frame{kind: KindClock, version: 1, term: 3, index: 9, offset: 4}.putHeader(b)
 	f.Add(b)
-	f.Add(appendHeader(nil, testIdentity, place{index: 9, offset: 4, term: 3}))
+	f.Add(appendHeader(nil, testIdentity, logPosition{index: 9, offset: 4, term: 3}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= frameHeaderSize {
-			// Let some get past the checksum.
+			// Let some inputs pass the checksum.
 			c := bytes.Clone(b)
 			if fixed := frameCRC(c, c[frameHeaderSize:]); fixed%2 == 0 {
 				b = c
@@ -141,7 +140,7 @@ func FuzzParseFrame(f *testing.F) {
 			}
 		}
 		_, _, _ = parseHeader(b)
-		_, _, _ = parseEntry(b, place{index: 9, offset: 4, term: 3})
+		_, _, _ = parseEntry(b, logPosition{index: 9, offset: 4, term: 3})
 		parsed, err := parseFrame(b)
 		if err != nil {
 			return
@@ -149,7 +148,7 @@ func FuzzParseFrame(f *testing.F) {
 		again := make([]byte, frameHeaderSize)
 		parsed.putHeader(again)
 		if again = append(again, parsed.payload...); !bytes.Equal(again, b) {
-			t.Fatalf("parsed from\n%x, written as\n%x", b, again)
+			t.Fatalf("parsed\n%x, encoded as\n%x", b, again)
 		}
 	})
 }

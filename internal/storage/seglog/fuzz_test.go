@@ -12,53 +12,55 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// sealedIndex is the index file that the tests below change. Its segment is the second and holds entries 10 to 17.
+// sealedIndex is the index file of the second segment, which holds entries 10 to 17.
 const sealedIndex = "00000000000000000010" + indexSuffix
 
-// FuzzSealedIndex changes the index of a sealed segment in every way while the log is open.
+// FuzzSealedIndex replaces a sealed segment's index while the log is open.
 func FuzzSealedIndex(f *testing.F) {
-	s := newStored(f)
+	s := newStoredLog(f)
 	idx := s.file(f, sealedIndex)
 	f.Add(idx)
 	f.Add(idx[:len(idx)-recordSize])
 	f.Add([]byte{})
 	f.Add(append(idx[recordSize:len(idx):len(idx)], idx[:recordSize]...))
-	f.Fuzz(func(t *testing.T, changed []byte) { s.readsTruth(t, changed, false) })
+	f.Fuzz(func(t *testing.T, changed []byte) { s.checkReadsWithIndex(t, changed, false) })
 }
 
-// TestSealedIndexLies changes each byte of the index of a sealed segment in several ways, and puts each record in the
-// place of each other one.
-func TestSealedIndexLies(t *testing.T) {
-	s := newStored(t)
+// Each byte of a sealed segment's index is corrupted, and each record is copied over each other
+// one.
+func TestCorruptSealedIndexNeverReturnsWrongData(t *testing.T) {
+	s := newStoredLog(t)
 	idx := s.file(t, sealedIndex)
 	for at := range idx {
 		changed := bytes.Clone(idx)
 		changed[at] ^= []byte{1, 0x80}[at/recordSize%2]
-		s.readsTruth(t, changed, true)
+		s.checkReadsWithIndex(t, changed, true)
 	}
-	for n := recordSize; n <= 2*recordSize; n += recordSize { // one record, two of them
+	for n := recordSize; n <= 2*recordSize; n += recordSize { // one record, then two
 		for from := 0; from+n <= len(idx); from += recordSize {
 			for to := 0; to+n <= len(idx); to += recordSize {
 				changed := bytes.Clone(idx)
 				copy(changed[to:], idx[from:from+n])
-				s.readsTruth(t, changed, true)
+				s.checkReadsWithIndex(t, changed, true)
 				copy(changed[from:], idx[to:to+n])
-				s.readsTruth(t, changed, true)
+				s.checkReadsWithIndex(t, changed, true)
 			}
 		}
 	}
 }
 
-// readsTruth changes the index of a sealed segment while the log is open, when nothing checks it any more as a whole:
-// each read finds what was stored, or fails. One lie cannot be noticed: a batch does not say its Raft index, so three
-// records in a row that are right for three batches in a row pass for others. When it is exact there is no such lie.
-func (s *stored) readsTruth(t *testing.T, changed []byte, exact bool) {
+// checkReadsWithIndex replaces a sealed segment's index under an open log. Each read must return
+// the stored data or fail. One case is undetectable: a batch does not store its Raft index, so
+// three consecutive records that are valid for three other batches are accepted. exact means that
+// changed contains no such case.
+func (s *storedLog) checkReadsWithIndex(t *testing.T, changed []byte, exact bool) {
 	t.Helper()
 	altered := *s
 	altered.disk = s.disk.KillClone()
 	altered.cfg.FS = altered.disk
-	l, _ := open(t, altered.cfg, OpenOptions{RecoveryPoint: s.floor, SameBoot: true})
-	file, err := altered.disk.Open(filepath.Join(testDir, sealedIndex)) // the file that the log has open, too
+	l, _ := open(t, altered.cfg, OpenOptions{RecoveryPoint: s.point, SameBoot: true})
+	// the log has the same file open
+	file, err := altered.disk.Open(filepath.Join(testDir, sealedIndex))
 	must(t, err)
 	must(t, file.Truncate(0))
 	_, err = file.WriteAt(changed, 0)
@@ -71,10 +73,10 @@ func (s *stored) readsTruth(t *testing.T, changed []byte, exact bool) {
 			isStored = isStored || !exact && e.Kind == KindBatch && got.Term == e.Term && bytes.Equal(got.Data, e.Data)
 		}
 		if err == nil && (got.Kind != want.Kind || !bytes.Equal(got.Data, want.Data)) && !isStored {
-			t.Fatalf("index %x: entry %d is read as %+v, stored is %+v", changed, i, got, want)
+			t.Fatalf("index %x: Entry(%d) = %+v, want %+v", changed, i, got, want)
 		}
 		if term, termErr := l.Term(i); err == nil && (termErr != nil || term != got.Term) {
-			t.Fatalf("index %x: entry %d has term %d, Term says %d, %v", changed, i, got.Term, term, termErr)
+			t.Fatalf("index %x: entry %d has term %d, but Term = %d, %v", changed, i, got.Term, term, termErr)
 		}
 	}
 	right := batchesOf(s.entries)
@@ -85,8 +87,8 @@ func (s *stored) readsTruth(t *testing.T, changed []byte, exact bool) {
 				continue
 			}
 			got, err := l.Read(nil, ranges)
-			if err == nil && !right.answers(offset, got) {
-				t.Fatalf("index %x: offset %d, at most %d bytes: read\n%x, stored is\n%x", changed, offset, bytesMax, got, right)
+			if err == nil && !right.validResponse(offset, got) {
+				t.Fatalf("index %x: offset %d, max %d bytes: read\n%x, stored\n%x", changed, offset, bytesMax, got, right)
 			}
 		}
 	}
@@ -105,10 +107,10 @@ func batchesOf(entries []Entry) (list storedBatches) {
 	return list
 }
 
-// answers says whether b is what a consumer may get who asks for an offset: batches one after the other, of which one
-// holds that offset. To begin with an earlier one is a waste and nothing worse, consumers pass over what they did not
-// ask for.
-func (list storedBatches) answers(offset batch.Offset, b []byte) bool {
+// validResponse reports whether b is a valid fetch result for offset: consecutive batches, one of
+// which holds offset. Starting earlier is only wasteful, since consumers skip what they did not
+// request.
+func (list storedBatches) validResponse(offset batch.Offset, b []byte) bool {
 	for k := range list {
 		var run []byte
 		holds := false
@@ -123,11 +125,11 @@ func (list storedBatches) answers(offset batch.Offset, b []byte) bool {
 	return false
 }
 
-// FuzzSegment opens a log whose only segment is arbitrary bytes, with checksums that are right where the lengths
-// allow, so that what is behind them is reached: whatever Open takes for an entry can be read again as it was visited,
-// and opening again changes nothing.
+// FuzzSegment opens a log whose only segment is arbitrary bytes, with checksums fixed so that the
+// later checks are reached. Every entry that Open accepts reads back as it was visited, and
+// reopening changes nothing.
 func FuzzSegment(f *testing.F) {
-	s := newStored(f)
+	s := newStoredLog(f)
 	const first = "00000000000000000002"
 	content := s.file(f, first+logSuffix)
 	f.Add(content, true)
@@ -142,12 +144,12 @@ func FuzzSegment(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content []byte, sameBoot bool) {
 		cfg, disk := s.cfg, empty.KillClone()
 		cfg.FS = disk
-		writeFile(t, disk, filepath.Join(testDir, first+logSuffix), sealed(content))
+		writeFile(t, disk, filepath.Join(testDir, first+logSuffix), withValidChecksums(content))
 		before := files(t, disk, testDir)
 		var visited []Entry
 		l, _, err := Open(cfg, OpenOptions{SameBoot: sameBoot, Visit: func(i Index, e Entry, h batch.Header) error {
 			if parsed, ok := batch.ParseHeader(e.Data); e.Kind == KindBatch && (!ok || parsed != h) {
-				t.Fatalf("entry %d is visited with header %+v and bytes %x", i, h, e.Data)
+				t.Fatalf("entry %d visited with header %+v, which differs from its bytes %x", i, h, e.Data)
 			}
 			e.Data = bytes.Clone(e.Data)
 			visited = append(visited, e)
@@ -155,17 +157,17 @@ func FuzzSegment(f *testing.F) {
 		}})
 		if err != nil {
 			if !mapsEqual(before, files(t, disk, testDir)) {
-				t.Fatalf("%v, but files were changed", err)
+				t.Fatalf("files changed despite error %v", err)
 			}
 			return
 		}
 		entries := all(t, l)
 		if len(entries) != len(visited) {
-			t.Fatalf("%d entries are read, %d were visited", len(entries), len(visited))
+			t.Fatalf("read %d entries, visited %d", len(entries), len(visited))
 		}
 		for k, e := range entries {
 			if !strings.HasPrefix(string(e.Data), string(visited[k].Data)) || e.Kind != visited[k].Kind || e.Term != visited[k].Term {
-				t.Fatalf("entry %d is read as %+v, visited was %+v", k, e, visited[k])
+				t.Fatalf("entry %d = %+v, visited as %+v", k, e, visited[k])
 			}
 		}
 		if from := l.FirstOffset(); from < l.NextOffset() {
@@ -174,7 +176,7 @@ func FuzzSegment(f *testing.F) {
 			got, err := l.Read(nil, ranges)
 			must(t, err)
 			if want := bytes.Join(batchesOf(entries), nil); !bytes.Equal(got, want) {
-				t.Fatalf("read\n%x, the entries are\n%x", got, want)
+				t.Fatalf("Read =\n%x, want\n%x", got, want)
 			}
 		}
 		end := l.End()
@@ -182,14 +184,14 @@ func FuzzSegment(f *testing.F) {
 		after := files(t, disk, testDir)
 		l, report := open(t, cfg, OpenOptions{RecoveryPoint: end, SameBoot: sameBoot})
 		if !reflect.DeepEqual(report, Report{Entries: len(entries)}) || !mapsEqual(after, files(t, disk, testDir)) {
-			t.Fatalf("opening again: %+v", report)
+			t.Fatalf("reopen report = %+v, want no repairs", report)
 		}
 		must(t, l.Close())
 	})
 }
 
-// sealed returns the bytes with right checksums in each entry, as far as lengths can be followed.
-func sealed(content []byte) []byte {
+// withValidChecksums fixes the checksum of each entry, as far as the lengths can be followed.
+func withValidChecksums(content []byte) []byte {
 	content = bytes.Clone(content)
 	for rest := content; len(rest) >= prefixSize; {
 		length, err := entryLength(rest)

@@ -5,25 +5,25 @@ import (
 	"testing"
 )
 
-// The process was killed; one bit of a synced entry is wrong, and the index file is missing. Valid entries behind the
-// bad one prove that it was no torn end, and they are acknowledged. They are refused, or kept in a side file (L10).
-func TestHoleWithoutIndexIsKept(t *testing.T) {
-	s := newStored(t)
+// After a process crash, one bit of a synced entry is flipped and the index file is missing. The
+// valid entries after it were acknowledged, so Open must fail or quarantine them (L10).
+func TestEntriesAfterCorruptionSurviveMissingIndex(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	changed := s.file(t, name)
-	changed[s.marks[2].Position+20] ^= 1
+	changed[s.points[2].Position+20] ^= 1
 	s = s.with(t, name, changed).with(t, s.last+indexSuffix, nil)
-	behind := changed[s.marks[3].Position:] // 4 whole entries
-	l, report, err := Open(s.cfg, OpenOptions{RecoveryPoint: s.marks[2], SameBoot: true})
+	after := changed[s.points[3].Position:] // 4 intact entries
+	l, report, err := Open(s.cfg, OpenOptions{RecoveryPoint: s.points[2], SameBoot: true})
 	if err != nil {
-		return // refused: right
+		return // rejecting the log is correct
 	}
 	must(t, l.Close())
 	for name, content := range files(t, s.disk, testDir) {
-		if bytes.Contains([]byte(content), behind) {
+		if bytes.Contains([]byte(content), after) {
 			t.Logf("kept in %s", name)
 			return
 		}
 	}
-	t.Errorf("%d bytes of whole, synced entries are gone from the disk: %+v", len(behind), report)
+	t.Errorf("%d bytes of intact, synced entries were deleted: %+v", len(after), report)
 }

@@ -9,25 +9,25 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// An index record, big-endian:
+// Index record layout, big-endian:
 //
 //	at  size  field
-//	 0     8  base offset; of a frame the next offset
+//	 0     8  base offset of a batch, or next offset of a frame
 //	 8     4  position of the entry in the segment
-//	12     4  its length
-//	16     4  its term
-//	20     1  0 for a batch, else the kind of the frame
+//	12     4  length
+//	16     4  term
+//	20     1  0 for a batch, otherwise the frame kind
 //	21     3  0
-//	24     8  the largest timestamp in the segment up to and with this entry, -1 before any batch
+//	24     8  largest timestamp in the segment up to and including this entry, or -1
 const recordSize = 32
 
-// recordsPerRead bounds what is held of the index of a sealed segment.
+// recordsPerRead limits how many index records of a sealed segment are held in memory.
 const recordsPerRead = 128
 
-// indexBytesAtOnce is what is read at once of an index that is read in order.
-const indexBytesAtOnce = 1024 * recordSize
+// indexReadBytes is the read size for sequential index reads.
+const indexReadBytes = 1024 * recordSize
 
-// record is an index record, decoded. It has the size of an encoded one.
+// record is a decoded index record. It is the same size as an encoded one.
 type record struct {
 	offset       batch.Offset
 	maxTimestamp int64
@@ -57,38 +57,38 @@ func parseRecord(b []byte) record {
 	}
 }
 
-// end is the position that follows the entry.
+// end returns the position after the entry.
 func (r record) end() int64 { return int64(r.position) + int64(r.length) }
 
-// checkHeader says whether the entry of which b is the beginning, batch.HeaderSize bytes or the whole, is the
-// one that the record of an index means.
+// checkHeader verifies that r describes the entry that starts with b. b is the whole entry or its
+// first batch.HeaderSize bytes.
 func (r record) checkHeader(b []byte, index Index) error {
 	length, err := entryLength(b)
 	switch {
 	case err != nil:
 		return err
 	case length != int64(r.length):
-		return badEntry(fmt.Sprintf("an entry of %d bytes where the index has one of %d", length, r.length))
+		return invalidEntryError(fmt.Sprintf("entry has %d bytes, index has %d", length, r.length))
 	case batch.Term(binary.BigEndian.Uint32(b[atTerm:])) != r.term:
-		return badEntry("the term is not the one in the index")
+		return invalidEntryError("entry term differs from the index")
 	case isFrame(b) != (r.kind != KindBatch):
-		return badEntry("a frame where the index has a batch, or the reverse")
+		return invalidEntryError("entry and index disagree on batch or frame")
 	case !isFrame(b) && (b[atMarker] != 2 || batch.Offset(binary.BigEndian.Uint64(b)) != r.offset):
-		return badEntry(fmt.Sprintf("not the batch at offset %d that the index has there", r.offset))
+		return invalidEntryError(fmt.Sprintf("entry is not the indexed batch at offset %d", r.offset))
 	case isFrame(b) && (b[atMarker] != frameMarker || Kind(b[atKind]) != r.kind ||
 		Index(binary.BigEndian.Uint64(b[atIndex:])) != index):
-		return badEntry(fmt.Sprintf("not the frame of index %d that the index has there", index))
+		return invalidEntryError(fmt.Sprintf("entry is not the indexed frame %d", index))
 	}
 	return nil
 }
 
-// readRecords reads records from an index file, at most len(dst), beginning with record n. The file must hold them.
+// readRecords fills dst from an index file, starting at record n. The file must hold all of them.
 func readRecords(idx vfs.File, n int, dst []record) error {
 	buf := make([]byte, min(len(dst), recordsPerRead)*recordSize)
 	for len(dst) > 0 {
 		part := buf[:min(len(dst)*recordSize, len(buf))]
 		if err := readFull(idx, part, int64(n)*recordSize); err != nil {
-			return fmt.Errorf("read record %d of the index: %w", n, err)
+			return fmt.Errorf("read index record %d: %w", n, err)
 		}
 		for len(part) > 0 {
 			dst[0] = parseRecord(part)
@@ -98,7 +98,7 @@ func readRecords(idx vfs.File, n int, dst []record) error {
 	return nil
 }
 
-// readFull fills b. That the file ends before is an error like any other.
+// readFull fills b, or returns io.ErrUnexpectedEOF if the file is too short.
 func readFull(f vfs.File, b []byte, off int64) error {
 	n, err := f.ReadAt(b, off)
 	switch {

@@ -9,20 +9,20 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Inspection is what Inspect found.
+// Inspection is the result of Inspect.
 type Inspection struct {
-	// Segments are those that have files, oldest first. A damaged one is described up to the damage; one whose header is
-	// bad has offsets of -1 and no entries.
+	// Segments lists the segment files, oldest first. A corrupt segment is described up to the
+	// corruption; one with a bad header has offsets of -1 and no entries.
 	Segments []SegmentInfo
-	// Findings are the damage in the order of Finding.Index; none: Open would succeed.
+	// Findings lists the corruption by Finding.Index. It is empty if Open would succeed.
 	Findings []Finding
-	// TornBytes is the length of the bad end that Open would cut off.
+	// TornBytes is the length of the torn tail that Open would truncate.
 	TornBytes int64
-	// WrongIndexes are the index files that do not agree with their segments, or are missing, of the segments that were
-	// read. Open makes them anew when it reads the segment, which it always does when the file is missing; else whoever
-	// reads there has it made right.
+	// InvalidIndexes lists the index files of scanned segments that are missing or disagree with
+	// the segment. Open rebuilds the index of each segment that it scans, which includes any
+	// without an index. Other indexes are rebuilt by the first read that hits the error.
 	InvalidIndexes []string
-	// Runs are the sequences of valid entries, in the order of the files.
+	// Runs lists the sequences of valid entries in file order.
 	Runs []Run
 	// EndsClean reports that only zeros follow the last run in its segment, and no segment after it.
 	EndsClean bool
@@ -36,47 +36,48 @@ type Inspection struct {
 	LogStart, LogStartLimit batch.Offset
 }
 
-// Finding is one damaged place.
+// Finding is one corrupt location.
 type Finding struct {
 	File     string
 	Position int64 // in bytes
 	Detail   string
-	// Index is the first entry that would be lost if the log went on before the damage, 0: no end of the log is before it.
+	// Index is the first entry lost if the log is truncated before the corruption, or 0 if no such
+	// truncation exists.
 	Index  Index
-	Offset batch.Offset // of that entry; -1: not known
-	// LostEntries and LostOffsets count from there to the end of the log as far as it is known: what whole entries,
-	// headers and index records behind the damage tell, and the durable mark. At least so much would be lost; 0 also when
-	// nothing is known.
+	Offset batch.Offset // offset of that entry, or -1 if unknown
+	// LostEntries and LostOffsets count from there to the last known end of the log, derived from
+	// the recovery point and from valid entries, headers and index records after the corruption.
+	// They are lower bounds, and 0 if nothing is known.
 	LostEntries, LostOffsets int64
 }
 
-// survey is what Inspect gathers.
-type survey struct {
+// inspector accumulates the result of Inspect.
+type inspector struct {
 	findings []Finding
-	end      place // the farthest that is known to have been in the log
+	end      logPosition // furthest position known to have been in the log
 
 	runs      []Run
-	endsClean bool           // the last run ends where its segment does
-	badEnd    map[Index]bool // segments that hold more than the entries up to their tail
+	endsClean bool           // the last run ends where its segment ends
+	badEnd    map[Index]bool // segments with data after their tail
 
 	logStart, logStartLimit batch.Offset
 }
 
-// reach notes that the log went up to a place.
-func (v *survey) reach(index Index, offset batch.Offset) {
+// extendEnd records that the log once reached index and offset.
+func (v *inspector) extendEnd(index Index, offset batch.Offset) {
 	v.end.index, v.end.offset = max(v.end.index, index), max(v.end.offset, offset)
 }
 
-// Inspect reads a log as Open would, with the same options, judges it in the same way, and goes on behind damage as
-// far as the files allow. It changes nothing. The log must not be open. OpenOptions.Visit is called as by Open, and
-// for segments after a corrupt one, too: the index that it is given tells. The errors are those of reading and of Visit,
-// *FormatError and *IdentityError.
+// Inspect reads and validates a log as Open would, but continues after corruption as far as the
+// files allow, and changes nothing. The log must not be open. OpenOptions.Visit is also called for
+// segments after a corrupt one, which shows as a gap in its indexes. The errors are I/O errors,
+// errors of Visit, *FormatError and *IdentityError.
 func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 	cfg, err := cfg.withDefaults()
-	r := &recovery{cfg: cfg, opt: opt, survey: &survey{badEnd: map[Index]bool{}}}
+	r := &recovery{cfg: cfg, opt: opt, inspector: &inspector{badEnd: map[Index]bool{}}}
 	var result Inspection
 	for _, step := range []func() error{
-		r.list, r.readHeaders, r.scan, r.judge, r.surveyRest,
+		r.list, r.readHeaders, r.scan, r.validateEnd, r.inspectRest,
 		func() (err error) { result, err = r.inspection(); return err },
 	} {
 		if err == nil {
@@ -89,41 +90,41 @@ func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 	return result, nil
 }
 
-// foundHeadless reports a segment without a valid header. Its entries count only where its index
-// file names them, since nothing else shows that the file belongs to this log.
-func (r *recovery) foundHeadless(s *segment, damage *CorruptionError, before *place) error {
-	f := Finding{File: damage.File, Position: damage.Position, Detail: damage.Detail, Index: s.first, Offset: -1}
+// reportBadHeader reports a segment without a valid header. Its entries count only where its index
+// file lists them, since nothing else shows that the file belongs to this log.
+func (r *recovery) reportBadHeader(s *segment, corruption *CorruptionError, before *logPosition) error {
+	f := Finding{File: corruption.File, Position: corruption.Position, Detail: corruption.Detail, Index: s.first, Offset: -1}
 	if before != nil {
 		f.Index, f.Offset = before.index, before.offset
 	} else if s.idx != nil {
-		check := indexCheck{file: s.idx}
+		check := indexReader{file: s.idx}
 		if b := check.next(); b != nil && parseRecord(b).position == headerSize {
 			f.Offset = max(-1, parseRecord(b).offset)
 		}
 	}
-	return r.found(f)
+	return r.reportCorruption(f)
 }
 
-// broken says whether damage was found in a segment.
-func (r *recovery) broken(s *segment) bool {
-	return r.survey != nil && (r.headless[s.first] != nil ||
-		slices.ContainsFunc(r.survey.findings, func(f Finding) bool { return f.File == s.name }))
+// isCorrupt reports whether Inspect found corruption in a segment.
+func (r *recovery) isCorrupt(s *segment) bool {
+	return r.inspector != nil && (r.badHeaders[s.first] != nil ||
+		slices.ContainsFunc(r.inspector.findings, func(f Finding) bool { return f.File == s.name }))
 }
 
-// surveyRest looks behind the damage for more of it, and for the end of the log.
-func (r *recovery) surveyRest() error {
-	r.survey.reach(r.opt.RecoveryPoint.Index+1, 0)
+// inspectRest looks past each finding for further corruption and for the end of the log.
+func (r *recovery) inspectRest() error {
+	r.inspector.extendEnd(r.opt.RecoveryPoint.Index+1, 0)
 	for k, s := range r.segments {
-		r.survey.reach(s.first, 0)
+		r.inspector.extendEnd(s.first, 0)
 		from := s.tail
-		if r.headless[s.first] != nil {
-			r.reachNamed(s, s.tail)
-			r.survey.endsClean, from = false, tail{entries: -1} // the header is the corrupt entry
+		if r.badHeaders[s.first] != nil {
+			r.extendEndFromIndex(s, s.tail)
+			r.inspector.endsClean, from = false, tail{entries: -1} // the header is the corrupt entry
 		} else {
-			r.survey.addRun(s, s.start(), s.tail, true, !r.survey.badEnd[s.first])
+			r.inspector.addRun(s, s.start(), s.tail, true, !r.inspector.badEnd[s.first])
 		}
-		if r.broken(s) {
-			if err := r.readOn(s, from, k == len(r.segments)-1); err != nil {
+		if r.isCorrupt(s) {
+			if err := r.findRunsAfter(s, from, k == len(r.segments)-1); err != nil {
 				return fmt.Errorf("read segment %s: %w", s.name, err)
 			}
 		}
@@ -131,27 +132,28 @@ func (r *recovery) surveyRest() error {
 	return nil
 }
 
-// readOn finds the runs that follow the corrupt entry at t in a segment.
-func (r *recovery) readOn(s *segment, t tail, last bool) error {
+// findRunsAfter finds the runs that follow the corrupt entry at t in a segment.
+func (r *recovery) findRunsAfter(s *segment, t tail, last bool) error {
 	if err := r.window.open(s.file, windowBytes); err != nil {
 		return err
 	}
 	if err := r.recoverLogStarts(s); err != nil {
 		return err
 	}
-	var bad error // found by the last reading
+	var bad error // why the previous scan stopped
 	for {
 		from, found, err := r.resumeAfter(s, t)
 		if err != nil {
 			return err
 		}
-		if bad != nil && (found || !last) { // else the log ends there, and may be torn
-			if err := r.found(s.lostFrom(t, bad.Error())); err != nil {
+		if bad != nil && (found || !last) {
+			// otherwise this is the end of the log, which may be torn
+			if err := r.reportCorruption(s.findingAt(t, bad.Error())); err != nil {
 				return err
 			}
 		}
 		if !found {
-			r.reachNamed(s, t)
+			r.extendEndFromIndex(s, t)
 			return nil
 		}
 		c := scanner{s: s, w: &r.window, tail: from}
@@ -163,23 +165,23 @@ func (r *recovery) readOn(s *segment, t tail, last bool) error {
 			if !more {
 				break
 			}
-			r.survey.noteLogStart(c.entry)
+			r.inspector.noteLogStart(c.entry)
 		}
 		t, bad = c.tail, c.bad
-		r.survey.addRun(s, from, t, false, bad == nil)
+		r.inspector.addRun(s, from, t, false, bad == nil)
 		if bad == nil {
-			r.reachNamed(s, t)
+			r.extendEndFromIndex(s, t)
 			return nil
 		}
 	}
 }
 
-// reachNamed reads what the index has behind a tail, as long as its records follow from each other.
-func (r *recovery) reachNamed(s *segment, t tail) {
+// extendEndFromIndex extends the known end by the consecutive index records after t.
+func (r *recovery) extendEndFromIndex(s *segment, t tail) {
 	if s.idx == nil || t.entries < 0 {
 		return
 	}
-	check := indexCheck{file: s.idx, at: int64(t.entries) * recordSize}
+	check := indexReader{file: s.idx, at: int64(t.entries) * recordSize}
 	for b := check.next(); b != nil; b = check.next() {
 		rec := parseRecord(b)
 		if int64(rec.position) != t.position || rec.length < frameHeaderSize || rec.offset < t.offset || rec.term < t.term {
@@ -187,37 +189,37 @@ func (r *recovery) reachNamed(s *segment, t tail) {
 		}
 		t = tail{entries: t.entries + 1, position: rec.end(), offset: rec.offset, term: rec.term}
 		if rec.kind == KindBatch {
-			t.offset++ // it has at least one
+			t.offset++ // a batch has at least one record
 		}
-		r.survey.reach(s.first+Index(t.entries), t.offset)
+		r.inspector.extendEnd(s.first+Index(t.entries), t.offset)
 	}
 }
 
-// inspection puts the result together.
+// inspection assembles the result.
 func (r *recovery) inspection() (Inspection, error) {
-	v := r.survey
+	v := r.inspector
 	i := Inspection{
 		Runs: v.runs, EndsClean: v.endsClean, Next: v.end.index, NextOffset: v.end.offset,
 		LogStart: v.logStart, LogStartLimit: v.logStartLimit,
 	}
 	for _, s := range r.segments {
 		info := s.info(s.tail)
-		if r.headless[s.first] != nil {
+		if r.badHeaders[s.first] != nil {
 			info.FirstOffset, info.NextOffset, info.Bytes = -1, -1, 0
 		}
 		i.Segments = append(i.Segments, info)
-		if r.wrongIndex[s.first] {
+		if r.invalidIndex[s.first] {
 			i.InvalidIndexes = append(i.InvalidIndexes, segmentName(r.cfg.Dir, s.first, indexSuffix))
 		}
 	}
-	i.Findings = r.survey.findings
+	i.Findings = r.inspector.findings
 	for k := range i.Findings {
 		f := &i.Findings[k]
 		if f.Index > 0 {
-			f.LostEntries = max(0, int64(r.survey.end.index-f.Index))
+			f.LostEntries = max(0, int64(r.inspector.end.index-f.Index))
 		}
 		if f.Index > 0 && f.Offset >= 0 {
-			f.LostOffsets = max(0, int64(r.survey.end.offset-f.Offset))
+			f.LostOffsets = max(0, int64(r.inspector.end.offset-f.Offset))
 		}
 	}
 	slices.SortStableFunc(i.Findings, func(a, b Finding) int {
@@ -227,7 +229,7 @@ func (r *recovery) inspection() (Inspection, error) {
 		s := r.segments[len(r.segments)-1]
 		size, err := s.file.Size()
 		if err != nil {
-			return i, fmt.Errorf("find size of segment: %w", err)
+			return i, fmt.Errorf("stat segment: %w", err)
 		}
 		i.TornBytes = size - s.tail.position
 	}

@@ -14,53 +14,54 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Log is the log of one Raft group. Append, Sync, Roll, TruncateSuffix, Reset, End and Close are for one caller at a time, the
-// appender; all other methods may run at any time until Close.
+// Log is the log of one Raft group. Append, Sync, Roll, TruncateSuffix, Reset, End and Close belong
+// to one caller at a time, the appender. All other methods are safe for concurrent use until Close.
 type Log struct {
 	cfg Config
 
-	mu       sync.RWMutex // guards what readers share with the appender: the fields below, and tail and records of the active segment
-	segments []*segment   // oldest first; the last is the active one. What a reader has of the list is never changed, only added to
-	failed   error        // ErrSync: nothing may be written any more (L8)
+	mu sync.RWMutex // guards the fields below, and tail and records of the active segment
+	// oldest first, the last is active; only appended to or replaced, since readers share it
+	segments []*segment
+	failed   error // an ErrSync that blocks all further writes (L8)
 	closed   bool
 
-	removal sync.Mutex // taken before mu: segments are removed, or mended, by one caller at a time, and not after Close
-	dropped []*segment // not in the list any more, closed, and their files are still to be removed; oldest first
+	removal sync.Mutex // taken before mu; serializes segment removal, index rebuilds and Close
+	dropped []*segment // detached and closed segments whose files still exist, oldest first
 
-	segmentBytes atomic.Int64 // see LimitSegments
+	segmentBytes atomic.Int64 // see SetSegmentBytes
 	appender     appender
 }
 
-// appender is what only the appender uses.
+// appender is the state that only the appender uses.
 type appender struct {
-	next   *segment // the one that a roll was making when it failed
-	ragged bool     // bytes of a failed write may lie behind the end
+	next      *segment // the segment that a failed roll was creating
+	dirtyTail bool     // a failed write may have left bytes after the tail
 
-	// Of a Reset that has not come to its end.
-	fresh *segment // the only one of the list; its files may be still to be made
-	gone  []Index  // first indexes of the segments whose files are still to be removed, ascending
+	// State of an unfinished Reset.
+	fresh   *segment // the log's only segment; its files may not exist yet
+	removed []Index  // first indexes of segments whose files still exist, ascending
 
-	// Scratch of Append.
+	// Scratch buffers of Append.
 	staged  []record
 	headers []byte
 	bufs    [][]byte
 	encoded []byte
 }
 
-// Floor is a durable mark: what is known to be on disk.
+// RecoveryPoint is a position up to which the log is known to be durable.
 type RecoveryPoint struct {
-	Index    Index  // all entries up to and including this one; 0: none
-	Segment  Index  // first index of the segment that Position is in
-	Position uint32 // in bytes: everything before it, in this segment and the ones before, is on disk
+	Index    Index  // last durable entry, or 0 if none
+	Segment  Index  // first index of the segment that Position refers to
+	Position uint32 // in bytes; all earlier data in this and older segments is durable
 }
 
-// Create makes the log of a group that has none. Its first entry will be first, and stand at firstOffset; previous is
-// the term of the entry before it, which a base snapshot covers. The first segment and its name in the directory are
-// durable when Create returns; the directory's own name is the caller's to make so. It fails with fs.ErrExist when
-// the directory holds segments. When it fails otherwise, files may be left that have to be removed before another try.
+// Create creates a new log whose first entry will have index first and offset firstOffset. previous
+// is the term of the preceding entry, which a snapshot covers. The first segment and its name are
+// durable on return; the caller must sync the parent directory. Create returns fs.ErrExist if the
+// directory holds segments. Other errors may leave files that must be removed before a retry.
 func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
 	invariant.Check(first > 0 && firstOffset >= 0 && previous <= math.MaxInt32,
-		"create a log from index %d, term %d, offset %d", first, previous, firstOffset)
+		"create log at invalid index %d, term %d, offset %d", first, previous, firstOffset)
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, err)
@@ -68,19 +69,19 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 	if err := checkEmpty(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, err)
 	}
-	s := newSegment(cfg.Dir, place{index: first, offset: firstOffset, term: previous})
+	s := newSegment(cfg.Dir, logPosition{index: first, offset: firstOffset, term: previous})
 	if err := s.create(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
 	}
 	return &Log{cfg: cfg, segments: []*segment{s}}, nil
 }
 
-// Append writes entries behind the last one and shows them to readers; Sync makes them durable. The entries must
-// continue the log: offsets and terms that do not are a bug of the caller. It keeps no reference to the entries.
+// Append writes entries at the end of the log and publishes them to readers; Sync makes them
+// durable. It panics if their offsets or terms do not continue the log. It does not retain entries.
 //
-// When it fails, a part of the entries, from the first on, may have been appended: LastIndex tells. Unless the error
-// is ErrSync the log is as sound as before, and Append may be called again with the others, for example when a disk
-// that was full has room.
+// After an error, a prefix of the entries may have been appended; see LastIndex. Unless the error
+// is ErrSync, the log is consistent and Append may be retried with the rest, for example once disk
+// space is free.
 func (l *Log) Append(entries []Entry) error {
 	a := &l.appender
 	if err := l.failure(); err != nil {
@@ -89,7 +90,7 @@ func (l *Log) Append(entries []Entry) error {
 	staged := l.stage(entries)
 	defer func() { clear(a.bufs[:cap(a.bufs)]) }() // the batches belong to the caller
 	for len(entries) > 0 {
-		n := l.room(staged[:len(entries)])
+		n := l.entriesThatFit(staged[:len(entries)])
 		err := error(nil)
 		if n == 0 {
 			err = l.roll()
@@ -103,7 +104,7 @@ func (l *Log) Append(entries []Entry) error {
 	return nil
 }
 
-// failSync remembers a failed sync (L8).
+// failSync makes an ErrSync permanent (L8) and returns err.
 func (l *Log) failSync(err error) error {
 	if errors.Is(err, ErrSync) {
 		l.mu.Lock()
@@ -113,48 +114,49 @@ func (l *Log) failSync(err error) error {
 	return err
 }
 
-// Fail tells of a sync of the log's directory that somebody else has made in vain; err is ErrSync. Nothing is written any
-// more, as after a failed Sync: the next sync of the directory would succeed without what was lost. It may be called at any
-// time.
+// Fail reports that another component failed to sync the log's directory; err must be ErrSync. As
+// after a failed Sync, all further writes fail, because the next directory sync would succeed
+// without the lost changes. Fail is safe for concurrent use.
 func (l *Log) Fail(err error) {
-	invariant.Check(errors.Is(err, ErrSync), "log %s fails without a sync: %v", l.cfg.Dir, err)
+	invariant.Check(errors.Is(err, ErrSync), "log %s failed with an error other than ErrSync: %v", l.cfg.Dir, err)
 	_ = l.failSync(err)
 }
 
-// failure is the sync that has failed.
+// failure returns the permanent ErrSync, or nil.
 func (l *Log) failure() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.failed
 }
 
-// active is the segment that is appended to. The appender, which alone changes it, uses it without the lock.
+// active returns the last segment. Only the appender modifies it, and may read it without the lock.
 func (l *Log) active() *segment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.segments[len(l.segments)-1]
 }
 
-// stage checks that entries continue the log, and makes their index records: the position, and what depends on the
-// segment, are still open. One more has the offset behind them.
+// stage checks that entries continue the log and returns their index records, without the fields
+// that depend on the segment. An extra last record holds the next offset.
 func (l *Log) stage(entries []Entry) []record {
 	staged := l.appender.staged[:0]
 	at := l.active().next()
 	for i := range entries {
 		r, next := stageEntry(&entries[i], at)
 		staged = append(staged, r)
-		at = place{index: at.index + 1, offset: next, term: r.term}
+		at = logPosition{index: at.index + 1, offset: next, term: r.term}
 	}
 	staged = append(staged, record{offset: at.offset})
 	l.appender.staged = staged
 	return staged
 }
 
-// stageEntry makes the record of one entry, with the batch's own maxTimestamp, and returns the offset behind it.
-func stageEntry(e *Entry, at place) (record, batch.Offset) {
+// stageEntry returns the record of one entry, with the batch's own maxTimestamp, and the next
+// offset.
+func stageEntry(e *Entry, at logPosition) (record, batch.Offset) {
 	h, err := e.check(at.term)
 	if err == nil && e.Kind == KindBatch && h.BaseOffset != at.offset {
-		err = badEntry(fmt.Sprintf("a batch of offset %d", h.BaseOffset))
+		err = invalidEntryError(fmt.Sprintf("batch has offset %d", h.BaseOffset))
 	}
 	if err != nil {
 		invariant.Bug("append at index %d, offset %d, after term %d: %v", at.index, at.offset, at.term, err)
@@ -168,30 +170,32 @@ func stageEntry(e *Entry, at place) (record, batch.Offset) {
 	return r, at.offset
 }
 
-// LimitSegments gives segments another size than Config.SegmentBytes, from the next Append on. It may be called at any time.
+// SetSegmentBytes overrides Config.SegmentBytes from the next Append on. It is safe for concurrent
+// use.
 func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
 
-// room returns how many of the entries go into the active segment. An empty segment has room for any entry; one whose
-// successor is begun has none: that one is named after the entry that made a roll necessary, which is the next one even
-// when the caller, after a failure, comes with another that would still fit.
-func (l *Log) room(staged []record) int {
+// entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
+// into an empty segment. None fits after a failed roll, because the new segment is already named
+// after the next index, even if the caller retries with a smaller entry.
+func (l *Log) entriesThatFit(staged []record) int {
 	if l.appender.next != nil {
 		return 0
 	}
-	t, most := l.active().tail, cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes)
+	t, maxBytes := l.active().tail, cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes)
 	for i, r := range staged {
 		t.position += int64(r.length)
-		if t.entries+i >= l.cfg.SegmentEntries || t.position > most && t.entries+i > 0 {
+		if t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes && t.entries+i > 0 {
 			return i
 		}
 	}
 	return len(staged)
 }
 
-// write writes entries that fit into the active segment and shows them to readers. The offset behind them is next.
+// write writes entries that fit into the active segment and publishes them to readers. next is the
+// offset after them.
 func (l *Log) write(entries []Entry, staged []record, next batch.Offset) error {
 	s := l.active()
-	if err := l.trim(s); err != nil {
+	if err := l.truncateDirtyTail(s); err != nil {
 		return err
 	}
 	t := s.tail
@@ -204,14 +208,14 @@ func (l *Log) write(entries []Entry, staged []record, next batch.Offset) error {
 	}
 	t.entries += len(staged)
 	t.offset = next
-	l.appender.ragged = true
+	l.appender.dirtyTail = true
 	if err := s.file.WriteVAt(l.gather(entries, staged, s.next().index), s.tail.position); err != nil {
 		return fmt.Errorf("write segment: %w", err)
 	}
 	if _, err := s.idx.WriteAt(l.encode(staged), int64(s.tail.entries)*recordSize); err != nil {
 		return fmt.Errorf("write index: %w", err)
 	}
-	l.appender.ragged = false
+	l.appender.dirtyTail = false
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.records = append(s.records, staged...)
@@ -219,23 +223,23 @@ func (l *Log) write(entries []Entry, staged []record, next batch.Offset) error {
 	return nil
 }
 
-// trim cuts off what a failed write left behind the end. The next write may be another one, and what is left behind it
-// must not look like its continuation: entries that nobody appended would come to life at the next start. The cut is
-// durable before that write: the kernel may have written the failed one to the disk already, and a machine crash could
-// leave the next one with the rest of it.
-func (l *Log) trim(s *segment) error {
-	if !l.appender.ragged {
+// truncateDirtyTail durably removes what a failed write left after the tail. The next write may be
+// shorter, and recovery would take the remainder for entries that were never appended. The
+// truncation is synced first, because the kernel may already have written the failed data, and a
+// machine crash could combine it with the next write.
+func (l *Log) truncateDirtyTail(s *segment) error {
+	if !l.appender.dirtyTail {
 		return nil
 	}
-	if err := s.cutEnd(); err != nil {
+	if err := s.truncateToTail(); err != nil {
 		return fmt.Errorf("after a failed write: %w", err)
 	}
-	l.appender.ragged = false
+	l.appender.dirtyTail = false
 	return nil
 }
 
-// gather lists the bytes of entries, of which the first has the given index. Only the headers of frames are made; all
-// other bytes stay where they are.
+// gather returns the buffers to write for entries, which start at index first. It encodes only
+// frame headers and copies no data.
 func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
 	a := &l.appender
 	frames := 0
@@ -269,7 +273,7 @@ func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
 	return bufs
 }
 
-// encode returns the index records as they stand in the file.
+// encode returns the index records in their on-disk form.
 func (l *Log) encode(staged []record) []byte {
 	encoded := l.appender.encoded[:0]
 	for _, r := range staged {
@@ -279,9 +283,9 @@ func (l *Log) encode(staged []record) []byte {
 	return encoded
 }
 
-// Roll seals the active segment and begins the next one, whose first index End then names. Nothing happens when the
-// active one has no entry. All that was appended is durable afterwards. After an error that is not ErrSync the call may
-// be repeated; meanwhile the log can be used, and the next Append rolls first.
+// Roll seals the active segment, which makes all entries durable, and starts a new one; End then
+// returns its first index. Roll does nothing if the active segment is empty. After an error other
+// than ErrSync it may be retried; the log stays usable, and the next Append rolls first.
 func (l *Log) Roll() error {
 	err := l.failure()
 	if err == nil && l.active().tail.entries > 0 {
@@ -293,10 +297,10 @@ func (l *Log) Roll() error {
 	return nil
 }
 
-// roll seals the active segment and makes the next one the active one.
+// roll seals the active segment and activates a new one.
 func (l *Log) roll() error {
 	old, a := l.active(), &l.appender
-	if err := l.trim(old); err != nil {
+	if err := l.truncateDirtyTail(old); err != nil {
 		return err
 	}
 	if err := old.seal(); err != nil { // (L4)
@@ -315,7 +319,7 @@ func (l *Log) roll() error {
 	return nil
 }
 
-// Sync makes durable all that was appended before the call. A failure is always ErrSync, and final.
+// Sync makes all appended entries durable. Any error is ErrSync and is permanent.
 func (l *Log) Sync() error {
 	err := l.failure()
 	if err == nil {
@@ -327,14 +331,14 @@ func (l *Log) Sync() error {
 	return nil
 }
 
-// End is the end of the log: after a Sync by the same caller, the durable mark.
+// End returns the end of the log. Directly after Sync it is a recovery point.
 func (l *Log) End() RecoveryPoint {
 	s := l.active()
 	return RecoveryPoint{Index: s.next().index - 1, Segment: s.first, Position: uint32(s.tail.position)}
 }
 
-// Close closes the files, after a DropBefore that runs, or a read that makes an index right. It makes nothing durable. Reads that run meanwhile, and all
-// calls that come later, fail with fs.ErrClosed.
+// Close waits for a running DropBefore or index rebuild and closes the files without syncing them.
+// Concurrent reads and all later calls fail with fs.ErrClosed.
 func (l *Log) Close() error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
@@ -355,7 +359,7 @@ func (l *Log) Close() error {
 	return nil
 }
 
-// checkEmpty reports fs.ErrExist when a directory holds files of a log.
+// checkEmpty returns fs.ErrExist if the directory holds segment or index files.
 func checkEmpty(cfg Config) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
@@ -363,7 +367,7 @@ func checkEmpty(cfg Config) error {
 	}
 	for _, name := range names {
 		if strings.HasSuffix(name, logSuffix) || strings.HasSuffix(name, indexSuffix) {
-			return fmt.Errorf("find %s: %w", name, fs.ErrExist)
+			return fmt.Errorf("found %s: %w", name, fs.ErrExist)
 		}
 	}
 	return nil

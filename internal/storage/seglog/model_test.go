@@ -9,30 +9,30 @@ import (
 
 // user uses a log in all ways that its contract allows, at random, and knows what must be in it: a slice of entries is
 // the model that the log is compared with.
-type user struct {
+type modelDriver struct {
 	t   testing.TB
-	m   *maker
+	m   *entryGen
 	cfg Config
 	log *Log // nil: not open
 	// Of an append: it has fewer entries than most, and their data fewer bytes than size.
 	most, size int
-	known
+	expected
 }
 
 // known is what must be true of the disk at a moment, whatever operation is under way.
-type known struct {
-	entries []Entry // all that may be there, from entry 2 on, removed ones included
-	synced  Index   // all up to here must be there
-	first   Index   // the log begins with a segment between these two
-	floor   Index
-	firsts  []Index       // of segments that are there
-	mark    RecoveryPoint // a durable mark as it was kept
+type expected struct {
+	entries  []Entry // all that may be there, from entry 2 on, removed ones included
+	synced   Index   // all up to here must be there
+	first    Index   // the log begins with a segment between these two
+	maxFirst Index
+	firsts   []Index       // of segments that are there
+	point    RecoveryPoint // a durable mark as it was kept
 	// cut is where a TruncateSuffix or an Abandon began that has not come to its end: it has to be repeated. 0: none.
 	cut     Index
-	abandon bool
+	discard bool
 }
 
-func (k *known) last() Index { return Index(len(k.entries)) + 1 }
+func (k *expected) last() Index { return Index(len(k.entries)) + 1 }
 
 // operation is one use of the log, which can be repeated after an error that allows it.
 type operation struct {
@@ -40,18 +40,18 @@ type operation struct {
 	do   func() error
 }
 
-func newUser(t testing.TB, seed uint64, cfg Config) *user {
-	u := &user{t: t, m: newMaker(seed), cfg: cfg, most: 9, size: 400}
+func newModelDriver(t testing.TB, seed uint64, cfg Config) *modelDriver {
+	u := &modelDriver{t: t, m: newEntryGen(seed), cfg: cfg, most: 9, size: 400}
 	if cfg.SegmentEntries > 100 {
 		u.most, u.size = 250, 20
 	}
 	u.log = create(t, cfg)
-	u.mark, u.synced, u.first, u.floor, u.firsts = u.log.End(), 1, 2, 2, []Index{2}
+	u.point, u.synced, u.first, u.maxFirst, u.firsts = u.log.End(), 1, 2, 2, []Index{2}
 	return u
 }
 
 // next chooses an operation.
-func (u *user) next() operation {
+func (u *modelDriver) next() operation {
 	switch n := u.m.rng.IntN(30); {
 	case n < 9:
 		return u.append()
@@ -68,9 +68,9 @@ func (u *user) next() operation {
 	case n < 20:
 		return u.drop(u.firsts[u.m.rng.IntN(len(u.firsts))])
 	case n < 23:
-		return u.truncate(u.anywhere(0))
+		return u.truncate(u.randomIndex(0))
 	case n < 25:
-		return u.abandonEnd(u.anywhere(1))
+		return u.discardEnd(u.randomIndex(1))
 	case n < 27:
 		return u.reopen()
 	default:
@@ -79,7 +79,7 @@ func (u *user) next() operation {
 }
 
 // finish ends an operation that succeeded.
-func (u *user) finish() {
+func (u *modelDriver) finish() {
 	if u.log == nil {
 		return
 	}
@@ -88,33 +88,33 @@ func (u *user) finish() {
 		u.firsts = append(u.firsts, s.First)
 	}
 	u.synced = max(u.synced, u.firsts[len(u.firsts)-1]-1) // a sealed segment is durable
-	u.first, u.floor = u.firsts[0], u.firsts[0]
+	u.first, u.maxFirst = u.firsts[0], u.firsts[0]
 }
 
-func (u *user) append() operation {
-	some := u.m.several(u.m.rng.IntN(u.most), 1+u.m.rng.IntN(u.size))
+func (u *modelDriver) append() operation {
+	some := u.m.randomEntries(u.m.rng.IntN(u.most), 1+u.m.rng.IntN(u.size))
 	u.entries = append(u.entries[:len(u.entries):len(u.entries)], some...) // a part may be there whenever it fails
 	return operation{fmt.Sprintf("append %d entries", len(some)), func() error {
 		return u.log.Append(u.entries[u.log.LastIndex()-1:])
 	}}
 }
 
-func (u *user) sync() operation {
+func (u *modelDriver) sync() operation {
 	keep := u.m.rng.IntN(3) == 0 // marks are written lazily
 	return operation{"sync", func() error {
 		if err := u.log.Sync(); err != nil {
 			return err
 		}
 		if u.synced = u.last(); keep {
-			u.mark = u.log.End()
+			u.point = u.log.End()
 		}
 		return nil
 	}}
 }
 
-func (u *user) drop(first Index) operation {
+func (u *modelDriver) drop(first Index) operation {
 	return operation{fmt.Sprintf("drop before %d", first), func() error {
-		u.floor = max(u.floor, first)
+		u.maxFirst = max(u.maxFirst, first)
 		u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(i Index) bool { return i < first })
 		return u.log.DropBefore(first)
 	}}
@@ -122,27 +122,27 @@ func (u *user) drop(first Index) operation {
 
 // cutFrom notes that the entries from i on are going to be removed. Of the segments that begin before limit some part
 // stays.
-func (u *user) cutFrom(i, limit Index) {
+func (u *modelDriver) cutFrom(i, limit Index) {
 	u.cut = i
 	u.synced = min(u.synced, i-1)
-	if u.mark.Index >= i || u.mark.Segment >= limit {
-		u.mark = RecoveryPoint{}
+	if u.point.Index >= i || u.point.Segment >= limit {
+		u.point = RecoveryPoint{}
 	}
 	u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(first Index) bool { return first >= limit })
 }
 
 // wasCut notes that they are.
-func (u *user) wasCut() {
+func (u *modelDriver) wasCut() {
 	if u.cut <= u.last() {
 		u.entries = u.entries[: u.cut-2 : u.cut-2]
 	}
-	u.synced, u.cut, u.abandon = u.last(), 0, false
-	u.m.replace(u.entries)
+	u.synced, u.cut, u.discard = u.last(), 0, false
+	u.m.resumeAfter(u.entries)
 }
 
 // anywhere returns an index, least entries behind the first one or more, up to a little beyond the end; often where a
 // segment begins.
-func (u *user) anywhere(least Index) Index {
+func (u *modelDriver) randomIndex(least Index) Index {
 	i := u.first + least + Index(u.m.rng.IntN(int(u.last()-u.first)+3))
 	if k := u.m.rng.IntN(3 * len(u.firsts)); k < len(u.firsts) {
 		i = max(u.firsts[k], u.first+least)
@@ -150,7 +150,7 @@ func (u *user) anywhere(least Index) Index {
 	return i
 }
 
-func (u *user) truncate(i Index) operation {
+func (u *modelDriver) truncate(i Index) operation {
 	return operation{fmt.Sprintf("truncate from %d", i), func() error {
 		u.cutFrom(i, i+1)
 		err := u.log.TruncateSuffix(i)
@@ -165,7 +165,7 @@ func (u *user) truncate(i Index) operation {
 }
 
 // abandonEnd closes the log, with all of it on disk, abandons a part, and opens it.
-func (u *user) abandonEnd(i Index) operation {
+func (u *modelDriver) discardEnd(i Index) operation {
 	i = min(i, u.last()+1)
 	boot := u.m.rng.IntN(2) == 0
 	return operation{fmt.Sprintf("abandon from %d", i), func() error {
@@ -179,19 +179,19 @@ func (u *user) abandonEnd(i Index) operation {
 			}
 		}
 		if i > u.first {
-			u.abandon = true
+			u.discard = true
 			u.cutFrom(i, i)
 			if err := DiscardCorrupt(u.cfg, i); err != nil {
 				return err
 			}
 			u.wasCut()
 		}
-		return u.open(OpenOptions{RecoveryPoint: u.mark, SameBoot: boot})
+		return u.open(OpenOptions{RecoveryPoint: u.point, SameBoot: boot})
 	}}
 }
 
-func (u *user) reopen() operation {
-	boot, keep, from := u.m.rng.IntN(2) == 0, u.m.rng.IntN(2) == 0, u.anyFrom()
+func (u *modelDriver) reopen() operation {
+	boot, keep, from := u.m.rng.IntN(2) == 0, u.m.rng.IntN(2) == 0, u.randomFrom()
 	return operation{fmt.Sprintf("open from %d", from), func() error {
 		if u.log != nil {
 			end := u.log.End()
@@ -199,29 +199,29 @@ func (u *user) reopen() operation {
 				return err
 			}
 			if keep && u.synced == u.last() {
-				u.mark = end
+				u.point = end
 			}
 		}
-		return u.open(OpenOptions{RecoveryPoint: u.mark, SameBoot: boot, From: from})
+		return u.open(OpenOptions{RecoveryPoint: u.point, SameBoot: boot, From: from})
 	}}
 }
 
 // anyFrom returns the first index of a segment, or 0.
-func (u *user) anyFrom() Index {
+func (u *modelDriver) randomFrom() Index {
 	if k := u.m.rng.IntN(len(u.firsts) + 1); k < len(u.firsts) {
 		return u.firsts[k]
 	}
 	return 0
 }
 
-func (u *user) close() error {
+func (u *modelDriver) close() error {
 	l := u.log
 	u.log = nil
 	return l.Close()
 }
 
 // open opens the log. What it finds is durable.
-func (u *user) open(opt OpenOptions) error {
+func (u *modelDriver) open(opt OpenOptions) error {
 	l, _, err := Open(u.cfg, opt)
 	if err != nil {
 		return err
@@ -232,12 +232,12 @@ func (u *user) open(opt OpenOptions) error {
 	}
 	u.entries = u.entries[: l.LastIndex()-1 : l.LastIndex()-1]
 	u.synced = u.last()
-	u.m.replace(u.entries)
+	u.m.resumeAfter(u.entries)
 	return nil
 }
 
 // check reads everything.
-func (u *user) check() error {
+func (u *modelDriver) check() error {
 	for i := u.log.FirstIndex(); i <= u.log.LastIndex(); i++ {
 		e, err := u.log.Entry(i)
 		if err != nil {
@@ -270,11 +270,11 @@ func errorUnless(right bool, format string, args ...any) error {
 }
 
 // holdsIn checks that a log is one that may be found where this is known.
-func (k *known) holdsIn(l *Log) error {
+func (k *expected) check(l *Log) error {
 	first, last := l.FirstIndex(), l.LastIndex()
-	if first < k.first || first > k.floor || last < k.synced || last > k.last() {
+	if first < k.first || first > k.maxFirst || last < k.synced || last > k.last() {
 		return fmt.Errorf("the log has entries %d to %d, it must begin with %d to %d and end with %d to %d",
-			first, last, k.first, k.floor, k.synced, k.last())
+			first, last, k.first, k.maxFirst, k.synced, k.last())
 	}
 	for i := first; i <= last; i++ {
 		e, err := l.Entry(i)
@@ -289,18 +289,18 @@ func (k *known) holdsIn(l *Log) error {
 }
 
 // recover opens what a crash has left, as the packages above do: what was under way is done again.
-func (k *known) recover(cfg Config, opt OpenOptions) (*Log, error) {
-	if k.cut > 0 && k.abandon {
+func (k *expected) recover(cfg Config, opt OpenOptions) (*Log, error) {
+	if k.cut > 0 && k.discard {
 		if err := DiscardCorrupt(cfg, k.cut); err != nil {
 			return nil, err
 		}
 	}
 	l, _, err := Open(cfg, opt)
-	if err == nil && k.cut > 0 && !k.abandon {
+	if err == nil && k.cut > 0 && !k.discard {
 		err = l.TruncateSuffix(k.cut)
 	}
 	if err == nil {
-		err = k.holdsIn(l)
+		err = k.check(l)
 	}
 	if err == nil && k.cut > 0 && l.LastIndex() >= k.cut {
 		err = fmt.Errorf("the log ends with entry %d, it was cut off from entry %d on", l.LastIndex(), k.cut)

@@ -11,63 +11,64 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// OpenOptions say what is known of the log besides its files.
+// OpenOptions holds what is known about a log besides its files.
 type OpenOptions struct {
-	// Floor is the last durable mark that was kept. Zero, or one below the first entry, means that none is known.
+	// RecoveryPoint is the last stored recovery point. The zero value, or a point before the first
+	// entry, means unknown.
 	RecoveryPoint RecoveryPoint
-	// From is the first index of the segment from which on everything is read, checked and visited; 0: all segments.
-	// What is before is known to have been on disk when that segment was begun (L4), and is opened only.
+	// From is the first index of the first segment to scan, verify and visit, or 0 for all
+	// segments. Older segments were durable when that one was started (L4) and are only opened.
 	From Index
-	// SameBoot says that the machine has been up since the log was last written to: then all that was written is in
-	// the files, and only a last, interrupted write can have left a part of an entry.
+	// SameBoot reports that the machine has not restarted since the last write. All writes are then
+	// in the files, and only an interrupted last write can have left a partial entry.
 	SameBoot bool
-	// Visit is called for each entry that is read, in order, of a batch with its header and the first batch.HeaderSize
-	// bytes as Data, of a frame with the whole payload. Data is valid during the call only. An error ends Open. When Open
-	// finds damage later, the calls so far were for nothing.
+	// Visit is called for each scanned entry in order. Data is the first batch.HeaderSize bytes of
+	// a batch or the whole payload of a frame, and is valid only during the call. An error aborts
+	// Open. If Open fails later, the caller must discard what it has visited.
 	Visit func(Index, Entry, batch.Header) error
-	// WholeBatches makes Visit get each batch with its records.
+	// WholeBatches makes Visit receive each batch with its records.
 	WholeBatches bool
 }
 
-// Report says what Open found and did.
+// Report describes what Open found and repaired.
 type Report struct {
-	Entries int // that were read: all from OpenOptions.From on
-	// CutBytes is the length of the bad end that was cut off, CutFile where it was copied to. There is no copy when it
-	// was a part of one entry: after the end of the process alone, when the file ends inside it and the index before it.
+	Entries int // entries scanned, from OpenOptions.From on
+	// TruncatedBytes is the length of the torn tail that was truncated, and QuarantineFile its
+	// copy. No copy is made of a single partial, unindexed entry after a process crash.
 	TruncatedBytes int64
 	QuarantineFile string
-	// Indexes are the names of the index files that were missing, or did not agree with the log, and were made anew.
+	// RebuiltIndexes lists the index files that were missing or disagreed with their segment.
 	RebuiltIndexes []string
-	// Rewritten is the number of bytes above the floor that were written again. 0: the log was closed with
-	// everything on disk, and the floor says so.
+	// RewrittenBytes is the number of bytes after the recovery point that were written again. It is
+	// 0 after a clean shutdown.
 	RewrittenBytes int64
 }
 
-// Open opens a log and reads all of it from OpenOptions.From on, checksums included. Damage is a *DamageError, a file
-// of a newer version a *FormatError, one of somebody else an *IdentityError; all are found before anything is changed
-// (L7).
+// Open opens a log and verifies it, including checksums, from OpenOptions.From on. It returns a
+// *CorruptionError for corruption, a *FormatError for a newer format and an *IdentityError for
+// another replica's file, all before it changes anything (L7).
 //
-//   - Up to the floor, and in all segments but the last, everything must be whole.
-//   - The last segment may end badly. When the machine stayed up, an interrupted write is cut off; but an entry that the
-//     index names was written whole (L5), and so was what is before it: when such a one is bad, or missing, or a valid
-//     one follows a bad one, it was not the end, and is damage. When the machine went down, pages may be missing
-//     anywhere above the floor: the log ends at the first entry that is not whole, and what lies behind it is kept in a
-//     side file.
-//   - The newest segment may have no whole header when nothing follows it: the process ended while making it. It is
-//     removed.
-//   - Zeros up to the end of a file are an end.
-//   - All that is above the floor is written again, where it is, and made durable: after a failed sync reads show
-//     what is not on the disk, and syncing alone does not bring it there.
-//   - Index files are made to agree with the log.
-//   - Of a segment before From the header, the size, the end of the index and the header of the last entry are looked at. When these
-//     do not agree, the segment is read and judged like the others, but not visited. Damage elsewhere in it is met by
-//     whoever reads it: reads check what they return.
+//   - Everything up to the recovery point, and every segment but the last, must be intact.
+//   - The last segment may have a torn tail. After a process crash an interrupted write is
+//     truncated, but an indexed entry and all before it were completely written (L5): a bad or
+//     missing indexed entry, or a valid entry after a bad one, is corruption. After a machine crash
+//     any page after the recovery point may be missing: the log ends at the first bad entry, and
+//     the rest goes to a quarantine file.
+//   - The newest segment is removed if its header is incomplete and nothing follows: the process
+//     crashed while creating it.
+//   - Trailing zeros in a file are a clean end.
+//   - Everything after the recovery point is rewritten in place and synced. After a failed fsync,
+//     reads return data that is not on disk and that another fsync alone would not write.
+//   - Index files that disagree with their segment are rebuilt.
+//   - For a segment before From, Open checks only the header, the size, the end of the index and
+//     the last entry's header. If they disagree, it scans the segment without visiting it. Reads
+//     detect corruption elsewhere in the segment.
 func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	cfg, err := cfg.withDefaults()
 	r := &recovery{cfg: cfg, opt: opt}
 	for _, step := range []func() error{
-		r.list, r.readHeaders, r.scan, r.judge, // only reading
-		r.removeLeftovers, r.cut, r.repairIndexes, r.rewrite,
+		r.list, r.readHeaders, r.scan, r.validateEnd, // read-only
+		r.removeLeftovers, r.truncateTornTail, r.repairIndexes, r.rewrite,
 	} {
 		if err == nil {
 			err = step()
@@ -79,32 +80,34 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	return &Log{cfg: cfg, segments: r.segments}, r.report, nil
 }
 
-// recovery is one run of Open, or of Inspect.
+// recovery is the state of one Open or Inspect.
 type recovery struct {
-	cfg    Config
-	opt    OpenOptions
-	report Report
-	head   window // on a segment of which little is read
-	window window
-	survey *survey // of Inspect; nil: the first damage ends it all
+	cfg       Config
+	opt       OpenOptions
+	report    Report
+	head      window // for small reads
+	window    window
+	inspector *inspector // set by Inspect; if nil, the first corruption is an error
 
-	segments []*segment
-	full     int      // number of the first segment that is read whole
-	halfMade *segment // the newest, when its header is not whole
-	leftover []string // names of files that nothing belongs to
+	segments     []*segment
+	firstScanned int      // number of the first segment to scan
+	incomplete   *segment // the newest segment, if its header is incomplete
+	leftover     []string // names of orphaned files
 
-	headless   map[Index]*CorruptionError // segments without a good header; Inspect goes on without them
-	wrongIndex map[Index]bool             // segments whose index file does not agree with the log
-	floorMet   bool                       // the floor is the end of an entry or of a header
-	bad        error                      // why the last segment does not end with its last valid entry
+	badHeaders   map[Index]*CorruptionError // segments with a bad header, which Inspect skips
+	invalidIndex map[Index]bool             // segments whose index file disagrees with them
+	// the recovery point is at the end of an entry or header
+	recoveryPointFound bool
+	// why the last segment has data after its last valid entry
+	bad error
 }
 
-// found reports damage. The error ends an Open; there is none when Inspect goes on behind it.
-func (r *recovery) found(f Finding) error {
-	if r.survey == nil {
+// reportCorruption returns a *CorruptionError for Open. For Inspect it records f and returns nil.
+func (r *recovery) reportCorruption(f Finding) error {
+	if r.inspector == nil {
 		return &CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail}
 	}
-	r.survey.findings = append(r.survey.findings, f)
+	r.inspector.findings = append(r.inspector.findings, f)
 	return nil
 }
 
@@ -114,8 +117,8 @@ func (r *recovery) close() error {
 	for _, s := range r.segments {
 		errs = append(errs, s.close())
 	}
-	if r.halfMade != nil {
-		errs = append(errs, r.halfMade.close())
+	if r.incomplete != nil {
+		errs = append(errs, r.incomplete.close())
 	}
 	return errors.Join(errs...)
 }
@@ -126,7 +129,7 @@ func (r *recovery) list() error {
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	r.wrongIndex, r.headless = map[Index]bool{}, map[Index]*CorruptionError{}
+	r.invalidIndex, r.badHeaders = map[Index]bool{}, map[Index]*CorruptionError{}
 	exists := map[Index]bool{}
 	for _, name := range names {
 		isLog := strings.HasSuffix(name, logSuffix)
@@ -136,59 +139,59 @@ func (r *recovery) list() error {
 		first, ok := parseName(name, name[len(name)-len(logSuffix):])
 		switch {
 		case !ok:
-			f := Finding{File: filepath.Join(r.cfg.Dir, name), Offset: -1, Detail: "no file of a log has this name"}
-			if err := r.found(f); err != nil {
+			f := Finding{File: filepath.Join(r.cfg.Dir, name), Offset: -1, Detail: "invalid segment or index file name"}
+			if err := r.reportCorruption(f); err != nil {
 				return err
 			}
 		case isLog:
 			exists[first] = true
-			// Names have equal length, so that they came in the order of the indexes.
-			r.segments = append(r.segments, newSegment(r.cfg.Dir, place{index: first}))
+			// The names have equal length, so they are sorted by index.
+			r.segments = append(r.segments, newSegment(r.cfg.Dir, logPosition{index: first}))
 		}
 	}
 	for _, name := range names {
 		first, ok := parseName(name, indexSuffix)
-		if ok && !exists[first] || strings.HasSuffix(name, sideSuffix+unfinishedSuffix) {
+		if ok && !exists[first] || strings.HasSuffix(name, quarantineSuffix+tmpSuffix) {
 			r.leftover = append(r.leftover, name)
 		}
 	}
 	return r.findFirst()
 }
 
-// findFirst finds the segment that is the first to be read whole.
+// findFirst finds the first segment to scan.
 func (r *recovery) findFirst() error {
 	if len(r.segments) == 0 {
-		return r.found(Finding{File: r.cfg.Dir, Offset: -1, Detail: "the log has no segment"})
+		return r.reportCorruption(Finding{File: r.cfg.Dir, Offset: -1, Detail: "log has no segment"})
 	}
 	if r.opt.From == 0 {
 		return nil
 	}
 	k := slices.IndexFunc(r.segments, func(s *segment) bool { return s.first == r.opt.From })
-	r.full = max(k, 0)
+	r.firstScanned = max(k, 0)
 	if k < 0 {
-		return r.found(Finding{
+		return r.reportCorruption(Finding{
 			File: segmentName(r.cfg.Dir, r.opt.From, logSuffix), Offset: -1,
-			Detail: "the segment is missing, from which on the log is to be read",
+			Detail: "the segment at which recovery starts is missing",
 		})
 	}
 	return nil
 }
 
-// readHeaders opens the segments and their index files, and reads the header frames.
+// readHeaders opens the segment and index files and reads the header frames.
 func (r *recovery) readHeaders() error {
 	for k, s := range r.segments {
 		if err := r.openFiles(s); err != nil {
 			return err
 		}
 		err := r.readHeader(s)
-		if isBad(err) && k > r.full && k == len(r.segments)-1 {
-			if err = r.checkHalfMade(s, err); err == nil {
-				r.segments, r.halfMade = r.segments[:k], s
+		if isInvalidEntry(err) && k > r.firstScanned && k == len(r.segments)-1 {
+			if err = r.checkIncomplete(s, err); err == nil {
+				r.segments, r.incomplete = r.segments[:k], s
 			}
 		}
-		err = s.located(0, err)
-		if damage, ok := errors.AsType[*CorruptionError](err); ok && r.survey != nil {
-			r.headless[s.first], err = damage, nil
+		err = s.withPosition(0, err)
+		if corruption, ok := errors.AsType[*CorruptionError](err); ok && r.inspector != nil {
+			r.badHeaders[s.first], err = corruption, nil
 		}
 		if err != nil {
 			return err
@@ -197,7 +200,7 @@ func (r *recovery) readHeaders() error {
 	return nil
 }
 
-// openFiles opens the files of a segment, its index only when there is one, and looks at it through r.head.
+// openFiles opens a segment and its index file, if there is one, and points r.head at the segment.
 func (r *recovery) openFiles(s *segment) error {
 	file, err := r.cfg.FS.Open(s.name)
 	if err != nil {
@@ -212,19 +215,19 @@ func (r *recovery) openFiles(s *segment) error {
 		return fmt.Errorf("open index: %w", err)
 	}
 	if err := r.head.open(file, headBytes); err != nil {
-		return fmt.Errorf("find size of segment: %w", err)
+		return fmt.Errorf("stat segment: %w", err)
 	}
 	return nil
 }
 
-func isBad(err error) bool {
-	_, ok := err.(badEntry)
+func isInvalidEntry(err error) bool {
+	_, ok := err.(invalidEntryError)
 	return ok
 }
 
 // readHeader reads the header frame of the segment in r.head.
 func (r *recovery) readHeader(s *segment) error {
-	b, err := candidate(&r.head, 0)
+	b, err := readCandidate(&r.head, 0)
 	if err != nil {
 		return err
 	}
@@ -235,23 +238,23 @@ func (r *recovery) readHeader(s *segment) error {
 	case id != r.cfg.Identity:
 		return &IdentityError{File: s.name, Want: r.cfg.Identity, Got: id}
 	case at.index != s.first:
-		return s.damage(0, fmt.Sprintf("the header names index %d as the first one", at.index))
+		return s.corruptionAt(0, fmt.Sprintf("header has first index %d, which differs from the file name", at.index))
 	}
 	s.begin(at)
 	return nil
 }
 
-// checkHalfMade returns nil when the newest segment, in r.head, has nothing but zeros behind the place of its header,
-// and its index nothing at all. A header is durable before the first entry is written (L3): one that is not whole,
-// before anything, is damaged.
-func (r *recovery) checkHalfMade(s *segment, bad error) error {
+// checkIncomplete returns nil if the newest segment, in r.head, has only zeros after the header's
+// space and an empty index. Otherwise its bad header is corruption, because a header is durable
+// before the first entry is written (L3).
+func (r *recovery) checkIncomplete(s *segment, bad error) error {
 	zeros, err := r.head.zerosFrom(headerSize)
 	indexed := int64(0)
 	if err == nil && s.idx != nil {
 		indexed, err = s.idx.Size()
 	}
 	if err == nil && (!zeros || indexed > 0) {
-		err = s.damage(0, fmt.Sprintf("%v, but it was whole when what follows it, or its index, was written", bad))
+		err = s.corruptionAt(0, fmt.Sprintf("%v, but it was completely written before the entries after it or its index", bad))
 	}
 	return err
 }

@@ -17,18 +17,18 @@ import (
 var storedNames = []string{"00000000000000000002", "00000000000000000010", "00000000000000000018"}
 
 // opensFrom checks that Open with a From finds all entries, and reads them like any other.
-func (s *stored) opensFrom(t testing.TB, opt OpenOptions) Report {
+func (s *storedLog) opensFrom(t testing.TB, opt OpenOptions) Report {
 	t.Helper()
 	l, report := open(t, s.cfg, opt)
-	check(t, l, s.entries, newMaker(1).rng)
+	check(t, l, s.entries, newEntryGen(1).rng)
 	must(t, l.Close())
 	return report
 }
 
 // TestFrom: from each segment on, the log is the same, and of the segments before it only the header and the end are
 // read.
-func TestFrom(t *testing.T) {
-	s := newStored(t)
+func TestOpenFromSkipsOlderSegments(t *testing.T) {
+	s := newStoredLog(t)
 	before := files(t, s.disk, testDir)
 	for k, from := range []Index{2, 10, 18} {
 		reads := map[string]int{}
@@ -39,7 +39,7 @@ func TestFrom(t *testing.T) {
 			}
 			return nil
 		}))
-		l, report, err := Open(watched.cfg, OpenOptions{RecoveryPoint: s.floor, From: from})
+		l, report, err := Open(watched.cfg, OpenOptions{RecoveryPoint: s.point, From: from})
 		must(t, err)
 		must(t, l.Close())
 		if want := 25 - int(from); !reflect.DeepEqual(report, Report{Entries: want}) {
@@ -50,10 +50,10 @@ func TestFrom(t *testing.T) {
 				t.Errorf("from %d: %d reads of segment %s, %d of its index", from, log, name, idx)
 			}
 		}
-		for _, floor := range append(s.marks, RecoveryPoint{}, RecoveryPoint{Index: 9, Segment: 2, Position: 500}) {
+		for _, point := range append(s.points, RecoveryPoint{}, RecoveryPoint{Index: 9, Segment: 2, Position: 500}) {
 			for _, sameBoot := range []bool{false, true} {
 				clone := s.clone()
-				clone.opensFrom(t, OpenOptions{RecoveryPoint: floor, From: max(from, 10), SameBoot: sameBoot})
+				clone.opensFrom(t, OpenOptions{RecoveryPoint: point, From: max(from, 10), SameBoot: sameBoot})
 				if !mapsEqual(before, files(t, clone.disk, testDir)) {
 					t.Errorf("from %d: files were changed", from)
 				}
@@ -61,18 +61,18 @@ func TestFrom(t *testing.T) {
 		}
 	}
 	for _, from := range []Index{1, 3, 17, 19, 26} {
-		err := refused[*CorruptionError](t, s, OpenOptions{RecoveryPoint: s.floor, From: from})
+		err := openFails[*CorruptionError](t, s, OpenOptions{RecoveryPoint: s.point, From: from})
 		if err.File != segmentName(testDir, from, logSuffix) {
 			t.Errorf("from %d: %v", from, err)
 		}
 	}
 	// The mark has its entry in a segment that begins later.
-	for _, floor := range []RecoveryPoint{{Index: 20, Segment: 2, Position: 300}, {Index: 18, Segment: 10, Position: 300}} {
-		refused[*CorruptionError](t, s, OpenOptions{RecoveryPoint: floor, From: 18})
+	for _, point := range []RecoveryPoint{{Index: 20, Segment: 2, Position: 300}, {Index: 18, Segment: 10, Position: 300}} {
+		openFails[*CorruptionError](t, s, OpenOptions{RecoveryPoint: point, From: 18})
 	}
 }
 
-func (s *stored) clone() *stored {
+func (s *storedLog) clone() *storedLog {
 	clone := *s
 	clone.disk = s.disk.KillClone()
 	clone.cfg.FS = clone.disk
@@ -80,8 +80,8 @@ func (s *stored) clone() *stored {
 }
 
 // TestFromRewrites only what is read: what is before was on disk when its successor was begun.
-func TestFromRewrites(t *testing.T) {
-	s := newStored(t)
+func TestOpenFromRewritesOnlyScannedSegments(t *testing.T) {
+	s := newStoredLog(t)
 	size := func(k int) int64 { return int64(len(s.file(t, storedNames[k]+logSuffix))) }
 	for from, want := range map[Index]int64{0: size(0) + size(1) + size(2), 10: size(1) + size(2), 18: size(2)} {
 		if report := s.opensFrom(t, OpenOptions{From: from}); report.RewrittenBytes != want {
@@ -92,8 +92,8 @@ func TestFromRewrites(t *testing.T) {
 
 // TestFromOlderIndex: the index of a segment that is not read is made anew when its end, or its size, is not right. What
 // is inside is met by those who read there.
-func TestFromOlderIndex(t *testing.T) {
-	s := newStored(t)
+func TestOpenFromRebuildsOlderIndexWithBadEnd(t *testing.T) {
+	s := newStoredLog(t)
 	want := files(t, s.disk, testDir)
 	for _, name := range storedNames[:2] {
 		name += indexSuffix
@@ -118,7 +118,7 @@ func TestFromOlderIndex(t *testing.T) {
 		}
 		for i, v := range variants {
 			changed := s.with(t, name, v)
-			if report := changed.opensFrom(t, OpenOptions{RecoveryPoint: s.floor, From: 18}); report.Entries != 7 {
+			if report := changed.opensFrom(t, OpenOptions{RecoveryPoint: s.point, From: 18}); report.Entries != 7 {
 				t.Fatalf("%s, variant %d: %+v", name, i, report)
 			}
 			if got := files(t, changed.disk, testDir); !mapsEqual(got, want) {
@@ -130,8 +130,8 @@ func TestFromOlderIndex(t *testing.T) {
 
 // TestFromOlderDamage: of a segment that is not read, the header, the header of the last entry, and the size are
 // looked at.
-func TestFromOlderDamage(t *testing.T) {
-	s := newStored(t)
+func TestOpenFromChecksEndsOfOlderSegments(t *testing.T) {
+	s := newStoredLog(t)
 	for k, name := range storedNames[:2] {
 		name += logSuffix
 		content := s.file(t, name)
@@ -139,12 +139,12 @@ func TestFromOlderDamage(t *testing.T) {
 		for at := range content {
 			changed := bytes.Clone(content)
 			changed[at] ^= 0x41
-			damaged := s.with(t, name, changed)
+			corrupted := s.with(t, name, changed)
 			if at < headerSize || endsWith(kind, at-start) {
-				refused[*CorruptionError](t, damaged, OpenOptions{RecoveryPoint: s.floor, From: 18})
+				openFails[*CorruptionError](t, corrupted, OpenOptions{RecoveryPoint: s.point, From: 18})
 				continue
 			}
-			l, _, err := Open(damaged.cfg, OpenOptions{RecoveryPoint: s.floor, From: 18})
+			l, _, err := Open(corrupted.cfg, OpenOptions{RecoveryPoint: s.point, From: 18})
 			if inTimestamp := at >= start+35 && at < start+43; inTimestamp && err != nil {
 				continue // it is looked at whether it is above the one in the index
 			}
@@ -156,12 +156,12 @@ func TestFromOlderDamage(t *testing.T) {
 			"garbage": append(bytes.Clone(content), 1, 2, 3),
 			"longer":  append(bytes.Clone(content), content[headerSize:]...),
 		} {
-			t.Log(what, refused[*CorruptionError](t, s.with(t, name, changed), OpenOptions{RecoveryPoint: s.floor, From: 18}))
+			t.Log(what, openFails[*CorruptionError](t, s.with(t, name, changed), OpenOptions{RecoveryPoint: s.point, From: 18}))
 		}
-		s.with(t, name, append(bytes.Clone(content), 0, 0, 0)).opensFrom(t, OpenOptions{RecoveryPoint: s.floor, From: 18})
+		s.with(t, name, append(bytes.Clone(content), 0, 0, 0)).opensFrom(t, OpenOptions{RecoveryPoint: s.point, From: 18})
 	}
 	for _, from := range []Index{0, 18} {
-		err := refused[*CorruptionError](t, s.with(t, storedNames[1]+logSuffix, nil), OpenOptions{RecoveryPoint: s.floor, From: from})
+		err := openFails[*CorruptionError](t, s.with(t, storedNames[1]+logSuffix, nil), OpenOptions{RecoveryPoint: s.point, From: from})
 		if from == 0 && err.File != segmentName(testDir, 18, logSuffix) {
 			t.Errorf("from %d: %v", from, err)
 		}
@@ -178,15 +178,15 @@ func endsWith(kind Kind, at int) bool {
 }
 
 // lastEntry returns where the last entry of segment number k begins, and its kind.
-func (s *stored) lastEntry(t testing.TB, k int) (int, Kind) {
+func (s *storedLog) lastEntry(t testing.TB, k int) (int, Kind) {
 	idx := s.file(t, storedNames[k]+indexSuffix)
 	r := parseRecord(idx[len(idx)-recordSize:])
 	return int(r.position), r.kind
 }
 
 // TestFromFarAway: the next segment begins at an index that is so far away that the size of the index in between wraps.
-func TestFromFarAway(t *testing.T) {
-	s := newStored(t)
+func TestOpenFromRejectsHugeIndexGap(t *testing.T) {
+	s := newStoredLog(t)
 	content := s.file(t, s.last+logSuffix)
 	f, err := parseFrame(bytes.Clone(content[:headerSize]))
 	must(t, err)
@@ -194,28 +194,28 @@ func TestFromFarAway(t *testing.T) {
 	f.putHeader(content)
 	name := filepath.Base(segmentName("", f.index, logSuffix))
 	far := s.with(t, s.last+logSuffix, nil).with(t, s.last+indexSuffix, nil).with(t, name, content[:headerSize])
-	refused[*CorruptionError](t, far, OpenOptions{From: f.index})
+	openFails[*CorruptionError](t, far, OpenOptions{From: f.index})
 }
 
 // TestFromHalfMade: the segment from which on the log is read was begun for good, or nothing could be known from there
 // on.
-func TestFromHalfMade(t *testing.T) {
-	s := newStored(t)
+func TestOpenFromIncompleteSegmentIsCorruption(t *testing.T) {
+	s := newStoredLog(t)
 	half := s.with(t, s.last+logSuffix, []byte{}).with(t, s.last+indexSuffix, nil)
-	refused[*CorruptionError](t, half, OpenOptions{From: 18})
+	openFails[*CorruptionError](t, half, OpenOptions{From: 18})
 	half.clone().opens(t, 16, OpenOptions{From: 10})
 	// An index that has something in it was made after the header was on disk.
 	named := half.with(t, s.last+indexSuffix, []byte{0})
 	for _, sameBoot := range []bool{true, false} {
-		if err := refused[*CorruptionError](t, named, OpenOptions{From: 10, SameBoot: sameBoot}); !strings.Contains(err.Detail, "its index") {
+		if err := openFails[*CorruptionError](t, named, OpenOptions{From: 10, SameBoot: sameBoot}); !strings.Contains(err.Detail, "its index") {
 			t.Error(err)
 		}
 	}
 }
 
 // TestFromVisitError: an error of Visit ends Open, with a From as without.
-func TestFromVisitError(t *testing.T) {
-	s := newStored(t)
+func TestVisitErrorAbortsOpenFrom(t *testing.T) {
+	s := newStoredLog(t)
 	stop := errors.New("stop")
 	var visited []Index
 	_, _, err := Open(s.cfg, OpenOptions{From: 10, Visit: func(i Index, _ Entry, _ batch.Header) error {

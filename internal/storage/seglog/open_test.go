@@ -20,21 +20,22 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// stored is a log that was closed, in files that a test changes.
-type stored struct {
+// storedLog is a closed log whose files a test modifies.
+type storedLog struct {
 	cfg     Config
 	disk    *memfs.FS
 	entries []Entry
-	floor   RecoveryPoint // its end
-	// marks has, for each entry of the last segment, the floor behind it; the first is that behind the header.
-	marks []RecoveryPoint
-	last  string // name of the last segment without its ending
+	point   RecoveryPoint // end of the log
+	// points holds the recovery points after the last segment's header and after each of its
+	// entries.
+	points []RecoveryPoint
+	last   string // name of the last segment without its suffix
 }
 
-// newStored makes a log of three segments, of which the last ends with some batches and frames.
-func newStored(t testing.TB) *stored {
-	m := newMaker(11)
-	s := &stored{disk: newDisk(t)}
+// newStoredLog creates a log of three segments with batches and frames.
+func newStoredLog(t testing.TB) *storedLog {
+	m := newEntryGen(11)
+	s := &storedLog{disk: newDisk(t)}
 	s.cfg = testConfig(s.disk)
 	s.cfg.SegmentEntries = 8
 	l := create(t, s.cfg)
@@ -51,24 +52,24 @@ func newStored(t testing.TB) *stored {
 		s.entries = append(s.entries, e)
 		must(t, l.Append([]Entry{e}))
 		if k == 15 {
-			s.marks = append(s.marks, RecoveryPoint{Index: 17, Segment: 18, Position: headerSize})
+			s.points = append(s.points, RecoveryPoint{Index: 17, Segment: 18, Position: headerSize})
 		}
 		if k > 15 {
-			s.marks = append(s.marks, l.End())
+			s.points = append(s.points, l.End())
 		}
 	}
 	must(t, l.Sync())
-	s.floor = l.End()
-	s.last = fmt.Sprintf("%020d", s.floor.Segment)
-	if len(l.segments) != 3 || s.floor.Segment != 18 {
-		t.Fatalf("the log has %d segments, the last is %d", len(l.segments), s.floor.Segment)
+	s.point = l.End()
+	s.last = fmt.Sprintf("%020d", s.point.Segment)
+	if len(l.segments) != 3 || s.point.Segment != 18 {
+		t.Fatalf("log has %d segments and the last starts at %d, want 3 and 18", len(l.segments), s.point.Segment)
 	}
 	must(t, l.Close())
 	return s
 }
 
-// with returns the log with one file changed. nil removes the file.
-func (s *stored) with(t testing.TB, name string, content []byte) *stored {
+// with returns a copy of the log with one file replaced, or removed if content is nil.
+func (s *storedLog) with(t testing.TB, name string, content []byte) *storedLog {
 	changed := *s
 	changed.disk = s.disk.KillClone()
 	changed.cfg.FS = changed.disk
@@ -80,39 +81,39 @@ func (s *stored) with(t testing.TB, name string, content []byte) *stored {
 	return &changed
 }
 
-func (s *stored) file(t testing.TB, name string) []byte {
+func (s *storedLog) file(t testing.TB, name string) []byte {
 	return readFile(t, s.disk, filepath.Join(testDir, name))
 }
 
-// refused checks that Open fails with an error of type E, and changes nothing.
-func refused[E error](t testing.TB, s *stored, opt OpenOptions) E {
+// openFails checks that Open fails with an error of type E and changes nothing.
+func openFails[E error](t testing.TB, s *storedLog, opt OpenOptions) E {
 	t.Helper()
 	before := files(t, s.disk, testDir)
 	_, report, err := Open(s.cfg, opt)
 	target, ok := errors.AsType[E](err)
 	if !ok {
-		t.Fatalf("opened with %+v: %v", report, err)
+		t.Fatalf("Open = %+v, %v, want an error of another type", report, err)
 	}
 	if !mapsEqual(before, files(t, s.disk, testDir)) {
-		t.Fatalf("%v, but files were changed", err)
+		t.Fatalf("files changed despite error %v", err)
 	}
 	return target
 }
 
-// opens checks that Open finds the first n entries.
-func (s *stored) opens(t testing.TB, n int, opt OpenOptions) Report {
+// opens checks that Open recovers exactly the first n entries.
+func (s *storedLog) opens(t testing.TB, n int, opt OpenOptions) Report {
 	t.Helper()
 	l, report := open(t, s.cfg, opt)
 	if got := all(t, l); len(got) != n || !prefixOf(got, s.entries) {
-		t.Fatalf("%d entries recovered, want %d; %+v", len(got), n, report)
+		t.Fatalf("recovered %d entries, want %d; report %+v", len(got), n, report)
 	}
 	must(t, l.Close())
 	return report
 }
 
-// TestDamageBelowFloor changes each byte of each segment: all of them are checked, and each change is noticed.
-func TestDamageBelowFloor(t *testing.T) {
-	s := newStored(t)
+// Each byte of each segment is corrupted in turn.
+func TestOpenDetectsCorruptionBelowRecoveryPoint(t *testing.T) {
+	s := newStoredLog(t)
 	for name := range files(t, s.disk, testDir) {
 		if filepath.Ext(name) != logSuffix {
 			continue
@@ -121,9 +122,9 @@ func TestDamageBelowFloor(t *testing.T) {
 		for i := range content {
 			changed := bytes.Clone(content)
 			changed[i] ^= 0x41
-			damaged := s.with(t, name, changed)
+			corrupted := s.with(t, name, changed)
 			for _, sameBoot := range []bool{true, false} {
-				err := refused[*CorruptionError](t, damaged, OpenOptions{RecoveryPoint: s.floor, SameBoot: sameBoot})
+				err := openFails[*CorruptionError](t, corrupted, OpenOptions{RecoveryPoint: s.point, SameBoot: sameBoot})
 				if filepath.Base(err.File) != name || err.Position > int64(i) {
 					t.Fatalf("byte %d of %s: %v", i, name, err)
 				}
@@ -132,78 +133,79 @@ func TestDamageBelowFloor(t *testing.T) {
 	}
 }
 
-// TestDamageInSealedSegments: without a floor, too, only the last segment may end badly.
-func TestDamageInSealedSegments(t *testing.T) {
-	s := newStored(t)
+// Even without a recovery point, only the last segment may have a torn tail.
+func TestOpenDetectsCorruptSealedSegment(t *testing.T) {
+	s := newStoredLog(t)
 	for _, name := range []string{"00000000000000000002.log", "00000000000000000010.log"} {
 		content := s.file(t, name)
 		for i := 0; i < len(content); i += 7 {
 			changed := bytes.Clone(content)
 			changed[i] ^= 1
-			refused[*CorruptionError](t, s.with(t, name, changed), OpenOptions{})
-			refused[*CorruptionError](t, s.with(t, name, content[:i]), OpenOptions{})
-			refused[*CorruptionError](t, s.with(t, name, content[:i]), OpenOptions{SameBoot: true})
+			openFails[*CorruptionError](t, s.with(t, name, changed), OpenOptions{})
+			openFails[*CorruptionError](t, s.with(t, name, content[:i]), OpenOptions{})
+			openFails[*CorruptionError](t, s.with(t, name, content[:i]), OpenOptions{SameBoot: true})
 		}
-		s.with(t, name, append(content, 0, 0, 0)).opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor}) // zeros are an end
+		// trailing zeros are a clean end
+		s.with(t, name, append(content, 0, 0, 0)).opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
 	}
 }
 
-// TestTornTail cuts the last segment off at each byte, and fills it up with zeros or garbage: the entries that are whole
-// are there, and after the end of the process alone nothing is kept of a part of an entry that the file ends with.
-func TestTornTail(t *testing.T) {
-	s := newStored(t)
+// The last segment is truncated at each byte and padded with zeros or garbage. Complete entries
+// survive, and after a process crash a partial last entry is not quarantined.
+func TestOpenTruncatesTornTail(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	content := s.file(t, name)
-	for size := headerSize; size < len(content); size += step() {
-		whole := 0
-		for int64(s.marks[whole+1].Position) <= int64(size) {
-			whole++
+	for size := headerSize; size < len(content); size += byteStride() {
+		complete := 0
+		for int64(s.points[complete+1].Position) <= int64(size) {
+			complete++
 		}
 		for fill, tail := range map[string][]byte{
 			"nothing": nil,
 			"zeros":   make([]byte, len(content)-size),
 			"garbage": bytes.Repeat([]byte{0xA5}, len(content)-size),
 		} {
-			// The index cannot name more than was written whole.
+			// The index lists only completely written entries.
 			torn := s.with(t, name, append(bytes.Clone(content[:size]), tail...)).
-				with(t, s.last+indexSuffix, s.file(t, s.last+indexSuffix)[:whole*recordSize])
+				with(t, s.last+indexSuffix, s.file(t, s.last+indexSuffix)[:complete*recordSize])
 			for _, sameBoot := range []bool{true, false} {
 				where := fmt.Sprintf("%d bytes and %s, same boot %v", size, fill, sameBoot)
 				again := *torn
 				again.disk = torn.disk.KillClone()
 				again.cfg.FS = again.disk
-				report := again.opens(t, 16+whole, OpenOptions{RecoveryPoint: s.marks[0], SameBoot: sameBoot})
-				cut := int64(size + len(tail) - int(s.marks[whole].Position))
-				left := append(bytes.Clone(content[:size]), tail...)[s.marks[whole].Position:]
+				report := again.opens(t, 16+complete, OpenOptions{RecoveryPoint: s.points[0], SameBoot: sameBoot})
+				cut := int64(size + len(tail) - int(s.points[complete].Position))
+				left := append(bytes.Clone(content[:size]), tail...)[s.points[complete].Position:]
 				if len(bytes.Trim(left, "\x00")) == 0 {
-					cut = 0 // zeros, and no bytes at all, are an end
+					cut = 0 // zeros or no bytes are a clean end
 				}
 				partial := len(left) < prefixSize || lengthOrigin+int(int32(binary.BigEndian.Uint32(left[atLength:]))) > len(left)
 				if report.TruncatedBytes != cut || (report.QuarantineFile != "") != (cut > 0 && !(sameBoot && partial)) {
-					t.Fatalf("%s: %+v, want %d bytes cut", where, report, cut)
+					t.Fatalf("%s: report = %+v, want %d bytes truncated", where, report, cut)
 				}
 				if report.QuarantineFile != "" {
-					want := append(bytes.Clone(content[:size]), tail...)[s.marks[whole].Position:]
+					want := append(bytes.Clone(content[:size]), tail...)[s.points[complete].Position:]
 					if got := readFile(t, again.disk, report.QuarantineFile); !bytes.Equal(got, want) {
-						t.Fatalf("%s: the side file has %d bytes, want %d", where, len(got), len(want))
+						t.Fatalf("%s: quarantine file has %d bytes, want %d", where, len(got), len(want))
 					}
 				}
-				refused[*CorruptionError](t, torn, OpenOptions{RecoveryPoint: s.floor, SameBoot: sameBoot})
+				openFails[*CorruptionError](t, torn, OpenOptions{RecoveryPoint: s.point, SameBoot: sameBoot})
 			}
 		}
 	}
 }
 
-// TestHole damages one entry of the last segment. After the end of the process alone that was not the end of the log
-// when the index names it, be it the last one, or when valid entries follow; after the end of the machine it is, and
-// all that follows is kept aside.
-func TestHole(t *testing.T) {
-	s := newStored(t)
+// One entry of the last segment is corrupted. After a process crash that is corruption if the index
+// lists the entry or valid entries follow. After a machine crash it is the end of the log, and the
+// rest is quarantined.
+func TestBadEntryIsCorruptionUnlessMachineCrashed(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	content := s.file(t, name)
-	n := len(s.marks) - 1
+	n := len(s.points) - 1
 	for k := range n {
-		start, end := int(s.marks[k].Position), int(s.marks[k+1].Position)
+		start, end := int(s.points[k].Position), int(s.points[k+1].Position)
 		for _, i := range []int{start, start + 9, start + 13, end - 1} {
 			changed := bytes.Clone(content)
 			changed[i] ^= 0x10
@@ -212,51 +214,51 @@ func TestHole(t *testing.T) {
 			if k == n-1 {
 				// The index may not have been written yet.
 				unnamed := holed.with(t, s.last+indexSuffix, s.file(t, s.last+indexSuffix)[:k*recordSize])
-				report := unnamed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
-				longer := i == start+9 // as if a write of more had been interrupted
+				report := unnamed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.points[k], SameBoot: true})
+				longer := i == start+9 // looks like an interrupted write of a longer entry
 				if report.TruncatedBytes != int64(end-start) || (report.QuarantineFile == "") != longer {
 					t.Fatalf("%s: %+v", where, report)
 				}
 				if !longer && !bytes.Equal(readFile(t, unnamed.disk, report.QuarantineFile), changed[start:]) {
-					t.Fatalf("%s: the entry is not in the side file", where)
+					t.Fatalf("%s: entry is not in the quarantine file", where)
 				}
 			}
-			err := refused[*CorruptionError](t, holed, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
+			err := openFails[*CorruptionError](t, holed, OpenOptions{RecoveryPoint: s.points[k], SameBoot: true})
 			if err.Position != int64(start) {
 				t.Fatalf("%s: %v", where, err)
 			}
-			report := holed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k]})
+			report := holed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.points[k]})
 			if got := readFile(t, holed.disk, report.QuarantineFile); !bytes.Equal(got, changed[start:]) {
-				t.Fatalf("%s: the side file has %d bytes, want %d", where, len(got), len(changed)-start)
+				t.Fatalf("%s: quarantine file has %d bytes, want %d", where, len(got), len(changed)-start)
 			}
 			if got := holed.file(t, name); !bytes.Equal(got, content[:start]) {
-				t.Fatalf("%s: the log has %d bytes left, want %d", where, len(got), start)
+				t.Fatalf("%s: segment has %d bytes, want %d", where, len(got), start)
 			}
 		}
 	}
 }
 
-// TestMissingEnd: an entry that the index names was written, so that a log without it is not what it was, also when it
-// ends well. An index that names something else says nothing.
-func TestMissingEnd(t *testing.T) {
-	s := newStored(t)
+// An indexed entry was written, so a log without it is corrupt even if it ends cleanly. An index
+// record that does not continue the log proves nothing.
+func TestMissingIndexedEntryIsCorruption(t *testing.T) {
+	s := newStoredLog(t)
 	name, idx := s.last+logSuffix, s.file(t, s.last+indexSuffix)
 	content := s.file(t, name)
-	n := len(s.marks) - 1
+	n := len(s.points) - 1
 	for k := range n {
-		end := s.marks[k].Position
+		end := s.points[k].Position
 		for what, left := range map[string][]byte{
 			"nothing":  content[:end],
 			"zeros":    append(bytes.Clone(content[:end]), make([]byte, 300)...),
 			"one byte": content[:end+1],
 		} {
 			short := s.with(t, name, left)
-			err := refused[*CorruptionError](t, short, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
-			if err.Position != int64(end) || !strings.Contains(err.Detail, "was whole when") {
+			err := openFails[*CorruptionError](t, short, OpenOptions{RecoveryPoint: s.points[k], SameBoot: true})
+			if err.Position != int64(end) || !strings.Contains(err.Detail, "was completely written") {
 				t.Fatalf("%d entries and %s: %v", k, what, err)
 			}
-			short.with(t, s.last+indexSuffix, idx[:(k+1)*recordSize-1]).opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
-			short.opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k]})
+			short.with(t, s.last+indexSuffix, idx[:(k+1)*recordSize-1]).opens(t, 16+k, OpenOptions{RecoveryPoint: s.points[k], SameBoot: true})
+			short.opens(t, 16+k, OpenOptions{RecoveryPoint: s.points[k]})
 			fields := []int{0, 11, 24} // offset, position, timestamp
 			if s.entries[16+k].Kind != KindEmpty {
 				fields = append(fields, 19) // term
@@ -266,70 +268,69 @@ func TestMissingEnd(t *testing.T) {
 				if other[k*recordSize+at] ^= 0x80; at == 12 {
 					binary.BigEndian.PutUint32(other[k*recordSize+at:], frameHeaderSize-1)
 				}
-				short.with(t, s.last+indexSuffix, other).opens(t, 16+k, OpenOptions{RecoveryPoint: s.marks[k], SameBoot: true})
+				short.with(t, s.last+indexSuffix, other).opens(t, 16+k, OpenOptions{RecoveryPoint: s.points[k], SameBoot: true})
 			}
 		}
 	}
 }
 
-// TestHoleWithoutIndex: valid entries are looked for only where the index names them.
-func TestHoleWithoutIndex(t *testing.T) {
-	s := newStored(t)
+// Open looks for valid entries after a bad one only where the index lists them.
+func TestBadEntryWithoutIndexEndsLog(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	changed := s.file(t, name)
-	changed[s.marks[2].Position+20] ^= 1
+	changed[s.points[2].Position+20] ^= 1
 	for _, idx := range [][]byte{nil, {}, bytes.Repeat([]byte{0xFF}, 10*recordSize), s.file(t, s.last+indexSuffix)[:3*recordSize-1]} {
-		report := s.with(t, name, changed).with(t, s.last+indexSuffix, idx).opens(t, 18, OpenOptions{RecoveryPoint: s.marks[2], SameBoot: true})
-		if report.TruncatedBytes != int64(len(changed))-int64(s.marks[2].Position) {
+		report := s.with(t, name, changed).with(t, s.last+indexSuffix, idx).opens(t, 18, OpenOptions{RecoveryPoint: s.points[2], SameBoot: true})
+		if report.TruncatedBytes != int64(len(changed))-int64(s.points[2].Position) {
 			t.Fatalf("%+v", report)
 		}
 	}
 }
 
-// TestSideFilesAreKept: a cut at a place where there was one before does not replace what was saved then.
-func TestSideFilesAreKept(t *testing.T) {
-	s := newStored(t)
+func TestQuarantineFilesAreNeverOverwritten(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	content := s.file(t, name)
 	var kept []string
 	for i := range 3 {
-		changed := append(content[:s.marks[2].Position:s.marks[2].Position], byte(i), 2, 3)
+		changed := append(content[:s.points[2].Position:s.points[2].Position], byte(i), 2, 3)
 		s = s.with(t, name, changed)
-		kept = append(kept, s.opens(t, 18, OpenOptions{RecoveryPoint: s.marks[2]}).QuarantineFile)
+		kept = append(kept, s.opens(t, 18, OpenOptions{RecoveryPoint: s.points[2]}).QuarantineFile)
 	}
 	for i, name := range kept {
 		if got := readFile(t, s.disk, name); !bytes.Equal(got, []byte{byte(i), 2, 3}) {
-			t.Errorf("%s has %x", name, got)
+			t.Errorf("%s = %x, want the tail that was truncated then", name, got)
 		}
 	}
 }
 
-// TestSideFileThatFails is removed, and nothing is cut. The next try saves it all.
-func TestSideFileThatFails(t *testing.T) {
-	s := newStored(t)
+// A quarantine file that cannot be written is removed and nothing is truncated. The next Open saves
+// the whole tail.
+func TestFailedQuarantineLeavesLogUntouched(t *testing.T) {
+	s := newStoredLog(t)
 	content := s.file(t, s.last+logSuffix)
-	content[s.marks[2].Position+9] ^= 1
+	content[s.points[2].Position+9] ^= 1
 	bad := s.with(t, s.last+logSuffix, content)
 	before := files(t, bad.disk, testDir)
 	for _, op := range []errfs.Kind{errfs.OpWrite, errfs.OpSyncData, errfs.OpClose} {
 		failing := *bad
 		failing.cfg.FS = errfs.Wrap(bad.disk, errfs.PathSuffix(".cut.tmp", errfs.On(op, errfs.ShortWrite(10, syscall.ENOSPC))))
-		if _, _, err := Open(failing.cfg, OpenOptions{RecoveryPoint: s.marks[1]}); !errors.Is(err, syscall.ENOSPC) {
+		if _, _, err := Open(failing.cfg, OpenOptions{RecoveryPoint: s.points[1]}); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("%s: %v", op, err)
 		}
 		if !mapsEqual(before, files(t, bad.disk, testDir)) {
-			t.Fatalf("%s: files are left, or changed", op)
+			t.Fatalf("%s: files were added or changed", op)
 		}
 	}
-	report := bad.opens(t, 18, OpenOptions{RecoveryPoint: s.marks[1]})
-	if got := readFile(t, bad.disk, report.QuarantineFile); !bytes.Equal(got, content[s.marks[2].Position:]) {
-		t.Fatalf("the side file has %d bytes", len(got))
+	report := bad.opens(t, 18, OpenOptions{RecoveryPoint: s.points[1]})
+	if got := readFile(t, bad.disk, report.QuarantineFile); !bytes.Equal(got, content[s.points[2].Position:]) {
+		t.Fatalf("quarantine file has %d bytes, want the whole tail", len(got))
 	}
 }
 
-// TestIndexIsMadeAnew: whatever became of index files, they are made from the log.
-func TestIndexIsMadeAnew(t *testing.T) {
-	s := newStored(t)
+func TestOpenRebuildsInvalidIndex(t *testing.T) {
+	s := newStoredLog(t)
 	want := files(t, s.disk, testDir)
 	for name := range want {
 		if filepath.Ext(name) != indexSuffix {
@@ -345,24 +346,24 @@ func TestIndexIsMadeAnew(t *testing.T) {
 		}
 		for i, v := range variants {
 			changed := s.with(t, name, v)
-			report := changed.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
+			report := changed.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
 			if len(report.RebuiltIndexes) != 1 || report.RebuiltIndexes[0] != filepath.Join(testDir, name) {
 				t.Fatalf("%s, variant %d: %+v", name, i, report)
 			}
 			if got := files(t, changed.disk, testDir); !mapsEqual(got, want) {
-				t.Fatalf("%s, variant %d: the index is not as it was", name, i)
+				t.Fatalf("%s, variant %d: rebuilt index differs from the original", name, i)
 			}
 		}
 	}
 }
 
-// TestHalfMadeSegment: the newest segment may be without a whole header, when nothing is behind it. With something
-// behind it, valid or not, it was whole once: what was acknowledged may be in there.
-func TestHalfMadeSegment(t *testing.T) {
-	s := newStored(t)
+// The newest segment may have an incomplete header if nothing follows it. If anything follows,
+// valid or not, the header was once complete and the segment may hold acknowledged entries.
+func TestIncompleteSegmentIsRemovedOnlyIfEmpty(t *testing.T) {
+	s := newStoredLog(t)
 	newest := s.last + logSuffix
 	content := s.file(t, newest)
-	before := s.marks[0]
+	before := s.points[0]
 	before.Index, before.Segment, before.Position = 17, 10, uint32(len(s.file(t, "00000000000000000010.log")))
 	corrupt := bytes.Clone(content[:headerSize])
 	corrupt[20] ^= 1
@@ -372,18 +373,19 @@ func TestHalfMadeSegment(t *testing.T) {
 	} {
 		for _, sameBoot := range []bool{true, false} {
 			half := s.with(t, newest, made).with(t, s.last+indexSuffix, []byte{})
-			refused[*CorruptionError](t, half, OpenOptions{RecoveryPoint: s.marks[0], SameBoot: sameBoot}) // the header was on disk
+			// the header was durable
+			openFails[*CorruptionError](t, half, OpenOptions{RecoveryPoint: s.points[0], SameBoot: sameBoot})
 			half.opens(t, 16, OpenOptions{RecoveryPoint: before, SameBoot: sameBoot})
 			names := slices.Sorted(maps.Keys(files(t, half.disk.CrashClone(0, nil), testDir)))
 			if len(names) != 4 {
-				t.Fatalf("%s, same boot %v: left are %v", name, sameBoot, names)
+				t.Fatalf("%s, same boot %v: files = %v, want 4", name, sameBoot, names)
 			}
 		}
 	}
-	// The segment before it was durable when it was begun.
+	// The previous segment was durable when this one was started.
 	sealed := "00000000000000000010"
 	torn := s.file(t, sealed+logSuffix)
-	refused[*CorruptionError](t, s.with(t, newest, nil).with(t, s.last+indexSuffix, nil).with(t, newest, corrupt).
+	openFails[*CorruptionError](t, s.with(t, newest, nil).with(t, s.last+indexSuffix, nil).with(t, newest, corrupt).
 		with(t, sealed+logSuffix, torn[:len(torn)-3]), OpenOptions{})
 	withZeros := func(n int) []byte { return append(make([]byte, n), content[n:]...) }
 	for name, made := range map[string][]byte{
@@ -391,14 +393,14 @@ func TestHalfMadeSegment(t *testing.T) {
 		"torn entry":           append(bytes.Clone(corrupt), content[headerSize:headerSize+50]...),
 		"a byte":               append(bytes.Clone(corrupt), 0, 0, 1),
 		"header is lost":       withZeros(headerSize),
-		"first entry is lost":  withZeros(int(s.marks[1].Position)),
-		"all but the last one": withZeros(int(s.marks[len(s.marks)-2].Position)),
+		"first entry is lost":  withZeros(int(s.points[1].Position)),
+		"all but the last one": withZeros(int(s.points[len(s.points)-2].Position)),
 	} {
 		for _, sameBoot := range []bool{true, false} {
 			half := s.with(t, newest, made)
-			for _, changed := range []*stored{half, half.with(t, s.last+indexSuffix, nil)} {
-				err := refused[*CorruptionError](t, changed, OpenOptions{RecoveryPoint: before, SameBoot: sameBoot})
-				if !strings.Contains(err.Detail, "was whole when") {
+			for _, changed := range []*storedLog{half, half.with(t, s.last+indexSuffix, nil)} {
+				err := openFails[*CorruptionError](t, changed, OpenOptions{RecoveryPoint: before, SameBoot: sameBoot})
+				if !strings.Contains(err.Detail, "was completely written") {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
@@ -406,12 +408,13 @@ func TestHalfMadeSegment(t *testing.T) {
 	}
 }
 
-// TestCutIsDurable: the side file is on disk before the log is cut, and the cut is when Open returns.
-func TestCutIsDurable(t *testing.T) {
-	s := newStored(t)
+// The quarantine file is durable before the log is truncated, and the truncation before Open
+// returns.
+func TestQuarantineIsDurableBeforeTruncation(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	content := s.file(t, name)
-	bad := []byte("what a machine left of a batch")
+	bad := []byte("torn remains of a record batch")
 	torn := s.with(t, name, append(bytes.Clone(content), bad...))
 	for _, sameBoot := range []bool{false, true} {
 		disk := torn.disk.KillClone()
@@ -422,47 +425,47 @@ func TestCutIsDurable(t *testing.T) {
 				}
 			}
 			if !sameBoot {
-				t.Error("the log is cut, and the side file is not on disk")
+				t.Error("log was truncated before the quarantine file was durable")
 			}
 			return nil
 		})
-		l, report := open(t, testConfig(errfs.Wrap(disk, watch)), OpenOptions{RecoveryPoint: s.floor, SameBoot: sameBoot})
+		l, report := open(t, testConfig(errfs.Wrap(disk, watch)), OpenOptions{RecoveryPoint: s.point, SameBoot: sameBoot})
 		must(t, l.Close())
 		if report.TruncatedBytes != int64(len(bad)) {
 			t.Errorf("%+v", report)
 		}
 		if got := files(t, disk.CrashClone(0, nil), testDir)[name]; got != string(content) {
-			t.Errorf("same boot %v: %d bytes are left on disk, want %d", sameBoot, len(got), len(content))
+			t.Errorf("same boot %v: durable segment has %d bytes, want %d", sameBoot, len(got), len(content))
 		}
 	}
 }
 
-// TestNewSegmentWithoutEntries: a header that is whole stays, and is made durable, as its name is.
-func TestNewSegmentWithoutEntries(t *testing.T) {
-	s := newStored(t)
+func TestOpenKeepsAndSyncsEmptySegment(t *testing.T) {
+	s := newStoredLog(t)
 	content := s.file(t, s.last+logSuffix)
 	fresh := s.with(t, s.last+logSuffix, nil).with(t, s.last+indexSuffix, nil)
 	must(t, fresh.disk.SyncDir(testDir))
-	file, err := fresh.disk.Create(filepath.Join(testDir, s.last+logSuffix)) // neither it nor its name is durable
+	// neither the content nor the name is durable
+	file, err := fresh.disk.Create(filepath.Join(testDir, s.last+logSuffix))
 	must(t, err)
 	_, err = file.WriteAt(content[:headerSize], 0)
 	must(t, err)
-	floor := RecoveryPoint{Index: 17, Segment: 10, Position: uint32(len(s.file(t, "00000000000000000010.log")))}
-	if report := fresh.opens(t, 16, OpenOptions{RecoveryPoint: floor, SameBoot: true}); report.RewrittenBytes != headerSize {
+	point := RecoveryPoint{Index: 17, Segment: 10, Position: uint32(len(s.file(t, "00000000000000000010.log")))}
+	if report := fresh.opens(t, 16, OpenOptions{RecoveryPoint: point, SameBoot: true}); report.RewrittenBytes != headerSize {
 		t.Errorf("%+v", report)
 	}
 	left := files(t, fresh.disk.CrashClone(0, nil), testDir)
 	if left[s.last+logSuffix] != string(content[:headerSize]) {
-		t.Error("the header or the name is not durable")
+		t.Error("header or file name is not durable")
 	}
 }
 
-// TestFloor: a durable mark that the log does not reach, or does not know, is damage; one from before the log begins
-// says nothing.
-func TestFloor(t *testing.T) {
-	s := newStored(t)
-	end := s.floor
-	for name, floor := range map[string]RecoveryPoint{
+// A recovery point beyond the log or off an entry boundary is corruption. One before the start of
+// the log is ignored.
+func TestOpenValidatesRecoveryPoint(t *testing.T) {
+	s := newStoredLog(t)
+	end := s.point
+	for name, point := range map[string]RecoveryPoint{
 		"index beyond":     {end.Index + 1, end.Segment, end.Position + 50},
 		"position beyond":  {end.Index, end.Segment, end.Position + 50},
 		"position between": {end.Index, end.Segment, end.Position - 1},
@@ -472,7 +475,7 @@ func TestFloor(t *testing.T) {
 		"no such segment":  {12, 11, 200},
 	} {
 		for _, sameBoot := range []bool{true, false} {
-			t.Log(name, refused[*CorruptionError](t, s, OpenOptions{RecoveryPoint: floor, SameBoot: sameBoot}))
+			t.Log(name, openFails[*CorruptionError](t, s, OpenOptions{RecoveryPoint: point, SameBoot: sameBoot}))
 		}
 	}
 	total := int64(0)
@@ -482,22 +485,22 @@ func TestFloor(t *testing.T) {
 		}
 	}
 	for name, tt := range map[string]struct {
-		floor     RecoveryPoint
+		point     RecoveryPoint
 		rewritten int64
 	}{
 		"none":           {RecoveryPoint{}, total},
 		"before the log": {RecoveryPoint{1, 1, 500}, total},
-		"header":         {s.marks[0], int64(end.Position) - headerSize},
-		"entry":          {s.marks[3], int64(end.Position - s.marks[3].Position)},
+		"header":         {s.points[0], int64(end.Position) - headerSize},
+		"entry":          {s.points[3], int64(end.Position - s.points[3].Position)},
 		"end":            {end, 0},
 	} {
-		if report := s.opens(t, len(s.entries), OpenOptions{RecoveryPoint: tt.floor}); report.RewrittenBytes != tt.rewritten || report.TruncatedBytes != 0 {
-			t.Errorf("%s: %+v, want %d bytes rewritten", name, report, tt.rewritten)
+		if report := s.opens(t, len(s.entries), OpenOptions{RecoveryPoint: tt.point}); report.RewrittenBytes != tt.rewritten || report.TruncatedBytes != 0 {
+			t.Errorf("%s: report = %+v, want %d bytes rewritten", name, report, tt.rewritten)
 		}
 	}
 }
 
-func TestOtherIdentity(t *testing.T) {
+func TestOpenRejectsOtherIdentity(t *testing.T) {
 	for name, change := range map[string]func(*Identity){
 		"cluster":   func(i *Identity) { i.Cluster[15] = 1 },
 		"group":     func(i *Identity) { i.Group++ },
@@ -505,66 +508,65 @@ func TestOtherIdentity(t *testing.T) {
 		"topic":     func(i *Identity) { i.Topic[0] = 1 },
 		"partition": func(i *Identity) { i.Partition = -1 },
 	} {
-		s := newStored(t)
+		s := newStoredLog(t)
 		change(&s.cfg.Identity)
-		err := refused[*IdentityError](t, s, OpenOptions{RecoveryPoint: s.floor})
+		err := openFails[*IdentityError](t, s, OpenOptions{RecoveryPoint: s.point})
 		if err.Want != s.cfg.Identity || err.Got != testIdentity || !strings.Contains(err.Error(), "group 7 replica 3/5") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestNewerFormat(t *testing.T) {
-	s := newStored(t)
+func TestOpenRejectsNewerFormat(t *testing.T) {
+	s := newStoredLog(t)
 	for _, name := range []string{"00000000000000000002", s.last} {
 		content := s.file(t, name+logSuffix)
-		header := append(bytes.Clone(content[:headerSize]), 1, 2, 3) // a newer one may be longer
+		header := append(bytes.Clone(content[:headerSize]), 1, 2, 3) // a newer header may be longer
 		header[frameHeaderSize+1], header[frameHeaderSize+3] = 3, 2
 		f, err := parseFrame(content[:headerSize])
 		must(t, err)
 		f.payload = header[frameHeaderSize:]
 		f.putHeader(header)
 		changed := s.with(t, name+logSuffix, append(header, content[headerSize:]...))
-		if err := refused[*FormatError](t, changed, OpenOptions{RecoveryPoint: s.floor}); !strings.Contains(err.Error(), "format 3, readable from format 2") {
+		if err := openFails[*FormatError](t, changed, OpenOptions{RecoveryPoint: s.point}); !strings.Contains(err.Error(), "format 3 needs a reader of format 2") {
 			t.Error(err)
 		}
 	}
-	// A kind of entry that this version does not know is not damage either.
+	// An unknown entry kind is not corruption either.
 	content := s.file(t, s.last+logSuffix)
-	start := s.marks[3].Position
-	f, err := parseFrame(content[start:s.marks[4].Position])
+	start := s.points[3].Position
+	f, err := parseFrame(content[start:s.points[4].Position])
 	must(t, err)
 	f.kind = 99
 	f.putHeader(content[start:])
-	format := refused[*FormatError](t, s.with(t, s.last+logSuffix, content), OpenOptions{RecoveryPoint: s.marks[1]})
+	format := openFails[*FormatError](t, s.with(t, s.last+logSuffix, content), OpenOptions{RecoveryPoint: s.points[1]})
 	if format.Position != int64(start) || filepath.Base(format.File) != s.last+logSuffix {
 		t.Error(format)
 	}
-	// Behind a bad one it is a valid entry like any other: the bad one is no interrupted write.
-	content[s.marks[2].Position+1] ^= 1
-	refused[*CorruptionError](t, s.with(t, s.last+logSuffix, content).with(t, s.last+indexSuffix, s.indexWithKind(t, 3, 99)),
-		OpenOptions{RecoveryPoint: s.marks[1], SameBoot: true})
+	// After a bad entry it counts as valid, so the bad entry is not a torn write.
+	content[s.points[2].Position+1] ^= 1
+	openFails[*CorruptionError](t, s.with(t, s.last+logSuffix, content).with(t, s.last+indexSuffix, s.indexWithKind(t, 3, 99)),
+		OpenOptions{RecoveryPoint: s.points[1], SameBoot: true})
 }
 
-// indexWithKind returns the index of the last segment with another kind in record n, and without those behind it.
-func (s *stored) indexWithKind(t testing.TB, n int, kind Kind) []byte {
+// indexWithKind returns the last segment's index up to record n, with that record's kind replaced.
+func (s *storedLog) indexWithKind(t testing.TB, n int, kind Kind) []byte {
 	idx := bytes.Clone(s.file(t, s.last+indexSuffix)[:(n+1)*recordSize])
 	idx[n*recordSize+20] = byte(kind)
 	return idx
 }
 
-// TestHeaderThatNobodyWrites has a right checksum.
-func TestHeaderThatNobodyWrites(t *testing.T) {
-	s := newStored(t)
+func TestInvalidHeaderWithValidChecksumIsCorruption(t *testing.T) {
+	s := newStoredLog(t)
 	name := "00000000000000000002.log"
 	content := s.file(t, name)
 	for what, change := range map[string]func(f *frame, payload []byte) []byte{
-		"no oldest reader": func(f *frame, p []byte) []byte { p[3] = 0; return p },
-		"oldest above":     func(f *frame, p []byte) []byte { p[1] = 0; return p },
-		"short":            func(f *frame, p []byte) []byte { return p[:headerPayloadSize-1] },
-		"none":             func(f *frame, p []byte) []byte { return nil },
-		"other kind":       func(f *frame, p []byte) []byte { f.kind = KindEmpty; return p },
-		"other index":      func(f *frame, p []byte) []byte { f.index++; return p },
+		"no oldest reader":           func(f *frame, p []byte) []byte { p[3] = 0; return p },
+		"oldest reader above format": func(f *frame, p []byte) []byte { p[1] = 0; return p },
+		"short":                      func(f *frame, p []byte) []byte { return p[:headerPayloadSize-1] },
+		"none":                       func(f *frame, p []byte) []byte { return nil },
+		"other kind":                 func(f *frame, p []byte) []byte { f.kind = KindEmpty; return p },
+		"other index":                func(f *frame, p []byte) []byte { f.index++; return p },
 	} {
 		f, err := parseFrame(bytes.Clone(content[:headerSize]))
 		must(t, err)
@@ -572,15 +574,15 @@ func TestHeaderThatNobodyWrites(t *testing.T) {
 		header := make([]byte, frameHeaderSize)
 		f.putHeader(header)
 		changed := s.with(t, name, append(append(header, f.payload...), content[headerSize:]...))
-		if err := refused[*CorruptionError](t, changed, OpenOptions{}); err.Position != 0 {
+		if err := openFails[*CorruptionError](t, changed, OpenOptions{}); err.Position != 0 {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 }
 
-// TestSegmentsDoNotMeet: each header says where the segment before it must have ended.
-func TestSegmentsDoNotMeet(t *testing.T) {
-	s := newStored(t)
+// Each header records where the previous segment must end.
+func TestGapBetweenSegmentsIsCorruption(t *testing.T) {
+	s := newStoredLog(t)
 	name := s.last + logSuffix
 	content := s.file(t, name)
 	for what, change := range map[string]func(*frame){
@@ -592,37 +594,36 @@ func TestSegmentsDoNotMeet(t *testing.T) {
 		change(&f)
 		f.putHeader(content)
 		for _, from := range []Index{0, 18} {
-			err := refused[*CorruptionError](t, s.with(t, name, content), OpenOptions{From: from})
+			err := openFails[*CorruptionError](t, s.with(t, name, content), OpenOptions{From: from})
 			if err.Position != 0 || filepath.Base(err.File) != name {
 				t.Errorf("%s, from %d: %v", what, from, err)
 			}
 		}
 	}
-	refused[*CorruptionError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{})
-	refused[*CorruptionError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{SameBoot: true})
+	openFails[*CorruptionError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{})
+	openFails[*CorruptionError](t, s.with(t, "00000000000000000010.log", nil), OpenOptions{SameBoot: true})
 }
 
-func TestOtherFiles(t *testing.T) {
-	s := newStored(t)
+func TestOpenIgnoresUnrelatedFilesAndRejectsBadNames(t *testing.T) {
+	s := newStoredLog(t)
 	for _, name := range []string{"00000000000000000002.base", "notes.txt", "x.cut", "log", "idx"} {
-		s.with(t, name, []byte("x")).opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
+		s.with(t, name, []byte("x")).opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
 	}
 	for _, name := range []string{"2.log", "00000000000000000000.log", "copy of 00000000000000000002.log", ".idx", "x.idx"} {
-		refused[*CorruptionError](t, s.with(t, name, []byte("x")), OpenOptions{RecoveryPoint: s.floor})
+		openFails[*CorruptionError](t, s.with(t, name, []byte("x")), OpenOptions{RecoveryPoint: s.point})
 	}
-	// An index file of a segment that was removed.
+	// The index file of a removed segment.
 	orphan := s.with(t, "00000000000000000001.idx", []byte("x"))
-	orphan.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.floor})
+	orphan.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
 	if _, ok := files(t, orphan.disk, testDir)["00000000000000000001.idx"]; ok {
-		t.Error("an index file without a segment is still there")
+		t.Error("orphaned index file was not removed")
 	}
 	empty := newDisk(t)
-	refused[*CorruptionError](t, &stored{cfg: testConfig(empty), disk: empty}, OpenOptions{})
+	openFails[*CorruptionError](t, &storedLog{cfg: testConfig(empty), disk: empty}, OpenOptions{})
 }
 
-// TestVisitError ends Open, and nothing was changed.
-func TestVisitError(t *testing.T) {
-	s := newStored(t)
+func TestVisitErrorAbortsOpen(t *testing.T) {
+	s := newStoredLog(t)
 	s = s.with(t, s.last+logSuffix, s.file(t, s.last+logSuffix)[:200]).with(t, s.last+indexSuffix, nil)
 	before := files(t, s.disk, testDir)
 	for _, stop := range []Index{2, 10, 18} {
@@ -633,90 +634,91 @@ func TestVisitError(t *testing.T) {
 			return nil
 		}})
 		if !errors.Is(err, io.ErrNoProgress) || !strings.Contains(err.Error(), fmt.Sprint("entry ", stop)) {
-			t.Errorf("got %v", err)
+			t.Errorf("unexpected result: err = %v", err)
 		}
 		if !mapsEqual(before, files(t, s.disk, testDir)) {
-			t.Error("files were changed")
+			t.Error("files changed")
 		}
 	}
 }
 
-// TestBoundedMemory: a length that lies, in the log and in the index, costs Open no memory of that size, also when the
-// file has so many bytes.
-func TestBoundedMemory(t *testing.T) {
-	s := newStored(t)
-	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+// A corrupt length in the segment and the index causes no allocation of that size, even if the file
+// is that large.
+func TestCorruptLengthDoesNotAllocate(t *testing.T) {
+	s := newStoredLog(t)
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 	next := l.active().tail
 	must(t, l.Close())
 	const length = 100 << 20
-	lie := bytes.Clone(s.entries[0].Data)
-	binary.BigEndian.PutUint64(lie, uint64(next.offset))
-	binary.BigEndian.PutUint32(lie[atLength:], length-lengthOrigin)
+	oversized := bytes.Clone(s.entries[0].Data)
+	binary.BigEndian.PutUint64(oversized, uint64(next.offset))
+	binary.BigEndian.PutUint32(oversized[atLength:], length-lengthOrigin)
 	content, idx := s.file(t, s.last+logSuffix), s.file(t, s.last+indexSuffix)
-	for range 2 { // one that is bad, and one of which the index says that it follows
+	for range 2 { // a bad entry, and a second one that the index lists after it
 		idx = record{offset: next.offset, position: uint32(len(content)), length: length, term: next.term}.appendTo(idx)
-		content = append(content, lie...)
+		content = append(content, oversized...)
 	}
 	for _, size := range []int64{int64(len(content)), int64(len(content)) + length} {
-		lying := s.with(t, s.last+logSuffix, content).with(t, s.last+indexSuffix, idx)
-		file, err := lying.disk.Open(filepath.Join(testDir, s.last+logSuffix))
+		invalid := s.with(t, s.last+logSuffix, content).with(t, s.last+indexSuffix, idx)
+		file, err := invalid.disk.Open(filepath.Join(testDir, s.last+logSuffix))
 		must(t, err)
 		must(t, file.Truncate(size))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		got, err := Inspect(lying.cfg, OpenOptions{RecoveryPoint: s.floor, SameBoot: true}) // as Open, without the copy of the end
+		// like Open, without the quarantine copy
+		got, err := Inspect(invalid.cfg, OpenOptions{RecoveryPoint: s.point, SameBoot: true})
 		runtime.ReadMemStats(&after)
 		if must(t, err); len(got.Findings) > 0 || got.TornBytes == 0 {
 			t.Errorf("%+v", got)
 		}
 		if n := after.TotalAlloc - before.TotalAlloc; n > 2<<20 {
-			t.Errorf("%d bytes allocated for a file of %d", n, size)
+			t.Errorf("allocated %d bytes for a file of %d, want at most 2 MiB", n, size)
 		}
 	}
 }
 
-// TestPositionsBeyondTheIndex: an entry at a position that an index record cannot hold is none.
-func TestPositionsBeyondTheIndex(t *testing.T) {
-	if _, err := candidate(&window{size: 1 << 40}, 1<<32); !isBad(err) {
-		t.Errorf("got %v", err)
+// An index record cannot hold such a position.
+func TestEntryBeyond4GiBIsInvalid(t *testing.T) {
+	if _, err := readCandidate(&window{size: 1 << 40}, 1<<32); !isInvalidEntry(err) {
+		t.Errorf("unexpected result: err = %v", err)
 	}
 }
 
-// FuzzOpen opens arbitrary bytes as the last segment, with arbitrary bytes as its index: it fails or finds a prefix, and
-// opening again changes nothing.
+// FuzzOpen opens arbitrary bytes as the last segment and its index. Open fails or recovers a
+// prefix, and reopening changes nothing.
 func FuzzOpen(f *testing.F) {
-	s := newStored(f)
+	s := newStoredLog(f)
 	content, idx := s.file(f, s.last+logSuffix), s.file(f, s.last+indexSuffix)
 	f.Add(content, idx, true, uint8(3))
 	f.Add(content[:250], idx, false, uint8(0))
 	f.Add(append(bytes.Clone(content), make([]byte, 100)...), []byte{}, true, uint8(9))
-	f.Fuzz(func(t *testing.T, content, idx []byte, sameBoot bool, mark uint8) {
-		floor := s.marks[int(mark)%len(s.marks)]
-		if mark >= 128 {
-			floor = RecoveryPoint{}
+	f.Fuzz(func(t *testing.T, content, idx []byte, sameBoot bool, point uint8) {
+		recoveryPoint := s.points[int(point)%len(s.points)]
+		if point >= 128 {
+			recoveryPoint = RecoveryPoint{}
 		}
 		fuzzed := s.with(t, s.last+logSuffix, append([]byte{}, content...)).with(t, s.last+indexSuffix, append([]byte{}, idx...))
 		before := files(t, fuzzed.disk, testDir)
-		l, _, err := Open(fuzzed.cfg, OpenOptions{RecoveryPoint: floor, SameBoot: sameBoot})
+		l, _, err := Open(fuzzed.cfg, OpenOptions{RecoveryPoint: recoveryPoint, SameBoot: sameBoot})
 		if err != nil {
 			if !mapsEqual(before, files(t, fuzzed.disk, testDir)) {
-				t.Fatalf("%v, but files were changed", err)
+				t.Fatalf("files changed despite error %v", err)
 			}
 			return
 		}
 		entries := all(t, l)
 		if len(entries) < 16 || !prefixOf(s.entries[:16], entries) {
-			t.Fatalf("%d entries", len(entries))
+			t.Fatalf("recovered %d entries, want at least the 16 of the sealed segments", len(entries))
 		}
 		end := l.End()
 		must(t, l.Close())
 		after := files(t, fuzzed.disk, testDir)
 		if kept := after[s.last+logSuffix]; !strings.HasPrefix(string(content), kept) {
-			t.Fatal("what is left of the segment is not its beginning")
+			t.Fatal("remaining segment is not a prefix of the input")
 		}
 		l, report := open(t, fuzzed.cfg, OpenOptions{RecoveryPoint: end, SameBoot: sameBoot})
 		if !reflect.DeepEqual(report, Report{Entries: len(entries)}) || !mapsEqual(after, files(t, fuzzed.disk, testDir)) {
-			t.Fatalf("opening again: %+v", report)
+			t.Fatalf("reopen report = %+v, want no repairs", report)
 		}
 		must(t, l.Close())
 	})

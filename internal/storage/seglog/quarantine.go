@@ -14,19 +14,19 @@ import (
 // A side file holds what was taken out of a log. It is named by the segment, the position and a number, and nothing
 // here ever touches it again.
 const (
-	sideSuffix = ".cut"
+	quarantineSuffix = ".cut"
 	// unfinishedSuffix is what the name of a side file ends with until all of it is on disk.
-	unfinishedSuffix = ".tmp"
+	tmpSuffix = ".tmp"
 )
 
 // sideName returns the first name for a side file that is free. Earlier ones of the same place are kept.
-func sideName(cfg Config, first Index, position int64) (string, error) {
+func quarantineName(cfg Config, first Index, position int64) (string, error) {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
 		return "", fmt.Errorf("list directory: %w", err)
 	}
 	for n := 0; ; n++ {
-		name := fmt.Sprintf("%0*d-%d-%d%s", nameDigits, first, position, n, sideSuffix)
+		name := fmt.Sprintf("%0*d-%d-%d%s", nameDigits, first, position, n, quarantineSuffix)
 		if !slices.Contains(names, name) {
 			return filepath.Join(cfg.Dir, name), nil
 		}
@@ -34,8 +34,8 @@ func sideName(cfg Config, first Index, position int64) (string, error) {
 }
 
 // saveEnd copies a part of a segment, up to its end, to a side file, makes that durable and returns its name.
-func saveEnd(cfg Config, s *segment, start, size int64) (string, error) {
-	name, err := sideName(cfg, s.first, start)
+func copyToQuarantine(cfg Config, s *segment, start, size int64) (string, error) {
+	name, err := quarantineName(cfg, s.first, start)
 	if err != nil {
 		return "", err
 	}
@@ -48,7 +48,7 @@ func saveEnd(cfg Config, s *segment, start, size int64) (string, error) {
 // copyToFile creates a durable file from a header and a byte range of another file. The file gets
 // its name when it is complete; Open removes an unfinished one.
 func copyToFile(cfg Config, name string, header []byte, from vfs.File, start, end int64) error {
-	unfinished := strings.TrimSuffix(name, sideSuffix) + sideSuffix + unfinishedSuffix
+	unfinished := strings.TrimSuffix(name, quarantineSuffix) + quarantineSuffix + tmpSuffix
 	if err := cfg.FS.Remove(unfinished); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove unfinished file: %w", err)
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// view is what readers were shown at one moment. None of it changes any more (L6), so it is read without a lock: the
-// appender only adds behind the ends that the view knows.
+// view is an immutable snapshot of the log for readers (L6). It needs no lock, because the appender
+// only adds data after its ends.
 type view struct {
 	segments []*segment
 	tail     tail     // of the last segment
@@ -24,7 +24,7 @@ func (l *Log) view() view {
 	return view{segments: l.segments, tail: s.tail, records: s.records}
 }
 
-// tailOf returns the tail of segment number k.
+// tailOf returns the tail of segment k.
 func (v view) tailOf(k int) tail {
 	if k == len(v.segments)-1 {
 		return v.tail
@@ -38,7 +38,7 @@ func (v view) lastIndex() Index {
 	return v.segments[len(v.segments)-1].first + Index(v.tail.entries) - 1
 }
 
-// each calls yield with the records of segment number k from record n on, until it returns false.
+// each calls yield with the records of segment k, starting at record n, until it returns false.
 func (v view) each(k, n int, yield func(record) bool) error {
 	if k == len(v.segments)-1 {
 		for _, r := range v.records[n:] {
@@ -65,28 +65,28 @@ func (v view) each(k, n int, yield func(record) bool) error {
 	return nil
 }
 
-// readRecords reads records of a sealed segment. Open and Append saw to it that the file holds the right ones; that may
-// have changed since, and it has no checksum, so that at least nothing out of bounds leaves here.
+// readRecords reads index records of a sealed segment. The file has no checksum and may have been
+// corrupted since Open or Append, so records that point outside the segment are rejected.
 func (s *segment) readRecords(n int, dst []record) error {
 	if err := readRecords(s.idx, n, dst); err != nil {
 		return fmt.Errorf("read index of %s: %w", s.name, err)
 	}
 	for i, r := range dst {
 		if r.position < headerSize || r.length < frameHeaderSize || r.end() > s.tail.position {
-			return s.damage(int64(r.position), fmt.Sprintf(
-				"the index has entry %d here, in %d bytes, which is outside of the entries", s.first+Index(n+i), r.length))
+			return s.corruptionAt(int64(r.position), fmt.Sprintf(
+				"index has entry %d here with %d bytes, outside the segment's entries", s.first+Index(n+i), r.length))
 		}
 	}
 	return nil
 }
 
-// segmentOf returns the number of the segment that an index, not below the first one, belongs to.
+// segmentOf returns the number of the segment for index i, which must not be below the first index.
 func (v view) segmentOf(i Index) int {
 	return sort.Search(len(v.segments), func(k int) bool { return v.segments[k].first > i }) - 1
 }
 
-// readRecord reads record n of a sealed segment. A batch does not say its index, so what tells that the record is not
-// that of another batch is where the entries before and behind it lie.
+// readRecord reads index record n of a sealed segment. A batch does not store its Raft index, so
+// only the positions of its neighbors show that the record does not describe another batch.
 func (s *segment) readRecord(n int) (record, error) {
 	var around [3]record
 	low, high := max(n-1, 0), min(n+2, s.tail.entries)
@@ -102,14 +102,14 @@ func (s *segment) readRecord(n int) (record, error) {
 		end = int64(records[n-low+1].position)
 	}
 	if int64(r.position) != start || r.end() != end {
-		return record{}, s.damage(int64(r.position), fmt.Sprintf(
-			"the index has entry %d here, in %d bytes, and those before and behind it leave room from byte %d to byte %d",
+		return record{}, s.corruptionAt(int64(r.position), fmt.Sprintf(
+			"index has entry %d here with %d bytes, but its neighbors leave bytes %d to %d",
 			s.first+Index(n), r.length, start, end))
 	}
 	return r, nil
 }
 
-// find returns the segment and the record of an index, which must be in the log.
+// find returns the segment and record of entry i, which must be in the log.
 func (v view) find(i Index) (*segment, record, error) {
 	k := v.segmentOf(i)
 	s := v.segments[k]
@@ -120,10 +120,10 @@ func (v view) find(i Index) (*segment, record, error) {
 	return s, r, err
 }
 
-// late returns the error of a read in segments: errLate when one of them was removed, or replaced by a shorter one, after
-// the read had begun, as whatever it met was no damage then. Segments go from the ends of the list, so of several the first and
-// the last are enough.
-func (l *Log) late(err error, segments ...*segment) error {
+// checkRemoved replaces a read error with errSegmentRemoved if one of segments was removed or
+// truncated during the read, since the error is then not corruption. Segments leave only from the
+// ends of the log, so the first and last segment read are enough.
+func (l *Log) checkRemoved(err error, segments ...*segment) error {
 	if err == nil {
 		return nil
 	}
@@ -131,13 +131,13 @@ func (l *Log) late(err error, segments ...*segment) error {
 	defer l.mu.RUnlock()
 	for _, s := range segments {
 		if !slices.Contains(l.segments, s) {
-			return errLate
+			return errSegmentRemoved
 		}
 	}
 	return err
 }
 
-// Segments describes the segments that the log has now, oldest first; the last is the active one.
+// Segments describes the log's segments, oldest first. The last one is active.
 func (l *Log) Segments() []SegmentInfo {
 	v := l.view()
 	list := make([]SegmentInfo, len(v.segments))
@@ -147,7 +147,7 @@ func (l *Log) Segments() []SegmentInfo {
 	return list
 }
 
-// info describes the segment with a tail.
+// info describes the segment, given its tail.
 func (s *segment) info(t tail) SegmentInfo {
 	return SegmentInfo{
 		First: s.first, FirstOffset: s.firstOffset, PreviousTerm: s.previousTerm, NextOffset: t.offset,
@@ -155,22 +155,23 @@ func (s *segment) info(t tail) SegmentInfo {
 	}
 }
 
-// FirstIndex is the index of the first entry that the log has, or will have.
+// FirstIndex returns the index of the first entry, or of the next one if the log is empty.
 func (l *Log) FirstIndex() Index { return l.view().firstIndex() }
 
-// LastIndex is the index of the last entry, FirstIndex - 1 when there is none.
+// LastIndex returns the index of the last entry, or FirstIndex-1 if the log is empty.
 func (l *Log) LastIndex() Index { return l.view().lastIndex() }
 
-// FirstOffset is the offset of the first batch that the log has, or will have.
+// FirstOffset returns the offset of the first batch, or of the next one if there is none.
 func (l *Log) FirstOffset() batch.Offset { return l.view().segments[0].firstOffset }
 
-// NextOffset is the offset of the next batch.
+// NextOffset returns the offset of the next batch to be appended.
 func (l *Log) NextOffset() batch.Offset { return l.view().tail.offset }
 
-// Term returns the term of an entry, or of the one before the first. ErrOutOfRange: there is no such entry.
+// Term returns the term of entry i, which may be FirstIndex-1. It returns ErrOutOfRange for any
+// other index outside the log.
 func (l *Log) Term(i Index) (batch.Term, error) {
 	var term batch.Term
-	err := l.attempt(func() (err error) {
+	err := l.retryRead(func() (err error) {
 		term, err = l.term(i)
 		return err
 	})
@@ -188,21 +189,21 @@ func (l *Log) term(i Index) (batch.Term, error) {
 	case i < v.firstIndex() || i > v.lastIndex():
 		return 0, ErrOutOfRange
 	}
-	s, r, err := v.checked(i)
-	return r.term, l.late(err, s)
+	s, r, err := v.findVerified(i)
+	return r.term, l.checkRemoved(err, s)
 }
 
-// checked is find, of a record that is surely right.
-func (v view) checked(i Index) (*segment, record, error) {
+// findVerified is find, with the record verified against its entry.
+func (v view) findVerified(i Index) (*segment, record, error) {
 	s, r, err := v.find(i)
 	if err == nil && s != v.segments[len(v.segments)-1] {
-		_, err = s.headerAt(r, i) // a sealed segment's index comes from a file, and has no checksum
+		_, err = s.headerAt(r, i) // a sealed segment's record comes from a file without a checksum
 	}
 	return s, r, err
 }
 
-// headerAt reads the header of the entry that a record means, and checks that it lies where the record says. Of a frame only that
-// counts.
+// headerAt reads the header of entry i and verifies it against r. The result is meaningful only for
+// a batch.
 func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
 	var buf [batch.HeaderSize]byte
 	b := buf[:min(len(buf), int(r.length))]
@@ -210,35 +211,36 @@ func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
 		return batch.Header{}, fmt.Errorf("read %s: %w", s.name, err)
 	}
 	h, _ := batch.ParseHeader(b)
-	return h, s.located(int64(r.position), r.checkHeader(b, i))
+	return h, s.withPosition(int64(r.position), r.checkHeader(b, i))
 }
 
-// Range is a part of one segment that holds whole batches, one after the other. It stays valid until Close, or until the
+// Range is a run of adjacent batches in one segment. It is valid until the log is closed or the
 // segment is removed.
 type Range struct {
 	segment  *segment
 	Position int64 // in bytes
 	Length   int   // in bytes
 	first    batch.Offset
-	next     batch.Offset // behind the last batch
-	term     batch.Term   // of all of them: it rises at a frame only
+	next     batch.Offset // offset after the last batch
+	term     batch.Term   // shared by all batches, since the term increases only at a frame
 	request  request
 }
 
-// request is what Locate was asked for.
+// request holds the arguments of Locate.
 type request struct {
 	from, limit batch.Offset
 	maxBytes    int
 	minOne      bool
 }
 
-// Locate finds the batches from the one that holds the offset from on, as long as all their offsets are below limit and
-// they have together no more than maxBytes; with minOne the first one is found however large it is. It
-// appends their ranges to dst: zero-width frames lie between two ranges, batches without one between them are one range.
-// Nothing is found from limit or the log's end on. ErrOutOfRange: from is below FirstOffset.
+// Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
+// offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
+// minOne, the first batch may exceed maxBytes. A frame or segment boundary starts a new range.
+// Locate finds nothing at or after limit or the end of the log, and returns ErrOutOfRange if from
+// is below FirstOffset.
 func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
 	ranges := dst
-	err := l.attempt(func() (err error) {
+	err := l.retryRead(func() (err error) {
 		ranges, err = l.locate(request{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne}, dst)
 		return err
 	})
@@ -263,18 +265,19 @@ func (l *Log) locate(q request, dst []Range) ([]Range, error) {
 	for ; err == nil && k < len(v.segments) && !c.full; k, n = k+1, 0 {
 		err = c.addSegment(v, k, n)
 	}
-	return c.ranges, l.late(err, v.segments[0], v.segments[len(v.segments)-1])
+	return c.ranges, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
 }
 
-// search returns the number of the last record in segment number k whose offset is not above from. It is the batch that
-// holds from: the offset is below the end of the log, and frames have the offset of the batch behind them.
+// search returns the number of the last record in segment k whose offset is at most from. If from
+// is below the end of the log, that is the batch that holds it, because a frame has the offset of
+// the batch after it.
 func (v view) search(k int, from batch.Offset) (int, error) {
 	n, err := v.firstRecord(k, func(r record) bool { return r.offset > from })
 	return max(n-1, 0), err
 }
 
-// firstRecord returns the number of the first record in segment number k that is what is looked for, as all behind it must be;
-// that of its records when there is none.
+// firstRecord returns the number of the first record in segment k that satisfies the monotonic
+// predicate is, or the number of records if none does.
 func (v view) firstRecord(k int, is func(record) bool) (int, error) {
 	records, first := v.records, 0
 	if k < len(v.segments)-1 {
@@ -286,11 +289,11 @@ func (v view) firstRecord(k int, is func(record) bool) (int, error) {
 	return first + sort.Search(len(records), func(n int) bool { return is(records[n]) }), nil
 }
 
-// searchChunk returns the records of a sealed segment among which the one is that firstRecord looks for, unless it is the one
-// behind them, and the number of the first.
+// searchChunk narrows the search of firstRecord in a sealed segment to one chunk, and returns the
+// chunk and the number of its first record. The result is in the chunk or directly after it.
 func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
 	var probe [1]record
-	low, high := 0, s.tail.entries // it is not below low, and not above high
+	low, high := 0, s.tail.entries // the result is in [low, high]
 	for high-low > recordsPerRead {
 		middle := low + (high-low)/2
 		if err := s.readRecords(middle, probe[:]); err != nil {
@@ -306,16 +309,16 @@ func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
 	return chunk, low, s.readRecords(low, chunk)
 }
 
-// collector makes ranges of records.
+// collector builds ranges from index records.
 type collector struct {
 	request
 	ranges []Range
-	bytes  int // of what was taken
+	bytes  int // total size of ranges
 	full   bool
 }
 
-// addSegment adds the batches of segment number k from record n on. A record is added when the one behind it is known:
-// that has the offset behind the entry.
+// addSegment adds the batches of segment k, starting at record n. Each record is added once the
+// next one, which holds its end offset, is known.
 func (c *collector) addSegment(v view, k, n int) error {
 	s, end := v.segments[k], v.tailOf(k).offset
 	var waiting record
@@ -323,8 +326,8 @@ func (c *collector) addSegment(v view, k, n int) error {
 	isWaiting := false
 	add := func(next batch.Offset) bool {
 		if isWaiting && next > end {
-			bad = s.damage(int64(waiting.position), fmt.Sprintf(
-				"the index has offset %d behind here, and the segment ends at %d", next, end))
+			bad = s.corruptionAt(int64(waiting.position), fmt.Sprintf(
+				"index has next offset %d here, but the segment ends at offset %d", next, end))
 		} else if isWaiting {
 			bad = c.add(s, waiting, next)
 		}
@@ -341,7 +344,7 @@ func (c *collector) addSegment(v view, k, n int) error {
 	return cmp.Or(err, bad)
 }
 
-// add takes the batch of a record, or finds that it is too much. Frames are skipped.
+// add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
 func (c *collector) add(s *segment, r record, next batch.Offset) error {
 	isBatch, isFirst := r.kind == KindBatch, c.bytes == 0
 	follows := r.offset <= c.from && next > c.from
@@ -349,8 +352,8 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 		follows = r.offset == c.ranges[len(c.ranges)-1].next
 	}
 	if isBatch != (next > r.offset) || isBatch && !follows {
-		return s.damage(int64(r.position), fmt.Sprintf(
-			"the index has an entry of kind %d, offset %d, before offset %d here, on the way to offset %d",
+		return s.corruptionAt(int64(r.position), fmt.Sprintf(
+			"index has kind %d, offset %d, next offset %d here, which is inconsistent with a read from offset %d",
 			r.kind, r.offset, next, c.from))
 	}
 	if !isBatch {
@@ -376,16 +379,19 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 	return nil
 }
 
-// Read appends the bytes of the ranges that one Locate found to dst: whole batches, each checked as Open does, at the
-// offset and in the term that the index promised. Where the index was wrong, it is made right, and what that Locate should
-// have found is read; so is what it would find now, when segments went away. What is whole before damage is returned without an error: the next read begins at the damage.
-// A *DamageError: the first batch is not what was stored. ErrOutOfRange: a segment was removed meanwhile.
+// Read appends to dst the batches in ranges, which must come from one Locate. Each batch is
+// verified as in Open and against its indexed offset and term. If the index was wrong or segments
+// were removed, Read repeats the Locate, after rebuilding a wrong index.
+//
+// Valid batches before corruption are returned without an error, so the next read starts at the
+// corruption. Read returns a *CorruptionError if the first batch is corrupt, and ErrOutOfRange if
+// the data was removed.
 func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
 	if len(ranges) == 0 {
 		return dst, nil
 	}
 	out, again, asked := dst, false, ranges[0].request
-	err := l.attempt(func() (err error) {
+	err := l.retryRead(func() (err error) {
 		if again {
 			ranges, err = l.locate(asked, nil)
 			if err == nil && len(ranges) == 0 {
@@ -407,39 +413,38 @@ func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
 		out = slices.Grow(out, r.Length)
 		b := out[len(out) : len(out)+r.Length]
 		if err := readFull(r.segment.file, b, r.Position); err != nil {
-			return dst, fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, l.late(err, r.segment))
+			return dst, fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, l.checkRemoved(err, r.segment))
 		}
-		whole, err := r.check(b)
-		out = out[:len(out)+whole]
+		complete, err := r.check(b)
+		out = out[:len(out)+complete]
 		if err != nil && len(out) > len(dst) {
-			break // the next read begins here
+			break // the next read starts at the corruption
 		} else if err != nil {
-			return dst, fmt.Errorf("read offset %d: %w", r.first, l.late(err, r.segment))
+			return dst, fmt.Errorf("read offset %d: %w", r.first, l.checkRemoved(err, r.segment))
 		}
 	}
 	return out, nil
 }
 
-// check walks over the batches that b is. Offsets have no gap, so the end of one is the beginning of the next: a walk
-// that meets the expected end in bytes and offset has seen each batch where the index has it. It returns the length of
-// those that are whole.
-func (r Range) check(b []byte) (whole int, err error) {
+// check verifies the batches in b and returns the length of the valid prefix. Offsets have no gaps,
+// so a walk that ends at the expected byte and offset has found every batch where the index has it.
+func (r Range) check(b []byte) (complete int, err error) {
 	offset := r.first
 	for at := 0; at < len(b); {
 		h, err := batch.CheckStored(b[at:])
 		if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
-			err = badEntry(fmt.Sprintf("a batch at offset %d, of term %d", h.BaseOffset, h.Term))
+			err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
 		}
 		if err != nil {
-			return at, r.segment.damage(r.Position+int64(at), fmt.Sprintf(
-				"not the batch at offset %d, of term %d, that the index has there: %v", offset, r.term, err))
+			return at, r.segment.corruptionAt(r.Position+int64(at), fmt.Sprintf(
+				"expected the indexed batch at offset %d, term %d: %v", offset, r.term, err))
 		}
 		at += h.Size
 		offset = h.NextOffset()
 	}
 	if offset != r.next {
-		return 0, r.segment.damage(r.Position, fmt.Sprintf(
-			"the batches end at offset %d and not %d, as the index has it", offset, r.next))
+		return 0, r.segment.corruptionAt(r.Position, fmt.Sprintf(
+			"batches end at offset %d, index has %d", offset, r.next))
 	}
 	return len(b), nil
 }

@@ -13,13 +13,13 @@ import (
 
 // The disk cannot read an index file back. It holds nothing that the log does not: it is to be made anew like a wrong
 // one.
-func TestUnreadableIndex(t *testing.T) {
+func TestOpenSurvivesUnreadableIndex(t *testing.T) {
 	for _, name := range []string{"00000000000000000002.idx", "00000000000000000010.idx", "00000000000000000018.idx"} {
 		for _, from := range []Index{0, 18} {
-			s := newStored(t)
+			s := newStoredLog(t)
 			cfg := s.cfg
 			cfg.FS = errfs.Wrap(s.disk, errfs.PathSuffix(name, errfs.On(errfs.OpRead, errfs.Fail(syscall.EIO))))
-			l, _, err := Open(cfg, OpenOptions{RecoveryPoint: s.floor, From: from, SameBoot: true})
+			l, _, err := Open(cfg, OpenOptions{RecoveryPoint: s.point, From: from, SameBoot: true})
 			if err != nil {
 				t.Errorf("%s, from %d: %v", name, from, err)
 				continue
@@ -31,8 +31,8 @@ func TestUnreadableIndex(t *testing.T) {
 
 // One field of one record in an older index is wrong, with the log whole: whatever reads there first has it made right,
 // and finds what was stored.
-func TestReadsMendIndex(t *testing.T) {
-	s := newStored(t)
+func TestReadsRebuildCorruptIndex(t *testing.T) {
+	s := newStoredLog(t)
 	right := batchesOf(s.entries)
 	ways := map[string]func(l *Log) error{
 		"fetch": func(l *Log) error { return fetchAll(l, right) },
@@ -58,7 +58,7 @@ func TestReadsMendIndex(t *testing.T) {
 	for _, name := range storedNames[:2] {
 		name += indexSuffix
 		content := s.file(t, name)
-		for at := 0; at < len(content); at += step() {
+		for at := 0; at < len(content); at += byteStride() {
 			if at%recordSize >= 21 && at%recordSize < 24 {
 				continue // nothing
 			}
@@ -70,7 +70,7 @@ func TestReadsMendIndex(t *testing.T) {
 						continue // the timestamp, which no other read needs
 					}
 					once := s.with(t, name, changed)
-					l, report, err := Open(once.cfg, OpenOptions{RecoveryPoint: s.floor, From: 18, SameBoot: true})
+					l, report, err := Open(once.cfg, OpenOptions{RecoveryPoint: s.point, From: 18, SameBoot: true})
 					must(t, err)
 					if err := reads(l); err != nil {
 						t.Fatalf("byte %d of %s ^ %x, %s, made anew %v: %v", at, name, flip, way, report.RebuiltIndexes, err)
@@ -94,12 +94,12 @@ func findAllTimes(l *Log, entries []Entry) error {
 			limit = h.NextOffset()
 		}
 		for offset := l.FirstOffset(); offset < limit; offset += 3 {
-			want, newestWanted := byTime(entries, offset, limit, h.MaxTimestamp)
+			want, wantNewest := findTimeLinear(entries, offset, limit, h.MaxTimestamp)
 			found, err := l.FindTime(offset, limit, h.MaxTimestamp)
 			newest, failed := l.NewestTime(offset, limit)
-			if err != nil || failed != nil || found != want || newest != newestWanted {
+			if err != nil || failed != nil || found != want || newest != wantNewest {
 				return fmt.Errorf("time %d from offset %d on: %d, %w, want %d; the newest is %d, %w, want %d",
-					h.MaxTimestamp, offset, found, err, want, newest, failed, newestWanted)
+					h.MaxTimestamp, offset, found, err, want, newest, failed, wantNewest)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func fetchAll(l *Log, right storedBatches) error {
 			if err == nil {
 				b, err = l.Read(nil, ranges)
 			}
-			if err != nil || !right.answers(offset, b) {
+			if err != nil || !right.validResponse(offset, b) {
 				return fmt.Errorf("offset %d, at most %d bytes: %x, %w", offset, bytesMax, b, err)
 			}
 		}
@@ -124,10 +124,10 @@ func fetchAll(l *Log, right storedBatches) error {
 }
 
 // Many read at once where all records of an index are wrong, each in its own way.
-func TestManyMendIndex(t *testing.T) {
-	s := newStored(t)
+func TestConcurrentReadsRebuildCorruptIndex(t *testing.T) {
+	s := newStoredLog(t)
 	right := batchesOf(s.entries)
-	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 	for _, name := range storedNames[:2] {
 		file, err := s.disk.Open(filepath.Join(testDir, name+indexSuffix))
 		must(t, err)
@@ -148,8 +148,8 @@ func TestManyMendIndex(t *testing.T) {
 }
 
 // A segment in which the log is bad is read whole once, however often somebody meets the damage.
-func TestBadSegmentIsReadOnce(t *testing.T) {
-	s := newStored(t)
+func TestCorruptSegmentIsRescannedOnce(t *testing.T) {
+	s := newStoredLog(t)
 	name, reads := storedNames[0]+logSuffix, 0
 	content := s.file(t, name)
 	content[headerSize+200] ^= 1
@@ -161,7 +161,7 @@ func TestBadSegmentIsReadOnce(t *testing.T) {
 		}
 		return nil
 	}))
-	l, _, err := Open(cfg, OpenOptions{RecoveryPoint: s.floor, From: 18, SameBoot: true})
+	l, _, err := Open(cfg, OpenOptions{RecoveryPoint: s.point, From: 18, SameBoot: true})
 	must(t, err)
 	counts := map[int]int{}
 	for range 20 {
@@ -169,7 +169,7 @@ func TestBadSegmentIsReadOnce(t *testing.T) {
 		reads = 0
 		for i := Index(2); i < 10; i++ {
 			if _, err := l.Entry(i); err != nil {
-				isDamage(t, err, testDir)
+				checkCorruption(t, err, testDir)
 				failed++
 			}
 		}

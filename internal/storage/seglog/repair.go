@@ -9,17 +9,17 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// removeLeftovers removes the files of a half-made segment, index files whose segment is gone, and side files that were
-// not finished.
+// removeLeftovers removes an incomplete segment, orphaned index files and unfinished quarantine
+// files.
 func (r *recovery) removeLeftovers() error {
-	if s := r.halfMade; s != nil {
+	if s := r.incomplete; s != nil {
 		if err := s.close(); err != nil {
-			return fmt.Errorf("close half-made segment: %w", err)
+			return fmt.Errorf("close incomplete segment: %w", err)
 		}
 		hadIndex := s.idx != nil
 		s.file, s.idx = nil, nil
 		if err := r.cfg.FS.Remove(s.name); err != nil {
-			return fmt.Errorf("remove half-made segment: %w", err)
+			return fmt.Errorf("remove incomplete segment: %w", err)
 		}
 		if hadIndex {
 			r.leftover = append(r.leftover, filepath.Base(segmentName(r.cfg.Dir, s.first, indexSuffix)))
@@ -27,37 +27,38 @@ func (r *recovery) removeLeftovers() error {
 	}
 	for _, name := range r.leftover {
 		if err := r.cfg.FS.Remove(filepath.Join(r.cfg.Dir, name)); err != nil {
-			return fmt.Errorf("remove what nothing belongs to: %w", err)
+			return fmt.Errorf("remove leftover file: %w", err)
 		}
 	}
-	if r.halfMade == nil && len(r.leftover) == 0 {
+	if r.incomplete == nil && len(r.leftover) == 0 {
 		return nil
 	}
 	return r.cfg.syncDir()
 }
 
-// cut cuts off a bad end.
-func (r *recovery) cut() error {
+// truncateTornTail truncates the last segment after its last valid entry.
+func (r *recovery) truncateTornTail() error {
 	if r.bad == nil {
 		return nil
 	}
 	s, size := r.segments[len(r.segments)-1], r.window.size
-	// A write that was interrupted left a part of an entry, and had not come to the index yet: that ends where the log
-	// does. Where either is not so, what is cut off may be more than that.
+	// An interrupted write leaves one partial entry and an index that ends with the last valid
+	// entry. In any other case the tail may hold more, so it is quarantined.
 	partial, err := r.endsInside(s.tail.position)
 	if err != nil {
 		return fmt.Errorf("read segment %s: %w", s.name, err)
 	}
-	if !r.opt.SameBoot || r.wrongIndex[s.first] || !partial {
-		if r.report.QuarantineFile, err = saveEnd(r.cfg, s, s.tail.position, size); err != nil {
+	if !r.opt.SameBoot || r.invalidIndex[s.first] || !partial {
+		if r.report.QuarantineFile, err = copyToQuarantine(r.cfg, s, s.tail.position, size); err != nil {
 			return err
 		}
 	}
 	r.report.TruncatedBytes = size - s.tail.position
-	return s.cutEnd()
+	return s.truncateToTail()
 }
 
-// endsInside says whether the segment in the window ends before the entry that begins at a position does.
+// endsInside reports whether the segment in the window ends inside the entry that starts at
+// position at.
 func (r *recovery) endsInside(at int64) (bool, error) {
 	left := r.window.size - at
 	b, err := r.window.at(at, min(left, prefixSize))
@@ -68,10 +69,10 @@ func (r *recovery) endsInside(at int64) (bool, error) {
 	return bad == nil && length > left, nil
 }
 
-// repairIndexes makes the index files anew that do not agree with the log.
+// repairIndexes rebuilds the index files that disagree with their segments.
 func (r *recovery) repairIndexes() error {
 	for k, s := range r.segments {
-		if !r.wrongIndex[s.first] {
+		if !r.invalidIndex[s.first] {
 			continue
 		}
 		name := segmentName(r.cfg.Dir, s.first, indexSuffix)
@@ -81,7 +82,7 @@ func (r *recovery) repairIndexes() error {
 			err = s.syncIndex()
 		}
 		if err != nil {
-			return fmt.Errorf("make index of %s anew: %w", s.name, err)
+			return fmt.Errorf("rebuild index of %s: %w", s.name, err)
 		}
 	}
 	return nil
@@ -99,8 +100,8 @@ func (r *recovery) repairIndex(s *segment, name string) error {
 	return err
 }
 
-// writeIndex reads the segment and makes its index right, where it is: there may be readers. It stops before damage, and
-// returns the tail before that.
+// writeIndex scans the segment and rewrites its index in place, since there may be readers. It
+// stops at corruption and returns the tail before it.
 func (s *segment) writeIndex(w *window) (tail, error) {
 	if err := s.idx.Truncate(int64(s.tail.entries) * recordSize); err != nil {
 		return tail{}, err
@@ -122,25 +123,25 @@ func (s *segment) writeIndex(w *window) (tail, error) {
 	return t, errors.Join(err, flush())
 }
 
-// rewrite writes again, where they are, the bytes above the floor, and the index of the last segment, which is not on
-// disk before that is sealed. It makes the bytes and the names of the segments durable. The log was closed in order
-// when nothing is above the floor; but the names may be those of a process that ended between a removal, or a renaming,
-// and the sync of the directory.
+// rewrite rewrites in place the bytes after the recovery point, and the last segment's index, which
+// is synced only on sealing. It syncs the segments and the directory. After a clean shutdown
+// nothing follows the recovery point, but the directory is still synced: a process may have crashed
+// between a removal or rename and the directory sync.
 func (r *recovery) rewrite() error {
-	floor, last := r.opt.RecoveryPoint, r.segments[len(r.segments)-1]
-	if floor == (RecoveryPoint{Index: last.next().index - 1, Segment: last.first, Position: uint32(last.tail.position)}) {
+	point, last := r.opt.RecoveryPoint, r.segments[len(r.segments)-1]
+	if point == (RecoveryPoint{Index: last.next().index - 1, Segment: last.first, Position: uint32(last.tail.position)}) {
 		return r.cfg.syncDir()
 	}
-	for _, s := range r.segments[r.full:] {
+	for _, s := range r.segments[r.firstScanned:] {
 		start := int64(0)
 		switch {
-		case s.first < floor.Segment:
+		case s.first < point.Segment:
 			continue
-		case s.first == floor.Segment:
-			start = int64(floor.Position)
+		case s.first == point.Segment:
+			start = int64(point.Position)
 		}
 		if err := copyRange(s.file, start, s.tail.position, s.file, start); err != nil {
-			return fmt.Errorf("write segment %s again: %w", s.name, err)
+			return fmt.Errorf("rewrite segment %s: %w", s.name, err)
 		}
 		r.report.RewrittenBytes += s.tail.position - start
 		if err := s.sync(); err != nil {
@@ -148,29 +149,30 @@ func (r *recovery) rewrite() error {
 		}
 	}
 	if err := copyRange(last.idx, 0, int64(last.tail.entries)*recordSize, last.idx, 0); err != nil {
-		return fmt.Errorf("write the index of %s again: %w", last.name, err)
+		return fmt.Errorf("rewrite index of %s: %w", last.name, err)
 	}
 	return r.cfg.syncDir()
 }
 
-// indexCheck reads an index file in order. One that the disk does not give back is wrong like any other: it has nothing
-// that the log does not have.
-type indexCheck struct {
-	file  vfs.File // nil: there is none
-	at    int64
-	chunk []byte
-	wrong bool
-	want  []byte
+// indexReader reads an index file sequentially. An unreadable index counts as a mismatch, since it
+// can be rebuilt from the segment.
+type indexReader struct {
+	file     vfs.File // nil if the index is missing
+	at       int64
+	chunk    []byte
+	mismatch bool
+	want     []byte
 }
 
-// next returns the next record, nil at the end of the file, before a part of a record, and when it cannot be read.
-func (c *indexCheck) next() []byte {
-	if c.file == nil || c.wrong {
+// next returns the next record, or nil at the end of the file, at a partial record or on a read
+// error.
+func (c *indexReader) next() []byte {
+	if c.file == nil || c.mismatch {
 		return nil
 	}
 	if len(c.chunk) < recordSize {
 		size, err := c.file.Size()
-		n := min(size-c.at, indexBytesAtOnce) / recordSize * recordSize
+		n := min(size-c.at, indexReadBytes) / recordSize * recordSize
 		if err == nil && n <= 0 {
 			return nil
 		}
@@ -179,7 +181,7 @@ func (c *indexCheck) next() []byte {
 			err = readFull(c.file, c.chunk, c.at)
 		}
 		if err != nil {
-			c.wrong = true
+			c.mismatch = true
 			return nil
 		}
 	}
@@ -188,19 +190,19 @@ func (c *indexCheck) next() []byte {
 	return b
 }
 
-// compare notes, for complete, whether the next record is r.
-func (c *indexCheck) compare(r record) {
-	if c.wrong {
+// compare reads the next record and notes a mismatch if it is not r.
+func (c *indexReader) compare(r record) {
+	if c.mismatch {
 		return
 	}
 	b := c.next()
 	c.want = r.appendTo(c.want[:0])
-	c.wrong = !bytes.Equal(b, c.want)
+	c.mismatch = !bytes.Equal(b, c.want)
 }
 
-// complete says whether the file has the records that were compared, and no other.
-func (c *indexCheck) complete() bool {
-	if c.file == nil || c.wrong {
+// complete reports whether the file holds exactly the compared records.
+func (c *indexReader) complete() bool {
+	if c.file == nil || c.mismatch {
 		return false
 	}
 	size, err := c.file.Size()

@@ -11,41 +11,41 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Reset removes all that the log has and begins it anew, as Create would: its first entry will be first, and stand at
-// firstOffset; previous is the term of the entry before it. It is for the appender. Readers keep the Log: it has no
-// entry from the moment on at which Reset begins, and a read that still has a part of what goes fails with ErrOutOfRange.
+// Reset empties the log and restarts it at index first and offset firstOffset after term previous,
+// like Create. Only the appender may call it. Readers keep the Log: it is empty as soon as Reset
+// starts, and reads of removed data fail with ErrOutOfRange.
 //
-// On disk the segments go newest first, then the new one is made, durable when Reset returns. What a crash leaves on the way
-// is no log: the caller must know that a reset was begun, and then call Erase and Create. After an error that is not
-// ErrSync the call is to be repeated, with the same arguments, before anything else is written. A durable mark from before
-// must not be handed to Open any more, from before the call.
+// Segments are removed newest first, and the new one is durable on return. A crash in between
+// leaves no valid log, so the caller must record that a reset has started and recover with Erase
+// and Create. After an error other than ErrSync, repeat the call with the same arguments before any
+// other write. Once Reset is called, earlier recovery points must not be passed to Open.
 func (l *Log) Reset(first Index, previous batch.Term, firstOffset batch.Offset) error {
 	invariant.Check(first > 0 && firstOffset >= 0 && previous <= math.MaxInt32,
-		"reset log %s to index %d, term %d, offset %d", l.cfg.Dir, first, previous, firstOffset)
+		"reset log %s to invalid index %d, term %d, offset %d", l.cfg.Dir, first, previous, firstOffset)
 	l.removal.Lock()
 	defer l.removal.Unlock()
-	if err := l.reset(place{index: first, offset: firstOffset, term: previous}); err != nil {
+	if err := l.reset(logPosition{index: first, offset: firstOffset, term: previous}); err != nil {
 		return fmt.Errorf("reset log %s to entry %d: %w", l.cfg.Dir, first, l.failSync(err))
 	}
 	return nil
 }
 
-func (l *Log) reset(at place) error {
+func (l *Log) reset(at logPosition) error {
 	a := &l.appender
 	if err := l.failure(); err != nil {
 		return err
 	}
 	if a.fresh == nil {
-		if err := l.unlistAll(newSegment(l.cfg.Dir, at)); err != nil {
+		if err := l.detachAll(newSegment(l.cfg.Dir, at)); err != nil {
 			return err
 		}
 	}
-	invariant.Check(a.fresh.next() == at, "a reset of log %s goes on at another place", l.cfg.Dir)
-	for n := len(a.gone); n > 0; n = len(a.gone) {
-		if err := removeSegment(l.cfg, a.gone[n-1]); err != nil {
+	invariant.Check(a.fresh.next() == at, "reset of log %s resumed at a different position", l.cfg.Dir)
+	for n := len(a.removed); n > 0; n = len(a.removed) {
+		if err := removeSegment(l.cfg, a.removed[n-1]); err != nil {
 			return err
 		}
-		a.gone = a.gone[:n-1]
+		a.removed = a.removed[:n-1]
 	}
 	if err := a.fresh.create(l.cfg); err != nil {
 		return err
@@ -54,35 +54,36 @@ func (l *Log) reset(at place) error {
 	return nil
 }
 
-// unlistAll replaces all segments by a fresh one, whose files are still to be made: as it has no entry, no reader wants them.
-func (l *Log) unlistAll(fresh *segment) error {
+// detachAll replaces all segments with fresh, whose files do not exist yet. It has no entries, so
+// no reader needs them.
+func (l *Log) detachAll(fresh *segment) error {
 	a := &l.appender
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()
 		return fs.ErrClosed
 	}
-	gone := l.segments
+	removed := l.segments
 	l.segments = []*segment{fresh}
 	l.mu.Unlock()
 	if a.next != nil {
-		gone = append(slices.Clone(gone), a.next)
+		removed = append(slices.Clone(removed), a.next)
 	}
 	var err error
-	a.gone = a.gone[:0]
-	for _, s := range l.dropped { // closed already
-		a.gone = append(a.gone, s.first)
+	a.removed = a.removed[:0]
+	for _, s := range l.dropped { // already closed
+		a.removed = append(a.removed, s.first)
 	}
-	for _, s := range gone {
+	for _, s := range removed {
 		err = errors.Join(err, s.close())
-		a.gone = append(a.gone, s.first)
+		a.removed = append(a.removed, s.first)
 	}
-	l.dropped, a.next, a.ragged, a.fresh = nil, nil, false, fresh
+	l.dropped, a.next, a.dirtyTail, a.fresh = nil, nil, false, fresh
 	return err
 }
 
-// Erase removes the segments in the directory of a log that is not open, newest first, each for good before the next one.
-// Whatever ends it, the call may be repeated.
+// Erase removes all segments of a log that is not open, newest first, each durably before the next.
+// After an error or crash the call may be repeated.
 func Erase(cfg Config) error {
 	if err := erase(cfg); err != nil {
 		return fmt.Errorf("erase log %s: %w", cfg.Dir, err)
@@ -95,7 +96,8 @@ func erase(cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	for _, name := range slices.Backward(names) { // of equal length, and so in the order of the indexes
+	for _, name := range slices.Backward(names) {
+		// names have equal length, so they are sorted by index
 		if first, ok := parseName(name, logSuffix); ok {
 			if err := removeSegment(cfg, first); err != nil {
 				return err

@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// TestReset begins a log anew behind its end, before it and within, and goes on.
-func TestReset(t *testing.T) {
+// The log is reset to an index before, inside and after its entries, and then appended to.
+func TestResetRestartsLogAtAnyIndex(t *testing.T) {
 	for _, first := range []Index{3, 10, 18, 25, 400} {
 		for _, rolling := range []bool{false, true} {
 			l, s := opened(t)
@@ -31,31 +31,31 @@ func TestReset(t *testing.T) {
 				t.Fatalf("%d: %+v", first, l.Segments())
 			}
 			if term, err := l.Term(first - 1); err != nil || term != 9 {
-				t.Fatalf("term before it: %d, %v", term, err)
+				t.Fatalf("Term before the first entry = %d, %v, want 9", term, err)
 			}
 			if _, err := l.Entry(2); !errors.Is(err, ErrOutOfRange) {
-				t.Fatalf("an entry that is gone: %v", err)
+				t.Fatalf("Entry after Reset = %v, want ErrOutOfRange", err)
 			}
 			if _, err := l.Read(nil, stale); !errors.Is(err, ErrOutOfRange) {
-				t.Fatalf("a read that began before: %v", err)
+				t.Fatalf("Read of a stale range = %v, want ErrOutOfRange", err)
 			}
 			names, err := s.disk.CrashClone(0, nil).List(testDir)
 			if must(t, err); len(names) > 2 || len(names) == 0 {
-				t.Fatalf("left are %v", names)
+				t.Fatalf("files = %v, want only the new segment", names)
 			}
 			must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 10}}))
 			must(t, l.Sync())
 			again, report := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 			if again.LastIndex() != first || report.TruncatedBytes != 0 {
-				t.Fatalf("opened again: %+v, %+v", again.Segments(), report)
+				t.Fatalf("after reopening: segments %+v, report %+v", again.Segments(), report)
 			}
 		}
 	}
 }
 
-// TestResetFails at each operation on the disk. The next call ends it, unless a sync has failed; and Erase and Create do
-// whatever has happened.
-func TestResetFails(t *testing.T) {
+// Reset fails at each disk operation. A retry completes it unless a sync failed, and Erase and
+// Create always do.
+func TestFailedResetCanBeRetried(t *testing.T) {
 	for n := 0; ; n++ {
 		l, s := opened(t)
 		must(t, l.Close())
@@ -67,7 +67,7 @@ func TestResetFails(t *testing.T) {
 			}
 			return injector.Inject(op)
 		}))
-		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 		must(t, l.Roll())
 		inject = true
 		err := l.Reset(12, 9, 7000)
@@ -86,23 +86,23 @@ func TestResetFails(t *testing.T) {
 			must(t, other.Close())
 		}
 		if again := l.Reset(12, 9, 7000); errors.Is(err, ErrSync) != errors.Is(again, ErrSync) {
-			t.Fatalf("%s: %v, then %v", injector, err, again)
+			t.Fatalf("%s: err = %v, retry = %v, want both or neither to be ErrSync", injector, err, again)
 		} else if again == nil {
 			must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 10}}))
 			must(t, l.Sync())
 			again, _ := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End()})
 			if again.LastIndex() != 12 {
-				t.Fatalf("%s: opened again: %+v", injector, again.Segments())
+				t.Fatalf("%s: segments after reopening = %+v, want entry 12 last", injector, again.Segments())
 			}
 		}
 		must(t, l.Close())
 	}
 }
 
-// TestEntriesInRuns reads all runs of a log of several segments, and compares them with single entries.
-func TestEntriesInRuns(t *testing.T) {
-	m := newMaker(21)
-	entries := m.several(700, 90)
+// Random ranges are read from a log of several segments.
+func TestEntriesReturnsRunsWithinLimit(t *testing.T) {
+	m := newEntryGen(21)
+	entries := m.randomEntries(700, 90)
 	cfg := testConfig(newDisk(t))
 	cfg.SegmentBytes, cfg.SegmentEntries = 40_000, 300
 	l := create(t, cfg)
@@ -116,43 +116,43 @@ func TestEntriesInRuns(t *testing.T) {
 		got, err := l.Entries(from, to, most)
 		must(t, err)
 		if longest = max(longest, len(got)); len(got) == 0 || from+Index(len(got)) > to {
-			t.Fatalf("%d entries from %d to %d", len(got), from, to)
+			t.Fatalf("got %d entries for [%d, %d)", len(got), from, to)
 		}
 		size := int64(0)
 		for i, e := range got {
 			if !equal(e, entries[int(from)-2+i]) {
-				t.Fatalf("entry %d is another one", int(from)+i)
+				t.Fatalf("entry %d differs from the appended one", int(from)+i)
 			}
 			size += int64(len(e.Data))
 		}
 		if size > most && len(got) > 1 {
-			t.Fatalf("%d bytes, at most %d", size, most)
+			t.Fatalf("read %d bytes, want at most %d", size, most)
 		}
 	}
 	if longest < 50 {
-		t.Errorf("the longest run has %d", longest)
+		t.Errorf("longest run = %d entries, want at least 50", longest)
 	}
 	for _, wrong := range [][2]Index{{1, 3}, {700, 703}, {702, 703}} {
 		if _, err := l.Entries(wrong[0], wrong[1], 100); !errors.Is(err, ErrOutOfRange) {
-			t.Errorf("from %d to %d: %v", wrong[0], wrong[1], err)
+			t.Errorf("Entries(%d, %d) = %v, want ErrOutOfRange", wrong[0], wrong[1], err)
 		}
 	}
 }
 
-// TestReadWhileCutting reads, by all ways, what stays, while the end behind it is overwritten again and again, and segments
-// with it. No read notices.
-func TestReadWhileCutting(t *testing.T) {
-	m := newMaker(31)
-	stays := m.several(40, 300)
+// All read methods run on a stable prefix while the entries and segments after it are repeatedly
+// replaced.
+func TestTruncationDoesNotDisturbReadsOfKeptEntries(t *testing.T) {
+	m := newEntryGen(31)
+	stays := m.randomEntries(40, 300)
 	cfg := testConfig(vfs.OS())
 	cfg.Dir = t.TempDir()
 	l := create(t, cfg)
 	must(t, l.Append(stays))
 	last, limit := l.LastIndex(), l.NextOffset()
-	var whole []byte
+	var complete []byte
 	for _, e := range stays {
 		if e.Kind == KindBatch {
-			whole = append(whole, e.Data...)
+			complete = append(complete, e.Data...)
 		}
 	}
 	var done atomic.Bool
@@ -161,7 +161,7 @@ func TestReadWhileCutting(t *testing.T) {
 		readers.Go(func() {
 			rng := rand.New(rand.NewPCG(uint64(reader), 31))
 			for n := 0; n < 50 || !done.Load(); n++ {
-				if err := readStaying(l, stays, whole, last, limit, rng); err != nil {
+				if err := readKept(l, stays, complete, last, limit, rng); err != nil {
 					t.Error(err)
 					return
 				}
@@ -169,9 +169,9 @@ func TestReadWhileCutting(t *testing.T) {
 		})
 	}
 	for round := range uint64(60) {
-		end := newMaker(round + 100)
-		end.replace(stays)
-		must(t, l.Append(end.several(20, 300)))
+		end := newEntryGen(round + 100)
+		end.resumeAfter(stays)
+		must(t, l.Append(end.randomEntries(20, 300)))
 		must(t, l.TruncateSuffix(last+1))
 	}
 	done.Store(true)
@@ -179,15 +179,15 @@ func TestReadWhileCutting(t *testing.T) {
 	must(t, l.Close())
 }
 
-func readStaying(l *Log, stays []Entry, whole []byte, last Index, limit batch.Offset, rng *rand.Rand) error {
+func readKept(l *Log, stays []Entry, complete []byte, last Index, limit batch.Offset, rng *rand.Rand) error {
 	ranges, err := l.Locate(0, limit, 1<<20, true, nil)
 	if err != nil {
 		return fmt.Errorf("locate: %w", err)
 	}
-	if b, err := l.Read(nil, ranges); err != nil || !bytes.Equal(b, whole) {
-		return fmt.Errorf("read %d of %d bytes: %w", len(b), len(whole), err)
+	if b, err := l.Read(nil, ranges); err != nil || !bytes.Equal(b, complete) {
+		return fmt.Errorf("read %d of %d bytes: %w", len(b), len(complete), err)
 	}
-	i := last - Index(rng.IntN(4)) // near the cut
+	i := last - Index(rng.IntN(4)) // near the truncation point
 	e, err := l.Entry(i)
 	if err != nil || !equal(e, stays[i-2]) {
 		return fmt.Errorf("entry %d: %w", i, err)

@@ -17,7 +17,7 @@ type Run struct {
 	// be read, and PreviousTerm is the term of entry First, which a segment header may also name.
 	PreviousTerm batch.Term
 	LastTerm     batch.Term
-	// AtHeader reports that the run begins at a valid segment header.
+	// AtHeader reports that the run starts at a valid segment header.
 	AtHeader bool
 
 	segment    Index // first index of the segment that holds entry First
@@ -26,13 +26,13 @@ type Run struct {
 
 // addRun records the valid entries of a segment between two tails. clean reports that nothing but
 // zeros follows them.
-func (v *survey) addRun(s *segment, from, to tail, atHeader, clean bool) {
+func (v *inspector) addRun(s *segment, from, to tail, atHeader, clean bool) {
 	run := Run{
 		First: s.first + Index(from.entries), FirstOffset: from.offset, PreviousTerm: from.term,
 		Next: s.first + Index(to.entries), NextOffset: to.offset, LastTerm: to.term,
 		AtHeader: atHeader, segment: s.first, start: from.position, end: to.position,
 	}
-	v.reach(run.Next, run.NextOffset)
+	v.extendEnd(run.Next, run.NextOffset)
 	extends := v.endsClean && atHeader
 	if v.endsClean = clean; extends {
 		last := &v.runs[len(v.runs)-1]
@@ -62,11 +62,11 @@ func (r *recovery) resumeAfter(s *segment, t tail) (next tail, ok bool, err erro
 }
 
 // skipEntry is resumeAfter without an index file. It trusts the length and the record count of the
-// corrupt entry if they lead to an entry that is valid at that place.
+// corrupt entry if they lead to an entry that is valid at that position.
 func (r *recovery) skipEntry(s *segment, t tail) (tail, bool, error) {
-	b, err := candidate(&r.window, t.position)
+	b, err := readCandidate(&r.window, t.position)
 	if b == nil || err != nil {
-		if isBad(err) {
+		if isInvalidEntry(err) {
 			err = nil
 		}
 		return tail{}, false, err
@@ -84,16 +84,16 @@ func (r *recovery) skipEntry(s *segment, t tail) (tail, bool, error) {
 const logStartSize = frameHeaderSize + 8
 
 // noteLogStart raises the known log start if a valid entry moves it.
-func (v *survey) noteLogStart(e Entry) {
+func (v *inspector) noteLogStart(e Entry) {
 	if e.Kind == KindLogStart && len(e.Data) == logStartSize-frameHeaderSize {
 		v.logStart = max(v.logStart, batch.Offset(binary.BigEndian.Uint64(e.Data)))
 	}
 }
 
-// recoverLogStarts reads the log start entries that the index names in the corrupt segment in the
+// recoverLogStarts reads the log start entries that the index lists for the corrupt segment in the
 // window. Such an entry may be the only record that data was deleted.
 func (r *recovery) recoverLogStarts(s *segment) error {
-	check := indexCheck{file: s.idx}
+	check := indexReader{file: s.idx}
 	for index := s.first; ; index++ {
 		b := check.next()
 		if b == nil {
@@ -112,9 +112,9 @@ func (r *recovery) recoverLogStarts(s *segment) error {
 			start, ok = correctLogStart(stored, rec, index)
 		}
 		if ok {
-			r.survey.logStart = max(r.survey.logStart, start)
+			r.inspector.logStart = max(r.inspector.logStart, start)
 		} else {
-			r.survey.logStartLimit = max(r.survey.logStartLimit, rec.offset)
+			r.inspector.logStartLimit = max(r.inspector.logStartLimit, rec.offset)
 		}
 	}
 }
@@ -152,23 +152,23 @@ func correctLogStart(stored []byte, rec record, index Index) (batch.Offset, bool
 	return 0, false
 }
 
-// BeginSegment makes sure that a durable segment with a valid header begins with a run that Inspect
-// found, unless the run is empty. A run that begins inside a segment is copied to a new one, which
-// needs disk space. The old segment stays, and keeps the log from opening until AbandonBefore
-// removes it; a durable mark in it is then no longer valid. The log must not be open. After an
-// error or a crash, inspect the log again and repeat the call.
+// BeginSegment ensures that a non-empty run from Inspect starts a durable segment with a valid
+// header. A run that starts inside a segment is copied to a new one, which needs disk space. The
+// old segment stays, and keeps the log from opening until DiscardCorruptBefore removes it; a
+// recovery point in it is then invalid. The log must not be open. After an error or crash, inspect
+// the log again and repeat the call.
 func BeginSegment(cfg Config, run Run) error {
 	if run.AtHeader || run.Next == run.First {
 		return nil
 	}
 	if err := beginSegment(cfg, run); err != nil {
-		return fmt.Errorf("begin a segment of log %s with entry %d: %w", cfg.Dir, run.First, err)
+		return fmt.Errorf("start a segment of log %s at entry %d: %w", cfg.Dir, run.First, err)
 	}
 	return nil
 }
 
 func beginSegment(cfg Config, run Run) (err error) {
-	at := place{index: run.First, offset: run.FirstOffset, term: run.PreviousTerm}
+	at := logPosition{index: run.First, offset: run.FirstOffset, term: run.PreviousTerm}
 	header := appendHeader(nil, cfg.Identity, at)
 	source, err := cfg.FS.Open(segmentName(cfg.Dir, run.segment, logSuffix))
 	if err != nil {
@@ -183,9 +183,9 @@ func beginSegment(cfg Config, run Run) (err error) {
 	}
 	s := newSegment(cfg.Dir, at)
 	if err := copyToFile(cfg, s.name, header, source, run.start, run.end); err != nil {
-		return fmt.Errorf("copy the entries from %d on to %s: %w", run.First, s.name, err)
+		return fmt.Errorf("copy entries from %d to %s: %w", run.First, s.name, err)
 	}
-	r := &recovery{cfg: cfg, segments: []*segment{s}, wrongIndex: map[Index]bool{}}
+	r := &recovery{cfg: cfg, segments: []*segment{s}, invalidIndex: map[Index]bool{}}
 	for _, step := range []func() error{r.readHeaders, r.scan, r.repairIndexes} {
 		if err == nil {
 			err = step()

@@ -11,24 +11,25 @@ import (
 )
 
 const (
-	// windowBytes is what a scan reads at once, unless an entry is larger.
+	// windowBytes is the read size of a scan, unless an entry is larger.
 	windowBytes = 256 << 10
-	// headBytes is what is read at once where little is read.
+	// headBytes is the read size for headers.
 	headBytes = 512
-	// unprovenBytes is the largest entry that a scan takes into memory before it knows that it is one: more than a batch
-	// has by default.
-	unprovenBytes = 4 << 20
+	// maxUnverifiedBytes is the largest entry that a scan loads before verifying its checksum. It
+	// exceeds the default batch size limit.
+	maxUnverifiedBytes = 4 << 20
 )
 
-// window is a part of a file in memory, which moves towards the file's end.
+// window is a buffer that slides forward over a file.
 type window struct {
 	file vfs.File
 	size int64 // of the file
-	pos  int64 // of the part
+	pos  int64 // file position of part
 	part []byte
 }
 
-// at returns n bytes at pos, which the file must have, valid until the next call. Memory grows to the largest n.
+// at returns the n bytes at pos, which must exist, valid until the next call. The buffer grows to
+// the largest n.
 func (w *window) at(pos, n int64) ([]byte, error) {
 	if pos < w.pos || pos > w.pos+int64(len(w.part)) {
 		w.pos, w.part = pos, w.part[:0]
@@ -49,20 +50,21 @@ func (w *window) at(pos, n int64) ([]byte, error) {
 	return w.part[pos-w.pos:][:n:n], nil
 }
 
-// open looks at another file, with the memory of the last one, atOnce bytes of it unless more are asked for.
-func (w *window) open(file vfs.File, atOnce int64) error {
+// open points the window at file, reusing the buffer. It reads at least readBytes at a time.
+func (w *window) open(file vfs.File, readBytes int64) error {
 	size, err := file.Size()
-	if n := min(atOnce, size); int64(cap(w.part)) < n {
+	if n := min(readBytes, size); int64(cap(w.part)) < n {
 		w.part = make([]byte, n)
 	}
 	*w = window{file: file, size: size, part: w.part[:0]}
 	return err
 }
 
-// entry returns the length bytes at pos, which the file must have, that say they are an entry. When they are many, their
-// checksum is proved first, piece by piece: one wrong bit in a length must not cost the memory of a whole segment.
+// entry returns the length bytes at pos, which must exist and claim to be an entry. A large entry's
+// checksum is first verified in chunks, so that a flipped bit in a length cannot allocate a whole
+// segment.
 func (w *window) entry(pos, length int64) ([]byte, error) {
-	if length > unprovenBytes {
+	if length > maxUnverifiedBytes {
 		b, err := w.at(pos, frameHeaderSize)
 		if err != nil {
 			return nil, err
@@ -78,13 +80,13 @@ func (w *window) entry(pos, length int64) ([]byte, error) {
 			crc = crc32.Update(crc, castagnoli, b)
 		}
 		if crc != want {
-			return nil, badEntry(fmt.Sprintf("the checksum of %d bytes is wrong", length))
+			return nil, invalidEntryError(fmt.Sprintf("checksum mismatch in entry of %d bytes", length))
 		}
 	}
 	return w.at(pos, length)
 }
 
-// zerosFrom says whether the file has nothing but zeros from pos on.
+// zerosFrom reports whether the file has only zeros from pos on.
 func (w *window) zerosFrom(pos int64) (bool, error) {
 	for pos < w.size {
 		n := min(windowBytes, w.size-pos)
@@ -102,31 +104,31 @@ func (w *window) zerosFrom(pos int64) (bool, error) {
 	return true, nil
 }
 
-// scanner reads the entries of one segment, one after the other, and checks them.
+// scanner reads and verifies the entries of one segment in order.
 type scanner struct {
 	s    *segment
 	w    *window
-	tail tail // behind the last valid entry
+	tail tail // after the last valid entry
 
 	// The last valid entry. Data is valid until the next call.
 	entry  Entry
 	header batch.Header
 	record record
 
-	// Why the scan ended: bad is nil at an end that is right.
+	// bad is why the scan stopped, or nil at a clean end.
 	bad error
 }
 
-// next reads one entry. False: there is none, and bad says whether there should be. An error is one of reading, or a
-// FormatError.
+// next reads one entry. If it returns false, c.bad distinguishes a clean end from an invalid entry.
+// The error is an I/O error or a *FormatError.
 func (c *scanner) next() (bool, error) {
 	at := c.tail.position
-	b, err := candidate(c.w, at)
+	b, err := readCandidate(c.w, at)
 	if err == nil && b != nil {
-		place := place{index: c.s.first + Index(c.tail.entries), offset: c.tail.offset, term: c.tail.term}
+		place := logPosition{index: c.s.first + Index(c.tail.entries), offset: c.tail.offset, term: c.tail.term}
 		c.entry, c.header, err = parseEntry(b, place)
 	}
-	if bad, ok := err.(badEntry); ok {
+	if bad, ok := err.(invalidEntryError); ok {
 		zeros, err := c.w.zerosFrom(at)
 		if err == nil && !zeros {
 			c.bad = bad
@@ -134,7 +136,7 @@ func (c *scanner) next() (bool, error) {
 		return false, err
 	}
 	if err != nil {
-		return false, c.s.located(at, err)
+		return false, c.s.withPosition(at, err)
 	}
 	if b == nil {
 		return false, nil
@@ -143,11 +145,11 @@ func (c *scanner) next() (bool, error) {
 	return true, nil
 }
 
-// scanTo reads and checks the first n entries of the segment, calls yield with the record of each, and returns the tail
-// behind them. A *DamageError: they are not there, or not whole.
+// scanTo verifies the first n entries of the segment, calls yield with each record, and returns the
+// tail after them. It returns a *CorruptionError if they are missing or invalid.
 func (s *segment) scanTo(w *window, n int, yield func(record) error) (tail, error) {
 	if err := w.open(s.file, windowBytes); err != nil {
-		return tail{}, fmt.Errorf("find size of segment: %w", err)
+		return tail{}, fmt.Errorf("stat segment: %w", err)
 	}
 	c := scanner{s: s, w: w, tail: s.start()}
 	for c.tail.entries < n {
@@ -156,9 +158,9 @@ func (s *segment) scanTo(w *window, n int, yield func(record) error) (tail, erro
 		case err == nil && more:
 			err = yield(c.record)
 		case err == nil && c.bad != nil:
-			err = s.located(c.tail.position, c.bad)
+			err = s.withPosition(c.tail.position, c.bad)
 		case err == nil:
-			err = s.damage(c.tail.position, fmt.Sprintf("the segment ends here, before entry %d", s.first+Index(c.tail.entries)))
+			err = s.corruptionAt(c.tail.position, fmt.Sprintf("segment ends before entry %d", s.first+Index(c.tail.entries)))
 		default:
 			err = fmt.Errorf("read segment %s: %w", s.name, err)
 		}
@@ -169,16 +171,17 @@ func (s *segment) scanTo(w *window, n int, yield func(record) error) (tail, erro
 	return c.tail, nil
 }
 
-// candidate returns the bytes that the entry at a position of a file claims to be, nil at the file's end.
-func candidate(w *window, at int64) ([]byte, error) {
+// readCandidate returns the bytes that the entry at position at claims as its own, or nil at the
+// end of the file.
+func readCandidate(w *window, at int64) ([]byte, error) {
 	left := w.size - at
 	switch {
 	case left == 0:
 		return nil, nil
 	case left < prefixSize:
-		return nil, badEntry(fmt.Sprintf("%d bytes are too few for an entry", left))
+		return nil, invalidEntryError(fmt.Sprintf("%d bytes are too short for an entry", left))
 	case at > math.MaxUint32:
-		return nil, badEntry("an entry that begins behind 4 GiB")
+		return nil, invalidEntryError("entry starts beyond 4 GiB")
 	}
 	b, err := w.at(at, prefixSize)
 	if err != nil {
@@ -189,12 +192,12 @@ func candidate(w *window, at int64) ([]byte, error) {
 		return nil, err
 	}
 	if length > left || at+length > math.MaxUint32 {
-		return nil, badEntry(fmt.Sprintf("an entry of %d bytes reaches beyond the end of the file", length))
+		return nil, invalidEntryError(fmt.Sprintf("entry of %d bytes extends past the end of the file", length))
 	}
 	return w.entry(at, length)
 }
 
-// advance takes the entry into the tail and makes its record.
+// advance builds the entry's index record and moves the tail past it.
 func (c *scanner) advance(length int64) {
 	t := &c.tail
 	c.record = record{

@@ -32,7 +32,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// makeBatch builds a record batch as the log gets it. What stands for its records is random.
+// makeBatch builds a record batch with random bytes in place of records.
 func makeBatch(base batch.Offset, term batch.Term, records int, size int, timestamp int64, rng *rand.Rand) []byte {
 	b := make([]byte, batch.HeaderSize+size)
 	for i := batch.HeaderSize; i < len(b); i++ {
@@ -51,24 +51,24 @@ func makeBatch(base batch.Offset, term batch.Term, records int, size int, timest
 	return b
 }
 
-// maker makes entries that continue a log.
-type maker struct {
+// entryGen generates entries that continue a log.
+type entryGen struct {
 	rng  *rand.Rand
-	next place // of the next entry
+	next logPosition // position of the next entry
 }
 
-func newMaker(seed uint64) *maker {
-	return &maker{rng: rand.New(rand.NewPCG(seed, 1)), next: place{index: 2, term: 1}}
+func newEntryGen(seed uint64) *entryGen {
+	return &entryGen{rng: rand.New(rand.NewPCG(seed, 1)), next: logPosition{index: 2, term: 1}}
 }
 
-func (m *maker) batch(records, size int) Entry {
+func (m *entryGen) batch(records, size int) Entry {
 	e := Entry{Term: m.next.term, Data: makeBatch(m.next.offset, m.next.term, records, size, m.rng.Int64N(1000)-1, m.rng)}
 	m.next.index++
 	m.next.offset += batch.Offset(records)
 	return e
 }
 
-func (m *maker) frame(kind Kind, size int) Entry {
+func (m *entryGen) frame(kind Kind, size int) Entry {
 	if kind == KindEmpty {
 		m.next.term += batch.Term(m.rng.IntN(3))
 	}
@@ -80,8 +80,8 @@ func (m *maker) frame(kind Kind, size int) Entry {
 	return e
 }
 
-// any makes an entry of any kind and size; three of four are batches.
-func (m *maker) any(maxSize int) Entry {
+// any generates an entry of random kind and size. Three in four are batches.
+func (m *entryGen) any(maxSize int) Entry {
 	switch m.rng.IntN(8) {
 	case 0:
 		return m.frame(KindEmpty, 0)
@@ -93,7 +93,7 @@ func (m *maker) any(maxSize int) Entry {
 	}
 }
 
-func (m *maker) several(n, maxSize int) []Entry {
+func (m *entryGen) randomEntries(n, maxSize int) []Entry {
 	entries := make([]Entry, n)
 	for i := range entries {
 		entries[i] = m.any(maxSize)
@@ -101,16 +101,16 @@ func (m *maker) several(n, maxSize int) []Entry {
 	return entries
 }
 
-// replace makes m go on behind entries, which are a log from its beginning.
-func (m *maker) replace(entries []Entry) {
-	m.next = place{index: 2, term: 1}
+// resumeAfter makes the generator continue after entries, which must be a whole log.
+func (m *entryGen) resumeAfter(entries []Entry) {
+	m.next = logPosition{index: 2, term: 1}
 	for _, e := range entries {
 		m.next = follow(m.next, e)
 	}
 }
 
-// follow returns the place behind an entry.
-func follow(at place, e Entry) place {
+// follow returns the position after e.
+func follow(at logPosition, e Entry) logPosition {
 	at.index++
 	at.term = e.Term
 	if e.Kind == KindBatch {
@@ -120,7 +120,7 @@ func follow(at place, e Entry) place {
 	return at
 }
 
-// testConfig has small segments, so that little data makes many.
+// testConfig has small segments, so that little data creates many.
 func testConfig(f vfs.FS) Config {
 	return Config{FS: f, Dir: testDir, Identity: testIdentity, SegmentBytes: 4096, SegmentEntries: 20}
 }
@@ -139,7 +139,7 @@ func create(t testing.TB, cfg Config) *Log {
 	return l
 }
 
-// open opens a log and checks that Visit sees what is read later.
+// open opens a log and checks that Visit sees the same entries as later reads.
 func open(t testing.TB, cfg Config, opt OpenOptions) (*Log, Report) {
 	t.Helper()
 	var visited []Entry
@@ -153,7 +153,7 @@ func open(t testing.TB, cfg Config, opt OpenOptions) (*Log, Report) {
 		}
 		if e.Kind == KindBatch {
 			if got, ok := batch.ParseHeader(e.Data); !ok || len(e.Data) != batch.HeaderSize || got != h {
-				return fmt.Errorf("entry %d comes with another header or %d bytes", i, len(e.Data))
+				return fmt.Errorf("entry %d visited with a wrong header or length %d", i, len(e.Data))
 			}
 		}
 		e.Data = bytes.Clone(e.Data)
@@ -164,7 +164,7 @@ func open(t testing.TB, cfg Config, opt OpenOptions) (*Log, Report) {
 	must(t, err)
 	from := max(opt.From, l.FirstIndex())
 	if report.Entries != len(visited) || int(l.LastIndex()-from)+1 != len(visited) || len(visited) > 0 && first != from {
-		t.Fatalf("visited %d entries from %d on, report %+v, last index %d", len(visited), first, report, l.LastIndex())
+		t.Fatalf("visited %d entries from %d, report %+v, last index %d", len(visited), first, report, l.LastIndex())
 	}
 	for k, want := range visited {
 		got, err := l.Entry(from + Index(k))
@@ -183,7 +183,7 @@ func equal(a, b Entry) bool {
 	return a.Kind == b.Kind && a.Version == b.Version && a.Term == b.Term && bytes.Equal(a.Data, b.Data)
 }
 
-// files returns the content of all files of a directory.
+// files returns the content of all files in a directory.
 func files(t testing.TB, f vfs.FS, dir string) map[string]string {
 	t.Helper()
 	names, err := f.List(dir)
@@ -209,7 +209,7 @@ func readFile(t testing.TB, f vfs.FS, name string) []byte {
 	return b
 }
 
-// writeFile makes or replaces a file.
+// writeFile durably creates or replaces a file.
 func writeFile(t testing.TB, f vfs.FS, name string, b []byte) {
 	t.Helper()
 	if err := f.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -224,19 +224,19 @@ func writeFile(t testing.TB, f vfs.FS, name string, b []byte) {
 	must(t, f.SyncDir(filepath.Dir(name)))
 }
 
-// check compares a log with the entries that it must hold, by all ways of reading.
+// check compares a log with the expected entries, using every read method.
 func check(t testing.TB, l *Log, entries []Entry, rng *rand.Rand) {
 	t.Helper()
 	checkFrom(t, l, 2, entries, rng)
 }
 
-// checkFrom compares a log that begins with first. The entries before it are in entries, too, which begins with entry 2.
+// checkFrom is check for a log that starts at first. entries still starts at index 2.
 func checkFrom(t testing.TB, l *Log, first Index, entries []Entry, rng *rand.Rand) {
 	t.Helper()
-	at := placeOf(first, entries)
+	at := positionOf(first, entries)
 	start := at
 	if term, err := l.Term(first - 1); err != nil || term != at.term || l.FirstIndex() != first || l.FirstOffset() != at.offset {
-		t.Fatalf("the log begins with index %d, offset %d after term %d (%v), want %+v", l.FirstIndex(), l.FirstOffset(), term, err, at)
+		t.Fatalf("log starts at index %d, offset %d after term %d (%v), want %+v", l.FirstIndex(), l.FirstOffset(), term, err, at)
 	}
 	for _, want := range entries[first-2:] {
 		got, err := l.Entry(at.index)
@@ -246,24 +246,24 @@ func checkFrom(t testing.TB, l *Log, first Index, entries []Entry, rng *rand.Ran
 				at.index, got.Kind, got.Term, len(got.Data), want.Kind, want.Term, len(want.Data))
 		}
 		if term, err := l.Term(at.index); err != nil || term != want.Term {
-			t.Fatalf("term of entry %d: got %d, %v, want %d", at.index, term, err, want.Term)
+			t.Fatalf("Term(%d) = %d, %v, want %d", at.index, term, err, want.Term)
 		}
 		at = follow(at, want)
 	}
 	if l.LastIndex() != at.index-1 || l.NextOffset() != at.offset {
-		t.Fatalf("the log ends at index %d, offset %d, want %d, %d", l.LastIndex(), l.NextOffset(), at.index-1, at.offset)
+		t.Fatalf("log ends at index %d, offset %d, want %d, %d", l.LastIndex(), l.NextOffset(), at.index-1, at.offset)
 	}
 	for _, i := range []Index{0, first - 1, at.index, at.index + 100} {
 		if _, err := l.Term(i); i != first-1 && !errors.Is(err, ErrOutOfRange) {
-			t.Fatalf("term of entry %d: %v", i, err)
+			t.Fatalf("Term(%d) = %v, want ErrOutOfRange", i, err)
 		}
 		if _, err := l.Entry(i); !errors.Is(err, ErrOutOfRange) {
-			t.Fatalf("entry %d: %v", i, err)
+			t.Fatalf("Entry(%d) = %v, want ErrOutOfRange", i, err)
 		}
 	}
 	checkSegments(t, l, first, entries)
 	if _, err := l.Locate(start.offset-1, at.offset, 1, true, nil); !errors.Is(err, ErrOutOfRange) {
-		t.Fatalf("locate offset %d: %v", start.offset-1, err)
+		t.Fatalf("Locate(%d) = %v, want ErrOutOfRange", start.offset-1, err)
 	}
 	checkLocate(t, l, entries, start.offset, at.offset, 1<<30, true)
 	width := at.offset - start.offset
@@ -278,19 +278,19 @@ func checkFrom(t testing.TB, l *Log, first Index, entries []Entry, rng *rand.Ran
 	}
 }
 
-// placeOf returns the place of an entry among entries that begin with entry 2.
-func placeOf(i Index, entries []Entry) place {
-	at := place{index: 2, term: 1}
+// positionOf returns the position of entry i, given entries that start at index 2.
+func positionOf(i Index, entries []Entry) logPosition {
+	at := logPosition{index: 2, term: 1}
 	for at.index < i {
 		at = follow(at, entries[at.index-2])
 	}
 	return at
 }
 
-// checkSegments compares what the log says of its segments with the entries.
+// checkSegments compares Log.Segments with the entries.
 func checkSegments(t testing.TB, l *Log, first Index, entries []Entry) {
 	t.Helper()
-	at := placeOf(first, entries)
+	at := positionOf(first, entries)
 	for _, s := range l.Segments() {
 		want := SegmentInfo{
 			First: at.index, FirstOffset: at.offset, PreviousTerm: at.term, Entries: s.Entries, Bytes: headerSize, MaxTimestamp: -1,
@@ -306,15 +306,15 @@ func checkSegments(t testing.TB, l *Log, first Index, entries []Entry) {
 			at = follow(at, e)
 		}
 		if want.NextOffset = at.offset; s != want {
-			t.Fatalf("got segment %+v, want %+v", s, want)
+			t.Fatalf("segment = %+v, want %+v", s, want)
 		}
 	}
 	if at.index != l.LastIndex()+1 {
-		t.Fatalf("the segments end before index %d, the log after %d", at.index, l.LastIndex())
+		t.Fatalf("segments end before index %d, but LastIndex = %d", at.index, l.LastIndex())
 	}
 }
 
-// checkLocate compares Locate and Read with a search through all entries.
+// checkLocate compares Locate and Read with a linear search.
 func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset, maxBytes int, minOne bool) {
 	t.Helper()
 	var want []byte
@@ -340,7 +340,7 @@ func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset
 	ranges, err := l.Locate(from, limit, maxBytes, minOne, prefix)
 	must(t, err)
 	if len(ranges) == 0 || ranges[0] != prefix[0] {
-		t.Fatalf("locate %d: what was in dst is gone", from)
+		t.Fatalf("Locate(%d) dropped the contents of dst", from)
 	}
 	got, err := l.Read([]byte("before"), ranges[1:])
 	must(t, err)
@@ -348,37 +348,37 @@ func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset
 		t.Fatalf("offset %d, limit %d, %d bytes, min one %v: got %d bytes in %d ranges, want %d in %d or more",
 			from, limit, maxBytes, minOne, len(got)-6, len(ranges)-1, len(want), runs)
 	}
-	// A range ends at a frame, or at the end of a segment.
+	// A range ends at a frame or at the end of a segment.
 	if len(ranges)-1 < runs || len(ranges)-1 > runs+len(l.segments) {
 		t.Fatalf("offset %d: %d ranges for %d runs of batches", from, len(ranges)-1, runs)
 	}
 }
 
-// TestRoundTrip writes all kinds and sizes of entries over many segments, in calls of different length, and reads
-// everything back, before and after opening again, in order and with nothing to repair.
+// Entries of all kinds and sizes are written over many segments and read back, before and after a
+// reopen that must repair nothing.
 func TestRoundTrip(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			m := newMaker(seed)
+			m := newEntryGen(seed)
 			cfg := testConfig(newDisk(t))
 			l := create(t, cfg)
 			var entries []Entry
 			for range 12 {
-				some := m.several(m.rng.IntN(15), 600)
+				some := m.randomEntries(m.rng.IntN(15), 600)
 				must(t, l.Append(some))
 				entries = append(entries, some...)
 			}
 			check(t, l, entries, m.rng)
 			must(t, l.Sync())
-			floor := l.End()
+			point := l.End()
 			must(t, l.Close())
 			before := files(t, cfg.FS, testDir)
-			l, report := open(t, cfg, OpenOptions{RecoveryPoint: floor})
+			l, report := open(t, cfg, OpenOptions{RecoveryPoint: point})
 			check(t, l, entries, m.rng)
 			if !reflect.DeepEqual(report, Report{Entries: len(entries)}) || !mapsEqual(before, files(t, cfg.FS, testDir)) {
-				t.Fatalf("a log that was closed in order is repaired: %+v", report)
+				t.Fatalf("report after a clean shutdown = %+v, want no repairs", report)
 			}
-			some := m.several(30, 600)
+			some := m.randomEntries(30, 600)
 			must(t, l.Append(some))
 			check(t, l, append(entries, some...), m.rng)
 			checkSizes(t, cfg)
@@ -386,7 +386,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// checkSizes checks the bounds on segments.
+// checkSizes checks the segment limits.
 func checkSizes(t *testing.T, cfg Config) {
 	t.Helper()
 	for name, content := range files(t, cfg.FS, testDir) {
@@ -396,30 +396,29 @@ func checkSizes(t *testing.T, cfg Config) {
 		idx := readFile(t, cfg.FS, filepath.Join(testDir, name[:nameDigits]+indexSuffix))
 		n := len(idx) / recordSize
 		if n > cfg.SegmentEntries || int64(len(content)) > cfg.SegmentBytes && n > 1 {
-			t.Fatalf("segment %s has %d bytes and %d entries", name, len(content), n)
+			t.Fatalf("segment %s exceeds its limits: %d bytes, %d entries", name, len(content), n)
 		}
 	}
 }
 
-// TestLargeEntry: an entry that is larger than a segment may be has one of its own.
-func TestLargeEntry(t *testing.T) {
-	m := newMaker(1)
+func TestOversizedEntryGetsOwnSegment(t *testing.T) {
+	m := newEntryGen(1)
 	cfg := testConfig(newDisk(t))
 	l := create(t, cfg)
 	entries := []Entry{m.batch(1, 10), m.batch(1, 3*windowBytes), m.batch(1, 10), m.frame(KindCommand, 10000), m.frame(KindClock, 8)}
 	must(t, l.Append(entries))
 	check(t, l, entries, m.rng)
 	if got := len(l.segments); got != 5 {
-		t.Fatalf("%d segments", got)
+		t.Fatalf("segments = %d, want 5", got)
 	}
 	l, _ = open(t, cfg, OpenOptions{SameBoot: true})
 	check(t, l, entries, m.rng)
 }
 
-// TestVeryLargeEntry: what is too large to be read before it is proved is read like all else, and its bytes are checked.
-func TestVeryLargeEntry(t *testing.T) {
-	m := newMaker(1)
-	entries := []Entry{m.batch(1, unprovenBytes+1), m.frame(KindCommand, unprovenBytes+1), m.batch(1, 10)}
+// Entries above maxUnverifiedBytes are readable, and corruption in them is detected.
+func TestVeryLargeEntryIsVerifiedInChunks(t *testing.T) {
+	m := newEntryGen(1)
+	entries := []Entry{m.batch(1, maxUnverifiedBytes+1), m.frame(KindCommand, maxUnverifiedBytes+1), m.batch(1, 10)}
 	disk := newDisk(t)
 	cfg := testConfig(disk)
 	cfg.SegmentBytes = 1 << 30
@@ -438,47 +437,45 @@ func TestVeryLargeEntry(t *testing.T) {
 			writeFile(t, clone, name, b)
 			l, _ = open(t, testConfig(clone), OpenOptions{})
 			if got := all(t, l); len(got) != k {
-				t.Fatalf("entry %d, byte %d is changed: %d entries are found", k, at, len(got))
+				t.Fatalf("entry %d corrupt at byte %d: recovered %d entries, want only those before it", k, at, len(got))
 			}
 			must(t, l.Close())
 		}
 	}
 }
 
-// TestSegmentIsFull: a segment takes what fits to the byte.
-func TestSegmentIsFull(t *testing.T) {
+func TestSegmentFillsToExactLimit(t *testing.T) {
 	for _, missing := range []int{0, 1} {
-		m := newMaker(1)
+		m := newEntryGen(1)
 		cfg := testConfig(newDisk(t))
 		entries := []Entry{m.batch(1, 100), m.frame(KindClock, 8), m.batch(1, 100)}
 		cfg.SegmentBytes = headerSize + 2*(batch.HeaderSize+100) + frameHeaderSize + 8 - int64(missing)
 		l := create(t, cfg)
 		must(t, l.Append(entries))
 		if got := len(l.segments); got != 1+missing {
-			t.Errorf("%d bytes too few: %d segments", missing, got)
+			t.Errorf("limit %d bytes short: unexpected segment count %d", missing, got)
 		}
 		check(t, l, entries, m.rng)
 	}
 }
 
-// TestRangesOfTwoSegments: a batch that begins in its segment where the range in the one before ends is a range of its
-// own.
-func TestRangesOfTwoSegments(t *testing.T) {
-	m := newMaker(1)
+// A batch starts a new range even if its position equals the end of the previous segment's range.
+func TestRangesDoNotSpanSegments(t *testing.T) {
+	m := newEntryGen(1)
 	cfg := testConfig(newDisk(t))
 	cfg.SegmentEntries = 2
 	l := create(t, cfg)
 	entries := []Entry{m.frame(KindClock, 8), m.batch(1, 100), m.frame(KindCommand, 8+batch.HeaderSize+100), m.batch(1, 10)}
 	must(t, l.Append(entries))
 	if first, second := l.segments[0].tail.position, l.view().records[1].position; first != int64(second) {
-		t.Fatalf("the test is wrong: %d, %d", first, second)
+		t.Fatalf("test setup: positions %d and %d differ", first, second)
 	}
 	check(t, l, entries, m.rng)
 }
 
-// TestFramesOnly: raft0 has no batches; offsets stay where they are.
-func TestFramesOnly(t *testing.T) {
-	m := newMaker(1)
+// The metadata group's log has no batches.
+func TestFramesDoNotAdvanceOffsets(t *testing.T) {
+	m := newEntryGen(1)
 	cfg := testConfig(newDisk(t))
 	l := create(t, cfg)
 	var entries []Entry
@@ -489,17 +486,17 @@ func TestFramesOnly(t *testing.T) {
 	check(t, l, entries, m.rng)
 }
 
-func TestCreateRefusesWhatIsThere(t *testing.T) {
+func TestCreateRejectsExistingLog(t *testing.T) {
 	for _, name := range []string{"00000000000000000002.log", "00000000000000000009.idx"} {
 		cfg := testConfig(newDisk(t))
 		writeFile(t, cfg.FS, filepath.Join(testDir, name), nil)
 		if _, err := Create(cfg, 2, 1, 0); !errors.Is(err, fs.ErrExist) {
-			t.Errorf("with %s there: %v", name, err)
+			t.Errorf("Create with %s present = %v, want fs.ErrExist", name, err)
 		}
 	}
 }
 
-func TestConfigBounds(t *testing.T) {
+func TestConfigLimitsAndDefaults(t *testing.T) {
 	for _, change := range []func(*Config){
 		func(c *Config) { c.SegmentBytes = -1 },
 		func(c *Config) { c.SegmentBytes = 1 << 32 },
@@ -508,43 +505,43 @@ func TestConfigBounds(t *testing.T) {
 		cfg := testConfig(newDisk(t))
 		change(&cfg)
 		if _, err := Create(cfg, 2, 1, 0); err == nil {
-			t.Errorf("%+v created", cfg)
+			t.Errorf("Create accepted %+v", cfg)
 		}
 		if _, _, err := Open(cfg, OpenOptions{}); err == nil {
-			t.Errorf("%+v opened", cfg)
+			t.Errorf("Open accepted %+v", cfg)
 		}
 	}
 	cfg, err := Config{}.withDefaults()
 	if err != nil || cfg.SegmentBytes != 1<<30 || cfg.SegmentEntries != 262144 {
-		t.Errorf("defaults %+v, %v", cfg, err)
+		t.Errorf("defaults = %+v, %v, want 1 GiB and 262144 entries", cfg, err)
 	}
 }
 
-// TestAppendChecks: entries that do not continue the log are a bug, and nothing of the call is written.
-func TestAppendChecks(t *testing.T) {
+// Entries that do not continue the log cause a panic before anything is written.
+func TestAppendPanicsOnInvalidEntries(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	good := Entry{Term: 1, Data: makeBatch(0, 1, 2, 10, 0, rng)}
-	damaged := func(at int, b byte) Entry {
+	corrupted := func(at int, b byte) Entry {
 		data := bytes.Clone(good.Data)
 		data[at] = b
 		return Entry{Term: 1, Data: data}
 	}
 	for name, entries := range map[string][]Entry{
-		"offset":         {good, {Term: 1, Data: makeBatch(3, 1, 1, 10, 0, rng)}},
-		"offset again":   {good, good},
-		"term":           {{Term: 2, Data: makeBatch(0, 2, 1, 10, 0, rng)}},
-		"entry's term":   {{Term: 2, Data: good.Data}},
-		"empty":          {{Term: 1}},
-		"cut off":        {{Term: 1, Data: good.Data[:len(good.Data)-1]}},
-		"two batches":    {{Term: 1, Data: append(bytes.Clone(good.Data), good.Data...)}},
-		"magic":          {damaged(16, 1)},
-		"negative delta": {damaged(23, 0x80)},
-		"rising term":    {{Kind: KindClock, Version: 1, Term: 2}},
-		"falling term":   {{Kind: KindEmpty, Version: 1, Term: 0}},
-		"huge term":      {{Kind: KindEmpty, Version: 1, Term: 1 << 31}},
-		"no version":     {{Kind: KindEmpty, Term: 1}},
-		"header":         {{Kind: kindHeader, Version: 1, Term: 1}},
-		"unknown kind":   {{Kind: 99, Version: 1, Term: 1}},
+		"offset":          {good, {Term: 1, Data: makeBatch(3, 1, 1, 10, 0, rng)}},
+		"repeated offset": {good, good},
+		"term":            {{Term: 2, Data: makeBatch(0, 2, 1, 10, 0, rng)}},
+		"entry's term":    {{Term: 2, Data: good.Data}},
+		"empty":           {{Term: 1}},
+		"truncated":       {{Term: 1, Data: good.Data[:len(good.Data)-1]}},
+		"two batches":     {{Term: 1, Data: append(bytes.Clone(good.Data), good.Data...)}},
+		"magic":           {corrupted(16, 1)},
+		"negative delta":  {corrupted(23, 0x80)},
+		"higher term":     {{Kind: KindClock, Version: 1, Term: 2}},
+		"lower term":      {{Kind: KindEmpty, Version: 1, Term: 0}},
+		"huge term":       {{Kind: KindEmpty, Version: 1, Term: 1 << 31}},
+		"no version":      {{Kind: KindEmpty, Term: 1}},
+		"header":          {{Kind: kindHeader, Version: 1, Term: 1}},
+		"unknown kind":    {{Kind: 99, Version: 1, Term: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := testConfig(newDisk(t))
@@ -552,7 +549,7 @@ func TestAppendChecks(t *testing.T) {
 			before := files(t, cfg.FS, testDir)
 			defer func() {
 				if recover() == nil || l.LastIndex() != 1 || !mapsEqual(before, files(t, cfg.FS, testDir)) {
-					t.Error("accepted, or something is written")
+					t.Error("Append accepted the entries or wrote data")
 				}
 			}()
 			_ = l.Append(entries)
@@ -560,11 +557,10 @@ func TestAppendChecks(t *testing.T) {
 	}
 }
 
-// TestBorrowedBytes: Append keeps no reference to what it is given.
-func TestBorrowedBytes(t *testing.T) {
-	m := newMaker(3)
+func TestAppendDoesNotRetainEntries(t *testing.T) {
+	m := newEntryGen(3)
 	l := create(t, testConfig(newDisk(t)))
-	entries := m.several(100, 300)
+	entries := m.randomEntries(100, 300)
 	var kept []Entry
 	for _, e := range entries {
 		e.Data = bytes.Clone(e.Data)
@@ -579,7 +575,7 @@ func TestBorrowedBytes(t *testing.T) {
 	check(t, l, kept, m.rng)
 	for _, b := range l.appender.bufs[:cap(l.appender.bufs)] {
 		if b != nil {
-			t.Fatal("a buffer is still referred to")
+			t.Fatal("appender still references a buffer")
 		}
 	}
 }
@@ -596,7 +592,7 @@ func mapsEqual(a, b map[string]string) bool {
 	return true
 }
 
-// prefixOf says whether got is a prefix of want.
+// prefixOf reports whether got is a prefix of want.
 func prefixOf(got, want []Entry) bool {
 	return len(got) <= len(want) && slices.EqualFunc(got, want[:len(got)], equal)
 }

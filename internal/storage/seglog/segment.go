@@ -18,50 +18,50 @@ const (
 	nameDigits  = 20
 )
 
-// HeaderBytes is the length of a segment that has no entry.
+// HeaderBytes is the size of an empty segment.
 const HeaderBytes = headerSize
 
-// segment is one segment file with its index file. All but the fields marked so is set before readers can see it and
-// does not change.
+// segment is a segment file with its index file. Unless noted, fields are immutable once readers
+// can see the segment.
 type segment struct {
 	first        Index
 	firstOffset  batch.Offset
-	previousTerm batch.Term // of entry first - 1
+	previousTerm batch.Term // term of entry first-1
 	name         string     // path of the segment file
-	file, idx    vfs.File   // nil only before the segment is used, when it could not be made yet or has no index yet
+	file, idx    vfs.File   // nil only before first use, if creation failed or the index is missing
 
-	// Of the active segment these change under Log.mu. Nothing of a sealed one does.
+	// Guarded by Log.mu while the segment is active, and immutable once it is sealed.
 	tail    tail
-	records []record // nil when sealed: then they are read from idx
+	records []record // nil once sealed: records are then read from idx
 
-	// Of a sealed segment, under Log.removal.
-	reread   bool  // a read has met damage, and the segment was read whole
-	unmended error // why its index could not be made right, other than damage
+	// For a sealed segment, guarded by Log.removal.
+	rescanned  bool  // a read hit corruption and the segment was rescanned
+	rebuildErr error // why the index rebuild failed, other than corruption
 }
 
-// tail is the state of a segment behind its last entry.
+// tail is the state of a segment after its last entry.
 type tail struct {
 	entries      int
-	position     int64        // where the next entry begins
+	position     int64        // where the next entry starts
 	offset       batch.Offset // of the next batch
-	term         batch.Term   // of the last entry, of the one before the segment when there is none
+	term         batch.Term   // of the last entry, or of the entry before an empty segment
 	maxTimestamp int64        // largest in the segment, -1 before any batch
 }
 
-// newSegment returns the segment that begins at a place, without its files.
-func newSegment(dir string, at place) *segment {
+// newSegment returns a segment that starts at the given position, without opening files.
+func newSegment(dir string, at logPosition) *segment {
 	s := &segment{name: segmentName(dir, at.index, logSuffix)}
 	s.begin(at)
 	return s
 }
 
-// begin sets where the segment begins, as its header has it.
-func (s *segment) begin(at place) {
+// begin sets the segment's start position, as stored in its header.
+func (s *segment) begin(at logPosition) {
 	s.first, s.firstOffset, s.previousTerm = at.index, at.offset, at.term
 	s.tail = s.start()
 }
 
-// start is the tail of the segment before it has an entry.
+// start returns the tail of the segment without entries.
 func (s *segment) start() tail {
 	return tail{position: headerSize, offset: s.firstOffset, term: s.previousTerm, maxTimestamp: -1}
 }
@@ -70,7 +70,8 @@ func segmentName(dir string, first Index, suffix string) string {
 	return filepath.Join(dir, fmt.Sprintf("%0*d%s", nameDigits, first, suffix))
 }
 
-// parseName returns the first index of the segment whose file has a name. ok is false when no segment file has it.
+// parseName returns the first index encoded in a file name. ok is false if the name is not valid
+// for suffix.
 func parseName(name, suffix string) (first Index, ok bool) {
 	digits, found := strings.CutSuffix(name, suffix)
 	if !found || len(digits) != nameDigits {
@@ -80,13 +81,13 @@ func parseName(name, suffix string) (first Index, ok bool) {
 	return Index(n), err == nil && n > 0
 }
 
-// next is the place of the entry behind the tail.
-func (s *segment) next() place {
-	return place{index: s.first + Index(s.tail.entries), offset: s.tail.offset, term: s.tail.term}
+// next returns the position of the entry after the tail.
+func (s *segment) next() logPosition {
+	return logPosition{index: s.first + Index(s.tail.entries), offset: s.tail.offset, term: s.tail.term}
 }
 
-// create makes the files of a new segment and makes its header frame and its names durable (L3). After an error it
-// may be called again: it goes on where it stopped.
+// create creates the files of a new segment and makes its header and name durable (L3). After an
+// error, another call resumes where it stopped.
 func (s *segment) create(cfg Config) error {
 	if s.file == nil {
 		file, err := cfg.FS.Create(s.name)
@@ -95,9 +96,9 @@ func (s *segment) create(cfg Config) error {
 		}
 		s.file = file
 	}
-	header := appendHeader(nil, cfg.Identity, place{index: s.first, offset: s.firstOffset, term: s.previousTerm})
+	header := appendHeader(nil, cfg.Identity, logPosition{index: s.first, offset: s.firstOffset, term: s.previousTerm})
 	if _, err := s.file.WriteAt(header, 0); err != nil {
-		return fmt.Errorf("write the header of a segment: %w", err)
+		return fmt.Errorf("write segment header: %w", err)
 	}
 	if err := s.sync(); err != nil {
 		return err
@@ -122,7 +123,7 @@ func (s *segment) sync() error {
 	return nil
 }
 
-// seal makes all of the segment durable, its index too: that is not read again when the log is opened.
+// seal makes the segment durable, including its index, which Open may use without a scan.
 func (s *segment) seal() error {
 	if err := s.sync(); err != nil {
 		return err
@@ -137,21 +138,21 @@ func (s *segment) syncIndex() error {
 	return nil
 }
 
-// cutEnd cuts off what lies behind the tail, and makes that durable. The index, when there is one, goes first: should
-// the process end in between, it must not name an entry that the log does not have (L5).
-func (s *segment) cutEnd() error {
+// truncateToTail durably removes the bytes after the tail. It truncates the index first, so that a
+// process crash in between leaves no record without its entry (L5).
+func (s *segment) truncateToTail() error {
 	if s.idx != nil {
 		if err := s.idx.Truncate(int64(s.tail.entries) * recordSize); err != nil {
-			return fmt.Errorf("cut index: %w", err)
+			return fmt.Errorf("truncate index: %w", err)
 		}
 	}
 	if err := s.file.Truncate(s.tail.position); err != nil {
-		return fmt.Errorf("cut segment: %w", err)
+		return fmt.Errorf("truncate segment: %w", err)
 	}
 	return s.sync()
 }
 
-// close closes the files that are open.
+// close closes the open files.
 func (s *segment) close() error {
 	var errs []error
 	for _, f := range []vfs.File{s.file, s.idx} {
@@ -162,34 +163,35 @@ func (s *segment) close() error {
 	return errors.Join(errs...)
 }
 
-// damage makes the error for what was found at a position of the segment.
-func (s *segment) damage(position int64, detail string) error {
+// corruptionAt returns a *CorruptionError for a position in the segment.
+func (s *segment) corruptionAt(position int64, detail string) error {
 	return &CorruptionError{File: s.name, Position: position, Detail: detail}
 }
 
-// located gives errors of parsing bytes at a position the file and the position.
-func (s *segment) located(position int64, err error) error {
-	var bad badEntry
+// withPosition adds the file and position to a parse error. An invalidEntryError becomes a
+// *CorruptionError.
+func (s *segment) withPosition(position int64, err error) error {
+	var bad invalidEntryError
 	var format *FormatError
 	switch {
 	case errors.As(err, &bad):
-		return s.damage(position, string(bad))
+		return s.corruptionAt(position, string(bad))
 	case errors.As(err, &format):
 		format.File, format.Position = s.name, position
 	}
 	return err
 }
 
-// Config says where a log lies, whose it is and how large its segments become.
+// Config holds the location, identity and segment limits of a log.
 type Config struct {
 	FS       vfs.FS
-	Dir      string // it must exist
+	Dir      string // must exist
 	Identity Identity
-	// SegmentBytes is the size in bytes that a segment does not exceed, unless one entry alone does: 0 means 1 GiB, and
-	// 4 GiB - 1 is the most that positions can express.
+	// SegmentBytes is the maximum segment size, exceeded only by a single larger entry. 0 means 1
+	// GiB. Positions are 32-bit, so the limit is 4 GiB - 1.
 	SegmentBytes int64
-	// SegmentEntries is the number of entries that a segment does not exceed. It bounds the index that the active
-	// segment keeps in memory, 32 bytes an entry, and what a start has to read again. 0 means 262,144.
+	// SegmentEntries is the maximum number of entries per segment. It limits the active segment's
+	// in-memory index (32 bytes per entry) and the scan at startup. 0 means 262,144.
 	SegmentEntries int
 }
 
@@ -209,7 +211,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.SegmentEntries = 1 << 18
 	}
 	if c.SegmentBytes < 0 || c.SegmentBytes > math.MaxUint32 || c.SegmentEntries < 0 {
-		return c, fmt.Errorf("segments of %d bytes and %d entries: out of range", c.SegmentBytes, c.SegmentEntries)
+		return c, fmt.Errorf("segment limits out of range: %d bytes, %d entries", c.SegmentBytes, c.SegmentEntries)
 	}
 	return c, nil
 }

@@ -7,20 +7,20 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// TestEndOfTerm: through appends, cuts by later leaders and retention, the log finds what a walk over its entries finds.
-func TestEndOfTerm(t *testing.T) {
+// The results match through appends, truncations and retention.
+func TestEndOfTermMatchesLinearSearch(t *testing.T) {
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		l, m := create(t, testConfig(newDisk(t))), newMaker(seed)
-		var entries []Entry // of the whole log from index 2 on
+		l, m := create(t, testConfig(newDisk(t))), newEntryGen(seed)
+		var entries []Entry // the whole log, from index 2
 		for range 25 {
 			switch rng.IntN(5) {
-			case 0: // a later leader has another end
+			case 0: // a new leader has a different suffix
 				keep := rng.IntN(len(entries) + 1)
 				if from := Index(2 + keep); from > l.FirstIndex() {
 					must(t, l.TruncateSuffix(from))
 					entries = entries[:keep]
-					m.replace(entries)
+					m.resumeAfter(entries)
 				}
 			case 1:
 				segments := l.Segments()
@@ -28,7 +28,7 @@ func TestEndOfTerm(t *testing.T) {
 			case 2:
 				must(t, l.Roll())
 			default:
-				more := m.several(rng.IntN(30), 200)
+				more := m.randomEntries(rng.IntN(30), 200)
 				must(t, l.Append(more))
 				entries = append(entries, more...)
 			}
@@ -36,7 +36,7 @@ func TestEndOfTerm(t *testing.T) {
 				end, last, err := l.EndOfTerm(term)
 				must(t, err)
 				if wantEnd, wantLast := endOfTermByWalk(entries, l.FirstOffset(), term); end != wantEnd || last != wantLast {
-					t.Fatalf("seed %d: term %d ends at %d, the last batch before has term %d; want %d and %d", seed, term, end, last, wantEnd, wantLast)
+					t.Fatalf("seed %d: EndOfTerm(%d) = %d, %d, want %d, %d", seed, term, end, last, wantEnd, wantLast)
 				}
 			}
 		}
@@ -44,7 +44,7 @@ func TestEndOfTerm(t *testing.T) {
 	}
 }
 
-// endOfTermByWalk is EndOfTerm of a log that has the batches from first on.
+// endOfTermByWalk is the reference for EndOfTerm on a log that starts at offset first.
 func endOfTermByWalk(entries []Entry, first batch.Offset, term batch.Term) (end batch.Offset, last batch.Term) {
 	end = first
 	for _, e := range entries {

@@ -17,7 +17,7 @@ import (
 func (l *Log) DropBefore(first Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
-	err := l.unlist(first)
+	err := l.detachBefore(first)
 	for err == nil && len(l.dropped) > 0 {
 		if err = l.failSync(removeSegment(l.cfg, l.dropped[0].first)); err == nil {
 			l.dropped = l.dropped[1:]
@@ -30,7 +30,7 @@ func (l *Log) DropBefore(first Index) error {
 }
 
 // unlist takes the segments before the one that begins with first out of the list, and closes them.
-func (l *Log) unlist(first Index) error {
+func (l *Log) detachBefore(first Index) error {
 	l.mu.Lock()
 	n := slices.IndexFunc(l.segments, func(s *segment) bool { return s.first >= first })
 	var err error
@@ -46,13 +46,13 @@ func (l *Log) unlist(first Index) error {
 		l.mu.Unlock()
 		return err
 	}
-	gone := l.segments[:n]
+	removed := l.segments[:n]
 	l.segments = slices.Clone(l.segments[n:])
 	l.mu.Unlock()
-	for _, s := range gone {
+	for _, s := range removed {
 		err = errors.Join(err, s.close())
 	}
-	l.dropped = append(l.dropped, gone...)
+	l.dropped = append(l.dropped, removed...)
 	return err
 }
 
@@ -95,34 +95,34 @@ func (l *Log) truncateSuffix(from Index) error {
 		return ErrOutOfRange
 	}
 	// What a failed write or roll left is not in the log, but could be at the next start.
-	if from > v.lastIndex() && !a.ragged && a.next == nil {
+	if from > v.lastIndex() && !a.dirtyTail && a.next == nil {
 		return nil
 	}
-	k, kept, err := v.beginning(from)
+	k, kept, err := v.segmentPrefix(from)
 	if err != nil {
 		return err
 	}
 	l.mu.Lock()
-	gone := l.segments[k+1:]
+	removed := l.segments[k+1:]
 	l.segments = append(slices.Clone(l.segments[:k]), kept) // a copy, as readers use the list and the segment
 	l.mu.Unlock()
 	if a.next != nil {
-		gone = append(slices.Clone(gone), a.next)
+		removed = append(slices.Clone(removed), a.next)
 	}
-	if err := l.removeEnd(gone, kept); err != nil {
+	if err := l.removeEnd(removed, kept); err != nil {
 		return fmt.Errorf("%w: %w", ErrSync, err)
 	}
-	a.next, a.ragged = nil, false
+	a.next, a.dirtyTail = nil, false
 	return nil
 }
 
 // removeEnd removes segments, newest first, and what is behind the tail of the one before them.
-func (l *Log) removeEnd(gone []*segment, kept *segment) error {
+func (l *Log) removeEnd(removed []*segment, kept *segment) error {
 	var err error
-	for _, s := range gone {
+	for _, s := range removed {
 		err = errors.Join(err, s.close())
 	}
-	for _, s := range slices.Backward(gone) {
+	for _, s := range slices.Backward(removed) {
 		if err == nil {
 			err = removeSegment(l.cfg, s.first)
 		}
@@ -130,17 +130,17 @@ func (l *Log) removeEnd(gone []*segment, kept *segment) error {
 	if err != nil {
 		return err
 	}
-	return kept.cutEnd()
+	return kept.truncateToTail()
 }
 
 // beginning returns the number of the segment that entry from belongs to, or would belong to at the end of the log, and
 // that segment as it is without the entries from from on. Nothing is changed.
-func (v view) beginning(from Index) (int, *segment, error) {
+func (v view) segmentPrefix(from Index) (int, *segment, error) {
 	last := len(v.segments) - 1
 	k := v.segmentOf(from)
 	s := *v.segments[k]
 	s.tail, s.records = v.tail, v.records
-	s.reread, s.unmended = false, nil
+	s.rescanned, s.rebuildErr = false, nil
 	n := int(min(from, v.lastIndex()+1) - s.first)
 	switch {
 	case k < last: // its index is in a file, which is not proved
@@ -151,7 +151,7 @@ func (v view) beginning(from Index) (int, *segment, error) {
 			s.records = append(s.records, r)
 			return nil
 		})
-		return k, &s, s.asDamage(err)
+		return k, &s, s.asCorruption(err)
 	case n < s.tail.entries:
 		s.tail = tail{entries: n, position: int64(s.records[n].position), offset: s.records[n].offset}
 		s.tail.term, s.tail.maxTimestamp = s.previousTerm, -1
@@ -164,11 +164,11 @@ func (v view) beginning(from Index) (int, *segment, error) {
 }
 
 // asDamage makes an error of reading a segment one of its damage, unless it says what is wrong with it already.
-func (s *segment) asDamage(err error) error {
-	_, damage := errors.AsType[*CorruptionError](err)
+func (s *segment) asCorruption(err error) error {
+	_, corruption := errors.AsType[*CorruptionError](err)
 	_, format := errors.AsType[*FormatError](err)
-	if err == nil || damage || format {
+	if err == nil || corruption || format {
 		return err
 	}
-	return s.damage(s.tail.position, fmt.Sprintf("it cannot be read: %v", err))
+	return s.corruptionAt(s.tail.position, fmt.Sprintf("it cannot be read: %v", err))
 }

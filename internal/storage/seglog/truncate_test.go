@@ -19,13 +19,13 @@ import (
 )
 
 // opened is a log with 23 entries in segments that begin with 2, 10 and 18.
-func opened(t testing.TB) (*Log, *stored) {
-	s := newStored(t)
-	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+func opened(t testing.TB) (*Log, *storedLog) {
+	s := newStoredLog(t)
+	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 	return l, s
 }
 
-func TestRoll(t *testing.T) {
+func TestRollSealsActiveSegment(t *testing.T) {
 	l, s := opened(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 2 { // the second time the active segment is empty
@@ -41,16 +41,16 @@ func TestRoll(t *testing.T) {
 	if slices.ContainsFunc(report.RebuiltIndexes, func(name string) bool { return filepath.Base(name) != "00000000000000000025.idx" }) {
 		t.Errorf("made anew are %v", report.RebuiltIndexes)
 	}
-	m := newMaker(1)
-	m.replace(s.entries)
-	more := append(s.entries, m.several(3, 50)...)
+	m := newEntryGen(1)
+	m.resumeAfter(s.entries)
+	more := append(s.entries, m.randomEntries(3, 50)...)
 	must(t, l.Append(more[23:]))
 	check(t, l, more, rng)
 }
 
 // TestRollFails at each operation on the disk: it is done by the next call of Roll or Append, and the log can be read
 // and appended to as if it had been right away.
-func TestRollFails(t *testing.T) {
+func TestFailedRollCanBeRetried(t *testing.T) {
 	for n := 0; ; n++ {
 		for _, again := range []bool{true, false} {
 			l, s := opened(t)
@@ -63,21 +63,21 @@ func TestRollFails(t *testing.T) {
 				}
 				return injector.Inject(op)
 			}))
-			l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+			l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 			inject = true
 			err := l.Roll()
 			if !injector.Reached() {
 				must(t, err)
 				return
 			}
-			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrSync) || l.End() != s.floor {
+			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrSync) || l.End() != s.point {
 				t.Fatalf("%s: %v, the log ends at %+v", injector, err, l.End())
 			}
 			if again {
 				must(t, l.Roll())
 			}
-			m := newMaker(1)
-			m.replace(s.entries)
+			m := newEntryGen(1)
+			m.resumeAfter(s.entries)
 			entries := append(slices.Clone(s.entries), m.batch(1, 50))
 			must(t, l.Append(entries[23:]))
 			check(t, l, entries, m.rng)
@@ -88,7 +88,7 @@ func TestRollFails(t *testing.T) {
 	}
 }
 
-func TestDropBefore(t *testing.T) {
+func TestDropBeforeRemovesOldSegments(t *testing.T) {
 	l, s := opened(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	ranges, err := l.Locate(0, l.NextOffset(), 1<<20, true, nil)
@@ -118,7 +118,7 @@ func TestDropBefore(t *testing.T) {
 		if _, err := l.Read(nil, ranges); !errors.Is(err, ErrOutOfRange) || errors.Is(err, fs.ErrClosed) {
 			t.Fatalf("a read of what was dropped: %v", err)
 		}
-		again, _ := open(t, testConfig(s.disk.KillClone()), OpenOptions{RecoveryPoint: s.floor, SameBoot: true})
+		again, _ := open(t, testConfig(s.disk.KillClone()), OpenOptions{RecoveryPoint: s.point, SameBoot: true})
 		checkFrom(t, again, first, s.entries, rng)
 	}
 	must(t, l.Close())
@@ -129,7 +129,7 @@ func TestDropBefore(t *testing.T) {
 
 // TestDropBeforeFails at each operation on the disk. The segments are out of the log; the next call removes what was
 // left.
-func TestDropBeforeFails(t *testing.T) {
+func TestFailedDropBeforeCanBeRetried(t *testing.T) {
 	for n := 0; ; n++ {
 		l, s := opened(t)
 		must(t, l.Close())
@@ -141,7 +141,7 @@ func TestDropBeforeFails(t *testing.T) {
 			}
 			return injector.Inject(op)
 		}))
-		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 		inject = true
 		err := l.DropBefore(18)
 		inject = false
@@ -169,10 +169,10 @@ func TestDropBeforeFails(t *testing.T) {
 
 // TestDropWhileReading reads by all ways while segments are appended and dropped. Whatever a reader is shown is what was
 // appended, or it is told that it is there no more.
-func TestDropWhileReading(t *testing.T) {
-	m := newMaker(12)
-	entries := m.several(1500, 120)
-	offsets := offsetsBehind(entries)
+func TestReadsDuringDropSucceedOrAreOutOfRange(t *testing.T) {
+	m := newEntryGen(12)
+	entries := m.randomEntries(1500, 120)
+	offsets := nextOffsets(entries)
 	cfg := testConfig(vfs.OS())
 	cfg.Dir = t.TempDir()
 	l := create(t, cfg)
@@ -217,7 +217,7 @@ func TestDropWhileReading(t *testing.T) {
 }
 
 // TestTruncateSuffix cuts a log off before each entry, reopens what is left as after a crash, and goes on.
-func TestTruncateSuffix(t *testing.T) {
+func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for from := Index(2); from <= 26; from++ {
 		l, s := opened(t)
@@ -243,16 +243,16 @@ func TestTruncateSuffix(t *testing.T) {
 		}
 		left, err := l.Locate(0, l.NextOffset(), 1<<20, true, nil)
 		must(t, err)
-		whole, err := l.Read(nil, left)
+		complete, err := l.Read(nil, left)
 		must(t, err)
 		got, err := l.Read(nil, stale)
-		if len(left) == 0 != errors.Is(err, ErrOutOfRange) || !bytes.Equal(got, whole) {
-			t.Fatalf("from %d: a read that began before gives %d bytes, %v; left are %d", from, len(got), err, len(whole))
+		if len(left) == 0 != errors.Is(err, ErrOutOfRange) || !bytes.Equal(got, complete) {
+			t.Fatalf("from %d: a read that began before gives %d bytes, %v; left are %d", from, len(got), err, len(complete))
 		}
 		must(t, l.TruncateSuffix(from))
-		m := newMaker(uint64(from))
-		m.replace(entries)
-		entries = append(entries[:len(entries):len(entries)], m.several(20, 60)...)
+		m := newEntryGen(uint64(from))
+		m.resumeAfter(entries)
+		entries = append(entries[:len(entries):len(entries)], m.randomEntries(20, 60)...)
 		must(t, l.Append(entries[l.LastIndex()-1:]))
 		check(t, l, entries, rng)
 		must(t, l.Sync())
@@ -273,7 +273,7 @@ func TestTruncateSuffix(t *testing.T) {
 }
 
 // TestTruncateAfterFailedWrite: what a failed write or roll has left behind the end does not come to life either.
-func TestTruncateAfterFailedWrite(t *testing.T) {
+func TestTruncateRemovesFailedWrite(t *testing.T) {
 	for _, from := range []Index{24, 25, 26} {
 		for _, suffix := range []string{logSuffix, indexSuffix} {
 			l, s := opened(t)
@@ -286,9 +286,9 @@ func TestTruncateAfterFailedWrite(t *testing.T) {
 				}
 				return nil
 			}))
-			l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
-			m := newMaker(3)
-			m.replace(s.entries)
+			l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
+			m := newEntryGen(3)
+			m.resumeAfter(s.entries)
 			fail = true
 			if err := l.Append([]Entry{m.batch(1, 50), m.batch(1, 50), m.batch(1, 50)}); !errors.Is(err, syscall.ENOSPC) {
 				t.Fatal(err)
@@ -301,7 +301,7 @@ func TestTruncateAfterFailedWrite(t *testing.T) {
 	l, s := opened(t)
 	must(t, l.Close())
 	s.cfg.FS = errfs.Wrap(s.disk, errfs.PathSuffix("25"+indexSuffix, errfs.On(errfs.OpCreate, errfs.ENOSPC)))
-	l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+	l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 	if err := l.Roll(); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(err)
 	}
@@ -313,7 +313,7 @@ func TestTruncateAfterFailedWrite(t *testing.T) {
 
 // TestTruncateIntoDamage: the segment that becomes the last one is read first, and nothing is removed when it is not
 // whole.
-func TestTruncateIntoDamage(t *testing.T) {
+func TestTruncateIntoCorruptSegmentChangesNothing(t *testing.T) {
 	l, s := opened(t)
 	name := storedNames[1] + logSuffix
 	content := s.file(t, name)
@@ -324,7 +324,7 @@ func TestTruncateIntoDamage(t *testing.T) {
 	must(t, err)
 	before := files(t, s.disk, testDir)
 	err = l.TruncateSuffix(17)
-	isDamage(t, err, testDir)
+	checkCorruption(t, err, testDir)
 	if err == nil || errors.Is(err, ErrSync) || !mapsEqual(before, files(t, s.disk, testDir)) || l.LastIndex() != 24 {
 		t.Fatalf("%v, or files were changed", err)
 	}
@@ -336,7 +336,7 @@ func TestTruncateIntoDamage(t *testing.T) {
 }
 
 // TestTruncateIntoUnreadable: a part of a segment that the disk does not give back is damage, too.
-func TestTruncateIntoUnreadable(t *testing.T) {
+func TestTruncateIntoUnreadableSegmentChangesNothing(t *testing.T) {
 	for n := 0; ; n++ {
 		l, s := opened(t)
 		must(t, l.Close())
@@ -347,7 +347,7 @@ func TestTruncateIntoUnreadable(t *testing.T) {
 			}
 			return nil
 		}))
-		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.floor})
+		l, _ = open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
 		before := files(t, s.disk, testDir)
 		on = true
 		err := l.TruncateSuffix(17)
@@ -357,7 +357,7 @@ func TestTruncateIntoUnreadable(t *testing.T) {
 			}
 			return
 		}
-		isDamage(t, err, testDir)
+		checkCorruption(t, err, testDir)
 		if err == nil || !mapsEqual(before, files(t, s.disk, testDir)) || l.LastIndex() != 24 {
 			t.Fatalf("%v, or files were changed", err)
 		}
@@ -367,14 +367,14 @@ func TestTruncateIntoUnreadable(t *testing.T) {
 }
 
 // TestViewsStay: what a reader was shown before a truncation is not changed by what is appended after it.
-func TestViewsStay(t *testing.T) {
+func TestViewIsUnchangedByTruncateAndAppend(t *testing.T) {
 	l, s := opened(t)
 	v := l.view()
 	records := slices.Clone(v.records)
 	must(t, l.TruncateSuffix(20))
-	m := newMaker(5)
-	m.replace(s.entries[:18])
-	must(t, l.Append(m.several(10, 100)))
+	m := newEntryGen(5)
+	m.resumeAfter(s.entries[:18])
+	must(t, l.Append(m.randomEntries(10, 100)))
 	if !slices.Equal(records, v.records) || v.lastIndex() != 24 || v.segments[2].tail.entries != 7 {
 		t.Error("the view has changed")
 	}

@@ -9,17 +9,17 @@ import (
 
 // scan reads the entries.
 func (r *recovery) scan() error {
-	var before *place // behind the segment before, nil when that has no right end
+	var before *logPosition // behind the segment before, nil when that has no right end
 	for k, s := range r.segments {
-		if damage := r.headless[s.first]; damage != nil {
-			if err := r.foundHeadless(s, damage, before); err != nil {
+		if corruption := r.badHeaders[s.first]; corruption != nil {
+			if err := r.reportBadHeader(s, corruption, before); err != nil {
 				return err
 			}
 			before = nil
 			continue
 		}
 		if here := s.next(); before != nil && *before != here {
-			if err := r.found(Finding{
+			if err := r.reportCorruption(Finding{
 				File: s.name, Index: before.index, Offset: before.offset,
 				Detail: fmt.Sprintf(
 					"it begins with index %d, offset %d after term %d, and the segment before it ends at index %d, offset %d, term %d",
@@ -28,14 +28,14 @@ func (r *recovery) scan() error {
 				return err
 			}
 		}
-		whole, err := r.takeOlder(k)
-		if err == nil && !whole {
-			whole, err = r.scanSegment(k)
+		complete, err := r.acceptUnscanned(k)
+		if err == nil && !complete {
+			complete, err = r.scanSegment(k)
 		}
 		if err != nil {
 			return err
 		}
-		if before = nil; whole {
+		if before = nil; complete {
 			end := s.next()
 			before = &end
 		}
@@ -45,8 +45,8 @@ func (r *recovery) scan() error {
 
 // takeOlder takes over segment number k, when it is one before OpenOptions.From, as its files and the header of the next
 // one describe it. False: it has to be read.
-func (r *recovery) takeOlder(k int) (bool, error) {
-	if k >= r.full || r.headless[r.segments[k+1].first] != nil {
+func (r *recovery) acceptUnscanned(k int) (bool, error) {
+	if k >= r.firstScanned || r.badHeaders[r.segments[k+1].first] != nil {
 		return false, nil
 	}
 	s, end := r.segments[k], r.segments[k+1].next()
@@ -61,7 +61,7 @@ func (r *recovery) takeOlder(k int) (bool, error) {
 		return false, fmt.Errorf("find size of segment: %w", err)
 	}
 	t := tail{entries: int(n), offset: end.offset, term: end.term}
-	agrees, err := r.endsAs(s, &t)
+	agrees, err := r.tailMatches(s, &t)
 	if err == nil && agrees {
 		if agrees, err = r.head.zerosFrom(t.position); agrees {
 			s.tail = t
@@ -73,10 +73,10 @@ func (r *recovery) takeOlder(k int) (bool, error) {
 // endsAs says whether the last records of the index, the header of the last entry, and the size say that the segment in
 // r.head ends with a tail, and completes that: the position and the largest timestamp. A record has no checksum, so each
 // field of the last one is compared with another source. The others are for those who read there (Log.mend).
-func (r *recovery) endsAs(s *segment, t *tail) (bool, error) {
+func (r *recovery) tailMatches(s *segment, t *tail) (bool, error) {
 	before, last := record{}, record{kind: KindEmpty, position: headerSize, offset: s.firstOffset, term: s.previousTerm, maxTimestamp: -1}
 	start := max(t.entries-2, 0)
-	check := indexCheck{file: s.idx, at: int64(start) * recordSize}
+	check := indexReader{file: s.idx, at: int64(start) * recordSize}
 	for n := start; n < t.entries; n++ {
 		b := check.next()
 		if b == nil || [3]byte(b[21:]) != [3]byte{} {
@@ -84,8 +84,8 @@ func (r *recovery) endsAs(s *segment, t *tail) (bool, error) {
 		}
 		before, last = last, parseRecord(b)
 	}
-	behind := tail{position: before.end(), offset: last.offset, term: before.term, maxTimestamp: before.maxTimestamp}
-	if !last.follows(behind) || (last.offset > before.offset) != (before.kind == KindBatch) || last.offset < before.offset ||
+	after := tail{position: before.end(), offset: last.offset, term: before.term, maxTimestamp: before.maxTimestamp}
+	if !last.follows(after) || (last.offset > before.offset) != (before.kind == KindBatch) || last.offset < before.offset ||
 		last.end() > r.head.size || last.term != t.term {
 		return false, nil
 	}
@@ -108,15 +108,15 @@ func (r *recovery) endsAs(s *segment, t *tail) (bool, error) {
 }
 
 // scanSegment reads segment number k. Whole: it ends with its last entry.
-func (r *recovery) scanSegment(k int) (whole bool, err error) {
+func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	s, last := r.segments[k], k == len(r.segments)-1
 	if err := r.window.open(s.file, windowBytes); err != nil {
 		return false, fmt.Errorf("find size of segment: %w", err)
 	}
 	c := scanner{s: s, w: &r.window, tail: s.start()}
-	check := indexCheck{file: s.idx}
+	check := indexReader{file: s.idx}
 	for {
-		r.meetFloor(s, c.tail)
+		r.matchRecoveryPoint(s, c.tail)
 		more, err := c.next()
 		if err != nil {
 			return false, fmt.Errorf("read segment %s: %w", s.name, err)
@@ -128,7 +128,7 @@ func (r *recovery) scanSegment(k int) (whole bool, err error) {
 		if last {
 			s.records = append(s.records, c.record)
 		}
-		if k < r.full {
+		if k < r.firstScanned {
 			continue
 		}
 		if err := r.visit(s.first+Index(c.tail.entries)-1, c.entry, c.header); err != nil {
@@ -136,25 +136,25 @@ func (r *recovery) scanSegment(k int) (whole bool, err error) {
 		}
 	}
 	s.tail = c.tail
-	r.wrongIndex[s.first] = !check.complete()
-	if c.bad != nil && (!last || r.halfMade != nil) {
-		err = r.found(s.lostFrom(s.tail, fmt.Sprintf("%v; another segment follows, so this one was whole", c.bad)))
+	r.invalidIndex[s.first] = !check.complete()
+	if c.bad != nil && (!last || r.incomplete != nil) {
+		err = r.reportCorruption(s.findingAt(s.tail, fmt.Sprintf("%v; another segment follows, so this one was whole", c.bad)))
 	}
-	if r.bad = c.bad; r.survey != nil {
-		r.survey.badEnd[s.first] = c.bad != nil
+	if r.bad = c.bad; r.inspector != nil {
+		r.inspector.badEnd[s.first] = c.bad != nil
 	}
 	return c.bad == nil, err
 }
 
 // lostFrom makes the finding of what is wrong behind a tail.
-func (s *segment) lostFrom(t tail, detail string) Finding {
+func (s *segment) findingAt(t tail, detail string) Finding {
 	return Finding{File: s.name, Position: t.position, Detail: detail, Index: s.first + Index(t.entries), Offset: t.offset}
 }
 
 func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 	r.report.Entries++
-	if r.survey != nil {
-		r.survey.noteLogStart(e)
+	if r.inspector != nil {
+		r.inspector.noteLogStart(e)
 	}
 	if r.opt.Visit == nil {
 		return nil
@@ -169,38 +169,38 @@ func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 }
 
 // meetFloor notes that the floor is where it can be: behind an entry or a header.
-func (r *recovery) meetFloor(s *segment, t tail) {
+func (r *recovery) matchRecoveryPoint(s *segment, t tail) {
 	here := RecoveryPoint{Index: s.first + Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
-	r.floorMet = r.floorMet || here == r.opt.RecoveryPoint
+	r.recoveryPointFound = r.recoveryPointFound || here == r.opt.RecoveryPoint
 }
 
 // judge decides whether the log may end as it does, and whether a bad end may be cut off.
-func (r *recovery) judge() error {
-	if len(r.segments) == 0 || r.broken(r.segments[len(r.segments)-1]) {
+func (r *recovery) validateEnd() error {
+	if len(r.segments) == 0 || r.isCorrupt(r.segments[len(r.segments)-1]) {
 		return nil
 	}
-	floor, from, last := r.opt.RecoveryPoint, r.segments[r.full].first, r.segments[len(r.segments)-1]
-	known := floor.Segment >= from
+	point, from, last := r.opt.RecoveryPoint, r.segments[r.firstScanned].first, r.segments[len(r.segments)-1]
+	known := point.Segment >= from
 	ends := "the log ends here"
 	if r.bad != nil {
 		ends = r.bad.Error()
 	}
 	detail := ""
 	switch next := last.next().index; {
-	case !known && floor.Index >= from:
-		return r.found(Finding{
-			File: segmentName(r.cfg.Dir, floor.Segment, logSuffix), Offset: -1,
-			Detail: fmt.Sprintf("the segment of the durable mark is missing, or entry %d is not in it", floor.Index),
+	case !known && point.Index >= from:
+		return r.reportCorruption(Finding{
+			File: segmentName(r.cfg.Dir, point.Segment, logSuffix), Offset: -1,
+			Detail: fmt.Sprintf("the segment of the durable mark is missing, or entry %d is not in it", point.Index),
 		})
-	case known && next <= floor.Index:
-		detail = fmt.Sprintf("%s, where entry %d must be: all up to %d were on disk", ends, next, floor.Index)
-	case known && !r.floorMet:
-		return r.found(Finding{
-			File: segmentName(r.cfg.Dir, floor.Segment, logSuffix), Position: int64(floor.Position), Index: floor.Index, Offset: -1,
-			Detail: fmt.Sprintf("entry %d does not end here, as the durable mark has it", floor.Index),
+	case known && next <= point.Index:
+		detail = fmt.Sprintf("%s, where entry %d must be: all up to %d were on disk", ends, next, point.Index)
+	case known && !r.recoveryPointFound:
+		return r.reportCorruption(Finding{
+			File: segmentName(r.cfg.Dir, point.Segment, logSuffix), Position: int64(point.Position), Index: point.Index, Offset: -1,
+			Detail: fmt.Sprintf("entry %d does not end here, as the durable mark has it", point.Index),
 		})
 	case r.opt.SameBoot:
-		why, err := r.wasWhole(last)
+		why, err := r.evidenceOfCompleteWrite(last)
 		if err != nil || why == "" {
 			return err
 		}
@@ -208,16 +208,16 @@ func (r *recovery) judge() error {
 	default:
 		return nil
 	}
-	return r.found(last.lostFrom(last.tail, detail))
+	return r.reportCorruption(last.findingAt(last.tail, detail))
 }
 
 // wasWhole says why the last segment, in the window, was written whole behind its last valid entry, when its index
 // tells so: an index record is written after the entry (L5), and entries one after the other. Empty: nothing tells.
-func (r *recovery) wasWhole(s *segment) (string, error) {
+func (r *recovery) evidenceOfCompleteWrite(s *segment) (string, error) {
 	if s.idx == nil {
 		return "", nil
 	}
-	check := indexCheck{file: s.idx, at: int64(s.tail.entries) * recordSize}
+	check := indexReader{file: s.idx, at: int64(s.tail.entries) * recordSize}
 	if b := check.next(); b != nil && parseRecord(b).follows(s.tail) {
 		return fmt.Sprintf(", but entry %d was whole when the index was written", s.next().index), nil
 	}
@@ -243,7 +243,7 @@ func (r *recovery) findValid(s *segment, t tail) (int, *record, error) {
 	if s.idx == nil {
 		return 0, nil, nil
 	}
-	check := indexCheck{file: s.idx, at: int64(t.entries+1) * recordSize}
+	check := indexReader{file: s.idx, at: int64(t.entries+1) * recordSize}
 	for n := t.entries + 1; ; n++ {
 		b := check.next()
 		if b == nil {
@@ -260,15 +260,15 @@ func (r *recovery) findValid(s *segment, t tail) (int, *record, error) {
 		if rec.checkHeader(head, index) != nil {
 			continue
 		}
-		whole, err := r.window.entry(int64(rec.position), int64(rec.length))
-		if isBad(err) {
+		complete, err := r.window.entry(int64(rec.position), int64(rec.length))
+		if isInvalidEntry(err) {
 			continue
 		}
 		if err != nil {
 			return 0, nil, err
 		}
 		// An entry of a kind that only a newer version knows is a valid one too.
-		if _, _, err := parseEntry(whole, place{index: index, offset: rec.offset, term: rec.term}); !isBad(err) {
+		if _, _, err := parseEntry(complete, logPosition{index: index, offset: rec.offset, term: rec.term}); !isInvalidEntry(err) {
 			return n, &rec, nil
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 // TestAlike runs one random script on the operating system's file system, on the one in memory and through a wrapper
 // that injects nothing, and through one that has hardly a file open: each step must have the same result on all of them.
-func TestAlike(t *testing.T) {
+func TestImplementationsAgreeOnRandomScripts(t *testing.T) {
 	for seed := range uint64(40) {
 		mem, wrapped := memfs.New(), memfs.New()
 		scripts := []*script{
@@ -82,25 +82,25 @@ func (s *script) step() string {
 	case 0, 1:
 		return s.open(op == 0)
 	case 2:
-		return "remove " + class(s.fs.Remove(s.name()))
+		return "remove " + errorClass(s.fs.Remove(s.name()))
 	case 3:
 		names := []string{"a", "b", "d/a", "d/e/a", "missing"} // no directories: the contract is about files
 		from, to := names[s.rng.IntN(len(names))], names[s.rng.IntN(len(names))]
-		return "rename " + class(s.fs.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))
+		return "rename " + errorClass(s.fs.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))
 	case 4:
 		dirs := []string{"d", "d/e", "z/z"}
 		dir := filepath.Join(s.dir, dirs[s.rng.IntN(len(dirs))])
-		return "mkdir " + class(s.fs.MkdirAll(dir))
+		return "mkdir " + errorClass(s.fs.MkdirAll(dir))
 	case 5:
 		names, err := s.fs.List(filepath.Join(s.dir, []string{"", "d", "d/e", "a"}[s.rng.IntN(4)]))
-		return fmt.Sprintf("list %q %s", names, class(err))
+		return fmt.Sprintf("list %q %s", names, errorClass(err))
 	case 6:
-		return "syncdir " + class(s.fs.SyncDir(filepath.Join(s.dir, []string{"", "d", "d/e"}[s.rng.IntN(3)])))
+		return "syncdir " + errorClass(s.fs.SyncDir(filepath.Join(s.dir, []string{"", "d", "d/e"}[s.rng.IntN(3)])))
 	case 7:
 		return s.lock()
 	case 8:
 		free, total, err := s.fs.Space(filepath.Join(s.dir, []string{"", "d/e", "missing"}[s.rng.IntN(3)]))
-		return fmt.Sprintf("space %v %s", free > 0 && total >= free, class(err))
+		return fmt.Sprintf("space %v %s", free > 0 && total >= free, errorClass(err))
 	default:
 		return s.file()
 	}
@@ -118,7 +118,7 @@ func (s *script) open(create bool) string {
 		}
 		s.files[slot] = f
 	}
-	return fmt.Sprintf("open (create %v) %s", create, class(err))
+	return fmt.Sprintf("open (create %v) %s", create, errorClass(err))
 }
 
 func (s *script) lock() string {
@@ -126,13 +126,13 @@ func (s *script) lock() string {
 	if s.locks[slot] != nil {
 		err := s.locks[slot].Close()
 		s.locks[slot] = nil
-		return "unlock " + class(err)
+		return "unlock " + errorClass(err)
 	}
 	l, err := s.fs.Lock(filepath.Join(s.dir, "LOCK"))
 	if err == nil {
 		s.locks[slot] = l
 	}
-	return "lock " + class(err)
+	return "lock " + errorClass(err)
 }
 
 // file does something with an open file. One in 22 of them is closed.
@@ -150,28 +150,28 @@ func (s *script) file() string {
 	switch {
 	case op < 4:
 		written, err := f.WriteAt(data, off)
-		return fmt.Sprintf("write %d %s", written, class(err))
+		return fmt.Sprintf("write %d %s", written, errorClass(err))
 	case op < 8:
-		return "writev " + class(f.WriteVAt([][]byte{data[:n/3], nil, data[n/3:]}, off))
+		return "writev " + errorClass(f.WriteVAt([][]byte{data[:n/3], nil, data[n/3:]}, off))
 	case op < 14:
 		got, err := f.ReadAt(data, off)
-		return fmt.Sprintf("read %d %x %s", got, data[:got], class(err))
+		return fmt.Sprintf("read %d %x %s", got, data[:got], errorClass(err))
 	case op < 16:
-		return "truncate " + class(f.Truncate(off))
+		return "truncate " + errorClass(f.Truncate(off))
 	case op < 17:
-		return "sync " + class(f.SyncData())
+		return "sync " + errorClass(f.SyncData())
 	case op < 19:
 		size, err := f.Size()
-		return fmt.Sprintf("size %d %s", size, class(err))
+		return fmt.Sprintf("size %d %s", size, errorClass(err))
 	case op < 21:
-		return "allocate " + class(f.Allocate(off))
+		return "allocate " + errorClass(f.Allocate(off))
 	default:
-		return "close " + class(f.Close())
+		return "close " + errorClass(f.Close())
 	}
 }
 
 // class says what callers may tell errors apart by.
-func class(err error) string {
+func errorClass(err error) string {
 	for _, target := range []error{io.EOF, fs.ErrClosed, vfs.ErrLocked, fs.ErrExist, fs.ErrNotExist} {
 		if errors.Is(err, target) {
 			return target.Error()

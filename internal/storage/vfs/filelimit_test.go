@@ -43,10 +43,10 @@ func read(t *testing.T, f vfs.File, n int) string {
 
 // TestBounded uses many files from many goroutines: each holds what was written to it, and no more are open than there may
 // be, plus those that are in use at the same time.
-func TestBounded(t *testing.T) {
-	const files, workers, bound = 50, 4, 8
+func TestLimitOpenFilesHoldsUnderConcurrentUse(t *testing.T) {
+	const files, workers, limit = 50, 4, 8
 	inner := errfs.NewFileLimit(memfs.New(), 1<<30)
-	f := vfs.LimitOpenFiles(inner, bound)
+	f := vfs.LimitOpenFiles(inner, limit)
 	open := make([]vfs.File, files)
 	for i := range open {
 		var err error
@@ -77,7 +77,7 @@ func TestBounded(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if _, most := inner.Files(); most < bound || most > bound+2*workers {
+	if _, most := inner.Files(); most < limit || most > limit+2*workers {
 		t.Errorf("%d files were open at a time", most)
 	}
 	for _, file := range open {
@@ -90,7 +90,7 @@ func TestBounded(t *testing.T) {
 
 // TestBoundedSyncs: what was written through a handle is on disk when that is closed to make room; an error of this sync is
 // the next one's that somebody asks for, and of that one only.
-func TestBoundedSyncs(t *testing.T) {
+func TestEvictionSyncsAndReportsErrorOnce(t *testing.T) {
 	mem := memfs.New()
 	f := vfs.LimitOpenFiles(mem, 1)
 	first, err := f.Create("first")
@@ -118,22 +118,22 @@ func TestBoundedSyncs(t *testing.T) {
 
 // TestBoundedNames: a file that was removed or replaced stays usable through the Files that are open, one that was renamed
 // is found again, and when a renaming fails nothing has changed.
-func TestBoundedNames(t *testing.T) {
+func TestLimitedFilesSurviveRemoveAndRename(t *testing.T) {
 	f := vfs.LimitOpenFiles(memfs.New(), 1)
-	make1 := func(name string) vfs.File {
+	create := func(name string) vfs.File {
 		file, err := f.Create(name)
 		mustDo(t, err)
 		write(t, file, 0, name)
 		return file
 	}
-	removed, replaced, renamed, stays := make1("removed"), make1("replaced"), make1("renamed"), make1("stays")
+	removed, replaced, renamed, stays := create("removed"), create("replaced"), create("renamed"), create("stays")
 	mustDo(t, f.Remove("removed"))
 	mustDo(t, f.Rename("renamed", "replaced"))
 	if err := f.Rename("stays", "no directory/x"); err == nil {
 		t.Fatal("renamed into a directory that is not there")
 	}
-	mustDo(t, make1("removed").Close())
-	mustDo(t, make1("renamed").Close())
+	mustDo(t, create("removed").Close())
+	mustDo(t, create("renamed").Close())
 	for want, file := range map[string]vfs.File{"removed": removed, "replaced": replaced, "renamed": renamed, "stays": stays} {
 		if got := read(t, file, 10); got != want {
 			t.Errorf("%s holds %q", want, got)
@@ -147,7 +147,7 @@ func TestBoundedNames(t *testing.T) {
 
 // TestBoundedOutOfFiles: when the system opens no further file, others are closed for it. When none can be closed, the error
 // is the system's; the wrapper is none the worse for it.
-func TestBoundedOutOfFiles(t *testing.T) {
+func TestEMFILEEvictsIdleHandles(t *testing.T) {
 	f := vfs.LimitOpenFiles(errfs.NewFileLimit(memfs.New(), 2), 1000)
 	var files []vfs.File
 	for _, name := range []string{"a", "b", "c"} {
@@ -190,7 +190,7 @@ func (s stall) String() string { return "stall(" + string(s.kind) + ")" }
 
 // A slow operation on one file does not delay other files. Close is among them, because the last
 // close of a removed file is what frees its blocks.
-func TestBoundedSlowFileDoesNotBlockOthers(t *testing.T) {
+func TestSlowFileDoesNotBlockOthers(t *testing.T) {
 	for kind, slow := range map[errfs.Kind]func(vfs.FS, vfs.File) error{
 		errfs.OpRemove: func(f vfs.FS, _ vfs.File) error { return f.Remove("slow") },
 		errfs.OpRename: func(f vfs.FS, _ vfs.File) error { return f.Rename("slow", "moved") },
@@ -215,7 +215,7 @@ func TestBoundedSlowFileDoesNotBlockOthers(t *testing.T) {
 }
 
 // A File keeps its content while other goroutines replace and remove its name.
-func TestBoundedConcurrentNames(t *testing.T) {
+func TestLimitedFileKeepsContentDuringConcurrentRenames(t *testing.T) {
 	f := vfs.LimitOpenFiles(memfs.New(), 1)
 	var all sync.WaitGroup
 	for worker := range 4 {

@@ -14,22 +14,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Only the user that runs the broker may read what clients stored.
+// Only the broker's user may read client data.
 const (
 	filePermissions = 0o600
 	dirPermissions  = 0o700
 )
 
-// vectorsMax is the kernel's limit on the buffers of one pwritev (IOV_MAX on Linux and macOS).
-const vectorsMax = 1024
+// maxIovecs is the kernel's limit on buffers per pwritev (IOV_MAX on Linux and macOS).
+const maxIovecs = 1024
 
-// IsFull says whether an error means that the disk has no room, or that this user may take no more of it.
+// IsDiskFull reports whether err means that the disk is full or the user's quota is exhausted.
 func IsDiskFull(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 }
 
-// isFilesMax says whether an error means that the process, or the system, may open no further file.
-func isFilesMax(err error) bool {
+// isTooManyOpenFiles reports whether err means that the process or system is at its open file
+// limit.
+func isTooManyOpenFiles(err error) bool {
 	return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE)
 }
 
@@ -69,7 +70,7 @@ func (osFS) SyncDir(dir string) error {
 	if err != nil {
 		return err
 	}
-	// fsync: fdatasync need not write a directory's entries.
+	// Use fsync: fdatasync is not required to write directory entries.
 	return errors.Join(d.Sync(), d.Close())
 }
 
@@ -96,11 +97,12 @@ func (osFS) Space(dir string) (free, total int64, err error) {
 		return 0, 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
 	unit := blockSize(&stat)
-	return bytesOf(stat.Bavail, unit), bytesOf(stat.Blocks, unit), nil
+	return blocksToBytes(stat.Bavail, unit), blocksToBytes(stat.Blocks, unit), nil
 }
 
-// bytesOf is the size of a number of blocks, bounded: network file systems are known to say that they have 2^64 of them.
-func bytesOf(blocks, unit uint64) int64 {
+// blocksToBytes returns the size of blocks, capped at math.MaxInt64: some network file systems
+// report 2^64 blocks.
+func blocksToBytes(blocks, unit uint64) int64 {
 	high, low := bits.Mul64(blocks, unit)
 	if high > 0 || low > math.MaxInt64 {
 		return math.MaxInt64
@@ -129,7 +131,7 @@ func (f osFile) WriteVAt(bufs [][]byte, off int64) error {
 	})
 }
 
-// writeAll writes bufs at off by as many calls of pwritev as its short writes and limits demand.
+// writeAll writes bufs at off, repeating pwritev after short writes and at the iovec limit.
 func writeAll(bufs [][]byte, off int64, pwritev func(bufs [][]byte, off int64) (int, error)) error {
 	for {
 		for len(bufs) > 0 && len(bufs[0]) == 0 {
@@ -138,7 +140,7 @@ func writeAll(bufs [][]byte, off int64, pwritev func(bufs [][]byte, off int64) (
 		if len(bufs) == 0 {
 			return nil
 		}
-		n, err := pwritev(bufs[:min(len(bufs), vectorsMax)], off)
+		n, err := pwritev(bufs[:min(len(bufs), maxIovecs)], off)
 		if err == unix.EINTR {
 			continue
 		}
@@ -156,7 +158,7 @@ func writeAll(bufs [][]byte, off int64, pwritev func(bufs [][]byte, off int64) (
 		if n == 0 {
 			continue
 		}
-		// The write ended inside of a buffer. The rest of that one goes first, alone, so that bufs stays as it is.
+		// The write ended inside a buffer. Write its remainder separately to leave bufs unmodified.
 		rest := bufs[0][n:]
 		if err := writeAll([][]byte{rest}, off, pwritev); err != nil {
 			return err
@@ -168,30 +170,32 @@ func writeAll(bufs [][]byte, off int64, pwritev func(bufs [][]byte, off int64) (
 
 func (f osFile) SendAt(socket uintptr, off int64, n int) (sent int, err error) {
 	err = control(f.File, "sendfile", func(fd int) (err error) {
-		sent, err = offer(func() (int, error) { return unix.Sendfile(int(socket), fd, new(off), n) })
+		sent, err = socketWrite(func() (int, error) { return unix.Sendfile(int(socket), fd, new(off), n) })
 		return err
 	})
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // not every file system can
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		// the file system does not support sendfile
 		return SendCopy(f, socket, off, n)
 	}
 	return sent, err
 }
 
-// SendCopy is File.SendAt by way of a buffer, for files that the kernel cannot send.
+// SendCopy implements File.SendAt through a buffer, for files that sendfile cannot handle.
 func SendCopy(f io.ReaderAt, socket uintptr, off int64, n int) (int, error) {
 	buffer := make([]byte, min(n, 64<<10))
 	n, err := f.ReadAt(buffer, off)
 	if n == 0 {
 		return 0, err
 	}
-	return offer(func() (int, error) { return unix.Write(int(socket), buffer[:n]) })
+	return socketWrite(func() (int, error) { return unix.Write(int(socket), buffer[:n]) })
 }
 
-// offer makes of a write to a socket what File.SendAt returns.
-func offer(write func() (int, error)) (int, error) {
+// socketWrite calls write, retries on EINTR, and converts the result to that of File.SendAt.
+func socketWrite(write func() (int, error)) (int, error) {
 	for {
 		switch n, err := write(); {
-		case n > 0 && (err == nil || err == unix.EAGAIN || err == unix.EINTR): // macOS tells of a part with these errors
+		case n > 0 && (err == nil || err == unix.EAGAIN || err == unix.EINTR):
+			// macOS returns these errors with a partial write
 			return n, nil
 		case err == nil:
 			return 0, io.EOF
@@ -206,7 +210,7 @@ func offer(write func() (int, error)) (int, error) {
 func (f osFile) Allocate(size int64) error {
 	return control(f.File, "fallocate", func(fd int) error {
 		if size == 0 {
-			return nil // which the system refuses
+			return nil // fallocate rejects size 0
 		}
 		return ignoringInterrupts(func() error { return allocate(fd, size) })
 	})
@@ -226,7 +230,7 @@ func (f osFile) Size() (int64, error) {
 	return info.Size(), nil
 }
 
-// control calls op with the descriptor of f. os.File.Fd would do the same without keeping f open meanwhile.
+// control calls op with the descriptor of f. Unlike os.File.Fd, it keeps f open during the call.
 func control(f *os.File, name string, op func(fd int) error) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
@@ -242,7 +246,7 @@ func control(f *os.File, name string, op func(fd int) error) error {
 	return nil
 }
 
-// ignoringInterrupts repeats op while a signal interrupts it.
+// ignoringInterrupts retries op while it fails with EINTR.
 func ignoringInterrupts(op func() error) error {
 	for {
 		if err := op(); err != unix.EINTR {

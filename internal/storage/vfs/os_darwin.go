@@ -2,15 +2,15 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
-// syncData writes content and size of fd to the disk, and waits for the disk to have them: fsync leaves them in
-// the disk's own cache.
+// syncData makes the content and size of fd durable. It uses F_FULLFSYNC, because fsync on macOS
+// leaves them in the drive's cache.
 func syncData(fd int) error {
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_FULLFSYNC, 0)
 	return err
 }
 
-// allocate takes the disk space of the first size bytes of fd. The system counts from the end of the space that the file
-// has already, and leaves the size as it is.
+// allocate reserves disk space for the first size bytes of fd. F_PREALLOCATE counts from the end of
+// the space already allocated and does not change the file size.
 func allocate(fd int, size int64) error {
 	if size < 0 {
 		return unix.EINVAL
@@ -31,5 +31,5 @@ func allocate(fd int, size int64) error {
 	return unix.Ftruncate(fd, size)
 }
 
-// blockSize is the unit in which stat counts.
+// blockSize returns the unit of the block counts in stat, in bytes.
 func blockSize(stat *unix.Statfs_t) uint64 { return uint64(stat.Bsize) }

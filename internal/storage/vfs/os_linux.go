@@ -2,16 +2,16 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
-// syncData writes content and size of fd to the disk, and waits for the disk to have them.
+// syncData makes the content and size of fd durable.
 func syncData(fd int) error { return unix.Fdatasync(fd) }
 
-// allocate takes the disk space of the first size bytes of fd.
+// allocate reserves disk space for the first size bytes of fd.
 func allocate(fd int, size int64) error { return unix.Fallocate(fd, 0, 0, size) }
 
-// blockSize is the unit in which stat counts.
+// blockSize returns the unit of the block counts in stat, in bytes.
 func blockSize(stat *unix.Statfs_t) uint64 {
 	if stat.Frsize > 0 {
 		return uint64(stat.Frsize)
 	}
-	return uint64(stat.Bsize) // a file system that does not tell the two apart
+	return uint64(stat.Bsize) // the file system reports no fragment size
 }

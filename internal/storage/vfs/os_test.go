@@ -13,13 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestWriteAllSurvivesShortWrites lets a pwritev write any number of bytes, be interrupted and obey the limit on
-// buffers: all bytes arrive in order and the caller's buffers are as they were.
+// With short writes, EINTR and the iovec limit, all bytes arrive in order and the caller's buffers
+// are unmodified.
 func TestWriteAllSurvivesShortWrites(t *testing.T) {
 	var bufs [][]byte
 	var want []byte
 	for i := range 3000 {
-		b := bytes.Repeat([]byte{byte(i)}, i%7) // empty ones among them
+		b := bytes.Repeat([]byte{byte(i)}, i%7) // some are empty
 		bufs, want = append(bufs, b), append(want, b...)
 	}
 	for _, step := range []int{1, 2, 3, 5, 1000, 1 << 20} {
@@ -29,7 +29,7 @@ func TestWriteAllSurvivesShortWrites(t *testing.T) {
 			if calls++; calls%3 == 0 {
 				return -1, unix.EINTR
 			}
-			if len(bufs) > vectorsMax {
+			if len(bufs) > maxIovecs {
 				return -1, unix.EINVAL
 			}
 			n := 0
@@ -39,11 +39,11 @@ func TestWriteAllSurvivesShortWrites(t *testing.T) {
 			return n, nil
 		})
 		if err != nil || !bytes.Equal(got, want) {
-			t.Fatalf("step %d: %v, equal %v", step, err, bytes.Equal(got, want))
+			t.Fatalf("step %d: writeAll = %v, content equal = %v; want nil, true", step, err, bytes.Equal(got, want))
 		}
 		for i, b := range bufs {
 			if len(b) != i%7 {
-				t.Fatalf("step %d: buffer %d has changed", step, i)
+				t.Fatalf("step %d: buffer %d was modified", step, i)
 			}
 		}
 	}
@@ -62,14 +62,13 @@ func TestWriteAllReportsFailures(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := writeAll([][]byte{{1}}, 0, func([][]byte, int64) (int, error) { return tt.n, tt.err })
 			if !errors.Is(err, tt.want) {
-				t.Fatalf("got %v, want %v", err, tt.want)
+				t.Fatalf("writeAll = %v, want %v", err, tt.want)
 			}
 		})
 	}
 }
 
-// TestOSWriteVAt writes more buffers than one pwritev takes into a real file.
-func TestOSWriteVAt(t *testing.T) {
+func TestWriteVAtExceedsIovecLimit(t *testing.T) {
 	f, err := OS().Create(filepath.Join(t.TempDir(), "f"))
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +76,7 @@ func TestOSWriteVAt(t *testing.T) {
 	defer f.Close()
 	var bufs [][]byte
 	var want []byte
-	for i := range 2*vectorsMax + 100 {
+	for i := range 2*maxIovecs + 100 {
 		b := bytes.Repeat([]byte{byte(i)}, 11)
 		bufs, want = append(bufs, b), append(want, b...)
 	}
@@ -92,11 +91,11 @@ func TestOSWriteVAt(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got[5:], want) || !bytes.Equal(got[:5], make([]byte, 5)) {
-		t.Fatal("the file does not hold what was written")
+		t.Fatal("file content differs from the bytes written")
 	}
 }
 
-func TestOSErrorsCarryTheName(t *testing.T) {
+func TestOSErrorsIncludePath(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "f")
 	f, err := OS().Create(name)
 	if err != nil {
@@ -108,7 +107,7 @@ func TestOSErrorsCarryTheName(t *testing.T) {
 	for _, err := range []error{f.SyncData(), f.WriteVAt([][]byte{{1}}, 0), f.WriteVAt([][]byte{{1}}, -1)} {
 		var pathErr *fs.PathError
 		if !errors.As(err, &pathErr) || pathErr.Path != name {
-			t.Errorf("%v does not carry the name", err)
+			t.Errorf("error %v does not include the path", err)
 		}
 	}
 }

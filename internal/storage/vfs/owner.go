@@ -11,10 +11,10 @@ import (
 	"syscall"
 )
 
-// InheritingOwner returns the operating system's file system for a command that writes into
-// another user's data directory. When the process runs as root, each file that Create or Lock makes
-// gets the owner and group of its directory, and is readable and writable by the owner and by
-// whoever else may write to that directory. It supports one writer per directory at a time.
+// InheritingOwner returns the operating system's file system for a command that writes into another
+// user's data directory. When the process runs as root, each file that Create or Lock creates gets
+// the owner and group of its directory, and is readable and writable by the owner and by every
+// class that may write to that directory. It supports one writer per directory at a time.
 func InheritingOwner() FS {
 	if os.Geteuid() != 0 {
 		return osFS{}
@@ -24,8 +24,8 @@ func InheritingOwner() FS {
 
 type ownerFS struct{ osFS }
 
-// unownedName is the name of a new file until it has its owner, so that a crash never leaves a file
-// of root under a name that the broker opens.
+// unownedName is the name of a new file until it has its owner, so that a crash never leaves a
+// root-owned file under a name that the broker opens.
 const unownedName = ".new-file"
 
 func (o ownerFS) Create(name string) (File, error) {

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A new file is open to the classes that may write to its directory, and never replaces a file.
+// A new file is accessible to the classes that may write to its directory, and never replaces a
+// file.
 func TestNewFileInheritsWritersOfDirectory(t *testing.T) {
 	for dirMode, want := range map[fs.FileMode]fs.FileMode{0o700: 0o600, 0o755: 0o600, 0o770: 0o660, 0o777: 0o666} {
 		dir := t.TempDir()

@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// The middle of a file goes through a socket that is full again and again.
-func TestSendAt(t *testing.T) {
+// The middle of a file is sent through a socket that repeatedly fills up.
+func TestSendAtResumesAfterFullSocket(t *testing.T) {
 	content := make([]byte, 2<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	const margin = 1001
@@ -52,14 +52,14 @@ func TestSendAt(t *testing.T) {
 				received += n
 			}
 			if !bytes.Equal(got[:received], want) || !full {
-				t.Errorf("%d bytes came, and not the %d of the file; the socket was full: %v", received, len(want), full)
+				t.Errorf("received %d bytes, want the file's %d; socket was full = %v, want true", received, len(want), full)
 			}
 			if n, err := f.SendAt(socket, int64(len(content)), 1); n != 0 || !errors.Is(err, io.EOF) {
-				t.Errorf("at the end: %d, %v", n, err)
+				t.Errorf("SendAt at the end = %d, %v, want 0, io.EOF", n, err)
 			}
 			check(f.Close())
 			if n, err := f.SendAt(socket, 0, 1); n != 0 || !errors.Is(err, fs.ErrClosed) {
-				t.Errorf("closed: %d, %v", n, err)
+				t.Errorf("SendAt after Close = %d, %v, want 0, fs.ErrClosed", n, err)
 			}
 		})
 	}

@@ -2,8 +2,8 @@ package vfs
 
 import "time"
 
-// Timed returns a file system on inner that tells observe how long each SyncData of a File took, by the clock now. It is
-// called by several goroutines.
+// Timed returns a file system on inner that passes the duration of each File.SyncData, measured
+// with now, to observe. Both functions are called concurrently.
 func Timed(inner FS, now func() time.Time, observe func(time.Duration)) FS {
 	return &timed{inner, now, observe}
 }
@@ -30,7 +30,7 @@ func (t *timed) file(f File, err error) (File, error) {
 }
 
 func (f *timedFile) SyncData() error {
-	begun := f.fs.now()
-	defer func() { f.fs.observe(f.fs.now().Sub(begun)) }()
+	start := f.fs.now()
+	defer func() { f.fs.observe(f.fs.now().Sub(start)) }()
 	return f.File.SyncData()
 }

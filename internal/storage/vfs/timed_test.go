@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func TestTimed(t *testing.T) {
+func TestTimedObservesEverySync(t *testing.T) {
 	now, took := time.Unix(0, 0), []time.Duration(nil)
 	clock := func() time.Time {
 		now = now.Add(time.Second)
@@ -29,9 +29,9 @@ func TestTimed(t *testing.T) {
 		}
 	}
 	if len(took) != 2 || took[0] != time.Second || took[1] != time.Second {
-		t.Errorf("the syncs took %v", took)
+		t.Errorf("observed durations = %v, want [1s 1s]", took)
 	}
 	if f, err := fs.Open("b"); err == nil || f != nil {
-		t.Errorf("a file that is not there: %v, %v", f, err)
+		t.Errorf("Open of a missing file = %v, %v, want nil and an error", f, err)
 	}
 }

@@ -1,35 +1,37 @@
-// Package vfs is the small file system that everything on disk goes through.
+// Package vfs is the file system interface through which all disk access goes.
 //
-// OS is the real one. vfs/memfs is a memory twin that can be crashed, vfs/errfs a wrapper that fails on purpose: the
-// packages above are tested against the losses that the contract below allows, not only against those that one
-// kernel happens to show.
+// OS is the real implementation. vfs/memfs is an in-memory one that simulates crashes, and
+// vfs/errfs injects errors. The packages above are tested against every loss that the contract
+// below allows, not only those that one kernel happens to show.
 //
-// # What is durable
+// # Durability
 //
-//  1. A write, a new size, a new name, a removal and a renaming are seen at once by every later call of every process,
-//     and outlive the end of the process. They do not outlive the machine until one of the calls of 2 and 3 returns nil.
-//  2. File.SyncData makes the file's content and size durable, as they were when it was called. It says nothing of the
-//     file's name. When it fails, any part of what was written since the last successful call may be lost, although
-//     reads still show it, and another call may succeed without having written it: writing the same bytes again
-//     is the only cure.
-//  3. FS.SyncDir makes the names in one directory durable: the files and directories created in it, renamed into or
-//     out of it and removed from it before the call. It says nothing of the content of the files and nothing of the
-//     directory's own name, which is an entry of its parent.
-//  4. When the machine goes down, every change that is not durable survives or not, on its own: of two writes the later
-//     one may survive alone, each 4 KiB page of one write by itself, a page partly, a size without the bytes below it
-//     (they are zeros, then), content without the name and the name without content. Only a renaming is whole: after
-//     it, new names either the old or the new file, and old is there exactly if the renaming was lost.
+//  1. A write, size change, creation, removal or rename is immediately visible to every process and
+//     survives a process crash. It is guaranteed to survive a machine crash only after the call in
+//     2 or 3 has returned nil.
+//  2. File.SyncData makes the file's content and size at the time of the call durable, but not its
+//     name. If it fails, any write since the last successful call may be lost even though reads
+//     still return it, and a later call may succeed without writing it. The only remedy is to write
+//     the same bytes again.
+//  3. FS.SyncDir makes earlier creations, renames and removals in one directory durable. It covers
+//     neither file contents nor the directory's own name, which is an entry of its parent.
+//  4. In a machine crash, each change that is not durable survives or is lost independently: a
+//     later write without an earlier one, any 4 KiB page of a write, part of a page, a size without
+//     its bytes (which read as zeros), content without its name, or a name without content. Only a
+//     rename is atomic: the new name refers to the old or the new file, and the old name exists
+//     exactly if the rename was lost.
 //
-// # Files and concurrency
+// # Concurrency and errors
 //
-// All methods of an FS may be called at the same time. Reads of a File may run at the same time as each other and as one
-// writer; a read that overlaps a write may see part of it. A File must not be closed while its WriteVAt or SyncData runs.
-// Errors are *fs.PathError, *os.LinkError or wrap one of the errors named here; they carry the name.
+// All FS methods are safe for concurrent use. A File allows concurrent readers and one writer; a
+// read that overlaps a write may see part of it. A File must not be closed during its WriteVAt or
+// SyncData. Errors are *fs.PathError or *os.LinkError, or wrap an error named here, and include the
+// path.
 //
-// # A full disk
+// # Full disk
 //
-// A call that needs room and finds none fails with ENOSPC, or EDQUOT where quotas are: see IsFull. A write
-// may have written a part before.
+// A call that runs out of space fails with ENOSPC or EDQUOT; see IsDiskFull. A write may have
+// partly succeeded.
 package vfs
 
 import (
@@ -37,57 +39,58 @@ import (
 	"io"
 )
 
-// ErrLocked says that somebody else holds the lock that Lock was asked for.
+// ErrLocked is returned by FS.Lock if the lock is already held.
 var ErrLocked = errors.New("locked by another process")
 
-// FS is a hierarchical file system. Names are paths in the notation of path/filepath.
+// FS is a hierarchical file system. Names are path/filepath paths.
 type FS interface {
-	// Create makes a file for reading and writing. It must not exist (fs.ErrExist).
+	// Create creates a file for reading and writing. It returns fs.ErrExist if the file exists.
 	Create(name string) (File, error)
-	// Open opens a file for reading and writing. It must exist (fs.ErrNotExist).
+	// Open opens a file for reading and writing. It returns fs.ErrNotExist if the file is missing.
 	Open(name string) (File, error)
-	// Remove removes a file or an empty directory. A removed file stays usable through the Files that are open.
+	// Remove removes a file or an empty directory. Open Files of a removed file stay usable.
 	Remove(name string) error
-	// Rename gives the file old the name new, replacing a file of that name in one step.
+	// Rename renames a file, atomically replacing any file named newName.
 	Rename(oldName, newName string) error
-	// MkdirAll makes a directory and the parents that are missing. Each is durable once the directory that it lies
-	// in is synced.
+	// MkdirAll creates a directory and its missing parents. Each is durable once its parent is
+	// synced.
 	MkdirAll(name string) error
-	// List returns the names, without the directory, of all that dir contains, in ascending order.
+	// List returns the base names of the entries of dir in ascending order.
 	List(dir string) ([]string, error)
-	// SyncDir makes creations, renamings and removals in dir durable.
+	// SyncDir makes creations, renames and removals in dir durable.
 	SyncDir(dir string) error
-	// Lock takes the lock of the file name, which it makes when it is missing, exclusively between processes and between
-	// calls. Close, or the end of the process, releases it. ErrLocked: it is held.
+	// Lock locks the file name, creating it if necessary. The lock excludes other processes and
+	// other calls, which get ErrLocked. Close or process exit releases it.
 	Lock(name string) (io.Closer, error)
-	// Space returns how many bytes this user may still write on the disk that dir lies on, and how many the disk has
-	// in all.
+	// Space returns the bytes available to this user, and the total bytes, of the disk that holds
+	// dir.
 	Space(dir string) (free, total int64, err error)
 }
 
-// File is an open file. There is no position: each call names the offset.
+// File is an open file. It has no position: each call takes an offset.
 type File interface {
-	// ReadAt reads as io.ReaderAt demands: fewer bytes than asked for come with an error, io.EOF at the file's end.
+	// ReadAt follows io.ReaderAt: a short read returns an error, io.EOF at the end of the file.
 	io.ReaderAt
-	// SendAt writes up to n bytes, at least 1, from off on to a socket that does not block (sendfile), and returns how many that
-	// took: none when it is full. At the file's end it fails with io.EOF. The socket may read the bytes only later, from the
-	// file's own pages: they must never be written again with other content.
+	// SendAt sends up to n bytes (n >= 1) at off to a non-blocking socket with sendfile. It returns
+	// the number of bytes sent, 0 if the socket is full, and io.EOF at the end of the file. The
+	// socket may read the file's pages later, so the bytes must never be overwritten with different
+	// content.
 	SendAt(socket uintptr, off int64, n int) (int, error)
-	// WriteAt writes all of p or returns an error; then any part of p may have been written.
+	// WriteAt writes all of p or returns an error, after which any part may have been written.
 	io.WriterAt
-	// WriteVAt writes the bytes of all bufs one after the other, beginning at off, or returns an error; then any part
-	// of them may have been written. It neither keeps nor changes bufs.
+	// WriteVAt writes the concatenation of bufs at off or returns an error, after which any part
+	// may have been written. It neither retains nor modifies bufs.
 	WriteVAt(bufs [][]byte, off int64) error
-	// Truncate sets the size. What is cut off is gone, what is added reads as zeros.
+	// Truncate sets the size. Added bytes read as zeros.
 	Truncate(size int64) error
-	// Allocate takes the disk space for the first size bytes, so that nobody else can have it, and lets the file
-	// grow to that size if it is shorter; what is added reads as zeros. After an error any part may have been taken.
-	// A file system that cannot do it fails with errors.ErrUnsupported.
+	// Allocate reserves disk space for the first size bytes and extends a shorter file with zeros.
+	// After an error any part may have been reserved. It returns errors.ErrUnsupported if the file
+	// system cannot preallocate.
 	Allocate(size int64) error
-	// SyncData makes content and size durable (fdatasync).
+	// SyncData makes the content and size durable (fdatasync).
 	SyncData() error
 	// Size returns the size in bytes.
 	Size() (int64, error)
-	// Close releases the file. It makes nothing durable. A later call of any method fails with fs.ErrClosed.
+	// Close releases the file without syncing it. Later calls fail with fs.ErrClosed.
 	Close() error
 }

@@ -1,12 +1,13 @@
-// Package errfs wraps a vfs.FS so that chosen operations fail: the tests of what lies on the disk fail each operation in
-// turn and look at what is left.
+// Package errfs wraps a vfs.FS so that selected operations fail. Storage tests use it to fail each
+// operation in turn and check what is left.
 //
-// An Injector decides. The ones here are built from each other and print themselves, so that a failing case is one
-// line of text:
+// An Injector selects the operations. Injectors compose and print themselves, so a failing case is
+// one line of text:
 //
-//	errfs.OnIndex(3, errfs.PathSuffix(".log", errfs.On(errfs.OpWrite, errfs.ShortWrite(100, syscall.ENOSPC))))
+//	errfs.OnIndex(3, errfs.PathSuffix(".log",
+//		errfs.On(errfs.OpWrite, errfs.ShortWrite(100, syscall.ENOSPC))))
 //
-// Scarce is a wrapper of another kind: it bounds the files that are open.
+// FileLimit is a separate wrapper that limits the number of open files.
 package errfs
 
 import (
@@ -24,7 +25,7 @@ import (
 // Kind is the kind of an operation.
 type Kind string
 
-// The kinds of operation. Both ways of writing are OpWrite.
+// The kinds of operation. OpWrite covers WriteAt and WriteVAt.
 const (
 	OpCreate   Kind = "create"
 	OpOpen     Kind = "open"
@@ -44,28 +45,28 @@ const (
 	OpClose    Kind = "close"
 )
 
-// Op is one operation about to be carried out.
+// Op is an operation that is about to run.
 type Op struct {
 	Kind Kind
-	Path string // of a renaming: the old name
-	Off  int64  // of a read or write, else 0
+	Path string // the old name for a rename
+	Off  int64  // offset of a read or write, otherwise 0
 }
 
-// Injector decides what fails. It may be asked by several goroutines at once.
+// Injector decides which operations fail. It may be called concurrently.
 type Injector interface {
-	// Inject returns the error that op is to fail with, nil to let it through. A failed operation has no effect,
-	// but see ShortWrite.
+	// Inject returns the error for op, or nil to let it run. A failed operation has no effect,
+	// except with ShortWrite.
 	Inject(op Op) error
 	String() string
 }
 
-// Errors with which real disks fail.
+// Injectors for the errors of real disks.
 var (
 	EIO    = Fail(syscall.EIO)
 	ENOSPC = Fail(syscall.ENOSPC)
 )
 
-// Fail fails every operation that it is asked about with err.
+// Fail fails every operation with err.
 func Fail(err error) Injector { return failure{err} }
 
 type failure struct{ err error }
@@ -86,7 +87,7 @@ func (f failure) String() string {
 	}
 }
 
-// ShortWrite fails with err as well, but of a write the first n bytes are written.
+// ShortWrite fails every operation with err, but a write first writes n bytes.
 func ShortWrite(n int, err error) Injector { return shortWrite{n, err} }
 
 type shortWrite struct {
@@ -104,7 +105,7 @@ func (e *shortWriteError) Error() string { return e.err.Error() }
 
 func (e *shortWriteError) Unwrap() error { return e.err }
 
-// PathSuffix asks inner about operations on names that end in suffix, and lets all others through.
+// PathSuffix applies inner only to operations on paths that end in suffix.
 func PathSuffix(suffix string, inner Injector) Injector { return pathSuffix{suffix, inner} }
 
 type pathSuffix struct {
@@ -121,7 +122,7 @@ func (p pathSuffix) Inject(op Op) error {
 
 func (p pathSuffix) String() string { return fmt.Sprintf("path(%q, %s)", p.suffix, p.inner) }
 
-// On asks inner about operations of one kind, and lets all others through.
+// On applies inner only to operations of one kind.
 func On(kind Kind, inner Injector) Injector { return onKind{kind, inner} }
 
 type onKind struct {
@@ -138,32 +139,31 @@ func (o onKind) Inject(op Op) error {
 
 func (o onKind) String() string { return fmt.Sprintf("on(%s, %s)", o.kind, o.inner) }
 
-// Index lets all operations through but one.
+// Index is the Injector that OnIndex returns.
 type Index struct {
 	n     int64
-	asked atomic.Int64
+	seen  atomic.Int64
 	inner Injector
 }
 
-// OnIndex asks inner about the operation number n that it is asked about itself, counted from 0, and lets all others
-// through.
+// OnIndex applies inner only to the nth operation that reaches this injector, counting from 0.
 func OnIndex(n int, inner Injector) *Index { return &Index{n: int64(n), inner: inner} }
 
 // Inject implements Injector.
 func (i *Index) Inject(op Op) error {
-	if i.asked.Add(1)-1 != i.n {
+	if i.seen.Add(1)-1 != i.n {
 		return nil
 	}
 	return i.inner.Inject(op)
 }
 
-// Reached says whether operation n has come. A loop over all n ends when it has not.
-func (i *Index) Reached() bool { return i.asked.Load() > i.n }
+// Reached reports whether operation n has occurred. A loop over all n ends when it has not.
+func (i *Index) Reached() bool { return i.seen.Load() > i.n }
 
-// String is the injector as one would write it.
+// String implements Injector.
 func (i *Index) String() string { return fmt.Sprintf("index(%d, %s)", i.n, i.inner) }
 
-// Wrap returns a file system that carries out on inner what injector lets through.
+// Wrap returns a file system that runs on inner the operations that injector does not fail.
 func Wrap(inner vfs.FS, injector Injector) vfs.FS { return &wrapper{inner, injector} }
 
 type wrapper struct {
@@ -171,7 +171,7 @@ type wrapper struct {
 	injector Injector
 }
 
-// check returns the error of an operation that is to fail, with the name of the file.
+// check returns the injected error for an operation as a *fs.PathError, or nil.
 func (w *wrapper) check(kind Kind, name string, off int64) error {
 	err := w.injector.Inject(Op{Kind: kind, Path: name, Off: off})
 	if err != nil {
@@ -194,7 +194,7 @@ func (w *wrapper) Open(name string) (vfs.File, error) {
 	return w.file(name)(w.fs.Open(name))
 }
 
-// file wraps what opening name returned.
+// file wraps the result of opening name.
 func (w *wrapper) file(name string) func(vfs.File, error) (vfs.File, error) {
 	return func(f vfs.File, err error) (vfs.File, error) {
 		if err != nil {
@@ -272,7 +272,7 @@ func (f *file) SendAt(socket uintptr, off int64, n int) (int, error) {
 
 func (f *file) WriteAt(b []byte, off int64) (int, error) {
 	if err := f.w.check(OpWrite, f.name, off); err != nil {
-		n, writeErr := f.f.WriteAt(b[:min(len(b), shortBy(err))], off)
+		n, writeErr := f.f.WriteAt(b[:min(len(b), shortWriteBytes(err))], off)
 		return n, errors.Join(err, writeErr)
 	}
 	return f.f.WriteAt(b, off)
@@ -280,7 +280,7 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 
 func (f *file) WriteVAt(bufs [][]byte, off int64) error {
 	if err := f.w.check(OpWrite, f.name, off); err != nil {
-		for left := shortBy(err); len(bufs) > 0 && left > 0; bufs = bufs[1:] {
+		for left := shortWriteBytes(err); len(bufs) > 0 && left > 0; bufs = bufs[1:] {
 			part := bufs[0][:min(len(bufs[0]), left)]
 			if _, writeErr := f.f.WriteAt(part, off); writeErr != nil {
 				return errors.Join(err, writeErr)
@@ -292,8 +292,8 @@ func (f *file) WriteVAt(bufs [][]byte, off int64) error {
 	return f.f.WriteVAt(bufs, off)
 }
 
-// shortBy returns how many bytes a failing write writes.
-func shortBy(err error) int {
+// shortWriteBytes returns how many bytes a write that fails with err still writes.
+func shortWriteBytes(err error) int {
 	var short *shortWriteError
 	if errors.As(err, &short) {
 		return short.n
@@ -329,7 +329,7 @@ func (f *file) Size() (int64, error) {
 	return f.f.Size()
 }
 
-// Close closes the file in any case: an error says only that something was wrong with it.
+// Close closes the file even if an error is injected.
 func (f *file) Close() error {
 	return errors.Join(f.w.check(OpClose, f.name, 0), f.f.Close())
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// everything does each kind of operation once and returns their errors by kind. It uses f itself only for what it does
-// not test at the moment.
-func everything(f vfs.FS, plain vfs.FS) map[errfs.Kind]error {
+// runEachOp runs each kind of operation once on f and returns the errors by kind. If Open fails, it
+// opens the file through plain.
+func runEachOp(f vfs.FS, plain vfs.FS) map[errfs.Kind]error {
 	got := map[errfs.Kind]error{}
 	_, got[errfs.OpCreate] = f.Create("new")
 	got[errfs.OpRename] = f.Rename("renamed", "r")
@@ -50,46 +50,45 @@ func disk(t *testing.T) vfs.FS {
 	return f
 }
 
-// TestEachKind fails one kind of operation at a time: it, and no other, fails, with the name in the error.
-func TestEachKind(t *testing.T) {
+// Only the selected kind of operation fails, and its error includes the path.
+func TestOnFailsOnlyItsKind(t *testing.T) {
 	plain := disk(t)
-	kinds := everything(errfs.Wrap(plain, errfs.PathSuffix("no such name", errfs.EIO)), plain)
+	kinds := runEachOp(errfs.Wrap(plain, errfs.PathSuffix("no such name", errfs.EIO)), plain)
 	for kind, err := range kinds {
 		if err != nil {
-			t.Fatalf("%s fails without a failure injected: %v", kind, err)
+			t.Fatalf("%s without injection = %v, want nil", kind, err)
 		}
 	}
 	for kind := range kinds {
 		plain := disk(t)
-		for other, err := range everything(errfs.Wrap(plain, errfs.On(kind, errfs.EIO)), plain) {
+		for other, err := range runEachOp(errfs.Wrap(plain, errfs.On(kind, errfs.EIO)), plain) {
 			if fails := errors.Is(err, syscall.EIO); fails != (kind == other) {
-				t.Errorf("failing %s: %s fails: %v (%v)", kind, other, fails, err)
+				t.Errorf("injecting into %s: %s failed = %v (%v), want only the injected kind to fail", kind, other, fails, err)
 			}
 			if pathErr := (*fs.PathError)(nil); err != nil && (!errors.As(err, &pathErr) || pathErr.Path == "") {
-				t.Errorf("%v does not carry a name", err)
+				t.Errorf("error %v does not include a path", err)
 			}
 		}
 	}
 }
 
-func TestOnIndex(t *testing.T) {
+func TestOnIndexFailsOnlyNthOperation(t *testing.T) {
 	index := errfs.OnIndex(2, errfs.ENOSPC)
 	f := errfs.Wrap(disk(t), errfs.On(errfs.OpSyncDir, index))
 	for i := range 5 {
 		if index.Reached() != (i > 2) {
-			t.Fatalf("step %d: reached %v", i, index.Reached())
+			t.Fatalf("step %d: Reached = %v, want true only after step 2", i, index.Reached())
 		}
 		if _, err := f.List("/"); err != nil {
 			t.Fatal(err)
 		}
 		if err := f.SyncDir("/"); errors.Is(err, syscall.ENOSPC) != (i == 2) {
-			t.Fatalf("step %d: %v", i, err)
+			t.Fatalf("step %d: SyncDir = %v, want ENOSPC only in step 2", i, err)
 		}
 	}
 }
 
-// TestShortWrite writes a part and fails, by either way of writing.
-func TestShortWrite(t *testing.T) {
+func TestShortWriteWritesPrefixAndFails(t *testing.T) {
 	for n := range 6 {
 		plain := disk(t)
 		file, err := errfs.Wrap(plain, errfs.On(errfs.OpWrite, errfs.ShortWrite(n, syscall.ENOSPC))).Open("file")
@@ -97,17 +96,17 @@ func TestShortWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := file.WriteVAt([][]byte{[]byte("a"), nil, []byte("bcd")}, 0); !errors.Is(err, syscall.ENOSPC) {
-			t.Fatalf("got %v", err)
+			t.Fatalf("WriteVAt = %v, want ENOSPC", err)
 		}
 		if got, want := content(t, plain), "abcd"[:min(n, 4)]+"12345"[min(n, 4):]; got != want {
-			t.Fatalf("%d of a vector written: %q, want %q", n, got, want)
+			t.Fatalf("WriteVAt limited to %d bytes: content = %q, want %q", n, got, want)
 		}
 		written, err := file.WriteAt([]byte("ABCD"), 0)
 		if !errors.Is(err, syscall.ENOSPC) || written != min(n, 4) {
-			t.Fatalf("got %d, %v", written, err)
+			t.Fatalf("WriteAt = %d, %v, want a short write and ENOSPC", written, err)
 		}
 		if got, want := content(t, plain), "ABCD"[:min(n, 4)]+"12345"[min(n, 4):]; got != want {
-			t.Fatalf("%d written: %q, want %q", n, got, want)
+			t.Fatalf("WriteAt limited to %d bytes: content = %q, want %q", n, got, want)
 		}
 	}
 }
@@ -124,7 +123,7 @@ func content(t *testing.T, f vfs.FS) string {
 	return string(b)
 }
 
-func TestString(t *testing.T) {
+func TestInjectorStrings(t *testing.T) {
 	for want, injector := range map[string]errfs.Injector{
 		`index(3, path(".log", on(write, short(100, enospc))))`: errfs.OnIndex(3, errfs.PathSuffix(".log", errfs.On(errfs.OpWrite, errfs.ShortWrite(100, syscall.ENOSPC)))),
 		`on(syncdata, eio)`:      errfs.On(errfs.OpSyncData, errfs.EIO),
@@ -132,26 +131,26 @@ func TestString(t *testing.T) {
 		`fail(13)`:               errfs.Fail(syscall.EACCES),
 	} {
 		if got := injector.String(); got != want {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("String = %s, want %s", got, want)
 		}
 	}
 }
 
-func TestScarce(t *testing.T) {
+func TestFileLimitFailsWithEMFILE(t *testing.T) {
 	f := errfs.NewFileLimit(memfs.New(), 2)
 	a, err := f.Create("a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := f.Create("a"); !errors.Is(err, fs.ErrExist) {
-		t.Fatalf("created twice: %v", err)
+		t.Fatalf("second Create = %v, want fs.ErrExist", err)
 	}
 	b, err := f.Open("a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := f.Create("c"); !errors.Is(err, syscall.EMFILE) {
-		t.Fatalf("opened a third: %v", err)
+		t.Fatalf("Create beyond the limit = %v, want EMFILE", err)
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
@@ -162,7 +161,7 @@ func TestScarce(t *testing.T) {
 	if err := a.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if now, most := f.Files(); now != 1 || most != 2 {
-		t.Fatalf("%d files are open, %d were at most", now, most)
+	if now, peak := f.Files(); now != 1 || peak != 2 {
+		t.Fatalf("Files = %d, %d, want 1, 2", now, peak)
 	}
 }

@@ -15,7 +15,7 @@ type FileLimit struct {
 	max int
 
 	mu         sync.Mutex
-	open, most int
+	open, peak int
 }
 
 // NewScarce returns a file system on inner with at most max open files.
@@ -28,10 +28,10 @@ func (s *FileLimit) Open(name string) (vfs.File, error) { return s.file(name, s.
 func (s *FileLimit) Create(name string) (vfs.File, error) { return s.file(name, s.FS.Create) }
 
 // Files returns how many files are open, and how many were at the same time at most.
-func (s *FileLimit) Files() (now, most int) {
+func (s *FileLimit) Files() (now, peak int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.open, s.most
+	return s.open, s.peak
 }
 
 func (s *FileLimit) file(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
@@ -45,16 +45,16 @@ func (s *FileLimit) file(name string, open func(string) (vfs.File, error)) (vfs.
 		return nil, err
 	}
 	s.open++
-	s.most = max(s.most, s.open)
-	return &scarceFile{f, s}, nil
+	s.peak = max(s.peak, s.open)
+	return &countedFile{f, s}, nil
 }
 
-type scarceFile struct {
+type countedFile struct {
 	vfs.File
 	fs *FileLimit
 }
 
-func (f *scarceFile) Close() error {
+func (f *countedFile) Close() error {
 	f.fs.mu.Lock()
 	f.fs.open--
 	f.fs.mu.Unlock()

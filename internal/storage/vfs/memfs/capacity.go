@@ -5,12 +5,12 @@ import (
 	"syscall"
 )
 
-// boundless is the size of a disk without a capacity.
-const boundless = math.MaxInt64 / pageSize
+// unlimitedPages is the size of a disk without a capacity.
+const unlimitedPages = math.MaxInt64 / pageSize
 
-// SetCapacity bounds the disk to a number of bytes, rounded down to whole pages of 4 KiB; 0 takes the bound away. What
-// needs a page more than there are fails with ENOSPC, a write after it has written what fits. Names, sizes and holes need
-// no page. A capacity below what is used takes nothing away.
+// SetCapacity limits the disk to bytes, rounded down to 4 KiB pages; 0 removes the limit. An
+// operation that needs more pages fails with ENOSPC, a write after writing what fits. Names, sizes
+// and holes take no pages. A capacity below the current usage removes no data.
 func (f *FS) SetCapacity(bytes int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -31,16 +31,16 @@ func (f *FS) Space(dir string) (free, total int64, err error) {
 	return max(pages-f.used, 0) * pageSize, pages * pageSize, nil
 }
 
-// pages is how many pages the disk has.
+// pages returns the size of the disk in pages.
 func (f *FS) pages() int64 {
 	if f.capacity == 0 {
-		return boundless
+		return unlimitedPages
 	}
 	return f.capacity
 }
 
-// take takes pages for a file, if the disk has that many left.
-func (f *FS) take(pages int) error {
+// reservePages accounts for pages, or returns ENOSPC.
+func (f *FS) reservePages(pages int) error {
 	if int64(pages) > f.pages()-f.used {
 		return syscall.ENOSPC
 	}
@@ -48,29 +48,29 @@ func (f *FS) take(pages int) error {
 	return nil
 }
 
-// unname notes that a file has lost its name. What it holds is given back when nobody has it open.
-func (f *FS) unname(n *node) {
+// unlink records that a file has lost its name. Its pages are freed once it is no longer open.
+func (f *FS) unlink(n *node) {
 	n.removed = true
 	f.release(n)
 }
 
 func (f *FS) release(n *node) {
 	if n.removed && n.opened == 0 {
-		f.used -= int64(n.content.taken())
+		f.used -= int64(n.content.usedPages())
 	}
 }
 
 // usedBelow counts the pages of all files below n.
 func usedBelow(n *node) int64 {
-	used := int64(n.content.taken())
+	used := int64(n.content.usedPages())
 	for _, child := range n.entries {
 		used += usedBelow(child)
 	}
 	return used
 }
 
-// taken counts the pages that the content holds.
-func (c *content) taken() int {
+// usedPages counts the pages that are written or allocated.
+func (c *content) usedPages() int {
 	taken := c.allocated
 	for _, p := range c.pages[min(c.allocated, len(c.pages)):] {
 		if p != nil {
@@ -80,8 +80,8 @@ func (c *content) taken() int {
 	return taken
 }
 
-// missing counts those of the first n pages that the content does not hold yet.
-func (c *content) missing(n int) int {
+// missingPages counts the pages among the first n that are neither written nor allocated.
+func (c *content) missingPages(n int) int {
 	missing := 0
 	for i := c.allocated; i < n; i++ {
 		if pageAt(c.pages, i) == nil {

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// KillClone returns the file system as the next process finds it when this one ends here: all that was written is
-// there, and what was not durable is not durable in it either. Locks are free.
+// KillClone returns the file system as the next process would find it after a process crash: all
+// writes are visible, unsynced ones are still not durable, and no lock is held.
 func (f *FS) KillClone() *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -15,42 +15,42 @@ func (f *FS) KillClone() *FS {
 	clone := &FS{root: c.copy(f.root), locked: map[string]bool{}, syncErr: f.syncErr, capacity: f.capacity}
 	clone.used = usedBelow(clone.root)
 	for _, ch := range f.pending {
-		made := make(change, len(ch))
+		copied := make(change, len(ch))
 		for i, e := range ch {
-			made[i] = entry{dir: c.copy(e.dir), name: e.name, to: c.copy(e.to)}
+			copied[i] = entry{dir: c.copy(e.dir), name: e.name, to: c.copy(e.to)}
 		}
-		clone.pending = append(clone.pending, made)
+		clone.pending = append(clone.pending, copied)
 	}
 	return clone
 }
 
-// WriteBack writes a part of what is not durable to the disk, as a kernel does at any time it likes: of each file each
-// page, and the size, with a chance of percent. A crash that comes after later writes may then leave these versions, which
-// were neither durable nor the last ones. Nothing becomes durable in the sense of SyncData. 100 needs no rng.
+// WriteBack simulates kernel writeback: each dirty page and each changed size reaches the disk with
+// probability percent. A crash after later writes may then leave these intermediate versions.
+// Nothing becomes durable in the sense of SyncData. rng may be nil if percent is 100.
 func (f *FS) WriteBack(percent int, rng *rand.Rand) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.root.writeBack(&chance{percent: percent, rng: rng})
+	f.root.writeBack(&lottery{percent: percent, rng: rng})
 }
 
-func (n *node) writeBack(luck *chance) {
+func (n *node) writeBack(odds *lottery) {
 	for _, name := range sortedNames(n.entries) {
 		if child := n.entries[name]; child.isDir() {
-			child.writeBack(luck)
+			child.writeBack(odds)
 		} else {
-			child.content.writeBack(luck)
+			child.content.writeBack(odds)
 		}
 	}
 }
 
-// writeBack leaves all dirty: the next sync has to see to it in any case.
-func (c *content) writeBack(luck *chance) {
-	if c.sizeDirty && luck.survives() {
+// writeBack leaves the pages dirty, because the next sync must still cover them.
+func (c *content) writeBack(odds *lottery) {
+	if c.sizeDirty && odds.survives() {
 		c.durableSize = c.size
 		c.durablePages = slices.Clip(c.durablePages[:min(pagesOf(c.size), len(c.durablePages))])
 	}
 	for _, i := range slices.Sorted(maps.Keys(c.dirty)) {
-		if i >= pagesOf(c.durableSize) || !luck.survives() {
+		if i >= pagesOf(c.durableSize) || !odds.survives() {
 			continue
 		}
 		if n := i + 1 - len(c.durablePages); n > 0 {
@@ -58,30 +58,32 @@ func (c *content) writeBack(luck *chance) {
 		}
 		c.durablePages[i] = nil
 		if p := pageAt(c.pages, i); p != nil {
-			own := *p // this one goes on being written to
+			own := *p // p is still written in place
 			c.durablePages[i] = &own
 		}
 	}
 }
 
-// CrashClone returns the file system as it might be found when the machine went down here. Of what was not durable, each
-// page, each size and each change of a directory is there with a chance of unsyncedPercent; of a page that is not,
-// some sectors may be there, and of one in which a write ended, all up to some byte; a size may be any between the old
-// and the new one. Changes of the same name survive in order: none does without those before it. 0 leaves what is
-// durable, 100 all that was written; rng may be nil then. All that is left is durable. Locks are free.
+// CrashClone returns the file system as a machine crash might leave it. Each unsynced page, size
+// and directory change survives with probability unsyncedPercent. A lost page may keep some sectors
+// or, if a write ended in it, any prefix. A size may be anywhere between the old and the new one.
+// Changes to the same name survive in order.
+//
+// 0 leaves only durable data and 100 leaves all writes; rng may be nil for both. Everything in the
+// clone is durable, and no lock is held.
 func (f *FS) CrashClone(unsyncedPercent int, rng *rand.Rand) *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	luck := chance{percent: unsyncedPercent, rng: rng}
-	left := f.survivors(&luck)
-	c := cloner{copies: map[*node]*node{}, content: func(old *content) content { return old.crash(&luck) }, view: left}
+	odds := lottery{percent: unsyncedPercent, rng: rng}
+	left := f.survivors(&odds)
+	c := cloner{copies: map[*node]*node{}, content: func(old *content) content { return old.crash(&odds) }, view: left}
 	clone := &FS{root: c.copy(f.root), locked: map[string]bool{}, capacity: f.capacity}
 	clone.used = usedBelow(clone.root)
 	return clone
 }
 
 // survivors returns the entries that the directories with pending changes have after a crash.
-func (f *FS) survivors(luck *chance) map[*node]map[string]*node {
+func (f *FS) survivors(odds *lottery) map[*node]map[string]*node {
 	type name struct {
 		dir  *node
 		name string
@@ -89,7 +91,7 @@ func (f *FS) survivors(luck *chance) map[*node]map[string]*node {
 	view := map[*node]map[string]*node{}
 	lost := map[name]bool{}
 	for _, ch := range f.pending {
-		survives := luck.survives()
+		survives := odds.survives()
 		for _, e := range ch {
 			survives = survives && !lost[name{e.dir, e.name}]
 		}
@@ -118,66 +120,66 @@ func (f *FS) survivors(luck *chance) map[*node]map[string]*node {
 type cloner struct {
 	copies  map[*node]*node
 	content func(*content) content
-	// view is nil to copy both images of directories. Otherwise the copies have one, and view has it for each
-	// directory in which the two differ.
+	// view is nil to copy both images of each directory. Otherwise the copies have a single image,
+	// which view provides for each directory whose images differ.
 	view map[*node]map[string]*node
 }
 
-// copy copies n and all below it, in the order of the names so that a seed always means the same.
+// copy copies n and its descendants in name order, so that a seed is reproducible.
 func (c *cloner) copy(n *node) *node {
 	if n == nil {
 		return nil
 	}
-	if made := c.copies[n]; made != nil {
-		return made
+	if copied := c.copies[n]; copied != nil {
+		return copied
 	}
-	made := &node{}
-	c.copies[n] = made
+	copied := &node{}
+	c.copies[n] = copied
 	if !n.isDir() {
-		made.content = c.content(&n.content)
-		return made
+		copied.content = c.content(&n.content)
+		return copied
 	}
 	if c.view == nil {
-		made.entries, made.durable = c.entries(n.entries), c.entries(n.durable)
-		return made
+		copied.entries, copied.durable = c.entries(n.entries), c.entries(n.durable)
+		return copied
 	}
 	entries, differs := c.view[n]
 	if !differs {
 		entries = n.entries
 	}
-	made.entries = c.entries(entries)
-	made.durable = maps.Clone(made.entries)
-	return made
+	copied.entries = c.entries(entries)
+	copied.durable = maps.Clone(copied.entries)
+	return copied
 }
 
 func (c *cloner) entries(old map[string]*node) map[string]*node {
-	made := make(map[string]*node, len(old))
+	copied := make(map[string]*node, len(old))
 	for _, name := range sortedNames(old) {
-		made[name] = c.copy(old[name])
+		copied[name] = c.copy(old[name])
 	}
-	return made
+	return copied
 }
 
 // clone copies both images. Pages that either side may write to in place are copied.
 func (c *content) clone() content {
-	made := *c
-	made.pages = slices.Clone(c.pages)
-	made.durablePages = slices.Clone(c.durablePages)
-	made.dirty = maps.Clone(c.dirty)
-	for i := range made.dirty {
-		if p := pageAt(made.pages, i); p != nil {
+	copied := *c
+	copied.pages = slices.Clone(c.pages)
+	copied.durablePages = slices.Clone(c.durablePages)
+	copied.dirty = maps.Clone(c.dirty)
+	for i := range copied.dirty {
+		if p := pageAt(copied.pages, i); p != nil {
 			own := *p
-			made.pages[i] = &own
+			copied.pages[i] = &own
 		}
 	}
-	return made
+	return copied
 }
 
-// crash returns the content that is left on the disk.
-func (c *content) crash(luck *chance) content {
+// crash returns the content that a machine crash leaves.
+func (c *content) crash(odds *lottery) content {
 	size := c.durableSize
 	if c.sizeDirty {
-		size = luck.between(c.durableSize, c.size)
+		size = odds.between(c.durableSize, c.size)
 	}
 	pages := make([]*page, pagesOf(size))
 	copy(pages, c.durablePages)
@@ -189,11 +191,11 @@ func (c *content) crash(luck *chance) content {
 		if pages[i] != nil {
 			*left = *pages[i]
 		}
-		written := new(page) // a page that was cut off is zeros
+		written := new(page) // a truncated page is zeros
 		if p := pageAt(c.pages, i); p != nil {
 			written = p
 		}
-		luck.overwrite(left, written, c.dirty[i].tail)
+		odds.overwrite(left, written, c.dirty[i].tail)
 		pages[i] = left
 	}
 	if at := size % pageSize; at != 0 && pages[len(pages)-1] != nil {
@@ -207,27 +209,27 @@ func (c *content) crash(luck *chance) content {
 	}
 }
 
-// chance decides what survives.
-type chance struct {
+// lottery decides which unsynced changes survive.
+type lottery struct {
 	percent int
 	rng     *rand.Rand
 }
 
-func (c *chance) certain() bool { return c.percent <= 0 || c.percent >= 100 }
+func (c *lottery) certain() bool { return c.percent <= 0 || c.percent >= 100 }
 
-func (c *chance) survives() bool {
+func (c *lottery) survives() bool {
 	if c.certain() {
 		return c.percent >= 100
 	}
 	return c.rng.IntN(100) < c.percent
 }
 
-// overwrite makes of the old content of a page what a crash leaves of it and the new one.
-func (c *chance) overwrite(old, written *page, tail bool) {
+// overwrite turns old into what a crash leaves of it and the written page.
+func (c *lottery) overwrite(old, written *page, tail bool) {
 	switch {
 	case c.survives():
 		*old = *written
-	case c.certain() || c.rng.IntN(2) == 0: // nothing of the new one
+	case c.certain() || c.rng.IntN(2) == 0: // the write is lost entirely
 	case tail && c.rng.IntN(2) == 0:
 		keep := c.rng.IntN(pageSize)
 		copy(old[:keep], written[:keep])
@@ -240,8 +242,8 @@ func (c *chance) overwrite(old, written *page, tail bool) {
 	}
 }
 
-// between returns the size that a file has which was to go from the durable size to the written one.
-func (c *chance) between(durable, written int64) int64 {
+// between returns the size of a file after a crash, given its durable and written sizes.
+func (c *lottery) between(durable, written int64) int64 {
 	switch {
 	case c.survives():
 		return written

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// pageSize is the unit in which written bytes survive a crash or are lost, and sectorSize the one in which a page is torn
-// apart that was on its way to the disk.
+// pageSize is the unit in which writes survive a crash, and sectorSize the unit in which a page in
+// flight is torn.
 const (
 	pageSize   = 4096
 	sectorSize = 512
@@ -18,29 +18,29 @@ const (
 
 type page [pageSize]byte
 
-// content is a file's bytes in both images. A page that is nil, or beyond the slice, is zeros. Bytes beyond
-// size in the last page are zeros.
+// content is a file's bytes in both images. Pages that are nil or beyond the slice are zeros, as
+// are the bytes after size in the last page.
 type content struct {
 	size  int64
 	pages []*page
-	// allocated is how many pages from the first on are taken from the disk, written or not.
+	// allocated is the number of leading pages reserved by Allocate, written or not.
 	allocated int
 
 	durableSize  int64
 	durablePages []*page
 
-	// dirty holds the pages that the next SyncData makes durable. Only pages of its own are written to: one that is not
-	// dirty may be shared, by the two images and by clones, and is copied first.
-	dirty     map[int]dirt
+	// dirty holds the pages that the next SyncData makes durable. Only these are written in place:
+	// a clean page may be shared between the images and with clones, and is copied first.
+	dirty     map[int]dirtyPage
 	sizeDirty bool
 }
 
-// dirt is what is known of a dirty page.
-type dirt struct {
-	tail bool // a write ended inside of it: a crash may leave it up to any byte
+// dirtyPage is the state of a dirty page.
+type dirtyPage struct {
+	tail bool // a write ended inside the page, so a crash may leave any prefix
 }
 
-// writable returns page i as one that may be written to.
+// writable returns page i for writing in place.
 func (c *content) writable(i int) *page {
 	if n := i + 1 - len(c.pages); n > 0 {
 		c.pages = slices.Grow(c.pages, n)[:i+1]
@@ -53,25 +53,25 @@ func (c *content) writable(i int) *page {
 		*p = *c.pages[i]
 	}
 	c.pages[i] = p
-	c.mark(i, dirt{})
+	c.markDirty(i, dirtyPage{})
 	return p
 }
 
 func (c *content) writeAt(b []byte, off int64) {
 	if len(b) == 0 {
-		return // not even a size changes
+		return // an empty write does not extend the file
 	}
 	for len(b) > 0 {
 		i, at := int(off/pageSize), int(off%pageSize)
 		n := copy(c.writable(i)[at:], b)
 		b, off = b[n:], off+int64(n)
 		if off%pageSize != 0 {
-			c.mark(i, dirt{tail: true})
+			c.markDirty(i, dirtyPage{tail: true})
 		}
 	}
 	c.size = max(c.size, off)
 	if off > c.durableSize {
-		c.sizeDirty = true // also when it is not new: an earlier sync may have failed
+		c.sizeDirty = true // even if the size is unchanged: an earlier sync may have failed
 	}
 }
 
@@ -96,9 +96,9 @@ func (c *content) truncate(size int64) {
 		return
 	}
 	if keep := pagesOf(size); size < c.size {
-		// A page that is cut off reads as zeros from now on, should the file grow again: it is dirty as well.
+		// Truncated pages must read as zeros if the file grows again, so they are dirty too.
 		for i := keep; i < max(len(c.pages), len(c.durablePages)); i++ {
-			c.mark(i, dirt{})
+			c.markDirty(i, dirtyPage{})
 		}
 		c.pages = slices.Delete(c.pages, min(keep, len(c.pages)), len(c.pages))
 		if at := size % pageSize; at != 0 && keep <= len(c.pages) {
@@ -109,12 +109,12 @@ func (c *content) truncate(size int64) {
 	c.size, c.sizeDirty = size, true
 }
 
-// pagesOf returns how many pages a file of a size has.
+// pagesOf returns the number of pages in a file of the given size.
 func pagesOf(size int64) int { return int((size + pageSize - 1) / pageSize) }
 
-func (c *content) mark(i int, d dirt) {
+func (c *content) markDirty(i int, d dirtyPage) {
 	if c.dirty == nil {
-		c.dirty = map[int]dirt{}
+		c.dirty = map[int]dirtyPage{}
 	}
 	c.dirty[i] = d
 }
@@ -133,7 +133,7 @@ func (c *content) sync() {
 		}
 		c.durablePages[i] = pageAt(c.pages, i)
 	}
-	c.forgetDirt()
+	c.clearDirty()
 }
 
 func pageAt(pages []*page, i int) *page {
@@ -143,8 +143,8 @@ func pageAt(pages []*page, i int) *page {
 	return nil
 }
 
-// forgetDirt is what a failed fsync does: nothing is dirty, durable or not.
-func (c *content) forgetDirt() {
+// clearDirty marks everything clean, durable or not, as a failed fsync does.
+func (c *content) clearDirty() {
 	c.dirty, c.sizeDirty = nil, false
 }
 
@@ -159,8 +159,8 @@ type file struct {
 
 var _ vfs.File = (*file)(nil)
 
-// begin takes the lock and says whether op may run at off. The caller unlocks in either case.
-func (f *file) begin(op string, off int64) error {
+// lockAndCheck takes the lock and checks that op may run at off. The caller unlocks in either case.
+func (f *file) lockAndCheck(op string, off int64) error {
 	f.fs.mu.Lock()
 	if off < 0 {
 		return f.invalid(op)
@@ -176,7 +176,7 @@ func (f *file) invalid(op string) error {
 }
 
 func (f *file) ReadAt(b []byte, off int64) (int, error) {
-	err := f.begin("read", off)
+	err := f.lockAndCheck("read", off)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return 0, err
@@ -200,7 +200,7 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 }
 
 func (f *file) WriteVAt(bufs [][]byte, off int64) error {
-	err := f.begin("write", off)
+	err := f.lockAndCheck("write", off)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return err
@@ -214,12 +214,12 @@ func (f *file) WriteVAt(bufs [][]byte, off int64) error {
 	return nil
 }
 
-// write writes page by page, until the disk is full.
+// write writes page by page until the disk is full.
 func (f *file) write(b []byte, off int64) error {
 	for len(b) > 0 {
 		i, at := int(off/pageSize), int(off%pageSize)
 		if i >= f.content.allocated && pageAt(f.content.pages, i) == nil {
-			if err := f.fs.take(1); err != nil {
+			if err := f.fs.reservePages(1); err != nil {
 				return err
 			}
 		}
@@ -231,7 +231,7 @@ func (f *file) write(b []byte, off int64) error {
 }
 
 func (f *file) Truncate(size int64) error {
-	err := f.begin("truncate", 0)
+	err := f.lockAndCheck("truncate", 0)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return err
@@ -239,14 +239,14 @@ func (f *file) Truncate(size int64) error {
 	if size < 0 {
 		return f.invalid("truncate")
 	}
-	before := f.content.taken()
+	before := f.content.usedPages()
 	f.content.truncate(size)
-	f.fs.used -= int64(before - f.content.taken())
+	f.fs.used -= int64(before - f.content.usedPages())
 	return nil
 }
 
 func (f *file) Allocate(size int64) error {
-	err := f.begin("fallocate", 0)
+	err := f.lockAndCheck("fallocate", 0)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return err
@@ -255,7 +255,7 @@ func (f *file) Allocate(size int64) error {
 		return f.invalid("fallocate")
 	}
 	pages := pagesOf(size)
-	if err := f.fs.take(f.content.missing(pages)); err != nil {
+	if err := f.fs.reservePages(f.content.missingPages(pages)); err != nil {
 		return &fs.PathError{Op: "fallocate", Path: f.name, Err: err}
 	}
 	f.content.truncate(max(size, f.content.size))
@@ -264,14 +264,14 @@ func (f *file) Allocate(size int64) error {
 }
 
 func (f *file) SyncData() error {
-	err := f.begin("fdatasync", 0)
+	err := f.lockAndCheck("fdatasync", 0)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	if err := f.fs.syncErr; err != nil {
 		f.fs.syncErr = nil
-		f.content.forgetDirt()
+		f.content.clearDirty()
 		return &fs.PathError{Op: "fdatasync", Path: f.name, Err: err}
 	}
 	f.content.sync()
@@ -279,7 +279,7 @@ func (f *file) SyncData() error {
 }
 
 func (f *file) Size() (int64, error) {
-	err := f.begin("stat", 0)
+	err := f.lockAndCheck("stat", 0)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return 0, err
@@ -288,7 +288,7 @@ func (f *file) Size() (int64, error) {
 }
 
 func (f *file) Close() error {
-	err := f.begin("close", 0)
+	err := f.lockAndCheck("close", 0)
 	defer f.fs.mu.Unlock()
 	if err != nil {
 		return err

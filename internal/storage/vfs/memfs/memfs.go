@@ -1,15 +1,17 @@
-// Package memfs is a vfs.FS in memory that can crash.
+// Package memfs is an in-memory vfs.FS that simulates crashes.
 //
-// It keeps two images apart: what was written, which every call sees, and what is durable, which is all that the
-// contract of vfs lets a caller rely on after the machine went down. CrashClone makes the disk as a machine crash
-// at this moment might leave it, KillClone as the end of the process leaves it. Both copy: the original, and the files
-// open in it, go on.
+// It keeps two images: the written data, which every call sees, and the durable data, which is all
+// that the vfs contract guarantees after a machine crash. CrashClone returns the disk as a machine
+// crash might leave it, and KillClone as a process crash leaves it. Both copy, so the original and
+// its open files stay usable.
 //
-//  1. A page is durable once SyncData of its file, begun after the write, has returned nil; a size as well.
-//  2. An entry of a directory is durable once SyncDir of that directory, begun after the change, has returned nil.
-//  3. A clone shares no memory that either side changes: pages are copied before the first write to them.
-//  4. used is the pages that the files with a name, and those that are open without one, have written to or allocated. It
-//     never grows beyond the capacity.
+//  1. A page or size is durable once a SyncData of its file that started after the write has
+//     returned nil.
+//  2. A directory entry is durable once a SyncDir of its directory that started after the change
+//     has returned nil.
+//  3. A clone shares no memory that either side modifies: pages are copied on write.
+//  4. used counts the written or allocated pages of all files that are named or open. It never
+//     grows beyond the capacity.
 package memfs
 
 import (
@@ -25,16 +27,16 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// FS is a file system in memory. It is safe for concurrent use.
+// FS is an in-memory file system. It is safe for concurrent use.
 type FS struct {
-	mu      sync.Mutex // guards all that is reachable from here, open files included
+	mu      sync.Mutex // guards everything reachable from here, including open files
 	root    *node
-	pending []change // of directories, not durable yet, oldest first
+	pending []change // directory changes that are not durable yet, oldest first
 	locked  map[string]bool
-	syncErr error // of the next SyncData; see FailSync
+	syncErr error // result of the next SyncData; see FailSync
 
-	capacity int64 // pages, 0: as many as wanted; see SetCapacity
-	used     int64 // pages
+	capacity int64 // in pages, 0 for unlimited; see SetCapacity
+	used     int64 // in pages
 }
 
 // node is a file or a directory. A directory has entries, a file has content.
@@ -42,18 +44,18 @@ type node struct {
 	entries map[string]*node // as written; nil for a file
 	durable map[string]*node // as synced
 	content content
-	opened  int  // how many Files there are; those of a file system that this one is a copy of do not count
-	removed bool // it has no name any more
+	opened  int  // open Files, not counting those of the file system that this one was cloned from
+	removed bool // the node has no name
 }
 
-// change is one not yet durable call that changed directories. It becomes durable, or is lost, as a whole.
+// change is the effect of one call on directories. It becomes durable, or is lost, atomically.
 type change []entry
 
-// entry is what a change made of one name.
+// entry is the effect of a change on one name.
 type entry struct {
 	dir  *node
 	name string
-	to   *node // nil: the name was removed
+	to   *node // nil if the name was removed
 }
 
 // New returns an empty file system.
@@ -67,12 +69,12 @@ func newDir() *node {
 
 func (n *node) isDir() bool { return n.entries != nil }
 
-// clean makes one absolute form of each path; a relative one begins at the root.
+// clean returns the canonical absolute path. Relative paths start at the root.
 func clean(name string) string {
 	return filepath.Clean(string(filepath.Separator) + name)
 }
 
-// find returns the node with a name.
+// find returns the node at a path.
 func (f *FS) find(op, name string) (*node, error) {
 	n := f.root
 	for part := range strings.SplitSeq(clean(name), string(filepath.Separator)) {
@@ -91,7 +93,7 @@ func (f *FS) find(op, name string) (*node, error) {
 	return n, nil
 }
 
-// parent returns the directory that a name lies in, and the last part of the name.
+// parent returns the directory that contains name, and the last element of name.
 func (f *FS) parent(op, name string) (*node, string, error) {
 	dir, base := filepath.Split(clean(name))
 	n, err := f.find(op, dir)
@@ -104,7 +106,7 @@ func (f *FS) parent(op, name string) (*node, string, error) {
 	return n, base, nil
 }
 
-// apply carries out a change of directories; it is not durable yet.
+// apply applies a directory change, which is not durable yet.
 func (f *FS) apply(c change) {
 	for _, e := range c {
 		set(e.dir.entries, e.name, e.to)
@@ -174,7 +176,7 @@ func (f *FS) Remove(name string) error {
 		return &fs.PathError{Op: "remove", Path: name, Err: syscall.EBUSY}
 	}
 	f.apply(change{{dir, base, nil}})
-	f.unname(n)
+	f.unlink(n)
 	return nil
 }
 
@@ -203,7 +205,7 @@ func (f *FS) Rename(oldName, newName string) error {
 	}
 	f.apply(change{{oldDir, oldBase, nil}, {newDir, newBase, n}})
 	if target != nil {
-		f.unname(target)
+		f.unlink(target)
 	}
 	return nil
 }
@@ -271,7 +273,7 @@ func (f *FS) SyncDir(dir string) error {
 	return nil
 }
 
-// Lock implements vfs.FS. The locks of a file system are its own: a clone begins without any.
+// Lock implements vfs.FS. A clone starts without locks.
 func (f *FS) Lock(name string) (io.Closer, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -309,9 +311,9 @@ func (l *lock) Close() error {
 	return nil
 }
 
-// FailSync makes the next SyncData of any file fail with err, as a disk does whose write failed: what was
-// written to that file remains readable, is not durable, and no later SyncData makes it so. Bytes that are written anew
-// are synced as ever.
+// FailSync makes the next SyncData of any file fail with err, as after a failed disk write: the
+// file's unsynced data stays readable but no later SyncData makes it durable, unless it is written
+// again.
 func (f *FS) FailSync(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -38,7 +38,7 @@ func write(t *testing.T, f vfs.File, off int64, b []byte) {
 	must(t, err)
 }
 
-// read returns the whole content of a file, nil when there is none.
+// read returns the content of a file, or nil if it is missing.
 func read(t *testing.T, f vfs.FS, name string) []byte {
 	t.Helper()
 	file, err := f.Open(name)
@@ -58,7 +58,7 @@ func read(t *testing.T, f vfs.FS, name string) []byte {
 
 func fill(c byte, n int) []byte { return bytes.Repeat([]byte{c}, n) }
 
-// model knows, of the files in one directory, what is written and what is durable.
+// model tracks the written and the durable state of the files in one directory.
 type model struct {
 	names, durable map[string]*modelFile
 }
@@ -91,9 +91,9 @@ func dump(t *testing.T, f vfs.FS) map[string]string {
 	return out
 }
 
-// TestModel runs random scripts and asks, after each step, for the clones: a crash without luck leaves what is durable,
-// one with all luck what is written, the end of the process both.
-func TestModel(t *testing.T) {
+// After each step of a random script, CrashClone(0) has the durable data, CrashClone(100) the
+// written data, and KillClone both.
+func TestClonesMatchModel(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		f := memfs.New()
@@ -119,14 +119,14 @@ func TestModel(t *testing.T) {
 				{"crash 100, crash 0", f.CrashClone(100, nil).CrashClone(0, nil), m.dump(true)},
 			} {
 				if got := dump(t, c.fs); !reflect.DeepEqual(got, c.want) {
-					t.Fatalf("%s, %s: got %d files, want %d, or their content differs", where, c.name, len(got), len(c.want))
+					t.Fatalf("%s, %s: clone differs from the model: %d files, want %d", where, c.name, len(got), len(c.want))
 				}
 			}
 		}
 	}
 }
 
-// scribble writes over all that a file system holds, so that a clone that is not independent is noticed.
+// scribble overwrites and removes every file, to expose a clone that shares memory.
 func scribble(t *testing.T, f vfs.FS) {
 	names, err := f.List("/")
 	must(t, err)
@@ -185,9 +185,9 @@ func (m *model) step(t *testing.T, f vfs.FS, rng *rand.Rand) {
 	}
 }
 
-// TestCrashPages crashes with some luck. Each page of what was not synced is the old or the new one, or has sectors of
-// both; the one in which the write ended may be torn at any byte. Each of these things happens.
-func TestCrashPages(t *testing.T) {
+// After a crash, each unsynced page is old, new or a mix of sectors, and the page in which the
+// write ended may be torn at any byte. Every outcome occurs.
+func TestCrashKeepsOldNewOrTornPages(t *testing.T) {
 	before, after := fill('o', 4*page), fill('n', 3*page+2000)
 	seen := map[string]bool{}
 	for seed := range uint64(200) {
@@ -199,7 +199,7 @@ func TestCrashPages(t *testing.T) {
 		write(t, file, 0, after)
 		got := read(t, f.CrashClone(50, rand.New(rand.NewPCG(seed, 3))), "f")
 		if len(got) != len(before) {
-			t.Fatalf("seed %d: %d bytes", seed, len(got))
+			t.Fatalf("seed %d: size = %d, want it unchanged", seed, len(got))
 		}
 		for i := range 4 {
 			p, o, n := got[i*page:(i+1)*page], before[i*page:(i+1)*page], append(bytes.Clone(after), fill('o', page)...)[i*page:(i+1)*page]
@@ -218,11 +218,11 @@ func TestCrashPages(t *testing.T) {
 		}
 	}
 	if len(seen) != 4 {
-		t.Fatalf("seen only %v", seen)
+		t.Fatalf("outcomes = %v, want all four", seen)
 	}
 }
 
-// sectorsOf says whether each sector of a page is that of one of two others.
+// sectorsOf reports whether each sector of p equals that of one or other.
 func sectorsOf(p, one, other []byte) bool {
 	for at := 0; at < len(p); at += 512 {
 		if s := p[at : at+512]; !bytes.Equal(s, one[at:at+512]) && !bytes.Equal(s, other[at:at+512]) {
@@ -232,9 +232,9 @@ func sectorsOf(p, one, other []byte) bool {
 	return true
 }
 
-// TestWriteBack: what the kernel wrote of its own accord is what a crash leaves, also when it was overwritten or cut off
-// since, until the next sync.
-func TestWriteBack(t *testing.T) {
+// Until the next sync, a crash leaves what WriteBack wrote, even if it was overwritten or truncated
+// since.
+func TestCrashKeepsWrittenBackPages(t *testing.T) {
 	f := memfs.New()
 	file := create(t, f, "f")
 	must(t, f.SyncDir("/"))
@@ -245,28 +245,28 @@ func TestWriteBack(t *testing.T) {
 	left := fill('a', 2*page+10)
 	for _, clone := range []*memfs.FS{f.CrashClone(0, nil), f.KillClone().CrashClone(0, nil)} {
 		if got := read(t, clone, "f"); !bytes.Equal(got, left) {
-			t.Fatalf("%d bytes, or other ones, are left", len(got))
+			t.Fatalf("crash left %d bytes, want the content at WriteBack", len(got))
 		}
 	}
 	now := append(fill('b', page), 'a')
 	if got := read(t, f.CrashClone(100, nil), "f"); !bytes.Equal(got, now) {
-		t.Fatalf("%d bytes, or other ones, are left of all that was written", len(got))
+		t.Fatalf("CrashClone(100) left %d bytes, want the latest content", len(got))
 	}
 	must(t, file.SyncData())
 	if got := read(t, f.CrashClone(0, nil), "f"); !bytes.Equal(got, now) {
-		t.Fatalf("%d bytes, or other ones, are left after a sync", len(got))
+		t.Fatalf("crash after a sync left %d bytes, want the latest content", len(got))
 	}
-	// Grown again, what was cut off is zeros.
+	// When the file grows again, the truncated part is zeros.
 	must(t, file.Truncate(2*page))
 	f.WriteBack(100, nil)
 	if got := read(t, f.CrashClone(0, nil), "f"); !bytes.Equal(got, append(now, make([]byte, page-1)...)) {
-		t.Fatal("what was cut off is there again")
+		t.Fatal("truncated bytes reappeared")
 	}
 }
 
-// TestCrashSizes crashes while a file grows: the size is the old, the new or one between, and what is missing
-// below it is zeros.
-func TestCrashSizes(t *testing.T) {
+// After a crash while a file grows, its size is the old one, the new one or in between, and lost
+// bytes read as zeros.
+func TestCrashDuringGrowthLeavesAnySizeBetween(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(200) {
 		f := memfs.New()
@@ -285,24 +285,24 @@ func TestCrashSizes(t *testing.T) {
 			seen["between"] = true
 		}
 		if len(got) < 100 || len(got) > 100+2*page || !bytes.Equal(got[:100], fill('o', 100)) {
-			t.Fatalf("seed %d: %d bytes, or lost what was synced", seed, len(got))
+			t.Fatalf("seed %d: size %d is out of range, or synced bytes were lost", seed, len(got))
 		}
 		for _, c := range got[100:] {
 			if c == 0 {
 				seen["zeros"] = true
 			} else if c != 'n' {
-				t.Fatalf("seed %d: a byte is %q", seed, c)
+				t.Fatalf("seed %d: byte = %q, want 'n' or 0", seed, c)
 			}
 		}
 	}
 	if len(seen) != 4 {
-		t.Fatalf("seen only %v", seen)
+		t.Fatalf("outcomes = %v, want all four", seen)
 	}
 }
 
-// TestCrashNames crashes after creating a file and renaming it over another one. The content was synced, the directory
-// was not: the target is the old file or the new one, and the changes survive in order.
-func TestCrashNames(t *testing.T) {
+// A synced file is renamed over another without a directory sync. After a crash the target is the
+// old or the new file, and the changes survive in order.
+func TestCrashDuringRenameLeavesOldOrNewFile(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(100) {
 		f := memfs.New()
@@ -320,11 +320,11 @@ func TestCrashNames(t *testing.T) {
 	}
 	want := map[string]bool{"map[state:old]": true, "map[state:new]": true, "map[state:old tmp:new]": true}
 	if !reflect.DeepEqual(seen, want) {
-		t.Fatalf("seen %v, want %v", seen, want)
+		t.Fatalf("outcomes = %v, want %v", seen, want)
 	}
 }
 
-func TestCrashLosesDirectories(t *testing.T) {
+func TestCrashLosesUnsyncedDirectories(t *testing.T) {
 	f := memfs.New()
 	must(t, f.MkdirAll("/a/b"))
 	file := create(t, f, "/a/b/f")
@@ -333,41 +333,40 @@ func TestCrashLosesDirectories(t *testing.T) {
 	must(t, f.SyncDir("/a/b"))
 	must(t, f.SyncDir("/"))
 	if names, err := f.CrashClone(0, nil).List("/a"); err != nil || len(names) != 0 {
-		t.Fatalf("an entry that no SyncDir covers is there: %v, %v", names, err)
+		t.Fatalf("List = %v, %v, want the unsynced entry to be lost", names, err)
 	}
 	must(t, f.SyncDir("/a"))
 	if got := read(t, f.CrashClone(0, nil), "/a/b/f"); string(got) != "x" {
-		t.Fatalf("got %q", got)
+		t.Fatalf("content = %q, want \"x\"", got)
 	}
 }
 
-// TestFailSync is a disk that fails a write: the page cache goes on showing what is not on the disk, and only writing
-// it again helps.
-func TestFailSync(t *testing.T) {
+// After a failed sync, the page cache still shows the lost data, and only writing it again makes it
+// durable.
+func TestFailedSyncNeedsRewrite(t *testing.T) {
 	f := memfs.New()
 	file := create(t, f, "f")
 	must(t, f.SyncDir("/"))
 	write(t, file, 0, []byte("x"))
 	f.FailSync(syscall.EIO)
 	if err := file.SyncData(); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("SyncData = %v, want EIO", err)
 	}
 	must(t, file.SyncData())
 	if got := read(t, f.KillClone(), "f"); string(got) != "x" {
-		t.Fatalf("the page cache shows %q", got)
+		t.Fatalf("cached content = %q, want \"x\"", got)
 	}
 	if got := read(t, f.CrashClone(100, nil), "f"); string(got) != "" {
-		t.Fatalf("the disk has %q", got)
+		t.Fatalf("durable content = %q, want it empty", got)
 	}
 	write(t, file, 0, []byte("x"))
 	must(t, file.SyncData())
 	if got := read(t, f.CrashClone(0, nil), "f"); string(got) != "x" {
-		t.Fatalf("after writing again the disk has %q", got)
+		t.Fatalf("durable content after rewriting = %q, want \"x\"", got)
 	}
 }
 
-// TestFilesOutliveTheirName: removing and cloning leave open files as they are.
-func TestFilesOutliveTheirName(t *testing.T) {
+func TestOpenFileSurvivesRemoveAndClone(t *testing.T) {
 	f := memfs.New()
 	file := create(t, f, "f")
 	clone := f.CrashClone(100, nil)
@@ -375,25 +374,25 @@ func TestFilesOutliveTheirName(t *testing.T) {
 	write(t, file, 0, []byte("x"))
 	b := make([]byte, 1)
 	if _, err := file.ReadAt(b, 0); err != nil || b[0] != 'x' {
-		t.Fatalf("read %q, %v", b, err)
+		t.Fatalf("ReadAt = %q, %v, want \"x\"", b, err)
 	}
 	if got := read(t, clone, "f"); got == nil || len(got) != 0 {
-		t.Fatalf("the clone has %q", got)
+		t.Fatalf("content in the clone = %q, want an empty file", got)
 	}
 }
 
-func TestLocksEndWithTheProcess(t *testing.T) {
+func TestKillReleasesLocks(t *testing.T) {
 	f := memfs.New()
 	l, err := f.Lock("LOCK")
 	must(t, err)
 	if _, err := f.Lock("/LOCK"); !errors.Is(err, vfs.ErrLocked) {
-		t.Fatalf("locked twice: %v", err)
+		t.Fatalf("second Lock = %v, want ErrLocked", err)
 	}
 	_, err = f.KillClone().Lock("LOCK")
 	must(t, err)
 	must(t, l.Close())
 	if err := l.Close(); !errors.Is(err, fs.ErrClosed) {
-		t.Fatalf("closed twice: %v", err)
+		t.Fatalf("second Close = %v, want fs.ErrClosed", err)
 	}
 	_, err = f.Lock("LOCK")
 	must(t, err)
