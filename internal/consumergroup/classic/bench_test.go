@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// manyMembers makes a Stable group of n members, each assigned a few bytes.
+// manyMembers creates a Stable group of n members, each with a small assignment.
 func manyMembers(tb testing.TB, g *Groups, name string, n int) []Membership {
 	members := make([]Membership, 0, n)
 	for i := range n {
@@ -18,7 +18,7 @@ func manyMembers(tb testing.TB, g *Groups, name string, n int) []Membership {
 			}
 		})
 	}
-	for range 2 { // the first time others have come meanwhile
+	for range 2 { // the first timeout only extends the initial delay
 		g.Advance(g.Deadline())
 	}
 	assignments := map[string][]byte{}
@@ -45,8 +45,8 @@ func busyGroups() *Groups {
 	return g
 }
 
-// BenchmarkRebalance takes members from their first Join to the end of their sessions: the time for one is to be the same in
-// groups of any size.
+// BenchmarkRebalance measures members from first Join to session expiry. The time per member should
+// not depend on the group size.
 func BenchmarkRebalance(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -55,7 +55,7 @@ func BenchmarkRebalance(b *testing.B) {
 				manyMembers(b, g, "g", n)
 				g.Advance(1_000_000)
 				if g.groups["g"].state != Empty {
-					b.Fatal("there are members")
+					b.Fatal("group is not Empty")
 				}
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(n), "ns/member")

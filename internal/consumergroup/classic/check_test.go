@@ -7,18 +7,18 @@ import (
 	"slices"
 )
 
-// check recounts everything that Groups keeps beside the members and offsets themselves; "" when all is right.
+// check recomputes the derived state of Groups. It returns the first inconsistency, or "".
 func check(g *Groups) string {
-	bytes, brought, pending := int64(0), int64(0), map[*group]int{}
+	bytes, memberBytes, pending := int64(0), int64(0), map[*group]int{}
 	for m := range g.pending.all() {
 		pending[m.group]++
-		brought += int64(m.size)
-		if g.groups[m.group.name] != m.group || m.session.place == 0 {
-			return fmt.Sprintf("the id %s is for a group that is gone, or for ever", m.id)
+		memberBytes += int64(m.size)
+		if g.groups[m.group.name] != m.group || m.session.heapIndex == 0 {
+			return fmt.Sprintf("pending member %s has no group or no timer", m.id)
 		}
 	}
 	if g.pending.len() > pendingMax {
-		return "too many ids"
+		return "too many pending members"
 	}
 	for name, gr := range g.groups {
 		if what := gr.check(); what != "" || gr.pending != pending[gr] || name != gr.name {
@@ -27,7 +27,7 @@ func check(g *Groups) string {
 		if !slices.Contains(g.names, name) {
 			return "a group is not listed"
 		}
-		brought += int64(gr.size)
+		memberBytes += int64(gr.size)
 		if gr.record != nil {
 			bytes += int64(len(name) + len(gr.record))
 		}
@@ -38,12 +38,12 @@ func check(g *Groups) string {
 	if len(g.names) > 2*len(g.groups)+1001 {
 		return fmt.Sprintf("%d names of %d groups", len(g.names), len(g.groups))
 	}
-	if bytes != g.bytes || brought != g.brought {
-		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.bytes, g.brought, bytes, brought)
+	if bytes != g.bytes || memberBytes != g.memberBytes {
+		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.bytes, g.memberBytes, bytes, memberBytes)
 	}
 	for i, x := range g.timers {
-		if x.place != i+1 || x.due < x.at || x.at < g.timers[max(i-1, 0)/2].at {
-			return "the timers are in disorder"
+		if x.heapIndex != i+1 || x.due < x.at || x.at < g.timers[max(i-1, 0)/2].at {
+			return "the timer heap is inconsistent"
 		}
 	}
 	return ""
@@ -65,20 +65,20 @@ func (gr *group) check() string {
 		waits := m.joining != nil || m.syncing != nil
 		switch {
 		case gr.members.byID[m.id] != m || m.group != gr:
-			return "a member is not where it belongs"
+			return "a member is in the wrong group or index"
 		case m.rebalanceTimeout <= 0:
-			return m.id + " has no time to join"
-		case m.session.place == 0 && (!waits || m.isNew):
-			return m.id + " may be silent for ever"
+			return m.id + " has no rebalance timeout"
+		case m.session.heapIndex == 0 && (!waits || m.isNew):
+			return m.id + " has no session timer"
 		case m.joining != nil && gr.state != PreparingRebalance || m.syncing != nil && gr.state != CompletingRebalance:
-			return m.id + " waits for nothing"
+			return m.id + " is waiting in the wrong state"
 		}
 		if m.joining != nil {
 			joining++
 		}
 	}
 	if len(gr.members.order) > 2*gr.members.len()+16 {
-		return fmt.Sprintf("%d places for %d members", len(gr.members.order), gr.members.len())
+		return fmt.Sprintf("%d slots for %d members", len(gr.members.order), gr.members.len())
 	}
 	shared := gr.members.len() == 0
 	for _, n := range supported {
@@ -91,18 +91,18 @@ func (gr *group) check() string {
 	case !shared:
 		return "no protocol in common"
 	case gr.leader == nil != (gr.members.len() == 0) || gr.leader != nil && gr.members.byID[gr.leader.id] != gr.leader:
-		return "the leader is no member"
+		return "the leader is not a member"
 	case gr.members.len() == 0 && gr.state != Empty && gr.state != PreparingRebalance, gr.members.len() > 0 && gr.state == Empty:
 		return "the state is wrong"
-	case rebalances && gr.phase.place == 0:
-		return "the rebalance has no end"
+	case rebalances && gr.phase.heapIndex == 0:
+		return "the rebalance has no timeout"
 	case gr.initialEnd != 0 && gr.state != PreparingRebalance:
-		return "the first join phase is over and is not"
+		return "initialEnd is set outside the join phase"
 	}
 	return ""
 }
 
-// live returns all that Live writes.
+// live returns all of LiveRecords.
 func live(g *Groups) []Record {
 	var all []Record
 	for next := ""; ; {

@@ -8,31 +8,31 @@ type Timestamp int64
 // stepMin is the smallest forward step of the wall clock that CorrectTimestamps acts on.
 const stepMin Millis = 60_000
 
-// stamp is the time of a commit or of a state change, on both clocks.
-type stamp struct {
+// instant is the time of a commit or a state change, on both clocks.
+type instant struct {
 	wall Timestamp
-	at   Time // 0 if the stamp was read from the log
+	at   Time // 0 if read from the log
 }
 
-// unknownStamp is older than any cutoff.
-var unknownStamp = stamp{wall: -1}
+// unknownInstant is older than any cutoff.
+var unknownInstant = instant{wall: -1}
 
 // clock relates the wall clock to the monotonic clock.
 type clock struct {
 	wall  func() Timestamp
-	began stamp // the end of the replay
+	began instant // the end of the replay
 	// slowest is the reading at which the wall clock was furthest behind since the last correction.
-	slowest stamp
+	slowest instant
 }
 
 func (c *clock) begin(now Time) {
-	c.began = stamp{c.wall(), now}
+	c.began = instant{c.wall(), now}
 	c.slowest = c.began
 }
 
-// stamp reads the wall clock.
-func (c *clock) stamp(now Time) stamp {
-	s := stamp{c.wall(), now}
+// read returns the current time on both clocks.
+func (c *clock) read(now Time) instant {
+	s := instant{c.wall(), now}
 	if s.stepSince(c.slowest) < 0 {
 		c.slowest = s
 	}
@@ -40,18 +40,18 @@ func (c *clock) stamp(now Time) stamp {
 }
 
 // stepSince returns how far the wall clock has stepped forward between two readings.
-func (s stamp) stepSince(earlier stamp) Millis {
+func (s instant) stepSince(earlier instant) Millis {
 	return Millis(s.wall-earlier.wall) - Millis(s.at-earlier.at)
 }
 
 // corrected returns s on the wall clock of the reading now. ok is false if s needs no correction.
-func (s stamp) corrected(now stamp) (_ stamp, ok bool) {
+func (s instant) corrected(now instant) (_ instant, ok bool) {
 	step := now.stepSince(s)
-	return stamp{s.wall + Timestamp(step), s.at}, s.at != 0 && step >= stepMin
+	return instant{s.wall + Timestamp(step), s.at}, s.at != 0 && step >= stepMin
 }
 
 // age returns the time since s. Wall clock steps after the replay do not change it.
-func (c *clock) age(now Time, s stamp) Millis {
+func (c *clock) age(now Time, s instant) Millis {
 	if s.at != 0 {
 		return Millis(now - s.at)
 	}
@@ -61,7 +61,7 @@ func (c *clock) age(now Time, s stamp) Millis {
 // capped returns the timestamp of s, but no later than the time at which these Groups made or read
 // s, on the wall clock of the reading now. Otherwise a clock that was years ahead for a moment would
 // keep an offset for years.
-func (c *clock) capped(s, now stamp) Timestamp {
+func (c *clock) capped(s, now instant) Timestamp {
 	return min(s.wall, now.wall-Timestamp(now.at-cmp.Or(s.at, c.began.at)))
 }
 
@@ -70,7 +70,7 @@ func (c *clock) capped(s, now stamp) Timestamp {
 // because the clock may be wrong after a step as well as before it. The call is cheap if there was
 // no step, and should be made every few seconds.
 func (g *Groups) CorrectTimestamps(now Time) {
-	reading := g.clock.stamp(now)
+	reading := g.clock.read(now)
 	if reading.stepSince(g.clock.slowest) < stepMin {
 		return
 	}
@@ -84,7 +84,7 @@ func (g *Groups) CorrectTimestamps(now Time) {
 			o := gr.offsets[p.Topic][p.Index]
 			if committed, ok := o.committed.corrected(reading); ok {
 				o.committed = committed
-				g.put(gr, p, o)
+				g.putOffset(gr, p, o)
 				g.records = append(g.records, offsetRecord(gr.name, p, o))
 			}
 		}

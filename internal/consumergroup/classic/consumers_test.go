@@ -10,38 +10,38 @@ import (
 	"testing"
 )
 
-var seeds = flag.Int("group.seeds", 60, "random lives of TestConsumers")
+var seeds = flag.Int("group.seeds", 60, "number of random runs of TestConsumers")
 
-// TestConsumers has consumers do what real ones do, through coordinators that fail: they join, sync, say that they live, commit,
-// leave, fall silent, give up connections and come back. Each coordinator knows what its predecessor had committed to the log,
-// which is written anew meanwhile. It is checked
+// TestConsumers simulates consumers that join, sync, heartbeat, commit, leave, crash, drop
+// connections and return, while coordinators fail over and the log is rewritten. Each coordinator
+// replays what its predecessor committed. It checks that:
 //
-//   - that each request is answered once, and in time;
-//   - that a generation has one leader's assignment for ever, in which no partition has two owners, and none comes back;
-//   - that a commit that was answered is never lost;
-//   - that the log gives back the state, and that the state is sound;
-//   - that in the end, when the faults are over, each partition has an owner.
+//   - each request gets one response, in time;
+//   - a generation keeps one assignment, with one owner per partition, and is never reused;
+//   - an acknowledged commit is never lost;
+//   - replaying the log reproduces the state, and the state is consistent;
+//   - every partition has an owner once the faults stop.
 func TestConsumers(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(*seeds) {
 		w := newWorld(t, seed, seen)
 		for range 2000 {
 			w.step()
-			w.disorder()
+			w.randomEvent()
 		}
 		for range 400 {
 			w.step()
-			w.order()
+			w.quietRound()
 		}
-		w.judge()
+		w.checkConverged()
 	}
 	for _, what := range []string{
-		"failover", "records lost", "log trimmed", "gave up a request", "left", "fell silent", "assigned", "committed", "kept the assignment",
+		"failover", "records lost", "log trimmed", "abandoned a request", "left", "crashed", "assigned", "committed", "kept the assignment",
 		show(ErrFencedInstance), show(ErrUnknownMember), show(ErrRebalanceInProgress), show(ErrMemberIDRequired), show(ErrIllegalGeneration),
 		show(ErrGroupFull),
 	} {
 		if seen[what] == 0 {
-			t.Errorf("never seen in %d lives: %s", *seeds, what)
+			t.Errorf("not covered in %d runs: %s", *seeds, what)
 		}
 	}
 	t.Log(seen)
@@ -60,51 +60,51 @@ type world struct {
 	seen map[string]int
 	now  Time
 
-	groups  *Groups
-	ids     int
-	log     []Record // committed
-	way     []sent
-	held    []func()
-	waiting map[*request]bool
+	groups   *Groups
+	ids      int
+	log      []Record // committed
+	inFlight []pendingWrite
+	held     []func()
+	waiting  map[*request]bool
 
-	after    string // where the next piece begins when the log is written anew
-	pieces   int    // on their way
-	from     int    // where in the log the first of them stands; -1: the log is not written anew
-	complete bool   // all are written
+	after    string // group at which the next rewrite chunk starts
+	chunks   int    // rewrite chunks in flight
+	from     int    // log position at which the rewrite started, or -1
+	complete bool   // all chunks are written
 
 	consumers []*consumerProcess
 	history   map[string]map[int32]*generation
 	highest   map[string]int32
-	offsets   map[string]int64 // the newest commit that was answered
+	offsets   map[string]int64 // newest acknowledged commit
 	next      int64
 }
 
-// sent is what waits for the log.
-type sent struct {
-	records []Record
-	answers []func()
-	piece   bool
+// pendingWrite is an uncommitted write and the responses that wait for it.
+type pendingWrite struct {
+	records   []Record
+	responses []func()
+	chunk     bool
 }
 
 type request struct {
-	by       *consumerProcess
-	asked    Time
-	answered bool
-	givenUp  bool
+	by        *consumerProcess
+	asked     Time
+	responded bool
+	abandoned bool
 }
 
-// generation is what consumers were told of one.
+// generation is the assignment that consumers received in one generation.
 type generation struct {
 	owners [worldPartitions]string
 }
 
-// consumerProcess is one consumer, as its client library runs it.
+// consumerProcess simulates a consumer's client library.
 type consumerProcess struct {
 	name, group string
 	instance    *string
 	running     bool
 	waits       *request
-	at          Time // when it does the next thing
+	at          Time // time of its next action
 
 	id         string
 	generation int32
@@ -121,7 +121,7 @@ func newWorld(t *testing.T, seed uint64, seen map[string]int) *world {
 	for i := range 10 {
 		c := &consumerProcess{name: fmt.Sprintf("c%d", i), group: "gh"[i%2 : i%2+1], do: "join"}
 		if i >= 4 {
-			instance := fmt.Sprintf("i%d", i/4) // some are of one instance
+			instance := fmt.Sprintf("i%d", i/4) // some share an instance ID
 			c.instance = &instance
 		}
 		w.consumers = append(w.consumers, c)
@@ -153,32 +153,32 @@ func (w *world) replay(log []Record) *Groups {
 	return g
 }
 
-// step does what is due, and looks whether all is right.
+// step fires due timers and checks the invariants.
 func (w *world) step() {
 	if at := w.groups.Deadline(); at != 0 && at <= w.now {
 		w.groups.Advance(w.now)
 		if at := w.groups.Deadline(); at != 0 && at <= w.now {
-			w.fatalf("due at %d", at)
+			w.fatalf("timer due at %d did not fire", at)
 		}
 	}
-	w.settle()
+	w.flush()
 	if what := check(w.groups); what != "" {
 		w.fatalf("%s", what)
 	}
 	for r := range w.waiting {
 		if w.now-r.asked > worldRebalance+2*worldDelay {
-			w.fatalf("%s waits since %d", r.by.name, r.asked)
+			w.fatalf("%s has been waiting since %d", r.by.name, r.asked)
 		}
 	}
 }
 
-// disorder has one thing happen of all that can.
-func (w *world) disorder() {
+// randomEvent performs one random action or fault.
+func (w *world) randomEvent() {
 	switch n := w.rng.IntN(600); {
 	case n < 200:
 		w.now += Time(w.rng.IntN(500))
 	case n < 300:
-		w.commit(w.rng.IntN(len(w.way)+1), true)
+		w.commit(w.rng.IntN(len(w.inFlight)+1), true)
 	case n < 302:
 		w.failover()
 	case n < 320:
@@ -188,40 +188,40 @@ func (w *world) disorder() {
 	default:
 		w.act(w.consumers[w.rng.IntN(len(w.consumers))])
 	}
-	w.settle()
+	w.flush()
 }
 
-// order has everybody do at once what is to be done.
-func (w *world) order() {
+// quietRound commits everything and lets every consumer act, without faults.
+func (w *world) quietRound() {
 	w.now += 500
-	w.commit(len(w.way), true)
+	w.commit(len(w.inFlight), true)
 	for _, c := range w.consumers {
 		w.act(c)
 	}
-	w.settle()
+	w.flush()
 }
 
-// settle sends off the records that were made, with the answers that wait for them.
-func (w *world) settle() {
+// flush submits new records together with the responses that wait for them.
+func (w *world) flush() {
 	if records := w.groups.TakeRecords(); len(records) > 0 {
-		w.way = append(w.way, sent{records: records})
+		w.inFlight = append(w.inFlight, pendingWrite{records: records})
 	}
-	if len(w.way) > 0 {
-		last := &w.way[len(w.way)-1]
-		last.answers = append(last.answers, w.held...)
+	if len(w.inFlight) > 0 {
+		last := &w.inFlight[len(w.inFlight)-1]
+		last.responses = append(last.responses, w.held...)
 	} else {
-		for _, answer := range w.held {
-			answer()
+		for _, respond := range w.held {
+			respond()
 		}
 	}
 	w.held = nil
 }
 
-// commit has the oldest n of what is on its way reach the log.
+// commit commits the oldest n writes in flight.
 func (w *world) commit(n int, told bool) {
-	for _, s := range w.way[:n] {
-		if w.log = append(w.log, s.records...); s.piece {
-			w.pieces--
+	for _, s := range w.inFlight[:n] {
+		if w.log = append(w.log, s.records...); s.chunk {
+			w.chunks--
 		}
 		for _, r := range s.records {
 			if versionOf(r.Key) == groupKeyVersion && r.Value == nil {
@@ -230,20 +230,20 @@ func (w *world) commit(n int, told bool) {
 				delete(w.highest, name)
 			}
 		}
-		for _, answer := range s.answers {
+		for _, respond := range s.responses {
 			if told {
-				answer()
+				respond()
 			}
 		}
 	}
-	w.way = w.way[n:]
-	if w.complete && w.pieces == 0 {
+	w.inFlight = w.inFlight[n:]
+	if w.complete && w.chunks == 0 {
 		w.log, w.from, w.complete = slices.Clone(w.log[w.from:]), -1, false
 		w.seen["log trimmed"]++
 	}
 }
 
-// rewrite writes the next piece of the log anew.
+// rewrite writes the next chunk of a log rewrite.
 func (w *world) rewrite() {
 	if w.complete {
 		return
@@ -251,22 +251,23 @@ func (w *world) rewrite() {
 	if w.from < 0 {
 		w.from, w.after = len(w.log), ""
 	}
-	var piece []Record
-	w.after = w.groups.LiveRecords(w.after, func(r Record) bool { piece = append(piece, r); return false })
-	w.way = append(w.way, sent{records: piece, piece: true})
-	w.pieces++
+	var chunk []Record
+	w.after = w.groups.LiveRecords(w.after, func(r Record) bool { chunk = append(chunk, r); return false })
+	w.inFlight = append(w.inFlight, pendingWrite{records: chunk, chunk: true})
+	w.chunks++
 	w.complete = w.after == ""
 }
 
-// failover has another coordinator take over. What was on its way is there or not, and nobody is told.
+// failover switches to a new coordinator. A random prefix of the writes in flight commits, without
+// responses.
 func (w *world) failover() {
 	w.seen["failover"]++
 	if !equalRecords(live(w.groups), live(w.replay(w.all()))) {
-		w.fatalf("the log says\n%s\nand the state is\n%s", text(live(w.replay(w.all()))), text(live(w.groups)))
+		w.fatalf("replayed state =\n%s\nwant\n%s", text(live(w.replay(w.all()))), text(live(w.groups)))
 	}
-	w.commit(w.rng.IntN(len(w.way)+1), false)
-	w.seen["records lost"] += len(w.way)
-	w.way, w.held, w.from, w.pieces, w.complete = nil, nil, -1, 0, false
+	w.commit(w.rng.IntN(len(w.inFlight)+1), false)
+	w.seen["records lost"] += len(w.inFlight)
+	w.inFlight, w.held, w.from, w.chunks, w.complete = nil, nil, -1, 0, false
 	clear(w.waiting)
 	for _, c := range w.consumers {
 		c.waits = nil
@@ -275,7 +276,7 @@ func (w *world) failover() {
 	for _, group := range []string{"g", "h"} {
 		w.groups.Committed(group, []Partition{{"t", 0}}, func(all []Committed) {
 			if o := all[0].Offset; w.offsets[group] > 0 && (o == nil || o.Offset < w.offsets[group]) {
-				w.fatalf("offset %v, committed was %d", o, w.offsets[group])
+				w.fatalf("offset = %v, want at least %d", o, w.offsets[group])
 			}
 		})
 	}
@@ -283,7 +284,7 @@ func (w *world) failover() {
 
 func (w *world) all() []Record {
 	all := slices.Clone(w.log)
-	for _, s := range w.way {
+	for _, s := range w.inFlight {
 		all = append(all, s.records...)
 	}
 	return all
@@ -297,18 +298,19 @@ func text(records []Record) string {
 	return strings.Join(lines, "\n")
 }
 
-// ask notes a request. The function that it returns is to be called with what the consumer does when it has the answer.
+// ask registers a request. Call the result from the respond callback, with the consumer's reaction
+// to the response.
 func (w *world) ask(c *consumerProcess) func(then func()) {
 	r := &request{by: c, asked: w.now}
 	c.waits, w.waiting[r] = r, true
 	return func(then func()) {
-		if r.answered {
-			w.fatalf("%s is answered twice", c.name)
+		if r.responded {
+			w.fatalf("%s got two responses", c.name)
 		}
-		r.answered = true
+		r.responded = true
 		delete(w.waiting, r)
 		w.held = append(w.held, func() {
-			if !r.givenUp {
+			if !r.abandoned {
 				c.waits = nil
 				then()
 			}
@@ -316,7 +318,7 @@ func (w *world) ask(c *consumerProcess) func(then func()) {
 	}
 }
 
-// act has a consumer do its next thing.
+// act performs a consumer's next action.
 func (w *world) act(c *consumerProcess) {
 	if !c.running || c.waits != nil || w.now < c.at {
 		return
@@ -333,30 +335,30 @@ func (w *world) act(c *consumerProcess) {
 				s.Assignments[to] = append(s.Assignments[to], byte(i))
 			}
 		}
-		answer := w.ask(c)
-		w.groups.Sync(w.now, s, func(a Synced) { answer(func() { w.synced(c, a) }) })
+		respond := w.ask(c)
+		w.groups.Sync(w.now, s, func(a Synced) { respond(func() { w.synced(c, a) }) })
 	default:
 		c.at = w.now + 1000
-		answer := w.ask(c)
+		respond := w.ask(c)
 		if w.rng.IntN(3) > 0 {
-			w.groups.Heartbeat(w.now, me, func(err error) { answer(func() { w.again(c, err) }) })
+			w.groups.Heartbeat(w.now, me, func(err error) { respond(func() { w.handleError(c, err) }) })
 			return
 		}
 		w.next++
 		next := w.next
 		w.groups.Commit(w.now, me, []Commit{{Partition{"t", 0}, Offset{Offset: next}}}, func(errs []error) {
-			answer(func() {
+			respond(func() {
 				if errs[0] == nil {
 					w.seen["committed"]++
 					w.offsets[c.group] = max(w.offsets[c.group], next)
 				}
-				w.again(c, errs[0])
+				w.handleError(c, errs[0])
 			})
 		})
 	}
 }
 
-// disturb has a consumer do what consumers do at bad moments.
+// disturb pauses, disconnects, stops or starts a consumer.
 func (w *world) disturb(c *consumerProcess) {
 	switch w.rng.IntN(5) {
 	case 0:
@@ -364,20 +366,20 @@ func (w *world) disturb(c *consumerProcess) {
 		c.at = w.now + Time(w.rng.IntN(60_000))
 	case 1:
 		if c.waits != nil {
-			w.seen["gave up a request"]++
-			c.waits.givenUp, c.waits = true, nil
+			w.seen["abandoned a request"]++
+			c.waits.abandoned, c.waits = true, nil
 			c.do = "join"
 		}
 	case 2:
 		if c.running && c.waits == nil {
 			w.seen["left"]++
-			answer := w.ask(c)
-			w.groups.Leave(w.now, c.group, []Leaving{{Member: c.id, Instance: c.instance}}, func([]error, error) { answer(func() {}) })
+			respond := w.ask(c)
+			w.groups.Leave(w.now, c.group, []Leaving{{Member: c.id, Instance: c.instance}}, func([]error, error) { respond(func() {}) })
 			c.stop()
 		}
 	default:
 		if c.running {
-			w.seen["fell silent"]++
+			w.seen["crashed"]++
 			c.stop()
 			return
 		}
@@ -387,7 +389,7 @@ func (w *world) disturb(c *consumerProcess) {
 
 func (c *consumerProcess) stop() {
 	if c.waits != nil {
-		c.waits.givenUp = true
+		c.waits.abandoned = true
 	}
 	c.running, c.waits, c.id, c.generation, c.do, c.owned = false, nil, "", -1, "join", nil
 }
@@ -398,17 +400,17 @@ func (w *world) join(c *consumerProcess) {
 	if c.instance != nil {
 		session = 50_000 // longer than a rebalance
 	}
-	answer := w.ask(c)
+	respond := w.ask(c)
 	w.groups.Join(w.now, &Join{
 		Group: c.group, Member: c.id, Instance: c.instance, ClientID: c.name, SessionTimeout: session, RebalanceTimeout: worldRebalance,
 		ProtocolType: consumer, Protocols: protocols[:1+w.rng.IntN(2)], NeedID: w.rng.IntN(2) == 0, CanSkip: w.rng.IntN(2) == 0,
 	}, func(a Joined) {
-		answer(func() {
+		respond(func() {
 			if a.Err != nil {
 				if a.Err == ErrMemberIDRequired {
 					c.id = a.Member
 				}
-				w.again(c, a.Err)
+				w.handleError(c, a.Err)
 				return
 			}
 			w.joined(c, a)
@@ -416,7 +418,7 @@ func (w *world) join(c *consumerProcess) {
 	})
 }
 
-// joined checks what a consumer is told of a generation.
+// joined checks a consumer's JoinGroup response.
 func (w *world) joined(c *consumerProcess, a Joined) {
 	known := w.history[c.group]
 	if known == nil {
@@ -440,10 +442,10 @@ func (w *world) joined(c *consumerProcess, a Joined) {
 	}
 }
 
-// synced checks what a consumer is given.
+// synced checks a consumer's assignment.
 func (w *world) synced(c *consumerProcess, a Synced) {
 	if a.Err != nil {
-		w.again(c, a.Err)
+		w.handleError(c, a.Err)
 		return
 	}
 	w.seen["assigned"]++
@@ -462,8 +464,8 @@ func (w *world) synced(c *consumerProcess, a Synced) {
 	}
 }
 
-// again has a consumer do what an error asks for.
-func (w *world) again(c *consumerProcess, err error) {
+// handleError reacts to an error as a client would.
+func (w *world) handleError(c *consumerProcess, err error) {
 	if err == nil {
 		return
 	}
@@ -482,8 +484,8 @@ func (w *world) again(c *consumerProcess, err error) {
 	}
 }
 
-// judge says whether all is well after a time without faults.
-func (w *world) judge() {
+// checkConverged checks that all partitions are owned after a period without faults.
+func (w *world) checkConverged() {
 	for _, name := range []string{"g", "h"} {
 		var owned []int
 		running := 0

@@ -1,29 +1,31 @@
 package classic
 
-// Listed is a group in ListGroups.
+// Listed is a consumer group in a ListGroups response.
 type Listed struct {
 	Group, ProtocolType, State string
 	Members                    int
 }
 
-// List handles ListGroups: all groups, in the order of their names.
-func (g *Groups) List(answer func([]Listed)) {
+// List handles ListGroups. It returns all groups, sorted by name.
+func (g *Groups) List(respond func([]Listed)) {
 	all := g.sorted()
 	listed := make([]Listed, len(all))
 	for i, gr := range all {
 		listed[i] = Listed{gr.name, gr.protocolType, gr.state, gr.members.len()}
 	}
-	answer(listed)
+	respond(listed)
 }
 
-// Description is a group in DescribeGroups. Protocol is empty unless the group is Stable.
+// Description is a consumer group in a DescribeGroups response. Protocol is empty unless the group
+// is Stable.
 type Description struct {
 	Group, ProtocolType, Protocol, State string
 	Members                              []DescribedMember
 }
 
-// DescribedMember is a member in DescribeGroups. Metadata are empty unless the group is Stable; in PreparingRebalance Assignment is
-// still the last one. Both may be read for as long as one likes.
+// DescribedMember is a member in a DescribeGroups response. Metadata is empty unless the group is
+// Stable. In PreparingRebalance, Assignment is the previous generation's. The caller may retain
+// both slices but not modify them.
 type DescribedMember struct {
 	Member               string
 	Instance             *string
@@ -31,11 +33,11 @@ type DescribedMember struct {
 	Metadata, Assignment []byte
 }
 
-// Describe handles DescribeGroups for one group; nil: there is none.
-func (g *Groups) Describe(group string, answer func(*Description)) {
+// Describe handles DescribeGroups for one group. It responds with nil if the group does not exist.
+func (g *Groups) Describe(group string, respond func(*Description)) {
 	gr := g.groups[group]
 	if gr == nil {
-		answer(nil)
+		respond(nil)
 		return
 	}
 	d := &Description{Group: group, ProtocolType: gr.protocolType, State: gr.state, Members: make([]DescribedMember, 0, gr.members.len())}
@@ -46,22 +48,22 @@ func (g *Groups) Describe(group string, answer func(*Description)) {
 		}
 		d.Members = append(d.Members, described)
 	}
-	answer(d)
+	respond(d)
 }
 
-// Delete handles DeleteGroups for one group: its offsets go with it.
-func (g *Groups) Delete(_ Time, group string, answer func(error)) {
+// Delete handles DeleteGroups for one group, including its offsets.
+func (g *Groups) Delete(_ Time, group string, respond func(error)) {
 	gr := g.groups[group]
 	switch {
 	case gr == nil:
-		answer(ErrGroupNotFound)
+		respond(ErrGroupNotFound)
 	case gr.state != Empty:
-		answer(ErrNonEmptyGroup)
+		respond(ErrNonEmptyGroup)
 	default:
 		for _, p := range gr.partitions() {
-			g.drop(gr, p)
+			g.deleteOffset(gr, p)
 		}
 		g.dropGroup(gr)
-		answer(nil)
+		respond(nil)
 	}
 }

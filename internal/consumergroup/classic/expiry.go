@@ -15,8 +15,8 @@ func (s Settings) ExpiryInterval() Millis {
 // old on the monotonic clock. The second condition protects a single node, whose cutoff steps with
 // its own wall clock.
 func (g *Groups) Expire(now Time, cutoff Timestamp) {
-	reading := g.clock.stamp(now)
-	expired := func(s stamp) bool {
+	reading := g.clock.read(now)
+	expired := func(s instant) bool {
 		return g.clock.capped(s, reading) <= cutoff && g.clock.age(now, s) >= g.settings.OffsetsRetention
 	}
 	for _, gr := range g.sorted() {
@@ -30,7 +30,7 @@ func (g *Groups) Expire(now Time, cutoff Timestamp) {
 }
 
 // expireOffsetsOf removes a group's expired offsets of topics to which no member subscribes.
-func (g *Groups) expireOffsetsOf(gr *group, expired func(stamp) bool) {
+func (g *Groups) expireOffsetsOf(gr *group, expired func(instant) bool) {
 	var candidates []Partition
 	for topic, partitions := range gr.offsets {
 		for index, o := range partitions {
@@ -46,7 +46,7 @@ func (g *Groups) expireOffsetsOf(gr *group, expired func(stamp) bool) {
 	subscribed := gr.subscription()
 	for _, p := range candidates {
 		if !subscribed.has(p.Topic) {
-			g.drop(gr, p)
+			g.deleteOffset(gr, p)
 		}
 	}
 }

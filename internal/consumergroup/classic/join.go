@@ -2,59 +2,61 @@ package classic
 
 import "bytes"
 
-// Protocol is one that a member supports; Metadata are its bytes, whatever they mean.
+// Protocol is a protocol that a member supports, with opaque metadata.
 type Protocol struct {
 	Name     string
 	Metadata []byte
 }
 
-// Join asks for membership, or for a rebalance. What is kept of it is copied.
+// Join is a JoinGroup request. Groups copies what it keeps.
 type Join struct {
 	Group, Member        string
 	Instance             *string // group.instance.id of a static member (KIP-345)
 	ClientID, ClientHost string
 	SessionTimeout       Millis
-	RebalanceTimeout     Millis // 0 or less: as SessionTimeout (JoinGroup v0 has none)
+	RebalanceTimeout     Millis // <= 0 means SessionTimeout (JoinGroup v0 has none)
 	ProtocolType         string
-	Protocols            []Protocol // the one that the member prefers first
+	Protocols            []Protocol // in order of preference
 	Reason               string
-	// NeedID: a dynamic member without an id is answered with one and ErrMemberIDRequired (KIP-394, JoinGroup v4+).
+	// NeedID makes a dynamic member without an ID get one with ErrMemberIDRequired (KIP-394,
+	// JoinGroup v4+).
 	NeedID bool
-	// CanSkip: the leader can be told to keep the assignment as it is (KIP-814, JoinGroup v9+).
+	// CanSkip means that the leader supports SkipAssignment (KIP-814, JoinGroup v9+).
 	CanSkip bool
 }
 
-// Joined answers a Join. Member is set with ErrMemberIDRequired too.
+// Joined is a JoinGroup response. Member is also set with ErrMemberIDRequired.
 type Joined struct {
 	Err                    error
-	Generation             int32 // -1 with an error
+	Generation             int32 // -1 on error
 	ProtocolType, Protocol string
 	Leader, Member         string
 	SkipAssignment         bool
 	Members                []JoinedMember // for the leader only
 }
 
-// JoinedMember is a member as the leader of the group is told of it. Metadata may be read for as long as one likes.
+// JoinedMember is a member in the group leader's JoinGroup response. The caller may retain Metadata
+// but not modify it.
 type JoinedMember struct {
 	Member   string
 	Instance *string
 	Metadata []byte
 }
 
-func refusal(err error, member string) Joined {
+func joinError(err error, member string) Joined {
 	return Joined{Err: err, Generation: -1, Member: member}
 }
 
 // Join handles JoinGroup.
-func (g *Groups) Join(now Time, j *Join, answer func(Joined)) {
-	if err := g.check(j); err != nil {
-		answer(refusal(err, j.Member))
+func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
+	if err := g.validateJoin(j); err != nil {
+		respond(joinError(err, j.Member))
 		return
 	}
 	gr := g.groups[j.Group]
 	switch {
 	case gr == nil && j.Member != "":
-		answer(refusal(ErrUnknownMember, j.Member))
+		respond(joinError(ErrUnknownMember, j.Member))
 		return
 	case gr == nil:
 		gr = g.group(j.Group)
@@ -68,38 +70,38 @@ func (g *Groups) Join(now Time, j *Join, answer func(Joined)) {
 		candidate = nil
 	}
 	switch {
-	case !g.hasRoom(gr, known, j):
+	case !g.canAdmit(gr, known, j):
 		if known != nil {
 			g.remove(known, ErrGroupFull)
 			g.rebalance(now, gr)
 		} else if candidate != nil {
-			g.forget(now, candidate)
+			g.removePending(now, candidate)
 		}
 		g.dropUnused(gr)
-		answer(refusal(ErrGroupFull, ""))
+		respond(joinError(ErrGroupFull, ""))
 	case !gr.supports(j):
-		answer(refusal(ErrInconsistentProtocol, j.Member))
+		respond(joinError(ErrInconsistentProtocol, j.Member))
 	case candidate != nil && j.Instance == nil:
-		g.add(now, gr, j, j.Member, answer)
-		g.forget(now, candidate)
+		g.add(now, gr, j, j.Member, respond)
+		g.removePending(now, candidate)
 	case j.Member != "":
 		m, err := gr.member(j.Member, j.Instance)
 		if err != nil {
-			answer(refusal(err, j.Member))
+			respond(joinError(err, j.Member))
 			return
 		}
-		g.rejoin(now, m, j, answer)
+		g.rejoin(now, m, j, respond)
 	case known != nil:
-		g.replace(now, known, j, answer)
+		g.replace(now, known, j, respond)
 	case j.Instance == nil && j.NeedID:
-		answer(refusal(ErrMemberIDRequired, g.promise(now, gr, j)))
+		respond(joinError(ErrMemberIDRequired, g.issueMemberID(now, gr, j)))
 	default:
-		g.add(now, gr, j, g.memberID(j), answer)
+		g.add(now, gr, j, g.memberID(j), respond)
 	}
 }
 
-// check refuses what no group accepts.
-func (g *Groups) check(j *Join) error {
+// validateJoin performs the checks that do not depend on the group's members.
+func (g *Groups) validateJoin(j *Join) error {
 	switch {
 	case j.Group == "" || max(len(j.Group), len(j.ClientID), len(j.ClientHost)) > nameMax || j.Instance != nil && len(*j.Instance) > nameMax:
 		return ErrInvalidGroupID
@@ -107,7 +109,7 @@ func (g *Groups) check(j *Join) error {
 		return ErrInvalidSessionTimeout
 	case j.ProtocolType == "" || len(j.ProtocolType) > nameMax || len(j.Protocols) == 0:
 		return ErrInconsistentProtocol
-	case g.held() > stateBytesMax || g.held() > crowdedBytes && g.groups[j.Group] == nil:
+	case g.stateBytes() > stateBytesMax || g.stateBytes() > softLimitBytes && g.groups[j.Group] == nil:
 		return ErrStateLimit
 	}
 	names := make(map[string]bool, len(j.Protocols))
@@ -120,9 +122,10 @@ func (g *Groups) check(j *Join) error {
 	return nil
 }
 
-// hasRoom says whether the group has room for who joins; known is the member that it is already, or replaces. While a group
-// rebalances, those count who have joined again: the last ones stay outside when group.max.size has become smaller.
-func (g *Groups) hasRoom(gr *group, known *member, j *Join) bool {
+// canAdmit reports whether a join fits the group's limits. known is the member that rejoins or is
+// replaced, if any. During a rebalance only members that have rejoined count, so the last to arrive
+// are left out if group.max.size was lowered.
+func (g *Groups) canAdmit(gr *group, known *member, j *Join) bool {
 	size := gr.size + sizeOf(j)
 	if known != nil {
 		size -= known.size
@@ -136,7 +139,7 @@ func (g *Groups) hasRoom(gr *group, known *member, j *Join) bool {
 	return known != nil || gr.members.len() < g.settings.MaxSize
 }
 
-// sizeOf is how much of the group's memberBytesMax a member takes.
+// sizeOf returns how much of memberBytesMax a member uses.
 func sizeOf(j *Join) int {
 	size := 100 + 2*len(j.ClientID) + len(j.ClientHost)
 	if j.Instance != nil {
@@ -148,7 +151,7 @@ func sizeOf(j *Join) int {
 	return size
 }
 
-// supports says whether the member can take part: one of its protocols is one that all members support.
+// supports reports whether the joining member has a protocol that all current members support.
 func (gr *group) supports(j *Join) bool {
 	if gr.members.len() == 0 {
 		return true
@@ -164,7 +167,7 @@ func (gr *group) supports(j *Join) bool {
 	return false
 }
 
-// memberID makes a new member id. Who reads it sees whose it is.
+// memberID generates a member ID, prefixed with the instance ID or client ID.
 func (g *Groups) memberID(j *Join) string {
 	if j.Instance != nil {
 		return *j.Instance + "-" + g.newID()
@@ -172,32 +175,32 @@ func (g *Groups) memberID(j *Join) string {
 	return j.ClientID + "-" + g.newID()
 }
 
-// promise gives out a member id, which the group waits for as long as a session.
-func (g *Groups) promise(now Time, gr *group, j *Join) string {
+// issueMemberID creates a pending member, which the group awaits for one session timeout.
+func (g *Groups) issueMemberID(now Time, gr *group, j *Join) string {
 	m := &member{group: gr, id: g.memberID(j), size: len(j.Group) + len(j.ClientID)}
-	g.brought += int64(m.size)
-	m.session.expired = func(now Time) { g.forget(now, m) }
+	g.memberBytes += int64(m.size)
+	m.session.expired = func(now Time) { g.removePending(now, m) }
 	g.timers.set(&m.session, now+Time(j.SessionTimeout))
 	g.pending.add(m)
 	gr.pending++
 	if g.pending.len() > pendingMax {
-		g.forget(now, g.pending.first())
+		g.removePending(now, g.pending.first())
 	}
 	return m.id
 }
 
-// forget takes back a member id that promise gave out.
-func (g *Groups) forget(now Time, m *member) {
+// removePending removes a member created by issueMemberID.
+func (g *Groups) removePending(now Time, m *member) {
 	g.timers.stop(&m.session)
 	g.pending.remove(m)
-	g.brought -= int64(m.size)
+	g.memberBytes -= int64(m.size)
 	m.group.pending--
 	g.completeIfJoined(now, m.group)
 	g.dropUnused(m.group)
 }
 
-// add makes a new member.
-func (g *Groups) add(now Time, gr *group, j *Join, id string, answer func(Joined)) {
+// add adds a new member and starts a rebalance.
+func (g *Groups) add(now Time, gr *group, j *Join, id string, respond func(Joined)) {
 	m := &member{group: gr, id: id, isNew: true}
 	if j.Instance != nil {
 		instance := *j.Instance
@@ -206,23 +209,23 @@ func (g *Groups) add(now Time, gr *group, j *Join, id string, answer func(Joined
 	if gr.members.len() == 0 {
 		gr.protocolType = j.ProtocolType
 	}
-	gr.grown = true
-	m.describe(j)
+	gr.memberAdded = true
+	m.setMetadata(j)
 	g.admit(m)
 	g.timers.set(&m.session, now+Time(newMemberTimeout))
-	m.wait(answer)
+	m.awaitJoin(respond)
 	g.rebalance(now, gr)
 }
 
-// update takes over what a member says when it joins again.
+// update applies a rejoining member's request and adjusts the group's totals.
 func (g *Groups) update(m *member, j *Join) {
 	g.count(m, -1)
-	m.describe(j)
+	m.setMetadata(j)
 	g.count(m, 1)
 }
 
-// describe takes over what a member says of itself.
-func (m *member) describe(j *Join) {
+// setMetadata copies the member's properties from its request.
+func (m *member) setMetadata(j *Join) {
 	m.clientID, m.clientHost = j.ClientID, j.ClientHost
 	m.sessionTimeout, m.rebalanceTimeout = j.SessionTimeout, j.RebalanceTimeout
 	if m.rebalanceTimeout <= 0 {
@@ -235,56 +238,59 @@ func (m *member) describe(j *Join) {
 	}
 }
 
-// wait keeps the answer for the end of the join phase. If the member has asked before, that connection is given up.
-func (m *member) wait(answer func(Joined)) {
-	m.answerJoin(refusal(ErrRebalanceInProgress, m.id))
-	m.joining = answer
+// awaitJoin defers the response until the join phase ends. An earlier waiting Join of the same
+// member is answered with an error, since the client has abandoned that connection.
+func (m *member) awaitJoin(respond func(Joined)) {
+	m.respondJoin(joinError(ErrRebalanceInProgress, m.id))
+	m.joining = respond
 	m.group.joining++
 }
 
-// rejoin handles the Join of a member. It is told the present generation when it brings nothing new, unless it leads a Stable
-// group: then it has seen something that changes the assignment.
-func (g *Groups) rejoin(now Time, m *member, j *Join, answer func(Joined)) {
+// rejoin handles the Join of an existing member. If its protocols are unchanged it gets the current
+// generation, unless it leads a Stable group: a leader rejoins when it wants to change the
+// assignment.
+func (g *Groups) rejoin(now Time, m *member, j *Join, respond func(Joined)) {
 	gr := m.group
 	if (gr.state == CompletingRebalance || gr.state == Stable && m != gr.leader) && m.matches(j.Protocols) {
-		g.renew(now, m)
-		answer(gr.joined(m))
+		g.renewSession(now, m)
+		respond(gr.joined(m))
 		return
 	}
 	g.update(m, j)
-	m.wait(answer)
+	m.awaitJoin(respond)
 	g.rebalance(now, gr)
 }
 
-// replace gives the place of a static member to one that has come without an id: the same consumer after a restart. In a Stable
-// group it takes over the assignment too, and the others notice nothing, unless it subscribes to other topics. (Kafka does not
-// look at those: what is new would not be consumed before somebody else joins.)
-func (g *Groups) replace(now Time, m *member, j *Join, answer func(Joined)) {
+// replace handles a static member that joins without an ID after a restart. In a Stable group it
+// inherits the assignment without a rebalance, unless its subscription has changed. (Kafka ignores
+// the subscription here, so new topics are not consumed until another member joins.)
+func (g *Groups) replace(now Time, m *member, j *Join, respond func(Joined)) {
 	gr, before := m.group, m.id
-	m.answerJoin(refusal(ErrFencedInstance, before))
-	m.answerSync(Synced{Err: ErrFencedInstance})
+	m.respondJoin(joinError(ErrFencedInstance, before))
+	m.respondSync(Synced{Err: ErrFencedInstance})
 	gr.members.rename(m, g.memberID(j))
 	m.isNew = false
 	old := m.metadata(gr.protocol)
 	g.update(m, j)
-	if gr.state != Stable || gr.vote() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) {
-		m.wait(answer)
+	if gr.state != Stable || gr.selectProtocol() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) {
+		m.awaitJoin(respond)
 		g.rebalance(now, gr)
 		return
 	}
-	g.renew(now, m)
+	g.renewSession(now, m)
 	g.write(gr)
 	joined := gr.joined(m)
 	if m == gr.leader {
 		if joined.SkipAssignment = j.CanSkip; !j.CanSkip {
-			// As a follower it asks for its assignment instead of making a new one.
+			// Name the old ID as leader, so that the member fetches its assignment instead of
+			// computing one.
 			joined.Leader, joined.Members = before, nil
 		}
 	}
-	answer(joined)
+	respond(joined)
 }
 
-// joined tells a member the present generation.
+// joined builds a member's JoinGroup response for the current generation.
 func (gr *group) joined(m *member) Joined {
 	a := Joined{Generation: gr.generation, ProtocolType: gr.protocolType, Protocol: gr.protocol, Leader: gr.leader.id, Member: m.id}
 	if m == gr.leader {

@@ -8,18 +8,18 @@ import (
 	"testing"
 )
 
-func join(g *Groups, now Time, j Join) (answered Joined) {
+func join(g *Groups, now Time, j Join) (responded Joined) {
 	if j.SessionTimeout == 0 {
 		j.SessionTimeout = 10_000
 	}
 	if j.ProtocolType == "" {
 		j.ProtocolType, j.Protocols = consumer, []Protocol{{"range", subscribing("t")}}
 	}
-	g.Join(now, &j, func(a Joined) { answered = a })
-	return answered
+	g.Join(now, &j, func(a Joined) { responded = a })
+	return responded
 }
 
-func TestIDsAreBounded(t *testing.T) {
+func TestPendingMemberLimit(t *testing.T) {
 	g := newGroups()
 	first := join(g, 1, Join{Group: "first", NeedID: true}).Member
 	for i := range pendingMax {
@@ -40,7 +40,7 @@ func TestIDsAreBounded(t *testing.T) {
 	}
 }
 
-func TestNamesAreBounded(t *testing.T) {
+func TestNameLimits(t *testing.T) {
 	g := newGroups()
 	long := strings.Repeat("x", nameMax+1)
 	protocols := func(names ...string) (all []Protocol) {
@@ -78,11 +78,11 @@ func TestNamesAreBounded(t *testing.T) {
 		}
 	})
 	if again := newGroups(); again.Replay(g.TakeRecords()[0]) != nil || len(again.groups[exact].members.order) != 1 {
-		t.Fatal("the record is damaged")
+		t.Fatal("the record with maximum names does not replay")
 	}
 }
 
-func TestSessionsAreBounded(t *testing.T) {
+func TestSessionTimeoutLimits(t *testing.T) {
 	for session, want := range map[Millis]error{5999: ErrInvalidSessionTimeout, 6000: nil, 30 * 60_000: nil, 30*60_000 + 1: ErrInvalidSessionTimeout} {
 		g := newGroups()
 		if a := join(g, 1, Join{Group: "g", SessionTimeout: session}); a.Err != want || check(g) != "" {
@@ -91,8 +91,8 @@ func TestSessionsAreBounded(t *testing.T) {
 	}
 }
 
-// What members bring and what their leader assigns fit into a record.
-func TestMembersAreBounded(t *testing.T) {
+// Member metadata and assignments are limited so that they fit in one record.
+func TestMemberBytesLimit(t *testing.T) {
 	g := newGroups()
 	large := Join{Group: "g", ProtocolType: "x", Protocols: []Protocol{{"p", make([]byte, memberBytesMax)}}}
 	if a := join(g, 1, large); a.Err != ErrGroupFull || len(g.groups) > 0 {
@@ -121,7 +121,7 @@ func TestMembersAreBounded(t *testing.T) {
 	}
 }
 
-func TestStateIsBounded(t *testing.T) {
+func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
 	g := newGroups()
 	commit := func(group string, index int32) (err error) {
 		g.Commit(1, Membership{Group: group, Generation: -1}, []Commit{{Partition{"t", index}, Offset{}}}, func(errs []error) { err = errs[0] })
@@ -130,8 +130,8 @@ func TestStateIsBounded(t *testing.T) {
 	if err := commit("g", 0); err != nil {
 		t.Fatal(err)
 	}
-	g.bytes += crowdedBytes - g.held()
-	for index := range int32(2) { // the second one finds all full
+	g.bytes += softLimitBytes - g.stateBytes()
+	for index := range int32(2) { // the second commit exceeds the soft limit
 		if err := commit("g", 2+index); err != nil != (index == 1) {
 			t.Errorf("partition %d: %v", 2+index, err)
 		}
@@ -143,12 +143,12 @@ func TestStateIsBounded(t *testing.T) {
 	}
 	for _, err := range []error{commit("g", 0), join(g, 1, Join{Group: "g"}).Err} {
 		if err != nil {
-			t.Errorf("what is there does not go on: %v", err)
+			t.Errorf("existing group at the soft limit: %v, want nil", err)
 		}
 	}
 }
 
-func TestCommitsAreBounded(t *testing.T) {
+func TestCommitSizeLimit(t *testing.T) {
 	name := strings.Repeat("x", nameMax)
 	fit := int(commitBytesMax / offsetBytes(name, Partition{}, offset{}))
 	for n, want := range map[int]error{fit: nil, fit + 1: ErrCommitTooLarge} {
@@ -161,9 +161,9 @@ func TestCommitsAreBounded(t *testing.T) {
 	}
 }
 
-// In whichever way a client makes the state grow, that ends with ErrNoRoom, at about the bound by the heap's own account, and a group
-// that was there before still commits.
-func TestEveryGrowthEnds(t *testing.T) {
+// Every way of growing the state ends in ErrStateLimit, with heap use near the limit, and an
+// existing group can still commit.
+func TestAllGrowthStopsAtStateLimit(t *testing.T) {
 	commit := func(g *Groups, group string, index, metadata int) (err error) {
 		c := Commit{Partition{"t", int32(index)}, Offset{Metadata: strings.Repeat("m", metadata)}}
 		g.Commit(1, Membership{Group: group, Generation: -1}, []Commit{c}, func(errs []error) { err = errs[0] })
@@ -176,7 +176,7 @@ func TestEveryGrowthEnds(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	much := make([]byte, 500<<10)
-	const known = 400 // groups with 100 offsets, which are there before
+	const known = 400 // existing groups, with 100 offsets each
 	for name, grow := range map[string]func(g *Groups, i int) error{
 		"groups":   func(g *Groups, i int) error { return commit(g, fmt.Sprint("new", i), 0, 0) },
 		"metadata": func(g *Groups, i int) error { return commit(g, fmt.Sprint(i%known), i/known, 4096) },
@@ -200,7 +200,7 @@ func TestEveryGrowthEnds(t *testing.T) {
 		}
 		for i := 0; grow(g, i) != ErrStateLimit; i++ {
 			if g.TakeRecords(); i > 100_000 {
-				t.Fatalf("%s: no end", name)
+				t.Fatalf("%s: never reached ErrStateLimit", name)
 			}
 		}
 		if taken := heap() - before; taken > stateBytesMax*9/4 {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// member is a member of a group, or an id that waits for one (Groups.pending).
+// member is a group member, or a pending member ID (see Groups.pending).
 type member struct {
 	group                *group
 	id                   string
@@ -16,25 +16,25 @@ type member struct {
 	rebalanceTimeout     Millis
 	protocols            []Protocol
 	assignment           []byte
-	size                 int // in bytes, without the assignment
+	size                 int // in bytes, excluding the assignment
 
-	place   int // in its roster
+	index   int // in its memberSet
 	session timer
-	joining func(Joined) // answers the Join that waits; nil: none
-	syncing func(Synced) // answers the Sync that waits; nil: none
-	isNew   bool         // it has never been answered a Join
-	synced  bool         // it has asked for its assignment in this generation
+	joining func(Joined) // responds to the waiting Join, if any
+	syncing func(Synced) // responds to the waiting Sync, if any
+	isNew   bool         // has not had a Join response yet
+	synced  bool         // has sent Sync in this generation
 }
 
-// roster is a set of members, in the order in which they came.
-type roster struct {
+// memberSet is a set of members in insertion order.
+type memberSet struct {
 	byID  map[string]*member
-	order []*member // nil: gone
+	order []*member // nil for removed members
 }
 
-func (r *roster) len() int { return len(r.byID) }
+func (r *memberSet) len() int { return len(r.byID) }
 
-func (r *roster) all() iter.Seq[*member] {
+func (r *memberSet) all() iter.Seq[*member] {
 	return func(yield func(*member) bool) {
 		for _, m := range r.order {
 			if m != nil && !yield(m) {
@@ -44,43 +44,43 @@ func (r *roster) all() iter.Seq[*member] {
 	}
 }
 
-// first returns who came first, nil when there is nobody.
-func (r *roster) first() *member {
+// first returns the oldest member, or nil.
+func (r *memberSet) first() *member {
 	for m := range r.all() {
 		return m
 	}
 	return nil
 }
 
-func (r *roster) add(m *member) {
+func (r *memberSet) add(m *member) {
 	if r.byID == nil {
 		r.byID = map[string]*member{}
 	}
-	m.place = len(r.order)
+	m.index = len(r.order)
 	r.order = append(r.order, m)
 	r.byID[m.id] = m
 }
 
-// remove may be called with the present member while all goes on.
-func (r *roster) remove(m *member) {
+// remove may be called for the current member while iterating over all.
+func (r *memberSet) remove(m *member) {
 	delete(r.byID, m.id)
-	r.order[m.place] = nil
+	r.order[m.index] = nil
 	if len(r.order) > 2*len(r.byID)+16 {
 		order := slices.AppendSeq(make([]*member, 0, len(r.byID)), r.all())
 		for i, m := range order {
-			m.place = i
+			m.index = i
 		}
 		r.order = order
 	}
 }
 
-func (r *roster) rename(m *member, id string) {
+func (r *memberSet) rename(m *member, id string) {
 	delete(r.byID, m.id)
 	m.id = id
 	r.byID[id] = m
 }
 
-// metadata returns what the member says about a protocol; nil: it does not support it.
+// metadata returns the member's metadata for a protocol, or nil if it does not support it.
 func (m *member) metadata(protocol string) []byte {
 	for _, p := range m.protocols {
 		if p.Name == protocol {
@@ -90,36 +90,39 @@ func (m *member) metadata(protocol string) []byte {
 	return nil
 }
 
-// matches says whether the member has joined with these protocols before.
+// matches reports whether protocols equal those of the member's last Join.
 func (m *member) matches(protocols []Protocol) bool {
 	return slices.EqualFunc(m.protocols, protocols, func(a, b Protocol) bool {
 		return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata)
 	})
 }
 
-// answerJoin answers the Join that waits, if one does.
-func (m *member) answerJoin(a Joined) {
-	if answer := m.joining; answer != nil {
+// respondJoin responds to the waiting Join, if any.
+func (m *member) respondJoin(a Joined) {
+	if respond := m.joining; respond != nil {
 		m.joining = nil
 		m.group.joining--
-		answer(a)
+		respond(a)
 	}
 }
 
-// answerSync answers the Sync that waits, if one does.
-func (m *member) answerSync(a Synced) {
-	if answer := m.syncing; answer != nil {
+// respondSync responds to the waiting Sync, if any.
+func (m *member) respondSync(a Synced) {
+	if respond := m.syncing; respond != nil {
 		m.syncing = nil
-		answer(a)
+		respond(a)
 	}
 }
 
-// renew begins the member's session anew.
-func (g *Groups) renew(now Time, m *member) { g.timers.set(&m.session, now+Time(m.sessionTimeout)) }
+// renewSession restarts the member's session timeout.
+func (g *Groups) renewSession(now Time, m *member) {
+	g.timers.set(&m.session, now+Time(m.sessionTimeout))
+}
 
-// sessionEnded removes a member that was silent. One that waits for an answer has nothing to say: it stays, and its session
-// begins anew with the answer. A new one does not stay: nobody may be there any more to hear its id.
-func (g *Groups) sessionEnded(now Time, m *member) {
+// sessionExpired removes a member whose session timed out. A member waiting for a response cannot
+// heartbeat, so it stays and its session restarts with the response. A new member is removed
+// anyway, because its client may be gone.
+func (g *Groups) sessionExpired(now Time, m *member) {
 	if !m.isNew && (m.joining != nil || m.syncing != nil) {
 		return
 	}
@@ -127,9 +130,9 @@ func (g *Groups) sessionEnded(now Time, m *member) {
 	g.rebalance(now, m.group)
 }
 
-// admit makes a member part of its group. The first one leads it.
+// admit adds a member to its group. The first member becomes the leader.
 func (g *Groups) admit(m *member) {
-	m.session.expired = func(now Time) { g.sessionEnded(now, m) }
+	m.session.expired = func(now Time) { g.sessionExpired(now, m) }
 	m.group.members.add(m)
 	g.count(m, 1)
 	if m.instance != nil {
@@ -140,11 +143,11 @@ func (g *Groups) admit(m *member) {
 	}
 }
 
-// remove takes a member out of its group. What it waits for is answered with err.
+// remove removes a member from its group and fails its waiting requests with err.
 func (g *Groups) remove(m *member, err error) {
 	gr := m.group
-	m.answerJoin(refusal(err, ""))
-	m.answerSync(Synced{Err: err})
+	m.respondJoin(joinError(err, ""))
+	m.respondSync(Synced{Err: err})
 	g.timers.stop(&m.session)
 	gr.members.remove(m)
 	g.count(m, -1)
@@ -156,10 +159,10 @@ func (g *Groups) remove(m *member, err error) {
 	}
 }
 
-// count enters what a member supports and brings into the sums of its group (by 1), or takes it out (by -1).
+// count adds (by = 1) or subtracts (by = -1) a member's size and protocols in the totals.
 func (g *Groups) count(m *member, by int) {
 	gr := m.group
-	g.brought += int64(by * m.size)
+	g.memberBytes += int64(by * m.size)
 	gr.size += by * m.size
 	for _, p := range m.protocols {
 		gr.supported[p.Name] += by
@@ -169,7 +172,7 @@ func (g *Groups) count(m *member, by int) {
 	}
 }
 
-// rebalanceTimeout is the largest that a member asks for.
+// rebalanceTimeout returns the members' longest rebalance timeout.
 func (gr *group) rebalanceTimeout() Millis {
 	longest := Millis(0)
 	for m := range gr.members.all() {
@@ -178,7 +181,8 @@ func (gr *group) rebalanceTimeout() Millis {
 	return longest
 }
 
-// member finds the member that a request names. Below JoinGroup v5 there are no instances: a static member may leave its own out.
+// member looks up the member that a request names. A static member may omit its instance ID, which
+// does not exist before JoinGroup v5.
 func (gr *group) member(id string, instance *string) (*member, error) {
 	if instance != nil {
 		switch m := gr.instances[*instance]; {

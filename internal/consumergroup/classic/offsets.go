@@ -12,59 +12,61 @@ type Partition struct {
 	Index int32
 }
 
-// Offset is what a group has committed for a partition.
+// Offset is a committed offset.
 type Offset struct {
-	TopicID     [16]byte // tells the topic from an earlier one of the same name; zero: not known
+	TopicID     [16]byte // distinguishes a recreated topic; zero if unknown
 	Offset      int64
-	LeaderEpoch int32 // -1: not said
+	LeaderEpoch int32 // -1 if not given
 	Metadata    string
 }
 
 // offset is an Offset with the time of its commit.
 type offset struct {
 	Offset
-	committed stamp
+	committed instant
 }
 
-// Commit is one offset of an OffsetCommit.
+// Commit is one offset in an OffsetCommit request.
 type Commit struct {
 	Partition
 	Offset
 }
 
-// Committed is an offset as OffsetFetch gives it; nil: none.
+// Committed is one partition of an OffsetFetch response. Offset is nil if none is committed.
 type Committed struct {
 	Partition
 	Offset *Offset
 }
 
-// Commit handles OffsetCommit; partitions has an error, or nil, for each of the offsets. The caller has seen that the topics exist.
-func (g *Groups) Commit(now Time, m Membership, offsets []Commit, answer func(partitions []error)) {
+// Commit handles OffsetCommit. The response has one error, or nil, per offset. The caller must have
+// checked that the topics exist.
+func (g *Groups) Commit(now Time, m Membership, offsets []Commit, respond func(partitions []error)) {
 	errs := make([]error, len(offsets))
 	if err := cmp.Or(g.mayCommit(now, m), checkSize(m.Group, offsets)); err != nil {
 		for i := range errs {
 			errs[i] = err
 		}
-		answer(errs)
+		respond(errs)
 		return
 	}
-	committed := g.clock.stamp(now)
+	committed := g.clock.read(now)
 	for i, c := range offsets {
 		switch {
 		case len(c.Metadata) > g.settings.OffsetMetadataMax:
 			errs[i] = ErrMetadataTooLarge
-		case !g.hasRoomFor(m.Group, c):
+		case !g.canStore(m.Group, c):
 			errs[i] = ErrStateLimit
 		default:
 			o := offset{c.Offset, committed}
-			g.put(g.group(m.Group), c.Partition, o)
+			g.putOffset(g.group(m.Group), c.Partition, o)
 			g.records = append(g.records, offsetRecord(m.Group, c.Partition, o))
 		}
 	}
-	answer(errs)
+	respond(errs)
 }
 
-// checkSize refuses a commit whose records would be many times its request.
+// checkSize rejects a commit whose records would exceed commitBytesMax. They can be many times
+// larger than the request.
 func checkSize(group string, offsets []Commit) error {
 	size := int64(0)
 	for _, c := range offsets {
@@ -76,24 +78,27 @@ func checkSize(group string, offsets []Commit) error {
 	return nil
 }
 
-// hasRoomFor says whether an offset can be kept. One that takes the place of another, and no more than that, always can.
-func (g *Groups) hasRoomFor(group string, c Commit) bool {
+// canStore reports whether an offset fits the state limits. Replacing an offset with one that is no
+// larger always fits.
+func (g *Groups) canStore(group string, c Commit) bool {
 	if gr := g.groups[group]; gr != nil {
 		if old, ok := gr.offsets[c.Topic][c.Index]; ok {
-			return len(c.Metadata) <= len(old.Metadata) || g.held() <= stateBytesMax
+			return len(c.Metadata) <= len(old.Metadata) || g.stateBytes() <= stateBytesMax
 		}
 	}
-	return g.held() <= crowdedBytes
+	return g.stateBytes() <= softLimitBytes
 }
 
-// mayCommit says whether the group takes offsets from this member, or from nobody: a group without members does.
+// mayCommit validates the committer's membership. An empty group also accepts commits from
+// non-members.
 func (g *Groups) mayCommit(now Time, m Membership) error {
 	gr := g.groups[m.Group]
 	switch {
 	case len(m.Group) > nameMax:
 		return ErrInvalidGroupID
 	case gr == nil && m.Generation >= 0:
-		// Kafka says GROUP_ID_NOT_FOUND from OffsetCommit v9 on, which consumers do not expect here.
+		// Kafka returns GROUP_ID_NOT_FOUND from OffsetCommit v9, which consumers do not expect
+		// here.
 		return ErrIllegalGeneration
 	case m.Generation < 0 && (gr == nil || gr.state == Empty):
 		return nil
@@ -107,12 +112,12 @@ func (g *Groups) mayCommit(now Time, m Membership) error {
 	case gr.state == CompletingRebalance:
 		return ErrRebalanceInProgress
 	}
-	g.alive(now, found)
+	g.keepAlive(now, found)
 	return nil
 }
 
-// put sets an offset.
-func (g *Groups) put(gr *group, p Partition, o offset) {
+// putOffset sets an offset in memory.
+func (g *Groups) putOffset(gr *group, p Partition, o offset) {
 	topic := gr.offsets[p.Topic]
 	if topic == nil {
 		if gr.offsets == nil {
@@ -128,8 +133,8 @@ func (g *Groups) put(gr *group, p Partition, o offset) {
 	topic[p.Index] = o
 }
 
-// take removes an offset, if there is one.
-func (g *Groups) take(gr *group, p Partition) bool {
+// removeOffset removes an offset from memory and reports whether it existed.
+func (g *Groups) removeOffset(gr *group, p Partition) bool {
 	topic := gr.offsets[p.Topic]
 	old, ok := topic[p.Index]
 	if !ok {
@@ -142,16 +147,16 @@ func (g *Groups) take(gr *group, p Partition) bool {
 	return true
 }
 
-// drop removes an offset here and in the log.
-func (g *Groups) drop(gr *group, p Partition) {
-	if g.take(gr, p) {
+// deleteOffset removes an offset and writes its tombstone.
+func (g *Groups) deleteOffset(gr *group, p Partition) {
+	if g.removeOffset(gr, p) {
 		g.records = append(g.records, Record{Key: offsetKey(gr.name, p)})
 	}
 }
 
-// Committed handles OffsetFetch for one group: one offset for each partition; nil partitions ask for all there are, in order.
-// Who asks does not matter: that is so for all classic groups.
-func (g *Groups) Committed(group string, partitions []Partition, answer func([]Committed)) {
+// Committed handles OffsetFetch for one group. It responds with one entry per partition, or with
+// all offsets in order if partitions is nil. As for any classic group, membership is not checked.
+func (g *Groups) Committed(group string, partitions []Partition, respond func([]Committed)) {
 	gr := g.groups[group]
 	if partitions == nil && gr != nil {
 		partitions = gr.partitions()
@@ -166,7 +171,7 @@ func (g *Groups) Committed(group string, partitions []Partition, answer func([]C
 			all[i].Offset = &o.Offset
 		}
 	}
-	answer(all)
+	respond(all)
 }
 
 // Stored returns the offset that a group has committed for a partition, if any.
@@ -179,7 +184,7 @@ func (g *Groups) Stored(group string, p Partition) (Offset, bool) {
 	return o.Offset, ok
 }
 
-// partitions returns those that have an offset, in order.
+// partitions returns the partitions that have a committed offset, in order.
 func (gr *group) partitions() []Partition {
 	var all []Partition
 	for _, topic := range slices.Sorted(maps.Keys(gr.offsets)) {
@@ -197,18 +202,18 @@ func (gr *group) partitionsOf(topic string) []Partition {
 	return all
 }
 
-// DeleteOffsets handles OffsetDelete; partitions has an error, or nil, for each of those asked for.
-func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, answer func(partitions []error, err error)) {
+// DeleteOffsets handles OffsetDelete. The response has one error, or nil, per partition.
+func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, respond func(partitions []error, err error)) {
 	gr := g.groups[group]
 	switch {
 	case group == "":
-		answer(nil, ErrInvalidGroupID)
+		respond(nil, ErrInvalidGroupID)
 		return
 	case gr == nil:
-		answer(nil, ErrGroupNotFound)
+		respond(nil, ErrGroupNotFound)
 		return
 	case gr.state != Empty && gr.protocolType != consumer:
-		answer(nil, ErrNonEmptyGroup)
+		respond(nil, ErrNonEmptyGroup)
 		return
 	}
 	subscribed := gr.subscription()
@@ -218,18 +223,19 @@ func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, ans
 			errs[i] = ErrGroupSubscribed
 			continue
 		}
-		g.drop(gr, p)
+		g.deleteOffset(gr, p)
 	}
 	g.dropUnused(gr)
-	answer(errs, nil)
+	respond(errs, nil)
 }
 
-// Forget removes the offsets of a topic that was deleted, in all groups: those that were committed with exactly this id.
+// DeleteTopicOffsets deletes, in all groups, the offsets committed for a deleted topic with exactly
+// this topic ID.
 func (g *Groups) DeleteTopicOffsets(_ Time, topic string, id [16]byte) {
 	for _, gr := range g.sorted() {
 		for _, p := range gr.partitionsOf(topic) {
 			if gr.offsets[topic][p.Index].TopicID == id {
-				g.drop(gr, p)
+				g.deleteOffset(gr, p)
 			}
 		}
 		g.dropUnused(gr)

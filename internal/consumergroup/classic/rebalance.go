@@ -6,16 +6,17 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// The states of a group, named as Kafka names them.
+// Consumer group states, named as in Kafka.
 const (
 	Empty               = "Empty"
 	PreparingRebalance  = "PreparingRebalance"
 	CompletingRebalance = "CompletingRebalance"
 	Stable              = "Stable"
-	Dead                = "Dead" // of a group that does not exist
+	Dead                = "Dead" // reported for a group that does not exist
 )
 
-// rebalance begins a join phase after members came, changed or left, or ends the present one if nobody is missing any more.
+// rebalance starts a join phase after a membership change, or completes the current one if all
+// members have joined.
 func (g *Groups) rebalance(now Time, gr *group) {
 	if gr.state == PreparingRebalance {
 		g.completeIfJoined(now, gr)
@@ -23,16 +24,16 @@ func (g *Groups) rebalance(now Time, gr *group) {
 	}
 	for m := range gr.members.all() {
 		if m.syncing != nil {
-			g.renew(now, m)
-			m.answerSync(Synced{Err: ErrRebalanceInProgress})
+			g.renewSession(now, m)
+			m.respondSync(Synced{Err: ErrRebalanceInProgress})
 		}
 	}
 	wasEmpty := gr.state == Empty
 	g.enter(now, gr, PreparingRebalance)
 	timeout := gr.rebalanceTimeout()
 	if delay := g.settings.InitialRebalanceDelay; wasEmpty && delay > 0 {
-		// Others will come at the same time: one rebalance for all of them.
-		gr.initialEnd, gr.grown = now+Time(max(timeout, delay)), false
+		// More members are likely to start now; wait so that one rebalance covers them all.
+		gr.initialEnd, gr.memberAdded = now+Time(max(timeout, delay)), false
 		g.timers.set(&gr.phase, now+Time(delay))
 		return
 	}
@@ -40,23 +41,24 @@ func (g *Groups) rebalance(now Time, gr *group) {
 	g.completeIfJoined(now, gr)
 }
 
-// completeIfJoined ends a join phase for which nobody is missing. That of a group that was Empty takes its time.
+// completeIfJoined completes the join phase if all members have joined and no initial rebalance
+// delay is running.
 func (g *Groups) completeIfJoined(now Time, gr *group) {
 	missing := gr.pending > 0 || gr.joining < gr.members.len() || gr.initialEnd != 0 && gr.members.len() > 0
 	if gr.state == PreparingRebalance && !missing {
-		g.complete(now, gr)
+		g.completeJoin(now, gr)
 	}
 }
 
-// phaseEnded goes on without those who are late.
-func (g *Groups) phaseEnded(now Time, gr *group) {
+// phaseExpired handles a join or sync timeout by continuing without the late members.
+func (g *Groups) phaseExpired(now Time, gr *group) {
 	if gr.state == PreparingRebalance {
-		if gr.grown && now < gr.initialEnd {
-			gr.grown = false
+		if gr.memberAdded && now < gr.initialEnd {
+			gr.memberAdded = false
 			g.timers.set(&gr.phase, min(now+Time(g.settings.InitialRebalanceDelay), gr.initialEnd))
 			return
 		}
-		g.complete(now, gr)
+		g.completeJoin(now, gr)
 		return
 	}
 	before := gr.members.len()
@@ -70,9 +72,10 @@ func (g *Groups) phaseEnded(now Time, gr *group) {
 	}
 }
 
-// complete ends the join phase: those who have joined are the next generation. Static members that have not are of it as well,
-// and need not sync: their sessions alone say when they are gone.
-func (g *Groups) complete(now Time, gr *group) {
+// completeJoin ends the join phase and starts the next generation with the members that have
+// joined. Static members that have not joined stay in it and need not sync; only their session
+// timeout removes them.
+func (g *Groups) completeJoin(now Time, gr *group) {
 	for m := range gr.members.all() {
 		if m.joining == nil && m.instance == nil {
 			g.remove(m, ErrUnknownMember)
@@ -97,22 +100,22 @@ func (g *Groups) complete(now Time, gr *group) {
 			gr.leader = m
 		}
 	}
-	gr.protocol = gr.vote()
+	gr.protocol = gr.selectProtocol()
 	g.enter(now, gr, CompletingRebalance)
 	g.write(gr)
 	g.timers.set(&gr.phase, now+Time(gr.rebalanceTimeout()))
 	for m := range gr.members.all() {
 		if m.joining != nil {
 			m.isNew = false
-			g.renew(now, m)
-			m.answerJoin(gr.joined(m))
+			g.renewSession(now, m)
+			m.respondJoin(gr.joined(m))
 		}
 	}
 }
 
-// vote chooses the protocol: each member votes for the first of its own that all support; of equals, the first member's choice
-// wins.
-func (gr *group) vote() string {
+// selectProtocol picks the protocol by vote: each member votes for its most preferred one that all
+// support. The first member's preference breaks ties.
+func (gr *group) selectProtocol() string {
 	votes := map[string]int{}
 	for m := range gr.members.all() {
 		for _, p := range m.protocols {

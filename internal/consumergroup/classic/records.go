@@ -9,31 +9,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Record is one record of __consumer_offsets in Kafka's format; a nil Value deletes what the key names.
+// Record is a record of __consumer_offsets in Kafka's format. A nil Value is a tombstone.
 type Record struct{ Key, Value []byte }
 
-// The versions that Apache Kafka 4.4 writes. A key's version says what the record is: up to offsetKeyVersion an offset, then a
-// group.
+// The versions that Apache Kafka 4.4 writes. The key version gives the record type: an offset up to
+// offsetKeyVersion, then group metadata.
 const (
 	offsetKeyVersion   = 1
 	groupKeyVersion    = 2
 	offsetValueVersion = 4
 	groupValueVersion  = 3
-	valueVersionMax    = 4 // that can be read
+	valueVersionMax    = 4 // highest readable version
 )
 
-// Take returns the records that the calls since the last Take have made, in order.
+// TakeRecords returns, in order, the records produced since the last call.
 func (g *Groups) TakeRecords() []Record {
 	records := g.records
 	g.records = nil
 	return records
 }
 
-// Replay takes over a record of the log. An error means that this record is damaged or of an unknown kind: it is skipped, and
-// loses only itself.
+// Replay applies a log record. It returns an error and changes nothing if the record is corrupt or
+// of an unknown type; replay can continue with the next record.
 func (g *Groups) Replay(r Record) error {
 	if version := versionOf(r.Value); r.Value != nil && (version < 0 || version > valueVersionMax) {
-		return fmt.Errorf("a record with a value of version %d", version)
+		return fmt.Errorf("unsupported record value version %d", version)
 	}
 	switch version := versionOf(r.Key); {
 	case version >= 0 && version <= offsetKeyVersion:
@@ -41,11 +41,11 @@ func (g *Groups) Replay(r Record) error {
 	case version == groupKeyVersion:
 		return g.replayGroup(r)
 	default:
-		return fmt.Errorf("a record with a key of version %d", version)
+		return fmt.Errorf("unsupported record key version %d", version)
 	}
 }
 
-// versionOf returns what keys and values begin with; -1: nothing.
+// versionOf returns the version that starts a key or value, or -1 if b is too short.
 func versionOf(b []byte) int16 {
 	if len(b) < 2 {
 		return -1
@@ -56,26 +56,26 @@ func versionOf(b []byte) int16 {
 func (g *Groups) replayOffset(r Record) error {
 	var key kmsg.OffsetCommitKey
 	if err := key.ReadFrom(r.Key); err != nil {
-		return fmt.Errorf("the key of an offset: %w", err)
+		return fmt.Errorf("decode offset key: %w", err)
 	}
 	p := Partition{key.Topic, key.Partition}
 	if r.Value == nil {
 		if gr := g.groups[key.Group]; gr != nil {
-			g.take(gr, p)
+			g.removeOffset(gr, p)
 			g.dropUnused(gr)
 		}
 		return nil
 	}
 	var value kmsg.OffsetCommitValue
 	if err := value.ReadFrom(r.Value); err != nil {
-		return fmt.Errorf("an offset of group %q: %w", key.Group, err)
+		return fmt.Errorf("decode offset of group %q: %w", key.Group, err)
 	}
 	if value.Version < 3 {
 		value.LeaderEpoch = -1
 	}
-	g.put(g.group(key.Group), p, offset{
+	g.putOffset(g.group(key.Group), p, offset{
 		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata},
-		stamp{wall: Timestamp(value.CommitTimestamp)},
+		instant{wall: Timestamp(value.CommitTimestamp)},
 	})
 	return nil
 }
@@ -83,7 +83,7 @@ func (g *Groups) replayOffset(r Record) error {
 func (g *Groups) replayGroup(r Record) error {
 	var key kmsg.GroupMetadataKey
 	if err := key.ReadFrom(r.Key); err != nil {
-		return fmt.Errorf("the key of a group: %w", err)
+		return fmt.Errorf("decode group key: %w", err)
 	}
 	if r.Value == nil {
 		if gr := g.groups[key.Group]; gr != nil {
@@ -102,7 +102,7 @@ func (g *Groups) replayGroup(r Record) error {
 	gr := g.group(key.Group)
 	g.reset(gr)
 	g.setRecord(gr, r.Value)
-	gr.since, gr.generation, gr.protocolType = stamp{wall: Timestamp(value.CurrentStateTimestamp)}, value.Generation, value.ProtocolType
+	gr.since, gr.generation, gr.protocolType = instant{wall: Timestamp(value.CurrentStateTimestamp)}, value.Generation, value.ProtocolType
 	if len(value.Members) == 0 {
 		return nil
 	}
@@ -128,10 +128,10 @@ func (g *Groups) replayGroup(r Record) error {
 	return nil
 }
 
-// checkGroup refuses what no coordinator has written.
+// checkGroup rejects group metadata that no coordinator would write.
 func checkGroup(v *kmsg.GroupMetadataValue) error {
 	if v.Generation < 0 {
-		return fmt.Errorf("generation %d", v.Generation)
+		return fmt.Errorf("invalid generation %d", v.Generation)
 	}
 	if len(v.Members) > 0 && (v.ProtocolType == "" || v.Protocol == nil) {
 		return errors.New("members without a protocol")
@@ -139,10 +139,10 @@ func checkGroup(v *kmsg.GroupMetadataValue) error {
 	ids, instances := map[string]bool{}, map[string]bool{}
 	for _, m := range v.Members {
 		if m.MemberID == "" || ids[m.MemberID] || m.InstanceID != nil && instances[*m.InstanceID] {
-			return fmt.Errorf("member %q is there twice, or has no name", m.MemberID)
+			return fmt.Errorf("member %q has an empty or duplicate id", m.MemberID)
 		}
 		if m.SessionTimeoutMillis <= 0 {
-			return fmt.Errorf("member %q has a session of %d ms", m.MemberID, m.SessionTimeoutMillis)
+			return fmt.Errorf("member %q has an invalid session timeout of %d ms", m.MemberID, m.SessionTimeoutMillis)
 		}
 		ids[m.MemberID] = true
 		if m.InstanceID != nil {
@@ -152,17 +152,19 @@ func checkGroup(v *kmsg.GroupMetadataValue) error {
 	return nil
 }
 
-// reset forgets what the log says of a group, but not its offsets. Its members, if any, are of the log too: no session runs.
+// reset clears a group's metadata but not its offsets. Any members must come from replay, so they
+// have no session timers to stop.
 func (g *Groups) reset(gr *group) {
 	g.setRecord(gr, nil)
-	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = Empty, unknownStamp, 0, "", ""
-	g.brought -= int64(gr.size)
-	gr.members, gr.leader, gr.size = roster{}, nil, 0
+	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = Empty, unknownInstant, 0, "", ""
+	g.memberBytes -= int64(gr.size)
+	gr.members, gr.leader, gr.size = memberSet{}, nil, 0
 	clear(gr.instances)
 	clear(gr.supported)
 }
 
-// dropGroup removes a group without members and offsets, here and in the log. Member ids that were given out for it stay good.
+// dropGroup removes a group without members or offsets and writes its tombstone. Its pending member
+// IDs stay valid.
 func (g *Groups) dropGroup(gr *group) {
 	if gr.record != nil {
 		g.records = append(g.records, Record{Key: groupKey(gr.name)})
@@ -171,7 +173,7 @@ func (g *Groups) dropGroup(gr *group) {
 	g.dropUnused(gr)
 }
 
-// write enters the group as it is now into the log.
+// write appends a record with the group's current metadata.
 func (g *Groups) write(gr *group) {
 	value := kmsg.GroupMetadataValue{
 		Version: groupValueVersion, ProtocolType: gr.protocolType, Generation: gr.generation, CurrentStateTimestamp: int64(gr.since.wall),
@@ -191,7 +193,7 @@ func (g *Groups) write(gr *group) {
 	g.records = append(g.records, Record{groupKey(gr.name), gr.record})
 }
 
-// setRecord notes what the log has for a group.
+// setRecord stores the group's latest value in the log.
 func (g *Groups) setRecord(gr *group, value []byte) {
 	if gr.record != nil {
 		g.bytes -= int64(len(gr.name) + len(gr.record))
@@ -218,15 +220,17 @@ func offsetRecord(group string, p Partition, o offset) Record {
 	return Record{offsetKey(group, p), value.AppendTo(make([]byte, 0, 48+len(o.Metadata)))}
 }
 
-// offsetBytes is about how large a record is.
+// offsetBytes returns the approximate size of an offset's record.
 func offsetBytes(group string, p Partition, o offset) int64 {
 	return int64(50 + len(group) + len(p.Topic) + len(o.Metadata))
 }
 
-// Live calls record for the records that hold all of the state of one group after the other, beginning with the group named from,
-// or where it would be (empty: with the first), until record returns false, which is asked between groups only; it returns the
-// group that comes next, empty when there are no more. With it the log is written anew in pieces while the state moves on: each
-// piece goes into the log after what Take has given up to then, so Take comes first.
+// LiveRecords passes the records that represent the current state to record, group by group in name
+// order, starting at the first group >= from. It stops at the end of a group if record last
+// returned false, and returns the next group's name, or "" when done.
+//
+// This lets the caller rewrite the log in chunks while the state changes. Call TakeRecords first
+// and append each chunk after its records.
 func (g *Groups) LiveRecords(from string, record func(Record) bool) (next string) {
 	g.sortNames()
 	more := true
@@ -248,5 +252,5 @@ func (g *Groups) LiveRecords(from string, record func(Record) bool) (next string
 	return ""
 }
 
-// Bytes is about how large the records of Live would be.
+// Bytes returns the approximate total size of LiveRecords.
 func (g *Groups) Bytes() int64 { return g.bytes }

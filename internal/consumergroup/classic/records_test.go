@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The records of Apache Kafka 4.4.0, as its own classes write them: group g with two members, one of them static, and an offset.
+// Records encoded by Apache Kafka 4.4.0's own classes: group g with two members, one of them
+// static, and an offset.
 const (
 	kafkaOffsetKey = "000100016700066f726465727300000003"
 	kafkaGroupKey  = "0002000167"
@@ -59,7 +60,7 @@ func newGroups() *Groups {
 	}, func() string { ids++; return strconv.Itoa(ids) }, func() Timestamp { return 0 })
 }
 
-// What Kafka has written is read in every version, and what is written is what Kafka writes.
+// Every version of Kafka's records is read, and written records match Kafka's bytes.
 func TestKafkaOffsets(t *testing.T) {
 	for version, value := range kafkaOffsets {
 		g := newGroups()
@@ -80,7 +81,7 @@ func TestKafkaOffsets(t *testing.T) {
 		})
 		records := live(g)
 		if version == 4 && hex.EncodeToString(records[0].Key)+hex.EncodeToString(records[0].Value) != kafkaOffsetKey+value {
-			t.Errorf("written is %x %x", records[0].Key, records[0].Value)
+			t.Errorf("wrote %x %x, want Kafka's bytes", records[0].Key, records[0].Value)
 		}
 		if err := g.Replay(Record{Key: unhex(t, kafkaOffsetKey)}); err != nil || len(g.groups) != 0 {
 			t.Errorf("version %d: %v, %d groups are left", version, err, len(g.groups))
@@ -110,13 +111,13 @@ func TestKafkaGroups(t *testing.T) {
 		}
 		g.write(gr)
 		if written := g.TakeRecords()[0]; version == 3 && hex.EncodeToString(written.Key)+hex.EncodeToString(written.Value) != kafkaGroupKey+value {
-			t.Errorf("written is %x %x", written.Key, written.Value)
+			t.Errorf("wrote %x %x, want Kafka's bytes", written.Key, written.Value)
 		}
 	}
 }
 
-// A record that cannot be read loses only itself.
-func TestReplayRefuses(t *testing.T) {
+// An unreadable record is rejected without changing the state.
+func TestReplayRejectsUnreadableRecords(t *testing.T) {
 	g := newGroups()
 	for _, r := range [][2]string{{kafkaGroupKey, kafkaGroups[3]}, {kafkaOffsetKey, kafkaOffsets[4]}} {
 		if err := g.Replay(Record{unhex(t, r[0]), unhex(t, r[1])}); err != nil {
@@ -133,26 +134,26 @@ func TestReplayRefuses(t *testing.T) {
 		return Record{unhex(t, kafkaGroupKey), v.AppendTo(nil)}
 	}
 	for name, r := range map[string]Record{
-		"no key":              {nil, unhex(t, kafkaEmpty)},
-		"half a version":      {[]byte{0}, unhex(t, kafkaEmpty)},
-		"another kind":        {unhex(t, "0003000167"), unhex(t, kafkaEmpty)},
-		"a newer value":       {unhex(t, kafkaGroupKey), unhex(t, "0005"+kafkaEmpty[4:])},
-		"a newer group":       {unhex(t, kafkaGroupKey), unhex(t, "0005"+kafkaGroups[4][4:])},
-		"an empty value":      {unhex(t, kafkaGroupKey), []byte{}},
-		"a group cut off":     {unhex(t, kafkaGroupKey), unhex(t, kafkaGroups[3][:100])},
-		"an offset cut off":   {unhex(t, kafkaOffsetKey), unhex(t, kafkaOffsets[4][:20])},
-		"a key cut off":       {unhex(t, kafkaOffsetKey[:20]), unhex(t, kafkaOffsets[4])},
-		"a group key cut off": {unhex(t, kafkaGroupKey[:8]), unhex(t, kafkaEmpty)},
-		"a generation of -1":  group(func(v *kmsg.GroupMetadataValue) { v.Generation = -1 }),
-		"no protocol":         group(func(v *kmsg.GroupMetadataValue) { v.Protocol = nil }),
-		"no protocol type":    group(func(v *kmsg.GroupMetadataValue) { v.ProtocolType = "" }),
-		"a member twice":      group(func(v *kmsg.GroupMetadataValue) { v.Members[1].MemberID = v.Members[0].MemberID }),
-		"an instance twice":   group(func(v *kmsg.GroupMetadataValue) { v.Members[0].InstanceID = v.Members[1].InstanceID }),
-		"a member without id": group(func(v *kmsg.GroupMetadataValue) { v.Members[0].MemberID = "" }),
-		"no session":          group(func(v *kmsg.GroupMetadataValue) { v.Members[0].SessionTimeoutMillis = 0 }),
+		"no key":               {nil, unhex(t, kafkaEmpty)},
+		"half a version":       {[]byte{0}, unhex(t, kafkaEmpty)},
+		"unknown record type":  {unhex(t, "0003000167"), unhex(t, kafkaEmpty)},
+		"a newer value":        {unhex(t, kafkaGroupKey), unhex(t, "0005"+kafkaEmpty[4:])},
+		"a newer group":        {unhex(t, kafkaGroupKey), unhex(t, "0005"+kafkaGroups[4][4:])},
+		"an empty value":       {unhex(t, kafkaGroupKey), []byte{}},
+		"truncated group":      {unhex(t, kafkaGroupKey), unhex(t, kafkaGroups[3][:100])},
+		"truncated offset":     {unhex(t, kafkaOffsetKey), unhex(t, kafkaOffsets[4][:20])},
+		"truncated offset key": {unhex(t, kafkaOffsetKey[:20]), unhex(t, kafkaOffsets[4])},
+		"truncated group key":  {unhex(t, kafkaGroupKey[:8]), unhex(t, kafkaEmpty)},
+		"a generation of -1":   group(func(v *kmsg.GroupMetadataValue) { v.Generation = -1 }),
+		"no protocol":          group(func(v *kmsg.GroupMetadataValue) { v.Protocol = nil }),
+		"no protocol type":     group(func(v *kmsg.GroupMetadataValue) { v.ProtocolType = "" }),
+		"a member twice":       group(func(v *kmsg.GroupMetadataValue) { v.Members[1].MemberID = v.Members[0].MemberID }),
+		"an instance twice":    group(func(v *kmsg.GroupMetadataValue) { v.Members[0].InstanceID = v.Members[1].InstanceID }),
+		"a member without id":  group(func(v *kmsg.GroupMetadataValue) { v.Members[0].MemberID = "" }),
+		"no session":           group(func(v *kmsg.GroupMetadataValue) { v.Members[0].SessionTimeoutMillis = 0 }),
 	} {
 		if err := g.Replay(r); err == nil {
-			t.Errorf("%s is not refused", name)
+			t.Errorf("%s: Replay succeeded, want an error", name)
 		}
 		if !equalRecords(before, live(g)) {
 			t.Fatalf("%s changes the state", name)
@@ -160,8 +161,8 @@ func TestReplayRefuses(t *testing.T) {
 	}
 }
 
-// Old keys, and numbers at the edge of what is right.
-func TestReplayTakes(t *testing.T) {
+// Old key versions and boundary values are accepted.
+func TestReplayAcceptsOldVersions(t *testing.T) {
 	value := kmsg.GroupMetadataValue{Version: 1, ProtocolType: "x", Protocol: new(string), Members: []kmsg.GroupMetadataValueMember{
 		{MemberID: "m", SessionTimeoutMillis: 1},
 	}}
@@ -180,33 +181,34 @@ func TestReplayTakes(t *testing.T) {
 	}
 }
 
-// Live may be stopped between groups, and goes on where it was, whoever is gone meanwhile. A group may have an empty name.
-func TestLivePieces(t *testing.T) {
+// LiveRecords can stop between groups and resume, even if groups are deleted in between. A group
+// name may be empty.
+func TestLiveRecordsResumes(t *testing.T) {
 	g := newGroups()
 	for _, name := range []string{"c", "a", "", "b"} {
 		g.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, 1), func([]error) {})
 		g.Commit(1, Membership{Group: name, Generation: -1}, []Commit{{Partition: Partition{"t", 1}}}, func([]error) {})
 	}
 	var written []string
-	piece := func(from string, more bool) string {
+	chunk := func(from string, more bool) string {
 		return g.LiveRecords(from, func(r Record) bool { written = append(written, showRecord(r)); return more })
 	}
-	if next := piece("", false); next != "a" || len(written) != 2 {
-		t.Fatalf("next is %s: %q", next, written)
+	if next := chunk("", false); next != "a" || len(written) != 2 {
+		t.Fatalf("next = %s, records = %q", next, written)
 	}
 	g.Delete(1, "a", func(error) {})
-	if next := piece("a", false); next != "c" || len(written) != 4 {
-		t.Fatalf("next is %s: %q", next, written)
+	if next := chunk("a", false); next != "c" || len(written) != 4 {
+		t.Fatalf("next = %s, records = %q", next, written)
 	}
-	if next := piece("c", false); next != "" || len(written) != 6 {
-		t.Fatalf("next is %s: %q", next, written)
+	if next := chunk("c", false); next != "" || len(written) != 6 {
+		t.Fatalf("next = %s, records = %q", next, written)
 	}
-	if next := piece("", true); next != "" || len(written) != 12 {
-		t.Fatalf("next is %s: %q", next, written)
+	if next := chunk("", true); next != "" || len(written) != 12 {
+		t.Fatalf("next = %s, records = %q", next, written)
 	}
 	g.Delete(1, "", func(err error) {
 		if err != nil || g.groups[""] != nil {
-			t.Errorf("the group without a name cannot be deleted: %v", err)
+			t.Errorf("deleting the group with an empty name: %v", err)
 		}
 	})
 }
@@ -238,7 +240,7 @@ func FuzzReplay(f *testing.F) {
 		before := live(g)
 		if err := g.Replay(Record{key, value}); err != nil {
 			if !equalRecords(before, live(g)) {
-				t.Fatal("a refused record changed the state")
+				t.Fatal("a rejected record changed the state")
 			}
 			return
 		}
@@ -249,7 +251,7 @@ func FuzzReplay(f *testing.F) {
 			}
 		}
 		if !equalRecords(live(g), live(again)) {
-			t.Fatal("the state is another one after a replay")
+			t.Fatal("replaying the live records gave a different state")
 		}
 		for now := Time(1); now < 1<<45; now *= 2 {
 			if now == 1 {
@@ -264,7 +266,7 @@ func FuzzReplay(f *testing.F) {
 	})
 }
 
-// FuzzSubscription compares the reader of subscriptions with one that reads all of them.
+// FuzzSubscription compares subscription.read with kmsg's full decoder.
 func FuzzSubscription(f *testing.F) {
 	f.Add(subscribing("a", "b"))
 	f.Add(subscribing())
@@ -274,17 +276,17 @@ func FuzzSubscription(f *testing.F) {
 		ok := topics.read(metadata)
 		var whole kmsg.ConsumerMemberMetadata
 		if err := whole.ReadFrom(metadata); err != nil || whole.Version < 0 || metadata[2] > 127 {
-			return // it takes an array of -1 names for an empty one, which Kafka does not
+			return // kmsg reads an array length of -1 as empty, unlike Kafka
 		}
 		if !ok {
-			t.Fatalf("%x is not read", metadata)
+			t.Fatalf("read(%x) = false, want true", metadata)
 		}
 		want := subscription{}
 		for _, topic := range whole.Topics {
 			want[topic] = struct{}{}
 		}
 		if !maps.Equal(topics, want) {
-			t.Fatalf("%v, and there are %v", topics, want)
+			t.Fatalf("topics = %v, want %v", topics, want)
 		}
 	})
 }

@@ -14,26 +14,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// TestStories runs the stories in testdata. Clients have names; each remembers the member id, generation and instance of its last
-// Join, and uses them until the story says member=, generation= or instance=. Time begins at 0s.
+// TestScenarios runs the files in testdata/scenarios. Each named client uses the member ID,
+// generation and instance ID of its last Join unless member=, generation= or instance= overrides
+// them. Time starts at 0s.
 //
-//	new [delay=3s] [size=N] [retention=1h]    a coordinator without groups
-//	join CLIENT [type=consumer] [protocols=(range,sticky)] [topics=(t,u)] [instance=I] [member=ID] [session=10s] [rebalance=60s]
-//	    [v3]                                  without NeedID
-//	    [v8]                                  without CanSkip
-//	sync CLIENT [CLIENT=ASSIGNMENT…]          with assignments it is the leader
-//	heartbeat CLIENT                          leave CLIENT…                   evict INSTANCE…
-//	commit CLIENT TOPIC/PARTITION=OFFSET…     the client "nobody" has no membership
-//	committed, list, describe, delete         delete-offsets TOPIC/PARTITION          forget TOPIC [id=N]
-//	restart CLIENT                            it forgets its member id
-//	pass 10s                                  time goes by
-//	failover [lose=N]                         another coordinator reads the log, without the last N records
+//	new [delay=3s] [size=N] [retention=1h]  create a coordinator without groups
+//	join CLIENT [type=consumer] [protocols=(range,sticky)] [topics=(t,u)] [instance=I]
+//	    [member=ID] [session=10s] [rebalance=60s]
+//	    [v3]                                without NeedID
+//	    [v8]                                without CanSkip
+//	sync CLIENT [CLIENT=ASSIGNMENT...]      the leader passes assignments
+//	heartbeat CLIENT
+//	leave CLIENT...
+//	evict INSTANCE...
+//	commit CLIENT TOPIC/PARTITION=OFFSET... the client "nobody" is a non-member
+//	committed, list, describe, delete
+//	delete-offsets TOPIC/PARTITION
+//	delete-topic TOPIC [id=N]
+//	restart CLIENT                          clear the client's member ID
+//	pass 10s                                advance time
+//	failover [lose=N]                       replay the log without its last N records
 //
-// The group is "g" unless group= names another one. What is printed are the answers, also those to earlier requests, and the
-// records for the log.
-func TestStories(t *testing.T) {
+// The group is "g" unless group= is given. The output lists responses, including those to earlier
+// requests, and new log records.
+func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/scenarios", func(t *testing.T, path string) {
-		s := &story{}
+		s := &scenario{}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.t, s.d = t, d
 			s.out.Reset()
@@ -44,7 +50,7 @@ func TestStories(t *testing.T) {
 	})
 }
 
-type story struct {
+type scenario struct {
 	t *testing.T
 	d *datadriven.TestData
 
@@ -58,14 +64,14 @@ type story struct {
 	out      strings.Builder
 }
 
-// client is what a client knows of itself.
+// client is a client's view of its membership.
 type client struct {
 	member     string
 	instance   *string
 	generation int32
 }
 
-func (s *story) run() {
+func (s *scenario) run() {
 	switch s.d.Cmd {
 	case "new":
 		s.settings = Settings{
@@ -97,10 +103,10 @@ func (s *story) run() {
 	}
 }
 
-// expiryInterval is how often a story calls Expire.
+// expiryInterval is how often a scenario calls Expire.
 const expiryInterval = 10 * 60_000
 
-func (s *story) pass(until Time) {
+func (s *scenario) pass(until Time) {
 	for {
 		due := min(cmp.Or(s.groups.Deadline(), s.expiry), s.expiry)
 		if due > until {
@@ -117,7 +123,7 @@ func (s *story) pass(until Time) {
 	}
 }
 
-func (s *story) restart() {
+func (s *scenario) restart() {
 	s.expiry = s.now + expiryInterval
 	s.groups = New(s.settings, func() string { s.ids++; return strconv.Itoa(s.ids) }, func() Timestamp { return Timestamp(s.now) })
 	for _, r := range s.log {
@@ -128,7 +134,7 @@ func (s *story) restart() {
 	s.groups.FinishReplay(s.now)
 }
 
-func (s *story) join() {
+func (s *scenario) join() {
 	name, c := s.client()
 	topics := strings.Split(s.text("topics", "t"), ",")
 	j := &Join{
@@ -166,7 +172,7 @@ func (s *story) join() {
 	})
 }
 
-func (s *story) sync() {
+func (s *scenario) sync() {
 	name, _ := s.client()
 	r := &Sync{Membership: s.membership(), Assignments: map[string][]byte{}}
 	for _, arg := range s.d.CmdArgs[1:] {
@@ -189,7 +195,7 @@ func (s *story) sync() {
 	})
 }
 
-func (s *story) leave() {
+func (s *scenario) leave() {
 	var leaving []Leaving
 	for _, arg := range s.d.CmdArgs {
 		switch {
@@ -212,8 +218,8 @@ func (s *story) leave() {
 	})
 }
 
-// offsets carries out the commands about offsets and about whole groups.
-func (s *story) offsets() {
+// offsets executes the offset and group admin commands.
+func (s *scenario) offsets() {
 	group := s.text("group", "g")
 	each := func(partitions []error, err error) {
 		if err != nil {
@@ -247,7 +253,7 @@ func (s *story) offsets() {
 		})
 	case "delete-offsets":
 		s.groups.DeleteOffsets(s.now, group, []Partition{partition(s.d.CmdArgs[0].Key)}, each)
-	case "forget":
+	case "delete-topic":
 		s.groups.DeleteTopicOffsets(s.now, s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))})
 	case "delete":
 		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
@@ -273,8 +279,8 @@ func (s *story) offsets() {
 	}
 }
 
-// take prints and keeps what is for the log.
-func (s *story) take() {
+// take appends new records to the log and prints them.
+func (s *scenario) take() {
 	if s.groups == nil {
 		return
 	}
@@ -284,25 +290,25 @@ func (s *story) take() {
 	}
 }
 
-func (s *story) say(format string, args ...any) {
+func (s *scenario) say(format string, args ...any) {
 	if s.d.Cmd == "pass" {
 		fmt.Fprintf(&s.out, "%v ", time.Duration(s.now-1)*time.Millisecond)
 	}
 	fmt.Fprintf(&s.out, format+"\n", args...)
 }
 
-func (s *story) client() (string, *client) {
+func (s *scenario) client() (string, *client) {
 	return s.d.CmdArgs[0].Key, s.named(s.d.CmdArgs[0].Key)
 }
 
-func (s *story) named(name string) *client {
+func (s *scenario) named(name string) *client {
 	if s.clients[name] == nil {
 		s.clients[name] = &client{generation: -1}
 	}
 	return s.clients[name]
 }
 
-func (s *story) membership() Membership {
+func (s *scenario) membership() Membership {
 	_, c := s.client()
 	return Membership{
 		Group: s.text("group", "g"), Member: s.text("member", c.member), Instance: c.instance,
@@ -310,7 +316,7 @@ func (s *story) membership() Membership {
 	}
 }
 
-func (s *story) text(key, otherwise string) string {
+func (s *scenario) text(key, otherwise string) string {
 	for _, arg := range s.d.CmdArgs {
 		if arg.Key == key {
 			return strings.Join(arg.Vals, ",")
@@ -319,7 +325,7 @@ func (s *story) text(key, otherwise string) string {
 	return otherwise
 }
 
-func (s *story) number(key string, otherwise int64) int64 {
+func (s *scenario) number(key string, otherwise int64) int64 {
 	text := s.text(key, "")
 	if text == "" {
 		return otherwise
@@ -331,14 +337,14 @@ func (s *story) number(key string, otherwise int64) int64 {
 	return n
 }
 
-func (s *story) millis(key string, otherwise Millis) Millis {
+func (s *scenario) millis(key string, otherwise Millis) Millis {
 	if text := s.text(key, ""); text != "" {
 		return s.parse(text)
 	}
 	return otherwise
 }
 
-func (s *story) parse(text string) Millis {
+func (s *scenario) parse(text string) Millis {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		s.d.Fatalf(s.t, "%v", err)
@@ -359,32 +365,32 @@ func partition(text string) Partition {
 	return Partition{topic, int32(n)}
 }
 
-// subscribing is the metadata of a consumer.
+// subscribing returns a consumer's metadata for the given topics.
 func subscribing(topics ...string) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{0, 1}, uint32(len(topics)))
 	for _, topic := range topics {
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(topic))), topic...)
 	}
-	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data, and nothing owned
+	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data, no owned partitions
 }
 
 func showRecord(r Record) string {
 	if versionOf(r.Key) <= offsetKeyVersion {
 		key, value := kmsg.NewOffsetCommitKey(), kmsg.NewOffsetCommitValue()
 		if key.ReadFrom(r.Key) != nil || r.Value != nil && value.ReadFrom(r.Value) != nil {
-			return "damaged"
+			return "corrupt"
 		}
 		if r.Value == nil {
-			return fmt.Sprintf("%s %s/%d gone", key.Group, key.Topic, key.Partition)
+			return fmt.Sprintf("%s %s/%d deleted", key.Group, key.Topic, key.Partition)
 		}
 		return fmt.Sprintf("%s %s/%d at %d", key.Group, key.Topic, key.Partition, value.Offset)
 	}
 	key, value := kmsg.NewGroupMetadataKey(), kmsg.NewGroupMetadataValue()
 	if key.ReadFrom(r.Key) != nil || r.Value != nil && value.ReadFrom(r.Value) != nil {
-		return "damaged"
+		return "corrupt"
 	}
 	if r.Value == nil {
-		return key.Group + " gone"
+		return key.Group + " deleted"
 	}
 	text := fmt.Sprintf("%s generation %d", key.Group, value.Generation)
 	for _, m := range value.Members {

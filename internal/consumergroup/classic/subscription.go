@@ -6,10 +6,11 @@ import (
 	"maps"
 )
 
-// consumer is the protocol type of consumers: the only one whose metadata are read here.
+// consumer is the protocol type of Kafka consumers, the only one whose metadata is parsed.
 const consumer = "consumer"
 
-// subscription is the set of topics to which a group subscribes; nil: nobody can tell, so it may be any.
+// subscription is the set of topics to which a group subscribes. nil means unknown, and matches
+// every topic.
 type subscription map[string]struct{}
 
 func (s subscription) has(topic string) bool {
@@ -17,7 +18,7 @@ func (s subscription) has(topic string) bool {
 	return ok || s == nil
 }
 
-// subscription returns the topics of all members.
+// subscription returns the union of the members' subscriptions.
 func (gr *group) subscription() subscription {
 	all := subscription{}
 	for m := range gr.members.all() {
@@ -28,7 +29,8 @@ func (gr *group) subscription() subscription {
 	return all
 }
 
-// read adds the topics of a member's metadata: a version, and what all versions begin with, an array of names.
+// read adds the topics in a member's metadata. Every version starts with the version and an array
+// of topic names.
 func (s subscription) read(metadata []byte) bool {
 	if len(metadata) < 6 || int16(binary.BigEndian.Uint16(metadata)) < 0 {
 		return false
@@ -50,8 +52,8 @@ func (s subscription) read(metadata []byte) bool {
 	return true
 }
 
-// sameSubscription says whether a member asks for the same as before. Consumers say more than their topics, such as what they
-// own, and that is another thing after each restart.
+// sameSubscription reports whether a and b subscribe to the same topics. It ignores the rest of a
+// consumer's metadata, such as owned partitions, which changes on every restart.
 func sameSubscription(protocolType string, a, b []byte) bool {
 	before, after := subscription{}, subscription{}
 	if protocolType == consumer && before.read(a) && after.read(b) {

@@ -2,21 +2,23 @@ package classic
 
 import "bytes"
 
-// Membership names a member at a generation; -1 and no Member is nobody: a consumer that assigns partitions itself.
+// Membership identifies a member and its generation. Generation -1 with an empty Member is a
+// non-member, such as a consumer with manual assignment.
 type Membership struct {
 	Group, Member string
 	Instance      *string
 	Generation    int32
 }
 
-// Sync asks for the assignment; the leader brings those of all. What is kept of it is copied.
+// Sync is a SyncGroup request. The leader's carries all members' assignments. Groups copies what it
+// keeps.
 type Sync struct {
 	Membership
-	ProtocolType, Protocol *string // nil: not said (below SyncGroup v5)
+	ProtocolType, Protocol *string // nil if not given (before SyncGroup v5)
 	Assignments            map[string][]byte
 }
 
-// Synced answers a Sync. Assignment may be read for as long as one likes.
+// Synced is a SyncGroup response. The caller may retain Assignment but not modify it.
 type Synced struct {
 	Err                    error
 	ProtocolType, Protocol string
@@ -24,30 +26,30 @@ type Synced struct {
 }
 
 // Sync handles SyncGroup.
-func (g *Groups) Sync(now Time, s *Sync, answer func(Synced)) {
+func (g *Groups) Sync(now Time, s *Sync, respond func(Synced)) {
 	m, err := g.memberAt(s.Membership)
 	if err != nil {
-		answer(Synced{Err: err})
+		respond(Synced{Err: err})
 		return
 	}
 	gr := m.group
 	switch {
 	case s.ProtocolType != nil && *s.ProtocolType != gr.protocolType || s.Protocol != nil && *s.Protocol != gr.protocol:
-		answer(Synced{Err: ErrInconsistentProtocol})
+		respond(Synced{Err: ErrInconsistentProtocol})
 	case gr.state == PreparingRebalance:
-		answer(Synced{Err: ErrRebalanceInProgress})
+		respond(Synced{Err: ErrRebalanceInProgress})
 	case gr.state == Stable:
 		m.synced = true
-		g.renew(now, m)
-		answer(gr.synced(m))
-	case m == gr.leader && g.held() > stateBytesMax:
-		answer(Synced{Err: ErrStateLimit})
+		g.renewSession(now, m)
+		respond(gr.synced(m))
+	case m == gr.leader && g.stateBytes() > stateBytesMax:
+		respond(Synced{Err: ErrStateLimit})
 	case m == gr.leader && !gr.assign(s.Assignments):
-		answer(Synced{Err: ErrGroupFull})
+		respond(Synced{Err: ErrGroupFull})
 	default:
 		m.synced = true
-		m.answerSync(Synced{Err: ErrRebalanceInProgress}) // that connection is given up
-		m.syncing = answer
+		m.respondSync(Synced{Err: ErrRebalanceInProgress}) // an earlier Sync was abandoned
+		m.syncing = respond
 		if m != gr.leader {
 			return
 		}
@@ -55,8 +57,8 @@ func (g *Groups) Sync(now Time, s *Sync, answer func(Synced)) {
 		g.write(gr)
 		for m := range gr.members.all() {
 			if m.syncing != nil {
-				g.renew(now, m)
-				m.answerSync(gr.synced(m))
+				g.renewSession(now, m)
+				m.respondSync(gr.synced(m))
 			}
 		}
 	}
@@ -66,8 +68,8 @@ func (gr *group) synced(m *member) Synced {
 	return Synced{ProtocolType: gr.protocolType, Protocol: gr.protocol, Assignment: m.assignment}
 }
 
-// assign takes over what the leader has decided, unless that is more than a record has room for. Members of which it says
-// nothing have nothing to do.
+// assign stores the leader's assignments, or returns false if they exceed memberBytesMax. Members
+// that are not listed get an empty assignment.
 func (gr *group) assign(assignments map[string][]byte) bool {
 	size := 0
 	for m := range gr.members.all() {
@@ -82,7 +84,7 @@ func (gr *group) assign(assignments map[string][]byte) bool {
 	return true
 }
 
-// memberAt finds the member that a request names, if it is of the present generation.
+// memberAt looks up the member that a request names and checks its generation.
 func (g *Groups) memberAt(m Membership) (*member, error) {
 	if m.Group == "" {
 		return nil, ErrInvalidGroupID
@@ -99,35 +101,35 @@ func (g *Groups) memberAt(m Membership) (*member, error) {
 }
 
 // Heartbeat handles Heartbeat.
-func (g *Groups) Heartbeat(now Time, m Membership, answer func(error)) {
+func (g *Groups) Heartbeat(now Time, m Membership, respond func(error)) {
 	found, err := g.memberAt(m)
 	if err == nil {
-		g.alive(now, found)
+		g.keepAlive(now, found)
 		if found.group.state == PreparingRebalance {
 			err = ErrRebalanceInProgress
 		}
 	}
-	answer(err)
+	respond(err)
 }
 
-// alive notes a sign of life. That of a member which has just been given its id is not one: it cannot know it yet.
-func (g *Groups) alive(now Time, m *member) {
+// keepAlive renews a member's session, except for a new member, which cannot know its ID yet.
+func (g *Groups) keepAlive(now Time, m *member) {
 	if !m.isNew {
-		g.renew(now, m)
+		g.renewSession(now, m)
 	}
 }
 
-// Leaving is a member that leaves, by its id, its instance, or both.
+// Leaving identifies a leaving member by member ID, instance ID, or both.
 type Leaving struct {
 	Member   string
 	Instance *string
 	Reason   string
 }
 
-// Leave handles LeaveGroup; members has an error, or nil, for each of those that leave.
-func (g *Groups) Leave(now Time, group string, leaving []Leaving, answer func(members []error, err error)) {
+// Leave handles LeaveGroup. The response has one error, or nil, per member.
+func (g *Groups) Leave(now Time, group string, leaving []Leaving, respond func(members []error, err error)) {
 	if group == "" {
-		answer(nil, ErrInvalidGroupID)
+		respond(nil, ErrInvalidGroupID)
 		return
 	}
 	errs := make([]error, len(leaving))
@@ -139,7 +141,7 @@ func (g *Groups) Leave(now Time, group string, leaving []Leaving, answer func(me
 		}
 		if candidate := g.pending.byID[l.Member]; candidate != nil && candidate.group == gr {
 			errs[i] = nil
-			g.forget(now, candidate)
+			g.removePending(now, candidate)
 			continue
 		}
 		if l.Member == "" && l.Instance != nil && gr.instances[*l.Instance] != nil {
@@ -154,5 +156,5 @@ func (g *Groups) Leave(now Time, group string, leaving []Leaving, answer func(me
 	if left {
 		g.rebalance(now, gr)
 	}
-	answer(errs, nil)
+	respond(errs, nil)
 }

@@ -10,24 +10,27 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// What is answered when there is no state to answer from. Clients ask again by themselves.
+// Retriable errors for requests that arrive while no state is loaded.
 var (
-	// ErrLoading: the groups are being read from the log (Kafka code 14).
-	ErrLoading = errors.New("the coordinator is loading its groups")
-	// ErrNotCoordinator: this node does not coordinate the group, or does no more; what was asked for may have been done (Kafka
-	// code 16).
+	// ErrLoading means that the groups are being loaded from the log (COORDINATOR_LOAD_IN_PROGRESS,
+	// 14).
+	ErrLoading = errors.New("coordinator is loading")
+	// ErrNotCoordinator means that this node does not, or no longer, coordinate the group
+	// (NOT_COORDINATOR, 16). The request may have taken effect.
 	ErrNotCoordinator = errors.New("not the coordinator of this group")
 )
 
-// Node is what the coordinator needs of the node that it runs in. Its methods are called from many goroutines.
+// Node is the coordinator's view of the node that it runs on. It must be safe for concurrent use.
 type Node interface {
-	// Topics is a snapshot that does not change any more.
+	// Topics returns an immutable snapshot of the topic metadata.
 	Topics() *metadata.View
-	// Refresh waits until Topics shows all that was committed when it was called.
+	// Refresh waits until Topics reflects everything that was committed before the call.
 	Refresh(ctx context.Context) error
-	// Partition is false when this node has no replica of the partition, or has not opened it yet.
+	// Partition reports false if this node has no replica of the partition or has not opened it
+	// yet.
 	Partition(topic [16]byte, index int32) (Partition, bool)
-	// Changed returns a channel that is closed when a partition here has become ready to lead, among other things.
+	// Changed returns a channel that is closed when a local partition becomes ready as leader. It
+	// may also be closed for other changes.
 	Changed() <-chan struct{}
 	// ClusterTime returns the wall clock, corrected to the median of the nodes' clocks. It does not
 	// block.
@@ -37,7 +40,7 @@ type Node interface {
 	OffsetExpiryCutoff(ctx context.Context) (time.Time, error)
 }
 
-// Partition is a replica of a partition of __consumer_offsets; see partition.Partition.
+// Partition is the local replica of a partition of __consumer_offsets.
 type Partition interface {
 	Submit(*partition.Submission) error
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)

@@ -7,20 +7,20 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
-// Commit handles OffsetCommit; there is an error, or nil, for each of the offsets, unless err is
-// set. The topic ids must come from this node's Topics.
+// Commit handles OffsetCommit. Unless err is set, it returns one error, or nil, per offset. The
+// topic IDs must come from this node's Topics.
 func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []classic.Commit) (partitions []error, err error) {
-	s, err := c.of(m.Group)
+	s, err := c.shardForGroup(m.Group)
 	if err != nil {
 		return nil, err
 	}
-	a, err := askShard(s, caller, each.refused, func(g *classic.Groups, now classic.Time, answer func(each)) {
+	a, err := executeOn(s, caller, rowResults.failed, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
 		ordered, err := s.orderByTopicID(m.Group, offsets)
 		if err != nil {
-			answer(each{err: err})
+			respond(rowResults{err: err})
 			return
 		}
-		g.Commit(now, m, ordered, func(rows []error) { answer(each{rows: rows}) })
+		g.Commit(now, m, ordered, func(rows []error) { respond(rowResults{rows: rows}) })
 	})
 	return a.rows, cmp.Or(err, a.err)
 }

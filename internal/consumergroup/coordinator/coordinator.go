@@ -16,16 +16,17 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
-// Config are the settings of brokers that concern groups.
+// Config holds the broker's consumer group settings.
 type Config struct {
 	Groups classic.Settings
-	// SweepInterval is how often offsets of deleted topics are looked for (offsets.retention.check.interval.ms).
+	// SweepInterval is the time between scans for offsets of deleted topics
+	// (offsets.retention.check.interval.ms).
 	SweepInterval time.Duration
-	// RewriteBytesMin is how large the log of a partition must be at least before its state is written anew; 0: 1 MiB.
+	// RewriteBytesMin is the smallest log size at which a partition is rewritten; 0 means 1 MiB.
 	RewriteBytesMin int64
 }
 
-// Coordinator has the groups that this node coordinates. Its methods are safe for concurrent use.
+// Coordinator is this node's consumer group coordinator. It is safe for concurrent use.
 type Coordinator struct {
 	config Config
 	node   Node
@@ -39,43 +40,46 @@ type Coordinator struct {
 	tasks   sync.WaitGroup
 
 	mu     sync.Mutex
-	shards map[place]*shard // that lead, or did until just now
+	shards map[partitionID]*shard // for partitions that this node leads or has just stopped leading
 
-	// Records of the log that could not be understood, and how often a state was loaded.
+	// Counts of unreadable log records and of shard loads.
 	skipped, loads atomic.Int64
 }
 
-// place is a partition of __consumer_offsets. The topic may have been deleted and made anew.
-type place struct {
+// partitionID identifies a partition of __consumer_offsets. It includes the topic ID, because the
+// topic may be recreated.
+type partitionID struct {
 	topic [16]byte
 	index int32
 }
 
-// New makes a coordinator, which coordinates nothing before Start. random must be cryptographically secure and never fail;
-// now is this node's wall clock, which may step. Timeouts use the runtime's monotonic clock.
+// New returns a coordinator that is idle until Start. random must be cryptographically secure and
+// never fail. now is this node's wall clock, which may step; timeouts use the runtime's monotonic
+// clock.
 func New(config Config, node Node, random io.Reader, log *slog.Logger, now func() time.Time) *Coordinator {
 	if config.RewriteBytesMin == 0 {
 		config.RewriteBytesMin = 1 << 20
 	}
-	c := &Coordinator{config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[place]*shard)}
+	c := &Coordinator{config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[partitionID]*shard)}
 	c.running, c.stop = context.WithCancel(context.Background())
 	return c
 }
 
-// Start takes over the partitions that this node leads, and will lead.
+// Start begins coordinating the partitions that this node leads now or later.
 func (c *Coordinator) Start() { c.tasks.Go(c.run) }
 
-// Close ends all that waits with ErrNotCoordinator. The partitions must be open until it returns.
+// Close fails all waiting requests with ErrNotCoordinator. The partitions must stay open until it
+// returns.
 func (c *Coordinator) Close() {
 	c.stop()
 	c.tasks.Wait()
 }
 
-// run takes over the partitions that this node comes to lead.
+// run starts shards as this node gains leadership.
 func (c *Coordinator) run() {
 	for {
-		changed := c.node.Changed() // before the look, so that nothing is missed
-		c.look()
+		changed := c.node.Changed() // before the scan, so that no change is missed
+		c.startShards()
 		select {
 		case <-changed:
 		case <-c.running.Done():
@@ -84,14 +88,14 @@ func (c *Coordinator) run() {
 	}
 }
 
-// look begins a shard for each partition that is led in a term in which it had none.
-func (c *Coordinator) look() {
+// startShards starts a shard for each led partition that has none for its current term.
+func (c *Coordinator) startShards() {
 	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
 	if !ok {
 		return
 	}
 	for i := range topic.Partitions {
-		at := place{topic.ID, int32(i)}
+		at := partitionID{topic.ID, int32(i)}
 		partition, here := c.node.Partition(at.topic, at.index)
 		if !here {
 			continue
@@ -101,46 +105,47 @@ func (c *Coordinator) look() {
 			continue
 		}
 		s := c.newShard(at, partition, status.Term)
-		c.enter(s)
+		c.register(s)
 		c.tasks.Go(func() { c.lead(s) })
 	}
 }
 
-func (c *Coordinator) shard(at place) *shard {
+func (c *Coordinator) shard(at partitionID) *shard {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.shards[at]
 }
 
-func (c *Coordinator) enter(s *shard) {
+func (c *Coordinator) register(s *shard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.shards[s.place] = s
+	c.shards[s.id] = s
 }
 
-// replace puts another shard, or none, in the place of one that is still there.
+// replace swaps s for next, or removes it if next is nil. It does nothing if s was already
+// replaced.
 func (c *Coordinator) replace(s, next *shard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.shards[s.place] != s:
+	case c.shards[s.id] != s:
 	case next == nil:
-		delete(c.shards, s.place)
+		delete(c.shards, s.id)
 	default:
-		c.shards[s.place] = next
+		c.shards[s.id] = next
 	}
 }
 
-// The pause before a state is loaded again that was thrown away while its partition leads on. It doubles: what has failed, such
-// as an append to a full disk, mostly fails again.
+// Limits of the exponential backoff before a failed shard is reloaded in the same term. A failure
+// such as a full disk tends to repeat.
 const (
-	pauseMin = 50 * time.Millisecond
-	pauseMax = 5 * time.Second
+	backoffMin = 50 * time.Millisecond
+	backoffMax = 5 * time.Second
 )
 
-// lead serves the groups of a partition for as long as it leads in the term of s.
+// lead serves a partition's consumer groups for as long as this node leads it in s's term.
 func (c *Coordinator) lead(s *shard) {
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
+	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		loaded := monotonicNow()
 		err := s.run()
 		if c.running.Err() != nil || !s.leads() {
@@ -148,12 +153,12 @@ func (c *Coordinator) lead(s *shard) {
 			return
 		}
 		if monotonicNow().Sub(loaded) > time.Minute {
-			pause = pauseMin
+			backoff = backoffMin
 		}
-		c.log.Warn("the state of consumer groups is read from the log anew", "topic", metadata.OffsetsTopic, "partition", s.place.index, "reason", err)
-		next := c.newShard(s.place, s.partition, s.term)
+		c.log.Warn("reloading consumer group state from the log", "topic", metadata.OffsetsTopic, "partition", s.id.index, "reason", err)
+		next := c.newShard(s.id, s.partition, s.term)
 		c.replace(s, next)
-		if !s.drain(pause) {
+		if !s.drain(backoff) {
 			c.replace(next, nil)
 			return
 		}
@@ -161,34 +166,34 @@ func (c *Coordinator) lead(s *shard) {
 	}
 }
 
-// of finds the shard of a group.
-func (c *Coordinator) of(groupID string) (*shard, error) {
+// shardForGroup returns the shard of a consumer group.
+func (c *Coordinator) shardForGroup(groupID string) (*shard, error) {
 	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
 	if !ok {
 		return nil, ErrNotCoordinator
 	}
-	return c.at(place{topic.ID, PartitionOf(groupID, len(topic.Partitions))})
+	return c.shardForPartition(partitionID{topic.ID, PartitionOf(groupID, len(topic.Partitions))})
 }
 
-// at finds the shard of a partition.
-func (c *Coordinator) at(at place) (*shard, error) {
+// shardForPartition returns the shard of a partition.
+func (c *Coordinator) shardForPartition(at partitionID) (*shard, error) {
 	if s := c.shard(at); s != nil {
 		return s, s.ready()
 	}
 	if p, here := c.node.Partition(at.topic, at.index); here && p.Status().Ready {
-		return nil, ErrLoading // it is begun right now
+		return nil, ErrLoading // the shard is about to start
 	}
 	return nil, ErrNotCoordinator
 }
 
-// PartitionOf is the partition of __consumer_offsets, which has so many, that keeps a group. It is Kafka's choice: the hash of a
-// Java string, without its sign.
+// PartitionOf returns the partition of __consumer_offsets that stores a consumer group. As in
+// Kafka, it is the absolute value of Java's String.hashCode modulo the partition count.
 func PartitionOf(groupID string, partitions int) int32 {
 	var hash int32
 	for _, unit := range utf16.Encode([]rune(groupID)) {
 		hash = 31*hash + int32(unit)
 	}
-	return max(hash, -hash, 0) % int32(partitions) // the smallest number has no positive one, and counts as 0
+	return max(hash, -hash, 0) % int32(partitions) // math.MinInt32 maps to 0
 }
 
 // time returns the monotonic time for sessions and other timeouts. It starts at 1.
@@ -204,12 +209,12 @@ func (c *Coordinator) timestamp() classic.Timestamp {
 	return classic.Timestamp(c.node.ClusterTime().UnixMilli())
 }
 
-// newID makes the random part of a member id.
+// newID generates the random part of a member ID.
 func (c *Coordinator) newID() string {
 	var id [16]byte
 	_, err := io.ReadFull(c.random, id[:])
-	invariant.Check(err == nil, "there are no random numbers: %v", err)
+	invariant.Check(err == nil, "read random bytes: %v", err)
 	return hex.EncodeToString(id[:])
 }
 
-var errStopping = errors.New("the node stops")
+var errStopping = errors.New("node is shutting down")

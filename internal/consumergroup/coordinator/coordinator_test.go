@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// The partition of a group is where Kafka looks for it.
+// PartitionOf agrees with Kafka.
 func TestPartitionOf(t *testing.T) {
 	for _, x := range []struct {
 		group string
@@ -23,12 +23,12 @@ func TestPartitionOf(t *testing.T) {
 		{"", 0}, {"hello", 99162322 % 50}, {"console-consumer-1", 24}, {"polygenelubricants", 0}, {"grüße", 23}, {"😀", 49},
 	} {
 		if got := PartitionOf(x.group, 50); got != x.want {
-			t.Errorf("%q is in partition %d, want %d", x.group, got, x.want)
+			t.Errorf("PartitionOf(%q) = %d, want %d", x.group, got, x.want)
 		}
 	}
 }
 
-// wait has a call end when all else stands still, or not.
+// call runs a function until it returns or the synctest bubble is idle.
 type call struct {
 	done bool
 	err  error
@@ -40,8 +40,8 @@ func (c *call) run(f func() error) *call {
 	return c
 }
 
-// Nobody is answered before the records are committed that the answer rests on, whoever has made them.
-func TestAnswersWaitForTheLog(t *testing.T) {
+// A response waits for all earlier records to commit, including those of other requests.
+func TestResponsesWaitForCommit(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		if err := n.commitOffset("g", 1); !errors.Is(err, ErrNotCoordinator) {
@@ -53,7 +53,7 @@ func TestAnswersWaitForTheLog(t *testing.T) {
 		commit := new(call).run(func() error { return n.commitOffset("g", 5) })
 		read := new(call).run(func() error {
 			if at, err := n.committed("g"); err != nil || at != 5 {
-				return fmt.Errorf("committed is %d, %v", at, err)
+				return fmt.Errorf("committed offset = %d, %v; want 5", at, err)
 			}
 			return nil
 		})
@@ -62,7 +62,7 @@ func TestAnswersWaitForTheLog(t *testing.T) {
 			return err
 		})
 		if commit.done || read.done || describe.done {
-			t.Fatal("answered before the commit")
+			t.Fatal("got a response before the commit")
 		}
 		c.commit()
 		synctest.Wait()
@@ -72,8 +72,8 @@ func TestAnswersWaitForTheLog(t *testing.T) {
 	})
 }
 
-// Who waits does not wait longer than his connection, or the server.
-func TestCallerGivesUp(t *testing.T) {
+// A waiting request ends when its connection closes or the server stops.
+func TestCallerCancelsWait(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		c.elect(c.nodes[0], 0)
 		synctest.Wait()
@@ -91,14 +91,14 @@ func TestCallerGivesUp(t *testing.T) {
 			close(end)
 			synctest.Wait()
 			if !join.done || !errors.Is(join.err, ErrNotCoordinator) {
-				t.Errorf("given up: %+v", join)
+				t.Errorf("after cancellation: %+v, want ErrNotCoordinator", join)
 			}
 		}
 	})
 }
 
-// Leadership is lost with a commit on its way: who waits asks again elsewhere. When it is won back the state is the one that the
-// other coordinator has left, and what was on its way lands nowhere.
+// A commit in flight when leadership is lost fails with ErrNotCoordinator. On regaining leadership
+// the node loads the other coordinator's state, without that commit.
 func TestLeadershipLostAndWon(t *testing.T) {
 	within(t, 2, Config{}, func(t *testing.T, c *cluster) {
 		a, b := c.nodes[0], c.nodes[1]
@@ -116,26 +116,26 @@ func TestLeadershipLostAndWon(t *testing.T) {
 			t.Fatal(err)
 		}
 		read := new(call).run(func() error { _, err := a.committed("g"); return err })
-		refusal := new(call).run(func() error { return a.groups.Heartbeat(Caller{}, classic.Membership{Group: "g", Member: "of b"}) })
-		if lost.done || read.done || refusal.done {
-			t.Fatalf("an old leader that knows nothing has answered: %+v %+v %+v", lost, read, refusal)
+		rejection := new(call).run(func() error { return a.groups.Heartbeat(Caller{}, classic.Membership{Group: "g", Member: "of b"}) })
+		if lost.done || read.done || rejection.done {
+			t.Fatalf("a deposed leader responded: %+v %+v %+v", lost, read, rejection)
 		}
-		c.elect(a, 0) // it has not heard of b
+		c.elect(a, 0) // a never learned of b's term
 		synctest.Wait()
-		for _, c := range []*call{lost, read, refusal} {
+		for _, c := range []*call{lost, read, rejection} {
 			if !errors.Is(c.err, ErrNotCoordinator) {
-				t.Errorf("answer of the old state: %+v", c)
+				t.Errorf("response from the old shard = %+v, want ErrNotCoordinator", c)
 			}
 		}
 		if at, err := a.committed("g"); at != 3 || err != nil {
-			t.Errorf("committed is %d, %v, want 3", at, err)
+			t.Errorf("committed offset = %d, %v; want 3", at, err)
 		}
 	})
 }
 
-// A leader that does not know of the next one yet says nothing that this one makes untrue: of offsets, of members, and of what there
-// is to be deleted.
-func TestOldLeaderSaysNothing(t *testing.T) {
+// A deposed leader that has not noticed yet returns no stale offsets, membership errors or deletion
+// results.
+func TestDeposedLeaderDoesNotRespond(t *testing.T) {
 	within(t, 2, Config{}, func(t *testing.T, c *cluster) {
 		a, b := c.nodes[0], c.nodes[1]
 		c.elect(a, 0)
@@ -152,21 +152,21 @@ func TestOldLeaderSaysNothing(t *testing.T) {
 		c.elect(b, 0)
 		synctest.Wait()
 		for name, f := range map[string]func() error{
-			"an offset": func() error { _, err := a.committed("g"); return err },
-			"no member": func() error { return a.groups.Heartbeat(Caller{}, classic.Membership{Group: "g", Member: "of b"}) },
-			"no offset to delete": func() error {
+			"fetch offset":   func() error { _, err := a.committed("g"); return err },
+			"unknown member": func() error { return a.groups.Heartbeat(Caller{}, classic.Membership{Group: "g", Member: "of b"}) },
+			"delete missing offset": func() error {
 				_, err := a.groups.DeleteOffsets(Caller{}, "g", []classic.Partition{{Topic: "t", Index: 1}})
 				return err
 			},
-			"nothing of a group to delete": func() error { return a.groups.Delete(Caller{}, "h") },
+			"delete group without records": func() error { return a.groups.Delete(Caller{}, "h") },
 		} {
-			said := new(call).run(f)
-			if said.done {
-				t.Errorf("%s: answered with %v", name, said.err)
+			result := new(call).run(f)
+			if result.done {
+				t.Errorf("%s: deposed leader responded with %v", name, result.err)
 			}
 			defer func() {
-				if !said.done || !errors.Is(said.err, ErrNotCoordinator) {
-					t.Errorf("%s: %+v", name, said)
+				if !result.done || !errors.Is(result.err, ErrNotCoordinator) {
+					t.Errorf("%s: %+v", name, result)
 				}
 			}()
 		}
@@ -175,8 +175,8 @@ func TestOldLeaderSaysNothing(t *testing.T) {
 	})
 }
 
-// After a failed append the state is thrown away and read again: what was not stored was never there.
-func TestAppendFails(t *testing.T) {
+// A failed append discards the state, so the failed commit is not visible after the reload.
+func TestFailedAppendReloadsState(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		c.elect(n, 0)
@@ -190,22 +190,22 @@ func TestAppendFails(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := n.committed("g"); !errors.Is(err, ErrLoading) {
-			t.Errorf("before the state is read again: %v", err)
+			t.Errorf("before the reload: %v, want ErrLoading", err)
 		}
 		c.set(func() { c.fail = nil })
-		pass(pauseMin)
+		pass(backoffMin)
 		synctest.Wait()
 		if at, err := n.committed("g"); at != 1 || err != nil {
-			t.Errorf("committed is %d, %v, want 1", at, err)
+			t.Errorf("committed offset = %d, %v; want 1", at, err)
 		}
-		if c.lines.with("read from the log anew") != 1 {
-			t.Errorf("the log has %q", c.lines.kept)
+		if c.lines.with("reloading consumer group state") != 1 {
+			t.Errorf("log lines = %q, want one reload", c.lines.kept)
 		}
 	})
 }
 
-// What is on its way when another append fails may be stored yet: the state is read again when that is decided.
-func TestAppendFailsBehindAnother(t *testing.T) {
+// A batch in flight may still commit after a later append fails, so the reload waits for it.
+func TestReloadWaitsForBatchesInFlight(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		c.elect(n, 0)
@@ -219,42 +219,42 @@ func TestAppendFailsBehindAnother(t *testing.T) {
 		pass(time.Minute)
 		synctest.Wait()
 		if _, err := n.committed("g"); !errors.Is(first.err, ErrNotCoordinator) || !errors.Is(err, ErrLoading) {
-			t.Fatalf("while a batch is on its way: %v, %v", first.err, err)
+			t.Fatalf("with a batch in flight: %v, %v; want ErrNotCoordinator, ErrLoading", first.err, err)
 		}
 		c.commit()
 		synctest.Wait()
 		if at, err := n.committed("g"); at != 1 || err != nil {
-			t.Errorf("committed is %d, %v, want 1", at, err)
+			t.Errorf("committed offset = %d, %v; want 1", at, err)
 		}
 	})
 }
 
-// A refusal that a client could not take back is told later than the success of what was sent behind it, and nobody takes that for
-// his own.
-func TestAppendIsRefusedLate(t *testing.T) {
+// A fatal rejection can arrive after a later batch's success. That success must not be credited to
+// the rejected batch.
+func TestLateRejectionIsNotAcknowledged(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		c.elect(n, 0)
 		synctest.Wait()
-		c.set(func() { c.judging = true })
-		refused := new(call).run(func() error { return n.commitOffset("g", 1) })
+		c.set(func() { c.rejectNext = true })
+		rejected := new(call).run(func() error { return n.commitOffset("g", 1) })
 		stored := new(call).run(func() error { return n.commitOffset("h", 2) })
-		c.judged()
+		c.rejectNow()
 		pass(time.Second)
-		if !errors.Is(refused.err, ErrNotCoordinator) || !stored.done {
-			t.Errorf("%+v, %+v", refused, stored)
+		if !errors.Is(rejected.err, ErrNotCoordinator) || !stored.done {
+			t.Errorf("%+v, %+v", rejected, stored)
 		}
 		if at, err := n.committed("g"); at != -1 || err != nil {
-			t.Errorf("committed is %d, %v, want none", at, err)
+			t.Errorf("committed offset = %d, %v; want none", at, err)
 		}
 		if at, err := n.committed("h"); at != 2 || err != nil {
-			t.Errorf("committed is %d, %v, want 2", at, err)
+			t.Errorf("committed offset = %d, %v; want 2", at, err)
 		}
 	})
 }
 
-// A record that cannot be understood is skipped, told once and counted.
-func TestDamagedRecord(t *testing.T) {
+// Unreadable records are skipped, counted and logged once.
+func TestCorruptRecordsAreSkipped(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		c.elect(n, 0)
@@ -271,21 +271,21 @@ func TestDamagedRecord(t *testing.T) {
 		c.elect(n, 0)
 		synctest.Wait()
 		if at, err := n.committed("g"); at != 7 || err != nil {
-			t.Errorf("committed is %d, %v, want 7", at, err)
+			t.Errorf("committed offset = %d, %v; want 7", at, err)
 		}
 		if c.lines.with("records=3") != 1 || n.groups.skipped.Load() != 3 {
-			t.Errorf("%d are counted, the log has %q", n.groups.skipped.Load(), c.lines.kept)
+			t.Errorf("skipped = %d, want 3; log lines = %q", n.groups.skipped.Load(), c.lines.kept)
 		}
 	})
 }
 
-// The log stays short, and a crash before the log start has moved changes nothing.
+// Rewrites keep the log short, and a crash before the log start offset advances loses nothing.
 func TestRewrite(t *testing.T) {
 	within(t, 2, Config{RewriteBytesMin: 10_000}, func(t *testing.T, c *cluster) {
 		a, b := c.nodes[0], c.nodes[1]
 		c.elect(a, 0)
 		synctest.Wait()
-		idle := []string{"", "a", "z"} // these commit once, and have to be written anew as often as the others
+		idle := []string{"", "a", "z"} // these commit once and must survive every rewrite
 		for _, name := range idle {
 			if err := a.commitOffset(name, 7); err != nil {
 				t.Fatal(err)
@@ -303,7 +303,7 @@ func TestRewrite(t *testing.T) {
 			t.Helper()
 			for i := range 20 {
 				if at, err := n.committed(fmt.Sprint("g", i)); at != round || err != nil {
-					t.Fatalf("committed is %d, %v, want %d", at, err, round)
+					t.Fatalf("committed offset = %d, %v; want %d", at, err, round)
 				}
 			}
 		}
@@ -311,9 +311,9 @@ func TestRewrite(t *testing.T) {
 			commitAll(a, round)
 		}
 		if c.start != 0 {
-			t.Fatalf("the log start has moved to %d", c.start)
+			t.Fatalf("log start offset = %d, want 0", c.start)
 		}
-		c.elect(b, 0) // both the old records and the new ones are there
+		c.elect(b, 0) // the log holds both the old and the rewritten records
 		c.set(func() { c.trimming = nil })
 		synctest.Wait()
 		checkAll(b, 29)
@@ -322,20 +322,21 @@ func TestRewrite(t *testing.T) {
 		}
 		synctest.Wait()
 		if bytes := c.size(); bytes > 20_000 {
-			t.Errorf("the log begins at %d of %d, with %d bytes", c.start, c.next, bytes)
+			t.Errorf("log spans offsets %d to %d with %d bytes, want at most 20000", c.start, c.next, bytes)
 		}
 		c.elect(a, 0)
 		synctest.Wait()
 		checkAll(a, 129)
 		for _, name := range idle {
 			if at, err := a.committed(name); at != 7 || err != nil {
-				t.Errorf("group %q: committed is %d, %v, want 7", name, at, err)
+				t.Errorf("group %q: committed offset = %d, %v; want 7", name, at, err)
 			}
 		}
 	})
 }
 
-// Offsets of topics that are deleted go; those of a topic that was made anew under the same name stay.
+// The sweep keeps the offsets of an existing topic and deletes those of a deleted one, even if its
+// name is reused.
 func TestDeletedTopics(t *testing.T) {
 	within(t, 1, Config{SweepInterval: time.Minute}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
@@ -346,7 +347,7 @@ func TestDeletedTopics(t *testing.T) {
 		}
 		pass(2 * time.Minute)
 		if at, err := n.committed("g"); at != 7 || err != nil {
-			t.Fatalf("committed is %d, %v, want 7", at, err)
+			t.Fatalf("committed offset = %d, %v; want 7", at, err)
 		}
 		c.mu.Lock()
 		c.apply(&metadata.DeleteTopic{Name: "t", ID: metadata.ID{8}})
@@ -354,12 +355,12 @@ func TestDeletedTopics(t *testing.T) {
 		c.mu.Unlock()
 		pass(2 * time.Minute)
 		if at, err := n.committed("g"); at != -1 || err != nil {
-			t.Errorf("committed is %d, %v, want none", at, err)
+			t.Errorf("committed offset = %d, %v; want none", at, err)
 		}
 	})
 }
 
-// Offsets of a group without members are forgotten after a time, also when another node has been told of it last.
+// An empty group's offsets expire after the retention, even across a failover.
 func TestOffsetsExpire(t *testing.T) {
 	within(t, 2, Config{}, func(t *testing.T, c *cluster) {
 		c.elect(c.nodes[0], 0)
@@ -371,20 +372,20 @@ func TestOffsetsExpire(t *testing.T) {
 		c.elect(c.nodes[1], 0)
 		pass(59 * time.Minute)
 		if at, err := c.nodes[1].committed("g"); at != 7 || err != nil {
-			t.Errorf("committed is %d, %v, want 7", at, err)
+			t.Errorf("committed offset = %d, %v; want 7", at, err)
 		}
 		pass(11 * time.Minute)
 		if at, err := c.nodes[1].committed("g"); at != -1 || err != nil {
-			t.Errorf("committed is %d, %v, want none", at, err)
+			t.Errorf("committed offset = %d, %v; want none", at, err)
 		}
 	})
 }
 
-// Leaders come and go, know it or not, and lose what they have accepted or hand it on. What a client was told is committed is never
-// gone after that, and never goes back, whomever it asks.
-func TestCommittedNeverGoesBack(t *testing.T) {
+// Leaders change at random, notice it late, and keep or lose their uncommitted batches. An
+// acknowledged offset is never lost and never regresses, on any node.
+func TestCommittedOffsetNeverRegresses(t *testing.T) {
 	within(t, 3, Config{RewriteBytesMin: 4_000}, func(t *testing.T, c *cluster) {
-		c.set(func() { c.late = 5 * time.Millisecond })
+		c.set(func() { c.maxLatency = 5 * time.Millisecond })
 		end := time.Now().Add(time.Minute)
 		var clients sync.WaitGroup
 		commits, reads := make([]int, 5), make([]int, 5)
@@ -401,7 +402,7 @@ func TestCommittedNeverGoesBack(t *testing.T) {
 					if at, err := n.committed(id); err == nil {
 						reads[i]++
 						if at < known || at > next {
-							t.Errorf("%s: committed is %d, after %d", id, at, known)
+							t.Errorf("%s: committed offset = %d after %d", id, at, known)
 						}
 						known = at
 					}
@@ -424,13 +425,13 @@ func TestCommittedNeverGoesBack(t *testing.T) {
 			}
 		}
 		if c.start == 0 {
-			t.Error("the log start has never moved")
+			t.Error("the log start offset never advanced")
 		}
 	})
 }
 
-// Figures of their own have only so many groups and offsets, and none whose name could not be a label.
-func TestVitalsAreBounded(t *testing.T) {
+// Stats limits the listed groups and offsets, and omits names that are not valid label values.
+func TestStatsLimit(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		c.elect(n, 0)

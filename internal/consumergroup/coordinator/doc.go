@@ -1,28 +1,33 @@
-// Package coordinator is the shell around consumer groups: it gives the groups of each partition of __consumer_offsets to the
-// node that leads it, and keeps them in that partition's log.
+// Package coordinator runs the consumer group coordinator. The leader of each partition of
+// __consumer_offsets coordinates that partition's groups and stores them in its log.
 //
-// What groups do is package group's, a pure state machine. Here one goroutine owns the groups of a partition (shard.go): it
-// replays the log, has the state machine carry requests out at once, appends the records that this makes, and holds the
-// answers back until they are true.
+// Package classic implements the protocol as a pure state machine. Here one goroutine per
+// partition, the shard, owns that state. It replays the log, executes each request at once, appends
+// the resulting records, and holds back responses until the records are committed.
 //
 // Invariants:
 //
-//  1. An answer leaves only when every record is committed that was made up to it. When an append fails, or leadership is lost, the
-//     state is thrown away with all that waits, and is read from the log again.
-//  2. A state writes only in the term in which it was loaded (replica.Submission.Term): between its replay and its records
-//     there is nothing of another coordinator.
-//  3. What is only read, and every refusal, is answered when this replica has confirmed, after the look at the state, that it leads.
-//     So a committed offset never goes back, and is never said to be missing; and nobody is sent away by a coordinator of old.
-//  4. The log start moves only up to records that hold all of the state, and only when all of them are committed (rewrite.go). A crash
-//     before that leaves both, which are replayed to the same state.
-//  5. What waits is bounded: a request in a full queue makes its connection wait, and while wayMax batches are on their way none is
-//     taken from the queue. Members that wait for others are bounded by the connections, one for each.
-//  6. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a cutoff that a majority of
-//     the nodes has just confirmed (expiry.go).
-//  7. A commit for a deleted topic never replaces an offset of a newer topic with the same name (commit.go).
+//  1. A response is sent only after every record produced up to that point is committed. If an
+//     append fails or leadership is lost, the state and all waiting responses are discarded, and
+//     the state is reloaded from the log.
+//  2. A shard writes only in the term in which it was loaded (Submission.Term), so no other
+//     coordinator's records come between its replay and its own records.
+//  3. Reads and rejections are sent only after a ReadIndex round that started after the state was
+//     read. So a committed offset never regresses or appears to be missing, and a deposed
+//     coordinator never rejects a member.
+//  4. The log start offset advances only to a complete, committed copy of the state (rewrite.go). A
+//     crash before then leaves both copies, which replay to the same state.
+//  5. Queues are bounded. A full request queue blocks the connection, and no request is dequeued
+//     while maxInFlight batches are in flight. Each connection has at most one member waiting for a
+//     rebalance.
+//  6. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a
+//     cutoff that a majority of the nodes has just confirmed (expiry.go).
+//  7. A commit for a deleted topic never replaces an offset of a newer topic with the same name
+//     (commit.go).
 //
-// The path of a request: the connection's goroutine (requests.go) → queue of the shard → group.Groups → records → one batch for
-// all that came together → replica.Partition → committed → answer → the connection's goroutine.
+// Request path: connection goroutine (requests.go) → shard queue → classic.Groups → records,
+// batched with those of concurrent requests → Partition.Submit → commit → response.
 //
-// The path of a leadership: a partition becomes ready → Coordinator.look → shard.load: replay up to the high watermark → serve.
+// Failover path: partition becomes ready → Coordinator.startShards → shard.load replays up to the
+// high watermark → shard.serve.
 package coordinator

@@ -41,7 +41,7 @@ func (s *shard) askCutoff() {
 func (s *shard) expire(result cutoffResult) {
 	s.scheduleExpiry()
 	if result.err != nil {
-		s.c.log.Debug("offset expiry postponed", "partition", s.place.index, "error", result.err)
+		s.c.log.Debug("offset expiry postponed", "partition", s.id.index, "error", result.err)
 		return
 	}
 	s.groups.Expire(s.c.time(), classic.Timestamp(result.cutoff.UnixMilli()))

@@ -20,46 +20,47 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// cluster is a few nodes with a replica each of __consumer_offsets, which has one partition, in memory. What is committed is there
-// for all of them; who leads, and who knows it, is the test's doing.
+// cluster is an in-memory cluster whose nodes each have a replica of the single partition of
+// __consumer_offsets. All share the committed log. The test controls who leads and who knows it.
 type cluster struct {
 	t     *testing.T
-	rng   dice
+	rng   lockedRand
 	lines *lines
 
-	mu       sync.Mutex
-	state    *metadata.State
-	log      []byte
-	batches  []placed // those before start included
-	start    batch.Offset
-	next     batch.Offset
-	term     batch.Term
-	leader   *fakeNode
-	late     time.Duration // the longest that a commit takes
-	held     bool          // nothing is committed
-	fail     error         // of every append
-	judging  bool          // the next append is refused, when judged says so: that takes longer than to store another
-	judged   func()
-	nodes    []*fakeNode
-	trimming chan struct{} // when set, DeleteRecords waits for it
+	mu         sync.Mutex
+	state      *metadata.State
+	log        []byte
+	batches    []storedBatch // including those before start
+	start      batch.Offset
+	next       batch.Offset
+	term       batch.Term
+	leader     *fakeNode
+	maxLatency time.Duration // maximum commit latency
+	held       bool          // block commits
+	fail       error         // returned for every append
+	rejectNext bool          // reject the next append, but only when rejectNow is called
+	rejectNow  func()
+	nodes      []*fakeNode
+	trimming   chan struct{} // when set, DeleteRecords waits for it
 }
 
-type placed struct {
+type storedBatch struct {
 	header batch.Header
 	at     int
 }
 
-// fakeNode is a node and its replica. What it believes of its leadership may be out of date.
+// fakeNode is a node and its replica. Its view of its leadership may be stale.
 type fakeNode struct {
 	*cluster
-	groups   *Coordinator
-	skew     time.Duration  // of its wall clock
-	stale    *metadata.View // if set, the node is cut off from the metadata and from its peers' clocks
-	believes partition.Status
+	groups *Coordinator
+	skew   time.Duration // of its wall clock
+	// if set, the node is partitioned from the metadata group and its peers' clocks
+	stale    *metadata.View
+	status   partition.Status
 	pending  []*partition.Submission // accepted, not committed
 	watchers map[partition.Watcher]struct{}
 	changed  chan struct{}
-	learned  chan struct{} // closed when the replica learns that it leads no more
+	learned  chan struct{} // closed when the replica learns that it was deposed
 }
 
 // retention is offsets.retention.minutes of the majority.
@@ -70,10 +71,10 @@ var groupSettings = classic.Settings{
 	OffsetsRetention: classic.Millis(retention.Milliseconds()), OffsetsInterval: 600_000,
 }
 
-// within runs a test on n nodes in a bubble.
+// within runs a test on n nodes in a synctest bubble.
 func within(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, rng: dice{rng: rand.New(rand.NewPCG(1, 2))}, lines: &lines{}, state: metadata.New()}
+		c := &cluster{t: t, rng: lockedRand{rng: rand.New(rand.NewPCG(1, 2))}, lines: &lines{}, state: metadata.New()}
 		c.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
 		c.apply(&metadata.RegisterNode{Node: 1, Nonce: metadata.ID{1}, Host: "h", Port: 1})
 		c.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: metadata.ID{9}, Partitions: [][]int32{{1}}})
@@ -99,23 +100,23 @@ func within(t *testing.T, n int, config Config, test func(t *testing.T, c *clust
 	})
 }
 
-// pass lets time pass in the bubble.
+// pass advances the bubble's virtual time.
 func pass(d time.Duration) { time.Sleep(d) }
 
-// dice are random numbers for any goroutine.
-type dice struct {
+// lockedRand is a random source that is safe for concurrent use.
+type lockedRand struct {
 	mu  sync.Mutex
 	rng *rand.Rand
 }
 
-func (d *dice) upTo(n int) int {
+func (d *lockedRand) upTo(n int) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.rng.IntN(n + 1)
 }
 
 // Read implements io.Reader.
-func (d *dice) Read(b []byte) (int, error) {
+func (d *lockedRand) Read(b []byte) (int, error) {
 	for i := range b {
 		b[i] = byte(d.upTo(255))
 	}
@@ -128,14 +129,14 @@ func (c *cluster) apply(command metadata.Command) {
 	}
 }
 
-// set changes what commits, appends and deletions do.
+// set runs change under the cluster's lock.
 func (c *cluster) set(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change()
 }
 
-// size is how many bytes there are from the log start on.
+// size returns the bytes in the log from the log start offset.
 func (c *cluster) size() (bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,8 +148,8 @@ func (c *cluster) size() (bytes int) {
 	return bytes
 }
 
-// elect makes a node the leader in a new term. Of what the one before has accepted, some may be in its log. The others learn of it
-// later.
+// elect makes n the leader in a new term, committing up to inherited of the old leader's pending
+// batches. The other nodes find out only through learn.
 func (c *cluster) elect(n *fakeNode, inherited int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,23 +164,23 @@ func (c *cluster) elect(n *fakeNode, inherited int) {
 		n.depose()
 	}
 	n.learned = make(chan struct{})
-	n.believes = partition.Status{Ready: true, Term: c.term}
+	n.status = partition.Status{Ready: true, Term: c.term}
 	n.update()
 	close(n.changed)
 	n.changed = make(chan struct{})
 }
 
-// learn tells a node that it leads no more.
+// learn makes a deposed leader step down.
 func (n *fakeNode) learn() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.learned != nil && (n.leader != n || n.believes.Term != n.term) {
+	if n.learned != nil && (n.leader != n || n.status.Term != n.term) {
 		n.depose()
 	}
 }
 
 func (n *fakeNode) depose() {
-	n.believes.Ready = false
+	n.status.Ready = false
 	close(n.learned)
 	n.learned = nil
 	for _, s := range n.pending {
@@ -189,9 +190,9 @@ func (n *fakeNode) depose() {
 	n.wake()
 }
 
-// update has the leader know what is committed.
+// update publishes the committed offsets to the leader.
 func (n *fakeNode) update() {
-	n.believes.LogStart, n.believes.HighWatermark, n.believes.NextOffset = n.start, n.next, n.next
+	n.status.LogStart, n.status.HighWatermark, n.status.NextOffset = n.start, n.next, n.next
 	n.wake()
 }
 
@@ -202,7 +203,7 @@ func (n *fakeNode) wake() {
 	clear(n.watchers)
 }
 
-// append puts a batch into the log of all.
+// append adds a batch to the shared log.
 func (c *cluster) append(s *partition.Submission) {
 	b := slices.Clone(s.Batch)
 	batch.SetOffsetAndTerm(b, c.next, c.term)
@@ -210,12 +211,12 @@ func (c *cluster) append(s *partition.Submission) {
 	if err != nil {
 		c.t.Error(err)
 	}
-	c.batches = append(c.batches, placed{h, len(c.log)})
+	c.batches = append(c.batches, storedBatch{h, len(c.log)})
 	c.log = append(c.log, b...)
 	c.next = h.NextOffset()
 }
 
-// commit commits the oldest batch of the leader.
+// commit commits the leader's oldest pending batch.
 func (c *cluster) commit() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -289,7 +290,7 @@ func (n *fakeNode) Changed() <-chan struct{} {
 func (n *fakeNode) Status() partition.Status {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.believes
+	return n.status
 }
 
 func (n *fakeNode) Submit(s *partition.Submission) error {
@@ -297,27 +298,27 @@ func (n *fakeNode) Submit(s *partition.Submission) error {
 	defer n.mu.Unlock()
 	s.Done.ReleaseBuffer()
 	switch {
-	case !n.believes.Ready || s.Term != n.believes.Term:
+	case !n.status.Ready || s.Term != n.status.Term:
 		s.Done.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		return nil
 	case n.fail != nil:
 		s.Done.Done(partition.Ack{Base: -1, Err: n.fail})
 		return nil
 	}
-	if n.judging {
-		n.judging, n.judged = false, func() { s.Done.Done(partition.Ack{Base: -1, Err: partition.ErrTimestamp}) }
+	if n.rejectNext {
+		n.rejectNext, n.rejectNow = false, func() { s.Done.Done(partition.Ack{Base: -1, Err: partition.ErrTimestamp}) }
 		return nil
 	}
 	n.pending = append(n.pending, s)
 	if n.leader == n && !n.held {
-		time.AfterFunc(time.Duration(n.rng.upTo(int(n.late))), n.commit)
+		time.AfterFunc(time.Duration(n.rng.upTo(int(n.maxLatency))), n.commit)
 	}
 	return nil
 }
 
 func (n *fakeNode) ReadIndex(ctx context.Context) error {
 	n.mu.Lock()
-	leads, learned := n.leader == n && n.believes.Ready, n.learned
+	leads, learned := n.leader == n && n.status.Ready, n.learned
 	n.mu.Unlock()
 	if leads || learned == nil {
 		if leads {
@@ -357,11 +358,11 @@ func (n *fakeNode) DeleteRecords(ctx context.Context, before batch.Offset) (batc
 func (n *fakeNode) Read(dst []byte, from batch.Offset, maxBytes int, _ bool) ([]byte, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.believes.Ready {
+	if !n.status.Ready {
 		return dst, raftgroup.ErrNotLeader
 	}
 	for _, b := range n.batches {
-		if h := b.header; h.NextOffset() > from && h.NextOffset() <= n.believes.HighWatermark && (len(dst) == 0 || len(dst)+h.Size <= maxBytes) {
+		if h := b.header; h.NextOffset() > from && h.NextOffset() <= n.status.HighWatermark && (len(dst) == 0 || len(dst)+h.Size <= maxBytes) {
 			dst = append(dst, n.log[b.at:b.at+h.Size]...)
 		}
 	}
@@ -380,7 +381,7 @@ func (n *fakeNode) Unwatch(w partition.Watcher) {
 	delete(n.watchers, w)
 }
 
-// commitOffset commits an offset as somebody who is no member.
+// commitOffset commits an offset as a non-member.
 func (n *fakeNode) commitOffset(groupID string, offset int64) error {
 	return n.commitToTopic(groupID, metadata.ID{8}, offset)
 }
@@ -396,7 +397,7 @@ func (n *fakeNode) commitToTopic(groupID string, id metadata.ID, offset int64) e
 	return err
 }
 
-// committed is the offset of a group; -1: none.
+// committed returns a group's committed offset, or -1.
 func (n *fakeNode) committed(groupID string) (int64, error) {
 	rows, err := n.groups.Committed(Caller{}, groupID, []classic.Partition{{Topic: "t"}})
 	if err != nil || rows[0].Offset == nil {
@@ -405,7 +406,7 @@ func (n *fakeNode) committed(groupID string) (int64, error) {
 	return rows[0].Offset.Offset, nil
 }
 
-// lines is a log handler that keeps what is worth a line.
+// lines is a log handler that keeps messages at level Info and above.
 type lines struct {
 	mu   sync.Mutex
 	kept []string

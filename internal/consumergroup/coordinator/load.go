@@ -10,13 +10,14 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-var errUnreadable = errors.New("the log cannot be read")
+var errUnreadable = errors.New("read log")
 
-// loadBytes is how much of the log is read at a time.
+// loadBytes is the size of each log read during replay.
 const loadBytes = 1 << 20
 
-// load replays the log, from its start to the high watermark. When the partition is ready all of earlier terms is below that, and in
-// this term nobody else writes.
+// load replays the log from the log start offset to the high watermark. Once the partition is
+// ready, that includes all records of earlier terms, and only this shard writes in the current
+// term.
 func (s *shard) load() error {
 	status := s.partition.Status()
 	if !status.Ready || status.Term != s.term {
@@ -30,7 +31,7 @@ func (s *shard) load() error {
 			return fmt.Errorf("%w: offset %d: %w", errUnreadable, at, err)
 		}
 		if len(buffer) == 0 {
-			return fmt.Errorf("%w: there is nothing at offset %d", errUnreadable, at)
+			return fmt.Errorf("%w: no data at offset %d", errUnreadable, at)
 		}
 		s.rewriting.grow(len(buffer))
 		for rest := buffer; len(rest) > 0; {
@@ -47,8 +48,8 @@ func (s *shard) load() error {
 	}
 	if unread.records > 0 {
 		s.c.skipped.Add(unread.records)
-		s.c.log.Error("records of consumer groups are damaged, or of an unknown kind, and were skipped", "topic", metadata.OffsetsTopic,
-			"partition", s.place.index, "records", unread.records, "first", int64(unread.first), "error", unread.err)
+		s.c.log.Error("skipped corrupt or unknown consumer group records", "topic", metadata.OffsetsTopic,
+			"partition", s.id.index, "records", unread.records, "first", int64(unread.first), "error", unread.err)
 	}
 	s.c.loads.Add(1)
 	now := s.c.time()
@@ -58,7 +59,7 @@ func (s *shard) load() error {
 	return nil
 }
 
-// unreadable are the records that were skipped.
+// unreadable summarizes the records that a replay skipped.
 type unreadable struct {
 	records int64
 	first   batch.Offset
@@ -71,7 +72,7 @@ func (u *unreadable) note(at batch.Offset, err error) {
 	}
 }
 
-// replay takes over the records of a batch. Their bytes are copied, since the buffer is used again.
+// replay applies the records of a batch. It copies them, because the read buffer is reused.
 func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	if h.Codec() != 0 {
 		unread.note(h.BaseOffset, fmt.Errorf("compressed with codec %d", h.Codec()))
@@ -89,7 +90,7 @@ func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	}
 }
 
-// encode makes a record batch of the first n records, of about batchBytes.
+// encode builds a batch of about batchBytes from the first n records.
 func encode(records []classic.Record, milliseconds int64) (b []byte, h batch.Header, n int) {
 	b = make([]byte, batch.HeaderSize, batch.HeaderSize+1024)
 	for n < len(records) && len(b) < batchBytes {

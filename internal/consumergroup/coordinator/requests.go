@@ -9,29 +9,29 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
-// Caller is whoever waits for an answer. He waits no longer when one of the channels is closed.
+// Caller describes the sender of a request. Closing either channel cancels the wait.
 type Caller struct {
 	Stopping, Aborted <-chan struct{}
-	// Taken, unless it is nil, is called when nothing of the request is needed any more and the answer is still to come. The wait for
-	// other members can take minutes.
+	// Taken, if not nil, is called once the request's memory is no longer needed. The response may
+	// take minutes longer during a rebalance.
 	Taken func()
 }
 
-// ask has a request carried out by the shard of a group, and waits for the answer. rests says whether an answer rests on the state
-// alone: then this replica must have confirmed that it leads before the answer is given. So must it be before a refusal, which may
-// make a client give up what it has.
-func ask[A any](c *Coordinator, caller Caller, groupID string, rests func(A) bool, put func(*classic.Groups, classic.Time, func(A))) (A, error) {
-	s, err := c.of(groupID)
+// execute runs a request on its group's shard and waits for the response. needsReadIndex reports
+// whether a response must wait for a ReadIndex round. That applies to reads, and to rejections,
+// which can make a client discard its state.
+func execute[A any](c *Coordinator, caller Caller, groupID string, needsReadIndex func(A) bool, handle func(*classic.Groups, classic.Time, func(A))) (A, error) {
+	s, err := c.shardForGroup(groupID)
 	if err != nil {
 		return *new(A), err
 	}
-	return askShard(s, caller, rests, put)
+	return executeOn(s, caller, needsReadIndex, handle)
 }
 
-func askShard[A any](s *shard, caller Caller, rests func(A) bool, put func(*classic.Groups, classic.Time, func(A))) (A, error) {
+func executeOn[A any](s *shard, caller Caller, needsReadIndex func(A) bool, handle func(*classic.Groups, classic.Time, func(A))) (A, error) {
 	reply, taken := make(chan A, 1), make(chan struct{})
 	q := func(s *shard, now classic.Time) {
-		put(s.groups, now, func(a A) { s.hold(answer{give: func() { reply <- a }, rests: rests(a)}) })
+		handle(s.groups, now, func(a A) { s.hold(response{send: func() { reply <- a }, needsReadIndex: needsReadIndex(a)}) })
 		close(taken)
 	}
 	var none A
@@ -61,98 +61,101 @@ func askShard[A any](s *shard, caller Caller, rests func(A) bool, put func(*clas
 	case <-caller.Aborted:
 	}
 	select {
-	case a := <-reply: // at the same moment
+	case a := <-reply: // the response raced with the cancellation
 		return a, nil
 	default:
 		return none, ErrNotCoordinator
 	}
 }
 
-// Join handles JoinGroup. It waits until the group has all its members.
+// Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
-	a, err := ask(c, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, answer func(classic.Joined)) { g.Join(now, j, answer) })
+	a, err := execute(c, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) { g.Join(now, j, respond) })
 	a.Err = cmp.Or(err, a.Err)
 	return a
 }
 
-// Sync handles SyncGroup. It waits until the leader of the group has sent the assignment.
+// Sync handles SyncGroup. It blocks until the group leader has sent the assignment.
 func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
-	a, err := ask(c, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, answer func(classic.Synced)) { g.Sync(now, s, answer) })
+	a, err := execute(c, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) { g.Sync(now, s, respond) })
 	a.Err = cmp.Or(err, a.Err)
 	return a
 }
 
 // Heartbeat handles Heartbeat.
 func (c *Coordinator) Heartbeat(caller Caller, m classic.Membership) error {
-	a, err := ask(c, caller, m.Group, refused, func(g *classic.Groups, now classic.Time, answer func(error)) { g.Heartbeat(now, m, answer) })
+	a, err := execute(c, caller, m.Group, isError, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
 	return cmp.Or(err, a)
 }
 
-// each is an answer with an error, or nil, for each of those asked for, unless it has one for all.
-type each struct {
+// rowResults holds one error, or nil, per requested item, or a single error for all.
+type rowResults struct {
 	rows []error
 	err  error
 }
 
-func (e each) refused() bool { return e.err != nil || anyRefused(e.rows) }
+func (e rowResults) failed() bool { return e.err != nil || anyError(e.rows) }
 
-func refused(err error) bool { return err != nil }
+func isError(err error) bool { return err != nil }
 
-func anyRefused(rows []error) bool { return slices.ContainsFunc(rows, refused) }
+func anyError(rows []error) bool { return slices.ContainsFunc(rows, isError) }
 
 func always[A any](A) bool { return true }
 
-// Leave handles LeaveGroup; there is an error, or nil, for each of those that leave, unless err is set.
+// Leave handles LeaveGroup. Unless err is set, it returns one error, or nil, per member.
 func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Leaving) (members []error, err error) {
-	a, err := ask(c, caller, groupID, each.refused, func(g *classic.Groups, now classic.Time, answer func(each)) {
-		g.Leave(now, groupID, leaving, func(members []error, err error) { answer(each{members, err}) })
+	a, err := execute(c, caller, groupID, rowResults.failed, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
+		g.Leave(now, groupID, leaving, func(members []error, err error) { respond(rowResults{members, err}) })
 	})
 	return a.rows, cmp.Or(err, a.err)
 }
 
-// Committed handles OffsetFetch: one row for each partition, without an Offset where none is committed; a nil partitions asks for
-// all there are.
+// Committed handles OffsetFetch. It returns one row per partition, with a nil Offset if none is
+// committed, or all offsets if partitions is nil.
 func (c *Coordinator) Committed(caller Caller, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
-	return ask(c, caller, groupID, always, func(g *classic.Groups, _ classic.Time, answer func([]classic.Committed)) {
-		g.Committed(groupID, partitions, answer)
+	return execute(c, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func([]classic.Committed)) {
+		g.Committed(groupID, partitions, respond)
 	})
 }
 
-// Describe handles DescribeGroups for one group; nil: there is none.
+// Describe handles DescribeGroups for one group. It returns nil if the group does not exist.
 func (c *Coordinator) Describe(caller Caller, groupID string) (*classic.Description, error) {
-	return ask(c, caller, groupID, always, func(g *classic.Groups, _ classic.Time, answer func(*classic.Description)) {
-		g.Describe(groupID, answer)
+	return execute(c, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func(*classic.Description)) {
+		g.Describe(groupID, respond)
 	})
 }
 
-// Delete handles DeleteGroups for one group. Where there is nothing to delete, no record says so.
+// Delete handles DeleteGroups for one group. It always waits for ReadIndex, because a deletion may
+// write no record.
 func (c *Coordinator) Delete(caller Caller, groupID string) error {
-	a, err := ask(c, caller, groupID, always, func(g *classic.Groups, now classic.Time, answer func(error)) { g.Delete(now, groupID, answer) })
+	a, err := execute(c, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Delete(now, groupID, respond) })
 	return cmp.Or(err, a)
 }
 
-// DeleteOffsets handles OffsetDelete; there is an error, or nil, for each of the partitions, unless err is set.
+// DeleteOffsets handles OffsetDelete. Unless err is set, it returns one error, or nil, per
+// partition.
 func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []classic.Partition) (rows []error, err error) {
-	a, err := ask(c, caller, groupID, always, func(g *classic.Groups, now classic.Time, answer func(each)) {
-		g.DeleteOffsets(now, groupID, partitions, func(rows []error, err error) { answer(each{rows, err}) })
+	a, err := execute(c, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
+		g.DeleteOffsets(now, groupID, partitions, func(rows []error, err error) { respond(rowResults{rows, err}) })
 	})
 	return a.rows, cmp.Or(err, a.err)
 }
 
-// List handles ListGroups: all groups that this node coordinates. It fails while one of its partitions is being loaded.
+// List handles ListGroups. It returns all groups that this node coordinates, or ErrLoading while
+// any of its partitions is loading.
 func (c *Coordinator) List(caller Caller) ([]classic.Listed, error) {
 	var all []classic.Listed
 	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
 	for i := 0; ok && i < len(topic.Partitions); i++ {
-		s, err := c.at(place{topic.ID, int32(i)})
+		s, err := c.shardForPartition(partitionID{topic.ID, int32(i)})
 		if errors.Is(err, ErrNotCoordinator) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		listed, err := askShard(s, caller, always, func(g *classic.Groups, _ classic.Time, answer func([]classic.Listed)) { g.List(answer) })
-		if err != nil { // the partition is lost, and another node lists its groups soon
+		listed, err := executeOn(s, caller, always, func(g *classic.Groups, _ classic.Time, respond func([]classic.Listed)) { g.List(respond) })
+		if err != nil { // leadership moved; the new leader will list these groups
 			return nil, ErrLoading
 		}
 		all = append(all, listed...)
@@ -160,14 +163,14 @@ func (c *Coordinator) List(caller Caller) ([]classic.Listed, error) {
 	return all, nil
 }
 
-// serving are all shards, in the order of their partitions.
-func (c *Coordinator) serving() []*shard {
+// allShards returns all shards in partition order.
+func (c *Coordinator) allShards() []*shard {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := make([]*shard, 0, len(c.shards))
 	for _, s := range c.shards {
 		all = append(all, s)
 	}
-	slices.SortFunc(all, func(a, b *shard) int { return cmp.Compare(a.place.index, b.place.index) })
+	slices.SortFunc(all, func(a, b *shard) int { return cmp.Compare(a.id.index, b.id.index) })
 	return all
 }

@@ -7,65 +7,68 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// rewriteFactor is how many times as large as the live state the log becomes before that is written anew.
+// rewriteFactor is the ratio of log size to live state at which the log is rewritten.
 const rewriteFactor = 4
 
-// rewriting keeps the log short: when most of it is outdated the live state is appended anew, in pieces between which requests
-// are served, and then the log start moves up to where that began. What changes meanwhile stands behind the piece that it changes.
+// rewriting takes the place of log compaction. When most of the log is obsolete, the shard appends
+// the live state in chunks, serving requests in between, and then advances the log start offset to
+// where the rewrite started. A later change to a group follows that group's chunk in the log.
 type rewriting struct {
 	stage    rewriteStage
-	logBytes int64        // of the batches from the log start on
-	newBytes int64        // of those since the rewriting began
-	from     batch.Offset // the high watermark when it began: what lies below is outdated when all pieces are committed
-	next     string       // the group that is written next
-	pieces   int          // batches of them on their way into the log
-	trimmed  chan struct{}
+	logBytes int64 // size of the log from the log start offset
+	newBytes int64 // bytes appended since the rewrite started
+	// high watermark at the start; lower offsets are obsolete once all chunks commit
+	from    batch.Offset
+	next    string // next group to write
+	chunks  int    // batches of the rewrite in flight
+	trimmed chan struct{}
 }
 
 type rewriteStage uint8
 
 const (
 	notRewriting rewriteStage = iota
-	writing                   // there are groups that are not written yet
-	written                   // not all is committed
-	trimming                  // the log start moves
+	writing                   // some groups are not written yet
+	written                   // waiting for the chunks to commit
+	trimming                  // advancing the log start offset
 )
 
-// grow takes note of a batch of the log.
+// grow accounts for a batch in the log.
 func (r *rewriting) grow(bytes int) {
 	r.logBytes += int64(bytes)
 	r.newBytes += int64(bytes)
 }
 
-// rewrite returns the next piece of the live state, if one is to be written now: one is on its way at a time.
+// rewrite returns the next chunk of live state, if one is due. Only one chunk is in flight at a
+// time.
 func (s *shard) rewrite() []classic.Record {
 	r := &s.rewriting
 	if r.stage == notRewriting && r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.groups.Bytes() {
 		r.stage, r.newBytes, r.next, r.from = writing, 0, "", s.partition.Status().HighWatermark
 	}
-	if r.stage != writing || r.pieces > 0 {
+	if r.stage != writing || r.chunks > 0 {
 		return nil
 	}
-	var piece []classic.Record
+	var chunk []classic.Record
 	size := 0
 	r.next = s.groups.LiveRecords(r.next, func(one classic.Record) bool {
-		piece = append(piece, one)
+		chunk = append(chunk, one)
 		size += len(one.Key) + len(one.Value)
 		return size < batchBytes
 	})
 	if r.next == "" {
 		r.stage = written
 	}
-	return piece
+	return chunk
 }
 
-// trimPause is how long to wait before the log start is moved again, when that has failed.
-const trimPause = time.Second
+// trimRetryInterval is the delay before retrying a failed DeleteRecords.
+const trimRetryInterval = time.Second
 
-// trim moves the log start when all pieces are committed.
+// trim advances the log start offset once all chunks are committed.
 func (s *shard) trim() {
 	r := &s.rewriting
-	if r.stage != written || r.pieces > 0 {
+	if r.stage != written || r.chunks > 0 {
 		return
 	}
 	r.stage = trimming
@@ -77,7 +80,7 @@ func (s *shard) trim() {
 				return
 			}
 			select {
-			case <-time.After(trimPause):
+			case <-time.After(trimRetryInterval):
 			case <-s.ctx.Done():
 				return
 			}
@@ -85,5 +88,5 @@ func (s *shard) trim() {
 	})
 }
 
-// trimmed takes note that the log start has moved.
+// end finishes the rewrite after the log start offset has advanced.
 func (r *rewriting) end() { r.stage, r.logBytes = notRewriting, r.newBytes }

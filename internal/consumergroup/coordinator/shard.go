@@ -14,87 +14,93 @@ import (
 )
 
 const (
-	// queueMax is how many requests wait for a shard; a further one makes its connection wait.
+	// queueMax is the capacity of a shard's request queue. Further requests block their
+	// connections.
 	queueMax = 256
-	// wayMax is how many batches are on their way into the log before no request is taken from the queue.
-	wayMax = 8
-	// batchBytes is how large a batch becomes, unless one record is larger.
+	// maxInFlight is the number of uncommitted batches at which a shard stops dequeuing requests.
+	maxInFlight = 8
+	// batchBytes is the target batch size. A single record may exceed it.
 	batchBytes = 512 << 10
-	// wayBytes is how many bytes of them are with the partition, unless there is one alone. The partition takes more without waiting.
-	wayBytes = 16 << 20
+	// maxSubmittedBytes limits the bytes submitted to the partition, except for a single batch. It
+	// is below the size at which Submit blocks.
+	maxSubmittedBytes = 16 << 20
 	// clockCheckInterval is the time between checks for a wall clock step, in milliseconds.
 	clockCheckInterval = 10_000
 )
 
-// shard is the state of the groups of one partition of __consumer_offsets, in the one term in which its log was read. It is made,
-// loads, serves, and is thrown away. Its fields belong to the goroutine of run, except where they say otherwise.
+// shard holds the consumer groups of one partition of __consumer_offsets for the term in which it
+// was loaded. It is loaded once, serves requests, and is then discarded. Unless noted, its fields
+// belong to the goroutine that calls run.
 type shard struct {
-	// These never change.
+	// Immutable.
 	c         *Coordinator
-	place     place
+	id        partitionID
 	partition Partition
 	term      batch.Term
 
-	// Of any goroutine. serving: the log is read. ended is closed when the state is thrown away.
-	queue   chan question
+	// Safe for any goroutine. serving is set once the log is loaded; ended is closed when the shard
+	// is discarded.
+	queue   chan request
 	serving atomic.Bool
 	ended   chan struct{}
 
 	ctx    context.Context
 	groups *classic.Groups
-	// held are the answers that were given since records were taken last. way are the batches on their way, in log order, each
-	// with the answers that wait for it; the first submitted of them are with the partition.
-	held                      []answer
-	way                       []sent
+	// held are the responses produced since the last TakeRecords. inFlight are the uncommitted
+	// batches in log order, each with the responses that wait for it. The first submitted of them
+	// have been passed to the partition.
+	held                      []response
+	inFlight                  []pendingBatch
 	submitted, submittedBytes int
-	made                      int64       // how many batches were made
-	landed                    chan landed // one for each that is submitted
-	// unsure are the answers that wait until this replica has confirmed that it leads, asked those that wait for the round that
-	// runs.
-	unsure, asked []answer
-	confirmed     chan error
-	rewriting     rewriting
-	sweeping      sweeping
-	expiring      expiring
-	clockCheck    classic.Time // when the next check for a wall clock step is due
+	batches                   int64             // number of batches built
+	appendResults             chan appendResult // one per submitted batch
+	// nextRound are the responses that wait for the next ReadIndex round, currentRound those that
+	// wait for the one in progress.
+	nextRound, currentRound []response
+	readIndexDone           chan error
+	rewriting               rewriting
+	sweeping                sweeping
+	expiring                expiring
+	clockCheck              classic.Time // when the next check for a wall clock step is due
 }
 
-// question is a request as its connection hands it over.
-type question func(s *shard, now classic.Time)
+// request is a request queued for a shard.
+type request func(s *shard, now classic.Time)
 
-// answer is given when it is true. One that rests on the state alone may not be any more, when there is another coordinator.
-type answer struct {
-	give  func()
-	rests bool
+// response is a deferred response. One that has no record of its own needs a ReadIndex round,
+// because a newer coordinator could have made it stale.
+type response struct {
+	send           func()
+	needsReadIndex bool
 }
 
-// sent is a batch on its way into the log.
-type sent struct {
-	batch   []byte
-	header  batch.Header
-	number  int64 // of the batches that this state has made
-	answers []answer
-	rewrite bool // it has live state, written anew
+// pendingBatch is an uncommitted batch.
+type pendingBatch struct {
+	batch     []byte
+	header    batch.Header
+	number    int64 // position among this shard's batches
+	responses []response
+	rewrite   bool // part of a log rewrite
 }
 
-// landed is how a batch has ended.
-type landed struct {
+// appendResult is the outcome of a submitted batch.
+type appendResult struct {
 	partition.Ack
 	number int64
 }
 
-func (c *Coordinator) newShard(at place, p Partition, term batch.Term) *shard {
+func (c *Coordinator) newShard(at partitionID, p Partition, term batch.Term) *shard {
 	return &shard{
-		c: c, place: at, partition: p, term: term,
-		queue: make(chan question, queueMax), ended: make(chan struct{}),
-		groups: classic.New(c.config.Groups, c.newID, c.timestamp),
-		landed: make(chan landed, wayMax), confirmed: make(chan error, 1),
+		c: c, id: at, partition: p, term: term,
+		queue: make(chan request, queueMax), ended: make(chan struct{}),
+		groups:        classic.New(c.config.Groups, c.newID, c.timestamp),
+		appendResults: make(chan appendResult, maxInFlight), readIndexDone: make(chan error, 1),
 		rewriting: rewriting{trimmed: make(chan struct{}, 1)}, sweeping: sweeping{found: make(chan sweepResult, 1)},
 		expiring: expiring{found: make(chan cutoffResult, 1)},
 	}
 }
 
-// ready says why there is no answer yet, or none any more.
+// ready returns ErrLoading until the shard is loaded.
 func (s *shard) ready() error {
 	if !s.serving.Load() {
 		return ErrLoading
@@ -102,13 +108,13 @@ func (s *shard) ready() error {
 	return nil
 }
 
-// leads says whether the partition is led in the term of this state.
+// leads reports whether this node leads the partition in the shard's term.
 func (s *shard) leads() bool {
 	status := s.partition.Status()
 	return status.Ready && status.Term == s.term
 }
 
-// run loads the state and serves until that is thrown away, and returns why.
+// run loads the shard and serves requests. It returns the reason for discarding the shard.
 func (s *shard) run() error {
 	defer close(s.ended)
 	ctx, cancel := context.WithCancel(s.c.running)
@@ -122,7 +128,7 @@ func (s *shard) run() error {
 }
 
 func (s *shard) serve() error {
-	wake := make(bell, 1)
+	wake := make(wakeup, 1)
 	s.partition.Watch(wake)
 	defer s.partition.Unwatch(wake)
 	timer := time.NewTimer(0)
@@ -130,28 +136,28 @@ func (s *shard) serve() error {
 	for s.leads() {
 		s.arm(timer)
 		queue := s.queue
-		if len(s.way) >= wayMax {
+		if len(s.inFlight) >= maxInFlight {
 			queue = nil
 		}
 		var err error
 		select {
 		case q := <-queue:
 			q(s, s.c.time())
-			s.takeWaiting()
+			s.drainQueue()
 		case <-timer.C:
-			s.takeWaiting() // a member that has asked in time is not late because this goroutine is
+			s.drainQueue() // handle queued heartbeats before expiring sessions
 			s.advance()
-		case ack := <-s.landed:
-			err = s.land(ack)
-		case err = <-s.confirmed:
-			s.conclude(err)
+		case ack := <-s.appendResults:
+			err = s.handleAppend(ack)
+		case err = <-s.readIndexDone:
+			s.finishReadIndex(err)
 		case <-s.rewriting.trimmed:
 			s.rewriting.end()
 		case result := <-s.sweeping.found:
-			s.forget(result)
+			s.finishSweep(result)
 		case result := <-s.expiring.found:
 			s.expire(result)
-		case <-wake: // the leadership may be lost
+		case <-wake: // leadership may have been lost
 			s.partition.Watch(wake)
 		case <-s.ctx.Done():
 			return errStopping
@@ -159,32 +165,32 @@ func (s *shard) serve() error {
 		if err != nil {
 			return err
 		}
-		if err := s.settle(); err != nil {
+		if err := s.flush(); err != nil {
 			return err
 		}
 	}
 	return ErrNotCoordinator
 }
 
-// bell rings when the partition has changed.
-type bell chan struct{}
+// wakeup signals a change of the partition.
+type wakeup chan struct{}
 
 // Changed implements partition.Watcher.
-func (b bell) Changed() {
+func (b wakeup) Changed() {
 	select {
 	case b <- struct{}{}:
 	default:
 	}
 }
 
-// takeWaiting carries out what waits in the queue, so that it shares a batch.
-func (s *shard) takeWaiting() {
+// drainQueue executes the queued requests, so that their records share a batch.
+func (s *shard) drainQueue() {
 	for range len(s.queue) {
 		(<-s.queue)(s, s.c.time())
 	}
 }
 
-// arm sets the timer to when something is due next, or to a time before.
+// arm sets the timer to the next deadline or earlier.
 func (s *shard) arm(timer *time.Timer) {
 	now := s.c.time()
 	due := min(s.sweeping.due, s.expiring.due, s.clockCheck)
@@ -194,7 +200,7 @@ func (s *shard) arm(timer *time.Timer) {
 	timer.Reset(time.Duration(max(due-now, 0)) * time.Millisecond)
 }
 
-// advance does what is due.
+// advance runs the timed work that is due.
 func (s *shard) advance() {
 	now := s.c.time()
 	if at := s.groups.Deadline(); at != 0 && at <= now {
@@ -212,23 +218,23 @@ func (s *shard) advance() {
 	}
 }
 
-// hold keeps an answer back until it is true.
-func (s *shard) hold(a answer) { s.held = append(s.held, a) }
+// hold defers a response until the records produced so far are committed.
+func (s *shard) hold(a response) { s.held = append(s.held, a) }
 
-// settle sends the records off that were made, with the answers that wait for them.
-func (s *shard) settle() error {
-	if len(s.way) < wayMax {
+// flush batches and submits new records, and attaches the held responses to the last batch.
+func (s *shard) flush() error {
+	if len(s.inFlight) < maxInFlight {
 		s.enqueue(s.groups.TakeRecords(), false)
 		s.enqueue(s.rewrite(), true)
-		if n := len(s.way); n > 0 {
-			s.way[n-1].answers = append(s.way[n-1].answers, s.held...)
+		if n := len(s.inFlight); n > 0 {
+			s.inFlight[n-1].responses = append(s.inFlight[n-1].responses, s.held...)
 		} else {
 			s.release(s.held)
 		}
 		s.held = nil
 	}
 	s.trim()
-	s.confirm()
+	s.startReadIndex()
 	return s.submit()
 }
 
@@ -237,25 +243,25 @@ func (s *shard) settle() error {
 func (s *shard) enqueue(records []classic.Record, rewrite bool) {
 	for len(records) > 0 {
 		b, header, n := encode(records, s.c.now().UnixMilli())
-		s.made++
-		s.way = append(s.way, sent{batch: b, header: header, number: s.made, rewrite: rewrite})
+		s.batches++
+		s.inFlight = append(s.inFlight, pendingBatch{batch: b, header: header, number: s.batches, rewrite: rewrite})
 		s.rewriting.grow(len(b))
 		if rewrite {
-			s.rewriting.pieces++
+			s.rewriting.chunks++
 		}
 		records = records[n:]
 	}
 }
 
-// submit hands the next batches to the partition.
+// submit passes the next batches to the partition.
 func (s *shard) submit() error {
-	for s.submitted < min(len(s.way), wayMax) {
-		b := &s.way[s.submitted]
-		if s.submitted > 0 && s.submittedBytes+b.header.Size > wayBytes {
+	for s.submitted < min(len(s.inFlight), maxInFlight) {
+		b := &s.inFlight[s.submitted]
+		if s.submitted > 0 && s.submittedBytes+b.header.Size > maxSubmittedBytes {
 			return nil
 		}
 		err := s.partition.Submit(&partition.Submission{
-			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, Done: landing{s.landed, b.number},
+			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, Done: appendWaiter{s.appendResults, b.number},
 		})
 		if err != nil {
 			return err
@@ -266,90 +272,92 @@ func (s *shard) submit() error {
 	return nil
 }
 
-// landing is where the end of a batch is told. There is room for all that are with the partition.
-type landing struct {
-	to     chan<- landed
+// appendWaiter delivers a batch's result to its shard. The channel has capacity for all submitted
+// batches.
+type appendWaiter struct {
+	to     chan<- appendResult
 	number int64
 }
 
 // Taken implements partition.Done.
-func (landing) ReleaseBuffer() {}
+func (appendWaiter) ReleaseBuffer() {}
 
 // Done implements partition.Done.
-func (l landing) Done(ack partition.Ack) { l.to <- landed{ack, l.number} }
+func (l appendWaiter) Done(ack partition.Ack) { l.to <- appendResult{ack, l.number} }
 
-// land takes note of how a batch has ended. One that fails may be told before those in front of it: it ends all. Or after one behind
-// it, when a majority had to confirm the refusal: then that one ends all.
-func (s *shard) land(l landed) error {
+// handleAppend processes a batch's result. Any failure discards the shard. Results can arrive out
+// of order: a failure may precede earlier batches' results, and a rejection that waits for
+// ReadIndex may follow a later batch's success, which then discards the shard.
+func (s *shard) handleAppend(l appendResult) error {
 	s.submitted--
 	if l.Err != nil {
-		return fmt.Errorf("append to the log: %w", l.Err)
+		return fmt.Errorf("append to log: %w", l.Err)
 	}
-	invariant.Check(len(s.way) > 0, "a batch was stored that nobody has sent")
-	first := s.way[0]
+	invariant.Check(len(s.inFlight) > 0, "append result without a batch in flight")
+	first := s.inFlight[0]
 	if l.number != first.number {
-		return errPassed
+		return errOutOfOrder
 	}
 	s.submittedBytes -= first.header.Size
-	s.way[0] = sent{}
-	s.way = s.way[1:]
+	s.inFlight[0] = pendingBatch{}
+	s.inFlight = s.inFlight[1:]
 	if first.rewrite {
-		s.rewriting.pieces--
+		s.rewriting.chunks--
 	}
-	s.release(first.answers)
+	s.release(first.responses)
 	return nil
 }
 
-var errPassed = errors.New("append to the log: a batch was stored, and not the one before it")
+var errOutOfOrder = errors.New("append to log: a batch committed before the previous one")
 
-// release gives answers whose records are committed; those that rest on the state alone wait for a confirmation.
-func (s *shard) release(answers []answer) {
-	for _, a := range answers {
-		if a.rests {
-			s.unsure = append(s.unsure, a)
+// release sends responses whose records are committed, or queues them for a ReadIndex round.
+func (s *shard) release(responses []response) {
+	for _, a := range responses {
+		if a.needsReadIndex {
+			s.nextRound = append(s.nextRound, a)
 		} else {
-			a.give()
+			a.send()
 		}
 	}
 }
 
-// confirm asks whether this replica leads, if somebody waits for that. One round runs at a time.
-func (s *shard) confirm() {
-	if len(s.asked) > 0 || len(s.unsure) == 0 {
+// startReadIndex starts a ReadIndex round if responses wait for one and none is in progress.
+func (s *shard) startReadIndex() {
+	if len(s.currentRound) > 0 || len(s.nextRound) == 0 {
 		return
 	}
-	s.asked, s.unsure = s.unsure, nil
-	s.c.tasks.Go(func() { s.confirmed <- s.partition.ReadIndex(s.ctx) })
+	s.currentRound, s.nextRound = s.nextRound, nil
+	s.c.tasks.Go(func() { s.readIndexDone <- s.partition.ReadIndex(s.ctx) })
 }
 
-// conclude ends a round.
-func (s *shard) conclude(err error) {
+// finishReadIndex sends the current round's responses if it succeeded.
+func (s *shard) finishReadIndex(err error) {
 	if err != nil {
 		return
 	}
-	for _, a := range s.asked {
-		a.give()
+	for _, a := range s.currentRound {
+		a.send()
 	}
-	s.asked = nil
+	s.currentRound = nil
 }
 
-// drain waits until nothing is on its way into the log any more, which the next state would miss, and at least for a pause. It is
-// false when the partition leads no more in this term, or the node stops.
-func (s *shard) drain(pause time.Duration) bool {
-	timer := time.NewTimer(pause)
+// drain waits for at least backoff and until no submitted batch is outstanding, since the next load
+// would miss it. It returns false if leadership in this term is lost or the node shuts down.
+func (s *shard) drain(backoff time.Duration) bool {
+	timer := time.NewTimer(backoff)
 	defer timer.Stop()
-	wake := make(bell, 1)
+	wake := make(wakeup, 1)
 	s.partition.Watch(wake)
 	defer s.partition.Unwatch(wake)
-	for paused := false; s.leads(); {
-		if paused && s.submitted == 0 {
+	for backoffDone := false; s.leads(); {
+		if backoffDone && s.submitted == 0 {
 			return true
 		}
 		select {
-		case <-s.landed:
+		case <-s.appendResults:
 			s.submitted--
 		case <-timer.C:
-			paused = true
+			backoffDone = true
 		case <-wake:
 			s.partition.Watch(wake)
 		case <-s.c.running.Done():

@@ -6,41 +6,40 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
-// Vitals are what a coordinator tells of itself.
+// Stats are a coordinator's metrics.
 type Stats struct {
-	// Groups is how many groups it has, by their states.
+	// Groups is the number of consumer groups in each state.
 	Groups map[string]int64
-	// Loads is how often it has read the groups of a partition from the log, Skipped how many records it could not understand
-	// then.
+	// Loads counts shard loads, and Skipped the unreadable records found during them.
 	Loads, Skipped int64
-	// Committed are the offsets of the groups, at most as many as were asked for, and Unlisted how many are left out, those of groups
-	// among them whose names are no UTF-8.
+	// Committed holds committed offsets, up to the requested limit. Unlisted counts the rest,
+	// including those of groups whose names are not valid UTF-8.
 	Committed []GroupOffset
 	Unlisted  int64
-	// Listed are the groups whose names are UTF-8, at most as many as were asked for.
+	// Listed holds the groups whose names are valid UTF-8, up to the requested limit.
 	Listed []classic.Listed
 }
 
-// GroupOffset is an offset that a group has committed.
+// GroupOffset is a consumer group's committed offset for one partition.
 type GroupOffset struct {
 	Group string
 	classic.Partition
 	Offset int64
 }
 
-// Vitals returns them, with at most so many offsets and as many groups. Partitions that are being loaded, or lost at the moment, are
-// left out.
+// Stats returns the metrics, with at most offsetsMax offsets and as many groups. It omits
+// partitions that are loading or losing leadership.
 func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 	v := Stats{
 		Groups: map[string]int64{classic.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, classic.Stable: 0},
 		Loads:  c.loads.Load(), Skipped: c.skipped.Load(),
 	}
-	for _, s := range c.serving() {
+	for _, s := range c.allShards() {
 		if s.ready() != nil {
 			continue
 		}
-		room := offsetsMax - len(v.Committed)
-		here, err := askShard(s, caller, func(Stats) bool { return false }, func(g *classic.Groups, _ classic.Time, answer func(Stats)) { answer(survey(g, room)) })
+		remaining := offsetsMax - len(v.Committed)
+		here, err := executeOn(s, caller, func(Stats) bool { return false }, func(g *classic.Groups, _ classic.Time, respond func(Stats)) { respond(shardStats(g, remaining)) })
 		if err != nil {
 			continue
 		}
@@ -54,8 +53,8 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 	return v
 }
 
-// survey tells of the groups of one partition.
-func survey(g *classic.Groups, offsetsMax int) Stats {
+// shardStats returns the metrics of one partition's groups.
+func shardStats(g *classic.Groups, offsetsMax int) Stats {
 	var groups []classic.Listed
 	g.List(func(all []classic.Listed) { groups = all })
 	v := Stats{Groups: make(map[string]int64)}

@@ -6,8 +6,8 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
-// sweeping finds the offsets of topics that were deleted. Nobody is answered with them meanwhile: whoever reads an offset compares
-// its topic's id. One look runs at a time.
+// sweeping finds and deletes the offsets of deleted topics. Until then they are not served, because
+// readers compare topic IDs. One sweep runs at a time.
 type sweeping struct {
 	due   classic.Time
 	found chan sweepResult
@@ -17,40 +17,40 @@ type sweeping struct {
 }
 
 type sweepResult struct {
-	gone []topic
-	err  error // of the metadata refresh
+	deleted []topic
+	err     error // of the metadata refresh
 }
 
 // refreshRetry is the time until a shard repeats its first sweep after a failure, in milliseconds.
 const refreshRetry = 1000
 
-// topic is one as offsets name it.
+// topic is a topic as recorded in a committed offset.
 type topic struct {
 	name string
 	id   [16]byte
 }
 
-// sweep looks for offsets of topics that do not exist. The topics are compared when this node has learned of all there are: one
-// that it does not know yet is not gone.
+// sweep looks for offsets of deleted topics. It refreshes the metadata first, so that a topic this
+// node has not seen yet is not mistaken for a deleted one.
 func (s *shard) sweep() {
 	s.sweeping.due = math.MaxInt64
 	named := s.topics()
 	s.c.tasks.Go(func() {
-		var gone []topic
+		var deleted []topic
 		err := s.c.node.Refresh(s.ctx)
 		if err == nil {
 			view := s.c.node.Topics()
 			for t := range named {
 				if known, ok := view.ByName(t.name); !ok || known.ID != t.id {
-					gone = append(gone, t)
+					deleted = append(deleted, t)
 				}
 			}
 		}
-		s.sweeping.found <- sweepResult{gone, err}
+		s.sweeping.found <- sweepResult{deleted, err}
 	})
 }
 
-// topics are those that offsets are committed for.
+// topics returns the topics that have committed offsets.
 func (s *shard) topics() map[topic]struct{} {
 	var groups []classic.Listed
 	s.groups.List(func(all []classic.Listed) { groups = all })
@@ -65,10 +65,10 @@ func (s *shard) topics() map[topic]struct{} {
 	return named
 }
 
-// forget drops the offsets of topics that are gone.
-func (s *shard) forget(result sweepResult) {
+// finishSweep deletes the offsets of deleted topics and schedules the next sweep.
+func (s *shard) finishSweep(result sweepResult) {
 	now := s.c.time()
-	for _, t := range result.gone {
+	for _, t := range result.deleted {
 		s.groups.DeleteTopicOffsets(now, t.name, t.id)
 	}
 	s.sweeping.due = now + classic.Time(s.c.config.SweepInterval.Milliseconds())

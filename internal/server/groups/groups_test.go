@@ -401,7 +401,7 @@ func TestGroupsAreLoaded(t *testing.T) {
 		if codes := kafkatest.Commit(c, 8, "d", 5, 0); codes[0] != int16(errcode.CoordinatorLoadInProgress) {
 			t.Errorf("commit: %v", codes)
 		}
-		h.WantLog("read from the log anew", fakenode.ErrDisk.Error())
+		h.WantLog("reloading consumer group state", fakenode.ErrDisk.Error())
 	})
 }
 
