@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// counter is a Handler that says when a message has come.
+// counter is a Handler that signals each message.
 type counter struct {
 	*recorder
 	came chan struct{}
@@ -21,11 +21,11 @@ func (c *counter) Call(context.Context, NodeID, uint8, []byte) ([]byte, error) {
 	return nil, nil
 }
 
-// BenchmarkMsgApp sends MsgApp over loopback, 16 of them on their way at a time.
+// BenchmarkMsgApp sends MsgApp over loopback with 16 in flight.
 func BenchmarkMsgApp(b *testing.B) {
 	for _, size := range []struct{ entries, bytes int }{{64, kib}, {16, 16 * kib}, {1, mib}} {
 		b.Run(fmt.Sprintf("%dx%dKiB", size.entries, size.bytes/kib), func(b *testing.B) {
-			w := newWire(false)
+			w := newTestNetwork(false)
 			x, y := w.newNode(b, 1, "127.0.0.1:0"), w.newNode(b, 2, "127.0.0.1:0")
 			x.config.Peers = []Peer{{2, y.address, diskOf(2)}}
 			y.config.Peers = []Peer{{1, x.address, diskOf(1)}}

@@ -10,51 +10,51 @@ import (
 )
 
 const (
-	// callsMax is how many calls of one node are answered at a time; further ones are refused. It leaves
-	// room for the calls that a node relays for all others.
+	// callsMax limits the concurrent calls served for one peer; further calls are rejected. It
+	// leaves room for calls that the peer relays for other nodes.
 	callsMax = 64
-	// askedMax is how many calls may wait for the reply of one node.
-	askedMax = 1024
-	// errorTextMax bounds the text of a RemoteError, in bytes.
+	// pendingCallsMax limits the calls that await a reply from one peer.
+	pendingCallsMax = 1024
+	// errorTextMax limits the text of a RemoteError, in bytes.
 	errorTextMax = 4 * kib
 )
 
-// reply is how a call ended.
+// reply is the result of a call.
 type reply struct {
 	body []byte
 	err  error
 }
 
-// callsOut are the calls that wait for a reply on a dialed control connection.
+// callsOut tracks the calls that await a reply on a dialed control connection.
 type callsOut struct {
 	mu      sync.Mutex
-	waiting map[uint64]chan reply // nil: the connection has ended
+	waiting map[uint64]chan reply // nil once the connection is closed
 	last    uint64
 }
 
-// add makes room for the reply of a call.
+// add registers a call and returns its ID and reply channel.
 func (o *callsOut) add() (uint64, chan reply, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
 	case o.waiting == nil:
 		return 0, nil, ErrNotConnected
-	case len(o.waiting) >= askedMax:
+	case len(o.waiting) >= pendingCallsMax:
 		return 0, nil, ErrBusy
 	}
 	o.last++
-	answer := make(chan reply, 1)
-	o.waiting[o.last] = answer
-	return o.last, answer, nil
+	response := make(chan reply, 1)
+	o.waiting[o.last] = response
+	return o.last, response, nil
 }
 
-// end ends a call, if it has not ended yet.
+// end completes a call, unless it is already complete.
 func (o *callsOut) end(id uint64, r reply) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if answer := o.waiting[id]; answer != nil {
+	if response := o.waiting[id]; response != nil {
 		delete(o.waiting, id)
-		answer <- r
+		response <- r
 	}
 }
 
@@ -69,23 +69,24 @@ func (o *callsOut) failAll() {
 
 // call sends a call and waits for its reply.
 func (c *connection) call(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	id, answer, err := c.asked.add()
+	id, response, err := c.outgoing.add()
 	if err != nil {
 		return nil, err
 	}
 	head := append(binary.BigEndian.AppendUint64(nil, id), method)
 	switch c.queue.push(item{kind: kindCall, head: head, body: body, size: itemBytes + len(body)}) {
-	case full:
-		c.asked.end(id, reply{err: ErrBusy})
-	case gone:
-		c.asked.end(id, reply{err: ErrNotConnected})
+	case queueFull:
+		c.outgoing.end(id, reply{err: ErrBusy})
+	case queueClosed:
+		c.outgoing.end(id, reply{err: ErrNotConnected})
 	}
 	select {
-	case r := <-answer:
+	case r := <-response:
 		return r.body, r.err
 	case <-ctx.Done():
-		c.asked.end(id, reply{})
-		c.queue.push(item{kind: kindCancel, head: head[:8:8], size: itemBytes}) // when it does not fit, the call runs to its end
+		c.outgoing.end(id, reply{})
+		// if the queue is full, the call runs to completion
+		c.queue.push(item{kind: kindCancel, head: head[:8:8], size: itemBytes})
 		return nil, context.Cause(ctx)
 	}
 }
@@ -100,17 +101,17 @@ func (c *connection) receiveReply(head, body []byte) error {
 	if failed != 0 {
 		r = reply{err: &RemoteError{string(body[:min(len(body), errorTextMax)])}}
 	}
-	c.asked.end(id, r)
+	c.outgoing.end(id, r)
 	return nil
 }
 
-// callsIn are the calls that are being answered.
+// callsIn tracks the calls being served.
 type callsIn struct {
 	mu      sync.Mutex
 	running map[uint64]context.CancelFunc
 }
 
-// add returns false when a call with this id is being answered already.
+// add returns false if a call with this ID is already being served.
 func (i *callsIn) add(id uint64, cancel context.CancelFunc) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -138,9 +139,9 @@ func (i *callsIn) cancelAll() {
 	}
 }
 
-var errCallTwice = errors.New("two calls with one number")
+var errDuplicateCall = errors.New("duplicate call id")
 
-// receiveCall has a call answered on a goroutine of its own. Its slot is free again when the reply is written.
+// receiveCall serves a call on a new goroutine. Its slot is released once the reply is written.
 func (c *connection) receiveCall(head, body []byte) error {
 	f := fields{src: head}
 	id, method := f.u64(), f.u8()
@@ -155,15 +156,15 @@ func (c *connection) receiveCall(head, body []byte) error {
 	}
 	t := c.p.t
 	ctx, cancel := context.WithCancel(t.ctx)
-	if !c.calls.add(id, cancel) {
+	if !c.incoming.add(id, cancel) {
 		cancel()
 		<-c.p.slots
-		return errCallTwice
+		return errDuplicateCall
 	}
 	t.running.Go(func() {
-		answer, err := t.config.Handler.Call(ctx, c.p.id, method, body)
-		c.calls.end(id)
-		c.reply(id, answer, err, true)
+		response, err := t.config.Handler.Call(ctx, c.p.id, method, body)
+		c.incoming.end(id)
+		c.reply(id, response, err, true)
 	})
 	return nil
 }
@@ -174,7 +175,7 @@ func (c *connection) receiveCancel(head []byte) error {
 	if !f.done() {
 		return errMessage
 	}
-	c.calls.end(id)
+	c.incoming.end(id)
 	return nil
 }
 
@@ -188,7 +189,7 @@ func (c *connection) reply(id uint64, body []byte, err error, slot bool) {
 		body = body[:min(len(body), errorTextMax)]
 	}
 	i := item{kind: kindReply, head: append(binary.BigEndian.AppendUint64(nil, id), failed), body: body, size: itemBytes + len(body), slot: slot}
-	if c.queue.push(i) != taken {
-		c.forget(i)
+	if c.queue.push(i) != queued {
+		c.release(i)
 	}
 }

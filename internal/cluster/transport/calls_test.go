@@ -12,7 +12,7 @@ import (
 
 func TestCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
 		ended := make(chan error, 100)
 		b.call = func(ctx context.Context, from NodeID, method uint8, body []byte) ([]byte, error) {
@@ -20,7 +20,7 @@ func TestCalls(t *testing.T) {
 			case 1:
 				return append([]byte{byte(from)}, body...), nil
 			case 2:
-				return nil, errors.New("it does not work")
+				return nil, errors.New("handler failed")
 			case 3:
 				return make([]byte, callMax+1), nil
 			}
@@ -30,93 +30,93 @@ func TestCalls(t *testing.T) {
 		}
 		call := func(method uint8, body []byte) ([]byte, error) { return a.transport.Call(t.Context(), 2, method, body) }
 		if got, err := call(1, []byte("hello")); err != nil || string(got) != "\x01hello" {
-			t.Errorf("a call has returned %q, %v", got, err)
+			t.Errorf("call = %q, %v", got, err)
 		}
 		if got, err := call(1, make([]byte, callMax-1)); err != nil || len(got) != callMax {
-			t.Errorf("a large call has returned %d bytes, %v", len(got), err)
+			t.Errorf("large call returned %d bytes, %v", len(got), err)
 		}
 		remote := (*RemoteError)(nil)
-		if _, err := call(2, nil); !errors.As(err, &remote) || remote.Text != "it does not work" {
-			t.Errorf("a call that fails: %v", err)
+		if _, err := call(2, nil); !errors.As(err, &remote) || remote.Text != "handler failed" {
+			t.Errorf("failing handler: err = %v, want RemoteError", err)
 		}
 		if _, err := call(3, nil); !errors.As(err, &remote) || remote.Text != ErrTooLarge.Error() {
-			t.Errorf("a reply that is too large: %v", err)
+			t.Errorf("oversized reply: err = %v, want remote ErrTooLarge", err)
 		}
 		if _, err := call(1, make([]byte, callMax+1)); !errors.Is(err, ErrTooLarge) {
-			t.Errorf("a call that is too large: %v", err)
+			t.Errorf("oversized call: err = %v, want ErrTooLarge", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := a.transport.Call(ctx, 2, 9, nil); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a call that takes too long: %v", err)
+			t.Errorf("slow call: err = %v, want DeadlineExceeded", err)
 		}
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("nobody waits any more, and the handler was told %v", err)
+			t.Errorf("handler context error = %v, want Canceled", err)
 		}
-		synctest.Wait() // the slot of that call is free again
+		synctest.Wait() // releases that call's slot
 		results := make(chan error, callsMax+1)
 		for range callsMax {
 			go func() { _, err := call(9, nil); results <- err }()
 		}
 		synctest.Wait()
 		if _, err := call(1, nil); !errors.As(err, &remote) || remote.Text != ErrBusy.Error() {
-			t.Errorf("one call too many: %v", err)
+			t.Errorf("call above the limit: err = %v, want remote ErrBusy", err)
 		}
 		w.kill(2)
 		for range callsMax {
 			if err := <-results; !errors.Is(err, ErrNotConnected) {
-				t.Errorf("the node is gone, and the call returns %v", err)
+				t.Errorf("pending call to a killed node: err = %v, want ErrNotConnected", err)
 			}
 		}
 		if _, err := call(1, nil); !errors.Is(err, ErrNotConnected) {
-			t.Errorf("the node is gone, and a further call returns %v", err)
+			t.Errorf("new call to a killed node: err = %v, want ErrNotConnected", err)
 		}
 		if _, err := a.transport.Call(t.Context(), 5, 1, nil); !errors.Is(err, ErrNotConnected) {
-			t.Errorf("an unknown node: %v", err)
+			t.Errorf("unknown node: err = %v, want ErrNotConnected", err)
 		}
 		closeAll(a, b)
 	})
 }
 
-// A queue takes what fits, a large thing while half of it is free, and gives it back in order and in bounded parts.
-func TestQueueBounds(t *testing.T) {
+// A queue accepts what fits, accepts a large item while half empty, and returns limited batches.
+func TestQueueLimits(t *testing.T) {
 	q := newQueue(10 * kib)
-	if v := q.push(item{size: 20 * kib}); v != taken {
-		t.Errorf("one large thing: %d", v)
+	if v := q.push(item{size: 20 * kib}); v != queued {
+		t.Errorf("push of a large item = %d, want queued", v)
 	}
-	if v := q.push(item{size: 1}); v != full {
-		t.Errorf("beyond the bound: %d", v)
+	if v := q.push(item{size: 1}); v != queueFull {
+		t.Errorf("push above the limit = %d, want queueFull", v)
 	}
 	if got, _, _ := q.take(nil, 0); len(got) != 1 || q.bytes != 0 {
-		t.Errorf("%d things, %d bytes are left", len(got), q.bytes)
+		t.Errorf("took %d items leaving %d bytes, want 1 and 0", len(got), q.bytes)
 	}
 	for _, step := range []struct {
 		size int
-		want verdict
-	}{{5 * kib, taken}, {20 * kib, taken}, {20 * kib, full}, {1, full}} {
+		want pushResult
+	}{{5 * kib, queued}, {20 * kib, queued}, {20 * kib, queueFull}, {1, queueFull}} {
 		if v := q.push(item{size: step.size}); v != step.want {
-			t.Errorf("%d bytes behind %d: %d", step.size, q.bytes, v)
+			t.Errorf("push of %d bytes with %d queued: unexpected result %d", step.size, q.bytes, v)
 		}
 	}
 	q = newQueue(10 * mib)
-	for q.push(item{size: 300 * kib}) == taken {
+	for q.push(item{size: 300 * kib}) == queued {
 	}
 	for q.bytes > 0 {
 		got, _, _ := q.take(nil, 0)
 		if len(got) == 0 || len(got) > 3 {
-			t.Fatalf("%d things of 300 KiB at once", len(got))
+			t.Fatalf("took %d items of 300 KiB, want 1 to 3", len(got))
 		}
 	}
 	large := &pb.Message{Snapshot: &pb.Snapshot{Data: make([]byte, snapshotsWaiting/4)}}
 	for i := range 6 {
-		if v := q.pushSnapshot(1, large); (v == taken) != (i < snapshotsOpen) {
+		if v := q.pushSnapshot(1, large); (v == queued) != (i < snapshotsOpen) {
 			t.Errorf("snapshot %d: %d", i, v)
 		}
 	}
 	if _, left := q.close(); len(left) != snapshotsOpen {
 		t.Errorf("%d snapshots were left", len(left))
 	}
-	if q.push(item{}) != gone || q.pushSnapshot(1, large) != gone {
-		t.Error("a closed queue takes things")
+	if q.push(item{}) != queueClosed || q.pushSnapshot(1, large) != queueClosed {
+		t.Error("a closed queue accepted a push")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// NodeID names a node of a cluster. It is the upper half of the ids of its replicas. 0 is none.
+// NodeID identifies a node. It is the upper half of the node's replica IDs. 0 means none.
 type NodeID uint32
 
 // NodeOf returns the node of a replica.
@@ -20,61 +20,66 @@ func NodeOf(replica seglog.ReplicaID) NodeID { return NodeID(replica >> 32) }
 // Peer is another node of the cluster.
 type Peer struct {
 	ID      NodeID
-	Address string   // where it listens for peers, host:port
-	Disk    [16]byte // names its data directory: another one under the same id is refused, for it has forgotten its votes
+	Address string // peer listener, host:port
+	// data directory ID; a node with a different one has lost its votes and is rejected
+	Disk [16]byte
 }
 
-// Config is who this node is, and who the others are. It does not change while a Transport lives.
+// Config describes this node and its peers. It must not change while the Transport is open.
 type Config struct {
 	Cluster [16]byte
 	Self    NodeID
 	Disk    [16]byte // of this node
-	Peers   []Peer   // all others; an entry for this node is passed over
-	// Dial opens a connection; nil: TCP. The context ends an attempt that takes too long.
+	Peers   []Peer   // an entry for this node is ignored
+	// Dial opens a connection; nil means TCP. The context carries the timeout.
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
 	Logger  *slog.Logger
 	Handler Handler
 }
 
-// Handler is told what comes from the peers, and what became of what was sent. Its methods are called from many
-// goroutines; none may block but Call, and none may close the Transport. After Transport.Close nothing is called any more.
+// Handler receives messages from peers and reports about sent ones. Its methods are called
+// concurrently. Only Call may block, and none may close the Transport. No method is called after
+// Transport.Close returns.
 type Handler interface {
-	// Message hands over a message of Raft. The data of its entries are parts of a buffer that nobody else uses.
+	// Message delivers a Raft message. Its entries' data alias a buffer that the transport does not
+	// reuse.
 	Message(from NodeID, group seglog.GroupID, m *pb.Message)
-	// Unreachable says that messages to the node were dropped. It is called at most once in 100 ms for a node, and at most
-	// that much later.
+	// Unreachable reports that messages to the node were dropped. It is called within 100 ms of a
+	// drop, and at most once per 100 ms for each node.
 	Unreachable(node NodeID)
-	// SnapshotSent says, once for each MsgSnap given to Send, whether its last byte went to the operating system.
+	// SnapshotSent is called once for each MsgSnap passed to Send. ok reports whether its last byte
+	// was written to the socket.
 	SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool)
-	// Up says that both connections to the node stand. Messages may have come from it before. It is called again when one
-	// of them was lost and stands again.
+	// Up reports that both dialed connections to the node are established. Messages from the node
+	// may arrive earlier. Up is called again after either connection is reestablished.
 	Up(node NodeID)
-	// Down says that the node's process is gone: no connection from or to it is left. It is called once for each process
-	// that was connected, also when it was never Up, and after it no message of that process comes.
+	// Down reports that no connection to or from the node's process remains. It is called once for
+	// each process that was connected, even if it was never Up. No message from that process
+	// follows.
 	Down(node NodeID)
-	// Superseded says that this process must end: a node has another process of this node connected, and both run, as they
-	// do when a data directory was copied. Nothing is sent or received any more, and nobody is told to be down. It is called
-	// once.
+	// Superseded reports that this process must exit, because a peer is connected to another live
+	// process with this node's identity, as after copying a data directory. It is called once. The
+	// transport then sends and receives nothing, and does not call Down.
 	Superseded(by NodeID, reason string)
-	// Told hands over what another node gave to Transport.Tell. The calls for one node come in the order of its calls.
+	// Notified delivers a peer's Transport.Notify. Notifications from one node arrive in order.
 	Notified(from NodeID, kind uint8, body []byte)
-	// Call answers another node's Transport.Call. It runs on a goroutine of its own, at most 64 at a time for one node.
-	// The context ends when the caller does not wait any more. The reply has at most 4 MiB.
+	// Call serves a peer's Transport.Call on its own goroutine, at most 64 at a time per node. The
+	// context is canceled when the caller stops waiting. The reply must not exceed 4 MiB.
 	Call(ctx context.Context, from NodeID, method uint8, body []byte) ([]byte, error)
 }
 
-// What Call fails with.
+// Errors returned by Transport.Call.
 var (
-	// ErrNotConnected: there is no connection to the node, or it was lost before the reply: whether the call was carried
-	// out is not known then.
-	ErrNotConnected = errors.New("no connection to the node")
-	// ErrBusy: more waits for the node than is kept for it. The call was not sent.
-	ErrBusy = errors.New("too much waits to be sent to the node")
-	// ErrTooLarge: a body, a question or an answer is larger than allowed. It was not sent.
-	ErrTooLarge = errors.New("larger than allowed between nodes")
+	// ErrNotConnected means that there is no connection to the node, or that it was lost before the
+	// reply. In the second case the call may have been executed.
+	ErrNotConnected = errors.New("peer not connected")
+	// ErrBusy means that the call was not sent because the node's queue or call limit is full.
+	ErrBusy = errors.New("too many pending requests to peer")
+	// ErrTooLarge means that a body, query or response was not sent because it exceeds its limit.
+	ErrTooLarge = errors.New("peer message too large")
 )
 
-// RemoteError is an error that another node's Handler.Call returned.
+// RemoteError is an error returned by a peer's Handler.Call.
 type RemoteError struct{ Text string }
 
 func (e *RemoteError) Error() string { return e.Text }

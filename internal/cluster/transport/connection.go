@@ -11,53 +11,53 @@ import (
 )
 
 const (
-	// silenceTicks is for how many ticks nothing may come on a control connection: 3 s. A stalled process of our own does
-	// not count them.
-	silenceTicks = 30
-	// stallTicks is for how many ticks one write, of at most pieceBytes, may wait for the other side: 10 s.
-	stallTicks = 100
-	// pingTicks is how often a dialer pings on its control connection: every 200 ms.
+	// idleTimeoutTicks is how long a control connection may receive nothing: 3 s. Ticks do not
+	// advance while this process is stalled.
+	idleTimeoutTicks = 30
+	// writeTimeoutTicks is how long one write of at most maxWriteBytes may block: 10 s.
+	writeTimeoutTicks = 100
+	// pingTicks is the dialer's ping interval on the control connection: 200 ms.
 	pingTicks = 2
-	// pieceBytes bounds one write.
-	pieceBytes = mib
+	// maxWriteBytes limits one write.
+	maxWriteBytes = mib
 )
 
-// connection is one accepted or dialed connection to a peer after its handshake. Messages go from the dialer to the
-// acceptor; on a control connection pongs and replies come back.
+// connection is an accepted or dialed peer connection after its handshake. Messages flow from the
+// dialer to the acceptor; only pongs and replies on a control connection flow back.
 type connection struct {
-	p       *peer
-	nc      net.Conn
-	in      *frameReader
-	queue   *queue
-	channel channel
-	dialed  bool
-	process uint64 // of the other side
-	turn    int64  // of the place in which its handshake began
+	p          *peer
+	nc         net.Conn
+	in         *frameReader
+	queue      *queue
+	channel    channel
+	dialed     bool
+	process    uint64 // the peer's process ID
+	generation int64  // fence generation when the handshake started
 
-	stamp  atomic.Int64 // what the last ping or pong said, to be said back: a tick of the other side
-	echoed atomic.Int64 // the last tick of this side that the other one has said back: it ran after that
+	peerTick atomic.Int64 // the peer's tick from its last ping or pong, to be echoed
+	echoed   atomic.Int64 // latest local tick that the peer echoed; it was alive after that
 
-	heard   atomic.Int64 // the tick in which something came last
-	writing atomic.Int64 // the tick in which the write under way began; 0: none
+	lastRead atomic.Int64 // tick of the last received frame
+	writing  atomic.Int64 // tick at which the current write started, or 0
 
 	once   sync.Once
 	done   chan struct{} // closed by close
-	reason error         // set before
+	reason error         // set before done is closed
 
-	inbox  inbox
-	outbox outbox
-	calls  callsIn  // of an accepted control connection
-	asked  callsOut // of a dialed control connection
+	inbox    inbox
+	outbox   outbox
+	incoming callsIn  // of an accepted control connection
+	outgoing callsOut // of a dialed control connection
 }
 
-// The kinds of frame that come after the handshake.
+// The frame kinds allowed after the handshake.
 var (
-	controlIn = kindSet(kindPing, kindBeats, kindMessage, kindTell, kindCall, kindCancel)
+	controlIn = kindSet(kindPing, kindHeartbeats, kindMessage, kindNotify, kindCall, kindCancel)
 	controlUp = kindSet(kindPong, kindReply)
 	dataIn    = kindSet(kindMessage, kindSnapshot, kindChunk)
 )
 
-// newConnection makes a connection of what went on in a handshake that began at a moment.
+// newConnection wraps nc after a handshake that started at began.
 func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, process uint64, began moment) *connection {
 	c := &connection{p: p, nc: nc, in: in, channel: ch, dialed: dialed, process: process, done: make(chan struct{})}
 	size := controlQueueMax
@@ -69,19 +69,19 @@ func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed boo
 		}
 	case dialed:
 		in.expect = controlUp
-		c.asked.waiting = make(map[uint64]chan reply)
+		c.outgoing.waiting = make(map[uint64]chan reply)
 	default:
 		size, in.expect = repliesMax, controlIn
-		c.calls.running = make(map[uint64]context.CancelFunc)
+		c.incoming.running = make(map[uint64]context.CancelFunc)
 	}
 	c.queue = newQueue(size)
-	c.turn = began.turn
+	c.generation = began.generation
 	c.echoed.Store(began.tick)
-	c.heard.Store(p.t.ticks.Load())
+	c.lastRead.Store(p.t.ticks.Load())
 	return c
 }
 
-// close ends the connection. The first reason holds. It may be called from any goroutine.
+// close closes the connection, keeping the first reason. It is safe for concurrent use.
 func (c *connection) close(reason error) {
 	c.once.Do(func() {
 		c.reason = reason
@@ -99,7 +99,7 @@ func (c *connection) closed() bool {
 	}
 }
 
-// run serves the connection, which is attached, until its end. When it returns, nothing comes from it any more.
+// run serves an attached connection until it closes. Nothing is delivered from it afterwards.
 func (c *connection) run() {
 	var writer sync.WaitGroup
 	writer.Go(c.write)
@@ -107,27 +107,27 @@ func (c *connection) run() {
 	writer.Wait()
 	items, snapshots := c.queue.close()
 	for _, i := range items {
-		c.forget(i)
+		c.release(i)
 	}
 	for _, s := range snapshots {
 		c.p.t.config.Handler.SnapshotSent(s.group, replicaOf(s.message), false)
 	}
 	if c.dialed {
-		c.p.dropped.Store(true) // what was written may be lost as well as what was not
+		c.p.dropped.Store(true) // even written messages may be lost
 	}
-	c.calls.cancelAll()
-	c.asked.failAll()
+	c.incoming.cancelAll()
+	c.outgoing.failAll()
 	c.p.detach(c)
 }
 
-var errClosed = errors.New("the other side has closed the connection")
+var errClosed = errors.New("connection closed by peer")
 
-// read takes in frames until there are no more, and says why.
+// read processes frames until an error occurs.
 func (c *connection) read() error {
 	for {
 		f, err := c.in.next()
 		if err == nil {
-			c.heard.Store(c.p.t.ticks.Load())
+			c.lastRead.Store(c.p.t.ticks.Load())
 			err = c.receive(f)
 		}
 		if err == io.EOF {
@@ -139,33 +139,34 @@ func (c *connection) read() error {
 	}
 }
 
-// echoHead is the head of a ping or a pong: the tick here, and what the other side has said last.
+// echoHead returns the head of a ping or pong: the local tick and the peer's last tick.
 func (c *connection) echoHead() []byte {
 	head := binary.BigEndian.AppendUint64(make([]byte, 0, echoBytes), uint64(c.p.t.ticks.Load()))
-	return binary.BigEndian.AppendUint64(head, uint64(c.stamp.Load()))
+	return binary.BigEndian.AppendUint64(head, uint64(c.peerTick.Load()))
 }
 
-// receiveEcho takes note of what a ping or a pong says. A tick that has not been yet is a lie, and says nothing.
+// receiveEcho records the ticks in a ping or pong. It ignores an echo from the future.
 func (c *connection) receiveEcho(head []byte) error {
 	f := fields{src: head}
 	stamp, echo := f.u64(), int64(f.u64())
 	if !f.done() {
 		return errMessage
 	}
-	c.stamp.Store(int64(stamp))
+	c.peerTick.Store(int64(stamp))
 	if echo > c.echoed.Load() && echo <= c.p.t.ticks.Load() {
 		c.echoed.Store(echo)
 	}
 	return nil
 }
 
-// watch ends a connection on which nothing moves any more, and pings on one that is ours to ping. Every tick calls it.
+// watch runs on every tick. It enforces the idle and write timeouts, and schedules the dialer's
+// pings.
 func (c *connection) watch(now int64) error {
-	if c.channel == control && now-c.heard.Load() >= silenceTicks {
-		return errSilent
+	if c.channel == control && now-c.lastRead.Load() >= idleTimeoutTicks {
+		return errIdleTimeout
 	}
-	if began := c.writing.Load(); began != 0 && now-began >= stallTicks {
-		c.close(errStalled)
+	if began := c.writing.Load(); began != 0 && now-began >= writeTimeoutTicks {
+		c.close(errWriteTimeout)
 	}
 	if c.channel == control && c.dialed && now%pingTicks == 0 {
 		c.queue.due(kindPing)
@@ -174,6 +175,6 @@ func (c *connection) watch(now int64) error {
 }
 
 var (
-	errSilent  = errors.New("nothing has come from the node for 3 s")
-	errStalled = errors.New("the node has taken nothing off the connection for 10 s")
+	errIdleTimeout  = errors.New("nothing received from peer for 3 s")
+	errWriteTimeout = errors.New("write to peer blocked for 10 s")
 )

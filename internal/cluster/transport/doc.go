@@ -1,45 +1,53 @@
-// Package transport carries Raft's messages, and calls, between the nodes of a cluster.
+// Package transport carries Raft messages, notifications and calls between the nodes of a cluster.
+// Unlike most packages at its level it uses the network, timers and a random process ID directly;
+// tests replace the sockets through Listen and Config.Dial, and run in virtual time.
 //
-// Each node dials each other one twice: a control connection for what is small and urgent, and a data connection for entries
-// and snapshots. What a node sends goes over the two that it has dialed; what it receives comes over the two that the other
-// one has dialed. Only pongs and the replies to calls come back on the connection that they belong to. So two nodes have
-// four connections, and neither waits for the other one's.
+// Each node dials each peer twice: a control connection for small, urgent messages, and a data
+// connection for entries and snapshots. A node sends on the connections it dialed and receives on
+// those it accepted; only pongs and call replies flow back. A pair of nodes therefore has four
+// connections, and the two directions are independent.
 //
-//	dialer                                   acceptor
+//	dialer                                  acceptor
 //	magic, hello {versions, cluster, from, disk, to, channel, process}
-//	                                         accept {version, cluster, node, disk, process}, or refuse {text}
-//	begin, or refuse {text}
-//	                                         begin, or refuse {text}
-//	then on control: ping, beats, message, tell, call, cancel   and back: pong, reply
-//	then on data: message, snapshot, chunk
+//	                                        accept {version, cluster, node, disk, process}
+//	                                        or reject {text}
+//	begin or reject {text}
+//	                                        begin or reject {text}
+//	control: ping, heartbeats, message,     pong, reply
+//	         notify, call, cancel
+//	data:    message, snapshot, chunk
 //
-// Each frame is a prefix, a head and a payload (frame.go). A CRC-32C covers prefix and head, another one the payload. That is
-// the data of entries, a part of a snapshot or the body of a call, written from where it lies without being copied. Heads are big-endian and fixed (message.go, handshake.go).
+// A frame is a 20-byte prefix, a head and a payload (frame.go). One CRC-32C covers the prefix and
+// head, and another the payload. The payload (entry data, a snapshot chunk or a call body) is
+// written without copying. Heads have fixed big-endian layouts (message.go, handshake.go).
 //
 // Invariants:
 //
-//  1. Only a node of this cluster with the id and the disk that the configuration names is let in, and only when it looks
-//     for this node; a process that was refused hears why, and both sides write one line a minute about it.
-//  2. The messages on one connection are handed over in the order in which they were sent, so MsgApp of one group is.
-//  3. All connections that are attached to a peer lead to one process of it. Down is called when none is left, once for each
-//     process, after the last of its messages was handed over; a later process is attached only after that. A second process
-//     that runs at the same time is told to end (place.go).
-//  4. Nothing is sent twice, and nothing is kept for a node that is not connected: what does not fit, and what waits when a
-//     connection ends, is dropped, and Unreachable tells of it. A full queue ends no connection.
-//  5. SnapshotSent is called once for each MsgSnap given to Send before Close, whatever becomes of it.
-//  6. No length from the network costs memory before the bytes are there, beyond 1 MiB and as much as has arrived. Whatever
-//     a peer sends, nothing panics: what cannot be read ends the connection.
-//  7. A snapshot holds up the messages of other groups by one chunk of 256 KiB at most, and no part of one is handed over.
-//  8. No method of Transport but Call and Close waits for the network, for the Handler or for another goroutine's write.
+//  1. A peer is admitted only if its cluster ID, node ID and disk ID match the configuration and it
+//     meant to dial this node. A rejected process is sent the reason, and both sides log it once a
+//     minute.
+//  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps.
+//  3. All connections attached to a peer belong to one of its processes. Down is called once per
+//     process, when its last connection has closed and its last message was delivered; only then is
+//     a later process attached. A second concurrent process is fenced (fence.go).
+//  4. Nothing is resent, and nothing is queued for a disconnected node. Messages that do not fit,
+//     or are queued when a connection closes, are dropped and reported through Unreachable. A full
+//     queue does not close the connection.
+//  5. SnapshotSent is called exactly once for each MsgSnap passed to Send before Close.
+//  6. A length from the network allocates at most about 1 MiB, or as much as has arrived, ahead of
+//     the data. No input causes a panic; a malformed frame closes the connection.
+//  7. A snapshot delays other Raft groups' messages by at most one 256 KiB chunk, and a partial
+//     snapshot is never delivered.
+//  8. Only Call and Close wait for the network, the Handler or another goroutine's write.
 //
-// The path of a message: Send looks up the node of its To, and appends the message to the queue of the control or the data
-// connection (queue.go). The connection's writer takes what waits, up to 1 MiB, encodes the heads into one buffer, gathers
-// all heartbeats in one frame, and writes everything with one writev (outbox.go), each time with one chunk of a snapshot if
-// any is on its way. The reader of the other side takes a frame in, checks it, decodes the message, whose entries alias the
-// frame's buffer, and calls Handler.Message (inbox.go).
+// Message path: Send queues a message on the control or data connection of the node in its To field
+// (queue.go). The connection's writer takes up to 1 MiB, encodes the heads into one buffer,
+// coalesces heartbeats into one frame, adds one chunk of any snapshot in flight, and issues one
+// writev (outbox.go). The peer's reader verifies and decodes each frame and calls Handler.Message
+// with entries that alias the frame's buffer (inbox.go).
 //
-// A process that is killed closes its connections: the readers end within milliseconds. One that hangs, or that the network
-// hides, is found by the pings, which go every 200 ms: when nothing has come on a control connection for 3 s, all connections
-// of the process are closed. Time is counted in ticks of 100 ms that this process has lived through, so that a stall of its
-// own is not taken for the others' silence.
+// Failure detection: a killed process's connections close within milliseconds. A frozen or
+// partitioned one is detected by pings every 200 ms: after 3 s of silence on a control connection,
+// all its connections are closed. Time is counted in 100 ms ticks that this process has observed,
+// so that its own stall is not mistaken for a peer's failure.
 package transport

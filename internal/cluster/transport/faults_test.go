@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Connections break at any moment. Messages are lost then, but none comes twice or out of order, each snapshot's end is
-// told once, and Up and Down are told in turn.
+// Connections break at random. Messages may be lost but are never duplicated or reordered, and each
+// snapshot's result is reported once.
 func TestBrokenConnections(t *testing.T) {
 	for seed := range uint64(5) {
 		synctest.Test(t, func(t *testing.T) { breakConnections(t, rand.New(rand.NewPCG(seed, 1))) })
@@ -21,7 +21,7 @@ func TestBrokenConnections(t *testing.T) {
 }
 
 func breakConnections(t *testing.T, random *rand.Rand) {
-	w := newWire(true)
+	w := newTestNetwork(true)
 	a, b := w.pair(t)
 	const rounds = 200
 	snapshots := 0
@@ -43,7 +43,7 @@ func breakConnections(t *testing.T, random *rand.Rand) {
 	}
 	time.Sleep(3 * time.Second)
 	if !a.transport.Connected(2) || !b.transport.Connected(1) {
-		t.Error("the nodes have not found each other again")
+		t.Error("the nodes did not reconnect")
 	}
 	closeAll(a, b)
 
@@ -57,11 +57,11 @@ func breakConnections(t *testing.T, random *rand.Rand) {
 		}
 		if e.what == "message" {
 			what, number = e.m.GetType().String(), e.m.GetIndex()
-		} else if e.what != "told" {
+		} else if e.what != "notified" {
 			continue
 		}
 		if number+1 <= last[what] {
-			t.Fatalf("%s number %d has come behind %d", what, number, last[what]-1)
+			t.Fatalf("%s number %d arrived after %d", what, number, last[what]-1)
 		}
 		last[what] = number + 1
 	}
@@ -75,16 +75,16 @@ func breakConnections(t *testing.T, random *rand.Rand) {
 	}
 	for group, n := range ends {
 		if n != 1 {
-			t.Errorf("the end of snapshot %d was told %d times", group, n)
+			t.Errorf("snapshot %d was reported %d times, want 1", group, n)
 		}
 	}
 	if len(ends) != snapshots || came > arrived || came == 0 {
-		t.Errorf("of %d snapshots %d have come, %d were told as sent, and %d ends were told", snapshots, came, arrived, len(ends))
+		t.Errorf("of %d snapshots, %d arrived, %d were reported as sent, %d were reported at all", snapshots, came, arrived, len(ends))
 	}
 }
 
-// breakOne closes one of the connections of the wire.
-func (w *wire) breakOne(random *rand.Rand) {
+// breakOne closes a random recent connection.
+func (w *testNetwork) breakOne(random *rand.Rand) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	node := NodeID(1 + random.IntN(2))
@@ -93,17 +93,17 @@ func (w *wire) breakOne(random *rand.Rand) {
 	}
 }
 
-// Who answers a dialer is looked at too, and hears why it is not wanted.
-func TestWrongAnswers(t *testing.T) {
+// The dialer validates the acceptor too, and sends it the reason for a rejection.
+func TestDialerRejectsWrongAcceptor(t *testing.T) {
 	right := accept{1, testCluster, 2, diskOf(2), 77}
 	for text, change := range map[string]func(*accept){
-		"has chosen version 2":    func(a *accept) { a.version = 2 },
-		"node 2 belongs to":       func(a *accept) { a.cluster[0] = 9 },
-		"and node 3 has answered": func(a *accept) { a.node = 3 },
-		"the disk of node 2 is":   func(a *accept) { a.disk[0] = 9 },
+		"chose peer protocol version 2": func(a *accept) { a.version = 2 },
+		"node 2 belongs to":             func(a *accept) { a.cluster[0] = 9 },
+		"but node 3 responded":          func(a *accept) { a.node = 3 },
+		"node 2 has disk id":            func(a *accept) { a.disk[0] = 9 },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWire(true)
+			w := newTestNetwork(true)
 			d := w.newNode(t, 1, "")
 			l, address := w.listen(t, 2, "")
 			d.config.Peers = []Peer{{2, address, diskOf(2)}}
@@ -113,17 +113,17 @@ func TestWrongAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 			in := newFrameReader(nc, kib)
-			in.expect = kindSet(kindHello, kindRefuse)
+			in.expect = kindSet(kindHello, kindReject)
 			in.magic()
 			if f, err := in.next(); err != nil || f.kind != kindHello {
-				t.Fatalf("the dialer has begun with %d, %v", f.kind, err)
+				t.Fatalf("first frame kind = %d, %v; want hello", f.kind, err)
 			}
 			a := right
 			change(&a)
 			writeFrame(nc, kindAccept, a.append(nil), nil)
 			f, err := in.next()
-			if err != nil || f.kind != kindRefuse {
-				t.Errorf("%q was answered with %d, %v", text, f.kind, err)
+			if err != nil || f.kind != kindReject {
+				t.Errorf("%q: response kind = %d, %v; want reject", text, f.kind, err)
 			}
 			nc.Close()
 			synctest.Wait()
@@ -136,11 +136,11 @@ func TestWrongAnswers(t *testing.T) {
 	}
 }
 
-// The heartbeats of all groups that wait are one frame.
+// Queued heartbeats of all Raft groups are coalesced into one frame.
 func TestHeartbeatsShareAFrame(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
-	c := newConnection(newPeer(&Transport{ticks: new(ticksOfTest)}, Peer{ID: 2}), here, newFrameReader(here, kib), control, true, 1, moment{})
+	c := newConnection(newPeer(&Transport{ticks: new(testTicks)}, Peer{ID: 2}), here, newFrameReader(here, kib), control, true, 1, moment{})
 	for g := range seglog.GroupID(1000) {
 		m := testMessage(pb.MsgHeartbeat, 1, 2, 0)
 		c.queue.push(item{group: g, message: m, size: itemBytes})
@@ -152,29 +152,29 @@ func TestHeartbeatsShareAFrame(t *testing.T) {
 	in := newFrameReader(there, kib)
 	in.expect = controlIn
 	f, err := in.next()
-	if err != nil || f.kind != kindBeats || len(f.head) != 1000*beatBytes {
+	if err != nil || f.kind != kindHeartbeats || len(f.head) != 1000*heartbeatBytes {
 		t.Errorf("the first frame is of kind %d with %d bytes, %v", f.kind, len(f.head), err)
 	}
 	if f, err := in.next(); err == nil {
-		t.Errorf("a further frame is of kind %d", f.kind)
+		t.Errorf("unexpected second frame of kind %d", f.kind)
 	}
 }
 
-// What no node would take is dropped here, and told.
-func TestMessagesThatAreTooLarge(t *testing.T) {
-	a, b := newWire(true).pair(t)
+// The sender drops and reports messages that exceed the receiver's limits.
+func TestOversizedMessagesAreDropped(t *testing.T) {
+	a, b := newTestNetwork(true).pair(t)
 	block := make([]byte, 41*mib)
 	a.transport.Send(1, []*pb.Message{appOf(1, 2, 1, block, block)})
 	a.await(t, "unreachable")
 	a.transport.Send(1, []*pb.Message{snapOf(1, 2, make([]byte, snapshotMax+1))})
 	if e := a.await(t, "sent"); e.ok {
-		t.Error("a snapshot that is too large was sent")
+		t.Error("an oversized snapshot was sent")
 	}
-	if a.transport.Notify(2, 1, make([]byte, tellMax+1)) {
-		t.Error("a word that is too large was taken")
+	if a.transport.Notify(2, 1, make([]byte, notifyMax+1)) {
+		t.Error("Notify accepted an oversized body")
 	}
 	a.transport.Send(1, []*pb.Message{appOf(1, 2, 3, block[:40*mib], block[:40*mib])})
 	if e := b.await(t, "message"); e.m.GetIndex() != 3 || len(e.m.Entries[1].Data) != 40*mib {
-		t.Error("the largest message has come as another one")
+		t.Error("the largest message arrived modified")
 	}
 }

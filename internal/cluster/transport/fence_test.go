@@ -9,14 +9,15 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// copied is a process of its own on a copy of a node's data directory. Whoever dials the node reaches the first one.
-func (w *wire) copied(t testing.TB, of *testNode) *testNode {
+// copied returns a second process on a copy of a node's data directory. Dials still reach the
+// first.
+func (w *testNetwork) copied(t testing.TB, of *testNode) *testNode {
 	n := w.newNode(t, of.id+10, "")
 	n.config.Self, n.config.Disk, n.config.Peers = of.config.Self, of.config.Disk, of.config.Peers
 	return n
 }
 
-// count takes all events that are there and counts them.
+// count drains the recorded events and counts them by kind.
 func (r *recorder) count() map[string]int {
 	count := map[string]int{}
 	for len(r.events) > 0 {
@@ -25,46 +26,48 @@ func (r *recorder) count() map[string]int {
 	return count
 }
 
-// A data directory that is copied and started elsewhere, while the first process runs, is told to end, and disturbs nobody.
-func TestCopyIsToldToEnd(t *testing.T) {
+// A copy of a data directory started while the original runs is fenced and disturbs no other
+// process.
+func TestCopiedDataDirectoryIsFenced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
-		for range 2 { // somebody starts it again and again
+		for range 2 { // the copy is restarted
 			second := w.copied(t, b)
 			began := time.Now()
 			second.join()
 			if by := second.await(t, "superseded").node; by != 1 {
-				t.Errorf("told by node %d", by)
+				t.Errorf("fenced by node %d, want 1", by)
 			}
 			if took := time.Since(began); took < 4*time.Second || took > 7*time.Second {
-				t.Errorf("told after %s", took)
+				t.Errorf("fenced after %s, want 4s to 7s", took)
 			}
 			second.transport.Send(1, []*pb.Message{testMessage(pb.MsgVoteResp, 2, 1, 9)})
 			time.Sleep(time.Minute)
 			if n := second.log.count("level=ERROR"); n != 1 || second.log.count("copied") != 1 {
-				t.Errorf("in its log:\n%s", second.log.text())
+				t.Errorf("fenced process's log:\n%s", second.log.text())
 			}
 			if n := second.count(); n["up"]+n["superseded"] > 0 {
-				t.Errorf("then it was told: %v", n)
+				t.Errorf("events after fencing: %v", n)
 			}
 			second.listener.Close()
 		}
 		if n := a.log.count("level=ERROR"); n != 2 || a.log.count("copied") != 2 {
-			t.Errorf("in the log of the other node:\n%s", a.log.text())
+			t.Errorf("peer's log:\n%s", a.log.text())
 		}
 		if n := a.count(); len(n) > 0 || !a.transport.Connected(2) || !b.transport.Connected(1) {
-			t.Errorf("the first process is disturbed: %v", n)
+			t.Errorf("the original process was disturbed: %v", n)
 		}
 		closeAll(a, b)
 	})
 }
 
-// A process whose place was taken while it was silent is told to end when it wakes, and so is the one that took it: nobody
-// knows which of their directories is right. A third one, which somebody has chosen, is let in, and stays.
-func TestProcessThatLostItsPlace(t *testing.T) {
+// A process that was replaced while frozen is fenced when it resumes, and so is its replacement,
+// since either directory could be the right one. A third process, chosen by an operator, is
+// admitted and stays.
+func TestReplacedProcessIsFencedWithItsReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
 		thaw := w.freeze(2)
 		second := w.copied(t, b)
@@ -72,7 +75,7 @@ func TestProcessThatLostItsPlace(t *testing.T) {
 		a.await(t, "down")
 		time.Sleep(2 * time.Second)
 		second.transport.Notify(1, 7, nil)
-		a.await(t, "told")
+		a.await(t, "notified")
 		thaw()
 		b.await(t, "superseded")
 		second.await(t, "superseded")
@@ -84,22 +87,22 @@ func TestProcessThatLostItsPlace(t *testing.T) {
 		a.await(t, "up")
 		time.Sleep(time.Minute)
 		if n := a.count(); n["down"] > 0 || !a.transport.Connected(2) {
-			t.Errorf("the third one is disturbed: %v", n)
+			t.Errorf("the third process was disturbed: %v", n)
 		}
 		for _, n := range []*testNode{b, second} {
 			if n.log.count("level=ERROR") != 1 {
-				t.Errorf("in its log:\n%s", n.log.text())
+				t.Errorf("fenced process's log:\n%s", n.log.text())
 			}
 		}
 		closeAll(a, b, second, third)
 	})
 }
 
-// A handshake that a process has begun before it ended, and that is found only when the next one is there, says nothing of
-// two that run.
-func TestHandshakeOfAProcessThatHasEnded(t *testing.T) {
+// A dead process's handshake that completes after its successor connects does not fence the
+// successor.
+func TestLateHandshakeDoesNotFenceSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
 		nc, err := w.dialer(9)(t.Context(), a.address)
 		if err != nil {
@@ -108,9 +111,9 @@ func TestHandshakeOfAProcessThatHasEnded(t *testing.T) {
 		h := hello{versionMin, versionMax, data, testCluster, 2, diskOf(2), 1, b.transport.process}
 		nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil))
 		in := newFrameReader(nc, kib)
-		in.expect = kindSet(kindAccept, kindBegin, kindRefuse)
+		in.expect = kindSet(kindAccept, kindBegin, kindReject)
 		if f, err := in.next(); err != nil || f.kind != kindAccept {
-			t.Fatalf("answered with %d, %v", f.kind, err)
+			t.Fatalf("unexpected response kind %d, %v", f.kind, err)
 		}
 		b.listener.Close()
 		a.await(t, "down")
@@ -119,22 +122,21 @@ func TestHandshakeOfAProcessThatHasEnded(t *testing.T) {
 		next.join()
 		a.await(t, "up")
 		go writeFrame(nc, kindBegin, nil, nil)
-		if f, err := in.next(); err != nil || f.kind != kindRefuse || parseRefusal(f.head).code != comeAgain {
-			t.Errorf("answered with %d, %v", f.kind, err)
+		if f, err := in.next(); err != nil || f.kind != kindReject || parseRejection(f.head).code != rejectRetry {
+			t.Errorf("unexpected response kind %d, %v", f.kind, err)
 		}
 		time.Sleep(10 * time.Second)
 		if n := a.count(); n["down"] > 0 || a.log.count("level=ERROR") > 0 {
-			t.Errorf("the process that lives is disturbed: %v\n%s", n, a.log.text())
+			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.text())
 		}
 		closeAll(a, next)
 	})
 }
 
-// What a process has sent before it ended may come for long, through a network that holds it up. It keeps the next process
-// out for 3 s, and does not make it end.
-func TestLateBytesOfAProcessThatHasEnded(t *testing.T) {
+// A dead process's delayed frames keep its successor out for 3 s, but do not fence it.
+func TestLateFramesDoNotFenceSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
 		b.listener.Close()
 		a.await(t, "down")
@@ -149,7 +151,7 @@ func TestLateBytesOfAProcessThatHasEnded(t *testing.T) {
 		in.next()
 		go writeFrame(nc, kindBegin, nil, nil)
 		if f, err := in.next(); err != nil || f.kind != kindBegin {
-			t.Fatalf("answered with %d, %v", f.kind, err)
+			t.Fatalf("unexpected response kind %d, %v", f.kind, err)
 		}
 		go io.Copy(io.Discard, nc)
 		next := w.newNode(t, 2, "")
@@ -161,21 +163,21 @@ func TestLateBytesOfAProcessThatHasEnded(t *testing.T) {
 		}
 		a.await(t, "up")
 		if took := time.Since(began); took < 2*time.Second || took > 5*time.Second {
-			t.Errorf("the next process was let in after %s", took)
+			t.Errorf("the next process was admitted after %s, want 2s to 5s", took)
 		}
 		time.Sleep(10 * time.Second)
 		if n := next.count(); n["superseded"] > 0 || !a.transport.Connected(2) || a.log.count("level=ERROR") > 0 {
-			t.Errorf("the process that lives is disturbed: %v\n%s", n, a.log.text())
+			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.text())
 		}
 		closeAll(a, next)
 	})
 }
 
-// Who has not shown that it is a node of this cluster stops nobody.
-func TestStrangerTellsToEnd(t *testing.T) {
+// An unidentified acceptor cannot fence the dialer.
+func TestUnidentifiedAcceptorCannotFence(t *testing.T) {
 	for _, accepts := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWire(true)
+			w := newTestNetwork(true)
 			d := w.newNode(t, 1, "")
 			l, address := w.listen(t, 2, "")
 			d.config.Peers = []Peer{{2, address, diskOf(2)}}
@@ -185,18 +187,18 @@ func TestStrangerTellsToEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 			in := newFrameReader(nc, kib)
-			in.expect = kindSet(kindHello, kindBegin, kindRefuse)
+			in.expect = kindSet(kindHello, kindBegin, kindReject)
 			in.magic()
 			in.next()
 			if accepts {
 				writeFrame(nc, kindAccept, accept{1, testCluster, 2, [16]byte{0xee}, 77}.append(nil), nil)
 				in.next()
 			}
-			go writeFrame(nc, kindRefuse, superseded(1).append(nil), nil)
+			go writeFrame(nc, kindReject, superseded(1).append(nil), nil)
 			time.Sleep(time.Second)
 			nc.Close()
 			if n := d.count(); len(n) > 0 || d.transport.stopped() {
-				t.Errorf("it has stopped: %v", n)
+				t.Errorf("the dialer stopped or got events: %v", n)
 			}
 			l.Close()
 			closeAll(d)
@@ -204,30 +206,30 @@ func TestStrangerTellsToEnd(t *testing.T) {
 	}
 }
 
-// The memory of who lost its place is bounded.
+// The lists of former and rival processes are limited.
 func TestFormerProcesses(t *testing.T) {
-	var p place
+	var p processFence
 	for i := range uint64(1000) {
 		p.take(i + 1)
 		p.take(i + 1)
 	}
-	if p.hasLost(1000) != 0 || p.hasLost(999) != 999 || p.hasLost(1000-formerMax) == 0 || p.hasLost(999-formerMax) != 0 {
-		t.Errorf("remembered are %v", p.former)
+	if p.replacedIn(1000) != 0 || p.replacedIn(999) != 999 || p.replacedIn(1000-formerMax) == 0 || p.replacedIn(999-formerMax) != 0 {
+		t.Errorf("unexpected former processes %v", p.former)
 	}
 	if len(p.former) != formerMax || cap(p.former) > 2*formerMax {
-		t.Errorf("%d processes are remembered, with room for %d", len(p.former), cap(p.former))
+		t.Errorf("former has length %d and capacity %d, want formerMax", len(p.former), cap(p.former))
 	}
 	if p.contest(5, 100, 90) || p.contest(6, 110, 110) || p.contest(5, 100+rivalTicks-1, 120) || p.contest(6, 110+rivalTicks, 110) ||
 		!p.contest(5, 100+rivalTicks, 101) || !p.contest(6, 110+rivalTicks, 111) {
-		t.Error("a process that comes is told to end too early or too late")
+		t.Error("a rival was fenced too early or too late")
 	}
 	for i := range uint64(1000) {
 		p.contest(100+i, 100, 100)
 	}
 	if len(p.rivals) != rivalsMax || cap(p.rivals) > 2*rivalsMax {
-		t.Errorf("%d processes that came are remembered, with room for %d", len(p.rivals), cap(p.rivals))
+		t.Errorf("rivals has length %d and capacity %d, want rivalsMax", len(p.rivals), cap(p.rivals))
 	}
 	if p.take(7); len(p.rivals) > 0 {
-		t.Error("who came while another process was let in is remembered")
+		t.Error("rivals were kept after a new process was admitted")
 	}
 }

@@ -2,8 +2,8 @@ package transport
 
 import "encoding/binary"
 
-// fields takes fields off the front of a head, big-endian. The first field that it does not hold makes it bad: from then
-// on every field is zero, so callers check once at the end.
+// fields decodes big-endian fields from the front of a head. After the first failure it is bad and
+// returns zero values, so callers check once at the end.
 type fields struct {
 	src []byte
 	bad bool
@@ -56,7 +56,7 @@ func (f *fields) id() (id [16]byte) {
 	return id
 }
 
-// count takes the number of elements of which each has at least size bytes: more than the head can hold are a lie.
+// count reads an element count. It fails if the head cannot hold that many elements of size bytes.
 func (f *fields) count(size int) int {
 	n := f.u32()
 	if uint64(n)*uint64(size) > uint64(len(f.src)) {
@@ -66,5 +66,5 @@ func (f *fields) count(size int) int {
 	return int(n)
 }
 
-// done tells whether there was every field and nothing more.
+// done reports whether all fields were present and no bytes remain.
 func (f *fields) done() bool { return !f.bad && len(f.src) == 0 }

@@ -9,38 +9,38 @@ import (
 	"io"
 )
 
-// magic is what every connection begins with, in front of its first frame. Whatever begins otherwise is no peer.
+// magic precedes the first frame of every peer connection.
 const magic = "OnceMQ\x00P"
 
-// prefixBytes is the size of what stands in front of each frame:
+// prefixBytes is the size of the prefix of each frame:
 //
 //	head length u32, payload length u32, kind u8, 3 zero bytes,
-//	CRC-32C u32 of the payload, CRC-32C u32 of the 16 bytes before it and of the head
+//	CRC-32C u32 of the payload, CRC-32C u32 of the preceding 16 bytes and the head
 const (
 	prefixBytes = 20
-	sealedBytes = prefixBytes - 4 // of the prefix, that the second one covers
+	sealedBytes = prefixBytes - 4 // the part of the prefix that the second CRC covers
 )
 
-// kind tells what a frame holds.
+// kind is a frame type.
 type kind uint8
 
 const (
-	kindHello    kind = 1 + iota // the dialer says who it is and whom it wants
-	kindAccept                   // the other side lets it in, and says who it is
-	kindRefuse                   // either side does not want the other, with a text
-	kindBegin                    // the dialer is content with who has answered
-	kindQuestion                 // of a founder, in the place of a hello
-	kindAnswer
-	kindPing     // control, dialer to acceptor
-	kindPong     // control, acceptor to dialer
-	kindBeats    // control: heartbeats and their responses of many groups
-	kindMessage  // one message of Raft
-	kindSnapshot // data: a MsgSnap begins, without the snapshot's bytes
-	kindChunk    // data: more bytes of a snapshot
-	kindTell     // control
-	kindCall     // control, dialer to acceptor
-	kindCancel   // control, dialer to acceptor: nobody waits for a call any more
-	kindReply    // control, acceptor to dialer
+	kindHello  kind = 1 + iota // identifies the dialer and the node it wants
+	kindAccept                 // identifies the acceptor, which admits the dialer
+	kindReject                 // either side rejects the other, with a reason
+	kindBegin                  // completes the handshake
+	kindQuery                  // cluster bootstrap query, instead of a hello
+	kindQueryResponse
+	kindPing       // control, dialer to acceptor
+	kindPong       // control, acceptor to dialer
+	kindHeartbeats // control: heartbeats and their responses for many Raft groups
+	kindMessage    // one Raft message
+	kindSnapshot   // data: a MsgSnap without its data
+	kindChunk      // data: part of a snapshot's data
+	kindNotify     // control
+	kindCall       // control, dialer to acceptor
+	kindCancel     // control, dialer to acceptor: the caller stopped waiting
+	kindReply      // control, acceptor to dialer
 	kindEnd
 )
 
@@ -49,33 +49,33 @@ const (
 	mib = 1 << 20
 
 	messageHeadMax    = 8 * mib
-	messagePayloadMax = 80 * mib // the largest batch, and what Raft puts beside it
+	messagePayloadMax = 80 * mib // the largest batch plus Raft's overhead
 	snapshotMax       = 512 * mib
 	chunkBytes        = 256 * kib
-	tellMax           = mib
+	notifyMax         = mib
 	callMax           = 4 * mib
-	questionMax       = 64 * kib
-	echoBytes         = 16 // of a ping and of a pong
+	queryMax          = 64 * kib
+	echoBytes         = 16 // head of a ping or pong
 )
 
-// frameBounds are the largest head and payload of each kind.
-var frameBounds = [kindEnd]struct{ head, payload int }{
-	kindHello:    {kib, 0},
-	kindAccept:   {kib, 0},
-	kindRefuse:   {2 * kib, 0},
-	kindBegin:    {0, 0},
-	kindQuestion: {0, questionMax},
-	kindAnswer:   {0, questionMax},
-	kindPing:     {echoBytes, 0},
-	kindPong:     {echoBytes, 0},
-	kindBeats:    {2 * mib, 0},
-	kindMessage:  {messageHeadMax, messagePayloadMax},
-	kindSnapshot: {messageHeadMax, 0},
-	kindChunk:    {16, chunkBytes},
-	kindTell:     {1, tellMax},
-	kindCall:     {9, callMax},
-	kindCancel:   {8, 0},
-	kindReply:    {9, callMax},
+// frameLimits holds the maximum head and payload size of each kind.
+var frameLimits = [kindEnd]struct{ head, payload int }{
+	kindHello:         {kib, 0},
+	kindAccept:        {kib, 0},
+	kindReject:        {2 * kib, 0},
+	kindBegin:         {0, 0},
+	kindQuery:         {0, queryMax},
+	kindQueryResponse: {0, queryMax},
+	kindPing:          {echoBytes, 0},
+	kindPong:          {echoBytes, 0},
+	kindHeartbeats:    {2 * mib, 0},
+	kindMessage:       {messageHeadMax, messagePayloadMax},
+	kindSnapshot:      {messageHeadMax, 0},
+	kindChunk:         {16, chunkBytes},
+	kindNotify:        {1, notifyMax},
+	kindCall:          {9, callMax},
+	kindCancel:        {8, 0},
+	kindReply:         {9, callMax},
 }
 
 // kinds is a set of kinds.
@@ -90,7 +90,8 @@ func kindSet(list ...kind) (s kinds) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// seal fills in the prefix of a frame whose head stands behind it, and whose payload has a size and a checksum.
+// seal fills in the prefix of frame, which holds the prefix and head, given the payload's size and
+// CRC.
 func seal(frame []byte, k kind, payload int, sum uint32) {
 	order := binary.BigEndian
 	order.PutUint32(frame, uint32(len(frame)-prefixBytes))
@@ -100,7 +101,7 @@ func seal(frame []byte, k kind, payload int, sum uint32) {
 	order.PutUint32(frame[sealedBytes:], checksum(checksum(0, frame[:sealedBytes]), frame[prefixBytes:]))
 }
 
-// checksum continues a checksum; 0 is that of nothing.
+// checksum updates a CRC-32C, starting from 0.
 func checksum(sum uint32, b []byte) uint32 { return crc32.Update(sum, castagnoli, b) }
 
 // appendFrame appends a whole frame.
@@ -112,7 +113,7 @@ func appendFrame(dst []byte, k kind, head, payload []byte) []byte {
 	return append(dst, payload...)
 }
 
-// frame is one frame as it was received. The head is valid until the next one is read; nobody else has the payload.
+// frame is a received frame. The head is valid until the next read; the caller owns the payload.
 type frame struct {
 	kind    kind
 	head    []byte
@@ -121,16 +122,16 @@ type frame struct {
 
 const (
 	readAhead = 64 * kib
-	// firstStep bounds the memory taken for a payload before more of it than that has arrived. A full message of Raft
-	// (1 MiB and a little) fits without a second step.
-	firstStep = mib + 64*kib
-	// headKept is the largest buffer for heads that a connection keeps.
-	headKept = 64 * kib
+	// initialAlloc limits the memory allocated for a payload before that much of it has arrived. A
+	// full Raft message (just over 1 MiB) fits without growing.
+	initialAlloc = mib + 64*kib
+	// maxRetainedHead is the largest head buffer that a connection keeps for reuse.
+	maxRetainedHead = 64 * kib
 )
 
-var errNotPeer = errors.New("this is no peer: the connection does not begin as one of OnceMQ's")
+var errNotPeer = errors.New("not a OnceMQ peer connection: bad magic")
 
-// frameReader reads frames of the kinds that are expected.
+// frameReader reads frames of the expected kinds.
 type frameReader struct {
 	in     *bufio.Reader
 	expect kinds
@@ -142,7 +143,7 @@ func newFrameReader(r io.Reader, size int) *frameReader {
 	return &frameReader{in: bufio.NewReaderSize(r, size)}
 }
 
-// magic reads what a connection begins with. It returns io.EOF when there is nothing.
+// magic reads and checks the magic. It returns io.EOF if the connection closes before any byte.
 func (r *frameReader) magic() error {
 	var got [len(magic)]byte
 	n, err := io.ReadFull(r.in, got[:])
@@ -152,8 +153,8 @@ func (r *frameReader) magic() error {
 	return err
 }
 
-// next reads one frame. It returns io.EOF when the connection has ended between two frames. Memory is taken as bytes
-// arrive: for a payload that does not come, whatever its length says, at most firstStep.
+// next reads one frame. It returns io.EOF if the connection closes between frames. It allocates as
+// bytes arrive, so a false length costs at most initialAlloc.
 func (r *frameReader) next() (frame, error) {
 	if _, err := io.ReadFull(r.in, r.prefix[:]); err != nil {
 		return frame{}, err
@@ -162,12 +163,12 @@ func (r *frameReader) next() (frame, error) {
 	head, payload, k := order.Uint32(r.prefix[:]), order.Uint32(r.prefix[4:]), kind(r.prefix[8])
 	switch {
 	case k >= kindEnd || r.expect&(1<<k) == 0:
-		return frame{}, fmt.Errorf("a frame of kind %d is not expected here", k)
-	case head > uint32(frameBounds[k].head) || payload > uint32(frameBounds[k].payload):
-		return frame{}, fmt.Errorf("a frame of kind %d announces %d and %d bytes, at most %d and %d are allowed",
-			k, head, payload, frameBounds[k].head, frameBounds[k].payload)
+		return frame{}, fmt.Errorf("unexpected frame kind %d", k)
+	case head > uint32(frameLimits[k].head) || payload > uint32(frameLimits[k].payload):
+		return frame{}, fmt.Errorf("frame of kind %d too large: head %d and payload %d bytes, limits are %d and %d",
+			k, head, payload, frameLimits[k].head, frameLimits[k].payload)
 	}
-	if cap(r.head) > headKept {
+	if cap(r.head) > maxRetainedHead {
 		r.head = nil
 	}
 	var err error
@@ -175,17 +176,17 @@ func (r *frameReader) next() (frame, error) {
 		return frame{}, err
 	}
 	if checksum(checksum(0, r.prefix[:sealedBytes]), r.head) != order.Uint32(r.prefix[sealedBytes:]) {
-		return frame{}, fmt.Errorf("the checksum of a frame of kind %d is wrong", k)
+		return frame{}, fmt.Errorf("checksum mismatch in frame of kind %d", k)
 	}
 	body, err := readSteps(r.in, nil, int(payload))
 	if err == nil && checksum(0, body) != order.Uint32(r.prefix[12:]) {
-		err = fmt.Errorf("the checksum of the payload of a frame of kind %d is wrong", k)
+		err = fmt.Errorf("payload checksum mismatch in frame of kind %d", k)
 	}
 	return frame{k, r.head, body}, err
 }
 
-// readSteps appends n bytes to b, whose room it makes larger as they arrive: what has not arrived costs at most firstStep,
-// or as much as has.
+// readSteps reads into b until it has n bytes. It grows b as data arrives, allocating ahead by at
+// most initialAlloc or the size received so far.
 func readSteps(r io.Reader, b []byte, n int) ([]byte, error) {
 	for len(b) < n {
 		if len(b) == cap(b) {
@@ -203,9 +204,9 @@ func readSteps(r io.Reader, b []byte, n int) ([]byte, error) {
 	return b, nil
 }
 
-// grown returns b with more room, up to n.
+// grown returns a copy of b with more capacity, up to n.
 func grown(b []byte, n int) []byte {
-	larger := make([]byte, len(b), min(n, max(2*len(b), firstStep)))
+	larger := make([]byte, len(b), min(n, max(2*len(b), initialAlloc)))
 	copy(larger, b)
 	return larger
 }

@@ -7,13 +7,13 @@ import (
 	"net"
 )
 
-// The versions of the protocol that this build speaks. Two nodes use the highest that both do.
+// The supported peer protocol versions. Two nodes use the highest that both support.
 const (
 	versionMin = 1
 	versionMax = 1
 )
 
-// channel tells the two connections apart that a node dials to each other one.
+// channel distinguishes the two connections that a node dials to each peer.
 type channel uint8
 
 const (
@@ -24,7 +24,7 @@ const (
 
 func (c channel) String() string { return [...]string{"control", "data"}[c&1] }
 
-// hello is what a dialer says first.
+// hello is the dialer's first frame.
 type hello struct {
 	versionMin, versionMax uint16
 	channel                channel
@@ -32,7 +32,7 @@ type hello struct {
 	from                   NodeID
 	disk                   [16]byte // of from
 	to                     NodeID
-	process                uint64 // a random number of from's process
+	process                uint64 // the dialer's random process ID
 }
 
 func (h hello) append(dst []byte) []byte {
@@ -47,10 +47,10 @@ func (h hello) append(dst []byte) []byte {
 	return order.AppendUint64(dst, h.process)
 }
 
-var errHandshake = errors.New("a handshake cannot be read")
+var errHandshake = errors.New("malformed handshake")
 
-// parseHello reads a hello. What a later version puts behind these fields is passed over, so that it learns of the
-// versions and not of a broken frame.
+// parseHello decodes a hello. It ignores trailing fields, so that a later version gets a version
+// mismatch instead of a framing error.
 func parseHello(head []byte) (h hello, err error) {
 	f := fields{src: head}
 	h.versionMin, h.versionMax = f.u16(), f.u16()
@@ -66,7 +66,7 @@ func parseHello(head []byte) (h hello, err error) {
 	return h, nil
 }
 
-// accept is how the other side answers a hello that it likes.
+// accept is the acceptor's response to a valid hello.
 type accept struct {
 	version uint16
 	cluster [16]byte
@@ -97,82 +97,82 @@ func parseAccept(head []byte) (a accept, err error) {
 	return a, nil
 }
 
-// refusal is why a node does not want another one.
-type refusal struct {
-	code refusalCode
+// rejection is the reason why a node rejects a peer. Its text is only logged, never parsed.
+type rejection struct {
+	code rejectionCode
 	text string
 }
 
-// refusalCode says what is to be done about a refusal. One that is not known is taken as mend.
-type refusalCode uint8
+// rejectionCode says how to handle a rejection. Unknown codes are treated as rejectMismatch.
+type rejectionCode uint8
 
 const (
-	mend      refusalCode = iota // somebody has to act: the two do not belong together
-	comeAgain                    // nobody has to act: the node is not ready yet
-	endThere                     // the process that is refused must end; see place.go
+	rejectMismatch rejectionCode = iota // the nodes do not belong together; an operator must act
+	rejectRetry                         // the node is not ready yet
+	rejectFenced                        // the rejected process must exit; see fence.go
 )
 
-// refusalTextMax bounds the text of a refusal, in bytes.
-const refusalTextMax = kib
+// rejectionTextMax limits the text of a rejection, in bytes.
+const rejectionTextMax = kib
 
-func (r *refusal) Error() string { return r.text }
+func (r *rejection) Error() string { return r.text }
 
-func (r *refusal) append(dst []byte) []byte {
-	return append(append(dst, byte(r.code)), r.text[:min(len(r.text), refusalTextMax)]...)
+func (r *rejection) append(dst []byte) []byte {
+	return append(append(dst, byte(r.code)), r.text[:min(len(r.text), rejectionTextMax)]...)
 }
 
-func parseRefusal(head []byte) *refusal {
+func parseRejection(head []byte) *rejection {
 	f := fields{src: head}
-	code := refusalCode(f.u8())
-	return &refusal{code, string(f.src[:min(len(f.src), refusalTextMax)])}
+	code := rejectionCode(f.u8())
+	return &rejection{code, string(f.src[:min(len(f.src), rejectionTextMax)])}
 }
 
-func refused(format string, args ...any) *refusal {
-	return &refusal{text: fmt.Sprintf(format, args...)}
+func rejectf(format string, args ...any) *rejection {
+	return &rejection{text: fmt.Sprintf(format, args...)}
 }
 
 var (
-	notFounded = &refusal{comeAgain, "this node has not joined a cluster yet"}
-	stopping   = &refusal{comeAgain, "this node stops"}
+	notBootstrapped = &rejection{rejectRetry, "this node has not joined a cluster yet"}
+	stopping        = &rejection{rejectRetry, "this node is shutting down"}
 )
 
-// judge says what is wrong with a dialer; nil: nothing. The version is the one to speak.
-func (t *Transport) judge(h hello) (version uint16, wrong *refusal) {
+// validateHello returns the protocol version to use, or the reason to reject the dialer.
+func (t *Transport) validateHello(h hello) (version uint16, rej *rejection) {
 	version = min(h.versionMax, versionMax)
 	p := t.peers[h.from]
 	switch {
 	case version < max(h.versionMin, versionMin):
-		return 0, refused("node %d speaks versions %d to %d between nodes, node %d speaks %d to %d",
+		return 0, rejectf("node %d supports peer protocol versions %d to %d, node %d supports %d to %d",
 			h.from, h.versionMin, h.versionMax, t.config.Self, versionMin, versionMax)
 	case h.cluster != t.config.Cluster:
-		return 0, refused("node %d belongs to cluster %x, node %d to cluster %x", h.from, h.cluster, t.config.Self, t.config.Cluster)
+		return 0, rejectf("node %d belongs to cluster %x, node %d to cluster %x", h.from, h.cluster, t.config.Self, t.config.Cluster)
 	case h.to != t.config.Self:
-		return 0, refused("node %d looks for node %d, this is node %d", h.from, h.to, t.config.Self)
+		return 0, rejectf("node %d dialed node %d, but this is node %d", h.from, h.to, t.config.Self)
 	case p == nil:
-		return 0, refused("node %d is not known to node %d", h.from, t.config.Self)
+		return 0, rejectf("node %d is not known to node %d", h.from, t.config.Self)
 	case h.disk != p.disk:
-		return 0, refused("the disk of node %d is %x, node %d knows it with disk %x: "+
-			"a node must not come back under its id with another data directory", h.from, h.disk, t.config.Self, p.disk)
+		return 0, rejectf("node %d has disk id %x, but node %d expects %x: "+
+			"a node id must not be reused with a different data directory", h.from, h.disk, t.config.Self, p.disk)
 	case h.channel >= channels:
-		return 0, refused("node %d asks for connection %d, there are %d", h.from, h.channel, channels)
+		return 0, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
 	}
 	return version, nil
 }
 
-// judgeAnswer says what is wrong with who has answered a hello.
-func (p *peer) judgeAnswer(a accept) *refusal {
+// validateAccept returns the reason to reject the acceptor, or nil.
+func (p *peer) validateAccept(a accept) *rejection {
 	own := &p.t.config
 	switch {
 	case a.version < versionMin || a.version > versionMax:
-		return refused("node %d has chosen version %d between nodes, node %d speaks %d to %d",
+		return rejectf("node %d chose peer protocol version %d, node %d supports %d to %d",
 			a.node, a.version, own.Self, versionMin, versionMax)
 	case a.cluster != own.Cluster:
-		return refused("node %d belongs to cluster %x, node %d to cluster %x", a.node, a.cluster, own.Self, own.Cluster)
+		return rejectf("node %d belongs to cluster %x, node %d to cluster %x", a.node, a.cluster, own.Self, own.Cluster)
 	case a.node != p.id:
-		return refused("node %d looks for node %d, and node %d has answered", own.Self, p.id, a.node)
+		return rejectf("node %d dialed node %d, but node %d responded", own.Self, p.id, a.node)
 	case a.disk != p.disk:
-		return refused("the disk of node %d is %x, node %d knows it with disk %x: "+
-			"a node must not come back under its id with another data directory", a.node, a.disk, own.Self, p.disk)
+		return rejectf("node %d has disk id %x, but node %d expects %x: "+
+			"a node id must not be reused with a different data directory", a.node, a.disk, own.Self, p.disk)
 	}
 	return nil
 }

@@ -13,27 +13,27 @@ import (
 	"time"
 )
 
-type ticksOfTest = atomic.Int64
+type testTicks = atomic.Int64
 
 var discard = slog.New(slog.DiscardHandler)
 
-// Whoever is wrong hears why, and both sides say so in one line, however often it is tried again.
-func TestWrongPeersAreRefused(t *testing.T) {
+// A mismatched peer is sent the reason, and both sides log it once despite retries.
+func TestWrongPeersAreRejected(t *testing.T) {
 	cases := []struct {
 		name   string
 		change func(dialer, acceptor *testNode)
 		text   string
 	}{
 		{"another cluster", func(d, _ *testNode) { d.config.Cluster[0] = 9 }, "belongs to cluster"},
-		{"another node at the address", func(d, _ *testNode) { d.config.Peers[0].ID = 3 }, "looks for node 3, this is node 2"},
+		{"another node at the address", func(d, _ *testNode) { d.config.Peers[0].ID = 3 }, "dialed node 3, but this is node 2"},
 		{"unknown node", func(d, _ *testNode) { d.config.Self = 7 }, "node 7 is not known to node 2"},
-		{"emptied disk of the dialer", func(d, _ *testNode) { d.config.Disk = [16]byte{0xee} }, "the disk of node 1 is ee"},
-		{"emptied disk of the acceptor", func(_, a *testNode) { a.config.Disk = [16]byte{0xee} }, "the disk of node 2 is ee"},
+		{"wiped disk of the dialer", func(d, _ *testNode) { d.config.Disk = [16]byte{0xee} }, "node 1 has disk id ee"},
+		{"wiped disk of the acceptor", func(_, a *testNode) { a.config.Disk = [16]byte{0xee} }, "node 2 has disk id ee"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWire(true)
+				w := newTestNetwork(true)
 				d, a := w.newNode(t, 1, ""), w.newNode(t, 2, "")
 				d.config.Peers = []Peer{{2, a.address, diskOf(2)}}
 				a.config.Peers = []Peer{{1, "nowhere", diskOf(1)}}
@@ -42,13 +42,13 @@ func TestWrongPeersAreRefused(t *testing.T) {
 				d.join()
 				time.Sleep(30 * time.Second)
 				if n := d.log.count(c.text); n != 1 {
-					t.Errorf("the dialer has said it %d times:\n%s", n, d.log.text())
+					t.Errorf("the dialer logged the reason %d times, want 1:\n%s", n, d.log.text())
 				}
 				if n := a.log.count(c.text); n != 1 {
-					t.Errorf("the acceptor has said it %d times:\n%s", n, a.log.text())
+					t.Errorf("the acceptor logged the reason %d times, want 1:\n%s", n, a.log.text())
 				}
 				if len(d.events)+len(a.events) > 0 {
-					t.Error("a handler was told of a connection")
+					t.Error("a handler received an event")
 				}
 				closeAll(d, a)
 			})
@@ -56,9 +56,9 @@ func TestWrongPeersAreRefused(t *testing.T) {
 	}
 }
 
-func TestVersionsThatDoNotMeet(t *testing.T) {
+func TestVersionNegotiation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a := w.newNode(t, 2, "")
 		a.config.Peers = []Peer{{1, "nowhere", diskOf(1)}}
 		a.join()
@@ -67,9 +67,9 @@ func TestVersionsThatDoNotMeet(t *testing.T) {
 			change func(*hello)
 			text   string
 		}{
-			{func(h *hello) { h.versionMin, h.versionMax = 2, 3 }, "node 1 speaks versions 2 to 3 between nodes, node 2 speaks 1 to 1"},
-			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 speaks versions 0 to 0"},
-			{func(h *hello) { h.channel = 2 }, "asks for connection 2"},
+			{func(h *hello) { h.versionMin, h.versionMax = 2, 3 }, "node 1 supports peer protocol versions 2 to 3, node 2 supports 1 to 1"},
+			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 supports peer protocol versions 0 to 0"},
+			{func(h *hello) { h.channel = 2 }, "requested channel 2"},
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 9 }, ""},
 		} {
 			h := right
@@ -80,17 +80,17 @@ func TestVersionsThatDoNotMeet(t *testing.T) {
 			}
 			nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil))
 			in := newFrameReader(nc, kib)
-			in.expect = kindSet(kindAccept, kindRefuse)
+			in.expect = kindSet(kindAccept, kindReject)
 			f, err := in.next()
 			switch {
 			case err != nil:
 				t.Error(err)
 			case c.text == "":
 				if got, err := parseAccept(f.head); f.kind != kindAccept || err != nil || got.version != 1 || got.disk != diskOf(2) {
-					t.Errorf("a later build was answered %d, %+v, %v", f.kind, got, err)
+					t.Errorf("response to a newer build = %d, %+v, %v; want accept with version 1", f.kind, got, err)
 				}
-			case f.kind != kindRefuse || !strings.Contains(parseRefusal(f.head).text, c.text):
-				t.Errorf("versions %d to %d were answered %q", h.versionMin, h.versionMax, f.head)
+			case f.kind != kindReject || !strings.Contains(parseRejection(f.head).text, c.text):
+				t.Errorf("versions %d to %d: unexpected response %q", h.versionMin, h.versionMax, f.head)
 			}
 			nc.Close()
 			synctest.Wait()
@@ -102,10 +102,10 @@ func TestVersionsThatDoNotMeet(t *testing.T) {
 	})
 }
 
-// What is no peer costs a line a minute, and 5 s at most.
-func TestGarbage(t *testing.T) {
+// A non-peer connection is closed within 5 s and logged once a minute.
+func TestNonPeerConnectionsAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a := w.newNode(t, 2, "")
 		a.join()
 		badSum := appendFrame([]byte(magic), kindHello, hello{}.append(nil), nil)
@@ -124,30 +124,30 @@ func TestGarbage(t *testing.T) {
 				began := time.Now()
 				go nc.Write(garbage)
 				if n, err := io.Copy(io.Discard, nc); n > 0 {
-					t.Errorf("%q was answered with %d bytes, %v", garbage, n, err)
+					t.Errorf("%q got a response of %d bytes, %v", garbage, n, err)
 				}
-				if took := time.Since(began); took > handshakeMax {
+				if took := time.Since(began); took > handshakeTimeout {
 					t.Errorf("%q took %s", garbage, took)
 				}
 				nc.Close()
 			}
 		}
-		for text, want := range map[string]int{"this is no peer": 1, "checksum": 1, "announces": 1, "kind 7 is not expected": 1} {
+		for text, want := range map[string]int{"not a OnceMQ peer": 1, "checksum": 1, "too large": 1, "unexpected frame kind 7": 1} {
 			if n := a.log.count(text); n != want {
-				t.Errorf("%q stands %d times in the log:\n%s", text, n, a.log.text())
+				t.Errorf("%q logged %d times, want 1:\n%s", text, n, a.log.text())
 			}
 		}
 		if len(a.events) > 0 {
-			t.Error("a handler was told of it")
+			t.Error("a handler received an event")
 		}
 		closeAll(a)
 	})
 }
 
-// Any number of strangers who say nothing, and come again and again, keep no peer and no founder out.
-func TestTooManyStrangers(t *testing.T) {
+// Silent connections, however many, do not lock out peers or bootstrap queries.
+func TestSilentConnectionsDoNotBlockPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.newNode(t, 1, ""), w.newNode(t, 2, "")
 		a.config.Peers = []Peer{{2, b.address, diskOf(2)}}
 		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
@@ -161,76 +161,77 @@ func TestTooManyStrangers(t *testing.T) {
 				all = append(all, nc)
 			}
 		}
-		come(strangersMax + 5)
+		come(handshakesMax + 5)
 		if _, err := all[4].Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("the oldest of too many: %v", err)
+			t.Errorf("read on the oldest connection: %v, want EOF", err)
 		}
 		b.join()
 		a.join()
 		began := time.Now()
 		a.await(t, "up")
 		b.await(t, "up")
-		if got, err := BootstrapQuery(t.Context(), w.dialer(9), b.address, []byte("room?")); err != nil || string(got) != "answer to room?" {
-			t.Errorf("answered: %q, %v", got, err)
+		if got, err := BootstrapQuery(t.Context(), w.dialer(9), b.address, []byte("room?")); err != nil || string(got) != "response to room?" {
+			t.Errorf("BootstrapQuery = %q, %v", got, err)
 		}
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("a peer has come in after %s", took)
+			t.Errorf("the peer connected after %s, want at most 1s", took)
 		}
-		come(2 * strangersMax)
-		time.Sleep(2 * handshakeMax)
+		come(2 * handshakesMax)
+		time.Sleep(2 * handshakeTimeout)
 		if n := a.count(); n["down"] > 0 || !a.transport.Connected(2) || b.log.count("the oldest connection") != 1 || b.log.count("closed network") > 0 {
-			t.Errorf("told %v, in the log:\n%s", n, b.log.text())
+			t.Errorf("events = %v, log:\n%s", n, b.log.text())
 		}
-		if n := b.log.count("has taken more than 5s"); n != 1 {
-			t.Errorf("who says nothing stands %d times in the log:\n%s", n, b.log.text())
+		if n := b.log.count("timed out after 5s"); n != 1 {
+			t.Errorf("handshake timeout logged %d times, want 1:\n%s", n, b.log.text())
 		}
 		closeAll(a, b)
 	})
 }
 
-// Questions whose answers wait for the disk are bounded.
-func TestTooManyQuestions(t *testing.T) {
+// Concurrent bootstrap queries, which may wait for the disk, are limited.
+func TestBootstrapQueryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		l, address := w.listen(t, 2, "")
 		until := make(chan struct{})
 		here := Listen(l, discard, func(q []byte) []byte { <-until; return q })
-		answers := make(chan error, 3*answersMax)
-		for range cap(answers) {
+		responses := make(chan error, 3*queriesMax)
+		for range cap(responses) {
 			go func() {
 				_, err := BootstrapQuery(t.Context(), w.dialer(1), address, []byte("who?"))
-				answers <- err
+				responses <- err
 			}()
 		}
 		synctest.Wait()
-		if n := len(answers); n != 2*answersMax {
-			t.Errorf("%d questions have an answer", n)
+		if n := len(responses); n != 2*queriesMax {
+			t.Errorf("%d queries finished early, want 2*queriesMax", n)
 		}
 		close(until)
-		answered := 0
-		for range cap(answers) {
-			if <-answers == nil {
-				answered++
+		succeeded := 0
+		for range cap(responses) {
+			if <-responses == nil {
+				succeeded++
 			}
 		}
-		if answered != answersMax {
-			t.Errorf("%d questions were answered", answered)
+		if succeeded != queriesMax {
+			t.Errorf("%d queries succeeded, want queriesMax", succeeded)
 		}
 		here.Close()
 	})
 }
 
-// Founders are answered before and after the cluster is there, and peers come in after it, without a word in the log.
-func TestFounding(t *testing.T) {
+// Bootstrap queries are served before and after Join. Peers are admitted after it, and nothing is
+// logged while they wait.
+func TestBootstrapQueriesBeforeAndAfterJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.newNode(t, 1, ""), w.newNode(t, 2, "")
 		a.config.Peers = []Peer{{2, b.address, diskOf(2)}}
 		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
-		ask := func(question string) {
+		ask := func(query string) {
 			t.Helper()
-			if got, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, []byte(question)); err != nil || string(got) != "answer to "+question {
-				t.Errorf("%q was answered %q, %v", question, got, err)
+			if got, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, []byte(query)); err != nil || string(got) != "response to "+query {
+				t.Errorf("BootstrapQuery(%q) = %q, %v", query, got, err)
 			}
 		}
 		ask("who are you?")
@@ -243,15 +244,15 @@ func TestFounding(t *testing.T) {
 		began := time.Now()
 		a.await(t, "up")
 		if took := time.Since(began); took > 200*time.Millisecond {
-			t.Errorf("the first peer was let in after %s", took)
+			t.Errorf("the first peer connected after %s, want at most 200ms", took)
 		}
 		ask("and now?")
-		ask(strings.Repeat("?", questionMax-len("answer to ")))
-		if _, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, make([]byte, questionMax+1)); !errors.Is(err, ErrTooLarge) {
-			t.Errorf("a question that is too large: %v", err)
+		ask(strings.Repeat("?", queryMax-len("response to ")))
+		if _, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, make([]byte, queryMax+1)); !errors.Is(err, ErrTooLarge) {
+			t.Errorf("oversized query: err = %v, want ErrTooLarge", err)
 		}
-		if _, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, make([]byte, questionMax)); err == nil {
-			t.Error("an answer that is too large has come")
+		if _, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, make([]byte, queryMax)); err == nil {
+			t.Error("received an oversized response")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -259,27 +260,27 @@ func TestFounding(t *testing.T) {
 		w.listeners["mute"] = &pipeListener{conns: make(chan net.Conn, 1), done: make(chan struct{})}
 		w.mu.Unlock()
 		if _, err := BootstrapQuery(ctx, w.dialer(1), "mute", nil); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("nobody answers: %v", err)
+			t.Errorf("unresponsive node: err = %v, want DeadlineExceeded", err)
 		}
 		closeAll(a, b)
 	})
 }
 
 func TestCloseAtAnyTime(t *testing.T) {
-	a, b := newWire(false).pair(t)
+	a, b := newTestNetwork(false).pair(t)
 	for range 2 {
 		a.transport.Close()
 		a.transport.Send(1, nil)
 		a.listener.Close()
 	}
 	if _, err := a.transport.Call(t.Context(), 2, 1, nil); !errors.Is(err, ErrNotConnected) {
-		t.Errorf("a call after the end: %v", err)
+		t.Errorf("call after Close: err = %v, want ErrNotConnected", err)
 	}
 	b.await(t, "down")
-	c := newWire(false).newNode(t, 3, "127.0.0.1:0")
+	c := newTestNetwork(false).newNode(t, 3, "127.0.0.1:0")
 	c.listener.Close()
 	c.join()
 	if c.transport.Notify(1, 1, nil) {
-		t.Error("a listener that is closed has joined")
+		t.Error("Notify succeeded after Join on a closed listener")
 	}
 }

@@ -10,20 +10,20 @@ import (
 
 type replicaID = seglog.ReplicaID
 
-// inbox is what the reader of an accepted data connection keeps: the snapshots that have begun to come.
+// inbox holds the partially received snapshots of an accepted data connection.
 type inbox struct {
-	coming map[uint64]*coming
+	snapshots map[uint64]*partialSnapshot
 }
 
-// coming is a snapshot of which not everything has come.
-type coming struct {
+// partialSnapshot is a snapshot that is still being received.
+type partialSnapshot struct {
 	message *received
 	data    []byte
 }
 
-var errSnapshot = errors.New("a snapshot comes in disorder")
+var errSnapshot = errors.New("invalid snapshot stream")
 
-// receive carries out one frame.
+// receive processes one frame.
 func (c *connection) receive(f frame) error {
 	switch f.kind {
 	case kindPing:
@@ -31,22 +31,22 @@ func (c *connection) receive(f frame) error {
 		return c.receiveEcho(f.head)
 	case kindPong:
 		return c.receiveEcho(f.head)
-	case kindBeats:
-		return c.receiveBeats(f.head)
+	case kindHeartbeats:
+		return c.receiveHeartbeats(f.head)
 	case kindMessage:
 		m, err := parseMessage(f.head, f.payload)
 		if err != nil {
 			return err
 		}
 		if m.message.Snapshot != nil {
-			return fmt.Errorf("%w: not in chunks", errSnapshot)
+			return fmt.Errorf("%w: snapshot not sent in chunks", errSnapshot)
 		}
 		c.deliver(m)
 	case kindSnapshot:
 		return c.beginSnapshot(f.head)
 	case kindChunk:
 		return c.receiveChunk(f.head, f.payload)
-	case kindTell:
+	case kindNotify:
 		if len(f.head) != 1 {
 			return errMessage
 		}
@@ -61,9 +61,9 @@ func (c *connection) receive(f frame) error {
 	return nil
 }
 
-func (c *connection) receiveBeats(head []byte) error {
+func (c *connection) receiveHeartbeats(head []byte) error {
 	for f := (fields{src: head}); len(f.src) > 0; {
-		m, err := parseBeat(&f)
+		m, err := parseHeartbeat(&f)
 		if err != nil {
 			return err
 		}
@@ -72,11 +72,11 @@ func (c *connection) receiveBeats(head []byte) error {
 	return nil
 }
 
-// deliver hands a message over, if it is from a replica of this peer and for one of this node.
+// deliver passes a message to the Handler if it is from this peer's replica to one of this node's.
 func (c *connection) deliver(m *received) {
 	t, to, from := c.p.t, replicaID(m.message.GetTo()), replicaID(m.message.GetFrom())
 	if NodeOf(to) != t.config.Self || NodeOf(from) != c.p.id {
-		t.log.warn("dropped messages that are not from a replica of the node they came from, or not for one of this node",
+		t.log.warn("dropped misaddressed Raft messages",
 			"from_node", c.p.id, "group", m.group, "from", from, "to", to)
 		return
 	}
@@ -93,25 +93,26 @@ func (c *connection) beginSnapshot(head []byte) error {
 	}
 	number := binary.BigEndian.Uint64(head)
 	switch b := &c.inbox; {
-	case m.message.Snapshot == nil || b.coming[number] != nil:
-		return fmt.Errorf("%w: number %d begins again, or is none", errSnapshot, number)
+	case m.message.Snapshot == nil || b.snapshots[number] != nil:
+		return fmt.Errorf("%w: number %d is a duplicate or not a snapshot", errSnapshot, number)
 	case m.snapshotIn == 0:
 		c.deliver(m)
 		return nil
-	case len(b.coming) >= snapshotsOpen:
+	case len(b.snapshots) >= snapshotsOpen:
 		return fmt.Errorf("%w: more than %d at once", errSnapshot, snapshotsOpen)
-	case b.coming == nil:
-		b.coming = make(map[uint64]*coming)
+	case b.snapshots == nil:
+		b.snapshots = make(map[uint64]*partialSnapshot)
 	}
-	c.inbox.coming[number] = &coming{message: m}
+	c.inbox.snapshots[number] = &partialSnapshot{message: m}
 	return nil
 }
 
-// receiveChunk appends to a snapshot, whose room grows as its bytes arrive, and delivers it when it is whole.
+// receiveChunk appends a chunk to its snapshot, growing the buffer as data arrives, and delivers
+// the snapshot when it is complete.
 func (c *connection) receiveChunk(head, payload []byte) error {
 	f := fields{src: head}
 	number, at := f.u64(), f.u64()
-	s := c.inbox.coming[number]
+	s := c.inbox.snapshots[number]
 	if !f.done() || s == nil || at != uint64(len(s.data)) || len(payload) == 0 || len(s.data)+len(payload) > s.message.snapshotIn {
 		return fmt.Errorf("%w: number %d, %d bytes at %d", errSnapshot, number, len(payload), at)
 	}
@@ -124,7 +125,7 @@ func (c *connection) receiveChunk(head, payload []byte) error {
 		payload = payload[n:]
 	}
 	if len(s.data) == s.message.snapshotIn {
-		delete(c.inbox.coming, number)
+		delete(c.inbox.snapshots, number)
 		s.message.message.Snapshot.Data = s.data
 		c.deliver(s.message)
 	}

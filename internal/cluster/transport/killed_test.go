@@ -9,15 +9,15 @@ import (
 	"os"
 	"os/exec"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// childOf names the variable in which TestKilledProcess gives its child the address of its parent.
+// childOf is the environment variable that passes the parent's address to TestKilledProcess's
+// child.
 const childOf = "ONCEMQ_PEER_TEST_PARENT"
 
-// childNode is node 2 in a process of its own: it says where it listens, and sends until it is killed.
+// childNode runs node 2 in a child process. It prints its address and sends until it is killed.
 func childNode(parent string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -32,14 +32,14 @@ func childNode(parent string) {
 	for i := uint64(0); ; i++ {
 		transport.Send(1, []*pb.Message{appOf(2, 1, i, make([]byte, 4000)), testMessage(pb.MsgHeartbeat, 2, 1, 0)})
 		if i%64 == 0 {
-			transport.Call(context.Background(), 1, 1, nil) // as fast as the parent takes it in
+			transport.Call(context.Background(), 1, 1, nil) // backpressure from the parent
 		}
 	}
 }
 
 // upOnly is a Handler that waits for its peer.
 type upOnly struct {
-	nobody
+	nopHandler
 	up chan struct{}
 }
 
@@ -47,9 +47,10 @@ func (u *upOnly) Up(NodeID)          { u.up <- struct{}{} }
 func (u *upOnly) Down(NodeID)        { os.Exit(1) }
 func (u *upOnly) Unreachable(NodeID) {}
 
-// kill -9 in the middle of a stream is told at once, and nothing comes after it.
+// After kill -9 in the middle of a stream, Down is called without waiting for the idle timeout, and
+// no message follows.
 func TestKilledProcess(t *testing.T) {
-	a := newWire(false).newNode(t, 1, "127.0.0.1:0")
+	a := newTestNetwork(false).newNode(t, 1, "127.0.0.1:0")
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), childOf+"="+a.address)
 	child.Stderr = os.Stderr
@@ -81,19 +82,14 @@ func TestKilledProcess(t *testing.T) {
 	for range 1000 {
 		a.await(t, "message")
 	}
-	began := time.Now()
 	child.Process.Kill()
 	killed = true
 	a.await(t, "down")
-	took := time.Since(began)
-	if took > time.Second { // milliseconds, but for a machine that is busy
-		t.Errorf("told after %s", took)
-	}
-	t.Logf("told after %s", took)
+	wantDownByClose(t, a)
 	a.listener.Close()
 	for len(a.events) > 0 {
 		if e := <-a.events; e.what == "message" || e.what == "down" {
-			t.Fatalf("after that has come %+v", e)
+			t.Fatalf("event after Down: %+v", e)
 		}
 	}
 }

@@ -16,45 +16,49 @@ import (
 )
 
 const (
-	tickEvery = 100 * time.Millisecond
-	// strangersMax is how many connections may be without a finished handshake at a time. For a further one the oldest is
-	// closed: so those who say nothing keep no peer out, whose handshake takes a few milliseconds.
-	strangersMax = 64
-	// answersMax is how many questions are answered at a time, of which each may wait for the disk; further ones are closed.
-	answersMax = 16
+	tickInterval = 100 * time.Millisecond
+	// handshakesMax limits the connections that have not completed a handshake. The oldest is
+	// closed to admit a new one, so silent clients cannot lock out a peer, whose handshake takes
+	// milliseconds.
+	handshakesMax = 64
+	// queriesMax limits concurrent bootstrap queries, which may wait for the disk. Further ones are
+	// closed.
+	queriesMax = 16
 )
 
-// Listener takes connections of peers and of founders. Its methods are for any goroutine.
+// Listener accepts peer connections and cluster bootstrap queries. It is safe for concurrent use.
 type Listener struct {
-	listener net.Listener
-	answer   func(question []byte) []byte
-	log      *seldom
-	ticks    atomic.Int64
-	joined   atomic.Pointer[Transport]
-	done     chan struct{}
-	running  sync.WaitGroup
-	answers  chan struct{} // one element for each that is being made
+	listener    net.Listener
+	handleQuery func(query []byte) []byte
+	log         *logLimiter
+	ticks       atomic.Int64
+	joined      atomic.Pointer[Transport]
+	done        chan struct{}
+	running     sync.WaitGroup
+	queries     chan struct{} // semaphore for queries in progress
 
-	mu        sync.Mutex
-	closing   bool
-	strangers []net.Conn // without a finished handshake, the oldest first
+	mu         sync.Mutex
+	closing    bool
+	handshakes []net.Conn // connections in their handshake, oldest first
 }
 
-// Listen answers the questions of founders that come to l, each with what answer makes of it, at most 64 KiB. Peers are
-// told to come again until Join is called. The answers are made on many goroutines. The Listener owns l.
-func Listen(l net.Listener, logger *slog.Logger, answer func(question []byte) []byte) *Listener {
-	here := &Listener{listener: l, answer: answer, done: make(chan struct{}), answers: make(chan struct{}, answersMax)}
-	here.log = newSeldom(logger, &here.ticks)
+// Listen takes ownership of l and serves bootstrap queries on it by calling handleQuery,
+// concurrently. Responses must not exceed 64 KiB. Peers get a retriable rejection until Join is
+// called.
+func Listen(l net.Listener, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
+	here := &Listener{listener: l, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
+	here.log = newLogLimiter(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
-	here.running.Go(here.tickAlways)
+	here.running.Go(here.tickLoop)
 	return here
 }
 
-// Join lets the peers in, and dials them, from now on until the Transport or the Listener is closed. It is called once.
-// Questions are answered as before. The Handler may be called before Join returns.
+// Join starts accepting and dialing peers, until the Transport or the Listener is closed. It must
+// be called at most once. Bootstrap queries are still served. The Handler may be called before Join
+// returns.
 func (l *Listener) Join(cfg Config) *Transport {
 	t := newTransport(cfg, &l.ticks)
-	invariant.Check(l.joined.CompareAndSwap(nil, t), "a listener joins a cluster twice")
+	invariant.Check(l.joined.CompareAndSwap(nil, t), "Join called twice")
 	l.mu.Lock()
 	closing := l.closing
 	l.mu.Unlock()
@@ -64,7 +68,7 @@ func (l *Listener) Join(cfg Config) *Transport {
 	return t
 }
 
-// Close stops listening, closes the Transport, and waits until nothing runs any more. It may be called again.
+// Close stops listening, closes the Transport and waits for all goroutines. It is idempotent.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	first := !l.closing
@@ -73,7 +77,7 @@ func (l *Listener) Close() error {
 	if first {
 		close(l.done)
 		err = l.listener.Close()
-		l.endStrangers()
+		l.closeHandshakes()
 	}
 	l.mu.Unlock()
 	if t := l.joined.Load(); t != nil {
@@ -83,8 +87,8 @@ func (l *Listener) Close() error {
 	return err
 }
 
-func (l *Listener) tickAlways() {
-	ticker := time.NewTicker(tickEvery)
+func (l *Listener) tickLoop() {
+	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -99,7 +103,7 @@ func (l *Listener) tickAlways() {
 	}
 }
 
-// acceptAll takes connections until the listener is closed.
+// acceptAll accepts connections until the listener is closed.
 func (l *Listener) acceptAll() {
 	for {
 		nc, err := l.listener.Accept()
@@ -108,113 +112,114 @@ func (l *Listener) acceptAll() {
 			l.running.Go(func() { l.serve(nc) })
 			continue
 		case err == nil:
-			nc.Close() // and the next Accept tells the end
+			nc.Close() // closing: the next Accept fails
 			continue
 		}
-		timer := time.NewTimer(tickEvery) // out of descriptors, most likely
+		timer := time.NewTimer(tickInterval) // most likely out of file descriptors
 		select {
 		case <-l.done:
 			timer.Stop()
 			return
 		case <-timer.C:
 		}
-		l.log.warn("cannot take connections of peers", "error", cause(err))
+		l.log.warn("failed to accept peer connection", "error", cause(err))
 	}
 }
 
-// admit takes note of a connection, and closes the oldest one in its handshake when there are too many. It returns false when
-// the listener is closing.
+// admit registers a new connection, closing the oldest unfinished handshake if there are too many.
+// It returns false if the listener is closing.
 func (l *Listener) admit(nc net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closing {
 		return false
 	}
-	if len(l.strangers) >= strangersMax {
-		l.strangers[0].Close()
-		l.strangers = slices.Delete(l.strangers, 0, 1)
-		l.log.warn("closed the oldest connection to the peer port that is in its handshake: there are too many", "max", strangersMax)
+	if len(l.handshakes) >= handshakesMax {
+		l.handshakes[0].Close()
+		l.handshakes = slices.Delete(l.handshakes, 0, 1)
+		l.log.warn("too many pending peer handshakes; closed the oldest connection", "max", handshakesMax)
 	}
-	l.strangers = append(l.strangers, nc)
+	l.handshakes = append(l.handshakes, nc)
 	return true
 }
 
-// known is called when a connection's handshake is over. It returns false when it was over before, or the listener is
-// closing.
-func (l *Listener) known(nc net.Conn) bool {
+// endHandshake unregisters a connection. It returns false if the connection was already
+// unregistered or the listener is closing.
+func (l *Listener) endHandshake(nc net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at := slices.Index(l.strangers, nc)
+	at := slices.Index(l.handshakes, nc)
 	if at < 0 {
 		return false
 	}
-	l.strangers = slices.Delete(l.strangers, at, at+1)
+	l.handshakes = slices.Delete(l.handshakes, at, at+1)
 	return !l.closing
 }
 
-// endStrangers closes the connections that are in their handshake. l.mu is held.
-func (l *Listener) endStrangers() {
-	for _, nc := range l.strangers {
+// closeHandshakes closes the connections that are in their handshake. l.mu must be held.
+func (l *Listener) closeHandshakes() {
+	for _, nc := range l.handshakes {
 		nc.Close()
 	}
 }
 
-// serve carries out a connection's handshake, and then the connection.
+// serve runs a connection's handshake and then the connection.
 func (l *Listener) serve(nc net.Conn) {
 	defer nc.Close()
-	timer := time.AfterFunc(handshakeMax, func() { nc.Close() })
+	timer := time.AfterFunc(handshakeTimeout, func() { nc.Close() })
 	defer timer.Stop()
-	c, err := l.shake(nc)
+	c, err := l.handshake(nc)
 	if err == nil && c != nil {
 		c.p.t.run(func() {
 			if err = c.p.admit(c); err == nil {
 				timer.Stop()
-				l.known(nc)
+				l.endHandshake(nc)
 				c.run()
 			}
 		})
 	}
 	if err != nil && !timer.Stop() {
-		err = errSlow
+		err = errHandshakeTimeout
 	}
-	if l.known(nc) && err != nil {
-		l.tellRefusal(nc, err)
+	if l.endHandshake(nc) && err != nil {
+		l.logRejection(nc, err)
 	}
 }
 
-var errSlow = fmt.Errorf("the handshake has taken more than %s", handshakeMax)
+var errHandshakeTimeout = fmt.Errorf("handshake timed out after %s", handshakeTimeout)
 
-// tellRefusal writes a line for a person, unless nobody has to act.
-func (l *Listener) tellRefusal(nc net.Conn, err error) {
-	r, say := (*refusal)(nil), l.log.warn
+// logRejection logs a failed handshake, unless it needs no operator action.
+func (l *Listener) logRejection(nc net.Conn, err error) {
+	r, say := (*rejection)(nil), l.log.warn
 	switch {
 	case err == io.EOF:
 		return
 	case !errors.As(err, &r):
-	case r.code == comeAgain || l.joined.Load().stopped():
+	case r.code == rejectRetry || l.joined.Load().stopped():
 		return
-	case r.code == endThere:
+	case r.code == rejectFenced:
 		say = l.log.fail
 	}
 	host, _, splitErr := net.SplitHostPort(nc.RemoteAddr().String())
 	if splitErr != nil {
 		host = nc.RemoteAddr().String()
 	}
-	say("refused a connection to the peer port", "remote", host, "reason", cause(err))
+	say("rejected peer connection", "remote", host, "reason", cause(err))
 }
 
-// shake is the acceptor's part of the handshake. The connection is nil when a question was answered, or with an error.
-func (l *Listener) shake(nc net.Conn) (*connection, error) {
+// handshake runs the acceptor's side of the handshake. It returns a nil connection after a
+// bootstrap query or an error.
+func (l *Listener) handshake(nc net.Conn) (*connection, error) {
 	in := newFrameReader(nc, readAhead)
 	if err := in.magic(); err != nil {
 		return nil, err
 	}
-	in.expect = kindSet(kindHello, kindQuestion)
+	in.expect = kindSet(kindHello, kindQuery)
 	f, err := in.next()
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindQuestion {
+	if f.kind == kindQuery {
 		return nil, l.reply(nc, f.payload)
 	}
 	h, err := parseHello(f.head)
@@ -223,42 +228,43 @@ func (l *Listener) shake(nc net.Conn) (*connection, error) {
 	}
 	t := l.joined.Load()
 	if t == nil {
-		return nil, refuse(nc, notFounded)
+		return nil, reject(nc, notBootstrapped)
 	}
 	if t.stopped() {
-		return nil, refuse(nc, stopping)
+		return nil, reject(nc, stopping)
 	}
-	return t.welcome(nc, in, h)
+	return t.acceptHello(nc, in, h)
 }
 
-// reply answers a question.
-func (l *Listener) reply(nc net.Conn, question []byte) error {
+// reply responds to a bootstrap query.
+func (l *Listener) reply(nc net.Conn, query []byte) error {
 	select {
-	case l.answers <- struct{}{}:
-		defer func() { <-l.answers }()
+	case l.queries <- struct{}{}:
+		defer func() { <-l.queries }()
 	default:
-		return errManyQuestions
+		return errTooManyQueries
 	}
-	answer := l.answer(question)
-	if len(answer) > questionMax {
+	response := l.handleQuery(query)
+	if len(response) > queryMax {
 		return ErrTooLarge
 	}
-	return writeFrame(nc, kindAnswer, nil, answer)
+	return writeFrame(nc, kindQueryResponse, nil, response)
 }
 
-var errManyQuestions = fmt.Errorf("more than %d questions wait for their answers", answersMax)
+var errTooManyQueries = fmt.Errorf("more than %d concurrent bootstrap queries", queriesMax)
 
-// refuse tells the other side why, if it still listens, and returns the same for this one.
-func refuse(nc net.Conn, r *refusal) error {
-	_ = writeFrame(nc, kindRefuse, r.append(nil), nil) // the refusal stands all the same, and is told again to who dials again
+// reject sends r to the other side, best effort, and returns it.
+func reject(nc net.Conn, r *rejection) error {
+	// the dialer gets the rejection again when it redials
+	_ = writeFrame(nc, kindReject, r.append(nil), nil)
 	return r
 }
 
-// welcome answers a hello, and waits for the dialer to be content with the answer.
-func (t *Transport) welcome(nc net.Conn, in *frameReader, h hello) (*connection, error) {
-	version, wrong := t.judge(h)
-	if wrong != nil {
-		return nil, refuse(nc, wrong)
+// acceptHello responds to a hello and waits for the dialer's begin.
+func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (*connection, error) {
+	version, rej := t.validateHello(h)
+	if rej != nil {
+		return nil, reject(nc, rej)
 	}
 	own := &t.config
 	p := t.peers[h.from]
@@ -267,21 +273,22 @@ func (t *Transport) welcome(nc net.Conn, in *frameReader, h hello) (*connection,
 	if err := writeFrame(nc, kindAccept, a.append(nil), nil); err != nil {
 		return nil, err
 	}
-	in.expect = kindSet(kindBegin, kindRefuse)
+	in.expect = kindSet(kindBegin, kindReject)
 	f, err := in.next()
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindRefuse {
-		return nil, p.refusedHere(parseRefusal(f.head))
+	if f.kind == kindReject {
+		return nil, p.handleRejection(parseRejection(f.head))
 	}
 	return newConnection(p, nc, in, h.channel, false, h.process, began), nil
 }
 
-// Ask sends a question to the node that listens at an address, whether it has joined a cluster or not, and returns its
-// answer. Both have at most 64 KiB. A nil dial is TCP. The context ends the attempt.
-func BootstrapQuery(ctx context.Context, dial func(ctx context.Context, address string) (net.Conn, error), address string, question []byte) ([]byte, error) {
-	if len(question) > questionMax {
+// BootstrapQuery sends a query to the node at address, which need not have joined a cluster, and
+// returns its response. Both are limited to 64 KiB. A nil dial means TCP. The context cancels the
+// attempt.
+func BootstrapQuery(ctx context.Context, dial func(ctx context.Context, address string) (net.Conn, error), address string, query []byte) ([]byte, error) {
+	if len(query) > queryMax {
 		return nil, ErrTooLarge
 	}
 	if dial == nil {
@@ -294,19 +301,19 @@ func BootstrapQuery(ctx context.Context, dial func(ctx context.Context, address 
 	defer nc.Close()
 	free := context.AfterFunc(ctx, func() { nc.Close() })
 	defer free()
-	answer, err := ask(nc, question)
+	response, err := sendQuery(nc, query)
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	return answer, err
+	return response, err
 }
 
-func ask(nc net.Conn, question []byte) ([]byte, error) {
-	if _, err := nc.Write(appendFrame([]byte(magic), kindQuestion, nil, question)); err != nil {
+func sendQuery(nc net.Conn, query []byte) ([]byte, error) {
+	if _, err := nc.Write(appendFrame([]byte(magic), kindQuery, nil, query)); err != nil {
 		return nil, err
 	}
 	in := newFrameReader(nc, kib)
-	in.expect = kindSet(kindAnswer)
+	in.expect = kindSet(kindQueryResponse)
 	f, err := in.next()
 	return f.payload, err
 }

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 
 // event is one call of a Handler.
 type event struct {
-	what  string // message, unreachable, sent, up, down, superseded, told
+	what  string // message, unreachable, sent, up, down, superseded, notified
 	node  NodeID
 	group seglog.GroupID
 	m     *pb.Message
@@ -38,7 +38,7 @@ type event struct {
 	ok    bool
 }
 
-// recorder is a Handler that keeps what it is told.
+// recorder is a Handler that records its calls.
 type recorder struct {
 	events chan event
 	call   func(ctx context.Context, from NodeID, method uint8, body []byte) ([]byte, error)
@@ -59,7 +59,7 @@ func (r *recorder) Superseded(by NodeID, _ string) {
 	r.events <- event{what: "superseded", node: by}
 }
 func (r *recorder) Notified(from NodeID, kind uint8, body []byte) {
-	r.events <- event{what: "told", node: from, kind: kind, body: body}
+	r.events <- event{what: "notified", node: from, kind: kind, body: body}
 }
 func (r *recorder) Call(ctx context.Context, from NodeID, method uint8, body []byte) ([]byte, error) {
 	if r.call == nil {
@@ -68,7 +68,7 @@ func (r *recorder) Call(ctx context.Context, from NodeID, method uint8, body []b
 	return r.call(ctx, from, method, body)
 }
 
-// await returns the next event of a kind; what comes before it is passed over.
+// await returns the next event of a kind, discarding earlier ones.
 func (r *recorder) await(t testing.TB, what string) event {
 	t.Helper()
 	timeout := time.After(30 * time.Second)
@@ -79,12 +79,12 @@ func (r *recorder) await(t testing.TB, what string) event {
 				return e
 			}
 		case <-timeout:
-			t.Fatalf("no %q has come", what)
+			t.Fatalf("timed out waiting for %q", what)
 		}
 	}
 }
 
-// lines is a log that can be read.
+// lines is a log buffer that is safe for concurrent use.
 type lines struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -108,8 +108,8 @@ func (l *lines) text() string {
 	return l.buf.String()
 }
 
-// wire is the network of a test: loopback, or pipes when it is in a bubble.
-type wire struct {
+// testNetwork is a test's network: loopback TCP, or pipes in a synctest bubble.
+type testNetwork struct {
 	pipes bool
 
 	mu        sync.Mutex
@@ -117,18 +117,18 @@ type wire struct {
 	conns     map[NodeID][]net.Conn // by the node that dialed or accepted them
 	listening map[NodeID][]net.Listener
 	dead      map[NodeID]bool
-	frozen    map[NodeID]chan struct{} // closed when the node's writes go on
+	frozen    map[NodeID]chan struct{} // closed when the node may write again
 }
 
-func newWire(pipes bool) *wire {
-	return &wire{pipes: pipes, listeners: map[string]*pipeListener{}, conns: map[NodeID][]net.Conn{}, listening: map[NodeID][]net.Listener{},
+func newTestNetwork(pipes bool) *testNetwork {
+	return &testNetwork{pipes: pipes, listeners: map[string]*pipeListener{}, conns: map[NodeID][]net.Conn{}, listening: map[NodeID][]net.Listener{},
 		dead: map[NodeID]bool{}, frozen: map[NodeID]chan struct{}{}}
 }
 
 // pipeEnd is one node's end of a pipe.
 type pipeEnd struct {
 	net.Conn
-	w    *wire
+	w    *testNetwork
 	node NodeID
 }
 
@@ -142,8 +142,8 @@ func (p *pipeEnd) Write(b []byte) (int, error) {
 	return p.Conn.Write(b)
 }
 
-// freeze makes a node write nothing any more until the function that it returns is called.
-func (w *wire) freeze(node NodeID) func() {
+// freeze blocks a node's writes until the returned function is called.
+func (w *testNetwork) freeze(node NodeID) func() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	frozen := make(chan struct{})
@@ -173,10 +173,10 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 func (l *pipeListener) Close() error   { l.once.Do(func() { close(l.done) }); return nil }
 func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
 
-// listener notes what a node accepts.
+// listener records the connections that a node accepts.
 type listener struct {
 	net.Listener
-	w    *wire
+	w    *testNetwork
 	node NodeID
 }
 
@@ -191,7 +191,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	return nc, err
 }
 
-func (w *wire) note(node NodeID, nc net.Conn) {
+func (w *testNetwork) note(node NodeID, nc net.Conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.dead[node] {
@@ -200,7 +200,7 @@ func (w *wire) note(node NodeID, nc net.Conn) {
 	w.conns[node] = append(w.conns[node], nc)
 }
 
-func (w *wire) listen(t testing.TB, node NodeID, address string) (net.Listener, string) {
+func (w *testNetwork) listen(t testing.TB, node NodeID, address string) (net.Listener, string) {
 	t.Helper()
 	if !w.pipes {
 		l, err := net.Listen("tcp", address)
@@ -221,8 +221,8 @@ func (w *wire) listen(t testing.TB, node NodeID, address string) (net.Listener, 
 	return &listener{l, w, node}, address
 }
 
-// dialer returns how a node dials.
-func (w *wire) dialer(node NodeID) func(context.Context, string) (net.Conn, error) {
+// dialer returns a node's Config.Dial.
+func (w *testNetwork) dialer(node NodeID) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		w.mu.Lock()
 		dead, l := w.dead[node], w.listeners[address]
@@ -235,14 +235,14 @@ func (w *wire) dialer(node NodeID) func(context.Context, string) (net.Conn, erro
 		if !w.pipes {
 			nc, err = dialTCP(ctx, address)
 		} else if l == nil {
-			err = errors.New("nobody listens")
+			err = errors.New("connection refused")
 		} else {
 			here, there := net.Pipe()
 			select {
 			case l.conns <- there:
 				nc = &pipeEnd{here, w, node}
 			case <-l.done:
-				err = errors.New("nobody listens")
+				err = errors.New("connection refused")
 			case <-ctx.Done():
 				err = ctx.Err()
 			}
@@ -254,8 +254,8 @@ func (w *wire) dialer(node NodeID) func(context.Context, string) (net.Conn, erro
 	}
 }
 
-// kill closes all connections of a node at once, as the end of its process does, and lets it dial no more.
-func (w *wire) kill(node NodeID) {
+// kill closes all of a node's connections and blocks its dials, as if its process had died.
+func (w *testNetwork) kill(node NodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dead[node] = true
@@ -288,14 +288,14 @@ func diskOf(node NodeID) [16]byte { return [16]byte{0xd1, byte(node)} }
 
 func replica(node NodeID) uint64 { return uint64(node)<<32 | 1 }
 
-// newNode listens, and closes at the end of the test.
-func (w *wire) newNode(t testing.TB, id NodeID, address string) *testNode {
+// newNode starts a listening node that is closed when the test ends.
+func (w *testNetwork) newNode(t testing.TB, id NodeID, address string) *testNode {
 	t.Helper()
 	n := &testNode{recorder: newRecorder(), id: id, log: &lines{}}
 	l, at := w.listen(t, id, address)
 	n.address = at
 	logger := slog.New(slog.NewTextHandler(n.log, nil))
-	n.listener = Listen(l, logger, func(q []byte) []byte { return append([]byte("answer to "), q...) })
+	n.listener = Listen(l, logger, func(q []byte) []byte { return append([]byte("response to "), q...) })
 	n.config = Config{Cluster: testCluster, Self: id, Disk: diskOf(id), Dial: w.dialer(id), Logger: logger, Handler: n}
 	t.Cleanup(func() { n.listener.Close() })
 	return n
@@ -303,8 +303,8 @@ func (w *wire) newNode(t testing.TB, id NodeID, address string) *testNode {
 
 func (n *testNode) join() { n.transport = n.listener.Join(n.config) }
 
-// pair returns two nodes that are up.
-func (w *wire) pair(t testing.TB) (a, b *testNode) {
+// pair returns two connected nodes.
+func (w *testNetwork) pair(t testing.TB) (a, b *testNode) {
 	t.Helper()
 	a, b = w.newNode(t, 1, "127.0.0.1:0"), w.newNode(t, 2, "127.0.0.1:0")
 	a.config.Peers = []Peer{{1, a.address, diskOf(1)}, {2, b.address, diskOf(2)}}

@@ -11,38 +11,38 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Sizes in bytes of the parts of a message's head.
+// Encoded sizes, in bytes, of the parts of a message's head.
 const (
-	messageBytes = 8 + 1 + 1 + 8*8 + 4 + 4   // without context, entries and snapshot
-	entryBytes   = 1 + 8 + 8 + 4             // without its data
-	metaBytes    = 8 + 8 + 8 + 1 + 4*4       // of a snapshot, without members
-	beatBytes    = 8 + 1 + 8 + 8 + 8 + 8 + 1 // without its context
+	messageBytes   = 8 + 1 + 1 + 8*8 + 4 + 4   // excluding context, entries and snapshot
+	entryBytes     = 1 + 8 + 8 + 4             // excluding its data
+	metaBytes      = 8 + 8 + 8 + 1 + 4*4       // snapshot metadata, excluding members
+	heartbeatBytes = 8 + 1 + 8 + 8 + 8 + 8 + 1 // excluding its context
 )
 
-// The flags of a message.
+// Message flags.
 const (
 	flagReject   = 1
 	flagSnapshot = 2
 	flagsKnown   = flagReject | flagSnapshot
 )
 
-// The flags of a beat.
+// Heartbeat flag and context limit.
 const (
-	beatResponse   = 1
-	beatContextMax = 255
+	heartbeatResponse   = 1
+	heartbeatContextMax = 255
 )
 
-var errMessage = errors.New("a message cannot be read")
+var errMessage = errors.New("malformed message")
 
-// between are the types of messages that one replica sends another. MsgProp is none of them: proposals are not
-// forwarded, since a leader alone gives batches their offsets.
-var between = map[pb.MessageType]bool{
+// peerMessageTypes are the Raft messages that replicas exchange. MsgProp is excluded: proposals are
+// never forwarded, because only the leader assigns offsets.
+var peerMessageTypes = map[pb.MessageType]bool{
 	pb.MsgApp: true, pb.MsgAppResp: true, pb.MsgVote: true, pb.MsgVoteResp: true, pb.MsgSnap: true,
 	pb.MsgHeartbeat: true, pb.MsgHeartbeatResp: true, pb.MsgTransferLeader: true, pb.MsgTimeoutNow: true,
 	pb.MsgReadIndex: true, pb.MsgReadIndexResp: true, pb.MsgPreVote: true, pb.MsgPreVoteResp: true,
 }
 
-// measure returns the sizes of a message's head, and of its payload without a snapshot's bytes.
+// measure returns the sizes of a message's head and payload, excluding snapshot data.
 func measure(m *pb.Message) (head, payload int) {
 	head = messageBytes + len(m.GetContext()) + entryBytes*len(m.GetEntries())
 	for _, e := range m.GetEntries() {
@@ -58,12 +58,13 @@ func measure(m *pb.Message) (head, payload int) {
 
 // appendMessage appends the head of a message:
 //
-//	group u64, type u8, flags u8 (1 reject, 2 snapshot), to u64, from u64, term u64, log term u64, index u64, commit u64,
-//	reject hint u64, vote u64, u32 length, context, u32 count, entries {type u8, term u64, index u64, length u32}
-//	of a MsgSnap: index u64, term u64, length of the snapshot u64, auto leave u8,
+//	group u64, type u8, flags u8 (1 reject, 2 snapshot), to u64, from u64, term u64,
+//	log term u64, index u64, commit u64, reject hint u64, vote u64, u32 length, context,
+//	u32 count, entries {type u8, term u64, index u64, length u32}
+//	MsgSnap only: index u64, term u64, snapshot length u64, auto leave u8,
 //	    voters, learners, outgoing voters, next learners {u32 count, u64 each}
 //
-// The data of the entries, one after the other, are the frame's payload.
+// The frame's payload is the concatenated entry data.
 func appendMessage(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
 	order := binary.BigEndian
 	flags, snapshot := byte(0), m.GetType() == pb.MsgSnap
@@ -116,18 +117,18 @@ func appendSnapshot(dst []byte, s *pb.Snapshot) []byte {
 	return dst
 }
 
-// received is a message with the values that it points to.
+// received is a decoded message together with the values that its fields point to.
 type received struct {
 	message    pb.Message
 	kind       pb.MessageType
 	values     [8]uint64
 	reject     bool
 	group      seglog.GroupID
-	snapshotIn int // bytes of the snapshot that follow in chunks
+	snapshotIn int // bytes of snapshot data that follow in chunks
 }
 
-// parseMessage reads what appendMessage wrote. The data of the entries are parts of the payload; of the head nothing is
-// kept.
+// parseMessage decodes the output of appendMessage. Entry data aliases payload; head is not
+// retained.
 func parseMessage(head, payload []byte) (*received, error) {
 	f := fields{src: head}
 	r := &received{group: seglog.GroupID(f.u64())}
@@ -144,7 +145,7 @@ func parseMessage(head, payload []byte) (*received, error) {
 	if context := f.span(int(f.u32())); len(context) > 0 {
 		m.Context = bytes.Clone(context)
 	}
-	if !between[r.kind] || flags&^flagsKnown != 0 || (flags&flagSnapshot != 0) != (r.kind == pb.MsgSnap) {
+	if !peerMessageTypes[r.kind] || flags&^flagsKnown != 0 || (flags&flagSnapshot != 0) != (r.kind == pb.MsgSnap) {
 		return nil, fmt.Errorf("%w: type %d, flags %#x", errMessage, r.kind, flags)
 	}
 	if err := r.entries(&f, payload); err != nil {
@@ -159,7 +160,7 @@ func parseMessage(head, payload []byte) (*received, error) {
 	return r, nil
 }
 
-// receivedEntry is an entry with the values that it points to.
+// receivedEntry is a decoded entry together with the values that its fields point to.
 type receivedEntry struct {
 	entry       pb.Entry
 	kind        pb.EntryType
@@ -177,7 +178,7 @@ func (r *received) entries(f *fields, payload []byte) error {
 			e.entry.Type, e.entry.Term, e.entry.Index = &e.kind, &e.term, &e.index
 			size := int(f.u32())
 			if size > len(payload) || e.kind > pb.EntryConfChangeV2 {
-				return fmt.Errorf("%w: an entry of type %d and %d bytes, of which %d are there", errMessage, e.kind, size, len(payload))
+				return fmt.Errorf("%w: entry of type %d and %d bytes, %d bytes remain", errMessage, e.kind, size, len(payload))
 			}
 			if size > 0 {
 				e.entry.Data = payload[:size:size]
@@ -187,7 +188,7 @@ func (r *received) entries(f *fields, payload []byte) error {
 		}
 	}
 	if len(payload) > 0 {
-		return fmt.Errorf("%w: %d bytes follow its entries", errMessage, len(payload))
+		return fmt.Errorf("%w: %d trailing bytes after the entries", errMessage, len(payload))
 	}
 	return nil
 }
@@ -208,21 +209,22 @@ func (r *received) snapshot(f *fields) {
 	r.message.Snapshot = &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: members, Index: &index, Term: &term}}
 }
 
-// isBeat tells whether a message is a heartbeat, or the response to one, with nothing but what appendBeat writes.
-func isBeat(m *pb.Message) bool {
-	return (m.GetType() == pb.MsgHeartbeat || m.GetType() == pb.MsgHeartbeatResp) && len(m.GetContext()) <= beatContextMax &&
+// isHeartbeat reports whether m is a heartbeat or heartbeat response that appendHeartbeat can
+// encode.
+func isHeartbeat(m *pb.Message) bool {
+	return (m.GetType() == pb.MsgHeartbeat || m.GetType() == pb.MsgHeartbeatResp) && len(m.GetContext()) <= heartbeatContextMax &&
 		len(m.GetEntries()) == 0 && !m.GetReject() && m.GetLogTerm()|m.GetIndex()|m.GetRejectHint()|m.GetVote() == 0
 }
 
-// appendBeat appends one heartbeat, of which a frame holds many:
+// appendHeartbeat appends one heartbeat; a frame holds many:
 //
 //	group u64, flags u8 (1 response), to u64, from u64, term u64, commit u64, u8 length, context
-func appendBeat(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
+func appendHeartbeat(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint64(dst, uint64(group))
 	flags := byte(0)
 	if m.GetType() == pb.MsgHeartbeatResp {
-		flags = beatResponse
+		flags = heartbeatResponse
 	}
 	dst = append(dst, flags)
 	for _, v := range [...]uint64{m.GetTo(), m.GetFrom(), m.GetTerm(), m.GetCommit()} {
@@ -232,11 +234,11 @@ func appendBeat(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
 	return append(dst, m.GetContext()...)
 }
 
-// parseBeat takes one heartbeat off the front of a frame's head.
-func parseBeat(f *fields) (*received, error) {
+// parseHeartbeat decodes the next heartbeat of a frame's head.
+func parseHeartbeat(f *fields) (*received, error) {
 	r := &received{group: seglog.GroupID(f.u64()), kind: pb.MsgHeartbeat}
 	flags := f.u8()
-	if flags == beatResponse {
+	if flags == heartbeatResponse {
 		r.kind = pb.MsgHeartbeatResp
 	}
 	v, m := &r.values, &r.message
@@ -248,8 +250,8 @@ func parseBeat(f *fields) (*received, error) {
 	if context := f.span(int(f.u8())); len(context) > 0 {
 		m.Context = bytes.Clone(context)
 	}
-	if f.bad || flags > beatResponse {
-		return nil, fmt.Errorf("%w: a heartbeat with flags %#x", errMessage, flags)
+	if f.bad || flags > heartbeatResponse {
+		return nil, fmt.Errorf("%w: heartbeat with flags %#x", errMessage, flags)
 	}
 	return r, nil
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// plain is a message with every field that is not set made zero, so that proto.Equal compares what getters say.
+// plain returns a copy of m with unset fields set to zero, so that proto.Equal compares getter
+// values.
 func plain(m *pb.Message) *pb.Message {
 	c := proto.CloneOf(m)
 	c.Type, c.To, c.From, c.Term, c.LogTerm = m.GetType().Enum(), new(m.GetTo()), new(m.GetFrom()), new(m.GetTerm()), new(m.GetLogTerm())
@@ -32,7 +33,7 @@ func plain(m *pb.Message) *pb.Message {
 
 func alike(a, b *pb.Message) bool { return proto.Equal(plain(a), plain(b)) }
 
-// maybe leaves a field out, or sets it to any value.
+// maybe draws nil or an arbitrary value.
 func maybe(t *rapid.T, name string) *uint64 {
 	if rapid.Bool().Draw(t, "has "+name) {
 		return new(rapid.Uint64().Draw(t, name))
@@ -69,7 +70,7 @@ func anyMessage(t *rapid.T) *pb.Message {
 	return m
 }
 
-// Every field of every message comes out of the bytes as it went in, through the writer's own encoding.
+// Every field of every message survives the writer's encoding.
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var o outbox
@@ -79,23 +80,23 @@ func TestRoundTrip(t *testing.T) {
 			m := anyMessage(t)
 			head, payload := measure(m)
 			if got := appendMessage(nil, 3, m); len(got) != head {
-				t.Fatalf("a head of %d bytes was taken for %d", len(got), head)
+				t.Fatalf("head has %d bytes, measure returned %d", len(got), head)
 			}
 			if m.GetType() == pb.MsgSnap {
 				r, err := parseMessage(appendMessage(nil, 3, m), nil)
 				if err != nil || !alike(m, &r.message) || r.group != 3 || payload != 0 {
-					t.Fatalf("%v\ncame as %v, %v", m, &r.message, err)
+					t.Fatalf("%v\ndecoded as %v, %v", m, &r.message, err)
 				}
 				continue
 			}
 			sent = append(sent, m)
 			o.item(&item{group: seglog.GroupID(len(sent)), message: m})
 		}
-		if len(o.beats) > prefixBytes {
-			seal(o.beats, kindBeats, 0, 0)
-			o.payload(o.beats)
+		if len(o.heartbeats) > prefixBytes {
+			seal(o.heartbeats, kindHeartbeats, 0, 0)
+			o.payload(o.heartbeats)
 		}
-		o.sweep()
+		o.cutPiece()
 		got := map[seglog.GroupID]*received{}
 		in := newFrameReader(bytes.NewReader(bytes.Join(o.pieces, nil)), readAhead)
 		in.expect = controlIn
@@ -109,8 +110,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 			for src := (fields{src: f.head}); len(src.src) > 0; {
 				var r *received
-				if f.kind == kindBeats {
-					r, err = parseBeat(&src)
+				if f.kind == kindHeartbeats {
+					r, err = parseHeartbeat(&src)
 				} else {
 					r, err = parseMessage(f.head, f.payload)
 					src.src = nil
@@ -123,13 +124,13 @@ func TestRoundTrip(t *testing.T) {
 		}
 		for i, m := range sent {
 			if r := got[seglog.GroupID(i+1)]; r == nil || !alike(m, &r.message) {
-				t.Fatalf("%v\ncame as %v", m, r)
+				t.Fatalf("%v\ndecoded as %v", m, r)
 			}
 		}
 	})
 }
 
-// The library's messages have no field that is not carried.
+// The encoding covers every field of the Raft library's messages.
 func TestAllFieldsAreKnown(t *testing.T) {
 	for v, want := range map[any]int{pb.Message{}.Type: 0, (*pb.Message)(nil): 14, (*pb.Entry)(nil): 4, (*pb.Snapshot)(nil): 2,
 		(*pb.SnapshotMetadata)(nil): 3, (*pb.ConfState)(nil): 5} {
@@ -140,20 +141,20 @@ func TestAllFieldsAreKnown(t *testing.T) {
 	}
 }
 
-// What does not come between nodes is refused, whatever else is right.
-func TestTypesThatAreRefused(t *testing.T) {
+// Message types that replicas do not exchange are rejected.
+func TestLocalMessageTypesAreRejected(t *testing.T) {
 	for typ := range 256 {
 		head := appendMessage(nil, 1, testMessage(pb.MsgVote, 1, 2, 3))
 		head[8] = byte(typ)
 		_, err := parseMessage(head, nil)
-		if want := between[pb.MessageType(typ)] && pb.MessageType(typ) != pb.MsgSnap; (err == nil) != want {
+		if want := peerMessageTypes[pb.MessageType(typ)] && pb.MessageType(typ) != pb.MsgSnap; (err == nil) != want {
 			t.Errorf("type %d: %v", typ, err)
 		}
 	}
 }
 
-// A length that lies costs no more than a first step.
-func TestLyingLength(t *testing.T) {
+// A false length allocates no more than initialAlloc.
+func TestFalseLengthLimitsAllocation(t *testing.T) {
 	frame := appendFrame(nil, kindMessage, appendMessage(nil, 1, appOf(1, 2, 3, make([]byte, 70*mib))), make([]byte, 70*mib))
 	frame = frame[:len(frame)-69*mib]
 	in := newFrameReader(bytes.NewReader(frame), readAhead)
@@ -163,21 +164,21 @@ func TestLyingLength(t *testing.T) {
 	_, err := in.next()
 	runtime.ReadMemStats(&after)
 	if err != io.ErrUnexpectedEOF {
-		t.Errorf("a frame that is cut off: %v", err)
+		t.Errorf("truncated frame: err = %v, want ErrUnexpectedEOF", err)
 	}
 	if taken := after.TotalAlloc - before.TotalAlloc; taken > 4*mib {
-		t.Errorf("%d bytes were taken for the 1 MiB that has come", taken)
+		t.Errorf("allocated %d bytes for 1 MiB received, want at most 4 MiB", taken)
 	}
 }
 
-// nobody is a Handler that does nothing.
-type nobody struct{ Handler }
+// nopHandler is a Handler that does nothing.
+type nopHandler struct{ Handler }
 
-func (nobody) Message(NodeID, seglog.GroupID, *pb.Message) {}
-func (nobody) Notified(NodeID, uint8, []byte)              {}
-func (nobody) Superseded(NodeID, string)                   {}
+func (nopHandler) Message(NodeID, seglog.GroupID, *pb.Message) {}
+func (nopHandler) Notified(NodeID, uint8, []byte)              {}
+func (nopHandler) Superseded(NodeID, string)                   {}
 
-// Whatever comes: nothing panics, memory is bounded by what has come, and what is accepted is encoded to the same bytes.
+// FuzzFrames checks that no input panics and that accepted messages re-encode to the same bytes.
 func FuzzFrames(f *testing.F) {
 	for _, m := range []*pb.Message{appOf(1, 2, 3, []byte("a"), nil, []byte("bcd")), testMessage(pb.MsgVote, 1, 2, 3)} {
 		head, payload := appendMessage(nil, 1, m), []byte(nil)
@@ -186,21 +187,21 @@ func FuzzFrames(f *testing.F) {
 		}
 		f.Add(byte(kindMessage), head, payload)
 	}
-	f.Add(byte(kindBeats), appendBeat(appendBeat(nil, 1, testMessage(pb.MsgHeartbeat, 1, 2, 0)), 2, testMessage(pb.MsgHeartbeatResp, 1, 2, 0)), []byte(nil))
+	f.Add(byte(kindHeartbeats), appendHeartbeat(appendHeartbeat(nil, 1, testMessage(pb.MsgHeartbeat, 1, 2, 0)), 2, testMessage(pb.MsgHeartbeatResp, 1, 2, 0)), []byte(nil))
 	f.Add(byte(kindSnapshot), append(make([]byte, 8), appendMessage(nil, 1, snapOf(1, 2, []byte("abc")))...), []byte(nil))
 	f.Add(byte(kindChunk), make([]byte, 16), []byte("abc"))
 	f.Add(byte(kindHello), hello{versionMin: 1, versionMax: 1}.append(nil), []byte(nil))
 	f.Add(byte(kindAccept), accept{version: 1}.append(nil), []byte(nil))
-	f.Add(byte(kindRefuse), refused("no").append(nil), []byte(nil))
+	f.Add(byte(kindReject), rejectf("no").append(nil), []byte(nil))
 	f.Add(byte(kindCall), make([]byte, 9), []byte("abc"))
 	f.Fuzz(func(t *testing.T, k byte, head, payload []byte) {
 		parseHello(head)
 		parseAccept(head)
-		parseRefusal(head)
+		parseRejection(head)
 		if r, err := parseMessage(head, payload); err == nil && r.kind != pb.MsgSnap && !bytes.Equal(appendMessage(nil, r.group, &r.message), head) {
 			t.Errorf("%v is not %x", &r.message, head)
 		}
-		transport := &Transport{config: Config{Self: 2, Handler: nobody{}}, log: newSeldom(discard, new(ticksOfTest))}
+		transport := &Transport{config: Config{Self: 2, Handler: nopHandler{}}, log: newLogLimiter(discard, new(testTicks))}
 		c := &connection{p: &peer{t: transport, id: 1}, queue: newQueue(mib)}
 		if kind(k) == kindCall { // starts goroutines; its head is three fields
 			return

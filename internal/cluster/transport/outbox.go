@@ -7,21 +7,21 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// outbox is what a connection's writer keeps from one write to the next.
+// outbox holds the buffers that a connection's writer reuses between writes.
 type outbox struct {
-	batch  []item
-	turn   int         // of the snapshots
-	small  []byte      // prefixes and heads of one write
-	cut    int         // where the part of small begins that is not in pieces yet
-	beats  []byte      // the frame of heartbeats
-	pieces net.Buffers // what is to be written, in order
-	writev net.Buffers // the part of it that is being written
+	batch      []item
+	turn       int         // round-robin counter over snapshots
+	small      []byte      // prefixes and heads of one write
+	cut        int         // start of the part of small that is not in pieces yet
+	heartbeats []byte      // the heartbeats frame
+	pieces     net.Buffers // buffers to write, in order
+	writev     net.Buffers // the part of pieces being written
 }
 
-// outboxKept is the largest buffer that an outbox keeps.
-const outboxKept = 256 * kib
+// maxRetainedOutbox is the largest buffer that an outbox keeps for reuse.
+const maxRetainedOutbox = 256 * kib
 
-// write is the connection's writer. It ends with the connection.
+// write is the connection's writer loop. It runs until the connection closes.
 func (c *connection) write() {
 	for {
 		select {
@@ -34,23 +34,24 @@ func (c *connection) write() {
 	}
 }
 
-// flush writes one batch of what waits. It returns false when nothing waited, or the connection has ended.
+// flush writes one batch from the queue. It returns false if the queue was empty or the write
+// failed.
 func (c *connection) flush() bool {
 	o := &c.outbox
-	batch, s, beat := c.queue.take(o.batch[:0], o.turn)
-	if len(batch) == 0 && s == nil && beat == 0 {
+	batch, s, ping := c.queue.take(o.batch[:0], o.turn)
+	if len(batch) == 0 && s == nil && ping == 0 {
 		return false
 	}
 	o.begin()
-	if beat != 0 {
-		o.frame(beat, c.echoHead(), nil)
+	if ping != 0 {
+		o.frame(ping, c.echoHead(), nil)
 	}
 	for i := range batch {
 		o.item(&batch[i])
 	}
-	if len(o.beats) > prefixBytes {
-		seal(o.beats, kindBeats, 0, 0)
-		o.payload(o.beats)
+	if len(o.heartbeats) > prefixBytes {
+		seal(o.heartbeats, kindHeartbeats, 0, 0)
+		o.payload(o.heartbeats)
 	}
 	if s != nil {
 		o.chunk(s)
@@ -58,10 +59,10 @@ func (c *connection) flush() bool {
 	}
 	err := c.send()
 	for i := range batch {
-		c.forget(batch[i])
+		c.release(batch[i])
 	}
 	clear(batch)
-	if o.batch = batch; cap(batch) > outboxKept/itemBytes {
+	if o.batch = batch; cap(batch) > maxRetainedOutbox/itemBytes {
 		o.batch = nil
 	}
 	if err != nil {
@@ -75,33 +76,33 @@ func (c *connection) flush() bool {
 	return true
 }
 
-// forget is called once for each item that has left the queue, written or not.
-func (c *connection) forget(i item) {
+// release is called once for each item that leaves the queue, written or not.
+func (c *connection) release(i item) {
 	if i.slot {
 		<-c.p.slots
 	}
 }
 
-// begin makes the outbox empty.
+// begin resets the outbox.
 func (o *outbox) begin() {
-	if cap(o.small) > outboxKept {
+	if cap(o.small) > maxRetainedOutbox {
 		o.small = nil
 	}
-	if cap(o.beats) > outboxKept {
-		o.beats = nil
+	if cap(o.heartbeats) > maxRetainedOutbox {
+		o.heartbeats = nil
 	}
 	o.small, o.cut = o.small[:0], 0
-	o.beats = append(o.beats[:0], make([]byte, prefixBytes)...)
+	o.heartbeats = append(o.heartbeats[:0], make([]byte, prefixBytes)...)
 	o.pieces = o.pieces[:0]
 }
 
-// item encodes one thing.
+// item encodes one queued item.
 func (o *outbox) item(i *item) {
 	switch {
 	case i.message == nil:
 		o.frame(i.kind, i.head, i.body)
-	case isBeat(i.message):
-		o.beats = appendBeat(o.beats, i.group, i.message)
+	case isHeartbeat(i.message):
+		o.heartbeats = appendHeartbeat(o.heartbeats, i.group, i.message)
 	default:
 		start := o.open()
 		o.small = appendMessage(o.small, i.group, i.message)
@@ -116,7 +117,7 @@ func (o *outbox) item(i *item) {
 	}
 }
 
-// open begins a frame in small.
+// open starts a frame in small.
 func (o *outbox) open() int {
 	start := len(o.small)
 	o.small = append(o.small, make([]byte, prefixBytes)...)
@@ -130,25 +131,25 @@ func (o *outbox) frame(k kind, head, payload []byte) {
 	o.payload(payload)
 }
 
-// payload puts bytes behind what is encoded, without copying them.
+// payload appends b to the output without copying it.
 func (o *outbox) payload(b []byte) {
 	if len(b) > 0 {
-		o.sweep()
+		o.cutPiece()
 		o.pieces = append(o.pieces, b)
 	}
 }
 
-// sweep makes one piece of what was encoded since the last one. (When small moves to a larger array later, pieces that
-// are parts of the old one stay as they are.)
-func (o *outbox) sweep() {
+// cutPiece turns the bytes encoded since the last call into a piece. Earlier pieces stay valid if
+// small is reallocated.
+func (o *outbox) cutPiece() {
 	if len(o.small) > o.cut {
 		o.pieces = append(o.pieces, o.small[o.cut:])
 		o.cut = len(o.small)
 	}
 }
 
-// chunk encodes the next part of a snapshot.
-func (o *outbox) chunk(s *sending) {
+// chunk encodes the next chunk of a snapshot.
+func (o *outbox) chunk(s *outgoingSnapshot) {
 	order := binary.BigEndian
 	if !s.begun {
 		s.begun = true
@@ -168,10 +169,11 @@ func (o *outbox) chunk(s *sending) {
 	}
 }
 
-// send writes all pieces, at most pieceBytes at a time, so that a write that does not move can be told from a large one.
+// send writes all pieces, at most maxWriteBytes at a time, so that a stalled write can be
+// distinguished from a large one.
 func (c *connection) send() error {
 	o := &c.outbox
-	o.sweep()
+	o.cutPiece()
 	rest, scratch := o.pieces, o.writev
 	defer func() {
 		clear(o.pieces)
@@ -179,8 +181,8 @@ func (c *connection) send() error {
 	}()
 	for len(rest) > 0 {
 		o.writev = scratch[:0]
-		for bytes := 0; len(rest) > 0 && bytes < pieceBytes; {
-			n := min(len(rest[0]), pieceBytes-bytes)
+		for bytes := 0; len(rest) > 0 && bytes < maxWriteBytes; {
+			n := min(len(rest[0]), maxWriteBytes-bytes)
 			o.writev = append(o.writev, rest[0][:n])
 			bytes += n
 			if rest[0] = rest[0][n:]; len(rest[0]) == 0 {
@@ -198,5 +200,5 @@ func (c *connection) send() error {
 	return nil
 }
 
-// replicaOf is to whom a message goes.
+// replicaOf returns a message's recipient.
 func replicaOf(m *pb.Message) replicaID { return replicaID(m.GetTo()) }

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	waitMin = 50 * time.Millisecond // before a connection is tried again; twice as long each time
-	waitMax = time.Second
-	// handshakeMax is how long opening a connection may take, and how long the handshake after it.
-	handshakeMax = 5 * time.Second
+	backoffMin = 50 * time.Millisecond // delay before redialing; doubles on each failure
+	backoffMax = time.Second
+	// handshakeTimeout limits the time to establish a connection, including its handshake.
+	handshakeTimeout = 5 * time.Second
 )
 
 // The two directions of a connection.
@@ -25,31 +25,31 @@ const (
 	directions
 )
 
-// peer is what is known of one other node.
+// peer is the state of one other node.
 type peer struct {
 	t       *Transport
 	id      NodeID
 	address string
 	disk    [16]byte
 
-	// Of Send and Call, for any goroutine: the dialed connections that are attached.
+	// out holds the attached dialed connections, for Send and Call on any goroutine.
 	out [channels]atomic.Pointer[connection]
 
-	dropped  atomic.Bool // messages were, and Unreachable has not said so yet
+	dropped  atomic.Bool // messages were dropped since the last Unreachable
 	slots    chan struct{}
-	retries  [channels]chan struct{} // holds a token when the node has shown itself: dial it now
+	retries  [channels]chan struct{} // signaled when the peer connects to us: redial now
 	failures failures
 
-	// mu covers which connections are attached, and is held while Up and Down are called, so that they come in order.
-	mu       sync.Mutex
-	changed  sync.Cond
-	attached [directions][channels]*connection // all of one process of the node
-	number   int                               // of attached connections
-	place    place                             // whose they are
+	// mu guards the fields below. It is held while calling Up and Down, to keep them in order.
+	mu          sync.Mutex
+	changed     sync.Cond
+	attached    [directions][channels]*connection // all to the same process
+	connections int                               // of attached connections
+	fence       processFence                      // which process they belong to
 }
 
-// failures are the snapshots that were dropped and of which SnapshotSent has not told yet. There is one at most for each
-// group that has a replica there, for Raft waits to be told before it sends the next.
+// failures are dropped snapshots that SnapshotSent has not reported yet. There is at most one per
+// Raft group with a replica on the peer, because Raft waits for the report before sending another.
 type failures struct {
 	mu   sync.Mutex
 	list []failure
@@ -74,8 +74,8 @@ func (f *failures) take() []failure {
 	return list
 }
 
-func newPeer(t *Transport, is Peer) *peer {
-	p := &peer{t: t, id: is.ID, address: is.Address, disk: is.Disk, slots: make(chan struct{}, callsMax)}
+func newPeer(t *Transport, cfg Peer) *peer {
+	p := &peer{t: t, id: cfg.ID, address: cfg.Address, disk: cfg.Disk, slots: make(chan struct{}, callsMax)}
 	p.changed.L = &p.mu
 	for ch := range p.retries {
 		p.retries[ch] = make(chan struct{}, 1)
@@ -91,14 +91,14 @@ func (c *connection) direction() int {
 }
 
 var (
-	errOtherProcess = errors.New("another process of the node has connected")
-	errTwoProcesses = errors.New("two processes of the node run")
-	errReplaced     = errors.New("the node has opened this connection anew")
+	errOtherProcess = errors.New("another process of the peer connected")
+	errTwoProcesses = errors.New("peer has two running processes")
+	errReplaced     = errors.New("peer replaced the connection")
 )
 
-// attach makes a connection one of the peer's, or says why it must not be. What is left of another process of the node is
-// ended first, and Down is told of it, so that nothing of it comes any more.
-func (p *peer) attach(c *connection) *refusal {
+// attach adds a connection to the peer, or returns the reason to reject it. It first closes any
+// connections of another process and waits for Down, so that no message of that process follows.
+func (p *peer) attach(c *connection) *rejection {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := &p.attached[c.direction()][c.channel]
@@ -106,23 +106,23 @@ func (p *peer) attach(c *connection) *refusal {
 		if p.t.stopped() {
 			return stopping
 		}
-		if wrong := p.object(c.process, c.turn); wrong != nil {
-			return wrong
+		if rej := p.checkFence(c.process, c.generation); rej != nil {
+			return rej
 		}
-		if *at == nil && (p.number == 0 || p.place.process == c.process) {
+		if *at == nil && (p.connections == 0 || p.fence.process == c.process) {
 			break
 		}
-		if p.place.process != c.process {
-			p.cut(errOtherProcess)
+		if p.fence.process != c.process {
+			p.closeAll(errOtherProcess)
 		} else {
 			(*at).close(errReplaced)
 		}
 		p.changed.Wait()
 	}
 	*at = c
-	p.place.take(c.process)
-	p.place.ran = max(p.place.ran, c.echoed.Load())
-	p.number++
+	p.fence.take(c.process)
+	p.fence.alive = max(p.fence.alive, c.echoed.Load())
+	p.connections++
 	if !c.dialed {
 		for _, retry := range p.retries {
 			select {
@@ -134,46 +134,46 @@ func (p *peer) attach(c *connection) *refusal {
 	}
 	p.out[c.channel].Store(c)
 	if p.out[control].Load() != nil && p.out[data].Load() != nil {
-		p.t.log.info("connected to the node", "node", p.id, "address", p.address, "process", c.process)
+		p.t.log.info("connected to peer", "node", p.id, "address", p.address, "process", c.process)
 		p.t.config.Handler.Up(p.id)
 	}
 	return nil
 }
 
-// admit attaches an accepted connection and tells the dialer whether it was.
+// admit attaches an accepted connection and sends the result to the dialer.
 func (p *peer) admit(c *connection) error {
-	if wrong := p.attach(c); wrong != nil {
-		return refuse(c.nc, wrong)
+	if rej := p.attach(c); rej != nil {
+		return reject(c.nc, rej)
 	}
 	if err := writeFrame(c.nc, kindBegin, nil, nil); err != nil {
-		c.close(err) // and run, which is next, ends it
+		c.close(err) // run, which is called next, cleans up
 	}
 	return nil
 }
 
-// detach takes off a connection that has ended and from which nothing comes any more.
+// detach removes a closed connection whose reader has stopped.
 func (p *peer) detach(c *connection) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lastRan()
+	p.lastAlive()
 	p.attached[c.direction()][c.channel] = nil
 	if c.dialed {
 		p.out[c.channel].Store(nil)
 	}
-	p.number--
+	p.connections--
 	if !p.t.stopped() {
-		p.t.log.info("lost a connection of the node", "node", p.id, "connection", c.channel.String(), "dialed", c.dialed,
+		p.t.log.info("peer connection lost", "node", p.id, "connection", c.channel.String(), "dialed", c.dialed,
 			"process", c.process, "reason", cause(c.reason))
-		if p.number == 0 {
-			p.t.log.warn("the node is gone: no connection to it is left", "node", p.id, "process", c.process)
+		if p.connections == 0 {
+			p.t.log.warn("peer is down: all connections lost", "node", p.id, "process", c.process)
 			p.t.config.Handler.Down(p.id)
 		}
 	}
 	p.changed.Broadcast()
 }
 
-// cut ends all connections. p.mu is held.
-func (p *peer) cut(reason error) {
+// closeAll closes all connections. p.mu must be held.
+func (p *peer) closeAll(reason error) {
 	for _, both := range p.attached {
 		for _, c := range both {
 			if c != nil {
@@ -183,7 +183,7 @@ func (p *peer) cut(reason error) {
 	}
 }
 
-// tick looks after the connections, and tells what was dropped.
+// tick enforces timeouts and reports dropped messages and snapshots.
 func (p *peer) tick(now int64) {
 	p.watch(now)
 	for _, f := range p.failures.take() {
@@ -203,7 +203,7 @@ func (p *peer) watch(now int64) {
 				continue
 			}
 			if err := c.watch(now); err != nil {
-				p.cut(err)
+				p.closeAll(err)
 				return
 			}
 		}
@@ -219,25 +219,25 @@ func (p *peer) connected() bool {
 	return true
 }
 
-// keepDialing keeps one of the two connections to the node open until the transport stops.
+// keepDialing keeps one of the two dialed connections open until the transport stops.
 func (p *peer) keepDialing(ch channel) {
-	for wait := waitMin; ; wait = min(2*wait, waitMax) {
+	for wait := backoffMin; ; wait = min(2*wait, backoffMax) {
 		c, err := p.dial(ch)
 		if err == nil {
-			if wrong := p.attach(c); wrong != nil {
-				c.close(wrong) // it hears of it when it is dialed again
+			if rej := p.attach(c); rej != nil {
+				c.close(rej) // the peer gets the rejection on the next dial
 			} else {
 				c.run()
-				wait = waitMin
+				wait = backoffMin
 			}
 		} else if !p.t.stopped() {
-			p.tellFailure(err)
+			p.logDialFailure(err)
 		}
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
 		case <-p.retries[ch]:
-			wait = waitMin
+			wait = backoffMin
 		case <-p.t.ctx.Done():
 			timer.Stop()
 			return
@@ -246,22 +246,22 @@ func (p *peer) keepDialing(ch channel) {
 	}
 }
 
-// tellFailure writes a line for a person, unless waiting mends it.
-func (p *peer) tellFailure(err error) {
-	var r *refusal
+// logDialFailure logs a failed dial, unless it was a retriable rejection.
+func (p *peer) logDialFailure(err error) {
+	var r *rejection
 	switch {
 	case !errors.As(err, &r):
-		p.t.log.info("cannot connect to a node; it is tried again and again", "node", p.id, "address", p.address, "error", cause(err))
-	case r.code == endThere:
-		p.t.log.fail("told a process of a node to end", "node", p.id, "address", p.address, "reason", r.text)
-	case r.code != comeAgain:
-		p.t.log.warn("this node and another one refuse each other; it is tried again and again",
+		p.t.log.info("failed to connect to peer; retrying", "node", p.id, "address", p.address, "error", cause(err))
+	case r.code == rejectFenced:
+		p.t.log.fail("fenced a duplicate peer process", "node", p.id, "address", p.address, "reason", r.text)
+	case r.code != rejectRetry:
+		p.t.log.warn("peer handshake rejected; retrying",
 			"node", p.id, "address", p.address, "reason", r.text)
 	}
 }
 
-// cause is what is wrong without the addresses and ports, which are other ones each time and so would make a line in the
-// log a new one.
+// cause strips addresses from a network error. Ports change on each attempt and would defeat log
+// rate limiting.
 func cause(err error) error {
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
 		return op.Err
@@ -269,18 +269,18 @@ func cause(err error) error {
 	return err
 }
 
-// dial opens one connection and shakes hands.
+// dial opens a connection and runs the handshake.
 func (p *peer) dial(ch channel) (*connection, error) {
-	ctx, cancel := context.WithTimeout(p.t.ctx, handshakeMax)
+	ctx, cancel := context.WithTimeout(p.t.ctx, handshakeTimeout)
 	defer cancel()
 	nc, err := p.t.config.Dial(ctx, p.address)
 	if err != nil {
 		return nil, err
 	}
 	free := context.AfterFunc(ctx, func() { nc.Close() })
-	c, err := p.shake(nc, ch)
-	if _, told := errors.AsType[*refusal](err); !free() && !told {
-		err = errSlow
+	c, err := p.handshake(nc, ch)
+	if _, reported := errors.AsType[*rejection](err); !free() && !reported {
+		err = errHandshakeTimeout
 	}
 	if err != nil {
 		nc.Close()
@@ -289,8 +289,8 @@ func (p *peer) dial(ch channel) (*connection, error) {
 	return c, nil
 }
 
-// shake is the dialer's part of the handshake.
-func (p *peer) shake(nc net.Conn, ch channel) (*connection, error) {
+// handshake runs the dialer's side of the handshake.
+func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
 	own := &p.t.config
 	h := hello{versionMin, versionMax, ch, own.Cluster, own.Self, own.Disk, p.id, p.t.process}
 	began := p.moment()
@@ -298,15 +298,15 @@ func (p *peer) shake(nc net.Conn, ch channel) (*connection, error) {
 		return nil, err
 	}
 	in := newFrameReader(nc, readAhead)
-	in.expect = kindSet(kindAccept, kindRefuse)
+	in.expect = kindSet(kindAccept, kindReject)
 	f, err := in.next()
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindRefuse {
-		r := parseRefusal(f.head)
-		if r.code == endThere {
-			r.code = mend // who says so has not said yet who it is
+	if f.kind == kindReject {
+		r := parseRejection(f.head)
+		if r.code == rejectFenced {
+			r.code = rejectMismatch // an unidentified acceptor may not fence this process
 		}
 		return nil, r
 	}
@@ -314,12 +314,12 @@ func (p *peer) shake(nc net.Conn, ch channel) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	wrong := p.judgeAnswer(a)
-	if wrong == nil {
-		wrong = p.objects(a.process, began.turn)
+	rej := p.validateAccept(a)
+	if rej == nil {
+		rej = p.lockAndCheckFence(a.process, began.generation)
 	}
-	if wrong != nil {
-		return nil, refuse(nc, wrong)
+	if rej != nil {
+		return nil, reject(nc, rej)
 	}
 	if err := p.begin(nc, in); err != nil {
 		return nil, err
@@ -327,23 +327,23 @@ func (p *peer) shake(nc net.Conn, ch channel) (*connection, error) {
 	return newConnection(p, nc, in, ch, true, a.process, began), nil
 }
 
-// begin says that the dialer is content, and waits for the other side to have taken the connection in.
+// begin sends begin and waits for the acceptor to attach the connection.
 func (p *peer) begin(nc net.Conn, in *frameReader) error {
 	if err := writeFrame(nc, kindBegin, nil, nil); err != nil {
 		return err
 	}
-	in.expect = kindSet(kindBegin, kindRefuse)
+	in.expect = kindSet(kindBegin, kindReject)
 	f, err := in.next()
 	if err != nil || f.kind == kindBegin {
 		return err
 	}
-	return p.refusedHere(parseRefusal(f.head))
+	return p.handleRejection(parseRejection(f.head))
 }
 
-// refusedHere obeys the refusal of this process by the node, which has said who it is.
-func (p *peer) refusedHere(r *refusal) error {
-	if r.code == endThere {
-		p.t.outdone(p.id, r)
+// handleRejection acts on a rejection from an identified peer.
+func (p *peer) handleRejection(r *rejection) error {
+	if r.code == rejectFenced {
+		p.t.supersede(p.id, r)
 	}
 	return r
 }

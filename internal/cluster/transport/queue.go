@@ -11,35 +11,35 @@ import (
 const (
 	controlQueueMax = 8 * mib
 	dataQueueMax    = 64 * mib
-	// repliesMax lets every call that may run at a time have the largest reply.
+	// repliesMax fits a maximum-size reply for every concurrent call.
 	repliesMax = callsMax*callMax + mib
 
-	// itemBytes and entryCost are what a message and an entry are taken to cost beside their bytes.
+	// itemBytes and entryCost are the queue overhead charged per message and per entry.
 	itemBytes = 128
 	entryCost = 32
 
-	// batchBytes is how much is taken off a queue for one write, at least one message.
+	// batchBytes limits the bytes dequeued for one write. At least one message is always taken.
 	batchBytes = mib
 
-	// snapshotsOpen is how many snapshots are on their way to a peer at once.
+	// snapshotsOpen limits the snapshots in flight to one peer.
 	snapshotsOpen = 4
-	// snapshotsWaiting is how many bytes of snapshots may be kept when there are more than may be on their way at once.
+	// snapshotsWaiting limits the bytes of queued snapshots once there are more than snapshotsOpen.
 	snapshotsWaiting = 64 * mib
 )
 
-// item is one thing to be sent.
+// item is a queued message or frame.
 type item struct {
 	group   seglog.GroupID
-	message *pb.Message // or nil, and a frame of another kind:
+	message *pb.Message // if nil, the item is the frame described by the next fields
 	kind    kind
 	head    []byte
 	body    []byte
 	size    int
-	slot    bool // of calls: it is free again when the reply is written or dropped
+	slot    bool // holds a call slot, released when the reply is written or dropped
 }
 
-// sending is a snapshot on its way.
-type sending struct {
+// outgoingSnapshot is a snapshot that is queued or being sent.
+type outgoingSnapshot struct {
 	group   seglog.GroupID
 	message *pb.Message
 	number  uint64
@@ -47,18 +47,18 @@ type sending struct {
 	sent    int
 }
 
-func (s *sending) bytes() []byte { return s.message.GetSnapshot().GetData() }
+func (s *outgoingSnapshot) bytes() []byte { return s.message.GetSnapshot().GetData() }
 
-// queue holds what waits for one connection's writer. Any goroutine pushes, the writer takes.
+// queue is a connection's send queue. Any goroutine may push; only the writer takes.
 type queue struct {
 	max  int
-	wake chan struct{} // holds a token when there may be something to take
+	wake chan struct{} // signaled when there may be something to take
 
 	mu            sync.Mutex
 	items         []item
 	bytes         int
-	beat          kind // kindPing or kindPong when one is due
-	snapshots     []*sending
+	ping          kind // kindPing or kindPong when one is due
+	snapshots     []*outgoingSnapshot
 	snapshotBytes int
 	numbers       uint64
 	closed        bool
@@ -66,68 +66,70 @@ type queue struct {
 
 func newQueue(max int) *queue { return &queue{max: max, wake: make(chan struct{}, 1)} }
 
-func (q *queue) rouse() {
+func (q *queue) signal() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
 	}
 }
 
-// verdict is what became of something that was pushed.
-type verdict uint8
+// pushResult is the outcome of a push.
+type pushResult uint8
 
 const (
-	taken verdict = iota
-	full
-	gone // the connection has ended
+	queued pushResult = iota
+	queueFull
+	queueClosed // the connection is closed
 )
 
-// push appends something, unless the queue is full. What is larger than half of the queue is taken while half of it is
-// free, so that small things do not keep it out for ever: there are at most half of the queue and one large thing then.
-func (q *queue) push(i item) verdict {
+// push appends an item unless the queue is full. An item larger than half the queue is accepted
+// while the queue is at most half full, so that small items cannot starve it. The queue then holds
+// at most half its size plus that item.
+func (q *queue) push(i item) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
-		return gone
+		return queueClosed
 	case q.bytes+i.size > q.max && (i.size <= q.max/2 || q.bytes > q.max/2):
-		return full
+		return queueFull
 	}
 	q.items = append(q.items, i)
 	q.bytes += i.size
-	q.rouse()
-	return taken
+	q.signal()
+	return queued
 }
 
-// pushSnapshot appends a MsgSnap. At most snapshotsOpen are kept, or more while they are small.
-func (q *queue) pushSnapshot(group seglog.GroupID, m *pb.Message) verdict {
+// pushSnapshot appends a MsgSnap. The queue holds snapshotsOpen of them, or more within
+// snapshotsWaiting.
+func (q *queue) pushSnapshot(group seglog.GroupID, m *pb.Message) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	size := len(m.GetSnapshot().GetData())
 	switch {
 	case q.closed:
-		return gone
+		return queueClosed
 	case len(q.snapshots) >= snapshotsOpen && q.snapshotBytes+size+itemBytes > snapshotsWaiting:
-		return full
+		return queueFull
 	}
 	q.numbers++
-	q.snapshots = append(q.snapshots, &sending{group: group, message: m, number: q.numbers})
+	q.snapshots = append(q.snapshots, &outgoingSnapshot{group: group, message: m, number: q.numbers})
 	q.snapshotBytes += size + itemBytes
-	q.rouse()
-	return taken
+	q.signal()
+	return queued
 }
 
-// due asks for a ping or a pong.
+// due schedules a ping or a pong.
 func (q *queue) due(k kind) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.beat = k
-	q.rouse()
+	q.ping = k
+	q.signal()
 }
 
-// take moves what waits, up to batchBytes, to the end of batch, and returns the snapshot whose turn it is, if there is
-// one, and the beat that is due, or 0.
-func (q *queue) take(batch []item, turn int) ([]item, *sending, kind) {
+// take appends up to batchBytes of items to batch. It also returns the snapshot whose turn it is,
+// or nil, and the ping or pong that is due, or 0.
+func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n, bytes := 0, 0
@@ -141,16 +143,16 @@ func (q *queue) take(batch []item, turn int) ([]item, *sending, kind) {
 	if q.items = q.items[n:]; len(q.items) == 0 {
 		q.items = nil
 	}
-	beat := q.beat
-	q.beat = 0
+	ping := q.ping
+	q.ping = 0
 	if open := min(len(q.snapshots), snapshotsOpen); open > 0 {
-		return batch, q.snapshots[turn%open], beat
+		return batch, q.snapshots[turn%open], ping
 	}
-	return batch, nil, beat
+	return batch, nil, ping
 }
 
-// finish takes a snapshot off the queue.
-func (q *queue) finish(s *sending) {
+// finish removes a snapshot from the queue.
+func (q *queue) finish(s *outgoingSnapshot) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i, other := range q.snapshots {
@@ -162,8 +164,8 @@ func (q *queue) finish(s *sending) {
 	}
 }
 
-// close empties the queue for good and returns what was in it.
-func (q *queue) close() ([]item, []*sending) {
+// close closes the queue and returns its contents.
+func (q *queue) close() ([]item, []*outgoingSnapshot) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	items, snapshots := q.items, q.snapshots

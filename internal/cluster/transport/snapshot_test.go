@@ -18,13 +18,13 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// A snapshot and the entries of other groups share the connection: neither waits for the end of the other.
-func TestSnapshotHoldsNobodyUp(t *testing.T) {
+// A snapshot is interleaved with other Raft groups' entries, so neither blocks the other.
+func TestSnapshotIsInterleavedWithEntries(t *testing.T) {
 	for _, c := range []struct{ state, apps, app, beforeMin, beforeMax int }{
-		{20 * mib, 500, 10 * kib, 500, 500}, // 80 chunks beside 5 batches
-		{5 * mib, 40, mib, 15, 25},          // 20 chunks beside 40 batches
+		{20 * mib, 500, 10 * kib, 500, 500}, // 80 chunks and 5 batches
+		{5 * mib, 40, mib, 15, 25},          // 20 chunks and 40 batches
 	} {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
 		thaw := w.freeze(1)
 		state, payload := randomBytes(c.state), randomBytes(c.app)
@@ -38,49 +38,49 @@ func TestSnapshotHoldsNobodyUp(t *testing.T) {
 			e := b.await(t, "message")
 			if e.group == 1 {
 				if before = next; !bytes.Equal(e.m.GetSnapshot().GetData(), state) || e.m.GetSnapshot().GetMetadata().GetIndex() != 99 {
-					t.Error("the snapshot has come as another one")
+					t.Error("the snapshot arrived modified")
 				}
 				continue
 			}
 			if got := int(e.m.GetIndex()); got != next && got != next-1 {
-				t.Fatalf("message %d has come, %d was next", got, next)
+				t.Fatalf("got message %d, want %d", got, next)
 			}
 		}
 		if before < c.beforeMin || before > c.beforeMax {
-			t.Errorf("%d messages of %d have come before a snapshot of %d bytes", before, c.apps, c.state)
+			t.Errorf("%d of %d messages arrived before a snapshot of %d bytes", before, c.apps, c.state)
 		}
 		if e := a.await(t, "sent"); !e.ok || e.group != 1 {
-			t.Errorf("its end was told as %+v", e)
+			t.Errorf("SnapshotSent = %+v, want success for group 1", e)
 		}
 		closeAll(a, b)
 	}
 }
 
-// More snapshots than may be on their way at once, of all sizes, all come, and each end is told once.
+// More than snapshotsOpen snapshots of any size all arrive, and each is reported once.
 func TestManySnapshots(t *testing.T) {
-	a, b := newWire(false).pair(t)
+	a, b := newTestNetwork(false).pair(t)
 	states := [][]byte{nil, {1}, randomBytes(chunkBytes), randomBytes(chunkBytes + 1), randomBytes(3 * mib), randomBytes(2*mib + 7), {2}, {3}, {4}}
 	for g, s := range states {
 		a.transport.Send(seglog.GroupID(g), []*pb.Message{snapOf(1, 2, s)})
 	}
 	for range states {
 		if e := b.await(t, "message"); !bytes.Equal(e.m.GetSnapshot().GetData(), states[e.group]) {
-			t.Errorf("snapshot %d has come with %d bytes", e.group, len(e.m.GetSnapshot().GetData()))
+			t.Errorf("snapshot %d arrived modified, with %d bytes", e.group, len(e.m.GetSnapshot().GetData()))
 		}
 	}
-	told := map[seglog.GroupID]bool{}
+	reported := map[seglog.GroupID]bool{}
 	for range states {
 		e := a.await(t, "sent")
-		if !e.ok || told[e.group] {
-			t.Errorf("the end of snapshot %d: %+v", e.group, e)
+		if !e.ok || reported[e.group] {
+			t.Errorf("snapshot %d: SnapshotSent = %+v, want one success", e.group, e)
 		}
-		told[e.group] = true
+		reported[e.group] = true
 	}
 }
 
-// A connection that ends in the middle of snapshots ends them, and nothing of them is handed over.
+// Snapshots in flight fail when their connection closes, and no part of them is delivered.
 func TestSnapshotsEndWithTheConnection(t *testing.T) {
-	w := newWire(true)
+	w := newTestNetwork(true)
 	a, b := w.pair(t)
 	var all []*pb.Message
 	for range 6 {
@@ -90,19 +90,19 @@ func TestSnapshotsEndWithTheConnection(t *testing.T) {
 	w.kill(2)
 	for range all {
 		if e := a.await(t, "sent"); e.ok {
-			t.Error("a snapshot was cut off and counts as sent")
+			t.Error("an interrupted snapshot was reported as sent")
 		}
 	}
 	b.listener.Close()
 	for len(b.events) > 0 {
 		if e := <-b.events; e.what == "message" {
-			t.Errorf("a part of a snapshot was handed over: %v", e.m.GetType())
+			t.Errorf("a partial snapshot was delivered: %v", e.m.GetType())
 		}
 	}
 }
 
-// Chunks in disorder end the connection, without a panic and without a snapshot.
-func TestChunksInDisorder(t *testing.T) {
+// An invalid chunk sequence closes the connection without a panic or a delivery.
+func TestInvalidChunksCloseConnection(t *testing.T) {
 	begin := func(number uint64, size int) frame {
 		head := binary.BigEndian.AppendUint64(nil, number)
 		return frame{kindSnapshot, appendMessage(head, 1, snapOf(1, 2, make([]byte, size))), nil}
@@ -135,12 +135,12 @@ func TestChunksInDisorder(t *testing.T) {
 	}
 }
 
-// Messages that are not from the peer, or not for this node, are dropped; the next ones come.
-func TestStrayMessages(t *testing.T) {
-	a, b := newWire(true).pair(t)
+// Misaddressed messages are dropped, and later ones are still delivered.
+func TestMisaddressedMessagesAreDropped(t *testing.T) {
+	a, b := newTestNetwork(true).pair(t)
 	forged := testMessage(pb.MsgVote, 3, 2, 1)
 	a.transport.Send(1, []*pb.Message{forged, testMessage(pb.MsgVote, 1, 2, 2)})
 	if e := b.await(t, "message"); e.m.GetIndex() != 2 {
-		t.Errorf("%v has come", e.m)
+		t.Errorf("got %v, want the message with index 2", e.m)
 	}
 }

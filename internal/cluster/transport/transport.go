@@ -14,38 +14,39 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Transport sends to the peers and hands what comes from them to the Handler. Its methods are for any goroutine.
+// Transport sends to peers and delivers what they send to the Handler. It is safe for concurrent
+// use.
 type Transport struct {
 	config  Config
-	log     *seldom
+	log     *logLimiter
 	ticks   *atomic.Int64
-	process uint64 // a random number, by which peers tell this process from the next one of this node
+	process uint64 // random ID by which peers distinguish this node's processes
 	peers   map[NodeID]*peer
-	list    []*peer // the same, in the order of Config.Peers
+	list    []*peer // the same peers, in the order of Config.Peers
 
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	stop    context.CancelFunc
-	ending  sync.Once      // of being told to end; see outdone
-	strays  failures       // snapshots for nodes that are no peers
-	running sync.WaitGroup // connections, dialers, calls that are being answered, and the tick under way
+	ending  sync.Once      // guards supersede
+	strays  failures       // snapshots addressed to unknown nodes
+	running sync.WaitGroup // connections, dialers, calls being served and the current tick
 
 	mu      sync.Mutex
-	closing bool // nothing is added to running from outside of it any more
+	closing bool // only goroutines in running may add to it
 }
 
 func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	if cfg.Dial == nil {
 		cfg.Dial = dialTCP
 	}
-	t := &Transport{config: cfg, log: newSeldom(cfg.Logger, ticks), ticks: ticks, process: newProcess(), peers: make(map[NodeID]*peer)}
+	t := &Transport{config: cfg, log: newLogLimiter(cfg.Logger, ticks), ticks: ticks, process: newProcess(), peers: make(map[NodeID]*peer)}
 	t.ctx, t.stop = context.WithCancel(context.Background())
-	for _, is := range cfg.Peers {
-		if is.ID == cfg.Self {
+	for _, other := range cfg.Peers {
+		if other.ID == cfg.Self {
 			continue
 		}
-		invariant.Check(t.peers[is.ID] == nil, "peer %d is configured twice", is.ID)
-		p := newPeer(t, is)
-		t.peers[is.ID] = p
+		invariant.Check(t.peers[other.ID] == nil, "peer %d is configured twice", other.ID)
+		p := newPeer(t, other)
+		t.peers[other.ID] = p
 		t.list = append(t.list, p)
 	}
 	for _, p := range t.list {
@@ -56,7 +57,7 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	return t
 }
 
-// newProcess returns a number that no other process has.
+// newProcess returns a random process ID.
 func newProcess() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails
@@ -67,9 +68,10 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-// Send hands messages of Raft over, each to the node of its To. It never blocks. It owns the messages from now on, but for
-// the data of entries and snapshots, which must not change. A message that does not fit, is too large, or is for a node to
-// which there is no connection is dropped: Handler.Unreachable tells of it, and Handler.SnapshotSent of a snapshot.
+// Send queues Raft messages, each for the node in its To field. It never blocks. It takes ownership
+// of the messages, except for entry and snapshot data, which the caller must not modify. A message
+// is dropped if it is too large, the queue is full or the node is not connected.
+// Handler.Unreachable reports that, and Handler.SnapshotSent too for a snapshot.
 func (t *Transport) Send(group seglog.GroupID, messages []*pb.Message) {
 	for _, m := range messages {
 		t.send(group, m)
@@ -89,14 +91,14 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 		ch = data
 	}
 	if c := p.out[ch].Load(); c != nil && t.fits(group, m) {
-		v := gone
+		v := queueClosed
 		if snapshot {
 			v = c.queue.pushSnapshot(group, m)
 		} else {
 			head, payload := measure(m)
 			v = c.queue.push(item{group: group, message: m, size: payload + head + itemBytes + entryCost*len(m.GetEntries())})
 		}
-		if v == taken {
+		if v == queued {
 			return
 		}
 	}
@@ -106,34 +108,37 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 	}
 }
 
-// fits tells whether the other side will take a message.
+// fits reports whether a message is within the receiver's size limits.
 func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 	head, payload := measure(m)
 	snapshot := len(m.GetSnapshot().GetData())
 	if head+8 > messageHeadMax || payload > messagePayloadMax || snapshot > snapshotMax || m.GetType() == pb.MsgSnap && payload > 0 {
-		t.log.warn("dropped messages that are larger than allowed between nodes",
+		t.log.warn("dropped oversized Raft messages",
 			"group", group, "type", m.GetType().String(), "head", head, "entries", payload, "snapshot", snapshot)
 		return false
 	}
 	return true
 }
 
-// Tell sends a message to another node's Handler.Told. The body, of at most 1 MiB, must not change any more. It returns
-// false, and nothing is sent, when there is no connection, or too much waits for it already. Of what it took, what has not
-// arrived when the connection is lost is lost too.
+// Notify sends a one-way message to a peer's Handler.Notified. The body is limited to 1 MiB and
+// must not be modified afterwards. Notify returns false and sends nothing if the body is too large,
+// the node is not connected or the queue is full. An accepted message may still be lost with the
+// connection.
 func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
 	p := t.peers[node]
-	if p == nil || len(body) > tellMax {
+	if p == nil || len(body) > notifyMax {
 		return false
 	}
 	c := p.out[control].Load()
-	return c != nil && c.queue.push(item{kind: kindTell, head: []byte{kind}, body: body, size: itemBytes + len(body)}) == taken
+	return c != nil && c.queue.push(item{kind: kindNotify, head: []byte{kind}, body: body, size: itemBytes + len(body)}) == queued
 }
 
-// Call has another node's Handler.Call answer. Body and reply have at most 4 MiB each; the body must not change until
-// Call has returned, nor after it when it has failed. The error is a *RemoteError when the handler, or its node for want of
-// room, has answered with one, ErrNotConnected, ErrBusy, ErrTooLarge, or the context's. After ErrNotConnected and the
-// context's error the call may have been carried out.
+// Call invokes a peer's Handler.Call and returns its reply. Body and reply are limited to 4 MiB
+// each. The body must not be modified until Call returns, or ever if it fails.
+//
+// The error is a *RemoteError if the handler failed or the peer was at its call limit. Otherwise it
+// is ErrNotConnected, ErrBusy, ErrTooLarge or the context's error. After ErrNotConnected or the
+// context's error the call may have been executed.
 func (t *Transport) Call(ctx context.Context, node NodeID, method uint8, body []byte) ([]byte, error) {
 	p := t.peers[node]
 	if p == nil {
@@ -149,14 +154,14 @@ func (t *Transport) Call(ctx context.Context, node NodeID, method uint8, body []
 	return c.call(ctx, method, body)
 }
 
-// Connected tells whether both connections to a node stand.
+// Connected reports whether both dialed connections to a node are established.
 func (t *Transport) Connected(node NodeID) bool {
 	p := t.peers[node]
 	return p != nil && p.connected()
 }
 
-// Close ends all connections to peers and waits until nothing of the Transport runs any more, calls that are being
-// answered included: their contexts end. It may be called again. It always returns nil.
+// Close closes all peer connections, cancels the calls being served and waits for all of the
+// Transport's goroutines. It is idempotent and always returns nil.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.closing = true
@@ -166,21 +171,21 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// end has everything end that runs for the peers.
+// end stops the dialers and closes all connections.
 func (t *Transport) end() {
 	t.stop()
 	for _, p := range t.list {
 		p.mu.Lock()
-		p.cut(stopping)
+		p.closeAll(stopping)
 		p.changed.Broadcast()
 		p.mu.Unlock()
 	}
 }
 
-// stopped tells whether Close was called, or this process was told to end.
+// stopped reports whether Close was called or this process was fenced.
 func (t *Transport) stopped() bool { return t.ctx.Err() != nil }
 
-// run runs f as a part of the transport, unless that is closing.
+// run calls f, which Close then waits for, unless the transport is closing.
 func (t *Transport) run(f func()) {
 	t.mu.Lock()
 	if t.closing {

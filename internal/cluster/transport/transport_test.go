@@ -13,9 +13,9 @@ import (
 )
 
 func TestMessagesOfAllTypesArrive(t *testing.T) {
-	a, b := newWire(false).pair(t)
+	a, b := newTestNetwork(false).pair(t)
 	for typ := range pb.MessageType(24) {
-		if !between[typ] {
+		if !peerMessageTypes[typ] {
 			continue
 		}
 		m := testMessage(typ, 1, 2, 40)
@@ -28,16 +28,16 @@ func TestMessagesOfAllTypesArrive(t *testing.T) {
 		a.transport.Send(5, []*pb.Message{m})
 		got := b.await(t, "message")
 		if got.node != 1 || got.group != 5 || !alike(m, got.m) {
-			t.Errorf("%s has come as %v of group %d from node %d", typ, got.m, got.group, got.node)
+			t.Errorf("%s arrived as %v for group %d from node %d", typ, got.m, got.group, got.node)
 		}
 	}
 	if e := a.await(t, "sent"); !e.ok || e.group != 5 || e.to != seglog.ReplicaID(replica(2)) {
-		t.Errorf("the snapshot's end is told as %+v", e)
+		t.Errorf("unexpected SnapshotSent %+v", e)
 	}
 }
 
 func TestOrderOnEachConnection(t *testing.T) {
-	a, b := newWire(false).pair(t)
+	a, b := newTestNetwork(false).pair(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	const n = 3000
 	for i := range uint64(n) {
@@ -47,32 +47,33 @@ func TestOrderOnEachConnection(t *testing.T) {
 		}
 		a.transport.Send(1, []*pb.Message{appOf(1, 2, i, payload...), testMessage(pb.MsgAppResp, 1, 2, i)})
 		if !a.transport.Notify(2, byte(i), []byte{byte(i >> 8)}) {
-			t.Fatal("a word was not taken")
+			t.Fatal("Notify returned false")
 		}
 	}
 	next := map[string]uint64{}
-	for next["told"] < n || next[pb.MsgApp.String()] < n || next[pb.MsgAppResp.String()] < n {
+	for next["notified"] < n || next[pb.MsgApp.String()] < n || next[pb.MsgAppResp.String()] < n {
 		e := <-b.events
 		what, got := e.what, uint64(0)
 		switch e.what {
 		case "message":
 			what, got = e.m.GetType().String(), e.m.GetIndex()
-		case "told":
+		case "notified":
 			got = uint64(e.kind) | uint64(e.body[0])<<8
 		default:
-			t.Fatalf("%+v has come", e)
+			t.Fatalf("unexpected event %+v", e)
 		}
 		if got != next[what] {
-			t.Fatalf("%s number %d has come, %d was next", what, got, next[what])
+			t.Fatalf("got %s number %d, want %d", what, got, next[what])
 		}
 		next[what]++
 	}
 }
 
-// Whatever is on its way when a process ends: the others are told at once, and nothing of it comes after that.
+// When a process dies with messages in flight, Down is called without waiting for the idle timeout,
+// and no message follows.
 func TestDownWhenTheProcessEnds(t *testing.T) {
 	for _, pipes := range []bool{false, true} {
-		w := newWire(pipes)
+		w := newTestNetwork(pipes)
 		a, b := w.pair(t)
 		stop, stopped := make(chan struct{}), make(chan struct{})
 		go func() {
@@ -87,29 +88,36 @@ func TestDownWhenTheProcessEnds(t *testing.T) {
 			}
 		}()
 		a.await(t, "message")
-		began := time.Now()
 		w.kill(2)
 		a.await(t, "down")
-		if took := time.Since(began); took > time.Second { // milliseconds, but for a machine that is busy
-			t.Errorf("the end of a process was told after %s", took)
-		}
+		wantDownByClose(t, a)
 		close(stop)
 		<-stopped
 		if a.transport.Connected(2) {
-			t.Error("a node that is gone counts as connected")
+			t.Error("Connected = true for a dead node")
 		}
 		b.listener.Close()
 		a.listener.Close()
 		for len(a.events) > 0 {
 			if e := <-a.events; e.what == "message" || e.what == "down" {
-				t.Fatalf("after the end of its process has come %+v", e)
+				t.Fatalf("event after Down: %+v", e)
 			}
 		}
 	}
 }
 
+// wantDownByClose checks that n detected its peer's death from the closed connections, and did not
+// have to wait for a timeout.
+func wantDownByClose(t *testing.T, n *testNode) {
+	t.Helper()
+	timeouts := n.log.count(errIdleTimeout.Error()) + n.log.count(errWriteTimeout.Error())
+	if timeouts > 0 || n.log.count("peer connection lost") == 0 {
+		t.Errorf("want connections lost without a timeout, got log:\n%s", n.log.text())
+	}
+}
+
 func TestReconnect(t *testing.T) {
-	w := newWire(false)
+	w := newTestNetwork(false)
 	a, b := w.pair(t)
 	b.listener.Close()
 	a.await(t, "down")
@@ -121,19 +129,19 @@ func TestReconnect(t *testing.T) {
 		again.await(t, "up")
 		a.transport.Send(1, []*pb.Message{appOf(1, 2, 1, []byte("again"))})
 		if e := again.await(t, "message"); !bytes.Equal(e.m.Entries[0].Data, []byte("again")) {
-			t.Errorf("after the restart has come %v", e.m)
+			t.Errorf("unexpected message after the restart: %v", e.m)
 		}
 		again.listener.Close()
 		a.await(t, "down")
 	}
 }
 
-// A process that has taken the place of another one, whose end nobody has seen, ends it.
-func TestAnotherProcessTakesThePlace(t *testing.T) {
+// A restarted process replaces one whose death went unnoticed.
+func TestRestartReplacesFrozenProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
-		thaw := w.freeze(2)     // it is dead, and its connections stand
+		thaw := w.freeze(2)     // dead, but its connections stay open
 		again := w.copied(t, b) // takes over the address
 		w.listeners[b.address] = w.listeners[again.address]
 		began := time.Now()
@@ -142,7 +150,7 @@ func TestAnotherProcessTakesThePlace(t *testing.T) {
 		a.await(t, "up")
 		again.await(t, "up")
 		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("the next process was let in after %s", took)
+			t.Errorf("the next process was admitted after %s, want at most 5s", took)
 		}
 		synctest.Wait()
 		again.transport.Send(1, []*pb.Message{testMessage(pb.MsgVote, 2, 1, 5)})
@@ -159,30 +167,30 @@ func closeAll(nodes ...*testNode) {
 	}
 }
 
-// One connection that is lost, or a queue that is full, is no end of a process.
+// Losing one connection does not mean that the process is down.
 func TestLostConnectionIsNotDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
-		a.transport.peers[2].out[data].Load().close(errStalled)
+		a.transport.peers[2].out[data].Load().close(errWriteTimeout)
 		a.await(t, "up")
 		synctest.Wait()
 		for len(a.events) > 0 {
 			if e := <-a.events; e.what == "down" {
-				t.Error("the process was taken for dead")
+				t.Error("Down was called for a live process")
 			}
 		}
 		if !a.transport.Connected(2) {
-			t.Error("the connection was not opened again")
+			t.Error("the connection was not reestablished")
 		}
 		closeAll(a, b)
 	})
 }
 
-// A process that hangs is found by its silence, and comes back when it wakes.
-func TestSilence(t *testing.T) {
+// A frozen process is detected by the idle timeout, and reconnects when it resumes.
+func TestFrozenPeerIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.pair(t)
 		time.Sleep(time.Minute)
 		if !a.transport.Connected(2) || len(a.events) > 0 {
@@ -192,7 +200,7 @@ func TestSilence(t *testing.T) {
 		thaw := w.freeze(2)
 		a.await(t, "down")
 		if took := time.Since(began); took < 2700*time.Millisecond || took > 3500*time.Millisecond {
-			t.Errorf("silence was told after %s", took)
+			t.Errorf("Down after %s, want about 3s", took)
 		}
 		thaw()
 		a.await(t, "up")
@@ -200,9 +208,9 @@ func TestSilence(t *testing.T) {
 	})
 }
 
-func TestUnreachableIsToldSeldom(t *testing.T) {
+func TestUnreachableIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a := w.newNode(t, 1, "")
 		a.config.Peers = []Peer{{2, "node2", diskOf(2)}}
 		a.join()
@@ -216,20 +224,21 @@ func TestUnreachableIsToldSeldom(t *testing.T) {
 			e := <-a.events
 			count[e.what]++
 			if e.what == "sent" && e.ok {
-				t.Error("a snapshot was sent to nobody")
+				t.Error("a snapshot to an unreachable node was reported as sent")
 			}
 		}
 		if count["unreachable"] < 9 || count["unreachable"] > 11 || count["sent"] != 2000 {
-			t.Errorf("told: %v", count)
+			t.Errorf("events = %v, want about 10 unreachable and 2000 sent", count)
 		}
 		if a.transport.Notify(2, 1, nil) || a.transport.Connected(2) || a.transport.Connected(9) {
-			t.Error("a node that is not there counts as connected")
+			t.Error("an unreachable node counts as connected")
 		}
 		closeAll(a)
 	})
 }
 
-// blocked is a Handler that takes no messages of group 1 until a channel is closed. (No Handler may do that.)
+// blocked is a Handler that blocks on messages of Raft group 1 until a channel is closed, which
+// real handlers must not do.
 type blocked struct {
 	*recorder
 	until chan struct{}
@@ -242,10 +251,11 @@ func (b *blocked) Message(from NodeID, group seglog.GroupID, m *pb.Message) {
 	b.recorder.Message(from, group, m)
 }
 
-// A peer that does not read one connection: its queue is bounded, and the connection ends when nothing moves.
+// If a peer stops reading, the queue stays within its limit and the write timeout closes the
+// connection.
 func TestStalledPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(true)
+		w := newTestNetwork(true)
 		a, b := w.newNode(t, 1, ""), w.newNode(t, 2, "")
 		a.config.Peers = []Peer{{2, b.address, diskOf(2)}}
 		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
@@ -262,7 +272,7 @@ func TestStalledPeer(t *testing.T) {
 		q := a.transport.peers[2].out[data].Load().queue
 		q.mu.Lock()
 		if q.bytes > dataQueueMax || q.bytes < dataQueueMax-4*mib {
-			t.Errorf("%d bytes wait", q.bytes)
+			t.Errorf("queued bytes = %d, want just under dataQueueMax", q.bytes)
 		}
 		q.mu.Unlock()
 		began := time.Now()
@@ -274,10 +284,10 @@ func TestStalledPeer(t *testing.T) {
 			t.Errorf("the connection was closed after %s", took)
 		}
 		if a.count()["down"] > 0 {
-			t.Error("a slow process was taken for dead")
+			t.Error("Down was called for a slow process")
 		}
 		close(until)
-		a.await(t, "up") // once the peer has done with the old connection
+		a.await(t, "up") // once the peer has released the old connection
 		a.transport.Send(2, []*pb.Message{appOf(1, 2, 7, payload)})
 		for b.await(t, "message").group != 2 {
 		}

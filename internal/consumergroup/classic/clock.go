@@ -59,8 +59,8 @@ func (c *clock) age(now Time, s instant) Millis {
 }
 
 // capped returns the timestamp of s, but no later than the time at which these Groups made or read
-// s, on the wall clock of the reading now. Otherwise a clock that was years ahead for a moment would
-// keep an offset for years.
+// s, on the wall clock of the reading now. Otherwise a clock that was years ahead for a moment
+// would keep an offset for years.
 func (c *clock) capped(s, now instant) Timestamp {
 	return min(s.wall, now.wall-Timestamp(now.at-cmp.Or(s.at, c.began.at)))
 }

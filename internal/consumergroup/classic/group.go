@@ -57,7 +57,8 @@ var (
 	ErrNonEmptyGroup         = errors.New("group is not empty")                         // 68
 	ErrGroupNotFound         = errors.New("group not found")                            // 69
 	ErrGroupSubscribed       = errors.New("group is subscribed to the topic")           // 86
-	ErrStateLimit            = errors.New("coordinator state is at its size limit")     // 15 (retriable)
+	// 15 (retriable)
+	ErrStateLimit = errors.New("coordinator state is at its size limit")
 )
 
 const (
@@ -88,12 +89,14 @@ const (
 
 // Settings are the broker's consumer group settings. Names and defaults are Kafka's.
 type Settings struct {
-	SessionTimeoutMin, SessionTimeoutMax Millis // group.min.session.timeout.ms, group.max.session.timeout.ms
+	// group.min.session.timeout.ms, group.max.session.timeout.ms
+	SessionTimeoutMin, SessionTimeoutMax Millis
 	InitialRebalanceDelay                Millis // group.initial.rebalance.delay.ms
 	MaxSize                              int    // group.max.size
 	OffsetMetadataMax                    int    // offset.metadata.max.bytes
 	OffsetsRetention                     Millis // offsets.retention.minutes
-	OffsetsInterval                      Millis // offsets.retention.check.interval.ms; 0: OffsetsRetention
+	// offsets.retention.check.interval.ms; 0: OffsetsRetention
+	OffsetsInterval Millis
 }
 
 // Groups holds the consumer groups of one partition of __consumer_offsets. It is not safe for

@@ -29,7 +29,8 @@ func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []clas
 // with the same name. Such a commit was resolved before the deletion, so it counts as stored and
 // then deleted with its topic; the result repeats the stored offset in its place.
 //
-// It returns ErrLoading if the stored offset may belong to a topic that this node does not know yet.
+// It returns ErrLoading if the stored offset may belong to a topic that this node does not know
+// yet.
 func (s *shard) orderByTopicID(groupID string, offsets []classic.Commit) ([]classic.Commit, error) {
 	ordered := slices.Clone(offsets)
 	for i, c := range offsets {

@@ -91,7 +91,8 @@ func testClockFault(t *testing.T, c *cluster, fault clockFault, event string) {
 	pass(retention - time.Hour - 2*time.Minute)
 	wantOffset(t, n, 7)
 	if len(c.nodes) == 1 && event == "restart" && max(fault.atCommit, fault.afterCommit) > fault.atEnd {
-		pass(time.Hour + time.Minute) // the stored timestamp is in the future, so it counts from the restart
+		// the stored timestamp is in the future, so it counts from the restart
+		pass(time.Hour + time.Minute)
 	}
 	pass(12 * time.Minute)
 	wantOffset(t, n, -1)

@@ -16,7 +16,8 @@ const (
 	ClassCorrupt
 	// ClassInvalid: the batch is invalid; a retry cannot succeed (INVALID_RECORD, 87).
 	ClassInvalid
-	// ClassTransactional: transactions are not supported (TRANSACTIONAL_ID_AUTHORIZATION_FAILED, 53).
+	// ClassTransactional: transactions are not supported (TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+	// 53).
 	ClassTransactional
 	// ClassTimestamp: the batch claims LogAppendTime, which only a broker may set
 	// (INVALID_TIMESTAMP, 32).

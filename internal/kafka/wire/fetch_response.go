@@ -40,7 +40,8 @@ type FetchEncoder struct {
 	spliced  int // total size of the records that are not in Dst
 }
 
-// fetchDivergingTag is the tag of FetchResult.Diverging, which all flexible versions have (KIP-595).
+// fetchDivergingTag is the tag of FetchResult.Diverging, which all flexible versions have
+// (KIP-595).
 const fetchDivergingTag = 0
 
 // Begin appends the error code and session ID (both v7+) and the topic count. Session ID 0 means no

@@ -26,7 +26,8 @@ type ProduceRequest struct {
 	TransactionalID []byte
 	Acks            int16
 	TimeoutMillis   int32
-	// Topics and Partitions count the entries of the request; together they are at most ProduceEntriesMax.
+	// Topics and Partitions count the entries of the request; together they are at most
+	// ProduceEntriesMax.
 	Topics, Partitions int
 
 	topics reader // positioned at the first topic

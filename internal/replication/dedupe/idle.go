@@ -56,7 +56,8 @@ func (ps *PendingState) scanIdle(before int64, limit int) []idleProducer {
 	// entry.
 	ps.oldest = ps.table.clock
 	var found []idleProducer
-	bound := idleProducer{clock: math.MaxInt64} // producers that sort after it cannot make the limit
+	// producers that sort after it cannot make the limit
+	bound := idleProducer{clock: math.MaxInt64}
 	m := &ps.table.producers
 	for i := range m.slots {
 		p, id := &m.slots[i].value, m.slots[i].id
