@@ -148,11 +148,11 @@ func (c *connection) echoHead() []byte {
 // receiveEcho records the ticks in a ping or pong. It ignores an echo from the future.
 func (c *connection) receiveEcho(head []byte) error {
 	f := fields{src: head}
-	stamp, echo := f.u64(), int64(f.u64())
+	tick, echo := f.u64(), int64(f.u64())
 	if !f.done() {
 		return errMessage
 	}
-	c.peerTick.Store(int64(stamp))
+	c.peerTick.Store(int64(tick))
 	if echo > c.echoed.Load() && echo <= c.p.t.ticks.Load() {
 		c.echoed.Store(echo)
 	}

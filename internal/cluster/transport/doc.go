@@ -1,6 +1,6 @@
 // Package transport carries Raft messages, notifications and calls between the nodes of a cluster.
 // Unlike most packages at its level it uses the network, timers and a random process ID directly;
-// tests replace the sockets through Listen and Config.Dial, and run in virtual time.
+// tests can replace the sockets through Listen and Config.Dial, and run in virtual time.
 //
 // Each node dials each peer twice: a control connection for small, urgent messages, and a data
 // connection for entries and snapshots. A node sends on the connections it dialed and receives on

@@ -218,7 +218,7 @@ func (w *world) flush() {
 }
 
 // commit commits the oldest n writes in flight.
-func (w *world) commit(n int, told bool) {
+func (w *world) commit(n int, notify bool) {
 	for _, s := range w.inFlight[:n] {
 		if w.log = append(w.log, s.records...); s.chunk {
 			w.chunks--
@@ -231,7 +231,7 @@ func (w *world) commit(n int, told bool) {
 			}
 		}
 		for _, respond := range s.responses {
-			if told {
+			if notify {
 				respond()
 			}
 		}
@@ -454,12 +454,12 @@ func (w *world) synced(c *consumerProcess, a Synced) {
 	if c.instance != nil {
 		owner = *c.instance
 	}
-	told := w.history[c.group][c.generation]
+	gen := w.history[c.group][c.generation]
 	for _, i := range a.Assignment {
-		if told.owners[i] != "" && told.owners[i] != owner {
-			w.fatalf("partition %d of generation %d belongs to %s and %s", i, c.generation, told.owners[i], owner)
+		if gen.owners[i] != "" && gen.owners[i] != owner {
+			w.fatalf("partition %d of generation %d belongs to %s and %s", i, c.generation, gen.owners[i], owner)
 		}
-		told.owners[i] = owner
+		gen.owners[i] = owner
 		c.owned = append(c.owned, int(i))
 	}
 }

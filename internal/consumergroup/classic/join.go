@@ -239,7 +239,7 @@ func (m *member) setMetadata(j *Join) {
 }
 
 // awaitJoin defers the response until the join phase ends. An earlier waiting Join of the same
-// member is answered with an error, since the client has abandoned that connection.
+// member fails, since the client has abandoned that connection.
 func (m *member) awaitJoin(respond func(Joined)) {
 	m.respondJoin(joinError(ErrRebalanceInProgress, m.id))
 	m.joining = respond

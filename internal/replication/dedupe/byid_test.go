@@ -17,7 +17,7 @@ func TestByIDAgainstMap(t *testing.T) {
 		seed = [2]uint64{anySeed.Draw(t, "seed"), anySeed.Draw(t, "seed")}
 		ids := rapid.SampledFrom([]int64{3, 10, 60, 3000}).Draw(t, "ids")
 		want := map[batch.ProducerID]int64{}
-		m := newByID[int64](rapid.IntRange(0, 5).Draw(t, "room"))
+		m := newByID[int64](rapid.IntRange(0, 5).Draw(t, "capacity"))
 		for step := range rapid.Int64Range(1, 300).Draw(t, "steps") {
 			id := batch.ProducerID(rapid.Int64Range(0, ids-1).Draw(t, "id"))
 			old, known := want[id]

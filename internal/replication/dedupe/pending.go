@@ -19,7 +19,7 @@ import (
 // the table lags and would treat the retry of a proposed batch as new. The copy of an expired
 // producer is empty until its next batch.
 //
-// Rules and mark-everything entries are not tracked and must not be proposed while the leader is
+// Rules and raise-watermarks entries are not tracked and must not be proposed while the leader is
 // serving. A proposal cannot be undone: if Raft drops one, create a new PendingState and record the
 // remaining proposals again in log order.
 //

@@ -101,9 +101,9 @@ func (l *partitionSim) write(only int) {
 func (l *partitionSim) retain() {
 	if snapshots := slices.Sorted(maps.Keys(l.snapshots)); len(snapshots) > 1 {
 		delete(l.snapshots, snapshots[0])
-		gone := func(at int) bool { return at < snapshots[1] }
-		maps.DeleteFunc(l.clones, func(at int, _ *Table) bool { return gone(at) })
-		l.segmentStarts = slices.DeleteFunc(l.segmentStarts, gone)
+		deleted := func(at int) bool { return at < snapshots[1] }
+		maps.DeleteFunc(l.clones, func(at int, _ *Table) bool { return deleted(at) })
+		l.segmentStarts = slices.DeleteFunc(l.segmentStarts, deleted)
 	}
 }
 

@@ -27,7 +27,7 @@ type scope struct {
 	epochs  batch.Epoch
 	firsts  []batch.Sequence
 	lengths int32 // batches have 1 to this many records
-	entries bool  // include expire and mark-everything entries
+	entries bool  // include expire and raise-watermarks entries
 	steps   int   // maximum script length
 }
 
@@ -63,7 +63,7 @@ func (w scope) depth() int {
 	return w.steps + *deeper
 }
 
-// TestEveryScriptOfATable enumerates scripts of batches, expire and mark-everything entries. After
+// TestEveryScriptOfATable enumerates scripts of batches, expire and raise-watermarks entries. After
 // each step the table and the model must agree on the encoding and on every batch, and the script
 // continues on a parsed copy. Each step has its own log time.
 func TestEveryScriptOfATable(t *testing.T) {

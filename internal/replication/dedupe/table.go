@@ -147,7 +147,7 @@ func (t *Table) Expire(list []ExpiredProducer) {
 	}
 }
 
-// RaiseAllWatermarks applies a mark-everything entry, written when part of the log is lost: from
+// RaiseAllWatermarks applies a raise-watermarks entry, written when part of the log is lost: from
 // now on every producer ID counts as possibly expired. Existing producer state is kept.
 func (t *Table) RaiseAllWatermarks() { t.watermarks = expiryWatermarks{floor: floorAll} }
 

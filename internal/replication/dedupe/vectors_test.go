@@ -28,7 +28,7 @@ import (
 //	step-down             lose leadership and all proposals
 //	clock MS              apply a clock entry
 //	expire                apply an expire or evict entry
-//	mark-everything       apply a mark-everything entry
+//	raise-watermarks      apply a raise-watermarks entry
 //	restart               replace the table with its encoded and parsed copy
 //	show                  print the table
 //
@@ -88,7 +88,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		}
 		s.entry(modelEvent{expire: list})
 		return show(s.table)
-	case "mark-everything":
+	case "raise-watermarks":
 		s.entry(modelEvent{everything: true})
 	case "restart":
 		data := s.table.AppendTo(nil)
