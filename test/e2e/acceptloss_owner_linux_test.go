@@ -28,7 +28,7 @@ func TestOfflineCommandsKeepOwnerAndMode(t *testing.T) {
 	produceSingly(t, b, numberedLines("old", 0, 10))
 	readAsGroup(t, b, "billing")
 	terminate(t, b)
-	corruptText(t, cfg.Data, "old-000") // makes a new segment, index and snapshot
+	corruptText(t, cfg.Data, "old-000") // forces a new segment, index and snapshot
 	corruptText(t, cfg.Data, "old-005")
 	if err := os.Remove(cfg.Data + "/LOCK"); err != nil {
 		t.Fatal(err)
@@ -51,6 +51,6 @@ func TestOfflineCommandsKeepOwnerAndMode(t *testing.T) {
 	}
 	b = ownBroker(t, b.Config())
 	if got := runKcat(t, nil, "-C", "-b", b.Addr(), "-t", "payments", "-o", "beginning", "-e", "-q"); string(got) != numberedLines("old", 1, 5) {
-		t.Errorf("the partition holds:\n%s", got)
+		t.Errorf("partition contents:\n%s\nwant old records 1 to 4", got)
 	}
 }

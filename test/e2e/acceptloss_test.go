@@ -24,16 +24,16 @@ func numberedLines(prefix string, first, next int) string {
 	return b.String()
 }
 
-// produceSingly writes each line to payments/0 as a batch of its own.
+// produceSingly writes each line to payments/0 as a separate batch.
 func produceSingly(t *testing.T, b *brokerproc.Broker, lines string) {
 	t.Helper()
-	runKcatThrough(t, []byte(lines), "-P", "-b", b.Addr(), "-t", "payments", "-p", "0", "-X", "enable.idempotence=true", "-X", "batch.num.messages=1")
+	runKcatAllowingErrors(t, []byte(lines), "-P", "-b", b.Addr(), "-t", "payments", "-p", "0", "-X", "enable.idempotence=true", "-X", "batch.num.messages=1")
 }
 
-// readAsGroup returns what kcat reads from the committed offset of a group on.
+// readAsGroup returns what kcat reads from a consumer group's committed offset.
 func readAsGroup(t *testing.T, b *brokerproc.Broker, group string) string {
 	t.Helper()
-	out, _ := runKcatThrough(t, nil, "-b", b.Addr(), "-e", "-q", "-X", "auto.offset.reset=earliest", "-G", group, "payments")
+	out, _ := runKcatAllowingErrors(t, nil, "-b", b.Addr(), "-e", "-q", "-X", "auto.offset.reset=earliest", "-G", group, "payments")
 	return string(out)
 }
 
@@ -56,7 +56,7 @@ func findInLogs(t *testing.T, data, text string) (name string, content []byte, a
 	return "", nil, 0
 }
 
-// corruptText flips a bit in the first occurrence of text, and reports whether there is one.
+// corruptText flips a bit in the first occurrence of text and reports whether it found one.
 func corruptText(t *testing.T, data, text string) bool {
 	t.Helper()
 	name, content, at := findInLogs(t, data, text)
@@ -116,7 +116,7 @@ func TestAcceptLossWithKcat(t *testing.T) {
 			}
 			got := runKcat(t, nil, "-C", "-b", b.Addr(), "-t", "payments", "-o", "beginning", "-e", "-q")
 			if string(got) != numberedLines("old", c.begin, c.end)+fresh {
-				t.Errorf("the partition holds:\n%s\nwant old records %d to %d and the new ones", got, c.begin, c.end-1)
+				t.Errorf("partition contents:\n%s\nwant old records %d to %d and the new ones", got, c.begin, c.end-1)
 			}
 		})
 	}
@@ -126,7 +126,7 @@ func TestAcceptLossWithKcat(t *testing.T) {
 // offsets. They work as printed, whatever the group is called.
 func TestAcceptLossInClusterPrintsResetCommands(t *testing.T) {
 	const group = "-bill ing's $(false)"
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: append([]string{"offsets.topic.num.partitions=2"}, quickGroups...)})
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: append([]string{"offsets.topic.num.partitions=2"}, quickGroups...)})
 	mustRun(t, c.Node(0), "", "topic", "create", "payments", "--replication-factor", "1")
 	produceSingly(t, c.Node(0), numberedLines("old", 0, 100))
 	readAsGroup(t, c.Node(0), group)
@@ -137,7 +137,7 @@ func TestAcceptLossInClusterPrintsResetCommands(t *testing.T) {
 			return name != "", fmt.Sprintf("node %d has not replicated the commit", node+1)
 		})
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if err := c.Terminate(ctx); err != nil {
 		t.Fatal(err)
@@ -160,8 +160,8 @@ func TestAcceptLossInClusterPrintsResetCommands(t *testing.T) {
 	}
 	shell := exec.CommandContext(t.Context(), "sh", "-c", commands[0])
 	shell.Env = []string{"PATH=" + filepath.Dir(oncemq(t)), "ONCEMQ_BOOTSTRAP=" + c.Addr(0)}
-	if said, err := shell.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", commands[0], err, said)
+	if stderr, err := shell.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", commands[0], err, stderr)
 	}
 	if got := readAsGroup(t, c.Node(0), group); got != fresh {
 		t.Errorf("the group read:\n%s\nwant all 60 new records", got)

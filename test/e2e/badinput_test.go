@@ -27,7 +27,7 @@ const (
 	codeUnknownTopicID      = 100
 )
 
-// put8, put16, put32 and put64 overwrite one field of a batch and make the checksum right again.
+// put8, put16, put32 and put64 overwrite one field of a batch and recompute the checksum.
 func put8(at int, v uint8) func([]byte) []byte {
 	return func(b []byte) []byte { b[at] = v; rawclient.Seal(b); return b }
 }
@@ -44,7 +44,7 @@ func put64(at int, v uint64) func([]byte) []byte {
 	return func(b []byte) []byte { binary.BigEndian.PutUint64(b[at:], v); rawclient.Seal(b); return b }
 }
 
-// edits does several edits, one after the other.
+// edits applies several edits in order.
 func edits(all ...func([]byte) []byte) func([]byte) []byte {
 	return func(b []byte) []byte {
 		for _, edit := range all {
@@ -56,7 +56,7 @@ func edits(all ...func([]byte) []byte) func([]byte) []byte {
 
 const minus1 = 1<<64 - 1
 
-// badBatch breaks a batch that is right and next in order: 3 records of one producer.
+// badBatch is an edit that invalidates an in-sequence batch of 3 records, with the expected error.
 type badBatch struct {
 	name string
 	edit func([]byte) []byte
@@ -67,13 +67,13 @@ var badBatches = []badBatch{
 	{"null records", func([]byte) []byte { return nil }, codeInvalidRecord},
 	{"empty records", func([]byte) []byte { return []byte{} }, codeInvalidRecord},
 	{"one byte", func(b []byte) []byte { return b[:1] }, codeCorrupt},
-	{"cut off inside the header", func(b []byte) []byte { return b[:rawclient.BatchHeaderSize-1] }, codeCorrupt},
-	{"cut off after the header", func(b []byte) []byte { return b[:rawclient.BatchHeaderSize] }, codeCorrupt},
-	{"cut off by one byte", func(b []byte) []byte { return b[:len(b)-1] }, codeCorrupt},
+	{"truncated inside the header", func(b []byte) []byte { return b[:rawclient.BatchHeaderSize-1] }, codeCorrupt},
+	{"truncated after the header", func(b []byte) []byte { return b[:rawclient.BatchHeaderSize] }, codeCorrupt},
+	{"truncated by one byte", func(b []byte) []byte { return b[:len(b)-1] }, codeCorrupt},
 	{"magic 0", func(b []byte) []byte { b[rawclient.FieldMagic] = 0; return b }, codeInvalidRecord},
 	{"magic 1", func(b []byte) []byte { b[rawclient.FieldMagic] = 1; return b }, codeInvalidRecord},
 	{"magic 3", func(b []byte) []byte { b[rawclient.FieldMagic] = 3; return b }, codeInvalidRecord},
-	{"magic 1 goes before a wrong length", func(b []byte) []byte { b[rawclient.FieldMagic] = 1; return b[:20] }, codeInvalidRecord},
+	{"magic 1 takes precedence over a wrong length", func(b []byte) []byte { b[rawclient.FieldMagic] = 1; return b[:20] }, codeInvalidRecord},
 	{"length beyond the end", put32(rawclient.FieldBatchLength, 1<<20), codeCorrupt},
 	{"length of 2 GiB", put32(rawclient.FieldBatchLength, 1<<31-1), codeCorrupt},
 	{"length below the header", put32(rawclient.FieldBatchLength, 48), codeCorrupt},
@@ -82,7 +82,7 @@ var badBatches = []badBatch{
 	{"wrong checksum", func(b []byte) []byte { b[rawclient.FieldCRC]++; return b }, codeCorrupt},
 	{"a flipped bit in the payload", func(b []byte) []byte { b[len(b)-3] ^= 4; return b }, codeCorrupt},
 	{"a flipped bit in the sequence", func(b []byte) []byte { b[rawclient.FieldBaseSequence+3] ^= 1; return b }, codeCorrupt},
-	{"a byte behind the batch", func(b []byte) []byte { return append(b, 0) }, codeInvalidRecord},
+	{"trailing byte", func(b []byte) []byte { return append(b, 0) }, codeInvalidRecord},
 	{"two batches", func(b []byte) []byte { return append(b, b...) }, codeInvalidRecord},
 	{"base offset 5", func(b []byte) []byte { b[rawclient.FieldBaseOffset+7] = 5; return b }, codeInvalidRecord},
 	{"base offset -1", func(b []byte) []byte { binary.BigEndian.PutUint64(b, minus1); return b }, codeInvalidRecord},
@@ -101,39 +101,39 @@ var badBatches = []badBatch{
 	{"epoch and sequence without a producer id", put64(rawclient.FieldProducerID, minus1), codeInvalidRecord},
 	{"epoch without producer id and sequence", edits(put64(rawclient.FieldProducerID, minus1), put32(rawclient.FieldBaseSequence, minus1&0xffffffff)), codeInvalidRecord},
 	{"producer id -2", put64(rawclient.FieldProducerID, minus1-1), codeInvalidRecord},
-	{"a record with the offset of another", put8(rawclient.BatchHeaderSize+3, 2), codeInvalidRecord},
+	{"duplicate offset delta", put8(rawclient.BatchHeaderSize+3, 2), codeInvalidRecord},
 	{"a record longer than the batch", put8(rawclient.BatchHeaderSize, 0x7e), codeInvalidRecord},
 	{"a value longer than its record", put8(rawclient.BatchHeaderSize+5, 0x7e), codeInvalidRecord},
-	{"compressed by name only", put16(rawclient.FieldAttributes, 1), codeInvalidRecord},
-	{"a wrong record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), rawclient.Codecs[1].Compress), codeInvalidRecord},
-	{"a record too few, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), rawclient.Codecs[5].Compress), codeInvalidRecord},
-	{"a bomb", func([]byte) []byte {
+	{"codec set on uncompressed records", put16(rawclient.FieldAttributes, 1), codeInvalidRecord},
+	{"invalid record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), rawclient.Codecs[1].Compress), codeInvalidRecord},
+	{"missing record, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), rawclient.Codecs[5].Compress), codeInvalidRecord},
+	{"decompression bomb", func([]byte) []byte {
 		return rawclient.Codecs[1].Compress(rawclient.Plain(make([]byte, 130<<20)).Bytes())
 	}, codeInvalidRecord},
 }
 
-// Each bad batch gets its code, uses up no sequence, and leaves no trace: the same batch, unbroken, is stored at the
-// next offset. It is refused as the first batch of its producer as well, before the partition knows the producer.
-func TestBadBatches(t *testing.T) {
+// Each invalid batch gets its error code and consumes no sequence or offset: the intact batch is
+// then stored at the next offset. It is also rejected when it comes from an unknown producer.
+func TestInvalidBatchesAreRejectedWithoutEffect(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)
 	var log [][]byte
-	refuse := func(raw []byte, code int16) {
+	reject := func(raw []byte, code int16) {
 		t.Helper()
 		if a := produce(t, c, topic, raw); a.Code != code || a.Base != noOffset {
-			t.Errorf("answered code %d offset %d (%s), want code %d and offset -1", a.Code, a.Base, a.Text, code)
+			t.Errorf("produce = code %d offset %d (%s), want code %d offset -1", a.Code, a.Base, a.Text, code)
 		} else if a.Text == "" {
-			t.Errorf("no text says what is wrong")
+			t.Errorf("rejection has no error message")
 		}
 	}
 	for i, bad := range badBatches {
 		t.Run(bad.name, func(t *testing.T) {
 			records := payloads(bad.name, 3)
 			fresh := rawclient.Idempotent(newProducerID(t, c), 0, 0, records...).Bytes()
-			refuse(bad.edit(slices.Clone(fresh)), bad.code)
+			reject(bad.edit(slices.Clone(fresh)), bad.code)
 			raw := rawclient.Idempotent(id, 0, batch.Sequence(3*i), records...).Bytes()
-			refuse(bad.edit(slices.Clone(raw)), bad.code)
+			reject(bad.edit(slices.Clone(raw)), bad.code)
 			mustStore(t, c, topic, raw, batch.Offset(len(log)))
 			log = append(log, records...)
 		})
@@ -141,14 +141,14 @@ func TestBadBatches(t *testing.T) {
 	mustHold(t, c, topic, log)
 }
 
-func TestBadProduceRequests(t *testing.T) {
+func TestInvalidProduceRequestsAreRejected(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 2)
 	id := newProducerID(t, c)
 	first, second := payloads("first", 3), payloads("second", 2)
 	raw := rawclient.Idempotent(id, 0, 0, first...).Bytes()
-	answers := func(req *kmsg.ProduceRequest) []kmsg.ProduceResponseTopicPartition {
+	responses := func(req *kmsg.ProduceRequest) []kmsg.ProduceResponseTopicPartition {
 		t.Helper()
 		a, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 		if err != nil {
@@ -160,85 +160,85 @@ func TestBadProduceRequests(t *testing.T) {
 		}
 		return partitions
 	}
-	refused := func(name string, req *kmsg.ProduceRequest, code int16) {
+	rejected := func(name string, req *kmsg.ProduceRequest, code int16) {
 		t.Helper()
-		got := answers(req)
+		got := responses(req)
 		if len(got) == 0 {
-			t.Errorf("%s: no partition was answered", name)
+			t.Errorf("%s: response has no partitions", name)
 		}
 		for _, p := range got {
 			if p.ErrorCode != code || p.BaseOffset != -1 {
-				t.Errorf("%s: partition %d answered code %d offset %d, want %d and -1", name, p.Partition, p.ErrorCode, p.BaseOffset, code)
+				t.Errorf("%s: partition %d = code %d offset %d, want code %d offset -1", name, p.Partition, p.ErrorCode, p.BaseOffset, code)
 			}
 		}
 	}
 	request := func(version int16, topic rawclient.Topic, partition int32) *kmsg.ProduceRequest {
 		return rawclient.ProduceRequest(version, topic, partition, raw)
 	}
-	refused("unknown topic", request(9, rawclient.Topic{Name: "nobody-made-it"}, 0), codeUnknownTopic)
-	refused("unknown partition", request(9, topic, 2), codeUnknownTopic)
-	refused("negative partition", request(9, topic, -1), codeUnknownTopic)
-	refused("unknown topic id", request(13, rawclient.Topic{ID: [16]byte{1, 2, 3}}, 0), codeUnknownTopicID)
-	refused("unknown partition of a topic id", request(13, topic, 7), codeUnknownTopic)
+	rejected("unknown topic", request(9, rawclient.Topic{Name: "nobody-made-it"}, 0), codeUnknownTopic)
+	rejected("unknown partition", request(9, topic, 2), codeUnknownTopic)
+	rejected("negative partition", request(9, topic, -1), codeUnknownTopic)
+	rejected("unknown topic id", request(13, rawclient.Topic{ID: [16]byte{1, 2, 3}}, 0), codeUnknownTopicID)
+	rejected("unknown partition of a topic id", request(13, topic, 7), codeUnknownTopic)
 	for _, acks := range []int16{2, -2, 32767} {
 		req := request(9, topic, 0)
 		req.Acks = acks
 		other := req.Topics[0].Partitions[0]
 		other.Partition = 1
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, other)
-		if got := answers(req); len(got) != 2 {
-			t.Errorf("acks %d: %d partitions were answered, want 2", acks, len(got))
+		if got := responses(req); len(got) != 2 {
+			t.Errorf("acks %d: response has %d partitions, want 2", acks, len(got))
 		}
-		refused("acks", req, codeRequiredAcks)
+		rejected("acks", req, codeRequiredAcks)
 	}
 	transactional := request(9, topic, 0)
 	transactional.TransactionID = kmsg.StringPtr("t")
-	refused("transactional id", transactional, codeTransactionalDenied)
+	rejected("transactional id", transactional, codeTransactionalDenied)
 	for version := int16(0); version < 3; version++ {
-		refused("version before 3", request(version, topic, 0), codeUnsupportedVersion)
+		rejected("version before 3", request(version, topic, 0), codeUnsupportedVersion)
 	}
 
-	// One partition's batch is too large: the other one's is stored.
+	// One partition's batch is too large; the other partition's batch is stored.
 	req := request(9, topic, 1)
 	large := req.Topics[0].Partitions[0]
 	large.Partition = 0
 	large.Records = rawclient.Idempotent(id, 0, 0, bytes.Repeat([]byte("x"), maxMessageBytes)).Bytes()
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, large)
-	got := answers(req)
+	got := responses(req)
 	if len(got) != 2 || got[0].Partition != 1 || got[0].ErrorCode != 0 || got[0].BaseOffset != 0 {
-		t.Errorf("beside a batch that is too large: %+v, want partition 1 stored at 0", got)
+		t.Errorf("valid batch next to an oversized one = %+v, want partition 1 stored at 0", got)
 	}
 	if len(got) != 2 || got[1].Partition != 0 || got[1].ErrorCode != codeTooLarge || got[1].BaseOffset != -1 {
-		t.Errorf("a batch that is too large: %+v, want code %d", got, codeTooLarge)
+		t.Errorf("oversized batch = %+v, want code %d", got, codeTooLarge)
 	}
 
-	// Nothing of all this left a trace: both partitions go on where they were.
+	// The rejected requests had no effect on either partition.
 	mustStore(t, c, topic, raw, 0)
 	mustStore(t, c, topic, rawclient.Idempotent(id, 0, 3, second...).Bytes(), 3)
 	mustHoldAt(t, c, rawclient.FetchVersion, topic, 0, append(slices.Clone(first), second...))
 	mustHoldAt(t, c, rawclient.FetchVersion, topic, 1, first)
 }
 
-// A batch may have exactly max.message.bytes, header included.
-func TestSizeLimit(t *testing.T) {
+// A batch may be exactly max.message.bytes long, header included.
+func TestBatchSizeLimitIsInclusive(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	overhead := len(rawclient.Plain(bytes.Repeat([]byte("x"), 1<<19)).Bytes()) - 1<<19 // lengths from 2^13 to 2^20 take 3 bytes
 	largest := bytes.Repeat([]byte("x"), maxMessageBytes-overhead)
 	mustStore(t, c, topic, rawclient.Plain(largest).Bytes(), 0)
 	if a := produce(t, c, topic, rawclient.Plain(append(largest, 'x')).Bytes()); a.Code != codeTooLarge {
-		t.Errorf("one byte above max.message.bytes was answered with code %d, want %d", a.Code, codeTooLarge)
+		t.Errorf("one byte above max.message.bytes: code = %d, want %d", a.Code, codeTooLarge)
 	}
 	mustHold(t, c, topic, [][]byte{largest})
 }
 
-// With acks=0 nothing is answered; an error closes the connection, a retry does not.
-func TestAcksZero(t *testing.T) {
+// With acks=0 there is no response. An error closes the connection; a duplicate does not.
+func TestAcksZeroClosesConnectionOnError(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)
-	unanswered := func(c *rawclient.Client, raw []byte) {
+	sendAcksZero := func(c *rawclient.Client, raw []byte) {
 		t.Helper()
 		req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
 		req.Acks = 0
@@ -248,9 +248,9 @@ func TestAcksZero(t *testing.T) {
 	}
 	records := payloads("silent", 3)
 	raw := rawclient.Idempotent(id, 0, 0, records...).Bytes()
-	unanswered(c, raw)
-	unanswered(c, raw) // a retry
-	// The next answer on this connection is that of the next request, and its batch stands behind the silent one.
+	sendAcksZero(c, raw)
+	sendAcksZero(c, raw) // a retry
+	// The next response belongs to the next request, whose batch follows the acks=0 batch.
 	more := payloads("answered", 1)
 	mustStore(t, c, topic, rawclient.Idempotent(id, 0, 3, more...).Bytes(), 3)
 	log := append(slices.Clone(records), more...)
@@ -262,7 +262,7 @@ func TestAcksZero(t *testing.T) {
 		"no records":   nil,
 	} {
 		broken := dial(t, b)
-		unanswered(broken, bad)
+		sendAcksZero(broken, bad)
 		if err := broken.AwaitClose(); err != nil {
 			t.Errorf("%s with acks=0: %v", name, err)
 		}
@@ -270,7 +270,7 @@ func TestAcksZero(t *testing.T) {
 	mustHold(t, c, topic, log)
 }
 
-func TestBadTopics(t *testing.T) {
+func TestInvalidTopicsAreRejected(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	create := func(edit func(*kmsg.CreateTopicsRequestTopic)) (int16, string) {
 		t.Helper()
@@ -285,7 +285,7 @@ func TestBadTopics(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(a.Topics) != 1 {
-			t.Fatalf("%d topics were answered, want 1", len(a.Topics))
+			t.Fatalf("response has %d topics, want 1", len(a.Topics))
 		}
 		if a.Topics[0].ErrorMessage == nil {
 			return a.Topics[0].ErrorCode, ""
@@ -308,10 +308,10 @@ func TestBadTopics(t *testing.T) {
 		topic.Configs = append(topic.Configs, config)
 	})
 	if code != codeInvalidConfig || text == "" {
-		t.Errorf("create with a setting that has no effect yet: code %d text %q, want %d and a text", code, text, codeInvalidConfig)
+		t.Errorf("create with an unsupported setting: code %d message %q, want code %d and a message", code, text, codeInvalidConfig)
 	}
 
-	// The automatic creation by Metadata looks at names in the same way.
+	// Auto-creation through Metadata validates names the same way.
 	for _, name := range badNames[1:] {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version, req.AllowAutoTopicCreation = 12, true

@@ -16,26 +16,26 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// roundTrips is how many records each client sends and reads back.
-const roundTrips = 100_000
+// roundTripRecords is the number of records that each client produces and reads back.
+const roundTripRecords = 100_000
 
 func runKcat(t *testing.T, input []byte, args ...string) []byte {
 	t.Helper()
-	stdout, stderr := runKcatThrough(t, input, args...)
+	stdout, stderr := runKcatAllowingErrors(t, input, args...)
 	if strings.Contains(stderr, "ERROR") {
-		t.Errorf("kcat %s says:\n%s", strings.Join(args, " "), stderr)
+		t.Errorf("kcat %s reported an error:\n%s", strings.Join(args, " "), stderr)
 	}
 	return stdout
 }
 
-// runKcatThrough runs kcat, which may meet errors on its way but must end with 0.
-func runKcatThrough(t *testing.T, input []byte, args ...string) (answer []byte, said string) {
+// runKcatAllowingErrors runs kcat, which may log errors but must exit with 0.
+func runKcatAllowingErrors(t *testing.T, input []byte, args ...string) (resp []byte, diagnostics string) {
 	t.Helper()
 	path, err := exec.LookPath("kcat")
 	if err != nil {
 		t.Fatal("kcat is not installed: run `apt-get install kcat` (Debian, Ubuntu) or `brew install kcat` (macOS)")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, args...)
 	var stdout, stderr bytes.Buffer
@@ -46,13 +46,13 @@ func runKcatThrough(t *testing.T, input []byte, args ...string) (answer []byte, 
 	return stdout.Bytes(), stderr.String()
 }
 
-// kcat (librdkafka) with idempotence sends 100,000 records and reads them back: count, order and content. The topic
-// is created by asking for it, as on any Kafka broker.
+// kcat (librdkafka) produces 100,000 records idempotently to an auto-created topic and reads them
+// back in order.
 func TestKcatRoundTrip(t *testing.T) {
 	b := sharedBroker(t)
 	topic := freshName()
 	var sent bytes.Buffer
-	for i := range roundTrips {
+	for i := range roundTripRecords {
 		fmt.Fprintf(&sent, "key-%d\tpayment number %d\n", i%1000, i)
 	}
 	runKcat(t, sent.Bytes(), "-P", "-b", b.Addr(), "-t", topic, "-K", "\t", "-X", "enable.idempotence=true", "-X", "acks=all")
@@ -64,8 +64,8 @@ func TestKcatRoundTrip(t *testing.T) {
 			t.Fatalf("record %d is %q, want %q", count, lines.Text(), want)
 		}
 	}
-	if count != roundTrips {
-		t.Errorf("read %d records, want %d", count, roundTrips)
+	if count != roundTripRecords {
+		t.Errorf("read %d records, want %d", count, roundTripRecords)
 	}
 }
 
@@ -79,19 +79,19 @@ func newFranz(t *testing.T, b *brokerproc.Broker, opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// franzProduce sends n records to partition 0, each with its number as key, and demands that each is acknowledged at
-// the offset of its place.
+// franzProduce sends n records to partition 0, keyed by index, and checks that record i is
+// acknowledged at offset i.
 func franzProduce(t *testing.T, client *kgo.Client, topic string, n int, value func(int) []byte) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	var wrong atomic.Int64
-	var first atomic.Pointer[string] // the callbacks may outlive a test that failed, so they leave t alone
+	var first atomic.Pointer[string] // callbacks may outlive a failed test, so they must not use t
 	for i := range n {
 		record := &kgo.Record{Topic: topic, Key: fmt.Append(nil, i), Value: value(i)}
 		client.Produce(ctx, record, func(r *kgo.Record, err error) {
 			if err != nil || r.Offset != int64(i) {
-				text := fmt.Sprintf("record %d was acknowledged at %d, %v", i, r.Offset, err)
+				text := fmt.Sprintf("record %d: offset = %d, %v", i, r.Offset, err)
 				first.CompareAndSwap(nil, &text)
 				wrong.Add(1)
 			}
@@ -99,18 +99,18 @@ func franzProduce(t *testing.T, client *kgo.Client, topic string, n int, value f
 	}
 	err := client.Flush(ctx)
 	if text := first.Load(); text != nil {
-		t.Errorf("%d records failed or are at the wrong offset; the first: %s", wrong.Load(), *text)
+		t.Errorf("%d records failed or got the wrong offset; first: %s", wrong.Load(), *text)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// franzConsume reads n records of partition 0 and demands that each is what was sent.
+// franzConsume reads n records from partition 0 and checks that they match what franzProduce sent.
 func franzConsume(t *testing.T, b *brokerproc.Broker, topic string, n int, value func(int) []byte) {
 	t.Helper()
 	client := newFranz(t, b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	for next := 0; next < n; {
 		fetches := client.PollFetches(ctx)
@@ -126,7 +126,8 @@ func franzConsume(t *testing.T, b *brokerproc.Broker, topic string, n int, value
 	}
 }
 
-// franz-go sends 100,000 records idempotently (its default) to a topic made with kadm, and reads them back.
+// franz-go produces 100,000 records idempotently (its default) to a topic created with kadm and
+// reads them back.
 func TestFranzRoundTrip(t *testing.T) {
 	b := sharedBroker(t)
 	client := newFranz(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -141,8 +142,8 @@ func TestFranzRoundTrip(t *testing.T) {
 		t.Fatalf("list topic: %+v, %v, want 3 partitions and id %v", details, err, created.ID)
 	}
 	value := func(i int) []byte { return fmt.Appendf(nil, "order number %d", i) }
-	franzProduce(t, client, topic, roundTrips, value)
-	franzConsume(t, b, topic, roundTrips, value)
+	franzProduce(t, client, topic, roundTripRecords, value)
+	franzConsume(t, b, topic, roundTripRecords, value)
 	start, err := admin.ListStartOffsets(t.Context(), topic)
 	if err != nil {
 		t.Fatal(err)
@@ -151,7 +152,7 @@ func TestFranzRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for partition, want := range map[int32]int64{0: roundTrips, 1: 0, 2: 0} {
+	for partition, want := range map[int32]int64{0: roundTripRecords, 1: 0, 2: 0} {
 		s, _ := start.Lookup(topic, partition)
 		e, _ := end.Lookup(topic, partition)
 		if s.Err != nil || s.Offset != 0 || e.Err != nil || e.Offset != want {
@@ -160,7 +161,7 @@ func TestFranzRoundTrip(t *testing.T) {
 	}
 }
 
-// Compressed batches are stored and served as they came.
+// Compressed batches are stored and served unchanged.
 func TestFranzCodecs(t *testing.T) {
 	b := sharedBroker(t)
 	for name, codec := range map[string]kgo.CompressionCodec{
@@ -178,7 +179,7 @@ func TestFranzCodecs(t *testing.T) {
 	}
 }
 
-// kcat packs its batches with each codec, and reads them back.
+// kcat produces with each compression codec and reads the records back.
 func TestKcatCodecs(t *testing.T) {
 	b := sharedBroker(t)
 	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
@@ -190,7 +191,7 @@ func TestKcatCodecs(t *testing.T) {
 			}
 			runKcat(t, sent.Bytes(), "-P", "-b", b.Addr(), "-t", topic, "-z", codec, "-H", "trace=7", "-X", "enable.idempotence=true", "-X", "acks=all")
 			if got := runKcat(t, nil, "-C", "-b", b.Addr(), "-t", topic, "-p", "0", "-o", "beginning", "-e", "-q"); !bytes.Equal(got, sent.Bytes()) {
-				t.Errorf("%d bytes came back of %d", len(got), sent.Len())
+				t.Errorf("read %d bytes, want the %d bytes produced", len(got), sent.Len())
 			}
 		})
 	}

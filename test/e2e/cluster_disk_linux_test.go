@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// strace is the path of that program.
+// strace returns the path of strace.
 func strace(t *testing.T) string {
 	t.Helper()
 	path, err := exec.LookPath("strace")
@@ -27,44 +27,45 @@ func strace(t *testing.T) string {
 	return path
 }
 
-// Acknowledged before it is on disk (nats-io/nats-server issue 7564): the answer left, and the disk was to follow within two
-// minutes. Right is, as the kernel sees it: before the leader writes an answer to its client, an fdatasync of the file that a
-// node has written the batch to has ended, on two of three nodes, and on all three where min.insync.replicas=3 asks for that.
-func TestAnsweredFromTheDisks(t *testing.T) {
+// Regression test for acknowledging before fsync (nats-io/nats-server issue 7564, where the fsync
+// followed up to two minutes later). In the system call trace, the leader may write a response only
+// after an fdatasync of the batch's segment has completed on two of three nodes, or on all three
+// with min.insync.replicas=3.
+func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 	traces := t.TempDir()
 	path := func(node int) string { return filepath.Join(traces, fmt.Sprintf("node-%d", node+1)) }
 	tracer := strace(t)
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
 		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "300", "-o", path(node),
 			"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
 	}})
-	type scene struct {
+	type scenario struct {
 		minInSync, leader int
-		client            string // its address
+		client            string // client address
 		payloads          []string
 	}
-	var scenes []scene
+	var scenarios []scenario
 	for _, minInSync := range []int{1, 3} {
 		const batches = 25
 		topic := replicatedTopic(t, c, map[string]string{"min.insync.replicas": strconv.Itoa(minInSync)})
-		s := scene{minInSync: minInSync, leader: leaderOf(t, c, topic)}
+		s := scenario{minInSync: minInSync, leader: leaderOf(t, c, topic)}
 		tcp, err := net.Dial("tcp", c.Addr(s.leader))
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn := rawclient.New(tcp, rawclient.Options{Timeout: patience})
+		conn := rawclient.New(tcp, rawclient.Options{Timeout: waitTimeout})
 		defer conn.Close()
 		s.client = tcp.LocalAddr().String()
 		for i := range batches {
 			text := fmt.Sprintf("[payment %d with %d]", i, minInSync)
 			s.payloads = append(s.payloads, text)
 			if a := produce(t, conn, topic, rawclient.Plain([]byte(text)).Bytes()); a.Code != 0 {
-				t.Fatalf("answer %+v", a)
+				t.Fatalf("produce = %+v, want success", a)
 			}
 		}
-		scenes = append(scenes, s)
+		scenarios = append(scenarios, s)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if err := c.Terminate(ctx); err != nil {
 		t.Fatal(err)
@@ -73,34 +74,34 @@ func TestAnsweredFromTheDisks(t *testing.T) {
 	for node := range c.Nodes() {
 		nodes = append(nodes, readTrace(t, path(node), c.Node(node).PID()))
 	}
-	for _, s := range scenes {
-		answers := nodes[s.leader].writesTo(s.client)
-		if len(answers) != len(s.payloads) {
-			t.Fatalf("the leader wrote %d times to its client, want once for each of %d answers", len(answers), len(s.payloads))
+	for _, s := range scenarios {
+		responses := nodes[s.leader].writesTo(s.client)
+		if len(responses) != len(s.payloads) {
+			t.Fatalf("leader wrote to the client %d times, want once for each of %d responses", len(responses), len(s.payloads))
 		}
 		for i, text := range s.payloads {
 			var onDisk int
 			for node, n := range nodes {
-				if durable, ok := n.durable(text); ok && durable <= answers[i].begun {
+				if durable, ok := n.durable(text); ok && durable <= responses[i].began {
 					onDisk++
 				} else if !ok && node == s.leader {
-					t.Fatalf("no write and sync of %q is seen on the leader", text)
+					t.Fatalf("leader trace has no write and fsync of %q", text)
 				}
 			}
 			if onDisk < max(2, s.minInSync) {
-				t.Errorf("%q was answered when %d disks had it, want %d", text, onDisk, max(2, s.minInSync))
+				t.Errorf("%q was acknowledged after fsync on %d nodes, want %d", text, onDisk, max(2, s.minInSync))
 			}
 		}
 	}
 }
 
-// trace is what one process has asked of the kernel, in order of the beginnings.
-type trace []syscallSeen
+// trace is the system calls of one process, ordered by start time.
+type trace []tracedCall
 
-// syscallSeen is one call. The times are seconds of the machine's clock.
-type syscallSeen struct {
+// tracedCall is one system call. Times are wall-clock seconds.
+type tracedCall struct {
 	name, arguments string
-	begun, ended    float64
+	began, ended    float64
 }
 
 var (
@@ -109,7 +110,7 @@ var (
 	traceTook    = regexp.MustCompile(`<(\d+\.\d+)>$`)
 )
 
-// readTrace reads what strace has written, when the process has ended.
+// readTrace waits until strace has logged the process's exit, then parses the trace.
 func readTrace(t *testing.T, path string, pid int) (calls trace) {
 	t.Helper()
 	var text []byte
@@ -119,7 +120,7 @@ func readTrace(t *testing.T, path string, pid int) (calls trace) {
 			t.Fatal(err)
 		}
 		end := regexp.MustCompile(fmt.Sprintf(`(?m)^%d +\d+\.\d+ \+\+\+ exited with`, pid))
-		return end.Match(text), "the trace has no end"
+		return end.Match(text), "trace has no exit line"
 	})
 	seconds := func(s string) float64 {
 		v, err := strconv.ParseFloat(s, 64)
@@ -128,7 +129,7 @@ func readTrace(t *testing.T, path string, pid int) (calls trace) {
 		}
 		return v
 	}
-	open := make(map[string]int) // by thread: the call that goes on
+	open := make(map[string]int) // unfinished call by thread
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSpace(line)
 		if m := traceResumed.FindStringSubmatch(line); m != nil {
@@ -142,9 +143,9 @@ func readTrace(t *testing.T, path string, pid int) (calls trace) {
 		if m == nil {
 			continue
 		}
-		call := syscallSeen{name: m[3], arguments: m[4], begun: seconds(m[2])}
+		call := tracedCall{name: m[3], arguments: m[4], began: seconds(m[2])}
 		if took := traceTook.FindStringSubmatch(line); took != nil {
-			call.ended = call.begun + seconds(took[1])
+			call.ended = call.began + seconds(took[1])
 		} else {
 			open[m[1]] = len(calls)
 		}
@@ -153,7 +154,7 @@ func readTrace(t *testing.T, path string, pid int) (calls trace) {
 	return calls
 }
 
-// writesTo are the writes to a client with this address.
+// writesTo returns the writes to a client address.
 func (t trace) writesTo(client string) (calls trace) {
 	for _, call := range t {
 		if call.name != "fdatasync" && strings.Contains(call.arguments, "->"+client+"]") {
@@ -163,7 +164,7 @@ func (t trace) writesTo(client string) (calls trace) {
 	return calls
 }
 
-// durable says when a file to which this process has written a text was synced first.
+// durable returns when the first fdatasync after the write of text completed on that file.
 func (t trace) durable(text string) (at float64, ok bool) {
 	var file string
 	var written float64
@@ -173,15 +174,15 @@ func (t trace) durable(text string) (at float64, ok bool) {
 		case !isFile:
 		case file == "" && strings.HasPrefix(call.name, "pwrite") && strings.Contains(call.arguments, text):
 			file, written = name, call.ended
-		case file == name && call.name == "fdatasync" && call.begun >= written && call.ended != 0:
+		case file == name && call.name == "fdatasync" && call.began >= written && call.ended != 0:
 			return call.ended, true
 		}
 	}
 	return 0, false
 }
 
-// fileOf is the file of a call, as strace shows it behind the descriptor.
-func fileOf(call syscallSeen) (name string, ok bool) {
+// fileOf returns the path that strace prints after a call's file descriptor.
+func fileOf(call tracedCall) (name string, ok bool) {
 	_, rest, ok := strings.Cut(call.arguments, "</")
 	if !ok {
 		return "", false
@@ -190,15 +191,15 @@ func fileOf(call syscallSeen) (name string, ok bool) {
 	return name, ok
 }
 
-// The disk of one follower is slow (redpanda-data/redpanda issue 9718): each of its syncs takes a good tenth of a second. What is
-// stored with acks=all does not wait for it, also where two replicas must have it.
-func TestSlowDiskOfAFollower(t *testing.T) {
+// Regression test for redpanda-data/redpanda issue 9718. When each fsync of one follower takes 120
+// ms, acks=all does not wait for that follower, even with min.insync.replicas=2.
+func TestSlowFollowerDiskDoesNotDelayProduce(t *testing.T) {
 	const (
 		slow, late = 2, 120 * time.Millisecond
 		batches    = 100
 	)
 	tracer := strace(t)
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
 		if node != slow {
 			return nil
 		}
@@ -216,16 +217,16 @@ func TestSlowDiskOfAFollower(t *testing.T) {
 		conn := dialNode(t, c, leader)
 		var took []time.Duration
 		for range batches {
-			begun := time.Now()
+			began := time.Now()
 			p.store(t, conn)
-			took = append(took, time.Since(begun))
+			took = append(took, time.Since(began))
 		}
 		median, p95 := quantile(took, 50), quantile(took, 95)
 		t.Logf("min.insync.replicas=%s: median %v, p95 %v", minInSync, median, p95)
 		if median > late/4 || p95 > late {
-			t.Errorf("min.insync.replicas=%s: a batch takes %v (p95 %v) while the disk of one follower is slow", minInSync, median, p95)
+			t.Errorf("min.insync.replicas=%s: produce latency with a slow follower disk = %v (p95 %v)", minInSync, median, p95)
 		}
-		awaitWhole(t, c, topic)
+		awaitFullISR(t, c, topic)
 		p.mustHold(t)
 	}
 }

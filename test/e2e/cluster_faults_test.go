@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// followerOf is a node that does not lead a topic's partition, nor is among the others.
+// followerOf returns a node that does not lead partition 0 and is not in others.
 func followerOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, others ...int) int {
 	t.Helper()
 	leader := leaderOf(t, c, topic)
@@ -24,13 +24,12 @@ func followerOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, othe
 			return node
 		}
 	}
-	t.Fatal("there is no other node")
+	t.Fatal("no eligible follower")
 	return -1
 }
 
-// impatiently sends a batch to a node, over a connection of its own, and hangs up when no answer comes in a moment. None may
-// come.
-func impatiently(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.Topic, raw []byte) {
+// produceAndTimeOut sends a batch on a new connection, expects no response, and disconnects.
+func produceAndTimeOut(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.Topic, raw []byte) {
 	t.Helper()
 	const requestTimeout = 200 * time.Millisecond
 	conn, err := rawclient.Dial(c.Addr(node), rawclient.Options{Timeout: requestTimeout})
@@ -39,16 +38,15 @@ func impatiently(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.
 	}
 	defer conn.Close()
 	if a, err := conn.Produce(rawclient.ProduceVersion, topic, 0, raw); err == nil {
-		t.Fatalf("the batch was answered with code %d offset %d, and not all replicas have it", a.Code, a.Base)
+		t.Fatalf("produce = code %d offset %d before all replicas have the batch, want no response", a.Code, a.Base)
 	}
 }
 
-// The lesson of a payment that is charged three times: with min.insync.replicas=3 a slow follower holds the answer back for
-// longer than the client waits, and the client sends the payment again, twice. Without idempotence it is there three times.
-// With it, once, and the retry gets the first one's offset: from the same leader, and when that was killed before the retry
-// came, from the next.
-func slowFollowerAndLostAnswer(t *testing.T, c *brokerproc.Cluster) {
-	for _, scene := range []struct {
+// With min.insync.replicas=3, a slow follower delays the response past the client's timeout, and
+// the client retries twice. Without idempotence the record is stored three times. With idempotence
+// it is stored once and the retry gets the original offset, even from a new leader after failover.
+func TestRetryAfterClientTimeoutIsDeduplicated(t *testing.T, c *brokerproc.Cluster) {
+	for _, scenario := range []struct {
 		name       string
 		idempotent bool
 		killed     bool
@@ -56,12 +54,12 @@ func slowFollowerAndLostAnswer(t *testing.T, c *brokerproc.Cluster) {
 	}{
 		{"without idempotence", false, false, 3},
 		{"with idempotence", true, false, 1},
-		{"with idempotence, and the leader is killed", true, true, 1},
+		{"with idempotence and failover", true, true, 1},
 	} {
 		topic := replicatedTopic(t, c, map[string]string{"min.insync.replicas": "3"})
 		p := newClusterProducer(t, c, topic)
 		payment := p.next(1)[0]
-		if !scene.idempotent {
+		if !scenario.idempotent {
 			payment = rawclient.Plain(p.log[0]).Bytes()
 		}
 		leader, slow := leaderOf(t, c, topic), followerOf(t, c, topic)
@@ -69,14 +67,14 @@ func slowFollowerAndLostAnswer(t *testing.T, c *brokerproc.Cluster) {
 			t.Fatal(err)
 		}
 		tries := 3
-		if scene.killed {
+		if scenario.killed {
 			tries = 1
 		}
 		for range tries {
-			impatiently(t, c, leader, topic, payment)
+			produceAndTimeOut(t, c, leader, topic, payment)
 		}
-		awaitEnd(t, c, leader, topic, batch.Offset(scene.copies)) // a majority has it
-		if scene.killed {
+		awaitEnd(t, c, leader, topic, batch.Offset(scenario.copies)) // committed by a majority
+		if scenario.killed {
 			if err := c.Node(leader).Kill(); err != nil {
 				t.Fatal(err)
 			}
@@ -84,35 +82,35 @@ func slowFollowerAndLostAnswer(t *testing.T, c *brokerproc.Cluster) {
 		if err := c.Node(slow).Resume(); err != nil {
 			t.Fatal(err)
 		}
-		if scene.killed {
+		if scenario.killed {
 			leaderOf(t, c, topic, leader)
 			if err := c.Start(leader); err != nil {
 				t.Fatal(err)
 			}
 		}
-		awaitWhole(t, c, topic)
-		if scene.idempotent {
-			p.again(t, 1)
+		awaitFullISR(t, c, topic)
+		if scenario.idempotent {
+			p.retry(t, 1)
 		}
-		want := slices.Repeat(p.log[:1], scene.copies)
+		want := slices.Repeat(p.log[:1], scenario.copies)
 		mustHold(t, dialNode(t, c, leaderOf(t, c, topic)), topic, want)
 	}
 }
 
-// awaitEnd waits until a node says that a partition ends at an offset.
+// awaitEnd waits until a node reports the given end offset for partition 0.
 func awaitEnd(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.Topic, end batch.Offset) {
 	t.Helper()
 	conn := dialNode(t, c, node)
 	eventually(t, func() (bool, string) {
 		_, got, err := conn.Offsets(topic, 0)
-		return err == nil && got == end, fmt.Sprintf("%s ends at %d, %v, want %d", topic.Name, got, err, end)
+		return err == nil && got == end, fmt.Sprintf("%s: end offset = %d, %v, want %d", topic.Name, got, err, end)
 	})
 }
 
-// A run of duplicates after leadership had moved (AutoMQ/automq issue 437): five batches are in flight, and behind the second
-// answer the leader is killed, or hands over. All five, sent again to the next leader, are answered with success, those that
-// were answered before with their offsets, and stand there once.
-func pipelineAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
+// Regression test for duplicates after a leader change (AutoMQ/automq issue 437). With five batches
+// in flight, the leader is killed, transfers leadership or is stopped after the second response.
+// Retried on the new leader, all five succeed, keep their offsets and are stored once.
+func TestPipelineRetriedAfterFailoverIsStoredOnce(t *testing.T, c *brokerproc.Cluster) {
 	topic := replicatedTopic(t, c, nil)
 	p := newClusterProducer(t, c, topic)
 	for round, change := range []func(leader int){
@@ -120,7 +118,7 @@ func pipelineAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
 			if err := c.Node(leader).Kill(); err != nil {
 				t.Fatal(err)
 			}
-			p.again(t, 5, leader)
+			p.retry(t, 5, leader)
 			if err := c.Start(leader); err != nil {
 				t.Fatal(err)
 			}
@@ -131,12 +129,12 @@ func pipelineAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
 				t.Fatal(elected)
 			}
 			if next := leaderOf(t, c, topic, leader); next == leader {
-				t.Fatal("the preferred leader does not lead")
+				t.Fatal("leadership did not move to the preferred leader")
 			}
 		},
 		func(leader int) {
 			terminate(t, c.Node(leader))
-			p.again(t, 5, leader)
+			p.retry(t, 5, leader)
 			if err := c.Start(leader); err != nil {
 				t.Fatal(err)
 			}
@@ -150,42 +148,43 @@ func pipelineAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
 		for i := range 2 {
 			a, err := conn.ReceiveProduce()
 			if err != nil || a.Code != 0 || a.Base != batch.Offset(5*round+i) {
-				t.Fatalf("batch %d was answered with code %d offset %d, %v", 5*round+i, a.Code, a.Base, err)
+				t.Fatalf("batch %d = code %d offset %d, %v", 5*round+i, a.Code, a.Base, err)
 			}
 		}
 		change(leader)
-		p.again(t, 5)
-		p.again(t, 5)
-		awaitWhole(t, c, topic)
+		p.retry(t, 5)
+		p.retry(t, 5)
+		awaitFullISR(t, c, topic)
 		p.mustHold(t)
 	}
 }
 
-// A client asked the one node it knew for a producer id, the node was cut off from the others, and the client asked for ever
-// or gave up (confluentinc/confluent-kafka-python issue 1335, Apache Kafka KAFKA-14417). Right is: an id, or 14, soon. A
-// client that knows only this node delivers everything once when the node is back.
-func idFromANodeThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
+// Regression test for clients that hung or failed when their only known node was partitioned
+// (confluentinc/confluent-kafka-python issue 1335, Apache Kafka KAFKA-14417). InitProducerId
+// returns an ID or COORDINATOR_LOAD_IN_PROGRESS during the partition, and a client that knows only
+// this node delivers every record once after the partition heals.
+func TestInitProducerIDRespondsOnPartitionedNode(t *testing.T, c *brokerproc.Cluster) {
 	const soon = 5 * time.Second
 	topic := replicatedTopic(t, c, nil)
-	cutOff := leaderOf(t, c, topic)
-	c.Links.Isolate(cutOff)
-	defer c.Links.Heal(cutOff)
+	isolated := leaderOf(t, c, topic)
+	c.Links.Isolate(isolated)
+	defer c.Links.Heal(isolated)
 	given := make(map[int64]bool)
 	for version := range int16(5) {
 		for node := range c.Nodes() {
 			req := kmsg.NewPtrInitProducerIDRequest()
 			req.Version, req.ProducerID, req.ProducerEpoch = version, -1, -1
-			begun := time.Now()
+			began := time.Now()
 			a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](dialNode(t, c, node), req)
-			took := time.Since(begun)
+			took := time.Since(began)
 			switch {
 			case err != nil:
 				t.Fatal(err)
 			case took > soon:
-				t.Errorf("version %d: node %d answers after %v", version, node+1, took)
-			case a.ErrorCode == codeCoordinatorLoading && node == cutOff:
+				t.Errorf("v%d: node %d responded after %v", version, node+1, took)
+			case a.ErrorCode == codeCoordinatorLoading && node == isolated:
 			case a.ErrorCode != 0 || a.ProducerID < 0 || a.ProducerEpoch != 0 || given[a.ProducerID]:
-				t.Errorf("version %d: node %d, cut off %v, answers %+v", version, node+1, node == cutOff, a)
+				t.Errorf("v%d: node %d (partitioned: %v) returned %+v", version, node+1, node == isolated, a)
 			}
 			given[a.ProducerID] = true
 		}
@@ -197,24 +196,25 @@ func idFromANodeThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
 	delivered := make(chan struct{})
 	go func() {
 		defer close(delivered)
-		// All in one batch: librdkafka before 2.3.0 may lose count of its sequences behind one that it is in doubt of.
-		runKcatThrough(t, []byte(lines.String()), "-P", "-E", "-b", c.Addr(cutOff), "-t", topic.Name, "-p", "0", "-X", "linger.ms=200",
+		// Use a single batch: librdkafka before 2.3.0 may lose track of sequences after a batch
+		// with an unknown outcome.
+		runKcatAllowingErrors(t, []byte(lines.String()), "-P", "-E", "-b", c.Addr(isolated), "-t", topic.Name, "-p", "0", "-X", "linger.ms=200",
 			"-X", "enable.idempotence=true", "-X", "acks=all", "-X", "request.timeout.ms=1000", "-X", "socket.timeout.ms=1000")
 	}()
-	leaderOf(t, c, topic, cutOff) // the others have elected another one
-	c.Links.Heal(cutOff)
+	leaderOf(t, c, topic, isolated) // wait for failover
+	c.Links.Heal(isolated)
 	<-delivered
-	awaitWhole(t, c, topic)
-	got := runKcat(t, nil, "-C", "-b", c.Addr(cutOff), "-t", topic.Name, "-p", "0", "-o", "beginning", "-e", "-q")
+	awaitFullISR(t, c, topic)
+	got := runKcat(t, nil, "-C", "-b", c.Addr(isolated), "-t", topic.Name, "-p", "0", "-o", "beginning", "-e", "-q")
 	if string(got) != lines.String() {
-		t.Errorf("kcat reads back %d bytes, and sent %d", len(got), lines.Len())
+		t.Errorf("kcat read %d bytes, want the %d bytes produced", len(got), lines.Len())
 	}
 }
 
-// A follower that is away drags nobody down (redpanda-data/redpanda issue 9718): while it is frozen every batch is stored,
-// with acks=all, also where two replicas must have it; and when it is back it catches up.
-func frozenFollower(t *testing.T, c *brokerproc.Cluster) {
-	const soon = 2 * time.Second // far below the time in which a frozen node is given up
+// Regression test for redpanda-data/redpanda issue 9718. Every acks=all batch succeeds while a
+// follower is frozen, even with min.insync.replicas=2, and the follower catches up afterward.
+func TestFrozenFollowerDoesNotBlockProduce(t *testing.T, c *brokerproc.Cluster) {
+	const soon = 2 * time.Second // far below replica.lag.time.max.ms
 	for _, minInSync := range []string{"1", "2"} {
 		topic := replicatedTopic(t, c, map[string]string{"min.insync.replicas": minInSync})
 		p := newClusterProducer(t, c, topic)
@@ -225,23 +225,23 @@ func frozenFollower(t *testing.T, c *brokerproc.Cluster) {
 			t.Fatal(err)
 		}
 		for range 200 {
-			begun := time.Now()
+			began := time.Now()
 			p.store(t, conn)
-			if took := time.Since(begun); took > soon {
-				t.Errorf("min.insync.replicas=%s: a batch took %v while a follower was frozen", minInSync, took)
+			if took := time.Since(began); took > soon {
+				t.Errorf("min.insync.replicas=%s: produce took %v with a frozen follower", minInSync, took)
 			}
 		}
 		if err := c.Node(frozen).Resume(); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, c, topic)
+		awaitFullISR(t, c, topic)
 		p.mustHold(t)
 	}
 }
 
-// A node that is behind does not say of a topic that it does not know that there is none: while it cannot ask, the answer
-// is one that clients repeat.
-func nodeThatIsBehind(t *testing.T, c *brokerproc.Cluster) {
+// A node that cannot confirm its metadata returns retriable errors for a topic that it does not
+// know, not UNKNOWN_TOPIC_OR_PARTITION.
+func TestStaleNodeReturnsRetriableErrors(t *testing.T, c *brokerproc.Cluster) {
 	const behind = 2
 	c.Links.Isolate(behind)
 	defer c.Links.Heal(behind)
@@ -260,13 +260,13 @@ func nodeThatIsBehind(t *testing.T, c *brokerproc.Cluster) {
 	wants("metadata", err, codeLeaderNotAvailable)
 	wants("delete", conn.DeleteTopic(topic.Name), codeTimedOut)
 	p := newClusterProducer(t, c, topic)
-	answer, err := conn.Produce(rawclient.ProduceVersion, topic, 0, p.next(1)[0])
-	if err != nil || answer.Code != codeNotLeader {
-		t.Errorf("produce: %+v, %v", answer, err)
+	resp, err := conn.Produce(rawclient.ProduceVersion, topic, 0, p.next(1)[0])
+	if err != nil || resp.Code != codeNotLeader {
+		t.Errorf("produce: %+v, %v", resp, err)
 	}
 	c.Links.Heal(behind)
-	awaitWhole(t, c, topic)
+	awaitFullISR(t, c, topic)
 	if found, err := conn.FindTopic(topic.Name); err != nil || found != topic {
-		t.Errorf("found %v, %v", found, err)
+		t.Errorf("FindTopic after healing = %v, %v", found, err)
 	}
 }

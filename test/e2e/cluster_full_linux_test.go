@@ -13,44 +13,46 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// One node of three has a full disk (redpanda-data/redpanda issues 24492 and 2166): each has a small file system of its own, and
-// that of the leader is filled to the last byte under load. The other two go on acknowledging, more than its reserve could hold.
-// It stays up, catches up when there is room, and as the leader serves each record once.
-func TestOneFullDiskOfThree(t *testing.T) {
+// Regression test for a full disk on one of three nodes (redpanda-data/redpanda issues 24492 and
+// 2166). Each node has a small file system, and the leader's is filled under load. The other two
+// acknowledge more data than the disk reserve could hold. The full node stays up, catches up once
+// space is freed, and then serves each record once as the leader.
+func TestClusterSurvivesOneFullDisk(t *testing.T) {
 	const diskBytes = 32 << 20
 	if out, err := exec.Command("unshare", "-Urm", "mount", "-t", "tmpfs", "small", t.TempDir()).CombinedOutput(); err != nil {
-		t.Fatalf("this needs unshare, and leave to mount in a user namespace (sysctl user.max_user_namespaces, or root): %v: %s", err, out)
+		t.Fatalf("need unshare and permission to mount in a user namespace (sysctl user.max_user_namespaces, or root): %v: %s", err, out)
 	}
 	mount := fmt.Sprintf(`mkdir "$3" && mount -t tmpfs -o size=%d small "$3" && exec "$0" "$@"`, diskBytes) // BINARY serve --data DIR
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "replica.lag.time.max.ms=1000"},
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance, "replica.lag.time.max.ms=1000"},
 		Wrapper: func(int) []string { return []string{"unshare", "-Urm", "sh", "-c", mount} }})
 	topic := replicatedTopic(t, c, nil)
 	full := preferred(t, c, topic)
 	l := newLoad(t, c, topic, 1)
-	l.notNow = append(slices.Clone(notNow), codeStorage)
+	l.retriable = append(slices.Clone(retriableCodes), codeStorage)
 	l.elect()
 	l.client(0, "steady", (*loadClient).steady)
 	l.client(0, "franz-go", (*loadClient).franz)
 	l.client(0, "consumer", (*loadClient).consume)
-	l.awaitProgress("at the beginning")
+	l.awaitProgress("initially")
 
 	filler := fmt.Sprintf("/proc/%d/root%s/filler", c.Node(full).PID(), c.Config(full).Data)
 	if err := os.WriteFile(filler, make([]byte, diskBytes), 0o600); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("fill the disk: %v", err)
 	}
-	<-l.client(0, "bulk", func(k *loadClient) { k.produce(30, 50<<10, 0) }) // the reserve is a fiftieth of the disk
-	inSync(t, c, topic, leaderOf(t, c, topic, full), 2)
-	l.awaitProgress("one disk is full")
+	// the reserve is 2% of the disk
+	<-l.client(0, "bulk", func(k *loadClient) { k.produce(30, 50<<10, 0) })
+	awaitISRSize(t, c, topic, leaderOf(t, c, topic, full), 2)
+	l.awaitProgress("one disk full")
 	eventually(t, func() (bool, string) {
-		said := c.Node(full).Output()
-		return metadataOf(c, full, topic.Name) != nil && strings.Contains(said, "the disk is full"), "the full node answers, and says so:\n" + said
+		stderr := c.Node(full).Output()
+		return metadataOf(c, full, topic.Name) != nil && strings.Contains(stderr, "the disk is full"), "want the full node to respond and log the full disk:\n" + stderr
 	})
 
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	awaitWhole(t, c, topic)
+	awaitFullISR(t, c, topic)
 	l.elect()
-	l.awaitProgress("the node that was full leads")
-	l.end()
+	l.awaitProgress("recovered node leads")
+	l.stopAndVerify()
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// topicOn creates a topic whose only replica is on a node, through that node.
+// topicOn creates a topic through a node, with its only replica on that node.
 func topicOn(t *testing.T, c *brokerproc.Cluster, node int, name string) rawclient.Topic {
 	t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Version, req.TimeoutMillis = 7, int32(patience.Milliseconds())
+	req.Version, req.TimeoutMillis = 7, int32(waitTimeout.Milliseconds())
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
 		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{int32(node) + 1}}},

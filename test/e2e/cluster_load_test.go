@@ -15,18 +15,18 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// An internal error that left the broker as UNKNOWN_SERVER_ERROR while a partition moved made the Java client number its
-// batches anew, and records stood there twice (redpanda-data/redpanda issue 5355, Apache Kafka KAFKA-14034); and a run of
-// duplicates followed each move of a leadership under load (AutoMQ/automq issue 437). Right is: whatever ends a leadership, a
-// producer is told one of a few codes with which every client tries again, each record is there once and in order, no
-// producer id is given twice, and what a consumer has seen, and where the end was, stays true.
-func TestClusterUnderLoad(t *testing.T) {
+// Regression test for duplicates caused by UNKNOWN_SERVER_ERROR during a partition move, which made
+// the Java client reset its sequences (redpanda-data/redpanda issue 5355, Apache Kafka
+// KAFKA-14034), and by leader changes under load (AutoMQ/automq issue 437). However a leader
+// changes, producers get only retriable errors, each record is stored once and in order, no
+// producer ID is reused, and consumed records and end offsets stay valid.
+func TestLeaderChangesUnderLoadKeepGuarantees(t *testing.T) {
 	c := startCluster(t, 3)
 	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), int32(c.Nodes()), 3, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaitWhole(t, c, topic)
+	awaitFullISR(t, c, topic)
 	l := newLoad(t, c, topic, int32(c.Nodes()))
 	for partition := range l.partitions {
 		l.client(partition, "idempotent", (*loadClient).idempotent)
@@ -34,20 +34,20 @@ func TestClusterUnderLoad(t *testing.T) {
 		l.client(partition, "franz-go", (*loadClient).franz)
 		l.client(partition, "consumer", (*loadClient).consume)
 	}
-	l.client(0, "ids", (*loadClient).askForIDs)
-	l.awaitProgress("at the beginning")
+	l.client(0, "ids", (*loadClient).requestIDs)
+	l.awaitProgress("initially")
 	for round, change := range []struct {
 		name string
-		away func(node int) (back func() error, err error)
+		down func(node int) (back func() error, err error)
 	}{
 		{"killed", l.killed},
 		{"terminated", l.terminated},
 		{"frozen", l.frozen},
-		{"cut off", l.cutOff},
+		{"partitioned", l.partitioned},
 		{"killed again", l.killed},
 	} {
 		node := round % c.Nodes()
-		back, err := change.away(node)
+		back, err := change.down(node)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,17 +55,17 @@ func TestClusterUnderLoad(t *testing.T) {
 		if err := back(); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, c, topic)
-		l.elect() // the first replicas lead again: leaderships are handed over under load
-		l.awaitProgress(fmt.Sprintf("node %d, which was %s, is back", node+1, change.name))
+		awaitFullISR(t, c, topic)
+		l.elect() // transfer leadership back to the preferred leaders under load
+		l.awaitProgress(fmt.Sprintf("node %d is back after being %s", node+1, change.name))
 		if t.Failed() {
 			break
 		}
 	}
-	l.end()
+	l.stopAndVerify()
 }
 
-// load is clients of all kinds on a topic, and what they were told.
+// load runs a mix of clients against a topic and records their responses.
 type load struct {
 	t          *testing.T
 	c          *brokerproc.Cluster
@@ -73,37 +73,38 @@ type load struct {
 	partitions int32
 	stop       chan struct{}
 	running    sync.WaitGroup
-	progress   []*atomic.Int64 // of each client: answers with success
+	progress   []*atomic.Int64 // successful responses per client
 	ended      []<-chan struct{}
 	stored     []*storedRecords
-	acked      []atomic.Int64              // of each partition: the offset behind all that was answered with success
-	notNow     []int16                     // the codes with which a batch may be put off
-	deleted    map[int32][]rawclient.Batch // what partitions held below their log starts
-	deleting   atomic.Int64                // the offset below which records may be deleted
+	// per partition: the offset after the last acknowledged record
+	acked     []atomic.Int64
+	retriable []int16                     // error codes allowed for a produce request
+	deleted   map[int32][]rawclient.Batch // copies of the batches below each log start offset
+	deleting  atomic.Int64                // records below this offset may be deleted
 
 	mu    sync.Mutex
-	codes map[string]map[int16]int // by what was asked for
-	ids   map[int64]string         // who got a producer id
-	last  time.Time                // of the last success of any client
-	gap   time.Duration            // the longest time without one
+	codes map[string]map[int16]int // error code counts by request type
+	ids   map[int64]string         // client name by producer ID
+	last  time.Time                // time of the last successful produce
+	gap   time.Duration            // longest interval without a successful produce
 	seen  []map[batch.Offset]string
 }
 
-// storedRecords is what one producer was told of its records, by their texts.
+// storedRecords holds the offsets acknowledged to one producer, by record value.
 type storedRecords struct {
-	producer  string
-	partition int32
-	offsets   map[string]batch.Offset
-	order     []string       // in which they were sent
-	doubt     map[string]int // how often a record of a producer without an id may have been stored and was sent again
+	producer        string
+	partition       int32
+	offsets         map[string]batch.Offset
+	order           []string       // values in send order
+	unknownOutcomes map[string]int // attempts with an unknown outcome, for a non-idempotent producer
 }
 
-// newLoad has no clients yet. Those that it gets end with the test.
+// newLoad returns a load without clients. Clients added later stop when the test ends.
 func newLoad(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, partitions int32) *load {
 	t.Helper()
 	l := &load{
 		t: t, c: c, topic: topic, partitions: partitions, stop: make(chan struct{}), acked: make([]atomic.Int64, partitions),
-		codes: make(map[string]map[int16]int), ids: make(map[int64]string), notNow: notNow,
+		codes: make(map[string]map[int16]int), ids: make(map[int64]string), retriable: retriableCodes,
 	}
 	for range partitions {
 		l.seen = append(l.seen, make(map[batch.Offset]string))
@@ -115,26 +116,26 @@ func newLoad(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, partiti
 	return l
 }
 
-// client starts one that ends by itself, or when the load is halted.
+// client starts a client that runs until it returns or the load is halted.
 func (l *load) client(partition int32, kind string, run func(*loadClient)) (ended <-chan struct{}) {
 	done := make(chan struct{})
 	client := &loadClient{
 		load: l, progress: new(atomic.Int64), node: int(partition),
 		storedRecords: &storedRecords{
 			producer: fmt.Sprintf("%s %d", kind, partition), partition: partition,
-			offsets: make(map[string]batch.Offset), doubt: make(map[string]int),
+			offsets: make(map[string]batch.Offset), unknownOutcomes: make(map[string]int),
 		},
 	}
 	l.progress, l.stored, l.ended = append(l.progress, client.progress), append(l.stored, client.storedRecords), append(l.ended, done)
 	l.running.Go(func() {
 		defer close(done)
-		defer client.hangUp()
+		defer client.disconnect()
 		run(client)
 	})
 	return done
 }
 
-// halt has all clients end when what they have begun is stored.
+// halt makes all clients stop once their in-flight batches are stored.
 func (l *load) halt() {
 	select {
 	case <-l.stop:
@@ -152,15 +153,15 @@ func (l *load) halted() bool {
 	}
 }
 
-// awaitProgress waits until each client that goes on has been answered with success several times.
+// awaitProgress waits until every running client has had 20 more successful responses.
 func (l *load) awaitProgress(when string) {
 	l.t.Helper()
-	const answers = 20
+	const responses = 20
 	var before []int64
 	for _, p := range l.progress {
 		before = append(before, p.Load())
 	}
-	begun := time.Now()
+	began := time.Now()
 	eventually(l.t, func() (bool, string) {
 		for i, p := range l.progress {
 			select {
@@ -168,13 +169,13 @@ func (l *load) awaitProgress(when string) {
 				continue
 			default:
 			}
-			if got := p.Load() - before[i]; got < answers && !l.t.Failed() {
-				return false, fmt.Sprintf("%s: %s was answered with success %d times", when, l.stored[i].producer, got)
+			if got := p.Load() - before[i]; got < responses && !l.t.Failed() {
+				return false, fmt.Sprintf("%s: %s had only %d successful responses", when, l.stored[i].producer, got)
 			}
 		}
 		return true, ""
 	})
-	l.t.Logf("%s: all clients go on after %v", when, time.Since(begun).Round(time.Millisecond))
+	l.t.Logf("%s: all clients made progress after %v", when, time.Since(began).Round(time.Millisecond))
 }
 
 func (l *load) killed(node int) (func() error, error) {
@@ -190,12 +191,12 @@ func (l *load) frozen(node int) (func() error, error) {
 	return l.c.Node(node).Resume, l.c.Node(node).Pause()
 }
 
-func (l *load) cutOff(node int) (func() error, error) {
+func (l *load) partitioned(node int) (func() error, error) {
 	l.c.Links.Isolate(node)
 	return func() error { l.c.Links.Heal(node); return nil }, nil
 }
 
-// elect has the first replica of each partition lead it.
+// elect runs a preferred leader election for every partition.
 func (l *load) elect() {
 	l.t.Helper()
 	const notNeeded = 84
@@ -207,21 +208,21 @@ func (l *load) elect() {
 	}
 }
 
-// told takes note of a code, which must be one of those that are right.
-func (l *load) told(api string, code int16, right ...int16) {
+// recordCode counts an error code, which must be 0 or one of allowed.
+func (l *load) recordCode(api string, code int16, allowed ...int16) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.codes[api] == nil {
 		l.codes[api] = make(map[int16]int)
 	}
 	l.codes[api][code]++
-	if code != 0 && !slices.Contains(right, code) {
-		l.t.Errorf("%s was answered with code %d, and right are only 0 and %d", api, code, right)
+	if code != 0 && !slices.Contains(allowed, code) {
+		l.t.Errorf("%s: code = %d, want 0 or one of %d", api, code, allowed)
 	}
 }
 
-// end stops the load and judges it.
-func (l *load) end() {
+// stopAndVerify stops the load and verifies every partition.
+func (l *load) stopAndVerify() {
 	l.t.Helper()
 	l.halt()
 	l.running.Wait()
@@ -232,9 +233,9 @@ func (l *load) end() {
 	for partition := range l.partitions {
 		leader := -1
 		eventually(l.t, func() (bool, string) {
-			if answer := metadataOf(l.c, 0, l.topic.Name); answer != nil {
-				i := slices.IndexFunc(answer.Topics[0].Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Partition == partition })
-				leader = nodeOf(l.c, answer, answer.Topics[0].Partitions[i].Leader)
+			if resp := metadataOf(l.c, 0, l.topic.Name); resp != nil {
+				i := slices.IndexFunc(resp.Topics[0].Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Partition == partition })
+				leader = nodeOf(l.c, resp, resp.Topics[0].Partitions[i].Leader)
 			}
 			return leader >= 0, "no leader"
 		})
@@ -242,18 +243,18 @@ func (l *load) end() {
 		if err != nil {
 			l.t.Fatal(err)
 		}
-		l.judge(partition, slices.Concat(l.deleted[partition], log))
+		l.verify(partition, slices.Concat(l.deleted[partition], log))
 	}
 }
 
-// judge compares a partition with what its clients were told.
-func (l *load) judge(partition int32, log []rawclient.Batch) {
-	places := make(map[string][]batch.Offset)
+// verify compares a partition's log with the responses that its clients received.
+func (l *load) verify(partition int32, log []rawclient.Batch) {
+	offsets := make(map[string][]batch.Offset)
 	texts := make(map[batch.Offset]string)
 	for _, b := range log {
 		for i, record := range b.Records {
 			offset := b.BaseOffset + batch.Offset(i)
-			places[string(record)] = append(places[string(record)], offset)
+			offsets[string(record)] = append(offsets[string(record)], offset)
 			texts[offset] = string(record)
 		}
 	}
@@ -264,30 +265,30 @@ func (l *load) judge(partition int32, log []rawclient.Batch) {
 		}
 		last := batch.Offset(-1)
 		for _, text := range s.order {
-			at, offset := places[text], s.offsets[text]
+			at, offset := offsets[text], s.offsets[text]
 			count += len(at)
 			switch {
 			case !slices.Contains(at, offset):
-				l.t.Errorf("%q, answered with offset %d, is stored at %d", text, offset, at)
-			case len(at) > 1+s.doubt[text]:
-				l.t.Errorf("%q is stored at %d, and was in doubt %d times", text, at, s.doubt[text])
+				l.t.Errorf("%q was acknowledged at offset %d but is stored at %d", text, offset, at)
+			case len(at) > 1+s.unknownOutcomes[text]:
+				l.t.Errorf("%q is stored at %d after only %d attempts with an unknown outcome", text, at, s.unknownOutcomes[text])
 			case offset <= last:
-				l.t.Errorf("%q is stored at %d, and the record sent before it at %d", text, offset, last)
+				l.t.Errorf("%q is stored at %d, before its predecessor at %d", text, offset, last)
 			}
 			last = offset
 		}
 	}
 	if count != len(texts) {
-		l.t.Errorf("partition %d holds %d records, of which %d were sent", partition, len(texts), count)
+		l.t.Errorf("partition %d holds %d records, of which only %d were produced", partition, len(texts), count)
 	}
 	for offset, text := range l.seen[partition] {
 		if texts[offset] != text {
-			l.t.Errorf("a consumer has read %q at offset %d of partition %d, and there is %q now", text, offset, partition, texts[offset])
+			l.t.Errorf("consumer read %q at offset %d of partition %d, which now holds %q", text, offset, partition, texts[offset])
 		}
 	}
 }
 
-// noteGap notes how long nothing was stored.
+// noteGap records the time since the previous successful produce.
 func (l *load) noteGap() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -296,19 +297,19 @@ func (l *load) noteGap() {
 	l.last = now
 }
 
-// longestGap is the longest time without a success since measure was begun, up to now.
+// longestGap returns the longest interval without a successful produce since measure was called.
 func (l *load) longestGap() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(l.gap, time.Since(l.last))
 }
 
-// measure begins to look for gaps, and to count.
+// measure resets the longest gap and returns a function that reports responses per second since.
 func (l *load) measure() (rate func() float64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	begun := time.Now()
-	l.last, l.gap = begun, 0
+	began := time.Now()
+	l.last, l.gap = began, 0
 	count := func() (all int64) {
 		for _, p := range l.progress {
 			all += p.Load()
@@ -316,5 +317,5 @@ func (l *load) measure() (rate func() float64) {
 		return all
 	}
 	before := count()
-	return func() float64 { return float64(count()-before) / time.Since(begun).Seconds() }
+	return func() float64 { return float64(count()-before) / time.Since(began).Seconds() }
 }

@@ -15,47 +15,48 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// loadClient is one of the clients. The raw ones are at one node, and go on to the next when it does not serve them.
+// loadClient is one client of a load. A raw client uses one node and moves to the next on errors.
 type loadClient struct {
 	*load
 	*storedRecords
 	progress *atomic.Int64
 	node     int
 	conn     *rawclient.Client
-	ticker   *time.Ticker // of one that sends at a pace
-	newest   [][]byte     // the last five batches of an idempotent one
+	ticker   *time.Ticker // set for a rate-limited client
+	newest   [][]byte     // the last five batches of an idempotent producer
 }
 
-// answerWithin is what the raw clients ask for, and after twice that they hang up.
-const answerWithin = 500 * time.Millisecond
+// loadRequestTimeout is the raw clients' request timeout. They disconnect after twice as long.
+const loadRequestTimeout = 500 * time.Millisecond
 
-// at returns the connection to the node where this client is, or moves on.
-func (k *loadClient) at() *rawclient.Client {
+// connect returns the connection to the current node. If the dial fails, it moves on and returns
+// nil.
+func (k *loadClient) connect() *rawclient.Client {
 	if k.conn == nil {
 		var err error
-		if k.conn, err = rawclient.Dial(k.c.Addr(k.node), rawclient.Options{Timeout: 2 * answerWithin}); err != nil {
+		if k.conn, err = rawclient.Dial(k.c.Addr(k.node), rawclient.Options{Timeout: 2 * loadRequestTimeout}); err != nil {
 			k.conn = nil
-			k.moveOn()
+			k.nextNode()
 		}
 	}
 	return k.conn
 }
 
-func (k *loadClient) hangUp() {
+func (k *loadClient) disconnect() {
 	if k.conn != nil {
 		_ = k.conn.Close()
 		k.conn = nil
 	}
 }
 
-// moveOn goes on to the next node after a moment.
-func (k *loadClient) moveOn() {
-	k.hangUp()
+// nextNode disconnects, selects the next node and backs off.
+func (k *loadClient) nextNode() {
+	k.disconnect()
 	k.node = (k.node + 1) % k.c.Nodes()
 	k.pause()
 }
 
-// pause leaves time to the nodes, which share the machine with their clients.
+// pause yields CPU time to the nodes, which share the machine with the clients.
 func (k *loadClient) pause() {
 	select {
 	case <-time.After(5 * time.Millisecond):
@@ -63,10 +64,10 @@ func (k *loadClient) pause() {
 	}
 }
 
-// success notes that a record is stored.
+// success records an acknowledgment.
 func (k *loadClient) success(text string, offset batch.Offset) {
 	if had, known := k.offsets[text]; known && had != offset {
-		k.t.Errorf("%q was stored at %d, and is now at %d", text, had, offset)
+		k.t.Errorf("%q was acknowledged at %d and again at %d", text, had, offset)
 	}
 	k.offsets[text] = offset
 	k.progress.Add(1)
@@ -76,20 +77,20 @@ func (k *loadClient) success(text string, offset batch.Offset) {
 	}
 }
 
-// attempt sends batches in flight together and returns the answers, fewer when the connection ends.
-func (k *loadClient) attempt(raw [][]byte) (answers []rawclient.ProduceResult) {
-	conn := k.at()
+// attempt pipelines batches and returns the responses, which are fewer if the connection closes.
+func (k *loadClient) attempt(raw [][]byte) (responses []rawclient.ProduceResult) {
+	conn := k.connect()
 	if conn == nil {
 		return nil
 	}
 	var reqs []kmsg.Request
 	for _, r := range raw {
 		req := rawclient.ProduceRequest(rawclient.ProduceVersion, k.topic, k.partition, r)
-		req.TimeoutMillis = int32(answerWithin / time.Millisecond)
+		req.TimeoutMillis = int32(loadRequestTimeout / time.Millisecond)
 		reqs = append(reqs, req)
 	}
 	if conn.SendAll(reqs...) != nil {
-		k.moveOn()
+		k.nextNode()
 		return nil
 	}
 	for range raw {
@@ -97,22 +98,22 @@ func (k *loadClient) attempt(raw [][]byte) (answers []rawclient.ProduceResult) {
 		if err != nil {
 			break
 		}
-		answers = append(answers, a)
+		responses = append(responses, a)
 	}
-	if len(answers) < len(raw) || slices.ContainsFunc(answers, func(a rawclient.ProduceResult) bool { return a.Code != 0 }) {
-		k.moveOn()
+	if len(responses) < len(raw) || slices.ContainsFunc(responses, func(a rawclient.ProduceResult) bool { return a.Code != 0 }) {
+		k.nextNode()
 	}
-	return answers
+	return responses
 }
 
-// idempotent sends five batches at a time, and again until all are stored.
+// idempotent sends five batches at a time and retries until all are stored.
 func (k *loadClient) idempotent() { k.produce(math.MaxInt, 0, 0) }
 
-// steady sends five batches each 25 ms: half of what it could at least.
+// steady sends five batches every 25 ms, at most half of the achievable rate.
 func (k *loadClient) steady() { k.produce(math.MaxInt, 0, 25*time.Millisecond) }
 
-// produce sends so many batches, of about that size, five at a time, and again until all are stored. Every so often it sends
-// the next five, 0: a moment after the last ones are stored.
+// produce sends the given number of batches of about size bytes, five at a time, retrying until
+// they are stored. It starts a window at each interval, or after a short pause if every is 0.
 func (k *loadClient) produce(batches, size int, every time.Duration) {
 	const window = 5
 	id := batch.ProducerID(-1)
@@ -132,20 +133,20 @@ func (k *loadClient) produce(batches, size int, every time.Duration) {
 	}
 }
 
-// deliver sends the newest batches together, and again until all are answered with success.
+// deliver pipelines the newest batches and retries until all succeed.
 func (k *loadClient) deliver() {
 	texts := k.order[len(k.order)-len(k.newest):]
-	for stored, begun := 0, time.Now(); stored < len(texts) && !k.t.Failed(); {
-		if time.Since(begun) > 3*patience {
-			k.t.Errorf("%.40q is not stored after %v", texts[stored], 3*patience)
+	for stored, began := 0, time.Now(); stored < len(texts) && !k.t.Failed(); {
+		if time.Since(began) > 3*waitTimeout {
+			k.t.Errorf("%.40q not stored after %v", texts[stored], 3*waitTimeout)
 		}
 		stored = 0
 		for i, a := range k.attempt(k.newest) {
-			right := k.notNow
-			if stored < i { // behind one that is not stored
-				right = append(slices.Clone(right), codeOutOfOrder)
+			allowed := k.retriable
+			if stored < i { // an earlier batch failed
+				allowed = append(slices.Clone(allowed), codeOutOfOrder)
 			}
-			k.told("produce of an idempotent producer", a.Code, right...)
+			k.recordCode("idempotent produce", a.Code, allowed...)
 			if a.Code == 0 {
 				stored++
 				k.success(texts[i], a.Base)
@@ -169,36 +170,36 @@ func (k *loadClient) pace(every time.Duration) {
 	}
 }
 
-// plain sends one batch without an id at a time, and again until it is stored. It is in doubt after an answer that does not
-// say that the batch was not stored, and after none.
+// plain sends one non-idempotent batch at a time and retries until it is stored. An attempt has an
+// unknown outcome if it gets no response, or an error that does not rule out the write.
 func (k *loadClient) plain() {
 	for number := 0; !k.halted(); number++ {
 		text := fmt.Sprintf("%s: %d", k.producer, number)
 		k.order = append(k.order, text)
 		for stored := false; !stored && !k.t.Failed(); {
-			answers := k.attempt([][]byte{rawclient.Plain([]byte(text)).Bytes()})
-			if len(answers) == 0 {
-				k.doubt[text]++
+			responses := k.attempt([][]byte{rawclient.Plain([]byte(text)).Bytes()})
+			if len(responses) == 0 {
+				k.unknownOutcomes[text]++
 				continue
 			}
-			code := answers[0].Code
-			k.told("produce without an id", code, k.notNow...)
+			code := responses[0].Code
+			k.recordCode("non-idempotent produce", code, k.retriable...)
 			switch code {
 			case 0:
 				stored = true
-				k.success(text, answers[0].Base)
-			case codeTimedOut, codeCutOff:
-				k.doubt[text]++
+				k.success(text, responses[0].Base)
+			case codeTimedOut, codeNotEnoughReplicasAfterAppend:
+				k.unknownOutcomes[text]++
 			}
 		}
 		k.pause()
 	}
 }
 
-// franz has franz-go deliver record after record, fifty in flight. All must be delivered.
+// franz produces with franz-go, fifty records in flight. Every record must be delivered.
 func (k *loadClient) franz() {
 	client, err := kgo.NewClient(kgo.SeedBrokers(k.c.Addrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
-		kgo.ProduceRequestTimeout(2*answerWithin), kgo.RequestTimeoutOverhead(2*answerWithin), kgo.DialTimeout(2*answerWithin),
+		kgo.ProduceRequestTimeout(2*loadRequestTimeout), kgo.RequestTimeoutOverhead(2*loadRequestTimeout), kgo.DialTimeout(2*loadRequestTimeout),
 		kgo.MetadataMinAge(50*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.StopProducerOnDataLossDetected(),
 		kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -207,7 +208,7 @@ func (k *loadClient) franz() {
 		return
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(k.t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(k.t.Context(), 3*waitTimeout)
 	defer cancel()
 	for number := 0; !k.halted(); {
 		var records []*kgo.Record
@@ -219,7 +220,7 @@ func (k *loadClient) franz() {
 		}
 		for _, result := range client.ProduceSync(ctx, records...) {
 			if result.Err != nil {
-				k.t.Errorf("%q is not delivered: %v", result.Record.Value, result.Err)
+				k.t.Errorf("deliver %q: %v", result.Record.Value, result.Err)
 				return
 			}
 			k.success(string(result.Record.Value), batch.Offset(result.Record.Offset))
@@ -228,12 +229,13 @@ func (k *loadClient) franz() {
 	}
 }
 
-// consume reads on and on, and asks where the end is. What was answered before is before the end, wherever that is asked.
+// consume fetches continuously and checks that the end offset, on any node, covers all acknowledged
+// records.
 func (k *loadClient) consume() {
 	const notAvailable = 78
 	next := batch.Offset(0)
 	for !k.halted() {
-		conn := k.at()
+		conn := k.connect()
 		if conn == nil {
 			continue
 		}
@@ -241,28 +243,29 @@ func (k *loadClient) consume() {
 		start, end, err := conn.Offsets(k.topic, k.partition)
 		if err != nil {
 			if codeOf(err) != 0 {
-				k.told("the end", codeOf(err), codeNotLeader, codeLeaderNotAvailable, notAvailable)
+				k.recordCode("ListOffsets", codeOf(err), codeNotLeader, codeLeaderNotAvailable, notAvailable)
 			}
-			k.moveOn()
+			k.nextNode()
 			continue
 		}
 		if end < acked || end < next {
-			k.t.Errorf("node %d: the end is %d; answered was up to %d, and read up to %d", k.node+1, end, acked, next)
+			k.t.Errorf("node %d: end offset = %d, want at least %d (acknowledged) and %d (consumed)", k.node+1, end, acked, next)
 		}
 		if next < start {
 			next = start // records were deleted
 		}
-		a, err := conn.Fetch(rawclient.FetchVersion, k.topic, k.partition, next, answerWithin/5)
+		a, err := conn.Fetch(rawclient.FetchVersion, k.topic, k.partition, next, loadRequestTimeout/5)
 		if err != nil {
-			k.moveOn()
+			k.nextNode()
 			continue
 		}
-		if a.Code == codeOffsetOutOfRange && int64(next) < k.deleting.Load() { // they were deleted meanwhile
+		if a.Code == codeOffsetOutOfRange && int64(next) < k.deleting.Load() {
+			// deleted since ListOffsets
 			continue
 		}
-		k.told("fetch", a.Code, codeNotLeader)
+		k.recordCode("fetch", a.Code, codeNotLeader)
 		if a.Code != 0 {
-			k.moveOn()
+			k.nextNode()
 			continue
 		}
 		for _, b := range a.Batches {
@@ -276,8 +279,8 @@ func (k *loadClient) consume() {
 	}
 }
 
-// askForIDs asks all nodes for producer ids, some of each.
-func (k *loadClient) askForIDs() {
+// requestIDs requests producer IDs from each node in turn.
+func (k *loadClient) requestIDs() {
 	const ofEach = 20
 	for !k.halted() {
 		for range ofEach {
@@ -286,13 +289,13 @@ func (k *loadClient) askForIDs() {
 			}
 			k.progress.Add(1)
 		}
-		k.moveOn()
+		k.nextNode()
 	}
 }
 
-// newID asks for a producer id, which nobody may have got before. -1: not now.
+// newID requests a producer ID, which must be unique. It returns -1 after a retriable failure.
 func (k *loadClient) newID() batch.ProducerID {
-	conn := k.at()
+	conn := k.connect()
 	if conn == nil {
 		return -1
 	}
@@ -300,17 +303,17 @@ func (k *loadClient) newID() batch.ProducerID {
 	req.Version, req.ProducerID, req.ProducerEpoch = 4, -1, -1
 	a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](conn, req)
 	if err != nil {
-		k.moveOn()
+		k.nextNode()
 		return -1
 	}
-	k.told("producer id", a.ErrorCode, codeCoordinatorLoading)
+	k.recordCode("InitProducerId", a.ErrorCode, codeCoordinatorLoading)
 	if a.ErrorCode != 0 {
 		return -1
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if other, given := k.ids[a.ProducerID]; given || a.ProducerID < 0 || a.ProducerEpoch != 0 {
-		k.t.Errorf("%s got id %d with epoch %d, which %q has", k.producer, a.ProducerID, a.ProducerEpoch, other)
+		k.t.Errorf("%s got ID %d with epoch %d, want an unused ID with epoch 0 (used by %q)", k.producer, a.ProducerID, a.ProducerEpoch, other)
 	}
 	k.ids[a.ProducerID] = k.producer
 	return batch.ProducerID(a.ProducerID)

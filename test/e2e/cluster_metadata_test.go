@@ -15,10 +15,10 @@ import (
 
 const codeNone = 0
 
-// Any node answers any client: what was created or deleted through one node is known to each other one within a second, and no
-// node ever says of a topic whose creation was acknowledged that there is none. The second is promised by nodes that have
-// the machine for themselves; so it is demanded of most of the changes, and not of each.
-func metadataEverywhere(t *testing.T, c *brokerproc.Cluster) {
+// A topic created or deleted through one node becomes visible on all nodes, and no node reports an
+// acknowledged topic as unknown. The one-second propagation limit assumes idle machines, so it
+// applies to the median.
+func TestTopicChangesReachAllNodes(t *testing.T, c *brokerproc.Cluster) {
 	const (
 		changes     = 12
 		knownWithin = time.Second
@@ -31,13 +31,13 @@ func metadataEverywhere(t *testing.T, c *brokerproc.Cluster) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		created = append(created, awaitEverywhere(t, c, fmt.Sprintf("%s, created at node %d", name, through+1), name, func(a *kmsg.MetadataResponse) bool {
+		created = append(created, awaitMetadata(t, c, fmt.Sprintf("%s, created at node %d", name, through+1), name, func(a *kmsg.MetadataResponse) bool {
 			found := a.Topics[0]
 			switch {
 			case found.ErrorCode == codeUnknownTopic:
-				t.Errorf("%s is created, and a node says that there is none", name)
+				t.Errorf("%s was created, but a node reports it as unknown", name)
 			case found.ErrorCode == codeNone && found.TopicID != topic.ID:
-				t.Errorf("%s has the id %x, and a node says %x", name, topic.ID, found.TopicID)
+				t.Errorf("%s has ID %x, but a node reports %x", name, topic.ID, found.TopicID)
 			}
 			led := func(p kmsg.MetadataResponseTopicPartition) bool { return p.ErrorCode == codeNone && p.Leader >= 0 }
 			return found.ErrorCode == codeNone && len(found.Partitions) == 3 && !slices.ContainsFunc(found.Partitions,
@@ -46,23 +46,24 @@ func metadataEverywhere(t *testing.T, c *brokerproc.Cluster) {
 		if err := dialNode(t, c, (through+1)%c.Nodes()).DeleteTopic(name); err != nil {
 			t.Fatal(err)
 		}
-		deleted = append(deleted, awaitEverywhere(t, c, name+", deleted", name, func(a *kmsg.MetadataResponse) bool {
+		deleted = append(deleted, awaitMetadata(t, c, name+", deleted", name, func(a *kmsg.MetadataResponse) bool {
 			return a.Topics[0].ErrorCode == codeUnknownTopic
 		}))
 	}
 	for what, all := range map[string][]time.Duration{"created": created, "deleted": deleted} {
 		slices.Sort(all)
-		t.Logf("a topic that is %s is known everywhere after %v", what, all)
+		t.Logf("topic %s: propagation times %v", what, all)
 		if median := all[len(all)/2]; median > knownWithin {
-			t.Errorf("a topic that was %s was known everywhere after %v, the median of %v, want at most %v", what, median, all, knownWithin)
+			t.Errorf("topic %s: median propagation time = %v of %v, want at most %v", what, median, all, knownWithin)
 		}
 	}
 }
 
-// awaitEverywhere asks all nodes of a topic until what each says is as wanted, and returns how long that took.
-func awaitEverywhere(t *testing.T, c *brokerproc.Cluster, what, name string, wanted func(*kmsg.MetadataResponse) bool) time.Duration {
+// awaitMetadata polls every node until its metadata for a topic satisfies wanted, and returns the
+// elapsed time.
+func awaitMetadata(t *testing.T, c *brokerproc.Cluster, what, name string, wanted func(*kmsg.MetadataResponse) bool) time.Duration {
 	t.Helper()
-	begun := time.Now()
+	began := time.Now()
 	for node := range c.Nodes() {
 		conn := dialNode(t, c, node)
 		eventually(t, func() (bool, string) {
@@ -70,16 +71,16 @@ func awaitEverywhere(t *testing.T, c *brokerproc.Cluster, what, name string, wan
 			if err != nil || len(a.Topics) != 1 {
 				t.Fatalf("node %d: %+v, %v", node+1, a, err)
 			}
-			return wanted(a), fmt.Sprintf("node %d says of %s: %+v", node+1, what, a.Topics[0])
+			return wanted(a), fmt.Sprintf("node %d: metadata of %s = %+v", node+1, what, a.Topics[0])
 		})
 	}
-	return time.Since(begun)
+	return time.Since(began)
 }
 
-// A node that was frozen while a topic was created and another one deleted is asked of them while it is frozen still: the
-// first thing that it says when it goes on is true, or that it does not know yet. It never says that there is no such topic of
-// one that was there all the time, or that was created before it was asked.
-func topicsOfAFrozenNode(t *testing.T, c *brokerproc.Cluster) {
+// A node is frozen while a topic is created, and requests queue up on its connection. On resuming
+// it returns correct results or retriable errors. It never reports as unknown a topic that existed
+// before the request was sent.
+func TestResumedNodeServesNoStaleMetadata(t *testing.T, c *brokerproc.Cluster) {
 	const frozen, other = 1, 0
 	for range 3 {
 		before := replicatedTopic(t, c, nil)
@@ -92,7 +93,7 @@ func topicsOfAFrozenNode(t *testing.T, c *brokerproc.Cluster) {
 			t.Fatal(err)
 		}
 		p := newClusterProducer(t, c, created)
-		p.again(t, len(p.next(1)), frozen) // it exists, and holds a record
+		p.retry(t, len(p.next(1)), frozen) // the topic exists and holds a record
 		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.requests(p.sent)[0],
 			rawclient.FetchRequest(rawclient.FetchVersion, created, 0, 0, 0))
 		if err != nil {
@@ -102,26 +103,26 @@ func topicsOfAFrozenNode(t *testing.T, c *brokerproc.Cluster) {
 			t.Fatal(err)
 		}
 		for _, topic := range []rawclient.Topic{created, before} {
-			answer, err := conn.Receive()
+			resp, err := conn.Receive()
 			if err != nil {
 				t.Fatal(err)
 			}
-			found := answer.(*kmsg.MetadataResponse).Topics[0]
+			found := resp.(*kmsg.MetadataResponse).Topics[0]
 			if found.ErrorCode != codeLeaderNotAvailable && (found.ErrorCode != codeNone || found.TopicID != topic.ID) {
-				t.Errorf("a node that was frozen says of %s: %+v", topic.Name, found)
+				t.Errorf("resumed node: metadata of %s = %+v", topic.Name, found)
 			}
 		}
 		if a, err := conn.ReceiveProduce(); err != nil || a.Code != codeNotLeader && (a.Code != codeNone || a.Base != 0) {
-			t.Errorf("a node that was frozen answers a batch that is stored at 0 with %+v, %v", a, err)
+			t.Errorf("resumed node: retry of the batch at offset 0 = %+v, %v", a, err)
 		}
-		answer, err := conn.Receive()
+		resp, err := conn.Receive()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := rawclient.FetchResultOf(answer); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
-			t.Errorf("a node that was frozen answers a fetch with %+v, %v", a, err)
+		if a, err := rawclient.FetchResultOf(resp); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
+			t.Errorf("resumed node: fetch = %+v, %v", a, err)
 		}
-		awaitWhole(t, c, created)
+		awaitFullISR(t, c, created)
 		p.mustHold(t)
 	}
 }
@@ -135,8 +136,8 @@ func metadataRequest(topic string) kmsg.Request {
 	return req
 }
 
-// Who leads is known everywhere within a second of the moment at which one node knows it, when the leader before has ended.
-func leadersEverywhere(t *testing.T, c *brokerproc.Cluster) {
+// After a failover, every node learns the new leader, within a second of the first node.
+func TestLeaderChangeReachesAllNodes(t *testing.T, c *brokerproc.Cluster) {
 	const knownWithin = time.Second
 	topic := replicatedTopic(t, c, nil)
 	var took []time.Duration
@@ -146,29 +147,29 @@ func leadersEverywhere(t *testing.T, c *brokerproc.Cluster) {
 			t.Fatal(err)
 		}
 		next := leaderOf(t, c, topic, old)
-		begun := time.Now()
+		began := time.Now()
 		for node := range c.Nodes() {
 			if node != old {
 				eventually(t, func() (bool, string) {
-					answer := metadataOf(c, node, topic.Name)
-					return answer != nil && nodeOf(c, answer, answer.Topics[0].Partitions[0].Leader) == next, fmt.Sprintf("node %d knows no leader", node+1)
+					resp := metadataOf(c, node, topic.Name)
+					return resp != nil && nodeOf(c, resp, resp.Topics[0].Partitions[0].Leader) == next, fmt.Sprintf("node %d does not report the new leader", node+1)
 				})
 			}
 		}
-		took = append(took, time.Since(begun))
+		took = append(took, time.Since(began))
 		if err := c.Start(old); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, c, topic)
+		awaitFullISR(t, c, topic)
 	}
 	slices.Sort(took)
-	t.Logf("a new leader is known everywhere %v after one node knows it", took)
+	t.Logf("leader change propagation times: %v", took)
 	if took[1] > knownWithin {
-		t.Errorf("a new leader was known everywhere %v after one node knew it, want at most %v", took, knownWithin)
+		t.Errorf("leader change propagation times = %v, want a median of at most %v", took, knownWithin)
 	}
 }
 
-// What "topic create" has made is there for "topic describe", whichever node either of them asks.
+// "topic describe" sees a topic right after "topic create", whichever nodes they use.
 func TestDescribeAfterCreate(t *testing.T) {
 	c := startCluster(t, 3)
 	for i := range c.Nodes() {

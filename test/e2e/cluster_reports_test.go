@@ -19,24 +19,24 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// Here are the parts of the field reports that need more than one node: what the tests in fieldreports_*_test.go show of one
-// node holds across changes of leaders too.
+// These are the multi-node counterparts of the tests in regression_*_test.go: the same guarantees
+// hold across leader changes.
 
-// newProducerOnCluster returns a producer on partition 0 of a topic of its own, at its leader.
+// newProducerOnCluster returns a producer connected to the leader of a new single-partition topic.
 func newProducerOnCluster(t *testing.T, c *brokerproc.Cluster) *producer {
 	t.Helper()
 	topic := replicatedTopic(t, c, nil)
-	p := &producer{t: t, id: newProducerID(t, dialNode(t, c, 0)), ledger: &ledger{topic: topic}}
-	p.follow(c)
+	p := &producer{t: t, id: newProducerID(t, dialNode(t, c, 0)), expectedLog: &expectedLog{topic: topic}}
+	p.connectToLeader(c)
 	return p
 }
 
-// follow goes to the node that leads, and waits until it serves.
-func (p *producer) follow(c *brokerproc.Cluster, away ...int) (leader int) {
+// connectToLeader connects to the partition's leader and waits until it serves requests.
+func (p *producer) connectToLeader(c *brokerproc.Cluster, down ...int) (leader int) {
 	p.t.Helper()
 	eventually(p.t, func() (bool, string) {
-		leader = leaderOf(p.t, c, p.topic, away...)
-		conn, err := rawclient.Dial(c.Addr(leader), rawclient.Options{Timeout: patience})
+		leader = leaderOf(p.t, c, p.topic, down...)
+		conn, err := rawclient.Dial(c.Addr(leader), rawclient.Options{Timeout: waitTimeout})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -51,40 +51,41 @@ func (p *producer) follow(c *brokerproc.Cluster, away ...int) (leader int) {
 	return leader
 }
 
-// gapAtNewLeader sends a batch behind a gap to a leader that has followed another one. What is missing may lie with the last
-// leader (confluentinc/librdkafka issue 4953), so only a producer that insists hears of the gap.
+// gapAtNewLeader sends a batch with a sequence gap to a new leader. The missing batches may have
+// gone to the previous leader (confluentinc/librdkafka issue 4953), so the error is retriable at
+// first and becomes OUT_OF_ORDER_SEQUENCE_NUMBER only after repeated retries.
 func (p *producer) gapAtNewLeader(epoch batch.Epoch, sequence batch.Sequence) {
 	p.t.Helper()
-	p.refused(epoch, sequence, 1, codeNotLeader)
-	p.until("the gap is put off no more", func() bool { return p.send(epoch, sequence, 1).Code != codeNotLeader })
-	p.refused(epoch, sequence, 1, codeOutOfOrder)
+	p.rejected(epoch, sequence, 1, codeNotLeader)
+	p.until("failover grace period ends", func() bool { return p.send(epoch, sequence, 1).Code != codeNotLeader })
+	p.rejected(epoch, sequence, 1, codeOutOfOrder)
 }
 
-// leaderChanges are ways in which a leadership ends. The producer is at the next leader then.
-var leaderChanges = []func(*producer, *brokerproc.Cluster){leaderKilled, handedOver, allKilled}
+// leaderChanges are ways to change the leader. Each leaves the producer connected to the new one.
+var leaderChanges = []func(*producer, *brokerproc.Cluster){killLeader, electPreferred, killAllNodes}
 
-func leaderKilled(p *producer, c *brokerproc.Cluster) {
-	leader := p.follow(c)
+func killLeader(p *producer, c *brokerproc.Cluster) {
+	leader := p.connectToLeader(c)
 	if err := c.Node(leader).Kill(); err != nil {
 		p.t.Fatal(err)
 	}
-	p.follow(c, leader)
+	p.connectToLeader(c, leader)
 	if err := c.Start(leader); err != nil {
 		p.t.Fatal(err)
 	}
 }
 
-// handedOver waits until all nodes are well, and has the first replica lead.
-func handedOver(p *producer, c *brokerproc.Cluster) {
+// electPreferred waits for a full ISR and transfers leadership to the preferred leader.
+func electPreferred(p *producer, c *brokerproc.Cluster) {
 	const notNeeded = 84
-	awaitWhole(p.t, c, p.topic)
+	awaitFullISR(p.t, c, p.topic)
 	if err := dialNode(p.t, c, 0).ElectPreferredLeader(p.topic, p.partition); err != nil && codeOf(err) != notNeeded {
 		p.t.Fatal(err)
 	}
-	p.follow(c)
+	p.connectToLeader(c)
 }
 
-func allKilled(p *producer, c *brokerproc.Cluster) {
+func killAllNodes(p *producer, c *brokerproc.Cluster) {
 	for node := range c.Nodes() {
 		if err := c.Node(node).Kill(); err != nil {
 			p.t.Fatal(err)
@@ -96,80 +97,81 @@ func allKilled(p *producer, c *brokerproc.Cluster) {
 		}
 	}
 	awaitNodes(p.t, c)
-	p.follow(c)
+	p.connectToLeader(c)
 }
 
-// A producer that raises its epoch by itself (redpanda-data/redpanda pulls 22687 and 22757) does so at the next leader as well:
-// the new epoch begins at 0 and nowhere else, and the old one stays fenced. And a producer outlives its records (Apache Kafka
-// KAFKA-7190) also where another one leads: when all of them are deleted it goes on at the next offset, with its retries.
-func producerAcrossLeaders(t *testing.T, c *brokerproc.Cluster) {
+// A producer can bump its own epoch on a new leader (redpanda-data/redpanda pulls 22687 and 22757):
+// the new epoch must start at sequence 0, and the old one stays fenced. Producer state also
+// outlives the producer's records across leader changes (Apache Kafka KAFKA-7190): after all
+// records are deleted, retries are still deduplicated and new batches get the next offset.
+func TestProducerStateSurvivesLeaderChanges(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	epoch := batch.Epoch(0)
 	p.store(0, 0, 5)
 	for _, change := range leaderChanges {
 		change(p, c)
 		base := p.next()
-		p.again(epoch, 0, 5, base-5)
+		p.retry(epoch, 0, 5, base-5)
 		p.gapAtNewLeader(epoch, 9)
-		p.refused(epoch+1, 5, 1, codeOutOfOrder)
+		p.rejected(epoch+1, 5, 1, codeOutOfOrder)
 		epoch++
 		p.store(epoch, 0, 5)
 		change(p, c)
-		p.again(epoch, 0, 5, base)
-		p.refused(epoch-1, 5, 1, codeFenced)
-		p.refused(epoch-1, 0, 5, codeFenced)
+		p.retry(epoch, 0, 5, base)
+		p.rejected(epoch-1, 5, 1, codeFenced)
+		p.rejected(epoch-1, 0, 5, codeFenced)
 	}
 	p.mustHold(t, p.c, 0)
 
 	start, err := p.c.DeleteRecords(p.topic, p.partition, -1)
 	if err != nil || start != p.next() {
-		t.Fatalf("the log starts at %d, %v, want %d", start, err, p.next())
+		t.Fatalf("log start offset = %d, %v, want %d", start, err, p.next())
 	}
 	sequence := batch.Sequence(5)
 	for _, change := range leaderChanges {
 		change(p, c)
 		p.gapAtNewLeader(epoch, sequence+4)
-		p.again(epoch, sequence-5, 5, start-5)
+		p.retry(epoch, sequence-5, 5, start-5)
 		base := p.next()
 		p.store(epoch, sequence, 5)
-		p.again(epoch, sequence, 5, base)
+		p.retry(epoch, sequence, 5, base)
 		sequence += 5
 		if start, err = p.c.DeleteRecords(p.topic, p.partition, -1); err != nil {
 			t.Fatal(err)
 		}
 	}
-	awaitWhole(t, c, p.topic)
+	awaitFullISR(t, c, p.topic)
 	p.mustHold(t, p.c, start)
 }
 
-// The Java client writes on at the next leader while five batches wait for the answers of the last one. They get their offsets when
-// they come again, also where a third one leads by then.
-func windowThatIsOutrun(t *testing.T, c *brokerproc.Cluster) {
+// The Java client keeps writing to the new leader while five batches await responses from the old
+// one. Late retries of those batches get their original offsets, even after a second failover.
+func TestLateRetriesFromPriorTermAreDeduplicated(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	for sequence := range batch.Sequence(30) {
 		if sequence == 6 || sequence == 20 {
-			leaderKilled(p, c)
-			awaitWhole(t, c, p.topic)
-			p.follow(c)
+			killLeader(p, c)
+			awaitFullISR(t, c, p.topic)
+			p.connectToLeader(c)
 		}
 		p.store(0, sequence, 1)
 	}
 	for sequence := batch.Sequence(1); sequence < 6; sequence++ {
-		p.again(0, sequence, 1, batch.Offset(sequence))
+		p.retry(0, sequence, 1, batch.Offset(sequence))
 	}
-	p.refused(0, 0, 1, codeOutOfOrder)
+	p.rejected(0, 0, 1, codeOutOfOrder)
 	p.mustHold(t, p.c, 0)
 }
 
-// "Timed out" is not "not stored" (twmb/franz-go issue 1217): while no other node has a batch, it and its retries are answered
-// with a code that clients repeat, soon, and never with success, and nobody can read it. When the others are back the retry
-// gets the one offset.
-func timedOutWithoutAMajority(t *testing.T, c *brokerproc.Cluster) {
-	// The machine may have other work: each answer must come soon, and the quickest of those that time out on time.
+// A timeout does not mean "not stored" (twmb/franz-go issue 1217). Without a quorum, a batch and
+// its retries get retriable errors and the batch is not readable. Once the quorum is back, the
+// retry gets the original offset.
+func TestProduceWithoutQuorumIsRetriable(t *testing.T, c *brokerproc.Cluster) {
+	// To tolerate a busy machine, only the fastest timeout must be on time.
 	const within, onTime, soon = time.Second, 2 * time.Second, 5 * time.Second
 	p := newProducerOnCluster(t, c)
 	p.store(0, 0, 1)
-	leader := p.follow(c)
+	leader := p.connectToLeader(c)
 	var frozen []int
 	for node := range c.Nodes() {
 		if node != leader {
@@ -183,24 +185,24 @@ func timedOutWithoutAMajority(t *testing.T, c *brokerproc.Cluster) {
 	for try := range 3 {
 		req := p.request(p.bytes(0, 1, 1))
 		req.TimeoutMillis = int32(within / time.Millisecond)
-		begun := time.Now()
-		answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](p.c, req)
+		began := time.Now()
+		resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](p.c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		code, took := answer.Topics[0].Partitions[0].ErrorCode, time.Since(begun)
+		code, took := resp.Topics[0].Partitions[0].ErrorCode, time.Since(began)
 		if code == codeTimedOut {
 			timedOut = append(timedOut, took)
 		}
-		if !slices.Contains(notNow, code) || took > soon {
-			t.Errorf("try %d without a majority is answered with code %d after %v", try, code, took)
+		if !slices.Contains(retriableCodes, code) || took > soon {
+			t.Errorf("attempt %d without quorum: code = %d after %v, want a retriable error", try, code, took)
 		}
 		if f, err := p.c.Fetch(rawclient.FetchVersion, p.topic, 0, 1, 0); err != nil || f.Code == 0 && (len(f.Batches) > 0 || f.HighWatermark > 1) {
-			t.Errorf("what no majority has is read: %+v, %v", f, err)
+			t.Errorf("fetch returned uncommitted data: %+v, %v", f, err)
 		}
 	}
 	if len(timedOut) > 0 && slices.Min(timedOut) > onTime {
-		t.Errorf("tries that may take %v time out after %v", within, timedOut)
+		t.Errorf("requests with a timeout of %v timed out after %v", within, timedOut)
 	}
 	for _, node := range frozen {
 		if err := c.Node(node).Resume(); err != nil {
@@ -209,25 +211,26 @@ func timedOutWithoutAMajority(t *testing.T, c *brokerproc.Cluster) {
 	}
 	stored := false
 	eventually(t, func() (bool, string) {
-		p.follow(c)
+		p.connectToLeader(c)
 		a := p.send(0, 1, 1)
 		stored = a.Code == 0
-		if stored && a.Base != 1 || !stored && !slices.Contains(notNow, a.Code) {
-			t.Fatalf("the retry is answered with code %d offset %d (%s)", a.Code, a.Base, a.Text)
+		if stored && a.Base != 1 || !stored && !slices.Contains(retriableCodes, a.Code) {
+			t.Fatalf("retry = code %d offset %d (%s), want offset 1 or a retriable error", a.Code, a.Base, a.Text)
 		}
-		return stored, fmt.Sprintf("the retry is answered with code %d", a.Code)
+		return stored, fmt.Sprintf("retry: code = %d", a.Code)
 	})
-	p.stored(0, 1, 1)
-	p.again(0, 1, 1, 1)
+	p.markStored(0, 1, 1)
+	p.retry(0, 1, 1, 1)
 	p.store(0, 2, 1)
-	awaitWhole(t, c, p.topic)
+	awaitFullISR(t, c, p.topic)
 	p.mustHold(t, p.c, 0)
 }
 
-// A pipeline of five that reaches a node that has just lost leadership (confluentinc/librdkafka issue 4953): all five are
-// answered with NOT_LEADER_OR_FOLLOWER, or as in doubt, so that no client has a reason to raise its epoch, and stored at the next
-// leader. Once the node knows that it leads no more, nothing is in doubt: it says NOT_LEADER_OR_FOLLOWER five times.
-func pipelineToAnOldLeader(t *testing.T, c *brokerproc.Cluster) {
+// Regression test for five pipelined batches that reach a deposed leader (confluentinc/librdkafka
+// issue 4953). All five get NOT_LEADER_OR_FOLLOWER or NOT_ENOUGH_REPLICAS_AFTER_APPEND, so no
+// client bumps its epoch, and the new leader stores them. Once the node knows that it was deposed,
+// it returns only NOT_LEADER_OR_FOLLOWER.
+func TestPipelineToDeposedLeaderIsRetriable(t *testing.T, c *brokerproc.Cluster) {
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	for range 3 {
 		old := leaderOf(t, c, p.topic)
@@ -236,9 +239,9 @@ func pipelineToAnOldLeader(t *testing.T, c *brokerproc.Cluster) {
 		if err := c.Node(old).Pause(); err != nil {
 			t.Fatal(err)
 		}
-		p.again(t, len(p.next(1)), old) // another one leads
+		p.retry(t, len(p.next(1)), old) // forces a failover
 		p.next(5)
-		// The old leader finds them when it goes on, and may not have heard of the new one.
+		// The old leader reads these on resuming, possibly before it learns of the new leader.
 		if err := conn.SendAll(p.requests(p.sent[len(p.sent)-5:])...); err != nil {
 			t.Fatal(err)
 		}
@@ -247,18 +250,18 @@ func pipelineToAnOldLeader(t *testing.T, c *brokerproc.Cluster) {
 		}
 		for i := range 5 {
 			a, err := conn.ReceiveProduce()
-			if err != nil || a.Code != codeNotLeader && a.Code != codeCutOff {
-				t.Errorf("batch %d is answered by a leader of old with code %d (%s), %v", i, a.Code, a.Text, err)
+			if err != nil || a.Code != codeNotLeader && a.Code != codeNotEnoughReplicasAfterAppend {
+				t.Errorf("batch %d on the deposed leader: code = %d (%s), %v", i, a.Code, a.Text, err)
 			}
 		}
-		p.again(t, 5)
-		awaitWhole(t, c, p.topic)
+		p.retry(t, 5)
+		awaitFullISR(t, c, p.topic)
 		pipelineToAFollower(t, p, old)
 		p.mustHold(t)
 	}
 }
 
-// pipelineToAFollower sends five new batches to a node that has lost leadership, and knows it.
+// pipelineToAFollower sends five new batches to a node that knows it is no longer the leader.
 func pipelineToAFollower(t *testing.T, p *clusterProducer, old int) {
 	t.Helper()
 	_, term := leaderAndTerm(t, p.c, p.topic, old)
@@ -266,20 +269,20 @@ func pipelineToAFollower(t *testing.T, p *clusterProducer, old int) {
 	if err := at.c.SendAll(p.requests(p.next(5))...); err != nil {
 		t.Fatal(err)
 	}
-	got := codes(at.answers(5))
-	p.again(t, 5)
-	awaitWhole(t, p.c, p.topic)
+	got := codes(at.responses(5))
+	p.retry(t, 5)
+	awaitFullISR(t, p.c, p.topic)
 	if leader, now := leaderAndTerm(t, p.c, p.topic, old); leader == old || now != term {
-		t.Logf("leadership has moved again, as it does back to a first replica: codes %d", got)
+		t.Logf("leader changed again: codes %d", got)
 	} else if !slices.Equal(got, slices.Repeat([]int16{codeNotLeader}, 5)) {
-		t.Errorf("a node that knows that it leads no more answers with the codes %d", got)
+		t.Errorf("codes from a follower = %d, want NOT_LEADER_OR_FOLLOWER for all", got)
 	}
 }
 
-// A leader that was frozen, and goes on when another one has led for long, answers what was asked of it meanwhile: it says
-// nothing that is not true any more. The end is where it is, or not known there; what lies above its own end is not out
-// of range; and a producer that went on elsewhere is neither out of order nor fenced.
-func questionsToAFrozenLeader(t *testing.T, c *brokerproc.Cluster) {
+// A frozen leader that resumes long after a failover returns nothing stale for queued requests. It
+// reports the true end offset or an error, does not treat offsets past its own log as out of range,
+// and does not reject a producer that moved on as out of order or fenced.
+func TestResumedLeaderServesNoStaleResponses(t *testing.T, c *brokerproc.Cluster) {
 	const notAvailable = 78
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	old := leaderOf(t, c, p.topic)
@@ -288,14 +291,14 @@ func questionsToAFrozenLeader(t *testing.T, c *brokerproc.Cluster) {
 	if err := c.Node(old).Pause(); err != nil {
 		t.Fatal(err)
 	}
-	for range 8 { // more than the old leader remembers of a producer
-		p.again(t, len(p.next(1)), old)
+	for range 8 { // more than the deduplication window
+		p.retry(t, len(p.next(1)), old)
 	}
 	end := batch.Offset(len(p.sent))
 	var asked sync.WaitGroup
 	asked.Go(func() {
 		if _, got, err := ends.Offsets(p.topic, 0); err == nil && got < end || err != nil && !slices.Contains([]int16{codeNotLeader, notAvailable}, codeOf(err)) {
-			t.Errorf("the end is %d, and a leader of old says %d, %v", end, got, err)
+			t.Errorf("end offset is %d, but the deposed leader reports %d, %v", end, got, err)
 		}
 	})
 	newest := rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, 0, p.sent[end-1])
@@ -306,28 +309,28 @@ func questionsToAFrozenLeader(t *testing.T, c *brokerproc.Cluster) {
 	if err := c.Node(old).Resume(); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := conn.ReceiveProduce(); err != nil || a.Code != 0 && !slices.Contains(notNow, a.Code) || a.Code == 0 && a.Base != end-1 {
-		t.Errorf("a batch that another leader has stored is answered with %+v, %v", a, err)
+	if a, err := conn.ReceiveProduce(); err != nil || a.Code != 0 && !slices.Contains(retriableCodes, a.Code) || a.Code == 0 && a.Base != end-1 {
+		t.Errorf("retry of a batch stored by the new leader = %+v, %v", a, err)
 	}
-	answer, err := conn.Receive()
+	resp, err := conn.Receive()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f, err := rawclient.FetchResultOf(answer); err != nil || f.Code != 0 && f.Code != codeNotLeader {
-		t.Errorf("a fetch at the end is answered with %+v, %v", f, err)
+	if f, err := rawclient.FetchResultOf(resp); err != nil || f.Code != 0 && f.Code != codeNotLeader {
+		t.Errorf("fetch at the end offset = %+v, %v", f, err)
 	}
 	asked.Wait()
-	awaitWhole(t, c, p.topic)
+	awaitFullISR(t, c, p.topic)
 	p.mustHold(t)
 }
 
-// What a leader that is cut off has written alone is cut off its log: nobody has read it, at its offsets stands what the next
-// leader stored, and its producer's retry is stored behind that, once.
-func tailThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
+// Entries that a partitioned leader wrote alone are never readable and get truncated. The new
+// leader's records take their offsets, and the producer's retries are stored once after those.
+func TestUncommittedTailIsTruncated(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
-	other := p.beside()
+	other := p.sibling()
 	p.store(0, 0, 3)
-	old := p.follow(c)
+	old := p.connectToLeader(c)
 	c.Links.Isolate(old)
 	defer c.Links.Heal(old)
 	alone := dialNode(t, c, old)
@@ -335,42 +338,44 @@ func tailThatIsCutOff(t *testing.T, c *brokerproc.Cluster) {
 		t.Fatal(err)
 	}
 	if f, err := dialNode(t, c, old).Fetch(rawclient.FetchVersion, p.topic, 0, 3, 100*time.Millisecond); err != nil || len(f.Batches) > 0 {
-		t.Errorf("what only one node has is read: %+v, %v", f, err)
+		t.Errorf("fetch returned uncommitted data: %+v, %v", f, err)
 	}
-	other.follow(c, old)
+	other.connectToLeader(c, old)
 	for i := range batch.Sequence(4) {
 		other.store(0, i, 1)
 	}
 	c.Links.Heal(old)
 	for i := range 2 {
-		if a, err := alone.ReceiveProduce(); err != nil || a.Code != codeCutOff && a.Code != codeNotLeader {
-			t.Errorf("batch %d that was cut off is answered with code %d (%s), %v", i, a.Code, a.Text, err)
+		if a, err := alone.ReceiveProduce(); err != nil || a.Code != codeNotEnoughReplicasAfterAppend && a.Code != codeNotLeader {
+			t.Errorf("truncated batch %d: code = %d (%s), %v", i, a.Code, a.Text, err)
 		}
 	}
-	awaitWhole(t, c, p.topic)
-	p.follow(c)
-	p.gapAtNewLeader(0, 5) // the one before it is not there
+	awaitFullISR(t, c, p.topic)
+	p.connectToLeader(c)
+	p.gapAtNewLeader(0, 5) // the preceding batch was truncated
 	p.store(0, 3, 2)
 	p.store(0, 5, 1)
 	p.mustHold(t, p.c, 0)
-	if err := c.Node(p.follow(c)).Kill(); err != nil { // the one that was cut off may lead now
+	if err := c.Node(p.connectToLeader(c)).Kill(); err != nil {
+		// the previously partitioned node may now lead
 		t.Fatal(err)
 	}
 	gone := slices.IndexFunc([]int{0, 1, 2}, func(node int) bool { return c.Node(node).Exited() })
-	p.follow(c, gone)
-	p.again(0, 3, 2, 7)
+	p.connectToLeader(c, gone)
+	p.retry(0, 3, 2, 7)
 	p.mustHold(t, p.c, 0)
 	if err := c.Start(gone); err != nil {
 		t.Fatal(err)
 	}
-	awaitWhole(t, c, p.topic)
+	awaitFullISR(t, c, p.topic)
 }
 
-// The second batch reached a brand-new partition first, and the first was lost (Apache Kafka KAFKA-15591): clients at all nodes
-// have topics created by producing to them. Each topic is created once, and holds all records, once and in order.
-func franzIntoNewTopicsOfThree(t *testing.T, c *brokerproc.Cluster) {
+// Regression test for a second batch that reached a new partition first, losing the first (Apache
+// Kafka KAFKA-15591). Clients on all nodes auto-create the same topics. Each topic is created once
+// and holds every record once, in order.
+func TestConcurrentAutoCreationKeepsRecordOrder(t *testing.T, c *brokerproc.Cluster) {
 	const rounds, records = 12, 6
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	failed := make(chan error, c.Nodes()*rounds*records)
 	var names []string
@@ -380,7 +385,8 @@ func franzIntoNewTopicsOfThree(t *testing.T, c *brokerproc.Cluster) {
 	var clients sync.WaitGroup
 	for node := range c.Nodes() {
 		client := newFranz(t, c.Node(node), kgo.AllowAutoTopicCreation(), kgo.StopProducerOnDataLossDetected(), kgo.ProducerLinger(0),
-			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(1024), // one record a batch
+			// one record per batch
+			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(1024),
 			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond))
 		clients.Go(func() {
 			for _, name := range names {
@@ -413,46 +419,46 @@ func franzIntoNewTopicsOfThree(t *testing.T, c *brokerproc.Cluster) {
 			for _, record := range b.Records {
 				var node, i int
 				if _, err := fmt.Sscanf(string(record), "node %d record %d", &node, &i); err != nil || i != next[node] {
-					t.Fatalf("%s: %.30q at offset %d, %v; the next of that node is %d", name, record, b.BaseOffset, err, next[node])
+					t.Fatalf("%s: got %.30q at offset %d, %v, want record %d of that node", name, record, b.BaseOffset, err, next[node])
 				}
 				next[node]++
 			}
 		}
 		if slices.ContainsFunc(next, func(n int) bool { return n != records }) {
-			t.Errorf("%s holds %v records of the nodes, want %d of each", name, next, records)
+			t.Errorf("%s: records per node = %v, want %d each", name, next, records)
 		}
 	}
 }
 
-// A damaged index kept a broker from starting (liftbridge-io/liftbridge issue 411): a node of three that is killed, and loses
-// what can be derived from the log, comes back by itself, leads, and answers the retries.
-func derivedFilesOfOneNode(t *testing.T, c *brokerproc.Cluster) {
+// Regression test for a corrupt index that prevented startup (liftbridge-io/liftbridge issue 411).
+// A killed node with corrupt indexes recovers unaided, becomes the leader and deduplicates retries.
+func TestNodeRebuildsCorruptIndexes(t *testing.T, c *brokerproc.Cluster) {
 	p := newProducerOnCluster(t, c)
 	for i := range batch.Sequence(8) {
 		p.store(0, i, 1)
 	}
-	harmed := preferred(t, c, p.topic)
-	for _, harm := range harms {
-		if err := c.Node(harmed).Kill(); err != nil {
+	victim := preferred(t, c, p.topic)
+	for _, corruption := range corruptions {
+		if err := c.Node(victim).Kill(); err != nil {
 			t.Fatal(err)
 		}
-		indexes, err := filepath.Glob(filepath.Join(c.Config(harmed).Data, "groups", "*", "*.idx"))
+		indexes, err := filepath.Glob(filepath.Join(c.Config(victim).Data, "groups", "*", "*.idx"))
 		if err != nil || len(indexes) == 0 {
 			t.Fatalf("%d index files, %v", len(indexes), err)
 		}
 		var errs []error
 		for _, file := range indexes {
-			errs = append(errs, harm.do(file))
+			errs = append(errs, corruption.do(file))
 		}
-		if err := errors.Join(append(errs, c.Start(harmed))...); err != nil {
+		if err := errors.Join(append(errs, c.Start(victim))...); err != nil {
 			t.Fatal(err)
 		}
-		handedOver(p, c)
-		if leader := p.follow(c); leader != harmed {
-			t.Errorf("node %d leads, and node %d was to", leader+1, harmed+1)
+		electPreferred(p, c)
+		if leader := p.connectToLeader(c); leader != victim {
+			t.Errorf("leader = node %d, want node %d", leader+1, victim+1)
 		}
 		for i := range batch.Sequence(5) {
-			p.again(0, batch.Sequence(p.next())-5+i, 1, p.next()-5+batch.Offset(i))
+			p.retry(0, batch.Sequence(p.next())-5+i, 1, p.next()-5+batch.Offset(i))
 		}
 		p.store(0, batch.Sequence(p.next()), 1)
 		p.mustHold(t, p.c, 0)

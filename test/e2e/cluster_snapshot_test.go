@@ -14,68 +14,70 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// leadersStay is the setting with which no leadership goes back to a first replica unless that is asked for.
-const leadersStay = "auto.leader.rebalance.enable=false"
+// noLeaderRebalance disables automatic preferred leader election.
+const noLeaderRebalance = "auto.leader.rebalance.enable=false"
 
-// The report of TestClusterUnderLoad (redpanda-data/redpanda issue 5355), for a follower that installs a snapshot under load. While
-// it is away a producer comes and falls silent, and its batches are deleted from the disks of both others: so only by a snapshot can
-// the follower catch up, and learn of that producer. When it leads, it answers the last five batches with their old offsets.
-func TestSnapshotUnderLoad(t *testing.T) {
+// Regression test for redpanda-data/redpanda issue 5355 (see
+// TestLeaderChangesUnderLoadKeepGuarantees) with a follower that installs a snapshot under load.
+// While the follower is down, a producer writes and goes idle, and both other nodes delete its
+// batches, so the follower can learn its state only from a snapshot. As the leader it then
+// deduplicates the producer's last five batches.
+func TestSnapshotInstallRestoresProducerState(t *testing.T) {
 	const segmentBytes = 64 << 10
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{leadersStay, "log.retention.check.interval.ms=100"}})
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance, "log.retention.check.interval.ms=100"}})
 	topic := replicatedTopic(t, c, map[string]string{"segment.bytes": fmt.Sprint(segmentBytes), "retention.ms": "-1"})
-	away := preferred(t, c, topic)
+	down := preferred(t, c, topic)
 	l := newLoad(t, c, topic, 1)
 	l.client(0, "idempotent", (*loadClient).idempotent)
 	l.client(0, "plain", (*loadClient).plain)
 	l.client(0, "franz-go", (*loadClient).franz)
 	l.client(0, "consumer", (*loadClient).consume)
-	l.client(0, "ids", (*loadClient).askForIDs)
-	l.awaitProgress("at the beginning")
-	if err := c.Node(away).Kill(); err != nil {
+	l.client(0, "ids", (*loadClient).requestIDs)
+	l.awaitProgress("initially")
+	if err := c.Node(down).Kill(); err != nil {
 		t.Fatal(err)
 	}
 	var silent *loadClient
 	<-l.client(0, "silent", func(k *loadClient) { silent = k; k.produce(10, 0, 0) })
-	defer silent.hangUp()
+	defer silent.disconnect()
 	<-l.client(0, "bulk", func(k *loadClient) { k.produce(5, segmentBytes/2, 0) })
 	holds := func(node int) bool { return inSegments(t, c.Config(node).Data, silent.producer) }
-	if !holds(leaderOf(t, c, topic, away)) {
-		t.Fatal("what is stored is not found in the segments")
+	if !holds(leaderOf(t, c, topic, down)) {
+		t.Fatal("stored records not found in the leader's segments")
 	}
-	l.deleteRecords(away)
+	l.deleteRecords(down)
 	eventually(t, func() (bool, string) {
 		holders := slices.DeleteFunc([]int{0, 1, 2}, func(node int) bool { return !holds(node) })
-		// A leader keeps segments for a follower for ten minutes, and gives them up as a follower.
-		if leader := leaderOf(t, c, topic, away); slices.Equal(holders, []int{leader}) {
+		// A leader retains segments for a follower for ten minutes; a restart releases them.
+		if leader := leaderOf(t, c, topic, down); slices.Equal(holders, []int{leader}) {
 			terminate(t, c.Node(leader))
 			if err := c.Start(leader); err != nil {
 				t.Fatal(err)
 			}
-			l.awaitProgress("the leader was restarted")
+			l.awaitProgress("leader restarted")
 		}
-		return len(holders) == 0, "deleted records are on a disk"
+		return len(holders) == 0, "deleted records are still on disk"
 	})
 
-	if err := c.Start(away); err != nil {
+	if err := c.Start(down); err != nil {
 		t.Fatal(err)
 	}
-	awaitWhole(t, c, topic)
+	awaitFullISR(t, c, topic)
 	eventually(t, func() (bool, string) {
 		l.elect()
-		silent.deliver() // which compares the offsets
-		return silent.node == away || t.Failed(), "another node answers the retries"
+		silent.deliver() // checks the offsets
+		return silent.node == down || t.Failed(), "a different node handled the retries"
 	})
-	l.awaitProgress("the follower that was away leads")
-	l.end()
+	l.awaitProgress("restored follower leads")
+	l.stopAndVerify()
 }
 
-// deleteRecords deletes what partition 0 holds now, and keeps a copy to judge.
-func (l *load) deleteRecords(away int) {
+// deleteRecords deletes the current records of partition 0 and keeps a copy for verify.
+func (l *load) deleteRecords(down int) {
 	l.t.Helper()
 	var log []rawclient.Batch
 	eventually(l.t, func() (bool, string) {
-		conn := dialNode(l.t, l.c, leaderOf(l.t, l.c, l.topic, away))
+		conn := dialNode(l.t, l.c, leaderOf(l.t, l.c, l.topic, down))
 		var err error
 		if log == nil {
 			log, _, err = conn.ReadLog(rawclient.FetchVersion, l.topic, 0)
@@ -90,7 +92,7 @@ func (l *load) deleteRecords(away int) {
 	l.deleted = map[int32][]rawclient.Batch{0: log}
 }
 
-// inSegments reports whether any segment in a data directory holds a text.
+// inSegments reports whether any segment in a data directory contains text.
 func inSegments(t *testing.T, data, text string) bool {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(data, "groups", "*", "*.log"))

@@ -17,12 +17,12 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// mustServe demands that the cluster stores a batch.
-func mustServe(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, away ...int) {
+// mustServe waits until the cluster stores a batch.
+func mustServe(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, down ...int) {
 	t.Helper()
 	var id batch.ProducerID = -1
 	eventually(t, func() (bool, string) {
-		conn, err := rawclient.Dial(c.Addr(leaderOf(t, c, topic, away...)), rawclient.Options{Timeout: 5 * time.Second})
+		conn, err := rawclient.Dial(c.Addr(leaderOf(t, c, topic, down...)), rawclient.Options{Timeout: 5 * time.Second})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -37,16 +37,16 @@ func mustServe(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, away 
 	})
 }
 
-// awaitOutput waits until a process has printed a text.
+// awaitOutput waits until a broker's output contains text.
 func awaitOutput(t *testing.T, b *brokerproc.Broker, text string) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
-		return strings.Contains(b.Output(), text), fmt.Sprintf("%q is not printed:\n%s", text, lastLines(b.Output(), 20))
+		return strings.Contains(b.Output(), text), fmt.Sprintf("output does not contain %q:\n%s", text, lastLines(b.Output(), 20))
 	})
 }
 
-// mustEnd waits for a process that must not come up: with this exit code, and a text that says why.
-func mustEnd(t *testing.T, b *brokerproc.Broker, code int, text string) {
+// mustExit waits for a broker that must fail to start, and checks its exit code and message.
+func mustExit(t *testing.T, b *brokerproc.Broker, code int, text string) {
 	t.Helper()
 	got, err := waitExit(t, b)
 	if err != nil {
@@ -54,13 +54,13 @@ func mustEnd(t *testing.T, b *brokerproc.Broker, code int, text string) {
 		t.Fatal(err)
 	}
 	if got != code || !strings.Contains(b.Output(), text) {
-		t.Errorf("it ended with code %d, want %d and %q:\n%s", got, code, text, b.Output())
+		t.Errorf("exit code = %d, want %d and %q:\n%s", got, code, text, b.Output())
 	}
 }
 
-// A node whose data directory was emptied has forgotten what it voted for and what it has on disk: it must not come back as
-// who it was. The others go on, and it comes back with its data.
-func emptiedDirectory(t *testing.T, c *brokerproc.Cluster) {
+// A node with an emptied data directory has lost its votes and its log, so it must not rejoin under
+// its old identity. The other nodes keep serving, and the node rejoins once its data is restored.
+func TestNodeWithEmptiedDirectoryCannotRejoin(t *testing.T, c *brokerproc.Cluster) {
 	topic := replicatedTopic(t, c, nil)
 	for node := range c.Nodes() {
 		data := c.Config(node).Data
@@ -70,31 +70,31 @@ func emptiedDirectory(t *testing.T, c *brokerproc.Cluster) {
 		if err := errors.Join(os.Rename(data, data+".aside"), c.Start(node)); err != nil {
 			t.Fatal(err)
 		}
-		const damage = 5
-		mustEnd(t, c.Node(node), damage, "data directory was emptied")
+		const exitCorrupt = 5
+		mustExit(t, c.Node(node), exitCorrupt, "data directory was emptied")
 		mustServe(t, c, topic, node)
 		if err := errors.Join(os.RemoveAll(data), os.Rename(data+".aside", data), c.Start(node)); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, c, topic)
+		awaitFullISR(t, c, topic)
 	}
 }
 
-// Noise at the peer port, a node with another list of founders, and nodes of another cluster are refused with a line that says
-// so, on both sides where both can read, and the cluster goes on.
-func strangersAtThePeerPort(t *testing.T, c *brokerproc.Cluster) {
+// The peer port rejects garbage, a node with different founding voters and nodes of another
+// cluster. Both sides log the rejection where they can, and the cluster keeps serving.
+func TestPeerPortRejectsForeignNodes(t *testing.T, c *brokerproc.Cluster) {
 	topic := replicatedTopic(t, c, nil)
 	for _, noise := range []string{
 		"GET / HTTP/1.1\r\nHost: x\r\n\r\n", strings.Repeat("\x00", 100), strings.Repeat("\xff", 100), "\x7f", "\x16\x03\x01\x02\x00",
 	} {
 		conn := dialPeer(t, c, 0)
-		_, _ = io.WriteString(conn, noise) // it may be refused before the end of it
+		_, _ = io.WriteString(conn, noise) // the node may close before reading all of it
 		if tcp, ok := conn.(*net.TCPConn); ok {
 			_ = tcp.CloseWrite()
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(patience))
+		_ = conn.SetReadDeadline(time.Now().Add(waitTimeout))
 		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%.10q: the connection stays open", noise)
+			t.Errorf("%.10q: connection was not closed", noise)
 		}
 	}
 	awaitOutput(t, c.Node(0), "refused a connection to the peer port")
@@ -133,10 +133,10 @@ func strangersAtThePeerPort(t *testing.T, c *brokerproc.Cluster) {
 	awaitOutput(t, c.Node(2), "belongs to cluster")
 	mustServe(t, c, topic)
 	mustServe(t, foreign, theirs, 2)
-	awaitWhole(t, c, topic)
+	awaitFullISR(t, c, topic)
 }
 
-// dialPeer opens a connection to the peer port of a node, past the links.
+// dialPeer connects directly to a node's peer port, bypassing the links.
 func dialPeer(t *testing.T, c *brokerproc.Cluster, node int) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", c.Config(node).Peer)
@@ -147,7 +147,8 @@ func dialPeer(t *testing.T, c *brokerproc.Cluster, node int) net.Conn {
 	return conn
 }
 
-// forward brings connections to one address to another one, as a wrong entry in a name service would, until stop is called.
+// forward proxies connections from one address to another, like a wrong DNS entry, until stop is
+// called.
 func forward(t *testing.T, from, to string) (stop func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", from)

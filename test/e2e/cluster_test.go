@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	codeLeaderNotAvailable = 5
-	codeCoordinatorLoading = 14
-	codeCutOff             = 20 // NOT_ENOUGH_REPLICAS_AFTER_APPEND
+	codeLeaderNotAvailable           = 5
+	codeCoordinatorLoading           = 14
+	codeNotEnoughReplicasAfterAppend = 20
 )
 
 // Three nodes are one cluster for all that follows: each part leaves it as whole as it was.
@@ -32,32 +32,32 @@ func TestCluster(t *testing.T) {
 		name string
 		test func(*testing.T, *brokerproc.Cluster)
 	}{
-		{"any node serves any client", anyNodeServes},
-		{"metadata everywhere", metadataEverywhere},
-		{"leaders everywhere", leadersEverywhere},
-		{"descriptions", descriptions},
+		{"any node serves any client", TestAnyNodeServesClients},
+		{"metadata everywhere", TestTopicChangesReachAllNodes},
+		{"leaders everywhere", TestLeaderChangeReachesAllNodes},
+		{"descriptions", checkDescribeAPIs},
 		{"transactions", func(t *testing.T, c *brokerproc.Cluster) {
 			for node := range c.Nodes() {
-				refusesTransactions(t, c.Node(node))
+				rejectsTransactions(t, c.Node(node))
 			}
 		}},
-		{"the topics of a frozen node", topicsOfAFrozenNode},
-		{"a slow follower and a lost answer", slowFollowerAndLostAnswer},
-		{"a pipeline across a change of leaders", pipelineAcrossLeaders},
-		{"a producer id from a node that is cut off", idFromANodeThatIsCutOff},
-		{"a frozen follower", frozenFollower},
-		{"a slow follower", slowFollower},
-		{"a node that is behind", nodeThatIsBehind},
-		{"a producer across leaders", producerAcrossLeaders},
-		{"a producer that outruns its window", windowThatIsOutrun},
-		{"timed out without a majority", timedOutWithoutAMajority},
-		{"a pipeline to a leader of old", pipelineToAnOldLeader},
-		{"questions to a frozen leader", questionsToAFrozenLeader},
-		{"a tail that is cut off", tailThatIsCutOff},
-		{"new topics through all nodes", franzIntoNewTopicsOfThree},
-		{"derived files of one node", derivedFilesOfOneNode},
-		{"an emptied data directory", emptiedDirectory},
-		{"strangers at the peer port", strangersAtThePeerPort},
+		{"the topics of a frozen node", TestResumedNodeServesNoStaleMetadata},
+		{"a slow follower and a lost answer", TestRetryAfterClientTimeoutIsDeduplicated},
+		{"a pipeline across a change of leaders", TestPipelineRetriedAfterFailoverIsStoredOnce},
+		{"a producer id from a node that is cut off", TestInitProducerIDRespondsOnPartitionedNode},
+		{"a frozen follower", TestFrozenFollowerDoesNotBlockProduce},
+		{"a slow follower", TestSlowFollowerDoesNotDelayProduce},
+		{"a node that is behind", TestStaleNodeReturnsRetriableErrors},
+		{"a producer across leaders", TestProducerStateSurvivesLeaderChanges},
+		{"a producer that outruns its window", TestLateRetriesFromPriorTermAreDeduplicated},
+		{"timed out without a majority", TestProduceWithoutQuorumIsRetriable},
+		{"a pipeline to a leader of old", TestPipelineToDeposedLeaderIsRetriable},
+		{"questions to a frozen leader", TestResumedLeaderServesNoStaleResponses},
+		{"a tail that is cut off", TestUncommittedTailIsTruncated},
+		{"new topics through all nodes", TestConcurrentAutoCreationKeepsRecordOrder},
+		{"derived files of one node", TestNodeRebuildsCorruptIndexes},
+		{"an emptied data directory", TestNodeWithEmptiedDirectoryCannotRejoin},
+		{"strangers at the peer port", TestPeerPortRejectsForeignNodes},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.test(t, c) })
 		if t.Failed() {
@@ -74,14 +74,15 @@ func lastLines(text string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// startCluster starts nodes with links between them. At the end of the test all must stop with 0.
+// startLinkedCluster is startCluster with proxies between the nodes, for injecting network faults.
 func startCluster(t *testing.T, n int) *brokerproc.Cluster {
 	t.Helper()
-	return startClusterAs(t, brokerproc.ClusterConfig{Nodes: n, Links: true})
+	return startClusterWith(t, brokerproc.ClusterConfig{Nodes: n, Links: true})
 }
 
-// startClusterAs is startCluster with more to say.
-func startClusterAs(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
+// startClusterWith starts a cluster and waits for its nodes. When the test ends, every node must
+// exit with 0 on SIGTERM.
+func startClusterWith(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
 	t.Helper()
 	cfg.Binary, cfg.Dir = oncemq(t), t.TempDir()
 	c, err := brokerproc.StartCluster(cfg)
@@ -89,9 +90,9 @@ func startClusterAs(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Clus
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
-		if !t.Failed() && !allEnded(c) {
+		if !t.Failed() && !allExited(c) {
 			if err := c.Terminate(ctx); err != nil {
 				t.Error(err)
 			}
@@ -104,8 +105,8 @@ func startClusterAs(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Clus
 	return c
 }
 
-// allEnded reports whether the test has ended all nodes itself.
-func allEnded(c *brokerproc.Cluster) bool {
+// allExited reports whether the test has stopped all nodes itself.
+func allExited(c *brokerproc.Cluster) bool {
 	for i := range c.Nodes() {
 		if !c.Node(i).Exited() {
 			return false
@@ -114,10 +115,11 @@ func allEnded(c *brokerproc.Cluster) bool {
 	return true
 }
 
-// awaitNodes waits until all nodes are ready, and each has met all others: a majority is enough to be ready.
+// awaitNodes waits until every node is ready and sees all others; readiness alone needs only a
+// majority.
 func awaitNodes(t *testing.T, c *brokerproc.Cluster) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if _, err := c.AwaitReady(ctx); err != nil {
 		t.Fatal(err)
@@ -125,24 +127,24 @@ func awaitNodes(t *testing.T, c *brokerproc.Cluster) {
 	for node := range c.Nodes() {
 		conn := dial(t, c.Node(node))
 		eventually(t, func() (bool, string) {
-			answer, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](conn, kmsg.NewPtrDescribeClusterRequest())
-			return err == nil && len(answer.Brokers) == c.Nodes(), fmt.Sprintf("node %d misses others", node+1)
+			resp, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](conn, kmsg.NewPtrDescribeClusterRequest())
+			return err == nil && len(resp.Brokers) == c.Nodes(), fmt.Sprintf("node %d does not see all nodes", node+1)
 		})
 	}
 }
 
-// eventually asks until a condition holds. what says so when it does not.
+// eventually polls a condition until it holds, and fails with its last message after waitTimeout.
 func eventually(t *testing.T, holds func() (ok bool, what string)) {
 	t.Helper()
 	ticker := time.NewTicker(5 * time.Millisecond)
 	defer ticker.Stop()
-	for begun := time.Now(); ; <-ticker.C {
+	for began := time.Now(); ; <-ticker.C {
 		ok, what := holds()
 		if ok {
 			return
 		}
-		if time.Since(begun) > patience {
-			t.Fatalf("still not so after %v: %s", patience, what)
+		if time.Since(began) > waitTimeout {
+			t.Fatalf("condition not met after %v: %s", waitTimeout, what)
 		}
 	}
 }
@@ -152,23 +154,24 @@ func dialNode(t *testing.T, c *brokerproc.Cluster, node int) *rawclient.Client {
 	return dial(t, c.Node(node))
 }
 
-// metadataOf is what a node says of the cluster and a topic within a second; nil when it does not.
+// metadataOf returns a node's metadata for a topic, or nil if the node does not respond within a
+// second.
 func metadataOf(c *brokerproc.Cluster, node int, topic string) *kmsg.MetadataResponse {
 	conn, err := rawclient.Dial(c.Addr(node), rawclient.Options{Timeout: time.Second})
 	if err != nil {
 		return nil
 	}
 	defer conn.Close()
-	answer, err := conn.Metadata(topic)
-	if err != nil || len(answer.Topics) != 1 {
+	resp, err := conn.Metadata(topic)
+	if err != nil || len(resp.Topics) != 1 {
 		return nil
 	}
-	return answer
+	return resp
 }
 
-// nodeOf is the node of a broker id in an answer, -1 when there is none.
-func nodeOf(c *brokerproc.Cluster, answer *kmsg.MetadataResponse, id int32) int {
-	for _, b := range answer.Brokers {
+// nodeOf maps a broker ID in a metadata response to a node index, or -1.
+func nodeOf(c *brokerproc.Cluster, resp *kmsg.MetadataResponse, id int32) int {
+	for _, b := range resp.Brokers {
 		if b.NodeID == id {
 			return slices.Index(c.Addrs(), net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
 		}
@@ -176,21 +179,21 @@ func nodeOf(c *brokerproc.Cluster, answer *kmsg.MetadataResponse, id int32) int 
 	return -1
 }
 
-// leaderOf waits until a node says who leads partition 0 of a topic, and it is none of those that are away, which are not
-// asked either.
-func leaderOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, away ...int) (leader int) {
+// leaderOf waits until partition 0 has a leader that is not in down, and returns it. It does not
+// query the nodes in down.
+func leaderOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, down ...int) (leader int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		for node := range c.Nodes() {
-			if slices.Contains(away, node) {
+			if slices.Contains(down, node) {
 				continue
 			}
-			answer := metadataOf(c, node, topic.Name)
-			if answer == nil || len(answer.Topics[0].Partitions) == 0 {
+			resp := metadataOf(c, node, topic.Name)
+			if resp == nil || len(resp.Topics[0].Partitions) == 0 {
 				continue
 			}
-			leader = nodeOf(c, answer, answer.Topics[0].Partitions[0].Leader)
-			if leader >= 0 && !slices.Contains(away, leader) {
+			leader = nodeOf(c, resp, resp.Topics[0].Partitions[0].Leader)
+			if leader >= 0 && !slices.Contains(down, leader) {
 				return true, ""
 			}
 		}
@@ -199,26 +202,26 @@ func leaderOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, away .
 	return leader
 }
 
-// awaitWhole waits until all nodes say the same of a topic, and all its replicas are in sync.
-func awaitWhole(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) {
+// awaitFullISR waits until all nodes agree on a topic's metadata and all replicas are in the ISR.
+func awaitFullISR(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) {
 	t.Helper()
 	awaitNodes(t, c)
 	eventually(t, func() (bool, string) {
 		var first *kmsg.MetadataResponse
 		for node := range c.Nodes() {
-			answer := metadataOf(c, node, topic.Name)
-			if answer == nil {
-				return false, fmt.Sprintf("node %d does not answer", node+1)
+			resp := metadataOf(c, node, topic.Name)
+			if resp == nil {
+				return false, fmt.Sprintf("node %d does not respond", node+1)
 			}
 			if first == nil {
-				first = answer
+				first = resp
 			}
-			if wrong := differs(first, answer); wrong != "" {
-				return false, fmt.Sprintf("nodes 1 and %d do not agree: %s", node+1, wrong)
+			if wrong := metadataDiff(first, resp); wrong != "" {
+				return false, fmt.Sprintf("nodes 1 and %d disagree: %s", node+1, wrong)
 			}
-			for _, p := range answer.Topics[0].Partitions {
+			for _, p := range resp.Topics[0].Partitions {
 				if p.Leader < 0 || len(p.ISR) != len(p.Replicas) {
-					return false, fmt.Sprintf("%+v is not whole", p)
+					return false, fmt.Sprintf("%+v has no leader or is under-replicated", p)
 				}
 			}
 		}
@@ -226,8 +229,8 @@ func awaitWhole(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) {
 	})
 }
 
-// differs says in what two nodes do not agree; in what order they say it is their own affair.
-func differs(a, b *kmsg.MetadataResponse) string {
+// metadataDiff describes the first difference between two responses, ignoring order, or returns "".
+func metadataDiff(a, b *kmsg.MetadataResponse) string {
 	brokers := func(m *kmsg.MetadataResponse) []kmsg.MetadataResponseBroker {
 		return slices.SortedFunc(slices.Values(m.Brokers), func(x, y kmsg.MetadataResponseBroker) int { return int(x.NodeID - y.NodeID) })
 	}
@@ -241,36 +244,37 @@ func differs(a, b *kmsg.MetadataResponse) string {
 	}
 	switch {
 	case *a.ClusterID != *b.ClusterID:
-		return fmt.Sprintf("cluster %s, and %s", *a.ClusterID, *b.ClusterID)
+		return fmt.Sprintf("cluster %s vs. %s", *a.ClusterID, *b.ClusterID)
 	case !reflect.DeepEqual(brokers(a), brokers(b)):
-		return fmt.Sprintf("brokers %+v, and %+v", brokers(a), brokers(b))
+		return fmt.Sprintf("brokers %+v vs. %+v", brokers(a), brokers(b))
 	case a.Topics[0].ErrorCode != b.Topics[0].ErrorCode, a.Topics[0].TopicID != b.Topics[0].TopicID:
-		return fmt.Sprintf("topic %x, error code %d, and topic %x, error code %d",
+		return fmt.Sprintf("topic %x with code %d vs. topic %x with code %d",
 			a.Topics[0].TopicID, a.Topics[0].ErrorCode, b.Topics[0].TopicID, b.Topics[0].ErrorCode)
 	case !reflect.DeepEqual(partitions(a), partitions(b)):
-		return fmt.Sprintf("partitions %+v, and %+v", partitions(a), partitions(b))
+		return fmt.Sprintf("partitions %+v vs. %+v", partitions(a), partitions(b))
 	}
 	return ""
 }
 
-// replicatedTopic creates a topic of one partition with three replicas, and waits until it is whole.
+// replicatedTopic creates a topic with one partition and three replicas, and waits for a full ISR.
 func replicatedTopic(t *testing.T, c *brokerproc.Cluster, settings map[string]string) rawclient.Topic {
 	t.Helper()
 	topic, err := dialNode(t, c, int(topics.Load())%c.Nodes()).CreateReplicatedTopic(freshName(), 1, 3, settings)
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaitWhole(t, c, topic)
+	awaitFullISR(t, c, topic)
 	return topic
 }
 
-// clusterProducer is an idempotent producer of batches of one record on partition 0, whose batch n has the sequence n.
+// clusterProducer is an idempotent producer of one-record batches on partition 0. Batch n has
+// sequence n and belongs at offset n.
 type clusterProducer struct {
 	c     *brokerproc.Cluster
 	topic rawclient.Topic
 	id    batch.ProducerID
-	sent  [][]byte // the batches
-	log   [][]byte // their records
+	sent  [][]byte // encoded batches
+	log   [][]byte // record values
 }
 
 func newClusterProducer(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) *clusterProducer {
@@ -278,7 +282,7 @@ func newClusterProducer(t *testing.T, c *brokerproc.Cluster, topic rawclient.Top
 	return &clusterProducer{c: c, topic: topic, id: newProducerID(t, dialNode(t, c, 0))}
 }
 
-// next makes batches.
+// next builds the next n batches.
 func (p *clusterProducer) next(n int) (raw [][]byte) {
 	for range n {
 		sequence := batch.Sequence(len(p.sent))
@@ -297,14 +301,13 @@ func (p *clusterProducer) requests(raw [][]byte) []kmsg.Request {
 	return reqs
 }
 
-// again sends the last batches again, together, to whichever node leads, until all are answered with success: at the
-// offsets that are theirs, which are their sequences. Another answer than "not now" is wrong, but for one that is out of
-// order behind one that was not stored.
-func (p *clusterProducer) again(t *testing.T, n int, away ...int) {
+// retry pipelines the last n batches to the current leader until all succeed at their offsets. Only
+// retriable errors are allowed, or OUT_OF_ORDER_SEQUENCE_NUMBER after a failed batch.
+func (p *clusterProducer) retry(t *testing.T, n int, down ...int) {
 	t.Helper()
 	first := len(p.sent) - n
 	eventually(t, func() (bool, string) {
-		conn, err := rawclient.Dial(p.c.Addr(leaderOf(t, p.c, p.topic, away...)), rawclient.Options{Timeout: 5 * time.Second})
+		conn, err := rawclient.Dial(p.c.Addr(leaderOf(t, p.c, p.topic, down...)), rawclient.Options{Timeout: 5 * time.Second})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -320,47 +323,47 @@ func (p *clusterProducer) again(t *testing.T, n int, away ...int) {
 			}
 			switch {
 			case a.Code == 0 && a.Base != batch.Offset(first+i):
-				t.Fatalf("batch %d was answered with offset %d", first+i, a.Base)
+				t.Fatalf("batch %d: offset = %d", first+i, a.Base)
 			case a.Code == 0:
-			case a.Code == codeOutOfOrder && behind, slices.Contains(notNow, a.Code):
+			case a.Code == codeOutOfOrder && behind, slices.Contains(retriableCodes, a.Code):
 				behind = true
 			default:
-				t.Fatalf("batch %d was answered with code %d (%s)", first+i, a.Code, a.Text)
+				t.Fatalf("batch %d: unexpected code %d (%s)", first+i, a.Code, a.Text)
 			}
 		}
-		return !behind, "the batches are answered with not now"
+		return !behind, "batches keep getting retriable errors"
 	})
 }
 
-// notNow are the codes that a client may get for a batch that is right, and with which it tries again.
-var notNow = []int16{codeNotLeader, codeTimedOut, codeNotEnoughReplicas, codeCutOff}
+// retriableCodes are the errors that a valid batch may get and that clients retry.
+var retriableCodes = []int16{codeNotLeader, codeTimedOut, codeNotEnoughReplicas, codeNotEnoughReplicasAfterAppend}
 
-// store sends a new batch to the leader, which must store it at once.
+// store sends a new batch to the leader, which must store it on the first attempt.
 func (p *clusterProducer) store(t *testing.T, conn *rawclient.Client) {
 	t.Helper()
 	raw := p.next(1)[0]
 	mustStore(t, conn, p.topic, raw, batch.Offset(len(p.sent)-1))
 }
 
-// mustHold demands that the leader serves all that was sent, once each, in order.
+// mustHold checks that the leader serves every sent record once, in order.
 func (p *clusterProducer) mustHold(t *testing.T) {
 	t.Helper()
 	mustHold(t, dialNode(t, p.c, leaderOf(t, p.c, p.topic)), p.topic, p.log)
 }
 
-// A topic that was created at one node is soon known at all of them, with the same leader; kcat and franz-go produce and
-// consume whichever node they are told of.
-func anyNodeServes(t *testing.T, c *brokerproc.Cluster) {
-	const knownWithin = 5 * time.Second // a second is promised of a machine that has nothing else to do
+// A topic created through any node appears on all nodes with the same leaders, and franz-go can
+// produce and consume with any node as its seed.
+func TestAnyNodeServesClients(t *testing.T, c *brokerproc.Cluster) {
+	const knownWithin = 5 * time.Second // the guarantee is one second on an idle machine
 	for node := range c.Nodes() {
 		topic, err := dialNode(t, c, node).CreateReplicatedTopic(freshName(), 4, 3, nil)
 		if err != nil {
-			t.Fatalf("create a topic at node %d: %v", node+1, err)
+			t.Fatalf("create topic on node %d: %v", node+1, err)
 		}
 		created := time.Now()
-		awaitWhole(t, c, topic)
+		awaitFullISR(t, c, topic)
 		if took := time.Since(created); took > knownWithin {
-			t.Errorf("a topic that was created at node %d was known everywhere after %v, want at most %v", node+1, took, knownWithin)
+			t.Errorf("topic created on node %d propagated in %v, want at most %v", node+1, took, knownWithin)
 		}
 	}
 	var lines strings.Builder
@@ -374,7 +377,7 @@ func anyNodeServes(t *testing.T, c *brokerproc.Cluster) {
 	for node := range c.Nodes() {
 		got := runKcat(t, nil, "-C", "-b", c.Addr(node), "-t", topic.Name, "-p", "0", "-o", "beginning", "-e", "-q")
 		if string(got) != strings.Repeat(lines.String(), c.Nodes()) {
-			t.Errorf("kcat reads %d bytes at node %d, which are not what was sent", len(got), node+1)
+			t.Errorf("kcat read %d bytes through node %d that differ from what was produced", len(got), node+1)
 		}
 	}
 	value := func(i int) []byte { return fmt.Appendf(nil, "order %d", i) }

@@ -22,48 +22,48 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// Exit codes of the commands that are clients.
+// Exit codes of the client commands.
 const (
 	exitFailure     = 1
 	exitInterrupted = 130
 )
 
-// ended is a command that has ended.
-type ended struct {
+// result is the outcome of a command.
+type result struct {
 	code           int
 	stdout, stderr string
 }
 
-// client runs a command against a broker until it ends.
-func client(t *testing.T, b *brokerproc.Broker, stdin io.Reader, args ...string) ended {
+// runCLI runs a client command against a broker and waits for it to exit.
+func runCLI(t *testing.T, b *brokerproc.Broker, stdin io.Reader, args ...string) result {
 	t.Helper()
 	var stdout bytes.Buffer
-	e := clientTo(t, b, stdin, &stdout, args...)
+	e := runCLITo(t, b, stdin, &stdout, args...)
 	e.stdout = stdout.String()
 	return e
 }
 
-func clientTo(t *testing.T, b *brokerproc.Broker, stdin io.Reader, stdout io.Writer, args ...string) ended {
+func runCLITo(t *testing.T, b *brokerproc.Broker, stdin io.Reader, stdout io.Writer, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, oncemq(t), append(args, "-b", b.Addr())...)
 	var stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, &stderr
 	err := cmd.Run()
 	if ctx.Err() != nil {
-		t.Fatalf("oncemq %s did not end:\n%s", strings.Join(args, " "), stderr.String())
+		t.Fatalf("oncemq %s did not exit:\n%s", strings.Join(args, " "), stderr.String())
 	}
 	if err != nil && cmd.ProcessState == nil {
 		t.Fatal(err)
 	}
-	return ended{code: cmd.ProcessState.ExitCode(), stderr: stderr.String()}
+	return result{code: cmd.ProcessState.ExitCode(), stderr: stderr.String()}
 }
 
-// mustRun is client for a command that must end with 0. It returns what it printed.
+// mustRun runs a client command that must exit with 0, and returns its stdout.
 func mustRun(t *testing.T, b *brokerproc.Broker, stdin string, args ...string) string {
 	t.Helper()
-	e := client(t, b, strings.NewReader(stdin), args...)
+	e := runCLI(t, b, strings.NewReader(stdin), args...)
 	if e.code != 0 {
 		t.Fatalf("oncemq %s: code %d\n%s", strings.Join(args, " "), e.code, e.stderr)
 	}
@@ -77,19 +77,19 @@ func createTopic(t *testing.T, b *brokerproc.Broker, partitions int) string {
 	return name
 }
 
-// running is a command that is talked to while it runs.
-type running struct {
+// command is a running client command with pipes to its standard streams.
+type command struct {
 	t              *testing.T
 	cmd            *exec.Cmd
 	stdin          io.WriteCloser
 	stdout, stderr *bufio.Reader
 }
 
-func start(t *testing.T, b *brokerproc.Broker, args ...string) *running {
+func startCLI(t *testing.T, b *brokerproc.Broker, args ...string) *command {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
 	cmd := exec.CommandContext(ctx, oncemq(t), append(args, "-b", b.Addr())...)
-	r := &running{t: t, cmd: cmd}
+	r := &command{t: t, cmd: cmd}
 	var err error
 	if r.stdin, err = cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
@@ -113,15 +113,15 @@ func start(t *testing.T, b *brokerproc.Broker, args ...string) *running {
 	return r
 }
 
-func (r *running) write(text string) {
+func (r *command) write(text string) {
 	r.t.Helper()
 	if _, err := io.WriteString(r.stdin, text); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// mustPrint waits for the next line of stdout.
-func (r *running) mustPrint(want string) {
+// mustPrint checks the next line of stdout.
+func (r *command) mustPrint(want string) {
 	r.t.Helper()
 	line, err := r.stdout.ReadString('\n')
 	if line != want+"\n" {
@@ -129,8 +129,8 @@ func (r *running) mustPrint(want string) {
 	}
 }
 
-// mustSay waits for a line of stderr that contains a text.
-func (r *running) mustSay(text string) {
+// mustLog waits for a line of stderr that contains text.
+func (r *command) mustLog(text string) {
 	r.t.Helper()
 	for {
 		line, err := r.stderr.ReadString('\n')
@@ -138,20 +138,20 @@ func (r *running) mustSay(text string) {
 			return
 		}
 		if err != nil {
-			r.t.Fatalf("stderr ended without %q", text)
+			r.t.Fatalf("stderr closed without %q", text)
 		}
 	}
 }
 
-func (r *running) interrupt() {
+func (r *command) interrupt() {
 	r.t.Helper()
 	if err := r.cmd.Process.Signal(syscall.SIGINT); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// mustEnd waits for the end and returns what was still printed.
-func (r *running) mustEnd(code int) (stdout, stderr string) {
+// mustExit waits for the command, checks its exit code and returns the remaining output.
+func (r *command) mustExit(code int) (stdout, stderr string) {
 	r.t.Helper()
 	out, _ := io.ReadAll(r.stdout)
 	text, _ := io.ReadAll(r.stderr)
@@ -162,8 +162,8 @@ func (r *running) mustEnd(code int) (stdout, stderr string) {
 	return string(out), string(text)
 }
 
-// million writes lines into w, and what it wrote into a hash.
-func million(w io.Writer, sum hash.Hash) error {
+// writeMillionLines writes a million lines to both w and sum.
+func writeMillionLines(w io.Writer, sum hash.Hash) error {
 	buffered := bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<20)
 	for i := range 1_000_000 {
 		fmt.Fprintf(buffered, "payment %d of customer %d\n", i, i*7919%100_003)
@@ -171,7 +171,7 @@ func million(w io.Writer, sum hash.Hash) error {
 	return buffered.Flush()
 }
 
-// lineCounter counts lines, and hashes all that is written to it.
+// lineCounter hashes its input and counts the lines.
 type lineCounter struct {
 	hash.Hash
 	lines int
@@ -182,35 +182,35 @@ func (c *lineCounter) Write(p []byte) (int, error) {
 	return c.Hash.Write(p)
 }
 
-// A million records go in through produce and come out of consume: count, order and content.
+// A million records pass through produce and consume unchanged and in order.
 func TestMillionRecords(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	begun := time.Now()
+	began := time.Now()
 	r, w := io.Pipe()
 	sent := sha256.New()
-	go func() { _ = w.CloseWithError(million(w, sent)) }()
-	if e := client(t, b, r, "produce", topic); e.code != 0 || !strings.Contains(e.stderr, "1,000,000 records acknowledged") {
+	go func() { _ = w.CloseWithError(writeMillionLines(w, sent)) }()
+	if e := runCLI(t, b, r, "produce", topic); e.code != 0 || !strings.Contains(e.stderr, "1,000,000 records acknowledged") {
 		t.Fatalf("produce: code %d\n%s", e.code, e.stderr)
 	}
 	produced := time.Now()
 	got := &lineCounter{Hash: sha256.New()}
-	if e := clientTo(t, b, nil, got, "consume", topic, "-e"); e.code != 0 || e.stderr != "" {
+	if e := runCLITo(t, b, nil, got, "consume", topic, "-e"); e.code != 0 || e.stderr != "" {
 		t.Fatalf("consume: code %d\n%s", e.code, e.stderr)
 	}
 	if got.lines != 1_000_000 || !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
-		t.Errorf("%d lines came back, with hash %x, want 1000000 with %x", got.lines, got.Sum(nil), sent.Sum(nil))
+		t.Errorf("read %d lines with hash %x, want 1000000 with %x", got.lines, got.Sum(nil), sent.Sum(nil))
 	}
-	t.Logf("produced in %v, consumed in %v", produced.Sub(begun), time.Since(produced))
+	t.Logf("produced in %v, consumed in %v", produced.Sub(began), time.Since(produced))
 }
 
 func TestTopicCommands(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	if out := mustRun(t, b, "", "topic", "list"); out != "" {
-		t.Errorf("a new broker lists %q", out)
+		t.Errorf("topic list on a new broker = %q, want nothing", out)
 	}
 	if out := mustRun(t, b, "", "topic", "describe", "--json"); out != "" {
-		t.Errorf("a new broker describes %q", out)
+		t.Errorf("topic describe on a new broker = %q, want nothing", out)
 	}
 	for _, step := range []struct{ args, want string }{
 		{"create orders --dry-run", "topic orders can be created, with 1 partition\n"},
@@ -227,8 +227,8 @@ func TestTopicCommands(t *testing.T) {
 			t.Errorf("topic %s prints %q, want %q", step.args, out, step.want)
 		}
 	}
-	if e := client(t, b, nil, "topic", "create", "payments", "--if-not-exists", "-p", "4"); e.code != 0 || !strings.Contains(e.stderr, "not the 4 asked for") {
-		t.Errorf("another number of partitions: code %d, %q", e.code, e.stderr)
+	if e := runCLI(t, b, nil, "topic", "create", "payments", "--if-not-exists", "-p", "4"); e.code != 0 || !strings.Contains(e.stderr, "not the 4 asked for") {
+		t.Errorf("create with a different partition count: code %d, %q", e.code, e.stderr)
 	}
 	mustRun(t, b, "a\nb\n", "produce", "payments", "-p", "1")
 	want := `payments: 3 partitions, replication factor 1
@@ -242,14 +242,14 @@ PARTITION  LEADER  REPLICAS  IN SYNC  BEGIN  END  SIZE
 	}
 	want = `{"partition":1,"leader":1,"replicas":[1],"in_sync_replicas":[1],"begin_offset":0,"end_offset":2,"bytes":`
 	if out := mustRun(t, b, "", "topic", "describe", "--json"); strings.Count(out, "\n") != 2 || !strings.Contains(out, want) {
-		t.Errorf("describe --json prints %s, want two lines, and in them %s", out, want)
+		t.Errorf("describe --json = %s, want two lines containing %s", out, want)
 	}
 	if out := mustRun(t, b, "", "topic", "describe", "--under-replicated", "--unavailable"); out != "" {
-		t.Errorf("partitions that are not well: %s", out)
+		t.Errorf("unhealthy partitions = %s, want none", out)
 	}
 }
 
-// All that is asked for is changed, or nothing.
+// "topic alter" applies all changes or none.
 func TestTopicAlter(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
@@ -265,21 +265,21 @@ func TestTopicAlter(t *testing.T) {
 		{"--delete-config retention.ms --config min.insync.replicas=1", "min.insync.replicas=1, retention.ms as the broker has it", 0},
 	} {
 		before := mustRun(t, b, "", "topic", "describe", topic)
-		e := client(t, b, nil, append([]string{"topic", "alter", topic}, strings.Fields(step.args)...)...)
+		e := runCLI(t, b, nil, append([]string{"topic", "alter", topic}, strings.Fields(step.args)...)...)
 		if e.code != step.code || !strings.Contains(e.stdout+e.stderr, step.want) {
 			t.Errorf("alter %s: code %d, %s%s, want %q", step.args, e.code, e.stdout, e.stderr, step.want)
 		}
 		after := mustRun(t, b, "", "topic", "describe", topic)
 		if changes := e.code == 0 && !strings.Contains(step.args, "dry"); changes != (before != after) {
-			t.Errorf("alter %s made of\n%s\n%s", step.args, before, after)
+			t.Errorf("alter %s: description before\n%s\nafter\n%s", step.args, before, after)
 		}
 	}
 	if out := mustRun(t, b, "", "topic", "describe", topic); !strings.HasPrefix(out, topic+": 3 partitions, replication factor 1\nmin.insync.replicas=1\nPARTITION") {
-		t.Errorf("at the end it is\n%s", out)
+		t.Errorf("final description:\n%s", out)
 	}
 }
 
-// What a broker remembers of a producer is printed: where its batches are, by which sequence numbers.
+// "producers" prints the producer state, including the sequences and offsets of recent batches.
 func TestProducersCommand(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
@@ -303,21 +303,21 @@ func TestProducersCommand(t *testing.T) {
 	}
 	if last := len(p.Batches) - 1; p.Topic != topic || p.Partition != 1 || p.ID < 0 || p.Epoch != 0 || p.Next != 3 || p.Idle < 0 || last < 0 ||
 		p.Batches[0].First != 0 || p.Batches[0].Offset != 0 || p.Batches[last].Last != 2 {
-		t.Errorf("printed was %s", out)
+		t.Errorf("producers --json = %s", out)
 	}
 	if out = mustRun(t, b, "", "producers", topic); !regexp.MustCompile(fmt.Sprintf(`^PARTITION  PRODUCER ID .*\n1 +%d +0 +3 +.*0-\d @ 0`, p.ID)).MatchString(out) {
-		t.Errorf("printed was\n%s", out)
+		t.Errorf("producers printed\n%s", out)
 	}
 	if out = mustRun(t, b, "", "producers", topic, "-p", "0", "--json"); out != "" {
-		t.Errorf("the other partition remembers %s", out)
+		t.Errorf("producers of the other partition = %s, want none", out)
 	}
 }
 
-// A shell that asks for topics gets their names, and without a broker silence.
+// Shell completion lists topic names, and prints no error without a broker.
 func TestCompletion(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	nobody, err := brokerproc.FreeAddr()
+	unusedAddr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -326,7 +326,7 @@ func TestCompletion(t *testing.T) {
 		want bool
 	}{
 		{"produce -b " + b.Addr(), true}, {"topic describe other -b " + b.Addr(), true}, {"topic delete -b " + b.Addr() + " " + topic, false},
-		{"consume other -b " + b.Addr(), false}, {"group reset g -b " + b.Addr() + " --topic", true}, {"consume -b " + nobody, false},
+		{"consume other -b " + b.Addr(), false}, {"group reset g -b " + b.Addr() + " --topic", true}, {"consume -b " + unusedAddr, false},
 	} {
 		args := append(append([]string{"__complete"}, strings.Fields(c.args)...), "")
 		if code, out := runToEnd(t, args...); code != 0 || strings.Contains(out, topic+"\n") != c.want || strings.Contains(out, "oncemq:") {
@@ -343,7 +343,8 @@ func TestCompletion(t *testing.T) {
 		"serve --log-level w": "warn\n", "produce t -z z": "zstd\n",
 	} {
 		code, out := runToEnd(t, append([]string{"__complete"}, strings.Fields(args)...)...)
-		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, "cleanup.policy") { // which can only have its default
+		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, "cleanup.policy") {
+			// accepts only its default
 			t.Errorf("completion of %s: code %d\n%s", args, code, out)
 		}
 	}
@@ -389,7 +390,7 @@ func TestConsumeRanges(t *testing.T) {
 	}
 }
 
-// A time begins and ends a range at the first record that is not older.
+// A start or end time selects the first record with a timestamp at or after it.
 func TestConsumeByTime(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
@@ -416,11 +417,11 @@ func TestConsumeByTime(t *testing.T) {
 	}
 }
 
-// Bytes come back as they went in, whatever they are, and every format says of a record what is true.
+// Arbitrary bytes are returned unchanged, and every output format reports a record correctly.
 func TestConsumeFormats(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	begun := time.Now().UnixMilli()
+	began := time.Now().UnixMilli()
 	mustRun(t, b, "k=v\n=empty key\nempty value=\nbinary=\x00\xff\r\nlast==é", "produce", topic, "-K", "=")
 	mustRun(t, b, "no key\n\n", "produce", topic)
 	for _, c := range []struct{ args, want string }{
@@ -448,7 +449,7 @@ func TestConsumeFormats(t *testing.T) {
 			t.Fatalf("%v in %s", err, line)
 		}
 		if record.Topic != topic || record.Partition != 0 || record.Offset != int64(len(payloads)) || record.TSType != "create" ||
-			record.TS < begun || record.TS > time.Now().UnixMilli() {
+			record.TS < began || record.TS > time.Now().UnixMilli() {
 			t.Errorf("record %d is %s", len(payloads), line)
 		}
 		payloads = append(payloads, string(record.Key)+" "+string(record.Payload))
@@ -459,60 +460,60 @@ func TestConsumeFormats(t *testing.T) {
 	}
 }
 
-// Without an end, consume prints records as they come, and Ctrl-C ends it well. With an end that it did not reach,
-// Ctrl-C is an interruption.
+// Without an end, consume follows the log and exits with 0 on Ctrl-C. Ctrl-C before a requested end
+// counts as an interruption.
 func TestConsumeFollows(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
 	mustRun(t, b, "before\n", "produce", topic, "-p", "0")
-	all, some := start(t, b, "consume", topic), start(t, b, "consume", topic, "-c", "3")
-	ahead := start(t, b, "consume", topic, "-o", "1", "-p", "0")
-	for _, r := range []*running{all, some} {
+	all, some := startCLI(t, b, "consume", topic), startCLI(t, b, "consume", topic, "-c", "3")
+	ahead := startCLI(t, b, "consume", topic, "-o", "1", "-p", "0")
+	for _, r := range []*command{all, some} {
 		r.mustPrint("before")
 	}
 	mustRun(t, b, "after\n", "produce", topic, "-p", "0")
-	for _, r := range []*running{all, some, ahead} {
+	for _, r := range []*command{all, some, ahead} {
 		r.mustPrint("after")
 		r.interrupt()
 	}
-	for _, r := range []*running{all, ahead} {
-		if out, text := r.mustEnd(0); out != "" || text != "" {
-			t.Errorf("at the end %q and %q came", out, text)
+	for _, r := range []*command{all, ahead} {
+		if out, text := r.mustExit(0); out != "" || text != "" {
+			t.Errorf("unexpected trailing output %q and %q", out, text)
 		}
 	}
-	if _, text := some.mustEnd(exitInterrupted); !strings.Contains(text, "interrupted after 2 records") {
-		t.Errorf("interrupted, it said %q", text)
+	if _, text := some.mustExit(exitInterrupted); !strings.Contains(text, "interrupted after 2 records") {
+		t.Errorf("stderr after interrupt = %q", text)
 	}
 }
 
-// A broker that is killed and comes back does not end a consumer, nor make it print a record twice.
-func TestConsumeOverRestart(t *testing.T) {
+// A consumer survives a broker kill and restart without printing a record twice.
+func TestConsumeSurvivesBrokerRestart(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "before\n", "produce", topic)
-	r := start(t, b, "consume", topic)
+	r := startCLI(t, b, "consume", topic)
 	r.mustPrint("before")
 	for _, line := range []string{"between", "after"} {
 		if err := b.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		r.mustSay("cannot be reached")
+		r.mustLog("cannot be reached")
 		b = ownBroker(t, b.Config())
 		mustRun(t, b, line+"\n", "produce", topic)
 		r.mustPrint(line)
 	}
 	r.interrupt()
-	if out, _ := r.mustEnd(0); out != "" {
-		t.Errorf("at the end %q came", out)
+	if out, _ := r.mustExit(0); out != "" {
+		t.Errorf("unexpected trailing output %q", out)
 	}
 }
 
-// Each mistake is told with what would be right, and by its exit code.
+// Each mistake gets the right exit code and a message that says how to fix it.
 func TestCommandErrors(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 3)
 	single := createTopic(t, b, 1)
-	nobody, err := brokerproc.FreeAddr()
+	unusedAddr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -532,7 +533,7 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"topic", "create", "x", "-b", "host:port"}, exitUsage, `--bootstrap: "host:port" is not HOST:PORT`},
 		{[]string{"topic", "create", "a b", "-b", b.Addr()}, exitFailure, "invalid topic name"},
 		{[]string{"topic", "create", topic, "-b", b.Addr()}, exitFailure, "--if-not-exists"},
-		{[]string{"topic", "list", "-b", nobody}, exitFailure, "oncemq serve"},
+		{[]string{"topic", "list", "-b", unusedAddr}, exitFailure, "oncemq serve"},
 
 		{[]string{"topic", "describe", "missing", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 		{[]string{"topic", "describe", topic, topic}, exitUsage, "named twice"},
@@ -542,7 +543,7 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"producers", topic, "-p", "3", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
 
 		{[]string{"produce"}, exitUsage, "oncemq produce TOPIC"},
-		{[]string{"produce", topic, "-b", nobody}, exitFailure, nobody},
+		{[]string{"produce", topic, "-b", unusedAddr}, exitFailure, unusedAddr},
 		{[]string{"produce", "missing", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 		{[]string{"produce", "a b", "-b", b.Addr()}, exitFailure, "INVALID_TOPIC_EXCEPTION"},
 		{[]string{"produce", topic, "-p", "3", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
@@ -561,7 +562,7 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"consume"}, exitUsage, "oncemq consume TOPIC"},
 		{[]string{"consume", "missing", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 		{[]string{"consume", topic, "-p", "9", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
-		{[]string{"consume", topic, "-b", nobody}, exitFailure, "oncemq serve"},
+		{[]string{"consume", topic, "-b", unusedAddr}, exitFailure, "oncemq serve"},
 		{[]string{"consume", topic, "-o", "middle"}, exitUsage, "beginning, end, N"},
 		{[]string{"consume", topic, "-c", "0"}, exitUsage, "--count: 0 is below 1"},
 		{[]string{"consume", topic, "-f", "%q"}, exitUsage, "%q stands for nothing"},
@@ -595,10 +596,10 @@ func TestCommandErrors(t *testing.T) {
 		}
 	}
 	if out := mustRun(t, b, "", "topic", "list"); strings.Contains(out, "missing") {
-		t.Error("a topic that was only asked for came into being")
+		t.Error("a failed command auto-created a topic")
 	}
 	if _, err := os.Stat("oncemq-data"); err == nil {
-		t.Error("a client command made a data directory")
+		t.Error("a client command created a data directory")
 	}
 }
 
@@ -610,7 +611,7 @@ func TestCommandHelp(t *testing.T) {
 	} {
 		code, out := runToEnd(t, append([]string{"help"}, strings.Fields(command)...)...)
 		if code != 0 || !strings.Contains(out, want) || !strings.Contains(want, "[command]") && !strings.Contains(out, "Examples:\n  ") {
-			t.Errorf("help %s: code %d, and not %q or no examples in\n%s", command, code, want, out)
+			t.Errorf("help %s: code %d, want 0, %q and examples in\n%s", command, code, want, out)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// The same batch over 32 connections at once: one copy, 32 equal answers. 50 times; the first is also the first that
-// the partition hears of the producer.
-func TestSameBatchOverManyConnections(t *testing.T) {
+// The same batch sent on 32 connections at once is stored once and gets 32 identical responses. In
+// the first of 50 rounds the producer is unknown to the partition.
+func TestConcurrentRetriesAreStoredOnce(t *testing.T) {
 	const connections, rounds, perBatch = 32, 50, 3
 	b := sharedBroker(t)
 	c := dial(t, b)
@@ -30,7 +30,7 @@ func TestSameBatchOverManyConnections(t *testing.T) {
 		req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
 		var frames [connections][]byte
 		for i, client := range clients {
-			frames[i], _ = client.Frame(req) // encoded before the start, so that the writes meet
+			frames[i], _ = client.Frame(req) // encode in advance so that the writes race
 		}
 		start := make(chan struct{})
 		var done sync.WaitGroup
@@ -45,7 +45,7 @@ func TestSameBatchOverManyConnections(t *testing.T) {
 		close(start)
 		done.Wait()
 		for i, client := range clients {
-			a := answerTo(t, client, req)
+			a := readProduceResponse(t, client, req)
 			if want := batch.Offset(round * perBatch); a.Code != 0 || a.Base != want {
 				t.Fatalf("round %d connection %d: code %d offset %d, want 0 and %d", round, i, a.Code, a.Base, want)
 			}
@@ -55,29 +55,30 @@ func TestSameBatchOverManyConnections(t *testing.T) {
 	mustHold(t, c, topic, log)
 }
 
-// answerTo reads the next frame as the answer to a flexible produce.
-func answerTo(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) rawclient.ProduceResult {
+// readProduceResponse decodes the next frame as a flexible Produce response.
+func readProduceResponse(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) rawclient.ProduceResult {
 	t.Helper()
 	frame, err := c.ReceiveFrame()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(frame) < 5 {
-		t.Fatalf("an answer of %d bytes", len(frame))
+		t.Fatalf("response has only %d bytes", len(frame))
 	}
-	answer := req.ResponseKind()
-	if err := answer.ReadFrom(frame[5:]); err != nil { // correlation id and no tagged fields
+	resp := req.ResponseKind()
+	if err := resp.ReadFrom(frame[5:]); err != nil {
+		// skip the correlation ID and empty tagged fields
 		t.Fatal(err)
 	}
-	a, err := rawclient.ProduceResultOf(answer)
+	a, err := rawclient.ProduceResultOf(resp)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-// Five produces in one write are stored and answered in order, and so are the same five again.
-func TestFivePipelined(t *testing.T) {
+// Five produce requests in one write are stored and acknowledged in order, as are their retries.
+func TestPipelinedBatchesAreStoredInOrder(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)
@@ -96,16 +97,16 @@ func TestFivePipelined(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 10 {
-			answer, err := c.Receive()
+			resp, err := c.Receive()
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := rawclient.ProduceResultOf(answer)
+			a, err := rawclient.ProduceResultOf(resp)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if a.Code != 0 || a.Base != bases[i%5] {
-				t.Fatalf("round %d answer %d: code %d offset %d, want 0 and %d", round, i, a.Code, a.Base, bases[i%5])
+				t.Fatalf("round %d response %d: code %d offset %d, want 0 and %d", round, i, a.Code, a.Base, bases[i%5])
 			}
 		}
 	}

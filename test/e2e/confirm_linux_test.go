@@ -36,7 +36,8 @@ func openPTY(t *testing.T) (user, terminal *os.File) {
 	return user, terminal
 }
 
-// Destructive commands ask on the terminal on stdin, wherever their output goes.
+// Destructive commands prompt on the terminal attached to stdin, even if their output is
+// redirected.
 func TestDestructiveCommandsAskWhenOutputIsRedirected(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	mustRun(t, b, "", "topic", "create", "a")
@@ -50,8 +51,8 @@ func TestDestructiveCommandsAskWhenOutputIsRedirected(t *testing.T) {
 	} {
 		// The second run would fail if the first had deleted anything.
 		for _, run := range []struct {
-			answer string
-			code   int
+			resp string
+			code int
 		}{{"n\n", exitFailure}, {"y\n", 0}} {
 			user, terminal := openPTY(t)
 			cmd := shell(t, b, line)
@@ -60,15 +61,15 @@ func TestDestructiveCommandsAskWhenOutputIsRedirected(t *testing.T) {
 				t.Fatal(err)
 			}
 			terminal.Close()
-			_ = user.SetDeadline(time.Now().Add(patience))
+			_ = user.SetDeadline(time.Now().Add(waitTimeout))
 			if question, err := bufio.NewReader(user).ReadString(']'); !strings.HasSuffix(question, "? [y/N]") {
-				t.Fatalf("%s: the terminal shows %q (%v), want a question", line, question, err)
+				t.Fatalf("%s: terminal shows %q (%v), want a prompt", line, question, err)
 			}
-			if _, err := user.WriteString(run.answer); err != nil {
+			if _, err := user.WriteString(run.resp); err != nil {
 				t.Fatal(err)
 			}
 			if err := cmd.Wait(); cmd.ProcessState.ExitCode() != run.code {
-				t.Errorf("%s, answered %q: %v, want exit code %d", line, run.answer, err, run.code)
+				t.Errorf("%s with reply %q: %v, want exit code %d", line, run.resp, err, run.code)
 			}
 		}
 	}

@@ -21,16 +21,16 @@ func numbered(prefix string, from, to int) string {
 	return lines.String()
 }
 
-// awaitCommit waits until a group has committed offset in some partition.
+// awaitCommit waits until a consumer group has committed offset in some partition.
 func awaitCommit(t *testing.T, b *brokerproc.Broker, group string, offset int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
-		out := client(t, b, nil, "group", "describe", group, "--json").stdout
+		out := runCLI(t, b, nil, "group", "describe", group, "--json").stdout
 		return strings.Contains(out, fmt.Sprintf(`"committed_offset":%d,`, offset)), out
 	})
 }
 
-// Whatever --offset says, records that arrive between two runs of a group are read by the second.
+// For any --offset, the second run of a consumer group reads the records produced since the first.
 func TestGroupCommitsItsStartingOffsets(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	for _, c := range []struct{ first, second, want string }{
@@ -53,10 +53,10 @@ func TestGroupCommitsItsStartingOffsets(t *testing.T) {
 		}
 	}
 
-	// The commit does not wait for the end of the command, which may be a kill.
+	// The commit happens before the command exits, because the command may be killed.
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, numbered("a", 0, 3), "produce", topic)
-	start(t, b, "consume", topic, "-G", topic, "-o", "end")
+	startCLI(t, b, "consume", topic, "-G", topic, "-o", "end")
 	awaitCommit(t, b, topic, 3)
 }
 
@@ -66,7 +66,7 @@ func TestGroupBelowTheLogStartResumesThere(t *testing.T) {
 	mustRun(t, b, numbered("", 0, 10), "produce", topic)
 	mustRun(t, b, "", "consume", topic, "-G", topic, "-c", "4")
 	mustRun(t, b, "", "topic", "trim", topic, "--before", "5")
-	e := client(t, b, nil, "consume", topic, "-G", topic, "-o", "end", "-c", "2")
+	e := runCLI(t, b, nil, "consume", topic, "-G", topic, "-o", "end", "-c", "2")
 	if e.code != 0 || e.stdout != numbered("", 5, 7) || !strings.Contains(e.stderr, "below the log start") {
 		t.Errorf("below the log start: %+v", e)
 	}
@@ -85,7 +85,7 @@ func TestConsumerDetectsLogTruncation(t *testing.T) {
 	mustRun(t, b, numbered("doomed", 5, 10), "produce", "a")
 	mustRun(t, b, "", "consume", "a", "-G", "read", "-e")
 	mustRun(t, b, "", "consume", "a", "-G", "started", "-e", "-o", "end")
-	follower := start(t, b, "consume", "a", "-o", "9")
+	follower := startCLI(t, b, "consume", "a", "-o", "9")
 	follower.mustPrint("doomed9")
 	terminate(t, b)
 

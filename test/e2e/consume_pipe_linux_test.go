@@ -55,8 +55,8 @@ func TestSignalEndsAConsumerBlockedOnItsPipe(t *testing.T) {
 	topic := createTopic(t, b, 1)
 	all := numbered("", 0, 50_000)
 	mustRun(t, b, all, "produce", topic)
-	consumer := start(t, b, "consume", topic, "-G", topic)
-	const read = 200 // past the records that are handed over one at a time
+	consumer := startCLI(t, b, "consume", topic, "-G", topic)
+	const read = 200 // past the records that are written one at a time
 	for i := range read {
 		consumer.mustPrint(fmt.Sprint(i))
 	}
@@ -64,22 +64,22 @@ func TestSignalEndsAConsumerBlockedOnItsPipe(t *testing.T) {
 	taken := read + strings.Count(string(buffered), "\n")
 	awaitCommit(t, b, topic, taken)
 	consumer.interrupt()
-	consumer.mustSay("will be printed again")
-	rest, _ := consumer.mustEnd(0)
+	consumer.mustLog("will be printed again")
+	rest, _ := consumer.mustExit(0)
 	if !strings.HasSuffix(rest, "\n") || !strings.HasPrefix(all, numbered("", 0, read)+rest) {
 		t.Errorf("the output is not a sequence of whole records; it ends with %q", rest[max(0, len(rest)-20):])
 	}
 	awaitCommit(t, b, topic, taken)
 }
 
-// A member that keeps its partition in a rebalance does not print again what is still in its pipe.
+// A member that keeps its partition in a rebalance does not reprint records still in its pipe.
 func TestRebalanceDoesNotRepeatUnreadRecords(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	const total = 5000 // more than the reader buffers, and less than a pipe holds
 	mustRun(t, b, numbered("", 0, total), "produce", topic)
-	consumer := start(t, b, "consume", topic, "-G", topic)
+	consumer := startCLI(t, b, "consume", topic, "-G", topic)
 	const read = 200
 	for i := range read {
 		consumer.mustPrint(fmt.Sprint(i))

@@ -31,7 +31,7 @@ func TestCopyKeepsSettingsPartitionsAndRecords(t *testing.T) {
 			return slices.Sorted(strings.Lines(strings.TrimPrefix(text, topic)))
 		}
 		if got, want := contents(to), contents(from); !slices.Equal(got, want) || !slices.Contains(got, "retention.ms=-1\n") {
-			t.Errorf("the copy has\n%v\nthe original\n%v", got, want)
+			t.Errorf("copy:\n%v\noriginal:\n%v", got, want)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestCopyFlags(t *testing.T) {
 		{`{"payload":"a","partition":-1}`, "produce TOPIC --json --keep-partitions", exitFailure, "not a partition number"},
 		{`{"payload":"a","partition":2}`, "produce TOPIC --json --keep-partitions", exitFailure, "has no partition 2"},
 	} {
-		e := client(t, b, strings.NewReader(c.stdin), strings.Fields(strings.ReplaceAll(c.args, "TOPIC", to))...)
+		e := runCLI(t, b, strings.NewReader(c.stdin), strings.Fields(strings.ReplaceAll(c.args, "TOPIC", to))...)
 		if e.code != c.code || !strings.Contains(e.stderr, c.text) {
 			t.Errorf("%s: %+v, want exit code %d and %q", c.args, e, c.code, c.text)
 		}
@@ -72,10 +72,10 @@ func TestProduceWarnsAboutExpiredRecords(t *testing.T) {
 		return fmt.Sprintf(`{"payload":"a","ts":%d}`+"\n", time.Now().AddDate(0, 0, -days).UnixMilli())
 	}
 	live := aged(6) + `{"payload":"now"}` + "\n" + `{"payload":"no timestamp","ts":-1}` + "\n"
-	if e := client(t, b, strings.NewReader(live), "produce", topic, "--json"); e.code != 0 || strings.Contains(e.stderr, "warning") {
+	if e := runCLI(t, b, strings.NewReader(live), "produce", topic, "--json"); e.code != 0 || strings.Contains(e.stderr, "warning") {
 		t.Errorf("live records: %+v", e)
 	}
-	e := client(t, b, strings.NewReader(live+aged(8)+aged(30)), "produce", topic, "--json")
+	e := runCLI(t, b, strings.NewReader(live+aged(8)+aged(30)), "produce", topic, "--json")
 	if e.code != 0 || !strings.Contains(e.stderr, "line 4 is older than retention.ms=604800000") || !strings.Contains(e.stderr, "2 records had already expired") {
 		t.Errorf("expired records: %+v", e)
 	}

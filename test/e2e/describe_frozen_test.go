@@ -17,12 +17,12 @@ func TestDescribeWithFrozenNodes(t *testing.T) {
 		}
 		defer func() { _ = c.Node(node).Resume() }()
 	}
-	var commands []*running
+	var commands []*command
 	for _, args := range [][]string{{"list"}, {"describe"}, {"describe", topic}} {
-		commands = append(commands, start(t, c.Node(0), append([]string{"topic"}, args...)...))
+		commands = append(commands, startCLI(t, c.Node(0), append([]string{"topic"}, args...)...))
 	}
 	for _, command := range commands {
-		if out, _ := command.mustEnd(0); !strings.Contains(out, topic) {
+		if out, _ := command.mustExit(0); !strings.Contains(out, topic) {
 			t.Errorf("%v printed %q", command.cmd.Args, out)
 		}
 	}

@@ -15,22 +15,22 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// One node describes itself as three do.
-func TestDescriptionsOfOneNode(t *testing.T) {
-	descriptions(t, startClusterAs(t, brokerproc.ClusterConfig{Nodes: 1}))
+// A single node supports the same describe APIs as a cluster.
+func TestDescribeAPIsOnOneNode(t *testing.T) {
+	checkDescribeAPIs(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1}))
 }
 
-// What tools ask to describe a cluster is answered truly, through franz-go's admin client.
-func descriptions(t *testing.T, c *brokerproc.Cluster) {
+// checkDescribeAPIs checks the APIs that tools use to describe a cluster, using franz-go's kadm.
+func checkDescribeAPIs(t *testing.T, c *brokerproc.Cluster) {
 	for _, part := range []struct {
 		name string
 		test func(*testing.T, *brokerproc.Cluster, *kadm.Client)
 	}{
-		{"producers", describedProducers},
-		{"log directories", describedLogDirs},
-		{"partitions, page by page", describedPartitions},
-		{"reassignments", describedReassignments},
-		{"a leader that is killed", describedFailure},
+		{"producers", checkDescribeProducers},
+		{"log directories", checkDescribeLogDirs},
+		{"paginated partitions", checkDescribeTopicPartitions},
+		{"reassignments", checkListReassignments},
+		{"killed leader", checkDescribeAfterKill},
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			client, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...))
@@ -43,26 +43,26 @@ func descriptions(t *testing.T, c *brokerproc.Cluster) {
 	}
 }
 
-// everywhere creates a topic with a replica on each node, and waits until each knows the leaders.
-func everywhere(t *testing.T, c *brokerproc.Cluster, partitions int32) rawclient.Topic {
+// topicOnAllNodes creates a topic with a replica on each node and waits until all know its leaders.
+func topicOnAllNodes(t *testing.T, c *brokerproc.Cluster, partitions int32) rawclient.Topic {
 	t.Helper()
 	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), partitions, int16(c.Nodes()), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaitEverywhere(t, c, topic.Name, topic.Name, func(a *kmsg.MetadataResponse) bool {
+	awaitMetadata(t, c, topic.Name, topic.Name, func(a *kmsg.MetadataResponse) bool {
 		return a.Topics[0].ErrorCode == codeNone && !slices.ContainsFunc(a.Topics[0].Partitions,
 			func(p kmsg.MetadataResponseTopicPartition) bool { return p.ErrorCode != codeNone })
 	})
 	return topic
 }
 
-// The leader of a partition tells what it remembers of a producer, and to our own command also the window.
-func describedProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
-	topic := everywhere(t, c, 1)
+// The leader reports the producer state, and on request the deduplication window.
+func checkDescribeProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
+	topic := topicOnAllNodes(t, c, 1)
 	leader, _ := leaderAndTerm(t, c, topic, 0)
 	conn := dialNode(t, c, leader)
-	p := &producer{t: t, c: conn, id: newProducerID(t, conn), ledger: &ledger{topic: topic}}
+	p := &producer{t: t, c: conn, id: newProducerID(t, conn), expectedLog: &expectedLog{topic: topic}}
 	for k := range batch.Sequence(7) {
 		p.store(0, 3*k, 3)
 	}
@@ -82,16 +82,16 @@ func describedProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client)
 		req := kmsg.NewPtrDescribeProducersRequest()
 		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic.Name, Partitions: []int32{0}}}
 		wire.RequestProducerWindows(req)
-		answer, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](dialNode(t, c, node), req)
+		resp, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](dialNode(t, c, node), req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		row := answer.Topics[0].Partitions[0]
+		row := resp.Topics[0].Partitions[0]
 		windows, err := wire.ProducerWindows(&row)
 		switch {
 		case node != leader:
 			if row.ErrorCode != codeNotLeader || len(row.ActiveProducers) > 0 {
-				t.Errorf("node %d, which does not lead: %+v", node+1, row)
+				t.Errorf("follower node %d: %+v, want NOT_LEADER_OR_FOLLOWER", node+1, row)
 			}
 		case err != nil || len(windows) != 1 || fmt.Sprint(windows[0].Batches) != "[{6 8 6} {9 11 9} {12 14 12} {15 17 15} {18 20 18}]":
 			t.Errorf("windows %+v, %v", windows, err)
@@ -99,16 +99,16 @@ func describedProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client)
 	}
 }
 
-// Each node tells the size of its own replicas, and of the disk.
-func describedLogDirs(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
-	topic := everywhere(t, c, 1)
+// Each node reports the size of its replicas and of its disk.
+func checkDescribeLogDirs(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
+	topic := topicOnAllNodes(t, c, 1)
 	leader, _ := leaderAndTerm(t, c, topic, 0)
 	payload := make([]byte, 100_000)
 	mustStore(t, dialNode(t, c, leader), topic, rawclient.Plain(payload).Bytes(), 0)
 	var only kadm.TopicsSet
 	only.Add(topic.Name, 0)
 	for _, set := range []kadm.TopicsSet{nil, only} {
-		eventually(t, func() (bool, string) { // followers are not waited for
+		eventually(t, func() (bool, string) { // followers may lag
 			all, err := admin.DescribeAllLogDirs(t.Context(), set)
 			if err != nil || len(all) != c.Nodes() {
 				t.Fatalf("%+v, %v", all, err)
@@ -116,11 +116,11 @@ func describedLogDirs(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
 			for node, dirs := range all {
 				dir, ok := dirs[c.Config(int(node-1)).Data]
 				if !ok || len(dirs) != 1 || dir.Err != nil {
-					t.Fatalf("node %d, which has its data in %s: %+v", node, c.Config(int(node-1)).Data, dirs)
+					t.Fatalf("node %d with data in %s: log directories = %+v", node, c.Config(int(node-1)).Data, dirs)
 				}
 				p, ok := dir.Topics.Lookup(topic.Name, 0)
 				if !ok || p.Size < int64(len(payload)) {
-					return false, fmt.Sprintf("node %d has %d bytes of the partition", node, p.Size)
+					return false, fmt.Sprintf("node %d: partition size = %d bytes", node, p.Size)
 				}
 				if p.Size > 2*int64(len(payload)) || p.OffsetLag != 0 || p.IsFuture || set != nil && len(dir.Topics) != 1 {
 					t.Errorf("node %d: %+v", node, dir)
@@ -131,38 +131,38 @@ func describedLogDirs(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
 	}
 	req := kmsg.NewPtrDescribeLogDirsRequest()
 	req.Version = 4
-	answer, err := rawclient.Roundtrip[*kmsg.DescribeLogDirsResponse](dialNode(t, c, 0), req)
+	resp, err := rawclient.Roundtrip[*kmsg.DescribeLogDirsResponse](dialNode(t, c, 0), req)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := answer.Dirs[0]; d.UsableBytes <= 0 || d.TotalBytes < d.UsableBytes {
-		t.Errorf("a disk of %d bytes, of which %d are usable", d.TotalBytes, d.UsableBytes)
+	if d := resp.Dirs[0]; d.UsableBytes <= 0 || d.TotalBytes < d.UsableBytes {
+		t.Errorf("disk size = %d bytes with %d usable", d.TotalBytes, d.UsableBytes)
 	}
 }
 
-// A large topic is described page by page, and each page goes on where the one before ended.
-func describedPartitions(t *testing.T, c *brokerproc.Cluster, _ *kadm.Client) {
+// Each page of DescribeTopicPartitions continues where the previous one ended.
+func checkDescribeTopicPartitions(t *testing.T, c *brokerproc.Cluster, _ *kadm.Client) {
 	const partitions = 7
-	topic := everywhere(t, c, partitions)
+	topic := topicOnAllNodes(t, c, partitions)
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
 	req.Topics = []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: topic.Name}}
 	req.ResponsePartitionLimit = 3
 	var seen []int32
 	for len(seen) < partitions {
-		answer, err := rawclient.Roundtrip[*kmsg.DescribeTopicPartitionsResponse](dialNode(t, c, len(seen)%c.Nodes()), req)
-		if err != nil || len(answer.Topics) != 1 || answer.Topics[0].ErrorCode != codeNone || answer.Topics[0].TopicID != topic.ID {
-			t.Fatalf("%+v, %v", answer, err)
+		resp, err := rawclient.Roundtrip[*kmsg.DescribeTopicPartitionsResponse](dialNode(t, c, len(seen)%c.Nodes()), req)
+		if err != nil || len(resp.Topics) != 1 || resp.Topics[0].ErrorCode != codeNone || resp.Topics[0].TopicID != topic.ID {
+			t.Fatalf("%+v, %v", resp, err)
 		}
-		for _, p := range answer.Topics[0].Partitions {
+		for _, p := range resp.Topics[0].Partitions {
 			seen = append(seen, p.Partition)
 			if p.LeaderID < 1 || len(p.Replicas) != c.Nodes() || len(p.OfflineReplicas) > 0 {
 				t.Errorf("%+v", p)
 			}
 		}
-		if last := len(seen) == partitions; (answer.NextCursor == nil) != last {
-			t.Fatalf("after %d: %+v", seen, answer.NextCursor)
+		if last := len(seen) == partitions; (resp.NextCursor == nil) != last {
+			t.Fatalf("after %d: %+v", seen, resp.NextCursor)
 		} else if !last {
-			req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: answer.NextCursor.Topic, Partition: answer.NextCursor.Partition}
+			req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: resp.NextCursor.Topic, Partition: resp.NextCursor.Partition}
 		}
 	}
 	if want := []int32{0, 1, 2, 3, 4, 5, 6}; !slices.Equal(seen, want) {
@@ -170,25 +170,26 @@ func describedPartitions(t *testing.T, c *brokerproc.Cluster, _ *kadm.Client) {
 	}
 }
 
-// Replicas do not move.
-func describedReassignments(t *testing.T, _ *brokerproc.Cluster, admin *kadm.Client) {
+// There are never any reassignments in progress.
+func checkListReassignments(t *testing.T, _ *brokerproc.Cluster, admin *kadm.Client) {
 	if moving, err := admin.ListPartitionReassignments(t.Context(), nil); err != nil || len(moving) > 0 {
 		t.Errorf("%+v, %v", moving, err)
 	}
 }
 
-// brokersOf counts the nodes that one takes for up, and the others, which it tells of on demand, as fenced.
+// brokersOf counts the brokers that a node reports as up and as fenced. Fenced brokers must be
+// listed only on request.
 func brokersOf(t *testing.T, c *brokerproc.Cluster, node int) (up, down int) {
 	t.Helper()
 	for _, fenced := range []bool{false, true} {
 		up, down = 0, 0
 		req := kmsg.NewPtrDescribeClusterRequest()
 		req.Version, req.IncludeFencedBrokers = 2, fenced
-		answer, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](dialNode(t, c, node), req)
-		if err != nil || answer.ErrorCode != codeNone || len(answer.ClusterID) != 22 || answer.ControllerID < 1 {
-			t.Fatalf("%+v, %v", answer, err)
+		resp, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](dialNode(t, c, node), req)
+		if err != nil || resp.ErrorCode != codeNone || len(resp.ClusterID) != 22 || resp.ControllerID < 1 {
+			t.Fatalf("%+v, %v", resp, err)
 		}
-		for _, b := range answer.Brokers {
+		for _, b := range resp.Brokers {
 			if b.IsFenced {
 				down++
 			} else {
@@ -196,7 +197,7 @@ func brokersOf(t *testing.T, c *brokerproc.Cluster, node int) (up, down int) {
 			}
 		}
 		if !fenced && down > 0 {
-			t.Errorf("node %d tells of %d fenced brokers, and nobody has asked", node+1, down)
+			t.Errorf("node %d lists %d fenced brokers without being asked to", node+1, down)
 		}
 	}
 	return up, down
@@ -206,13 +207,13 @@ func awaitBrokers(t *testing.T, c *brokerproc.Cluster, node, wantUp int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		up, down := brokersOf(t, c, node)
-		return up == wantUp && up+down == c.Nodes(), fmt.Sprintf("%d nodes are up and %d are not", up, down)
+		return up == wantUp && up+down == c.Nodes(), fmt.Sprintf("%d brokers up, %d down", up, down)
 	})
 }
 
-// A leader is killed: the others miss it, and the next one tells where its epoch has ended.
-func describedFailure(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
-	topic := everywhere(t, c, 1)
+// A killed leader is reported as down, and its successor reports the end offset of the old epoch.
+func checkDescribeAfterKill(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
+	topic := topicOnAllNodes(t, c, 1)
 	old, epoch := leaderAndTerm(t, c, topic, 0)
 	mustStore(t, dialNode(t, c, old), topic, rawclient.Plain(payloads("a", 3)...).Bytes(), 0)
 	awaitBrokers(t, c, old, c.Nodes())
@@ -234,14 +235,14 @@ func describedFailure(t *testing.T, c *brokerproc.Cluster, admin *kadm.Client) {
 	for asked, want := range map[int32]string{epoch: fmt.Sprintf("%d@3", epoch), now - 1: fmt.Sprintf("%d@3", epoch), now: fmt.Sprintf("%d@5", now), now + 1: "-1@-1"} {
 		var req kadm.OffsetForLeaderEpochRequest
 		req.Add(topic.Name, 0, asked)
-		eventually(t, func() (bool, string) { // a node may have old metadata
+		eventually(t, func() (bool, string) { // a node may have stale metadata
 			all, err := admin.OffsetForLeaderEpoch(t.Context(), req)
 			if err != nil || all[topic.Name][0].Err != nil {
 				return false, fmt.Sprintf("%+v, %v", all, err)
 			}
 			end := all[topic.Name][0]
 			if got := fmt.Sprintf("%d@%d", end.LeaderEpoch, end.EndOffset); got != want {
-				t.Errorf("epoch %d, of %d and %d: %s, want %s", asked, epoch, now, got, want)
+				t.Errorf("end of epoch %d (old %d, current %d) = %s, want %s", asked, epoch, now, got, want)
 			}
 			return true, ""
 		})

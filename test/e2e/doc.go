@@ -1,7 +1,10 @@
-// Package e2e tests the binary as its users meet it: a process, a data directory, Kafka's protocol over TCP, kcat and
-// franz-go. Nothing of the broker is linked in; the tests know only what the documents promise.
+// Package e2e tests the oncemq binary from the outside: a process, a data directory and Kafka's
+// protocol over TCP. The broker is not linked in, and the tests rely only on documented behavior.
 //
-// The binary is built once for all tests. Most of them share one running broker and create topics of their own;
-// those that stop it, break its data or measure it start another one. kcat must be installed, and on Linux strace
-// and unshare, with leave to make user namespaces.
+// The binary is built once. Most tests share one broker and create their own topics; tests that
+// stop, corrupt or measure a broker start their own. Tests run in parallel.
+//
+// Without build tags the tests need only Go and /bin/sh. The integration tag adds the multi-node
+// fault tests and the tests that need bash, kcat, strace, setpriv or unshare with user namespaces.
+// The soak tag adds the upgrade test, enforces latency limits and runs one test at a time.
 package e2e

@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// Every example in a help text works as it stands, when they are pasted one after the other.
+// The examples in the help texts work verbatim when run in order.
 func TestHelpExamples(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	for _, command := range []string{"topic create", "produce", "consume", "topic list", "topic describe", "producers", "topic alter",
@@ -23,7 +23,8 @@ func TestHelpExamples(t *testing.T) {
 			t.Fatalf("help %s: code %d, no examples in\n%s", command, code, help)
 		}
 		for line := range strings.Lines(examples) {
-			if line = strings.TrimSpace(line); !strings.HasPrefix(line, "#") && !strings.HasSuffix(line, " -o end") { // which has no end
+			if line = strings.TrimSpace(line); !strings.HasPrefix(line, "#") && !strings.HasSuffix(line, " -o end") {
+				// would follow forever
 				paste(t, b, line)
 			}
 		}
@@ -34,7 +35,7 @@ func TestHelpExamples(t *testing.T) {
 // connects to b, and jq, which need not be installed.
 func shell(t *testing.T, b *brokerproc.Broker, line string) *exec.Cmd {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "bash", "-c", "set -o pipefail; jq() { cat; }; "+line)
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(oncemq(t))+":"+os.Getenv("PATH"), "ONCEMQ_BOOTSTRAP="+b.Addr())
@@ -45,9 +46,9 @@ func shell(t *testing.T, b *brokerproc.Broker, line string) *exec.Cmd {
 func paste(t *testing.T, b *brokerproc.Broker, line string) {
 	t.Helper()
 	cmd := shell(t, b, line)
-	var said strings.Builder
-	cmd.Stderr = &said
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		t.Errorf("%s: %v\n%s", line, err, said.String())
+		t.Errorf("%s: %v\n%s", line, err, stderr.String())
 	}
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A batch larger than the broker takes was split by its client without end, or all of its messages failed; the pieces of
-// an idempotent producer need the sequences of the refused batch (Apache Kafka KAFKA-8350 and KAFKA-8202,
-// confluentinc/librdkafka issue 488). The broker's part: it refuses without a side effect, counts the bytes as they
-// came, and each partition of a request by itself.
-func TestBatchThenItsHalves(t *testing.T) {
+// Regression test for oversized batches that clients split endlessly or failed entirely; an
+// idempotent producer reuses the rejected sequences for the pieces (Apache Kafka KAFKA-8350 and
+// KAFKA-8202, confluentinc/librdkafka issue 488). The broker rejects without side effects, measures
+// the compressed size, and applies the limit per partition.
+func TestOversizedBatchCanBeSplitAndRetried(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
 	p := newProducerOn(t, b)
@@ -40,7 +40,7 @@ func TestBatchThenItsHalves(t *testing.T) {
 	}
 	p.records = append(halves, halves...)
 
-	// 5 KB that inflate to 1 MB, 1.2 KB at a time.
+	// The limit applies to the compressed size; this batch decompresses to 1 MB.
 	packed := rawclient.Codecs[1].Compress(raw(10, slices.Repeat([][]byte{bytes.Repeat(fill, 100)}, 10)...))
 	if len(packed) > 10_000 {
 		t.Fatalf("the compressed batch has %d bytes", len(packed))
@@ -48,31 +48,31 @@ func TestBatchThenItsHalves(t *testing.T) {
 	for range 2 {
 		mustStore(t, p.c, p.topic, packed, 10)
 	}
-	// The limit in a request for two partitions.
+	// In a request for two partitions, only the oversized batch is rejected.
 	topic := newTopic(t, p.c, 2)
 	req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, tooLarge)
 	other := req.Topics[0].Partitions[0]
 	other.Partition, other.Records = 1, raw(0, halves...)
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, other)
-	answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](p.c, req)
+	resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](p.c, req)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := answer.Topics[0].Partitions; len(got) != 2 || got[0].ErrorCode != codeTooLarge || got[1].ErrorCode != 0 || got[1].BaseOffset != 0 {
+	if got := resp.Topics[0].Partitions; len(got) != 2 || got[0].ErrorCode != codeTooLarge || got[1].ErrorCode != 0 || got[1].BaseOffset != 0 {
 		t.Errorf("two partitions, one too large: %+v", got)
 	}
 }
 
-// The same through clients: records that are too large, between others. Those fail and tell their callers, the others are
-// stored once, and both clients go on.
-func TestTooLargeThroughClients(t *testing.T) {
+// Oversized records between valid ones fail with an error, the others are stored once, and franz-go
+// keeps producing.
+func TestFranzSkipsOversizedRecords(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
 	values := [][]byte{[]byte("before"), bytes.Repeat([]byte("x"), 20_000), []byte("between"), bytes.Repeat([]byte("y"), 30_000), []byte("after")}
 	stored := [][]byte{values[0], values[2], values[4]}
 	t.Run("franz-go", func(t *testing.T) {
 		c := dial(t, b)
-		l := &ledger{topic: newTopic(t, c, 1), records: stored}
+		l := &expectedLog{topic: newTopic(t, c, 1), records: stored}
 		client := newFranz(t, b, kgo.DefaultProduceTopic(l.topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.StopProducerOnDataLossDetected())
 		for i, v := range values {
 			err := client.ProduceSync(t.Context(), &kgo.Record{Value: v}).FirstErr()
@@ -84,7 +84,7 @@ func TestTooLargeThroughClients(t *testing.T) {
 	})
 	t.Run("kcat", func(t *testing.T) {
 		c := dial(t, b)
-		l := &ledger{topic: newTopic(t, c, 1), records: stored}
+		l := &expectedLog{topic: newTopic(t, c, 1), records: stored}
 		in, ended := pipeToKcat(t, "-P", "-b", b.Addr(), "-t", l.topic.Name, "-X", "enable.idempotence=true", "-X", "acks=all", "-X", "batch.num.messages=1")
 		if _, err := in.Write(append(bytes.Join(values, []byte("\n")), '\n')); err != nil {
 			t.Fatal(err)

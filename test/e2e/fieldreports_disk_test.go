@@ -17,11 +17,11 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A broker had the sequence counted before the record was on disk; the write failed, the retry was called a duplicate, and
-// the record was nowhere (nisshi-io/nisshi issue 742, Apache Kafka KAFKA-6683). Right is: what is answered with success
-// is there, once, at the offset of the answer; and a batch that was refused has used up no sequence. Here the process is
-// killed at each step of a batch's way.
-func TestKilledOnTheWayToTheDisk(t *testing.T) {
+// Regression test for a sequence that was recorded before the write, so that the retry of a failed
+// write counted as a duplicate and the record was lost (nisshi-io/nisshi issue 742, Apache Kafka
+// KAFKA-6683). An acknowledged batch is stored once at the returned offset, and a rejected batch
+// consumes no sequence. This test kills the broker at each stage of a produce request.
+func TestRetryAfterKillIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
@@ -30,18 +30,18 @@ func TestKilledOnTheWayToTheDisk(t *testing.T) {
 		name string
 		wait func(frame []byte)
 	}{
-		{"half of the request is sent", func(frame []byte) { mustSend(t, p.c, frame[:len(frame)/2]) }},
-		{"the request is sent", func(frame []byte) { mustSend(t, p.c, frame) }},
-		{"the request is sent, again", func(frame []byte) { mustSend(t, p.c, frame) }},
-		{"it is sent and another one is answered", func(frame []byte) {
+		{"request half sent", func(frame []byte) { mustSend(t, p.c, frame[:len(frame)/2]) }},
+		{"request sent", func(frame []byte) { mustSend(t, p.c, frame) }},
+		{"request sent, second time", func(frame []byte) { mustSend(t, p.c, frame) }},
+		{"request sent, another request completed", func(frame []byte) {
 			mustSend(t, p.c, frame)
 			newProducerID(t, dial(t, b))
 		}},
-		{"it is stored", func(frame []byte) {
+		{"batch stored", func(frame []byte) {
 			mustSend(t, p.c, frame)
 			awaitHighWatermark(t, dial(t, b), p.topic, p.next(), p.next()+3)
 		}},
-		{"it is answered", func(frame []byte) {
+		{"response received", func(frame []byte) {
 			mustSend(t, p.c, frame)
 			if _, err := p.c.ReceiveFrame(); err != nil {
 				t.Fatal(err)
@@ -51,13 +51,13 @@ func TestKilledOnTheWayToTheDisk(t *testing.T) {
 		frame, _ := p.c.Frame(p.request(p.bytes(0, sequence, 3)))
 		moment.wait(frame)
 		base := p.next()
-		b = restarted(t, b, syscall.SIGKILL)
+		b = restart(t, b, syscall.SIGKILL)
 		p.c = dial(t, b)
 		if a := p.send(0, sequence, 3); a.Code != 0 || a.Base != base {
-			t.Fatalf("%s: the retry was answered with code %d offset %d (%s), want 0 and %d", moment.name, a.Code, a.Base, a.Text, base)
+			t.Fatalf("%s: retry = code %d offset %d (%s), want 0 and %d", moment.name, a.Code, a.Base, a.Text, base)
 		}
-		p.stored(0, sequence, 3)
-		p.again(0, sequence, 3, base)
+		p.markStored(0, sequence, 3)
+		p.retry(0, sequence, 3, base)
 		p.mustHold(t, p.c, 0)
 		sequence += 3
 	}
@@ -71,9 +71,9 @@ func mustSend(t *testing.T, c *rawclient.Client, raw []byte) {
 	}
 }
 
-// The same report, with a write that fails in the middle: the process may not make files larger than so many blocks, so
-// at some byte of some batch the kernel writes a part and then no more. The process ends, acknowledging nothing of it.
-func TestWriteCutShort(t *testing.T) {
+// The same regression with a short write: a file size limit makes the kernel write only part of a
+// batch. The broker exits without acknowledging that batch.
+func TestShortWriteIsNotAcknowledged(t *testing.T) {
 	t.Parallel()
 	for i, size := range []int{100, 1000, 3333, 20_000} {
 		blocks := 100 + 17*i // of 512 bytes
@@ -99,7 +99,7 @@ func TestWriteCutShort(t *testing.T) {
 			}
 		}
 		if code, err := waitExit(t, b); err != nil || code == 0 {
-			t.Fatalf("after batch %d of %d bytes the broker ended with code %d, %v, want a failure:\n%s", sequence, size, code, err, b.Output())
+			t.Fatalf("after batch %d of %d bytes: broker exit code = %d, %v, want a failure:\n%s", sequence, size, code, err, b.Output())
 		}
 		b = ownBroker(t, brokerproc.Config{Data: b.Config().Data})
 		p.c = dial(t, b)
@@ -108,7 +108,7 @@ func TestWriteCutShort(t *testing.T) {
 		}
 		log, end, err := p.c.ReadLog(rawclient.FetchVersion, p.topic, 0)
 		if err != nil || end != batch.Offset(sequence+2) {
-			t.Fatalf("the log ends at %d, %v, want %d", end, err, sequence+2)
+			t.Fatalf("end offset = %d, %v, want %d", end, err, sequence+2)
 		}
 		for i, b := range log {
 			if b.Sequence != batch.Sequence(i) || len(b.Records) != 1 || !bytes.HasPrefix(b.Records[0], fmt.Appendf(nil, "payload %d ", i)) {
@@ -118,8 +118,8 @@ func TestWriteCutShort(t *testing.T) {
 	}
 }
 
-// And its third part: whatever a batch is refused for before it is appended, its sequence is still free.
-func TestRefusedBatchUsesNoSequence(t *testing.T) {
+// The same regression with validation errors: a rejected batch leaves its sequence available.
+func TestRejectedBatchUsesNoSequence(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
 	p := newProducerOn(t, b)
@@ -129,19 +129,19 @@ func TestRefusedBatchUsesNoSequence(t *testing.T) {
 	}, codeTooLarge}) {
 		raw := bad.edit(p.bytes(0, sequence, 3))
 		if a := produce(t, p.c, p.topic, raw); a.Code != bad.code || a.Base != noOffset {
-			t.Errorf("%s: answered code %d offset %d (%s), want code %d", bad.name, a.Code, a.Base, a.Text, bad.code)
+			t.Errorf("%s: got code %d offset %d (%s), want code %d", bad.name, a.Code, a.Base, a.Text, bad.code)
 		}
-		p.refused(0, sequence+3, 1, codeOutOfOrder)
+		p.rejected(0, sequence+3, 1, codeOutOfOrder)
 		p.store(0, sequence, 3)
 		sequence += 3
 	}
 	p.mustHold(t, p.c, 0)
 }
 
-// A file that can be made from the log was damaged by a hard stop, and the broker did not start any more, or needed hands
-// (liftbridge-io/liftbridge issue 411, redpanda-data/redpanda issue 10118, apache/iggy pull 3970). Right is: it starts,
-// makes the file anew, says so, and remembers of records and producers what it did before.
-func TestDerivedFilesAreMadeAnew(t *testing.T) {
+// Regression test for derived files that a crash corrupted, preventing startup or needing manual
+// repair (liftbridge-io/liftbridge issue 411, redpanda-data/redpanda issue 10118, apache/iggy pull
+// 3970). The broker starts, rebuilds and logs the file, and keeps its records and producer state.
+func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"log.segment.entries=16", "disk.reserve.bytes=4096"}})
 	p := newProducerOn(t, b)
@@ -155,48 +155,48 @@ func TestDerivedFilesAreMadeAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, files := range derivedFiles(t, b.Config().Data) {
-		for _, harm := range harms {
-			t.Run(name+" "+harm.name, func(t *testing.T) {
+		for _, corruption := range corruptions {
+			t.Run(name+" "+corruption.name, func(t *testing.T) {
 				data := filepath.Join(t.TempDir(), "data")
 				if err := os.CopyFS(data, os.DirFS(b.Config().Data)); err != nil {
 					t.Fatal(err)
 				}
 				for _, file := range files {
-					if err := harm.do(filepath.Join(data, file)); err != nil {
+					if err := corruption.do(filepath.Join(data, file)); err != nil {
 						t.Fatal(err)
 					}
 				}
 				b := ownBroker(t, brokerproc.Config{Data: data, Set: b.Config().Set})
-				p := &producer{t: t, c: dial(t, b), id: p.id, ledger: &ledger{topic: p.topic, records: slices.Clone(p.records)}}
+				p := &producer{t: t, c: dial(t, b), id: p.id, expectedLog: &expectedLog{topic: p.topic, records: slices.Clone(p.records)}}
 				for i := batch.Sequence(51); i < 56; i++ {
-					p.again(0, 2*i, 2, batch.Offset(2*i))
+					p.retry(0, 2*i, 2, batch.Offset(2*i))
 				}
 				p.mustHold(t, p.c, 0)
 				p.store(0, 2*56, 1)
 				p.mustHold(t, p.c, 0)
 				if file := files[len(files)-1]; !strings.Contains(b.Output(), filepath.Base(file)) {
-					t.Errorf("the broker says nothing of %s:\n%s", file, b.Output())
+					t.Errorf("broker log does not mention %s:\n%s", file, b.Output())
 				}
 			})
 		}
 	}
 }
 
-// harms are what becomes of a file.
-var harms = []struct {
+// corruptions are ways to corrupt a file.
+var corruptions = []struct {
 	name string
 	do   func(path string) error
 }{
 	{"removed", os.Remove},
 	{"empty", func(path string) error { return os.Truncate(path, 0) }},
-	{"cut in the middle", func(path string) error {
+	{"truncated to half", func(path string) error {
 		info, err := os.Stat(path)
 		if err != nil {
 			return err
 		}
 		return os.Truncate(path, info.Size()/2)
 	}},
-	{"with zeros at the end", func(path string) error {
+	{"with a zeroed tail", func(path string) error {
 		content, err := os.ReadFile(path)
 		if err != nil {
 			return err
@@ -206,8 +206,8 @@ var harms = []struct {
 	}},
 }
 
-// derivedFiles picks files of the directory that are neither log nor state nor the oldest base snapshot of a group, which
-// its log begins with: some that are harmed alone, and all of them. The last one of each pick is one that a start reads.
+// derivedFiles returns named sets of rebuildable files: anything but segments, the state file and a
+// Raft group's oldest snapshot, at which its log starts. Startup reads the last file of each set.
 func derivedFiles(t *testing.T, data string) map[string][]string {
 	t.Helper()
 	glob := func(pattern string) []string {
@@ -224,25 +224,26 @@ func derivedFiles(t *testing.T, data string) map[string][]string {
 	}
 	metadata, indexes, bases := glob("0000000000000000/*.idx"), glob("0000000000000001/*.idx"), glob("0000000000000001/*.base")
 	if len(metadata) == 0 || len(indexes) < 4 || len(bases) < 4 {
-		t.Fatalf("there are %d and %d index files, and %d base snapshots; want several segments", len(metadata), len(indexes), len(bases))
+		t.Fatalf("found %d metadata indexes, %d indexes and %d snapshots, want several segments", len(metadata), len(indexes), len(bases))
 	}
 	newest := len(bases) - 1
 	return map[string][]string{
-		"metadata's index":           metadata[len(metadata)-1:],
-		"oldest index":               indexes[:1],
-		"newest index":               indexes[len(indexes)-1:],
-		"newest base":                bases[newest:],
-		"an older base and newest":   {bases[newest-1], bases[newest]},
-		"all bases, and all indexes": slices.Concat(metadata, bases[1:], indexes),
+		"metadata index":            metadata[len(metadata)-1:],
+		"oldest index":              indexes[:1],
+		"newest index":              indexes[len(indexes)-1:],
+		"newest snapshot":           bases[newest:],
+		"two newest snapshots":      {bases[newest-1], bases[newest]},
+		"all snapshots and indexes": slices.Concat(metadata, bases[1:], indexes),
 	}
 }
 
-// A full disk ended the process, and the next one, to which the load went; later, writes were refused with a code that
-// left clients hanging (redpanda-data/redpanda issues 24492, 2166, 4465 and 13611). Right is: below the low-water mark a new
-// batch is refused with KAFKA_STORAGE_ERROR, which clients retry, before anything of it is written; all else goes on,
-// retries of stored batches included; and the refused batch is stored once when there is room again. What a disk that is
-// really full does is shown by `go run ./test/chaos/diskfull`, and with kills between by `go run ./test/chaos/crash --disk 64`.
-func TestNoRoomOnTheDisk(t *testing.T) {
+// Regression test for a full disk that crashed a node and then the node that took over its load, or
+// left clients hanging (redpanda-data/redpanda issues 24492, 2166, 4465 and 13611). Below the
+// low-water mark, a new batch gets the retriable KAFKA_STORAGE_ERROR before anything is written.
+// Everything else keeps working, including deduplication, and the rejected batch is stored once
+// when space is available. `go run ./test/chaos/diskfull` covers a disk that is really full, and
+// `go run ./test/chaos/crash --disk 64` adds kills.
+func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir() + "/data"
 	b := ownBroker(t, brokerproc.Config{Data: data})
@@ -253,22 +254,22 @@ func TestNoRoomOnTheDisk(t *testing.T) {
 
 	b = ownBroker(t, brokerproc.Config{Data: data, Set: []string{"disk.low.water.bytes=" + fmt.Sprint(1<<50)}})
 	p.c = dial(t, b)
-	stranger := p.beside()
+	unknown := p.sibling()
 	for range 2 {
-		p.refused(0, 5, 1, codeStorage)
-		stranger.refused(0, 0, 1, codeStorage)
-		p.again(0, 0, 3, 0)
-		p.again(0, 3, 2, 3)
+		p.rejected(0, 5, 1, codeStorage)
+		unknown.rejected(0, 0, 1, codeStorage)
+		p.retry(0, 0, 3, 0)
+		p.retry(0, 3, 2, 3)
 		if a := p.send(0, 6, 1); a.Code == 0 {
-			t.Errorf("a batch behind a gap was stored at %d", a.Base)
+			t.Errorf("batch after a sequence gap was stored at %d", a.Base)
 		}
 		p.mustHold(t, p.c, 0)
 	}
 	if a := p.send(0, 5, 1); !strings.Contains(strings.ToLower(a.Text), "disk") {
-		t.Errorf("the text with the refusal is %q, which does not speak of the disk", a.Text)
+		t.Errorf("error message = %q, want it to mention the disk", a.Text)
 	}
 	if !strings.Contains(b.Output(), "disk") {
-		t.Errorf("the log does not speak of the disk:\n%s", b.Output())
+		t.Errorf("broker log does not mention the disk:\n%s", b.Output())
 	}
 	metadata := kmsg.NewPtrMetadataRequest()
 	metadata.Version = 9
@@ -277,15 +278,15 @@ func TestNoRoomOnTheDisk(t *testing.T) {
 		t.Errorf("metadata: %+v, %v", a, err)
 	}
 	if start, err := p.c.DeleteRecords(p.topic, 0, 3); err != nil || start != 3 {
-		t.Errorf("delete records: the log starts at %d, %v, want 3", start, err)
+		t.Errorf("DeleteRecords: log start offset = %d, %v, want 3", start, err)
 	}
 	p.mustHold(t, p.c, 3)
 	terminate(t, b)
 
 	b = ownBroker(t, brokerproc.Config{Data: data})
-	p.c, stranger.c = dial(t, b), dial(t, b)
+	p.c, unknown.c = dial(t, b), dial(t, b)
 	p.store(0, 5, 1)
-	p.again(0, 5, 1, 5)
-	stranger.store(0, 0, 1)
+	p.retry(0, 5, 1, 5)
+	unknown.store(0, 0, 1)
 	p.mustHold(t, p.c, 3)
 }

@@ -18,19 +18,20 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// flood is how many producers come once each. A million takes some minutes.
-var flood = flag.Int("flood", 24_000, "producers that send one batch each, in TestFloodOfProducers")
+// flood is the number of one-shot producers. A million takes several minutes.
+var flood = flag.Int("flood", 24_000, "number of one-shot producers in TestProducerFloodKeepsStateBounded")
 
-// Applications that make a producer for each message left a trace in the broker for each, until its memory was full
-// (fluent/fluent-plugin-kafka issue 406, redpanda-data/redpanda issues 5321 and 10238). Right is: a cap for each partition
-// and one for the node, kept by forgetting those that were idle longest; who is in use is never forgotten and sees no
-// error; who was forgotten may go on; and a restart is quick.
-func TestFloodOfProducers(t *testing.T) {
-	for _, f := range []*flooded{
-		{name: "of partitions", limit: "producer.id.max.per.partition=1000", minAge: 10, producers: *flood, forgotten: floodedPartitions},
-		// The node looks once a second, and frees a tenth of its cap. Which partition has the least recently used ones it
-		// can tell only as well as their clocks agree, which count the time that a clock entry takes not at all.
-		{name: "of the node", limit: "producer.id.max.per.node=1000", minAge: 1000, producers: min(*flood, 1200), forgotten: 1},
+// Regression test for applications that create a producer per message and exhaust the broker's
+// memory (fluent/fluent-plugin-kafka issue 406, redpanda-data/redpanda issues 5321 and 10238).
+// Per-partition and per-node limits evict the longest-idle producers. An active producer is never
+// evicted and gets no errors, an evicted one can continue, and restarts stay fast.
+func TestProducerFloodKeepsStateBounded(t *testing.T) {
+	for _, f := range []*floodCase{
+		{name: "partition limit", limit: "producer.id.max.per.partition=1000", minAge: 10, producers: *flood, evicted: floodedPartitions},
+		// The node checks once a second and frees a tenth of its limit. It picks the partition with
+		// the oldest producers only approximately, because partition clocks omit the time that a
+		// clock entry takes.
+		{name: "node limit", limit: "producer.id.max.per.node=1000", minAge: 1000, producers: min(*flood, 1200), evicted: 1},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
@@ -39,70 +40,72 @@ func TestFloodOfProducers(t *testing.T) {
 	}
 }
 
-// flooded is a broker with a limit that is reached.
-type flooded struct {
+// floodCase is a producer flood that reaches one limit.
+type floodCase struct {
 	name, limit string
 	minAge      int // ms
 	producers   int
-	forgotten   int             // of the first producers, at least
-	quiet       rawclient.Topic // nobody writes to it
+	evicted     int             // minimum number of first producers that must be evicted
+	quiet       rawclient.Topic // an idle topic, fetched to back off
 
-	left    atomic.Int64 // producers that did not come yet
-	refused atomic.Int64 // batches for which there was no room at first
+	left       atomic.Int64 // producers still to start
+	rejections atomic.Int64 // batches rejected at the limit
 }
 
 const floodedPartitions, floodConnections = 4, 16
 
-func (f *flooded) run(t *testing.T) {
+func (f *floodCase) run(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{
 		f.limit, fmt.Sprintf("producer.id.eviction.min.age.ms=%d", f.minAge), "producer.id.expiration.check.interval.ms=10",
 		"log.segment.entries=4096"}})
 	c := dial(t, b)
 	topic := newTopic(t, c, floodedPartitions)
 	f.quiet = newTopic(t, c, 1)
-	var firsts []batch.ProducerID // the first one of each partition
+	var firsts []batch.ProducerID // the first producer of each partition
 	for partition := range int32(floodedPartitions) {
 		firsts = append(firsts, newProducerID(t, c))
 		raw := rawclient.Idempotent(firsts[partition], 0, 0, []byte("first")).Bytes()
 		if a, err := c.Produce(rawclient.ProduceVersion, topic, partition, raw); err != nil || a.Code != 0 {
-			t.Fatalf("the first batch: %+v, %v", a, err)
+			t.Fatalf("first batch: %+v, %v", a, err)
 		}
 	}
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	steady := &steadyProducer{t: t, c: dial(t, b), topic: topic}
 	go func() { defer close(stopped); steady.run(stop) }()
-	half := f.come(t, b, topic, f.producers/2)
-	now := f.come(t, b, topic, f.producers-f.producers/2)
+	half := f.runOneShots(t, b, topic, f.producers/2)
+	now := f.runOneShots(t, b, topic, f.producers-f.producers/2)
 	close(stop)
 	<-stopped
-	t.Logf("%d producers, %d found no room at first, the steady one sent %d batches: resident %d MiB at half, %d MiB at the end",
-		f.producers, f.refused.Load(), steady.sent, half>>20, now>>20)
-	if most := half + half/10; f.producers >= 500_000 && now > most { // of fewer, garbage weighs more than they do
-		t.Errorf("resident %d bytes at the end, want at most %d", now, most)
+	t.Logf("%d producers, %d rejections at the limit, %d steady batches; RSS %d MiB halfway, %d MiB at the end",
+		f.producers, f.rejections.Load(), steady.sent, half>>20, now>>20)
+	if most := half + half/10; f.producers >= 500_000 && now > most {
+		// with fewer producers, garbage dominates
+		t.Errorf("final RSS = %d bytes, want at most %d", now, most)
 	}
-	// Who is in use is known; who came first is forgotten, and may go on.
-	steady.recognised(c)
-	forgotten := 0
+	// The active producer is still known. The first producers are evicted and can continue.
+	steady.mustDeduplicate(c)
+	evicted := 0
 	for partition, first := range firsts {
-		if f.goesOn(t, c, topic, int32(partition), first) {
-			forgotten++
+		if f.wasEvicted(t, c, topic, int32(partition), first) {
+			evicted++
 		}
 	}
-	if forgotten < f.forgotten {
-		t.Errorf("of those who came first to the %d partitions %d are forgotten, want at least %d", floodedPartitions, forgotten, f.forgotten)
+	if evicted < f.evicted {
+		t.Errorf("first producers of %d partitions: %d evicted, want at least %d", floodedPartitions, evicted, f.evicted)
 	}
-	begun := time.Now()
-	b = restarted(t, b, syscall.SIGKILL)
-	t.Logf("restart: %v", time.Since(begun))
+	began := time.Now()
+	b = restart(t, b, syscall.SIGKILL)
+	t.Logf("restart: %v", time.Since(began))
 	c = dial(t, b)
-	steady.recognised(c)
-	if f.producers >= floodedPartitions*6000 { // then there is one of a full partition
-		boundedBases(t, b.Config().Data, 1000)
+	steady.mustDeduplicate(c)
+	if f.producers >= floodedPartitions*6000 { // enough for a snapshot of a partition at its limit
+		checkSnapshotSizes(t, b.Config().Data, 1000)
 	}
 }
 
-// goesOn sends a batch that only a partition takes that has forgotten the producer, and reports whether it does.
-func (f *flooded) goesOn(t *testing.T, c *rawclient.Client, topic rawclient.Topic, partition int32, id batch.ProducerID) (forgotten bool) {
+// wasEvicted sends a batch that is accepted only from an evicted producer, and reports whether it
+// was.
+func (f *floodCase) wasEvicted(t *testing.T, c *rawclient.Client, topic rawclient.Topic, partition int32, id batch.ProducerID) (evicted bool) {
 	t.Helper()
 	raw := rawclient.Idempotent(id, 0, 77, []byte("goes on")).Bytes()
 	send := func() rawclient.ProduceResult {
@@ -113,22 +116,22 @@ func (f *flooded) goesOn(t *testing.T, c *rawclient.Client, topic rawclient.Topi
 		return a
 	}
 	var first rawclient.ProduceResult
-	waiting := &producer{t: t, c: c, ledger: &ledger{topic: f.quiet}}
-	waiting.until("there is room for one more producer", func() bool {
+	waiting := &producer{t: t, c: c, expectedLog: &expectedLog{topic: f.quiet}}
+	waiting.until("another producer is admitted", func() bool {
 		first = send()
 		return first.Code != codeNotEnoughReplicas
 	})
 	if first.Code != 0 && first.Code != codeOutOfOrder {
-		t.Errorf("a producer goes on: code %d (%s)", first.Code, first.Text)
+		t.Errorf("resumed producer: unexpected code %d (%s)", first.Code, first.Text)
 	}
 	if again := send(); again.Code != first.Code || again.Base != first.Base {
-		t.Errorf("a producer goes on: code %d offset %d, and then code %d offset %d", first.Code, first.Base, again.Code, again.Base)
+		t.Errorf("resumed producer: got code %d offset %d, but the retry got code %d offset %d", first.Code, first.Base, again.Code, again.Base)
 	}
 	return first.Code == 0
 }
 
-// come lets so many producers come and go, and returns the broker's resident bytes.
-func (f *flooded) come(t *testing.T, b *brokerproc.Broker, topic rawclient.Topic, producers int) int64 {
+// runOneShots runs the given number of one-shot producers and returns the broker's RSS in bytes.
+func (f *floodCase) runOneShots(t *testing.T, b *brokerproc.Broker, topic rawclient.Topic, producers int) int64 {
 	t.Helper()
 	const together = 50
 	f.left.Store(int64(producers))
@@ -152,8 +155,8 @@ func (f *flooded) come(t *testing.T, b *brokerproc.Broker, topic rawclient.Topic
 	return now
 }
 
-// oneShots makes so many producers, which send one batch each, again as long as there is no room for them.
-func (f *flooded) oneShots(c *rawclient.Client, topic rawclient.Topic, partition int32, n int) error {
+// oneShots creates n producers that send one batch each, retrying while the limit is reached.
+func (f *floodCase) oneShots(c *rawclient.Client, topic rawclient.Topic, partition int32, n int) error {
 	var reqs []kmsg.Request
 	for range n {
 		id, _, err := c.InitProducerID()
@@ -163,27 +166,27 @@ func (f *flooded) oneShots(c *rawclient.Client, topic rawclient.Topic, partition
 		raw := rawclient.Idempotent(id, 0, 0, []byte("only one")).Bytes()
 		reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, raw))
 	}
-	for begun := time.Now(); len(reqs) > 0; {
+	for began := time.Now(); len(reqs) > 0; {
 		if err := c.SendAll(reqs...); err != nil {
 			return err
 		}
 		var again []kmsg.Request
 		for _, req := range reqs {
-			answer, err := c.Receive()
+			resp, err := c.Receive()
 			if err != nil {
 				return err
 			}
-			a, err := rawclient.ProduceResultOf(answer)
-			if err != nil || a.Code != 0 && a.Code != codeNotEnoughReplicas || a.Code != 0 && time.Since(begun) > patience {
-				return fmt.Errorf("a producer's only batch: code %d (%s), %w", a.Code, a.Text, err)
+			a, err := rawclient.ProduceResultOf(resp)
+			if err != nil || a.Code != 0 && a.Code != codeNotEnoughReplicas || a.Code != 0 && time.Since(began) > waitTimeout {
+				return fmt.Errorf("one-shot batch: code %d (%s), %w", a.Code, a.Text, err)
 			}
 			if a.Code != 0 {
 				again = append(again, req)
 			}
 		}
-		f.refused.Add(int64(len(again)))
+		f.rejections.Add(int64(len(again)))
 		if reqs = again; len(again) > 0 {
-			if _, err := c.Fetch(rawclient.FetchVersion, f.quiet, 0, 0, pace); err != nil {
+			if _, err := c.Fetch(rawclient.FetchVersion, f.quiet, 0, 0, pollWait); err != nil {
 				return err
 			}
 		}
@@ -191,7 +194,7 @@ func (f *flooded) oneShots(c *rawclient.Client, topic rawclient.Topic, partition
 	return nil
 }
 
-// steadyProducer sends one batch after the other to partition 0.
+// steadyProducer produces continuously to partition 0.
 type steadyProducer struct {
 	t     *testing.T
 	c     *rawclient.Client
@@ -226,17 +229,17 @@ func (s *steadyProducer) run(stop <-chan struct{}) {
 	}
 }
 
-// recognised demands the original offsets of the last batches.
-func (s *steadyProducer) recognised(c *rawclient.Client) {
+// mustDeduplicate checks that retries of the last batches get their original offsets.
+func (s *steadyProducer) mustDeduplicate(c *rawclient.Client) {
 	s.t.Helper()
 	for back := batch.Sequence(1); back <= min(inFlightMax, s.sent); back++ {
 		mustStore(s.t, c, s.topic, s.raw(s.sent-back), s.bases[s.sent-back])
 	}
 }
 
-// boundedBases demands that no base snapshot has more than so many producers: one that has sent a single batch takes 39
-// bytes in it.
-func boundedBases(t *testing.T, data string, producers int) {
+// checkSnapshotSizes checks that no snapshot holds more than the given number of producers. A
+// producer with a single batch takes 39 bytes.
+func checkSnapshotSizes(t *testing.T, data string, producers int) {
 	t.Helper()
 	largest, count := int64(0), 0
 	bases, err := filepath.Glob(filepath.Join(data, "groups", "*", "*.base"))
@@ -252,6 +255,6 @@ func boundedBases(t *testing.T, data string, producers int) {
 		count++
 	}
 	if bound := int64(40*producers + 4096); largest > bound || largest < 4096 {
-		t.Errorf("the largest of %d base snapshots has %d bytes, want 4096 to %d", count, largest, bound)
+		t.Errorf("largest of %d snapshots = %d bytes, want 4096 to %d", count, largest, bound)
 	}
 }

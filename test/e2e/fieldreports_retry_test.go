@@ -19,11 +19,11 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A broker that knew only the last sequence of a producer answered OUT_OF_ORDER_SEQUENCE_NUMBER to a retry of a stored
-// batch; clients took that for a reason to number anew and to send it again, and it was there twice
-// (redpanda-data/redpanda issue 3039). Right is: each of the last five is answered with its own offset, in any order,
-// over any connection, after a lost answer and after a kill; an older one is refused and not stored.
-func TestRetryOfEachOfTheLastFive(t *testing.T) {
+// Regression test for a broker that tracked only the last sequence and rejected older retries with
+// OUT_OF_ORDER_SEQUENCE_NUMBER, making clients renumber and duplicate them (redpanda-data/redpanda
+// issue 3039). Each of the last five batches gets its original offset, in any order, on any
+// connection, after a lost response and after a kill. Older batches are rejected.
+func TestLastFiveBatchesAreDeduplicated(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
@@ -32,33 +32,34 @@ func TestRetryOfEachOfTheLastFive(t *testing.T) {
 	}
 	for order := range permutations(5) {
 		for _, i := range order {
-			p.again(0, batch.Sequence(3*i), 3, batch.Offset(3*i))
+			p.retry(0, batch.Sequence(3*i), 3, batch.Offset(3*i))
 		}
 	}
 	p.mustHold(t, p.c, 0)
 
-	// The sixth one's answer is lost on its way.
+	// The response to the sixth batch is lost.
 	proxy, err := faultproxy.Start(faultproxy.Options{Broker: b.Addr(), Rates: faultproxy.Rates{faultproxy.DropAndClose: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer proxy.Close()
-	bad, err := rawclient.Dial(proxy.Addr(), rawclient.Options{Timeout: patience})
+	bad, err := rawclient.Dial(proxy.Addr(), rawclient.Options{Timeout: waitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer bad.Close()
 	if a, err := bad.Produce(rawclient.ProduceVersion, p.topic, 0, p.bytes(0, 15, 3)); err == nil {
-		t.Fatalf("an answer came through: %+v", a)
+		t.Fatalf("got response %+v, want the proxy to drop it", a)
 	}
-	p.stored(0, 15, 3)
+	p.markStored(0, 15, 3)
 	for range 2 {
 		p.c = dial(t, b)
-		p.again(0, 15, 3, 15)
+		p.retry(0, 15, 3, 15)
 	}
 	p.mustHold(t, p.c, 0)
 
-	// The process is killed: right behind the request, and when the batch is stored and the answer on its way.
+	// Kill the broker right after the request, or once the batch is stored but the response is
+	// unread.
 	for sequence := batch.Sequence(18); sequence < 36; sequence += 3 {
 		base := p.next()
 		if err := p.c.Send(p.request(p.bytes(0, sequence, 3))); err != nil {
@@ -67,19 +68,19 @@ func TestRetryOfEachOfTheLastFive(t *testing.T) {
 		if sequence%2 == 0 {
 			awaitHighWatermark(t, dial(t, b), p.topic, base, base+3)
 		}
-		b = restarted(t, b, syscall.SIGKILL)
+		b = restart(t, b, syscall.SIGKILL)
 		p.c = dial(t, b)
-		p.stored(0, sequence, 3)
-		for back := range batch.Sequence(5) { // the newest first: it may not be there yet
-			p.again(0, sequence-3*back, 3, base-3*batch.Offset(back))
+		p.markStored(0, sequence, 3)
+		for back := range batch.Sequence(5) { // newest first, since it may not be stored yet
+			p.retry(0, sequence-3*back, 3, base-3*batch.Offset(back))
 		}
-		p.refused(0, sequence-15, 3, codeOutOfOrder)
+		p.rejected(0, sequence-15, 3, codeOutOfOrder)
 		p.mustHold(t, p.c, 0)
 	}
 	p.store(0, 36, 1)
 }
 
-// permutations yields every order of the numbers below n.
+// permutations yields every permutation of 0 to n-1.
 func permutations(n int) func(yield func([]int) bool) {
 	return func(yield func([]int) bool) {
 		var extend func(order []int) bool
@@ -98,11 +99,11 @@ func permutations(n int) func(yield func([]int) bool) {
 	}
 }
 
-// A broker answered that the request timed out for a batch that it then stored; the client gave its sequence to
-// another record, and the broker took that one for the first (twmb/franz-go issue 1217). The broker's part: "timed out"
-// leaves open whether the batch is stored; a retry is answered with success not before the original is readable, and
-// then with the original's offset. Here the disk gets no time at all, over many connections at once.
-func TestTimedOutLeavesItOpen(t *testing.T) {
+// Regression test for a batch that timed out but was stored, after which the client reused its
+// sequence and the broker dropped the new record as a duplicate (twmb/franz-go issue 1217).
+// REQUEST_TIMED_OUT leaves the outcome open; a retry succeeds only once the original is readable,
+// and gets its offset. The test uses a timeout of 0 on many connections at once.
+func TestTimedOutBatchIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	p := newProducerOn(t, b)
@@ -120,40 +121,40 @@ func TestTimedOutLeavesItOpen(t *testing.T) {
 			done.Go(func() {
 				req := p.request(p.bytes(0, round, 1))
 				req.TimeoutMillis = 0
-				answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
+				resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				switch a := answer.Topics[0].Partitions[0]; {
+				switch a := resp.Topics[0].Partitions[0]; {
 				case a.ErrorCode == codeTimedOut && a.BaseOffset == -1:
 					mu.Lock()
 					timedOut++
 					mu.Unlock()
 				case a.ErrorCode != 0 || a.BaseOffset != int64(base):
-					t.Errorf("round %d: answered code %d offset %d, want %d, or 0 and %d", round, a.ErrorCode, a.BaseOffset, codeTimedOut, base)
+					t.Errorf("round %d: got code %d offset %d, want code %d, or 0 and offset %d", round, a.ErrorCode, a.BaseOffset, codeTimedOut, base)
 				default:
 					f, err := c.Fetch(rawclient.FetchVersion, p.topic, 0, base, 0)
 					if err != nil || f.HighWatermark <= base || len(f.Batches) == 0 {
-						t.Errorf("round %d: answered with offset %d, which cannot be read: %+v, %v", round, base, f, err)
+						t.Errorf("round %d: acknowledged offset %d is not readable: %+v, %v", round, base, f, err)
 					}
 				}
 			})
 		}
 		done.Wait()
-		p.stored(0, round, 1)
-		p.again(0, round, 1, base)
+		p.markStored(0, round, 1)
+		p.retry(0, round, 1, base)
 	}
 	if timedOut == 0 {
-		t.Error("nothing was shown: no request timed out")
+		t.Error("no request timed out, so the test checked nothing")
 	}
 	p.mustHold(t, p.c, 0)
 }
 
-// The same report through the client that it names: the broker stands still while records are on their way, and their
-// callers lose patience. What was reported as produced is at the offset that was reported; what was given up may be there,
-// once, or not; and what comes later goes on.
-func TestCallersThatLosePatience(t *testing.T) {
+// The same regression through franz-go: callers cancel in-flight records while the broker is
+// frozen. Acknowledged records are at their reported offsets, canceled records are stored at most
+// once, and later records succeed.
+func TestCanceledRecordsAreStoredAtMostOnce(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
@@ -176,7 +177,7 @@ func TestCallersThatLosePatience(t *testing.T) {
 			})
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for range 3 {
 		produce(ctx, 50)
@@ -186,9 +187,9 @@ func TestCallersThatLosePatience(t *testing.T) {
 		if err := b.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		impatient, giveUp := context.WithTimeout(ctx, 300*time.Millisecond)
-		produce(impatient, 20)
-		<-impatient.Done()
+		shortCtx, giveUp := context.WithTimeout(ctx, 300*time.Millisecond)
+		produce(shortCtx, 20)
+		<-shortCtx.Done()
 		giveUp()
 		produce(ctx, 20)
 		if err := b.Signal(syscall.SIGCONT); err != nil {
@@ -206,32 +207,32 @@ func TestCallersThatLosePatience(t *testing.T) {
 	for _, b := range log {
 		for i, payload := range b.Records {
 			if offset, twice := at[string(payload)]; twice {
-				t.Errorf("%s is at %d and at %d", payload, offset, int64(b.BaseOffset)+int64(i))
+				t.Errorf("%s is stored at both %d and %d", payload, offset, int64(b.BaseOffset)+int64(i))
 			}
 			at[string(payload)] = int64(b.BaseOffset) + int64(i)
 		}
 	}
 	for value, offset := range reported {
 		if got, stored := at[value]; !stored || got != offset {
-			t.Errorf("%s was reported at %d; it is stored: %v, at %d", value, offset, stored, got)
+			t.Errorf("%s was acknowledged at %d; stored: %v, at %d", value, offset, stored, got)
 		}
 	}
 	if len(reported) < 3*(50+20) {
-		t.Errorf("%d records were reported as produced, want all that nobody gave up: %d", len(reported), 3*(50+20))
+		t.Errorf("%d records were acknowledged, want at least the %d that were not canceled", len(reported), 3*(50+20))
 	}
 }
 
-// The first batch of a pipeline failed for a passing reason, those behind it were refused as out of order, which is
-// normal, and the client took that for a reason to raise its epoch everywhere; a batch in doubt on another partition
-// lost its name and was stored twice (confluentinc/librdkafka issue 4953). Right is: nothing behind the failed one is
-// stored, all of it is stored in order afterwards, and the other partition's retry finds its original.
-func TestPipelineBehindAFailedBatch(t *testing.T) {
+// Regression test for confluentinc/librdkafka issue 4953: after a retriable error, the rest of a
+// pipeline was rejected as out of order, the client bumped its epoch on all partitions, and an
+// unacknowledged batch on another partition was duplicated. Nothing after the failed batch is
+// stored, the retries are stored in order, and the other partition's retry is deduplicated.
+func TestBatchesAfterFailedBatchAreNotStored(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	p := newProducerOn(t, b)
-	other := &producer{t: t, c: p.c, id: p.id, ledger: &ledger{topic: newTopic(t, p.c, 2), partition: 1}}
+	other := &producer{t: t, c: p.c, id: p.id, expectedLog: &expectedLog{topic: newTopic(t, p.c, 2), partition: 1}}
 	p.store(0, 0, 1)
-	for failed := range 5 { // the place of the bad one in the pipeline
+	for failed := range 5 { // position of the corrupt batch in the pipeline
 		first := batch.Sequence(p.next())
 		var bad, good []kmsg.Request
 		want := make([]int16, 5)
@@ -247,40 +248,40 @@ func TestPipelineBehindAFailedBatch(t *testing.T) {
 			}
 			bad = append(bad, p.request(raw))
 		}
-		// Meanwhile a batch on the other partition is in doubt.
+		// Meanwhile a batch on the other partition is unacknowledged.
 		sequence := batch.Sequence(other.next())
-		doubtful := dial(t, b)
-		if err := doubtful.Send(other.request(other.bytes(0, sequence, 2))); err != nil {
+		unacked := dial(t, b)
+		if err := unacked.Send(other.request(other.bytes(0, sequence, 2))); err != nil {
 			t.Fatal(err)
 		}
 		if err := p.c.SendAll(bad...); err != nil {
 			t.Fatal(err)
 		}
-		if got := codes(p.answers(5)); !slices.Equal(got, want) {
-			t.Fatalf("with batch %d of five broken: codes %v, want %v", failed, got, want)
+		if got := codes(p.responses(5)); !slices.Equal(got, want) {
+			t.Fatalf("batch %d of five corrupt: codes = %v, want %v", failed, got, want)
 		}
 		if err := p.c.SendAll(good...); err != nil {
 			t.Fatal(err)
 		}
-		for i, a := range p.answers(5) {
+		for i, a := range p.responses(5) {
 			if base := batch.Offset(first) + batch.Offset(i); a.Code != 0 || a.Base != base {
-				t.Fatalf("batch %d of five, sent again: code %d offset %d (%s), want 0 and %d", i, a.Code, a.Base, a.Text, base)
+				t.Fatalf("retry of batch %d = code %d offset %d (%s), want 0 and %d", i, a.Code, a.Base, a.Text, base)
 			}
-			p.stored(0, first+batch.Sequence(i), 1)
+			p.markStored(0, first+batch.Sequence(i), 1)
 		}
-		if err := doubtful.Close(); err != nil {
+		if err := unacked.Close(); err != nil {
 			t.Fatal(err)
 		}
-		other.again(0, sequence, 2, batch.Offset(sequence))
-		other.stored(0, sequence, 2)
+		other.retry(0, sequence, 2, batch.Offset(sequence))
+		other.markStored(0, sequence, 2)
 	}
 	p.mustHold(t, p.c, 0)
 	other.mustHold(t, p.c, 0)
 }
 
-// The last part of that report needs a node that has just lost leadership. A node that stops or has just started is as
-// near as one node comes: to a pipeline it says "not now" for all of it, or nothing, and never that the order is wrong.
-func TestPipelineAcrossAStop(t *testing.T) {
+// A stopping or starting broker is the single-node analog of that issue's deposed leader. A
+// pipeline gets retriable errors or no response, and never OUT_OF_ORDER_SEQUENCE_NUMBER.
+func TestPipelineAcrossRestartIsRetriable(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
@@ -289,47 +290,47 @@ func TestPipelineAcrossAStop(t *testing.T) {
 		var pipeline []kmsg.Request
 		for i := range batch.Sequence(5) {
 			pipeline = append(pipeline, p.request(p.bytes(0, first+i, 1)))
-			p.stored(0, first+i, 1)
+			p.markStored(0, first+i, 1)
 		}
-		// The broker ends when so many of the five are answered.
-		answered := round % 6
+		// Stop the broker after this many of the five responses.
+		responded := round % 6
 		moment, ended := make(chan struct{}), make(chan error, 1)
 		go func() {
-			ended <- pipelineUntilStored(b.Addr(), pipeline, batch.Offset(first), answered, sync.OnceFunc(func() { close(moment) }))
+			ended <- pipelineUntilStored(b.Addr(), pipeline, batch.Offset(first), responded, sync.OnceFunc(func() { close(moment) }))
 		}()
 		<-moment
-		b = restarted(t, b, stops[round/6])
+		b = restart(t, b, stopSignals[round/6])
 		if err := <-ended; err != nil {
-			t.Fatalf("%v after %d answers: %v", stops[round/6], answered, err)
+			t.Fatalf("%v after %d responses: %v", stopSignals[round/6], responded, err)
 		}
 		p.c = dial(t, b)
 		p.mustHold(t, p.c, 0)
 	}
 }
 
-// pipelineUntilStored sends a pipeline over and over, each time on a new connection, until all of it is answered with
-// success, from the offset base on. Any answer that is neither success nor "not now" is an error. It calls moment when
-// so many answers of one try have come, and at the end.
-func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset, answers int, moment func()) error {
-	defer moment()
+// pipelineUntilStored resends a pipeline on new connections until all of it is stored from offset
+// base on. Any error that is not retriable fails it. It calls trigger once an attempt has received
+// the given number of responses, and again on return.
+func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset, responses int, trigger func()) error {
+	defer trigger()
 	try := func() (stored int, err error) {
-		c, err := rawclient.Dial(addr, rawclient.Options{Timeout: patience})
+		c, err := rawclient.Dial(addr, rawclient.Options{Timeout: waitTimeout})
 		if err != nil {
-			return 0, nil // it is down
+			return 0, nil // the broker is down
 		}
 		defer c.Close()
 		if c.SendAll(pipeline...) != nil {
 			return 0, nil
 		}
 		for i := range pipeline {
-			if i == answers {
-				moment()
+			if i == responses {
+				trigger()
 			}
-			answer, err := c.Receive()
+			resp, err := c.Receive()
 			if err != nil {
 				return 0, nil
 			}
-			a, err := rawclient.ProduceResultOf(answer)
+			a, err := rawclient.ProduceResultOf(resp)
 			switch want := base + batch.Offset(i); {
 			case err != nil:
 				return 0, err
@@ -341,38 +342,38 @@ func pipelineUntilStored(addr string, pipeline []kmsg.Request, base batch.Offset
 		}
 		return stored, nil
 	}
-	for begun := time.Now(); time.Since(begun) < patience; {
+	for began := time.Now(); time.Since(began) < waitTimeout; {
 		if stored, err := try(); err != nil || stored == len(pipeline) {
 			return err
 		}
 	}
-	return errors.New("the pipeline was not stored in time")
+	return errors.New("timed out waiting for the pipeline to be stored")
 }
 
-// Clients may raise the epoch of an id by themselves; a broker that compared sequences across epochs refused what was
-// new or took it for what it had (redpanda-data/redpanda pulls 22687 and 22757). Right is: a new epoch begins at 0 and
-// nowhere else, the same sequences in it are new, and the old epoch is fenced, its retries included. It stays so after
-// a stop and after a kill.
-func TestProducerRaisesItsEpoch(t *testing.T) {
+// Regression test for a broker that compared sequences across epochs after a client bumped its own
+// epoch (redpanda-data/redpanda pulls 22687 and 22757). A new epoch must start at sequence 0, its
+// sequences are new, and the old epoch is fenced, retries included. This survives a clean stop and
+// a kill.
+func TestEpochBumpFencesOldEpoch(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
 	p.store(0, 0, 5)
 	for epoch := range batch.Epoch(4) {
 		base := p.next()
-		p.refused(epoch+1, 5, 1, codeOutOfOrder)
-		p.again(epoch, 0, 5, base-5) // what was refused has changed nothing
+		p.rejected(epoch+1, 5, 1, codeOutOfOrder)
+		p.retry(epoch, 0, 5, base-5) // the rejected batch changed nothing
 		p.store(epoch+1, 0, 5)
 		for range 2 {
-			p.again(epoch+1, 0, 5, base)
-			p.refused(epoch, 5, 1, codeFenced)
-			p.refused(epoch, 0, 5, codeFenced)
-			b = restarted(t, b, stops[epoch%2])
+			p.retry(epoch+1, 0, 5, base)
+			p.rejected(epoch, 5, 1, codeFenced)
+			p.rejected(epoch, 0, 5, codeFenced)
+			b = restart(t, b, stopSignals[epoch%2])
 			p.c = dial(t, b)
 		}
 	}
 	p.store(30_000, 0, 1)
 	p.store(32_767, 0, 1)
-	p.refused(30_000, 1, 1, codeFenced)
+	p.rejected(30_000, 1, 1, codeFenced)
 	p.mustHold(t, p.c, 0)
 }

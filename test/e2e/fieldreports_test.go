@@ -12,9 +12,9 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// The tests of the files fieldreports_*_test.go each begin with a fault that somebody met in a system of this kind and
-// told in public, and demand what is right for its whole kind: all positions of the window, all moments of a kill, all
-// clients that were named. What is told there of several nodes is shown here as far as one node can show it.
+// Each test in regression_*_test.go starts from a bug publicly reported against a similar system
+// and checks the whole class of that bug: every window position, every kill point and every client
+// named. Multi-node reports are covered here as far as one node allows.
 
 const (
 	codeNotLeader         = 6
@@ -23,62 +23,62 @@ const (
 	codeStorage           = 56
 )
 
-// ledger is one partition and all that must be in it, by offset.
-type ledger struct {
+// expectedLog is a partition and the record values that it must hold, by offset.
+type expectedLog struct {
 	topic     rawclient.Topic
 	partition int32
 	records   [][]byte
 }
 
-func (l *ledger) next() batch.Offset { return batch.Offset(len(l.records)) }
+func (l *expectedLog) next() batch.Offset { return batch.Offset(len(l.records)) }
 
-// mustHold reads the partition: from the offset start, where it must begin, it must hold what the ledger says.
-func (l *ledger) mustHold(t *testing.T, c *rawclient.Client, start batch.Offset) {
+// mustHold checks the partition's log start offset and its records from there on.
+func (l *expectedLog) mustHold(t *testing.T, c *rawclient.Client, start batch.Offset) {
 	t.Helper()
 	if logStart, _, err := c.Offsets(l.topic, l.partition); err != nil || logStart != start {
-		t.Fatalf("the log starts at %d, %v, want %d", logStart, err, start)
+		t.Fatalf("log start offset = %d, %v, want %d", logStart, err, start)
 	}
 	log, end, err := c.ReadLog(rawclient.FetchVersion, l.topic, l.partition)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if end != l.next() {
-		t.Errorf("the high watermark is %d, want %d", end, l.next())
+		t.Errorf("high watermark = %d, want %d", end, l.next())
 	}
 	next := start
 	for _, b := range log {
 		for _, payload := range b.Records[max(0, start-b.BaseOffset):] {
 			if next >= l.next() || string(payload) != string(l.records[next]) {
-				t.Fatalf("offset %d holds %.60q, which is not what was stored there", next, payload)
+				t.Fatalf("offset %d holds unexpected value %.60q", next, payload)
 			}
 			next++
 		}
 	}
 	if next != l.next() {
-		t.Errorf("the log was read up to %d, want %d", next, l.next())
+		t.Errorf("read up to offset %d, want %d", next, l.next())
 	}
 }
 
-// producer is an idempotent producer on one partition. Epoch, sequence and count of a batch say what is in it, so that
-// asking for it again sends the same bytes.
+// producer is an idempotent producer on one partition. A batch's contents follow from its epoch,
+// sequence and count, so a retry sends the same bytes.
 type producer struct {
 	t  *testing.T
 	c  *rawclient.Client
 	id batch.ProducerID
-	*ledger
+	*expectedLog
 }
 
-// newProducerOn returns a producer with an id of its own on partition 0 of a topic of its own.
+// newProducerOn returns a new producer on partition 0 of a new topic.
 func newProducerOn(t *testing.T, b *brokerproc.Broker) *producer {
 	t.Helper()
 	c := dial(t, b)
-	return &producer{t: t, c: c, id: newProducerID(t, c), ledger: &ledger{topic: newTopic(t, c, 1)}}
+	return &producer{t: t, c: c, id: newProducerID(t, c), expectedLog: &expectedLog{topic: newTopic(t, c, 1)}}
 }
 
-// beside returns another producer, with another id, on the same partition.
-func (p *producer) beside() *producer {
+// sibling returns a producer with a new ID on the same partition.
+func (p *producer) sibling() *producer {
 	p.t.Helper()
-	return &producer{t: p.t, c: p.c, id: newProducerID(p.t, p.c), ledger: p.ledger}
+	return &producer{t: p.t, c: p.c, id: newProducerID(p.t, p.c), expectedLog: p.expectedLog}
 }
 
 func (p *producer) payloads(epoch batch.Epoch, sequence batch.Sequence, n int) [][]byte {
@@ -105,44 +105,44 @@ func (p *producer) send(epoch batch.Epoch, sequence batch.Sequence, n int) rawcl
 func (p *producer) expect(what string, epoch batch.Epoch, sequence batch.Sequence, n int, code int16, base batch.Offset) {
 	p.t.Helper()
 	if a := p.send(epoch, sequence, n); a.Code != code || a.Base != base {
-		p.t.Fatalf("epoch %d sequence %d, %d records, %s: answered code %d offset %d (%s), want code %d offset %d",
+		p.t.Fatalf("epoch %d sequence %d, %d records, %s: got code %d offset %d (%s), want code %d offset %d",
 			epoch, sequence, n, what, a.Code, a.Base, a.Text, code, base)
 	}
 }
 
-// store sends a batch that must be stored behind all that is there.
+// store sends a batch that must be appended.
 func (p *producer) store(epoch batch.Epoch, sequence batch.Sequence, n int) {
 	p.t.Helper()
-	p.expect("is new", epoch, sequence, n, 0, p.next())
-	p.stored(epoch, sequence, n)
+	p.expect("new batch", epoch, sequence, n, 0, p.next())
+	p.markStored(epoch, sequence, n)
 }
 
-// stored notes a batch that was stored behind all that is there.
-func (p *producer) stored(epoch batch.Epoch, sequence batch.Sequence, n int) {
+// markStored adds a batch to the expected log.
+func (p *producer) markStored(epoch batch.Epoch, sequence batch.Sequence, n int) {
 	p.records = append(p.records, p.payloads(epoch, sequence, n)...)
 }
 
-// again sends a batch again that is stored at base.
-func (p *producer) again(epoch batch.Epoch, sequence batch.Sequence, n int, base batch.Offset) {
+// retry resends a batch that must be deduplicated to offset base.
+func (p *producer) retry(epoch batch.Epoch, sequence batch.Sequence, n int, base batch.Offset) {
 	p.t.Helper()
-	p.expect("is a retry", epoch, sequence, n, 0, base)
+	p.expect("retry", epoch, sequence, n, 0, base)
 }
 
-// refused sends a batch that must not be stored.
-func (p *producer) refused(epoch batch.Epoch, sequence batch.Sequence, n int, code int16) {
+// rejected sends a batch that must fail with code.
+func (p *producer) rejected(epoch batch.Epoch, sequence batch.Sequence, n int, code int16) {
 	p.t.Helper()
-	p.expect("must be refused", epoch, sequence, n, code, noOffset)
+	p.expect("invalid", epoch, sequence, n, code, noOffset)
 }
 
-// answers receives the answers to n produces.
-func (p *producer) answers(n int) (all []rawclient.ProduceResult) {
+// responses receives n produce responses.
+func (p *producer) responses(n int) (all []rawclient.ProduceResult) {
 	p.t.Helper()
 	for range n {
-		answer, err := p.c.Receive()
+		resp, err := p.c.Receive()
 		if err != nil {
 			p.t.Fatal(err)
 		}
-		a, err := rawclient.ProduceResultOf(answer)
+		a, err := rawclient.ProduceResultOf(resp)
 		if err != nil {
 			p.t.Fatal(err)
 		}
@@ -151,16 +151,16 @@ func (p *producer) answers(n int) (all []rawclient.ProduceResult) {
 	return all
 }
 
-// codes are the error codes of answers.
-func codes(answers []rawclient.ProduceResult) (all []int16) {
-	for _, a := range answers {
+// codes returns the error codes of responses.
+func codes(responses []rawclient.ProduceResult) (all []int16) {
+	for _, a := range responses {
 		all = append(all, a.Code)
 	}
 	return all
 }
 
-// restarted ends a broker with a signal and starts another one in its place.
-func restarted(t *testing.T, b *brokerproc.Broker, sig syscall.Signal) *brokerproc.Broker {
+// restart stops a broker with a signal and starts a new one with the same configuration.
+func restart(t *testing.T, b *brokerproc.Broker, sig syscall.Signal) *brokerproc.Broker {
 	t.Helper()
 	if err := b.Signal(sig); err != nil {
 		t.Fatal(err)
@@ -171,5 +171,5 @@ func restarted(t *testing.T, b *brokerproc.Broker, sig syscall.Signal) *brokerpr
 	return ownBroker(t, b.Config())
 }
 
-// stops are the two ways in which a broker ends.
-var stops = []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}
+// stopSignals are the signals for a clean stop and for a crash.
+var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}

@@ -17,10 +17,10 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// layout is a way to send four records with the timestamps 2, 4, 6 and 8.
+// layout is one way to batch and compress four records with timestamps 2, 4, 6 and 8.
 type layout struct {
 	name    string
-	batches [][]int64 // their timestamps
+	batches [][]int64 // record timestamps of each batch
 	codec   rawclient.Codec
 }
 
@@ -45,7 +45,7 @@ func (l layout) send(t *testing.T, c *rawclient.Client, topic rawclient.Topic) {
 	}
 }
 
-// offsetAt asks for the offset at a timestamp: offset@time.
+// offsetAt looks up a timestamp with ListOffsets and returns "offset@timestamp".
 func offsetAt(t *testing.T, c *rawclient.Client, topic rawclient.Topic, timestamp int64) string {
 	t.Helper()
 	a, err := rawclient.Roundtrip[*kmsg.ListOffsetsResponse](c, rawclient.ListOffsetsRequest(7, topic, 0, timestamp))
@@ -59,9 +59,10 @@ func offsetAt(t *testing.T, c *rawclient.Client, topic rawclient.Topic, timestam
 	return fmt.Sprintf("%d@%d", p.Offset, p.Timestamp)
 }
 
-// A time between two records gave the earlier one, or the beginning of its batch; a time later than all gave an answer that made
-// the Java client fail (streamnative/kop issue 334, redpanda-data/redpanda issues 6604, 25769 and 4308). Right is the first
-// record that is as new or newer, however the records are packed; and none is no error.
+// Regression test for ListOffsets returning the earlier record or the batch start for a time
+// between records, or breaking the Java client for a time after the last record (streamnative/kop
+// issue 334, redpanda-data/redpanda issues 6604, 25769 and 4308). The result is the first record at
+// or after the time, for any batching; finding none is not an error.
 func TestOffsetsByTime(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
@@ -88,10 +89,10 @@ func TestOffsetsByTime(t *testing.T) {
 				-1: "4@-1", -2: "0@-1", -3: "3@8",
 			})
 		}
-		b = restarted(t, b, syscall.SIGKILL) // the second time from files that were read again
+		b = restart(t, b, syscall.SIGKILL) // the second pass uses the recovered log
 		c = dial(t, b)
 	}
-	// A log start within a batch hides what is before it, and only that.
+	// A log start offset inside a batch hides only the records before it.
 	for name, topic := range topics {
 		if _, err := c.DeleteRecords(topic, 0, 2); err != nil {
 			t.Fatal(err)
@@ -100,8 +101,8 @@ func TestOffsetsByTime(t *testing.T) {
 	}
 }
 
-// The same through clients: kcat and franz-go ask for the offset at a time in the middle of what they sent.
-func TestOffsetsByTimeThroughClients(t *testing.T) {
+// franz-go looks up offsets by timestamp at and between batch boundaries.
+func TestFranzOffsetsByTime(t *testing.T) {
 	b := sharedBroker(t)
 	client := newFranz(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.AllowAutoTopicCreation())
 	topic := freshName()
@@ -122,16 +123,17 @@ func TestOffsetsByTimeThroughClients(t *testing.T) {
 			t.Fatal(err)
 		}
 		if o, _ := offsets.Lookup(topic, 0); o.Err != nil || o.Offset != int64(i) {
-			t.Errorf("franz-go finds offset %d, %v, want %d", o.Offset, o.Err, i)
+			t.Errorf("franz-go: offset = %d, %v, want %d", o.Offset, o.Err, i)
 		}
 		got := runKcat(t, nil, "-Q", "-b", b.Addr(), "-t", fmt.Sprintf("%s:0:%d", topic, asked))
 		if want := fmt.Sprintf("offset %d", i); !strings.HasSuffix(strings.TrimSpace(string(got)), want) {
-			t.Errorf("kcat finds %q, want %q", got, want)
+			t.Errorf("kcat printed %q, want %q", got, want)
 		}
 	}
 }
 
-// A record that is too far ahead or behind is refused, unless it is stored already: then a limit that came later changes nothing.
+// A timestamp too far in the past or future is rejected. A retry of a stored batch still succeeds
+// after the limits are tightened.
 func TestTimestampLimits(t *testing.T) {
 	t.Parallel()
 	config := brokerproc.Config{Data: t.TempDir() + "/data"}

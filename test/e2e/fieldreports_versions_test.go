@@ -14,25 +14,27 @@ import (
 
 const apiVersionsKey = 18
 
-// New clients could not connect at all: their first request had a version that the broker did not know, and it closed the
-// connection, or answered in an encoding that they could not read (streamnative/kop pull 176, apache/kafka pull 17967). Right is: an
-// answer in the encoding of version 0 that tells which versions there are, and the connection goes on.
-func TestNewerApiVersions(t *testing.T) {
+// Regression test for new clients that could not connect because the broker closed the connection,
+// or used an unreadable encoding, on an unknown ApiVersions version (streamnative/kop pull 176,
+// apache/kafka pull 17967). The broker lists its versions in a v0 response and keeps the
+// connection.
+func TestUnknownApiVersionsVersionFallsBackToV0(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	for _, version := range []int16{5, 99, 32767} {
-		frame := []byte{0, 0, 0, 0, 0, apiVersionsKey, byte(version >> 8), byte(version), 0, 0, 0, 7, 0, 1, 'x', 0} // a client id, no tags
+		// a client ID, no tags
+		frame := []byte{0, 0, 0, 0, 0, apiVersionsKey, byte(version >> 8), byte(version), 0, 0, 0, 7, 0, 1, 'x', 0}
 		frame = append(frame, "\x05kgo9\x029 and what nobody knows yet"...)
 		binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 		if err := c.SendRaw(frame); err != nil {
 			t.Fatal(err)
 		}
-		answer, err := c.ReceiveFrame()
+		resp, err := c.ReceiveFrame()
 		if err != nil {
 			t.Fatal(err)
 		}
 		read := kmsg.NewPtrApiVersionsResponse()
-		if err := read.ReadFrom(answer[4:]); err != nil || binary.BigEndian.Uint32(answer) != 7 || !bytes.Equal(read.AppendTo(nil), answer[4:]) {
-			t.Fatalf("v%d: answer %x, %v", version, answer, err)
+		if err := read.ReadFrom(resp[4:]); err != nil || binary.BigEndian.Uint32(resp) != 7 || !bytes.Equal(read.AppendTo(nil), resp[4:]) {
+			t.Fatalf("v%d: response = %x, %v", version, resp, err)
 		}
 		if read.ErrorCode != codeUnsupportedVersion || len(read.ApiKeys) == 0 || read.ApiKeys[0].ApiKey != apiVersionsKey || read.ApiKeys[0].MaxVersion < 4 {
 			t.Errorf("v%d: %+v", version, read)
@@ -55,9 +57,10 @@ func TestNewerApiVersions(t *testing.T) {
 	}
 }
 
-// Brokers advertised what they could not read, or answered in a form of another version (estuary/flow issue 2684). Right is: for each
-// version of each API that is advertised, a well-formed request gets an answer of exactly that version. What is asked follows from
-// the protocol's own definitions, so an API that is added is asked, too.
+// Regression test for brokers that advertised versions they could not parse, or responded in
+// another version (estuary/flow issue 2684). Every advertised version of every API responds to a
+// well-formed request in exactly that version. Requests are generated from the protocol
+// definitions, so new APIs are covered automatically.
 func TestAdvertisedVersionsAreServed(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
@@ -67,17 +70,17 @@ func TestAdvertisedVersionsAreServed(t *testing.T) {
 	}
 	asked := 0
 	for _, k := range versions.ApiKeys {
-		topic := newTopic(t, c, 1) // which some of the requests delete
+		topic := newTopic(t, c, 1) // some requests delete the topic
 		for version := k.MinVersion; version <= k.MaxVersion; version++ {
-			for _, form := range []filling{{}, {lists: true}, {lists: true, nullable: true}} {
+			for _, form := range []requestFiller{{}, {lists: true}, {lists: true, nullable: true}} {
 				req := kmsg.RequestForKey(k.ApiKey)
 				if req == nil || version > req.MaxVersion() {
-					t.Fatalf("API %d version %d is advertised, and not in the protocol", k.ApiKey, version)
+					t.Fatalf("API %d version %d is advertised but not in the protocol", k.ApiKey, version)
 				}
 				req.SetVersion(version)
 				form.topic = topic
 				form.fill(reflect.ValueOf(req).Elem())
-				if err := answersExactly(c, req); err != nil {
+				if err := checkResponseEncoding(c, req); err != nil {
 					t.Errorf("API %d (%T) version %d, filled %+v: %v", k.ApiKey, req, version, form, err)
 					c = dial(t, b)
 				}
@@ -86,25 +89,25 @@ func TestAdvertisedVersionsAreServed(t *testing.T) {
 		}
 	}
 	if asked < 300 {
-		t.Errorf("only %d requests", asked)
+		t.Errorf("sent only %d requests, want at least 300", asked)
 	}
 }
 
-// filling is how a request is filled in.
-type filling struct {
+// requestFiller fills in the fields of a request.
+type requestFiller struct {
 	topic    rawclient.Topic
-	lists    bool // lists have an element
-	nullable bool // what may be null is not
+	lists    bool // give each list one element
+	nullable bool // set nullable fields
 }
 
-// fill fills in all that stands for a name or an id, through all levels.
-func (f filling) fill(v reflect.Value) {
+// fill recursively sets every name and ID field.
+func (f requestFiller) fill(v reflect.Value) {
 	for i := range v.NumField() {
 		field, name := v.Field(i), v.Type().Field(i).Name
 		switch {
 		case name == "UnknownTags" || name == "Version":
 		case name == "Acks":
-			field.SetInt(-1) // with 0 there is no answer
+			field.SetInt(-1) // acks=0 gets no response
 		case field.Type() == reflect.TypeFor[[16]byte]():
 			field.Set(reflect.ValueOf(f.topic.ID))
 		case field.Kind() == reflect.String:
@@ -119,7 +122,7 @@ func (f filling) fill(v reflect.Value) {
 	}
 }
 
-func (f filling) fillOne(v reflect.Value) {
+func (f requestFiller) fillOne(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString(f.topic.Name)
@@ -131,13 +134,13 @@ func (f filling) fillOne(v reflect.Value) {
 	}
 }
 
-// answersExactly sends a request; the answer must be what its version is when it is written again.
-func answersExactly(c *rawclient.Client, req kmsg.Request) error {
+// checkResponseEncoding sends a request and checks that the response re-encodes to the same bytes.
+func checkResponseEncoding(c *rawclient.Client, req kmsg.Request) error {
 	frame, correlation := c.Frame(req)
 	if err := c.SendRaw(frame); err != nil {
 		return err
 	}
-	answer, err := c.ReceiveFrame()
+	encoded, err := c.ReceiveFrame()
 	if err != nil {
 		return err
 	}
@@ -146,14 +149,14 @@ func answersExactly(c *rawclient.Client, req kmsg.Request) error {
 	if resp.IsFlexible() && req.Key() != apiVersionsKey {
 		head++
 	}
-	if len(answer) < head || binary.BigEndian.Uint32(answer) != uint32(correlation) {
-		return fmt.Errorf("answer %x to %d", answer, correlation)
+	if len(encoded) < head || binary.BigEndian.Uint32(encoded) != uint32(correlation) {
+		return fmt.Errorf("response %x, want correlation ID %d", encoded, correlation)
 	}
-	if err := resp.ReadFrom(answer[head:]); err != nil {
-		return fmt.Errorf("answer %x: %w", answer, err)
+	if err := resp.ReadFrom(encoded[head:]); err != nil {
+		return fmt.Errorf("decode response %x: %w", encoded, err)
 	}
-	if again := resp.AppendTo(nil); !bytes.Equal(again, answer[head:]) {
-		return fmt.Errorf("answer\n%x is read as\n%x", answer[head:], again)
+	if again := resp.AppendTo(nil); !bytes.Equal(again, encoded[head:]) {
+		return fmt.Errorf("response\n%x re-encodes as\n%x", encoded[head:], again)
 	}
 	return nil
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A broker that may open few files survives whoever asks for many: a topic that is too large, more topics than fit, and
-// more connections than fit.
-func TestFewFiles(t *testing.T) {
+// A broker with a low open file limit survives a topic that is too large, too many topics and too
+// many connections.
+func TestBrokerSurvivesLowFileLimit(t *testing.T) {
 	const files, codeInvalidPartitions = 300, 37
 	few := filepath.Join(t.TempDir(), "few")
 	script := fmt.Sprintf("#!/bin/sh\nulimit -n %d && exec %s \"$@\"\n", files, oncemq(t))
@@ -40,17 +40,17 @@ func TestFewFiles(t *testing.T) {
 		topics = append(topics, topic)
 	}
 	if len(topics) < files/8 || len(topics) > files/2 {
-		t.Errorf("%d topics were created", len(topics))
+		t.Errorf("created %d topics, want an eighth to a half of the file limit", len(topics))
 	}
 	auto := kmsg.NewPtrMetadataRequest()
 	auto.Version, auto.AllowAutoTopicCreation = 12, true
 	name := freshName()
 	auto.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 	if a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](c, auto); err != nil || a.Topics[0].ErrorCode != codeInvalidPartitions {
-		t.Errorf("create a topic by asking for it: %+v, %v", a, err)
+		t.Errorf("auto-create at the limit = %+v, %v, want INVALID_PARTITIONS", a, err)
 	}
 	for range files {
-		nc, err := net.DialTimeout("tcp", b.Addr(), patience)
+		nc, err := net.DialTimeout("tcp", b.Addr(), waitTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +75,7 @@ func startBinary(t *testing.T, binary, data string) *brokerproc.Broker {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Kill() })
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if _, err := b.AwaitReady(ctx); err != nil {
 		t.Fatal(err)

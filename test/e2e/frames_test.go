@@ -16,12 +16,12 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// frame is a request with a length field that may lie about what follows.
+// frame builds a frame whose length prefix need not match its contents.
 func frame(claims uint32, rest ...byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, claims), rest...)
 }
 
-// requestHeader is the header of a request without a client id.
+// requestHeader builds a request header without a client ID.
 func requestHeader(key, version uint16, tags ...byte) []byte {
 	b := binary.BigEndian.AppendUint16(nil, key)
 	b = binary.BigEndian.AppendUint16(b, version)
@@ -31,10 +31,10 @@ func requestHeader(key, version uint16, tags ...byte) []byte {
 
 func sized(b []byte) []byte { return frame(uint32(len(b)), b...) }
 
-// Frames that lie, are cut off or are garbage close their connection, and only that one.
-func TestLyingFrames(t *testing.T) {
+// A malformed, truncated or garbage frame closes only its own connection.
+func TestMalformedFrameClosesOnlyItsConnection(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
-	steady := dial(t, b) // opened before, used throughout
+	steady := dial(t, b) // must stay usable throughout
 	topic, target := newTopic(t, steady, 1), newTopic(t, steady, 1)
 	id := newProducerID(t, steady)
 	var log [][]byte
@@ -43,7 +43,7 @@ func TestLyingFrames(t *testing.T) {
 		payload := fmt.Appendf(nil, "record %d", len(log))
 		mustStore(t, steady, topic, rawclient.Idempotent(id, 0, batch.Sequence(len(log)), payload).Bytes(), batch.Offset(len(log)))
 		log = append(log, payload)
-		newProducerID(t, dial(t, b)) // a new connection works as well
+		newProducerID(t, dial(t, b)) // new connections work too
 	}
 	hugeArray := []byte{0xff, 0xff, 0, 0, 0, 0, 0x75, 0x30, 0x7f, 0xff, 0xff, 0xff}              // acks, timeout, 2^31-1 topics
 	hugeCompactArray := []byte{0, 0xff, 0xff, 0, 0, 0x75, 0x30, 0xff, 0xff, 0xff, 0xff, 0x0f, 0} // the same, flexible
@@ -58,8 +58,8 @@ func TestLyingFrames(t *testing.T) {
 		"header only":                 sized(requestHeader(0, 9, 0)),
 		"client id beyond the end":    sized([]byte{0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff}),
 		"unknown api key":             sized(requestHeader(999, 0)),
-		"api key that is not served":  sized(requestHeader(11, 5)),
-		"version that is not served":  sized(requestHeader(3, 99, 0)),
+		"unsupported api key":         sized(requestHeader(11, 5)),
+		"unsupported version":         sized(requestHeader(3, 99, 0)),
 		"metadata of 100 MiB":         frame(100<<20, requestHeader(3, 9, 0)...),
 		"produce with a huge array":   sized(append(requestHeader(0, 7), hugeArray...)),
 		"produce with a huge compact": sized(append(requestHeader(0, 9, 0), hugeCompactArray...)),
@@ -68,12 +68,12 @@ func TestLyingFrames(t *testing.T) {
 		"create topics, huge array":   sized(append(requestHeader(19, 0), 0x7f, 0xff, 0xff, 0xff)),
 		"garbage":                     []byte("GET / HTTP/1.1\r\nHost: example\r\n\r\n"),
 		"a TLS hello":                 append([]byte{0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, bytes.Repeat([]byte{7}, 600)...),
-		"bytes behind a complete body": func() []byte {
+		"trailing bytes after the body": func() []byte {
 			f := append(bytes.Clone(whole), 1, 2, 3)
 			binary.BigEndian.PutUint32(f, uint32(len(f)-4))
 			return f
 		}(),
-		"records that end beyond a body": func() []byte {
+		"records extend past the body": func() []byte {
 			f := bytes.Clone(whole[:len(whole)-10])
 			binary.BigEndian.PutUint32(f, uint32(len(f)-4))
 			return f
@@ -91,7 +91,7 @@ func TestLyingFrames(t *testing.T) {
 			stillServes(t)
 		})
 	}
-	t.Run("cut off", func(t *testing.T) {
+	t.Run("truncated", func(t *testing.T) {
 		for _, n := range []int{1, 4, 9, len(whole) - 1} {
 			c := dial(t, b)
 			if err := c.SendRaw(whole[:n]); err != nil {
@@ -125,8 +125,8 @@ func TestLyingFrames(t *testing.T) {
 	mustHold(t, steady, target, nil)
 }
 
-// Requests of different kinds on one connection, sent together, are answered in order.
-func TestMixedPipeline(t *testing.T) {
+// Pipelined requests of different types get their responses in order.
+func TestMixedPipelineKeepsResponseOrder(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	var reqs []kmsg.Request
@@ -143,19 +143,19 @@ func TestMixedPipeline(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, req := range reqs {
-		answer, err := c.Receive()
-		if err != nil || answer.Key() != req.Key() {
-			t.Fatalf("answer %d: %+v, %v", i, answer, err)
+		resp, err := c.Receive()
+		if err != nil || resp.Key() != req.Key() {
+			t.Fatalf("response %d: %+v, %v", i, resp, err)
 		}
-		switch a := answer.(type) {
+		switch a := resp.(type) {
 		case *kmsg.ProduceResponse:
 			if p := a.Topics[0].Partitions[0]; p.ErrorCode != 0 || p.BaseOffset != int64(i/4) {
-				t.Errorf("answer %d: %+v", i, p)
+				t.Errorf("response %d: %+v", i, p)
 			}
-		case *kmsg.FetchResponse: // the produce before it on this connection is answered, so its record is there
+		case *kmsg.FetchResponse: // the preceding produce has completed, so its record is readable
 			f, err := rawclient.FetchResultOf(a)
 			if err != nil || len(f.Batches) != 1 || f.Batches[0].BaseOffset != batch.Offset(i/4) {
-				t.Errorf("answer %d: %+v, %v", i, f, err)
+				t.Errorf("response %d: %+v, %v", i, f, err)
 			}
 		}
 	}

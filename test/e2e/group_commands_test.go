@@ -14,11 +14,11 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// A group goes on where it was, and where it is told to, whichever node is asked.
+// A consumer group resumes at its committed or reset offsets, whichever node a command uses.
 func TestGroupCommands(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			groupCommands(t, startClusterAs(t, brokerproc.ClusterConfig{Nodes: nodes, Set: quickGroups}))
+			groupCommands(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: nodes, Set: quickGroups}))
 		})
 	}
 }
@@ -30,7 +30,7 @@ func groupCommands(t *testing.T, c *brokerproc.Cluster) {
 	group := "group-of-" + topic
 	mustRun(t, next(), "a0\na1\na2\n", "produce", topic, "-p", "0")
 	mustRun(t, next(), "b0\n", "produce", topic, "-p", "1")
-	for _, step := range []struct{ args, want, said string }{
+	for _, step := range []struct{ args, want, stderr string }{
 		{"consume TOPIC --group GROUP -e", "a0 a1 a2 b0", ""},
 		{"consume TOPIC --group GROUP -e", "", ""},
 		{"group describe GROUP", "GROUP: Empty, 0 members, protocol consumer, coordinator N, lag 0 " +
@@ -53,28 +53,30 @@ func groupCommands(t *testing.T, c *brokerproc.Cluster) {
 		{"group delete GROUP --json", `{"group":"GROUP","deleted":true}`, ""},
 	} {
 		name := strings.NewReplacer("GROUP", group, "TOPIC", topic)
-		e := client(t, next(), nil, strings.Fields(name.Replace(step.args))...)
+		e := runCLI(t, next(), nil, strings.Fields(name.Replace(step.args))...)
 		lines := strings.Split(e.stdout, "\n")
-		if strings.HasPrefix(step.args, "consume") { // between partitions there is no order
+		if strings.HasPrefix(step.args, "consume") {
+			// partitions are not ordered relative to each other
 			slices.Sort(lines)
 		}
 		got := strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
 		got = regexp.MustCompile(`coordinator \d+`).ReplaceAllString(got, "coordinator N")
 		want := strings.ReplaceAll(name.Replace(step.want), topic+" PARTITION", "TOPIC PARTITION")
-		if e.code != 0 || got != want || !strings.Contains(e.stderr, name.Replace(step.said)) || step.said == "" && e.stderr != "" {
-			t.Errorf("%s: code %d, printed\n%s\nwant\n%s\nand said %q, want %q", name.Replace(step.args), e.code, got, want, e.stderr, step.said)
+		if e.code != 0 || got != want || !strings.Contains(e.stderr, name.Replace(step.stderr)) || step.stderr == "" && e.stderr != "" {
+			t.Errorf("%s: code %d, stdout\n%s\nwant\n%s\nstderr %q, want %q", name.Replace(step.args), e.code, got, want, e.stderr, step.stderr)
 		}
 	}
 }
 
-// While a group has members, nobody else changes its offsets; when one leaves, another goes on behind what it printed.
-func TestGroupWithMembers(t *testing.T) {
+// The offsets of a consumer group with members cannot be changed from outside. When a member
+// leaves, another resumes after the last record that it printed.
+func TestActiveGroupRejectsOffsetChanges(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "0\n", "produce", topic)
-	first := start(t, b, "consume", topic, "-G", topic)
+	first := startCLI(t, b, "consume", topic, "-G", topic)
 	first.mustPrint("0")
-	second := start(t, b, "consume", topic, "-G", topic)
+	second := startCLI(t, b, "consume", topic, "-G", topic)
 	described := func(want string) {
 		pattern := regexp.MustCompile(`^` + topic + `: Stable, ` + want)
 		eventually(t, func() (bool, string) {
@@ -85,25 +87,25 @@ func TestGroupWithMembers(t *testing.T) {
 	described(`2 members, .*\nTOPIC.*\n` + topic + ` +0 +1 +1 +0 +oncemq +\S+ +oncemq-.*\n- +- +- +- +- +oncemq +\S+ +oncemq-.*\n$`)
 	list := `{"group":"` + topic + `","state":"Stable","protocol_type":"consumer","member_count":2}` + "\n"
 	if out := mustRun(t, b, "", "group", "list", "--json", "--state", "stable"); !strings.Contains(out, list) {
-		t.Errorf("list prints %s, want in it %s", out, list)
+		t.Errorf("group list = %s, want it to contain %s", out, list)
 	}
 	if out := mustRun(t, b, "", "group", "list", "--state", "Empty,Dead"); strings.Contains(out, topic) {
-		t.Errorf("among the empty ones there is %s", out)
+		t.Errorf("empty and dead groups = %s, want the stable group excluded", out)
 	}
 	for args, want := range map[string]string{
 		"group reset GROUP --all-topics --to end": "stop them first: oncemq at ", "group delete GROUP": "stop them first", "group delete GROUP --topic GROUP": "read the topic",
 	} {
-		if e := client(t, b, nil, strings.Fields(strings.ReplaceAll(args, "GROUP", topic))...); e.code != exitFailure || !strings.Contains(e.stderr, want) {
+		if e := runCLI(t, b, nil, strings.Fields(strings.ReplaceAll(args, "GROUP", topic))...); e.code != exitFailure || !strings.Contains(e.stderr, want) {
 			t.Errorf("%s: code %d, %q", args, e.code, e.stderr)
 		}
 	}
 	mustRun(t, b, "1\n", "produce", topic)
 	type printed struct {
-		by   *running
+		by   *command
 		line string
 	}
 	lines := make(chan printed)
-	for _, r := range []*running{first, second} {
+	for _, r := range []*command{first, second} {
 		go func() {
 			for line, err := r.stdout.ReadString('\n'); err == nil; line, err = r.stdout.ReadString('\n') {
 				lines <- printed{r, line}
@@ -112,44 +114,45 @@ func TestGroupWithMembers(t *testing.T) {
 	}
 	got := <-lines
 	if got.line != "1\n" {
-		t.Errorf("printed was %q", got.line)
+		t.Errorf("printed %q, want record 1", got.line)
 	}
-	// As timeout(1) does it: the second signal must not keep it from committing.
+	// Signal twice, as timeout(1) does: the second signal must not prevent the commit.
 	got.by.interrupt()
 	_ = got.by.cmd.Process.Signal(syscall.SIGINT)
 	if err := got.by.cmd.Wait(); err != nil {
-		t.Errorf("the reader ended with %v", err)
+		t.Errorf("interrupted consumer exited with %v", err)
 	}
 	described(`1 member, .*\nTOPIC.*\n` + topic + ` +0 +2 +2 +0 +oncemq .*\n$`)
 	mustRun(t, b, "2\n", "produce", topic)
 	if next := <-lines; next.by == got.by || next.line != "2\n" {
-		t.Errorf("after its end the other one printed %q", next.line)
+		t.Errorf("after the first member left: printed %q, want record 2 from the other member", next.line)
 	}
 }
 
-// A group is shown whatever its members use it for.
+// A consumer group is described whatever its protocol type.
 func TestGroupOfAnotherProtocol(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	newFranz(t, b, kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.GroupProtocol("connect"), kgo.ClientID("worker"))
 	eventually(t, func() (bool, string) {
-		out := client(t, b, nil, "group", "describe", topic).stdout // it fails until the member has come
+		// fails until the member has joined
+		out := runCLI(t, b, nil, "group", "describe", topic).stdout
 		return regexp.MustCompile(`^` + topic + `: Stable, 1 member, protocol connect/\S+, coordinator \d, nothing committed\nTOPIC.*\n- +- +- +- +- +worker +\S+ +worker-`).MatchString(out), out
 	})
 	if code, out := runToEnd(t, "__complete", "group", "describe", "-b", b.Addr(), ""); code != 0 || !strings.HasPrefix(out, topic+"\n") {
-		t.Errorf("completed is %s", out)
+		t.Errorf("completion = %s, want the group", out)
 	}
-	if e := client(t, b, nil, "consume", topic, "-G", topic, "-e"); e.code != exitFailure || !strings.Contains(e.stderr, "no consumers") {
-		t.Errorf("a consumer among them: code %d, %q", e.code, e.stderr)
+	if e := runCLI(t, b, nil, "consume", topic, "-G", topic, "-e"); e.code != exitFailure || !strings.Contains(e.stderr, "no consumers") {
+		t.Errorf("consume in a group of another protocol: code %d, %q", e.code, e.stderr)
 	}
 }
 
-// What a killed consumer has printed may be printed again, but nothing is left out.
-func TestGroupMemberKilled(t *testing.T) {
-	t.Parallel() // most of it is waiting for the group to miss the killed one
+// After a consumer is killed, records may be printed again but none are skipped.
+func TestKilledGroupMemberSkipsNoRecords(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
-	r := start(t, b, "consume", topic, "-G", topic)
+	r := startCLI(t, b, "consume", topic, "-G", topic)
 	printed := make(map[string]bool)
 	for i := range 50 {
 		line := fmt.Sprint(i)
@@ -161,7 +164,8 @@ func TestGroupMemberKilled(t *testing.T) {
 	if err := r.cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	last, err := io.ReadAll(r.stdout) // it may have printed the two, and committed, before the signal came
+	// it may have printed and committed both records before the signal
+	last, err := io.ReadAll(r.stdout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,6 +174,6 @@ func TestGroupMemberKilled(t *testing.T) {
 		printed[line] = true
 	}
 	if len(printed) != 52 || len(rest) > 52 {
-		t.Errorf("%d of 52 records were printed, at last %q", len(printed), rest)
+		t.Errorf("printed %d of 52 records; the second run printed %q", len(printed), rest)
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// groupParts is how many partitions the topics of these tests have.
-const groupParts = 6
+// groupPartitions is the partition count of the topics in these tests.
+const groupPartitions = 6
 
-// metadataAge is how soon clients ask again who leads.
+// metadataAge is the minimum interval between the clients' metadata refreshes.
 const metadataAge = 100 * time.Millisecond
 
-// quickGroups are settings with which a group needs no seconds to form, and to miss a member.
+// quickGroups shortens the initial rebalance delay and allows short session timeouts.
 var quickGroups = []string{"group.initial.rebalance.delay.ms=100", "group.min.session.timeout.ms=500"}
 
-// consumers are the members of a consumer group that reads one topic, and what they have got together.
+// consumers is a consumer group on one topic, with the records that its members have received.
 type consumers struct {
 	t            *testing.T
 	brokers      *brokerproc.Cluster
@@ -38,11 +38,11 @@ type consumers struct {
 	sent         int
 
 	mu        sync.Mutex
-	got       map[string]int  // how often each record came
-	committed map[int32]int64 // what a member was told is committed
+	got       map[string]int  // delivery count by record value
+	committed map[int32]int64 // acknowledged commits by partition
 }
 
-// consumer is a member.
+// consumer is a member of the group.
 type consumer struct {
 	client *kgo.Client
 	ended  chan struct{}
@@ -64,13 +64,14 @@ func newConsumers(t *testing.T, brokers *brokerproc.Cluster, session time.Durati
 	}
 	t.Cleanup(g.producer.Close)
 	g.admin = kadm.NewClient(g.producer)
-	if _, err := g.admin.CreateTopic(t.Context(), groupParts, -1, nil, g.topic); err != nil {
+	if _, err := g.admin.CreateTopic(t.Context(), groupPartitions, -1, nil, g.topic); err != nil {
 		t.Fatal(err)
 	}
 	return g
 }
 
-// join adds a member. With an instance it goes without a word when it is closed, as if it was killed.
+// join adds a member. With an instance ID the member is static and sends no LeaveGroup on close, as
+// if it had been killed.
 func (g *consumers) join(instance string) *consumer {
 	g.t.Helper()
 	m := &consumer{ended: make(chan struct{}), assigned: make(map[int32]bool)}
@@ -125,9 +126,9 @@ func (g *consumers) consume(m *consumer) {
 	}
 }
 
-// commit returns the records that it has committed. While the coordinator is unreachable it retries
-// those of the partitions that the member still has, since they would not be delivered again. The
-// others come again when their partitions change hands.
+// commit returns the records that it committed. While the coordinator is unreachable, it retries
+// those from partitions that the member still owns, since they would not be redelivered. The other
+// records are redelivered when their partitions are reassigned.
 func (m *consumer) commit(records []*kgo.Record) []*kgo.Record {
 	backoff := time.NewTicker(10 * time.Millisecond)
 	defer backoff.Stop()
@@ -155,29 +156,29 @@ func (m *consumer) leave() {
 	<-m.ended
 }
 
-// has is how many partitions a member has.
-func (m *consumer) has() int {
+// partitionCount returns the number of partitions assigned to the member.
+func (m *consumer) partitionCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.assigned)
 }
 
-// divided waits until the members have so many partitions.
-func (g *consumers) divided(members []*consumer, want ...int) {
+// awaitAssignment waits until the members own the given numbers of partitions.
+func (g *consumers) awaitAssignment(members []*consumer, want ...int) {
 	g.t.Helper()
 	eventually(g.t, func() (bool, string) {
 		var got []int
 		same := true
 		for i, m := range members {
-			n := m.has()
+			n := m.partitionCount()
 			got = append(got, n)
 			same = same && n == want[i]
 		}
-		return same, fmt.Sprintf("members have %v partitions, wanted are %v", got, want)
+		return same, fmt.Sprintf("partitions per member = %v, want %v", got, want)
 	})
 }
 
-// send has more records stored.
+// send produces n more records.
 func (g *consumers) send(n int) {
 	g.t.Helper()
 	records := make([]*kgo.Record, n)
@@ -190,8 +191,8 @@ func (g *consumers) send(n int) {
 	g.sent += n
 }
 
-// complete waits until the members have got all that was sent and committed it.
-func (g *consumers) complete() {
+// awaitCommitted waits until the members have received and committed every record.
+func (g *consumers) awaitCommitted() {
 	g.t.Helper()
 	eventually(g.t, func() (bool, string) {
 		g.mu.Lock()
@@ -200,12 +201,12 @@ func (g *consumers) complete() {
 		for _, offset := range g.committed {
 			committed += offset
 		}
-		return len(g.got) == g.sent && committed == int64(g.sent), fmt.Sprintf("%d of %d records came, %d are committed", len(g.got), g.sent, committed)
+		return len(g.got) == g.sent && committed == int64(g.sent), fmt.Sprintf("received %d of %d records, committed %d", len(g.got), g.sent, committed)
 	})
 }
 
-// again is how many records came more than once.
-func (g *consumers) again() (n int) {
+// redelivered returns the number of records received more than once.
+func (g *consumers) redelivered() (n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, times := range g.got {
@@ -214,7 +215,8 @@ func (g *consumers) again() (n int) {
 	return n
 }
 
-// watch asks for the committed offsets until stop is called: what a member was told is committed is never gone, nor goes back.
+// watch polls the committed offsets until stop is called, and checks that an acknowledged commit
+// never disappears or moves backward.
 func (g *consumers) watch() (stop func()) {
 	ctx, cancel := context.WithCancel(g.t.Context())
 	ended := make(chan struct{})
@@ -227,22 +229,22 @@ func (g *consumers) watch() (stop func()) {
 				known[p] = max(known[p], offset)
 			}
 			g.mu.Unlock()
-			answer, err := g.admin.FetchOffsets(ctx, g.group)
+			resp, err := g.admin.FetchOffsets(ctx, g.group)
 			if err != nil {
 				continue
 			}
 			asked++
 			for p, offset := range known {
-				is, ok := answer.Lookup(g.topic, p)
+				is, ok := resp.Lookup(g.topic, p)
 				if !ok || is.At < offset {
-					g.t.Errorf("committed for partition %d is %d (%v), after %d", p, is.At, ok, offset)
+					g.t.Errorf("partition %d: committed offset = %d (found: %v), want at least %d", p, is.At, ok, offset)
 					return
 				}
 				known[p] = is.At
 			}
 		}
 		if asked == 0 {
-			g.t.Error("nobody has answered what is committed")
+			g.t.Error("no OffsetFetch request succeeded")
 		}
 	}()
 	return func() {
@@ -251,46 +253,46 @@ func (g *consumers) watch() (stop func()) {
 	}
 }
 
-// A group of three divides the partitions among its members, those who come, go and are killed included. Each record comes, and
-// none twice while everybody leaves in order; a new run of the group goes on where the last one has ended.
-func TestConsumerGroup(t *testing.T) {
-	g := newConsumers(t, startClusterAs(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Second)
+// A consumer group rebalances as members join, leave and die. Every record is delivered, exactly
+// once as long as members leave cleanly, and a new run resumes at the committed offsets.
+func TestConsumerGroupRebalances(t *testing.T) {
+	g := newConsumers(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Second)
 	stop := g.watch()
 	defer stop()
 	a, b, c := g.join(""), g.join(""), g.join("instance-c")
-	g.divided([]*consumer{a, b, c}, 2, 2, 2)
+	g.awaitAssignment([]*consumer{a, b, c}, 2, 2, 2)
 	g.send(600)
-	g.complete()
+	g.awaitCommitted()
 	b.leave()
-	g.divided([]*consumer{a, c}, 3, 3)
+	g.awaitAssignment([]*consumer{a, c}, 3, 3)
 	g.send(600)
-	g.complete()
-	if n := g.again(); n > 0 {
-		t.Errorf("%d records came twice", n)
+	g.awaitCommitted()
+	if n := g.redelivered(); n > 0 {
+		t.Errorf("%d records were redelivered, want 0", n)
 	}
-	c.leave() // without a word
-	g.divided([]*consumer{a}, 6)
+	c.leave() // without LeaveGroup
+	g.awaitAssignment([]*consumer{a}, 6)
 	g.send(600)
-	g.complete()
+	g.awaitCommitted()
 	d := g.join("")
-	g.divided([]*consumer{a, d}, 3, 3)
+	g.awaitAssignment([]*consumer{a, d}, 3, 3)
 	a.leave()
 	d.leave()
 	g.send(600)
-	before := g.again()
+	before := g.redelivered()
 	e := g.join("")
-	g.divided([]*consumer{e}, 6)
-	g.complete()
-	if n := g.again() - before; n > 0 {
-		t.Errorf("%d records came again to a new run of the group", n)
+	g.awaitAssignment([]*consumer{e}, 6)
+	g.awaitCommitted()
+	if n := g.redelivered() - before; n > 0 {
+		t.Errorf("%d records were redelivered to a new run of the group, want 0", n)
 	}
 	described, err := g.admin.DescribeGroups(t.Context(), g.group)
 	if err != nil || described[g.group].State != "Stable" || len(described[g.group].Members) != 1 {
-		t.Errorf("the group is described as %+v, %v", described, err)
+		t.Errorf("DescribeGroups = %+v, %v, want Stable with one member", described, err)
 	}
 }
 
-// kcat, which is librdkafka, reads in a group and goes on where it was.
+// kcat (librdkafka) consumes in a group and resumes at the committed offset.
 func TestKcatGroup(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: quickGroups})
 	topic := freshName()
@@ -303,12 +305,12 @@ func TestKcatGroup(t *testing.T) {
 	}
 }
 
-// The broker is killed again and again while a group reads and commits.
-func TestConsumerGroupThroughKills(t *testing.T) {
-	brokers := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups})
+// A consumer group keeps consuming and committing while the broker is killed repeatedly.
+func TestConsumerGroupSurvivesBrokerKills(t *testing.T) {
+	brokers := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join("")}
-	g.divided(members, 3, 3)
+	g.awaitAssignment(members, 3, 3)
 	stop := g.watch()
 	for range 5 {
 		g.send(300)
@@ -317,17 +319,17 @@ func TestConsumerGroupThroughKills(t *testing.T) {
 		}
 	}
 	g.send(300)
-	g.complete()
+	g.awaitCommitted()
 	stop()
 }
 
-// The coordinator of a group is killed. Another node goes on with the same members in the same generation, and no committed offset
-// goes back.
-func TestConsumerGroupThroughFailover(t *testing.T) {
-	brokers := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: quickGroups})
+// When the coordinator is killed, another node takes over with the same members and generation, and
+// no committed offset moves backward.
+func TestConsumerGroupSurvivesCoordinatorFailover(t *testing.T) {
+	brokers := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: quickGroups})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join(""), g.join("")}
-	g.divided(members, 2, 2, 2)
+	g.awaitAssignment(members, 2, 2, 2)
 	stop := g.watch()
 	for range 3 {
 		m := g.joinBare()
@@ -338,13 +340,13 @@ func TestConsumerGroupThroughFailover(t *testing.T) {
 		}
 		m.heartbeat()
 		g.send(300)
-		g.complete()
+		g.awaitCommitted()
 		m.heartbeat()
 		if now := g.coordinator(m.group); now == killed {
-			t.Errorf("node %d still coordinates", now)
+			t.Errorf("killed node %d is still the coordinator", now)
 		}
 		if out := mustRun(t, brokers.Node((killed+1)%3), "", "topic", "describe", "--under-replicated"); !strings.Contains(out, "__consumer_offsets") {
-			t.Errorf("the replicas of groups are not missed:\n%s", out)
+			t.Errorf("__consumer_offsets is not reported as under-replicated:\n%s", out)
 		}
 		if err := brokers.Start(killed); err != nil {
 			t.Fatal(err)
@@ -354,7 +356,7 @@ func TestConsumerGroupThroughFailover(t *testing.T) {
 	stop()
 }
 
-// coordinator is the node that coordinates a group.
+// coordinator returns the node that coordinates a consumer group.
 func (g *consumers) coordinator(group string) (node int) {
 	g.t.Helper()
 	eventually(g.t, func() (bool, string) {
@@ -370,8 +372,9 @@ func (g *consumers) coordinator(group string) (node int) {
 	return node
 }
 
-// bareMember is the only member of a group of its own, which has the same coordinator as the other one. It does what the test says and nothing else: franz-go joins anew when it
-// cannot reach a coordinator at once.
+// bareMember is the only member of a separate consumer group with the same coordinator. It sends
+// only the requests that the test asks for, whereas franz-go rejoins if the coordinator is
+// unreachable.
 type bareMember struct {
 	g          *consumers
 	group, id  string
@@ -403,7 +406,7 @@ func (g *consumers) joinBare() *bareMember {
 	return m
 }
 
-// heartbeat wants the group to know the member in its generation, as soon as there is a coordinator.
+// heartbeat waits for a coordinator and checks that it knows the member and its generation.
 func (m *bareMember) heartbeat() {
 	m.g.t.Helper()
 	req := kmsg.NewPtrHeartbeatRequest()

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// docs/json.md has the fields that commands print, all of them and no other.
+// docs/json.md lists exactly the fields that the commands print.
 func TestJSONDocument(t *testing.T) {
 	document, err := os.ReadFile("../../docs/json.md")
 	if err != nil {
@@ -23,7 +23,7 @@ func TestJSONDocument(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	printed := make(map[string]string)
 	run := func(args string) {
-		e := client(t, b, strings.NewReader(`{"payload":"a record","headers":["a","b"]}`), append(strings.Fields(args), "--json")...)
+		e := runCLI(t, b, strings.NewReader(`{"payload":"a record","headers":["a","b"]}`), append(strings.Fields(args), "--json")...)
 		command := regexp.MustCompile(`^((topic|group) \w+|produce -v|\w+)`).FindString(args)
 		printed[command] += e.stdout
 	}
@@ -43,14 +43,14 @@ func TestJSONDocument(t *testing.T) {
 
 	for _, section := range strings.Split(string(document), "\n## `oncemq ")[1:] {
 		command, rows, _ := strings.Cut(section, "`")
-		var told, sometimes []string
+		var documented, sometimes []string
 		for row := range strings.Lines(rows) {
 			columns := strings.Split(row, "|")
 			if len(columns) < 3 {
 				continue
 			}
 			for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(columns[1], -1) {
-				told = append(told, name[1])
+				documented = append(documented, name[1])
 				if strings.HasPrefix(columns[2], " only ") {
 					sometimes = append(sometimes, name[1])
 				}
@@ -67,22 +67,22 @@ func TestJSONDocument(t *testing.T) {
 		delete(printed, command)
 		for name := range found {
 			inside := func(other string) bool { return strings.HasPrefix(other, name+"[].") }
-			if !slices.Contains(told, name) && !slices.ContainsFunc(told, inside) && !strings.HasPrefix(name, "configs.") && !strings.HasPrefix(name, "set.") {
-				t.Errorf("%s prints %s, of which docs/json.md says nothing", command, name)
+			if !slices.Contains(documented, name) && !slices.ContainsFunc(documented, inside) && !strings.HasPrefix(name, "configs.") && !strings.HasPrefix(name, "set.") {
+				t.Errorf("%s prints field %s, which docs/json.md does not list", command, name)
 			}
 		}
-		for _, name := range told {
+		for _, name := range documented {
 			if !found[name] && !slices.Contains(sometimes, name) {
-				t.Errorf("docs/json.md has a field %s that %s does not print", name, command)
+				t.Errorf("docs/json.md lists field %s, which %s does not print", name, command)
 			}
 		}
 	}
 	for command := range printed {
-		t.Errorf("docs/json.md does not have %s", command)
+		t.Errorf("docs/json.md has no section for %s", command)
 	}
 }
 
-// loseLastRecord damages the one record of b/0, gives it up, and returns what that prints on stdout.
+// loseLastRecord corrupts the only record of b/0, runs accept-loss and returns its stdout.
 func loseLastRecord(t *testing.T, data string) string {
 	t.Helper()
 	logs, err := filepath.Glob(data + "/groups/*/*.log")
@@ -104,7 +104,7 @@ func loseLastRecord(t *testing.T, data string) string {
 	return string(out)
 }
 
-// fields finds the names of all fields, those within others behind their name and a dot, or [] and a dot.
+// fields collects all field names in v. Nested fields are named "parent.child" or "parent[].child".
 func fields(within string, v any, found map[string]bool) {
 	switch v := v.(type) {
 	case map[string]any:

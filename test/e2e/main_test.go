@@ -16,9 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// patience bounds every wait for the broker. It is long because other work may share the machine, and costs nothing
-// as long as the broker answers.
-const patience = 30 * time.Second
+// waitTimeout limits every wait for a broker. It only ends hangs, so it is generous.
+const waitTimeout = 30 * time.Second
 
 var workDir string
 
@@ -54,7 +53,7 @@ func oncemq(t *testing.T) string {
 	return path
 }
 
-// shared is the broker that most tests use. It is started by the first of them.
+// shared starts the broker that most tests use, on first use.
 var shared = sync.OnceValues(func() (*brokerproc.Broker, error) {
 	return launch(brokerproc.Config{Data: filepath.Join(workDir, "shared")})
 })
@@ -67,9 +66,9 @@ func stopShared() error {
 	}
 	b, err := shared()
 	if err != nil {
-		return nil // the test that wanted it said so
+		return nil // already reported by the test that started it
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	code, err := b.Terminate(ctx)
 	if err != nil {
@@ -91,7 +90,7 @@ func sharedBroker(t *testing.T) *brokerproc.Broker {
 	return b
 }
 
-// launch starts a broker, on free ports where cfg names none, and waits until it is ready.
+// launch starts a broker, on free ports unless cfg sets them, and waits until it is ready.
 func launch(cfg brokerproc.Config) (*brokerproc.Broker, error) {
 	var err error
 	if cfg.Binary, err = buildOnce(); err != nil {
@@ -101,7 +100,7 @@ func launch(cfg brokerproc.Config) (*brokerproc.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if _, err := b.AwaitReady(ctx); err != nil {
 		_ = b.Kill()
@@ -110,7 +109,8 @@ func launch(cfg brokerproc.Config) (*brokerproc.Broker, error) {
 	return b, nil
 }
 
-// ownBroker starts a broker for one test. At the end of the test it must stop with 0, unless the test ended it.
+// ownBroker starts a broker for one test. If it is still running when the test ends, it must exit
+// with 0 on SIGTERM.
 func ownBroker(t *testing.T, cfg brokerproc.Config) *brokerproc.Broker {
 	t.Helper()
 	b, err := launch(cfg)
@@ -127,10 +127,10 @@ func ownBroker(t *testing.T, cfg brokerproc.Config) *brokerproc.Broker {
 	return b
 }
 
-// terminate stops a broker with SIGTERM, which must end it with 0.
+// terminate sends SIGTERM to a broker, which must exit with 0.
 func terminate(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	code, err := b.Terminate(ctx)
 	if err != nil {
@@ -139,13 +139,13 @@ func terminate(t *testing.T, b *brokerproc.Broker) {
 		return
 	}
 	if code != 0 {
-		t.Errorf("SIGTERM ended the broker with code %d:\n%s", code, b.Output())
+		t.Errorf("exit code after SIGTERM = %d, want 0:\n%s", code, b.Output())
 	}
 }
 
 func dial(t *testing.T, b *brokerproc.Broker) *rawclient.Client {
 	t.Helper()
-	c, err := rawclient.Dial(b.Addr(), rawclient.Options{Timeout: patience})
+	c, err := rawclient.Dial(b.Addr(), rawclient.Options{Timeout: waitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func dial(t *testing.T, b *brokerproc.Broker) *rawclient.Client {
 
 var topics atomic.Int64
 
-// freshName returns the name of a topic that does not exist yet.
+// freshName returns an unused topic name.
 func freshName() string { return fmt.Sprintf("topic-%d", topics.Add(1)) }
 
 func newTopic(t *testing.T, c *rawclient.Client, partitions int32) rawclient.Topic {
@@ -174,12 +174,12 @@ func newProducerID(t *testing.T, c *rawclient.Client) batch.ProducerID {
 		t.Fatal(err)
 	}
 	if id < 0 || epoch != 0 {
-		t.Fatalf("producer id %d with epoch %d, want an id from 0 on with epoch 0", id, epoch)
+		t.Fatalf("InitProducerId = ID %d epoch %d, want a nonnegative ID with epoch 0", id, epoch)
 	}
 	return id
 }
 
-// produce sends one batch to partition 0 and returns the answer.
+// produce sends one batch to partition 0 and returns the response.
 func produce(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records []byte) rawclient.ProduceResult {
 	t.Helper()
 	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, records)
@@ -189,15 +189,15 @@ func produce(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records [
 	return a
 }
 
-// mustStore sends one batch to partition 0; it must be stored at base.
+// mustStore sends one batch to partition 0, which must be acknowledged at offset base.
 func mustStore(t *testing.T, c *rawclient.Client, topic rawclient.Topic, records []byte, base batch.Offset) {
 	t.Helper()
 	if a := produce(t, c, topic, records); a.Code != 0 || a.Base != base {
-		t.Fatalf("the batch was answered with code %d (%s) and offset %d, want 0 and %d", a.Code, a.Text, a.Base, base)
+		t.Fatalf("produce = code %d (%s) offset %d, want code 0 offset %d", a.Code, a.Text, a.Base, base)
 	}
 }
 
-// payloads returns n different small payloads.
+// payloads returns n distinct small payloads.
 func payloads(name string, n int) [][]byte {
 	var out [][]byte
 	for i := range n {
@@ -206,7 +206,7 @@ func payloads(name string, n int) [][]byte {
 	return out
 }
 
-// mustHold reads partition 0 from its beginning: it must hold exactly these payloads, offset by offset from 0 on.
+// mustHold checks that partition 0 holds exactly the given payloads, starting at offset 0.
 func mustHold(t *testing.T, c *rawclient.Client, topic rawclient.Topic, want [][]byte) {
 	t.Helper()
 	mustHoldAt(t, c, rawclient.FetchVersion, topic, 0, want)
@@ -219,7 +219,7 @@ func mustHoldAt(t *testing.T, c *rawclient.Client, fetchVersion int16, topic raw
 		t.Fatal(err)
 	}
 	if end != batch.Offset(len(want)) {
-		t.Errorf("the high watermark is %d, want %d", end, len(want))
+		t.Errorf("high watermark = %d, want %d", end, len(want))
 	}
 	offset := 0
 	for _, b := range log {
@@ -231,6 +231,6 @@ func mustHoldAt(t *testing.T, c *rawclient.Client, fetchVersion int16, topic raw
 		}
 	}
 	if offset != len(want) {
-		t.Errorf("the log holds %d records, want %d", offset, len(want))
+		t.Errorf("log holds %d records, want %d", offset, len(want))
 	}
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A hundred connections that claim frames of 100 MiB, and send a part of them, cost bounded memory.
-func TestClaimedFramesCostBoundedMemory(t *testing.T) {
+// A hundred connections that announce 100 MiB frames but send only a part use limited memory.
+func TestPartialFramesUseLimitedMemory(t *testing.T) {
 	const (
 		connections = 100
 		claimed     = 100 << 20
 		sent        = 256 << 10
-		peakMax     = 128 << 20 // what was sent is 25 MiB, what was claimed 10 GiB
+		peakMax     = 128 << 20 // 25 MiB is sent, 10 GiB announced
 	)
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	steady := dial(t, b)
@@ -37,7 +37,7 @@ func TestClaimedFramesCostBoundedMemory(t *testing.T) {
 		}
 		claims = append(claims, c)
 	}
-	for i := range 100 { // the broker serves the others meanwhile
+	for i := range 100 { // other clients are still served
 		mustStore(t, steady, topic, rawclient.Plain([]byte("x")).Bytes(), batch.Offset(i))
 	}
 	for _, c := range claims {
@@ -49,9 +49,9 @@ func TestClaimedFramesCostBoundedMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("resident memory: idle %d MiB, with the claims %d MiB, peak %d MiB", idle>>20, now>>20, peak>>20)
+	t.Logf("RSS: idle %d MiB, with partial frames %d MiB, peak %d MiB", idle>>20, now>>20, peak>>20)
 	if peak > peakMax {
-		t.Errorf("%d connections that claim %d MiB each took %d MiB of memory, at most %d are allowed",
+		t.Errorf("%d connections announcing %d MiB each: peak RSS = %d MiB, want at most %d",
 			connections, claimed>>20, peak>>20, peakMax>>20)
 	}
 }

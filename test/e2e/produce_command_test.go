@@ -17,8 +17,9 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// What -v prints is where consume finds the records, and records with the same key are in the same partition.
-func TestProducePlaces(t *testing.T) {
+// "produce -v" prints the partitions and offsets at which consume finds the records, and records
+// with the same key go to the same partition.
+func TestProduceVerbosePrintsOffsets(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 3)
 	var input strings.Builder
@@ -28,7 +29,7 @@ func TestProducePlaces(t *testing.T) {
 	printed := slices.Sorted(strings.Lines(mustRun(t, b, input.String(), "produce", topic, "-K", `\t`, "-v")))
 	found := slices.Sorted(strings.Lines(mustRun(t, b, "", "consume", topic, "-e", "-f", `%t/%p @ %o\n`)))
 	if len(found) != 3000 || !slices.Equal(printed, found) {
-		t.Errorf("-v printed %d places, %d are found", len(printed), len(found))
+		t.Errorf("-v printed %d offsets that differ from the %d consumed", len(printed), len(found))
 	}
 	place := make(map[string]string)
 	next := make(map[string]int)
@@ -59,7 +60,8 @@ func TestProducePlaces(t *testing.T) {
 	}
 }
 
-// What consume prints as JSON, produce makes the same records of: keys, headers, times, nulls, and bytes of any kind.
+// "produce --json" reproduces the records printed by "consume --json": keys, headers, timestamps,
+// nulls and arbitrary bytes.
 func TestJSONRoundTrip(t *testing.T) {
 	b := sharedBroker(t)
 	from, to := createTopic(t, b, 3), createTopic(t, b, 3)
@@ -76,16 +78,16 @@ func TestJSONRoundTrip(t *testing.T) {
 		slices.Sort(lines)
 		return lines
 	}
-	places := mustRun(t, b, mustRun(t, b, "", "consume", from, "-e", "--json"), "produce", to, "--json", "-v")
-	if want := fmt.Sprintf(`{"topic":%q,"partition":`, to); strings.Count(places, want) != 10 {
-		t.Errorf("-v printed %s", places)
+	offsets := mustRun(t, b, mustRun(t, b, "", "consume", from, "-e", "--json"), "produce", to, "--json", "-v")
+	if want := fmt.Sprintf(`{"topic":%q,"partition":`, to); strings.Count(offsets, want) != 10 {
+		t.Errorf("-v printed %s", offsets)
 	}
 	if want, got := read(from), read(to); len(want) != 10 || !slices.Equal(got, want) {
-		t.Errorf("the copy has\n%s\nthe original\n%s", strings.Join(got, ""), strings.Join(want, ""))
+		t.Errorf("copy:\n%s\noriginal:\n%s", strings.Join(got, ""), strings.Join(want, ""))
 	}
 }
 
-// A line that cannot be a record ends the reading; what came before it is delivered.
+// An invalid line stops the input, and the lines before it are delivered.
 func TestProduceBadLines(t *testing.T) {
 	b := sharedBroker(t)
 	for _, c := range []struct {
@@ -101,11 +103,11 @@ func TestProduceBadLines(t *testing.T) {
 		{"-X batch.size=1000", strings.Repeat("x", 1000) + "\n", "may have 1000 (batch.size)", 0},
 		{"-X max.request.size=2000", strings.Repeat("x", 1990) + "\n", "may have 2000 (max.request.size)", 0},
 		{"-X buffer.memory=200", "x\n" + strings.Repeat("x", 190) + "\n", "may have 200 (buffer.memory)", 1},
-		// The client alone knows what it adds to a batch in a request.
+		// Only the client library knows the request overhead of a batch.
 		{"-X max.request.size=2000", "x\n" + strings.Repeat("x", 1900) + "\n", "line 2: MESSAGE_TOO_LARGE", 1},
 	} {
 		topic := createTopic(t, b, 1)
-		e := client(t, b, strings.NewReader(c.input), append([]string{"produce", topic}, strings.Fields(c.args)...)...)
+		e := runCLI(t, b, strings.NewReader(c.input), append([]string{"produce", topic}, strings.Fields(c.args)...)...)
 		if e.code != exitFailure || !strings.Contains(e.stderr, c.want) {
 			t.Errorf("produce %s: code %d and\n%swant %d and %q", c.args, e.code, e.stderr, exitFailure, c.want)
 		}
@@ -114,32 +116,33 @@ func TestProduceBadLines(t *testing.T) {
 		}
 	}
 	topic := createTopic(t, b, 1)
-	largest := strings.Repeat("x", 1048512) // with the 61 bytes of a batch, the 11 of a record, and 4 before it
+	// plus 61 bytes of batch header, 11 of record and 4 of length prefix
+	largest := strings.Repeat("x", 1048512)
 	if out := mustRun(t, b, largest+"\n"+largest+"\n", "produce", topic, "-v"); strings.Count(out, "\n") != 2 {
 		t.Errorf("lines of %d bytes: printed %q", len(largest), out)
 	}
-	mustRun(t, b, "", "produce", topic) // no lines are no mistake
+	mustRun(t, b, "", "produce", topic) // empty input is not an error
 }
 
-// Properties have their effect on what is stored.
+// Producer properties affect the stored batches.
 func TestProduceProperties(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	lines := strings.Repeat(strings.Repeat("x", 100)+"\n", 100)
-	stored := func(args ...string) ([]rawclient.Batch, ended) {
+	stored := func(args ...string) ([]rawclient.Batch, result) {
 		t.Helper()
 		topic := newTopic(t, c, 1)
-		e := client(t, b, strings.NewReader(lines), append([]string{"produce", topic.Name}, args...)...)
+		e := runCLI(t, b, strings.NewReader(lines), append([]string{"produce", topic.Name}, args...)...)
 		if e.code != 0 {
 			t.Fatalf("produce %s: code %d\n%s", strings.Join(args, " "), e.code, e.stderr)
 		}
-		// acks=0 ends when the records are sent: reading them back waits for their storage.
+		// With acks=0 the command exits before the records are stored, so wait by consuming them.
 		mustRun(t, b, "", "consume", topic.Name, "-c", "100")
-		answer, err := c.Fetch(rawclient.FetchVersion, topic, 0, 0, 0)
+		resp, err := c.Fetch(rawclient.FetchVersion, topic, 0, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return answer.Batches, e
+		return resp.Batches, e
 	}
 	batches, e := stored()
 	if b := batches[0]; b.ProducerID < 0 || b.Sequence != 0 || strings.Contains(e.stderr, "idempotence") {
@@ -158,15 +161,15 @@ func TestProduceProperties(t *testing.T) {
 	for i, name := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		topic := newTopic(t, c, 1)
 		mustRun(t, b, lines, "produce", topic.Name, "-X", "compression.type="+name)
-		answer, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, 0, 0))
+		resp, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, 0, 0))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := answer.Topics[0].Partitions[0].RecordBatches[rawclient.FieldAttributes+1] & 7; got != byte(i) {
+		if got := resp.Topics[0].Partitions[0].RecordBatches[rawclient.FieldAttributes+1] & 7; got != byte(i) {
 			t.Errorf("compression.type=%s: codec %d, want %d", name, got, i)
 		}
 		if out := mustRun(t, b, "", "consume", topic.Name, "-e"); out != lines {
-			t.Errorf("compression.type=%s: other lines came back", name)
+			t.Errorf("compression.type=%s: consumed lines differ from the input", name)
 		}
 	}
 	batches, _ = stored("-X", "batch.size=1000")
@@ -180,26 +183,26 @@ func TestProduceProperties(t *testing.T) {
 	}
 }
 
-// Ctrl-C ends the reading. What was read is stored, and told.
+// Ctrl-C stops the input. The lines already read are stored and reported.
 func TestProduceInterrupted(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	r := start(t, b, "produce", topic, "-v")
+	r := startCLI(t, b, "produce", topic, "-v")
 	r.write("one\ntwo\n")
 	r.mustPrint(topic + "/0 @ 0")
 	r.mustPrint(topic + "/0 @ 1")
 	r.write("three\nunfinished")
 	r.mustPrint(topic + "/0 @ 2")
 	r.interrupt()
-	if _, text := r.mustEnd(exitInterrupted); !strings.Contains(text, "3 records acknowledged") || !strings.Contains(text, "interrupted after line 3") {
-		t.Errorf("it said\n%s", text)
+	if _, text := r.mustExit(exitInterrupted); !strings.Contains(text, "3 records acknowledged") || !strings.Contains(text, "interrupted after line 3") {
+		t.Errorf("unexpected stderr:\n%s", text)
 	}
 	if out := mustRun(t, b, "", "consume", topic, "-e"); out != "one\ntwo\nthree\n" {
-		t.Errorf("%q is stored", out)
+		t.Errorf("unexpected topic contents %q", out)
 	}
 }
 
-// pauseBroker stops the broker's process until the function that it returns is called.
+// pauseBroker freezes the broker until resume is called.
 func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 	t.Helper()
 	if err := b.Signal(syscall.SIGSTOP); err != nil {
@@ -212,50 +215,50 @@ func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 	}
 }
 
-// Ctrl-C while the broker does not answer: the command waits for the answers. When they come all is well; a second
-// Ctrl-C gives them up.
+// After Ctrl-C, produce waits for outstanding responses. It completes if they arrive, and abandons
+// them on a second Ctrl-C.
 func TestProduceInterruptedWhileWaiting(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	for _, giveUp := range []bool{false, true} {
 		topic := createTopic(t, b, 1)
-		r := start(t, b, "produce", topic, "-v")
+		r := startCLI(t, b, "produce", topic, "-v")
 		r.write("first\n")
 		r.mustPrint(topic + "/0 @ 0")
 		resume := pauseBroker(t, b)
-		// More than a pipe and two blocks of input hold, so that some of it is on its way when the last byte is written.
+		// Write more than a pipe and two input blocks hold, so that some records are in flight.
 		r.write(strings.Repeat(strings.Repeat("x", 999)+"\n", 1000))
 		r.interrupt()
-		r.mustSay("waiting for the answers to")
+		r.mustLog("waiting for the answers to")
 		if giveUp {
 			r.interrupt()
-			_, text := r.mustEnd(exitFailure)
+			_, text := r.mustExit(exitFailure)
 			resume()
 			if !strings.Contains(text, "not acknowledged; the first is line 2: given up") || !strings.Contains(text, "another run is another producer") {
-				t.Errorf("it said\n%s", text)
+				t.Errorf("unexpected stderr:\n%s", text)
 			}
 			continue
 		}
 		resume()
-		places, text := r.mustEnd(exitInterrupted)
+		offsets, text := r.mustExit(exitInterrupted)
 		sent := 0
 		if at := strings.Index(text, "interrupted after line "); at < 0 {
-			t.Fatalf("it said\n%s", text)
+			t.Fatalf("unexpected stderr:\n%s", text)
 		} else if _, err := fmt.Sscanf(text[at:], "interrupted after line %d", &sent); err != nil {
 			t.Fatal(err)
 		}
 		stored := strings.Count(mustRun(t, b, "", "consume", topic, "-e"), "\n")
-		if stored != sent || strings.Count(places, "\n") != sent-1 || sent < 500 {
-			t.Errorf("%d lines were sent, %d are stored, -v printed %d more places", sent, stored, strings.Count(places, "\n"))
+		if stored != sent || strings.Count(offsets, "\n") != sent-1 || sent < 500 {
+			t.Errorf("%d lines sent, %d stored, %d more offsets printed by -v", sent, stored, strings.Count(offsets, "\n"))
 		}
 	}
 }
 
-// The broker is killed and comes back while lines stream through: each is stored once, in order.
-func TestProduceOverRestart(t *testing.T) {
+// Each line is stored once and in order when the broker is killed and restarted mid-stream.
+func TestProduceSurvivesBrokerRestart(t *testing.T) {
 	cfg := brokerproc.Config{Data: t.TempDir() + "/data"}
 	b := ownBroker(t, cfg)
 	topic := createTopic(t, b, 1)
-	r := start(t, b, "produce", topic, "-v")
+	r := startCLI(t, b, "produce", topic, "-v")
 	var want bytes.Buffer
 	line := func(i int) string { return fmt.Sprintf("payment %d\n", i) }
 	for i := range 300_000 {
@@ -269,7 +272,8 @@ func TestProduceOverRestart(t *testing.T) {
 		}
 		fed <- err
 	}()
-	r.mustPrint(topic + "/0 @ 0") // from here on requests are on their way; nobody reads on: stdout fills, and holds the rest back
+	// requests are in flight; the unread stdout fills up and holds back the rest
+	r.mustPrint(topic + "/0 @ 0")
 	if err := b.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -278,36 +282,37 @@ func TestProduceOverRestart(t *testing.T) {
 		rest, _ := io.ReadAll(r.stdout)
 		drained <- string(rest)
 	}()
-	r.mustSay("cannot be reached")
+	r.mustLog("cannot be reached")
 	again := b.Config()
 	b = ownBroker(t, again)
-	r.mustSay("is back")
-	places := <-drained
+	r.mustLog("is back")
+	offsets := <-drained
 	if err := <-fed; err != nil {
 		t.Fatal(err)
 	}
-	r.mustEnd(0)
-	if n := strings.Count(places, "\n"); n != 300_000-1 || !strings.HasSuffix(places, topic+"/0 @ 299999\n") {
-		t.Errorf("-v printed %d places, the end is %q", n, places[max(0, len(places)-40):])
+	r.mustExit(0)
+	if n := strings.Count(offsets, "\n"); n != 300_000-1 || !strings.HasSuffix(offsets, topic+"/0 @ 299999\n") {
+		t.Errorf("-v printed %d offsets, ending in %q", n, offsets[max(0, len(offsets)-40):])
 	}
 	if got := mustRun(t, b, "", "consume", topic, "-e"); got != want.String() {
-		t.Errorf("%d bytes came back, want %d, or they differ", len(got), want.Len())
+		t.Errorf("consumed %d bytes that differ from the %d produced", len(got), want.Len())
 	}
 }
 
-// The broker goes and does not come back: delivery.timeout.ms ends the wait, and the text says what is not known.
+// If the broker stays down, delivery.timeout.ms ends the wait and the error names the
+// unacknowledged records.
 func TestProduceWithoutBroker(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
-	r := start(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=1000", "-X", "request.timeout.ms=500")
+	r := startCLI(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=1000", "-X", "request.timeout.ms=500")
 	r.write("first\n")
 	r.mustPrint(topic + "/0 @ 0")
 	if err := b.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	r.write("second\nthird\n")
-	r.mustSay("cannot be reached (connection refused)")
-	_, text := r.mustEnd(exitFailure)
+	r.mustLog("cannot be reached (connection refused)")
+	_, text := r.mustExit(exitFailure)
 	for _, want := range []string{"1 record acknowledged", "2 of 3 records not acknowledged", "the first is line 2: ", "another run is another producer"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in\n%s", want, text)
@@ -315,8 +320,8 @@ func TestProduceWithoutBroker(t *testing.T) {
 	}
 }
 
-// When nobody reads the places any more, what was sent is still delivered.
-func TestProducePlacesUnread(t *testing.T) {
+// Records already sent are still delivered when the reader of -v output has gone.
+func TestProduceDeliversWhenStdoutIsClosed(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	read, write, err := os.Pipe()
@@ -327,40 +332,40 @@ func TestProducePlacesUnread(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer write.Close()
-	e := clientTo(t, b, strings.NewReader("one\ntwo\n"), write, "produce", topic, "-v")
+	e := runCLITo(t, b, strings.NewReader("one\ntwo\n"), write, "produce", topic, "-v")
 	if e.code != exitFailure || !strings.Contains(e.stderr, "print where the records went") || !strings.Contains(e.stderr, "2 records acknowledged") {
 		t.Errorf("code %d\n%s", e.code, e.stderr)
 	}
 	if out := mustRun(t, b, "", "consume", topic, "-e"); out != "one\ntwo\n" {
-		t.Errorf("%q is stored", out)
+		t.Errorf("unexpected topic contents %q", out)
 	}
 }
 
-// A second Ctrl-C ends the command also when it is stuck because nobody reads the places.
-func TestProducePlacesStuck(t *testing.T) {
+// A second Ctrl-C ends produce even when it is blocked writing -v output.
+func TestSecondInterruptEndsBlockedProduce(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	r := start(t, b, "produce", topic, "-v")
-	const lines = 20_000 // their places are more than a pipe holds
+	r := startCLI(t, b, "produce", topic, "-v")
+	const lines = 20_000 // their offsets overflow a pipe
 	r.write(strings.Repeat("x\n", lines))
 	mustRun(t, b, "", "consume", topic, "-c", fmt.Sprint(lines))
 	r.interrupt()
-	r.mustSay("waiting for the answers to")
+	r.mustLog("waiting for the answers to")
 	r.interrupt()
-	r.mustSay("not acknowledged")
-	r.mustSay("nobody reads them")
-	r.mustEnd(exitFailure)
+	r.mustLog("not acknowledged")
+	r.mustLog("nobody reads them")
+	r.mustExit(exitFailure)
 }
 
-// A refusal that the client answers by sending again is told while it tries, once, and again at the end.
-func TestProduceRefusedForNow(t *testing.T) {
+// A retriable error is reported once while produce retries, and again when it fails.
+func TestProduceReportsRetriableError(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "", "topic", "alter", topic, "--config", "min.insync.replicas=2")
-	e := client(t, b, strings.NewReader("a\n"), "produce", topic, "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=2000")
+	e := runCLI(t, b, strings.NewReader("a\n"), "produce", topic, "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=2000")
 	const reason = "NOT_ENOUGH_REPLICAS (fewer replicas in sync than min.insync.replicas"
 	meanwhile, end, _ := strings.Cut(e.stderr, "not acknowledged")
 	if e.code != exitFailure || strings.Count(meanwhile, reason) != 1 || !strings.Contains(end, reason) {
-		t.Errorf("code %d, said was\n%s", e.code, e.stderr)
+		t.Errorf("code %d, stderr:\n%s", e.code, e.stderr)
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// endless is input without an end, one line again and again, which tells when enough was taken.
+// endless is a reader that repeats one line forever and signals when enough bytes have been read.
 type endless struct {
 	line   []byte
 	at     int
-	left   int64 // until enough is closed
+	left   int64 // bytes until enough is closed
 	enough chan struct{}
 }
 
@@ -33,9 +33,9 @@ func (e *endless) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// Endless input does not fill the memory while the broker does not answer: the command takes as much as it may hold,
-// in bytes of long lines or in number of short ones, and stops reading until the time for an answer is over.
-func TestProduceMemory(t *testing.T) {
+// With endless input and an unresponsive broker, produce buffers up to its limit in bytes or in
+// records, then stops reading until the delivery timeout.
+func TestProduceLimitsBufferedInput(t *testing.T) {
 	for _, length := range []int{1, 100, 100_000} {
 		t.Run(fmt.Sprintf("lines of %d bytes", length), func(t *testing.T) {
 			t.Parallel()
@@ -48,13 +48,13 @@ func produceEndless(t *testing.T, length int) {
 	const (
 		bufferMemory  = 32 << 20 // the default of buffer.memory
 		bufferedLines = 50_000
-		betweenMax    = 1 << 20   // what a pipe and the blocks of input hold
-		peakMax       = 128 << 20 // all of that twice over, for what the garbage collector has not found yet, and the rest
+		betweenMax    = 1 << 20   // capacity of the pipe and the input blocks
+		peakMax       = 128 << 20 // twice the buffers for uncollected garbage, plus overhead
 	)
 	held := min(bufferedLines*length, bufferMemory)
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
-	r := start(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=2000", "-X", "request.timeout.ms=500")
+	r := startCLI(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=2000", "-X", "request.timeout.ms=500")
 	r.write("first\n")
 	r.mustPrint(topic + "/0 @ 0")
 	resume := pauseBroker(t, b)
@@ -67,22 +67,22 @@ func produceEndless(t *testing.T, length int) {
 	}()
 	<-in.enough
 	peak := peakMemory(t, r.cmd.Process.Pid)
-	if _, text := r.mustEnd(exitFailure); !strings.Contains(text, "the first is line 2: no acknowledgement within delivery.timeout.ms=2000") {
-		t.Errorf("it said\n%s", text)
+	if _, text := r.mustExit(exitFailure); !strings.Contains(text, "the first is line 2: no acknowledgement within delivery.timeout.ms=2000") {
+		t.Errorf("unexpected stderr:\n%s", text)
 	}
 	n := <-taken
-	t.Logf("%d bytes were taken, at most %d MiB of memory used", n, peak>>20)
+	t.Logf("read %d bytes of input, peak RSS %d MiB", n, peak>>20)
 	if n > int64(held+betweenMax) {
-		t.Errorf("%d bytes were taken, want at most %d", n, held+betweenMax)
+		t.Errorf("read %d bytes of input, want at most %d", n, held+betweenMax)
 	}
 	if peak > peakMax {
-		t.Errorf("%d MiB of memory, want at most %d", peak>>20, peakMax>>20)
+		t.Errorf("peak RSS = %d MiB, want at most %d", peak>>20, peakMax>>20)
 	}
 }
 
 var highWater = regexp.MustCompile(`(?m)^VmHWM:\s+(\d+) kB$`)
 
-// peakMemory is the most that a process had of memory since it was started, in bytes.
+// peakMemory returns the peak RSS of a process, in bytes.
 func peakMemory(t *testing.T, pid int) int64 {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

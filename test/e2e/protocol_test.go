@@ -17,7 +17,8 @@ import (
 
 const codeOffsetOutOfRange = 1
 
-// InitProducerId gives a fresh id at every version, and refuses half of a pair of id and epoch.
+// InitProducerId returns a new ID at every version, and rejects an ID without an epoch or vice
+// versa.
 func TestInitProducerID(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	seen := make(map[int64]bool)
@@ -36,13 +37,13 @@ func TestInitProducerID(t *testing.T) {
 		for version := range int16(6) {
 			a := ask(version, -1, -1)
 			if a.ErrorCode != 0 || a.ProducerEpoch != 0 || seen[a.ProducerID] || a.ProducerID <= last {
-				t.Fatalf("v%d: %+v after %d, want a higher id that is new, with epoch 0", version, a, last)
+				t.Fatalf("v%d: %+v after ID %d, want a new, higher ID with epoch 0", version, a, last)
 			}
 			last = a.ProducerID
 			seen[last] = true
 		}
 	}
-	for _, epoch := range []int16{0, 3, 32767} { // the client wants a newer epoch of its id: it gets a new id
+	for _, epoch := range []int16{0, 3, 32767} { // an epoch bump request gets a new ID
 		if a := ask(4, last, epoch); a.ErrorCode != 0 || a.ProducerEpoch != 0 || a.ProducerID <= last {
 			t.Errorf("with id %d and epoch %d: %+v, want a new id with epoch 0", last, epoch, a)
 		}
@@ -57,7 +58,8 @@ func TestInitProducerID(t *testing.T) {
 	}
 }
 
-// Metadata: the advertised address, a topic by name and by id, all topics, automatic creation.
+// Metadata returns the advertised address, finds topics by name and by ID, lists all topics and
+// auto-creates topics.
 func TestMetadata(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
@@ -108,39 +110,39 @@ func TestMetadata(t *testing.T) {
 		t.Errorf("by an unknown id: %+v, want code %d", a.Topics, codeUnknownTopicID)
 	}
 	if a := ask(12, false); len(a.Topics) == 0 {
-		t.Error("a null list of topics was answered with none, want all")
+		t.Error("null topic list returned no topics, want all")
 	}
 	name := freshName()
 	if a := ask(12, false, byName(name)); len(a.Topics) != 1 || a.Topics[0].ErrorCode != codeUnknownTopic {
-		t.Errorf("unknown and not to be created: %+v, want code %d", a.Topics, codeUnknownTopic)
+		t.Errorf("unknown topic without auto-creation = %+v, want code %d", a.Topics, codeUnknownTopic)
 	}
 	a := ask(12, true, byName(name))
 	if len(a.Topics) != 1 || a.Topics[0].ErrorCode != 0 || len(a.Topics[0].Partitions) != 1 {
-		t.Fatalf("to be created: %+v, want one partition, ready", a.Topics)
+		t.Fatalf("auto-created topic = %+v, want one available partition", a.Topics)
 	}
 	mustStore(t, c, rawclient.Topic{Name: name}, rawclient.Plain([]byte("x")).Bytes(), 0)
 }
 
-// A fetch at the end of the log waits, and answers as soon as there is something.
+// A fetch at the end of the log waits, and completes when a record arrives.
 func TestLongPollWakesOnProduce(t *testing.T) {
 	b := sharedBroker(t)
 	c, reader := dial(t, b), dial(t, b)
 	topic := newTopic(t, c, 1)
-	begun := time.Now()
+	began := time.Now()
 	a, err := reader.Fetch(rawclient.FetchVersion, topic, 0, 0, 50*time.Millisecond)
 	if err != nil || a.Code != 0 || len(a.Batches) != 0 {
 		t.Fatalf("fetch from an empty log: %+v, %v", a, err)
 	}
-	if took := time.Since(begun); took < 50*time.Millisecond {
-		t.Errorf("a fetch of an empty log that may wait 50 ms came back after %v", took)
+	if took := time.Since(began); took < 50*time.Millisecond {
+		t.Errorf("empty fetch returned after %v, want at least 50ms", took)
 	}
 	for i := range 20 {
 		const maxWait = 25 * time.Second
-		begun := time.Now()
+		began := time.Now()
 		if err := reader.Send(rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(i), maxWait)); err != nil {
 			t.Fatal(err)
 		}
-		// Some requests on another connection give the fetch the time to come to rest.
+		// A varying number of requests on another connection lets the fetch start waiting.
 		for range i {
 			if _, _, err := c.Offsets(topic, 0); err != nil {
 				t.Fatal(err)
@@ -148,21 +150,22 @@ func TestLongPollWakesOnProduce(t *testing.T) {
 		}
 		payload := fmt.Appendf(nil, "wake %d", i)
 		mustStore(t, c, topic, rawclient.Plain(payload).Bytes(), batch.Offset(i))
-		answer, err := reader.Receive()
+		resp, err := reader.Receive()
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := rawclient.FetchResultOf(answer)
+		a, err := rawclient.FetchResultOf(resp)
 		if err != nil || a.Code != 0 || len(a.Batches) != 1 || !bytes.Equal(a.Batches[0].Records[0], payload) {
-			t.Fatalf("the waiting fetch got %+v, %v, want %q", a, err, payload)
+			t.Fatalf("waiting fetch = %+v, %v, want %q", a, err, payload)
 		}
-		if took := time.Since(begun); took > maxWait/2 {
+		if took := time.Since(began); took > maxWait/2 {
 			t.Errorf("the waiting fetch came back after %v", took)
 		}
 	}
 }
 
-// Fetch gives whole batches, beginning with the one that holds the offset, keeps to its limits but always gives one.
+// Fetch returns whole batches, starting with the one that contains the offset. It respects the byte
+// limits but always returns at least one batch.
 func TestFetchLimits(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
@@ -177,11 +180,11 @@ func TestFetchLimits(t *testing.T) {
 		t.Helper()
 		req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(from), 0)
 		req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = maxBytes, partitionMaxBytes
-		answer, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, req)
+		resp, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := rawclient.FetchResultOf(answer)
+		a, err := rawclient.FetchResultOf(resp)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -198,10 +201,10 @@ func TestFetchLimits(t *testing.T) {
 		{"from the last record of a batch", 39, 1 << 20, 1 << 20, 3, 7},
 		{"from the last record", 99, 1 << 20, 1 << 20, 9, 1},
 		{"from the end", 100, 1 << 20, 1 << 20, 0, 0},
-		{"the request's limit", 20, int32(3 * size), 1 << 20, 2, 3},
-		{"the partition's limit", 20, 1 << 20, int32(3 * size), 2, 3},
-		{"a limit below one batch", 20, 1, 1, 2, 1},
-		{"no bytes at all", 20, 0, 0, 2, 1},
+		{"request limit", 20, int32(3 * size), 1 << 20, 2, 3},
+		{"partition limit", 20, 1 << 20, int32(3 * size), 2, 3},
+		{"limit below one batch", 20, 1, 1, 2, 1},
+		{"zero limit", 20, 0, 0, 2, 1},
 	}
 	for _, test := range tests {
 		a := fetch(test.from, test.maxBytes, test.partitionMaxBytes)
@@ -211,7 +214,7 @@ func TestFetchLimits(t *testing.T) {
 			continue
 		}
 		if test.count > 0 && a.Batches[0].BaseOffset != batch.Offset(test.first*perBatch) {
-			t.Errorf("%s: begins at %d, want %d", test.name, a.Batches[0].BaseOffset, test.first*perBatch)
+			t.Errorf("%s: first offset = %d, want %d", test.name, a.Batches[0].BaseOffset, test.first*perBatch)
 		}
 	}
 	for _, from := range []int64{-1, 101, 1 << 62} {
@@ -221,7 +224,7 @@ func TestFetchLimits(t *testing.T) {
 	}
 }
 
-// ListOffsets knows the first and the last offset at every version, and times from version 1 on.
+// ListOffsets supports earliest and latest at every version, and timestamps from v1.
 func TestListOffsets(t *testing.T) {
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
@@ -259,7 +262,7 @@ func TestListOffsets(t *testing.T) {
 	}
 }
 
-// Clients are told the advertised address, not the one that the broker listens on.
+// Metadata returns the advertised address, not the listen address.
 func TestAdvertisedAddress(t *testing.T) {
 	c := dial(t, ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Advertise: "broker-1.example.com:19092"}))
 	req := kmsg.NewPtrMetadataRequest()

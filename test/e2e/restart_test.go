@@ -16,9 +16,9 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// After a stop in good order and after a kill alike: all data at its offsets, the last five batches of each producer
-// recognised byte for byte, older ones refused, the next one in order stored, no producer id given twice.
-func TestRestart(t *testing.T) {
+// After a clean stop or a kill, all data keeps its offsets, each producer's last five batches are
+// deduplicated, older ones are rejected, the next one is stored, and no producer ID is reused.
+func TestRestartKeepsDataAndProducerState(t *testing.T) {
 	stops := []struct {
 		name   string
 		signal syscall.Signal
@@ -38,7 +38,7 @@ func TestRestart(t *testing.T) {
 		raw  []byte
 		base batch.Offset
 	}
-	var batches [2][]stored // of each producer, all of them
+	var batches [2][]stored // all batches of each producer
 	var next [2]batch.Sequence
 	produceSome := func(c *rawclient.Client, round, n int) {
 		t.Helper()
@@ -60,12 +60,12 @@ func TestRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		if code, err := waitExit(t, b); err != nil || code != stop.code {
-			t.Fatalf("%s ended the broker with code %d, %v, want %d:\n%s", stop.name, code, err, stop.code, b.Output())
+			t.Fatalf("%s: exit code = %d, %v, want %d:\n%s", stop.name, code, err, stop.code, b.Output())
 		}
 		b = ownBroker(t, brokerproc.Config{Data: data})
 		c := dial(t, b)
 		if !bytes.Equal(readRaw(t, c, topic), before) {
-			t.Errorf("after %s the log reads other bytes than before", stop.name)
+			t.Errorf("log bytes changed after %s", stop.name)
 		}
 		for p := range batches {
 			all := batches[p]
@@ -75,17 +75,17 @@ func TestRestart(t *testing.T) {
 				}
 			}
 			if a := produce(t, c, topic, all[len(all)-6].raw); a.Code != codeOutOfOrder {
-				t.Errorf("after %s a batch beyond the window was answered with code %d, want %d", stop.name, a.Code, codeOutOfOrder)
+				t.Errorf("after %s: batch outside the window got code %d, want %d", stop.name, a.Code, codeOutOfOrder)
 			}
 			gap := rawclient.Idempotent(ids[p], 0, next[p]+1, []byte("gap")).Bytes()
 			if a := produce(t, c, topic, gap); a.Code != codeOutOfOrder {
-				t.Errorf("after %s a batch behind a gap was answered with code %d, want %d", stop.name, a.Code, codeOutOfOrder)
+				t.Errorf("after %s: batch with a sequence gap got code %d, want %d", stop.name, a.Code, codeOutOfOrder)
 			}
 		}
 		for range 3 {
 			id := newProducerID(t, c)
 			if slices.Contains(given, id) {
-				t.Errorf("after %s producer id %d was given again", stop.name, id)
+				t.Errorf("after %s: producer ID %d was reused", stop.name, id)
 			}
 			given = append(given, id)
 		}
@@ -97,12 +97,12 @@ func TestRestart(t *testing.T) {
 
 func waitExit(t *testing.T, b *brokerproc.Broker) (int, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	return b.Wait(ctx)
 }
 
-// readRaw returns the stored bytes of partition 0, all batches together.
+// readRaw returns the concatenated batches of partition 0.
 func readRaw(t *testing.T, c *rawclient.Client, topic rawclient.Topic) []byte {
 	t.Helper()
 	log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0)
@@ -116,7 +116,7 @@ func readRaw(t *testing.T, c *rawclient.Client, topic rawclient.Topic) []byte {
 	return all
 }
 
-// A broker comes back at the address that its clients know, although connections were open when it stopped.
+// A broker can rebind its address even though connections were open when it stopped.
 func TestRestartAtTheSameAddress(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
@@ -129,7 +129,7 @@ func TestRestartAtTheSameAddress(t *testing.T) {
 	mustHold(t, dial(t, ownBroker(t, b.Config())), topic, [][]byte{[]byte("x")})
 }
 
-// writer is an idempotent producer of one-record batches on partition 0, whose record n has the sequence n.
+// writer is an idempotent producer of one-record batches on partition 0. Record n has sequence n.
 type writer struct {
 	name   int32
 	id     batch.ProducerID
@@ -164,11 +164,11 @@ func (w *writer) send(c *rawclient.Client, s written) error {
 }
 
 func (w *writer) receive(c *rawclient.Client, s written) error {
-	answer, err := c.Receive()
+	resp, err := c.Receive()
 	if err != nil {
 		return err
 	}
-	a, err := rawclient.ProduceResultOf(answer)
+	a, err := rawclient.ProduceResultOf(resp)
 	if err == nil && a.Code != 0 {
 		err = fmt.Errorf("error code %d %s", a.Code, a.Text)
 	}
@@ -178,10 +178,10 @@ func (w *writer) receive(c *rawclient.Client, s written) error {
 	return err
 }
 
-// load writes until the connection breaks. It calls underWay after the hundredth answer, or at the end.
-func (w *writer) load(c *rawclient.Client, underWay func()) {
-	underWay = sync.OnceFunc(underWay)
-	defer underWay()
+// load produces until the connection fails. It calls started after 100 responses, or on return.
+func (w *writer) load(c *rawclient.Client, started func()) {
+	started = sync.OnceFunc(started)
+	defer started()
 	received := 0
 	for n := 0; ; n++ {
 		if err := w.send(c, w.next()); err != nil {
@@ -195,13 +195,13 @@ func (w *writer) load(c *rawclient.Client, underWay func()) {
 			return
 		}
 		if received++; received == 100 {
-			underWay()
+			started()
 		}
 	}
 }
 
-// SIGTERM while four producers write: the broker ends with 0, what it acknowledged is there, and what it left
-// unanswered is, after the retry, there once.
+// On SIGTERM under load from four producers, the broker exits with 0, acknowledged batches are
+// stored, and unacknowledged batches are stored once after a retry.
 func TestStopUnderLoad(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
@@ -211,13 +211,13 @@ func TestStopUnderLoad(t *testing.T) {
 		writers = append(writers, &writer{name: name, id: newProducerID(t, dial(t, b)), topic: topic, log: log})
 	}
 	for range 3 {
-		var underWay, ended sync.WaitGroup
+		var started, ended sync.WaitGroup
 		for _, w := range writers {
 			c := dial(t, b)
-			underWay.Add(1)
-			ended.Go(func() { w.load(c, underWay.Done) })
+			started.Add(1)
+			ended.Go(func() { w.load(c, started.Done) })
 		}
-		underWay.Wait()
+		started.Wait()
 		terminate(t, b)
 		ended.Wait()
 		b = ownBroker(t, brokerproc.Config{Data: b.Config().Data})
@@ -244,6 +244,6 @@ func TestStopUnderLoad(t *testing.T) {
 	}
 	log.Read(read)
 	if v := log.CheckRealTime(); !v.OK() || v.Unknown > 0 {
-		t.Errorf("%d batches were never answered; %v", v.Unknown, v)
+		t.Errorf("%d batches were never acknowledged; %v", v.Unknown, v)
 	}
 }

@@ -30,20 +30,20 @@ func noError(t testing.TB, err error) {
 	}
 }
 
-// metric is the value of one without labels.
+// metric returns the value of a metric without labels.
 func metric(t testing.TB, b *brokerproc.Broker, name string) (value float64) {
 	t.Helper()
-	answer, err := http.Get("http://" + b.Config().HTTP + "/metrics")
+	resp, err := http.Get("http://" + b.Config().HTTP + "/metrics")
 	noError(t, err)
-	page, err := io.ReadAll(answer.Body)
-	noError(t, errors.Join(err, answer.Body.Close()))
+	page, err := io.ReadAll(resp.Body)
+	noError(t, errors.Join(err, resp.Body.Close()))
 	_, rest, _ := strings.Cut(string(page), "\n"+name+" ")
 	_, err = fmt.Sscan(rest, &value)
 	noError(t, err)
 	return value
 }
 
-// storeNoise stores batches of one random record each, and returns how many bytes they have.
+// storeNoise stores batches of one random record each and returns their total size in bytes.
 func storeNoise(t testing.TB, c *rawclient.Client, topic rawclient.Topic, partition int32, batches, size int) (stored int) {
 	t.Helper()
 	noise, value := rand.NewChaCha8([32]byte{byte(partition)}), make([]byte, size)
@@ -57,7 +57,7 @@ func storeNoise(t testing.TB, c *rawclient.Client, topic rawclient.Topic, partit
 	return stored
 }
 
-// fetchOfAll asks for all that the first partitions of a topic have.
+// fetchOfAll builds a request for all data in the first partitions of a topic.
 func fetchOfAll(version int16, topic rawclient.Topic, partitions int) *kmsg.FetchRequest {
 	req := rawclient.FetchRequest(version, topic, 0, 0, 0)
 	req.MaxBytes = 50 << 20
@@ -69,84 +69,85 @@ func fetchOfAll(version int16, topic rawclient.Topic, partitions int) *kmsg.Fetc
 	return req
 }
 
-// What the kernel sends from the files is, byte for byte and at each version, the answer that a later process reads and checks: with
-// several segments, and with partitions between that are small, empty and unknown.
-func TestSendfileAnswersAsReading(t *testing.T) {
+// At every Fetch version, a response sent with sendfile is byte-identical to the one that a
+// restarted broker reads and verifies. The data spans several segments and includes small, empty
+// and unknown partitions.
+func TestSendfileResponseMatchesReadResponse(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{"log.segment.bytes=1048576"}})
 	c := dial(t, b)
 	topic := newTopic(t, c, 4)
 	large := storeNoise(t, c, topic, 0, 30, 100_000) + storeNoise(t, c, topic, 3, 1, 70_000)
 	storeNoise(t, c, topic, 1, 3, 100)
-	answers := func(b *brokerproc.Broker, wantSent int) (all [][]byte) {
+	responses := func(b *brokerproc.Broker, wantSent int) (all [][]byte) {
 		c := dial(t, b)
 		for version := int16(4); version <= 17; version++ {
 			frame, _ := c.Frame(fetchOfAll(version, topic, 5))
 			noError(t, c.SendRaw(frame))
-			answer, err := c.ReceiveFrame()
+			resp, err := c.ReceiveFrame()
 			noError(t, err)
-			all = append(all, bytes.Clone(answer))
+			all = append(all, bytes.Clone(resp))
 		}
 		sent, records := int(metric(t, b, sendfileBytes)), int(metric(t, b, "oncemq_fetched_records_total"))
 		if sent != wantSent*len(all) || records != 34*len(all) {
-			t.Errorf("%d answers had %d records and %d bytes by sendfile, want 34 and %d each", len(all), records, sent, wantSent)
+			t.Errorf("%d responses had %d records and %d sendfile bytes, want 34 and %d each", len(all), records, sent, wantSent)
 		}
 		return all
 	}
-	sent := answers(b, large)
+	sent := responses(b, large)
 	terminate(t, b)
-	if read := answers(ownBroker(t, b.Config()), 0); !slices.EqualFunc(sent, read, bytes.Equal) {
-		t.Error("the answers differ")
+	if read := responses(ownBroker(t, b.Config()), 0); !slices.EqualFunc(sent, read, bytes.Equal) {
+		t.Error("sendfile and read responses differ")
 	}
 }
 
-// largeSegments are the files of a broker's logs that have more than 64 KiB.
+// largeSegments returns the broker's segment files larger than 64 KiB.
 func largeSegments(t *testing.T, b *brokerproc.Broker) (names []string) {
 	t.Helper()
 	noError(t, filepath.Walk(b.Config().Data, func(name string, info os.FileInfo, err error) error {
 		if err == nil && filepath.Ext(name) == ".log" && info.Size() > 64<<10 {
 			names = append(names, name)
 		}
-		return nil // files go meanwhile
+		return nil // files may be deleted during the walk
 	}))
 	return names
 }
 
-// A client that stands still in the middle of an answer keeps no file from going. If it reads on in time it gets all; if not, the end of
-// the connection, and never other bytes.
-func TestSendfileToASlowClient(t *testing.T) {
+// A client that stalls mid-response does not block segment deletion. It gets the full response if
+// it resumes in time, and otherwise a closed connection, but never wrong bytes.
+func TestStalledSendfileDoesNotBlockDeletion(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
-	stored := storeNoise(t, c, topic, 0, 30, 1_000_000) // more than sockets hold
+	stored := storeNoise(t, c, topic, 0, 30, 1_000_000) // more than the socket buffers hold
 	frame, _ := c.Frame(fetchOfAll(12, topic, 1))
 	fetch := func(meanwhile func()) ([]byte, error) {
 		conn, err := net.Dial("tcp", b.Addr())
 		noError(t, err)
 		defer conn.Close()
 		_, err = conn.Write(frame)
-		noError(t, errors.Join(err, conn.SetDeadline(time.Now().Add(patience))))
+		noError(t, errors.Join(err, conn.SetDeadline(time.Now().Add(waitTimeout))))
 		_, err = io.ReadFull(conn, make([]byte, 4))
 		noError(t, err)
 		meanwhile()
-		answer := make([]byte, stored)
-		n, err := io.ReadFull(conn, answer)
-		return answer[:n], err
+		resp := make([]byte, stored)
+		n, err := io.ReadFull(conn, resp)
+		return resp[:n], err
 	}
 	whole, err := fetch(func() { newTopic(t, c, 1) })
 	noError(t, err)
 	part, err := fetch(func() {
 		noError(t, c.DeleteTopic(topic.Name))
-		eventually(t, func() (bool, string) { return len(largeSegments(t, b)) == 0, "the segment is still there" })
+		eventually(t, func() (bool, string) { return len(largeSegments(t, b)) == 0, "segment is not deleted" })
 	})
 	if !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) || !bytes.HasPrefix(whole, part) {
-		t.Errorf("after the deletion came %d bytes, the right ones: %v; and then %v", len(part), bytes.HasPrefix(whole, part), err)
+		t.Errorf("after the deletion: read %d bytes (correct prefix: %v), then %v, want EOF", len(part), bytes.HasPrefix(whole, part), err)
 	}
 }
 
-// A fresh batch that is not where the index has it is not sent.
-func TestSendfileLooksAtTheHeader(t *testing.T) {
+// A recent batch whose header does not match the index is not sent.
+func TestSendfileVerifiesBatchHeader(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	c := dial(t, b)
@@ -158,12 +159,12 @@ func TestSendfileLooksAtTheHeader(t *testing.T) {
 	content[len(content)-stored+rawclient.FieldBaseOffset+7]++
 	noError(t, os.WriteFile(name, content, 0))
 	if a, err := c.Fetch(rawclient.FetchVersion, topic, 0, 0, 0); err != nil || a.Code != 56 {
-		t.Errorf("code %d, %v", a.Code, err)
+		t.Errorf("fetch = code %d, %v, want KAFKA_STORAGE_ERROR", a.Code, err)
 	}
 }
 
-// BenchmarkFetch reads 256 MiB in batches of 64 KiB from the binary: while they are fresh, and after a restart. Run it for less than
-// half a minute each.
+// BenchmarkFetch reads 256 MiB in 64 KiB batches, both freshly written and after a restart. Keep
+// each run under 30 s, so that the fresh batches stay eligible for sendfile.
 func BenchmarkFetch(b *testing.B) {
 	for _, way := range []string{"sendfile", "read"} {
 		for _, batches := range []int{1, 16} {

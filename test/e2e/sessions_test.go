@@ -15,8 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// franz-go keeps a fetch session for a topic of many partitions of which a few get records at a time, with limits that a response
-// always meets, while partitions are paused and resumed: it reads each record once and in order.
+// franz-go reads every record once and in order through a fetch session with many partitions, few
+// of them active at a time, while every response hits its byte limits and partitions are paused and
+// resumed.
 func TestFranzSession(t *testing.T) {
 	const partitions, each = 100, 50
 	b := sharedBroker(t)
@@ -24,7 +25,7 @@ func TestFranzSession(t *testing.T) {
 	producer := newFranz(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic(topic.Name))
 	consumer := newFranz(t, b, kgo.ConsumeTopics(topic.Name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxBytes(4<<10), kgo.FetchMaxPartitionBytes(1<<10))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	go func() {
 		for i := range partitions * each {
@@ -45,7 +46,7 @@ func TestFranzSession(t *testing.T) {
 			next[r.Partition]++
 			total++
 		})
-		if total > partitions*each/2 { // from here on nothing may be missing
+		if total > partitions*each/2 { // stop pausing so that all records arrive
 			consumer.ResumeFetchPartitions(consumer.PauseFetchPartitions(nil))
 			continue
 		}
@@ -58,11 +59,11 @@ func TestFranzSession(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if page, err := io.ReadAll(resp.Body); err != nil || !regexp.MustCompile(`(?m)^oncemq_fetch_sessions [1-9]`).Match(page) {
-		t.Errorf("the broker remembers no session: %v", err)
+		t.Errorf("broker reports no fetch session: %v", err)
 	}
 }
 
-// beginSession begins a fetch session over a partition, and returns its id.
+// beginSession creates a fetch session for partition 0 and returns its ID.
 func beginSession(t *testing.T, c *rawclient.Client, topic rawclient.Topic) int32 {
 	t.Helper()
 	req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(0), 0)

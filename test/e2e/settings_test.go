@@ -18,143 +18,145 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// proof is a value of a setting, and what shows on a broker that it counts: show fails the test unless that is so.
-type proof struct {
+// settingCase is a value for a setting and a check that fails unless the value has taken effect.
+type settingCase struct {
 	value string
-	with  []string // what else the broker is told
-	show  func(s *shown)
+	with  []string // additional broker settings
+	check func(s *settingEnv)
 }
 
-// shown is a broker on which one setting has the value of a proof.
-type shown struct {
+// settingEnv is a broker on which a settingCase is checked.
+type settingEnv struct {
 	t     *testing.T
 	c     *rawclient.Client
 	b     *brokerproc.Broker
 	topic rawclient.Topic
 }
 
-// often has the broker look often for what is to be deleted or forgotten.
-var often = []string{"log.retention.check.interval.ms=20", "producer.id.expiration.check.interval.ms=20", "disk.reserve.bytes=4096"}
+// frequentChecks shortens the retention and producer expiry check intervals and the disk reserve.
+var frequentChecks = []string{"log.retention.check.interval.ms=20", "producer.id.expiration.check.interval.ms=20", "disk.reserve.bytes=4096"}
 
-// proofs has one for each setting of brokers that has an effect.
-var proofs = map[string]proof{
-	"auto.create.topics.enable": {"false", nil, func(s *shown) {
+// settingCases has a case for each broker setting that has an effect.
+var settingCases = map[string]settingCase{
+	"auto.create.topics.enable": {"false", nil, func(s *settingEnv) {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version, req.AllowAutoTopicCreation = 9, true
 		req.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("wanted")}}
 		a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](s.c, req)
 		s.must(err == nil && a.Topics[0].ErrorCode == 3, "%+v, %v", a, err)
 	}},
-	"connections.max.idle.ms": {"100", nil, func(s *shown) { s.must(s.c.AwaitClose() == nil, "the connection stays") }},
-	"default.replication.factor": {"2", nil, func(s *shown) {
+	"connections.max.idle.ms": {"100", nil, func(s *settingEnv) { s.must(s.c.AwaitClose() == nil, "idle connection was not closed") }},
+	"default.replication.factor": {"2", nil, func(s *settingEnv) {
 		_, err := s.c.CreateReplicatedTopic(freshName(), 1, -1, nil)
 		s.must(codeOf(err) == 38, "%v", err)
 	}},
-	"disk.low.water.bytes": {fmt.Sprint(int64(1) << 50), nil, func(s *shown) {
+	"disk.low.water.bytes": {fmt.Sprint(int64(1) << 50), nil, func(s *settingEnv) {
 		_, err := s.c.CreateTopic(freshName(), 1)
 		s.must(codeOf(err) == 56, "%v", err)
 	}},
-	"disk.reserve.bytes": {"12345", nil, func(s *shown) {
+	"disk.reserve.bytes": {"12345", nil, func(s *settingEnv) {
 		eventually(s.t, func() (bool, string) {
 			file, err := os.Stat(filepath.Join(s.b.Config().Data, "reserve"))
 			return err == nil && file.Size() == 12345, fmt.Sprint(err)
 		})
 	}},
-	"fetch.max.bytes": {"1024", nil, func(s *shown) {
+	"fetch.max.bytes": {"1024", nil, func(s *settingEnv) {
 		s.send(3, 500, time.Now())
 		a, err := s.c.Fetch(rawclient.FetchVersion, s.topic, 0, 0, 0)
 		s.must(err == nil && len(a.Batches) == 1, "%d batches, %v", len(a.Batches), err)
 	}},
-	"group.initial.rebalance.delay.ms": {"700", nil, func(s *shown) {
-		begun := time.Now()
+	"group.initial.rebalance.delay.ms": {"700", nil, func(s *settingEnv) {
+		began := time.Now()
 		a := s.join(10_000)
-		s.must(a.ErrorCode == 0 && time.Since(begun) >= 700*time.Millisecond, "%+v after %v", a, time.Since(begun))
+		s.must(a.ErrorCode == 0 && time.Since(began) >= 700*time.Millisecond, "%+v after %v", a, time.Since(began))
 	}},
-	"group.max.session.timeout.ms": {"7000", nil, func(s *shown) {
+	"group.max.session.timeout.ms": {"7000", nil, func(s *settingEnv) {
 		a := s.join(7001)
 		s.must(a.ErrorCode == 26, "%+v", a)
 	}},
-	"group.max.size": {"1", []string{"group.initial.rebalance.delay.ms=0"}, func(s *shown) {
+	"group.max.size": {"1", []string{"group.initial.rebalance.delay.ms=0"}, func(s *settingEnv) {
 		one, two := s.join(10_000), s.join(10_000)
 		s.must(one.ErrorCode == 0 && two.ErrorCode == 81, "%+v, then %+v", one, two)
 	}},
-	"group.min.session.timeout.ms": {"500", []string{"group.initial.rebalance.delay.ms=0"}, func(s *shown) {
+	"group.min.session.timeout.ms": {"500", []string{"group.initial.rebalance.delay.ms=0"}, func(s *settingEnv) {
 		one, two := s.join(499), s.join(500)
 		s.must(one.ErrorCode == 26 && two.ErrorCode == 0, "%+v, then %+v", one, two)
 	}},
-	"log.message.compressed.check.enable": {"false", nil, func(s *shown) { // the bytes inside are no gzip
+	"log.message.compressed.check.enable": {"false", nil, func(s *settingEnv) {
+		// the records are not valid gzip
 		raw := rawclient.Plain([]byte("x")).Bytes()
 		raw[rawclient.FieldAttributes+1] |= 1
 		rawclient.Seal(raw)
 		mustStore(s.t, s.c, s.topic, raw, 0)
 	}},
-	"log.message.timestamp.after.max.ms":  {"60000", nil, func(s *shown) { s.untimely(time.Now().Add(2 * time.Minute)) }},
-	"log.message.timestamp.before.max.ms": {"60000", nil, func(s *shown) { s.untimely(time.Now().Add(-2 * time.Minute)) }},
-	"log.retention.bytes":                 {"1", []string{"log.segment.bytes=65536"}, func(s *shown) { s.send(4, 40_000, time.Now()); s.startMoves() }},
-	"log.retention.check.interval.ms": {"20", []string{"log.retention.ms=1"}, func(s *shown) {
+	"log.message.timestamp.after.max.ms":  {"60000", nil, func(s *settingEnv) { s.rejectsTimestamp(time.Now().Add(2 * time.Minute)) }},
+	"log.message.timestamp.before.max.ms": {"60000", nil, func(s *settingEnv) { s.rejectsTimestamp(time.Now().Add(-2 * time.Minute)) }},
+	"log.retention.bytes":                 {"1", []string{"log.segment.bytes=65536"}, func(s *settingEnv) { s.send(4, 40_000, time.Now()); s.awaitRetention() }},
+	"log.retention.check.interval.ms": {"20", []string{"log.retention.ms=1"}, func(s *settingEnv) {
 		s.send(1, 10, time.Now())
-		s.startMoves()
+		s.awaitRetention()
 	}},
-	"log.retention.hours":   {"1", nil, func(s *shown) { s.send(1, 10, time.Now().Add(-2*time.Hour)); s.startMoves() }},
-	"log.retention.minutes": {"1", nil, func(s *shown) { s.send(1, 10, time.Now().Add(-2*time.Minute)); s.startMoves() }},
-	"log.retention.ms":      {"60000", nil, func(s *shown) { s.send(1, 10, time.Now().Add(-2*time.Minute)); s.startMoves() }},
-	"log.roll.hours": {"1", nil, func(s *shown) { // what milliseconds do, log.roll.ms proves
+	"log.retention.hours":   {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now().Add(-2*time.Hour)); s.awaitRetention() }},
+	"log.retention.minutes": {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now().Add(-2*time.Minute)); s.awaitRetention() }},
+	"log.retention.ms":      {"60000", nil, func(s *settingEnv) { s.send(1, 10, time.Now().Add(-2*time.Minute)); s.awaitRetention() }},
+	"log.roll.hours": {"1", nil, func(s *settingEnv) { // the log.roll.ms case covers the effect
 		s.must(s.described("log.roll.ms") == "3600000", "log.roll.ms is %s", s.described("log.roll.ms"))
 	}},
-	"log.roll.ms":         {"1", nil, func(s *shown) { s.send(1, 10, time.Now()); s.segments(2) }},
-	"log.segment.bytes":   {"65536", nil, func(s *shown) { s.send(4, 40_000, time.Now()); s.segments(4) }},
-	"log.segment.entries": {"16", nil, func(s *shown) { s.send(40, 10, time.Now()); s.segments(3) }},
-	"max.connections": {"1", nil, func(s *shown) {
-		further, err := rawclient.Dial(s.b.Addr(), rawclient.Options{Timeout: patience})
-		s.must(err == nil && further.AwaitClose() == nil, "a further connection stays: %v", err)
+	"log.roll.ms":         {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now()); s.awaitSegments(2) }},
+	"log.segment.bytes":   {"65536", nil, func(s *settingEnv) { s.send(4, 40_000, time.Now()); s.awaitSegments(4) }},
+	"log.segment.entries": {"16", nil, func(s *settingEnv) { s.send(40, 10, time.Now()); s.awaitSegments(3) }},
+	"max.connections": {"1", nil, func(s *settingEnv) {
+		further, err := rawclient.Dial(s.b.Addr(), rawclient.Options{Timeout: waitTimeout})
+		s.must(err == nil && further.AwaitClose() == nil, "extra connection was not closed: %v", err)
 	}},
-	"max.incremental.fetch.session.cache.slots": {"1", nil, func(s *shown) {
+	"max.incremental.fetch.session.cache.slots": {"1", nil, func(s *settingEnv) {
 		first, second := beginSession(s.t, s.c, s.topic), beginSession(s.t, s.c, s.topic)
 		s.must(first > 0 && second == 0, "sessions %d and %d", first, second)
 	}},
-	"message.max.bytes": {"2000", nil, func(s *shown) {
+	"message.max.bytes": {"2000", nil, func(s *settingEnv) {
 		a := produce(s.t, s.c, s.topic, rawclient.Plain(make([]byte, 2000)).Bytes())
 		s.must(a.Code == 10, "%+v", a)
 	}},
-	"min.insync.replicas": {"2", nil, func(s *shown) {
+	"min.insync.replicas": {"2", nil, func(s *settingEnv) {
 		a := produce(s.t, s.c, s.topic, rawclient.Plain([]byte("x")).Bytes())
 		s.must(a.Code == 19, "%+v", a)
 	}},
-	"num.partitions": {"3", nil, func(s *shown) {
+	"num.partitions": {"3", nil, func(s *settingEnv) {
 		topic, err := s.c.CreateTopic(freshName(), -1)
 		a, err2 := s.c.Metadata(topic.Name)
 		s.must(errors.Join(err, err2) == nil && len(a.Topics[0].Partitions) == 3, "%+v, %v", a, err)
 	}},
-	"offset.metadata.max.bytes": {"3", nil, func(s *shown) {
+	"offset.metadata.max.bytes": {"3", nil, func(s *settingEnv) {
 		one, two := s.commit("1234"), s.commit("123")
 		s.must(one == 12 && two == 0, "code %d, then %d", one, two)
 	}},
-	"offsets.topic.num.partitions": {"3", nil, func(s *shown) {
+	"offsets.topic.num.partitions": {"3", nil, func(s *settingEnv) {
 		a, err := s.c.Metadata(s.offsetsTopic(0))
 		s.must(err == nil && len(a.Topics[0].Partitions) == 3, "%+v, %v", a, err)
 	}},
-	"offsets.topic.replication.factor": {"2", nil, func(s *shown) { s.offsetsTopic(15) }}, // there is one node
-	"offsets.topic.segment.bytes": {"65536", nil, func(s *shown) {
+	// the cluster has one node
+	"offsets.topic.replication.factor": {"2", nil, func(s *settingEnv) { s.offsetsTopic(15) }},
+	"offsets.topic.segment.bytes": {"65536", nil, func(s *settingEnv) {
 		value := s.describedOf(kmsg.ConfigResourceTypeTopic, s.offsetsTopic(0), "segment.bytes")
 		s.must(value == "65536", "segment.bytes is %s", value)
 	}},
-	"producer.id.eviction.min.age.ms": {"1", []string{"producer.id.max.per.partition=1"}, func(s *shown) {
+	"producer.id.eviction.min.age.ms": {"1", []string{"producer.id.max.per.partition=1"}, func(s *settingEnv) {
 		s.first(newProducerID(s.t, s.c))
 		next := newProducerID(s.t, s.c)
 		eventually(s.t, func() (bool, string) { code := s.first(next).Code; return code == 0, fmt.Sprint("code ", code) })
 	}},
-	"producer.id.expiration.check.interval.ms": {"20", []string{"producer.id.expiration.ms=50"}, (*shown).forgotten},
-	"producer.id.expiration.ms":                {"50", nil, (*shown).forgotten},
-	"producer.id.max.per.node":                 {"1", nil, (*shown).crowded},
-	"producer.id.max.per.partition":            {"1", nil, (*shown).crowded},
-	"socket.request.max.bytes": {"2000", nil, func(s *shown) {
+	"producer.id.expiration.check.interval.ms": {"20", []string{"producer.id.expiration.ms=50"}, (*settingEnv).awaitExpiry},
+	"producer.id.expiration.ms":                {"50", nil, (*settingEnv).awaitExpiry},
+	"producer.id.max.per.node":                 {"1", nil, (*settingEnv).rejectsSecondProducer},
+	"producer.id.max.per.partition":            {"1", nil, (*settingEnv).rejectsSecondProducer},
+	"socket.request.max.bytes": {"2000", nil, func(s *settingEnv) {
 		err := s.c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, s.topic, 0, rawclient.Plain(make([]byte, 3000)).Bytes()))
-		s.must(err == nil && s.c.AwaitClose() == nil, "the connection stays, %v", err)
+		s.must(err == nil && s.c.AwaitClose() == nil, "connection was not closed: %v", err)
 	}},
 }
 
-// provenBy are tests of packages, for what one broker cannot show from outside.
-var provenBy = map[string]string{
+// testedElsewhere names the package tests for settings whose effect a single broker cannot show.
+var testedElsewhere = map[string]string{
 	"auto.leader.rebalance.enable":            "internal/cluster/node/handover_test.go:TestBalanceAsSet",
 	"leader.imbalance.check.interval.seconds": "internal/cluster/node/handover_test.go:TestBalanceAsSet",
 	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
@@ -163,15 +165,15 @@ var provenBy = map[string]string{
 	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestClusterShrinks",
 }
 
-func (s *shown) must(holds bool, format string, args ...any) {
+func (s *settingEnv) must(holds bool, format string, args ...any) {
 	s.t.Helper()
 	if !holds {
 		s.t.Fatalf(format, args...)
 	}
 }
 
-// send stores batches of one record.
-func (s *shown) send(batches, size int, at time.Time) {
+// send stores one-record batches.
+func (s *settingEnv) send(batches, size int, at time.Time) {
 	s.t.Helper()
 	for i := range batches {
 		b := rawclient.Plain(make([]byte, size))
@@ -180,8 +182,8 @@ func (s *shown) send(batches, size int, at time.Time) {
 	}
 }
 
-// untimely wants a record of that time to be refused.
-func (s *shown) untimely(at time.Time) {
+// rejectsTimestamp checks that a record with this timestamp is rejected.
+func (s *settingEnv) rejectsTimestamp(at time.Time) {
 	s.t.Helper()
 	b := rawclient.Plain([]byte("x"))
 	b.Timestamp = at.UnixMilli()
@@ -189,8 +191,8 @@ func (s *shown) untimely(at time.Time) {
 	s.must(a.Code == 32, "%+v", a)
 }
 
-// startMoves waits until records are deleted.
-func (s *shown) startMoves() {
+// awaitRetention waits until the log start offset advances.
+func (s *settingEnv) awaitRetention() {
 	s.t.Helper()
 	eventually(s.t, func() (bool, string) {
 		start, end, err := s.c.Offsets(s.topic, 0)
@@ -198,8 +200,8 @@ func (s *shown) startMoves() {
 	})
 }
 
-// segments waits until the topic has at least so many segments, or had.
-func (s *shown) segments(n int) {
+// awaitSegments waits until the topic has at least n segments.
+func (s *settingEnv) awaitSegments(n int) {
 	s.t.Helper()
 	eventually(s.t, func() (bool, string) {
 		files, err := filepath.Glob(filepath.Join(s.b.Config().Data, "groups", "0000000000000001", "*.log"))
@@ -208,31 +210,31 @@ func (s *shown) segments(n int) {
 }
 
 // first sends the first batch of a producer.
-func (s *shown) first(id batch.ProducerID) rawclient.ProduceResult {
+func (s *settingEnv) first(id batch.ProducerID) rawclient.ProduceResult {
 	return produce(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("first")).Bytes())
 }
 
-// forgotten waits until a batch is not recognised any more.
-func (s *shown) forgotten() {
+// awaitExpiry waits until a retry is no longer deduplicated.
+func (s *settingEnv) awaitExpiry() {
 	s.t.Helper()
 	id := newProducerID(s.t, s.c)
 	eventually(s.t, func() (bool, string) { a := s.first(id); return a.Base > 0, fmt.Sprintf("%+v", a) })
 }
 
-// crowded wants no second producer to be let in.
-func (s *shown) crowded() {
+// rejectsSecondProducer checks that only one producer is admitted.
+func (s *settingEnv) rejectsSecondProducer() {
 	s.t.Helper()
 	one, two := s.first(newProducerID(s.t, s.c)), s.first(newProducerID(s.t, s.c))
 	s.must(one.Code == 0 && two.Code == 19, "%+v, then %+v", one, two)
 }
 
-// described is what the broker says of a setting of its own.
-func (s *shown) described(name string) string {
+// described returns the value of a broker setting from DescribeConfigs.
+func (s *settingEnv) described(name string) string {
 	s.t.Helper()
 	return s.describedOf(kmsg.ConfigResourceTypeBroker, "1", name)
 }
 
-func (s *shown) describedOf(kind kmsg.ConfigResourceType, resource, name string) string {
+func (s *settingEnv) describedOf(kind kmsg.ConfigResourceType, resource, name string) string {
 	s.t.Helper()
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = 4
@@ -242,8 +244,9 @@ func (s *shown) describedOf(kind kmsg.ConfigResourceType, resource, name string)
 	return *a.Resources[0].Configs[0].Value
 }
 
-// offsetsTopic has the topic of consumer groups made, or wants that to fail, and returns its name.
-func (s *shown) offsetsTopic(code int16) string {
+// offsetsTopic triggers the creation of __consumer_offsets, expects code, and returns the topic
+// name.
+func (s *settingEnv) offsetsTopic(code int16) string {
 	s.t.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version, req.CoordinatorKey = 2, "g"
@@ -252,8 +255,8 @@ func (s *shown) offsetsTopic(code int16) string {
 	return "__consumer_offsets"
 }
 
-// join has another member join the group g, and returns the answer.
-func (s *shown) join(session int32) *kmsg.JoinGroupResponse {
+// join adds a member to consumer group g and returns the response.
+func (s *settingEnv) join(session int32) *kmsg.JoinGroupResponse {
 	s.t.Helper()
 	s.offsetsTopic(0)
 	req := kmsg.NewPtrJoinGroupRequest()
@@ -268,8 +271,8 @@ func (s *shown) join(session int32) *kmsg.JoinGroupResponse {
 	}
 }
 
-// commit commits an offset with a text, and returns the code.
-func (s *shown) commit(text string) int16 {
+// commit commits an offset with metadata text and returns the error code.
+func (s *settingEnv) commit(text string) int16 {
 	s.t.Helper()
 	s.offsetsTopic(0)
 	req := kmsg.NewPtrOffsetCommitRequest()
@@ -285,7 +288,7 @@ func (s *shown) commit(text string) int16 {
 	}
 }
 
-// alter sets one setting, and returns the code and the text.
+// alter changes one setting and returns the error code and message.
 func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, resource, name, value string) (int16, string) {
 	t.Helper()
 	req, row := kmsg.NewPtrIncrementalAlterConfigsRequest(), kmsg.NewIncrementalAlterConfigsRequestResource()
@@ -302,9 +305,9 @@ func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, reso
 	return a.Resources[0].ErrorCode, *a.Resources[0].ErrorMessage
 }
 
-// Every setting that has an effect shows it, wherever it can be set: at the start, while the broker runs, for a new topic and for
-// one that there is.
-func TestEverySettingCounts(t *testing.T) {
+// Every supported setting takes effect wherever it can be set: at startup, dynamically for all
+// brokers, and per topic.
+func TestEverySupportedSettingTakesEffect(t *testing.T) {
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
 		ofTopic[s.Fallback] = s.Name
@@ -313,26 +316,26 @@ func TestEverySettingCounts(t *testing.T) {
 		if !row.Effective() {
 			continue
 		}
-		if test, ok := provenBy[row.Name]; ok {
+		if test, ok := testedElsewhere[row.Name]; ok {
 			mustBeTest(t, test)
 			continue
 		}
-		p, ok := proofs[row.Name]
+		p, ok := settingCases[row.Name]
 		if !ok {
-			t.Errorf("%s has an effect that nothing proves", row.Name)
+			t.Errorf("setting %s has no test", row.Name)
 			continue
 		}
 		assignment := row.Name + "=" + p.value
-		p.try(t, assignment, []string{assignment}, func(*shown) {})
+		p.run(t, assignment, []string{assignment}, func(*settingEnv) {})
 		if !row.Dynamic {
 			continue
 		}
-		p.try(t, assignment+" for all brokers", nil, func(s *shown) {
+		p.run(t, assignment+" for all brokers", nil, func(s *settingEnv) {
 			code, text := alter(t, s.c, kmsg.ConfigResourceTypeBroker, "", row.Name, p.value)
 			s.must(code == 0, "%d %s", code, text)
 		})
 		if name, ok := ofTopic[row.Name]; ok {
-			p.try(t, name+"="+p.value+" of a topic", nil, func(s *shown) {
+			p.run(t, name+"="+p.value+" of a topic", nil, func(s *settingEnv) {
 				code, text := alter(t, s.c, kmsg.ConfigResourceTypeTopic, s.topic.Name, name, p.value)
 				s.must(code == 0, "%d %s", code, text)
 			})
@@ -340,24 +343,24 @@ func TestEverySettingCounts(t *testing.T) {
 	}
 }
 
-// try shows a proof on a broker of its own, on which set has set the value if the broker was not told.
-func (p proof) try(t *testing.T, name string, told []string, set func(*shown)) {
+// run checks a case on a new broker with the static settings, after calling set.
+func (p settingCase) run(t *testing.T, name string, told []string, set func(*settingEnv)) {
 	t.Run(name, func(t *testing.T) {
 		assignments := append(append([]string{}, told...), p.with...)
-		for _, a := range often {
+		for _, a := range frequentChecks {
 			if key, _, _ := strings.Cut(a, "="); len(told) == 0 || !strings.HasPrefix(told[0], key+"=") {
 				assignments = append(assignments, a)
 			}
 		}
 		b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: assignments})
-		s := &shown{t: t, b: b, c: dial(t, b)}
+		s := &settingEnv{t: t, b: b, c: dial(t, b)}
 		var err error
 		if s.topic, err = s.c.CreateTopic(freshName(), 1); codeOf(err) == 56 {
-			err = nil // the disk is said to be full
+			err = nil // expected with disk.low.water.bytes
 		}
 		s.must(err == nil, "%v", err)
 		set(s)
-		p.show(s)
+		p.check(s)
 	})
 }
 
@@ -366,16 +369,16 @@ func mustBeTest(t *testing.T, place string) {
 	file, test, _ := strings.Cut(place, ":")
 	source, err := os.ReadFile(filepath.Join("..", "..", file))
 	if err != nil || !bytes.Contains(source, []byte("func "+test+"(")) {
-		t.Errorf("there is no %s in %s: %v", test, file, err)
+		t.Errorf("test %s not found in %s: %v", test, file, err)
 	}
 }
 
-// Every setting that has no effect can be given its default, and nothing else; the refusal says why.
-func TestEverySettingElseIsRefused(t *testing.T) {
+// A setting without an effect accepts only its default, and the rejection explains why.
+func TestUnsupportedSettingsAreRejected(t *testing.T) {
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
-	refused := func(kind kmsg.ConfigResourceType, resource string, s settings.Setting) {
+	rejected := func(kind kmsg.ConfigResourceType, resource string, s settings.Setting) {
 		t.Helper()
 		other := s.Default + "1"
 		if code, text := alter(t, c, kind, resource, s.Name, other); code != 40 || !strings.Contains(text, s.Help) {
@@ -384,14 +387,14 @@ func TestEverySettingElseIsRefused(t *testing.T) {
 	}
 	for _, s := range settings.Brokers() {
 		if !s.Effective() {
-			refused(kmsg.ConfigResourceTypeBroker, "1", s)
+			rejected(kmsg.ConfigResourceTypeBroker, "1", s)
 		}
 	}
 	for _, s := range settings.Topics() {
 		if s.Effective() {
 			continue
 		}
-		refused(kmsg.ConfigResourceTypeTopic, topic.Name, s)
+		rejected(kmsg.ConfigResourceTypeTopic, topic.Name, s)
 		if code, text := alter(t, c, kmsg.ConfigResourceTypeTopic, topic.Name, s.Name, s.Default); code != 0 {
 			t.Errorf("%s=%s, its default: code %d, %s", s.Name, s.Default, code, text)
 		}

@@ -26,15 +26,15 @@ const (
 	exitNewerFormat = 4
 )
 
-// runToEnd runs the binary, which must end by itself, and returns its exit code and what it printed.
+// runToEnd runs the binary until it exits and returns its exit code and combined output.
 func runToEnd(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, oncemq(t), args...)
 	out, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {
-		t.Fatalf("oncemq %s did not end within %v:\n%s", strings.Join(args, " "), patience, out)
+		t.Fatalf("oncemq %s did not exit within %v:\n%s", strings.Join(args, " "), waitTimeout, out)
 	}
 	if err != nil && cmd.ProcessState == nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func serveArgs(t *testing.T, data string) []string {
 	return args
 }
 
-// listing describes every file under a directory: path, mode, size, time of change and content.
+// listing describes every file under dir: path, mode, size, modification time and content hash.
 func listing(t *testing.T, dir string) string {
 	t.Helper()
 	var b strings.Builder
@@ -97,7 +97,7 @@ func TestUsageErrors(t *testing.T) {
 	} {
 		code, out := runToEnd(t, args...)
 		if code != exitUsage || strings.TrimSpace(out) == "" {
-			t.Errorf("oncemq %s: code %d and text %q, want %d and a text", strings.Join(args, " "), code, out, exitUsage)
+			t.Errorf("oncemq %s: code %d and output %q, want %d and a message", strings.Join(args, " "), code, out, exitUsage)
 		}
 	}
 	if _, err := os.Lstat(data); !os.IsNotExist(err) {
@@ -120,9 +120,9 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// A second process on the same directory ends at once and touches nothing. The first one stands still meanwhile, so
-// that whatever changes is the second one's doing.
-func TestDirectoryInUse(t *testing.T) {
+// A second process on the same data directory exits without changing it. The first process is
+// frozen, so any change is due to the second.
+func TestLockedDirectoryIsRejected(t *testing.T) {
 	data := t.TempDir() + "/data"
 	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)
@@ -139,15 +139,15 @@ func TestDirectoryInUse(t *testing.T) {
 	before := listing(t, data)
 	code, out := runToEnd(t, serveArgs(t, data)...)
 	if code != exitInUse || !strings.Contains(out, data) {
-		t.Errorf("code %d, %q, want %d and a text that names the directory", code, out, exitInUse)
+		t.Errorf("code %d, %q, want %d and a message naming the directory", code, out, exitInUse)
 	}
 	if after := listing(t, data); after != before {
 		t.Errorf("the second process changed the directory from\n%s to\n%s", before, after)
 	}
 }
 
-// A data directory of a newer format is refused, and nothing in it is touched.
-func TestNewerFormat(t *testing.T) {
+// A data directory with a newer format is rejected and left unchanged.
+func TestNewerFormatIsRejected(t *testing.T) {
 	data := t.TempDir() + "/data"
 	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)
@@ -169,26 +169,27 @@ func TestNewerFormat(t *testing.T) {
 	before := listing(t, data)
 	code, out := runToEnd(t, serveArgs(t, data)...)
 	if code != exitNewerFormat || !strings.Contains(out, "format 2") {
-		t.Errorf("code %d, %q, want %d and a text that names the format", code, out, exitNewerFormat)
+		t.Errorf("code %d, %q, want %d and a message naming the format", code, out, exitNewerFormat)
 	}
 	if after := listing(t, data); after != before {
 		t.Errorf("the process changed the directory from\n%s to\n%s", before, after)
 	}
 
-	// With the bytes as they were, the same directory serves again: the refusal was about the format alone.
+	// The directory opens again with the original bytes, so only the format caused the rejection.
 	if err := os.WriteFile(states[0], original, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	mustHold(t, dial(t, ownBroker(t, brokerproc.Config{Data: data})), topic, [][]byte{[]byte("x")})
 }
 
-// setFormat writes another format, and the oldest one whose readers understand it, into the first record of a state
-// file, and makes the checksums of the whole chain right again.
+// setFormat writes a format version and an oldest compatible reader into the first record of a
+// state file, and recomputes the checksum chain.
 func setFormat(t *testing.T, state []byte, format, oldestReader uint16) {
 	t.Helper()
-	// A record: "OMS1", payload length u32, sequence u64, durable sequence u64, CRC u32 of the record before it, CRC u32
-	// of all before it and the payload; then the payload (type u8, version u8, group u64, body), padded to 8 bytes. The
-	// body of the first record begins with the format and the oldest reader.
+	// Record layout: "OMS1", payload length u32, sequence u64, durable sequence u64, previous
+	// record's CRC u32, CRC u32 of the preceding fields and the payload, then the payload (type u8,
+	// version u8, group u64, body) padded to 8 bytes. The first record's body starts with the
+	// format and the oldest reader.
 	const previousCRC, crc, head, body = 24, 28, 32, 32 + 10
 	castagnoli := crc32.MakeTable(crc32.Castagnoli)
 	previous, records := uint32(0), 0

@@ -14,10 +14,10 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// await waits until a path answers with a status.
-func await(t *testing.T, b *brokerproc.Broker, path string, want int) {
+// awaitStatus waits until an HTTP path returns the wanted status.
+func awaitStatus(t *testing.T, b *brokerproc.Broker, path string, want int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for ticker := time.NewTicker(time.Millisecond); ; {
 		status, err := b.Probe(ctx, path)
@@ -29,15 +29,15 @@ func await(t *testing.T, b *brokerproc.Broker, path string, want int) {
 		case <-ctx.Done():
 			t.Fatalf("%s: %d, %v, want %d", path, status, err, want)
 		case <-b.Done():
-			t.Fatalf("%s: the broker has ended:\n%s", path, b.Output())
+			t.Fatalf("%s: broker exited:\n%s", path, b.Output())
 		case <-ticker.C:
 		}
 	}
 }
 
-// stopping returns a broker that was told to stop and waits for a client that does not read its answer, which is more
-// than the sockets hold.
-func stopping(t *testing.T) (*brokerproc.Broker, net.Conn) {
+// stoppingBroker returns a broker that has received SIGTERM and is waiting for a client to read a
+// response larger than the socket buffers.
+func stoppingBroker(t *testing.T) (*brokerproc.Broker, net.Conn) {
 	t.Helper()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	c := dial(t, b)
@@ -50,7 +50,7 @@ func stopping(t *testing.T) (*brokerproc.Broker, net.Conn) {
 	}
 	req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, 0, 0)
 	req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = 30_000_000, 30_000_000
-	reader, err := net.DialTimeout("tcp", b.Addr(), patience)
+	reader, err := net.DialTimeout("tcp", b.Addr(), waitTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func stopping(t *testing.T) (*brokerproc.Broker, net.Conn) {
 	if _, err := reader.Write(frame); err != nil {
 		t.Fatal(err)
 	}
-	// One byte of the answer shows that the broker is writing it.
+	// The first byte shows that the broker is writing the response.
 	if _, err := io.ReadFull(reader, make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -69,25 +69,25 @@ func stopping(t *testing.T) (*brokerproc.Broker, net.Conn) {
 	return b, reader
 }
 
-// From SIGTERM on the broker lives, but is not ready: nobody should come to it any more.
+// After SIGTERM the broker is live but not ready, so that it gets no new clients.
 func TestNotReadyWhileStopping(t *testing.T) {
-	b, reader := stopping(t)
-	await(t, b, "/readyz", http.StatusServiceUnavailable)
-	await(t, b, "/livez", http.StatusOK)
+	b, reader := stoppingBroker(t)
+	awaitStatus(t, b, "/readyz", http.StatusServiceUnavailable)
+	awaitStatus(t, b, "/livez", http.StatusOK)
 	if err := reader.Close(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if code, err := b.Wait(ctx); err != nil || code != 0 {
 		t.Errorf("code %d, %v:\n%s", code, err, b.Output())
 	}
 }
 
-// A second signal ends the broker at once, for an operator who has no patience.
-func TestSecondSignal(t *testing.T) {
-	b, _ := stopping(t)
-	await(t, b, "/readyz", http.StatusServiceUnavailable)
+// A second signal kills the broker without waiting for the graceful shutdown.
+func TestSecondSignalKillsBroker(t *testing.T) {
+	b, _ := stoppingBroker(t)
+	awaitStatus(t, b, "/readyz", http.StatusServiceUnavailable)
 	began := time.Now()
 	if code, err := b.Terminate(t.Context()); err != nil || code != -1 || time.Since(began) > 5*time.Second {
 		t.Errorf("code %d, %v after %v:\n%s", code, err, time.Since(began), b.Output())

@@ -15,18 +15,18 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A client that wants transactions is told at once that there are none and what to do, whatever it asks first.
-func TestTransactionsAreRefusedAtOnce(t *testing.T) { refusesTransactions(t, sharedBroker(t)) }
+// Every transactional request gets a fatal error that says what to do instead.
+func TestTransactionsAreRejected(t *testing.T) { rejectsTransactions(t, sharedBroker(t)) }
 
-// whatToDo is in every text about transactions.
-const whatToDo = "no transactions: remove transactional.id"
+// transactionsHint is part of every error message about transactions.
+const transactionsHint = "no transactions: remove transactional.id"
 
-func refusesTransactions(t *testing.T, b *brokerproc.Broker) {
+func rejectsTransactions(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()
-	begun := time.Now()
-	refusesTransactionalIDs(t, dial(t, b))
-	refusesTransactionalBatches(t, dial(t, b))
-	refusesTransactionAPIs(t, b)
+	began := time.Now()
+	rejectsTransactionalIDs(t, dial(t, b))
+	rejectsTransactionalBatches(t, dial(t, b))
+	rejectsTransactionAPIs(t, b)
 
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.TransactionalID("payments-1"))
 	if err != nil {
@@ -36,12 +36,13 @@ func refusesTransactions(t *testing.T, b *brokerproc.Broker) {
 	if _, _, err := client.ProducerID(t.Context()); !errors.Is(err, kerr.UnsupportedVersion) {
 		t.Errorf("franz-go with a transactional id: %v", err)
 	}
-	if took := time.Since(begun); took > 10*time.Second { // some 50 refusals; one that is retriable takes a minute
-		t.Errorf("all refusals together took %v", took)
+	if took := time.Since(began); took > 10*time.Second {
+		// about 50 rejections; one retriable error would take a minute
+		t.Errorf("all rejections took %v", took)
 	}
 }
 
-func refusesTransactionalIDs(t *testing.T, c *rawclient.Client) {
+func rejectsTransactionalIDs(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	for version := range int16(6) {
 		req := kmsg.NewPtrInitProducerIDRequest()
@@ -57,11 +58,11 @@ func refusesTransactionalIDs(t *testing.T, c *rawclient.Client) {
 		}
 	}
 	for version := int16(1); version < 7; version++ {
-		want, what := int16(codeTransactionalDenied), whatToDo
+		want, what := int16(codeTransactionalDenied), transactionsHint
 		switch { // see docs/compatibility.md
 		case version > 3:
 			want = codeUnsupportedVersion
-		case version == 3: // a node is named, which refuses InitProducerId
+		case version == 3: // returns a node, which then rejects InitProducerId
 			want, what = 0, ""
 		}
 		if code, text := findCoordinator(t, c, version); code != want || !strings.Contains(text, what) {
@@ -70,7 +71,7 @@ func refusesTransactionalIDs(t *testing.T, c *rawclient.Client) {
 	}
 }
 
-// findCoordinator asks for the coordinator of transactions.
+// findCoordinator looks up a transaction coordinator.
 func findCoordinator(t *testing.T, c *rawclient.Client, version int16) (code int16, text string) {
 	t.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
@@ -94,8 +95,9 @@ func findCoordinator(t *testing.T, c *rawclient.Client, version int16) (code int
 	return code, *message
 }
 
-// Batches of a transaction are refused by the request's transactional id and by their own bit, at each version that has batches.
-func refusesTransactionalBatches(t *testing.T, c *rawclient.Client) {
+// At every version with record batches, a transactional ID in the request or the transactional bit
+// in a batch causes a rejection.
+func rejectsTransactionalBatches(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	topic := newTopic(t, c, 1)
 	plain := rawclient.Plain([]byte("paid")).Bytes()
@@ -108,23 +110,23 @@ func refusesTransactionalBatches(t *testing.T, c *rawclient.Client) {
 			if &records[0] == &plain[0] {
 				req.TransactionID = kmsg.StringPtr("payments-1")
 			}
-			answer, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
+			resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := rawclient.ProduceResultOf(answer)
-			if err != nil || a.Code != codeTransactionalDenied || version >= 8 && !strings.Contains(a.Text, whatToDo) {
+			a, err := rawclient.ProduceResultOf(resp)
+			if err != nil || a.Code != codeTransactionalDenied || version >= 8 && !strings.Contains(a.Text, transactionsHint) {
 				t.Errorf("Produce v%d: %+v, %v", version, a, err)
 			}
 		}
 	}
 	if _, end, err := c.Offsets(topic, 0); err != nil || end != 0 {
-		t.Errorf("something of a transaction is stored: the log ends at %d, %v", end, err)
+		t.Errorf("end offset = %d, %v, want 0: a transactional batch was stored", end, err)
 	}
 }
 
-// What only transactions need is not advertised, and whoever asks for it all the same finds the connection closed.
-func refusesTransactionAPIs(t *testing.T, b *brokerproc.Broker) {
+// Transaction-only APIs are not advertised, and a request for one closes the connection.
+func rejectsTransactionAPIs(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()
 	versions, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](dial(t, b), kmsg.NewPtrApiVersionsRequest())
 	if err != nil {

@@ -32,7 +32,7 @@ func buildFirstRelease(t *testing.T) string {
 // node serves admin requests, producers and consumer groups, retention works, and nothing is lost.
 func TestRollbackAndUpgrade(t *testing.T) {
 	released := buildFirstRelease(t)
-	c := startClusterAs(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
 	kept := replicatedTopic(t, c, nil)
 	for step, binary := range []string{released, released, released, oncemq(t), oncemq(t), oncemq(t)} {
 		node := step % 3
@@ -40,7 +40,7 @@ func TestRollbackAndUpgrade(t *testing.T) {
 		if err := c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, c, kept)
+		awaitFullISR(t, c, kept)
 		for node := range c.Nodes() {
 			record := fmt.Sprintf("step %d node %d\n", step, node+1)
 			mustRun(t, c.Node(node), record, "produce", kept.Name)
@@ -55,7 +55,8 @@ func TestRollbackAndUpgrade(t *testing.T) {
 	}
 }
 
-// expireAndDelete takes a topic with a partition led by each node through its life, by way of one node.
+// expireAndDelete creates, fills, expires and deletes a topic through one node. Each node leads one
+// of its partitions.
 func expireAndDelete(t *testing.T, c *brokerproc.Cluster, node int) {
 	t.Helper()
 	b := c.Node(node)

@@ -22,18 +22,18 @@ import (
 	"time"
 )
 
-// outputBytesMax bounds what is kept of a process's output: its end.
+// outputBytesMax is how much of the tail of a process's output is kept.
 const outputBytesMax = 64 << 10
 
 // pollEvery is how often a condition outside this process is looked at.
 const pollEvery = time.Millisecond
 
-// Build compiles the binary of this module into dir and returns its path. The caller's working directory must lie
-// inside the module. Tests call it from a test, not from TestMain: see touchSources.
+// Build compiles the oncemq binary into dir and returns its path. The working directory must be
+// inside the module. Call it from a test, not from TestMain: see touchSources.
 func Build(ctx context.Context, dir string) (string, error) {
 	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
+		return "", fmt.Errorf("find module root: %w", err)
 	}
 	if err := touchSources(strings.TrimSpace(string(root))); err != nil {
 		return "", err
@@ -41,25 +41,24 @@ func Build(ctx context.Context, dir string) (string, error) {
 	binary := filepath.Join(dir, "oncemq")
 	cmd := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/cmd/oncemq")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the binary: %w\n%s", err, out)
+		return "", fmt.Errorf("build binary: %w\n%s", err, out)
 	}
 	return binary, nil
 }
 
-// touchSources looks at every directory of the module that may hold the binary's sources. `go test` repeats a
-// result from its cache unless a package that the test imports has changed, or a file or directory that the test has
-// opened while it ran: without this it would say of a broken broker that it passes, because no test imports the
-// broker.
+// touchSources makes the test cache depend on the binary's sources. `go test` reuses a cached
+// result unless an imported package, or a file or directory opened by the test, has changed. The
+// tests do not import the broker, so a broken broker would otherwise pass from the cache.
 func touchSources(root string) error {
 	for _, dir := range []string{"cmd", "internal"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(_ string, _ fs.DirEntry, err error) error { return err })
 		if err != nil {
-			return fmt.Errorf("look at the sources: %w", err)
+			return fmt.Errorf("scan sources: %w", err)
 		}
 	}
 	for _, name := range []string{"go.mod", "go.sum"} {
 		if _, err := os.Stat(filepath.Join(root, name)); err != nil {
-			return fmt.Errorf("look at the sources: %w", err)
+			return fmt.Errorf("scan sources: %w", err)
 		}
 	}
 	return nil
@@ -93,23 +92,23 @@ func FreeAddr() (string, error) {
 	return "", fmt.Errorf("find a free port: %w", last)
 }
 
-// Config says which binary to run and how.
+// Config describes a broker process.
 type Config struct {
 	Binary    string
 	Data      string   // data directory
-	Kafka     string   // HOST:PORT for Kafka clients, "" for a free one
-	Advertise string   // HOST:PORT that clients are told, "" for that of Kafka
-	HTTP      string   // HOST:PORT of /livez and /readyz, "" for a free one
+	Kafka     string   // HOST:PORT for Kafka clients; "" picks a free port
+	Advertise string   // HOST:PORT advertised to clients; "" means Kafka
+	HTTP      string   // HOST:PORT of /livez and /readyz; "" picks a free port
 	Set       []string // broker settings, NAME=VALUE
-	Peer      string   // HOST:PORT to listen on for the other nodes, "" for a broker alone
-	// Founders are the nodes of the cluster, as HOST:PORT, the same list on all of them. PeerAdvertise is which of them
-	// this one is, "" for Peer itself.
+	Peer      string   // HOST:PORT of the peer listener; "" for a single broker
+	// Founders lists the founding voters as HOST:PORT, identically on all nodes. PeerAdvertise is
+	// this node's entry in the list; "" means Peer.
 	Founders      []string
 	PeerAdvertise string
-	// Through is a command, with its arguments, that is given the binary and its arguments and runs it in its own place, as
-	// `strace -D` does: the process that it started as is the broker's. nil: none.
+	// Wrapper is an optional command prefix for the binary and its arguments. It must exec the
+	// binary, as `strace -D` does, so that the broker keeps the process ID.
 	Wrapper []string
-	Output  io.Writer // gets a copy of what the process prints, or nil
+	Output  io.Writer // if not nil, receives a copy of the process's output
 }
 
 func (cfg Config) arguments() []string {
@@ -126,17 +125,17 @@ func (cfg Config) arguments() []string {
 	return args
 }
 
-// Broker is one run of the binary.
+// Broker is one broker process.
 type Broker struct {
 	cfg     Config
 	cmd     *exec.Cmd
 	started time.Time
 	output  tail
 	done    chan struct{}
-	waitErr error // of cmd.Wait; to be read after done is closed
+	waitErr error // result of cmd.Wait; valid after done is closed
 }
 
-// Start runs `serve` and does not wait until it is ready.
+// Start runs `serve` without waiting for readiness. The caller must kill or terminate the process.
 func Start(cfg Config) (*Broker, error) {
 	for _, addr := range []*string{&cfg.Kafka, &cfg.HTTP} {
 		if *addr == "" {
@@ -165,40 +164,40 @@ func Start(cfg Config) (*Broker, error) {
 	return b, nil
 }
 
-// Config returns what the broker was started with, and the addresses that were taken for it.
+// Config returns the broker's configuration, including the addresses that Start picked.
 func (b *Broker) Config() Config { return b.cfg }
 
-// Addr is the HOST:PORT for Kafka clients.
+// Addr returns the HOST:PORT for Kafka clients.
 func (b *Broker) Addr() string { return b.cfg.Kafka }
 
-// PID is the process's id.
+// PID returns the process ID.
 func (b *Broker) PID() int { return b.cmd.Process.Pid }
 
-// Done is closed when the process has ended.
+// Done returns a channel that is closed when the process has exited.
 func (b *Broker) Done() <-chan struct{} { return b.done }
 
-// Output returns the end of what the process printed so far.
+// Output returns the last 64 KiB of the process's output.
 func (b *Broker) Output() string { return b.output.String() }
 
-// Probe asks a path of the HTTP listener and returns the status.
+// Probe requests path from the HTTP listener and returns the status. It times out after 1 s.
 func (b *Broker) Probe(ctx context.Context, path string) (status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b.cfg.HTTP+path, nil)
 	if err != nil {
-		return 0, fmt.Errorf("ask for %s: %w", path, err)
+		return 0, fmt.Errorf("GET %s: %w", path, err)
 	}
 	req.Close = true
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return 0, fmt.Errorf("ask for %s: %w", path, err)
+		return 0, fmt.Errorf("GET %s: %w", path, err)
 	}
 	_ = resp.Body.Close()
 	return resp.StatusCode, nil
 }
 
-// AwaitReady waits until /readyz answers 200 and returns how long after its start that was. It fails when the
-// process ends before, or ctx does.
+// AwaitReady waits until /readyz returns 200 and returns the time since the process started. It
+// fails if the process exits or ctx is done first.
 func (b *Broker) AwaitReady(ctx context.Context) (time.Duration, error) {
 	ticker := time.NewTicker(pollEvery)
 	defer ticker.Stop()
@@ -209,9 +208,9 @@ func (b *Broker) AwaitReady(ctx context.Context) (time.Duration, error) {
 		}
 		select {
 		case <-b.done:
-			return 0, fmt.Errorf("wait for readiness: the process ended (%v):\n%s", b.waitErr, b.Output())
+			return 0, fmt.Errorf("wait for readiness: process exited (%v):\n%s", b.waitErr, b.Output())
 		case <-ctx.Done():
-			return 0, fmt.Errorf("wait for readiness: %w, last answer %d, %v:\n%s", ctx.Err(), status, err, b.Output())
+			return 0, fmt.Errorf("wait for readiness: %w, last status %d, %v:\n%s", ctx.Err(), status, err, b.Output())
 		case <-ticker.C:
 		}
 	}
@@ -225,8 +224,8 @@ func (b *Broker) Signal(sig syscall.Signal) error {
 	return nil
 }
 
-// Pause freezes the process with SIGSTOP, as a machine that swaps or a long collection of garbage would: its connections
-// stay open, and nothing answers. It stands still when Pause returns. It can still be killed.
+// Pause freezes the process with SIGSTOP, like heavy swapping or a long GC pause: connections stay
+// open but get no responses. The process has stopped when Pause returns, and can still be killed.
 func (b *Broker) Pause() error {
 	if err := b.Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -234,10 +233,10 @@ func (b *Broker) Pause() error {
 	return AwaitStopped(b.PID())
 }
 
-// Resume lets a frozen process go on.
+// Resume continues a paused process.
 func (b *Broker) Resume() error { return b.Signal(syscall.SIGCONT) }
 
-// Ended reports whether the process has ended.
+// Exited reports whether the process has exited.
 func (b *Broker) Exited() bool {
 	select {
 	case <-b.done:
@@ -247,18 +246,17 @@ func (b *Broker) Exited() bool {
 	}
 }
 
-// Wait waits for the end of the process and returns its exit code, -1 when a signal ended it.
+// Wait waits for the process to exit and returns its exit code, or -1 if a signal killed it.
 func (b *Broker) Wait(ctx context.Context) (int, error) {
 	select {
 	case <-b.done:
 		return b.cmd.ProcessState.ExitCode(), nil
 	case <-ctx.Done():
-		return 0, fmt.Errorf("wait for the end of the process: %w:\n%s", ctx.Err(), b.Output())
+		return 0, fmt.Errorf("wait for process exit: %w:\n%s", ctx.Err(), b.Output())
 	}
 }
 
-// CPU is the processor time that the process has used, of all its threads, in user and kernel mode. It is known when the
-// process has ended, and 0 before.
+// CPU returns the user and system CPU time of the process, or 0 while it is running.
 func (b *Broker) CPU() time.Duration {
 	select {
 	case <-b.done:
@@ -276,7 +274,7 @@ func (b *Broker) Terminate(ctx context.Context) (int, error) {
 	return b.Wait(ctx)
 }
 
-// Kill ends the process with SIGKILL, unless it has ended, and waits for that.
+// Kill sends SIGKILL if the process is running, and waits for it to exit.
 func (b *Broker) Kill() error {
 	if err := b.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("kill: %w", err)

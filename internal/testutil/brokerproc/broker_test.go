@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// script writes a shell script that stands in for the binary.
+// script writes a shell script that replaces the binary.
 func script(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "binary")
@@ -40,24 +40,24 @@ func startTo(t *testing.T, text string, output io.Writer) *Broker {
 	return b
 }
 
-func TestProcessThatEndsBeforeItIsReady(t *testing.T) {
+func TestAwaitReadyReportsEarlyExit(t *testing.T) {
 	b := start(t, `echo "started with $*"; echo trouble >&2; exit 3`)
 	_, err := b.AwaitReady(t.Context())
 	args := "started with serve --data some-dir --listen 127.0.0.1:1 --advertise 127.0.0.1:1 --http " + b.Config().HTTP + " --set a.b=1 --set c=2\n"
 	if err == nil || !strings.Contains(err.Error(), args) || !strings.Contains(err.Error(), "trouble") {
-		t.Errorf("error %v, want one with what the process printed", err)
+		t.Errorf("AwaitReady() = %v, want an error with the process output", err)
 	}
 	if code, err := b.Wait(t.Context()); code != 3 || err != nil {
 		t.Errorf("code %d, %v, want 3", code, err)
 	}
 }
 
-func TestReadiness(t *testing.T) {
+func TestAwaitReadyWaitsForStatusOK(t *testing.T) {
 	b := start(t, `exec sleep 60`)
 	short, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	if _, err := b.AwaitReady(short); err == nil {
-		t.Error("a process that answers nothing counted as ready")
+		t.Error("AwaitReady() succeeded without an HTTP listener")
 	}
 	l, err := net.Listen("tcp", b.Config().HTTP)
 	if err != nil {
@@ -72,11 +72,11 @@ func TestReadiness(t *testing.T) {
 	defer func() { _ = srv.Close() }()
 	go func() { _ = srv.Serve(l) }()
 	if took, err := b.AwaitReady(t.Context()); err != nil || took <= 0 {
-		t.Errorf("ready after %v, %v", took, err)
+		t.Errorf("AwaitReady() = %v, %v, want a positive duration", took, err)
 	}
 }
 
-func TestEnds(t *testing.T) {
+func TestTerminateAndKillReportExitCodes(t *testing.T) {
 	r, w := io.Pipe()
 	b := startTo(t, `trap 'exit 7' TERM; echo up; while :; do sleep 0.01; done`, w)
 	if _, err := io.ReadFull(r, make([]byte, len("up\n"))); err != nil { // the trap is set before anything is printed
@@ -86,16 +86,16 @@ func TestEnds(t *testing.T) {
 		t.Errorf("SIGTERM: code %d, %v, want 7", code, err)
 	}
 	if cpu := b.CPU(); cpu <= 0 || cpu > time.Minute {
-		t.Errorf("it used %v of processor time", cpu)
+		t.Errorf("CPU() = %v, want a plausible positive time", cpu)
 	}
 	b = start(t, `exec sleep 60`)
 	if cpu := b.CPU(); cpu != 0 {
-		t.Errorf("a process that runs has used %v of processor time", cpu)
+		t.Errorf("CPU() of a running process = %v, want 0", cpu)
 	}
 	short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if _, err := b.Wait(short); err == nil {
-		t.Error("a process that runs counted as ended")
+		t.Error("Wait() succeeded for a running process")
 	}
 	if err := b.Kill(); err != nil {
 		t.Error(err)
@@ -104,24 +104,24 @@ func TestEnds(t *testing.T) {
 		t.Errorf("SIGKILL: code %d, %v, want -1", code, err)
 	}
 	if err := b.Kill(); err != nil {
-		t.Errorf("kill a second time: %v", err)
+		t.Errorf("second Kill(): %v", err)
 	}
 	if err := b.Signal(syscall.SIGTERM); err == nil {
-		t.Error("a signal reached a process that has ended")
+		t.Error("Signal() succeeded after the process exited")
 	}
 }
 
-func TestOutputIsBounded(t *testing.T) {
+func TestOutputKeepsOnlyTail(t *testing.T) {
 	var w tail
 	for i := range 10_000 {
 		fmt.Fprintf(&w, "line %d of the output\n", i)
 	}
 	if got := w.String(); len(got) != outputBytesMax || !strings.HasSuffix(got, "line 9999 of the output\n") {
-		t.Errorf("%d bytes kept, which end with %.40q", len(got), got[len(got)-40:])
+		t.Errorf("kept %d bytes ending in %.40q, want the last 64 KiB", len(got), got[len(got)-40:])
 	}
 }
 
-// Addresses are chosen long before anything listens on them.
+// Addresses must differ even though nothing listens on them yet.
 func TestFreeAddrsDiffer(t *testing.T) {
 	given := make(map[string]bool)
 	for range 500 {

@@ -11,32 +11,32 @@ import (
 	"time"
 )
 
-// ClusterConfig says which cluster to run.
+// ClusterConfig describes a cluster to run.
 type ClusterConfig struct {
 	Binary string
-	Dir    string // of the data directories, node-1 for the first node, and of what the nodes print, node-1.log
-	Nodes  int    // 1: a broker alone, without founders
-	// Links puts a proxy in front of each peer listener, so that the ways between the nodes can be cut and slowed. The
-	// founders' addresses are those of the proxies. Linux only.
+	Dir    string // holds each node's data directory (node-1, ...) and log (node-1.log, ...)
+	Nodes  int    // 1 runs a single broker without --founders
+	// Links puts a proxy in front of each peer listener, so that links between nodes can be cut or
+	// slowed. The nodes advertise the proxies' addresses. Linux only.
 	Links bool
-	Set   []string // broker settings of all nodes, NAME=VALUE
-	// Through says what a node is run through; see Config. nil: nothing.
+	Set   []string // broker settings for all nodes, NAME=VALUE
+	// Wrapper, if not nil, returns the Config.Wrapper of a node.
 	Wrapper func(node int) []string
 }
 
-// Cluster is several nodes on loopback ports. A node that is started again has the data directory and the addresses that it
-// had before. Nodes are counted from 0; all methods may be called from any goroutine.
+// Cluster is a set of nodes on loopback ports. A restarted node keeps its data directory and
+// addresses. Nodes are numbered from 0. All methods are safe for concurrent use.
 type Cluster struct {
-	// Links is nil when none were asked for.
+	// Links is nil unless ClusterConfig.Links was set.
 	Links   *Links
 	configs []Config
 	logs    []*os.File
 
 	mu    sync.Mutex
-	nodes []*Broker // the last run of each
+	nodes []*Broker // the latest process of each node
 }
 
-// StartCluster starts all nodes and does not wait until they are ready.
+// StartCluster starts all nodes without waiting for readiness. The caller must call Close.
 func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 	c := &Cluster{nodes: make([]*Broker, cfg.Nodes)}
 	var peers []string
@@ -47,7 +47,7 @@ func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 		}
 		addrs := []*string{&node.Kafka, &node.HTTP, &node.Peer}
 		if cfg.Nodes == 1 {
-			addrs = addrs[:2] // a broker alone
+			addrs = addrs[:2] // a single broker has no peer listener
 		}
 		for _, addr := range addrs {
 			var err error
@@ -86,19 +86,19 @@ func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 	return c, nil
 }
 
-// logFile makes the file to which a node's output is copied.
+// logFile creates the file that receives a node's output.
 func logFile(path string) (*os.File, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, fmt.Errorf("make the directory of the nodes: %w", err)
+		return nil, fmt.Errorf("create cluster directory: %w", err)
 	}
 	log, err := os.Create(path)
 	if err != nil {
-		return nil, fmt.Errorf("make the log of a node: %w", err)
+		return nil, fmt.Errorf("create node log: %w", err)
 	}
 	return log, nil
 }
 
-// origin returns the node that has opened a connection.
+// origin returns the node that opened conn.
 func (c *Cluster) origin(conn net.Conn) (int, error) {
 	var processes []int
 	c.mu.Lock()
@@ -113,23 +113,23 @@ func (c *Cluster) origin(conn net.Conn) (int, error) {
 	return owner(conn, processes)
 }
 
-// Nodes is how many there are.
+// Nodes returns the number of nodes.
 func (c *Cluster) Nodes() int { return len(c.configs) }
 
-// Node returns the last run of a node.
+// Node returns the latest process of node i.
 func (c *Cluster) Node(i int) *Broker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[i]
 }
 
-// Config is what a node is started with. Its data directory stays the node's own.
+// Config returns the configuration of node i. The node owns its data directory.
 func (c *Cluster) Config(i int) Config { return c.configs[i] }
 
-// Addr is the HOST:PORT of a node for Kafka clients.
+// Addr returns the Kafka HOST:PORT of node i.
 func (c *Cluster) Addr(i int) string { return c.configs[i].Kafka }
 
-// Addrs are those of all nodes.
+// Addrs returns the Kafka HOST:PORT of every node.
 func (c *Cluster) Addrs() []string {
 	var addrs []string
 	for i := range c.configs {
@@ -138,10 +138,10 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// Start starts a node that has ended, and does not wait until it is ready.
+// Start restarts a node that has exited, without waiting for readiness.
 func (c *Cluster) Start(i int) error { return c.StartWithWrapper(i, c.configs[i].Wrapper) }
 
-// StartThrough is Start with another command to run the node through, for this run only; see Config.
+// StartWithWrapper is Start with a different Config.Wrapper, for this run only.
 func (c *Cluster) StartWithWrapper(i int, wrapper []string) error {
 	return c.StartWith(i, func(cfg *Config) { cfg.Wrapper = wrapper })
 }
@@ -160,7 +160,7 @@ func (c *Cluster) StartWith(i int, change func(*Config)) error {
 	return nil
 }
 
-// AwaitReady waits until all nodes are ready and returns how long after its start the last one was.
+// AwaitReady waits until all nodes are ready and returns the longest startup time.
 func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 	var longest time.Duration
 	for i := range c.configs {
@@ -173,7 +173,8 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 	return longest, nil
 }
 
-// Terminate sends SIGTERM to all nodes at once and waits for their ends. Another status than 0 is an error.
+// Terminate sends SIGTERM to all nodes at once and waits for them to exit. A nonzero exit code is
+// an error.
 func (c *Cluster) Terminate(ctx context.Context) error {
 	errs := make([]error, len(c.configs))
 	var ends sync.WaitGroup
@@ -181,7 +182,7 @@ func (c *Cluster) Terminate(ctx context.Context) error {
 		ends.Go(func() {
 			code, err := c.Node(i).Terminate(ctx)
 			if err == nil && code != 0 {
-				err = fmt.Errorf("SIGTERM ended it with status %d:\n%s", code, c.Node(i).Output())
+				err = fmt.Errorf("exit code %d after SIGTERM:\n%s", code, c.Node(i).Output())
 			}
 			if err != nil {
 				errs[i] = fmt.Errorf("node %d: %w", i+1, err)
@@ -192,7 +193,7 @@ func (c *Cluster) Terminate(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Close kills all nodes that still run, and ends the links.
+// Close kills the nodes that are still running and closes the links.
 func (c *Cluster) Close() error {
 	var errs []error
 	for i := range c.configs {

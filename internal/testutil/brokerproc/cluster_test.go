@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// echo listens and sends back what it gets.
+// echo starts an echo server and returns its address.
 func echo(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -33,7 +33,7 @@ func echo(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// linked returns links between three nodes, and a connection to node 1 that comes from node 0.
+// linked returns links between three nodes and a connection from node 0 to node 1.
 func linked(t *testing.T) (*Links, net.Conn) {
 	t.Helper()
 	l, err := newLinks([]string{echo(t), echo(t), echo(t)}, func(net.Conn) (int, error) { return 0, nil })
@@ -53,14 +53,14 @@ func linked(t *testing.T) (*Links, net.Conn) {
 	return l, conn
 }
 
-func say(t *testing.T, conn net.Conn, text string) {
+func send(t *testing.T, conn net.Conn, text string) {
 	t.Helper()
 	if _, err := io.WriteString(conn, text); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func hear(t *testing.T, conn net.Conn, text string) {
+func expect(t *testing.T, conn net.Conn, text string) {
 	t.Helper()
 	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 	got := make([]byte, len(text))
@@ -69,76 +69,76 @@ func hear(t *testing.T, conn net.Conn, text string) {
 	}
 }
 
-// silent demands that nothing is heard for a moment.
-func silent(t *testing.T, conn net.Conn) {
+// expectSilence checks that nothing arrives for a moment.
+func expectSilence(t *testing.T, conn net.Conn) {
 	t.Helper()
 	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Millisecond))
 	if n, err := conn.Read(make([]byte, 1)); n > 0 || err == nil {
-		t.Fatalf("read %d bytes, %v, over a link that is cut", n, err)
+		t.Fatalf("read over a cut link = %d bytes, %v, want a timeout", n, err)
 	}
 }
 
-func TestLinksCutEitherWay(t *testing.T) {
+func TestCutLinkBlocksEitherDirection(t *testing.T) {
 	l, conn := linked(t)
-	say(t, conn, "one")
-	hear(t, conn, "one")
+	send(t, conn, "one")
+	expect(t, conn, "one")
 	for name, cut := range map[string]func(){
 		"there":           func() { l.Set(0, 1, Condition{Cut: true}) },
 		"back":            func() { l.Set(1, 0, Condition{Cut: true}) },
-		"the sender":      func() { l.Isolate(0) },
-		"the other":       func() { l.Isolate(1) },
-		"both, and again": func() { l.Isolate(0); l.Isolate(1) },
+		"source isolated": func() { l.Isolate(0) },
+		"target isolated": func() { l.Isolate(1) },
+		"both isolated":   func() { l.Isolate(0); l.Isolate(1) },
 	} {
 		cut()
-		say(t, conn, name)
-		silent(t, conn)
+		send(t, conn, name)
+		expectSilence(t, conn)
 		l.Heal(0)
 		l.Heal(1)
-		hear(t, conn, name)
+		expect(t, conn, name)
 	}
 	l.Isolate(2)
-	say(t, conn, "two")
-	hear(t, conn, "two") // it is between others
+	send(t, conn, "two")
+	expect(t, conn, "two") // the link between nodes 0 and 1 is unaffected
 }
 
-// A connection that is opened, and one that ends, over a link that is cut: both happen when it is whole again.
-func TestLinksCutAtTheEnds(t *testing.T) {
+// A connection opened over a cut link works once the link heals. Reset closes connections.
+func TestCutLinkDelaysConnectAndResetCloses(t *testing.T) {
 	l, conn := linked(t)
-	say(t, conn, "one")
-	hear(t, conn, "one")
+	send(t, conn, "one")
+	expect(t, conn, "one")
 	l.Isolate(1)
 	late, err := net.Dial("tcp", l.Addr(1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer late.Close()
-	say(t, late, "late")
-	silent(t, late)
+	send(t, late, "late")
+	expectSilence(t, late)
 	l.Heal(1)
-	hear(t, late, "late")
+	expect(t, late, "late")
 	l.Reset(0)
 	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 	if _, err := conn.Read(make([]byte, 1)); err == nil {
-		t.Error("a connection that was reset goes on")
+		t.Error("read succeeded on a reset connection")
 	}
 }
 
-func TestLinksSlow(t *testing.T) {
+func TestSlowLinkDelaysData(t *testing.T) {
 	l, conn := linked(t)
 	for _, c := range []Condition{{Delay: 40 * time.Millisecond}, {BytesPerSecond: 50}} {
 		l.Slow(1, c)
-		begun := time.Now()
-		say(t, conn, "x")
-		hear(t, conn, "x")
-		say(t, conn, "y")
-		hear(t, conn, "y")
-		if took := time.Since(begun); took < 20*time.Millisecond {
-			t.Errorf("%+v: two bytes took %v", c, took)
+		began := time.Now()
+		send(t, conn, "x")
+		expect(t, conn, "x")
+		send(t, conn, "y")
+		expect(t, conn, "y")
+		if took := time.Since(began); took < 20*time.Millisecond {
+			t.Errorf("%+v: two round trips took %v, want at least 20ms", c, took)
 		}
 	}
 }
 
-func TestOwner(t *testing.T) {
+func TestOwnerFindsDialingProcess(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -156,10 +156,10 @@ func TestOwner(t *testing.T) {
 	defer conn.Close()
 	other := start(t, `exec sleep 60`)
 	if i, err := owner(conn, []int{-1, other.PID(), os.Getpid()}); i != 2 || err != nil {
-		t.Errorf("opened by process %d, %v, want 2", i, err)
+		t.Errorf("owner = %d, %v, want 2", i, err)
 	}
 	if i, err := owner(conn, []int{other.PID()}); err == nil {
-		t.Errorf("opened by process %d, which has not", i)
+		t.Errorf("owner = %d, want an error", i)
 	}
 }
 
@@ -177,12 +177,12 @@ func TestClusterArguments(t *testing.T) {
 		cfg := c.Config(i)
 		want := " --peer-listen " + cfg.Peer + " --founders " + founders + " --peer-advertise " + c.Links.Addr(i) + " --set a=1\n"
 		if out := c.Node(i).Output(); !strings.Contains(out, "--listen "+c.Addr(i)) || !strings.Contains(out, want) {
-			t.Errorf("node %d was started with %q, want %q in it", i, out, want)
+			t.Errorf("node %d: arguments = %q, want them to contain %q", i, out, want)
 		}
 	}
 }
 
-func TestPause(t *testing.T) {
+func TestPauseStopsProcess(t *testing.T) {
 	r, w := io.Pipe()
 	b := startTo(t, `while :; do echo alive; done`, w)
 	line := make([]byte, len("alive\n"))
@@ -194,10 +194,10 @@ func TestPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b.Exited() {
-		t.Error("a process that is frozen has ended")
+		t.Error("Exited() = true for a paused process")
 	}
 	if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", b.PID())); err == nil && !strings.Contains(string(stat), ") T ") {
-		t.Errorf("it goes on: %s", stat)
+		t.Errorf("process state = %s, want T (stopped)", stat)
 	}
 	if err := b.Resume(); err != nil {
 		t.Fatal(err)
@@ -206,6 +206,6 @@ func TestPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := b.Kill(); err != nil || !b.Exited() {
-		t.Errorf("a frozen process cannot be killed: %v", err)
+		t.Errorf("kill paused process: %v", err)
 	}
 }

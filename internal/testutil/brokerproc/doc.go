@@ -1,11 +1,12 @@
-// Package brokerproc builds the real binary and runs it as a child process: for the end-to-end tests and the
-// campaigns, which stop, kill and start it again. It is test support; the broker does not import it.
+// Package brokerproc builds the oncemq binary and runs it as a child process, so that end-to-end
+// and chaos tests can stop, kill and restart it. The broker does not import it.
 //
-//  1. Nothing waits a fixed time: readiness is asked for until it is there, the process has ended or the caller's
-//     context ends.
-//  2. Start never returns a process that nobody waits for: Done is closed when it has ended, whatever ended it.
-//  3. What the process prints is kept up to a bound, for the text of a failure; of a cluster's nodes, all of it in files.
+//  1. Nothing sleeps for a fixed time: readiness is polled until the broker is ready, the process
+//     exits or the caller's context is done.
+//  2. Every started process is reaped: Done is closed when it exits, for whatever reason.
+//  3. The tail of a process's output is kept for failure messages. A cluster also writes each
+//     node's full output to a file.
 //
-// Cluster runs several nodes. Links, proxies in front of their peer listeners, cut and slow what they say to each other:
-// nothing in the binary knows of it.
+// Cluster runs several nodes. Links are proxies in front of their peer listeners that cut or slow
+// the traffic between nodes, without any support from the binary.
 package brokerproc

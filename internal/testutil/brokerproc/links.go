@@ -10,26 +10,26 @@ import (
 	"time"
 )
 
-// Condition is what a link does to what goes over it in one direction. The zero value is a good link.
+// Condition is the fault applied to one direction of a link. The zero value is a healthy link.
 type Condition struct {
-	// Cut: nothing arrives. Connections stay open and what was sent waits, as with a network that loses everything; the
-	// ends learn of each other's end when the link is whole again.
+	// Cut blocks all traffic, like a network that drops every packet: connections stay open, and
+	// data and closes are delivered only after the link heals.
 	Cut bool
-	// Delay is how much later everything arrives.
+	// Delay is the added latency.
 	Delay time.Duration
-	// BytesPerSecond bounds the rate, 0 for no bound.
+	// BytesPerSecond limits the throughput; 0 means unlimited.
 	BytesPerSecond int
 }
 
 const (
-	// linkChunkBytes and linkChunks bound what a link holds of one direction of a connection.
+	// linkChunkBytes and linkChunks limit the data buffered per connection and direction.
 	linkChunkBytes, linkChunks = 32 << 10, 64
-	// linkDialWithin bounds the connection to a node on the same machine.
-	linkDialWithin = 5 * time.Second
+	// linkDialTimeout limits the time to connect to a local node.
+	linkDialTimeout = 5 * time.Second
 )
 
-// Links are proxies, one in front of the peer listener of each node, that can cut and slow the way from any node to any
-// other. Which node a connection comes from is told by who owns its other end.
+// Links is a set of proxies, one per peer listener, that can cut or slow traffic from any node to
+// any other. The source node of a connection is the process that owns its remote socket.
 type Links struct {
 	origin    func(net.Conn) (node int, err error)
 	listeners []net.Listener
@@ -39,28 +39,29 @@ type Links struct {
 	running   sync.WaitGroup
 
 	mu         sync.Mutex
-	conditions map[way]Condition
-	changed    chan struct{} // closed, and made anew, when a condition changes
-	open       map[net.Conn]way
+	conditions map[direction]Condition
+	changed    chan struct{} // closed and replaced when a condition changes
+	open       map[net.Conn]direction
 }
 
-// way is one direction between two nodes.
-type way struct{ from, to int }
+// direction is one direction of the link between two nodes.
+type direction struct{ from, to int }
 
-func (w way) back() way { return way{from: w.to, to: w.from} }
+func (w direction) reverse() direction { return direction{from: w.to, to: w.from} }
 
-// NewLinks listens in front of these targets, HOST:PORT, one a node. processes are the process ids of the nodes, in the same
-// order, at the moment of the call; one that runs no more is no harm. Cluster makes its own; these are for other servers.
+// NewLinks starts a proxy for each target, one HOST:PORT per node. processes returns the current
+// process IDs of the nodes in the same order; IDs of exited processes are ignored. Cluster creates
+// its own Links, so NewLinks is for other servers. The caller must call Close.
 func NewLinks(targets []string, processes func() []int) (*Links, error) {
 	return newLinks(targets, func(conn net.Conn) (int, error) { return owner(conn, processes()) })
 }
 
-// newLinks listens in front of these targets, HOST:PORT. origin says which node has opened a connection.
+// newLinks starts a proxy for each target HOST:PORT. origin maps a connection to its source node.
 func newLinks(targets []string, origin func(net.Conn) (int, error)) (*Links, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	l := &Links{
 		origin: origin, targets: targets, ctx: ctx, stop: stop,
-		conditions: make(map[way]Condition), changed: make(chan struct{}), open: make(map[net.Conn]way),
+		conditions: make(map[direction]Condition), changed: make(chan struct{}), open: make(map[net.Conn]direction),
 	}
 	for range targets {
 		addr, err := FreeAddr()
@@ -69,7 +70,7 @@ func newLinks(targets []string, origin func(net.Conn) (int, error)) (*Links, err
 		}
 		listener, err := net.Listen("tcp", addr)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("listen in front of a node: %w", err), l.Close())
+			return nil, errors.Join(fmt.Errorf("listen for proxy: %w", err), l.Close())
 		}
 		l.listeners = append(l.listeners, listener)
 	}
@@ -79,19 +80,19 @@ func newLinks(targets []string, origin func(net.Conn) (int, error)) (*Links, err
 	return l, nil
 }
 
-// Addr is where the other nodes reach a node.
+// Addr returns the HOST:PORT of a node's proxy.
 func (l *Links) Addr(node int) string { return l.listeners[node].Addr().String() }
 
-// Set puts the way from one node to another into a condition.
+// Set applies a condition to the traffic from one node to another.
 func (l *Links) Set(from, to int, c Condition) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conditions[way{from, to}] = c
+	l.conditions[direction{from, to}] = c
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
-// Isolate cuts a node off from all others, in both directions.
+// Isolate partitions a node from all others, in both directions.
 func (l *Links) Isolate(node int) {
 	for other := range l.targets {
 		if other != node {
@@ -101,7 +102,7 @@ func (l *Links) Isolate(node int) {
 	}
 }
 
-// Slow puts all ways to a node into a condition.
+// Slow applies a condition to all traffic to a node.
 func (l *Links) Slow(node int, c Condition) {
 	for other := range l.targets {
 		if other != node {
@@ -110,7 +111,7 @@ func (l *Links) Slow(node int, c Condition) {
 	}
 }
 
-// Heal makes all ways from and to a node good ones.
+// Heal removes all faults from the traffic to and from a node.
 func (l *Links) Heal(node int) {
 	for other := range l.targets {
 		if other != node {
@@ -120,7 +121,7 @@ func (l *Links) Heal(node int) {
 	}
 }
 
-// Reset ends all connections from and to a node. What is under way is lost.
+// Reset closes all connections to and from a node. Data in flight is lost.
 func (l *Links) Reset(node int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,7 +132,7 @@ func (l *Links) Reset(node int) {
 	}
 }
 
-// Close ends all connections and stops listening.
+// Close closes all connections and listeners.
 func (l *Links) Close() error {
 	l.stop()
 	var errs []error
@@ -157,8 +158,8 @@ func (l *Links) accept(listener net.Listener, to int) {
 	}
 }
 
-// hold takes note of a connection, or closes it when the links are closed.
-func (l *Links) hold(conn net.Conn, w way) bool {
+// track registers conn and returns true. After Close it closes conn and returns false.
+func (l *Links) track(conn net.Conn, w direction) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
@@ -178,34 +179,34 @@ func (l *Links) release(conns ...net.Conn) {
 	}
 }
 
-// serve is the life of one connection.
+// serve proxies one connection until it closes.
 func (l *Links) serve(conn net.Conn, to int) {
 	from, err := l.origin(conn)
 	if err != nil {
-		_ = conn.Close() // who opened it has ended meanwhile, or is no node
+		_ = conn.Close() // the source process has exited or is not a node
 		return
 	}
-	w := way{from, to}
-	if !l.hold(conn, w) {
+	w := direction{from, to}
+	if !l.track(conn, w) {
 		return
 	}
 	defer l.release(conn)
-	if l.await(w) != nil || l.await(w.back()) != nil {
+	if l.await(w) != nil || l.await(w.reverse()) != nil {
 		return
 	}
-	target, err := (&net.Dialer{Timeout: linkDialWithin}).DialContext(l.ctx, "tcp", l.targets[to])
-	if err != nil || !l.hold(target, w) {
+	target, err := (&net.Dialer{Timeout: linkDialTimeout}).DialContext(l.ctx, "tcp", l.targets[to])
+	if err != nil || !l.track(target, w) {
 		return
 	}
 	defer l.release(target)
-	var ways sync.WaitGroup
-	ways.Go(func() { l.carry(conn, target, w) })
-	ways.Go(func() { l.carry(target, conn, w.back()) })
-	ways.Wait()
+	var copying sync.WaitGroup
+	copying.Go(func() { l.forward(conn, target, w) })
+	copying.Go(func() { l.forward(target, conn, w.reverse()) })
+	copying.Wait()
 }
 
-// await waits until a way is not cut. It fails when the links are closed.
-func (l *Links) await(w way) error {
+// await waits until a direction is not cut. It fails after Close.
+func (l *Links) await(w direction) error {
 	for {
 		l.mu.Lock()
 		cut, changed := l.conditions[w].Cut, l.changed
@@ -221,23 +222,23 @@ func (l *Links) await(w way) error {
 	}
 }
 
-func (l *Links) condition(w way) Condition {
+func (l *Links) condition(w direction) Condition {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.conditions[w]
 }
 
-// chunk is what was read at once, and when.
+// chunk is the result of one read, with its time.
 type chunk struct {
 	at   time.Time
 	data []byte
 }
 
-// carry brings bytes from one connection to another until one of them ends, and then ends both: a peer that is gone in one
-// direction is gone.
-func (l *Links) carry(from, to net.Conn, w way) {
+// forward copies bytes from one connection to another until either fails, then closes both;
+// half-closed connections are not supported.
+func (l *Links) forward(from, to net.Conn, w direction) {
 	chunks := make(chan chunk, linkChunks)
-	gone := make(chan struct{}) // closed when nobody takes chunks any more
+	abandoned := make(chan struct{}) // closed when chunks is no longer drained
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		defer close(chunks)
@@ -247,7 +248,7 @@ func (l *Links) carry(from, to net.Conn, w way) {
 			if n > 0 {
 				select {
 				case chunks <- chunk{at: time.Now(), data: data[:n]}:
-				case <-gone:
+				case <-abandoned:
 					return
 				}
 			}
@@ -257,18 +258,18 @@ func (l *Links) carry(from, to net.Conn, w way) {
 		}
 	})
 	for c := range chunks {
-		if l.pass(c, to, w) != nil {
+		if l.deliver(c, to, w) != nil {
 			break
 		}
 	}
-	_ = l.await(w) // the end, too, arrives only over a whole link
-	close(gone)
+	_ = l.await(w) // a cut link delays the close too
+	close(abandoned)
 	_, _ = from.Close(), to.Close()
 	reading.Wait()
 }
 
-// pass writes one chunk when it is due.
-func (l *Links) pass(c chunk, to io.Writer, w way) error {
+// deliver writes one chunk when it is due.
+func (l *Links) deliver(c chunk, to io.Writer, w direction) error {
 	condition := l.condition(w)
 	if err := l.wait(time.Until(c.at.Add(condition.Delay))); err != nil {
 		return err
@@ -277,7 +278,7 @@ func (l *Links) pass(c chunk, to io.Writer, w way) error {
 		return err
 	}
 	if _, err := to.Write(c.data); err != nil {
-		return fmt.Errorf("write to a node: %w", err)
+		return fmt.Errorf("write to node: %w", err)
 	}
 	if rate := condition.BytesPerSecond; rate > 0 {
 		return l.wait(time.Duration(len(c.data)) * time.Second / time.Duration(rate))

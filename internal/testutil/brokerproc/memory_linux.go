@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Memory returns the process's resident memory now and at its highest so far, in bytes.
+// Memory returns the current and peak resident memory of the process, in bytes.
 func (b *Broker) Memory() (now, peak int64, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-var errNoOwner = errors.New("none of the processes has opened this connection")
+var errNoOwner = errors.New("connection is not owned by any of the processes")
 
-// owner returns which of these processes holds the other end of a connection over IPv4 on this machine.
+// owner returns the index of the process that holds the remote end of a local IPv4 connection.
 func owner(conn net.Conn, processes []int) (int, error) {
 	inode, err := socketInode(conn.RemoteAddr().String(), conn.LocalAddr().String())
 	if err != nil {
@@ -25,7 +25,7 @@ func owner(conn net.Conn, processes []int) (int, error) {
 		dir := fmt.Sprintf("/proc/%d/fd", pid)
 		files, err := os.ReadDir(dir)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		for _, f := range files {
 			if name, err := os.Readlink(filepath.Join(dir, f.Name())); err == nil && name == link {
@@ -36,11 +36,11 @@ func owner(conn net.Conn, processes []int) (int, error) {
 	return 0, errNoOwner
 }
 
-// socketInode finds the socket with these two addresses in the kernel's table.
+// socketInode looks up the socket with the given addresses in /proc/net/tcp.
 func socketInode(local, remote string) (string, error) {
 	table, err := os.ReadFile("/proc/net/tcp")
 	if err != nil {
-		return "", fmt.Errorf("find the owner of a connection: %w", err)
+		return "", fmt.Errorf("find connection owner: %w", err)
 	}
 	want := [2]string{}
 	for i, addr := range []string{local, remote} {
@@ -58,11 +58,11 @@ func socketInode(local, remote string) (string, error) {
 	return "", errNoOwner
 }
 
-// tableAddress writes an IPv4 HOST:PORT as the kernel's table does.
+// tableAddress formats an IPv4 HOST:PORT as in /proc/net/tcp.
 func tableAddress(addr string) (string, error) {
 	a, err := netip.ParseAddrPort(addr)
 	if err != nil || !a.Addr().Is4() {
-		return "", fmt.Errorf("find the owner of a connection: %q is not an IPv4 address and port", addr)
+		return "", fmt.Errorf("find connection owner: %q is not an IPv4 address and port", addr)
 	}
 	ip := a.Addr().As4()
 	return fmt.Sprintf("%08X:%04X", binary.NativeEndian.Uint32(ip[:]), a.Port()), nil

@@ -7,7 +7,7 @@ import (
 	"net"
 )
 
-// owner is not known here: systems tell it in ways of their own.
+// owner is implemented only on Linux.
 func owner(net.Conn, []int) (int, error) {
-	return 0, errors.New("which process has opened a connection is found out on Linux only")
+	return 0, errors.New("finding the owner of a connection requires Linux")
 }

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AwaitStopped waits until all threads of a child process stand still, or it has ended: SIGSTOP is taken by one thread, and
-// the others go on until that one has run.
+// AwaitStopped waits until all threads of a child process have stopped or the process has exited.
+// One thread handles SIGSTOP, and the others keep running until that thread is scheduled.
 func AwaitStopped(pid int) error {
 	for {
 		err := unix.Waitid(unix.P_PID, pid, &unix.Siginfo{}, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil)
@@ -16,7 +16,7 @@ func AwaitStopped(pid int) error {
 			return nil
 		case unix.EINTR:
 		default:
-			return fmt.Errorf("wait until a process is frozen: %w", err)
+			return fmt.Errorf("wait for process to stop: %w", err)
 		}
 	}
 }

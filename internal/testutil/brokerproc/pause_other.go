@@ -2,5 +2,5 @@
 
 package brokerproc
 
-// AwaitStopped returns at once: the process may go on for a moment.
+// AwaitStopped returns immediately, so the process may keep running briefly.
 func AwaitStopped(int) error { return nil }
