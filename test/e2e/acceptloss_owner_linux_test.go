@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -15,6 +17,7 @@ import (
 // The offline commands leave only files that the broker's user can open. If the test runs as root,
 // the broker runs as another user.
 func TestOfflineCommandsKeepOwnerAndMode(t *testing.T) {
+	t.Parallel()
 	dir, uid, gid := t.TempDir(), os.Geteuid(), os.Getegid()
 	cfg := brokerproc.Config{Data: dir + "/data", Set: quickGroups}
 	if uid == 0 {

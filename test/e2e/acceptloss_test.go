@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -85,6 +87,7 @@ func mustAcceptLoss(t *testing.T, data, partition string, from int, want ...stri
 // Offsets 0 to 99 were written and read by a group. After accept-loss, kcat reads exactly the
 // announced records, and the group reads every new record.
 func TestAcceptLossWithKcat(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name             string
 		trim             int
@@ -98,6 +101,7 @@ func TestAcceptLossWithKcat(t *testing.T) {
 		{"at both ends", 10, []int{5, 10, 70, 90}, 10, 11, 70, "offset 10 and offset 70 to the end of the log (at least 30 records)\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
 			b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 			produceSingly(t, b, numberedLines("old", 0, 100))
 			readAsGroup(t, b, "billing")
@@ -125,8 +129,9 @@ func TestAcceptLossWithKcat(t *testing.T) {
 // In a cluster __consumer_offsets is replicated, so accept-loss prints the commands that clamp the
 // offsets. They work as printed, whatever the group is called.
 func TestAcceptLossInClusterPrintsResetCommands(t *testing.T) {
+	t.Parallel()
 	const group = "-bill ing's $(false)"
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: append([]string{"offsets.topic.num.partitions=2"}, quickGroups...)})
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: quickGroups})
 	mustRun(t, c.Node(0), "", "topic", "create", "payments", "--replication-factor", "1")
 	produceSingly(t, c.Node(0), numberedLines("old", 0, 100))
 	readAsGroup(t, c.Node(0), group)

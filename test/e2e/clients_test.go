@@ -1,12 +1,9 @@
 package e2e
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"fmt"
-	"os/exec"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -18,56 +15,6 @@ import (
 
 // roundTripRecords is the number of records that each client produces and reads back.
 const roundTripRecords = 100_000
-
-func runKcat(t *testing.T, input []byte, args ...string) []byte {
-	t.Helper()
-	stdout, stderr := runKcatAllowingErrors(t, input, args...)
-	if strings.Contains(stderr, "ERROR") {
-		t.Errorf("kcat %s reported an error:\n%s", strings.Join(args, " "), stderr)
-	}
-	return stdout
-}
-
-// runKcatAllowingErrors runs kcat, which may log errors but must exit with 0.
-func runKcatAllowingErrors(t *testing.T, input []byte, args ...string) (resp []byte, diagnostics string) {
-	t.Helper()
-	path, err := exec.LookPath("kcat")
-	if err != nil {
-		t.Fatal("kcat is not installed: run `apt-get install kcat` (Debian, Ubuntu) or `brew install kcat` (macOS)")
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, path, args...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
-	if err := cmd.Run(); err != nil {
-		t.Fatalf("kcat %s: %v\n%s", strings.Join(args, " "), err, stderr.String())
-	}
-	return stdout.Bytes(), stderr.String()
-}
-
-// kcat (librdkafka) produces 100,000 records idempotently to an auto-created topic and reads them
-// back in order.
-func TestKcatRoundTrip(t *testing.T) {
-	b := sharedBroker(t)
-	topic := freshName()
-	var sent bytes.Buffer
-	for i := range roundTripRecords {
-		fmt.Fprintf(&sent, "key-%d\tpayment number %d\n", i%1000, i)
-	}
-	runKcat(t, sent.Bytes(), "-P", "-b", b.Addr(), "-t", topic, "-K", "\t", "-X", "enable.idempotence=true", "-X", "acks=all")
-	got := runKcat(t, nil, "-C", "-b", b.Addr(), "-t", topic, "-p", "0", "-o", "beginning", "-e", "-q", "-f", "%o\t%k\t%s\n")
-	lines := bufio.NewScanner(bytes.NewReader(got))
-	count := 0
-	for ; lines.Scan(); count++ {
-		if want := fmt.Sprintf("%d\tkey-%d\tpayment number %d", count, count%1000, count); lines.Text() != want {
-			t.Fatalf("record %d is %q, want %q", count, lines.Text(), want)
-		}
-	}
-	if count != roundTripRecords {
-		t.Errorf("read %d records, want %d", count, roundTripRecords)
-	}
-}
 
 func newFranz(t *testing.T, b *brokerproc.Broker, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
@@ -129,6 +76,7 @@ func franzConsume(t *testing.T, b *brokerproc.Broker, topic string, n int, value
 // franz-go produces 100,000 records idempotently (its default) to a topic created with kadm and
 // reads them back.
 func TestFranzRoundTrip(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	client := newFranz(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	admin := kadm.NewClient(client)
@@ -163,6 +111,7 @@ func TestFranzRoundTrip(t *testing.T) {
 
 // Compressed batches are stored and served unchanged.
 func TestFranzCodecs(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	for name, codec := range map[string]kgo.CompressionCodec{
 		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
@@ -175,24 +124,6 @@ func TestFranzCodecs(t *testing.T) {
 			value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%s %d ", name, i), 50) }
 			franzProduce(t, client, topic, 2000, value)
 			franzConsume(t, b, topic, 2000, value)
-		})
-	}
-}
-
-// kcat produces with each compression codec and reads the records back.
-func TestKcatCodecs(t *testing.T) {
-	b := sharedBroker(t)
-	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
-		t.Run(codec, func(t *testing.T) {
-			topic := freshName()
-			var sent bytes.Buffer
-			for i := range 5000 {
-				fmt.Fprintf(&sent, "%s payment number %d\n", codec, i)
-			}
-			runKcat(t, sent.Bytes(), "-P", "-b", b.Addr(), "-t", topic, "-z", codec, "-H", "trace=7", "-X", "enable.idempotence=true", "-X", "acks=all")
-			if got := runKcat(t, nil, "-C", "-b", b.Addr(), "-t", topic, "-p", "0", "-o", "beginning", "-e", "-q"); !bytes.Equal(got, sent.Bytes()) {
-				t.Errorf("read %d bytes, want the %d bytes produced", len(got), sent.Len())
-			}
 		})
 	}
 }

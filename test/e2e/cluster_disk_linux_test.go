@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -32,6 +34,7 @@ func strace(t *testing.T) string {
 // after an fdatasync of the batch's segment has completed on two of three nodes, or on all three
 // with min.insync.replicas=3.
 func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
+	t.Parallel()
 	traces := t.TempDir()
 	path := func(node int) string { return filepath.Join(traces, fmt.Sprintf("node-%d", node+1)) }
 	tracer := strace(t)
@@ -194,6 +197,7 @@ func fileOf(call tracedCall) (name string, ok bool) {
 // Regression test for redpanda-data/redpanda issue 9718. When each fsync of one follower takes 120
 // ms, acks=all does not wait for that follower, even with min.insync.replicas=2.
 func TestSlowFollowerDiskDoesNotDelayProduce(t *testing.T) {
+	t.Parallel()
 	const (
 		slow, late = 2, 120 * time.Millisecond
 		batches    = 100
@@ -224,7 +228,7 @@ func TestSlowFollowerDiskDoesNotDelayProduce(t *testing.T) {
 		median, p95 := quantile(took, 50), quantile(took, 95)
 		t.Logf("min.insync.replicas=%s: median %v, p95 %v", minInSync, median, p95)
 		if median > late/4 || p95 > late {
-			t.Errorf("min.insync.replicas=%s: produce latency with a slow follower disk = %v (p95 %v)", minInSync, median, p95)
+			tooSlow(t, "min.insync.replicas=%s: produce latency with a slow follower disk = %v (p95 %v)", minInSync, median, p95)
 		}
 		awaitFullISR(t, c, topic)
 		p.mustHold(t)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -18,12 +20,14 @@ import (
 // acknowledge more data than the disk reserve could hold. The full node stays up, catches up once
 // space is freed, and then serves each record once as the leader.
 func TestClusterSurvivesOneFullDisk(t *testing.T) {
+	t.Parallel()
 	const diskBytes = 32 << 20
 	if out, err := exec.Command("unshare", "-Urm", "mount", "-t", "tmpfs", "small", t.TempDir()).CombinedOutput(); err != nil {
 		t.Fatalf("need unshare and permission to mount in a user namespace (sysctl user.max_user_namespaces, or root): %v: %s", err, out)
 	}
-	mount := fmt.Sprintf(`mkdir "$3" && mount -t tmpfs -o size=%d small "$3" && exec "$0" "$@"`, diskBytes) // BINARY serve --data DIR
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance, "replica.lag.time.max.ms=1000"},
+	// BINARY serve --data DIR
+	mount := fmt.Sprintf(`mkdir "$3" && mount -t tmpfs -o size=%d small "$3" && exec "$0" "$@"`, diskBytes)
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance, "replica.lag.time.max.ms=1000", "disk.reserve.bytes=0"},
 		Wrapper: func(int) []string { return []string{"unshare", "-Urm", "sh", "-c", mount} }})
 	topic := replicatedTopic(t, c, nil)
 	full := preferred(t, c, topic)
@@ -39,7 +43,7 @@ func TestClusterSurvivesOneFullDisk(t *testing.T) {
 	if err := os.WriteFile(filler, make([]byte, diskBytes), 0o600); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("fill the disk: %v", err)
 	}
-	// the reserve is 2% of the disk
+	// the default reserve is 2% of the disk
 	<-l.client(0, "bulk", func(k *loadClient) { k.produce(30, 50<<10, 0) })
 	awaitISRSize(t, c, topic, leaderOf(t, c, topic, full), 2)
 	l.awaitProgress("one disk full")

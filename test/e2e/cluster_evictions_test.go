@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -17,6 +19,7 @@ import (
 // nodes. Every new leader has exactly the producers that the first leader kept at the limit, a
 // steady producer gets no errors, and an evicted producer can continue.
 func TestProducerEvictionsSurviveLeaderChanges(t *testing.T) {
+	t.Parallel()
 	const limit, most = "producer.id.max.per.partition", 40
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3,
 		Set: []string{noLeaderRebalance, fmt.Sprintf("%s=%d", limit, most), "producer.id.eviction.min.age.ms=4"}})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -15,17 +17,10 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// followerOf returns a node that does not lead partition 0 and is not in others.
-func followerOf(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, others ...int) int {
+// startLinkedCluster is startCluster with proxies between the nodes, for injecting network faults.
+func startLinkedCluster(t *testing.T) *brokerproc.Cluster {
 	t.Helper()
-	leader := leaderOf(t, c, topic)
-	for node := range c.Nodes() {
-		if node != leader && !slices.Contains(others, node) {
-			return node
-		}
-	}
-	t.Fatal("no eligible follower")
-	return -1
+	return startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Links: true, Set: []string{noLeaderRebalance}})
 }
 
 // produceAndTimeOut sends a batch on a new connection, expects no response, and disconnects.
@@ -45,7 +40,9 @@ func produceAndTimeOut(t *testing.T, c *brokerproc.Cluster, node int, topic rawc
 // With min.insync.replicas=3, a slow follower delays the response past the client's timeout, and
 // the client retries twice. Without idempotence the record is stored three times. With idempotence
 // it is stored once and the retry gets the original offset, even from a new leader after failover.
-func TestRetryAfterClientTimeoutIsDeduplicated(t *testing.T, c *brokerproc.Cluster) {
+func TestRetryAfterClientTimeoutIsDeduplicated(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	for _, scenario := range []struct {
 		name       string
 		idempotent bool
@@ -107,63 +104,13 @@ func awaitEnd(t *testing.T, c *brokerproc.Cluster, node int, topic rawclient.Top
 	})
 }
 
-// Regression test for duplicates after a leader change (AutoMQ/automq issue 437). With five batches
-// in flight, the leader is killed, transfers leadership or is stopped after the second response.
-// Retried on the new leader, all five succeed, keep their offsets and are stored once.
-func TestPipelineRetriedAfterFailoverIsStoredOnce(t *testing.T, c *brokerproc.Cluster) {
-	topic := replicatedTopic(t, c, nil)
-	p := newClusterProducer(t, c, topic)
-	for round, change := range []func(leader int){
-		func(leader int) {
-			if err := c.Node(leader).Kill(); err != nil {
-				t.Fatal(err)
-			}
-			p.retry(t, 5, leader)
-			if err := c.Start(leader); err != nil {
-				t.Fatal(err)
-			}
-		},
-		func(leader int) {
-			elected := dialNode(t, c, followerOf(t, c, topic)).ElectPreferredLeader(topic, 0)
-			if elected != nil {
-				t.Fatal(elected)
-			}
-			if next := leaderOf(t, c, topic, leader); next == leader {
-				t.Fatal("leadership did not move to the preferred leader")
-			}
-		},
-		func(leader int) {
-			terminate(t, c.Node(leader))
-			p.retry(t, 5, leader)
-			if err := c.Start(leader); err != nil {
-				t.Fatal(err)
-			}
-		},
-	} {
-		leader := leaderOf(t, c, topic)
-		conn := dialNode(t, c, leader)
-		if err := conn.SendAll(p.requests(p.next(5))...); err != nil {
-			t.Fatal(err)
-		}
-		for i := range 2 {
-			a, err := conn.ReceiveProduce()
-			if err != nil || a.Code != 0 || a.Base != batch.Offset(5*round+i) {
-				t.Fatalf("batch %d = code %d offset %d, %v", 5*round+i, a.Code, a.Base, err)
-			}
-		}
-		change(leader)
-		p.retry(t, 5)
-		p.retry(t, 5)
-		awaitFullISR(t, c, topic)
-		p.mustHold(t)
-	}
-}
-
 // Regression test for clients that hung or failed when their only known node was partitioned
 // (confluentinc/confluent-kafka-python issue 1335, Apache Kafka KAFKA-14417). InitProducerId
 // returns an ID or COORDINATOR_LOAD_IN_PROGRESS during the partition, and a client that knows only
 // this node delivers every record once after the partition heals.
-func TestInitProducerIDRespondsOnPartitionedNode(t *testing.T, c *brokerproc.Cluster) {
+func TestInitProducerIDRespondsOnPartitionedNode(t *testing.T) {
+	t.Parallel()
+	c := startLinkedCluster(t)
 	const soon = 5 * time.Second
 	topic := replicatedTopic(t, c, nil)
 	isolated := leaderOf(t, c, topic)
@@ -177,11 +124,12 @@ func TestInitProducerIDRespondsOnPartitionedNode(t *testing.T, c *brokerproc.Clu
 			began := time.Now()
 			a, err := rawclient.Roundtrip[*kmsg.InitProducerIDResponse](dialNode(t, c, node), req)
 			took := time.Since(began)
+			if took > soon {
+				tooSlow(t, "v%d: node %d responded after %v", version, node+1, took)
+			}
 			switch {
 			case err != nil:
 				t.Fatal(err)
-			case took > soon:
-				t.Errorf("v%d: node %d responded after %v", version, node+1, took)
 			case a.ErrorCode == codeCoordinatorLoading && node == isolated:
 			case a.ErrorCode != 0 || a.ProducerID < 0 || a.ProducerEpoch != 0 || given[a.ProducerID]:
 				t.Errorf("v%d: node %d (partitioned: %v) returned %+v", version, node+1, node == isolated, a)
@@ -213,7 +161,9 @@ func TestInitProducerIDRespondsOnPartitionedNode(t *testing.T, c *brokerproc.Clu
 
 // Regression test for redpanda-data/redpanda issue 9718. Every acks=all batch succeeds while a
 // follower is frozen, even with min.insync.replicas=2, and the follower catches up afterward.
-func TestFrozenFollowerDoesNotBlockProduce(t *testing.T, c *brokerproc.Cluster) {
+func TestFrozenFollowerDoesNotBlockProduce(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	const soon = 2 * time.Second // far below replica.lag.time.max.ms
 	for _, minInSync := range []string{"1", "2"} {
 		topic := replicatedTopic(t, c, map[string]string{"min.insync.replicas": minInSync})
@@ -228,7 +178,7 @@ func TestFrozenFollowerDoesNotBlockProduce(t *testing.T, c *brokerproc.Cluster) 
 			began := time.Now()
 			p.store(t, conn)
 			if took := time.Since(began); took > soon {
-				t.Errorf("min.insync.replicas=%s: produce took %v with a frozen follower", minInSync, took)
+				tooSlow(t, "min.insync.replicas=%s: produce took %v with a frozen follower", minInSync, took)
 			}
 		}
 		if err := c.Node(frozen).Resume(); err != nil {
@@ -241,15 +191,17 @@ func TestFrozenFollowerDoesNotBlockProduce(t *testing.T, c *brokerproc.Cluster) 
 
 // A node that cannot confirm its metadata returns retriable errors for a topic that it does not
 // know, not UNKNOWN_TOPIC_OR_PARTITION.
-func TestStaleNodeReturnsRetriableErrors(t *testing.T, c *brokerproc.Cluster) {
-	const behind = 2
-	c.Links.Isolate(behind)
-	defer c.Links.Heal(behind)
-	topic, err := dialNode(t, c, 0).CreateReplicatedTopic("made-while-one-was-away", 1, 3, nil)
+func TestStaleNodeReturnsRetriableErrors(t *testing.T) {
+	t.Parallel()
+	c := startLinkedCluster(t)
+	const stale = 2
+	c.Links.Isolate(stale)
+	defer c.Links.Heal(stale)
+	topic, err := dialNode(t, c, 0).CreateReplicatedTopic("created-during-partition", 1, 3, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn := dialNode(t, c, behind)
+	conn := dialNode(t, c, stale)
 	wants := func(what string, err error, code int16) {
 		t.Helper()
 		if e, ok := errors.AsType[*rawclient.CodeError](err); !ok || e.Code != code {
@@ -264,9 +216,105 @@ func TestStaleNodeReturnsRetriableErrors(t *testing.T, c *brokerproc.Cluster) {
 	if err != nil || resp.Code != codeNotLeader {
 		t.Errorf("produce: %+v, %v", resp, err)
 	}
-	c.Links.Heal(behind)
+	c.Links.Heal(stale)
 	awaitFullISR(t, c, topic)
 	if found, err := conn.FindTopic(topic.Name); err != nil || found != topic {
 		t.Errorf("FindTopic after healing = %v, %v", found, err)
+	}
+}
+
+// A node is frozen while a topic is created, and requests queue up on its connection. On resuming
+// it returns correct results or retriable errors. It never reports as unknown a topic that existed
+// before the request was sent.
+func TestResumedNodeServesNoStaleMetadata(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	const frozen, other = 1, 0
+	for range 3 {
+		before := replicatedTopic(t, c, nil)
+		conn := dialNode(t, c, frozen)
+		if err := c.Node(frozen).Pause(); err != nil {
+			t.Fatal(err)
+		}
+		created, err := dialNode(t, c, other).CreateReplicatedTopic(freshName(), 1, 3, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := newClusterProducer(t, c, created)
+		p.retry(t, len(p.next(1)), frozen) // the topic exists and holds a record
+		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.requests(p.sent)[0],
+			rawclient.FetchRequest(rawclient.FetchVersion, created, 0, 0, 0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Node(frozen).Resume(); err != nil {
+			t.Fatal(err)
+		}
+		for _, topic := range []rawclient.Topic{created, before} {
+			resp, err := conn.Receive()
+			if err != nil {
+				t.Fatal(err)
+			}
+			found := resp.(*kmsg.MetadataResponse).Topics[0]
+			if found.ErrorCode != codeLeaderNotAvailable && (found.ErrorCode != codeNone || found.TopicID != topic.ID) {
+				t.Errorf("resumed node: metadata of %s = %+v", topic.Name, found)
+			}
+		}
+		if a, err := conn.ReceiveProduce(); err != nil || a.Code != codeNotLeader && (a.Code != codeNone || a.Base != 0) {
+			t.Errorf("resumed node: retry of the batch at offset 0 = %+v, %v", a, err)
+		}
+		resp, err := conn.Receive()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if a, err := rawclient.FetchResultOf(resp); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
+			t.Errorf("resumed node: fetch = %+v, %v", a, err)
+		}
+		awaitFullISR(t, c, created)
+		p.mustHold(t)
+	}
+}
+
+func metadataRequest(topic string) kmsg.Request {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Version, req.AllowAutoTopicCreation = 12, false
+	t := kmsg.NewMetadataRequestTopic()
+	t.Topic = &topic
+	req.Topics = append(req.Topics, t)
+	return req
+}
+
+// After a failover, every node learns the new leader, within a second of the first node.
+func TestLeaderChangeReachesAllNodes(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	const knownWithin = time.Second
+	topic := replicatedTopic(t, c, nil)
+	var took []time.Duration
+	for range 3 {
+		old := leaderOf(t, c, topic)
+		if err := c.Node(old).Kill(); err != nil {
+			t.Fatal(err)
+		}
+		next := leaderOf(t, c, topic, old)
+		began := time.Now()
+		for node := range c.Nodes() {
+			if node != old {
+				eventually(t, func() (bool, string) {
+					resp := metadataOf(c, node, topic.Name)
+					return resp != nil && nodeOf(c, resp, resp.Topics[0].Partitions[0].Leader) == next, fmt.Sprintf("node %d does not report the new leader", node+1)
+				})
+			}
+		}
+		took = append(took, time.Since(began))
+		if err := c.Start(old); err != nil {
+			t.Fatal(err)
+		}
+		awaitFullISR(t, c, topic)
+	}
+	slices.Sort(took)
+	t.Logf("leader change propagation times: %v", took)
+	if took[1] > knownWithin {
+		tooSlow(t, "leader change propagation times = %v, want a median of at most %v", took, knownWithin)
 	}
 }

@@ -1,8 +1,9 @@
+//go:build integration
+
 package e2e
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -15,7 +16,9 @@ import (
 // Regression test for redpanda-data/redpanda issue 9718. A follower behind a throttled link with
 // 250 ms of delay does not slow down acks=all, even with min.insync.replicas=2. Healthy and slow
 // rounds alternate so that their latencies are comparable.
-func TestSlowFollowerDoesNotDelayProduce(t *testing.T, c *brokerproc.Cluster) {
+func TestSlowFollowerDoesNotDelayProduce(t *testing.T) {
+	t.Parallel()
+	c := startLinkedCluster(t)
 	const (
 		late          = 250 * time.Millisecond
 		rounds, count = 4, 50
@@ -41,18 +44,12 @@ func TestSlowFollowerDoesNotDelayProduce(t *testing.T, c *brokerproc.Cluster) {
 		healthyMedian, healthyP99 := quantile(took[0], 50), quantile(took[0], 99)
 		t.Logf("min.insync.replicas=%s: median %v, p99 %v; with a slow follower %v, %v", minInSync, healthyMedian, healthyP99, median, p99)
 		if median > 2*healthyMedian+late/50 || p99 > max(2*healthyP99, late/2) {
-			t.Errorf("min.insync.replicas=%s: produce latency = %v (p99 %v) with a slow follower, %v (p99 %v) without",
+			tooSlow(t, "min.insync.replicas=%s: produce latency = %v (p99 %v) with a slow follower, %v (p99 %v) without",
 				minInSync, median, p99, healthyMedian, healthyP99)
 		}
 		awaitFullISR(t, c, topic)
 		p.mustHold(t)
 	}
-}
-
-// quantile returns the given percentile of the durations.
-func quantile(all []time.Duration, percent int) time.Duration {
-	sorted := slices.Sorted(slices.Values(all))
-	return sorted[min(len(sorted)-1, len(sorted)*percent/100)]
 }
 
 // Regression test for a returning node that stalled the cluster while catching up, and for a
@@ -61,25 +58,26 @@ func quantile(all []time.Duration, percent int) time.Duration {
 // the others keep their leader and at least half their throughput. A preferred leader election for
 // the lagging replica is either rejected or completes promptly.
 func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Links: true, Set: []string{"replica.lag.time.max.ms=1000"}})
 	topic := replicatedTopic(t, c, nil)
-	behind := preferred(t, c, topic)
+	lagging := preferred(t, c, topic)
 	l := newLoad(t, c, topic, 1)
 	l.client(0, "steady", (*loadClient).steady)
 	l.client(0, "consumer", (*loadClient).consume)
-	if err := c.Node(behind).Kill(); err != nil {
+	if err := c.Node(lagging).Kill(); err != nil {
 		t.Fatal(err)
 	}
-	leader := leaderOf(t, c, topic, behind)
+	leader := leaderOf(t, c, topic, lagging)
 	const bytes, batchBytes = 6 << 20, 300 << 10
 	<-l.client(0, "bulk", func(k *loadClient) { k.produce(bytes/batchBytes, batchBytes, 0) })
 	awaitISRSize(t, c, topic, leader, 2)
-	catchUpUnderLoad(t, l, topic, behind, leader)
+	catchUpUnderLoad(t, l, topic, lagging, leader)
 	l.stopAndVerify()
 }
 
 // catchUpUnderLoad restarts the lagging node behind throttled links, then makes it the leader.
-func catchUpUnderLoad(t *testing.T, l *load, topic rawclient.Topic, behind, leader int) {
+func catchUpUnderLoad(t *testing.T, l *load, topic rawclient.Topic, lagging, leader int) {
 	t.Helper()
 	const (
 		unwritable = 5 * time.Second
@@ -92,8 +90,8 @@ func catchUpUnderLoad(t *testing.T, l *load, topic rawclient.Topic, behind, lead
 	}
 	alone := rate()
 
-	l.c.Links.Slow(behind, brokerproc.Condition{BytesPerSecond: slow})
-	if err := l.c.Start(behind); err != nil {
+	l.c.Links.Slow(lagging, brokerproc.Condition{BytesPerSecond: slow})
+	if err := l.c.Start(lagging); err != nil {
 		t.Fatal(err)
 	}
 	l.measure() // reset the longest gap
@@ -111,51 +109,36 @@ func catchUpUnderLoad(t *testing.T, l *load, topic rawclient.Topic, behind, lead
 	if _, now := leaderAndTerm(t, l.c, topic, leader); now > term+1 {
 		t.Errorf("term went from %d to %d during catch-up, want at most one election (election result: %v)", term, now, elected)
 	}
-	l.c.Links.Heal(behind)
+	l.c.Links.Heal(lagging)
 	t.Logf("%.0f responses/s with the follower down, %.0f during a catch-up of %v; election result: %v; longest gap %v",
 		alone, with, caughtUp.Round(time.Millisecond), elected, l.longestGap().Round(time.Millisecond))
 	if gap := l.longestGap(); gap > unwritable || took > unwritable {
-		t.Errorf("electing a lagging follower took %v (%v) and stalled writes for %v", took, elected, gap)
+		tooSlow(t, "electing a lagging follower took %v (%v) and stalled writes for %v", took, elected, gap)
 	}
 	if with < alone/2 {
-		t.Errorf("%.0f responses/s during catch-up, want at least half of %.0f", with, alone)
+		tooSlow(t, "%.0f responses/s during catch-up, want at least half of %.0f", with, alone)
 	}
 
 	l.measure() // reset the longest gap
 	l.elect()
-	if now := leaderOf(t, l.c, topic, leader); now != behind {
-		t.Errorf("leader = node %d, want preferred node %d", now+1, behind+1)
+	if now := leaderOf(t, l.c, topic, leader); now != lagging {
+		t.Errorf("leader = node %d, want preferred node %d", now+1, lagging+1)
 	}
 	l.awaitProgress("preferred leader elected")
 	if gap := l.longestGap(); gap > unwritable {
-		t.Errorf("leadership transfer stalled writes for %v", gap)
+		tooSlow(t, "leadership transfer stalled writes for %v", gap)
 	}
 }
 
 // preferred returns the preferred leader of partition 0.
 func preferred(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) int {
 	t.Helper()
-	resp := metadataOf(c, 0, topic.Name)
-	if resp == nil {
-		t.Fatal("no metadata")
-	}
-	return nodeOf(c, resp, resp.Topics[0].Partitions[0].Replicas[0])
-}
-
-// leaderAndTerm returns the leader and leader epoch of partition 0, as reported by a node.
-func leaderAndTerm(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, node int) (leader int, term int32) {
-	t.Helper()
-	var p kmsg.MetadataResponseTopicPartition
+	var resp *kmsg.MetadataResponse
 	eventually(t, func() (bool, string) {
-		resp := metadataOf(c, node, topic.Name)
-		if resp == nil {
-			return false, "no metadata"
-		}
-		p = resp.Topics[0].Partitions[0]
-		leader = nodeOf(c, resp, p.Leader)
-		return leader >= 0, "no leader"
+		resp = metadataOf(c, 0, topic.Name)
+		return resp != nil, "no metadata"
 	})
-	return leader, p.LeaderEpoch
+	return nodeOf(c, resp, resp.Topics[0].Partitions[0].Replicas[0])
 }
 
 // awaitISRSize waits until a node reports the given ISR size for partition 0.

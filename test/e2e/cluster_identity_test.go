@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -60,7 +62,9 @@ func mustExit(t *testing.T, b *brokerproc.Broker, code int, text string) {
 
 // A node with an emptied data directory has lost its votes and its log, so it must not rejoin under
 // its old identity. The other nodes keep serving, and the node rejoins once its data is restored.
-func TestNodeWithEmptiedDirectoryCannotRejoin(t *testing.T, c *brokerproc.Cluster) {
+func TestNodeWithEmptiedDirectoryCannotRejoin(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	topic := replicatedTopic(t, c, nil)
 	for node := range c.Nodes() {
 		data := c.Config(node).Data
@@ -82,7 +86,9 @@ func TestNodeWithEmptiedDirectoryCannotRejoin(t *testing.T, c *brokerproc.Cluste
 
 // The peer port rejects garbage, a node with different founding voters and nodes of another
 // cluster. Both sides log the rejection where they can, and the cluster keeps serving.
-func TestPeerPortRejectsForeignNodes(t *testing.T, c *brokerproc.Cluster) {
+func TestPeerPortRejectsForeignNodes(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	topic := replicatedTopic(t, c, nil)
 	for _, noise := range []string{
 		"GET / HTTP/1.1\r\nHost: x\r\n\r\n", strings.Repeat("\x00", 100), strings.Repeat("\xff", 100), "\x7f", "\x16\x03\x01\x02\x00",

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -39,7 +41,7 @@ func awaitReadiness(t *testing.T, b *brokerproc.Broker, want int) {
 // without any link stops accepting writes before the deletion of its topic is acknowledged.
 func TestMetadataAcrossBrokenLinks(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := startLinkedCluster(t)
 	write := func(node int, topic rawclient.Topic) int16 {
 		conn := dialNode(t, c, node)
 		return produce(t, conn, topic, rawclient.Idempotent(newProducerID(t, conn), 0, 0, []byte("payment")).Bytes()).Code
@@ -66,7 +68,8 @@ func TestMetadataAcrossBrokenLinks(t *testing.T) {
 	old := topicOn(t, c, 0, freshName())
 	c.Links.Isolate(0)
 	eventually(t, func() (bool, string) {
-		err := dialNode(t, c, 1).DeleteTopic(old.Name) // the metadata leader may have to change first
+		// the metadata leader may have to change first
+		err := dialNode(t, c, 1).DeleteTopic(old.Name)
 		return err == nil, fmt.Sprint(err)
 	})
 	if code := write(0, old); code != codeNotLeader {

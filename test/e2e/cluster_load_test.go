@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -21,7 +23,8 @@ import (
 // changes, producers get only retriable errors, each record is stored once and in order, no
 // producer ID is reused, and consumed records and end offsets stay valid.
 func TestLeaderChangesUnderLoadKeepGuarantees(t *testing.T) {
-	c := startCluster(t, 3)
+	t.Parallel()
+	c := startLinkedCluster(t)
 	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), int32(c.Nodes()), 3, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +77,7 @@ type load struct {
 	stop       chan struct{}
 	running    sync.WaitGroup
 	progress   []*atomic.Int64 // successful responses per client
-	ended      []<-chan struct{}
+	done       []<-chan struct{}
 	stored     []*storedRecords
 	// per partition: the offset after the last acknowledged record
 	acked     []atomic.Int64
@@ -92,11 +95,12 @@ type load struct {
 
 // storedRecords holds the offsets acknowledged to one producer, by record value.
 type storedRecords struct {
-	producer        string
-	partition       int32
-	offsets         map[string]batch.Offset
-	order           []string       // values in send order
-	unknownOutcomes map[string]int // attempts with an unknown outcome, for a non-idempotent producer
+	producer  string
+	partition int32
+	offsets   map[string]batch.Offset
+	order     []string // values in send order
+	// attempts with an unknown outcome, for a non-idempotent producer
+	unknownOutcomes map[string]int
 }
 
 // newLoad returns a load without clients. Clients added later stop when the test ends.
@@ -126,7 +130,7 @@ func (l *load) client(partition int32, kind string, run func(*loadClient)) (ende
 			offsets: make(map[string]batch.Offset), unknownOutcomes: make(map[string]int),
 		},
 	}
-	l.progress, l.stored, l.ended = append(l.progress, client.progress), append(l.stored, client.storedRecords), append(l.ended, done)
+	l.progress, l.stored, l.done = append(l.progress, client.progress), append(l.stored, client.storedRecords), append(l.done, done)
 	l.running.Go(func() {
 		defer close(done)
 		defer client.disconnect()
@@ -165,7 +169,7 @@ func (l *load) awaitProgress(when string) {
 	eventually(l.t, func() (bool, string) {
 		for i, p := range l.progress {
 			select {
-			case <-l.ended[i]:
+			case <-l.done[i]:
 				continue
 			default:
 			}
@@ -199,12 +203,8 @@ func (l *load) partitioned(node int) (func() error, error) {
 // elect runs a preferred leader election for every partition.
 func (l *load) elect() {
 	l.t.Helper()
-	const notNeeded = 84
 	for partition := range l.partitions {
-		eventually(l.t, func() (bool, string) {
-			err := dialNode(l.t, l.c, 0).ElectPreferredLeader(l.topic, partition)
-			return err == nil || codeOf(err) == notNeeded, fmt.Sprint(err)
-		})
+		electPreferredLeader(l.t, l.c, l.topic, partition)
 	}
 }
 

@@ -1,12 +1,15 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -18,7 +21,9 @@ const codeNone = 0
 // A topic created or deleted through one node becomes visible on all nodes, and no node reports an
 // acknowledged topic as unknown. The one-second propagation limit assumes idle machines, so it
 // applies to the median.
-func TestTopicChangesReachAllNodes(t *testing.T, c *brokerproc.Cluster) {
+func TestTopicChangesReachAllNodes(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	const (
 		changes     = 12
 		knownWithin = time.Second
@@ -54,7 +59,7 @@ func TestTopicChangesReachAllNodes(t *testing.T, c *brokerproc.Cluster) {
 		slices.Sort(all)
 		t.Logf("topic %s: propagation times %v", what, all)
 		if median := all[len(all)/2]; median > knownWithin {
-			t.Errorf("topic %s: median propagation time = %v of %v, want at most %v", what, median, all, knownWithin)
+			tooSlow(t, "topic %s: median propagation time = %v of %v, want at most %v", what, median, all, knownWithin)
 		}
 	}
 }
@@ -77,101 +82,10 @@ func awaitMetadata(t *testing.T, c *brokerproc.Cluster, what, name string, wante
 	return time.Since(began)
 }
 
-// A node is frozen while a topic is created, and requests queue up on its connection. On resuming
-// it returns correct results or retriable errors. It never reports as unknown a topic that existed
-// before the request was sent.
-func TestResumedNodeServesNoStaleMetadata(t *testing.T, c *brokerproc.Cluster) {
-	const frozen, other = 1, 0
-	for range 3 {
-		before := replicatedTopic(t, c, nil)
-		conn := dialNode(t, c, frozen)
-		if err := c.Node(frozen).Pause(); err != nil {
-			t.Fatal(err)
-		}
-		created, err := dialNode(t, c, other).CreateReplicatedTopic(freshName(), 1, 3, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		p := newClusterProducer(t, c, created)
-		p.retry(t, len(p.next(1)), frozen) // the topic exists and holds a record
-		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.requests(p.sent)[0],
-			rawclient.FetchRequest(rawclient.FetchVersion, created, 0, 0, 0))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Node(frozen).Resume(); err != nil {
-			t.Fatal(err)
-		}
-		for _, topic := range []rawclient.Topic{created, before} {
-			resp, err := conn.Receive()
-			if err != nil {
-				t.Fatal(err)
-			}
-			found := resp.(*kmsg.MetadataResponse).Topics[0]
-			if found.ErrorCode != codeLeaderNotAvailable && (found.ErrorCode != codeNone || found.TopicID != topic.ID) {
-				t.Errorf("resumed node: metadata of %s = %+v", topic.Name, found)
-			}
-		}
-		if a, err := conn.ReceiveProduce(); err != nil || a.Code != codeNotLeader && (a.Code != codeNone || a.Base != 0) {
-			t.Errorf("resumed node: retry of the batch at offset 0 = %+v, %v", a, err)
-		}
-		resp, err := conn.Receive()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if a, err := rawclient.FetchResultOf(resp); err != nil || a.Code != codeNotLeader && a.Code != codeNone {
-			t.Errorf("resumed node: fetch = %+v, %v", a, err)
-		}
-		awaitFullISR(t, c, created)
-		p.mustHold(t)
-	}
-}
-
-func metadataRequest(topic string) kmsg.Request {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Version, req.AllowAutoTopicCreation = 12, false
-	t := kmsg.NewMetadataRequestTopic()
-	t.Topic = &topic
-	req.Topics = append(req.Topics, t)
-	return req
-}
-
-// After a failover, every node learns the new leader, within a second of the first node.
-func TestLeaderChangeReachesAllNodes(t *testing.T, c *brokerproc.Cluster) {
-	const knownWithin = time.Second
-	topic := replicatedTopic(t, c, nil)
-	var took []time.Duration
-	for range 3 {
-		old := leaderOf(t, c, topic)
-		if err := c.Node(old).Kill(); err != nil {
-			t.Fatal(err)
-		}
-		next := leaderOf(t, c, topic, old)
-		began := time.Now()
-		for node := range c.Nodes() {
-			if node != old {
-				eventually(t, func() (bool, string) {
-					resp := metadataOf(c, node, topic.Name)
-					return resp != nil && nodeOf(c, resp, resp.Topics[0].Partitions[0].Leader) == next, fmt.Sprintf("node %d does not report the new leader", node+1)
-				})
-			}
-		}
-		took = append(took, time.Since(began))
-		if err := c.Start(old); err != nil {
-			t.Fatal(err)
-		}
-		awaitFullISR(t, c, topic)
-	}
-	slices.Sort(took)
-	t.Logf("leader change propagation times: %v", took)
-	if took[1] > knownWithin {
-		t.Errorf("leader change propagation times = %v, want a median of at most %v", took, knownWithin)
-	}
-}
-
 // "topic describe" sees a topic right after "topic create", whichever nodes they use.
 func TestDescribeAfterCreate(t *testing.T) {
-	c := startCluster(t, 3)
+	t.Parallel()
+	c := startCluster(t)
 	for i := range c.Nodes() {
 		name := freshName()
 		if code, out := runToEnd(t, "topic", "create", name, "-b", c.Addr(i)); code != 0 {
@@ -181,6 +95,68 @@ func TestDescribeAfterCreate(t *testing.T) {
 			if code, out := runToEnd(t, "topic", "describe", name, "-b", c.Addr(j)); code != 0 || strings.Contains(out, "none") {
 				t.Errorf("created through node %d, described through %d: code %d\n%s", i, j, code, out)
 			}
+		}
+	}
+}
+
+// Regression test for a second batch that reached a new partition first, losing the first (Apache
+// Kafka KAFKA-15591). Clients on all nodes auto-create the same topics. Each topic is created once
+// and holds every record once, in order.
+func TestConcurrentAutoCreationKeepsRecordOrder(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	const rounds, records = 12, 6
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
+	defer cancel()
+	failed := make(chan error, c.Nodes()*rounds*records)
+	var names []string
+	for range rounds {
+		names = append(names, freshName())
+	}
+	var clients sync.WaitGroup
+	for node := range c.Nodes() {
+		client := newFranz(t, c.Node(node), kgo.AllowAutoTopicCreation(), kgo.StopProducerOnDataLossDetected(), kgo.ProducerLinger(0),
+			// one record per batch
+			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(1024),
+			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond))
+		clients.Go(func() {
+			for _, name := range names {
+				for i := range records {
+					value := fmt.Appendf(nil, "node %d record %d %s", node, i, strings.Repeat(".", 700))
+					client.Produce(ctx, &kgo.Record{Topic: name, Value: value}, func(r *kgo.Record, err error) {
+						if err != nil {
+							failed <- fmt.Errorf("%s, record %d of node %d: %w", name, i, node+1, err)
+						}
+					})
+				}
+			}
+			if err := client.Flush(ctx); err != nil {
+				failed <- err
+			}
+		})
+	}
+	clients.Wait()
+	for len(failed) > 0 {
+		t.Error(<-failed)
+	}
+	for _, name := range names {
+		topic := rawclient.Topic{Name: name}
+		log, _, err := dialNode(t, c, leaderOf(t, c, topic)).ReadLog(rawclient.FetchVersion, topic, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		next := make([]int, c.Nodes())
+		for _, b := range log {
+			for _, record := range b.Records {
+				var node, i int
+				if _, err := fmt.Sscanf(string(record), "node %d record %d", &node, &i); err != nil || i != next[node] {
+					t.Fatalf("%s: got %.30q at offset %d, %v, want record %d of that node", name, record, b.BaseOffset, err, next[node])
+				}
+				next[node]++
+			}
+		}
+		if slices.ContainsFunc(next, func(n int) bool { return n != records }) {
+			t.Errorf("%s: records per node = %v, want %d each", name, next, records)
 		}
 	}
 }

@@ -1,17 +1,16 @@
+//go:build integration
+
 package e2e
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -104,7 +103,9 @@ func killAllNodes(p *producer, c *brokerproc.Cluster) {
 // the new epoch must start at sequence 0, and the old one stays fenced. Producer state also
 // outlives the producer's records across leader changes (Apache Kafka KAFKA-7190): after all
 // records are deleted, retries are still deduplicated and new batches get the next offset.
-func TestProducerStateSurvivesLeaderChanges(t *testing.T, c *brokerproc.Cluster) {
+func TestProducerStateSurvivesLeaderChanges(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	p := newProducerOnCluster(t, c)
 	epoch := batch.Epoch(0)
 	p.store(0, 0, 5)
@@ -146,7 +147,9 @@ func TestProducerStateSurvivesLeaderChanges(t *testing.T, c *brokerproc.Cluster)
 
 // The Java client keeps writing to the new leader while five batches await responses from the old
 // one. Late retries of those batches get their original offsets, even after a second failover.
-func TestLateRetriesFromPriorTermAreDeduplicated(t *testing.T, c *brokerproc.Cluster) {
+func TestLateRetriesFromPriorTermAreDeduplicated(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	p := newProducerOnCluster(t, c)
 	for sequence := range batch.Sequence(30) {
 		if sequence == 6 || sequence == 20 {
@@ -166,7 +169,9 @@ func TestLateRetriesFromPriorTermAreDeduplicated(t *testing.T, c *brokerproc.Clu
 // A timeout does not mean "not stored" (twmb/franz-go issue 1217). Without a quorum, a batch and
 // its retries get retriable errors and the batch is not readable. Once the quorum is back, the
 // retry gets the original offset.
-func TestProduceWithoutQuorumIsRetriable(t *testing.T, c *brokerproc.Cluster) {
+func TestProduceWithoutQuorumIsRetriable(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	// To tolerate a busy machine, only the fastest timeout must be on time.
 	const within, onTime, soon = time.Second, 2 * time.Second, 5 * time.Second
 	p := newProducerOnCluster(t, c)
@@ -194,15 +199,18 @@ func TestProduceWithoutQuorumIsRetriable(t *testing.T, c *brokerproc.Cluster) {
 		if code == codeTimedOut {
 			timedOut = append(timedOut, took)
 		}
-		if !slices.Contains(retriableCodes, code) || took > soon {
+		if !slices.Contains(retriableCodes, code) {
 			t.Errorf("attempt %d without quorum: code = %d after %v, want a retriable error", try, code, took)
+		}
+		if took > soon {
+			tooSlow(t, "attempt %d without quorum took %v, want at most %v", try, took, soon)
 		}
 		if f, err := p.c.Fetch(rawclient.FetchVersion, p.topic, 0, 1, 0); err != nil || f.Code == 0 && (len(f.Batches) > 0 || f.HighWatermark > 1) {
 			t.Errorf("fetch returned uncommitted data: %+v, %v", f, err)
 		}
 	}
 	if len(timedOut) > 0 && slices.Min(timedOut) > onTime {
-		t.Errorf("requests with a timeout of %v timed out after %v", within, timedOut)
+		tooSlow(t, "requests with a timeout of %v timed out after %v", within, timedOut)
 	}
 	for _, node := range frozen {
 		if err := c.Node(node).Resume(); err != nil {
@@ -230,7 +238,9 @@ func TestProduceWithoutQuorumIsRetriable(t *testing.T, c *brokerproc.Cluster) {
 // issue 4953). All five get NOT_LEADER_OR_FOLLOWER or NOT_ENOUGH_REPLICAS_AFTER_APPEND, so no
 // client bumps its epoch, and the new leader stores them. Once the node knows that it was deposed,
 // it returns only NOT_LEADER_OR_FOLLOWER.
-func TestPipelineToDeposedLeaderIsRetriable(t *testing.T, c *brokerproc.Cluster) {
+func TestPipelineToDeposedLeaderIsRetriable(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	for range 3 {
 		old := leaderOf(t, c, p.topic)
@@ -282,7 +292,9 @@ func pipelineToAFollower(t *testing.T, p *clusterProducer, old int) {
 // A frozen leader that resumes long after a failover returns nothing stale for queued requests. It
 // reports the true end offset or an error, does not treat offsets past its own log as out of range,
 // and does not reject a producer that moved on as out of order or fenced.
-func TestResumedLeaderServesNoStaleResponses(t *testing.T, c *brokerproc.Cluster) {
+func TestResumedLeaderServesNoStaleResponses(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	const notAvailable = 78
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	old := leaderOf(t, c, p.topic)
@@ -326,7 +338,9 @@ func TestResumedLeaderServesNoStaleResponses(t *testing.T, c *brokerproc.Cluster
 
 // Entries that a partitioned leader wrote alone are never readable and get truncated. The new
 // leader's records take their offsets, and the producer's retries are stored once after those.
-func TestUncommittedTailIsTruncated(t *testing.T, c *brokerproc.Cluster) {
+func TestUncommittedTailIsTruncated(t *testing.T) {
+	t.Parallel()
+	c := startLinkedCluster(t)
 	p := newProducerOnCluster(t, c)
 	other := p.sibling()
 	p.store(0, 0, 3)
@@ -360,79 +374,21 @@ func TestUncommittedTailIsTruncated(t *testing.T, c *brokerproc.Cluster) {
 		// the previously partitioned node may now lead
 		t.Fatal(err)
 	}
-	gone := slices.IndexFunc([]int{0, 1, 2}, func(node int) bool { return c.Node(node).Exited() })
-	p.connectToLeader(c, gone)
+	killed := slices.IndexFunc([]int{0, 1, 2}, func(node int) bool { return c.Node(node).Exited() })
+	p.connectToLeader(c, killed)
 	p.retry(0, 3, 2, 7)
 	p.mustHold(t, p.c, 0)
-	if err := c.Start(gone); err != nil {
+	if err := c.Start(killed); err != nil {
 		t.Fatal(err)
 	}
 	awaitFullISR(t, c, p.topic)
 }
 
-// Regression test for a second batch that reached a new partition first, losing the first (Apache
-// Kafka KAFKA-15591). Clients on all nodes auto-create the same topics. Each topic is created once
-// and holds every record once, in order.
-func TestConcurrentAutoCreationKeepsRecordOrder(t *testing.T, c *brokerproc.Cluster) {
-	const rounds, records = 12, 6
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
-	defer cancel()
-	failed := make(chan error, c.Nodes()*rounds*records)
-	var names []string
-	for range rounds {
-		names = append(names, freshName())
-	}
-	var clients sync.WaitGroup
-	for node := range c.Nodes() {
-		client := newFranz(t, c.Node(node), kgo.AllowAutoTopicCreation(), kgo.StopProducerOnDataLossDetected(), kgo.ProducerLinger(0),
-			// one record per batch
-			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(1024),
-			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond))
-		clients.Go(func() {
-			for _, name := range names {
-				for i := range records {
-					value := fmt.Appendf(nil, "node %d record %d %s", node, i, strings.Repeat(".", 700))
-					client.Produce(ctx, &kgo.Record{Topic: name, Value: value}, func(r *kgo.Record, err error) {
-						if err != nil {
-							failed <- fmt.Errorf("%s, record %d of node %d: %w", name, i, node+1, err)
-						}
-					})
-				}
-			}
-			if err := client.Flush(ctx); err != nil {
-				failed <- err
-			}
-		})
-	}
-	clients.Wait()
-	for len(failed) > 0 {
-		t.Error(<-failed)
-	}
-	for _, name := range names {
-		topic := rawclient.Topic{Name: name}
-		log, _, err := dialNode(t, c, leaderOf(t, c, topic)).ReadLog(rawclient.FetchVersion, topic, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		next := make([]int, c.Nodes())
-		for _, b := range log {
-			for _, record := range b.Records {
-				var node, i int
-				if _, err := fmt.Sscanf(string(record), "node %d record %d", &node, &i); err != nil || i != next[node] {
-					t.Fatalf("%s: got %.30q at offset %d, %v, want record %d of that node", name, record, b.BaseOffset, err, next[node])
-				}
-				next[node]++
-			}
-		}
-		if slices.ContainsFunc(next, func(n int) bool { return n != records }) {
-			t.Errorf("%s: records per node = %v, want %d each", name, next, records)
-		}
-	}
-}
-
 // Regression test for a corrupt index that prevented startup (liftbridge-io/liftbridge issue 411).
 // A killed node with corrupt indexes recovers unaided, becomes the leader and deduplicates retries.
-func TestNodeRebuildsCorruptIndexes(t *testing.T, c *brokerproc.Cluster) {
+func TestNodeRebuildsCorruptIndexes(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	p := newProducerOnCluster(t, c)
 	for i := range batch.Sequence(8) {
 		p.store(0, i, 1)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -14,15 +16,13 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// noLeaderRebalance disables automatic preferred leader election.
-const noLeaderRebalance = "auto.leader.rebalance.enable=false"
-
 // Regression test for redpanda-data/redpanda issue 5355 (see
 // TestLeaderChangesUnderLoadKeepGuarantees) with a follower that installs a snapshot under load.
 // While the follower is down, a producer writes and goes idle, and both other nodes delete its
 // batches, so the follower can learn its state only from a snapshot. As the leader it then
 // deduplicates the producer's last five batches.
 func TestSnapshotInstallRestoresProducerState(t *testing.T) {
+	t.Parallel()
 	const segmentBytes = 64 << 10
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance, "log.retention.check.interval.ms=100"}})
 	topic := replicatedTopic(t, c, map[string]string{"segment.bytes": fmt.Sprint(segmentBytes), "retention.ms": "-1"})

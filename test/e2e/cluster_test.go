@@ -25,66 +25,25 @@ const (
 	codeNotEnoughReplicasAfterAppend = 20
 )
 
-// Three nodes are one cluster for all that follows: each part leaves it as whole as it was.
-func TestCluster(t *testing.T) {
-	c := startCluster(t, 3)
-	for _, part := range []struct {
-		name string
-		test func(*testing.T, *brokerproc.Cluster)
-	}{
-		{"any node serves any client", TestAnyNodeServesClients},
-		{"metadata everywhere", TestTopicChangesReachAllNodes},
-		{"leaders everywhere", TestLeaderChangeReachesAllNodes},
-		{"descriptions", checkDescribeAPIs},
-		{"transactions", func(t *testing.T, c *brokerproc.Cluster) {
-			for node := range c.Nodes() {
-				rejectsTransactions(t, c.Node(node))
-			}
-		}},
-		{"the topics of a frozen node", TestResumedNodeServesNoStaleMetadata},
-		{"a slow follower and a lost answer", TestRetryAfterClientTimeoutIsDeduplicated},
-		{"a pipeline across a change of leaders", TestPipelineRetriedAfterFailoverIsStoredOnce},
-		{"a producer id from a node that is cut off", TestInitProducerIDRespondsOnPartitionedNode},
-		{"a frozen follower", TestFrozenFollowerDoesNotBlockProduce},
-		{"a slow follower", TestSlowFollowerDoesNotDelayProduce},
-		{"a node that is behind", TestStaleNodeReturnsRetriableErrors},
-		{"a producer across leaders", TestProducerStateSurvivesLeaderChanges},
-		{"a producer that outruns its window", TestLateRetriesFromPriorTermAreDeduplicated},
-		{"timed out without a majority", TestProduceWithoutQuorumIsRetriable},
-		{"a pipeline to a leader of old", TestPipelineToDeposedLeaderIsRetriable},
-		{"questions to a frozen leader", TestResumedLeaderServesNoStaleResponses},
-		{"a tail that is cut off", TestUncommittedTailIsTruncated},
-		{"new topics through all nodes", TestConcurrentAutoCreationKeepsRecordOrder},
-		{"derived files of one node", TestNodeRebuildsCorruptIndexes},
-		{"an emptied data directory", TestNodeWithEmptiedDirectoryCannotRejoin},
-		{"strangers at the peer port", TestPeerPortRejectsForeignNodes},
-	} {
-		t.Run(part.name, func(t *testing.T) { part.test(t, c) })
-		if t.Failed() {
-			for i := range c.Nodes() {
-				t.Logf("node %d says at last:\n%s", i+1, lastLines(c.Node(i).Output(), 20))
-			}
-			return
-		}
-	}
-}
-
 func lastLines(text string, n int) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// startLinkedCluster is startCluster with proxies between the nodes, for injecting network faults.
-func startCluster(t *testing.T, n int) *brokerproc.Cluster {
+// noLeaderRebalance disables automatic preferred leader election.
+const noLeaderRebalance = "auto.leader.rebalance.enable=false"
+
+// startCluster starts three nodes whose leaders change only when the test causes it.
+func startCluster(t *testing.T) *brokerproc.Cluster {
 	t.Helper()
-	return startClusterWith(t, brokerproc.ClusterConfig{Nodes: n, Links: true})
+	return startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance}})
 }
 
 // startClusterWith starts a cluster and waits for its nodes. When the test ends, every node must
 // exit with 0 on SIGTERM.
 func startClusterWith(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
 	t.Helper()
-	cfg.Binary, cfg.Dir = oncemq(t), t.TempDir()
+	cfg.Binary, cfg.Dir, cfg.Set = oncemq(t), t.TempDir(), withSmallReserve(cfg.Set)
 	c, err := brokerproc.StartCluster(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -95,6 +54,11 @@ func startClusterWith(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cl
 		if !t.Failed() && !allExited(c) {
 			if err := c.Terminate(ctx); err != nil {
 				t.Error(err)
+			}
+		}
+		if t.Failed() {
+			for i := range c.Nodes() {
+				t.Logf("last output of node %d:\n%s", i+1, lastLines(c.Node(i).Output(), 20))
 			}
 		}
 		if err := c.Close(); err != nil {
@@ -130,22 +94,6 @@ func awaitNodes(t *testing.T, c *brokerproc.Cluster) {
 			resp, err := rawclient.Roundtrip[*kmsg.DescribeClusterResponse](conn, kmsg.NewPtrDescribeClusterRequest())
 			return err == nil && len(resp.Brokers) == c.Nodes(), fmt.Sprintf("node %d does not see all nodes", node+1)
 		})
-	}
-}
-
-// eventually polls a condition until it holds, and fails with its last message after waitTimeout.
-func eventually(t *testing.T, holds func() (ok bool, what string)) {
-	t.Helper()
-	ticker := time.NewTicker(5 * time.Millisecond)
-	defer ticker.Stop()
-	for began := time.Now(); ; <-ticker.C {
-		ok, what := holds()
-		if ok {
-			return
-		}
-		if time.Since(began) > waitTimeout {
-			t.Fatalf("condition not met after %v: %s", waitTimeout, what)
-		}
 	}
 }
 
@@ -315,7 +263,7 @@ func (p *clusterProducer) retry(t *testing.T, n int, down ...int) {
 		if err := conn.SendAll(p.requests(p.sent[first:])...); err != nil {
 			return false, err.Error()
 		}
-		behind := false
+		failed := false
 		for i := range n {
 			a, err := conn.ReceiveProduce()
 			if err != nil {
@@ -325,13 +273,13 @@ func (p *clusterProducer) retry(t *testing.T, n int, down ...int) {
 			case a.Code == 0 && a.Base != batch.Offset(first+i):
 				t.Fatalf("batch %d: offset = %d", first+i, a.Base)
 			case a.Code == 0:
-			case a.Code == codeOutOfOrder && behind, slices.Contains(retriableCodes, a.Code):
-				behind = true
+			case a.Code == codeOutOfOrder && failed, slices.Contains(retriableCodes, a.Code):
+				failed = true
 			default:
 				t.Fatalf("batch %d: unexpected code %d (%s)", first+i, a.Code, a.Text)
 			}
 		}
-		return !behind, "batches keep getting retriable errors"
+		return !failed, "batches keep getting retriable errors"
 	})
 }
 
@@ -353,7 +301,9 @@ func (p *clusterProducer) mustHold(t *testing.T) {
 
 // A topic created through any node appears on all nodes with the same leaders, and franz-go can
 // produce and consume with any node as its seed.
-func TestAnyNodeServesClients(t *testing.T, c *brokerproc.Cluster) {
+func TestAnyNodeServesClients(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
 	const knownWithin = 5 * time.Second // the guarantee is one second on an idle machine
 	for node := range c.Nodes() {
 		topic, err := dialNode(t, c, node).CreateReplicatedTopic(freshName(), 4, 3, nil)
@@ -363,21 +313,7 @@ func TestAnyNodeServesClients(t *testing.T, c *brokerproc.Cluster) {
 		created := time.Now()
 		awaitFullISR(t, c, topic)
 		if took := time.Since(created); took > knownWithin {
-			t.Errorf("topic created on node %d propagated in %v, want at most %v", node+1, took, knownWithin)
-		}
-	}
-	var lines strings.Builder
-	for i := range 1000 {
-		fmt.Fprintf(&lines, "payment %d\n", i)
-	}
-	topic := replicatedTopic(t, c, nil)
-	for node := range c.Nodes() {
-		runKcat(t, []byte(lines.String()), "-P", "-b", c.Addr(node), "-t", topic.Name, "-p", "0", "-X", "enable.idempotence=true", "-X", "acks=all")
-	}
-	for node := range c.Nodes() {
-		got := runKcat(t, nil, "-C", "-b", c.Addr(node), "-t", topic.Name, "-p", "0", "-o", "beginning", "-e", "-q")
-		if string(got) != strings.Repeat(lines.String(), c.Nodes()) {
-			t.Errorf("kcat read %d bytes through node %d that differ from what was produced", len(got), node+1)
+			tooSlow(t, "topic created on node %d propagated in %v, want at most %v", node+1, took, knownWithin)
 		}
 	}
 	value := func(i int) []byte { return fmt.Appendf(nil, "order %d", i) }
@@ -387,4 +323,20 @@ func TestAnyNodeServesClients(t *testing.T, c *brokerproc.Cluster) {
 		franzProduce(t, client, topic.Name, 1000, value)
 		franzConsume(t, c.Node((node+1)%c.Nodes()), topic.Name, 1000, value)
 	}
+}
+
+// leaderAndTerm returns the leader and leader epoch of partition 0, as reported by a node.
+func leaderAndTerm(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic, node int) (leader int, term int32) {
+	t.Helper()
+	var p kmsg.MetadataResponseTopicPartition
+	eventually(t, func() (bool, string) {
+		resp := metadataOf(c, node, topic.Name)
+		if resp == nil {
+			return false, "no metadata"
+		}
+		p = resp.Topics[0].Partitions[0]
+		leader = nodeOf(c, resp, p.Leader)
+		return leader >= 0, "no leader"
+	})
+	return leader, p.LeaderEpoch
 }

@@ -11,6 +11,7 @@ import (
 )
 
 func TestClusterIDPinsTheDataDirectory(t *testing.T) {
+	t.Parallel()
 	const otherID, exitNoCluster = "q1Sh-9_ISia_zwGINzRvyQ", 5
 	root := t.TempDir()
 	data, empty := filepath.Join(root, "data"), filepath.Join(root, "empty")
@@ -46,7 +47,7 @@ func TestClusterIDPinsTheDataDirectory(t *testing.T) {
 		t.Errorf("rejected starts changed files:\n%s\nbefore:\n%s", after, before)
 	}
 
-	b = ownBroker(t, brokerproc.Config{Data: data, Wrapper: []string{"env", "ONCEMQ_CLUSTER_ID=" + id}})
+	b = ownBroker(t, brokerproc.Config{Data: data, Wrapper: afterShell("export ONCEMQ_CLUSTER_ID=" + id)})
 	if code, out := runToEnd(t, append(serveArgs(t, data), "--cluster-id", id)...); code != exitInUse {
 		t.Errorf("second process: exit code %d, %q; want %d", code, out, exitInUse)
 	}

@@ -184,6 +184,7 @@ func (c *lineCounter) Write(p []byte) (int, error) {
 
 // A million records pass through produce and consume unchanged and in order.
 func TestMillionRecords(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	began := time.Now()
@@ -205,6 +206,7 @@ func TestMillionRecords(t *testing.T) {
 }
 
 func TestTopicCommands(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	if out := mustRun(t, b, "", "topic", "list"); out != "" {
 		t.Errorf("topic list on a new broker = %q, want nothing", out)
@@ -251,6 +253,7 @@ PARTITION  LEADER  REPLICAS  IN SYNC  BEGIN  END  SIZE
 
 // "topic alter" applies all changes or none.
 func TestTopicAlter(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
 	for _, step := range []struct {
@@ -281,6 +284,7 @@ func TestTopicAlter(t *testing.T) {
 
 // "producers" prints the producer state, including the sequences and offsets of recent batches.
 func TestProducersCommand(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
 	mustRun(t, b, "a\nb\nc\n", "produce", topic, "-p", "1")
@@ -315,6 +319,7 @@ func TestProducersCommand(t *testing.T) {
 
 // Shell completion lists topic names, and prints no error without a broker.
 func TestCompletion(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	unusedAddr, err := brokerproc.FreeAddr()
@@ -356,6 +361,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestConsumeRanges(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
 	mustRun(t, b, "a0\na1\na2\na3\na4\n", "produce", topic, "-p", "0")
@@ -392,6 +398,7 @@ func TestConsumeRanges(t *testing.T) {
 
 // A start or end time selects the first record with a timestamp at or after it.
 func TestConsumeByTime(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
 	var old strings.Builder
@@ -419,6 +426,7 @@ func TestConsumeByTime(t *testing.T) {
 
 // Arbitrary bytes are returned unchanged, and every output format reports a record correctly.
 func TestConsumeFormats(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	began := time.Now().UnixMilli()
@@ -463,6 +471,7 @@ func TestConsumeFormats(t *testing.T) {
 // Without an end, consume follows the log and exits with 0 on Ctrl-C. Ctrl-C before a requested end
 // counts as an interruption.
 func TestConsumeFollows(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 2)
 	mustRun(t, b, "before\n", "produce", topic, "-p", "0")
@@ -488,6 +497,7 @@ func TestConsumeFollows(t *testing.T) {
 
 // A consumer survives a broker kill and restart without printing a record twice.
 func TestConsumeSurvivesBrokerRestart(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "before\n", "produce", topic)
@@ -510,6 +520,7 @@ func TestConsumeSurvivesBrokerRestart(t *testing.T) {
 
 // Each mistake gets the right exit code and a message that says how to fix it.
 func TestCommandErrors(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 3)
 	single := createTopic(t, b, 1)
@@ -604,6 +615,7 @@ func TestCommandErrors(t *testing.T) {
 }
 
 func TestCommandHelp(t *testing.T) {
+	t.Parallel()
 	for command, want := range map[string]string{
 		"topic": "oncemq topic [command]", "topic create": "--if-not-exists", "topic list": "alphabetical", "topic describe": "END", "topic alter": "--delete-config", "producers": "IDLE",
 		"group": "oncemq group [command]", "group list": "--state", "group describe": "COMMITTED", "group reset": "--execute", "group delete": "--if-exists",

@@ -14,6 +14,7 @@ import (
 // The same batch sent on 32 connections at once is stored once and gets 32 identical responses. In
 // the first of 50 rounds the producer is unknown to the partition.
 func TestConcurrentRetriesAreStoredOnce(t *testing.T) {
+	t.Parallel()
 	const connections, rounds, perBatch = 32, 50, 3
 	b := sharedBroker(t)
 	c := dial(t, b)
@@ -79,6 +80,7 @@ func readProduceResponse(t *testing.T, c *rawclient.Client, req *kmsg.ProduceReq
 
 // Five produce requests in one write are stored and acknowledged in order, as are their retries.
 func TestPipelinedBatchesAreStoredInOrder(t *testing.T) {
+	t.Parallel()
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -39,6 +41,7 @@ func openPTY(t *testing.T) (user, terminal *os.File) {
 // Destructive commands prompt on the terminal attached to stdin, even if their output is
 // redirected.
 func TestDestructiveCommandsAskWhenOutputIsRedirected(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	mustRun(t, b, "", "topic", "create", "a")
 	mustRun(t, b, "", "group", "reset", "g", "--topic", "a", "--to", "0", "--execute")

@@ -32,6 +32,7 @@ func awaitCommit(t *testing.T, b *brokerproc.Broker, group string, offset int) {
 
 // For any --offset, the second run of a consumer group reads the records produced since the first.
 func TestGroupCommitsItsStartingOffsets(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	for _, c := range []struct{ first, second, want string }{
 		{"-o end -e", "-o end", "a3 a4 b0 b1"},
@@ -61,6 +62,7 @@ func TestGroupCommitsItsStartingOffsets(t *testing.T) {
 }
 
 func TestGroupBelowTheLogStartResumesThere(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, numbered("", 0, 10), "produce", topic)
@@ -79,6 +81,7 @@ func TestGroupBelowTheLogStartResumesThere(t *testing.T) {
 // A consumer detects by the leader epoch that the log was truncated and has grown again, whether it
 // was stopped or running at the time.
 func TestConsumerDetectsLogTruncation(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	mustRun(t, b, "", "topic", "create", "a")
 	mustRun(t, b, numbered("kept", 0, 5), "produce", "a")

@@ -2,41 +2,13 @@ package e2e
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-func TestCopyKeepsSettingsPartitionsAndRecords(t *testing.T) {
-	b := sharedBroker(t)
-	// The default batch size is too large for the first limit, and too small for the second.
-	for limit, valueBytes := range map[int]int{2000: 1500, 3 << 20: 2 << 20} {
-		from, to := freshName(), freshName()
-		mustRun(t, b, "", "topic", "create", from, "-p", "3", "--config", "retention.ms=-1", "--config", fmt.Sprint("max.message.bytes=", limit))
-		for partition := range 3 {
-			input := strings.Repeat(`{"key":"same","payload":"old","ts":1000}`+"\n", 200)
-			if partition == 2 {
-				input += fmt.Sprintf(`{"payload":%q}`, strings.Repeat("x", valueBytes))
-			}
-			mustRun(t, b, input, "produce", from, "--json", "-p", fmt.Sprint(partition))
-		}
-		recipe := fmt.Sprintf("oncemq topic create %[2]s --like %[1]s && oncemq consume %[1]s -e --json | oncemq produce %[2]s --json --keep-partitions", from, to)
-		if out, err := shell(t, b, recipe).CombinedOutput(); err != nil || strings.Contains(string(out), "warning") {
-			t.Fatalf("%s: %v\n%s", recipe, err, out)
-		}
-		contents := func(topic string) []string {
-			settings, _, _ := strings.Cut(mustRun(t, b, "", "topic", "describe", topic), "PARTITION")
-			text := settings + mustRun(t, b, "", "consume", topic, "-e", "-f", `%p %o %T %k %S\n`)
-			return slices.Sorted(strings.Lines(strings.TrimPrefix(text, topic)))
-		}
-		if got, want := contents(to), contents(from); !slices.Equal(got, want) || !slices.Contains(got, "retention.ms=-1\n") {
-			t.Errorf("copy:\n%v\noriginal:\n%v", got, want)
-		}
-	}
-}
-
 func TestCopyFlags(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	from, to := freshName(), freshName()
 	mustRun(t, b, "", "topic", "create", from, "-p", "3", "--config", "retention.ms=-1", "--config", "retention.bytes=5000000")
@@ -66,6 +38,7 @@ func TestCopyFlags(t *testing.T) {
 }
 
 func TestProduceWarnsAboutExpiredRecords(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1) // with the default retention of 7 days
 	aged := func(days int) string {

@@ -98,8 +98,9 @@ var decisions = []struct {
 		w.stored(0, 3, 2)
 		w.stored(1, 0, 2)
 		w.duplicate(1, 0, 2, 5)
-		w.rejected(1, 3, 2, codeOutOfOrder) // in the old epoch's window, but sent with the new epoch
-		w.stored(7, 0, 1)                   // epochs may jump
+		// in the old epoch's window, but sent with the new epoch
+		w.rejected(1, 3, 2, codeOutOfOrder)
+		w.stored(7, 0, 1) // epochs may jump
 		w.rejected(1, 2, 1, codeFenced)
 	}},
 	{"base sequence is the next one: in order", func(w *decisionRun) {
@@ -151,7 +152,8 @@ var decisions = []struct {
 		w.rejected(0, 1, 2, codeOutOfOrder) // same end
 		w.rejected(0, 0, 5, codeOutOfOrder) // two batches in one
 		w.rejected(0, 2, 2, codeOutOfOrder) // spans a batch boundary
-		w.rejected(0, 3, 3, codeOutOfOrder) // longer than the newest: its last record was never stored
+		// longer than the newest: its last record was never stored
+		w.rejected(0, 3, 3, codeOutOfOrder)
 		w.duplicate(0, 3, 2, 3)
 		w.stored(0, 5, 1)
 	}},
@@ -198,6 +200,7 @@ var decisions = []struct {
 // The decision table holds at every Produce version that changed the encoding, and the log reads
 // the same by topic name (Fetch up to v12) and by topic ID.
 func TestDecisionTable(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	for _, versions := range []struct{ produce, fetch int16 }{{3, 4}, {5, 7}, {8, 11}, {9, 12}, {12, 16}, {13, 17}} {
 		for _, d := range decisions {
@@ -214,6 +217,7 @@ func TestDecisionTable(t *testing.T) {
 // After a lost response, an idempotent producer's retry is deduplicated. Without a producer ID,
 // every attempt is stored.
 func TestRetryAfterLostResponseIsStoredOnce(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)

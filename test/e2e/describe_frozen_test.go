@@ -9,7 +9,7 @@ import (
 // connections but stay silent.
 func TestDescribeWithFrozenNodes(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := startCluster(t)
 	topic := createTopic(t, c.Node(0), 1)
 	for node := 1; node < c.Nodes(); node++ {
 		if err := c.Node(node).Pause(); err != nil {

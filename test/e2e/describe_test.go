@@ -17,7 +17,13 @@ import (
 
 // A single node supports the same describe APIs as a cluster.
 func TestDescribeAPIsOnOneNode(t *testing.T) {
+	t.Parallel()
 	checkDescribeAPIs(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1}))
+}
+
+func TestDescribeAPIsOnThreeNodes(t *testing.T) {
+	t.Parallel()
+	checkDescribeAPIs(t, startCluster(t))
 }
 
 // checkDescribeAPIs checks the APIs that tools use to describe a cluster, using franz-go's kadm.
@@ -72,11 +78,11 @@ func checkDescribeProducers(t *testing.T, c *brokerproc.Cluster, admin *kadm.Cli
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := all[topic.Name].Partitions[0]
-	known := told.ActiveProducers[int64(p.id)]
-	if told.Err != nil || int(told.Leader) != leader+1 || len(told.ActiveProducers) != 1 || known.LastSequence != 20 || known.ProducerEpoch != 0 ||
+	described := all[topic.Name].Partitions[0]
+	known := described.ActiveProducers[int64(p.id)]
+	if described.Err != nil || int(described.Leader) != leader+1 || len(described.ActiveProducers) != 1 || known.LastSequence != 20 || known.ProducerEpoch != 0 ||
 		known.CoordinatorEpoch != -1 || known.CurrentTxnStartOffset != -1 || known.LastTimestamp <= 0 {
-		t.Errorf("producers %+v", told)
+		t.Errorf("producers %+v", described)
 	}
 	for node := range c.Nodes() {
 		req := kmsg.NewPtrDescribeProducersRequest()

@@ -1,11 +1,8 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,13 +14,9 @@ import (
 // A broker with a low open file limit survives a topic that is too large, too many topics and too
 // many connections.
 func TestBrokerSurvivesLowFileLimit(t *testing.T) {
+	t.Parallel()
 	const files, codeInvalidPartitions = 300, 37
-	few := filepath.Join(t.TempDir(), "few")
-	script := fmt.Sprintf("#!/bin/sh\nulimit -n %d && exec %s \"$@\"\n", files, oncemq(t))
-	if err := os.WriteFile(few, []byte(script), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	b := startBinary(t, few, t.TempDir()+"/data")
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Wrapper: afterShell(fmt.Sprint("ulimit -n ", files))})
 	c := dial(t, b)
 	if _, err := c.CreateTopic(freshName(), files); codeOf(err) != codeInvalidPartitions {
 		t.Errorf("create a topic of %d partitions: %v", files, err)
@@ -60,32 +53,8 @@ func TestBrokerSurvivesLowFileLimit(t *testing.T) {
 		mustStore(t, c, topic, rawclient.Plain(fmt.Appendf(nil, "%d", i)).Bytes(), 0)
 	}
 	terminate(t, b)
-	b = startBinary(t, few, b.Config().Data)
-	defer terminate(t, b)
+	b = ownBroker(t, b.Config())
 	for i, topic := range topics {
 		mustHold(t, dial(t, b), topic, [][]byte{fmt.Appendf(nil, "%d", i)})
 	}
-}
-
-// startBinary starts a broker from another binary than the one under test.
-func startBinary(t *testing.T, binary, data string) *brokerproc.Broker {
-	t.Helper()
-	b, err := brokerproc.Start(brokerproc.Config{Binary: binary, Data: data})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = b.Kill() })
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
-	if _, err := b.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
-
-func codeOf(err error) int16 {
-	if e, ok := err.(*rawclient.CodeError); ok {
-		return e.Code
-	}
-	return 0
 }

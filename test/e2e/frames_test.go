@@ -33,6 +33,7 @@ func sized(b []byte) []byte { return frame(uint32(len(b)), b...) }
 
 // A malformed, truncated or garbage frame closes only its own connection.
 func TestMalformedFrameClosesOnlyItsConnection(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	steady := dial(t, b) // must stay usable throughout
 	topic, target := newTopic(t, steady, 1), newTopic(t, steady, 1)
@@ -45,8 +46,10 @@ func TestMalformedFrameClosesOnlyItsConnection(t *testing.T) {
 		log = append(log, payload)
 		newProducerID(t, dial(t, b)) // new connections work too
 	}
-	hugeArray := []byte{0xff, 0xff, 0, 0, 0, 0, 0x75, 0x30, 0x7f, 0xff, 0xff, 0xff}              // acks, timeout, 2^31-1 topics
-	hugeCompactArray := []byte{0, 0xff, 0xff, 0, 0, 0x75, 0x30, 0xff, 0xff, 0xff, 0xff, 0x0f, 0} // the same, flexible
+	// acks, timeout, 2^31-1 topics
+	hugeArray := []byte{0xff, 0xff, 0, 0, 0, 0, 0x75, 0x30, 0x7f, 0xff, 0xff, 0xff}
+	// the same, flexible
+	hugeCompactArray := []byte{0, 0xff, 0xff, 0, 0, 0x75, 0x30, 0xff, 0xff, 0xff, 0xff, 0x0f, 0}
 	whole, _ := steady.Frame(rawclient.ProduceRequest(rawclient.ProduceVersion, target, 0, rawclient.Plain([]byte("never")).Bytes()))
 	frames := map[string][]byte{
 		"length of 2 GiB":             frame(1<<31-1, requestHeader(0, 9, 0)...),
@@ -127,6 +130,7 @@ func TestMalformedFrameClosesOnlyItsConnection(t *testing.T) {
 
 // Pipelined requests of different types get their responses in order.
 func TestMixedPipelineKeepsResponseOrder(t *testing.T) {
+	t.Parallel()
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	var reqs []kmsg.Request

@@ -16,8 +16,10 @@ import (
 
 // A consumer group resumes at its committed or reset offsets, whichever node a command uses.
 func TestGroupCommands(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
+			t.Parallel()
 			groupCommands(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: nodes, Set: quickGroups}))
 		})
 	}
@@ -71,6 +73,7 @@ func groupCommands(t *testing.T, c *brokerproc.Cluster) {
 // The offsets of a consumer group with members cannot be changed from outside. When a member
 // leaves, another resumes after the last record that it printed.
 func TestActiveGroupRejectsOffsetChanges(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "0\n", "produce", topic)
@@ -131,6 +134,7 @@ func TestActiveGroupRejectsOffsetChanges(t *testing.T) {
 
 // A consumer group is described whatever its protocol type.
 func TestGroupOfAnotherProtocol(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	newFranz(t, b, kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.GroupProtocol("connect"), kgo.ClientID("worker"))

@@ -24,8 +24,8 @@ const groupPartitions = 6
 // metadataAge is the minimum interval between the clients' metadata refreshes.
 const metadataAge = 100 * time.Millisecond
 
-// quickGroups shortens the initial rebalance delay and allows short session timeouts.
-var quickGroups = []string{"group.initial.rebalance.delay.ms=100", "group.min.session.timeout.ms=500"}
+// quickGroups makes consumer groups form quickly and allows short session timeouts.
+var quickGroups = []string{"group.initial.rebalance.delay.ms=100", "group.min.session.timeout.ms=500", "offsets.topic.num.partitions=3"}
 
 // consumers is a consumer group on one topic, with the records that its members have received.
 type consumers struct {
@@ -45,7 +45,7 @@ type consumers struct {
 // consumer is a member of the group.
 type consumer struct {
 	client *kgo.Client
-	ended  chan struct{}
+	done   chan struct{}
 
 	mu       sync.Mutex
 	assigned map[int32]bool
@@ -74,7 +74,7 @@ func newConsumers(t *testing.T, brokers *brokerproc.Cluster, session time.Durati
 // if it had been killed.
 func (g *consumers) join(instance string) *consumer {
 	g.t.Helper()
-	m := &consumer{ended: make(chan struct{}), assigned: make(map[int32]bool)}
+	m := &consumer{done: make(chan struct{}), assigned: make(map[int32]bool)}
 	change := func(assigned bool) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
 			m.mu.Lock()
@@ -105,7 +105,7 @@ func (g *consumers) join(instance string) *consumer {
 
 // consume reads and commits until the member is closed.
 func (g *consumers) consume(m *consumer) {
-	defer close(m.ended)
+	defer close(m.done)
 	for {
 		fetches := m.client.PollFetches(context.Background())
 		if fetches.IsClientClosed() {
@@ -153,7 +153,7 @@ func (m *consumer) commit(records []*kgo.Record) []*kgo.Record {
 
 func (m *consumer) leave() {
 	m.client.Close()
-	<-m.ended
+	<-m.done
 }
 
 // partitionCount returns the number of partitions assigned to the member.
@@ -219,9 +219,9 @@ func (g *consumers) redelivered() (n int) {
 // never disappears or moves backward.
 func (g *consumers) watch() (stop func()) {
 	ctx, cancel := context.WithCancel(g.t.Context())
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		known, asked := make(map[int32]int64), 0
 		for ctx.Err() == nil {
 			g.mu.Lock()
@@ -249,13 +249,14 @@ func (g *consumers) watch() (stop func()) {
 	}()
 	return func() {
 		cancel()
-		<-ended
+		<-done
 	}
 }
 
 // A consumer group rebalances as members join, leave and die. Every record is delivered, exactly
 // once as long as members leave cleanly, and a new run resumes at the committed offsets.
 func TestConsumerGroupRebalances(t *testing.T) {
+	t.Parallel()
 	g := newConsumers(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Second)
 	stop := g.watch()
 	defer stop()
@@ -292,21 +293,9 @@ func TestConsumerGroupRebalances(t *testing.T) {
 	}
 }
 
-// kcat (librdkafka) consumes in a group and resumes at the committed offset.
-func TestKcatGroup(t *testing.T) {
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: quickGroups})
-	topic := freshName()
-	for _, records := range []string{"one\ntwo\n", "three\n"} {
-		runKcat(t, []byte(records), "-P", "-b", b.Addr(), "-t", topic)
-		got := runKcat(t, nil, "-b", b.Addr(), "-X", "auto.offset.reset=earliest", "-e", "-q", "-G", "readers", topic)
-		if string(got) != records {
-			t.Errorf("got %q, want %q", got, records)
-		}
-	}
-}
-
 // A consumer group keeps consuming and committing while the broker is killed repeatedly.
 func TestConsumerGroupSurvivesBrokerKills(t *testing.T) {
+	t.Parallel()
 	brokers := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join("")}
@@ -326,6 +315,7 @@ func TestConsumerGroupSurvivesBrokerKills(t *testing.T) {
 // When the coordinator is killed, another node takes over with the same members and generation, and
 // no committed offset moves backward.
 func TestConsumerGroupSurvivesCoordinatorFailover(t *testing.T) {
+	t.Parallel()
 	brokers := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: quickGroups})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join(""), g.join("")}

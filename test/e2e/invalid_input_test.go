@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -63,6 +64,11 @@ type badBatch struct {
 	code int16
 }
 
+// bomb returns a batch that decompresses to 130 MiB. Callers must not modify it.
+var bomb = sync.OnceValue(func() []byte {
+	return rawclient.Codecs[1].Compress(rawclient.Plain(make([]byte, 130<<20)).Bytes())
+})
+
 var badBatches = []badBatch{
 	{"null records", func([]byte) []byte { return nil }, codeInvalidRecord},
 	{"empty records", func([]byte) []byte { return []byte{} }, codeInvalidRecord},
@@ -107,14 +113,13 @@ var badBatches = []badBatch{
 	{"codec set on uncompressed records", put16(rawclient.FieldAttributes, 1), codeInvalidRecord},
 	{"invalid record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), rawclient.Codecs[1].Compress), codeInvalidRecord},
 	{"missing record, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), rawclient.Codecs[5].Compress), codeInvalidRecord},
-	{"decompression bomb", func([]byte) []byte {
-		return rawclient.Codecs[1].Compress(rawclient.Plain(make([]byte, 130<<20)).Bytes())
-	}, codeInvalidRecord},
+	{"decompression bomb", func([]byte) []byte { return bomb() }, codeInvalidRecord},
 }
 
 // Each invalid batch gets its error code and consumes no sequence or offset: the intact batch is
 // then stored at the next offset. It is also rejected when it comes from an unknown producer.
 func TestInvalidBatchesAreRejectedWithoutEffect(t *testing.T) {
+	t.Parallel()
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
 	id := newProducerID(t, c)
@@ -142,6 +147,7 @@ func TestInvalidBatchesAreRejectedWithoutEffect(t *testing.T) {
 }
 
 func TestInvalidProduceRequestsAreRejected(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 2)
@@ -175,7 +181,7 @@ func TestInvalidProduceRequestsAreRejected(t *testing.T) {
 	request := func(version int16, topic rawclient.Topic, partition int32) *kmsg.ProduceRequest {
 		return rawclient.ProduceRequest(version, topic, partition, raw)
 	}
-	rejected("unknown topic", request(9, rawclient.Topic{Name: "nobody-made-it"}, 0), codeUnknownTopic)
+	rejected("unknown topic", request(9, rawclient.Topic{Name: "no-such-topic"}, 0), codeUnknownTopic)
 	rejected("unknown partition", request(9, topic, 2), codeUnknownTopic)
 	rejected("negative partition", request(9, topic, -1), codeUnknownTopic)
 	rejected("unknown topic id", request(13, rawclient.Topic{ID: [16]byte{1, 2, 3}}, 0), codeUnknownTopicID)
@@ -221,9 +227,11 @@ func TestInvalidProduceRequestsAreRejected(t *testing.T) {
 
 // A batch may be exactly max.message.bytes long, header included.
 func TestBatchSizeLimitIsInclusive(t *testing.T) {
+	t.Parallel()
 	c := dial(t, sharedBroker(t))
 	topic := newTopic(t, c, 1)
-	overhead := len(rawclient.Plain(bytes.Repeat([]byte("x"), 1<<19)).Bytes()) - 1<<19 // lengths from 2^13 to 2^20 take 3 bytes
+	// lengths from 2^13 to 2^20 take 3 bytes
+	overhead := len(rawclient.Plain(bytes.Repeat([]byte("x"), 1<<19)).Bytes()) - 1<<19
 	largest := bytes.Repeat([]byte("x"), maxMessageBytes-overhead)
 	mustStore(t, c, topic, rawclient.Plain(largest).Bytes(), 0)
 	if a := produce(t, c, topic, rawclient.Plain(append(largest, 'x')).Bytes()); a.Code != codeTooLarge {
@@ -234,6 +242,7 @@ func TestBatchSizeLimitIsInclusive(t *testing.T) {
 
 // With acks=0 there is no response. An error closes the connection; a duplicate does not.
 func TestAcksZeroClosesConnectionOnError(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)
@@ -251,7 +260,7 @@ func TestAcksZeroClosesConnectionOnError(t *testing.T) {
 	sendAcksZero(c, raw)
 	sendAcksZero(c, raw) // a retry
 	// The next response belongs to the next request, whose batch follows the acks=0 batch.
-	more := payloads("answered", 1)
+	more := payloads("acked", 1)
 	mustStore(t, c, topic, rawclient.Idempotent(id, 0, 3, more...).Bytes(), 3)
 	log := append(slices.Clone(records), more...)
 	mustHold(t, c, topic, log)
@@ -271,6 +280,7 @@ func TestAcksZeroClosesConnectionOnError(t *testing.T) {
 }
 
 func TestInvalidTopicsAreRejected(t *testing.T) {
+	t.Parallel()
 	c := dial(t, sharedBroker(t))
 	create := func(edit func(*kmsg.CreateTopicsRequestTopic)) (int16, string) {
 		t.Helper()

@@ -16,6 +16,7 @@ import (
 
 // docs/json.md lists exactly the fields that the commands print.
 func TestJSONDocument(t *testing.T) {
+	t.Parallel()
 	document, err := os.ReadFile("../../docs/json.md")
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +93,7 @@ func loseLastRecord(t *testing.T, data string) string {
 	newest := logs[len(logs)-1]
 	content, err := os.ReadFile(newest)
 	if err == nil {
-		err = os.WriteFile(newest, bytes.ReplaceAll(content, []byte("a record"), []byte("a damage")), 0o600)
+		err = os.WriteFile(newest, bytes.ReplaceAll(content, []byte("a record"), []byte("corrupt!")), 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -3,9 +3,12 @@ package e2e
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -22,6 +25,11 @@ const waitTimeout = 30 * time.Second
 var workDir string
 
 func TestMain(m *testing.M) {
+	// A -parallel flag on the command line, which m.Run parses, overrides this default.
+	if err := flag.Set("test.parallel", fmt.Sprint(defaultParallelism)); err != nil {
+		fmt.Fprintln(os.Stderr, "e2e:", err)
+		os.Exit(1)
+	}
 	os.Exit(runTests(m))
 }
 
@@ -113,6 +121,7 @@ func launch(cfg brokerproc.Config) (*brokerproc.Broker, error) {
 // with 0 on SIGTERM.
 func ownBroker(t *testing.T, cfg brokerproc.Config) *brokerproc.Broker {
 	t.Helper()
+	cfg.Set = withSmallReserve(cfg.Set)
 	b, err := launch(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -125,6 +134,21 @@ func ownBroker(t *testing.T, cfg brokerproc.Config) *brokerproc.Broker {
 		}
 	})
 	return b
+}
+
+// withSmallReserve adds a small disk reserve to settings that have none. The default would allocate
+// 64 MiB for each of hundreds of brokers.
+func withSmallReserve(set []string) []string {
+	const reserve = "disk.reserve.bytes="
+	if slices.ContainsFunc(set, func(s string) bool { return strings.HasPrefix(s, reserve) }) {
+		return set
+	}
+	return slices.Concat(set, []string{reserve + "65536"})
+}
+
+// afterShell returns a Config.Wrapper that runs a shell builtin, such as ulimit, before the broker.
+func afterShell(builtin string) []string {
+	return []string{"/bin/sh", "-c", builtin + ` && exec "$0" "$@"`}
 }
 
 // terminate sends SIGTERM to a broker, which must exit with 0.
@@ -233,4 +257,34 @@ func mustHoldAt(t *testing.T, c *rawclient.Client, fetchVersion int16, topic raw
 	if offset != len(want) {
 		t.Errorf("log holds %d records, want %d", offset, len(want))
 	}
+}
+
+// eventually polls a condition until it holds, and fails with its last message after waitTimeout.
+// It backs off so that waiting tests leave the CPU to the others.
+func eventually(t *testing.T, holds func() (ok bool, what string)) {
+	t.Helper()
+	for began := time.Now(); ; {
+		ok, what := holds()
+		if ok {
+			return
+		}
+		waited := time.Since(began)
+		if waited > waitTimeout {
+			t.Fatalf("condition not met after %v: %s", waitTimeout, what)
+		}
+		<-time.After(min(2*time.Millisecond+waited/10, 50*time.Millisecond))
+	}
+}
+
+func codeOf(err error) int16 {
+	if e, ok := err.(*rawclient.CodeError); ok {
+		return e.Code
+	}
+	return 0
+}
+
+// quantile returns the given percentile of the durations.
+func quantile(all []time.Duration, percent int) time.Duration {
+	sorted := slices.Sorted(slices.Values(all))
+	return sorted[min(len(sorted)-1, len(sorted)*percent/100)]
 }

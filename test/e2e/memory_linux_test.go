@@ -12,6 +12,7 @@ import (
 
 // A hundred connections that announce 100 MiB frames but send only a part use limited memory.
 func TestPartialFramesUseLimitedMemory(t *testing.T) {
+	t.Parallel()
 	const (
 		connections = 100
 		claimed     = 100 << 20

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -20,6 +19,7 @@ import (
 // "produce -v" prints the partitions and offsets at which consume finds the records, and records
 // with the same key go to the same partition.
 func TestProduceVerbosePrintsOffsets(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 3)
 	var input strings.Builder
@@ -63,6 +63,7 @@ func TestProduceVerbosePrintsOffsets(t *testing.T) {
 // "produce --json" reproduces the records printed by "consume --json": keys, headers, timestamps,
 // nulls and arbitrary bytes.
 func TestJSONRoundTrip(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	from, to := createTopic(t, b, 3), createTopic(t, b, 3)
 	mustRun(t, b, "a=1\n=\n\x00\xff=\xfe\r\né=\"<&>\"\n", "produce", from, "-K", "=", "-H", "source=till", "-H", "empty=")
@@ -73,7 +74,8 @@ func TestJSONRoundTrip(t *testing.T) {
 	read := func(topic string) []string {
 		lines := slices.Collect(strings.Lines(mustRun(t, b, "", "consume", topic, "-e", "--json")))
 		for i := range lines {
-			_, lines[i], _ = strings.Cut(lines[i], `"tstype"`) // without topic, partition and offset
+			// without topic, partition and offset
+			_, lines[i], _ = strings.Cut(lines[i], `"tstype"`)
 		}
 		slices.Sort(lines)
 		return lines
@@ -89,6 +91,7 @@ func TestJSONRoundTrip(t *testing.T) {
 
 // An invalid line stops the input, and the lines before it are delivered.
 func TestProduceBadLines(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	for _, c := range []struct {
 		args, input, want string
@@ -126,6 +129,7 @@ func TestProduceBadLines(t *testing.T) {
 
 // Producer properties affect the stored batches.
 func TestProduceProperties(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
 	lines := strings.Repeat(strings.Repeat("x", 100)+"\n", 100)
@@ -185,6 +189,7 @@ func TestProduceProperties(t *testing.T) {
 
 // Ctrl-C stops the input. The lines already read are stored and reported.
 func TestProduceInterrupted(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	r := startCLI(t, b, "produce", topic, "-v")
@@ -205,11 +210,11 @@ func TestProduceInterrupted(t *testing.T) {
 // pauseBroker freezes the broker until resume is called.
 func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 	t.Helper()
-	if err := b.Signal(syscall.SIGSTOP); err != nil {
+	if err := b.Pause(); err != nil {
 		t.Fatal(err)
 	}
 	return func() {
-		if err := b.Signal(syscall.SIGCONT); err != nil {
+		if err := b.Resume(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -218,6 +223,7 @@ func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 // After Ctrl-C, produce waits for outstanding responses. It completes if they arrive, and abandons
 // them on a second Ctrl-C.
 func TestProduceInterruptedWhileWaiting(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	for _, giveUp := range []bool{false, true} {
 		topic := createTopic(t, b, 1)
@@ -255,6 +261,7 @@ func TestProduceInterruptedWhileWaiting(t *testing.T) {
 
 // Each line is stored once and in order when the broker is killed and restarted mid-stream.
 func TestProduceSurvivesBrokerRestart(t *testing.T) {
+	t.Parallel()
 	cfg := brokerproc.Config{Data: t.TempDir() + "/data"}
 	b := ownBroker(t, cfg)
 	topic := createTopic(t, b, 1)
@@ -302,6 +309,7 @@ func TestProduceSurvivesBrokerRestart(t *testing.T) {
 // If the broker stays down, delivery.timeout.ms ends the wait and the error names the
 // unacknowledged records.
 func TestProduceWithoutBroker(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
 	r := startCLI(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=1000", "-X", "request.timeout.ms=500")
@@ -322,6 +330,7 @@ func TestProduceWithoutBroker(t *testing.T) {
 
 // Records already sent are still delivered when the reader of -v output has gone.
 func TestProduceDeliversWhenStdoutIsClosed(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	read, write, err := os.Pipe()
@@ -343,6 +352,7 @@ func TestProduceDeliversWhenStdoutIsClosed(t *testing.T) {
 
 // A second Ctrl-C ends produce even when it is blocked writing -v output.
 func TestSecondInterruptEndsBlockedProduce(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	r := startCLI(t, b, "produce", topic, "-v")
@@ -359,6 +369,7 @@ func TestSecondInterruptEndsBlockedProduce(t *testing.T) {
 
 // A retriable error is reported once while produce retries, and again when it fails.
 func TestProduceReportsRetriableError(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "", "topic", "alter", topic, "--config", "min.insync.replicas=2")

@@ -36,6 +36,7 @@ func (e *endless) Read(p []byte) (n int, err error) {
 // With endless input and an unresponsive broker, produce buffers up to its limit in bytes or in
 // records, then stops reading until the delivery timeout.
 func TestProduceLimitsBufferedInput(t *testing.T) {
+	t.Parallel()
 	for _, length := range []int{1, 100, 100_000} {
 		t.Run(fmt.Sprintf("lines of %d bytes", length), func(t *testing.T) {
 			t.Parallel()

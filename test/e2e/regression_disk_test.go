@@ -77,12 +77,7 @@ func TestShortWriteIsNotAcknowledged(t *testing.T) {
 	t.Parallel()
 	for i, size := range []int{100, 1000, 3333, 20_000} {
 		blocks := 100 + 17*i // of 512 bytes
-		limited := filepath.Join(t.TempDir(), "limited")
-		script := fmt.Sprintf("#!/bin/sh\nulimit -f %d && exec %s \"$@\"\n", blocks, oncemq(t))
-		if err := os.WriteFile(limited, []byte(script), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		b := startBinary(t, limited, t.TempDir()+"/data")
+		b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Wrapper: afterShell(fmt.Sprint("ulimit -f ", blocks))})
 		p := newProducerOn(t, b)
 		raw := func(sequence batch.Sequence) []byte {
 			payload := fmt.Appendf(nil, "payload %d ", sequence)

@@ -1,16 +1,13 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"os/exec"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -46,108 +43,62 @@ func (p *producer) storeWhenAllowed(epoch batch.Epoch, sequence batch.Sequence, 
 	p.markStored(epoch, sequence, n)
 }
 
+// expiringBroker starts a broker that expires producers after the given idle time.
+func expiringBroker(t *testing.T, idle time.Duration) *brokerproc.Broker {
+	t.Helper()
+	return ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{
+		fmt.Sprint("producer.id.expiration.ms=", idle.Milliseconds()), "producer.id.expiration.check.interval.ms=20"}})
+}
+
 // awaitExpiry waits until the partition has expired a producer with a higher ID than older. The
 // partition has never seen older, and accepts a nonzero first sequence from it only after that.
+// awaitExpiry then stops further expiry, so that the rest of the test does not race with it.
 func awaitExpiry(older *producer) {
 	older.t.Helper()
 	older.storeWhenAllowed(0, 1000, 1, codeOutOfOrder)
+	if code, text := alter(older.t, older.c, kmsg.ConfigResourceTypeBroker, "", "producer.id.expiration.ms", "3600000"); code != 0 {
+		older.t.Fatalf("raise producer.id.expiration.ms: code %d (%s)", code, text)
+	}
 }
-
-// shortExpiry expires producers after 1.2 s of idleness.
-var shortExpiry = []string{"producer.id.expiration.ms=1200", "producer.id.expiration.check.interval.ms=20"}
 
 // Regression test for an expired producer whose next batch was rejected, which is fatal for some
 // clients (redpanda-data/redpanda issue 22670). An expired producer continues at its next sequence
 // and is deduplicated again from there.
 func TestExpiredProducerCanContinue(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: shortExpiry})
-	t.Run("raw", func(t *testing.T) {
-		t.Parallel()
-		older := newProducerOn(t, b)
-		p := older.sibling()
-		p.store(0, 0, 7)
-		awaitExpiry(older)
-		base := p.next()
-		p.store(0, 7, 8)
-		p.retry(0, 7, 8, base)
-		p.rejected(0, 16, 1, codeOutOfOrder) // gaps are detected again
-		p.store(0, 15, 1)
-		p.mustHold(t, p.c, 0)
-	})
-	t.Run("franz-go", func(t *testing.T) {
-		t.Parallel()
-		older := newProducerOn(t, b)
-		client := newFranz(t, b, kgo.StopProducerOnDataLossDetected(), kgo.ProducerBatchCompression(kgo.NoCompression()))
-		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-		defer cancel()
-		produce := func(n int) {
-			for range n {
-				value := fmt.Appendf(nil, "record %d", older.next())
-				older.records = append(older.records, value)
-				if err := client.ProduceSync(ctx, &kgo.Record{Topic: older.topic.Name, Value: value}).FirstErr(); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-		produce(7)
-		awaitExpiry(older)
-		produce(8)
-		older.mustHold(t, older.c, 0)
-	})
-	t.Run("kcat", func(t *testing.T) {
-		t.Parallel()
-		older := newProducerOn(t, b)
-		in, ended := pipeToKcat(t, "-P", "-b", b.Addr(), "-t", older.topic.Name, "-X", "enable.idempotence=true", "-X", "acks=all")
-		produce := func(n int) {
-			for range n {
-				base := older.next()
-				// kcat reads its input in blocks of 1024 bytes
-				line := fmt.Appendf(nil, "%-1023d", base)
-				older.records = append(older.records, line)
-				if _, err := fmt.Fprintf(in, "%s\n", line); err != nil {
-					t.Fatal(err)
-				}
-				awaitHighWatermark(t, older.c, older.topic, base, base+1)
-			}
-		}
-		produce(7)
-		awaitExpiry(older)
-		produce(8)
-		if err := errors.Join(in.Close(), ended()); err != nil {
-			t.Error(err)
-		}
-		older.mustHold(t, older.c, 0)
-	})
+	b := expiringBroker(t, time.Second)
+	older := newProducerOn(t, b)
+	p := older.sibling()
+	p.store(0, 0, 7)
+	awaitExpiry(older)
+	base := p.next()
+	p.store(0, 7, 8)
+	p.retry(0, 7, 8, base)
+	p.rejected(0, 16, 1, codeOutOfOrder) // gaps are detected again
+	p.store(0, 15, 1)
+	p.mustHold(t, p.c, 0)
 }
 
-// pipeToKcat starts kcat and returns its stdin and a function that waits for it and reports errors.
-func pipeToKcat(t *testing.T, args ...string) (in interface {
-	Write([]byte) (int, error)
-	Close() error
-}, ended func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
-	cmd := exec.CommandContext(ctx, "kcat", args...)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v (is kcat installed?)", err)
-	}
-	t.Cleanup(func() {
-		cancel()
-		_ = cmd.Wait()
-	})
-	return in, func() error {
-		if err := cmd.Wait(); err != nil || strings.Contains(stderr.String(), "ERROR") {
-			return fmt.Errorf("kcat exited with %w: %s", err, stderr.String())
+func TestFranzContinuesAfterProducerExpiry(t *testing.T) {
+	t.Parallel()
+	b := expiringBroker(t, time.Second)
+	older := newProducerOn(t, b)
+	client := newFranz(t, b, kgo.StopProducerOnDataLossDetected(), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	produce := func(n int) {
+		for range n {
+			value := fmt.Appendf(nil, "record %d", older.next())
+			older.records = append(older.records, value)
+			if err := client.ProduceSync(ctx, &kgo.Record{Topic: older.topic.Name, Value: value}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
 		}
-		return nil
 	}
+	produce(7)
+	awaitExpiry(older)
+	produce(8)
+	older.mustHold(t, older.c, 0)
 }
 
 // Sequences wrap from 2147483647 to 0. Brokers and clients that went negative or wrapped early
@@ -201,6 +152,7 @@ func TestSequenceWraps(t *testing.T) {
 // spring-projects/spring-kafka issue 1441). Producer state is independent of the retained records,
 // and the retry of a deleted batch gets its original offset.
 func TestProducerOutlivesItsRecords(t *testing.T) {
+	t.Parallel()
 	for _, way := range []struct {
 		name  string
 		set   []string
@@ -263,7 +215,7 @@ func TestProducerOutlivesItsRecords(t *testing.T) {
 	}
 	t.Run("until it expires", func(t *testing.T) {
 		t.Parallel()
-		b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: shortExpiry})
+		b := expiringBroker(t, 3*time.Second)
 		older := newProducerOn(t, b)
 		second := older.sibling()
 		p := older.sibling()

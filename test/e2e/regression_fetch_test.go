@@ -22,6 +22,10 @@ const (
 	fetchLatencyMax = 100 * time.Millisecond
 )
 
+// waitForever is a maximum wait that outlasts the client's timeout, so a fetch that needlessly
+// waits for it fails.
+const waitForever = 2 * waitTimeout
+
 // Regression test for fetches that never completed (nisshi-io/nisshi issue 668) and for empty
 // fetches that returned immediately, making idle consumers spin (redpanda-data/redpanda issue
 // 1115). At every version, available data and out-of-range errors are returned without waiting, an
@@ -56,14 +60,12 @@ func TestFetchWaitsOnlyWhenThereIsNoData(t *testing.T) {
 				}
 				return took
 			}
-			first := poll(0, 10*fetchMaxWait, 0, 10)
+			first := poll(0, waitForever, 0, 10)
 			waited := poll(10, fetchMaxWait, 0, 0)
 			if waited < fetchMaxWait {
 				t.Errorf("v%d: empty fetch returned after %v, want at least %v", version, waited, fetchMaxWait)
 			}
-			if took := poll(11, 10*fetchMaxWait, codeOffsetOutOfRange, 0); took >= 10*fetchMaxWait {
-				t.Errorf("v%d: an offset that does not exist was waited for", version)
-			}
+			poll(11, waitForever, codeOffsetOutOfRange, 0)
 			sent, responded := make(chan time.Time, 1), make(chan struct{})
 			time.AfterFunc(fetchMaxWait/2, func() {
 				defer close(responded)
@@ -72,7 +74,7 @@ func TestFetchWaitsOnlyWhenThereIsNoData(t *testing.T) {
 					t.Errorf("v%d: %+v, %v", version, a, err)
 				}
 			})
-			poll(10, 10*fetchMaxWait, 0, 1)
+			poll(10, waitForever, 0, 1)
 			came := time.Since(<-sent)
 			<-responded
 			mu.Lock()
@@ -82,12 +84,12 @@ func TestFetchWaitsOnlyWhenThereIsNoData(t *testing.T) {
 	}
 	polls.Wait()
 	if median := quantile(empty, 50); median > 2*fetchMaxWait {
-		t.Errorf("median empty fetch = %v of %v, with a maximum wait of %v", median, empty, fetchMaxWait)
+		tooSlow(t, "median empty fetch = %v of %v, with a maximum wait of %v", median, empty, fetchMaxWait)
 	}
 	for what, all := range map[string][]time.Duration{"available data": there, "new data": fresh} {
 		slices.Sort(all)
 		if median := all[len(all)/2]; median > fetchLatencyMax {
-			t.Errorf("%s: median latency = %v of %v, want at most %v", what, median, all, fetchLatencyMax)
+			tooSlow(t, "%s: median latency = %v of %v, want at most %v", what, median, all, fetchLatencyMax)
 		}
 	}
 }
@@ -109,18 +111,19 @@ func TestIdleConsumerDoesNotSpin(t *testing.T) {
 	b := sharedBroker(t)
 	topic := newTopic(t, dial(t, b), 3)
 	var count fetchCounter
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.ConsumeTopics(topic.Name), kgo.FetchMaxWait(fetchMaxWait), kgo.WithHooks(&count))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	const polls = 6
-	ctx, cancel := context.WithTimeout(t.Context(), polls*fetchMaxWait)
-	defer cancel()
-	if got := client.PollFetches(ctx); got.NumRecords() > 0 {
-		t.Errorf("%d records in an empty topic", got.NumRecords())
-	}
-	if n := count.n.Load(); n < 1 || n > polls+2 { // the first fetch may precede full metadata
-		t.Errorf("%d fetches in %v with a maximum wait of %v", n, polls*fetchMaxWait, fetchMaxWait)
+	began := time.Now()
+	client := newFranz(t, b, kgo.ConsumeTopics(topic.Name), kgo.FetchMaxWait(fetchMaxWait), kgo.WithHooks(&count))
+	const fetches = 6
+	eventually(t, func() (bool, string) {
+		ctx, cancel := context.WithTimeout(t.Context(), fetchMaxWait/5)
+		defer cancel()
+		if got := client.PollFetches(ctx); got.NumRecords() > 0 {
+			t.Fatalf("%d records in an empty topic", got.NumRecords())
+		}
+		return count.n.Load() >= fetches, "the consumer stopped fetching"
+	})
+	// The last fetch has only just started, and the first may precede full metadata.
+	if n, took := count.n.Load(), time.Since(began); n > int64(took/fetchMaxWait)+2 {
+		t.Errorf("%d fetches in %v with a maximum wait of %v", n, took, fetchMaxWait)
 	}
 }

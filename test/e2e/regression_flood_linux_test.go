@@ -26,6 +26,7 @@ var flood = flag.Int("flood", 24_000, "number of one-shot producers in TestProdu
 // Per-partition and per-node limits evict the longest-idle producers. An active producer is never
 // evicted and gets no errors, an evicted one can continue, and restarts stay fast.
 func TestProducerFloodKeepsStateBounded(t *testing.T) {
+	t.Parallel()
 	for _, f := range []*floodCase{
 		{name: "partition limit", limit: "producer.id.max.per.partition=1000", minAge: 10, producers: *flood, evicted: floodedPartitions},
 		// The node checks once a second and frees a tenth of its limit. It picks the partition with
@@ -107,7 +108,7 @@ func (f *floodCase) run(t *testing.T) {
 // was.
 func (f *floodCase) wasEvicted(t *testing.T, c *rawclient.Client, topic rawclient.Topic, partition int32, id batch.ProducerID) (evicted bool) {
 	t.Helper()
-	raw := rawclient.Idempotent(id, 0, 77, []byte("goes on")).Bytes()
+	raw := rawclient.Idempotent(id, 0, 77, []byte("resumed")).Bytes()
 	send := func() rawclient.ProduceResult {
 		a, err := c.Produce(rawclient.ProduceVersion, topic, partition, raw)
 		if err != nil {

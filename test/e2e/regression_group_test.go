@@ -19,6 +19,7 @@ import (
 // generation under one leader, and one session timeout after the second dies the first owns all
 // partitions. `go run ./test/conformance` repeats this with mixed clients.
 func TestSecondConsumerGetsPartitions(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: quickGroups})
 	for _, version := range []int16{0, 5} {
 		t.Run(fmt.Sprint("v", version), func(t *testing.T) {
@@ -47,7 +48,7 @@ func TestSecondConsumerGetsPartitions(t *testing.T) {
 			first.owns([]byte{0, 1}, first.share(0, 1), second.share(2))
 			second.owns([]byte{2})
 			if took := time.Since(began); took > 5*time.Second {
-				t.Errorf("group became stable after %v", took)
+				tooSlow(t, "group became stable after %v", took)
 			}
 
 			noError(t, second.c.Close())
@@ -57,7 +58,7 @@ func TestSecondConsumerGetsPartitions(t *testing.T) {
 			first.joined(3, first)
 			first.owns([]byte{0, 1, 2}, first.share(0, 1, 2))
 			if took := time.Since(began); took > second.session+time.Second {
-				t.Errorf("first member regained all partitions after %v", took)
+				tooSlow(t, "first member regained all partitions after %v", took)
 			}
 			if committed := first.consume(0) + first.consume(1) + first.consume(2); committed != 30 {
 				t.Errorf("committed records = %d, want 30", committed)

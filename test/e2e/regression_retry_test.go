@@ -184,7 +184,7 @@ func TestCanceledRecordsAreStoredAtMostOnce(t *testing.T) {
 		if err := client.Flush(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if err := b.Signal(syscall.SIGSTOP); err != nil {
+		if err := b.Pause(); err != nil {
 			t.Fatal(err)
 		}
 		shortCtx, giveUp := context.WithTimeout(ctx, 300*time.Millisecond)
@@ -192,7 +192,7 @@ func TestCanceledRecordsAreStoredAtMostOnce(t *testing.T) {
 		<-shortCtx.Done()
 		giveUp()
 		produce(ctx, 20)
-		if err := b.Signal(syscall.SIGCONT); err != nil {
+		if err := b.Resume(); err != nil {
 			t.Fatal(err)
 		}
 		if err := client.Flush(ctx); err != nil {

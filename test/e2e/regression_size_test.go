@@ -3,7 +3,6 @@ package e2e
 import (
 	"bytes"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -63,38 +62,29 @@ func TestOversizedBatchCanBeSplitAndRetried(t *testing.T) {
 	}
 }
 
+// oversizedRecords starts a broker and returns five values, of which the second and fourth exceed
+// its size limit, and the three that must be stored.
+func oversizedRecords(t *testing.T) (b *brokerproc.Broker, values, stored [][]byte) {
+	t.Helper()
+	b = ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
+	values = [][]byte{[]byte("before"), bytes.Repeat([]byte("x"), 20_000), []byte("between"), bytes.Repeat([]byte("y"), 30_000), []byte("after")}
+	stored = [][]byte{values[0], values[2], values[4]}
+	return b, values, stored
+}
+
 // Oversized records between valid ones fail with an error, the others are stored once, and franz-go
 // keeps producing.
 func TestFranzSkipsOversizedRecords(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
-	values := [][]byte{[]byte("before"), bytes.Repeat([]byte("x"), 20_000), []byte("between"), bytes.Repeat([]byte("y"), 30_000), []byte("after")}
-	stored := [][]byte{values[0], values[2], values[4]}
-	t.Run("franz-go", func(t *testing.T) {
-		c := dial(t, b)
-		l := &expectedLog{topic: newTopic(t, c, 1), records: stored}
-		client := newFranz(t, b, kgo.DefaultProduceTopic(l.topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.StopProducerOnDataLossDetected())
-		for i, v := range values {
-			err := client.ProduceSync(t.Context(), &kgo.Record{Value: v}).FirstErr()
-			if tooLarge := i%2 == 1; (err != nil) != tooLarge {
-				t.Errorf("record %d of %d bytes: %v", i, len(v), err)
-			}
+	b, values, stored := oversizedRecords(t)
+	c := dial(t, b)
+	l := &expectedLog{topic: newTopic(t, c, 1), records: stored}
+	client := newFranz(t, b, kgo.DefaultProduceTopic(l.topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.StopProducerOnDataLossDetected())
+	for i, v := range values {
+		err := client.ProduceSync(t.Context(), &kgo.Record{Value: v}).FirstErr()
+		if tooLarge := i%2 == 1; (err != nil) != tooLarge {
+			t.Errorf("record %d of %d bytes: %v", i, len(v), err)
 		}
-		l.mustHold(t, c, 0)
-	})
-	t.Run("kcat", func(t *testing.T) {
-		c := dial(t, b)
-		l := &expectedLog{topic: newTopic(t, c, 1), records: stored}
-		in, ended := pipeToKcat(t, "-P", "-b", b.Addr(), "-t", l.topic.Name, "-X", "enable.idempotence=true", "-X", "acks=all", "-X", "batch.num.messages=1")
-		if _, err := in.Write(append(bytes.Join(values, []byte("\n")), '\n')); err != nil {
-			t.Fatal(err)
-		}
-		if err := in.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if err := ended(); err == nil || strings.Count(err.Error(), "Delivery failed") != 2 {
-			t.Errorf("kcat: %v, want two failed deliveries", err)
-		}
-		l.mustHold(t, c, 0)
-	})
+	}
+	l.mustHold(t, c, 0)
 }

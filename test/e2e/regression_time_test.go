@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -101,11 +100,12 @@ func TestOffsetsByTime(t *testing.T) {
 	}
 }
 
-// franz-go looks up offsets by timestamp at and between batch boundaries.
-func TestFranzOffsetsByTime(t *testing.T) {
-	b := sharedBroker(t)
+// timedTopic fills a new topic with records one second apart. It returns timestamps to look up, at
+// and between batch boundaries, by the offset that each must find.
+func timedTopic(t *testing.T, b *brokerproc.Broker) (topic string, lookups map[int64]int64) {
+	t.Helper()
 	client := newFranz(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.AllowAutoTopicCreation())
-	topic := freshName()
+	topic = freshName()
 	began := time.Now().Add(-time.Hour).Truncate(time.Second)
 	var records []*kgo.Record
 	for i := range 1000 {
@@ -116,18 +116,25 @@ func TestFranzOffsetsByTime(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, i := range []int{0, 1, 299, 300, 777, 999} {
-		asked := began.Add(time.Duration(i)*time.Second - time.Millisecond).UnixMilli()
-		offsets, err := kadm.NewClient(client).ListOffsetsAfterMilli(t.Context(), asked, topic)
+	lookups = make(map[int64]int64)
+	for _, offset := range []int64{0, 1, 299, 300, 777, 999} {
+		lookups[offset] = began.Add(time.Duration(offset)*time.Second - time.Millisecond).UnixMilli()
+	}
+	return topic, lookups
+}
+
+func TestFranzOffsetsByTime(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	topic, lookups := timedTopic(t, b)
+	admin := kadm.NewClient(newFranz(t, b))
+	for want, timestamp := range lookups {
+		offsets, err := admin.ListOffsetsAfterMilli(t.Context(), timestamp, topic)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o, _ := offsets.Lookup(topic, 0); o.Err != nil || o.Offset != int64(i) {
-			t.Errorf("franz-go: offset = %d, %v, want %d", o.Offset, o.Err, i)
-		}
-		got := runKcat(t, nil, "-Q", "-b", b.Addr(), "-t", fmt.Sprintf("%s:0:%d", topic, asked))
-		if want := fmt.Sprintf("offset %d", i); !strings.HasSuffix(strings.TrimSpace(string(got)), want) {
-			t.Errorf("kcat printed %q, want %q", got, want)
+		if o, _ := offsets.Lookup(topic, 0); o.Err != nil || o.Offset != want {
+			t.Errorf("offset = %d, %v, want %d", o.Offset, o.Err, want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -19,6 +20,7 @@ const apiVersionsKey = 18
 // apache/kafka pull 17967). The broker lists its versions in a v0 response and keeps the
 // connection.
 func TestUnknownApiVersionsVersionFallsBackToV0(t *testing.T) {
+	t.Parallel()
 	c := dial(t, sharedBroker(t))
 	for _, version := range []int16{5, 99, 32767} {
 		// a client ID, no tags
@@ -62,7 +64,8 @@ func TestUnknownApiVersionsVersionFallsBackToV0(t *testing.T) {
 // well-formed request in exactly that version. Requests are generated from the protocol
 // definitions, so new APIs are covered automatically.
 func TestAdvertisedVersionsAreServed(t *testing.T) {
-	b := sharedBroker(t)
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()}) // the requests have side effects
 	c := dial(t, b)
 	versions, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest())
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 // After a clean stop or a kill, all data keeps its offsets, each producer's last five batches are
 // deduplicated, older ones are rejected, the next one is stored, and no producer ID is reused.
 func TestRestartKeepsDataAndProducerState(t *testing.T) {
+	t.Parallel()
 	stops := []struct {
 		name   string
 		signal syscall.Signal
@@ -118,6 +119,7 @@ func readRaw(t *testing.T, c *rawclient.Client, topic rawclient.Topic) []byte {
 
 // A broker can rebind its address even though connections were open when it stopped.
 func TestRestartAtTheSameAddress(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
 	mustStore(t, dial(t, b), topic, rawclient.Plain([]byte("x")).Bytes(), 0)
@@ -203,6 +205,7 @@ func (w *writer) load(c *rawclient.Client, started func()) {
 // On SIGTERM under load from four producers, the broker exits with 0, acknowledged batches are
 // stored, and unacknowledged batches are stored once after a retry.
 func TestStopUnderLoad(t *testing.T) {
+	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := newTopic(t, dial(t, b), 1)
 	log := history.New()

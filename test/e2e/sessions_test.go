@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -19,8 +20,9 @@ import (
 // of them active at a time, while every response hits its byte limits and partitions are paused and
 // resumed.
 func TestFranzSession(t *testing.T) {
+	t.Parallel()
 	const partitions, each = 100, 50
-	b := sharedBroker(t)
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()}) // the metric counts all sessions
 	topic := newTopic(t, dial(t, b), partitions)
 	producer := newFranz(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic(topic.Name))
 	consumer := newFranz(t, b, kgo.ConsumeTopics(topic.Name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),

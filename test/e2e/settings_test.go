@@ -308,6 +308,7 @@ func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, reso
 // Every supported setting takes effect wherever it can be set: at startup, dynamically for all
 // brokers, and per topic.
 func TestEverySupportedSettingTakesEffect(t *testing.T) {
+	t.Parallel()
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
 		ofTopic[s.Fallback] = s.Name
@@ -344,11 +345,12 @@ func TestEverySupportedSettingTakesEffect(t *testing.T) {
 }
 
 // run checks a case on a new broker with the static settings, after calling set.
-func (p settingCase) run(t *testing.T, name string, told []string, set func(*settingEnv)) {
+func (p settingCase) run(t *testing.T, name string, static []string, set func(*settingEnv)) {
 	t.Run(name, func(t *testing.T) {
-		assignments := append(append([]string{}, told...), p.with...)
+		t.Parallel()
+		assignments := append(append([]string{}, static...), p.with...)
 		for _, a := range frequentChecks {
-			if key, _, _ := strings.Cut(a, "="); len(told) == 0 || !strings.HasPrefix(told[0], key+"=") {
+			if key, _, _ := strings.Cut(a, "="); len(static) == 0 || !strings.HasPrefix(static[0], key+"=") {
 				assignments = append(assignments, a)
 			}
 		}
@@ -364,9 +366,9 @@ func (p settingCase) run(t *testing.T, name string, told []string, set func(*set
 	})
 }
 
-func mustBeTest(t *testing.T, place string) {
+func mustBeTest(t *testing.T, location string) {
 	t.Helper()
-	file, test, _ := strings.Cut(place, ":")
+	file, test, _ := strings.Cut(location, ":")
 	source, err := os.ReadFile(filepath.Join("..", "..", file))
 	if err != nil || !bytes.Contains(source, []byte("func "+test+"(")) {
 		t.Errorf("test %s not found in %s: %v", test, file, err)
@@ -375,6 +377,7 @@ func mustBeTest(t *testing.T, place string) {
 
 // A setting without an effect accepts only its default, and the rejection explains why.
 func TestUnsupportedSettingsAreRejected(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
 	topic := newTopic(t, c, 1)

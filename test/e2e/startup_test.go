@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -85,6 +84,7 @@ func listing(t *testing.T, dir string) string {
 }
 
 func TestUsageErrors(t *testing.T) {
+	t.Parallel()
 	data := t.TempDir() + "/data"
 	for _, args := range [][]string{
 		{"serve", "--no-such-flag"},
@@ -106,12 +106,14 @@ func TestUsageErrors(t *testing.T) {
 }
 
 func TestVersionCommand(t *testing.T) {
+	t.Parallel()
 	if code, out := runToEnd(t, "version"); code != 0 || !strings.Contains(out, "oncemq") {
 		t.Errorf("version: code %d, %q", code, out)
 	}
 }
 
 func TestProbes(t *testing.T) {
+	t.Parallel()
 	b := sharedBroker(t)
 	for path, want := range map[string]int{"/livez": http.StatusOK, "/readyz": http.StatusOK, "/nowhere": http.StatusNotFound} {
 		if got, err := b.Probe(t.Context(), path); err != nil || got != want {
@@ -123,15 +125,16 @@ func TestProbes(t *testing.T) {
 // A second process on the same data directory exits without changing it. The first process is
 // frozen, so any change is due to the second.
 func TestLockedDirectoryIsRejected(t *testing.T) {
+	t.Parallel()
 	data := t.TempDir() + "/data"
 	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)
 	mustStore(t, dial(t, b), topic, rawclient.Plain([]byte("x")).Bytes(), 0)
-	if err := b.Signal(syscall.SIGSTOP); err != nil {
+	if err := b.Pause(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
-		if err := b.Signal(syscall.SIGCONT); err != nil {
+		if err := b.Resume(); err != nil {
 			t.Error(err)
 		}
 		mustHold(t, dial(t, b), topic, [][]byte{[]byte("x")})
@@ -148,6 +151,7 @@ func TestLockedDirectoryIsRejected(t *testing.T) {
 
 // A data directory with a newer format is rejected and left unchanged.
 func TestNewerFormatIsRejected(t *testing.T) {
+	t.Parallel()
 	data := t.TempDir() + "/data"
 	b := ownBroker(t, brokerproc.Config{Data: data})
 	topic := newTopic(t, dial(t, b), 1)

@@ -71,6 +71,7 @@ func stoppingBroker(t *testing.T) (*brokerproc.Broker, net.Conn) {
 
 // After SIGTERM the broker is live but not ready, so that it gets no new clients.
 func TestNotReadyWhileStopping(t *testing.T) {
+	t.Parallel()
 	b, reader := stoppingBroker(t)
 	awaitStatus(t, b, "/readyz", http.StatusServiceUnavailable)
 	awaitStatus(t, b, "/livez", http.StatusOK)
@@ -86,10 +87,14 @@ func TestNotReadyWhileStopping(t *testing.T) {
 
 // A second signal kills the broker without waiting for the graceful shutdown.
 func TestSecondSignalKillsBroker(t *testing.T) {
+	t.Parallel()
 	b, _ := stoppingBroker(t)
 	awaitStatus(t, b, "/readyz", http.StatusServiceUnavailable)
 	began := time.Now()
-	if code, err := b.Terminate(t.Context()); err != nil || code != -1 || time.Since(began) > 5*time.Second {
-		t.Errorf("code %d, %v after %v:\n%s", code, err, time.Since(began), b.Output())
+	if code, err := b.Terminate(t.Context()); err != nil || code != -1 {
+		t.Errorf("exit code = %d, %v, want death by signal:\n%s", code, err, b.Output())
+	}
+	if took := time.Since(began); took > 5*time.Second {
+		tooSlow(t, "broker exited %v after the second signal", took)
 	}
 }

@@ -16,7 +16,18 @@ import (
 )
 
 // Every transactional request gets a fatal error that says what to do instead.
-func TestTransactionsAreRejected(t *testing.T) { rejectsTransactions(t, sharedBroker(t)) }
+func TestTransactionsAreRejected(t *testing.T) {
+	t.Parallel()
+	rejectsTransactions(t, sharedBroker(t))
+}
+
+func TestEveryNodeRejectsTransactions(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	for node := range c.Nodes() {
+		rejectsTransactions(t, c.Node(node))
+	}
+}
 
 // transactionsHint is part of every error message about transactions.
 const transactionsHint = "no transactions: remove transactional.id"
@@ -38,7 +49,7 @@ func rejectsTransactions(t *testing.T, b *brokerproc.Broker) {
 	}
 	if took := time.Since(began); took > 10*time.Second {
 		// about 50 rejections; one retriable error would take a minute
-		t.Errorf("all rejections took %v", took)
+		tooSlow(t, "all rejections took %v", took)
 	}
 }
 

@@ -31,6 +31,7 @@ func buildFirstRelease(t *testing.T) string {
 // The nodes are rolled back to the first release one by one, and upgraded again. In every mix, each
 // node serves admin requests, producers and consumer groups, retention works, and nothing is lost.
 func TestRollbackAndUpgrade(t *testing.T) {
+	t.Parallel()
 	released := buildFirstRelease(t)
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
 	kept := replicatedTopic(t, c, nil)
