@@ -7,26 +7,19 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 )
 
 // outputBytesMax is how much of the tail of a process's output is kept.
 const outputBytesMax = 64 << 10
-
-// pollEvery is how often a condition outside this process is looked at.
-const pollEvery = time.Millisecond
 
 // Build compiles the oncemq binary into dir and returns its path. The working directory must be
 // inside the module. Call it from a test, not from TestMain: see touchSources.
@@ -62,34 +55,6 @@ func touchSources(root string) error {
 		}
 	}
 	return nil
-}
-
-// portCount is a prime, so steps of any length come to all ports before one comes again. Each process has a length of its own: two that
-// meet at a port part at the next.
-const lowestPort, portCount = 20_000, 11_987
-
-var (
-	portStep = 1 + rand.Int64N(portCount-1)
-	portWalk atomic.Int64
-)
-
-// FreeAddr returns a loopback address on which nothing listens now, and none twice before it has tried all.
-// Its port lies below those that systems take for
-// outgoing connections: while a broker is down between two starts, a client that dials in vain must not be given the
-// very port that the broker comes back to. Another process may still take it before the caller does; that shows as a
-// broker that ends at once with a text that says so.
-func FreeAddr() (string, error) {
-	const tries = 100
-	var last error
-	for range tries {
-		addr := net.JoinHostPort("127.0.0.1", strconv.FormatInt(lowestPort+portWalk.Add(portStep)%portCount, 10))
-		l, err := net.Listen("tcp", addr)
-		if err == nil {
-			return addr, l.Close()
-		}
-		last = err
-	}
-	return "", fmt.Errorf("find a free port: %w", last)
 }
 
 // Config describes a broker process.
@@ -199,19 +164,19 @@ func (b *Broker) Probe(ctx context.Context, path string) (status int, err error)
 // AwaitReady waits until /readyz returns 200 and returns the time since the process started. It
 // fails if the process exits or ctx is done first.
 func (b *Broker) AwaitReady(ctx context.Context) (time.Duration, error) {
-	ticker := time.NewTicker(pollEvery)
-	defer ticker.Stop()
 	for {
 		status, err := b.Probe(ctx, "/readyz")
 		if err == nil && status == http.StatusOK {
 			return time.Since(b.started), nil
 		}
+		// Backing off saves CPU time and overstates the startup time by at most 2% or 1 ms.
+		backoff := min(max(time.Since(b.started)/50, time.Millisecond), 50*time.Millisecond)
 		select {
 		case <-b.done:
 			return 0, fmt.Errorf("wait for readiness: process exited (%v):\n%s", b.waitErr, b.Output())
 		case <-ctx.Done():
 			return 0, fmt.Errorf("wait for readiness: %w, last status %d, %v:\n%s", ctx.Err(), status, err, b.Output())
-		case <-ticker.C:
+		case <-time.After(backoff):
 		}
 	}
 }

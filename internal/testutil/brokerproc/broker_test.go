@@ -14,11 +14,11 @@ import (
 	"time"
 )
 
-// script writes a shell script that replaces the binary.
+// script writes a shell script that replaces the binary. It finds sleep even if PATH has only Go.
 func script(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "binary")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text), 0o700); err != nil {
+	if err := os.WriteFile(path, []byte("#!/bin/sh\nPATH=$PATH:/usr/bin:/bin\n"+text), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -79,7 +79,8 @@ func TestAwaitReadyWaitsForStatusOK(t *testing.T) {
 func TestTerminateAndKillReportExitCodes(t *testing.T) {
 	r, w := io.Pipe()
 	b := startTo(t, `trap 'exit 7' TERM; echo up; while :; do sleep 0.01; done`, w)
-	if _, err := io.ReadFull(r, make([]byte, len("up\n"))); err != nil { // the trap is set before anything is printed
+	if _, err := io.ReadFull(r, make([]byte, len("up\n"))); err != nil {
+		// the trap is set before anything is printed
 		t.Fatal(err)
 	}
 	if code, err := b.Terminate(t.Context()); code != 7 || err != nil {
@@ -118,17 +119,5 @@ func TestOutputKeepsOnlyTail(t *testing.T) {
 	}
 	if got := w.String(); len(got) != outputBytesMax || !strings.HasSuffix(got, "line 9999 of the output\n") {
 		t.Errorf("kept %d bytes ending in %.40q, want the last 64 KiB", len(got), got[len(got)-40:])
-	}
-}
-
-// Addresses must differ even though nothing listens on them yet.
-func TestFreeAddrsDiffer(t *testing.T) {
-	given := make(map[string]bool)
-	for range 500 {
-		addr, err := FreeAddr()
-		if err != nil || given[addr] {
-			t.Fatalf("after %d addresses: %q, %v", len(given), addr, err)
-		}
-		given[addr] = true
 	}
 }
