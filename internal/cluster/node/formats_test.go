@@ -22,20 +22,20 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-var updateFormats = flag.Bool("update", false, "write the dumps in docs/formats.md anew")
+var updateFormats = flag.Bool("update", false, "rewrite the dumps in docs/formats.md")
 
 const formatsDocument = "../../../docs/formats.md"
 
-// fixedClock always tells the same time.
+// fixedClock always returns the same time.
 type fixedClock time.Time
 
 func (c fixedClock) Now() time.Time { return time.Time(c) }
 
-// TestFormatsDocument has a node write a small data directory, with nothing drawn at random, and demands that the dumps
-// in docs/formats.md are those bytes. Whoever changes a byte on disk finds out here, and reads the document again.
+// A deterministic node writes a small data directory, and the dumps in docs/formats.md must equal
+// its files. Any change to the on-disk bytes fails here, as a prompt to review the document.
 func TestFormatsDocument(t *testing.T) {
 	var fsys *memfs.FS
-	// In a bubble the durable marks are not due before everything else has been written.
+	// In virtual time the recovery points are not due until everything else is written.
 	synctest.Test(t, func(t *testing.T) { fsys = writeExample(t) })
 	document, err := os.ReadFile(formatsDocument)
 	if err != nil {
@@ -56,7 +56,7 @@ func TestFormatsDocument(t *testing.T) {
 		return
 	}
 	if !*updateFormats {
-		t.Fatalf("the dumps in docs/formats.md are not what is written: if that is intended, see that its text is still true, and run\n" +
+		t.Fatalf("the dumps in docs/formats.md differ from the written files; if that is intended, update the text and run\n" +
 			"go test ./internal/cluster/node -run TestFormatsDocument -update")
 	}
 	if err := os.WriteFile(formatsDocument, want, 0o644); err != nil {
@@ -64,7 +64,8 @@ func TestFormatsDocument(t *testing.T) {
 	}
 }
 
-// writeExample founds a cluster, creates the topic "payments" and stores one batch of two records.
+// writeExample bootstraps a cluster, creates the topic "payments" and stores one batch of two
+// records.
 func writeExample(t *testing.T) *memfs.FS {
 	fsys := memfs.New()
 	n, err := Open(t.Context(), Env{
@@ -97,7 +98,7 @@ func writeExample(t *testing.T) *memfs.FS {
 		t.Fatal(err)
 	}
 	if ack := <-ack; ack.Err != nil || ack.Base != 0 {
-		t.Fatalf("answered %+v", ack)
+		t.Fatalf("ack = %+v, want offset 0 and no error", ack)
 	}
 	closeNode(t, n)
 	return fsys
@@ -123,7 +124,7 @@ func content(t testing.TB, fsys vfs.FS, name string) []byte {
 	return b
 }
 
-// replaceDump puts a dump into the block of the document that begins with the file's name.
+// replaceDump puts a dump into the document's code block that starts with the file name.
 func replaceDump(t *testing.T, document []byte, name, dump string) []byte {
 	t.Helper()
 	const fence = "```\n"
@@ -131,7 +132,7 @@ func replaceDump(t *testing.T, document []byte, name, dump string) []byte {
 	before, after, ok := strings.Cut(string(document), begin)
 	_, after, closed := strings.Cut(after, fence)
 	if !ok || !closed {
-		t.Fatalf("docs/formats.md has no block that begins with\n%s", begin)
+		t.Fatalf("docs/formats.md has no block that starts with\n%s", begin)
 	}
 	return []byte(before + begin + dump + fence + after)
 }

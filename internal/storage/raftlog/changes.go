@@ -10,14 +10,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// change is what is to be done with the log between two entries of a flush. With neither cut nor base a segment begins.
+// change is an operation on the log between two entries of a flush: a truncation, a snapshot
+// install or, if neither is set, a roll.
 type change struct {
-	after        int          // so many entries of the flush are to be in the log before
-	truncateFrom seglog.Index // the entries from it on are to go; 0: none
-	snap         *Snapshot    // all is to go, and the log to begin anew behind it; nil: not so
+	after        int          // number of the flush's entries to append first
+	truncateFrom seglog.Index // first entry to remove, or 0
+	snap         *Snapshot    // snapshot that replaces the whole log, or nil
 }
 
-// gather takes from flushing what is to be written and answered.
+// gather collects the entries, changes and responses of w.flushing.
 func (w *Writer) gather() {
 	if w.gathered {
 		return
@@ -41,8 +42,8 @@ func (w *Writer) gather() {
 	}
 }
 
-// gatherEntries takes the entries of one message, and returns the index behind the last. next is the one behind the log as
-// it is going to be before them.
+// gatherEntries collects the entries of one message. next is the log's next index before them, and
+// the result is the next index after them.
 func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.Index {
 	for i, e := range entries {
 		index := seglog.Index(e.GetIndex())
@@ -50,7 +51,7 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 			w.changes = append(w.changes, change{after: len(w.entries), truncateFrom: index})
 			next = index
 		}
-		invariant.Check(index == next, "group %d is to store entry %d, and %d is next", w.log.group, index, next)
+		invariant.Check(index == next, "group %d stores entry %d, expected %d", w.log.group, index, next)
 		next++
 		w.entries = append(w.entries, toLog(e))
 		w.size += int64(len(e.GetData()))
@@ -58,19 +59,19 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 	return next
 }
 
-// baseOf returns the base snapshot that a snapshot of Raft is.
+// decodeSnapshot decodes a Raft snapshot that the receiver has already verified.
 func (w *Writer) decodeSnapshot(s *pb.Snapshot) Snapshot {
-	snap, err := DecodeSnapshot("in a snapshot", s.GetData())
+	snap, err := DecodeSnapshot("received snapshot", s.GetData())
 	meta, identity := s.GetMetadata(), w.log.cfg.Identity
-	invariant.Check(err == nil, "a snapshot of group %d was not verified: %v", w.log.group, err)
+	invariant.Check(err == nil, "snapshot of group %d was not verified: %v", w.log.group, err)
 	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&
 		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
-		"group %d gets the snapshot of group %d, index %d, term %d as one of index %d, term %d",
+		"group %d received a snapshot of group %d, index %d, term %d labeled as index %d, term %d",
 		identity.Group, snap.Group, snap.Index, snap.Term, meta.GetIndex(), meta.GetTerm())
 	return snap.asLogStart()
 }
 
-// write appends what is left of the entries, and changes the log where that is due.
+// write appends the remaining entries and executes each change at its position.
 func (w *Writer) write() error {
 	segments := w.log.segments
 	for {
@@ -91,12 +92,12 @@ func (w *Writer) write() error {
 	}
 }
 
-// carryOut makes one change. After ErrFull it goes on where it stopped.
+// execute applies one change. After ErrDiskFull it resumes where it stopped.
 func (w *Writer) execute(c change) error {
 	var err error
 	switch {
 	case c.snap != nil:
-		// Before the intent: a mark that is written behind it would name what is gone.
+		// Cancel before the intent: a recovery point written after it would name removed data.
 		w.flushers.checkpointer.cancel(w.log.group)
 		err = w.log.install(*c.snap)
 	case c.truncateFrom > 0:
@@ -106,9 +107,10 @@ func (w *Writer) execute(c change) error {
 		return w.log.segments.Roll()
 	}
 	if err != nil {
-		return fmt.Errorf("make way for what a leader has: %w", err)
+		return fmt.Errorf("truncate log or install snapshot: %w", err)
 	}
-	// The sink may know segments that are gone, and knows that a base snapshot has its segment.
+	// The sink may know segments that were removed, and an installed snapshot's segment needs no
+	// report.
 	w.segment = min(w.segment, w.log.segments.End().Segment)
 	if c.snap != nil {
 		w.segment = c.snap.Index + 1

@@ -11,18 +11,20 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// marker writes the durable marks of all groups that were flushed within the last markInterval. A mark is a lower
-// bound and needs no sync, so one goroutine and one write a group and interval are enough.
+// checkpointer writes the recovery points of all Raft groups flushed within the last
+// checkpointInterval. A recovery point is a lower bound and needs no sync, so one goroutine and one
+// write per group and interval are enough.
 type checkpointer struct {
 	state *StateFile
 	fatal func(error)
 
-	writing sync.Mutex // taken before mu: held while a mark is on its way from ends to the state file
+	// taken before mu; held while a recovery point moves from pending to the state file
+	writing sync.Mutex
 
 	mu      sync.Mutex
 	pending map[seglog.GroupID]seglog.RecoveryPoint
 
-	nonEmpty chan struct{} // capacity 1: ends is not empty any more
+	nonEmpty chan struct{} // capacity 1; signals that pending is not empty
 	quit     chan struct{}
 	done     sync.WaitGroup
 }
@@ -33,13 +35,13 @@ func (m *checkpointer) init(state *StateFile, fatal func(error)) {
 	m.nonEmpty, m.quit = make(chan struct{}, 1), make(chan struct{})
 }
 
-// stop writes the outstanding marks and ends the goroutine.
+// stop writes the scheduled recovery points and stops the goroutine.
 func (m *checkpointer) stop() {
 	close(m.quit)
 	m.done.Wait()
 }
 
-// later has the mark of group raised to end within markInterval.
+// schedule raises the group's recovery point to end within checkpointInterval.
 func (m *checkpointer) schedule(group seglog.GroupID, end seglog.RecoveryPoint) {
 	m.mu.Lock()
 	m.pending[group] = end
@@ -66,7 +68,8 @@ func (m *checkpointer) run() {
 	}
 }
 
-// write writes the marks that wait. Those that find no room wait for the next interval: an older mark is still true.
+// write writes the scheduled recovery points. On a full disk they wait for the next interval, since
+// an older one is still valid.
 func (m *checkpointer) write() error {
 	m.mu.Lock()
 	groups := slices.Sorted(maps.Keys(m.pending))
@@ -78,7 +81,7 @@ func (m *checkpointer) write() error {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("write durable mark of group %d: %w", group, err)
+			return fmt.Errorf("write recovery point of group %d: %w", group, err)
 		}
 	}
 	return nil
@@ -105,8 +108,9 @@ func (m *checkpointer) writeOne(group seglog.GroupID) error {
 	return err
 }
 
-// forget drops the mark of a group that waits, and returns when none is on its way to the state file: what it names is about
-// to be removed. Whoever removes it is the only one who calls later for the group.
+// cancel drops the group's scheduled recovery point and waits for a write in flight, because the
+// entries that it names are about to be removed. The caller must be the only one that calls
+// schedule for the group.
 func (m *checkpointer) cancel(group seglog.GroupID) {
 	m.writing.Lock()
 	defer m.writing.Unlock()

@@ -6,10 +6,11 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// queued adds a message, or nil for Roll, to those of the next flush, which writes all that they bring before it delivers the
-// first of their responses. On a full disk that may be in days, and Raft goes on: a leader sends an empty MsgApp at each
-// response to a heartbeat, replicas ask for votes, terms rise. Behind a message that brings entries or a snapshot there is
-// therefore one at most that brings neither, and one Roll: what comes later becomes a part of these.
+// coalesce adds m, or a roll if m is nil, to the messages of the next flush, which writes all their
+// data before it delivers any response. On a full disk that can take days, while Raft keeps
+// producing messages: a leader sends an empty MsgApp for each heartbeat response, replicas request
+// votes, and terms rise. So each message that changes the log is followed by at most one that does
+// not and at most one roll; later ones are merged into these.
 func coalesce(pending []*pb.Message, m *pb.Message) []*pb.Message {
 	if changesLog(m) {
 		return append(pending, m)
@@ -18,7 +19,7 @@ func coalesce(pending []*pb.Message, m *pb.Message) []*pb.Message {
 		switch {
 		case changesLog(p):
 			return append(pending, m)
-		case m == nil && p == nil: // nothing has come that could follow in a segment of its own
+		case m == nil && p == nil: // no entries since the last roll
 			return pending
 		case m != nil && p != nil:
 			mergeInto(p, m)
@@ -28,12 +29,12 @@ func coalesce(pending []*pb.Message, m *pb.Message) []*pb.Message {
 	return append(pending, m)
 }
 
-// brings says whether a message changes the log.
+// changesLog reports whether m carries entries or a snapshot.
 func changesLog(m *pb.Message) bool { return m.GetSnapshot() != nil || len(m.GetEntries()) > 0 }
 
-// join makes m, which does not change the log, a part of an earlier message like it.
+// mergeInto merges m into an earlier message. Neither may change the log.
 func mergeInto(earlier, m *pb.Message) {
-	if m.GetTerm() != 0 { // as recordVote has it: the newest is what counts
+	if m.GetTerm() != 0 { // the newest wins, as in recordVote
 		earlier.Term, earlier.Vote, earlier.Commit = m.Term, m.Vote, m.Commit
 	}
 	for _, r := range m.GetResponses() {
@@ -41,13 +42,13 @@ func mergeInto(earlier, m *pb.Message) {
 	}
 }
 
-// answered adds a response to others that are going to be delivered together with it, and takes out the one that it makes
-// idle, if there is one. So there is one of each type at most, and one rejection of each type, to each replica, but for those of the first message. The order of
-// those that stay is that in which they came.
+// addResponse adds r to responses that are delivered together, and removes the one that r
+// supersedes. Apart from those of the first message, each replica gets at most one response and one
+// rejection per type. The remaining responses keep their order.
 //
-// To another replica each of them could as well be lost on its way, and the newest is never missing. Those to the replica
-// itself tell how far its log is on disk, or that its own vote is: of the same term the newest tells it all, and those of an
-// older term are ignored.
+// This is safe because a response to another replica could as well be lost in the network, and the
+// newest is always kept. A response to the local replica reports that its log or vote is durable:
+// the newest of a term subsumes the others, and those of older terms are ignored.
 func addResponse(responses []*pb.Message, r *pb.Message) []*pb.Message {
 	at := slices.IndexFunc(responses, func(old *pb.Message) bool {
 		return old.GetType() == r.GetType() && old.GetTo() == r.GetTo() && old.GetReject() == r.GetReject()
@@ -55,7 +56,7 @@ func addResponse(responses []*pb.Message, r *pb.Message) []*pb.Message {
 	if at < 0 {
 		return append(responses, r)
 	}
-	// An answer to a message that came late, or to a probe, may tell of less than what the leader was to be told already.
+	// A response to a late message or a probe may acknowledge less than the one already queued.
 	old := responses[at]
 	if r.GetType() == pb.MsgAppResp && !r.GetReject() && old.GetTerm() == r.GetTerm() && old.GetIndex() > r.GetIndex() {
 		return responses

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// randomMessage is one that a replica may have for its writer, at a term.
+// randomMessage returns a random storage message for a term.
 func randomMessage(rng *rand.Rand, term, next uint64) *pb.Message {
 	m := &pb.Message{Type: pb.MsgStorageAppend.Enum()}
 	if rng.IntN(3) == 0 {
@@ -39,14 +39,15 @@ func randomMessage(rng *rand.Rand, term, next uint64) *pb.Message {
 	return m
 }
 
-// What waits is bounded by what brings entries or snapshots. All of that is there in order, with its own responses; the newest
-// term and vote are; and a response is left out only when another one that is there says as much.
+// The queue length is limited by the messages that change the log. These stay in order with their
+// responses, the newest term and vote are kept, and a response is dropped only if a kept one
+// subsumes it.
 func TestCoalesceLimitsQueueAndLosesNothing(t *testing.T) {
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		var pending, changing, given []*pb.Message
 		var term, vote, next uint64 = 1, 0, 2
-		rolls := 0 // those that have something before them, or are the first
+		rolls := 0 // rolls that are the first or follow a change
 		after := true
 		for range 3000 {
 			if rng.IntN(10) == 0 {
@@ -71,7 +72,7 @@ func TestCoalesceLimitsQueueAndLosesNothing(t *testing.T) {
 			pending = coalesce(pending, m)
 		}
 		if most := 3*len(changing) + 2; len(pending) > most {
-			t.Fatalf("seed %d: %d wait, %d bring something", seed, len(pending), len(changing))
+			t.Fatalf("seed %d: %d messages queued for %d that change the log", seed, len(pending), len(changing))
 		}
 		checkPending(t, pending, changing, given, rolls)
 		w := &Writer{}
@@ -81,7 +82,7 @@ func TestCoalesceLimitsQueueAndLosesNothing(t *testing.T) {
 			}
 		}
 		if w.vote != vote {
-			t.Fatalf("seed %d: the vote is %d, and was %d at last", seed, w.vote, vote)
+			t.Fatalf("seed %d: vote = %d, want %d", seed, w.vote, vote)
 		}
 	}
 }
@@ -95,13 +96,13 @@ func checkPending(t *testing.T, pending, changing, given []*pb.Message, rolls in
 			rolls--
 		case changesLog(m):
 			got = append(got, m)
-		case len(m.GetResponses()) > 2*3*2+1+4: // the first came with 4 at most
+		case len(m.GetResponses()) > 2*3*2+1+4: // the first message had at most 4
 			t.Fatalf("%d responses in one message", len(m.GetResponses()))
 		}
 		left = append(left, m.GetResponses()...)
 	}
 	if !slices.Equal(got, changing) || rolls != 0 {
-		t.Fatalf("%d of %d messages that bring something, %d rolls are missing", len(got), len(changing), rolls)
+		t.Fatalf("%d of %d log changes are queued, %d rolls are missing", len(got), len(changing), rolls)
 	}
 	at := 0
 	for n, r := range given {
@@ -116,10 +117,10 @@ func checkPending(t *testing.T, pending, changing, given []*pb.Message, rolls in
 		}
 		later := slices.IndexFunc(left[at:], says)
 		if before := r.GetType() == pb.MsgAppResp && slices.ContainsFunc(left, says); later < 0 && !before {
-			t.Fatalf("response %d, %v, is missing, and what it says", n, r)
+			t.Fatalf("response %d (%v) was dropped, and none subsumes it", n, r)
 		}
 		if r.GetSnapshot() != nil {
-			t.Fatalf("response %d has a snapshot, and is missing", n)
+			t.Fatalf("response %d with a snapshot was dropped", n)
 		}
 	}
 	if at != len(left) {
@@ -127,19 +128,19 @@ func checkPending(t *testing.T, pending, changing, given []*pb.Message, rolls in
 	}
 }
 
-// quietLogger has Raft say nothing.
+// quietLogger discards Raft's log messages.
 type quietLogger struct{ raft.DefaultLogger }
 
 func (*quietLogger) Debugf(string, ...any)   {}
 func (*quietLogger) Infof(string, ...any)    {}
 func (*quietLogger) Warningf(string, ...any) {}
 
-// waitingFollower is a replica whose writer waits for the disk, and goes on as Raft has it.
+// waitingFollower is a replica whose Raft node keeps running while its writer waits for the disk.
 type waitingFollower struct {
 	*followerScript
 	node   *raft.RawNode
-	sent   []*pb.Message // to others, from the writer
-	stable int           // responses that told Raft of what is on disk
+	sent   []*pb.Message // responses to other replicas
+	stable int           // number of MsgStorageAppendResp delivered to Raft
 }
 
 func newWaitingFollower(t *testing.T) *waitingFollower {
@@ -156,7 +157,7 @@ func newWaitingFollower(t *testing.T) *waitingFollower {
 	return f
 }
 
-// turn hands what Raft wants to be written to the writer.
+// processReady submits Raft's storage messages to the writer.
 func (f *waitingFollower) processReady() {
 	for f.node.HasReady() {
 		f.log.BeginReady()
@@ -178,7 +179,7 @@ func (f *waitingFollower) step(t *testing.T, m *pb.Message) {
 	f.processReady()
 }
 
-// carry has all carried out, and delivers it.
+// flushAll flushes everything and delivers the responses.
 func (f *waitingFollower) flushAll(t *testing.T) {
 	t.Helper()
 	for f.responses = nil; f.flush.Step(); f.responses = nil {
@@ -197,8 +198,9 @@ func (f *waitingFollower) flushAll(t *testing.T) {
 	must(t, f.failed)
 }
 
-// While a follower waits for room on its disk, leaders probe it, ask it for votes and follow each other for days, and it asks for
-// votes itself: what waits does not grow, and with room Raft is told what is on disk, and the last leader.
+// While a follower waits for disk space, successive leaders probe it and request votes for days,
+// and it campaigns itself. Its queue does not grow. Once there is space, Raft and the last leader
+// learn what is durable.
 func TestParkedFollowerQueueDoesNotGrow(t *testing.T) {
 	f := newWaitingFollower(t)
 	other := func(n uint64) *uint64 { return new(uint64(logReplica) + n<<32) }
@@ -211,8 +213,9 @@ func TestParkedFollowerQueueDoesNotGrow(t *testing.T) {
 	leader, term := uint64(1), uint64(5)
 	for n := range 20_000 {
 		f.step(t, app(leader, term, 3, 5))
-		f.step(t, app(leader, term, 9, 5)) // it rejects that
-		if n%50 == 0 {                     // it hears nothing for a while, asks for votes, and others are elected
+		f.step(t, app(leader, term, 9, 5)) // rejected
+		if n%50 == 0 {
+			// the follower times out and campaigns, and another replica is elected
 			for range 40 {
 				f.node.Tick()
 			}
@@ -230,22 +233,22 @@ func TestParkedFollowerQueueDoesNotGrow(t *testing.T) {
 		responses += len(m.GetResponses())
 	}
 	if len(f.w.pending) > 2 || responses > 16 {
-		t.Fatalf("%d messages wait, with %d responses", len(f.w.pending), responses)
+		t.Fatalf("queued %d messages with %d responses, want at most 2 and 16", len(f.w.pending), responses)
 	}
 	f.flushAll(t)
 	accepted := slices.ContainsFunc(f.sent, func(m *pb.Message) bool {
 		return m.GetType() == pb.MsgAppResp && m.GetTo() == *other(leader) && m.GetTerm() == term && !m.GetReject() && m.GetIndex() == 3
 	})
 	if !accepted {
-		t.Fatalf("the leader of term %d was not told: %v", term, f.sent)
+		t.Fatalf("leader of term %d got no acknowledgment: %v", term, f.sent)
 	}
 	if known, _ := f.cfg.State.Group(1); known.Term != term || known.Vote != *other(leader) {
-		t.Fatalf("recorded are term %d and vote %x, of term %d", known.Term, known.Vote, term)
+		t.Fatalf("recorded term %d and vote %x, want term %d and the leader", known.Term, known.Vote, term)
 	}
 	f.stable = 0
 	f.step(t, app(leader, term, 3, 5))
 	if f.flushAll(t); f.stable != 0 {
-		t.Fatal("Raft does not know that its log is on disk")
+		t.Fatal("Raft does not know that its log is durable")
 	}
 	must(t, f.close())
 }

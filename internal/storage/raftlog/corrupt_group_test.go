@@ -14,8 +14,9 @@ import (
 
 const corruptSegment = "groups/b/00000000000000000002.log"
 
-// A leader overwrites the end of a log, and the entries before it are damaged, or cannot be read: the group is given up, by
-// itself. Nothing of it is answered, nothing is removed, the other groups go on, and the next start finds it damaged.
+// A leader overwrites the end of a log whose earlier entries are corrupt or unreadable. Only that
+// group fails: nothing is acknowledged or removed, other groups continue, and the next startup
+// reports the corruption.
 func TestCorruptionFailsOnlyItsGroup(t *testing.T) {
 	for _, unreadable := range []bool{false, true} {
 		mem := newStateFS(t)
@@ -59,12 +60,12 @@ func TestCorruptionFailsOnlyItsGroup(t *testing.T) {
 		submit(w, storageAppend(3, 0, 33, entry(3, 3, nil)))
 		_, corruption := errors.AsType[*seglog.CorruptionError](results.failed)
 		if !corruption || !IsCorruption(results.failed) || !slices.Equal(results.acked, []uint64{2, 3, 4}) {
-			t.Fatalf("unreadable %t: %v, %v", unreadable, results, results.failed)
+			t.Fatalf("unreadable %t: sink = %v, err = %v; want acks 2 to 4 and corruption", unreadable, results, results.failed)
 		}
 		submit(w, storageAppend(4, 0, 34))
 		submit(beside, storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "c"))))
 		if !slices.Equal(other.acked, []uint64{2, 3}) || other.failed != nil || len(results.acked) != 3 {
-			t.Fatalf("the other group: %v; this one: %v", other, results)
+			t.Fatalf("healthy group: %v; corrupt group: %v", other, results)
 		}
 		w.Close()
 		f.Close()
@@ -72,18 +73,18 @@ func TestCorruptionFailsOnlyItsGroup(t *testing.T) {
 		must(t, healthy.Close())
 		failing = false
 		l, _, err := OpenGroup(logConfig(mem, state, 1))
-		if unreadable { // the disk gives it back: the end is removed
+		if unreadable { // the disk is readable again, so the truncation completes
 			if must(t, err); l.Segments().LastIndex() != 2 {
-				t.Fatalf("the log ends at %d", l.Segments().LastIndex())
+				t.Fatalf("LastIndex = %d, want 2", l.Segments().LastIndex())
 			}
 			must(t, l.Close())
 		} else if _, corruption := errors.AsType[*seglog.CorruptionError](err); !corruption {
-			t.Fatalf("opened again: %v", err)
+			t.Fatalf("reopen = %v, want a *seglog.CorruptionError", err)
 		}
 	}
 }
 
-// A sync or a write that fails is fatal, whatever else is wrong; so is what nobody knows.
+// A failed sync or write is fatal even together with corruption, and so is an unknown error.
 func TestIsCorruptionExcludesFatalErrors(t *testing.T) {
 	corruption := &seglog.CorruptionError{File: "f"}
 	for err, want := range map[error]bool{

@@ -12,16 +12,16 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// unusedBytesMax is the size of a segment without an entry.
+// emptySegmentBytes is the size of a segment without entries.
 const emptySegmentBytes = seglog.HeaderBytes
 
-// CreateGroup writes a new group's base snapshot and its first segment and records the replica, in this order, all
-// durable on return. What a crash in the middle leaves behind has no record in the state file: it was never used and
-// is removed and made anew. A directory that holds entries was used; it is a *seglog.DamageError, and left as it is: it
-// is the record that is missing.
+// CreateGroup durably writes a new Raft group's snapshot, its first segment and its replica record,
+// in that order. Files left by a crash have no record in the state file, were never used, and are
+// replaced. A directory that holds entries was used and has lost its record: it is left unchanged,
+// and the error is a *seglog.CorruptionError.
 //
-// After ErrFull the call may be repeated, unless the state file knows the group by now (StateFile.Group): then its birth is
-// going to be completed with the next record of any group, and it can be opened.
+// After ErrDiskFull the call may be retried, unless StateFile.Group already knows the group. In
+// that case the next write to the state file completes the creation, and the group can be opened.
 func CreateGroup(cfg Config, snap Snapshot) error {
 	if err := createGroup(cfg, snap); err != nil {
 		return fmt.Errorf("create group %d: %w", cfg.Identity.Group, asFull(err))
@@ -31,7 +31,7 @@ func CreateGroup(cfg Config, snap Snapshot) error {
 
 func createGroup(cfg Config, snap Snapshot) error {
 	known, exists := cfg.State.Group(cfg.Identity.Group)
-	invariant.Check(!exists || !known.Live, "group %d is born twice", cfg.Identity.Group)
+	invariant.Check(!exists || !known.Live, "group %d is created twice", cfg.Identity.Group)
 	if err := removeUnused(cfg); err != nil {
 		return err
 	}
@@ -54,7 +54,8 @@ func createGroup(cfg Config, snap Snapshot) error {
 	return cfg.State.CreateReplica(cfg.Identity.Group, cfg.Identity.Replica, uint64(snap.Term))
 }
 
-// removeUnborn removes what an earlier attempt has left. The directory is synced when the base is in it.
+// removeUnused removes the leftovers of an earlier attempt. Writing the snapshot syncs the
+// directory later.
 func removeUnused(cfg Config) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -76,7 +77,7 @@ func removeUnused(cfg Config) error {
 	return nil
 }
 
-// checkUnused refuses a segment that holds more than its header.
+// checkUnused rejects a segment that holds more than its header.
 func checkUnused(fsys vfs.FS, path string) error {
 	if !strings.HasSuffix(path, segmentSuffix) {
 		return nil
@@ -90,7 +91,7 @@ func checkUnused(fsys vfs.FS, path string) error {
 		return err
 	}
 	if size > emptySegmentBytes {
-		return &seglog.CorruptionError{File: path, Position: emptySegmentBytes, Detail: "it holds entries, and the state file has no record of its replica"}
+		return &seglog.CorruptionError{File: path, Position: emptySegmentBytes, Detail: "segment holds entries, but the state file has no record of its replica"}
 	}
 	return nil
 }

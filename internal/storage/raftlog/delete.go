@@ -117,7 +117,7 @@ func (s *StateFile) HasReplica(g seglog.GroupID) bool {
 	return state.Live && state.created() && s.table.intents[g].record.intent != intentDelete
 }
 
-// tombstone returns the record that marks a group's replica as gone, if it is recorded as live.
+// tombstone returns the record that marks a group's replica as deleted, if it is recorded as live.
 func (s *StateFile) tombstone(g seglog.GroupID) (r stateRecord, needed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,7 +126,7 @@ func (s *StateFile) tombstone(g seglog.GroupID) (r stateRecord, needed bool) {
 }
 
 // ReleaseTombstone lets the next rewrite of the state file drop a deleted group, from the file and
-// from memory. It does nothing unless the group's replica is gone, and it does not survive a
+// from memory. It does nothing unless the group's replica is deleted, and it does not survive a
 // restart.
 //
 // The tombstone is what stops a replica from being created again without its log and its vote. The

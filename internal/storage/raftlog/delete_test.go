@@ -108,7 +108,7 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 			}
 			known, exists := state.Group(g)
 			if _, err := disk.List(cfg.Dir); !known.Live && !errors.Is(err, fs.ErrNotExist) {
-				t.Fatalf("before %v: group %d is gone, but its directory exists", op, g)
+				t.Fatalf("before %v: group %d is deleted, but its directory exists", op, g)
 			}
 			dropped = dropped || !exists
 		}
@@ -138,7 +138,8 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 		state.ReleaseTombstone(g) // group 0 is live and stays
 	}
 	forceRewrite(t, state)
-	_, err = state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 2, Segment: 2}) // a late recovery point is ignored
+	// a late recovery point is ignored
+	_, err = state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 2, Segment: 2})
 	must(t, err)
 	crash(errfs.Op{Path: "the end"})
 	for _, check := range checks {

@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// cleanGroup is a group of n segments, all with bases, whose durable mark is its end, and whose log start is its end.
+// cleanGroup returns a group of n segments with snapshots, whose recovery point and log start
+// offset are at its end.
 func cleanGroup(t *testing.T, n int) (*groupScript, *memfs.FS) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, n)
@@ -23,7 +24,8 @@ func cleanGroup(t *testing.T, n int) (*groupScript, *memfs.FS) {
 	return c, mem
 }
 
-// killBefore runs do on the disk, and returns the disk as a kill leaves it just before the nth operation of a kind.
+// killBefore calls run and returns the disk as a process crash leaves it just before the nth
+// operation of a kind on the group's directory.
 func killBefore(mem *memfs.FS, kind errfs.Kind, n int, run func(i errfs.Injector, arm func())) *memfs.FS {
 	var left *memfs.FS
 	armed := false
@@ -37,7 +39,7 @@ func killBefore(mem *memfs.FS, kind errfs.Kind, n int, run func(i errfs.Injector
 	return left
 }
 
-// crashEach carries out drop and checks each machine crash on the way.
+// crashEach calls DropBefore and checks a machine crash before each operation.
 func crashEach(t *testing.T, c groupScript, disk *memfs.FS, first seglog.Index) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -68,8 +70,9 @@ func crashEach(t *testing.T, c groupScript, disk *memfs.FS, first seglog.Index) 
 	armed = false
 }
 
-// Killed in DropBefore, between the removal of a segment and the sync of the directory. The mark is the end of the log, so
-// the next start syncs nothing. The next DropBefore, and the machine goes down: the second removal is on disk, the first not.
+// The process crashes in DropBefore between removing a segment and syncing the directory. The
+// recovery point is at the end of the log, so startup has no data to sync. The machine then crashes
+// in the next DropBefore, which must not leave the second removal without the first.
 func TestDropAfterKilledDropSurvivesCrash(t *testing.T) {
 	c, mem := cleanGroup(t, 4)
 	firsts := c.firsts()
@@ -83,8 +86,9 @@ func TestDropAfterKilledDropSurvivesCrash(t *testing.T) {
 	crashEach(t, *c, disk, firsts[2])
 }
 
-// Killed in AddBase, between the renaming and the sync of the directory: the next start finds the base snapshot and
-// trusts its name. DropBefore then takes away what it replaces, and the machine goes down.
+// The process crashes in AddSnapshot between the rename and the directory sync, and startup trusts
+// the snapshot's name. The machine then crashes while DropBefore removes what the snapshot
+// replaces.
 func TestDropAfterKilledAddSnapshotSurvivesCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
@@ -100,13 +104,13 @@ func TestDropAfterKilledAddSnapshotSurvivesCrash(t *testing.T) {
 		must(t, c.log.AddSnapshot(c.snap(second-1)))
 	})
 	if disk == nil {
-		t.Fatal("no kill")
+		t.Fatal("no crash was simulated")
 	}
 	crashEach(t, *c, disk, second)
 }
 
-// The directory cannot be synced while a base is made. The error belongs to all that was done in the directory, and the
-// next sync of it, that of a new segment, would succeed without having written: the log is at its end.
+// The directory sync of AddSnapshot fails. That may lose any change in the directory, and the next
+// sync, for a new segment, would succeed without it, so the log must fail permanently.
 func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
@@ -122,17 +126,17 @@ func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 	must(t, c.open(boot1))
 	armed = true
 	if err := c.log.AddSnapshot(c.snap(c.firsts()[1] - 1)); !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
-		t.Errorf("add base: %v", err)
+		t.Errorf("AddSnapshot = %v, want ErrSync and EIO", err)
 	}
 	armed = false
 	if err := c.w.flushNow([]*pb.Message{nil}); !errors.Is(err, seglog.ErrSync) {
-		t.Errorf("roll: %v", err)
+		t.Errorf("roll = %v, want ErrSync", err)
 	}
 	if err := c.log.segments.Append(nil); !errors.Is(err, seglog.ErrSync) {
-		t.Errorf("append: %v", err)
+		t.Errorf("Append = %v, want ErrSync", err)
 	}
 	if err := c.log.DropBefore(c.firsts()[0]); !errors.Is(err, seglog.ErrSync) {
-		t.Errorf("drop: %v", err)
+		t.Errorf("DropBefore = %v, want ErrSync", err)
 	}
 }
 

@@ -13,13 +13,14 @@ import (
 // badSuffix is appended to the name of a snapshot that is kept only for the operator.
 const badSuffix = ".bad"
 
-// GiveUp removes the corruption from the log of a partition with one replica, at the cost of
-// Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
-// unusable snapshots in .bad files. The log start is preserved or raised.
+// DiscardCorrupt removes the corruption from the log of a partition with one replica, at the cost
+// of Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
+// unusable snapshots in .bad files. The log start offset is preserved or raised.
 //
-// If the end of the log is removed, an entry of KindMarkEverything follows what is left, because an
-// unknown producer may have written the lost batches. empty is the body of a snapshot without
-// producers in which everything is marked; it is used if no valid snapshot fits the kept entries.
+// If the end of the log is removed, an entry of KindRaiseWatermarks follows what is left, because
+// an unknown producer may have written the lost batches. empty is the body of a snapshot without
+// producers whose expiry watermarks are all raised; it is used if no valid snapshot fits the kept
+// entries.
 //
 // After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
 func DiscardCorrupt(cfg Config, empty []byte) error {
@@ -33,7 +34,7 @@ func discardCorrupt(cfg Config, empty []byte) error {
 	i := Inspect(cfg)
 	switch {
 	case i.Err == nil && !i.Salvageable:
-		return errors.New("it is not damaged")
+		return errors.New("log is not corrupt")
 	case !i.Salvageable:
 		return i.Err
 	}
@@ -43,8 +44,8 @@ func discardCorrupt(cfg Config, empty []byte) error {
 	return Inspect(cfg).Err
 }
 
-// carryOut executes the plan. The log start is made durable, in the snapshots and the intent,
-// before any file that records it is set aside.
+// execute runs the plan. The log start is made durable, in the snapshots and the intent, before any
+// file that records it is quarantined.
 func (i *Inspection) execute(cfg Config, empty []byte) error {
 	s := i.plan
 	if err := quarantineSnapshots(cfg, i.unusableSnapshot); err != nil {
@@ -59,8 +60,8 @@ func (i *Inspection) execute(cfg Config, empty []byte) error {
 	if err := i.raiseLogStart(cfg); err != nil {
 		return err
 	}
-	// Before the intent clears the durable mark: without the mark, corruption in the last segment
-	// would pass for a torn write after a power loss, and hide the run that follows it.
+	// Before the intent clears the recovery point: without it, corruption in the last segment would
+	// pass for a torn write after a power loss, and hide the run that follows it.
 	if err := seglog.BeginSegment(cfg.segments(), s.run); err != nil {
 		return err
 	}
@@ -80,8 +81,8 @@ func (i *Inspection) execute(cfg Config, empty []byte) error {
 	return executeDiscard(cfg, s.from)
 }
 
-// unusableBase reports whether a snapshot inside the kept run would keep the group from opening.
-// Snapshots after the run are set aside with their entries, under the intent.
+// unusableSnapshot reports whether a snapshot inside the kept run would keep the group from
+// opening. Snapshots after the run are quarantined with their entries, under the intent.
 func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
 	s := i.plan
 	if index < s.snap.Index || index == s.snap.Index && !s.fresh || index >= s.run.Next {
@@ -91,7 +92,7 @@ func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
 	return !ok || index+1 != s.run.Next || b.NextOffset != s.run.NextOffset || b.Term != s.run.LastTerm
 }
 
-// setBasesAside durably renames the snapshots that which selects.
+// quarantineSnapshots durably renames the snapshots that which selects.
 func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
@@ -103,7 +104,7 @@ func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 		}
 		path := snapshotPath(cfg.Dir, index)
 		if err := cfg.FS.Rename(path, path+badSuffix); err != nil {
-			return fmt.Errorf("set base snapshot aside: %w", err)
+			return fmt.Errorf("quarantine snapshot: %w", err)
 		}
 	}
 	return cfg.FS.SyncDir(cfg.Dir)
@@ -130,7 +131,7 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 	return nil
 }
 
-// beginGiveUp records the intent to remove the entries from index from on. The record carries the
+// beginDiscard records the intent to remove the entries from index from on. The record carries the
 // log start in its otherwise unused term field, because the entry that set it may be among them.
 func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
 	group := cfg.Identity.Group
@@ -144,10 +145,10 @@ func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
 	return cfg.State.record(begin)
 }
 
-// logStartOfIntent returns the log start that beginGiveUp recorded.
+// logStartOfIntent returns the log start that beginDiscard recorded.
 func logStartOfIntent(r stateRecord) batch.Offset { return batch.Offset(r.term) }
 
-// carryOutGiveUp executes the intent to remove the entries from index from on. It is idempotent.
+// executeDiscard executes the intent to remove the entries from index from on. It is idempotent.
 func executeDiscard(cfg Config, from seglog.Index) error {
 	active, _ := cfg.State.pendingIntent(cfg.Identity.Group)
 	if err := seglog.DiscardCorrupt(cfg.segments(), from); err != nil {
@@ -189,7 +190,8 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 	return segments.Sync()
 }
 
-// rollToBase starts a segment for a snapshot at the end of the log, whose own segment was removed.
+// rollToSnapshot starts a segment for a snapshot at the end of the log, whose own segment was
+// removed.
 func rollToSnapshot(cfg Config, segments *seglog.Log) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err == nil && slices.Contains(indexes, segments.LastIndex()) {
@@ -199,7 +201,8 @@ func rollToSnapshot(cfg Config, segments *seglog.Log) error {
 }
 
 // openRest opens the last remaining segment, or creates one after the newest snapshot. It ignores
-// the durable mark, which may name a segment that was replaced; Abandon has verified the entries.
+// the recovery point, which may name a segment that was replaced; seglog.DiscardCorrupt has
+// verified the entries.
 func openRest(cfg Config) (*seglog.Log, error) {
 	left, err := segmentNames(cfg)
 	if err != nil {

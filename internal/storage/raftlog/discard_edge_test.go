@@ -12,12 +12,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// givenUp gives up what is damaged of a group, twice, and opens it.
+// discardAndOpen calls DiscardCorrupt twice and opens the group.
 func discardAndOpen(t *testing.T, cfg Config, what string) *Log {
 	t.Helper()
 	for n := range 2 {
 		if err := DiscardCorrupt(cfg, []byte(emptyBody)); err != nil && !strings.Contains(err.Error(), "not damaged") {
-			t.Errorf("%s: give up, call %d: %v", what, n+1, err)
+			t.Errorf("%s: DiscardCorrupt call %d: %v", what, n+1, err)
 		}
 	}
 	l, _, err := OpenGroup(cfg)
@@ -28,7 +28,7 @@ func discardAndOpen(t *testing.T, cfg Config, what string) *Log {
 	return l
 }
 
-// spoil makes one byte of a file wrong.
+// corruptByte overwrites one byte of a file.
 func corruptByte(t *testing.T, disk *memfs.FS, path string, at int64) {
 	t.Helper()
 	f, err := disk.Open(path)
@@ -38,8 +38,9 @@ func corruptByte(t *testing.T, disk *memfs.FS, path string, at int64) {
 	must(t, f.Close())
 }
 
-// Retention: the log start is raised by an entry in the newest segment, and what is before that segment goes. Then one
-// byte in front of that entry is wrong. Giving up the end takes the entry with it, and the base snapshot is from before.
+// Retention raises the log start offset with an entry in the newest segment and drops the older
+// segments. A byte before that entry is then corrupted, so the entry is discarded and the snapshot
+// predates it.
 func TestDiscardKeepsLogStart(t *testing.T) {
 	mem := newStateFS(t)
 	c := newGroupScript(t, 1, mem, mem)
@@ -61,40 +62,40 @@ func TestDiscardKeepsLogStart(t *testing.T) {
 	corruptByte(t, disk, c.path(second, ".log"), 96+61+10)
 	l := discardAndOpen(t, (&closedGroup{groupScript: c, disk: disk}).on(t, disk, boot1), "log start")
 	if first, start := l.Segments().FirstOffset(), l.LoadedSnapshot().LogStart; start != first {
-		t.Errorf("the log begins with offset %d, and the base snapshot has log start %d", first, start)
+		t.Errorf("log starts at offset %d, but the snapshot has log start offset %d", first, start)
 	}
 }
 
-// The only segment is missing, its index is not.
+// The only segment is missing, but its index exists.
 func TestDiscardWithOrphanedIndex(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
 	must(t, c.close())
 	must(t, mem.Remove(c.path(2, ".log")))
-	discardAndOpen(t, (&closedGroup{groupScript: c}).on(t, mem, boot1), "index left")
+	discardAndOpen(t, (&closedGroup{groupScript: c}).on(t, mem, boot1), "orphaned index")
 }
 
-// A crash between the removal of segments and that of their base snapshots leaves one without a segment, and the one of the
-// log that is left is missing. The log is whole.
+// A crash between removing segments and removing their snapshots leaves a snapshot without a
+// segment, and the remaining segment's snapshot is missing. The log is intact.
 func TestDiscardSkipsLeftoverSnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
 	c.put(t, logStartAt(c.states[len(c.states)-1].nextOffset))
 	third := c.firsts()[2]
-	must(t, c.log.segments.DropBefore(third)) // the process ends here
+	must(t, c.log.segments.DropBefore(third)) // the process crashes here
 	must(t, c.close())
 	must(t, mem.Remove(c.path(third, snapshotSuffix)))
 	cfg := (&closedGroup{groupScript: c}).on(t, mem, boot1)
 	if i := Inspect(cfg); i.Loss.Records() > 0 {
-		t.Errorf("the log from %d to %d is whole, and it is to lose %+v", third, c.last(), i.Loss)
+		t.Errorf("entries %d to %d are intact, but loss = %+v", third, c.last(), i.Loss)
 	}
-	l := discardAndOpen(t, cfg, "left-over base")
+	l := discardAndOpen(t, cfg, "leftover snapshot")
 	if first, last := l.segments.FirstIndex(), l.segments.LastIndex(); first != third || last != c.last()+2 {
-		t.Errorf("entries %d to %d were whole, and of %d to %d are left", third, c.last(), first, last)
+		t.Errorf("entries %d to %d were intact, but the log now has %d to %d", third, c.last(), first, last)
 	}
 }
 
-// No segment can be read, and an older base snapshot is: the whole log goes, and that is told.
+// No segment is readable but an older snapshot is, so the whole log is lost.
 func TestInspectReportsLossOfWholeLog(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
@@ -113,7 +114,8 @@ func TestInspectReportsLossOfWholeLog(t *testing.T) {
 	discardAndOpen(t, cfg, "all")
 }
 
-// The only segment has a corrupt header and no index: nothing is left of the log. The process or the machine ends anywhere.
+// The only segment has a corrupt header and no index, so nothing of the log remains. The process or
+// machine crashes before each operation.
 func TestDiscardOfWholeLogResumesAfterCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 1)
@@ -137,13 +139,14 @@ func TestDiscardOfWholeLogResumesAfterCrash(t *testing.T) {
 	for _, e := range ends {
 		t.Run("", func(t *testing.T) {
 			cfg := p.on(t, e.disk, e.boot)
-			discardAndOpen(t, cfg, fmt.Sprintf("ended before %v", e.op))
+			discardAndOpen(t, cfg, fmt.Sprintf("crash before %v", e.op))
 		})
 	}
 }
 
-// A durable mark that is taken when the newest segment has no entry yet names that segment. It is damaged at its first
-// entry, or its header: giving it up takes the file away, and with it the mark, whose entry is not above the cut.
+// A recovery point taken while the newest segment is empty names that segment. If its header or
+// first entry is corrupt, the file is discarded, and the recovery point must be cleared although
+// its entry is kept.
 func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 	for _, at := range []int64{5, 100} { // header, first entry
 		mem := newStateFS(t)
@@ -159,7 +162,7 @@ func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 		}
 		firsts := c.firsts()
 		last := firsts[len(firsts)-1]
-		disk := mem.KillClone() // before the next mark
+		disk := mem.KillClone() // before the next recovery point
 		corruptByte(t, disk, c.path(last, ".log"), at)
 		p := &closedGroup{groupScript: c, disk: disk, firsts: firsts}
 		discardAndOpen(t, p.on(t, disk, boot1), "mark")

@@ -39,7 +39,7 @@ func newTrimmed(t *testing.T, segments int, start batch.Offset) (*closedGroup, [
 	}
 	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
 	must(t, c.close())
-	p.disk = mem.CrashClone(100, c.crashRNG) // makes the index files and the mark durable
+	p.disk = mem.CrashClone(100, c.crashRNG) // makes the index files and the recovery point durable
 	var sites []site
 	for _, first := range p.firsts {
 		path := c.path(first, ".log")
@@ -73,7 +73,8 @@ func (p *closedGroup) flip(t *testing.T, n int64, sites ...site) *memfs.FS {
 	return disk
 }
 
-// treatTrimmed repairs the group and verifies the announced loss against the true log start.
+// discardTrimmedAndCheck repairs the group and verifies the announced loss against the true log
+// start.
 func (p *closedGroup) discardTrimmedAndCheck(t *testing.T, disk *memfs.FS, start batch.Offset, what string, sites ...site) {
 	t.Helper()
 	loss := p.inspect(t, disk, boot1).Loss

@@ -9,19 +9,20 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// salvage is the plan of GiveUp. A log cannot have gaps, so exactly one run of valid entries stays.
+// discardPlan is the plan of DiscardCorrupt. A log cannot have gaps, so exactly one run of valid
+// entries stays.
 type discardPlan struct {
 	run  seglog.Run
 	snap Snapshot // the snapshot from which the run is replayed
-	// fresh reports that no valid snapshot fits the run, so base must be written without producers.
+	// fresh reports that no valid snapshot fits the run, so snap must be written without producers.
 	fresh bool
-	// cutsHead reports that something before the run must be removed or repaired.
+	// trimsHead reports that something before the run must be removed or repaired.
 	trimsHead bool
 	// from is the first entry to remove, or 0 if the end of the log stays as it is.
 	from seglog.Index
 }
 
-// plan decides whether GiveUp can repair the group, and what is lost.
+// makePlan decides whether DiscardCorrupt can repair the group, and what is lost.
 func (i *Inspection) makePlan(cfg Config) {
 	if !i.mayDiscard(cfg) {
 		return
@@ -47,9 +48,9 @@ func (i *Inspection) makePlan(cfg Config) {
 	i.Salvageable = true
 }
 
-// mayGiveUp reports whether the group is a partition with one replica whose only problem is its
-// log. Both the metadata, through Config.Birth, and every valid snapshot must list a single voter:
-// removing entries from one of several replicas would let it diverge from the others.
+// mayDiscard reports whether the group is a partition with one replica whose only problem is its
+// log. Both the metadata, through Config.InitialSnapshot, and every valid snapshot must list a
+// single voter: removing entries from one of several replicas would let it diverge from the others.
 func (i *Inspection) mayDiscard(cfg Config) bool {
 	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.single() }
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
@@ -105,7 +106,7 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 		k++
 	}
 	s.run = runs[k]
-	if s.run.NextOffset < i.LogStart { // nothing valid reaches the log start: begin again there
+	if s.run.NextOffset < i.LogStart { // nothing valid reaches the log start: restart there
 		s.run = emptyRunAfter(Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.LogStart})
 	}
 	snap, ok := i.snapshotIn(cfg, s.run)
@@ -122,7 +123,7 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	}
 }
 
-// baseIn returns the newest valid snapshot from which a run can be replayed.
+// snapshotIn returns the newest valid snapshot from which a run can be replayed.
 func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (Snapshot, bool) {
 	for _, b := range slices.Backward(i.Snapshots) {
 		inside := run.First <= b.Index && b.Index < run.Next
@@ -133,7 +134,7 @@ func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (Snapshot, bool) {
 	return i.snapshotAtStart(cfg, run)
 }
 
-// baseAtStart returns the valid snapshot of the state just before a run, if there is one.
+// snapshotAtStart returns the valid snapshot of the state just before a run, if there is one.
 func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (Snapshot, bool) {
 	b, ok := i.validSnapshot(run.First - 1)
 	if initial := cfg.InitialSnapshot; !ok && initial != nil && initial.Index+1 == run.First {
@@ -143,7 +144,7 @@ func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (Snapshot, bool
 	return b, ok && termFits && b.NextOffset == run.FirstOffset
 }
 
-// goodBase returns the snapshot at an index, without its body, if it is valid.
+// validSnapshot returns the snapshot at an index, without its body, if it is valid.
 func (i *Inspection) validSnapshot(index seglog.Index) (Snapshot, bool) {
 	for _, b := range i.Snapshots {
 		if b.Index == index && b.Err == nil {
@@ -153,7 +154,7 @@ func (i *Inspection) validSnapshot(index seglog.Index) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// newestGood returns the index of the newest valid snapshot, or 0 if there is none.
+// newestValid returns the index of the newest valid snapshot, or 0 if there is none.
 func (i *Inspection) newestValid() seglog.Index {
 	for _, b := range slices.Backward(i.Snapshots) {
 		if b.Err == nil {
@@ -176,7 +177,8 @@ func (i *Inspection) loss() Loss {
 		Head: OffsetRange{i.LogStart, max(i.LogStart, s.run.FirstOffset)},
 		Tail: OffsetRange{s.run.NextOffset, max(s.run.NextOffset, i.Log.NextOffset, newest.NextOffset)},
 	}
-	// A snapshot or a durable mark can name a later segment that is missing, and may have had entries.
+	// A snapshot or a recovery point can name a later segment that is missing and may have had
+	// entries.
 	hasPoint := func(g seglog.SegmentInfo) bool { return g.First == i.State.RecoveryPoint.Segment }
 	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.matchesSegment) ||
 		i.State.RecoveryPoint.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, hasPoint)
@@ -186,7 +188,8 @@ func (i *Inspection) loss() Loss {
 }
 
 // mustReplaceEnd reports whether the end of the log needs the intent although no entry is lost
-// there: to mark the producers, to replace the durable mark, or to drop an unusable snapshot.
+// there: to raise the expiry watermarks, to replace the recovery point, or to drop an unusable
+// snapshot.
 func (i *Inspection) mustReplaceEnd() bool {
 	s, point := i.plan, i.State.RecoveryPoint
 	return s.fresh || !s.trimsHead || s.snap.Index != i.newestValid() ||

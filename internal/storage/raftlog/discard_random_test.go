@@ -13,9 +13,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var mangleSeeds = flag.Int("mangle.seeds", 60, "random scripts of TestAnyDamage")
+var mangleSeeds = flag.Int("mangle.seeds", 60, "number of random scripts in TestDiscardRepairsRandomCorruption")
 
-// mangle damages up to three files of a group, and says how.
+// mangle corrupts up to three files of a group and describes the changes.
 func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 	t.Helper()
 	what := ""
@@ -34,7 +34,7 @@ func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 			what += " removed " + name
 			continue
 		case change == 1 || at == len(b):
-			what += fmt.Sprintf(" cut %s to %d of %d", name, at, len(b))
+			what += fmt.Sprintf(" truncated %s to %d of %d", name, at, len(b))
 			b = b[:at]
 		case change == 2:
 			what += fmt.Sprintf(" flipped %s at %d of %d", name, at, len(b))
@@ -49,8 +49,8 @@ func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 	return what
 }
 
-// Whatever is damaged: Inspect says what OpenGroup finds, and when it says that GiveUp helps, one call does,
-// and the group then has exactly the announced offsets and nothing that was not in it.
+// Inspect always agrees with OpenGroup. If it reports the group as salvageable, one DiscardCorrupt
+// repairs it, leaving exactly the announced offsets and only original entries.
 func TestDiscardRepairsRandomCorruption(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(*mangleSeeds) {
@@ -78,7 +78,7 @@ func TestDiscardRepairsRandomCorruption(t *testing.T) {
 	}
 }
 
-// recover has a damaged group inspected, opened and given up, and says what it was.
+// recover inspects, opens and repairs a corrupt group, and returns the outcome.
 func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
 	t.Helper()
 	i := p.inspect(t, disk, boot)
@@ -98,7 +98,7 @@ func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what 
 	cfg := p.on(t, disk, boot)
 	discardErr := DiscardCorrupt(cfg, []byte(emptyBody))
 	if l, _, err = OpenGroup(cfg); err != nil || discardErr != nil {
-		t.Errorf("%s: given up for %v: %v, opened: %v", what, i.Err, discardErr, err)
+		t.Errorf("%s: for %v: DiscardCorrupt = %v, OpenGroup = %v", what, i.Err, discardErr, err)
 		return "given up"
 	}
 	p.checkLoss(t, l, i.Loss, what)

@@ -17,12 +17,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// patient is a group of three segments, closed, and what a test knows of it.
+// closedGroup is a closed group, usually of three segments, with its model.
 type closedGroup struct {
 	*groupScript
 	disk   *memfs.FS
 	firsts []seglog.Index
-	names  []string // of its files
+	names  []string // file names
 }
 
 func newClosedGroup(t testing.TB) *closedGroup {
@@ -44,7 +44,7 @@ func (p *closedGroup) on(t testing.TB, fsys vfs.FS, boot [16]byte) Config {
 	return cfg
 }
 
-// inspect inspects without being able to change anything.
+// inspect runs Inspect on a disk that fails the test on any write.
 func (p *closedGroup) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspection {
 	t.Helper()
 	fsys := errfs.Wrap(disk, readOnly{t})
@@ -55,10 +55,10 @@ func (p *closedGroup) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspe
 	return Inspect(cfg)
 }
 
-const emptyBody = "knows nothing"
+const emptyBody = "no producers."
 
-// treat demands that Inspect says what OpenGroup says, and that GiveUp makes a group of the damaged one that can be opened,
-// with all before and behind what is lost. It returns what happened.
+// discardAndCheck checks that Inspect agrees with OpenGroup, and that DiscardCorrupt leaves a group
+// that opens with everything outside the announced loss. It returns the outcome.
 func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
 	t.Helper()
 	i := p.inspect(t, disk, boot)
@@ -78,7 +78,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 	cfg := p.on(t, disk, boot)
 	if i.Err == nil && len(i.Log.Findings) == 0 {
 		if err := DiscardCorrupt(cfg, nil); err == nil || !strings.Contains(err.Error(), "not damaged") {
-			t.Fatalf("%s: given up although nothing is damaged: %v", what, err)
+			t.Fatalf("%s: DiscardCorrupt of an intact group = %v, want a rejection", what, err)
 		}
 		return "healthy"
 	}
@@ -88,7 +88,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 	before := sizeOf(t, disk, cfg.Dir, ".log", ".cut")
 	must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
 	if after := sizeOf(t, disk, cfg.Dir, ".log", ".cut"); after < before {
-		t.Fatalf("%s: of %d bytes of log %d are left", what, before, after)
+		t.Fatalf("%s: log and quarantine files shrank from %d to %d bytes", what, before, after)
 	}
 	return p.checkDiscarded(t, cfg, i.Loss, what)
 }
@@ -103,11 +103,11 @@ func sizeOf(t testing.TB, disk *memfs.FS, dir string, suffixes ...string) (size 
 	return size
 }
 
-// checkTreated opens a group that was given up in part.
+// checkDiscarded opens and checks a group after DiscardCorrupt.
 func (p *closedGroup) checkDiscarded(t *testing.T, cfg Config, loss Loss, what string) string {
 	t.Helper()
 	if after := Inspect(cfg); after.Err != nil || after.Salvageable || after.PendingIntent != "" {
-		t.Fatalf("%s: after giving up: %+v", what, after)
+		t.Fatalf("%s: Inspect after DiscardCorrupt = %+v, want a healthy group", what, after)
 	}
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
@@ -120,7 +120,7 @@ func (p *closedGroup) checkDiscarded(t *testing.T, cfg Config, loss Loss, what s
 			result = "head and end"
 		}
 	} else if last != p.last() {
-		t.Fatalf("%s: the log ends at %d of %d, and producers are taken for known", what, last, p.last())
+		t.Fatalf("%s: log ends at %d of %d, but the expiry watermarks were not raised", what, last, p.last())
 	}
 	for i := first; i <= last; i++ {
 		entry, err := l.segments.Entry(i)
@@ -136,17 +136,17 @@ func (p *closedGroup) checkDiscarded(t *testing.T, cfg Config, loss Loss, what s
 	snap := l.LoadedSnapshot()
 	s := modelState{body: snap.Body, nextOffset: snap.NextOffset, logStart: snap.LogStart}
 	if string(snap.Body) == emptyBody {
-		result += ", forgotten"
+		result += ", empty state"
 	} else if want := p.snap(snap.Index); !bytes.Equal(snap.Body, want.Body) || snap.NextOffset != want.NextOffset || snap.LogStart < want.LogStart {
-		t.Fatalf("%s: base %+v, want %+v", what, snap, want)
+		t.Fatalf("%s: snapshot = %+v, want %+v", what, snap, want)
 	}
 	if start := l.segments.FirstOffset(); start > s.logStart && l.logStart < start {
-		t.Fatalf("%s: the log starts at %d, with %d", what, l.logStart, start)
+		t.Fatalf("%s: log start offset %d is below the first stored offset %d", what, l.logStart, start)
 	}
 	return result
 }
 
-// lastOriginal returns the index of the last entry that GiveUp did not append.
+// lastOriginal returns the index of the last entry that DiscardCorrupt did not append.
 func (p *closedGroup) lastOriginal(l *Log) seglog.Index {
 	last := l.segments.LastIndex()
 	if e, err := l.segments.Entry(last); err != nil || e.Kind != seglog.KindRaiseWatermarks {
@@ -166,7 +166,7 @@ func (p *closedGroup) checkLoss(t *testing.T, l *Log, loss Loss, what string) {
 	}
 }
 
-// change writes other bytes into a file of the group.
+// change returns a copy of the disk with one file of the group replaced, or removed for nil.
 func (p *closedGroup) change(t testing.TB, name string, change func([]byte) []byte) *memfs.FS {
 	t.Helper()
 	disk := p.disk.KillClone()
@@ -179,7 +179,7 @@ func (p *closedGroup) change(t testing.TB, name string, change func([]byte) []by
 	return disk.CrashClone(100, p.crashRNG) // makes the change durable
 }
 
-// Bytes of each file are changed, with and without a machine crash behind it.
+// Bytes of each file are flipped, with and without a machine crash.
 func TestDiscardRepairsAnyFlippedByte(t *testing.T) {
 	p := newClosedGroup(t)
 	seen := map[string]int{}
@@ -196,12 +196,12 @@ func TestDiscardRepairsAnyFlippedByte(t *testing.T) {
 	t.Logf("%v", seen)
 	for _, want := range []string{".log end", ".log head", ".base healthy", ".idx healthy"} {
 		if seen[want] == 0 {
-			t.Errorf("not seen: %s", want)
+			t.Errorf("outcome %s never occurred", want)
 		}
 	}
 }
 
-// Each file is missing, or ends anywhere.
+// Each file is removed, or truncated to various lengths.
 func TestDiscardRepairsAnyMissingOrShortFile(t *testing.T) {
 	p := newClosedGroup(t)
 	seen := map[string]int{}
@@ -218,12 +218,12 @@ func TestDiscardRepairsAnyMissingOrShortFile(t *testing.T) {
 	}
 	t.Logf("%v", seen)
 	if len(seen) < 3 {
-		t.Errorf("seen only %v", seen)
+		t.Errorf("outcomes = %v, want at least 3", seen)
 	}
 }
 
-// No base snapshot is good: the log is kept, and begins with a state that knows nothing; when something is missing before it
-// as well.
+// With no valid snapshot, the log is kept and starts from an empty producer state, even if older
+// segments are missing.
 func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 	p := newClosedGroup(t)
 	for _, bad := range []bool{true, false} {
@@ -239,17 +239,17 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 					must(t, disk.Remove(p.path(first, ".idx")))
 				}
 			}
-			if result := p.discardAndCheck(t, disk, boot1, fmt.Sprint("bases bad: ", bad)); !strings.HasSuffix(result, "end, forgotten") {
-				t.Fatalf("bases bad: %v, without %d segments: %s", bad, kept, result)
+			if result := p.discardAndCheck(t, disk, boot1, fmt.Sprint("corrupt snapshots: ", bad)); !strings.HasSuffix(result, "end, empty state") {
+				t.Fatalf("corrupt snapshots %v, %d segments missing: unexpected outcome %s", bad, kept, result)
 			}
 			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshotSuffix))+badSuffix]; there != bad {
-				t.Fatalf("bad base kept: %v, want %v", there, bad)
+				t.Fatalf("corrupt snapshot quarantined = %v, want %v", there, bad)
 			}
 		}
 	}
 }
 
-// What the state file knows is behind the end of the log.
+// The recovery point or commit index in the state file is beyond the end of the log.
 func TestDiscardRepairsLogShorterThanStateFile(t *testing.T) {
 	p := newClosedGroup(t)
 	const beyond = 5
@@ -270,22 +270,22 @@ func TestDiscardRepairsLogShorterThanStateFile(t *testing.T) {
 	}
 }
 
-// The last segment is missing, and nothing says so but its base snapshot: what was in it is lost, and with it what it told of
-// producers.
+// The last segment is missing and only its snapshot shows it. Its entries are lost, and with them
+// their producer state.
 func TestDiscardDetectsLostLastSegmentBySnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
 	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
-	clear(c.flush.checkpointer.pending) // no mark was written yet
+	clear(c.flush.checkpointer.pending) // no recovery point was written yet
 	must(t, c.close())
 	must(t, mem.Remove(p.path(p.firsts[2], ".log")))
-	if result := p.discardAndCheck(t, mem, boot1, "no mark"); result != "end" {
+	if result := p.discardAndCheck(t, mem, boot1, "no recovery point"); result != "end" {
 		t.Fatalf("%s", result)
 	}
 }
 
-// The machine, or the process, goes down before each operation of giving up: what is found opens, or can be given up again,
-// with the same result.
+// The machine or the process crashes before each operation of DiscardCorrupt. The group then opens,
+// or a second call gives the same result.
 func TestDiscardSurvivesEveryCrash(t *testing.T) {
 	for _, c := range append(newClosedGroup(t).cases(t), trimmedCases(t)...) {
 		p := c.group
@@ -320,14 +320,14 @@ func TestDiscardSurvivesEveryCrash(t *testing.T) {
 	}
 }
 
-// illness is a damaged group.
+// corruptCase is a group with one kind of corruption.
 type corruptCase struct {
 	name  string
 	group *closedGroup
 	disk  *memfs.FS
 }
 
-// cases are damages of each kind.
+// cases returns a case for each kind of corruption.
 func (p *closedGroup) cases(t testing.TB) []corruptCase {
 	t.Helper()
 	flip := func(at int) func([]byte) []byte {
@@ -345,11 +345,12 @@ func (p *closedGroup) cases(t testing.TB) []corruptCase {
 		{"an entry of an old segment", p, p.change(t, segment(0), flip(150))},
 		{"the last segment is missing", p, p.change(t, segment(2), func([]byte) []byte { return nil })},
 		{"an old segment is missing", p, p.change(t, segment(1), func([]byte) []byte { return nil })},
-		{"no base snapshots", p, noBases},
+		{"no snapshots", p, noBases},
 	}
 }
 
-// Each operation of giving up fails: the call says so, or did without; afterwards it can be repeated.
+// Each operation of DiscardCorrupt fails. The call reports it or succeeds anyway, and can be
+// repeated.
 func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 	for _, c := range append(newClosedGroup(t).cases(t), trimmedCases(t)...) {
 		p := c.group
@@ -390,7 +391,6 @@ func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 	}
 }
 
-// What GiveUp does not touch.
 func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 	p := newClosedGroup(t)
 	corrupt := p.cases(t)[0].disk
@@ -417,14 +417,14 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 			cfg.InitialSnapshot = new(p.snap(1))
 			cfg.InitialSnapshot.Members.Voters = []uint64{1, 2, uint64(logReplica)}
 		},
-		"another replica's": func(t *testing.T, disk *memfs.FS, cfg *Config) { cfg.Identity.Replica++ },
+		"another replica's files": func(t *testing.T, disk *memfs.FS, cfg *Config) { cfg.Identity.Replica++ },
 		"lost vote": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			must(t, cfg.State.Close())
 			must(t, disk.Remove(stateDir+"/"+stateName(1)))
 			cfg.State = createState(t, disk)
 			must(t, cfg.State.CreateReplica(1, logReplica, 1))
 		},
-		"a strange file": func(t *testing.T, disk *memfs.FS, cfg *Config) { writeFile(t, disk, cfg.Dir+"/2.log", []byte("x")) },
+		"a foreign file": func(t *testing.T, disk *memfs.FS, cfg *Config) { writeFile(t, disk, cfg.Dir+"/2.log", []byte("x")) },
 	} {
 		disk := corrupt.KillClone()
 		cfg := p.on(t, disk, boot1)
@@ -441,11 +441,11 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 	raft0 := p.on(t, corrupt.KillClone(), boot1)
 	raft0.Identity.Group = 0
 	if i := Inspect(raft0); i.Err == nil || i.Salvageable {
-		t.Errorf("raft0: %+v", i)
+		t.Errorf("metadata group: Inspect = %+v, want an error and not salvageable", i)
 	}
 }
 
-// ReadGroup gives what a start would rebuild the state from, and changes nothing.
+// ReadGroup returns what startup would rebuild the state from, and changes nothing.
 func TestReadGroupReturnsReplayableState(t *testing.T) {
 	p := newClosedGroup(t)
 	for _, test := range []struct {
@@ -454,8 +454,8 @@ func TestReadGroupReturnsReplayableState(t *testing.T) {
 		last seglog.Index
 	}{
 		{"whole", p.disk, p.last()},
-		{"damaged end", p.change(t, filepath.Base(p.path(p.firsts[2], ".log")), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), p.last() - 1},
-		{"bad base", p.change(t, filepath.Base(p.path(p.firsts[2], snapshotSuffix)), func(b []byte) []byte { return b[:9] }), p.last()},
+		{"corrupt end", p.change(t, filepath.Base(p.path(p.firsts[2], ".log")), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), p.last() - 1},
+		{"corrupt snapshot", p.change(t, filepath.Base(p.path(p.firsts[2], snapshotSuffix)), func(b []byte) []byte { return b[:9] }), p.last()},
 	} {
 		fsys := errfs.Wrap(test.disk, readOnly{t})
 		state, report, err := ReadState(fsys, stateDir, boot1)
@@ -477,11 +477,11 @@ func TestReadGroupReturnsReplayableState(t *testing.T) {
 			s = s.after(fromLog(index, e))
 		}
 		if index != test.last || !bytes.Equal(s.body, p.states[index-1].body) {
-			t.Fatalf("%s: read up to %d, want %d, or another state", test.name, index, test.last)
+			t.Fatalf("%s: read up to %d, want %d with the model's state", test.name, index, test.last)
 		}
 		stop := errors.New("enough")
 		if _, err := ReadGroup(cfg, func(seglog.Entry) error { return stop }); !errors.Is(err, stop) {
-			t.Fatalf("%s: the end of a visit: %v", test.name, err)
+			t.Fatalf("%s: ReadGroup = %v, want the error of visit", test.name, err)
 		}
 	}
 }

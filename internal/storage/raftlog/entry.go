@@ -13,23 +13,24 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// A command of ours (clock, raft0 command and the like) travels through Raft as an entry whose Data begins with a
-// byte that no batch begins with: a stored batch begins with its base offset, which is not negative.
+// A command (a clock entry, a metadata command and so on) travels through Raft as an entry whose
+// Data starts with commandMark. No batch starts with that byte, because its base offset is not
+// negative.
 const (
 	commandMark       = 0xff
 	commandHeaderSize = 4
 	payloadVersion    = 1
 )
 
-// Command is what a zero-width entry of ours says.
+// Command is the content of an entry that is not a record batch.
 type Command struct {
 	Kind    seglog.Kind
 	Version uint16
-	// Payload aliases the entry it was read from.
+	// Payload aliases the entry's data.
 	Payload []byte
 }
 
-// EncodeCommand returns the Entry.Data of a zero-width entry: FF, kind, payload version, payload.
+// EncodeCommand returns the Entry.Data of a command: 0xFF, kind, payload version, payload.
 func EncodeCommand(kind seglog.Kind, payload []byte) []byte {
 	return appendCommand(make([]byte, 0, commandHeaderSize+len(payload)), kind, payloadVersion, payload)
 }
@@ -40,7 +41,7 @@ func appendCommand(dst []byte, kind seglog.Kind, version uint16, payload []byte)
 	return append(dst, payload...)
 }
 
-// DecodeCommand reads what EncodeCommand wrote. ok is false when the entry is a batch or empty.
+// DecodeCommand decodes the output of EncodeCommand. ok is false for a batch or an empty entry.
 func DecodeCommand(data []byte) (c Command, ok bool) {
 	if len(data) < commandHeaderSize || data[0] != commandMark {
 		return Command{}, false
@@ -52,7 +53,7 @@ func DecodeCommand(data []byte) (c Command, ok bool) {
 	}, true
 }
 
-// toLog translates a Raft entry into the log's form. The result aliases e.Data.
+// toLog converts a Raft entry to its stored form. The result aliases e.Data.
 func toLog(e *pb.Entry) seglog.Entry {
 	entry := seglog.Entry{Term: batch.Term(e.GetTerm()), Version: payloadVersion, Data: e.GetData()}
 	switch e.GetType() {
@@ -76,29 +77,28 @@ func toLog(e *pb.Entry) seglog.Entry {
 	return entry
 }
 
-// CheckEntry says whether an entry that came from another replica can be stored behind one of term previous: an error tells
-// why the writer would hold it for a bug. That it follows in index, and a batch in offset, is for the caller to check, and
-// the checksum of a batch.
+// CheckEntry returns an error if the Writer would panic on storing e, received from another
+// replica, after an entry of term previous. The caller must check the index, and a batch's offset
+// and checksum.
 func CheckEntry(e *pb.Entry, previous uint64) error {
 	data := e.GetData()
 	c, isCommand := DecodeCommand(data)
 	switch {
 	case previous > math.MaxInt32 || e.GetTerm() > math.MaxInt32:
-		return fmt.Errorf("an entry of term %d after term %d", e.GetTerm(), previous)
+		return fmt.Errorf("term out of range: entry of term %d after term %d", e.GetTerm(), previous)
 	case e.GetType() == pb.EntryConfChange || e.GetType() == pb.EntryConfChangeV2:
 	case e.GetType() != pb.EntryNormal:
-		return fmt.Errorf("an entry of type %d", e.GetType())
+		return fmt.Errorf("unknown entry type %d", e.GetType())
 	case isCommand && c.Kind <= seglog.KindConfChangeV2:
-		return fmt.Errorf("a command of kind %d", c.Kind)
+		return fmt.Errorf("invalid command kind %d", c.Kind)
 	case !isCommand && len(data) > 0 && (len(data) < batch.HeaderSize || data[0] >= 0x80):
-		return errors.New("neither a command nor a batch")
+		return errors.New("entry is neither a command nor a batch")
 	}
 	logged := toLog(e)
 	return logged.Check(batch.Term(previous))
 }
 
-// fromLog translates an entry of the log into Raft's form. For a batch the result aliases entry.Data, for a command
-// it is a copy.
+// fromLog converts a stored entry to a Raft entry. A batch aliases entry.Data; a command is copied.
 func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
 	e := &pb.Entry{
 		Type:  pb.EntryNormal.Enum(),
@@ -120,7 +120,8 @@ func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
 	return e
 }
 
-// stub returns the entry as it is applied: of a batch only the header, all else whole. It aliases e.Data.
+// stub returns the entry as it is applied: the header of a batch, or all of any other entry. It
+// aliases e.Data.
 func stub(e *pb.Entry) *pb.Entry {
 	data := e.GetData()
 	if e.GetType() != pb.EntryNormal || len(data) <= batch.HeaderSize || data[0] == commandMark {

@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// What another replica may send and what not, behind an entry of term 3.
+// Each entry follows one of term 3.
 func TestCheckEntryRejectsInvalidEntries(t *testing.T) {
 	changed := func(at int, b byte) []byte {
 		data := storedBatch(5, 3, "payload")
@@ -25,38 +25,38 @@ func TestCheckEntryRejectsInvalidEntries(t *testing.T) {
 		e     *pb.Entry
 		right bool
 	}{
-		"empty":                    {entry(2, 3, nil), true},
-		"a new term":               {entry(2, 9, nil), true},
-		"a batch":                  {entry(2, 3, storedBatch(5, 3, "payload")), true},
-		"a command":                {entry(2, 3, EncodeCommand(seglog.KindClock, make([]byte, 8))), true},
-		"a membership":             {conf, true},
-		"no entry":                 {nil, false},
-		"an older term":            {entry(2, 2, nil), false},
-		"a term without an end":    {entry(2, 1<<31, nil), false},
-		"an unknown type":          {unknown, false},
-		"a batch of a new term":    {entry(2, 4, storedBatch(5, 4, "payload")), false},
-		"a batch of another term":  {entry(2, 3, storedBatch(5, 4, "payload")), false},
-		"a command of a new term":  {entry(2, 4, EncodeCommand(seglog.KindClock, nil)), false},
-		"an unknown command":       {entry(2, 3, EncodeCommand(99, nil)), false},
-		"an empty one as command":  {entry(2, 3, EncodeCommand(seglog.KindEmpty, []byte{1})), false},
-		"a header as command":      {entry(2, 3, EncodeCommand(127, make([]byte, 56))), false},
-		"version 0":                {entry(2, 3, []byte{0xff, byte(seglog.KindClock), 0, 0}), false},
-		"a beginning of a command": {entry(2, 3, []byte{0xff, 17, 0}), false},
-		"a beginning of a batch":   {entry(2, 3, storedBatch(5, 3, "payload")[:60]), false},
-		"a negative offset":        {entry(2, 3, changed(0, 0x80)), false},
-		"another length":           {entry(2, 3, changed(11, 1)), false},
-		"another magic":            {entry(2, 3, changed(16, 1)), false},
+		"empty":                     {entry(2, 3, nil), true},
+		"a new term":                {entry(2, 9, nil), true},
+		"a batch":                   {entry(2, 3, storedBatch(5, 3, "payload")), true},
+		"a command":                 {entry(2, 3, EncodeCommand(seglog.KindClock, make([]byte, 8))), true},
+		"a membership change":       {conf, true},
+		"no entry":                  {nil, false},
+		"an older term":             {entry(2, 2, nil), false},
+		"a term out of range":       {entry(2, 1<<31, nil), false},
+		"an unknown type":           {unknown, false},
+		"a batch of a new term":     {entry(2, 4, storedBatch(5, 4, "payload")), false},
+		"a batch of another term":   {entry(2, 3, storedBatch(5, 4, "payload")), false},
+		"a command of a new term":   {entry(2, 4, EncodeCommand(seglog.KindClock, nil)), false},
+		"an unknown command":        {entry(2, 3, EncodeCommand(99, nil)), false},
+		"an empty entry as command": {entry(2, 3, EncodeCommand(seglog.KindEmpty, []byte{1})), false},
+		"a header as command":       {entry(2, 3, EncodeCommand(127, make([]byte, 56))), false},
+		"version 0":                 {entry(2, 3, []byte{0xff, byte(seglog.KindClock), 0, 0}), false},
+		"a truncated command":       {entry(2, 3, []byte{0xff, 17, 0}), false},
+		"a truncated batch":         {entry(2, 3, storedBatch(5, 3, "payload")[:60]), false},
+		"a negative offset":         {entry(2, 3, changed(0, 0x80)), false},
+		"a wrong length":            {entry(2, 3, changed(11, 1)), false},
+		"a wrong magic":             {entry(2, 3, changed(16, 1)), false},
 	} {
 		if err := CheckEntry(test.e, 3); (err == nil) != test.right {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	if CheckEntry(entry(2, 3, nil), 1<<40) == nil {
-		t.Error("a previous term without an end")
+		t.Error("CheckEntry accepted a previous term out of range")
 	}
 }
 
-// Whatever it lets through can be written, but for the offset.
+// CheckEntry does not check the offset.
 func TestEntriesAcceptedByCheckEntryCanBeAppended(t *testing.T) {
 	mem := newStateFS(t)
 	l := newLog(t, mem, createState(t, mem), 1)
@@ -81,6 +81,6 @@ func TestEntriesAcceptedByCheckEntryCanBeAppended(t *testing.T) {
 		}
 	}
 	if right < 1000 {
-		t.Fatalf("only %d", right)
+		t.Fatalf("accepted entries = %d, want at least 1000", right)
 	}
 }

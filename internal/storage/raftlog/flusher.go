@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// A durable mark is written when this much time has passed since the first flush that it does not cover, or this
-	// many bytes were flushed: it bounds what a restart must check closely and write again.
+	// A recovery point is written this long after the first flush that it does not cover, or after
+	// this many flushed bytes. That limits how much a restart must treat as possibly torn and
+	// rewrite.
 	checkpointInterval = time.Second
 	checkpointBytes    = 64 << 20
 )
 
-// ErrFull says that the disk has no room for what was to be written. Nothing is broken: the call may be repeated when there
-// is room, and goes on where it stopped.
+// ErrDiskFull means that a write ran out of disk space. Nothing is lost: once there is space, a
+// retry resumes where the call stopped.
 var ErrDiskFull = errors.New("disk is full")
 
-// asFull wraps ErrFull around an error that says that the disk is full. A sync that finds no room is none of these: what
-// it leaves on the disk is unknown.
+// asFull wraps an out-of-space error in ErrDiskFull, unless it came from a sync, which leaves the
+// disk in an unknown state.
 func asFull(err error) error {
 	if vfs.IsDiskFull(err) && !errors.Is(err, seglog.ErrSync) {
 		return fmt.Errorf("%w: %w", ErrDiskFull, err)
@@ -32,8 +33,8 @@ func asFull(err error) error {
 	return err
 }
 
-// IsDamage says whether an error of a Writer is that the files of its group are not what was written, or cannot be read. They
-// were found so before anything was changed, and the other groups have no part in it. Any goroutine may call it.
+// IsCorruption reports whether an error of a Writer means that its Raft group's files are corrupt
+// or unreadable. Such an error is detected before any change and does not affect other groups.
 func IsCorruption(err error) bool {
 	_, log := errors.AsType[*seglog.CorruptionError](err)
 	_, format := errors.AsType[*seglog.FormatError](err)
@@ -41,36 +42,39 @@ func IsCorruption(err error) bool {
 	return (log || format || snap) && !errors.Is(err, seglog.ErrSync)
 }
 
-// Events are what a node hears from its flushers. They are called by several goroutines and must not block.
+// Events are the callbacks from the flushers to the node. They are called concurrently and must not
+// block.
 type Events struct {
-	// Fatal: a write or a sync has failed, and nothing of it is ever answered. What is on disk is unknown then, so the
-	// process must end. It may be called more than once. Damage of one group's files (IsDamage) is not
-	// fatal: only its Sink is told.
+	// Fatal reports a failed write or sync, which is never acknowledged. The state of the disk is
+	// unknown, so the process must exit. It may be called more than once. Corruption in one Raft
+	// group (IsCorruption) is not fatal and goes only to its Sink.
 	Fatal func(error)
-	// Full: a write found no room, and its group is parked (Parked counts it already): nothing of it is answered and
-	// nothing is lost, until Retry. It may be called more than once.
+	// Full reports that a write ran out of space and its Raft group is parked; Parked already
+	// counts it. The write is neither acknowledged nor lost, and waits for Retry. It may be called
+	// more than once.
 	Full func(error)
 }
 
-// Flushers is a node's bounded pool of goroutines that write and sync. Different groups are flushed in parallel, one
-// group by one goroutine at a time; all that queued for a group meanwhile shares its next sync.
+// Flushers is a node's fixed pool of goroutines that write and sync. Raft groups are flushed in
+// parallel, each by one goroutine at a time. Everything queued for a group meanwhile shares its
+// next sync.
 type Flushers struct {
 	state  *StateFile
 	events Events
 
 	mu      sync.Mutex
-	work    sync.Cond // signalled when waiting grows, broadcast when closed
-	waiting []*Writer // those in writerQueued that no flusher works for; each at most once
-	parked  []*Writer // those in writerParked, in the order in which they met the full disk
+	work    sync.Cond // signaled when waiting grows, broadcast on close
+	waiting []*Writer // writers in writerQueued that no flusher has taken, each at most once
+	parked  []*Writer // writers in writerParked, in the order in which they hit the full disk
 	closed  bool
-	stepped bool // there is no goroutine; set at the beginning
+	stepped bool // there are no goroutines; immutable
 	done    sync.WaitGroup
 
 	checkpointer checkpointer
 }
 
-// NewFlushers starts n flushers over the node's state file. With n = 0 there is no goroutine: whoever made them calls Step
-// and WriteMarks.
+// NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
+// the caller drives it with Step and WriteRecoveryPoints.
 func NewFlushers(n int, state *StateFile, events Events) *Flushers {
 	f := &Flushers{state: state, events: events, stepped: n == 0}
 	f.work.L = &f.mu
@@ -84,10 +88,10 @@ func NewFlushers(n int, state *StateFile, events Events) *Flushers {
 	return f
 }
 
-// Step carries out what is submitted to one writer, the one that waits longest, and says whether there was one. It is for
-// flushers without goroutines, and for one caller at a time.
+// Step flushes the writer that has waited longest, and reports whether there was one. It is only
+// for Flushers without goroutines, and for one caller at a time.
 func (f *Flushers) Step() bool {
-	invariant.Check(f.stepped, "a step of flushers that run by themselves")
+	invariant.Check(f.stepped, "Step called on flushers with goroutines")
 	f.mu.Lock()
 	w := f.take()
 	f.mu.Unlock()
@@ -98,17 +102,17 @@ func (f *Flushers) Step() bool {
 	return true
 }
 
-// WriteMarks writes the durable marks that wait, which otherwise happens once in a while. It is for flushers without
-// goroutines, and for one caller at a time.
+// WriteRecoveryPoints writes the scheduled recovery points, which a timer does otherwise. It is
+// only for Flushers without goroutines, and for one caller at a time.
 func (f *Flushers) WriteRecoveryPoints() {
-	invariant.Check(f.stepped, "flushers that run by themselves write their marks")
+	invariant.Check(f.stepped, "WriteRecoveryPoints called on flushers with goroutines")
 	if err := f.checkpointer.write(); err != nil {
 		f.events.Fatal(err)
 	}
 }
 
-// Close waits for all that was submitted, or carries it out, writes the outstanding marks and stops the flushers. What
-// still finds no room is given up: its Sink is told. No writer may be used afterwards.
+// Close flushes everything submitted, writes the scheduled recovery points and stops the flushers.
+// Writes that still find the disk full fail through their Sink. No Writer may be used afterwards.
 func (f *Flushers) Close() {
 	f.mu.Lock()
 	f.closed = true
@@ -125,23 +129,23 @@ func (f *Flushers) Close() {
 	f.checkpointer.stop()
 }
 
-// Retry has all parked groups write again. A group that finds no room again is parked again. It may be called at any time
-// until Close, and is to be called now and then while Parked is not 0: room that comes while a group is about to be parked
-// is not noticed by anybody else.
+// Retry resumes all parked Raft groups; those that find the disk still full are parked again. It
+// may be called at any time until Close. Call it periodically while Parked is not 0, because
+// nothing else notices space that is freed while a group is being parked.
 func (f *Flushers) Retry() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.unpark(func(*Writer) bool { return true })
 }
 
-// Parked returns how many groups wait for room on the disk.
+// Parked returns the number of Raft groups that are waiting for disk space.
 func (f *Flushers) Parked() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.parked)
 }
 
-// unpark puts parked writers back in line. The caller holds the lock.
+// unpark requeues the parked writers that which selects. The caller must hold f.mu.
 func (f *Flushers) unpark(which func(*Writer) bool) {
 	f.parked = slices.DeleteFunc(f.parked, func(w *Writer) bool {
 		if !which(w) {
@@ -162,7 +166,7 @@ func (f *Flushers) run() {
 	}
 }
 
-// carry carries out what a writer that was taken has to write.
+// flushWriter flushes a writer taken from the queue.
 func (f *Flushers) flushWriter(w *Writer) {
 	err := w.flush()
 	if err != nil {
@@ -171,7 +175,8 @@ func (f *Flushers) flushWriter(w *Writer) {
 	f.finishFlush(w, err)
 }
 
-// next waits for a writer that has something to write; nil when the flushers are closed and none has.
+// next waits for a queued writer. It returns nil once the flushers are closed and the queue is
+// empty.
 func (f *Flushers) next() *Writer {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -184,7 +189,7 @@ func (f *Flushers) next() *Writer {
 	return f.take()
 }
 
-// take takes the first writer out of the line; nil when there is none. The caller holds the lock.
+// take dequeues the first writer, or returns nil. The caller must hold f.mu.
 func (f *Flushers) take() *Writer {
 	if len(f.waiting) == 0 {
 		return nil
@@ -192,13 +197,13 @@ func (f *Flushers) take() *Writer {
 	w := f.waiting[0]
 	f.waiting[0] = nil
 	f.waiting = f.waiting[1:]
-	if len(w.flushing) == 0 { // else it goes on with what it was parked with
+	if len(w.flushing) == 0 { // otherwise it resumes the flush that was parked
 		w.flushing, w.pending = w.pending, w.flushing
 	}
 	return w
 }
 
-// settle decides what becomes of a writer after a flush, and tells those who are to know.
+// finishFlush sets the writer's next state after a flush and runs the callbacks.
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	f.mu.Lock()
 	switch full := errors.Is(err, ErrDiskFull); {
@@ -213,7 +218,8 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 	case full && !w.closing && !f.closed:
 		f.parked = append(f.parked, w)
 		w.setState(writerParked)
-		defer f.events.Full(err) // when it can be found in parked, so that a Retry out of it finds it
+		// after parking, so that a Retry from the callback finds the writer
+		defer f.events.Full(err)
 	default:
 		w.setState(writerFailed)
 		if !full && !IsCorruption(err) {
@@ -224,7 +230,7 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 	f.mu.Unlock()
 }
 
-// enqueue puts w at the end of the line. The caller holds the lock.
+// enqueue appends w to the queue. The caller must hold f.mu.
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	f.waiting = append(f.waiting, w)

@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// sink is a Sink of functions.
+// sink implements Sink with functions.
 type sink struct {
 	carried func([]*pb.Message)
 	failed  func(error)
@@ -32,20 +32,20 @@ func (s sink) Flushed(responses []*pb.Message, _ []seglog.Index) { s.carried(res
 func (s sink) Failed(err error)                                  { s.failed(err) }
 
 func fatalIn(t testing.TB) Events {
-	fail := func(err error) { t.Errorf("unexpected: %v", err) }
+	fail := func(err error) { t.Errorf("unexpected event: %v", err) }
 	return Events{Fatal: fail, Full: fail}
 }
 
-// carry is a flush of messages, without a flusher.
+// flushNow flushes messages without a flusher.
 func (w *Writer) flushNow(messages []*pb.Message) error {
 	w.flushing = messages
 	return w.flush()
 }
 
-// A mark never says more than what is on disk, in any order of marker and flushers and over the ends of segments: before
-// every operation on a file the marker writes what it has, and the disk is looked at as a machine crash leaves it in
-// the worst case, all of the state file there and of the log only what is durable. A mark above the log's end is
-// damage, so the log must open, with all that was answered.
+// The recovery point never exceeds the durable log, in any interleaving of checkpointer and
+// flushers and across rolls. Before each file operation the checkpointer writes, and the worst
+// machine crash is simulated: the whole state file survives, but only the durable part of the log.
+// The log must open with all acknowledged entries.
 func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	mem := newStateFS(t)
 	var f *Flushers
@@ -64,7 +64,7 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 			t.Fatalf("before %v: %v", op, err)
 		}
 		if last := l.segments.LastIndex(); last < acked {
-			t.Fatalf("before %v: answered for entry %d, the log ends at %d", op, acked, last)
+			t.Fatalf("before %v: entry %d was acknowledged, but the log ends at %d", op, acked, last)
 		}
 		must(t, l.Close())
 		must(t, state.Close())
@@ -104,17 +104,19 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 			messages = append(messages, storageAppend(0, 0, next-1, entries...))
 		}
 		if rng.IntN(3) == 0 {
-			w.bytesSinceCheckpoint = checkpointBytes // so that this flush writes its mark itself
+			// makes this flush write the recovery point itself
+			w.bytesSinceCheckpoint = checkpointBytes
 		}
 		must(t, w.flushNow(messages))
 	}
 	if s, _ := state.Group(1); s.RecoveryPoint.Segment == 2 || checks < 100 {
-		t.Fatalf("mark %+v after %d checks", s.RecoveryPoint, checks)
+		t.Fatalf("recovery point %+v after %d checks, want a later segment and 100 checks", s.RecoveryPoint, checks)
 	}
 	f = nil
 }
 
-// A group is marked within markInterval, and at once after markBytes; not with every flush.
+// A recovery point is written within checkpointInterval, or at once after checkpointBytes, but not
+// on every flush.
 func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newStateFS(t)
@@ -127,14 +129,14 @@ func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if s, _ := state.Group(1); s.RecoveryPoint.Index != want {
-				t.Fatalf("mark %+v, want index %d", s.RecoveryPoint, want)
+				t.Fatalf("recovery point = %+v, want index %d", s.RecoveryPoint, want)
 			}
 		}
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		point(0)
 		w.Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
 		point(0)
-		time.Sleep(checkpointInterval) // virtual
+		time.Sleep(checkpointInterval) // virtual time
 		point(3)
 		w.bytesSinceCheckpoint = checkpointBytes - 1
 		w.Submit(storageAppend(0, 0, 4, entry(4, 2, storedBatch(1, 2, "x"))))
@@ -146,7 +148,8 @@ func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 	})
 }
 
-// The votes of one flush are one record, the newest, on disk before any answer; a vote that is recorded is not again.
+// A flush records only its newest vote, durably before any response, and does not record the same
+// vote again.
 func TestFlushRecordsNewestVoteOnce(t *testing.T) {
 	mem := newStateFS(t)
 	state := createState(t, mem)
@@ -159,22 +162,22 @@ func TestFlushRecordsNewestVoteOnce(t *testing.T) {
 	}))
 	onDisk, _ := openState(t, disk, boot1)
 	if s, _ := onDisk.Group(1); s.Term != 4 || s.Vote != 0 {
-		t.Fatalf("on disk when answered: %+v", s)
+		t.Fatalf("durable state at the response = %+v, want the newest term and vote", s)
 	}
 	written := state.written
 	must(t, w.flushNow([]*pb.Message{storageAppend(4, 0, 0), storageAppend(0, 0, 0)}))
 	if state.written != written {
-		t.Fatal("the same vote is recorded again")
+		t.Fatal("the same vote was recorded again")
 	}
 	must(t, w.flushNow([]*pb.Message{storageAppend(4, uint64(logReplica), 0)}))
 	onDisk, _ = openState(t, disk, boot1)
 	if s, _ := onDisk.Group(1); s.Term != 4 || s.Vote != uint64(logReplica) {
-		t.Fatalf("on disk when answered: %+v", s)
+		t.Fatalf("durable state at the response = %+v, want the newest term and vote", s)
 	}
 }
 
-// When a flush fails, at whichever operation, its group is told, the process is to end, and nothing of the group is
-// answered or written any more; the other groups go on.
+// When a flush fails at any operation, the sink and Fatal are called, and the group acknowledges
+// and writes nothing more. Other groups continue.
 func TestFailedFlushIsFatalAndStopsWriter(t *testing.T) {
 	for _, failure := range []string{"state- write", "state- syncdata", ".log write", ".log syncdata", ".idx write"} {
 		t.Run(failure, func(t *testing.T) {
@@ -189,7 +192,7 @@ func TestFailedFlushIsFatalAndStopsWriter(t *testing.T) {
 			var fatal, failed atomic.Int32
 			f := NewFlushers(1, state, Events{Fatal: func(err error) {
 				if !errors.Is(err, syscall.EIO) {
-					t.Errorf("fatal: %v", err)
+					t.Errorf("Fatal(%v), want EIO", err)
 				}
 				fatal.Add(1)
 			}})
@@ -197,7 +200,7 @@ func TestFailedFlushIsFatalAndStopsWriter(t *testing.T) {
 			broken := make(chan struct{})
 			w := f.NewWriter(l, sink{func([]*pb.Message) { responses.Add(1) }, func(err error) {
 				if !errors.Is(err, syscall.EIO) || failed.Add(1) > 1 {
-					t.Errorf("failed: %v", err)
+					t.Errorf("Failed(%v), want EIO once", err)
 				}
 				close(broken)
 			}})
@@ -206,9 +209,9 @@ func TestFailedFlushIsFatalAndStopsWriter(t *testing.T) {
 			<-broken
 			failing.Store(false)
 			w.Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-			w.Close() // nothing is to be waited for
+			w.Close() // must not block
 
-			if suffix != "state-" { // after a failed write of the state file nobody can vote
+			if suffix != "state-" { // after a state file error no group can vote
 				done := make(chan struct{})
 				o := f.NewWriter(other, sink{func([]*pb.Message) { close(done) }, func(err error) { t.Errorf("other group: %v", err) }})
 				o.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
@@ -216,10 +219,10 @@ func TestFailedFlushIsFatalAndStopsWriter(t *testing.T) {
 			}
 			f.Close()
 			if responses.Load() != 0 || failed.Load() != 1 || fatal.Load() < 1 {
-				t.Fatalf("%d answers, told %d times, fatal %d times", responses.Load(), failed.Load(), fatal.Load())
+				t.Fatalf("responses = %d, Failed calls = %d, Fatal calls = %d; want 0, 1 and at least 1", responses.Load(), failed.Load(), fatal.Load())
 			}
 			if last := l.segments.LastIndex(); last > 2 {
-				t.Fatalf("entry %d was written behind the failed one", last)
+				t.Fatalf("entry %d was written after the failed one", last)
 			}
 		})
 	}
@@ -236,7 +239,6 @@ func (i injectIf) Inject(op errfs.Op) error {
 }
 func (i injectIf) String() string { return "if" }
 
-// Close of a writer waits for its group, and for no other.
 func TestWriterCloseWaitsOnlyForOwnGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
@@ -256,29 +258,29 @@ func TestWriterCloseWaitsOnlyForOwnGroup(t *testing.T) {
 		held.Close() // nothing was submitted
 		held.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		synctest.Wait()
-		held.Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "behind it"))))
+		held.Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "queued later"))))
 		other.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		other.Close()
 		if last := fast.segments.LastIndex(); last != 2 {
-			t.Fatalf("the other log ends at %d after its writer's close", last)
+			t.Fatalf("other log ends at %d after Close, want 2", last)
 		}
 		var all sync.WaitGroup
 		var over atomic.Bool
 		all.Go(func() { held.Close(); over.Store(true) })
 		synctest.Wait()
 		if over.Load() {
-			t.Fatal("closed while a flusher works")
+			t.Fatal("Close returned during a flush")
 		}
 		close(gate)
 		all.Wait()
 		if last := slow.segments.LastIndex(); last != 3 {
-			t.Fatalf("the log ends at %d after its writer's close", last)
+			t.Fatalf("log ends at %d after Close, want 3", last)
 		}
 		f.Close()
 	})
 }
 
-// An entry of a removed directory is never deleted for want of a record: what a cut-off birth leaves behind has none.
+// A missing replica record never causes entries to be deleted: an interrupted creation leaves none.
 func TestCreateGroupNeverReplacesEntries(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
@@ -286,40 +288,41 @@ func TestCreateGroupNeverReplacesEntries(t *testing.T) {
 	empty, err := fs.Open("groups/b/00000000000000000002.log")
 	must(t, err)
 	if size, err := empty.Size(); err != nil || size != emptySegmentBytes {
-		t.Fatalf("a segment without entries has %d bytes, %v", size, err)
+		t.Fatalf("empty segment size = %d, %v, want emptySegmentBytes", size, err)
 	}
 	header := make([]byte, emptySegmentBytes)
 	_, err = empty.ReadAt(header, 0)
 	must(t, err)
 	if previous := binary.BigEndian.Uint32(header[12:]); previous != uint32(l.snap.Term) {
-		t.Fatalf("the segment follows term %d, the base has term %d", previous, l.snap.Term)
+		t.Fatalf("segment follows term %d, want the snapshot's term %d", previous, l.snap.Term)
 	}
 	must(t, empty.Close())
 	flushOne(t, state, l, storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
-	wantPanic(t, "a second birth", func() { _ = CreateGroup(logConfig(fs, state, 1), l.snap) })
+	wantPanic(t, "second CreateGroup", func() { _ = CreateGroup(logConfig(fs, state, 1), l.snap) })
 	must(t, l.Close())
 	l, _, err = OpenGroup(logConfig(fs, state, 1))
 	must(t, err)
 	if last := l.segments.LastIndex(); last != 2 {
-		t.Fatalf("after a second birth the log ends at %d", last)
+		t.Fatalf("LastIndex after a second CreateGroup = %d, want 2", last)
 	}
 	must(t, l.Close())
 	must(t, state.Close())
-	must(t, fs.Remove(stateDir+"/"+stateName(1))) // as an older copy that knows nothing of the group would
+	// like restoring an older state file that lacks the group
+	must(t, fs.Remove(stateDir+"/"+stateName(1)))
 	state = createState(t, fs)
 	before, err := fs.List("groups/b")
 	must(t, err)
 	err = CreateGroup(logConfig(fs, state, 1), l.snap)
 	corruption, ok := errors.AsType[*seglog.CorruptionError](err)
 	if !ok || !strings.Contains(corruption.File, "groups/b/") {
-		t.Fatalf("a group with entries is made anew: %v", err)
+		t.Fatalf("CreateGroup over existing entries = %v, want a *seglog.CorruptionError", err)
 	}
 	if after, _ := fs.List("groups/b"); len(after) != len(before) {
-		t.Fatalf("files were %v, are %v", before, after)
+		t.Fatalf("files changed from %v to %v", before, after)
 	}
 }
 
-// A term is a leader epoch of Kafka's, a signed number of 32 bits: the last one is not passed.
+// A term is a Kafka leader epoch, an int32, so it must not overflow.
 func TestOpenRejectsExhaustedTerm(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
@@ -338,7 +341,8 @@ func TestOpenRejectsExhaustedTerm(t *testing.T) {
 	}
 }
 
-// The machine goes down before each operation of a birth: then the group is born whole, or is made anew.
+// The machine crashes before each operation of CreateGroup. The group is then complete or can be
+// created again.
 func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -357,7 +361,7 @@ func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 			cfg := logConfig(disk, state, 1)
 			_, exists := state.Group(1)
 			if ended && !exists {
-				t.Fatalf("seed %d: the birth has ended and is lost", seed)
+				t.Fatalf("seed %d: group is lost although CreateGroup returned", seed)
 			}
 			if !exists {
 				if err := CreateGroup(cfg, snap); err != nil {
@@ -366,7 +370,7 @@ func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 			}
 			l, _, err := OpenGroup(cfg)
 			if err != nil {
-				t.Fatalf("seed %d, before %v, born: %v: %v", seed, op, exists, err)
+				t.Fatalf("seed %d, before %v, exists %v: %v", seed, op, exists, err)
 			}
 			must(t, l.Close())
 			must(t, state.Close())
@@ -380,7 +384,7 @@ func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 	}
 }
 
-// Close carries out what waits, also that of a group to which no flusher has come yet.
+// That includes a group that no flusher has taken yet.
 func TestFlushersCloseFlushesQueuedWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
@@ -406,12 +410,12 @@ func TestFlushersCloseFlushesQueuedWriters(t *testing.T) {
 		close(gate)
 		all.Wait()
 		if responses.Load() != 2 {
-			t.Fatalf("%d of 2 answered at the end", responses.Load())
+			t.Fatalf("responses = %d, want 2", responses.Load())
 		}
 	})
 }
 
-// A mark that cannot be written ends the process like any other write: the state file is of no use any more.
+// A failed recovery point write makes the state file unusable, like any other failed write.
 func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failing atomic.Bool
@@ -421,7 +425,7 @@ func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 		var fatal atomic.Int32
 		f := NewFlushers(1, state, Events{Fatal: func(err error) {
 			if !errors.Is(err, syscall.EIO) {
-				t.Errorf("fatal: %v", err)
+				t.Errorf("Fatal(%v), want EIO", err)
 			}
 			fatal.Add(1)
 		}})
@@ -430,14 +434,15 @@ func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		w.Close()
 		failing.Store(true)
-		time.Sleep(2 * checkpointInterval) // virtual
+		time.Sleep(2 * checkpointInterval) // virtual time
 		if fatal.Load() != 1 {
-			t.Fatalf("fatal %d times", fatal.Load())
+			t.Fatalf("Fatal calls = %d, want 1", fatal.Load())
 		}
 	})
 }
 
-// threeEntries makes a group whose log holds an empty entry and two batches, without a durable mark.
+// threeEntries creates a group whose log holds an empty entry and two batches, without a recovery
+// point.
 func threeEntries(t *testing.T, fs *memfs.FS, state *StateFile) {
 	t.Helper()
 	l := newLog(t, fs, state, 1)
@@ -452,8 +457,8 @@ func threeEntries(t *testing.T, fs *memfs.FS, state *StateFile) {
 	must(t, l.Close())
 }
 
-// What the node knows of a log is what decides about a bad entry: below the durable mark it is damage; above it, after
-// the machine went down, the log ends there; and when only the process ended, valid entries behind it are damage.
+// A bad entry below the recovery point is corruption. Above it, it ends the log after a machine
+// crash, but is corruption after a process crash if valid entries follow.
 func TestRecoveryPointAndBootDecideCorruption(t *testing.T) {
 	for _, c := range []struct {
 		hasPoint, sameBoot, corruption bool
@@ -470,7 +475,7 @@ func TestRecoveryPointAndBootDecideCorruption(t *testing.T) {
 			must(t, err)
 		}
 		second := int64(len(storedBatch(1, 2, "second")))
-		_, err = file.WriteAt([]byte{'F'}, size-second-5) // of "first"
+		_, err = file.WriteAt([]byte{'F'}, size-second-5) // inside "first"
 		must(t, err)
 		must(t, file.Close())
 		cfg := logConfig(fs, state, 1)
@@ -488,8 +493,8 @@ func TestRecoveryPointAndBootDecideCorruption(t *testing.T) {
 	}
 }
 
-// The newest base snapshot is where a restart begins: what lies before it is not applied again, although the log still
-// has it. A recorded commit index is Raft's at the start.
+// A restart replays from the newest snapshot even if the log has earlier entries. Raft starts with
+// the recorded commit index.
 func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
@@ -510,7 +515,7 @@ func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 	}))
 	must(t, l.Close())
 	for _, commit := range []seglog.Index{3, 4} {
-		_, err := state.SetCommit(1, commit-1) // the first lies before the base
+		_, err := state.SetCommit(1, commit-1) // the first value is before the snapshot
 		must(t, err)
 		_, err = state.SetCommit(1, commit)
 		must(t, err)
@@ -518,17 +523,17 @@ func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 		must(t, err)
 		hard, _, _ := l.InitialState()
 		if string(l.LoadedSnapshot().Body) != "later" || hard.GetCommit() != uint64(commit) {
-			t.Errorf("base %+v, %v", l.LoadedSnapshot(), hard)
+			t.Errorf("snapshot = %+v, hard state = %v; want the later snapshot and the recorded commit", l.LoadedSnapshot(), hard)
 		}
 		if first, _ := l.FirstIndex(); first != 2 {
-			t.Errorf("first index %d", first)
+			t.Errorf("FirstIndex = %d, want 2", first)
 		}
 		if term, err := l.Term(3); err != nil || term != 2 {
-			t.Errorf("term of the base: %d, %v", term, err)
+			t.Errorf("Term of the snapshot = %d, %v, want 2", term, err)
 		}
 		l.BeginReady()
 		if got, err := l.Entries(4, 5, 1<<20); err != nil || len(got) != 1 || got[0].GetIndex() != 4 {
-			t.Errorf("to apply: %v, %v", got, err)
+			t.Errorf("entries to apply = %v, %v, want entry 4", got, err)
 		}
 		l.EndReady()
 		l.Applied(4)
@@ -536,7 +541,7 @@ func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 	}
 }
 
-// As many entries as fit into a size, to the byte, and one at least; what is handed out is the caller's to keep.
+// Entries returns as many entries as fit, to the byte, and at least one. The caller owns the slice.
 func TestEntriesRespectsMaxSize(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
@@ -559,17 +564,17 @@ func TestEntriesRespectsMaxSize(t *testing.T) {
 		}
 		all[0] = nil
 		if again, _ := l.Entries(2, 5, 1<<20); again[0] == nil {
-			t.Errorf("ready %v: the slice is not the caller's", ready)
+			t.Errorf("ready %v: the returned slice is shared", ready)
 		}
 	}
 	l.inReady = false
 }
 
-// The first byte of a command is agreed between nodes, and whatever is neither a command nor a batch does not get into a
-// log.
+// The command encoding is part of the peer protocol, and data that is neither a command nor a batch
+// never enters a log.
 func TestCommandEncodingAndInvalidEntryData(t *testing.T) {
 	if got := EncodeCommand(seglog.KindClock, []byte{5}); !bytes.Equal(got, []byte{0xff, 17, 0, 1, 5}) {
-		t.Errorf("command %x", got)
+		t.Errorf("EncodeCommand = %x, want ff11000105", got)
 	}
 	high := storedBatch(0, 2, "x")
 	high[0] = 0x80

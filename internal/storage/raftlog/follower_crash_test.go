@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// The machine, or the process, goes down before each operation on the file system while a replica follows changing leaders:
-// what was answered is there, and what was overwritten never comes back behind what is newer.
+// The machine or the process crashes before each file operation while a replica follows changing
+// leaders. Acknowledged entries survive, and overwritten ones never reappear after newer ones.
 func TestFollowerSurvivesEveryCrash(t *testing.T) {
 	var installs, cuts, repeats, dropped int
 	removes := func(op errfs.Op) bool {
@@ -30,7 +30,8 @@ func TestFollowerSurvivesEveryCrash(t *testing.T) {
 				if c == nil || c.log == nil {
 					return
 				}
-				if c.writing && removes(op) && c.crashRNG.IntN(2) == 0 { // their time may come at any moment
+				if c.writing && removes(op) && c.crashRNG.IntN(2) == 0 {
+					// the checkpointer may run at any moment
 					must(t, c.flush.checkpointer.write())
 				}
 				if operations%*groupStride != 0 {
@@ -54,7 +55,7 @@ func TestFollowerSurvivesEveryCrash(t *testing.T) {
 		})
 	}
 	if installs == 0 || cuts == 0 || repeats == 0 || dropped == 0 {
-		t.Fatalf("%d installs, %d cuts, %d of them back, dropped up to %d", installs, cuts, repeats, dropped)
+		t.Fatalf("%d installs, %d truncations, %d restored suffixes, dropped up to %d; want none to be 0", installs, cuts, repeats, dropped)
 	}
 }
 
@@ -94,8 +95,8 @@ func followUntilError(t *testing.T, injector *errfs.Index) {
 	c.checkDisk(t, mem.KillClone(), boot1)
 }
 
-// The process is killed in the middle of an overwriting or an install, and the machine goes down while the next one carries
-// that out.
+// The process crashes during a truncation or install, and the machine crashes while the next
+// process resumes it.
 func TestFollowerSurvivesCrashWhileResumingIntent(t *testing.T) {
 	seen := map[intent]int{}
 	for seed := range uint64(*groupSeeds) {
@@ -116,12 +117,12 @@ func TestFollowerSurvivesCrashWhileResumingIntent(t *testing.T) {
 		must(t, c.close())
 	}
 	if len(seen) != 2 {
-		t.Fatalf("resumed were only %v", seen)
+		t.Fatalf("resumed intents = %v, want truncate and install", seen)
 	}
 }
 
-// resumeWithCrashes opens a group, with a crash tried before each operation that changes something, and returns the intent
-// that it had to carry out.
+// resumeWithCrashes opens a group, simulates crashes before each modifying operation, and returns
+// the intent that was pending.
 func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent, bool) {
 	t.Helper()
 	checking := false
@@ -142,7 +143,7 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent,
 	active, pending := state.pendingIntent(1)
 	cfg.State, cfg.SameBoot = state, report.SameBoot
 	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[active.intent] {
-		t.Fatalf("inspected: %+v", i)
+		t.Fatalf("Inspect = %+v, want only the pending intent", i)
 	}
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
@@ -151,7 +152,7 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent,
 	return active.intent, pending
 }
 
-// Base snapshots are made, and segments dropped, in the background while a snapshot takes the place of the log.
+// Snapshots are written and segments dropped in the background during an install.
 func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 	for seed := range uint64(20) {
 		mem := newStateFS(t)
@@ -176,7 +177,7 @@ func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 		})
 		background.Go(func() {
 			for _, b := range snapshots {
-				if err := c.log.DropBefore(b.Index + 1); err != nil && !strings.Contains(err.Error(), "no base snapshot") {
+				if err := c.log.DropBefore(b.Index + 1); err != nil && !strings.Contains(err.Error(), "no snapshot") {
 					t.Error(err)
 				}
 			}
@@ -189,7 +190,7 @@ func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 		background.Wait()
 		first, err := c.log.FirstIndex()
 		if must(t, err); seglog.Index(first) != installed.Index+1 || c.log.Segments().FirstIndex() != installed.Index+1 {
-			t.Fatalf("the log begins with %d, and %d", first, c.log.Segments().FirstIndex())
+			t.Fatalf("FirstIndex = %d, of the segments %d; want the index after the snapshot", first, c.log.Segments().FirstIndex())
 		}
 		c.possible = []possible{{c.now, c.now.last()}}
 		must(t, c.close())

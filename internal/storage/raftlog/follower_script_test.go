@@ -17,7 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// branch is a log as Raft may have it at one moment: stages[i] is behind entry first+i, and the first one is a base snapshot.
+// branch is a Raft log at one moment. states[i] is the state after entry first+i, and the first one
+// is a snapshot.
 type branch struct {
 	first  seglog.Index
 	states []modelState
@@ -27,20 +28,20 @@ func (b branch) last() seglog.Index               { return b.first + seglog.Inde
 func (b branch) at(index seglog.Index) modelState { return b.states[index-b.first] }
 func (b branch) before(from seglog.Index) branch  { return branch{b.first, b.states[:from-b.first]} }
 
-// with returns the branch with one entry more. It shares nothing that changes.
+// with returns a copy of the branch with one more entry.
 func (b branch) with(e *pb.Entry) branch {
 	states := slices.Clip(b.states)
 	return branch{b.first, append(states, b.at(b.last()).after(e))}
 }
 
-// possible is a log that a crash may leave: a branch, or its beginning up to low at least.
+// possible is a log that a crash may leave: a prefix of a branch that reaches at least low.
 type possible struct {
 	branch
 	low seglog.Index
 }
 
-// followerScript drives a replica of a group of three at random, as one that follows changing leaders, and remembers what it
-// may and must hold.
+// followerScript randomly drives one of three replicas as it follows changing leaders, and tracks
+// what it may and must hold.
 type followerScript struct {
 	rng, crashRNG *rand.Rand
 	fs            vfs.FS
@@ -49,24 +50,24 @@ type followerScript struct {
 	flush         *Flushers
 	w             *Writer
 
-	now         branch     // with all that was submitted
+	now         branch     // including everything submitted
 	possible    []possible // what a crash may leave now
 	term        uint64
 	applied     seglog.Index
-	overwritten branch // what the last overwriting took away, with all before
+	overwritten branch // the branch before the last truncation
 	dropped     seglog.Index
-	rolled      []seglog.Index // by Carried: they want a base
+	rolled      []seglog.Index // reported by Flushed; they need a snapshot
 	responses   []*pb.Message
-	expected    []uint64 // the indexes that the answers must have, in order
-	// answering: the newest message that was submitted, and is not carried out, changes nothing.
+	expected    []uint64 // indexes of the expected responses, in order
+	// lastIsResponseOnly reports that the newest queued message does not change the log.
 	lastIsResponseOnly bool
 	installs           int
 	cuts               int
-	repeats            int // of what an earlier overwriting had taken away
+	repeats            int // truncations that restored an earlier suffix
 	full               int
 	onFull             func()
 	failed             error
-	writing            bool // a flush is under way
+	writing            bool // a flush is running
 }
 
 func newFollowerScript(t testing.TB, seed uint64, mem *memfs.FS, fsys vfs.FS) *followerScript {
@@ -160,7 +161,7 @@ func (c *followerScript) step(boot [16]byte) error {
 	}
 }
 
-// write submits a few messages, and has them carried out.
+// write submits a few messages and flushes them.
 func (c *followerScript) write() error {
 	low, applied := c.now.last(), c.applied
 	var restored []Snapshot
@@ -199,14 +200,14 @@ func (c *followerScript) write() error {
 		c.applied = b.Index
 		first, err := c.log.FirstIndex()
 		if got := c.log.LoadedSnapshot(); err != nil || seglog.Index(first) <= b.Index || got.Index != b.Index || c.log.Segments().FirstIndex() <= b.Index {
-			return fmt.Errorf("restored at %d: the log begins with %d, %v", b.Index, first, err)
+			return fmt.Errorf("restored at %d: FirstIndex = %d, %v", b.Index, first, err)
 		}
 	}
 	c.possible = []possible{{c.now, c.now.last()}}
 	return c.checkResponses()
 }
 
-// submit submits a message with two answers, one of them for another replica.
+// submit submits a message with two responses, one of them for another replica.
 func (c *followerScript) submit(snapshot *pb.Snapshot, entries []*pb.Entry) {
 	index := uint64(c.now.last())
 	m := storageAppend(c.term, uint64(logReplica), index, entries...)
@@ -214,7 +215,8 @@ func (c *followerScript) submit(snapshot *pb.Snapshot, entries []*pb.Entry) {
 	m.Responses = append([]*pb.Message{{
 		Type: pb.MsgAppResp.Enum(), To: new(uint64(logReplica) + 1<<32), From: new(uint64(logReplica)), Index: new(index),
 	}}, m.GetResponses()...)
-	if joined := !changesLog(m) && c.lastIsResponseOnly; joined { // it takes the place of the one before
+	if joined := !changesLog(m) && c.lastIsResponseOnly; joined {
+		// it replaces the previous message
 		c.expected = c.expected[:len(c.expected)-2]
 	}
 	c.lastIsResponseOnly = !changesLog(m)
@@ -228,12 +230,13 @@ func (c *followerScript) checkResponses() error {
 		got = append(got, m.GetIndex())
 	}
 	if !slices.Equal(got, c.expected) {
-		return fmt.Errorf("answered %v, submitted %v", got, c.expected)
+		return fmt.Errorf("responses = %v, want %v", got, c.expected)
 	}
 	return nil
 }
 
-// snapshot returns a snapshot behind all that is applied, of a log that this replica does not know, and makes it the log.
+// snapshot returns a snapshot beyond the applied index, from a log that this replica does not know,
+// and makes it the expected log.
 func (c *followerScript) snapshot(applied seglog.Index) Snapshot {
 	c.installs++
 	leader := c.now.before(applied + 1)
@@ -248,7 +251,8 @@ func (c *followerScript) snapshot(applied seglog.Index) Snapshot {
 	return c.snap(c.now, c.now.first)
 }
 
-// entries returns the entries of one message that begins with from, and makes them the end of the log.
+// entries returns the entries of one message that starts at from, and makes them the end of the
+// expected log.
 func (c *followerScript) entries(from seglog.Index) []*pb.Entry {
 	kept := c.now.before(from)
 	var entries []*pb.Entry
@@ -256,7 +260,8 @@ func (c *followerScript) entries(from seglog.Index) []*pb.Entry {
 		c.cuts++
 		old := c.overwritten
 		c.overwritten = c.now
-		// Sometimes a leader comes who has what an earlier one had, and an entry of its own term behind it (t1, t2, t1).
+		// Sometimes a new leader has an earlier leader's entries, followed by one of its own term
+		// (t1, t2, t1).
 		if again := len(old.states) > 0 && old.first == c.now.first && old.last() >= from &&
 			bytes.Equal(old.at(from-1).body, c.now.at(from-1).body) && c.rng.IntN(2) == 0; again {
 			c.repeats++
@@ -279,7 +284,7 @@ func (c *followerScript) entries(from seglog.Index) []*pb.Entry {
 	return entries
 }
 
-// entry is one that may follow.
+// entry returns a random entry that may follow b.
 func (c *followerScript) entry(b branch) *pb.Entry {
 	s, index := b.at(b.last()), uint64(b.last())+1
 	switch kind := c.rng.IntN(8); {
@@ -293,7 +298,7 @@ func (c *followerScript) entry(b branch) *pb.Entry {
 	return entry(index, s.term, storedBatch(s.nextOffset, batch.Term(s.term), strings.Repeat("x", c.rng.IntN(500))))
 }
 
-// apply applies some more, and makes the base snapshots of the segments that are passed.
+// apply applies more entries and writes the snapshots of the segments that it passes.
 func (c *followerScript) apply() error {
 	to := c.applied + seglog.Index(c.rng.IntN(int(c.now.last()-c.applied)+1))
 	c.applied = to
@@ -317,7 +322,7 @@ func (c *followerScript) apply() error {
 	return nil
 }
 
-// drop drops what is below the log start.
+// drop drops the segments below the log start offset.
 func (c *followerScript) drop() error {
 	for _, s := range slices.Backward(c.log.Segments().Segments()) {
 		if c.log.HasSnapshot(s.First) && s.First-1 <= c.applied && s.FirstOffset <= c.now.at(c.applied).logStart {
@@ -328,7 +333,7 @@ func (c *followerScript) drop() error {
 	return nil
 }
 
-// checkDisk opens what a crash or a kill has left, and demands that it is one of the logs that are possible, and can be used.
+// checkDisk opens a crashed disk and checks that the log is a possible one and is usable.
 func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	t.Helper()
 	state, report := openState(t, disk, boot)
@@ -337,10 +342,10 @@ func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) 
 	l, found, err := OpenGroup(cfg)
 	must(t, err)
 	if len(found.CorruptSnapshots) > 0 {
-		t.Fatalf("bad bases: %v", found.CorruptSnapshots)
+		t.Fatalf("corrupt snapshots = %v, want none", found.CorruptSnapshots)
 	}
 	if _, pending := state.pendingIntent(1); pending {
-		t.Fatal("an intent was not carried out")
+		t.Fatal("an intent is still pending")
 	}
 	is := c.whichLog(t, l)
 	for _, first := range l.MissingSnapshots() {
@@ -359,13 +364,13 @@ func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) 
 	l, _, err = OpenGroup(cfg)
 	must(t, err)
 	if got := uint64(l.Segments().LastIndex()); got != last {
-		t.Fatalf("opened again it ends at %d, not at %d", got, last)
+		t.Fatalf("LastIndex after reopening = %d, want %d", got, last)
 	}
 	must(t, l.Close())
 	must(t, state.Close())
 }
 
-// whichLog returns the one of the possible logs that an open log is.
+// whichLog returns the possible branch that l matches.
 func (c *followerScript) whichLog(t testing.TB, l *Log) branch {
 	t.Helper()
 	var why []string
@@ -376,19 +381,19 @@ func (c *followerScript) whichLog(t testing.TB, l *Log) branch {
 		}
 		why = append(why, wrong)
 	}
-	t.Fatalf("%d to %d is none of the %d logs that are possible: %v", l.Segments().FirstIndex(), l.Segments().LastIndex(), len(why), why)
+	t.Fatalf("log with entries %d to %d matches none of %d possible logs: %v", l.Segments().FirstIndex(), l.Segments().LastIndex(), len(why), why)
 	return branch{}
 }
 
-// differs says how an open log is not what is possible, "" when it is.
+// differs describes how l differs from p, or returns "".
 func (c *followerScript) differs(l *Log, p possible) string {
 	first, last := l.Segments().FirstIndex(), l.Segments().LastIndex()
 	snap := l.LoadedSnapshot()
 	switch {
 	case last < p.low || last > p.last() || first <= p.first:
-		return fmt.Sprintf("from %d to %d, at least %d", p.first, p.last(), p.low)
+		return fmt.Sprintf("want entries after %d up to %d, at least %d", p.first, p.last(), p.low)
 	case snap.Index > last || snap.Index < p.first || !bytes.Equal(snap.Body, p.at(snap.Index).body):
-		return fmt.Sprintf("another base at %d", snap.Index)
+		return fmt.Sprintf("different snapshot at %d", snap.Index)
 	}
 	s := p.at(first - 1)
 	for i := first; i <= last; i++ {
@@ -399,7 +404,7 @@ func (c *followerScript) differs(l *Log, p possible) string {
 		}
 		term, err := l.segments.Term(i)
 		if e := entries[0]; err != nil || uint64(term) != want.term || e.GetTerm() != want.term || !bytes.Equal(e.GetData(), want.entry.GetData()) {
-			return fmt.Sprintf("entry %d of term %d, not of %d: %v", i, term, want.term, err)
+			return fmt.Sprintf("entry %d has term %d, want %d, or other data: %v", i, term, want.term, err)
 		}
 		s = s.after(entries[0])
 	}

@@ -18,8 +18,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// Each operation of a script that can find no room finds none, at some byte. The flush says so, keeps what it has not
-// written, and goes on with it; whatever is killed meanwhile, all that was answered is there, and each entry once.
+// Each operation that needs space hits a full disk, after various numbers of bytes. The flush
+// reports it, keeps its unwritten data and resumes. After any crash meanwhile, each acknowledged
+// entry exists exactly once.
 func TestGroupResumesAfterFullDiskAtEveryOperation(t *testing.T) {
 	met := 0
 	for i, fits := range []int{0, 1, 39, 61, 97, 300} {
@@ -35,7 +36,7 @@ func TestGroupResumesAfterFullDiskAtEveryOperation(t *testing.T) {
 		}
 	}
 	if met < 25 {
-		t.Fatalf("only %d times without room", met)
+		t.Fatalf("disk was full %d times, want at least 25", met)
 	}
 }
 
@@ -59,14 +60,14 @@ func groupOnFullDisk(t *testing.T, injector *errfs.Index) int {
 		t.Fatalf("%s: %v", injector, err)
 	}
 	if last := c.checkLog(t, c.log); last != c.last() || c.acked != last {
-		t.Fatalf("%s: the log ends at %d, answered %d, written %d", injector, last, c.acked, c.last())
+		t.Fatalf("%s: log ends at %d, acknowledged %d, written %d; want all equal", injector, last, c.acked, c.last())
 	}
 	must(t, c.close())
 	c.checkDisk(t, mem.CrashClone(0, nil), boot2)
 	return c.full
 }
 
-// needsRoom asks only for operations that a full disk refuses.
+// needsSpace passes on only the operations that fail on a full disk.
 type needsSpace struct{ errfs.Injector }
 
 func (i needsSpace) Inject(op errfs.Op) error {
@@ -77,7 +78,7 @@ func (i needsSpace) Inject(op errfs.Op) error {
 	return nil
 }
 
-// events counts what a node hears.
+// events counts the calls of Events.
 type events struct {
 	t    testing.TB
 	mu   sync.Mutex
@@ -87,10 +88,10 @@ type events struct {
 
 func (e *events) events() Events {
 	return Events{
-		Fatal: func(err error) { e.t.Errorf("fatal: %v", err) },
+		Fatal: func(err error) { e.t.Errorf("unexpected Fatal(%v)", err) },
 		Full: func(err error) {
 			if !errors.Is(err, ErrDiskFull) || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "group") {
-				e.t.Errorf("full: %v", err)
+				e.t.Errorf("Full(%v), want ErrDiskFull and ENOSPC with the group", err)
 			}
 			e.mu.Lock()
 			e.full++
@@ -109,7 +110,7 @@ func (e *events) count() int {
 	return e.full
 }
 
-// collector is a Sink that remembers.
+// collector is a Sink that records its calls.
 type collector struct {
 	mu     sync.Mutex
 	acked  []uint64
@@ -135,11 +136,12 @@ func (c *collector) Failed(err error) {
 func (c *collector) String() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return fmt.Sprintf("answered %v rolled %v failed %t", c.acked, c.rolled, c.failed != nil)
+	return fmt.Sprintf("acked %v rolled %v failed %t", c.acked, c.rolled, c.failed != nil)
 }
 
-// A real disk that fills up: groups are parked, more is submitted to them, Retry without room parks them again, and with room
-// all of it is written and answered, each once and in order. A group that needs no room goes on meanwhile.
+// The disk fills up, groups are parked and get more messages, and a Retry without space parks them
+// again. With space, everything is written and acknowledged once and in order. A write that needs
+// no space succeeds meanwhile.
 func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
@@ -184,21 +186,21 @@ func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 		submit("fits")
 		submit(big)
 		if f.Parked() != groups || e.count() != groups {
-			t.Fatalf("%d of %d parked, told %d times", f.Parked(), groups, e.count())
+			t.Fatalf("%d of %d groups parked, %d Full events; want all, once each", f.Parked(), groups, e.count())
 		}
 		submit("small")
 		f.Retry()
 		synctest.Wait()
 		if f.Parked() != groups || e.count() != 2*groups {
-			t.Fatalf("%d of %d parked without room, told %d times", f.Parked(), groups, e.count())
+			t.Fatalf("after Retry: %d of %d groups parked, %d Full events; want all, twice each", f.Parked(), groups, e.count())
 		}
 		for _, s := range sinks {
-			if s.String() != "answered [2 3] rolled [] failed false" {
-				t.Fatalf("while parked: %v", s)
+			if s.String() != "acked [2 3] rolled [] failed false" {
+				t.Fatalf("while parked: %v, want acks 2 and 3 only", s)
 			}
 		}
 		e.mu.Lock()
-		e.on = f.Retry // a monitor that sees room at once when it is told
+		e.on = f.Retry // a monitor that retries as soon as it is notified
 		e.mu.Unlock()
 		mem.SetCapacity(0)
 		f.Retry()
@@ -218,10 +220,10 @@ func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 	})
 }
 
-// A writer that is closed while its group is parked, or that is parked while it is being closed, does not wait: it tries once
-// more, then its sink is told, and nothing comes behind.
+// A writer that is parked when it is closed, or hits a full disk while closing, tries once more and
+// then fails its sink for good.
 func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
-	for _, how := range []string{"writer", "begin first", "flushers", "with room"} {
+	for _, how := range []string{"writer", "begin first", "flushers", "with space"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				mem := newStateFS(t)
@@ -233,7 +235,7 @@ func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
 				w := f.NewWriter(l, s)
 				w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 				synctest.Wait()
-				mem.SetCapacity(4096) // less than there is
+				mem.SetCapacity(4096) // less than is in use
 				big := entry(3, 2, storedBatch(0, 2, strings.Repeat("x", 20_000)))
 				if how == "begin first" {
 					w.BeginClose()
@@ -241,32 +243,32 @@ func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
 				w.Submit(storageAppend(0, 0, 3, big))
 				synctest.Wait()
 				if parked := f.Parked(); (parked == 1) != (how != "begin first") {
-					t.Fatalf("%d parked", parked)
+					t.Fatalf("unexpected Parked = %d", parked)
 				}
-				want := "answered [2] rolled [] failed true"
-				if how == "with room" {
+				want := "acked [2] rolled [] failed true"
+				if how == "with space" {
 					mem.SetCapacity(0)
-					want = "answered [2 3] rolled [] failed false"
+					want = "acked [2 3] rolled [] failed false"
 				}
 				if how != "flushers" {
 					w.Close()
 					if synctest.Wait(); s.String() != want {
-						t.Fatalf("closed: %v, want %s", s, want)
+						t.Fatalf("sink after Writer.Close = %v, want %s", s, want)
 					}
 				}
 				f.Close()
 				if s.String() != want || f.Parked() != 0 {
-					t.Fatalf("%v, want %s", s, want)
+					t.Fatalf("sink = %v, want %s", s, want)
 				}
 				if s.failed != nil && !errors.Is(s.failed, ErrDiskFull) {
-					t.Fatalf("failed: %v", s.failed)
+					t.Fatalf("Failed(%v), want ErrDiskFull", s.failed)
 				}
 				must(t, l.Close())
 				mem.SetCapacity(0)
 				l, _, err := OpenGroup(logConfig(mem, state, 1))
 				must(t, err)
 				if last := l.segments.LastIndex(); last < 2 || last > 3 {
-					t.Fatalf("the log ends at %d", last)
+					t.Fatalf("LastIndex = %d, want 2 or 3", last)
 				}
 				must(t, l.Close())
 			})
@@ -274,8 +276,8 @@ func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
 	}
 }
 
-// Rolls happen where they were asked for, in order with the entries, and are reported with the flush that made them; one
-// behind another, or in an empty segment, is none.
+// Rolls happen in order with the entries and are reported with their flush. A roll of an empty
+// segment does nothing.
 func TestRollsKeepOrderWithEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
@@ -305,10 +307,10 @@ func TestRollsKeepOrderWithEntries(t *testing.T) {
 		w.Submit(storageAppend(0, 0, 5, entry(5, 2, storedBatch(2, 2, "c"))))
 		close(gate)
 		synctest.Wait()
-		if s.String() != "answered [2 4 5] rolled [3 5] failed false" {
+		if s.String() != "acked [2 4 5] rolled [3 5] failed false" {
 			t.Fatalf("%v", s)
 		}
-		w.Roll() // with nothing else
+		w.Roll() // on its own
 		synctest.Wait()
 		if !slices.Equal(s.rolled, []seglog.Index{3, 5, 6}) {
 			t.Fatalf("%v", s)
@@ -320,14 +322,14 @@ func TestRollsKeepOrderWithEntries(t *testing.T) {
 			firsts = append(firsts, info.First)
 		}
 		if !slices.Equal(firsts, []seglog.Index{2, 3, 5, 6}) || len(s.rolled) != 3 {
-			t.Fatalf("segments %v, %v", firsts, s)
+			t.Fatalf("segments = %v, sink = %v; want [2 3 5 6] and three rolls", firsts, s)
 		}
 		f.Close()
 		must(t, l.Close())
 	})
 }
 
-// A segment is made known although making its successor, or its first entry, found no room at first.
+// A segment is reported even if writing its successor or its first entry hit a full disk.
 func TestRollIsReportedAfterFullDisk(t *testing.T) {
 	for n := 0; ; n++ {
 		mem := newStateFS(t)
@@ -353,11 +355,11 @@ func TestRollIsReportedAfterFullDisk(t *testing.T) {
 		}
 		for err = w.flush(); errors.Is(err, ErrDiskFull); err = w.flush() {
 			if len(s.acked)+len(s.rolled) > 0 {
-				t.Fatalf("write %d: answered before all is written: %v", n, s)
+				t.Fatalf("write %d: responded before the flush completed: %v", n, s)
 			}
 		}
 		must(t, err)
-		if s.String() != "answered [2 3] rolled [3 4] failed false" {
+		if s.String() != "acked [2 3] rolled [3 4] failed false" {
 			t.Fatalf("write %d: %v", n, s)
 		}
 		must(t, l.Close())

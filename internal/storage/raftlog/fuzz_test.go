@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// FuzzEntry: whatever Raft hands over as an entry's data is either a command, a batch or neither; what the log keeps of
-// an entry is given back to Raft as it came, and what is applied of it is its beginning.
+// FuzzEntry checks that an entry is a command, a batch or neither, that it survives a round trip
+// through the stored form, and that its stub is a prefix of it.
 func FuzzEntry(f *testing.F) {
 	f.Add(uint8(pb.EntryNormal), []byte{})
 	f.Add(uint8(pb.EntryNormal), EncodeCommand(seglog.KindClock, make([]byte, 8)))
@@ -25,7 +25,7 @@ func FuzzEntry(f *testing.F) {
 		e := &pb.Entry{Type: pb.EntryType(kind % 3).Enum(), Index: new(uint64(9)), Term: new(uint64(3)), Data: data}
 		c, isCommand := DecodeCommand(data)
 		if again := appendCommand(nil, c.Kind, c.Version, c.Payload); isCommand && !bytes.Equal(again, data) {
-			t.Fatalf("read %x, wrote %x", data, again)
+			t.Fatalf("decoded %x, encoded as %x", data, again)
 		}
 		isBatch := len(data) >= batch.HeaderSize && data[0] < 0x80
 		if e.GetType() == pb.EntryNormal && len(data) > 0 && !isCommand && !isBatch {
@@ -34,19 +34,19 @@ func FuzzEntry(f *testing.F) {
 		switch c.Kind {
 		case seglog.KindBatch, seglog.KindEmpty, seglog.KindConfChange, seglog.KindConfChangeV2:
 			if isCommand {
-				return // the same: these kinds have forms of their own
+				return // likewise: these kinds have their own encodings
 			}
 		}
 		again := fromLog(9, toLog(e))
 		if again.GetType() != e.GetType() || again.GetIndex() != 9 || again.GetTerm() != 3 || !bytes.Equal(again.GetData(), data) {
-			t.Fatalf("%v went into the log and came out as %v", e, again)
+			t.Fatalf("%v came back from the log as %v", e, again)
 		}
 		applied := stub(e).GetData()
 		if !bytes.HasPrefix(data, applied) || len(applied) != len(data) && len(applied) != batch.HeaderSize {
-			t.Fatalf("%x is applied as %x", data, applied)
+			t.Fatalf("data %x has stub %x, want all of it or a batch header", data, applied)
 		}
 		if isCommand && len(applied) != len(data) {
-			t.Fatalf("of a command of %d bytes %d are applied", len(data), len(applied))
+			t.Fatalf("command of %d bytes has a stub of %d", len(data), len(applied))
 		}
 	})
 }

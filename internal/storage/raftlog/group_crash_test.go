@@ -12,11 +12,11 @@ import (
 )
 
 var (
-	groupSeeds  = flag.Int("group.seeds", 3, "random scripts of the groups' crash and fault tests")
-	groupStride = flag.Int("group.stride", 13, "of how many operations of a script one is crashed at, or fails; 1: each is tried")
+	groupSeeds  = flag.Int("group.seeds", 3, "number of random scripts in the group crash and fault tests")
+	groupStride = flag.Int("group.stride", 13, "crash or fail at every nth operation of a script; 1 tries each")
 )
 
-// The machine, or the process, goes down before each operation on the file system of a random script.
+// The machine or the process crashes before each file operation of a random script.
 func TestGroupSurvivesEveryCrash(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(*groupSeeds) {
@@ -49,12 +49,12 @@ func TestGroupSurvivesEveryCrash(t *testing.T) {
 		})
 	}
 	if len(seen) != 2 {
-		t.Fatalf("the scripts did only %v", seen)
+		t.Fatalf("script coverage = %v, want drops and snapshots", seen)
 	}
 }
 
-// Each operation of a script fails once. What does not end the process can be repeated; what does leaves all that was
-// answered to the next one.
+// Each operation of a script fails once. A non-fatal failure can be retried; after a fatal one the
+// next process finds all acknowledged entries.
 func TestGroupSurvivesEveryError(t *testing.T) {
 	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
 		for n := i % *groupStride; ; n += *groupStride {
@@ -80,7 +80,7 @@ func groupUntilError(t *testing.T, injector *errfs.Index) {
 			break
 		}
 		if err = c.step(boot1); err != nil && injector.Reached() && !errors.Is(err, seglog.ErrSync) {
-			// AddBase and DropBefore go on where they were.
+			// AddSnapshot and DropBefore resume where they stopped.
 			if c.first > c.dropped {
 				must(t, c.log.DropBefore(c.first))
 				c.dropped = c.first

@@ -19,36 +19,36 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// stage is what a group must be behind an entry.
+// modelState is the expected state of a group after an entry.
 type modelState struct {
-	entry      *pb.Entry // nil behind the birth
-	body       []byte    // of a base snapshot that stands here: a sum over all that was applied
+	entry      *pb.Entry // nil for the initial state
+	body       []byte    // snapshot body: a checksum of everything applied
 	nextOffset batch.Offset
 	logStart   batch.Offset
 	term       uint64
 }
 
-// groupScript drives one group at random and remembers what it must hold.
+// groupScript drives one group at random and tracks what it must hold.
 type groupScript struct {
-	rng      *rand.Rand // of the script
-	crashRNG *rand.Rand // of the crashes
+	rng      *rand.Rand // for the script
+	crashRNG *rand.Rand // for the crashes
 	fs       vfs.FS
 	cfg      Config
 	log      *Log
 	flush    *Flushers
 	w        *Writer
 
-	states      []modelState // [i] is behind entry 1 + i; what may be written, answered or not
-	term        uint64       // the newest one
-	acked       seglog.Index // the last entry that was answered
-	first       seglog.Index // FirstIndex is at most this: DropBefore was called with it
-	dropped     seglog.Index // and at least this: DropBefore has returned
-	applied     seglog.Index // what is dropped was decided with this entry applied
+	states      []modelState // [i] is the state after entry 1+i, acknowledged or not
+	term        uint64       // the newest term
+	acked       seglog.Index // the last acknowledged entry
+	first       seglog.Index // upper bound on FirstIndex: DropBefore was called with it
+	dropped     seglog.Index // lower bound on FirstIndex: DropBefore has returned
+	applied     seglog.Index // applied index when the last drop was decided
 	snapshotted []seglog.Index
-	rolled      []seglog.Index // by Carried, since the log was opened
-	full        int            // times that a call found no room
+	rolled      []seglog.Index // reported by Flushed since the log was opened
+	full        int            // number of calls that hit a full disk
 	onFull      func()
-	failed      error // the error that ended the process
+	failed      error // the fatal error
 	steady      bool  // write does not roll
 }
 
@@ -68,7 +68,7 @@ func newGroupScript(t testing.TB, seed uint64, mem *memfs.FS, fs vfs.FS) *groupS
 	return c
 }
 
-// base is the base snapshot that stands at an index.
+// snap returns the snapshot at index.
 func (c *groupScript) snap(index seglog.Index) Snapshot {
 	s := c.states[index-1]
 	return Snapshot{
@@ -79,7 +79,7 @@ func (c *groupScript) snap(index seglog.Index) Snapshot {
 
 func (c *groupScript) last() seglog.Index { return seglog.Index(len(c.states)) }
 
-// after returns the stage behind an entry.
+// after returns the state after e.
 func (s modelState) after(e *pb.Entry) modelState {
 	applied := stub(e)
 	b := binary.BigEndian.AppendUint64(s.body, e.GetIndex())
@@ -96,7 +96,7 @@ func (s modelState) after(e *pb.Entry) modelState {
 	return next
 }
 
-// open opens state file and group.
+// open opens the state file and the group.
 func (c *groupScript) open(boot [16]byte) error {
 	state, report, err := OpenState(c.fs, stateDir, boot)
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *groupScript) close() error {
 	return errors.Join(c.flush.checkpointer.write(), c.log.Close(), c.cfg.State.Close())
 }
 
-// repeat makes a call again as long as it finds no room.
+// repeat retries call while it fails with ErrDiskFull.
 func (c *groupScript) repeat(call func() error) error {
 	for {
 		err := call()
@@ -170,7 +170,7 @@ func (c *groupScript) step(boot [16]byte) error {
 	}
 }
 
-// write flushes a few messages, among them sometimes a roll.
+// write flushes a few messages, sometimes with a roll.
 func (c *groupScript) write() error {
 	var messages []*pb.Message
 	for range c.rng.IntN(3) + 1 {
@@ -190,7 +190,7 @@ func (c *groupScript) write() error {
 	return c.repeat(c.w.flush)
 }
 
-// put writes one entry; without data it begins a term.
+// put writes one entry. Without data it starts a term.
 func (c *groupScript) put(t testing.TB, data []byte) {
 	t.Helper()
 	if len(data) == 0 {
@@ -202,7 +202,7 @@ func (c *groupScript) put(t testing.TB, data []byte) {
 	must(t, c.w.flushNow([]*pb.Message{storageAppend(c.term, uint64(logReplica), uint64(c.last()), e)}))
 }
 
-// roll begins a segment with a base snapshot.
+// roll starts a segment and writes its snapshot.
 func (c *groupScript) roll(t testing.TB) {
 	t.Helper()
 	must(t, c.w.flushNow([]*pb.Message{nil}))
@@ -210,12 +210,12 @@ func (c *groupScript) roll(t testing.TB) {
 	c.snapshotted = append(c.snapshotted, c.last()+1)
 }
 
-// logStartAt is the command that moves the log start.
+// logStartAt returns the command that moves the log start offset.
 func logStartAt(offset batch.Offset) []byte {
 	return EncodeCommand(seglog.KindLogStart, binary.BigEndian.AppendUint64(nil, uint64(offset)))
 }
 
-// entry is the next one.
+// entry returns a random next entry.
 func (c *groupScript) entry() *pb.Entry {
 	s, index := c.states[len(c.states)-1], uint64(c.last())+1
 	switch c.rng.IntN(8) {
@@ -231,7 +231,7 @@ func (c *groupScript) entry() *pb.Entry {
 	return entry(index, s.term, storedBatch(s.nextOffset, batch.Term(s.term), strings.Repeat("x", c.rng.IntN(400))))
 }
 
-// addBase makes the base snapshot of a segment, if one has none.
+// addSnapshot writes the snapshot of a random segment that has none.
 func (c *groupScript) addSnapshot() error {
 	for _, s := range c.log.Segments().Segments() {
 		if !c.log.HasSnapshot(s.First) && s.First > c.dropped && c.rng.IntN(2) == 0 {
@@ -245,7 +245,7 @@ func (c *groupScript) addSnapshot() error {
 	return nil
 }
 
-// drop drops what is below the log start.
+// drop drops the segments below the log start offset.
 func (c *groupScript) drop() error {
 	for _, s := range slices.Backward(c.log.Segments().Segments()) {
 		if c.log.HasSnapshot(s.First) && s.FirstOffset <= c.states[c.acked-1].logStart && s.First > c.first {
@@ -260,7 +260,7 @@ func (c *groupScript) drop() error {
 	return nil
 }
 
-// truncate takes entries away that are not applied.
+// truncate removes unapplied entries.
 func (c *groupScript) truncate(boot [16]byte) error {
 	newest := max(c.applied, c.log.snapshots.indexes[len(c.log.snapshots.indexes)-1])
 	if newest >= c.last() {
@@ -273,13 +273,13 @@ func (c *groupScript) truncate(boot [16]byte) error {
 	}
 	c.states = c.states[:from-1]
 	if _, pending := c.cfg.State.pendingIntent(1); pending {
-		return errors.New("a truncation has ended and is not done")
+		return errors.New("intent is still pending after Truncate")
 	}
 	return errors.Join(c.close(), c.repeat(func() error { return c.open(boot) }))
 }
 
-// checkDisk opens what a crash or a kill has left, and demands that all is there that was answered, and nothing that was not
-// written; that the state can be rebuilt; and that the group can be used.
+// checkDisk opens a crashed disk and checks that it holds all acknowledged entries and only written
+// ones, that the state can be rebuilt, and that the group is usable.
 func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	t.Helper()
 	state, report := openState(t, disk, boot)
@@ -288,17 +288,17 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	l, found, err := OpenGroup(cfg)
 	must(t, err)
 	if len(found.CorruptSnapshots) > 0 {
-		t.Fatalf("bad bases: %v", found.CorruptSnapshots)
+		t.Fatalf("corrupt snapshots = %v, want none", found.CorruptSnapshots)
 	}
 	last := c.checkLog(t, l)
 	first, _ := l.FirstIndex()
-	// A segment without a base, on the way to be dropped, may be the first that is left.
+	// During a drop, the first remaining segment may have no snapshot.
 	if oldest := l.Segments().FirstIndex(); first > uint64(c.first) || oldest < c.dropped || seglog.Index(first) < oldest {
 		t.Fatalf("first index %d, segments from %d, dropped %d to %d", first, l.Segments().FirstIndex(), c.dropped, c.first)
 	}
 	for _, s := range l.Segments().Segments() {
 		if slices.Contains(c.snapshotted, s.First) && !l.HasSnapshot(s.First) {
-			t.Fatalf("the base of segment %d is gone", s.First)
+			t.Fatalf("snapshot of segment %d is missing", s.First)
 		}
 	}
 	for _, first := range l.MissingSnapshots() {
@@ -314,9 +314,10 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	must(t, l.Close())
 	l, _, err = OpenGroup(cfg)
 	must(t, err)
-	want := slices.DeleteFunc(l.MissingSnapshots(), func(first seglog.Index) bool { return first == last+1 }) // the segment of next
+	// the segment of next
+	want := slices.DeleteFunc(l.MissingSnapshots(), func(first seglog.Index) bool { return first == last+1 })
 	if len(want) > 0 || l.Segments().LastIndex() != last+1 {
-		t.Fatalf("opened again: wants %v, ends at %d", want, l.Segments().LastIndex())
+		t.Fatalf("after reopening: missing snapshots %v, last index %d", want, l.Segments().LastIndex())
 	}
 	must(t, l.Close())
 	must(t, state.Close())
@@ -327,11 +328,11 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 	t.Helper()
 	last := l.Segments().LastIndex()
 	if last < c.acked || last > c.last() {
-		t.Fatalf("the log ends at %d, answered was %d, written %d", last, c.acked, c.last())
+		t.Fatalf("LastIndex = %d, want between acknowledged %d and written %d", last, c.acked, c.last())
 	}
 	snap := l.LoadedSnapshot()
 	if want := c.snap(snap.Index); !bytes.Equal(snap.Body, want.Body) || snap.NextOffset != want.NextOffset || snap.LogStart != want.LogStart {
-		t.Fatalf("base %+v, want %+v", snap, want)
+		t.Fatalf("snapshot = %+v, want %+v", snap, want)
 	}
 	s := modelState{body: snap.Body, nextOffset: snap.NextOffset, logStart: snap.LogStart}
 	l.BeginReady()
@@ -342,7 +343,7 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 		s = s.after(e)
 	}
 	if want := c.states[last-1]; !bytes.Equal(s.body, want.body) || s.nextOffset != want.nextOffset || s.logStart != want.logStart {
-		t.Fatalf("rebuilt from base %d up to %d: another state", snap.Index, last)
+		t.Fatalf("state rebuilt from snapshot %d up to entry %d differs from the model", snap.Index, last)
 	}
 	first, _ := l.FirstIndex()
 	entries, err = l.Entries(first, uint64(last)+1, 1<<40)
@@ -350,10 +351,10 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 	for i, e := range entries {
 		want := c.states[int(first)+i-1].entry
 		if term, err := l.Term(e.GetIndex()); err != nil || term != want.GetTerm() {
-			t.Fatalf("term of %d: %d, %v", e.GetIndex(), term, err)
+			t.Fatalf("Term(%d) = %d, %v, want the model's term", e.GetIndex(), term, err)
 		}
 		if e.GetIndex() != want.GetIndex() || e.GetTerm() != want.GetTerm() || !bytes.Equal(e.GetData(), want.GetData()) {
-			t.Fatalf("entry %d is another one", want.GetIndex())
+			t.Fatalf("entry %d differs from the model", want.GetIndex())
 		}
 	}
 	if len(entries) != int(last)+1-int(first) {
@@ -363,5 +364,5 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 }
 
 func (c *groupScript) String() string {
-	return fmt.Sprintf("%d entries, answered %d, first %d to %d, bases %v", c.last(), c.acked, c.dropped, c.first, c.snapshotted)
+	return fmt.Sprintf("%d entries, acked %d, first %d to %d, snapshots %v", c.last(), c.acked, c.dropped, c.first, c.snapshotted)
 }

@@ -8,40 +8,41 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Inspection is what Inspect found.
+// Inspection is the result of Inspect.
 type Inspection struct {
-	// State is what the state file has of the group.
+	// State is the Raft group's entry in the state file.
 	State GroupState
-	// Unfinished names what a crash has interrupted, and the next start carries out before it opens the group: "truncate",
-	// "install", "delete" or "give up". "": nothing.
+	// PendingIntent names the operation that a crash interrupted and the next startup completes:
+	// "truncate", "install", "delete", "give up" (DiscardCorrupt), or "" for none.
 	PendingIntent string
-	// Bases are the base snapshots, oldest first.
+	// Snapshots lists the snapshots, oldest first.
 	Snapshots []SnapshotInspection
-	// Log is all of the log, read to the last byte. A finding before the newest good base does not always keep the group from
-	// being opened: it is met by whoever reads that place.
+	// Log is the result of scanning the whole log. A finding before the newest valid snapshot may
+	// not keep the group from opening; a read of that position then fails.
 	Log seglog.Inspection
 	// LogStart is the highest log start in any valid snapshot or entry.
 	LogStart batch.Offset
-	// Problem is why OpenGroup would fail, nil when it would not.
+	// Err is the error that OpenGroup would return, or nil.
 	Err error
-	// Salvageable says that there is damage, and that GiveUp removes it; Loss is what that takes away.
+	// Salvageable reports that there is corruption and that DiscardCorrupt can remove it, at the
+	// cost of Loss.
 	Salvageable bool
 	Loss        Loss
 
-	plan discardPlan // when it is Salvageable
+	plan discardPlan // set if Salvageable
 }
 
-// BaseInspection is one base snapshot.
+// SnapshotInspection describes one snapshot file.
 type SnapshotInspection struct {
 	Index seglog.Index
 	Path  string
-	Err   error // nil: it is good
+	Err   error // nil if the snapshot is valid
 
 	snap Snapshot
 }
 
-// Loss describes what GiveUp discards. Records below the log start were already deleted and do not
-// count.
+// Loss describes what DiscardCorrupt discards. Records below the log start were already deleted and
+// do not count.
 type Loss struct {
 	// Head is lost from the beginning of the log, and Tail from its end. Either can be empty. If
 	// the last entries cannot be read, more records than Tail counts may follow it.
@@ -75,8 +76,8 @@ var intentNames = map[intent]string{
 	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentDiscard: "give up",
 }
 
-// Inspect reads a group that is not open and says what OpenGroup would find. It changes nothing; the state file may be
-// one of ReadState.
+// Inspect reports what OpenGroup would find in a Raft group that is not open. It changes nothing,
+// so the state file may come from ReadState.
 func Inspect(cfg Config) Inspection {
 	var i Inspection
 	known, exists := cfg.State.Group(cfg.Identity.Group)
@@ -86,11 +87,11 @@ func Inspect(cfg Config) Inspection {
 		i.PendingIntent = intentNames[active.intent]
 	}
 	if !exists || !known.Live {
-		i.Err = errors.New("no replica of the group lives here")
+		i.Err = errors.New("node has no replica of this group")
 		return i
 	}
 	if pending && active.intent == intentInstall {
-		// What is there of a log goes, whatever it is like; all hangs on the base snapshot that takes its place.
+		// The existing log will be removed whatever its state; only the received snapshot matters.
 		_, i.Err = readReceived(cfg, active.index)
 		return i
 	}
@@ -110,7 +111,7 @@ func Inspect(cfg Config) Inspection {
 	return i
 }
 
-// readAll reads the base snapshots and the log.
+// readAll reads the snapshots and the log.
 func (i *Inspection) readAll(cfg Config) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
@@ -128,7 +129,8 @@ func (i *Inspection) readAll(cfg Config) error {
 	return err
 }
 
-// judge finds out what OpenGroup would say if base were the newest that is good.
+// checkOpenable returns the error that OpenGroup would return if snap were the newest valid
+// snapshot.
 func (i *Inspection) checkOpenable(cfg Config, snap Snapshot) error {
 	found := logSummary{term: snap.Term, logStart: snap.LogStart}
 	log, err := inspectFrom(cfg, snap, func(e seglog.Entry) error {
@@ -145,7 +147,7 @@ func (i *Inspection) checkOpenable(cfg Config, snap Snapshot) error {
 	return validateGroup(cfg.Dir, snap, i.State, found)
 }
 
-// firstFinding returns the first corruption in a log as a *seglog.DamageError, or nil.
+// firstFinding returns the first corruption in a log as a *seglog.CorruptionError, or nil.
 func firstFinding(log seglog.Inspection) error {
 	if len(log.Findings) == 0 {
 		return nil
@@ -154,15 +156,15 @@ func firstFinding(log seglog.Inspection) error {
 	return &seglog.CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail}
 }
 
-// inspectFrom inspects the log as OpenGroup would read it if base were the newest that is good. It visits the entries
-// behind base, in order, up to the end or to damage.
+// inspectFrom inspects the log as OpenGroup would read it from snap. It visits the entries after
+// snap in order, up to the end or the first corruption.
 func inspectFrom(cfg Config, snap Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
 	next := snap.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: next,
 		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
-			if index != next { // it lies behind damage
+			if index != next { // the entry follows corruption
 				return nil
 			}
 			next++
@@ -171,9 +173,10 @@ func inspectFrom(cfg Config, snap Snapshot, visit func(seglog.Entry) error) (seg
 	})
 }
 
-// ReadGroup reads a group that is not open and changes nothing: it returns the newest good base snapshot and calls visit
-// with the entries behind it, in order, as far as they are whole: of a batch with its header only, of a frame with the whole
-// payload. An entry is valid during the call; an error of visit ends the reading. The state file may be one of ReadState.
+// ReadGroup returns the newest valid snapshot of a Raft group that is not open, and calls visit
+// with the entries after it in order, up to the first corruption. visit gets the header of a batch
+// or the whole payload of a frame, valid only during the call; an error from it aborts the read.
+// ReadGroup changes nothing, so the state file may come from ReadState.
 func ReadGroup(cfg Config, visit func(seglog.Entry) error) (Snapshot, error) {
 	found, err := findSnapshots(cfg)
 	if err == nil {

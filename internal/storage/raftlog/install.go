@@ -10,20 +10,24 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// arrivedSuffix ends the name of a base snapshot that came from another replica, until the log begins with it: no start takes
-// it for one of the log that is still there.
+// receivedSuffix marks a snapshot from another replica until it is installed, so that startup does
+// not take it for a snapshot of the old log.
 const receivedSuffix = ".arrived"
 
 func receivedPath(dir string, index seglog.Index) string {
 	return snapshotPath(dir, index) + receivedSuffix
 }
 
-// install lets the log begin anew behind b, durable on return, for whoever writes the log: by then no mark of what goes is on
-// its way. First b is on disk, under a name that means nothing yet, and all that was there is whole. From the intent on b is
-// what counts: a crash leaves the rest to the next OpenGroup. After ErrFull the call is to be repeated before anything else is
-// written: it goes on with the b that is on disk, and writes it again when it is not there any more, or not good.
+// install durably replaces the log with an empty one after snapshot b. The caller owns the log's
+// writes and has canceled any scheduled recovery point.
+//
+// It first writes b under a name that startup ignores, leaving the old log intact. Once the intent
+// is durable b is authoritative, and OpenGroup finishes the work after a crash. After ErrDiskFull,
+// repeat the call before any other write: it reuses the stored b, or writes it again if it is
+// missing or corrupt.
 func (l *Log) install(b Snapshot) error {
-	if err := l.snapshots.lockFiles(); err != nil { // AddBase and DropBefore wait, and then find nothing that they could change
+	if err := l.snapshots.lockFiles(); err != nil {
+		// AddSnapshot and DropBefore wait, and then find nothing to change
 		return err
 	}
 	defer l.snapshots.filesMu.Unlock()
@@ -42,7 +46,7 @@ func (l *Log) install(b Snapshot) error {
 			err = file.Close()
 		}
 		if err != nil {
-			return fmt.Errorf("write arrived base snapshot: %w", err)
+			return fmt.Errorf("write received snapshot: %w", err)
 		}
 	}
 	if err := l.cfg.State.record(begin); err != nil {
@@ -58,8 +62,8 @@ func (l *Log) install(b Snapshot) error {
 	return l.cfg.State.finishIntent(l.group, seglog.RecoveryPoint{})
 }
 
-// carryOutInstall does what the intent to begin the log anew behind an entry wants, as a whole, however much of it was done
-// before. Nothing is removed unless the base snapshot is good.
+// executeInstall executes the install intent for the snapshot at index. It is idempotent, and
+// removes nothing unless the snapshot is valid.
 func executeInstall(cfg Config, index seglog.Index) error {
 	snap, err := readReceived(cfg, index)
 	if err != nil {
@@ -81,14 +85,14 @@ func executeInstall(cfg Config, index seglog.Index) error {
 	return cfg.State.finishIntent(cfg.Identity.Group, seglog.RecoveryPoint{})
 }
 
-// arrived reads the base snapshot of an install that was begun: it has its final name already, or not yet.
+// readReceived reads the snapshot of a started install, under its temporary or its final name.
 func readReceived(cfg Config, index seglog.Index) (Snapshot, error) {
 	snap, err := decodeReceived(cfg, index)
 	if errors.Is(err, fs.ErrNotExist) {
 		snap, err = readGroupSnapshot(cfg, index)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = &SnapshotCorruptionError{Path: snapshotPath(cfg.Dir, index), Detail: "it is missing, and the log was about to begin with it"}
+		err = &SnapshotCorruptionError{Path: snapshotPath(cfg.Dir, index), Detail: "missing while its install is pending"}
 	}
 	return snap, err
 }
@@ -97,29 +101,29 @@ func decodeReceived(cfg Config, index seglog.Index) (Snapshot, error) {
 	path := receivedPath(cfg.Dir, index)
 	file, err := cfg.FS.Open(path)
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read arrived base snapshot: %w", err)
+		return Snapshot{}, fmt.Errorf("read received snapshot: %w", err)
 	}
 	b, err := readSnapshotBytes(file, path)
 	if err = errors.Join(err, file.Close()); err != nil {
-		return Snapshot{}, fmt.Errorf("read base snapshot %s: %w", path, err)
+		return Snapshot{}, fmt.Errorf("read snapshot %s: %w", path, err)
 	}
 	snap, err := DecodeSnapshot(path, b)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group || snap.Index != index) {
 		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(
-			"it belongs to cluster %x group %d and stands at index %d", snap.Cluster, snap.Group, snap.Index)}
+			"belongs to cluster %x group %d index %d", snap.Cluster, snap.Group, snap.Index)}
 	}
 	return snap, err
 }
 
-// takePlace gives the base snapshot that has arrived its name, and removes all others, newest first, durable on return. None
-// is removed when it is not there, under either name.
+// promoteReceived durably gives the received snapshot its final name and removes all other
+// snapshots, newest first. It removes nothing if the snapshot is missing under both names.
 func promoteReceived(cfg Config, index seglog.Index) error {
 	err := cfg.FS.Rename(receivedPath(cfg.Dir, index), snapshotPath(cfg.Dir, index))
-	if errors.Is(err, fs.ErrNotExist) { // it should have its name already
+	if errors.Is(err, fs.ErrNotExist) { // it should already have its final name
 		_, err = readGroupSnapshot(cfg, index)
 	}
 	if err != nil {
-		return fmt.Errorf("name arrived base snapshot: %w", err)
+		return fmt.Errorf("rename received snapshot: %w", err)
 	}
 	if err := syncDir(cfg); err != nil {
 		return err
@@ -133,13 +137,13 @@ func promoteReceived(cfg Config, index seglog.Index) error {
 			continue
 		}
 		if err := cfg.FS.Remove(snapshotPath(cfg.Dir, other)); err != nil {
-			return fmt.Errorf("remove base snapshot: %w", err)
+			return fmt.Errorf("remove snapshot: %w", err)
 		}
 	}
 	return syncDir(cfg)
 }
 
-// syncDir makes the names in the directory of a group durable.
+// syncDir makes the entries of a Raft group's directory durable.
 func syncDir(cfg Config) error {
 	if err := cfg.FS.SyncDir(cfg.Dir); err != nil {
 		return fmt.Errorf("sync directory %s: %w: %w", filepath.Base(cfg.Dir), seglog.ErrSync, err)

@@ -13,13 +13,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// parkedInstall is a replica in a log of several segments with a base each, to which a snapshot comes while the disk is full.
+// parkedInstall is a replica with several segments and snapshots that receives a snapshot while the
+// disk is full.
 type parkedInstall struct {
 	*followerScript
 	mem       *memfs.FS
-	snapshots []Snapshot // of its segments, ascending
-	armed     bool       // the snapshot is on its way
-	ended     bool       // it is installed
+	snapshots []Snapshot // one per later segment, ascending
+	armed     bool       // the snapshot was submitted
+	ended     bool       // the snapshot is installed
 }
 
 func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parkedInstall {
@@ -35,7 +36,7 @@ func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parke
 	for len(p.log.Segments().Segments()) < 5 {
 		must(t, p.write())
 	}
-	start := p.now.at(p.now.last()).nextOffset // all that is there may be dropped
+	start := p.now.at(p.now.last()).nextOffset // everything may be dropped
 	e := entry(uint64(p.now.last())+1, p.term, logStartAt(start))
 	p.now = p.now.with(e)
 	p.log.Staged([]*pb.Entry{e})
@@ -53,7 +54,8 @@ func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parke
 	return p
 }
 
-// beside does what the keeper may do at any time while the install waits for room.
+// runBackgroundWork writes a snapshot and drops segments, as may happen at any time while the
+// install waits for space.
 func (p *parkedInstall) runBackgroundWork(t *testing.T, what int) {
 	t.Helper()
 	b := p.snapshots[min(what, len(p.snapshots)-1)]
@@ -63,12 +65,13 @@ func (p *parkedInstall) runBackgroundWork(t *testing.T, what int) {
 	}
 	must(t, err)
 	err = p.log.DropBefore(b.Index + 1)
-	if err != nil && !strings.Contains(err.Error(), "no base snapshot") && !errors.Is(err, syscall.ENOSPC) {
+	if err != nil && !strings.Contains(err.Error(), "no snapshot") && !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(err)
 	}
 }
 
-// install installs a snapshot, and demands that it is on disk when it is answered, and can be opened.
+// install installs a snapshot and checks that it is durable when acknowledged and that the group
+// opens.
 func (p *parkedInstall) install(t *testing.T) {
 	t.Helper()
 	low := p.now.last()
@@ -84,7 +87,7 @@ func (p *parkedInstall) install(t *testing.T) {
 	p.possible = p.possible[1:]
 	p.log.Restored(installed)
 	if _, err := ReadSnapshot(p.mem, snapshotPath(p.cfg.Dir, installed.Index)); err != nil {
-		t.Fatalf("the snapshot was answered, and is not on disk: %v", err)
+		t.Fatalf("acknowledged snapshot is not on disk: %v", err)
 	}
 	if _, err := p.log.Snapshot(); err != nil {
 		t.Fatal(err)
@@ -94,7 +97,8 @@ func (p *parkedInstall) install(t *testing.T) {
 	must(t, p.close())
 }
 
-// takesRoom asks only for operations that a file system that is full may refuse without a word about what is on disk.
+// mayNeedSpace passes on only the operations that a full disk may reject without leaving its state
+// unknown.
 type mayNeedSpace struct{ errfs.Injector }
 
 func (i mayNeedSpace) Inject(op errfs.Op) error {
@@ -105,8 +109,8 @@ func (i mayNeedSpace) Inject(op errfs.Op) error {
 	return nil
 }
 
-// An install meets a full disk at each of its operations, and before it is repeated bases are made and segments dropped: the
-// snapshot is there from its intent on, whatever ends the process meanwhile.
+// An install hits a full disk at each operation, and snapshots are written and segments dropped
+// before the retry. From its intent on, the received snapshot survives any crash.
 func TestParkedInstallSurvivesBackgroundSnapshots(t *testing.T) {
 	for seed := range uint64(4) {
 		for n := 0; ; n++ {
@@ -133,7 +137,8 @@ func TestParkedInstallSurvivesBackgroundSnapshots(t *testing.T) {
 	}
 }
 
-// What has arrived is lost, or damaged, while the install waits for room: it is written again, and nothing is removed before.
+// The received snapshot is lost or corrupted while the install waits for space. It is written again
+// before anything is removed.
 func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
 	for name, corruptByte := range map[string]func(*testing.T, *parkedInstall, string){
 		"lost": func(t *testing.T, p *parkedInstall, path string) { must(t, p.mem.Remove(path)) },
@@ -163,24 +168,23 @@ func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
 				}
 				p.install(t)
 				if p.full != 1 {
-					t.Fatalf("parked %d times", p.full)
+					t.Fatalf("parked %d times, want 1", p.full)
 				}
 			})
 		}
 	}
 }
 
-// No base snapshot is removed for one that is not there.
 func TestPromoteMissingSnapshotRemovesNothing(t *testing.T) {
 	p := newParkedInstall(t, 7, injectEachIf(func(errfs.Op) error { return nil }))
 	before, err := ListSnapshots(p.mem, p.cfg.Dir)
 	must(t, err)
 	if err := promoteReceived(p.cfg, p.applied+seglog.Index(3)); err == nil {
-		t.Fatal("the place is taken")
+		t.Fatal("promoteReceived succeeded without a snapshot")
 	}
 	after, err := ListSnapshots(p.mem, p.cfg.Dir)
 	if must(t, err); len(after) != len(before) || len(before) < 3 {
-		t.Fatalf("bases were %v, are %v", before, after)
+		t.Fatalf("snapshots changed from %v to %v", before, after)
 	}
 	must(t, p.close())
 }

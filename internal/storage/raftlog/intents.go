@@ -8,7 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// resume carries out what an unfinished intent wants before the log can be opened, and notes what it wants afterwards.
+// resumeIntent executes a pending intent that must complete before the log is opened. A pending
+// truncation is only noted, for finishTruncate.
 func (l *Log) resumeIntent() error {
 	active, pending := l.cfg.State.pendingIntent(l.group)
 	switch {
@@ -19,17 +20,18 @@ func (l *Log) resumeIntent() error {
 	case active.intent == intentInstall:
 		return executeInstall(l.cfg, active.index)
 	case active.intent == intentDelete:
-		return fmt.Errorf("the group is being deleted: %w", fs.ErrNotExist)
+		return fmt.Errorf("group is being deleted: %w", fs.ErrNotExist)
 	}
 	l.truncateFrom = active.index
 	return nil
 }
 
-// Truncate removes the entries from index from on, durable on return. They must not be applied, nor covered by a base
-// snapshot. A crash or an error in the middle leaves an intent, which the next OpenGroup carries out; the log is not to be
-// used in between. After ErrFull the call may be repeated. It is for a log that no Writer was made for.
+// Truncate durably removes the entries from index from on, which must be neither applied nor
+// covered by a snapshot. A crash or error leaves an intent for the next OpenGroup, and the log must
+// not be used until then, except that the call may be retried after ErrDiskFull. The log must have
+// no Writer.
 func (l *Log) Truncate(from seglog.Index) error {
-	invariant.Check(from > l.applied, "truncation of group %d at the applied index %d", l.group, from)
+	invariant.Check(from > l.applied, "truncation of group %d at applied index %d", l.group, from)
 	if l.truncateFrom == 0 && from > l.segments.LastIndex() {
 		return nil
 	}
@@ -44,14 +46,14 @@ func (l *Log) Truncate(from seglog.Index) error {
 	return nil
 }
 
-// cutFrom removes the entries from index from on, durable on return, for whoever writes the log: by then no mark of what goes
-// is on its way. A crash in the middle leaves an intent. After ErrFull the call is to be repeated before anything else is
-// written. The mark then names what is left, all of which is on disk.
+// truncateWithIntent durably removes the entries from index from on and moves the recovery point to
+// the new end. The caller owns the log's writes and has canceled any scheduled recovery point. A
+// crash leaves a pending intent. After ErrDiskFull, repeat the call before any other write.
 func (l *Log) truncateWithIntent(from seglog.Index) error {
 	state, _ := l.cfg.State.Group(l.group)
 	newest := l.snapshots.newest()
 	invariant.Check(from > newest && from > state.Commit,
-		"group %d is to lose the entries from %d on, and has a base snapshot at %d and %d recorded as committed", l.group, from, newest, state.Commit)
+		"truncation of group %d from entry %d conflicts with snapshot index %d or recorded commit index %d", l.group, from, newest, state.Commit)
 	err := l.cfg.State.record(stateRecord{recordType: recordIntent, group: l.group, intent: intentTruncate, index: from})
 	if err != nil {
 		return err
@@ -59,18 +61,17 @@ func (l *Log) truncateWithIntent(from seglog.Index) error {
 	return l.executeTruncate(from)
 }
 
-// carryOutTruncate does what the intent to remove the entries from index from on wants.
+// executeTruncate executes the intent to remove the entries from index from on.
 func (l *Log) executeTruncate(from seglog.Index) error {
 	if l.segments.LastIndex() >= from {
 		if err := l.segments.TruncateSuffix(from); err != nil {
 			return err
 		}
-	} // else it was done before, or the entries were not on disk: what is left is
+	} // otherwise it is already done, or the entries never reached the disk; the rest is durable
 	return l.cfg.State.finishIntent(l.group, l.segments.End())
 }
 
-// finishTruncate does what the intent to remove the entries from cut on wants, if there is one, and takes them out of the
-// ring.
+// finishTruncate executes a pending truncation, if any, and applies it to the ring.
 func (l *Log) finishTruncate() error {
 	if l.truncateFrom == 0 {
 		return nil

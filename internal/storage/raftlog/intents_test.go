@@ -20,15 +20,15 @@ import (
 
 func deleteOne(cfg Config) error { return DeleteGroups(context.Background(), []Config{cfg})[0] }
 
-// deleted demands that nothing is left of group 1 but the record that it is gone.
+// deleted checks that only the tombstone of group 1 remains.
 func deleted(t testing.TB, disk *memfs.FS, state *StateFile) {
 	t.Helper()
 	if _, err := disk.List(logConfig(disk, state, 1).Dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("the directory is left: %v", err)
+		t.Fatalf("List of the directory = %v, want fs.ErrNotExist", err)
 	}
 	wantGroup(t, state, 1, GroupState{Replica: logReplica})
 	if len(state.deleting()) > 0 {
-		t.Fatalf("still to be deleted: %v", state.deleting())
+		t.Fatalf("pending deletions = %v, want none", state.deleting())
 	}
 	names, err := disk.List("groups/c")
 	must(t, err)
@@ -37,7 +37,7 @@ func deleted(t testing.TB, disk *memfs.FS, state *StateFile) {
 	}
 }
 
-// twoGroups makes group 1, of several segments, and group 2.
+// twoGroups creates group 1, with several segments, and group 2.
 func twoGroups(t testing.TB, mem *memfs.FS) *groupScript {
 	t.Helper()
 	c := builtGroup(t, mem, mem, 3)
@@ -46,8 +46,9 @@ func twoGroups(t testing.TB, mem *memfs.FS) *groupScript {
 	return c
 }
 
-// The machine, or the process, goes down before each operation of a deletion: the group is whole, or its deletion is known to
-// be unfinished and the next call ends it. When DeleteGroups has returned it is gone for good.
+// The machine or the process crashes before each operation of a deletion. The group is intact, or
+// has a pending intent that the next call completes. Once DeleteGroups returns, the deletion is
+// durable.
 func TestDeleteSurvivesEveryCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := twoGroups(t, mem)
@@ -62,7 +63,7 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 		case !known.Live:
 			seen["gone"] = true
 		case ended:
-			t.Fatalf("before %v: the deletion has ended and is lost", op)
+			t.Fatalf("before %v: completed deletion was lost", op)
 		case len(pending) == 0:
 			seen["whole"] = true
 			l, _, err := OpenGroup(cfg)
@@ -70,14 +71,14 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 			c.checkLog(t, l)
 			must(t, l.Close())
 		case !slices.Equal(pending, []seglog.GroupID{1}):
-			t.Fatalf("before %v: to be deleted: %v", op, pending)
+			t.Fatalf("before %v: pending deletions = %v, want [1]", op, pending)
 		default:
 			seen["unfinished"] = true
 			if _, _, err := OpenGroup(cfg); !errors.Is(err, fs.ErrNotExist) {
-				t.Fatalf("before %v: opened while it is being deleted: %v", op, err)
+				t.Fatalf("before %v: OpenGroup during deletion = %v, want fs.ErrNotExist", op, err)
 			}
 			if i := Inspect(cfg); i.PendingIntent != "delete" {
-				t.Fatalf("before %v: inspection %+v", op, i)
+				t.Fatalf("before %v: Inspect = %+v, want a pending delete", op, i)
 			}
 		}
 		must(t, deleteOne(cfg))
@@ -100,11 +101,12 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 	ended = true
 	crashCheck(errfs.Op{Path: "the end"})
 	if len(seen) != 3 {
-		t.Fatalf("seen only %v", seen)
+		t.Fatalf("outcomes = %v, want all three", seen)
 	}
 }
 
-// Each operation of a deletion fails: the call says so, and the next one ends it, in this process or another.
+// Each operation of a deletion fails. The call reports it, and a retry completes the deletion in
+// the same process or the next.
 func TestDeleteCanBeRetriedAfterEveryError(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ENOSPC, errfs.ShortWrite(20, syscall.ENOSPC)} {
 		for n := 0; ; n++ {
@@ -135,7 +137,7 @@ func TestDeleteCanBeRetriedAfterEveryError(t *testing.T) {
 			if err = deleteOne(cfg); err == nil {
 				deleted(t, mem, cfg.State)
 			} else if errors.Is(err, ErrDiskFull) {
-				t.Fatalf("%s, called again: %v", injector, err)
+				t.Fatalf("%s, retry: %v", injector, err)
 			}
 			disk := mem.KillClone()
 			cfg.FS = disk
@@ -146,29 +148,28 @@ func TestDeleteCanBeRetriedAfterEveryError(t *testing.T) {
 	}
 }
 
-// A group that was never born, or not to the end, is deleted as well; what lies in its place but holds entries is not.
+// A group that was never fully created is deleted too, unless its directory holds entries.
 func TestDeleteUnrecordedGroupOnlyIfEmpty(t *testing.T) {
 	mem := newStateFS(t)
 	state := createState(t, mem)
 	cfg := logConfig(mem, state, 1)
 	must(t, mem.MkdirAll("groups"))
-	must(t, deleteOne(cfg)) // nothing at all
+	must(t, deleteOne(cfg)) // no directory
 	must(t, mem.MkdirAll(cfg.Dir))
 	for _, name := range []string{"00000000000000000002.log", "00000000000000000002.base", "00000000000000000002.base.tmp"} {
 		writeFile(t, mem, cfg.Dir+"/"+name, []byte("half"))
 	}
 	must(t, deleteOne(cfg))
 	if _, err := mem.List(cfg.Dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("left: %v", err)
+		t.Fatalf("List of the directory = %v, want fs.ErrNotExist", err)
 	}
 	must(t, mem.MkdirAll(cfg.Dir))
 	writeFile(t, mem, cfg.Dir+"/00000000000000000002.log", make([]byte, emptySegmentBytes+1))
 	if err := deleteOne(cfg); err == nil {
-		t.Fatal("entries without a record are deleted")
+		t.Fatal("entries without a replica record were deleted")
 	}
 }
 
-// A mark that the marker has not written yet comes when the replica is gone. It is no news.
 func TestRecoveryPointAfterDeletionIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
@@ -181,13 +182,13 @@ func TestRecoveryPointAfterDeletionIsIgnored(t *testing.T) {
 		w.Close()
 		must(t, l.Close())
 		must(t, deleteOne(logConfig(mem, state, 1)))
-		f.Close() // writes the outstanding marks
+		f.Close() // writes the scheduled recovery points
 		deleted(t, mem, state)
 	})
 }
 
-// A crash in the middle of a truncation leaves an intent; the start that carries it out finds entries that were to go, none of
-// them in the log or in the ring afterwards.
+// A crash during a truncation leaves an intent. The next startup executes it, and the entries are
+// in neither the log nor the ring.
 func TestTruncationIsFinishedAtOpen(t *testing.T) {
 	for _, kept := range []int{1, 3, 5} {
 		mem := newStateFS(t)
@@ -204,22 +205,22 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		must(t, c.open(boot1))
 		c.states, c.acked = c.states[:from-1], from-1
 		if last := c.checkLog(t, c.log); last != from-1 || len(c.log.ring) != int(last-c.log.applied) {
-			t.Fatalf("the log ends at %d with %d entries to apply", last, len(c.log.ring))
+			t.Fatalf("after the truncation, the log ends at %d with %d entries in the ring", last, len(c.log.ring))
 		}
 		if known, _ := c.cfg.State.Group(1); known.RecoveryPoint.Index >= from {
-			t.Fatalf("mark %+v", known.RecoveryPoint)
+			t.Fatalf("recovery point = %+v, want it below the truncation", known.RecoveryPoint)
 		}
 		if _, pending := c.cfg.State.pendingIntent(1); pending {
-			t.Fatal("the intent is not done")
+			t.Fatal("intent is still pending")
 		}
-		must(t, c.log.Truncate(from)) // behind the end
-		wantPanic(t, "truncation of what is applied", func() { _ = c.log.Truncate(c.log.applied) })
+		must(t, c.log.Truncate(from)) // beyond the end
+		wantPanic(t, "truncation of applied entries", func() { _ = c.log.Truncate(c.log.applied) })
 		must(t, c.write())
 		must(t, c.close())
 	}
 }
 
-// Rewriting the state file keeps what is unfinished, under another sequence, also when it happens between beginning and end.
+// A rewrite keeps pending intents under new sequences, and they can still be finished.
 func TestIntentsSurviveStateRewrite(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -239,20 +240,21 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 		must(t, s.Close())
 		s, _ = openState(t, mem, boot1)
 		if after := stateGroups(s); fmt.Sprint(after) != fmt.Sprint(before) {
-			t.Fatalf("%v became %v", before, after)
+			t.Fatalf("groups changed from %v to %v", before, after)
 		}
 	}
-	wantPanic(t, "an intent before the end of another one", func() {
+	wantPanic(t, "second intent while one is pending", func() {
 		s, _ := openState(t, mem.KillClone(), boot1)
 		_ = s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDiscard, index: 9})
 	})
 	s.rewrite()
 	must(t, s.finishIntent(1, seglog.RecoveryPoint{})) // under its new sequence
 	openState(t, mem.KillClone(), boot1)
-	must(t, s.finishIntent(1, seglog.RecoveryPoint{}))                                       // again
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDelete})) // takes the place of the other
+	must(t, s.finishIntent(1, seglog.RecoveryPoint{})) // again
+	// replaces the pending intent
+	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDelete}))
 	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
-		t.Fatalf("to be deleted: %v", got)
+		t.Fatalf("pending deletions = %v, want [2 3]", got)
 	}
 	gone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
 	must(t, s.record(gone))
@@ -267,7 +269,7 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 	must(t, s.Close())
 }
 
-// A birth that finds no room at any of its operations is repeated as its documentation says.
+// CreateGroup hits a full disk at each operation and is retried as documented.
 func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
 	for _, fits := range []int{0, 50} {
 		for n := 0; ; n++ {
@@ -310,7 +312,7 @@ func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
 			l, _, err = OpenGroup(cfg)
 			must(t, err)
 			if last := l.segments.LastIndex(); last != 2 {
-				t.Fatalf("%s: the log ends at %d", injector, last)
+				t.Fatalf("%s: LastIndex = %d, want 2", injector, last)
 			}
 			must(t, l.Close())
 			if !injector.Reached() {

@@ -11,16 +11,17 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var nestedSeeds = flag.Int("nested.seeds", 1, "random scripts of TestKillThenCrash")
+var nestedSeeds = flag.Int("nested.seeds", 1, "number of random scripts in TestGroupSurvivesKillThenCrash")
 
-// killed is a script whose process has ended before an operation.
+// killed is a script whose process crashed before an operation.
 type killed struct {
 	groupScript
 	disk *memfs.FS
 	op   errfs.Op
 }
 
-// killedSometimes runs a script, and returns it as it was before some of its operations, mostly those on names.
+// killedSometimes runs a script and returns its state before some operations, mostly directory
+// operations.
 func killedSometimes(t *testing.T, seed uint64) []killed {
 	t.Helper()
 	var all []killed
@@ -47,8 +48,8 @@ func killedSometimes(t *testing.T, seed uint64) []killed {
 	return all
 }
 
-// The process is killed, starts again and goes on, and then the machine goes down: what the first process has left
-// without a sync is not lost, nor does it break the log.
+// The process crashes and restarts, and then the machine crashes. Unsynced data of the first
+// process is neither lost nor breaks the log.
 func TestGroupSurvivesKillThenCrash(t *testing.T) {
 	for seed := range uint64(*nestedSeeds) {
 		for n, k := range killedSometimes(t, seed) {

@@ -10,7 +10,7 @@ import (
 
 // ReadBatches calls visit with every batch in the segments of a Raft group that is not open, in
 // order, including those below the log start and those that are not committed. The bytes are valid
-// during the call. It changes nothing, and returns a *seglog.DamageError if the log is corrupt.
+// during the call. It changes nothing, and returns a *seglog.CorruptionError if the log is corrupt.
 func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
 	log, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{
@@ -47,7 +47,7 @@ func AppendBatches(cfg Config, batches [][]byte) error {
 
 func (l *Log) appendBatches(batches [][]byte) error {
 	if !l.snap.Members.single() {
-		return errors.New("the group has several replicas")
+		return errors.New("group has several replicas")
 	}
 	term, err := l.segments.Term(l.segments.LastIndex())
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// RaftLogger lets Raft's own messages appear only when debugging: what it warns of is ordinary in a cluster whose nodes come
-// and go, and comes once for each of thousands of groups. Its errors appear always. Where Raft would end the process, that
-// is a bug here.
+// RaftLogger adapts log to raft.Logger. Raft's info and warning messages are logged at debug level:
+// they are routine when nodes come and go, and repeat for each of thousands of groups. Errors keep
+// their level. Fatal and Panic panic as bugs.
 func RaftLogger(log *slog.Logger) raft.Logger { return raftLogger{log} }
 
 type raftLogger struct{ log *slog.Logger }

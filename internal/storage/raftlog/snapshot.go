@@ -17,37 +17,37 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// A base snapshot, big-endian:
+// Snapshot file layout, big-endian:
 //
 //	 0+8   "OMQBASE1"
 //	 8+4   total length - 12
 //	12+4   CRC-32C of everything else
 //	16+2   format
-//	18+1   1 partition, 2 raft0
+//	18+1   1 partition, 2 metadata group
 //	19+1   auto_leave
 //	20+16  cluster
 //	36+8   group
 //	44+8   index
 //	52+4   term
-//	56     voters, learners, outgoing, learners_next: each u16 count, u64 replica ids ascending
+//	56     voters, learners, outgoing, learners_next: each a u16 count and ascending u64 replica IDs
 //	then   log start i64, next offset i64, body
 const (
 	snapshotMagic      = "OMQBASE1"
 	snapshotFormat     = 1
 	snapshotHeaderSize = 56
 	snapshotSuffix     = ".base"
-	// baseBytesMax is the longest base snapshot, in bytes: far above the state of the 100,000 producers that a
-	// partition may remember, or of the largest cluster.
+	// maxSnapshotBytes is the largest snapshot size, far above the state of a partition's 100,000
+	// producers or of the largest cluster.
 	maxSnapshotBytes      = 1 << 30
 	snapshotKindPartition = 1
 	snapshotKindMetadata  = 2
 )
 
-// Members is a group's membership. Ids are replica ids, strictly ascending; outside of a membership change only Voters
-// has any, and it always has.
+// Members is the membership of a Raft group, as strictly ascending replica IDs. Voters is never
+// empty; the other lists are empty except during a membership change.
 type Members struct {
 	Voters, Learners, Outgoing, LearnersNext []uint64
-	// AutoLeave: the leader is to end the joint state by itself.
+	// AutoLeave makes the leader leave the joint configuration automatically.
 	AutoLeave bool
 }
 
@@ -55,7 +55,7 @@ func (m Members) lists() [4][]uint64 {
 	return [4][]uint64{m.Voters, m.Learners, m.Outgoing, m.LearnersNext}
 }
 
-// confState returns the membership in Raft's form. It shares the lists.
+// confState returns the membership as a ConfState that shares the lists.
 func (m Members) confState() *pb.ConfState {
 	return &pb.ConfState{
 		Voters:         m.Voters,
@@ -66,34 +66,36 @@ func (m Members) confState() *pb.ConfState {
 	}
 }
 
-// Base is a base snapshot: the state of a group just behind the entry Index, which need not be in the log any more.
+// Snapshot is the state of a Raft group after applying entry Index, which may no longer be in the
+// log.
 type Snapshot struct {
 	Cluster [16]byte
 	Group   seglog.GroupID
 	Index   seglog.Index // from 1 upwards
-	Term    batch.Term   // of the entry Index
+	Term    batch.Term   // term of entry Index
 	Members Members
-	// LogStart is the first offset that may be read, NextOffset the one of the first record behind Index. Both are
-	// 0 for raft0.
+	// LogStart is the log start offset, and NextOffset the offset of the first record after Index.
+	// Both are 0 for the metadata group.
 	LogStart, NextOffset batch.Offset
-	// Body is the canonical bytes of the state machine: the producers of a partition, or raft0's metadata.
+	// Body is the canonical encoding of the state machine: a partition's producer state, or the
+	// cluster metadata.
 	Body []byte
 }
 
-// BaseDamageError says that a base snapshot cannot be read, and with it the group cannot be opened.
+// SnapshotCorruptionError reports a snapshot that is invalid, unreadable or missing.
 type SnapshotCorruptionError struct {
 	Path   string
 	Detail string
 }
 
 func (e *SnapshotCorruptionError) Error() string {
-	return fmt.Sprintf("base snapshot %s is damaged: %s", e.Path, e.Detail)
+	return fmt.Sprintf("snapshot %s is corrupt: %s", e.Path, e.Detail)
 }
 
-// check returns what is wrong with the values of a base.
+// validate returns an error if a field has an invalid value.
 func (b Snapshot) validate() error {
 	if b.Index == 0 || b.Index+1 == 0 || b.LogStart < 0 || b.NextOffset < b.LogStart {
-		return fmt.Errorf("index %d, log start %d, next offset %d", b.Index, b.LogStart, b.NextOffset)
+		return fmt.Errorf("invalid index %d, log start %d or next offset %d", b.Index, b.LogStart, b.NextOffset)
 	}
 	if len(b.Members.Voters) == 0 {
 		return errors.New("no voters")
@@ -102,12 +104,12 @@ func (b Snapshot) validate() error {
 		previous := uint64(0)
 		for _, id := range ids {
 			if id <= previous {
-				return fmt.Errorf("replica ids are not ascending: %d behind %d", id, previous)
+				return fmt.Errorf("replica IDs are not ascending: %d after %d", id, previous)
 			}
 			previous = id
 		}
 		if len(ids) > 1<<16-1 {
-			return fmt.Errorf("%d replica ids in one list", len(ids))
+			return fmt.Errorf("too many replica IDs in one list: %d", len(ids))
 		}
 	}
 	return nil
@@ -120,10 +122,10 @@ func (b Snapshot) kind() byte {
 	return snapshotKindPartition
 }
 
-// AppendTo appends the bytes of the base snapshot. It is a bug if they would be refused by DecodeBase.
+// AppendTo appends the encoded snapshot to dst. It panics if DecodeSnapshot would reject it.
 func (b Snapshot) AppendTo(dst []byte) []byte {
 	if err := b.validate(); err != nil {
-		invariant.Bug("base snapshot of group %d: %v", b.Group, err)
+		invariant.Bug("invalid snapshot of group %d: %v", b.Group, err)
 	}
 	be := binary.BigEndian
 	start := len(dst)
@@ -148,7 +150,7 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	dst = be.AppendUint64(dst, uint64(b.NextOffset))
 	dst = append(dst, b.Body...)
 	made := dst[start:]
-	invariant.Check(len(made) <= maxSnapshotBytes, "base snapshot of group %d has %d bytes", b.Group, len(made))
+	invariant.Check(len(made) <= maxSnapshotBytes, "snapshot of group %d is too large: %d bytes", b.Group, len(made))
 	be.PutUint32(made[8:], uint32(len(made)-12))
 	be.PutUint32(made[12:], snapshotCRC(made))
 	return dst
@@ -158,24 +160,24 @@ func snapshotCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, b[:12]), castagnoli, b[16:])
 }
 
-// DecodeBase reads what AppendTo wrote; the body aliases b. path goes into the errors: *BaseDamageError, or
-// *NewerFormatError.
+// DecodeSnapshot decodes the output of AppendTo. The body aliases b. path is used only in the
+// errors, which are *SnapshotCorruptionError and *NewerFormatError.
 func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	be := binary.BigEndian
 	corruptf := func(format string, args ...any) (Snapshot, error) {
 		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
 	}
 	if len(b) < snapshotHeaderSize || string(b[:8]) != snapshotMagic {
-		return corruptf("it does not begin with %q", snapshotMagic)
+		return corruptf("does not start with %q", snapshotMagic)
 	}
 	if length := be.Uint32(b[8:]); int64(length) != int64(len(b))-12 {
-		return corruptf("it has %d bytes and should have %d", len(b), int64(length)+12)
+		return corruptf("size is %d bytes, expected %d", len(b), int64(length)+12)
 	}
 	if have, want := snapshotCRC(b), be.Uint32(b[12:]); have != want {
-		return corruptf("its CRC is %08x and should be %08x", have, want)
+		return corruptf("CRC is %08x, expected %08x", have, want)
 	}
 	if format := be.Uint16(b[16:]); format != snapshotFormat {
-		detail := fmt.Sprintf("base snapshot has format %d, known is %d", format, snapshotFormat)
+		detail := fmt.Sprintf("snapshot has format %d, this version reads %d", format, snapshotFormat)
 		return Snapshot{}, &NewerFormatError{File: path, Position: 16, Detail: detail}
 	}
 	snap := Snapshot{
@@ -185,7 +187,7 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	}
 	copy(snap.Cluster[:], b[20:])
 	if b[18] != snap.kind() || b[19] > 1 {
-		return corruptf("kind %d with auto_leave %d for group %d", b[18], b[19], snap.Group)
+		return corruptf("invalid kind %d or auto_leave %d for group %d", b[18], b[19], snap.Group)
 	}
 	snap.Members.AutoLeave = b[19] == 1
 	rest := b[snapshotHeaderSize:]
@@ -194,11 +196,11 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	} {
 		var ok bool
 		if *ids, rest, ok = readIDs(rest); !ok {
-			return corruptf("its membership is cut off")
+			return corruptf("truncated membership")
 		}
 	}
 	if len(rest) < 16 {
-		return corruptf("its offsets are cut off")
+		return corruptf("truncated offsets")
 	}
 	snap.LogStart, snap.NextOffset = batch.Offset(be.Uint64(rest)), batch.Offset(be.Uint64(rest[8:]))
 	snap.Body = rest[16:]
@@ -208,7 +210,7 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	return snap, nil
 }
 
-// readIDs reads one list of replica ids from the beginning of b.
+// readIDs reads one list of replica IDs from the start of b.
 func readIDs(b []byte) (ids []uint64, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false
@@ -223,13 +225,13 @@ func readIDs(b []byte) (ids []uint64, rest []byte, ok bool) {
 	return ids, b[8*n:], true
 }
 
-// basePath names the base snapshot at an index after the first entry behind it.
+// snapshotPath returns the path of the snapshot at index. The file is named after the next entry.
 func snapshotPath(dir string, index seglog.Index) string {
 	return filepath.Join(dir, fmt.Sprintf("%020d%s", uint64(index)+1, snapshotSuffix))
 }
 
-// WriteBase writes a base snapshot into the directory of its group, durable with its name on return. One that is there
-// already is replaced. After a crash it is there whole or not at all.
+// WriteSnapshot atomically and durably writes a snapshot into its Raft group's directory, replacing
+// any at the same index.
 func WriteSnapshot(fsys vfs.FS, dir string, snap Snapshot) error {
 	path := snapshotPath(dir, snap.Index)
 	file, err := writeDurable(fsys, dir, path, snap.AppendTo(nil))
@@ -237,28 +239,28 @@ func WriteSnapshot(fsys vfs.FS, dir string, snap Snapshot) error {
 		err = file.Close()
 	}
 	if err != nil {
-		return fmt.Errorf("write base snapshot %s: %w", path, err)
+		return fmt.Errorf("write snapshot %s: %w", path, err)
 	}
 	return nil
 }
 
-// ReadBase reads a base snapshot and checks that it is the one that its name says. Errors: *BaseDamageError,
-// *NewerFormatError, and those of the file system.
+// ReadSnapshot reads a snapshot and checks that its index matches the file name. The errors are
+// *SnapshotCorruptionError, *NewerFormatError and those of the file system.
 func ReadSnapshot(fsys vfs.FS, path string) (Snapshot, error) {
 	file, err := fsys.Open(path)
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read base snapshot: %w", err)
+		return Snapshot{}, fmt.Errorf("read snapshot: %w", err)
 	}
 	b, err := readSnapshotBytes(file, path)
 	if err = errors.Join(err, file.Close()); err != nil {
-		return Snapshot{}, fmt.Errorf("read base snapshot %s: %w", path, err)
+		return Snapshot{}, fmt.Errorf("read snapshot %s: %w", path, err)
 	}
 	snap, err := DecodeSnapshot(path, b)
 	if err != nil {
 		return Snapshot{}, err
 	}
 	if index, ok := parseSnapshotName(filepath.Base(path)); !ok || index != snap.Index {
-		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it stands at index %d", snap.Index)}
+		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("index %d does not match the file name", snap.Index)}
 	}
 	return snap, nil
 }
@@ -269,7 +271,7 @@ func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {
 		return nil, err
 	}
 	if size > maxSnapshotBytes {
-		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it has %d bytes", size)}
+		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("too large: %d bytes", size)}
 	}
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); n < len(b) {
@@ -278,14 +280,15 @@ func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {
 	return b, nil
 }
 
-// ListBases returns the indexes of the base snapshots in a group's directory, ascending. Other files are left out.
+// ListSnapshots returns the indexes of the snapshots in a Raft group's directory in ascending
+// order.
 func ListSnapshots(fsys vfs.FS, dir string) ([]seglog.Index, error) {
 	names, err := fsys.List(dir)
 	if err != nil {
-		return nil, fmt.Errorf("list base snapshots: %w", err)
+		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
 	var indexes []seglog.Index
-	for _, name := range names { // ascending, and so are the indexes: the names have one length
+	for _, name := range names { // names have equal length, so they are sorted by index
 		if index, ok := parseSnapshotName(name); ok {
 			indexes = append(indexes, index)
 		}

@@ -19,14 +19,14 @@ import (
 
 const segmentSuffix = ".log"
 
-// baseSet knows the base snapshots of a group: those that were found good or made since the group was opened, and those
-// older than the one from which its state was rebuilt, which nobody has read yet.
+// snapshotSet tracks the snapshots of a Raft group: those verified or written since it was opened,
+// and the unread ones that are older than the snapshot it was loaded from.
 type snapshotSet struct {
-	// changing is held while files are made or removed. Raft's loop never waits for it.
+	// filesMu is held while files are created or removed. The Raft loop never waits for it.
 	filesMu sync.Mutex
-	closed  bool // under changing: nothing is made or removed any more
+	closed  bool // guarded by filesMu; no more files are created or removed
 
-	mu      sync.Mutex // guards indexes; nobody waits for a disk under it
+	mu      sync.Mutex // guards indexes; never held during I/O
 	indexes []seglog.Index
 }
 
@@ -42,7 +42,7 @@ func (s *snapshotSet) newest() seglog.Index {
 	return s.indexes[len(s.indexes)-1]
 }
 
-// reset forgets all bases but one.
+// reset replaces all snapshots with the one at index.
 func (s *snapshotSet) reset(index seglog.Index) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *snapshotSet) add(index seglog.Index) {
 	}
 }
 
-// remove forgets the bases that which chooses, and says whether one is left; when none would be, it forgets none.
+// remove drops the snapshots that which selects and returns true, unless none would remain.
 func (s *snapshotSet) remove(which func(seglog.Index) bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +74,7 @@ func (s *snapshotSet) remove(which func(seglog.Index) bool) bool {
 	return len(left) > 0
 }
 
-// begin keeps the files for the caller, until it calls s.changing.Unlock. It fails when the log is closed.
+// lockFiles locks s.filesMu, which the caller must unlock. It fails if the log is closed.
 func (s *snapshotSet) lockFiles() error {
 	s.filesMu.Lock()
 	if s.closed {
@@ -84,15 +84,15 @@ func (s *snapshotSet) lockFiles() error {
 	return nil
 }
 
-// close waits for whoever keeps the files, and is the last to do so.
+// close waits for the holder of filesMu and makes later calls of lockFiles fail.
 func (s *snapshotSet) close() {
 	s.filesMu.Lock()
 	defer s.filesMu.Unlock()
 	s.closed = true
 }
 
-// WantBases returns the first indexes of those segments behind Base that have no base snapshot, ascending. The replay passes
-// each of these places.
+// MissingSnapshots returns, in ascending order, the first indexes of the segments after
+// LoadedSnapshot that have no snapshot. Replay passes each of them.
 func (l *Log) MissingSnapshots() []seglog.Index {
 	var want []seglog.Index
 	for _, s := range l.segments.Segments() {
@@ -103,16 +103,18 @@ func (l *Log) MissingSnapshots() []seglog.Index {
 	return want
 }
 
-// HasBase says whether the segment that begins with first has a base snapshot. Any goroutine may call it.
+// HasSnapshot reports whether the segment that starts at first has a snapshot. It is safe for
+// concurrent use.
 func (l *Log) HasSnapshot(first seglog.Index) bool { return l.snapshots.has(first - 1) }
 
-// AddBase makes b the base snapshot of the segment that begins behind b.Index, durable on return. It is a bug if b is not
-// the state there. After an error the log is as it was, and the call may be repeated; but seglog.ErrSync, of the
-// directory, is final, and the log's Writer meets it, too. A segment that is gone needs none any more: it was dropped, cut off
-// with its entries, or a snapshot took the place of the log. Any goroutine may call it.
+// AddSnapshot durably stores b as the snapshot of the segment that starts after b.Index, and panics
+// if b does not match that segment. It does nothing if the segment was dropped, truncated or
+// replaced by an installed snapshot. After an error the log is unchanged and the call may be
+// retried, except that seglog.ErrSync is permanent and also fails the log's Writer. It is safe for
+// concurrent use.
 func (l *Log) AddSnapshot(b Snapshot) error {
 	if err := l.snapshots.lockFiles(); err != nil {
-		return fmt.Errorf("add base snapshot at index %d of group %d: %w", b.Index, l.group, err)
+		return fmt.Errorf("add snapshot at index %d of group %d: %w", b.Index, l.group, err)
 	}
 	defer l.snapshots.filesMu.Unlock()
 	segments := l.segments.Segments()
@@ -120,7 +122,7 @@ func (l *Log) AddSnapshot(b Snapshot) error {
 	if at < 0 {
 		return nil
 	}
-	invariant.Check(b.matchesSegment(segments[at]), "base snapshot of group %d at index %d, term %d, next offset %d: the segment there begins with %+v",
+	invariant.Check(b.matchesSegment(segments[at]), "snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
 		l.group, b.Index, b.Term, b.NextOffset, segments[at])
 	if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, b); err != nil {
 		if errors.Is(err, seglog.ErrSync) {
@@ -132,19 +134,19 @@ func (l *Log) AddSnapshot(b Snapshot) error {
 	return nil
 }
 
-// DropBefore removes what lies before the segment that begins with first: the segments and their base snapshots. The
-// segment must have its own (HasBase). Nothing happens when the log begins behind it already: a snapshot has taken the place
-// of all. After an error the call is to be repeated; what is left then is removed at the next start at the latest. Any
-// goroutine may call it.
+// DropBefore removes the segments before the one that starts at first, and their snapshots. That
+// segment must have a snapshot (see HasSnapshot). It does nothing if an installed snapshot has
+// already moved the log past first. After an error, retry; leftovers are removed at the next
+// startup at the latest. It is safe for concurrent use.
 func (l *Log) DropBefore(first seglog.Index) error {
 	if err := l.dropBefore(first); err != nil {
-		return fmt.Errorf("drop what is before entry %d of group %d: %w", first, l.group, err)
+		return fmt.Errorf("drop entries before %d of group %d: %w", first, l.group, err)
 	}
 	return nil
 }
 
-// dropBefore removes in the order in which they are missed: first nobody is told of the entries any more, then they go, then
-// the bases, which without their segments are recognised as left over.
+// dropBefore first hides the entries from Raft, then removes the segments, and last the snapshots,
+// which are recognizable as leftovers without their segments.
 func (l *Log) dropBefore(first seglog.Index) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return err
@@ -154,7 +156,7 @@ func (l *Log) dropBefore(first seglog.Index) error {
 		return nil
 	}
 	if !l.HasSnapshot(first) {
-		return errors.New("the segment that begins there has no base snapshot")
+		return errors.New("segment has no snapshot")
 	}
 	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
 	if err := l.segments.DropBefore(first); err != nil {
@@ -163,8 +165,8 @@ func (l *Log) dropBefore(first seglog.Index) error {
 	return removeOldSnapshots(l.cfg, first)
 }
 
-// removeOldBases removes the base snapshots of segments before the one that begins with first, and what writing one has left
-// half-made. It need not be durable: what comes back is removed again.
+// removeOldSnapshots removes the snapshots of segments before index first, and temporary snapshot
+// files. It needs no sync: files that reappear are removed again.
 func removeOldSnapshots(cfg Config, first seglog.Index) error {
 	return removeMatching(cfg, func(name string) bool {
 		index, ok := parseSnapshotName(name)
@@ -172,15 +174,15 @@ func removeOldSnapshots(cfg Config, first seglog.Index) error {
 	})
 }
 
-// removeArrived removes the base snapshots that arrived for an install that was not begun. It is for a start, when no intent
-// is unfinished: later on one that has arrived may be all that there will be.
+// removeReceived removes received snapshots whose install never started. Call it only at startup
+// with no intent pending: at other times a received snapshot may be the only copy of the state.
 func removeReceived(cfg Config) error {
 	return removeMatching(cfg, func(name string) bool {
 		return strings.HasSuffix(name, receivedSuffix) || strings.HasSuffix(name, receivedSuffix+temporarySuffix)
 	})
 }
 
-// removeBases removes the files in the directory of a group whose names which chooses.
+// removeMatching removes the files in a Raft group's directory whose names which selects.
 func removeMatching(cfg Config, which func(name string) bool) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
@@ -189,16 +191,16 @@ func removeMatching(cfg Config, which func(name string) bool) error {
 	for _, name := range names {
 		if which(name) {
 			if err := cfg.FS.Remove(filepath.Join(cfg.Dir, name)); err != nil {
-				return fmt.Errorf("remove base snapshot: %w", err)
+				return fmt.Errorf("remove snapshot: %w", err)
 			}
 		}
 	}
 	return nil
 }
 
-// Snapshot implements raft.Storage: the oldest base snapshot, from its file, as a whole (Base.AppendTo), so that who receives
-// it can verify it (DecodeBase). The log of that one begins where this one does. One that turns out to be damaged is
-// forgotten, and the next one is the oldest.
+// Snapshot implements raft.Storage. It returns the oldest snapshot, read from its file and fully
+// encoded so that the receiver can verify it with DecodeSnapshot. The receiver's log then starts
+// where this one does. A corrupt snapshot is skipped from then on.
 func (l *Log) Snapshot() (*pb.Snapshot, error) {
 	for {
 		oldest := l.snapshots.oldest()
@@ -207,16 +209,16 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 			return snap.asLogStart().toRaft(), nil
 		}
 		if l.snapshots.oldest() != oldest {
-			continue // DropBefore has removed it meanwhile
+			continue // DropBefore removed it meanwhile
 		}
 		if _, corrupt := errors.AsType[*SnapshotCorruptionError](err); !corrupt ||
 			!l.snapshots.remove(func(index seglog.Index) bool { return index == oldest }) {
-			return nil, fmt.Errorf("read the oldest base snapshot of group %d: %w", l.group, err)
+			return nil, fmt.Errorf("read oldest snapshot of group %d: %w", l.group, err)
 		}
 	}
 }
 
-// first returns the base as that of the first segment of a log: nothing that is before it can be read.
+// asLogStart returns the snapshot for a log that starts with it, so nothing earlier is readable.
 func (b Snapshot) asLogStart() Snapshot {
 	b.LogStart = b.NextOffset
 	return b
@@ -233,7 +235,8 @@ func (b Snapshot) toRaft() *pb.Snapshot {
 	}
 }
 
-// compacted makes the error of reading entry i: Raft has a name of its own for what DropBefore removed meanwhile.
+// readError converts an error from reading entry i. An entry that DropBefore removed meanwhile is
+// raft.ErrCompacted.
 func (l *Log) readError(verb string, i uint64, err error) error {
 	if errors.Is(err, seglog.ErrOutOfRange) {
 		return raft.ErrCompacted
@@ -241,26 +244,26 @@ func (l *Log) readError(verb string, i uint64, err error) error {
 	return fmt.Errorf("%s %d of group %d: %w", verb, i, l.group, err)
 }
 
-// checkedBase reads the base snapshot at an index and checks that it is the group's.
+// readGroupSnapshot reads the snapshot at index and checks that it belongs to the Raft group.
 func readGroupSnapshot(cfg Config, index seglog.Index) (Snapshot, error) {
 	path := snapshotPath(cfg.Dir, index)
 	snap, err := ReadSnapshot(cfg.FS, path)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group) {
-		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it belongs to cluster %x group %d", snap.Cluster, snap.Group)}
+		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d", snap.Cluster, snap.Group)}
 	}
 	return snap, err
 }
 
-// foundBases is what the directory of a group has.
+// foundSnapshots describes the snapshots in a Raft group's directory.
 type foundSnapshots struct {
-	newest      Snapshot                   // good
-	indexes     []seglog.Index             // up to the newest, ascending
-	bad         []*SnapshotCorruptionError // what is wrong with those above it, the newest first
-	fromInitial bool                       // newest is not in the directory: it is that of the birth
+	newest      Snapshot                   // the newest valid one
+	indexes     []seglog.Index             // ascending, up to newest
+	bad         []*SnapshotCorruptionError // errors of the newer ones, newest first
+	fromInitial bool                       // newest is Config.InitialSnapshot and is not on disk
 }
 
-// findBases looks for the newest base snapshot that is good. When none is, that of the birth does, if it is known and the log
-// has all that came behind it.
+// findSnapshots finds the newest valid snapshot. If there is none, it uses Config.InitialSnapshot,
+// provided that the log still starts there.
 func findSnapshots(cfg Config) (foundSnapshots, error) {
 	var found foundSnapshots
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
@@ -280,7 +283,7 @@ func findSnapshots(cfg Config) (foundSnapshots, error) {
 		found.bad = append(found.bad, corruption)
 	}
 	if len(indexes) == 0 {
-		found.bad = append(found.bad, &SnapshotCorruptionError{Path: cfg.Dir, Detail: "the group has no base snapshot"})
+		found.bad = append(found.bad, &SnapshotCorruptionError{Path: cfg.Dir, Detail: "group has no snapshot"})
 	}
 	if cfg.InitialSnapshot != nil {
 		segments, err := segmentNames(cfg)
@@ -292,10 +295,11 @@ func findSnapshots(cfg Config) (foundSnapshots, error) {
 			return found, nil
 		}
 	}
-	return found, fmt.Errorf("no base snapshot is good: %w", found.bad[0])
+	return found, fmt.Errorf("no valid snapshot: %w", found.bad[0])
 }
 
-// segmentNames returns the first indexes by which the segments in the directory of a group are named, ascending.
+// segmentNames returns the first indexes of the segment files in a Raft group's directory in
+// ascending order.
 func segmentNames(cfg Config) ([]seglog.Index, error) {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {

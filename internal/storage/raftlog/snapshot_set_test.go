@@ -20,7 +20,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// builtGroup is an open group of some segments, each with its base snapshot; the last one has entries too.
+// builtGroup returns an open group with the given number of non-empty segments, each with a
+// snapshot.
 func builtGroup(t testing.TB, mem *memfs.FS, fsys vfs.FS, segments int) *groupScript {
 	t.Helper()
 	c := newGroupScript(t, 7, mem, fsys)
@@ -49,8 +50,8 @@ func (c *groupScript) path(first seglog.Index, suffix string) string {
 	return filepath.Join(c.cfg.Dir, fmt.Sprintf("%020d%s", first, suffix))
 }
 
-// Each byte of the newest base snapshot is changed, and it ends anywhere: the one before it is used, the state is the
-// same, and its place is wanted again.
+// The newest snapshot is corrupted or truncated at each byte. The previous one gives the same
+// state, and the segment is reported as missing its snapshot.
 func TestCorruptSnapshotFallsBackToOlder(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
@@ -65,17 +66,17 @@ func TestCorruptSnapshotFallsBackToOlder(t *testing.T) {
 		writeFile(t, disk, c.path(newest, snapshotSuffix), b)
 		l := c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 })
 		if l.LoadedSnapshot().Index != firsts[1]-1 || !slices.Equal(l.MissingSnapshots(), []seglog.Index{newest}) || l.HasSnapshot(newest) {
-			t.Fatalf("base at %d, wanted %v", l.LoadedSnapshot().Index, l.MissingSnapshots())
+			t.Fatalf("loaded snapshot at %d, missing %v; want the previous one and the newest segment", l.LoadedSnapshot().Index, l.MissingSnapshots())
 		}
 		c.checkLog(t, l)
 		must(t, l.AddSnapshot(c.snap(newest-1)))
 		if len(l.MissingSnapshots()) > 0 || !l.HasSnapshot(newest) {
-			t.Fatal("it is still wanted")
+			t.Fatal("snapshot is still missing after AddSnapshot")
 		}
 		must(t, l.Close())
 		l = c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 0 })
 		if l.LoadedSnapshot().Index != newest-1 {
-			t.Fatalf("made anew, and opened from %d", l.LoadedSnapshot().Index)
+			t.Fatalf("loaded snapshot at %d, want the rewritten one", l.LoadedSnapshot().Index)
 		}
 		c.checkLog(t, l)
 		must(t, l.Close())
@@ -99,7 +100,7 @@ func (c *groupScript) reopen(t testing.TB, disk vfs.FS, right func(Report) bool)
 	l, report, err := OpenGroup(cfg)
 	must(t, err)
 	if !right(report) {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("unexpected report %+v", report)
 	}
 	return l
 }
@@ -114,8 +115,8 @@ func writeFile(t testing.TB, fsys vfs.FS, name string, b []byte) {
 	must(t, fsys.SyncDir(filepath.Dir(name)))
 }
 
-// A base snapshot that the disk cannot read, and one of another group or cluster, are passed over as well. One of a newer
-// version is not: what that version has written is not to be judged here.
+// A snapshot that is unreadable or belongs to another group or cluster is skipped. One of a newer
+// format is an error instead.
 func TestUnreadableOrForeignSnapshotIsSkipped(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 2)
@@ -142,12 +143,12 @@ func TestUnreadableOrForeignSnapshotIsSkipped(t *testing.T) {
 	cfg.FS, cfg.State = disk, state
 	_, _, err := OpenGroup(cfg)
 	if _, newer := errors.AsType[*NewerFormatError](err); !newer {
-		t.Fatalf("a base of a newer version: %v", err)
+		t.Fatalf("newer snapshot: err = %v, want a *NewerFormatError", err)
 	}
 }
 
-// Without a good base snapshot the group is damaged, and nothing is touched; unless the log goes back to the birth, and that
-// is known.
+// Without a valid snapshot the group is corrupt and nothing is changed, unless the initial snapshot
+// is known and the log still starts there.
 func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 2)
@@ -175,13 +176,14 @@ func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 		l, report, err := OpenGroup(cfg)
 		must(t, err)
 		if len(report.CorruptSnapshots) == 0 || !slices.Equal(l.MissingSnapshots(), c.firsts()[1:]) {
-			t.Fatalf("%s: %+v, wanted %v", how, report, l.MissingSnapshots())
+			t.Fatalf("%s: report = %+v, missing snapshots = %v", how, report, l.MissingSnapshots())
 		}
 		c.checkLog(t, l)
 		must(t, l.Close())
-		must(t, c.reopen(t, disk, func(Report) bool { return true }).Close()) // without knowing the birth
+		// without InitialSnapshot
+		must(t, c.reopen(t, disk, func(Report) bool { return true }).Close())
 
-		// Of a log that does not go back to it, the birth says nothing.
+		// The initial snapshot is useless for a log that starts later.
 		must(t, disk.Remove(c.path(2, snapshotSuffix)))
 		must(t, disk.Rename(c.path(2, ".log"), c.path(2, ".gone")))
 		if _, _, err = OpenGroup(cfg); err == nil {
@@ -190,7 +192,7 @@ func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 	}
 }
 
-// Raft is served from the oldest base snapshot on, from its file, and what is between it and the newest one is there.
+// Raft is served the oldest snapshot from its file, and all entries after it.
 func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 4)
@@ -200,7 +202,7 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	check := func(oldest seglog.Index) {
 		t.Helper()
 		if first, err := l.FirstIndex(); err != nil || seglog.Index(first) != oldest+1 {
-			t.Fatalf("first index %d, want %d, %v", first, oldest+1, err)
+			t.Fatalf("FirstIndex = %d, want %d (err = %v)", first, oldest+1, err)
 		}
 		snapshot, err := l.Snapshot()
 		must(t, err)
@@ -208,25 +210,25 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 		snap, err := DecodeSnapshot("snapshot", snapshot.GetData())
 		must(t, err)
 		if snap.LogStart != snap.NextOffset {
-			t.Fatalf("the log of who takes the snapshot starts at %d, not at %d", snap.LogStart, snap.NextOffset)
+			t.Fatalf("log start offset in the snapshot = %d, want %d", snap.LogStart, snap.NextOffset)
 		}
 		if seglog.Index(m.GetIndex()) != oldest || m.GetTerm() != c.states[oldest-1].term || !bytes.Equal(snap.Body, c.states[oldest-1].body) ||
 			!slices.Equal(m.GetConfState().GetVoters(), []uint64{uint64(logReplica)}) {
-			t.Fatalf("snapshot %v, want that of index %d", snapshot, oldest)
+			t.Fatalf("Snapshot = %v, want index %d", snapshot, oldest)
 		}
 		if term, err := l.Term(uint64(oldest)); err != nil || term != c.states[oldest-1].term {
-			t.Fatalf("term of the oldest base: %d, %v", term, err)
+			t.Fatalf("Term of the oldest snapshot = %d, %v, want its term", term, err)
 		}
 		if _, err := l.Term(uint64(oldest) - 1); err != raft.ErrCompacted {
-			t.Fatalf("term before it: %v", err)
+			t.Fatalf("Term before the oldest snapshot = %v, want ErrCompacted", err)
 		}
 		if _, err := l.Entries(uint64(oldest), uint64(oldest)+2, 100); err != raft.ErrCompacted {
-			t.Fatalf("the entry of the oldest base: %v", err)
+			t.Fatalf("Entries at the oldest snapshot = %v, want ErrCompacted", err)
 		}
 		c.checkLog(t, l)
 	}
 	if l.LoadedSnapshot().Index != firsts[3]-1 {
-		t.Fatalf("newest base at %d", l.LoadedSnapshot().Index)
+		t.Fatalf("loaded snapshot at %d, want the newest", l.LoadedSnapshot().Index)
 	}
 	check(1)
 	must(t, l.DropBefore(firsts[1]))
@@ -235,51 +237,51 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	check(firsts[1] - 1)
 	l.ReleaseSnapshotBody()
 	if l.LoadedSnapshot().Body != nil || l.LoadedSnapshot().Index != firsts[3]-1 {
-		t.Fatalf("released: %+v", l.LoadedSnapshot())
+		t.Fatalf("after ReleaseSnapshotBody: %+v, want the same index and no body", l.LoadedSnapshot())
 	}
 	l.snap.Body = c.states[l.snap.Index-1].body // for checkLog
 
-	// The oldest one turns out to be damaged: the next one is the oldest.
+	// When the oldest snapshot is corrupt, the next one takes its place.
 	must(t, mem.Remove(c.path(firsts[1], snapshotSuffix)))
 	writeFile(t, mem, c.path(firsts[1], snapshotSuffix), []byte("nothing"))
 	if snapshot, err := l.Snapshot(); err != nil || seglog.Index(snapshot.GetMetadata().GetIndex()) != firsts[2]-1 {
-		t.Fatalf("snapshot %v, %v", snapshot, err)
+		t.Fatalf("unexpected Snapshot = %v, %v", snapshot, err)
 	}
 	check(firsts[2] - 1)
 	must(t, c.close())
 }
 
-// What AddBase and DropBefore refuse.
 func TestAddSnapshotAndDropBeforeCheckArguments(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
 	l, firsts := c.log, c.firsts()
-	if err := l.DropBefore(firsts[1] + 1); err == nil || !strings.Contains(err.Error(), "no base snapshot") {
-		t.Fatalf("drop before an entry in the middle: %v", err)
+	if err := l.DropBefore(firsts[1] + 1); err == nil || !strings.Contains(err.Error(), "no snapshot") {
+		t.Fatalf("DropBefore inside a segment = %v, want a missing snapshot error", err)
 	}
-	must(t, l.AddSnapshot(c.snap(firsts[1]))) // in the middle of a segment: the one that began there was cut off
+	// inside a segment, as if the one that started there was truncated
+	must(t, l.AddSnapshot(c.snap(firsts[1])))
 	if l.HasSnapshot(firsts[1] + 1) {
-		t.Fatal("a base without a segment")
+		t.Fatal("snapshot was added without a segment")
 	}
 	wrong := c.snap(firsts[2] - 1)
 	wrong.NextOffset++
 	l, c.log = c.reopen(t, mem.KillClone(), func(Report) bool { return true }), nil
-	wantPanic(t, "a base of another offset", func() { _ = l.AddSnapshot(wrong) })
+	wantPanic(t, "snapshot with a wrong offset", func() { _ = l.AddSnapshot(wrong) })
 	l = c.reopen(t, mem.KillClone(), func(Report) bool { return true })
 	must(t, l.DropBefore(firsts[2]))
-	must(t, l.AddSnapshot(c.snap(firsts[1]-1))) // it comes too late
+	must(t, l.AddSnapshot(c.snap(firsts[1]-1))) // too late: the segment is dropped
 	if l.HasSnapshot(firsts[1]) {
-		t.Fatal("a segment that is gone has a base")
+		t.Fatal("dropped segment has a snapshot")
 	}
 	must(t, l.Close())
 	for name, err := range map[string]error{"add": l.AddSnapshot(c.snap(firsts[2] - 1)), "drop": l.DropBefore(firsts[2])} {
 		if !errors.Is(err, fs.ErrClosed) {
-			t.Errorf("%s after close: %v", name, err)
+			t.Errorf("%s after Close = %v, want fs.ErrClosed", name, err)
 		}
 	}
 }
 
-// Left-overs of a drop and of a base snapshot that was being written go with the next start; what is nobody's stays.
+// Leftovers of a drop and of an unfinished snapshot are removed at startup; other files stay.
 func TestOpenRemovesLeftoverSnapshots(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 2)
@@ -297,12 +299,12 @@ func TestOpenRemovesLeftoverSnapshots(t *testing.T) {
 	files := filesOf(t, mem, c.cfg.Dir)
 	for _, name := range left {
 		if _, there := files[filepath.Base(name)]; there {
-			t.Errorf("%s is left", name)
+			t.Errorf("%s was not removed", name)
 		}
 	}
 	for _, name := range stays {
 		if _, there := files[filepath.Base(name)]; !there {
-			t.Errorf("%s is gone", name)
+			t.Errorf("%s was removed", name)
 		}
 	}
 	c.dropped, c.first = firsts[2], firsts[2]
@@ -310,7 +312,8 @@ func TestOpenRemovesLeftoverSnapshots(t *testing.T) {
 	must(t, c.close())
 }
 
-// Old segments may be missing when the log start says so, in the base or in an entry behind it; else they are lost.
+// Old segments may be missing only if the log start offset, in the snapshot or a later entry,
+// covers them.
 func TestSegmentsMayBeMissingOnlyBelowLogStart(t *testing.T) {
 	mem := newStateFS(t)
 	c := newGroupScript(t, 7, mem, mem)
@@ -329,7 +332,7 @@ func TestSegmentsMayBeMissingOnlyBelowLogStart(t *testing.T) {
 		name string
 		disk *memfs.FS
 		good bool
-	}{{"no log start", withoutStart, false}, {"log start in an entry", startInTail, true}, {"log start in the base", startInBase, true}} {
+	}{{"no log start", withoutStart, false}, {"log start in an entry", startInTail, true}, {"log start in the snapshot", startInBase, true}} {
 		must(t, test.disk.Remove(c.path(2, ".log")))
 		state, _ := openState(t, test.disk, boot1)
 		cfg := c.cfg
@@ -344,7 +347,7 @@ func TestSegmentsMayBeMissingOnlyBelowLogStart(t *testing.T) {
 	}
 }
 
-// The loop asks while segments are dropped and base snapshots are made beside it.
+// The loop reads while segments are dropped and snapshots are written in the background.
 func TestStorageReadsDuringBackgroundDrop(t *testing.T) {
 	mem := newStateFS(t)
 	const segments = 12
@@ -383,14 +386,14 @@ func TestStorageReadsDuringBackgroundDrop(t *testing.T) {
 			}
 		}
 		if snapshot, err := l.Snapshot(); err != nil || snapshot.GetMetadata().GetIndex() < first-1 {
-			t.Fatalf("snapshot %v, %v", snapshot, err)
+			t.Fatalf("unexpected Snapshot = %v, %v", snapshot, err)
 		}
 	}
 	others.Wait()
 	must(t, c.close())
 }
 
-// A base snapshot that finds no room, or cannot be written, changes nothing and leaves nothing; the next attempt succeeds.
+// A failed AddSnapshot changes nothing, leaves nothing on a full disk, and succeeds on retry.
 func TestFailedAddSnapshotCanBeRetried(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.ENOSPC, errfs.ShortWrite(30, syscall.ENOSPC), errfs.EIO} {
 		for _, kind := range []errfs.Kind{errfs.OpCreate, errfs.OpWrite, errfs.OpSyncData, errfs.OpRename} {
@@ -411,7 +414,7 @@ func TestFailedAddSnapshotCanBeRetried(t *testing.T) {
 				t.Fatalf("%v %s: %v", failure, kind, err)
 			}
 			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, snapshotSuffix))+temporarySuffix]; left && vfs.IsDiskFull(err) {
-				t.Fatalf("%v %s: a part of it is left on the full disk", failure, kind)
+				t.Fatalf("%v %s: temporary file is left on the full disk", failure, kind)
 			}
 			armed = false
 			must(t, c.log.AddSnapshot(c.snap(first-1)))

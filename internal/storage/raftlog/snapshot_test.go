@@ -36,7 +36,7 @@ func testSnapshots() []Snapshot {
 	}
 }
 
-// The bytes are a promise to the next version: this test changes only together with the format number.
+// These bytes pin the on-disk format: change them only together with the format number.
 func TestSnapshotGoldenBytes(t *testing.T) {
 	want := "4f4d514241534531" + "00000050" + "0c2b3b01" + "0001" + "01" + "00" +
 		"c10000000000000000000000000000c2" + "0000000000000003" + "0000000000000001" + "00000001" +
@@ -64,12 +64,12 @@ func TestSnapshotRoundTrip(t *testing.T) {
 		prefix := []byte("before")
 		b := snap.AppendTo(slices.Clone(prefix))
 		if !bytes.HasPrefix(b, prefix) {
-			t.Fatal("AppendTo does not append")
+			t.Fatal("AppendTo dropped the prefix")
 		}
 		got, err := DecodeSnapshot("x", b[len(prefix):])
 		must(t, err)
 		if !reflect.DeepEqual(got, snap) {
-			t.Fatalf("decoded %+v, want %+v", got, snap)
+			t.Fatalf("DecodeSnapshot = %+v, want %+v", got, snap)
 		}
 		must(t, WriteSnapshot(mem, stateDir, snap))
 		got, err = ReadSnapshot(mem, snapshotPath(stateDir, snap.Index))
@@ -89,10 +89,10 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	indexes, err := ListSnapshots(mem, stateDir)
 	must(t, err)
 	if !slices.Equal(indexes, want) {
-		t.Fatalf("listed %v, want %v", indexes, want)
+		t.Fatalf("ListSnapshots = %v, want %v", indexes, want)
 	}
 	if got, want := snapshotPath("/g", 1), "/g/00000000000000000002.base"; got != want {
-		t.Fatalf("path %s, want %s", got, want)
+		t.Fatalf("snapshotPath = %s, want %s", got, want)
 	}
 }
 
@@ -105,7 +105,7 @@ func TestMembersConvertToConfState(t *testing.T) {
 	}
 }
 
-// Every byte counts, and so does the length.
+// A wrong length is detected too.
 func TestDecodeSnapshotDetectsEveryFlippedByte(t *testing.T) {
 	for _, snap := range testSnapshots() {
 		b := snap.AppendTo(nil)
@@ -115,29 +115,29 @@ func TestDecodeSnapshotDetectsEveryFlippedByte(t *testing.T) {
 				flipped[i] ^= mask
 				_, err := DecodeSnapshot("g/1.base", flipped)
 				if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || corruption.Path != "g/1.base" {
-					t.Fatalf("byte %d ^ %#x: %v", i, mask, err)
+					t.Fatalf("byte %d ^ %#x: err = %v, want a *SnapshotCorruptionError", i, mask, err)
 				}
 			}
 		}
 		for n := range b {
 			if _, err := DecodeSnapshot("x", b[:n]); err == nil {
-				t.Fatalf("the first %d bytes are taken for a base", n)
+				t.Fatalf("a prefix of %d bytes decoded as a snapshot", n)
 			}
 		}
 		if _, err := DecodeSnapshot("x", append(slices.Clone(b), 0)); err == nil {
-			t.Fatal("a byte too much is not found")
+			t.Fatal("a trailing byte was not detected")
 		}
 	}
 }
 
-// Values that nobody writes are refused although their CRC is right, and it is a bug to write them.
+// Invalid values are rejected despite a valid CRC, and encoding them panics.
 func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 	good := testSnapshots()[1]
 	for name, change := range map[string]func(*Snapshot){
 		"index 0":          func(b *Snapshot) { b.Index = 0 },
 		"last index":       func(b *Snapshot) { b.Index = 1<<64 - 1 },
 		"no voter":         func(b *Snapshot) { b.Members.Voters = nil },
-		"replica id 0":     func(b *Snapshot) { b.Members.Learners = []uint64{0} },
+		"replica ID 0":     func(b *Snapshot) { b.Members.Learners = []uint64{0} },
 		"not ascending":    func(b *Snapshot) { b.Members.Outgoing = []uint64{2, 2} },
 		"below start":      func(b *Snapshot) { b.NextOffset = b.LogStart - 1 },
 		"negative offsets": func(b *Snapshot) { b.LogStart, b.NextOffset = -2, -1 },
@@ -147,17 +147,18 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 		wantPanic(t, name, func() { snap.AppendTo(nil) })
 	}
 	for name, change := range map[string]func([]byte){
-		"kind of raft0": func(b []byte) { b[18] = 2 },
+		"metadata kind": func(b []byte) { b[18] = 2 },
 		"auto_leave 2":  func(b []byte) { b[19] = 2 },
 		"index 0":       func(b []byte) { copy(b[44:], make([]byte, 8)) },
 		"long list":     func(b []byte) { b[56] = 0xff },
-		"first list":    func(b []byte) { b[57] = 8 }, // reaches into the others, and leaves too little
-		"no voter":      func(b []byte) { copy(b[56:], make([]byte, 26)) },
+		// overlaps the other lists and leaves too few bytes
+		"first list": func(b []byte) { b[57] = 8 },
+		"no voter":   func(b []byte) { copy(b[56:], make([]byte, 26)) },
 	} {
 		b := good.AppendTo(nil)
 		change(b)
 		if _, err := DecodeSnapshot("x", sealSnapshot(b)); err == nil {
-			t.Errorf("%s is not found", name)
+			t.Errorf("%s was not detected", name)
 		} else if _, ok := errors.AsType[*SnapshotCorruptionError](err); !ok {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -166,11 +167,11 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 	b[17] = 2
 	_, err := DecodeSnapshot("x", sealSnapshot(b))
 	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
-		t.Errorf("format 2: %v", err)
+		t.Errorf("format 2: err = %v, want a *NewerFormatError", err)
 	}
 }
 
-// sealBase makes length and CRC right, in place.
+// sealSnapshot fixes the length and CRC in place.
 func sealSnapshot(b []byte) []byte {
 	if len(b) >= snapshotHeaderSize {
 		copy(b, snapshotMagic)
@@ -193,8 +194,8 @@ func TestReadSnapshotRejectsWrongFileName(t *testing.T) {
 	}
 }
 
-// The machine goes down before each operation of writing a base where there is an older one of the same index: one of
-// the two is there whole. When WriteBase has returned, it is the new one.
+// The machine crashes before each operation of replacing a snapshot. Either the old or the new one
+// survives intact, and the new one once WriteSnapshot has returned.
 func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 	older := testSnapshots()[0]
 	newer := older
@@ -210,9 +211,9 @@ func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 			got, err := ReadSnapshot(clone, snapshotPath(stateDir, 1))
 			must(t, err)
 			if !reflect.DeepEqual(got, older) && !reflect.DeepEqual(got, newer) {
-				t.Fatal("neither the old base nor the new one")
+				t.Fatal("snapshot is neither the old nor the new one")
 			}
-			must(t, WriteSnapshot(clone, stateDir, newer)) // in spite of left-overs
+			must(t, WriteSnapshot(clone, stateDir, newer)) // despite leftovers
 		}
 	}
 	must(t, WriteSnapshot(errfs.Wrap(mem, hook(crashCheck)), stateDir, newer))
@@ -222,7 +223,7 @@ func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 	got, err := ReadSnapshot(mem.CrashClone(0, nil), snapshotPath(stateDir, 1))
 	must(t, err)
 	if !reflect.DeepEqual(got, newer) {
-		t.Fatal("the base is not durable when WriteBase returns")
+		t.Fatal("snapshot is not durable when WriteSnapshot returns")
 	}
 }
 
@@ -245,7 +246,7 @@ func TestSnapshotIOCanBeRetriedAfterEveryError(t *testing.T) {
 				break
 			}
 			if err == nil || !strings.Contains(err.Error(), stateDir) {
-				t.Fatalf("%s: error %v", injector, err)
+				t.Fatalf("%s: err = %v, want an error with the path", injector, err)
 			}
 			must(t, WriteSnapshot(mem, stateDir, snap))
 			_, err = ReadSnapshot(mem, snapshotPath(stateDir, 1))
@@ -270,7 +271,7 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	})
 }
 
-// A lying length must not make ReadBase allocate.
+// A corrupt length must not make ReadSnapshot allocate.
 func TestReadSnapshotRejectsCorruptLength(t *testing.T) {
 	mem := memfs.New()
 	must(t, mem.MkdirAll(stateDir))

@@ -10,75 +10,77 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// ErrNoState says that a directory holds no state file: no node lives there yet.
+// ErrNoState means that a directory holds no state file, so no node has used it.
 var ErrNoState = errors.New("no state file: no broker has used this directory")
 
 var (
 	errStateClosed   = errors.New("state file is closed")
-	errStateReadOnly = errors.New("state file is open for reading only")
+	errStateReadOnly = errors.New("state file is read-only")
 )
 
-// stateRewriteMin is the size in bytes below which a state file is never written anew.
+// minStateRewriteBytes is the size below which a state file is never rewritten.
 const minStateRewriteBytes = 1 << 20
 
-// NodeIdentity is who a data directory belongs to.
+// NodeIdentity identifies the owner of a data directory.
 type NodeIdentity struct {
 	Cluster [16]byte
-	Node    uint32 // from 1 upwards
+	Node    uint32 // at least 1
 }
 
-// StatePosition is a place in the state file, behind all that was written by the call which returned it. Positions rise,
-// and stay valid when the file is rewritten.
+// StatePosition is a position in the state file, after everything written by the call that returned
+// it. Positions increase, and stay valid when the file is rewritten.
 type StatePosition uint64
 
-// StateFile holds what is not log, of all groups of a node: terms, votes, durable marks, and which replicas there are.
-// It is one append-only file, so that the votes of thousands of groups share one fdatasync. Writing is two steps: a Set
-// method puts records into the file, where they outlive the process, and Sync makes them durable. Answers that depend
-// on a record must wait for its Sync.
+// StateFile holds the terms, votes, recovery points and replica records of all Raft groups on a
+// node. It is a single append-only file, so that the votes of thousands of groups share one
+// fdatasync. A Set method writes records, which then survive a process crash, and Sync makes them
+// durable. A response that depends on a record must wait for its Sync.
 //
-// All methods may be called at the same time. The first error of a write or sync stays: every later call that writes
-// or syncs returns it (seglog.ErrSync), because what the file holds then is unknown until it is read back after a restart. A full disk is
-// no such error: the call returns ErrFull, and its records count as given; the next call that writes completes them before
-// anything else, the same bytes in the same place, so that what a part of them has left there never gets another end.
+// All methods are safe for concurrent use. The first write or sync error is permanent: every later
+// write or sync returns it (seglog.ErrSync), because the file's content is unknown until a restart
+// reads it back. A full disk is the exception. The call returns ErrDiskFull but its records count
+// as accepted, and the next write first completes them with the same bytes at the same position, so
+// a partial record is never continued by other data.
 //
 // Invariants, under mu:
 //
-//  1. The file holds the records up to the sequence written and ends at end. buf holds those behind them, up to ahead;
-//     at end there may be a part of them.
-//  2. durable <= written; records up to durable are on disk.
-//  3. table is the sum of the records in the file and in buf, or err is set.
-//  4. At most one goroutine syncs (syncing), and nobody replaces file meanwhile.
+//  1. The file holds the records up to sequence written and ends at end. buf holds the later ones,
+//     up to nextLink; part of them may already follow end.
+//  2. durable <= written, and the records up to durable are on disk.
+//  3. table reflects all records in the file and in buf, unless err is set.
+//  4. At most one goroutine syncs (syncing), and file is not replaced meanwhile.
 type StateFile struct {
 	fs   vfs.FS
 	dir  string
-	boot [16]byte // of the machine now; recorded by FinishRecovery
+	boot [16]byte // current boot ID; recorded by FinishRecovery
 
-	mu              sync.Mutex
-	syncDone        *sync.Cond // a sync has ended
-	table           *stateTable
-	file            vfs.File
-	name            string
-	generation      uint64
-	end             int64
-	written         uint64 // sequence of the last record
-	durable         uint64 // sequence up to which records are on disk
-	sum             uint32 // CRC of the last record
-	buf             []byte // records of an append that are not in the file yet
-	nextLink        link   // of what comes behind buf
-	nextRewriteSize int64  // size below which the file is not rewritten, because there was no room for it
+	mu         sync.Mutex
+	syncDone   *sync.Cond // broadcast when a sync ends
+	table      *stateTable
+	file       vfs.File
+	name       string
+	generation uint64
+	end        int64
+	written    uint64 // sequence of the last record
+	durable    uint64 // sequence up to which records are durable
+	sum        uint32 // CRC of the last record
+	buf        []byte // accepted records that are not in the file yet
+	nextLink   link   // link state after the last record in buf
+	// the file is not rewritten below this size, because the last attempt ran out of space
+	nextRewriteSize int64
 	syncing         bool
 	err             error
 }
 
-// Node returns who the file belongs to.
+// Node returns the owner of the file.
 func (s *StateFile) Node() NodeIdentity {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.table.identity
 }
 
-// Group returns what is written about a group, durable or not. ok is false when there is no record of it: no replica was
-// ever created here, or its tombstone was dropped (ReleaseTombstone).
+// Group returns the written state of a Raft group, durable or not. ok is false if there is no
+// record: no replica was ever created here, or its tombstone was dropped (see ReleaseTombstone).
 func (s *StateFile) Group(g seglog.GroupID) (state GroupState, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +91,7 @@ func (s *StateFile) Group(g seglog.GroupID) (state GroupState, ok bool) {
 	return state, true
 }
 
-// Groups returns the groups that Group knows, ascending.
+// Groups returns the IDs for which Group succeeds, in ascending order.
 func (s *StateFile) Groups() []seglog.GroupID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,30 +105,32 @@ func (s *StateFile) Groups() []seglog.GroupID {
 	return exists
 }
 
-// Birth records a new replica with the term that its base snapshot has and no vote, durable on return. The files of
-// the group must be durable before. Many births at once share their syncs.
+// CreateReplica durably records a new replica with the term of its snapshot and no vote. The Raft
+// group's files must already be durable. Concurrent calls share their syncs.
 func (s *StateFile) CreateReplica(g seglog.GroupID, replica seglog.ReplicaID, term uint64) error {
-	invariant.Check(term > 0, "birth of group %d with term 0", g)
+	invariant.Check(term > 0, "group %d created with term 0", g)
 	return s.record(
 		stateRecord{recordType: recordReplica, group: g, replica: replica, life: replicaLive},
 		stateRecord{recordType: recordVote, group: g, term: term},
 	)
 }
 
-// SetVote writes a group's term and vote; vote is the id of a replica, 0 for none. It is a bug to go back to an older
-// term or to change a vote given in the same one. The position is to be synced before anything that tells of the
-// term or vote leaves the node.
+// SetVote writes a Raft group's term and vote, which is a replica ID or 0 for none. It panics if
+// the term decreases or a vote changes within a term. Sync the returned position before any message
+// that reveals the term or vote leaves the node.
 func (s *StateFile) SetVote(g seglog.GroupID, term, vote uint64) (StatePosition, error) {
 	return s.append(stateRecord{recordType: recordVote, group: g, term: term, vote: vote})
 }
 
-// SetCommit writes a lower bound of a group's commit index. One that is not above the one recorded changes nothing.
+// SetCommit writes a lower bound on a Raft group's commit index. It ignores an index that is not
+// above the recorded one.
 func (s *StateFile) SetCommit(g seglog.GroupID, index seglog.Index) (StatePosition, error) {
 	return s.append(stateRecord{recordType: recordCommit, group: g, index: index})
 }
 
-// SetMark writes a group's durable mark: the caller has synced the log up to it. A mark that is not above the one
-// recorded changes nothing. It needs no sync: an older mark is still true.
+// SetRecoveryPoint writes a Raft group's recovery point, up to which the caller has synced the log.
+// It ignores a point that is not above the recorded one. It needs no sync, since an older point is
+// still valid.
 func (s *StateFile) SetRecoveryPoint(g seglog.GroupID, point seglog.RecoveryPoint) (StatePosition, error) {
 	return s.append(recoveryPointRecord(g, point))
 }
@@ -137,7 +141,7 @@ func recoveryPointRecord(g seglog.GroupID, point seglog.RecoveryPoint) stateReco
 	}
 }
 
-// unfinished returns the intent of a group that was begun and is not done.
+// pendingIntent returns the group's intent that was started and is not done.
 func (s *StateFile) pendingIntent(g seglog.GroupID) (stateRecord, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +149,7 @@ func (s *StateFile) pendingIntent(g seglog.GroupID) (stateRecord, bool) {
 	return active.record, ok
 }
 
-// record writes records of a group, durable on return.
+// record writes records and syncs them.
 func (s *StateFile) record(records ...stateRecord) error {
 	pos, err := s.append(records...)
 	if err != nil {
@@ -154,8 +158,8 @@ func (s *StateFile) record(records ...stateRecord) error {
 	return s.Sync(pos)
 }
 
-// finish records that the unfinished intent of a group is done, durable on return: were it carried out again later, it
-// would take away what was written since. mark is what is on disk then; its zero value: nothing new is known.
+// finishIntent durably records that the group's pending intent is done; executing it again would
+// remove later writes. point is the new recovery point, or zero to keep the recorded one.
 func (s *StateFile) finishIntent(g seglog.GroupID, point seglog.RecoveryPoint) error {
 	records := []stateRecord{{recordType: recordDone, group: g}}
 	if point != (seglog.RecoveryPoint{}) {
@@ -164,19 +168,20 @@ func (s *StateFile) finishIntent(g seglog.GroupID, point seglog.RecoveryPoint) e
 	return s.record(records...)
 }
 
-// FinishRecovery records that every log of the node has been opened and synced since the machine came up. Until then
-// each OpenState reports SameBoot false, so that a process that is killed in the middle of this work leaves the rest of
-// the logs to be judged as what they are: written before the machine went down.
+// FinishRecovery records that every log on the node has been opened and synced since the machine
+// booted. Until then OpenState reports SameBoot false, so that after a process crash during
+// recovery the remaining logs are still treated as written before a machine crash.
 func (s *StateFile) FinishRecovery() error {
 	return s.record(stateRecord{recordType: recordBoot, boot: s.boot})
 }
 
-// Sync returns once everything up to pos is durable. Callers that come while a sync runs share the next one.
+// Sync returns once everything up to pos is durable. Callers that arrive during a sync share the
+// next one.
 //
-// Two flushers, A with record 7 and B with record 8, both written: A finds nobody syncing and syncs up to 8, all that
-// was written before its fdatasync began; B waits for A's end and returns without a sync of its own. C writes 9 while A's
-// fdatasync runs. Whether that one still takes C's bytes along nobody knows, so C is not covered by it: it waits for
-// A's end, finds the durable sequence at 8 and syncs next, for itself and all that have written meanwhile.
+// For example, flushers A and B have written records 7 and 8. A finds no sync running and syncs up
+// to 8, the last record written before its fdatasync started. B waits for A and returns without
+// syncing. C writes record 9 during A's fdatasync, which may or may not cover it. So C waits for A,
+// finds the durable sequence at 8, and syncs next, for itself and all other writers since.
 func (s *StateFile) Sync(pos StatePosition) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -191,7 +196,8 @@ func (s *StateFile) Sync(pos StatePosition) error {
 	return s.err
 }
 
-// syncWritten makes all that is written durable. Called with mu held, which it gives up while the disk works.
+// syncWritten makes all written records durable. The caller must hold mu, which is released during
+// the fdatasync.
 func (s *StateFile) syncWritten() {
 	if s.mustRewrite() {
 		s.rewrite()
@@ -211,8 +217,8 @@ func (s *StateFile) syncWritten() {
 	s.syncDone.Broadcast()
 }
 
-// append writes records at the end of the file, in one write, and adds them to the table. Those that say nothing new
-// are left out. It returns the position behind everything that is written.
+// append adds records to the table and writes them to the file in one write, skipping redundant
+// ones. It returns the position after everything written.
 func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -225,10 +231,11 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 			continue
 		}
 		if r.recordType == recordDone {
-			r.intentSequence = s.table.intents[r.group].sequence // rewriting the file changes it
+			// a rewrite of the file changes the sequence
+			r.intentSequence = s.table.intents[r.group].sequence
 		}
 		next.sequence++
-		// Before the write, so that what is wrong never reaches the file.
+		// Apply before writing, so that an invalid record never reaches the file.
 		if err := s.table.apply(r, next.sequence); err != nil {
 			invariant.Bug("state file %s: %v", s.name, err)
 		}
@@ -244,7 +251,7 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 	return StatePosition(s.written), s.err
 }
 
-// complete writes what is in buf. Called with mu held.
+// writeBuffered writes buf to the file. The caller must hold mu.
 func (s *StateFile) writeBuffered() error {
 	if s.err != nil || len(s.buf) == 0 {
 		return s.err
@@ -262,7 +269,7 @@ func (s *StateFile) writeBuffered() error {
 	return nil
 }
 
-// fail keeps the first error and returns it. Called with mu held.
+// fail stores the first error and returns it. The caller must hold mu.
 func (s *StateFile) fail(verb string, err error) error {
 	if s.err == nil {
 		s.err = fmt.Errorf("%s state file %s: %w: %w", verb, s.name, seglog.ErrSync, err)
@@ -270,14 +277,15 @@ func (s *StateFile) fail(verb string, err error) error {
 	return s.err
 }
 
-// Close syncs what is written and closes the file. What a full disk does not let in was promised to nobody, and is lost.
+// Close syncs and closes the file. Records that a full disk keeps out are lost; they were never
+// acknowledged.
 func (s *StateFile) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if errors.Is(s.err, errStateReadOnly) {
 		return nil
 	}
-	_ = s.writeBuffered() // s.err tells
+	_ = s.writeBuffered() // a permanent error is in s.err
 	for s.syncing || s.err == nil && s.durable < s.written {
 		if s.syncing {
 			s.syncDone.Wait()

@@ -19,26 +19,26 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var stateSeeds = flag.Int("state.seeds", 8, "random scripts of the state file's crash and fault tests")
+var stateSeeds = flag.Int("state.seeds", 8, "number of random scripts in the state file crash and fault tests")
 
-// groupRecord is all that the state file knows of a group.
+// groupRecord is everything that the state file holds for a group.
 type groupRecord struct {
 	GroupState
 	intent stateRecord
 }
 
-// stateScript drives a state file at random and remembers what it must hold.
+// stateScript drives a state file at random and tracks what it must hold.
 type stateScript struct {
-	rng      *rand.Rand // of the script
-	crashRNG *rand.Rand // of the crashes
+	rng      *rand.Rand // for the script
+	crashRNG *rand.Rand // for the crashes
 	state    *StateFile
-	// history has the groups as each call would leave them, the one under way included.
+	// history holds the expected groups after each call, including the running one.
 	history []map[seglog.GroupID]groupRecord
-	// promised is the element of history that was synced last.
+	// synced is the last element of history that was synced.
 	synced int
-	// written has, for each element of history, the file's last sequence behind it.
+	// written holds the file's last sequence for each element of history.
 	written []uint64
-	// full is called when a call finds no room; the call is repeated then.
+	// full is called when a call hits a full disk, before it is retried.
 	full func(error)
 }
 
@@ -58,7 +58,7 @@ func (c *stateScript) step() error {
 	return err
 }
 
-// call notes the expectation first, so that a crash inside the call can be judged.
+// call records the expected state first, so that a crash inside the call can be checked.
 func (c *stateScript) call() error {
 	now := maps.Clone(c.history[len(c.history)-1])
 	g := seglog.GroupID(c.rng.IntN(6))
@@ -67,7 +67,7 @@ func (c *stateScript) call() error {
 		now[g] = groupRecord{GroupState: GroupState{Replica: state.Replica + 70, Live: true, Term: 1}}
 		c.history = append(c.history, now)
 		err := c.state.CreateReplica(g, now[g].Replica, 1)
-		for errors.Is(err, ErrDiskFull) { // it is going to be completed
+		for errors.Is(err, ErrDiskFull) { // the next write completes it
 			c.full(err)
 			err = c.state.record()
 		}
@@ -92,7 +92,7 @@ func (c *stateScript) call() error {
 	return err
 }
 
-// choose changes state and returns the call that does the same.
+// choose changes state and returns the call that makes the same change.
 func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (StatePosition, error) {
 	switch c.rng.IntN(5) {
 	default:
@@ -118,7 +118,7 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (State
 	}
 }
 
-// chooseIntent begins an intent, or ends the one that is begun. Group 0 is never deleted.
+// chooseIntent starts an intent or ends the pending one. Group 0 is never deleted.
 func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRecord {
 	active := state.intent
 	if active.intent == intentDelete {
@@ -152,14 +152,15 @@ func stateGroups(s *StateFile) map[seglog.GroupID]groupRecord {
 		groups[g] = groupRecord{state, intent}
 	}
 	for g, state := range s.table.groups {
-		if !state.created() && state.Replica > 70 { // a crash has cut short the birth of the one after it
+		if !state.created() && state.Replica > 70 {
+			// a crash interrupted the creation of the next replica
 			groups[g] = groupRecord{GroupState: GroupState{Replica: state.Replica - 70}}
 		}
 	}
 	return groups
 }
 
-// find returns which element of the history, from one on, the state file holds.
+// find returns the element of the history, at or after from, that the state file matches.
 func (c *stateScript) find(s *StateFile, from int) (int, bool) {
 	groups := stateGroups(s)
 	for i := len(c.history) - 1; i >= from; i-- {
@@ -170,23 +171,23 @@ func (c *stateScript) find(s *StateFile, from int) (int, bool) {
 	return 0, false
 }
 
-// checkCrash opens what a crash left and demands a prefix of what was written that has all that was promised; that
-// opening again finds the same bytes; and that the file can be used.
+// checkCrash opens a crashed disk and checks that it holds a prefix of the writes with everything
+// synced, that reopening changes nothing, and that the file is usable.
 func (c *stateScript) checkCrash(t *testing.T, mem *memfs.FS, boot [16]byte, from int) {
 	t.Helper()
 	s, _ := openState(t, mem, boot)
 	if _, ok := c.find(s, from); !ok {
-		t.Fatalf("held after the crash:\n%v\npromised:\n%v\nwritten:\n%v", stateGroups(s), c.history[from], c.history[len(c.history)-1])
+		t.Fatalf("state after the crash:\n%v\nsynced:\n%v\nwritten:\n%v", stateGroups(s), c.history[from], c.history[len(c.history)-1])
 	}
 	held := stateGroups(s)
 	must(t, s.file.Close())
 	before := stateBytes(t, mem)
 	s, report := openState(t, mem.CrashClone(c.crashRNG.IntN(101), c.crashRNG), boot)
 	if report.TruncatedBytes != 0 || !maps.Equal(stateGroups(s), held) {
-		t.Fatalf("opening again: %+v, %v; first: %v", report, stateGroups(s), held)
+		t.Fatalf("reopen: report %+v, state %v, want no truncation and %v", report, stateGroups(s), held)
 	}
 	if after := stateBytes(t, mem); !bytes.Equal(before, after) {
-		t.Fatal("opening again changed the file")
+		t.Fatal("reopening changed the file")
 	}
 	pos, err := s.SetVote(0, 1_000_000, 5)
 	must(t, err)
@@ -194,7 +195,7 @@ func (c *stateScript) checkCrash(t *testing.T, mem *memfs.FS, boot [16]byte, fro
 	must(t, s.Close())
 }
 
-// stateBytes returns the newest state file.
+// stateBytes returns the content of the newest state file.
 func stateBytes(t *testing.T, mem *memfs.FS) []byte {
 	t.Helper()
 	names, err := mem.List(stateDir)
@@ -211,20 +212,20 @@ func stateBytes(t *testing.T, mem *memfs.FS) []byte {
 	return b
 }
 
-// hook is an injector that injects nothing and is told of each operation before it happens.
+// hook is an injector that is called before each operation and injects nothing.
 type hook func(errfs.Op)
 
 func (h hook) Inject(op errfs.Op) error { h(op); return nil }
 func (h hook) String() string           { return "hook" }
 
-// The machine, or the process, goes down before each operation on the file system of a random script.
+// The machine or the process crashes before each file operation of a random script.
 func TestStateSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(*stateSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			mem := newStateFS(t)
 			c := newStateScript(seed)
 			crashCheck := func(errfs.Op) {
-				if c.synced == 0 { // the group that checkCrash uses may not be there
+				if c.synced == 0 { // the group that checkCrash uses may not exist yet
 					return
 				}
 				c.checkCrash(t, mem.CrashClone(0, nil), boot2, c.synced)
@@ -244,7 +245,7 @@ func TestStateSurvivesEveryCrash(t *testing.T) {
 	}
 }
 
-// A directory in which the first state file is being made has none or a whole one.
+// A crash during CreateState leaves no state file or a complete one.
 func TestCreateStateIsAtomic(t *testing.T) {
 	mem := newStateFS(t)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -260,8 +261,8 @@ func TestCreateStateIsAtomic(t *testing.T) {
 			must(t, err)
 			must(t, s.CreateReplica(1, 70, 1))
 		}
-		// The process is killed; the next one finds the file under its name, although the name is not durable. Once
-		// it has opened it, the machine may go down.
+		// After a process crash the next process sees the file, although its name is not durable.
+		// Once it has opened the file, the machine may crash.
 		clone := mem.KillClone()
 		if _, _, err := OpenState(clone, stateDir, boot1); err == nil {
 			openState(t, clone.CrashClone(0, nil), boot2)
@@ -277,7 +278,7 @@ func TestCreateStateIsAtomic(t *testing.T) {
 	}
 }
 
-// The file reaches the size at which it is rewritten, and the machine goes down before each operation of that.
+// The file reaches its rewrite size, and the machine crashes before each operation of the rewrite.
 func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := newStateScript(1)
@@ -312,7 +313,7 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	}
 	armed = false
 	if size := c.state.end; size > 10_000 {
-		t.Fatalf("%d bytes after rewriting", size)
+		t.Fatalf("size after the rewrite = %d, want at most 10000", size)
 	}
 	if judged < 10 {
 		t.Fatalf("only %d crashes", judged)
@@ -321,12 +322,13 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	names, err := mem.List(stateDir)
 	must(t, err)
 	if len(names) != 1 {
-		t.Fatalf("left: %v", names)
+		t.Fatalf("files = %v, want one", names)
 	}
 }
 
-// Each operation of a script, of opening and of rewriting fails once, by an error or by a short write. Each call
-// succeeds or returns an error with the file's name; the error stays; and the next process finds all that was promised.
+// Each operation of a script, an open and a rewrite fails once, with an error or a short write.
+// Each call succeeds or returns a permanent error with the file name, and the next process finds
+// everything synced.
 func TestStateSurvivesEveryError(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(45, syscall.EIO)} {
 		for n := 0; ; n++ {
@@ -357,7 +359,7 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 		for i := range 20 {
 			if err := c.step(); err != nil {
 				if later := c.state.FinishRecovery(); later == nil {
-					t.Fatalf("%s: a write after %v succeeds", injector, err)
+					t.Fatalf("%s: write succeeded after %v", injector, err)
 				}
 				return errors.Join(err, c.state.Close())
 			}
@@ -378,7 +380,7 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 		return err
 	}()
 	if err != nil && !strings.Contains(err.Error(), stateDir) {
-		t.Fatalf("%s: no file in %q", injector, err)
+		t.Fatalf("%s: error %q has no path", injector, err)
 	}
 	for _, clone := range []*memfs.FS{mem.KillClone(), mem.CrashClone(0, nil), mem.CrashClone(100, nil)} {
 		s, _, err := OpenState(clone, stateDir, boot2)
@@ -387,14 +389,14 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 		}
 		must(t, err)
 		if _, ok := c.find(s, c.synced); !ok {
-			t.Fatalf("%s: held %v, promised %v", injector, stateGroups(s), c.history[c.synced])
+			t.Fatalf("%s: state = %v, want at least the synced %v", injector, stateGroups(s), c.history[c.synced])
 		}
 	}
 }
 
-// Each byte of a small file is changed. Opening reports damage; or takes the last write for torn, or, when the machine
-// was down, the writes that no later record says were durable; or takes no notice (padding). It never finds a state
-// that was not written.
+// Each byte of a small file is flipped. OpenState reports corruption, ignores it (padding), or
+// truncates: the last write, or after a machine crash the writes that no later record proves
+// durable.
 func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 	mem := newStateFS(t)
 	c := newStateScript(5)
@@ -418,7 +420,7 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 					outcomes["damage"]++
 					continue
 				}
-				must(t, err) // a flipped byte is never a newer version: the CRC comes first
+				must(t, err) // never a newer format: the CRC is checked first
 				outcome, from := "harmless", len(c.history)-1
 				if report.TruncatedBytes > 0 && boot == boot1 {
 					outcome, from = "torn tail", len(c.history)-2
@@ -427,19 +429,19 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 				}
 				outcomes[outcome]++
 				if _, ok := c.find(s, from); !ok {
-					t.Fatalf("byte %d of %d ^ %#x: %s, held %v", i, len(content), mask, outcome, stateGroups(s))
+					t.Fatalf("byte %d of %d ^ %#x: %s with unexpected state %v", i, len(content), mask, outcome, stateGroups(s))
 				}
 			}
 		}
 	}
 	t.Logf("%d bytes: %v", len(content), outcomes)
 	if len(outcomes) != 3 {
-		t.Errorf("not all outcomes are seen: %v", outcomes)
+		t.Errorf("outcomes = %v, want all three", outcomes)
 	}
 }
 
-// A file is durable as a whole before it gets its name, and its records say so: with or without a machine crash, no
-// changed byte in it is taken for a torn tail.
+// A rewritten file is durable before it gets its name, and its records say so, with or without a
+// machine crash.
 func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -466,7 +468,7 @@ func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 	}
 }
 
-// provenBy returns the newest element of the history that the file itself proves to have been durable.
+// provenBy returns the newest element of the history that the file proves durable.
 func (c *stateScript) provenBy(t *testing.T, content []byte) int {
 	t.Helper()
 	r, err := recoverState("test", content, func(*stateTable) bool { return true })
@@ -522,13 +524,14 @@ func FuzzOpenState(f *testing.F) {
 				t.Fatalf("live size %d, rewritten size %d", s.table.live, s.end)
 			}
 			if !maps.Equal(groups, stateGroups(s)) {
-				t.Fatal("rewriting changed the state")
+				t.Fatal("rewrite changed the state")
 			}
 		}
 	})
 }
 
-// repairCRCs makes the records of b valid where their lengths allow, so that fuzzing reaches what is behind the CRC.
+// repairCRCs fixes the records of b where their lengths allow, so that fuzzing gets past the CRC
+// check.
 func repairCRCs(b []byte) []byte {
 	b = slices.Clone(b)
 	var previous uint32
@@ -548,7 +551,7 @@ func repairCRCs(b []byte) []byte {
 	return b
 }
 
-// slowSyncFS counts the syncs of files and lets each wait until it is released.
+// slowSyncFS reports each file sync and blocks it until it is released.
 type slowSyncFS struct {
 	vfs.FS
 	started chan struct{}
@@ -571,7 +574,8 @@ func (f *slowSyncFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// While one flusher's fdatasync runs, thirty others write and wait: one more fdatasync serves them all.
+// While one flusher's fdatasync runs, thirty others write and wait. One more fdatasync serves them
+// all.
 func TestConcurrentSyncsShareOneFsync(t *testing.T) {
 	fsys := &slowSyncFS{FS: newStateFS(t), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
 	fsys.release <- struct{}{}
@@ -597,23 +601,23 @@ func TestConcurrentSyncsShareOneFsync(t *testing.T) {
 	}
 	written.Add(1)
 	flushers.Go(func() { vote(groups) })
-	<-fsys.started // the first one's fdatasync runs
+	<-fsys.started // the first fdatasync is running
 	for g := range seglog.GroupID(groups) {
 		written.Add(1)
 		flushers.Go(func() { vote(g) })
 	}
-	written.Wait() // all have written; none can be covered by the sync that runs
+	written.Wait() // all have written, and the running sync covers none of them
 	fsys.release <- struct{}{}
-	<-fsys.started // the second one
+	<-fsys.started // the second fdatasync
 	fsys.release <- struct{}{}
 	flushers.Wait()
 	if extra := len(fsys.started); extra != 0 {
-		t.Fatalf("%d more syncs than two", extra)
+		t.Fatalf("%d extra syncs, want two in total", extra)
 	}
 	must(t, s.err)
 }
 
-// The file reaches its size while a sync runs on it: it is replaced by the next sync, not under the one that runs.
+// The file reaches its rewrite size during a sync. The next sync replaces it.
 func TestRewriteWaitsForRunningSync(t *testing.T) {
 	fsys := &slowSyncFS{FS: newStateFS(t), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
 	for range 2 {
@@ -639,19 +643,19 @@ func TestRewriteWaitsForRunningSync(t *testing.T) {
 		}
 	}
 	if s.generation != 1 {
-		t.Fatal("the file was replaced while a sync ran on it")
+		t.Fatal("file was replaced during a sync")
 	}
 	fsys.release <- struct{}{}
 	flusher.Wait()
 	fsys.release <- struct{}{}
 	must(t, s.Sync(pos))
 	if s.generation != 2 || s.end > 1000 {
-		t.Fatalf("generation %d with %d bytes", s.generation, s.end)
+		t.Fatalf("generation %d with %d bytes, want 2 with at most 1000", s.generation, s.end)
 	}
 	must(t, s.Close())
 }
 
-// Many goroutines vote for their groups, mark and read, over several rewritings. Every vote that was synced survives.
+// Many goroutines vote, set recovery points and read across several rewrites.
 func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -687,7 +691,7 @@ func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
 	s, _ = openState(t, mem.CrashClone(0, nil), boot2)
 	for w := range seglog.GroupID(workers) {
 		if state, _ := s.Group(w); state.Term != 1+rounds || state.Vote != 70 {
-			t.Fatalf("group %d: %+v", w, state)
+			t.Fatalf("group %d: state = %+v, want the last vote", w, state)
 		}
 	}
 }

@@ -19,11 +19,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// Each write of a script finds no room, at some byte. The call says so and can be repeated; what a kill or a crash leaves at
-// that moment has all that was promised; and in the end nothing is missing and nothing is there twice.
+// Each write of a script hits a full disk, after various numbers of bytes. The call reports it and
+// can be retried, a crash at that moment keeps everything synced, and in the end nothing is missing
+// or duplicated.
 func TestStateResumesAfterFullDiskAtEveryWrite(t *testing.T) {
 	for _, fits := range []int{0, 1, 31, 60, 500} {
-		for n := 1; ; n++ { // without the first one nothing begins
+		for n := 1; ; n++ { // write 0 creates the file
 			injector := errfs.OnIndex(n, errfs.ShortWrite(fits, syscall.ENOSPC))
 			stateOnFullDisk(t, errfs.On(errfs.OpWrite, injector), n == 7)
 			if !injector.Reached() {
@@ -42,7 +43,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 	c := newStateScript(9)
 	c.full = func(err error) {
 		if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), stateDir) {
-			t.Fatalf("%s: error %v", injector, err)
+			t.Fatalf("%s: err = %v, want ENOSPC with the path", injector, err)
 		}
 		if c.synced > 0 {
 			c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
@@ -71,8 +72,8 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 	}
 }
 
-// There is no room for a second file. The old one goes on, nothing of the attempt is left, and the next attempts wait until the
-// file has grown; with room it is rewritten.
+// Without space for a second file, the old one stays in use, the attempt leaves nothing, and the
+// next one waits until the file has grown. With space the rewrite succeeds.
 func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -86,7 +87,8 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	next := seglog.Index(2)
 	grow := func(until func() bool) {
 		for ; !until(); next++ {
-			mem.SetCapacity((s.end + recordSize(recordRecoveryPoint) + 4095) / 4096 * 4096) // enough for this record
+			// enough for this record
+			mem.SetCapacity((s.end + recordSize(recordRecoveryPoint) + 4095) / 4096 * 4096)
 			_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: next, Segment: 2})
 			must(t, err)
 		}
@@ -94,16 +96,16 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	grow(func() bool { return attempts == 1 })
 	size := s.end
 	if size < minStateRewriteBytes || s.generation != 1 {
-		t.Fatalf("generation %d, %d bytes", s.generation, size)
+		t.Fatalf("generation %d with %d bytes, want the first at its rewrite size", s.generation, size)
 	}
 	names, err := mem.List(stateDir)
 	must(t, err)
 	if !slices.Equal(names, []string{stateName(1)}) {
-		t.Fatalf("left: %v", names)
+		t.Fatalf("files = %v, want only the first generation", names)
 	}
 	grow(func() bool { return attempts == 2 })
 	if grown := s.end - size; grown < minStateRewriteBytes || s.generation != 1 {
-		t.Fatalf("the second attempt after %d bytes, generation %d", grown, s.generation)
+		t.Fatalf("second attempt after %d bytes, generation %d; want minStateRewriteBytes and 1", grown, s.generation)
 	}
 	must(t, s.Sync(StatePosition(s.written)))
 	mem.SetCapacity(0)
@@ -113,14 +115,14 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 		next++
 	}
 	if attempts != 3 || s.nextRewriteSize != 0 {
-		t.Fatalf("%d attempts, the next one from %d bytes on", attempts, s.nextRewriteSize)
+		t.Fatalf("attempts = %d, nextRewriteSize = %d, want 3 and 0", attempts, s.nextRewriteSize)
 	}
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1, RecoveryPoint: seglog.RecoveryPoint{Index: next - 1, Segment: 2}})
 }
 
-// A record that a full disk has not let in is completed by whoever writes next, of any group, and before that in any case.
+// A record that hit a full disk is completed first by the next write, for any group.
 func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 	mem := newStateFS(t)
 	failing := true
@@ -132,12 +134,12 @@ func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 	})
 	s := createState(t, errfs.Wrap(mem, full))
 	if err := s.CreateReplica(1, 70, 1); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("birth on a full disk: %v", err)
+		t.Fatalf("CreateReplica on a full disk = %v, want ErrDiskFull", err)
 	}
 	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("vote on a full disk: %v", err)
+		t.Fatalf("SetVote on a full disk = %v, want ErrDiskFull", err)
 	}
-	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1}) // the vote was refused
+	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1}) // the vote was rejected
 	failing = false
 	must(t, s.CreateReplica(2, 71, 1))
 	crashed, _ := openState(t, mem.CrashClone(0, nil), boot2)
@@ -145,7 +147,7 @@ func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 	wantGroup(t, crashed, 2, GroupState{Replica: 71, Live: true, Term: 1})
 }
 
-// Rewriting the file takes along what a full disk has not let in, and that is not written once more.
+// A rewrite includes the records that hit a full disk, and they are not written twice.
 func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	mem := newStateFS(t)
 	failing := false
@@ -158,22 +160,22 @@ func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	must(t, s.CreateReplica(1, 70, 1))
 	failing = true
 	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("vote on a full disk: %v", err)
+		t.Fatalf("SetVote on a full disk = %v, want ErrDiskFull", err)
 	}
-	s.rewrite() // there is room for a file
+	s.rewrite() // there is space for a new file
 	must(t, s.err)
 	failing = false
 	must(t, s.CreateReplica(2, 71, 1))
 	must(t, s.Close())
 	s, report := openState(t, mem, boot1)
 	if report.TruncatedBytes > 0 {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("report = %+v, want no truncation", report)
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70})
 	wantGroup(t, s, 2, GroupState{Replica: 71, Live: true, Term: 1})
 }
 
-// A mark that comes while older ones are being refused is not overwritten by them.
+// A recovery point scheduled while an older one hits a full disk is not replaced by it.
 func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
 	mem := newStateFS(t)
 	full := true
@@ -196,18 +198,18 @@ func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
 	must(t, m.write())
 	for g, want := range []seglog.Index{5, 5, 9} {
 		if s, _ := m.state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
-			t.Errorf("group %d: mark %+v", g, s.RecoveryPoint)
+			t.Errorf("group %d: unexpected recovery point %+v", g, s.RecoveryPoint)
 		}
 	}
 }
 
-// injectEachIf fails operations with the error that it returns.
+// injectEachIf is an injector that returns the result of the function.
 type injectEachIf func(errfs.Op) error
 
 func (i injectEachIf) Inject(op errfs.Op) error { return i(op) }
 func (i injectEachIf) String() string           { return "each if" }
 
-// Closing on a full disk ends; what was promised to nobody is not there afterwards.
+// Close does not wait for space, and unacknowledged records are lost.
 func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -216,17 +218,17 @@ func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
 	s.file, err = errfs.Wrap(mem, errfs.On(errfs.OpWrite, errfs.ShortWrite(20, syscall.ENOSPC))).Open(s.name)
 	must(t, err)
 	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("vote: %v", err)
+		t.Fatalf("unexpected SetVote result: %v", err)
 	}
 	must(t, s.Close())
 	s, report := openState(t, mem, boot1)
 	if report.TruncatedBytes == 0 {
-		t.Fatal("the part that was written is gone by itself")
+		t.Fatal("partial record was not reported as truncated")
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
 }
 
-// Marks wait until there is room; nothing ends for want of it.
+// A full disk is not fatal for recovery points.
 func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newStateFS(t)
@@ -250,21 +252,23 @@ func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 		full.Store(true)
 		writers[0].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
 		synctest.Wait()
-		writers[1].bytesSinceCheckpoint = checkpointBytes // this one writes its mark with the flush
+		// makes this flush write the recovery point itself
+		writers[1].bytesSinceCheckpoint = checkpointBytes
 		writers[1].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-		time.Sleep(10 * checkpointInterval) // virtual
+		time.Sleep(10 * checkpointInterval) // virtual time
 		full.Store(false)
 		time.Sleep(2 * checkpointInterval)
 		synctest.Wait()
 		for g, want := range []seglog.Index{3, 3, 2} {
 			if s, _ := state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
-				t.Errorf("group %d: mark %+v", g, s.RecoveryPoint)
+				t.Errorf("group %d: unexpected recovery point %+v", g, s.RecoveryPoint)
 			}
 		}
 	})
 }
 
-// ReadState sees what OpenState would see, and leaves a torn tail, older generations and unfinished ones as they are.
+// ReadState sees what OpenState would, but leaves the torn tail, older generations and temporary
+// files in place.
 func TestReadStateChangesNothing(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -292,31 +296,31 @@ func TestReadStateChangesNothing(t *testing.T) {
 	}
 	wantGroup(t, r, 1, GroupState{Replica: 70, Live: true, Term: 1})
 	if _, err := r.SetVote(1, 2, 70); !errors.Is(err, errStateReadOnly) {
-		t.Fatalf("vote: %v", err)
+		t.Fatalf("unexpected SetVote result: %v", err)
 	}
 	must(t, r.Close())
 	if after := fmt.Sprint(filesOf(t, mem, stateDir)); after != before {
-		t.Fatal("reading changed files")
+		t.Fatal("ReadState changed files")
 	}
 	if _, _, err := ReadState(mem, "/nowhere", boot1); !errors.Is(err, ErrNoState) {
-		t.Fatalf("no directory: %v", err)
+		t.Fatalf("missing directory: err = %v, want ErrNoState", err)
 	}
 }
 
-// readOnly fails a test in which a file is changed.
+// readOnly fails the test on any operation that modifies the disk.
 type readOnly struct{ t testing.TB }
 
 func (r readOnly) Inject(op errfs.Op) error {
 	switch op.Kind {
 	case errfs.OpOpen, errfs.OpRead, errfs.OpSize, errfs.OpList, errfs.OpClose:
 	default:
-		r.t.Errorf("%v while only reading", op)
+		r.t.Errorf("%v on a read-only disk", op)
 	}
 	return nil
 }
 func (r readOnly) String() string { return "read only" }
 
-// filesOf returns the content of all files of a directory.
+// filesOf returns the content of all files in a directory.
 func filesOf(t testing.TB, mem *memfs.FS, dir string) map[string]string {
 	t.Helper()
 	names, err := mem.List(dir)

@@ -16,17 +16,18 @@ import (
 const (
 	statePrefix     = "state-"
 	temporarySuffix = ".tmp"
-	// stateBytesMax bounds what opening reads into memory: four times the live size of a million groups.
+	// maxStateBytes limits what OpenState reads into memory: four times the live size of a million
+	// groups.
 	maxStateBytes = 1 << 30
 )
 
-// StateReport says what OpenState found.
+// StateReport describes what OpenState found.
 type StateReport struct {
-	// SameBoot: the machine has been up since FinishRecovery was last called (or the file was created), so at most
-	// the process has crashed since.
+	// SameBoot reports that the machine has not restarted since the last FinishRecovery or the
+	// creation of the file, so at most the process has crashed.
 	SameBoot bool
-	// CutBytes is the length of the torn tail that was cut off: records that a crash left unfinished and nobody was
-	// promised.
+	// TruncatedBytes is the length of the torn tail: incomplete records that were never
+	// acknowledged.
 	TruncatedBytes int64
 }
 
@@ -34,10 +35,10 @@ func stateName(generation uint64) string {
 	return fmt.Sprintf("%s%016x", statePrefix, generation)
 }
 
-// CreateState makes the state file of a node that has none, durable on return. dir exists; boot is the id of the
-// machine's present run.
+// CreateState durably creates the state file of a new node. dir must exist, and boot is the
+// machine's current boot ID.
 func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*StateFile, error) {
-	invariant.Check(id.Node > 0, "node id 0")
+	invariant.Check(id.Node > 0, "node ID is 0")
 	found, err := listState(fsys, dir)
 	if err != nil {
 		return nil, err
@@ -61,12 +62,12 @@ func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*Stat
 	return s, nil
 }
 
-// OpenState opens the newest generation of the state file. What it returns is durable. A torn tail is cut off; older
-// generations and unfinished new ones are removed. boot is the id of the machine's present run; FinishRecovery
-// records it.
+// OpenState opens the newest generation of the state file and makes its content durable. It
+// truncates a torn tail and removes older generations and temporary files. boot is the machine's
+// current boot ID, which FinishRecovery records.
 //
-// Errors: ErrNoState; *StateDamageError, after which a vote may be lost and the node must not start;
-// *NewerFormatError. After these nothing was touched. After ErrFull the call may be repeated.
+// These errors change nothing: ErrNoState, *NewerFormatError, and *StateCorruptionError, after
+// which a vote may be lost and the node must not start. After ErrDiskFull the call may be retried.
 func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport, error) {
 	found, err := listState(fsys, dir)
 	if err != nil {
@@ -78,7 +79,8 @@ func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport,
 	}
 	err = s.repairTail(read)
 	if err == nil {
-		// Before the older ones go: the newest may have got its name just before a crash.
+		// Sync before removing older generations: the newest may have been renamed just before a
+		// crash.
 		err = fsys.SyncDir(dir)
 	}
 	for _, generation := range found.generations[:len(found.generations)-1] {
@@ -93,8 +95,8 @@ func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport,
 	return s, read.report, nil
 }
 
-// ReadState reads what OpenState would open and changes nothing: what it returns answers questions, and every call that
-// writes fails. Its Close does nothing. Errors are those of OpenState.
+// ReadState is a read-only OpenState with the same errors. Writes to the result fail, and its Close
+// does nothing.
 func ReadState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport, error) {
 	found, err := listState(fsys, dir)
 	if err != nil {
@@ -111,11 +113,11 @@ func ReadState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport,
 	return s, read.report, nil
 }
 
-// stateContent is the content of a state file, as it was found.
+// stateContent is a state file as it was read.
 type stateContent struct {
 	recovery
 	report StateReport
-	bytes  []byte // with zeros up to a multiple of 8
+	bytes  []byte // padded with zeros to a multiple of 8
 	size   int64  // of the file
 }
 
@@ -145,7 +147,7 @@ func (s *StateFile) read() (read stateContent, err error) {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
 	if read.size > maxStateBytes {
-		return read, &StateCorruptionError{File: s.name, Position: maxStateBytes, Detail: "the file is too long"}
+		return read, &StateCorruptionError{File: s.name, Position: maxStateBytes, Detail: "file is too large"}
 	}
 	read.bytes = make([]byte, aligned(int(read.size)))
 	if n, err := s.file.ReadAt(read.bytes[:read.size], 0); n < int(read.size) {
@@ -161,20 +163,21 @@ func (s *StateFile) read() (read stateContent, err error) {
 	return read, nil
 }
 
-// settle cuts the torn tail and writes the records again of which the file does not prove that they are on disk: when
-// a sync failed, the page cache shows bytes that the disk never got, as clean, and no later sync would write them.
+// repairTail truncates the torn tail and rewrites the records that the file does not prove durable.
+// After a failed sync the page cache marks unwritten bytes as clean, and no later sync would write
+// them.
 func (s *StateFile) repairTail(r stateContent) error {
 	if r.end < r.size {
-		// On its own before anything else is written, lest a remainder of the tail comes back behind new records.
+		// Sync the truncation first, or part of the old tail could reappear after new records.
 		if err := errors.Join(s.file.Truncate(r.end), s.file.SyncData()); err != nil {
-			return fmt.Errorf("cut state file at %d: %w", r.end, err)
+			return fmt.Errorf("truncate state file at byte %d: %w", r.end, err)
 		}
 	}
 	if r.unprovenFrom == r.end {
 		return nil
 	}
 	if err := s.file.WriteVAt([][]byte{r.bytes[r.unprovenFrom:r.end]}, r.unprovenFrom); err != nil {
-		return fmt.Errorf("write state file again from %d: %w", r.unprovenFrom, asFull(err))
+		return fmt.Errorf("rewrite state file from byte %d: %w", r.unprovenFrom, asFull(err))
 	}
 	if err := s.file.SyncData(); err != nil {
 		return fmt.Errorf("sync state file: %w", err)
@@ -182,7 +185,7 @@ func (s *StateFile) repairTail(r stateContent) error {
 	return nil
 }
 
-// stateFiles are the names in a directory that belong to a state file.
+// stateFiles lists the state files in a directory.
 type stateFiles struct {
 	generations []uint64 // ascending
 	temporary   []string
@@ -194,10 +197,10 @@ func listState(fsys vfs.FS, dir string) (stateFiles, error) {
 		return stateFiles{}, fmt.Errorf("%s: %w", dir, ErrNoState)
 	}
 	if err != nil {
-		return stateFiles{}, fmt.Errorf("look for state file: %w", err)
+		return stateFiles{}, fmt.Errorf("list state files: %w", err)
 	}
 	var found stateFiles
-	for _, name := range names { // ascending, and so are the generations: the names have one length
+	for _, name := range names { // names have equal length, so they are sorted by generation
 		hex, ok := strings.CutPrefix(name, statePrefix)
 		if !ok {
 			continue

@@ -8,13 +8,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// A record of the state file, big-endian, padded with zeros to a multiple of 8 bytes:
+// State file record layout, big-endian, padded with zeros to a multiple of 8 bytes:
 //
 //	 0+4  "OMS1"
 //	 4+4  payload length
-//	 8+8  sequence: one more than the record before it, over all generations
-//	16+8  durable: when a record stands in a file that has its final name, every record up to this sequence was on disk
-//	24+4  CRC of the record before it, 0 for the first of a file
+//	 8+8  sequence: the previous record's plus one, across generations
+//	16+8  durable: all records up to this sequence were durable (once the file has its final name)
+//	24+4  CRC of the previous record, 0 for the first in a file
 //	28+4  CRC-32C of 0-27 and the payload
 //	32+n  payload: type u8, version u8, group u64, body
 const (
@@ -22,18 +22,18 @@ const (
 	stateHeaderSize = 32
 	stateAlign      = 8
 	statePrefixSize = 10   // type, version and group
-	maxStatePayload = 1024 // far above every type, so that a lying length costs nothing
+	maxStatePayload = 1024 // far above every type; limits the cost of a corrupt length
 	stateVersion    = 1    // of every type's body
 	stateFormat     = 1    // of the file
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// recordType tells what the body of a state record is.
+// recordType is the type of a state record.
 type recordType uint8
 
 const (
-	recordNode          recordType = 1 // always the first of a file, and only there
+	recordNode          recordType = 1 // the first record of a file, and only that
 	recordBoot          recordType = 2
 	recordReplica       recordType = 3
 	recordVote          recordType = 4
@@ -43,14 +43,14 @@ const (
 	recordDone          recordType = 8
 )
 
-// intent is what a recordIntent is about to do with a group's files.
+// intent is the change that a recordIntent announces for a group's files.
 type intent uint8
 
 const (
 	intentTruncate intent = 1 // remove the entries from index on
-	intentInstall  intent = 2 // begin the log anew behind the entry index of a term, with the base snapshot that stands there
-	intentDelete   intent = 3 // remove all files; the record of the replica that is gone ends it
-	intentDiscard  intent = 4 // go on without the entries from index on, which are damaged
+	intentInstall  intent = 2 // replace the log with the snapshot at index and term
+	intentDelete   intent = 3 // remove all files; ended by the replica's tombstone
+	intentDiscard  intent = 4 // quarantine the corrupt entries from index on
 )
 
 // The states in the body of a recordReplica.
@@ -59,7 +59,7 @@ const (
 	replicaDeleted uint8 = 2
 )
 
-// stateRecord is one record. Which fields mean something depends on the type.
+// stateRecord is a decoded record. The comments name the record types that use each field.
 type stateRecord struct {
 	recordType recordType
 	group      seglog.GroupID
@@ -68,23 +68,23 @@ type stateRecord struct {
 	identity             NodeIdentity // node
 	boot                 [16]byte     // boot
 	replica              seglog.ReplicaID
-	life                 uint8        // replica: replicaLive or replicaGone
-	term, vote           uint64       // vote; intent has a term
-	index                seglog.Index // commit, mark, intent
-	segment              seglog.Index // mark
-	position             uint32       // mark
+	life                 uint8        // replica: replicaLive or replicaDeleted
+	term, vote           uint64       // vote; intent uses term
+	index                seglog.Index // commit, recovery point, intent
+	segment              seglog.Index // recovery point
+	position             uint32       // recovery point
 	intent               intent       // intent
 	intentSequence       uint64       // done
 }
 
-// link is what a record says of its place in the file.
+// link ties a record to its predecessors in the file.
 type link struct {
 	sequence uint64
 	durable  uint64
-	previous uint32 // CRC of the record before it
+	previous uint32 // CRC of the previous record
 }
 
-// appendRecord appends r in its final form and returns the CRC that the next record carries.
+// appendRecord appends the encoded record and returns its CRC, which the next record repeats.
 func appendRecord(dst []byte, at link, r stateRecord) ([]byte, uint32) {
 	start := len(dst)
 	dst = append(dst, stateMagic...)
@@ -143,16 +143,16 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 	return dst
 }
 
-// aligned rounds a size up to where the next record begins.
+// aligned rounds size up to the start of the next record.
 func aligned(size int) int { return (size + stateAlign - 1) / stateAlign * stateAlign }
 
-// recordSize returns the bytes that a record of a known type takes up.
+// recordSize returns the padded size in bytes of a record of a known type.
 func recordSize(t recordType) int64 {
 	return int64(aligned(stateHeaderSize + statePrefixSize + bodySizes[t]))
 }
 
-// readRecord returns the record at the beginning of b, if one with a right CRC stands there: its place, its payload
-// (aliasing b), its CRC and the bytes that it takes up with its padding. The padding is not looked at. b ends at a
+// readRecord parses the record at the start of b if its CRC is valid, and returns its link, its
+// payload (aliasing b), its CRC and its padded size. It ignores the padding. len(b) must be a
 // multiple of 8.
 func readRecord(b []byte) (at link, payload []byte, sum uint32, size int, ok bool) {
 	if len(b) < stateHeaderSize+statePrefixSize || string(b[:4]) != stateMagic {
@@ -175,13 +175,13 @@ func readRecord(b []byte) (at link, payload []byte, sum uint32, size int, ok boo
 	return at, b[stateHeaderSize:end], sum, aligned(end), true
 }
 
-// newerError says what makes a record unreadable for this version. Its coordinate is added by the caller.
+// newerError explains why this version cannot read a record. The caller adds the file and position.
 type newerError struct{ detail string }
 
 func (e *newerError) Error() string { return e.detail }
 
-// parsePayload reads what appendPayload wrote. A *newerError means that a later version wrote it; any other error
-// that it is wrong, although its CRC is right.
+// parsePayload decodes the output of appendPayload. A *newerError means that a later version wrote
+// the record; any other error means that it is invalid despite its CRC.
 func parsePayload(p []byte) (stateRecord, error) {
 	be := binary.BigEndian
 	r := stateRecord{recordType: recordType(p[0]), group: seglog.GroupID(be.Uint64(p[2:]))}
@@ -190,7 +190,7 @@ func parsePayload(p []byte) (stateRecord, error) {
 		return r, &newerError{fmt.Sprintf("unknown record type %d", r.recordType)}
 	}
 	if p[1] != stateVersion {
-		return r, &newerError{fmt.Sprintf("record type %d has version %d, known is %d", r.recordType, p[1], stateVersion)}
+		return r, &newerError{fmt.Sprintf("record type %d has version %d, this version reads %d", r.recordType, p[1], stateVersion)}
 	}
 	b := p[statePrefixSize:]
 	if len(b) != size {
@@ -220,7 +220,7 @@ func parsePayload(p []byte) (stateRecord, error) {
 	return r, nil
 }
 
-// bodySizes has the length of each type's body in bytes.
+// bodySizes holds the body length of each record type in bytes.
 var bodySizes = map[recordType]int{
 	recordNode:          24,
 	recordBoot:          16,

@@ -6,20 +6,20 @@ import (
 	"fmt"
 )
 
-// StateDamageError says that a state file cannot be believed: a vote may have been lost, so the node must not start.
+// StateCorruptionError reports a corrupt state file. A vote may have been lost, so the node must
+// not start.
 type StateCorruptionError struct {
 	File string
-	// Position is the byte at which reading ended.
+	// Position is the byte at which reading stopped.
 	Position int64
 	Detail   string
 }
 
 func (e *StateCorruptionError) Error() string {
-	return fmt.Sprintf("state file %s is damaged at byte %d: %s", e.File, e.Position, e.Detail)
+	return fmt.Sprintf("state file %s is corrupt at byte %d: %s", e.File, e.Position, e.Detail)
 }
 
-// NewerFormatError says that a state file or a base snapshot holds something that only a later version of OnceMQ
-// understands.
+// NewerFormatError reports a state file or snapshot that only a later version of OnceMQ can read.
 type NewerFormatError struct {
 	File     string
 	Position int64
@@ -30,27 +30,27 @@ func (e *NewerFormatError) Error() string {
 	return fmt.Sprintf("%s needs a newer version of oncemq, at byte %d: %s", e.File, e.Position, e.Detail)
 }
 
-// recovery is what reading a state file found.
+// recovery is the result of reading a state file.
 type recovery struct {
 	table *stateTable
-	last  link   // of the last valid record; durable is the highest that any record names
+	last  link   // of the last valid record; durable is the highest in any record
 	sum   uint32 // CRC of the last valid record
 	end   int64  // where the next record goes
-	// suspect is where the records begin of which the file does not prove that they were on disk: they may be in
-	// the page cache only, in spite of a sync that failed.
+	// unprovenFrom is the position of the first record that the file does not prove durable. After
+	// a failed sync such records may exist only in the page cache.
 	unprovenFrom int64
-	tornBytes    int64 // bytes of the torn tail behind end, zeros at the file's end not counted
+	tornBytes    int64 // length of the torn tail after end, without trailing zeros
 }
 
-// recoverState reads the content b of a state file, whose length is a multiple of 8. sameBoot decides from the table
-// whether the machine has been up since the file was written.
+// recoverState recovers the state from the content b of a state file, whose length is a multiple of
+// 8. sameBoot decides from the table whether the machine has stayed up since the file was written.
 //
-// The valid records from the beginning on, chained by sequence and CRC, are the state. The question is what a bad
-// record behind them means. A process that dies leaves at most its last write unfinished, so valid records behind a
-// bad one are damage. A machine that dies loses pages of what was not synced in any order: of two writes the later one
-// may be left alone, and that is no damage, for nobody was promised either of them. But a sync divides what it
-// promised from what comes later, and each record says what was durable when it was written. So after a machine
-// crash it is damage when any record, before or behind the bad one, says that the missing one was durable.
+// The state is the prefix of valid records, chained by sequence and CRC. What a bad record after it
+// means depends on the crash. A process crash leaves at most the last write incomplete, so valid
+// records after a bad one are corruption. A machine crash loses unsynced pages in any order, so a
+// later write may survive alone; that is not corruption, since neither write was acknowledged. But
+// each record stores the sequence that was durable when it was written, so the file is corrupt if
+// any record, before or after the bad one, says that the missing one was durable.
 func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recovery, error) {
 	r := recovery{table: newStateTable()}
 	starts, err := r.readChain(file, b)
@@ -61,11 +61,11 @@ func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recov
 	validAfter, durable := searchRecords(b[r.end:], missing)
 	r.last.durable = max(r.last.durable, durable)
 	if r.last.durable >= missing {
-		detail := fmt.Sprintf("record %d was on disk and is not valid", missing)
+		detail := fmt.Sprintf("record %d was durable and is now invalid", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
 	if validAfter && sameBoot(r.table) {
-		detail := fmt.Sprintf("record %d is not valid, but one behind it is, and the machine was not down", missing)
+		detail := fmt.Sprintf("record %d is invalid, but a later one is valid and the machine has not restarted", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
 	r.unprovenFrom = r.end
@@ -76,7 +76,7 @@ func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recov
 	return r, nil
 }
 
-// readChain applies the valid records from the beginning of b on and returns where each begins.
+// readChain applies the valid records at the start of b and returns their positions.
 func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) {
 	for r.end < int64(len(b)) {
 		at, payload, sum, size, ok := readRecord(b[r.end:])
@@ -86,10 +86,10 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 		}
 		record, err := parsePayload(payload)
 		if err == nil && first != (record.recordType == recordNode) {
-			err = errors.New("the first record, and only that, must be a node record")
+			err = errors.New("the node record must be the first and only the first record")
 		}
 		if err == nil && at.durable < r.last.durable {
-			err = fmt.Errorf("the durable sequence falls from %d to %d", r.last.durable, at.durable)
+			err = fmt.Errorf("durable sequence decreases from %d to %d", r.last.durable, at.durable)
 		}
 		if err == nil {
 			err = r.table.apply(record, at.sequence)
@@ -104,13 +104,13 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 		r.last, r.sum, r.end = at, sum, r.end+int64(size)
 	}
 	if len(starts) == 0 {
-		return nil, &StateCorruptionError{File: file, Detail: "the first record is not valid"}
+		return nil, &StateCorruptionError{File: file, Detail: "first record is invalid"}
 	}
 	return starts, nil
 }
 
-// searchRecords looks at each multiple of 8 in b for valid records with a sequence from the given one on. durable is
-// the highest that they say was durable.
+// searchRecords looks at each multiple of 8 in b for valid records with a sequence of at least
+// from. durable is the highest durable sequence among them.
 func searchRecords(b []byte, from uint64) (found bool, durable uint64) {
 	for pos := 0; pos < len(b); {
 		at, _, _, size, ok := readRecord(b[pos:])

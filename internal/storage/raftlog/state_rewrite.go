@@ -11,15 +11,17 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// mustRewrite says whether so little of the file is live that it is to be written anew. Called with mu held.
+// mustRewrite reports whether so little of the file is live that it should be rewritten. The caller
+// must hold mu.
 func (s *StateFile) mustRewrite() bool {
 	return s.end >= max(minStateRewriteBytes, 4*s.table.live, s.nextRewriteSize)
 }
 
-// rewrite replaces the file by one that holds only the live records, and everything is durable then. Called with mu
-// held, which it keeps: a record appended meanwhile would be lost with the old file. The others wait for the time of two
-// syncs, once per three live sizes written. On an error, which stays, the old file has all that was written. When there is
-// no room, the old file goes on, and the next attempt is made when it has grown.
+// rewrite replaces the file with one that holds only the live records, which makes everything
+// durable. The caller must hold mu throughout, or a concurrent record would be lost with the old
+// file; other writers wait for two syncs, once per three times the live size written. An error is
+// permanent and leaves all written records in the old file. On a full disk the old file stays in
+// use, and the next attempt waits until it has grown.
 func (s *StateFile) rewrite() {
 	old, oldName := s.file, s.name
 	err := s.writeGeneration(s.generation + 1)
@@ -36,18 +38,18 @@ func (s *StateFile) rewrite() {
 	}
 }
 
-// writeGeneration writes the table into a new file, durable with its name on return, and makes it the current one. The
-// records go on with the sequence; those that were not written yet are among them. As the file has its final name only
-// when it is whole, each of them may say that all of them are durable.
+// writeGeneration durably writes the table, including buffered records, to a new file and makes it
+// current. The sequence continues. The file gets its final name only when it is complete, so each
+// record may declare all of them durable.
 func (s *StateFile) writeGeneration(generation uint64) error {
 	records := s.table.records()
 	next := link{sequence: s.written, durable: s.written + uint64(len(records))}
-	table := newStateTable() // anew, as unfinished intents have other sequences
+	table := newStateTable() // rebuilt, because pending intents get new sequences
 	var buf []byte
 	for _, r := range records {
 		next.sequence++
 		if err := table.apply(r, next.sequence); err != nil {
-			invariant.Bug("rewriting state file %s: %v", s.name, err)
+			invariant.Bug("rewrite state file %s: %v", s.name, err)
 		}
 		buf, next.previous = appendRecord(buf, next, r)
 	}
@@ -63,10 +65,9 @@ func (s *StateFile) writeGeneration(generation uint64) error {
 	return nil
 }
 
-// writeDurable makes a file with a content in one step: after a crash it is there whole or not at all, and after a
-// return without error it is there. It replaces a file of that name, and what an earlier attempt has left. dir is the
-// directory that name lies in. After ErrFull nothing has changed. seglog.ErrSync: the directory could not be synced, and no
-// later sync tells what of it is on disk.
+// writeDurable atomically and durably creates the file name in dir, replacing any existing file and
+// leftovers of an earlier attempt. After ErrDiskFull nothing has changed. seglog.ErrSync means that
+// the directory sync failed, and no later sync can tell what is on disk.
 func writeDurable(fsys vfs.FS, dir, name string, content []byte) (vfs.File, error) {
 	temporary := name + temporarySuffix
 	if err := fsys.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -84,8 +85,8 @@ func writeDurable(fsys vfs.FS, dir, name string, content []byte) (vfs.File, erro
 		err = fsys.Rename(temporary, name)
 	}
 	if err != nil {
-		// Nothing uses the file yet, so a sync that found no room is no worse than a write. What a file system that
-		// is full still holds of the attempt is room that others need; else it goes with the next attempt.
+		// The file is not in use yet, so a sync that runs out of space is no worse than such a
+		// write. On a full disk free the space now; otherwise the next attempt removes the file.
 		err = errors.Join(asFull(err), file.Close())
 		if errors.Is(err, ErrDiskFull) {
 			err = errors.Join(err, fsys.Remove(temporary))

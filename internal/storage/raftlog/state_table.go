@@ -8,32 +8,34 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// GroupState is what the state file knows of one group.
+// GroupState is the state file's entry for one Raft group.
 type GroupState struct {
 	Replica seglog.ReplicaID
-	// Live is false when the replica is gone. Then the fields below are zero, and the id is never used again.
+	// Live is false once the replica is deleted. The fields below are then zero, and the ID is
+	// never reused.
 	Live bool
-	// Term and Vote are Raft's: the newest term seen, and the replica that got this one's vote in it, 0 for none.
+	// Term is the newest Raft term seen, and Vote the replica voted for in it, or 0.
 	Term, Vote uint64
-	// Commit is a lower bound of Raft's commit index, recorded only where it is needed before a start; 0: none.
+	// Commit is a lower bound on the Raft commit index, or 0. It is recorded only where startup
+	// needs it.
 	Commit seglog.Index
-	// Mark is the durable mark, a lower bound of what is on disk; its zero value: nothing is known.
+	// RecoveryPoint is a lower bound on what is durable. The zero value means unknown.
 	RecoveryPoint seglog.RecoveryPoint
 }
 
-// stateTable is what the records of a state file add up to. Writing and opening run the same records through apply,
-// so what one would refuse the other never writes.
+// stateTable is the state that the records of a state file add up to. Writing and recovery both use
+// apply, so a record that recovery would reject is never written.
 //
-// Invariants, which apply keeps:
+// apply maintains these invariants:
 //
-//  1. A node record is the first, and the only one.
-//  2. Terms never fall, and a vote once given in a term stays.
-//  3. Commit and mark of a live replica never fall, except that an intent to cut the log takes them back, and one to begin it
-//     anew sets the mark.
-//  4. The replica ids of a group rise: one that is gone is never live again.
-//  5. A group has at most one unfinished intent, and a live replica then: deletion takes the place of any other, and a
-//     replica that is gone has none.
-//  6. live is the bytes that writing the table anew would take.
+//  1. The first record is the only node record.
+//  2. Terms never decrease, and a vote never changes within a term.
+//  3. The commit index and recovery point of a live replica never decrease, except that a truncate
+//     or discard intent lowers them and an install intent sets the recovery point.
+//  4. A group's replica IDs increase: a deleted replica is never live again.
+//  5. A group has at most one pending intent, and only while its replica is live. A delete intent
+//     replaces any other.
+//  6. live is the size in bytes of the table when rewritten.
 type stateTable struct {
 	identity NodeIdentity
 	boot     [16]byte
@@ -44,7 +46,7 @@ type stateTable struct {
 	live     int64
 }
 
-// begunIntent is an intent that was begun and is not done.
+// activeIntent is an intent that was started and is not done.
 type activeIntent struct {
 	record   stateRecord
 	sequence uint64 // of the record
@@ -57,8 +59,9 @@ func newStateTable() *stateTable {
 	}
 }
 
-// says reports whether a record would change nothing: marks and commits are lower bounds, so a lower one is no news. A
-// mark that arrives after its replica was deleted is ignored too, even if the tombstone was dropped.
+// isRedundant reports whether a record would change nothing. Recovery points and commit indexes are
+// lower bounds, so a lower one is redundant. So is a recovery point for a deleted replica, even if
+// its tombstone was dropped.
 func (t *stateTable) isRedundant(r stateRecord) bool {
 	s, known := t.groups[r.group]
 	switch r.recordType {
@@ -81,7 +84,7 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 	return false
 }
 
-// apply adds one record. sequence is the record's own. On an error nothing has changed.
+// apply applies the record with the given sequence. On error the table is unchanged.
 func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	switch r.recordType {
 	case recordNode:
@@ -93,7 +96,7 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 		return t.applyIntent(r, sequence)
 	case recordDone:
 		if active, ok := t.intents[r.group]; !ok || active.sequence != r.intentSequence {
-			return fmt.Errorf("group %d: end of an intent %d that was not begun", r.group, r.intentSequence)
+			return fmt.Errorf("group %d: done record for intent %d, which is not pending", r.group, r.intentSequence)
 		}
 		t.endIntent(r.group)
 		return nil
@@ -128,7 +131,7 @@ func (t *stateTable) release(g seglog.GroupID) {
 	}
 }
 
-// endIntent forgets the unfinished intent of a group, if there is one.
+// endIntent removes the group's pending intent, if any.
 func (t *stateTable) endIntent(g seglog.GroupID) {
 	if _, active := t.intents[g]; active {
 		t.live -= recordSize(recordIntent)
@@ -138,20 +141,21 @@ func (t *stateTable) endIntent(g seglog.GroupID) {
 
 func (t *stateTable) applyNode(r stateRecord) error {
 	if t.live != 0 {
-		return fmt.Errorf("a node record that is not the first record")
+		return fmt.Errorf("node record is not the first record")
 	}
 	if r.oldestReader > stateFormat {
-		return &newerError{fmt.Sprintf("format %d can be read from format %d on, known is %d", r.format, r.oldestReader, stateFormat)}
+		return &newerError{fmt.Sprintf("format %d needs a reader of format %d or later, this version reads up to %d", r.format, r.oldestReader, stateFormat)}
 	}
 	if r.oldestReader == 0 || r.oldestReader > r.format || r.identity.Node == 0 {
-		return fmt.Errorf("node record with format %d, oldest reader %d, node %d", r.format, r.oldestReader, r.identity.Node)
+		return fmt.Errorf("invalid node record: format %d, oldest reader %d, node %d", r.format, r.oldestReader, r.identity.Node)
 	}
 	t.identity = r.identity
 	t.live = recordSize(recordNode) + recordSize(recordBoot)
 	return nil
 }
 
-// applyIntent takes mark and commit back at once: what an intent removes is not on disk any more when it is done.
+// applyIntent lowers the recovery point and commit index at once, because the intent removes
+// entries that they may cover.
 func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 	state, ok := t.groups[r.group]
 	if !ok || !state.Live {
@@ -159,15 +163,16 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 	}
 	active, pending := t.intents[r.group]
 	if pending && r.intent != intentDelete {
-		return fmt.Errorf("group %d: intent %d before the end of intent %d", r.group, sequence, active.sequence)
+		return fmt.Errorf("group %d: intent %d while intent %d is pending", r.group, sequence, active.sequence)
 	}
 	switch r.intent {
 	case intentTruncate, intentDiscard:
 		if r.index < 2 {
-			return fmt.Errorf("group %d: intent to cut the log at index %d", r.group, r.index)
+			return fmt.Errorf("group %d: intent to truncate at invalid index %d", r.group, r.index)
 		}
-		// Where the entry before the cut ends is not known, and no mark is always true. A mark from just after a roll names
-		// the entry before the cut, and a segment that goes with it.
+		// The end position of the last kept entry is unknown, and an empty recovery point is always
+		// valid. A point taken just after a roll names a kept entry but a segment that may be
+		// removed.
 		if state.RecoveryPoint.Index >= r.index || state.RecoveryPoint.Segment >= r.index {
 			state.RecoveryPoint = seglog.RecoveryPoint{}
 		}
@@ -175,9 +180,9 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		t.set(r.group, state)
 	case intentInstall:
 		if r.index < 1 || r.index+1 == 0 {
-			return fmt.Errorf("group %d: intent to begin the log anew behind index %d", r.group, r.index)
+			return fmt.Errorf("group %d: intent to install a snapshot at invalid index %d", r.group, r.index)
 		}
-		// Before the intent is done the log is nothing but this: a segment with its header.
+		// By the time the intent is done, the log is one segment with only its header.
 		state.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
 		t.set(r.group, state)
 	case intentDelete:
@@ -190,7 +195,7 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 	return nil
 }
 
-// after returns the state after one record about the group. known is false when this is its first.
+// after returns the state after a record for this group. known is false for its first record.
 func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 	if r.recordType == recordReplica {
 		return s.afterReplica(r, known)
@@ -201,7 +206,7 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 	switch r.recordType {
 	case recordVote:
 		if r.term < s.Term || r.term == 0 {
-			return s, fmt.Errorf("term falls from %d to %d", s.Term, r.term)
+			return s, fmt.Errorf("term decreases from %d to %d", s.Term, r.term)
 		}
 		if r.term == s.Term && s.Vote != 0 && r.vote != s.Vote {
 			return s, fmt.Errorf("vote in term %d changes from %d to %d", s.Term, s.Vote, r.vote)
@@ -209,12 +214,12 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 		s.Term, s.Vote = r.term, r.vote
 	case recordCommit:
 		if r.index <= s.Commit {
-			return s, fmt.Errorf("commit falls from %d to %d", s.Commit, r.index)
+			return s, fmt.Errorf("commit index decreases from %d to %d", s.Commit, r.index)
 		}
 		s.Commit = r.index
 	case recordRecoveryPoint:
 		if r.index <= s.RecoveryPoint.Index {
-			return s, fmt.Errorf("durable mark falls from %d to %d", s.RecoveryPoint.Index, r.index)
+			return s, fmt.Errorf("recovery point decreases from %d to %d", s.RecoveryPoint.Index, r.index)
 		}
 		s.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.segment, Position: r.position}
 	}
@@ -224,7 +229,7 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 func (s GroupState) afterReplica(r stateRecord, known bool) (GroupState, error) {
 	switch {
 	case r.replica == 0:
-		return s, fmt.Errorf("replica id 0")
+		return s, fmt.Errorf("replica ID is 0")
 	case r.life == replicaLive && !known:
 		return GroupState{Replica: r.replica, Live: true}, nil
 	case r.life == replicaLive && !s.created() && r.replica >= s.Replica:
@@ -234,10 +239,10 @@ func (s GroupState) afterReplica(r stateRecord, known bool) (GroupState, error) 
 	case r.life == replicaDeleted && (!known || s.Live && r.replica == s.Replica):
 		return GroupState{Replica: r.replica}, nil
 	}
-	return s, fmt.Errorf("replica %d becomes %d while replica %d (live: %t) is recorded", r.replica, r.life, s.Replica, s.Live)
+	return s, fmt.Errorf("replica %d cannot enter state %d while replica %d (live: %t) is recorded", r.replica, r.life, s.Replica, s.Live)
 }
 
-// size returns the bytes of the records that say the same.
+// size returns the size in bytes of the records that encode s.
 func (s GroupState) size() int64 {
 	size := recordSize(recordReplica)
 	if s.Term != 0 {
@@ -252,16 +257,17 @@ func (s GroupState) size() int64 {
 	return size
 }
 
-// born says whether the birth is whole. A crash can leave the replica record without the first vote behind it; then
-// nobody was told of the replica, and it is made anew.
+// created reports whether the replica's creation is complete. A crash can leave the replica record
+// without the first vote record; the replica was then never used, and is created again.
 func (s GroupState) created() bool { return !s.Live || s.Term != 0 }
 
-// groupIDs returns all groups, unborn ones too, ascending.
+// groupIDs returns all groups in ascending order, including incompletely created ones.
 func (t *stateTable) groupIDs() []seglog.GroupID {
 	return slices.Sorted(maps.Keys(t.groups))
 }
 
-// records returns the shortest list of records that adds up to the table, without released tombstones.
+// records returns the shortest list of records that adds up to the table, without released
+// tombstones.
 func (t *stateTable) records() []stateRecord {
 	list := []stateRecord{
 		{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: t.identity},

@@ -59,13 +59,13 @@ func synced(t testing.TB, s *StateFile) func(StatePosition, error) {
 	}
 }
 
-// bug runs f and demands that it ends in a failed invariant.
+// wantPanic checks that f panics with a failed invariant.
 func wantPanic(t *testing.T, name string, f func()) {
 	t.Helper()
 	defer func() {
 		t.Helper()
 		if text := fmt.Sprint(recover()); !strings.HasPrefix(text, "BUG: ") {
-			t.Errorf("%s: expected a BUG panic, got %s", name, text)
+			t.Errorf("%s: recovered %s, want a BUG panic", name, text)
 		}
 	}()
 	f()
@@ -74,17 +74,17 @@ func wantPanic(t *testing.T, name string, f func()) {
 func wantGroup(t testing.TB, s *StateFile, g seglog.GroupID, want GroupState) {
 	t.Helper()
 	if got, ok := s.Group(g); !ok || got != want {
-		t.Fatalf("group %d: got %+v (known: %t), want %+v", g, got, ok, want)
+		t.Fatalf("group %d = %+v (known: %t), want %+v", g, got, ok, want)
 	}
 }
 
 func TestStateRoundTrip(t *testing.T) {
 	mem := newStateFS(t)
 	if _, _, err := OpenState(mem, stateDir, boot1); !errors.Is(err, ErrNoState) {
-		t.Fatalf("empty directory: %v", err)
+		t.Fatalf("empty directory: err = %v, want ErrNoState", err)
 	}
 	if _, _, err := OpenState(mem, "/nowhere", boot1); !errors.Is(err, ErrNoState) {
-		t.Fatalf("no directory: %v", err)
+		t.Fatalf("missing directory: err = %v, want ErrNoState", err)
 	}
 	s := createState(t, mem)
 	must(t, s.CreateReplica(4, 70, 1))
@@ -95,29 +95,29 @@ func TestStateRoundTrip(t *testing.T) {
 	synced(t, s)(s.SetRecoveryPoint(4, point))
 	must(t, s.Close())
 	if err := s.Sync(1); !errors.Is(err, errStateClosed) {
-		t.Fatalf("sync of a closed file: %v", err)
+		t.Fatalf("Sync after Close = %v, want errStateClosed", err)
 	}
 	if err := s.Close(); !errors.Is(err, errStateClosed) {
-		t.Fatalf("second close: %v", err)
+		t.Fatalf("second Close = %v, want errStateClosed", err)
 	}
 
 	if _, err := CreateState(mem, stateDir, testNode, boot1); !errors.Is(err, fs.ErrExist) {
-		t.Fatalf("second creation: %v", err)
+		t.Fatalf("second CreateState = %v, want fs.ErrExist", err)
 	}
 	s, report := openState(t, mem, boot1)
 	if want := (StateReport{SameBoot: true}); report != want {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("unexpected report %+v", report)
 	}
 	if got := s.Node(); got != testNode {
-		t.Fatalf("node %+v", got)
+		t.Fatalf("Node = %+v, want testNode", got)
 	}
 	if got := fmt.Sprint(s.Groups()); got != "[0 4]" {
-		t.Fatalf("groups %s", got)
+		t.Fatalf("Groups = %s, want [0 4]", got)
 	}
 	wantGroup(t, s, 0, GroupState{Replica: 71, Live: true, Term: 1})
 	wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70, Commit: 9, RecoveryPoint: point})
 	if _, ok := s.Group(5); ok {
-		t.Fatal("group 5 is known")
+		t.Fatal("group 5 exists")
 	}
 }
 
@@ -128,14 +128,14 @@ func TestStateNeverRegresses(t *testing.T) {
 	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 10, Segment: 2, Position: 3}))
 	synced(t, s)(s.SetCommit(1, 10))
 
-	// Lower bounds that are no news write nothing.
+	// Redundant lower bounds write nothing.
 	end := s.end
 	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 10, Segment: 11, Position: 100}))
 	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 2}))
 	synced(t, s)(s.SetCommit(1, 3))
 	synced(t, s)(s.SetVote(1, 5, 70))
 	if s.end != end {
-		t.Fatalf("%d bytes written for no news", s.end-end)
+		t.Fatalf("redundant records wrote %d bytes, want 0", s.end-end)
 	}
 
 	wantPanic(t, "older term", func() { _, _ = s.SetVote(1, 4, 0) })
@@ -143,17 +143,17 @@ func TestStateNeverRegresses(t *testing.T) {
 	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
 	wantPanic(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
-	wantPanic(t, "vote of nobody", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
-	wantPanic(t, "second birth", func() {
+	wantPanic(t, "vote without a replica", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
+	wantPanic(t, "second CreateReplica", func() {
 		s := createState(t, newStateFS(t))
 		must(t, s.CreateReplica(1, 70, 1))
 		_ = s.CreateReplica(1, 71, 1)
 	})
-	wantPanic(t, "sync of what is not written", func() { _ = createState(t, newStateFS(t)).Sync(1000) })
+	wantPanic(t, "sync beyond the end", func() { _ = createState(t, newStateFS(t)).Sync(1000) })
 }
 
-// The machine comes up, and the process is killed while it still reads its logs back: the next one must know that the
-// rest of the logs were written before the machine went down.
+// The machine boots, and the process crashes while recovering its logs. The next process must still
+// treat the remaining logs as written before a machine crash.
 func TestSameBootOnlyAfterRecovery(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -163,7 +163,7 @@ func TestSameBootOnlyAfterRecovery(t *testing.T) {
 	for range 2 {
 		_, report := openState(t, mem, boot2)
 		if report.SameBoot {
-			t.Fatal("same boot before the recovery was finished")
+			t.Fatal("SameBoot before FinishRecovery")
 		}
 		mem = mem.KillClone()
 	}
@@ -171,11 +171,12 @@ func TestSameBootOnlyAfterRecovery(t *testing.T) {
 	must(t, s.FinishRecovery())
 	must(t, s.FinishRecovery())
 	if _, report := openState(t, mem.CrashClone(0, nil), boot2); !report.SameBoot {
-		t.Fatal("the recovery was not recorded")
+		t.Fatal("FinishRecovery was not recorded")
 	}
 }
 
-// The replica record of a birth survives, the vote behind it does not: nobody was promised anything.
+// The replica record survives a crash but the vote after it does not. The creation was never
+// acknowledged.
 func TestReplicaWithoutVoteIsNotCreated(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -186,10 +187,10 @@ func TestReplicaWithoutVoteIsNotCreated(t *testing.T) {
 
 	s, report := openState(t, mem, boot1)
 	if report.TruncatedBytes == 0 || report.TruncatedBytes > 40 {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("unexpected report %+v", report)
 	}
 	if _, ok := s.Group(1); ok || len(s.Groups()) != 0 {
-		t.Fatal("a group without its first vote is known")
+		t.Fatal("group without its first vote exists")
 	}
 	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
@@ -206,8 +207,8 @@ func truncateStateFile(t testing.TB, mem *memfs.FS, size int64) {
 	must(t, f.Close())
 }
 
-// A page is lost, and the one behind it is not. That is damage if the records in the lost page had been synced; if not,
-// nobody was promised them.
+// A page is lost and the next one survives. That is corruption unless the page was unsynced and the
+// machine crashed.
 func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 	const pages = 3
 	fill := func(t *testing.T, syncEach bool) (*memfs.FS, int64) {
@@ -234,25 +235,25 @@ func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 	for _, boot := range [][16]byte{boot1, boot2} {
 		_, _, err := OpenState(mem, stateDir, boot)
 		if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
-			t.Fatalf("hole in what was synced: %v", err)
+			t.Fatalf("lost synced page: err = %v, want a *StateCorruptionError", err)
 		}
 	}
 	mem, _ = fill(t, false)
 	_, _, err := OpenState(mem, stateDir, boot1)
 	if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
-		t.Fatalf("hole without a machine crash: %v", err)
+		t.Fatalf("lost page without a machine crash: err = %v, want a *StateCorruptionError", err)
 	}
 	s, report := openState(t, mem, boot2)
 	if report.TruncatedBytes < 4096 {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("unexpected report %+v", report)
 	}
 	if state, ok := s.Group(1); !ok || state.RecoveryPoint.Index == 0 {
-		t.Fatalf("group %+v", state)
+		t.Fatalf("group = %+v, want a recovery point", state)
 	}
 }
 
-// fdatasync fails and the process ends; the page cache shows the vote to the next process as if it were safe. Once that
-// one has opened the file, the vote must outlive the machine.
+// fdatasync fails and the process exits, but the page cache still shows the vote to the next
+// process. Once that process has opened the file, the vote must survive a machine crash.
 func TestVoteIsDurableAfterFailedSyncAndReopen(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -261,19 +262,19 @@ func TestVoteIsDurableAfterFailedSyncAndReopen(t *testing.T) {
 	must(t, err)
 	mem.FailSync(syscall.EIO)
 	if err := s.Sync(pos); !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), s.name) {
-		t.Fatalf("sync: %v", err)
+		t.Fatalf("Sync = %v, want EIO with the file name", err)
 	}
 	if _, err := s.SetVote(1, 3, 70); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("write after a failed sync: %v", err)
+		t.Fatalf("SetVote after a failed sync = %v, want EIO", err)
 	}
 	if err := s.Sync(1); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("sync after a failed sync: %v", err)
+		t.Fatalf("Sync after a failed sync = %v, want EIO", err)
 	}
 
 	mem = mem.KillClone()
 	s, report := openState(t, mem, boot1)
 	if !report.SameBoot || report.TruncatedBytes != 0 {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("unexpected report %+v", report)
 	}
 	want := GroupState{Replica: 70, Live: true, Term: 2, Vote: 70}
 	wantGroup(t, s, 1, want)
@@ -286,28 +287,28 @@ func TestFailedStateWriteIsPermanent(t *testing.T) {
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
-	// The first write is that of opening, which writes the last records again.
+	// The first write is OpenState rewriting the last records.
 	second := errfs.OnIndex(1, errfs.ShortWrite(30, syscall.EIO))
 	s, _ = openState(t, errfs.Wrap(mem, errfs.On(errfs.OpWrite, second)), boot1)
 	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("write: %v", err)
+		t.Fatalf("SetVote = %v, want EIO", err)
 	}
 	for range 2 {
 		if _, err := s.SetVote(1, 3, 70); !errors.Is(err, syscall.EIO) {
-			t.Fatalf("later write: %v", err)
+			t.Fatalf("later SetVote = %v, want EIO", err)
 		}
 	}
 	if err := s.Close(); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("close: %v", err)
+		t.Fatalf("Close = %v, want EIO", err)
 	}
 	s, report := openState(t, mem, boot1)
 	if report.TruncatedBytes == 0 || report.TruncatedBytes > 30 {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("unexpected report %+v", report)
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
 }
 
-// What a later version may write is refused with the place, and the files stay as they are.
+// Records of a later version are rejected with their position, and the files are unchanged.
 func TestOpenStateRejectsNewerFormat(t *testing.T) {
 	node := stateRecord{recordType: recordNode, format: 1, oldestReader: 1, identity: testNode}
 	newer := node
@@ -325,7 +326,7 @@ func TestOpenStateRejectsNewerFormat(t *testing.T) {
 		records  []stateRecord
 		rejected bool
 	}{
-		{"newer format that may be read", []stateRecord{readable}, false},
+		{"readable newer format", []stateRecord{readable}, false},
 		{"newer format", []stateRecord{newer}, true},
 		{"unknown record", []stateRecord{node, unknown}, true},
 		{"finished intent", []stateRecord{node, replica, vote, point, intent, done}, false},
@@ -337,22 +338,22 @@ func TestOpenStateRejectsNewerFormat(t *testing.T) {
 			s, _, err := OpenState(mem, stateDir, boot1)
 			newer, isNewer := errors.AsType[*NewerFormatError](err)
 			if isNewer != test.rejected || err != nil && !isNewer {
-				t.Fatalf("error %v", err)
+				t.Fatalf("unexpected OpenState result: %v", err)
 			}
 			if isNewer {
 				if newer.File == "" || newer.Detail == "" {
-					t.Fatalf("no coordinate: %v", err)
+					t.Fatalf("error lacks the file or detail: %v", err)
 				}
 				return
 			}
 			if state, ok := s.Group(1); ok && state.RecoveryPoint != (seglog.RecoveryPoint{}) {
-				t.Fatalf("the intent did not take the mark back: %+v", state)
+				t.Fatalf("intent did not clear the recovery point: %+v", state)
 			}
 		})
 	}
 }
 
-// writeRecords makes a state file by hand, with the sequences 1, 2, ….
+// writeRecords writes a state file with the given records and sequences from 1.
 func writeRecords(t testing.TB, mem *memfs.FS, records []stateRecord) {
 	t.Helper()
 	var b []byte
@@ -374,7 +375,6 @@ func writeStateFile(t testing.TB, mem *memfs.FS, b []byte) {
 	must(t, mem.SyncDir(stateDir))
 }
 
-// Records with a right CRC that no version writes are damage: the table refuses them.
 func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 	node := stateRecord{recordType: recordNode, format: 1, oldestReader: 1, identity: testNode}
 	replica := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaLive}
@@ -399,17 +399,17 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		{"no node", []stateRecord{replica}, false},
 		{"node 0", []stateRecord{{recordType: recordNode, format: 1, oldestReader: 1}}, false},
 		{"oldest reader above format", []stateRecord{{recordType: recordNode, format: 0, oldestReader: 1, identity: testNode}}, false},
-		{"term falls", []stateRecord{node, replica, vote(2, 0), vote(1, 0)}, false},
+		{"term decreases", []stateRecord{node, replica, vote(2, 0), vote(1, 0)}, false},
 		{"vote changes", []stateRecord{node, replica, vote(2, 1), vote(2, 2)}, false},
 		{"vote is withdrawn", []stateRecord{node, replica, vote(2, 1), vote(2, 0)}, false},
 		{"vote without replica", []stateRecord{node, vote(2, 1)}, false},
-		{"mark falls", []stateRecord{node, replica, vote(1, 0), point(5), point(4)}, false},
-		{"commit falls", []stateRecord{node, replica, vote(1, 0), commit(5), commit(4)}, false},
-		{"vote of a replica that is gone", []stateRecord{node, replica, vote(1, 0), gone, vote(2, 0)}, false},
-		{"replica comes back", []stateRecord{node, replica, vote(1, 0), gone, replica}, false},
+		{"recovery point decreases", []stateRecord{node, replica, vote(1, 0), point(5), point(4)}, false},
+		{"commit decreases", []stateRecord{node, replica, vote(1, 0), commit(5), commit(4)}, false},
+		{"vote of a deleted replica", []stateRecord{node, replica, vote(1, 0), gone, vote(2, 0)}, false},
+		{"deleted replica returns", []stateRecord{node, replica, vote(1, 0), gone, replica}, false},
 		{"second replica", []stateRecord{node, replica, vote(1, 0), next}, false},
-		{"unknown life", []stateRecord{node, {recordType: recordReplica, group: 1, replica: 70, life: 3}}, false},
-		{"end of no intent", []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, false},
+		{"unknown replica state", []stateRecord{node, {recordType: recordReplica, group: 1, replica: 70, life: 3}}, false},
+		{"done without an intent", []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			mem := newStateFS(t)
@@ -417,17 +417,17 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 			_, _, err := OpenState(mem, stateDir, boot1)
 			corruption, isCorruption := errors.AsType[*StateCorruptionError](err)
 			if isCorruption == test.good || err != nil && !isCorruption {
-				t.Fatalf("error %v", err)
+				t.Fatalf("unexpected OpenState result: %v", err)
 			}
 			if isCorruption && (corruption.File == "" || corruption.Detail == "") {
-				t.Fatalf("no coordinate: %v", err)
+				t.Fatalf("error lacks the file or detail: %v", err)
 			}
 		})
 	}
 }
 
-// A record that is whole but does not continue the one before it, by its sequence or by the CRC that it names, is what
-// an older torn tail may leave behind a cut. It is no part of the state.
+// A valid record whose sequence or previous CRC does not continue the chain can be left over from
+// an older torn tail. It is not part of the state.
 func TestRecordOutsideChainIsTruncated(t *testing.T) {
 	node := stateRecord{recordType: recordNode, format: 1, oldestReader: 1, identity: testNode}
 	replica := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaLive}
@@ -436,10 +436,10 @@ func TestRecordOutsideChainIsTruncated(t *testing.T) {
 		name                string
 		sequence, corrupted uint64
 	}{
-		{"as it should be", 4, 0},
+		{"intact chain", 4, 0},
 		{"a record is missing", 5, 0},
-		{"a record comes again", 3, 0},
-		{"another one stood before it", 4, 1},
+		{"a record is repeated", 3, 0},
+		{"different predecessor", 4, 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var b []byte
@@ -454,17 +454,17 @@ func TestRecordOutsideChainIsTruncated(t *testing.T) {
 			writeStateFile(t, mem, b)
 			s, report := openState(t, mem, boot2)
 			want := GroupState{Replica: 70, Live: true, Term: 1}
-			if test.name == "as it should be" {
+			if test.name == "intact chain" {
 				want.Term = 2
 			} else if report.TruncatedBytes == 0 {
-				t.Fatal("nothing was cut")
+				t.Fatal("nothing was truncated")
 			}
 			wantGroup(t, s, 1, want)
 		})
 	}
 }
 
-// Left-overs of a crash in the middle of rewriting go, and strange files stay.
+// Leftovers of an interrupted rewrite are removed, and unrelated files stay.
 func TestOpenStateRemovesLeftovers(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -482,6 +482,6 @@ func TestOpenStateRemovesLeftovers(t *testing.T) {
 	names, err := mem.List(stateDir)
 	must(t, err)
 	if got := fmt.Sprint(names); got != fmt.Sprintf("[%s state-000000000000000A state-1]", stateName(2)) {
-		t.Fatalf("left: %s", got)
+		t.Fatalf("files = %s, want the newest generation and the unrelated files", got)
 	}
 }

@@ -18,59 +18,62 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// Config says which group a Log belongs to and where it lies.
+// Config holds the identity and location of a Log.
 type Config struct {
 	FS       vfs.FS
-	Dir      string // the group's own directory
+	Dir      string // the Raft group's own directory
 	Identity seglog.Identity
-	// State is the node's state file, shared by all groups.
+	// State is the node's state file, shared by all Raft groups.
 	State *StateFile
-	// SameBoot says that the machine has been up since the log was last written: only the process may have crashed.
+	// SameBoot reports that the machine has not restarted since the last write, so at most the
+	// process has crashed.
 	SameBoot bool
-	// Birth is the base snapshot with which the group was born, nil when the caller does not know it. It is needed when no
-	// other is good, and the log still goes back to the birth.
+	// InitialSnapshot is the snapshot that the group was created with, or nil if unknown. It is
+	// used if no snapshot is valid and the log still starts there.
 	InitialSnapshot *Snapshot
-	// SegmentBytes and SegmentEntries bound a segment; 0 means the default of seglog.
+	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int
 }
 
-// Log is the Raft log of one group; it implements raft.Storage. All methods belong to the group's loop, except those
-// that say otherwise.
+// Log is the Raft log of one group and implements raft.Storage. Unless noted, its methods may be
+// called only from the group's loop.
 type Log struct {
 	cfg       Config
 	segments  *seglog.Log
 	group     seglog.GroupID
-	snap      Snapshot // see Base
+	snap      Snapshot // see LoadedSnapshot
 	snapshots snapshotSet
 	hard      *pb.HardState // as recorded when the log was opened
 
-	// ring[i] is the stub of index behind+1+i.
+	// ring[i] is the stub of entry ringBase+1+i.
 	ring     []*pb.Entry
-	ringBase seglog.Index // applied, or the index of a snapshot that is being installed
+	ringBase seglog.Index // the applied index, or that of a snapshot being installed
 	applied  seglog.Index
 	inReady  bool
 
-	truncateFrom seglog.Index // entries from it on are about to be removed; 0: none are
-	logStart     batch.Offset // while opening: the newest log start that base and entries tell of
+	truncateFrom seglog.Index // first entry of a pending truncation, or 0
+	// during open: the highest log start offset in the snapshot and entries
+	logStart batch.Offset
 }
 
-// Report says what OpenGroup found and did.
+// Report describes what OpenGroup found and repaired.
 type Report struct {
 	seglog.Report
-	// BadBases says what is wrong with the base snapshots that were passed over, the newest first. WantBases has their
-	// segments, and those of which there is none; that of the birth is made anew already.
+	// CorruptSnapshots holds the errors of the snapshots that were skipped, newest first.
+	// MissingSnapshots includes their segments. A lost initial snapshot has already been rewritten.
 	CorruptSnapshots []*SnapshotCorruptionError
 }
 
-// OpenGroup opens a group's newest good base snapshot and its segments, and reads back those from the base on. The durable
-// mark in the state file says what must be whole; seglog.Open documents what becomes of a bad end. What the group's
-// unfinished intent wants, and a crash has kept it from, is carried out first; a group that is being deleted cannot be
-// opened (fs.ErrNotExist).
+// OpenGroup opens a Raft group's newest valid snapshot and its segments, and scans the segments
+// after the snapshot. The recovery point in the state file determines what must be intact; see
+// seglog.Open for torn tails. A pending intent is executed first. A group that is being deleted
+// fails with fs.ErrNotExist.
 //
-// Every error leaves the files as they were, but for such an intent, and for ErrFull, after which the call may be repeated:
-// what is written again at a start may need room. A *seglog.DamageError, a *BaseDamageError and a lost
-// vote mean that the group cannot be used as it is.
+// Errors leave the files unchanged, except for such an intent and for ErrDiskFull: recovery
+// rewrites data, which may need space, and the call may then be retried. A *seglog.CorruptionError,
+// which includes a lost vote, or a *SnapshotCorruptionError means that the group is unusable as it
+// is.
 func OpenGroup(cfg Config) (*Log, Report, error) {
 	l := &Log{cfg: cfg, group: cfg.Identity.Group}
 	report, err := l.open()
@@ -85,7 +88,7 @@ func OpenGroup(cfg Config) (*Log, Report, error) {
 
 func (l *Log) open() (Report, error) {
 	recorded, exists := l.cfg.State.Group(l.group)
-	invariant.Check(exists && recorded.Live, "group %d is opened and has no replica here", l.group)
+	invariant.Check(exists && recorded.Live, "group %d is opened but has no replica on this node", l.group)
 	if err := l.resumeIntent(); err != nil {
 		return Report{}, err
 	}
@@ -104,7 +107,7 @@ func (l *Log) open() (Report, error) {
 	})
 	if err != nil {
 		if len(found.bad) > 0 {
-			err = fmt.Errorf("%w; before that: %w", err, found.bad[0])
+			err = fmt.Errorf("%w; after skipping a snapshot: %w", err, found.bad[0])
 		}
 		return report, err
 	}
@@ -138,7 +141,8 @@ func (c Config) segments() seglog.Config {
 	}
 }
 
-// recovered fills the ring with an entry that was read back. The log lends the entry for the call only.
+// visitRecovered adds a recovered entry to the ring. The entry's data is valid only during the
+// call.
 func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Header) error {
 	if index <= l.applied {
 		return nil
@@ -149,7 +153,7 @@ func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Hea
 	return nil
 }
 
-// logStartOf returns the log start that an entry tells of, 0 when it tells of none.
+// logStartOf returns the log start offset that an entry sets, or 0.
 func logStartOf(entry seglog.Entry) batch.Offset {
 	if entry.Kind != seglog.KindLogStart || len(entry.Data) != 8 {
 		return 0
@@ -157,7 +161,8 @@ func logStartOf(entry seglog.Entry) batch.Offset {
 	return batch.Offset(binary.BigEndian.Uint64(entry.Data))
 }
 
-// checkOpened proves what raft takes for granted (it panics otherwise), and that no segment is missing.
+// checkOpened verifies the conditions that Raft assumes and would panic on, and that no segment is
+// missing.
 func (l *Log) checkOpened(recorded GroupState) error {
 	last := l.segments.LastIndex()
 	term, err := l.segments.Term(last)
@@ -169,15 +174,16 @@ func (l *Log) checkOpened(recorded GroupState) error {
 	})
 }
 
-// findings are what reading a group has found.
+// logSummary is the result of reading a group's log.
 type logSummary struct {
 	segments []seglog.SegmentInfo
-	last     seglog.Index // of the log
-	term     batch.Term   // of the entry last
+	last     seglog.Index // last index of the log
+	term     batch.Term   // term of the last entry
 	logStart batch.Offset
 }
 
-// judge decides whether a group can be used whose segments and whose base are whole.
+// validateGroup checks that an intact snapshot, intact segments and the recorded state are
+// consistent.
 func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary) error {
 	corruptf := func(format string, args ...any) error {
 		return &seglog.CorruptionError{File: dir, Detail: fmt.Sprintf(format, args...)}
@@ -185,48 +191,50 @@ func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary)
 	switch {
 	case !slices.ContainsFunc(f.segments, snap.matchesSegment):
 		return &SnapshotCorruptionError{Path: snapshotPath(dir, snap.Index), Detail: fmt.Sprintf(
-			"no segment begins behind entry %d of term %d with offset %d", snap.Index, snap.Term, snap.NextOffset)}
+			"no segment starts after entry %d of term %d at offset %d", snap.Index, snap.Term, snap.NextOffset)}
 	case f.segments[0].FirstOffset > f.logStart:
-		return corruptf("the first segment begins with offset %d, but the log starts at %d: segments are missing",
+		return corruptf("first segment starts at offset %d, but the log start offset is %d: segments are missing",
 			f.segments[0].FirstOffset, f.logStart)
 	case recorded.Commit > f.last:
 		return corruptf("log ends at index %d, but %d is recorded as committed", f.last, recorded.Commit)
 	case recorded.Term >= math.MaxInt32:
-		return corruptf("the state file records term %d, and no election can follow: a term has 31 bits", recorded.Term)
+		return corruptf("state file records term %d, which leaves no room for an election: terms have 31 bits", recorded.Term)
 	case uint64(f.term) > recorded.Term:
 		return corruptf("log ends in term %d, but the state file records term %d: a vote was lost", f.term, recorded.Term)
 	}
 	return nil
 }
 
-// fits says whether a segment begins where the base snapshot stands.
+// matchesSegment reports whether s starts directly after the snapshot.
 func (b Snapshot) matchesSegment(s seglog.SegmentInfo) bool {
 	return s.First == b.Index+1 && s.FirstOffset == b.NextOffset && s.PreviousTerm == b.Term
 }
 
-// Base returns the base snapshot that the group's state is to be rebuilt from: the newest one that was good when the log was
-// opened, or the last one that Restored was called with. Its Body belongs to the log, until ReleaseBase.
+// LoadedSnapshot returns the snapshot to rebuild the group's state from: the newest valid one at
+// open, or the last one passed to Restored. Its Body belongs to the log and is available until
+// ReleaseSnapshotBody.
 func (l *Log) LoadedSnapshot() Snapshot { return l.snap }
 
-// ReleaseBase gives the memory of the base snapshot's Body back. Base has none from then on.
+// ReleaseSnapshotBody frees the Body of LoadedSnapshot, which is nil from then on.
 func (l *Log) ReleaseSnapshotBody() { l.snap.Body = nil }
 
-// Segments returns the segment log, for readers; it is safe for concurrent use with one appender.
+// Segments returns the segment log for reading, which is safe concurrently with the appender.
 func (l *Log) Segments() *seglog.Log { return l.segments }
 
-// InitialState implements raft.Storage: what was recorded when the log was opened.
+// InitialState implements raft.Storage. It returns the state recorded when the log was opened.
 func (l *Log) InitialState() (*pb.HardState, *pb.ConfState, error) {
 	return l.hard, l.snap.Members.confState(), nil
 }
 
-// BeginReady and EndReady bracket a call of RawNode.Ready. In between, Entries gives stubs (invariant 4).
+// BeginReady and EndReady bracket a call of RawNode.Ready. In between, Entries returns stubs
+// (invariant 4).
 func (l *Log) BeginReady() { l.inReady = true }
 
-// EndReady ends what BeginReady began.
+// EndReady ends the section that BeginReady started.
 func (l *Log) EndReady() { l.inReady = false }
 
-// Entries implements raft.Storage. Between BeginReady and EndReady it answers from the ring; else it reads whole
-// entries from the segments.
+// Entries implements raft.Storage. Between BeginReady and EndReady it returns stubs from the ring;
+// otherwise it reads whole entries from the segments.
 func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	if lo <= uint64(l.snapshots.oldest()) {
 		return nil, raft.ErrCompacted
@@ -240,7 +248,7 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	return l.readEntries(lo, hi, maxSize)
 }
 
-// readEntries reads runs of entries, from lo on and before hi, as long as they have no more than maxSize, but always one.
+// readEntries reads the longest prefix of [lo, hi) that fits into maxSize, and at least one entry.
 func (l *Log) readEntries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	var entries []*pb.Entry
 	for size := uint64(0); lo < hi && (len(entries) == 0 || size < maxSize); {
@@ -263,7 +271,7 @@ func (l *Log) readEntries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 
 func (l *Log) stubs(lo, hi, maxSize uint64) []*pb.Entry {
 	first := uint64(l.ringBase) + 1
-	invariant.Check(lo >= first && hi-first <= uint64(len(l.ring)), "entries outside the ring are wanted inside Ready")
+	invariant.Check(lo >= first && hi-first <= uint64(len(l.ring)), "entries outside the ring requested during Ready")
 	in := l.ring[lo-first : hi-first]
 	var size uint64
 	for n, e := range in {
@@ -295,33 +303,34 @@ func (l *Log) Term(i uint64) (uint64, error) {
 // LastIndex implements raft.Storage.
 func (l *Log) LastIndex() (uint64, error) { return uint64(l.segments.LastIndex()), nil }
 
-// FirstIndex implements raft.Storage: what lies before it is not served to followers, who get the oldest base snapshot
-// instead.
+// FirstIndex implements raft.Storage. A follower that needs earlier entries gets the oldest
+// snapshot.
 func (l *Log) FirstIndex() (uint64, error) { return uint64(l.snapshots.oldest()) + 1, nil }
 
-// Staged takes note of the entries of a MsgStorageAppend before it goes to the writer: they will be applied from the
-// ring. Those that begin within the ring cut it off there; none of them may be applied. Those that begin behind its end follow
-// the snapshot of their message (Writer.Submit). A batch's stub keeps Raft's own copy of the payload alive until it is applied;
-// the partition's bound on accepted bytes covers it.
+// Staged adds the entries of a MsgStorageAppend to the ring, from which they are applied. Call it
+// before Writer.Submit. Entries that overlap the ring truncate it, and must not replace applied
+// ones. Entries that start beyond its end follow the snapshot in their message. A batch's stub
+// keeps Raft's copy of the payload alive until it is applied; the partition's limit on accepted
+// bytes covers that memory.
 func (l *Log) Staged(entries []*pb.Entry) {
 	if len(entries) == 0 {
 		return
 	}
 	switch first, next := seglog.Index(entries[0].GetIndex()), l.ringBase+seglog.Index(len(l.ring))+1; {
 	case first < next:
-		invariant.Check(first > l.ringBase, "group %d is to overwrite entry %d, and %d is applied", l.group, first, l.ringBase)
+		invariant.Check(first > l.ringBase, "group %d would overwrite entry %d, but %d is applied", l.group, first, l.ringBase)
 		l.truncateRing(first)
 	case first > next:
 		l.ring, l.ringBase = nil, first-1
 	}
 	for _, e := range entries {
 		next := l.ringBase + seglog.Index(len(l.ring)) + 1
-		invariant.Check(seglog.Index(e.GetIndex()) == next, "group %d stages entry %d, and %d is next", l.group, e.GetIndex(), next)
+		invariant.Check(seglog.Index(e.GetIndex()) == next, "group %d stages entry %d, expected %d", l.group, e.GetIndex(), next)
 		l.ring = append(l.ring, stub(e))
 	}
 }
 
-// cutRing takes the entries from index from on, which is above behind, out of the ring.
+// truncateRing removes the entries from index from on, which must be above ringBase.
 func (l *Log) truncateRing(from seglog.Index) {
 	if left := from - 1 - l.ringBase; left < seglog.Index(len(l.ring)) {
 		clear(l.ring[left:])
@@ -329,27 +338,27 @@ func (l *Log) truncateRing(from seglog.Index) {
 	}
 }
 
-// restoring empties the ring: a snapshot is going to take the place of what it had. entries are those of the same message,
-// behind the snapshot.
+// beginRestore empties the ring for a snapshot at index, and stages the entries that follow it in
+// the same message.
 func (l *Log) beginRestore(index seglog.Index, entries []*pb.Entry) {
-	invariant.Check(index > l.applied, "group %d gets a snapshot of entry %d, and %d is applied", l.group, index, l.applied)
+	invariant.Check(index > l.applied, "group %d received a snapshot at entry %d, but %d is applied", l.group, index, l.applied)
 	l.ring, l.ringBase = nil, index
 	l.Staged(entries)
 }
 
-// Restored says that a response with the snapshot b came back from the writer: it is on disk, and the state of the group is
-// b's. Base is b from then on. Entries that were staged behind it stay in the ring.
+// Restored records that the writer has durably installed snapshot b, which is now the group's state
+// and its LoadedSnapshot. Entries staged after it stay in the ring.
 func (l *Log) Restored(b Snapshot) {
-	invariant.Check(b.Index > l.applied && b.Index <= l.ringBase, "group %d is restored at entry %d, applied is %d, %d is being installed",
+	invariant.Check(b.Index > l.applied && b.Index <= l.ringBase, "group %d restored at entry %d, but %d is applied and %d is being installed",
 		l.group, b.Index, l.applied, l.ringBase)
 	l.snap, l.applied = b, b.Index
 }
 
-// Applied drops from the ring what has been applied, up to and including index.
+// Applied removes the entries up to and including index from the ring.
 func (l *Log) Applied(index seglog.Index) {
 	invariant.Check(index >= l.applied && index <= l.ringBase+seglog.Index(len(l.ring)), "applied index is outside the ring")
 	l.applied = index
-	if index <= l.ringBase { // a snapshot of what follows is being installed
+	if index <= l.ringBase { // a later snapshot is being installed
 		return
 	}
 	n := int(index - l.ringBase)
@@ -360,8 +369,8 @@ func (l *Log) Applied(index seglog.Index) {
 	l.ringBase = index
 }
 
-// Close waits for an AddBase or DropBefore that is under way, lets no other begin, and closes the segments. The group's
-// Writer must be closed before.
+// Close waits for a running AddSnapshot or DropBefore, rejects later ones, and closes the segments.
+// Close the group's Writer first.
 func (l *Log) Close() error {
 	l.snapshots.close()
 	return l.segments.Close()

@@ -30,7 +30,7 @@ func logConfig(fs vfs.FS, state *StateFile, group seglog.GroupID) Config {
 	}
 }
 
-// newLog makes and opens a group.
+// newLog creates and opens a group.
 func newLog(t testing.TB, fs vfs.FS, state *StateFile, group seglog.GroupID) *Log {
 	t.Helper()
 	cfg := logConfig(fs, state, group)
@@ -45,7 +45,7 @@ func newLog(t testing.TB, fs vfs.FS, state *StateFile, group seglog.GroupID) *Lo
 	return l
 }
 
-// storedBatch is a batch with a place, of one record.
+// storedBatch returns a batch of one record with its offset and term set.
 func storedBatch(offset batch.Offset, term batch.Term, payload string) []byte {
 	b := append(make([]byte, batch.HeaderSize), payload...)
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
@@ -63,7 +63,7 @@ func entry(index, term uint64, data []byte) *pb.Entry {
 	return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: new(index), Term: new(term), Data: data}
 }
 
-// storageAppend is a MsgStorageAppend as Raft makes it, answered by a response with the given index.
+// storageAppend returns a MsgStorageAppend as Raft builds it, with one response for responseIndex.
 func storageAppend(term, vote, responseIndex uint64, entries ...*pb.Entry) *pb.Message {
 	m := &pb.Message{Type: pb.MsgStorageAppend.Enum(), Entries: entries}
 	if term > 0 {
@@ -98,45 +98,45 @@ func TestStorageBoundsAndTerms(t *testing.T) {
 		{Kind: seglog.KindBatch, Term: 2, Data: storedBatch(1, 2, "second")},
 	}))
 	if first, _ := l.FirstIndex(); first != 2 {
-		t.Errorf("first index %d", first)
+		t.Errorf("FirstIndex = %d, want 2", first)
 	}
 	if last, _ := l.LastIndex(); last != 4 {
-		t.Errorf("last index %d", last)
+		t.Errorf("LastIndex = %d, want 4", last)
 	}
 	for index, want := range map[uint64]uint64{1: 1, 2: 2, 4: 2} {
 		if term, err := l.Term(index); err != nil || term != want {
-			t.Errorf("term of %d: %d, %v", index, term, err)
+			t.Errorf("unexpected Term(%d) = %d, %v", index, term, err)
 		}
 	}
 	if _, err := l.Term(0); err != raft.ErrCompacted {
-		t.Errorf("term before the base: %v", err)
+		t.Errorf("Term before the snapshot = %v, want ErrCompacted", err)
 	}
 	if _, err := l.Term(5); err != raft.ErrUnavailable {
-		t.Errorf("term behind the end: %v", err)
+		t.Errorf("Term beyond the end = %v, want ErrUnavailable", err)
 	}
 	if _, err := l.Entries(1, 3, 100); err != raft.ErrCompacted {
-		t.Errorf("entries before the base: %v", err)
+		t.Errorf("Entries before the snapshot = %v, want ErrCompacted", err)
 	}
 	if _, err := l.Entries(2, 6, 100); err != raft.ErrUnavailable {
-		t.Errorf("entries behind the end: %v", err)
+		t.Errorf("Entries beyond the end = %v, want ErrUnavailable", err)
 	}
 	whole, err := l.Entries(2, 5, 1<<20)
 	must(t, err)
 	if len(whole) != 3 || !bytes.HasSuffix(whole[2].Data, []byte("second")) {
-		t.Errorf("entries %v", whole)
+		t.Errorf("Entries = %v, want all three", whole)
 	}
 	if one, err := l.Entries(3, 5, 0); err != nil || len(one) != 1 {
-		t.Errorf("at least one entry: %v, %v", one, err)
+		t.Errorf("Entries with size 0 = %v, %v, want one entry", one, err)
 	}
 	snapshot, err := l.Snapshot()
 	must(t, err)
 	snap, err := DecodeSnapshot("snapshot", snapshot.GetData())
 	if err != nil || snapshot.GetMetadata().GetIndex() != 1 || snap.Index != 1 || string(snap.Body) != "body" {
-		t.Errorf("snapshot %v, %v", snapshot, err)
+		t.Errorf("Snapshot = %v, %v, want the initial one", snapshot, err)
 	}
 }
 
-// Inside Ready a batch is its header, everything else is whole, and no file is read.
+// Inside Ready, Entries returns batch headers and all other entries in full.
 func TestEntriesInsideReadyReadNoFile(t *testing.T) {
 	mem := newStateFS(t)
 	var reads atomic.Int64
@@ -156,17 +156,17 @@ func TestEntriesInsideReadyReadNoFile(t *testing.T) {
 		l.EndReady()
 		must(t, err)
 		if len(got) != 4 || len(got[2].Data) != batch.HeaderSize || len(got[3].Data) != batch.HeaderSize || !bytes.Equal(got[1].Data, command) || len(got[0].Data) != 0 {
-			t.Fatalf("stubs %v", got)
+			t.Fatalf("unexpected stubs %v", got)
 		}
 		if n := reads.Load() - before; n != 0 {
-			t.Fatalf("%d reads inside Ready", n)
+			t.Fatalf("reads inside Ready = %d, want 0", n)
 		}
 		l.Applied(4)
 		l.BeginReady()
 		got, err = l.Entries(5, 6, 0)
 		l.EndReady()
 		if err != nil || len(got) != 1 || got[0].GetIndex() != 5 {
-			t.Fatalf("stubs %v, %v", got, err)
+			t.Fatalf("stubs = %v, %v, want entry 5", got, err)
 		}
 		wantPanic(t, "an applied entry inside Ready", func() { l.BeginReady(); defer l.EndReady(); _, _ = l.Entries(4, 6, 100) })
 	}
@@ -176,18 +176,18 @@ func TestEntriesInsideReadyReadNoFile(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 	if report.Entries != 4 {
-		t.Fatalf("report %+v", report)
+		t.Fatalf("report = %+v, want 4 entries", report)
 	}
 	check(l)
 }
 
-// flushOne carries out one message and waits for its responses.
+// flushOne flushes one message and waits for its responses.
 func flushOne(t testing.TB, state *StateFile, l *Log, m *pb.Message) {
 	t.Helper()
 	f := NewFlushers(1, state, fatalIn(t))
 	defer f.Close()
 	done := make(chan struct{})
-	f.NewWriter(l, sink{func([]*pb.Message) { close(done) }, func(err error) { t.Errorf("failed: %v", err) }}).Submit(m)
+	f.NewWriter(l, sink{func([]*pb.Message) { close(done) }, func(err error) { t.Errorf("unexpected Failed(%v)", err) }}).Submit(m)
 	<-done
 }
 
@@ -198,7 +198,7 @@ func TestHardStateSurvivesReopen(t *testing.T) {
 	hard, conf, err := l.InitialState()
 	must(t, err)
 	if hard.GetTerm() != 1 || hard.GetVote() != 0 || hard.GetCommit() != 1 || !slices.Equal(conf.Voters, []uint64{uint64(logReplica)}) {
-		t.Fatalf("at birth: %v %v", hard, conf)
+		t.Fatalf("InitialState = %v, %v, want term 1, no vote, commit 1 and one voter", hard, conf)
 	}
 	flushOne(t, state, l, storageAppend(2, uint64(logReplica), 0))
 	must(t, l.Close())
@@ -206,7 +206,7 @@ func TestHardStateSurvivesReopen(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 	if hard, _, _ := l.InitialState(); hard.GetTerm() != 2 || hard.GetVote() != uint64(logReplica) {
-		t.Fatalf("after a vote: %v", hard)
+		t.Fatalf("hard state after a vote = %v, want term 2 and the vote", hard)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestLostVoteIsCorruption(t *testing.T) {
 	must(t, l.Close())
 	_, _, err := OpenGroup(logConfig(fs, state, 1))
 	if _, ok := errors.AsType[*seglog.CorruptionError](err); !ok {
-		t.Fatalf("a log of term 2 with a state file at term 1: %v", err)
+		t.Fatalf("log at term 2, state file at term 1: err = %v, want a *seglog.CorruptionError", err)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestCommitBeyondLogEndIsCorruption(t *testing.T) {
 	must(t, err)
 	_, _, err = OpenGroup(logConfig(fs, state, 1))
 	if _, ok := errors.AsType[*seglog.CorruptionError](err); !ok {
-		t.Fatalf("commit 7 in an empty log: %v", err)
+		t.Fatalf("commit index 7 in an empty log: err = %v, want a *seglog.CorruptionError", err)
 	}
 }
 
@@ -250,11 +250,11 @@ func TestCreateGroupReplacesUnusedDirectory(t *testing.T) {
 	names, err := fs.List(cfg.Dir)
 	must(t, err)
 	if slices.Contains(names, "junk") || l.segments.LastIndex() != 1 {
-		t.Fatalf("files %v", names)
+		t.Fatalf("files = %v, want only those of a new group", names)
 	}
 }
 
-// order is what a flush did, in order.
+// order records the steps of a flush.
 type order struct {
 	mu    sync.Mutex
 	steps []string
@@ -306,32 +306,32 @@ func TestFlushSyncsVoteThenEntriesThenResponds(t *testing.T) {
 	w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"write state", "sync state", "write segment", "sync segment", "answer"}) {
-		t.Errorf("new term and an entry: %v", got)
+		t.Errorf("steps for a new term and an entry = %v", got)
 	}
 	w.Submit(storageAppend(2, uint64(logReplica), 3, entry(3, 2, storedBatch(0, 2, "x"))))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "answer"}) {
-		t.Errorf("an entry of the same term: %v", got)
+		t.Errorf("steps for an entry of the same term = %v", got)
 	}
 	w.bytesSinceCheckpoint = checkpointBytes
 	w.Submit(storageAppend(2, uint64(logReplica), 4, entry(4, 2, storedBatch(1, 2, "x"))))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "write state", "answer"}) {
-		t.Errorf("an entry with a mark behind it: %v", got)
+		t.Errorf("steps for an entry and a recovery point = %v", got)
 	}
 	w.Submit(storageAppend(2, uint64(logReplica), 5, entry(5, 2, storedBatch(2, 2, "x"))))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "answer"}) {
-		t.Errorf("an entry while a mark is not synced: %v", got)
+		t.Errorf("steps for an entry with an unsynced recovery point = %v", got)
 	}
 	w.Submit(storageAppend(2, uint64(logReplica), 5))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"answer"}) {
-		t.Errorf("only a new commit index: %v", got)
+		t.Errorf("steps for a new commit index = %v", got)
 	}
 }
 
-// Many groups over few flushers: each group's answers come in its own order, and all of them.
+// With many groups on few flushers, each group gets all its responses in order.
 func TestResponsesKeepOrderWithinGroup(t *testing.T) {
 	fs := newStateFS(t)
 	state := createState(t, fs)
@@ -357,7 +357,7 @@ func TestResponsesKeepOrderWithinGroup(t *testing.T) {
 			<-done
 			for i, index := range got {
 				if index != uint64(i)+2 {
-					t.Errorf("group %d: answers %v", g, got)
+					t.Errorf("group %d: responses out of order: %v", g, got)
 					return
 				}
 			}
@@ -367,7 +367,7 @@ func TestResponsesKeepOrderWithinGroup(t *testing.T) {
 	f.Close()
 	for g := range seglog.GroupID(groups) {
 		if s, _ := state.Group(g + 1); s.RecoveryPoint.Index != messages+1 {
-			t.Errorf("group %d: mark %+v after an orderly close", g, s.RecoveryPoint)
+			t.Errorf("group %d: recovery point after Close = %+v, want the end of the log", g, s.RecoveryPoint)
 		}
 	}
 }

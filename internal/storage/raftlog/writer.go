@@ -10,57 +10,58 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Sink is what a group hears from its Writer, from one goroutine at a time. Its methods must not block.
+// Sink receives the results of a Writer, from one goroutine at a time. Its methods must not block.
 type Sink interface {
-	// Carried delivers the responses of messages whose writes are durable, in order, those to other replicas among them,
-	// and the first indexes of the segments that were begun with them and want a base snapshot, ascending. An entry of a
-	// segment is never in responses before the segment is in rolled. A segment may go again with the entries that are cut
-	// off; one that begins later with the same index is in rolled once more. responses is the writer's again when Carried
-	// returns.
+	// Flushed delivers, in order, the responses of messages whose writes are durable, including
+	// those to other replicas. rolled holds the ascending first indexes of the segments that these
+	// writes started, each of which needs a snapshot. A segment is in rolled no later than the
+	// first response for its entries. A truncation may remove it, and a later segment with the same
+	// index is reported again. responses is valid only during the call.
 	Flushed(responses []*pb.Message, rolled []seglog.Index)
-	// Failed says that nothing is delivered any more: a write or sync has failed, which is fatal (Events); or, with ErrFull,
-	// the disk was still full when the writer was closed; or the group's own files are damaged (IsDamage), which nobody
-	// else is told.
+	// Failed reports that no more responses will be delivered. The cause is a failed write or sync,
+	// which is also Events.Fatal; ErrDiskFull if the disk was still full when the writer was
+	// closed; or corruption of the group's own files (IsCorruption), which is reported only here.
 	Failed(error)
 }
 
-// writerState is where a writer is. It changes under the lock of Flushers.
+// writerState is the scheduling state of a Writer. It is guarded by Flushers.mu.
 type writerState uint8
 
 const (
 	writerIdle   writerState = iota
 	writerQueued             // in Flushers.waiting, or being flushed
-	writerParked             // in Flushers.parked: its flush has met a full disk
-	// writerBroken: its flush has failed. No flusher takes it up again: what follows must not be written behind a hole.
+	writerParked             // in Flushers.parked: its flush hit a full disk
+	// writerFailed is final: its flush failed, and later entries must not be written after a gap.
 	writerFailed
 )
 
-// Writer carries out one group's storage messages.
+// Writer executes the storage messages of one Raft group.
 type Writer struct {
 	flushers *Flushers
 	log      *Log
 	sink     Sink
 
-	// Under the lock of flushers.
-	state        writerState
-	pending      []*pb.Message // what the next flush will carry out, in order (queued); nil stands for Roll
-	closing      bool          // a full disk is a failure
-	stateChanged sync.Cond     // state has changed
+	// Guarded by flushers.mu.
+	state writerState
+	// messages for the next flush, in order (see coalesce); nil means Roll
+	pending      []*pb.Message
+	closing      bool      // a full disk fails the writer instead of parking it
+	stateChanged sync.Cond // broadcast when state changes
 
-	// Of the one flusher that carries out this group's messages.
-	flushing             []*pb.Message // what this flush carries out; empty: there is none
-	gathered             bool          // the fields down to responses hold what is in flushing
+	// Owned by the flusher that is flushing this writer.
+	flushing             []*pb.Message // messages of the current flush; empty if there is none
+	gathered             bool          // the fields from here to responses reflect flushing
 	entries              []seglog.Entry
-	appended             int      // how many of entries are in the log
-	changes              []change // in order; those done are gone
+	appended             int      // number of entries already in the log
+	changes              []change // remaining changes, in order
 	size                 int64    // of entries, in bytes
 	responses            []*pb.Message
-	term, vote           uint64       // as recorded
-	segment              seglog.Index // the newest one that sink knows
-	bytesSinceCheckpoint int64        // bytes that the durable mark does not cover
+	term, vote           uint64       // as recorded in the state file
+	segment              seglog.Index // newest segment reported to sink
+	bytesSinceCheckpoint int64        // bytes that the recovery point does not cover
 }
 
-// NewWriter returns the writer of a group.
+// NewWriter returns a Writer for a Raft group's log.
 func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 	w := &Writer{
 		flushers: f, log: log, sink: sink,
@@ -71,14 +72,14 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 	return w
 }
 
-// become changes the state. The caller holds the lock.
+// setState changes the state. The caller must hold flushers.mu.
 func (w *Writer) setState(state writerState) {
 	w.state = state
 	w.stateChanged.Broadcast()
 }
 
-// BeginClose says that the writer is going to be closed: from now on it does not wait for room on the disk any more. One
-// that does tries once more, and then gives up. What is submitted is carried out as ever.
+// BeginClose makes the writer stop waiting for disk space. A parked writer tries once more and then
+// fails. Submitted messages are still executed.
 func (w *Writer) BeginClose() {
 	f := w.flushers
 	f.mu.Lock()
@@ -87,8 +88,8 @@ func (w *Writer) BeginClose() {
 	f.unpark(func(parked *Writer) bool { return parked == w })
 }
 
-// Close waits until nothing of what was submitted is on its way to the log any more, so that the log can be closed. It
-// does not wait for room on the disk. Nothing may be submitted afterwards.
+// Close waits until no submitted message is in flight, so that the log can be closed. It does not
+// wait for disk space. Nothing may be submitted afterwards.
 func (w *Writer) Close() {
 	w.BeginClose()
 	w.flushers.mu.Lock()
@@ -104,11 +105,13 @@ func (w *Writer) Close() {
 	}
 }
 
-// Submit queues a MsgStorageAppend, for the group's loop; m is the writer's from then on. It never waits; the entries that may be
-// queued are bounded by the partition's bound on accepted bytes, and all else by the number of messages that have some: what
-// only answers takes the place of older answers that it makes idle. Entries that begin within the log cut it off first. A snapshot, which whoever received it has
-// verified with DecodeBase, takes the place of the whole log; the response that has it comes when it is on disk, and the loop
-// then calls Log.Restored. It belongs to the writer until then.
+// Submit queues a MsgStorageAppend and takes ownership of m. Only the group's loop may call it, and
+// it never blocks. Queued entries are limited by the partition's limit on accepted bytes; messages
+// that carry only responses are coalesced.
+//
+// Entries that overlap the log truncate it first. A snapshot, which the receiver must have verified
+// with DecodeSnapshot, replaces the whole log. The writer owns it until its response is delivered,
+// once it is durable; the loop then calls Log.Restored.
 func (w *Writer) Submit(m *pb.Message) {
 	invariant.Check(m.GetType() == pb.MsgStorageAppend, "not a storage message")
 	if s := m.GetSnapshot(); s != nil {
@@ -117,7 +120,7 @@ func (w *Writer) Submit(m *pb.Message) {
 	w.queue(m)
 }
 
-// Roll has a segment begin behind all that was submitted before, unless one begins there already.
+// Roll starts a new segment after everything submitted so far, unless one already starts there.
 func (w *Writer) Roll() { w.queue(nil) }
 
 func (w *Writer) queue(m *pb.Message) {
@@ -130,9 +133,9 @@ func (w *Writer) queue(m *pb.Message) {
 	}
 }
 
-// flush carries out what is in flushing: vote, changes and entries in their order, sync, answers (invariant 1). A message without entries and without
-// a new term or vote causes no sync; it was queued behind those that it waits for. After ErrFull it goes on where it
-// stopped.
+// flush executes w.flushing: the vote, then changes and entries in order, the sync, and the
+// responses (invariant 1). A message without entries or a new term or vote causes no sync, since it
+// is queued after the writes that it depends on. After ErrDiskFull, flush resumes where it stopped.
 func (w *Writer) flush() error {
 	if err := w.recordVote(); err != nil {
 		return err
@@ -156,9 +159,9 @@ func (w *Writer) flush() error {
 	return nil
 }
 
-// recordVote writes the newest term and vote in flushing, if they differ from the recorded ones, and syncs the state file.
-// The commit index that comes with them needs no record: a group of one commits its whole log again, and a leader of several
-// tells it anew.
+// recordVote durably records the newest term and vote in w.flushing if they changed. The commit
+// index needs no record: a single voter commits its whole log again, and otherwise the leader
+// resends it.
 func (w *Writer) recordVote() error {
 	term, vote := w.term, w.vote
 	for _, m := range w.flushing {
@@ -180,7 +183,7 @@ func (w *Writer) recordVote() error {
 	return nil
 }
 
-// rolled returns the first indexes of the segments that were begun since it was last called, and are there.
+// rolled returns the first indexes of the existing segments that were started since the last call.
 func (w *Writer) rolled() []seglog.Index {
 	newest := w.log.segments.End().Segment
 	if newest == w.segment {
@@ -196,7 +199,8 @@ func (w *Writer) rolled() []seglog.Index {
 	return started
 }
 
-// mark sees to it that the durable mark follows the flushed end of the log. On a full disk an older mark has to do.
+// advanceRecoveryPoint moves the recovery point to the flushed end of the log, now or on schedule.
+// On a full disk the older one stays.
 func (w *Writer) advanceRecoveryPoint() error {
 	end := w.log.segments.End()
 	if w.bytesSinceCheckpoint += w.size; w.bytesSinceCheckpoint >= checkpointBytes {

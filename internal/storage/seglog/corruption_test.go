@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// TestDamage changes each byte of each file of a log that is closed, and opens it whole and in part: Open finds it, or
-// all that is read is what was stored, or is refused. What a durable mark covers is never missing.
+// Each byte of each file of a closed log is corrupted, and the log is opened fully and partly.
+// Either Open fails, or each read returns the stored data or an error. Entries up to the recovery
+// point are never missing.
 func TestCorruptByteIsNeverServed(t *testing.T) {
 	s := newStoredLog(t)
 	total, found, readFailures := 0, 0, 0
@@ -33,26 +34,26 @@ func TestCorruptByteIsNeverServed(t *testing.T) {
 					continue
 				}
 				if l.LastIndex() != 24 && opt.RecoveryPoint != (RecoveryPoint{}) || l.LastIndex() < 17 {
-					t.Fatalf("%s: the log ends with entry %d", where, l.LastIndex())
+					t.Fatalf("%s: log ends too early, at entry %d", where, l.LastIndex())
 				}
 				if s.checkReads(t, l, where) {
 					readFailures++
 					if opt.From == 0 {
-						t.Fatalf("%s: all was read by Open, and a read fails", where)
+						t.Fatalf("%s: a read failed although Open scanned the whole log", where)
 					}
 				}
 				must(t, l.Close())
 			}
 		}
 	}
-	t.Logf("%d opened: %d times Open found the damage, %d times a read", total, found, readFailures)
+	t.Logf("%d opens: corruption detected %d times by Open, %d times by a read", total, found, readFailures)
 	if found == 0 || readFailures == 0 {
-		t.Error("that tests nothing")
+		t.Error("want corruption detected both by Open and by reads")
 	}
 }
 
-// readsRight reads all of the log by all ways: each read returns what was stored, or *DamageError. It says whether one
-// did.
+// checkReads reads the whole log with every method. Each read must return the stored data or a
+// *CorruptionError. It reports whether any read failed.
 func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool) {
 	t.Helper()
 	saw := func(err error) bool {
@@ -66,7 +67,7 @@ func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool
 			t.Fatalf("%s: entry %d is another one", where, i)
 		}
 		if term, err := l.Term(i); saw(err) && term != want.Term {
-			t.Fatalf("%s: term of entry %d is %d", where, i, term)
+			t.Fatalf("%s: Term(%d) = %d, want the stored term", where, i, term)
 		}
 	}
 	for from := range l.NextOffset() {
@@ -76,7 +77,7 @@ func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool
 				continue
 			}
 			if b, err := l.Read(nil, ranges); saw(err) && (len(b) == 0 || !holds(b, s.entries, int64(from))) {
-				t.Fatalf("%s: the read of offset %d returns something else", where, from)
+				t.Fatalf("%s: read from offset %d returned wrong data", where, from)
 			}
 		}
 	}
@@ -84,8 +85,7 @@ func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool
 	return noticed
 }
 
-// TestReadsCheck: what changes below a log that is open is noticed by each read that meets it, or made right when it is
-// in the index.
+// Corruption under an open log fails each read that hits it, or is repaired if it is in the index.
 func TestReadsDetectCorruptionAfterOpen(t *testing.T) {
 	s := newStoredLog(t)
 	for _, name := range []string{storedNames[0] + logSuffix, storedNames[0] + indexSuffix, s.last + logSuffix} {
@@ -101,17 +101,19 @@ func TestReadsDetectCorruptionAfterOpen(t *testing.T) {
 			noticed, isIndex := s.checkReads(t, l, where), strings.HasSuffix(name, indexSuffix)
 			switch {
 			case isIndex && noticed:
-				t.Fatalf("%s: the log is whole, and a read fails", where)
-			case isIndex && at%recordSize < 21 && !bytes.Equal(once.file(t, name), content), // behind that is the timestamp
+				t.Fatalf("%s: a read failed although only the index is corrupt", where)
+			// later bytes are padding and the timestamp
+			case isIndex && at%recordSize < 21 && !bytes.Equal(once.file(t, name), content),
 				!isIndex && !noticed && at >= headerSize:
-				t.Fatalf("%s: nobody noticed", where)
+				t.Fatalf("%s: corruption was not detected", where)
 			}
 			must(t, l.Close())
 		}
 	}
 }
 
-// holds says whether b is batches from the one of an offset on, as they are among the entries.
+// holds reports whether b consists of consecutive batches of entries, starting with the one that
+// holds offset.
 func holds(b []byte, entries []Entry, offset int64) bool {
 	for _, e := range entries {
 		if e.Kind != KindBatch || int64(follow(logPosition{}, e).offset) <= offset {

@@ -9,22 +9,23 @@ import (
 	"slices"
 )
 
-// Abandon takes everything from entry from on out of a log that is damaged there, so that Open finds a log that ends
-// with entry from - 1. What is taken out is kept in side files: segments that begin with from or later as a whole, of
-// the one before them the part, which needs room on the disk. The log must not be open. A durable mark from before
-// says nothing about what is left, and must not be handed to Open.
+// DiscardCorrupt removes the entries from index from on from a corrupt log, so that Open finds a
+// log that ends with entry from-1. Removed data goes to quarantine files: segments that start at or
+// after from are renamed, and the end of the segment before them is copied, which needs disk space.
+// The log must not be open. An earlier recovery point is invalid afterwards and must not be passed
+// to Open.
 //
-// When from is not above the first index, nothing is left, and the caller can make a new log by Create. A *DamageError
-// found no whole entries before from in their segment, and nothing was changed; a *FormatError and an *IdentityError
-// are as in Open. Whatever ends it, the call may be repeated; a part of a segment that was saved already is then saved
-// once more at most.
+// If from is at or below the first index, nothing is left and the caller can Create a new log. A
+// *CorruptionError means that the segment's entries before from are not intact, and nothing was
+// changed; *FormatError and *IdentityError are as for Open. After an error or crash the call may be
+// repeated, which copies the end of a segment at most once more.
 func DiscardCorrupt(cfg Config, from Index) error {
 	cfg, err := cfg.withDefaults()
 	if err == nil {
 		err = discardCorrupt(cfg, from)
 	}
 	if err != nil {
-		return fmt.Errorf("abandon log %s from entry %d: %w", cfg.Dir, from, err)
+		return fmt.Errorf("discard entries of log %s from %d: %w", cfg.Dir, from, err)
 	}
 	return nil
 }
@@ -34,7 +35,7 @@ func discardCorrupt(cfg Config, from Index) error {
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	var kept Index // the last segment that keeps a part
+	var kept Index // the last segment that keeps entries
 	var removed []Index
 	for _, name := range names {
 		switch first, ok := parseName(name, logSuffix); {
@@ -62,8 +63,8 @@ func discardCorrupt(cfg Config, from Index) error {
 	return errors.Join(err, s.close())
 }
 
-// removeStrayIndexes removes the index files whose segments are gone, as Open does: setAside may have been cut short.
-// When nothing is left, Create would refuse the directory.
+// removeStrayIndexes removes index files without a segment, as Open does. An interrupted
+// quarantineSegment can leave one, and Create would reject the directory.
 func removeStrayIndexes(cfg Config, names []string) error {
 	for _, name := range names {
 		first, ok := parseName(name, indexSuffix)
@@ -77,7 +78,8 @@ func removeStrayIndexes(cfg Config, names []string) error {
 	return nil
 }
 
-// openTo opens the segment that begins with first and reads it up to entry from, which comes behind its tail then.
+// openTo opens the segment that starts at first and scans it so that its tail is just before entry
+// from.
 func openTo(cfg Config, first, from Index) (*segment, error) {
 	r := &recovery{cfg: cfg, segments: []*segment{newSegment(cfg.Dir, logPosition{index: first})}}
 	s := r.segments[0]
@@ -86,7 +88,7 @@ func openTo(cfg Config, first, from Index) (*segment, error) {
 		err = s.withPosition(0, r.readHeader(s))
 	}
 	if err == nil {
-		n := min(from-first, math.MaxUint32) // more than a segment can have
+		n := min(from-first, math.MaxUint32) // more than a segment can hold
 		s.tail, err = s.scanTo(&r.window, int(n), func(record) error { return nil })
 	}
 	if err != nil {
@@ -95,8 +97,8 @@ func openTo(cfg Config, first, from Index) (*segment, error) {
 	return s, nil
 }
 
-// AbandonBefore takes all segments that begin before entry first out of a log, and keeps them in
-// side files. The log must not be open. After an error or a crash the call may be repeated.
+// DiscardCorruptBefore moves all segments that start before entry first to quarantine files. The
+// log must not be open. After an error or crash the call may be repeated.
 func DiscardCorruptBefore(cfg Config, first Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	for _, name := range names {
@@ -105,19 +107,19 @@ func DiscardCorruptBefore(cfg Config, first Index) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("abandon log %s before entry %d: %w", cfg.Dir, first, err)
+		return fmt.Errorf("discard entries of log %s before %d: %w", cfg.Dir, first, err)
 	}
 	return nil
 }
 
-// setAside makes a segment a side file, and that durable (L9). Without it, its index is nothing.
+// quarantineSegment durably renames a segment to a quarantine file (L9) and removes its index.
 func quarantineSegment(cfg Config, first Index) error {
 	name, err := quarantineName(cfg, first, 0)
 	if err != nil {
 		return err
 	}
 	if err := cfg.FS.Rename(segmentName(cfg.Dir, first, logSuffix), name); err != nil {
-		return fmt.Errorf("set segment aside: %w", err)
+		return fmt.Errorf("quarantine segment: %w", err)
 	}
 	if err := cfg.FS.Remove(segmentName(cfg.Dir, first, indexSuffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove index: %w", err)
@@ -125,7 +127,8 @@ func quarantineSegment(cfg Config, first Index) error {
 	return cfg.syncDir()
 }
 
-// cutAside moves what lies behind the tail to a side file, unless it is nothing but zeros.
+// quarantineTail moves the bytes after the tail to a quarantine file, or just truncates them if
+// they are all zeros.
 func (s *segment) quarantineTail(cfg Config) error {
 	var w window
 	if err := w.open(s.file, windowBytes); err != nil {

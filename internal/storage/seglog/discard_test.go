@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// sides returns the names of the side files, in order.
+// quarantineFiles returns the sorted names of the quarantine files.
 func (s *storedLog) quarantineFiles(t testing.TB) (names []string) {
 	t.Helper()
 	for name := range files(t, s.disk, testDir) {
@@ -25,7 +25,7 @@ func (s *storedLog) quarantineFiles(t testing.TB) (names []string) {
 	return names
 }
 
-// TestAbandon takes the end out of a log at each entry, with the damage that there is.
+// The log is corrupted from each entry on in turn, and that part is discarded.
 func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 	s := newStoredLog(t)
 	for from := Index(3); from <= 25; from++ {
@@ -59,7 +59,7 @@ func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 				}
 			}
 			if !mapsEqual(got, want) {
-				t.Fatalf("from %d: kept aside are %d files, want %d", from, len(got), len(want))
+				t.Fatalf("from %d: quarantine files differ: got %d, want %d", from, len(got), len(want))
 			}
 		}
 		for _, sameBoot := range []bool{true, false} {
@@ -70,7 +70,8 @@ func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 	}
 }
 
-// oneByOne returns the configuration with a disk that checks, before each operation, which segments a crash would leave.
+// checkingEachCrash returns a Config whose disk checks, before each operation, which segments a
+// crash would leave.
 func (s *storedLog) checkingEachCrash(t testing.TB, right func(names []string) bool) Config {
 	cfg := s.cfg
 	cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
@@ -84,7 +85,7 @@ func (s *storedLog) checkingEachCrash(t testing.TB, right func(names []string) b
 				}
 			}
 			if !right(left) {
-				t.Fatalf("before %s of %s: left are the segments %v", op.Kind, op.Path, left)
+				t.Fatalf("before %s of %s: unexpected segments %v", op.Kind, op.Path, left)
 			}
 		}
 		return nil
@@ -98,14 +99,14 @@ func quarantineNameOf(t testing.TB, s *storedLog, first Index, position int64) s
 	return filepath.Base(name)
 }
 
-// TestAbandonAll leaves nothing, and a log can be made in its place, beside what was kept.
+// After everything is discarded, a new log can be created next to the quarantine files.
 func TestDiscardWholeLogAllowsCreate(t *testing.T) {
 	for from := range Index(3) {
 		s := newStoredLog(t).with(t, storedNames[1]+indexSuffix, nil)
 		must(t, DiscardCorrupt(s.cfg, from))
 		must(t, DiscardCorrupt(s.cfg, from))
 		if names, err := s.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 3 || len(s.quarantineFiles(t)) != 3 {
-			t.Fatalf("left are %v, %v", names, err)
+			t.Fatalf("unexpected files %v, %v", names, err)
 		}
 		l, err := Create(s.cfg, 2, 1, 0)
 		must(t, err)
@@ -113,12 +114,11 @@ func TestDiscardWholeLogAllowsCreate(t *testing.T) {
 		must(t, l.Close())
 		must(t, DiscardCorrupt(s.cfg, 2))
 		if names := s.quarantineFiles(t); len(names) != 6 {
-			t.Fatalf("kept are %v", names)
+			t.Fatalf("unexpected quarantine files %v", names)
 		}
 	}
 }
 
-// TestAbandonBefore takes damaged segments out at the beginning.
 func TestDiscardCorruptBeforeQuarantinesOldSegments(t *testing.T) {
 	s := newStoredLog(t)
 	for k, name := range storedNames {
@@ -138,11 +138,11 @@ func TestDiscardCorruptBeforeQuarantinesOldSegments(t *testing.T) {
 			disk := badHeader.disk.CrashClone(0, nil)
 			for quarantined, content := range want {
 				if got := readFile(t, disk, filepath.Join(testDir, quarantined)); string(got) != content {
-					t.Fatalf("before %s: %s has %d bytes", name, quarantined, len(got))
+					t.Fatalf("before %s: %s differs from its segment (%d bytes)", name, quarantined, len(got))
 				}
 			}
 			if names, err := disk.List(testDir); err != nil || len(names) != 6-k {
-				t.Fatalf("before %s: left are %v, %v", name, names, err)
+				t.Fatalf("before %s: unexpected files %v, %v", name, names, err)
 			}
 		}
 		if k > 0 {
@@ -152,7 +152,7 @@ func TestDiscardCorruptBeforeQuarantinesOldSegments(t *testing.T) {
 	}
 }
 
-// TestAbandonRefuses what is not whole before the entry that it is to cut at, and changes nothing then.
+// DiscardCorrupt fails and changes nothing if the segment is not intact before the given entry.
 func TestDiscardRejectsCorruptPrefix(t *testing.T) {
 	s := newStoredLog(t)
 	flipped := s.file(t, storedNames[1]+logSuffix)
@@ -165,69 +165,68 @@ func TestDiscardRejectsCorruptPrefix(t *testing.T) {
 		s    *storedLog
 		from Index
 	}{
-		"damage before it":  {s.with(t, storedNames[1]+logSuffix, flipped), 12},
-		"no header":         {s.with(t, storedNames[1]+logSuffix, badHeader), 11},
-		"beyond the end":    {s, 26},
-		"far beyond":        {s, math.MaxUint64},
-		"a missing segment": {s.with(t, storedNames[1]+logSuffix, nil), 11},
-		"torn":              {s.with(t, s.last+logSuffix, s.file(t, s.last+logSuffix)[:300]), 25},
-		"somebody else's":   {other, 12},
+		"corruption before the entry": {s.with(t, storedNames[1]+logSuffix, flipped), 12},
+		"no header":                   {s.with(t, storedNames[1]+logSuffix, badHeader), 11},
+		"beyond the end":              {s, 26},
+		"far beyond":                  {s, math.MaxUint64},
+		"a missing segment":           {s.with(t, storedNames[1]+logSuffix, nil), 11},
+		"torn":                        {s.with(t, s.last+logSuffix, s.file(t, s.last+logSuffix)[:300]), 25},
+		"other identity":              {other, 12},
 	} {
 		before := files(t, tt.s.disk, testDir)
 		err := DiscardCorrupt(tt.s.cfg, tt.from)
 		_, isCorruption := errors.AsType[*CorruptionError](err)
 		_, isIdentity := errors.AsType[*IdentityError](err)
-		if !isCorruption && !isIdentity || isIdentity != (what == "somebody else's") || !mapsEqual(before, files(t, tt.s.disk, testDir)) {
-			t.Errorf("%s: %v, or files were changed", what, err)
+		if !isCorruption && !isIdentity || isIdentity != (what == "other identity") || !mapsEqual(before, files(t, tt.s.disk, testDir)) {
+			t.Errorf("%s: err = %v, want a rejection that changes no file", what, err)
 		}
 	}
-	// What comes later need not be anybody's, nor anything.
+	// Later segments need no valid content or identity.
 	later := s.with(t, s.last+logSuffix, []byte("garbage")).with(t, "00000000000000000077.log", []byte{})
 	must(t, DiscardCorrupt(later.cfg, 17))
 	later.opens(t, 15, OpenOptions{})
 	if names := later.quarantineFiles(t); len(names) != 3 {
-		t.Errorf("kept are %v", names)
+		t.Errorf("unexpected quarantine files %v", names)
 	}
 }
 
-// TestAbandonAtGap: the log ends before a missing segment, and there is nothing to cut off from the one before.
+// The log ends before a missing segment, so the previous segment needs no truncation.
 func TestDiscardAtMissingSegment(t *testing.T) {
 	s := newStoredLog(t)
 	gap := s.with(t, storedNames[1]+logSuffix, nil)
 	must(t, DiscardCorrupt(gap.cfg, 10))
 	gap.opens(t, 8, OpenOptions{SameBoot: true})
 	if names := gap.quarantineFiles(t); !slices.Equal(names, []string{s.last + "-0-0.cut"}) {
-		t.Errorf("kept are %v", names)
+		t.Errorf("unexpected quarantine files %v", names)
 	}
-	// Zeros at the end are nothing to keep, and an index that names more than there is goes with it.
+	// Trailing zeros are not quarantined, and index records beyond the end are truncated.
 	content := s.file(t, s.last+logSuffix)
 	zeros := s.with(t, s.last+logSuffix, append(bytes.Clone(content[:s.points[3].Position]), make([]byte, 500)...))
 	must(t, DiscardCorrupt(zeros.cfg, 21))
 	zeros.opens(t, 19, OpenOptions{SameBoot: true})
 	if names := zeros.quarantineFiles(t); len(names) != 0 {
-		t.Errorf("kept are %v", names)
+		t.Errorf("unexpected quarantine files %v", names)
 	}
 }
 
-// TestUnfinishedSideFile: a side file that a crash left unfinished goes at the next start.
 func TestOpenRemovesUnfinishedQuarantineFile(t *testing.T) {
 	s := newStoredLog(t)
 	unfinished := s.with(t, s.last+"-300-0.cut.tmp", []byte("some"))
 	unfinished.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
 	if names, err := unfinished.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 6 {
-		t.Errorf("left are %v, %v", names, err)
+		t.Errorf("unexpected files %v, %v", names, err)
 	}
 	at := parseRecord(s.file(t, s.last+indexSuffix)[3*recordSize:]).position
 	name := quarantineNameOf(t, s, 18, int64(at))
 	again := s.with(t, name+tmpSuffix, []byte("some"))
 	must(t, DiscardCorrupt(again.cfg, 21))
 	if got := again.file(t, name); !bytes.Equal(got, s.file(t, s.last+logSuffix)[at:]) || len(again.quarantineFiles(t)) != 1 {
-		t.Errorf("%s has %d bytes", name, len(got))
+		t.Errorf("%s has %d bytes, want the end of the segment in a single quarantine file", name, len(got))
 	}
 }
 
-// FuzzAbandon abandons a log with an arbitrary segment anywhere: it refuses, and changes nothing, or nothing of what
-// was there is lost and what is left ends where it is to.
+// FuzzDiscardCorrupt discards at any index of a log with an arbitrary segment. The call either
+// fails and changes nothing, or loses no bytes and leaves a log that ends at that index.
 func FuzzDiscardCorrupt(f *testing.F) {
 	s := newStoredLog(f)
 	for k, name := range storedNames {
@@ -245,7 +244,7 @@ func FuzzDiscardCorrupt(f *testing.F) {
 		before := files(t, fuzzed.disk, testDir)
 		if err := DiscardCorrupt(fuzzed.cfg, Index(from)); err != nil {
 			if !mapsEqual(before, files(t, fuzzed.disk, testDir)) {
-				t.Fatalf("%v, but files were changed", err)
+				t.Fatalf("files changed despite error %v", err)
 			}
 			return
 		}
@@ -253,12 +252,12 @@ func FuzzDiscardCorrupt(f *testing.F) {
 		checkNothingLost(t, before, after)
 		for k, name := range storedNames {
 			if _, isLeft := after[name+logSuffix]; isLeft != (Index(2+8*k) < Index(from)) {
-				t.Fatalf("abandoned from %d on: segment %s is there: %v", from, name, isLeft)
+				t.Fatalf("discard from %d: segment %s exists = %v, want the opposite", from, name, isLeft)
 			}
 		}
 		must(t, DiscardCorrupt(fuzzed.cfg, Index(from)))
 		if !mapsEqual(after, files(t, fuzzed.disk, testDir)) {
-			t.Fatal("once more changes files")
+			t.Fatal("second DiscardCorrupt changed files")
 		}
 	})
 }

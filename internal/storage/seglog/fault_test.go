@@ -27,7 +27,8 @@ func TestAppendResumesAfterFullDisk(t *testing.T) {
 			return errfs.PathSuffix("9"+logSuffix, errfs.On(errfs.OpWrite, errfs.OnIndex(0, errfs.ShortWrite(n, syscall.ENOSPC))))
 		},
 		"new file": func(n int) errfs.Injector {
-			return errfs.On(errfs.OpCreate, errfs.OnIndex(n+2, errfs.ENOSPC)) // 0 and 1 are the first segment
+			// 0 and 1 are the first segment
+			return errfs.On(errfs.OpCreate, errfs.OnIndex(n+2, errfs.ENOSPC))
 		},
 	}
 	for name, kind := range kinds {

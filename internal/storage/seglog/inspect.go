@@ -24,7 +24,8 @@ type Inspection struct {
 	InvalidIndexes []string
 	// Runs lists the sequences of valid entries in file order.
 	Runs []Run
-	// EndsClean reports that only zeros follow the last run in its segment, and no segment after it.
+	// EndsClean reports that only zeros follow the last run in its segment, and no segment after
+	// it.
 	EndsClean bool
 	// Next and NextOffset follow the last entry that is known to have been in the log. If the end
 	// of the log is corrupt they are lower bounds.
@@ -119,7 +120,8 @@ func (r *recovery) inspectRest() error {
 		from := s.tail
 		if r.badHeaders[s.first] != nil {
 			r.extendEndFromIndex(s, s.tail)
-			r.inspector.endsClean, from = false, tail{entries: -1} // the header is the corrupt entry
+			// the header is the corrupt entry
+			r.inspector.endsClean, from = false, tail{entries: -1}
 		} else {
 			r.inspector.addRun(s, s.start(), s.tail, true, !r.inspector.badEnd[s.first])
 		}

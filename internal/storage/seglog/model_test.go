@@ -7,34 +7,35 @@ import (
 	"testing"
 )
 
-// user uses a log in all ways that its contract allows, at random, and knows what must be in it: a slice of entries is
-// the model that the log is compared with.
+// modelDriver uses a log at random in every way that its contract allows, and tracks the expected
+// content as a slice of entries.
 type modelDriver struct {
 	t   testing.TB
 	m   *entryGen
 	cfg Config
-	log *Log // nil: not open
-	// Of an append: it has fewer entries than most, and their data fewer bytes than size.
+	log *Log // nil while closed
+	// Limits for one append: the number of entries and the bytes per entry.
 	most, size int
 	expected
 }
 
-// known is what must be true of the disk at a moment, whatever operation is under way.
+// expected is what must be true of the disk at one moment, even during an operation.
 type expected struct {
-	entries  []Entry // all that may be there, from entry 2 on, removed ones included
-	synced   Index   // all up to here must be there
-	first    Index   // the log begins with a segment between these two
+	entries  []Entry // all that may exist, from entry 2, including removed ones
+	synced   Index   // all entries up to this one must exist
+	first    Index   // the first index is between first and maxFirst
 	maxFirst Index
-	firsts   []Index       // of segments that are there
-	point    RecoveryPoint // a durable mark as it was kept
-	// cut is where a TruncateSuffix or an Abandon began that has not come to its end: it has to be repeated. 0: none.
+	firsts   []Index       // first indexes of the existing segments
+	point    RecoveryPoint // the stored recovery point
+	// cut is the start index of an unfinished TruncateSuffix or DiscardCorrupt that must be
+	// repeated, or 0.
 	cut     Index
 	discard bool
 }
 
 func (k *expected) last() Index { return Index(len(k.entries)) + 1 }
 
-// operation is one use of the log, which can be repeated after an error that allows it.
+// operation is one use of the log. It can be retried after a retriable error.
 type operation struct {
 	name string
 	do   func() error
@@ -78,7 +79,7 @@ func (u *modelDriver) next() operation {
 	}
 }
 
-// finish ends an operation that succeeded.
+// finish updates the model after a successful operation.
 func (u *modelDriver) finish() {
 	if u.log == nil {
 		return
@@ -93,14 +94,15 @@ func (u *modelDriver) finish() {
 
 func (u *modelDriver) append() operation {
 	some := u.m.randomEntries(u.m.rng.IntN(u.most), 1+u.m.rng.IntN(u.size))
-	u.entries = append(u.entries[:len(u.entries):len(u.entries)], some...) // a part may be there whenever it fails
+	// a prefix may be written even on failure
+	u.entries = append(u.entries[:len(u.entries):len(u.entries)], some...)
 	return operation{fmt.Sprintf("append %d entries", len(some)), func() error {
 		return u.log.Append(u.entries[u.log.LastIndex()-1:])
 	}}
 }
 
 func (u *modelDriver) sync() operation {
-	keep := u.m.rng.IntN(3) == 0 // marks are written lazily
+	keep := u.m.rng.IntN(3) == 0 // recovery points are stored lazily
 	return operation{"sync", func() error {
 		if err := u.log.Sync(); err != nil {
 			return err
@@ -120,8 +122,8 @@ func (u *modelDriver) drop(first Index) operation {
 	}}
 }
 
-// cutFrom notes that the entries from i on are going to be removed. Of the segments that begin before limit some part
-// stays.
+// cutFrom records that the entries from i on are about to be removed. Segments that start before
+// limit remain.
 func (u *modelDriver) cutFrom(i, limit Index) {
 	u.cut = i
 	u.synced = min(u.synced, i-1)
@@ -131,7 +133,7 @@ func (u *modelDriver) cutFrom(i, limit Index) {
 	u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(first Index) bool { return first >= limit })
 }
 
-// wasCut notes that they are.
+// wasCut records that the removal is complete.
 func (u *modelDriver) wasCut() {
 	if u.cut <= u.last() {
 		u.entries = u.entries[: u.cut-2 : u.cut-2]
@@ -140,8 +142,8 @@ func (u *modelDriver) wasCut() {
 	u.m.resumeAfter(u.entries)
 }
 
-// anywhere returns an index, least entries behind the first one or more, up to a little beyond the end; often where a
-// segment begins.
+// randomIndex returns an index from least entries after the first one to just beyond the end, often
+// at a segment start.
 func (u *modelDriver) randomIndex(least Index) Index {
 	i := u.first + least + Index(u.m.rng.IntN(int(u.last()-u.first)+3))
 	if k := u.m.rng.IntN(3 * len(u.firsts)); k < len(u.firsts) {
@@ -164,11 +166,11 @@ func (u *modelDriver) truncate(i Index) operation {
 	}}
 }
 
-// abandonEnd closes the log, with all of it on disk, abandons a part, and opens it.
+// discardEnd syncs and closes the log, discards a suffix, and reopens it.
 func (u *modelDriver) discardEnd(i Index) operation {
 	i = min(i, u.last()+1)
 	boot := u.m.rng.IntN(2) == 0
-	return operation{fmt.Sprintf("abandon from %d", i), func() error {
+	return operation{fmt.Sprintf("discard from %d", i), func() error {
 		if u.log != nil {
 			if err := u.log.Sync(); err != nil {
 				return err
@@ -206,7 +208,7 @@ func (u *modelDriver) reopen() operation {
 	}}
 }
 
-// anyFrom returns the first index of a segment, or 0.
+// randomFrom returns the first index of a random segment, or 0.
 func (u *modelDriver) randomFrom() Index {
 	if k := u.m.rng.IntN(len(u.firsts) + 1); k < len(u.firsts) {
 		return u.firsts[k]
@@ -220,7 +222,7 @@ func (u *modelDriver) close() error {
 	return l.Close()
 }
 
-// open opens the log. What it finds is durable.
+// open opens the log. Recovered entries are durable.
 func (u *modelDriver) open(opt OpenOptions) error {
 	l, _, err := Open(u.cfg, opt)
 	if err != nil {
@@ -228,7 +230,7 @@ func (u *modelDriver) open(opt OpenOptions) error {
 	}
 	u.log = l
 	if last := l.LastIndex(); last < u.synced || last > u.last() {
-		return fmt.Errorf("the log ends with entry %d, synced were all up to %d, appended up to %d", last, u.synced, u.last())
+		return fmt.Errorf("last index = %d, want between synced %d and appended %d", last, u.synced, u.last())
 	}
 	u.entries = u.entries[: l.LastIndex()-1 : l.LastIndex()-1]
 	u.synced = u.last()
@@ -244,7 +246,7 @@ func (u *modelDriver) check() error {
 			return err
 		}
 		if !equal(e, u.entries[i-2]) {
-			u.t.Fatalf("entry %d is not the one that was appended", i)
+			u.t.Fatalf("entry %d differs from the appended one", i)
 		}
 		if term, err := u.log.Term(i); err != nil || term != e.Term {
 			return errors.Join(err, errorUnless(term == e.Term, "term of entry %d: %d", i, term))
@@ -259,7 +261,7 @@ func (u *modelDriver) check() error {
 	if err != nil {
 		return err
 	}
-	return errorUnless(holds(b, u.entries, int64(from)), "a read from offset %d returns other batches", from)
+	return errorUnless(holds(b, u.entries, int64(from)), "read from offset %d returned wrong batches", from)
 }
 
 func errorUnless(right bool, format string, args ...any) error {
@@ -269,11 +271,11 @@ func errorUnless(right bool, format string, args ...any) error {
 	return fmt.Errorf(format, args...)
 }
 
-// holdsIn checks that a log is one that may be found where this is known.
+// check verifies that l is consistent with the expected state.
 func (k *expected) check(l *Log) error {
 	first, last := l.FirstIndex(), l.LastIndex()
 	if first < k.first || first > k.maxFirst || last < k.synced || last > k.last() {
-		return fmt.Errorf("the log has entries %d to %d, it must begin with %d to %d and end with %d to %d",
+		return fmt.Errorf("log has entries %d to %d, want first in [%d, %d] and last in [%d, %d]",
 			first, last, k.first, k.maxFirst, k.synced, k.last())
 	}
 	for i := first; i <= last; i++ {
@@ -282,13 +284,13 @@ func (k *expected) check(l *Log) error {
 			return err
 		}
 		if !equal(e, k.entries[i-2]) {
-			return fmt.Errorf("entry %d is not the one that was appended", i)
+			return fmt.Errorf("entry %d differs from the appended one", i)
 		}
 	}
 	return nil
 }
 
-// recover opens what a crash has left, as the packages above do: what was under way is done again.
+// recover opens a crashed log as raftlog does: it repeats an unfinished removal.
 func (k *expected) recover(cfg Config, opt OpenOptions) (*Log, error) {
 	if k.cut > 0 && k.discard {
 		if err := DiscardCorrupt(cfg, k.cut); err != nil {
@@ -303,7 +305,7 @@ func (k *expected) recover(cfg Config, opt OpenOptions) (*Log, error) {
 		err = k.check(l)
 	}
 	if err == nil && k.cut > 0 && l.LastIndex() >= k.cut {
-		err = fmt.Errorf("the log ends with entry %d, it was cut off from entry %d on", l.LastIndex(), k.cut)
+		err = fmt.Errorf("last index = %d after truncation from entry %d", l.LastIndex(), k.cut)
 	}
 	return l, err
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// names of the segments of a stored log, which begin with entries 2, 10 and 18.
+// storedNames are the segment names of a storedLog.
 var storedNames = []string{"00000000000000000002", "00000000000000000010", "00000000000000000018"}
 
-// opensFrom checks that Open with a From finds all entries, and reads them like any other.
+// opensFrom checks that Open with From set yields a log in which all entries are readable.
 func (s *storedLog) opensFrom(t testing.TB, opt OpenOptions) Report {
 	t.Helper()
 	l, report := open(t, s.cfg, opt)
@@ -25,8 +25,7 @@ func (s *storedLog) opensFrom(t testing.TB, opt OpenOptions) Report {
 	return report
 }
 
-// TestFrom: from each segment on, the log is the same, and of the segments before it only the header and the end are
-// read.
+// The log is the same for each From, and only the header and end of older segments are read.
 func TestOpenFromSkipsOlderSegments(t *testing.T) {
 	s := newStoredLog(t)
 	before := files(t, s.disk, testDir)
@@ -43,11 +42,11 @@ func TestOpenFromSkipsOlderSegments(t *testing.T) {
 		must(t, err)
 		must(t, l.Close())
 		if want := 25 - int(from); !reflect.DeepEqual(report, Report{Entries: want}) {
-			t.Errorf("from %d: %+v, want %d entries", from, report, want)
+			t.Errorf("from %d: report = %+v, want %d entries", from, report, want)
 		}
 		for _, name := range storedNames[:k] {
 			if log, idx := reads[name+logSuffix], reads[name+indexSuffix]; log > 2 || idx != 1 {
-				t.Errorf("from %d: %d reads of segment %s, %d of its index", from, log, name, idx)
+				t.Errorf("from %d: %d reads of segment %s and %d of its index, want at most 2 and 1", from, log, name, idx)
 			}
 		}
 		for _, point := range append(s.points, RecoveryPoint{}, RecoveryPoint{Index: 9, Segment: 2, Position: 500}) {
@@ -55,7 +54,7 @@ func TestOpenFromSkipsOlderSegments(t *testing.T) {
 				clone := s.clone()
 				clone.opensFrom(t, OpenOptions{RecoveryPoint: point, From: max(from, 10), SameBoot: sameBoot})
 				if !mapsEqual(before, files(t, clone.disk, testDir)) {
-					t.Errorf("from %d: files were changed", from)
+					t.Errorf("from %d: files changed", from)
 				}
 			}
 		}
@@ -66,7 +65,7 @@ func TestOpenFromSkipsOlderSegments(t *testing.T) {
 			t.Errorf("from %d: %v", from, err)
 		}
 	}
-	// The mark has its entry in a segment that begins later.
+	// The recovery point's entry is in a later segment than the one it names.
 	for _, point := range []RecoveryPoint{{Index: 20, Segment: 2, Position: 300}, {Index: 18, Segment: 10, Position: 300}} {
 		openFails[*CorruptionError](t, s, OpenOptions{RecoveryPoint: point, From: 18})
 	}
@@ -79,19 +78,19 @@ func (s *storedLog) clone() *storedLog {
 	return &clone
 }
 
-// TestFromRewrites only what is read: what is before was on disk when its successor was begun.
+// Older segments were durable when their successor was started.
 func TestOpenFromRewritesOnlyScannedSegments(t *testing.T) {
 	s := newStoredLog(t)
 	size := func(k int) int64 { return int64(len(s.file(t, storedNames[k]+logSuffix))) }
 	for from, want := range map[Index]int64{0: size(0) + size(1) + size(2), 10: size(1) + size(2), 18: size(2)} {
 		if report := s.opensFrom(t, OpenOptions{From: from}); report.RewrittenBytes != want {
-			t.Errorf("from %d: %+v, want %d bytes rewritten", from, report, want)
+			t.Errorf("from %d: report = %+v, want %d bytes rewritten", from, report, want)
 		}
 	}
 }
 
-// TestFromOlderIndex: the index of a segment that is not read is made anew when its end, or its size, is not right. What
-// is inside is met by those who read there.
+// The index of an unscanned segment is rebuilt if its size or end is wrong. Reads detect errors
+// elsewhere in it.
 func TestOpenFromRebuildsOlderIndexWithBadEnd(t *testing.T) {
 	s := newStoredLog(t)
 	want := files(t, s.disk, testDir)
@@ -103,7 +102,7 @@ func TestOpenFromRebuildsOlderIndexWithBadEnd(t *testing.T) {
 		last := len(content) - recordSize
 		for at := last - recordSize; at < len(content); at++ {
 			if in := at + recordSize - last; in == 7 || in == 20 || in >= 24 && in < recordSize {
-				continue // of the one before the last, what is in order can be right
+				continue // these fields of the second to last record cannot be verified
 			}
 			for _, flip := range []byte{1, 0x80, 0xFF} {
 				changed := bytes.Clone(content)
@@ -122,14 +121,13 @@ func TestOpenFromRebuildsOlderIndexWithBadEnd(t *testing.T) {
 				t.Fatalf("%s, variant %d: %+v", name, i, report)
 			}
 			if got := files(t, changed.disk, testDir); !mapsEqual(got, want) {
-				t.Fatalf("%s, variant %d: the index is not as it was", name, i)
+				t.Fatalf("%s, variant %d: rebuilt index differs from the original", name, i)
 			}
 		}
 	}
 }
 
-// TestFromOlderDamage: of a segment that is not read, the header, the header of the last entry, and the size are
-// looked at.
+// For an unscanned segment, Open checks the header, the last entry's header and the size.
 func TestOpenFromChecksEndsOfOlderSegments(t *testing.T) {
 	s := newStoredLog(t)
 	for k, name := range storedNames[:2] {
@@ -146,7 +144,7 @@ func TestOpenFromChecksEndsOfOlderSegments(t *testing.T) {
 			}
 			l, _, err := Open(corrupted.cfg, OpenOptions{RecoveryPoint: s.point, From: 18})
 			if inTimestamp := at >= start+35 && at < start+43; inTimestamp && err != nil {
-				continue // it is looked at whether it is above the one in the index
+				continue // detected only if the timestamp exceeds the indexed one
 			}
 			must(t, err)
 			must(t, l.Close())
@@ -168,8 +166,8 @@ func TestOpenFromChecksEndsOfOlderSegments(t *testing.T) {
 	}
 }
 
-// endsWith says whether a byte of the last entry, of a kind, tells that the segment ends with that entry. All others
-// are checked by those who read the entry.
+// endsWith reports whether Open checks byte at of an unscanned segment's last entry. Reads check
+// the other bytes.
 func endsWith(kind Kind, at int) bool {
 	if kind == KindBatch {
 		return at >= 0 && at <= atMarker || at >= 23 && at < 27
@@ -177,14 +175,14 @@ func endsWith(kind Kind, at int) bool {
 	return at >= 0 && at <= atMarker || at == atKind || at >= atIndex && at < atOffset
 }
 
-// lastEntry returns where the last entry of segment number k begins, and its kind.
+// lastEntry returns the position and kind of the last entry of segment k.
 func (s *storedLog) lastEntry(t testing.TB, k int) (int, Kind) {
 	idx := s.file(t, storedNames[k]+indexSuffix)
 	r := parseRecord(idx[len(idx)-recordSize:])
 	return int(r.position), r.kind
 }
 
-// TestFromFarAway: the next segment begins at an index that is so far away that the size of the index in between wraps.
+// The next segment starts so far ahead that the expected index file size overflows.
 func TestOpenFromRejectsHugeIndexGap(t *testing.T) {
 	s := newStoredLog(t)
 	content := s.file(t, s.last+logSuffix)
@@ -197,14 +195,13 @@ func TestOpenFromRejectsHugeIndexGap(t *testing.T) {
 	openFails[*CorruptionError](t, far, OpenOptions{From: f.index})
 }
 
-// TestFromHalfMade: the segment from which on the log is read was begun for good, or nothing could be known from there
-// on.
+// The From segment is known to have been durable, so it cannot be incomplete.
 func TestOpenFromIncompleteSegmentIsCorruption(t *testing.T) {
 	s := newStoredLog(t)
 	half := s.with(t, s.last+logSuffix, []byte{}).with(t, s.last+indexSuffix, nil)
 	openFails[*CorruptionError](t, half, OpenOptions{From: 18})
 	half.clone().opens(t, 16, OpenOptions{From: 10})
-	// An index that has something in it was made after the header was on disk.
+	// A non-empty index was written after the header was durable.
 	named := half.with(t, s.last+indexSuffix, []byte{0})
 	for _, sameBoot := range []bool{true, false} {
 		if err := openFails[*CorruptionError](t, named, OpenOptions{From: 10, SameBoot: sameBoot}); !strings.Contains(err.Detail, "its index") {
@@ -213,7 +210,6 @@ func TestOpenFromIncompleteSegmentIsCorruption(t *testing.T) {
 	}
 }
 
-// TestFromVisitError: an error of Visit ends Open, with a From as without.
 func TestVisitErrorAbortsOpenFrom(t *testing.T) {
 	s := newStoredLog(t)
 	stop := errors.New("stop")
@@ -225,6 +221,6 @@ func TestVisitErrorAbortsOpenFrom(t *testing.T) {
 		return nil
 	}})
 	if !errors.Is(err, stop) || len(visited) != 3 || visited[0] != 10 {
-		t.Errorf("visited %v: %v", visited, err)
+		t.Errorf("visited %v, err = %v; want entries 10 to 12 and the error of Visit", visited, err)
 	}
 }

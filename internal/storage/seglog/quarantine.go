@@ -11,15 +11,16 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// A side file holds what was taken out of a log. It is named by the segment, the position and a number, and nothing
-// here ever touches it again.
+// A quarantine file holds data removed from a log. It is named after the segment, the position and
+// a counter, and this package never touches it again.
 const (
 	quarantineSuffix = ".cut"
-	// unfinishedSuffix is what the name of a side file ends with until all of it is on disk.
+	// tmpSuffix is appended to a quarantine file's name until its content is durable.
 	tmpSuffix = ".tmp"
 )
 
-// sideName returns the first name for a side file that is free. Earlier ones of the same place are kept.
+// quarantineName returns the first unused quarantine file name for a position, so earlier files are
+// kept.
 func quarantineName(cfg Config, first Index, position int64) (string, error) {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
@@ -33,14 +34,14 @@ func quarantineName(cfg Config, first Index, position int64) (string, error) {
 	}
 }
 
-// saveEnd copies a part of a segment, up to its end, to a side file, makes that durable and returns its name.
+// copyToQuarantine durably copies the end of a segment to a quarantine file and returns its name.
 func copyToQuarantine(cfg Config, s *segment, start, size int64) (string, error) {
 	name, err := quarantineName(cfg, s.first, start)
 	if err != nil {
 		return "", err
 	}
 	if err := copyToFile(cfg, name, nil, s.file, start, size); err != nil {
-		return "", fmt.Errorf("save the end of %s in %s: %w", s.name, name, err)
+		return "", fmt.Errorf("quarantine the end of %s in %s: %w", s.name, name, err)
 	}
 	return name, nil
 }
@@ -74,7 +75,7 @@ func copyToFile(cfg Config, name string, header []byte, from vfs.File, start, en
 	return cfg.syncDir()
 }
 
-// copyRange copies bytes from one file to another, or to the same place.
+// copyRange copies bytes to another file, or rewrites them in place.
 func copyRange(from vfs.File, start, end int64, to vfs.File, at int64) error {
 	buf := make([]byte, min(windowBytes, end-start))
 	for start < end {

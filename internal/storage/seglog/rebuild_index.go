@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// lateReadsMax bounds how often one read begins again because segments went away under it.
+// maxReadRestarts limits how often one read restarts because its segments were removed.
 const maxReadRestarts = 8
 
-// attempt reads, and reads again when what was met may have been a wrong index that was made right meanwhile: once for
-// each segment that this happens in. It also reads again when a segment was taken away meanwhile, or made shorter: what is
-// read may be in what stays, and if not, the repetition finds it out of range.
+// retryRead calls read, and retries once for each segment whose index is rebuilt because of
+// corruption that read hit. It also retries if a segment was removed or truncated meanwhile: the
+// data may be in the part that remains, and otherwise the retry finds it out of range.
 func (l *Log) retryRead(read func() error) error {
 	err := read()
 	removals := 0
@@ -34,11 +34,12 @@ func (l *Log) retryRead(read func() error) error {
 	}
 }
 
-// mend finds out whether damage that a read met is in the log or only in the index, which has no checksum: it reads the
-// sealed segment, and makes the index right as far as the log is whole. This happens once to a segment while the log is
-// open: what is met later is damage. It returns the segment, nil when there is no such one, and why that could not be done.
+// rebuildIndex handles corruption that a read hit, which may be only in the index, since that has
+// no checksum. It rescans the sealed segment and rewrites its index as far as the segment is valid.
+// Each segment is rescanned at most once while the log is open. It returns the segment, or nil if
+// no sealed segment matches, and the error of the rebuild.
 func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
-	l.removal.Lock() // the segment stays, and is mended by one reader; the others wait
+	l.removal.Lock() // keeps the segment in the log; other readers wait for the rebuild
 	defer l.removal.Unlock()
 	v := l.view()
 	k := slices.IndexFunc(v.segments, func(s *segment) bool { return s.name == corruption.File })
@@ -52,7 +53,7 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 	s.rescanned = true
 	_, err := s.writeIndex(&window{})
 	if _, bad := errors.AsType[*CorruptionError](err); err != nil && !bad {
-		s.rebuildErr = fmt.Errorf("make index of %s right: %w", s.name, err)
+		s.rebuildErr = fmt.Errorf("rebuild index of %s: %w", s.name, err)
 	}
 	return s, s.rebuildErr
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// The disk cannot read an index file back. It holds nothing that the log does not: it is to be made anew like a wrong
-// one.
+// An index file holds nothing that its segment lacks, so an unreadable one is rebuilt.
 func TestOpenSurvivesUnreadableIndex(t *testing.T) {
 	for _, name := range []string{"00000000000000000002.idx", "00000000000000000010.idx", "00000000000000000018.idx"} {
 		for _, from := range []Index{0, 18} {
@@ -29,8 +28,8 @@ func TestOpenSurvivesUnreadableIndex(t *testing.T) {
 	}
 }
 
-// One field of one record in an older index is wrong, with the log whole: whatever reads there first has it made right,
-// and finds what was stored.
+// One field of one record in an older index is corrupt and the segment is intact. The first read
+// that hits it rebuilds the index and returns the stored data.
 func TestReadsRebuildCorruptIndex(t *testing.T) {
 	s := newStoredLog(t)
 	right := batchesOf(s.entries)
@@ -60,20 +59,20 @@ func TestReadsRebuildCorruptIndex(t *testing.T) {
 		content := s.file(t, name)
 		for at := 0; at < len(content); at += byteStride() {
 			if at%recordSize >= 21 && at%recordSize < 24 {
-				continue // nothing
+				continue // padding
 			}
 			for _, flip := range []byte{1, 0x40, content[at]} {
 				changed := bytes.Clone(content)
 				changed[at] ^= flip
 				for way, reads := range ways {
 					if at%recordSize >= 24 && way != "time" {
-						continue // the timestamp, which no other read needs
+						continue // only time lookups use the timestamp
 					}
 					once := s.with(t, name, changed)
 					l, report, err := Open(once.cfg, OpenOptions{RecoveryPoint: s.point, From: 18, SameBoot: true})
 					must(t, err)
 					if err := reads(l); err != nil {
-						t.Fatalf("byte %d of %s ^ %x, %s, made anew %v: %v", at, name, flip, way, report.RebuiltIndexes, err)
+						t.Fatalf("byte %d of %s ^ %x, %s, rebuilt %v: %v", at, name, flip, way, report.RebuiltIndexes, err)
 					}
 					must(t, l.Close())
 				}
@@ -82,7 +81,8 @@ func TestReadsRebuildCorruptIndex(t *testing.T) {
 	}
 }
 
-// findAllTimes looks for each timestamp that there is, and for the newest one, from some offsets on and up to some batches.
+// findAllTimes checks FindTime for each stored timestamp, and NewestTime, over various offset
+// ranges.
 func findAllTimes(l *Log, entries []Entry) error {
 	limit := l.NextOffset()
 	for i, e := range entries {
@@ -98,7 +98,7 @@ func findAllTimes(l *Log, entries []Entry) error {
 			found, err := l.FindTime(offset, limit, h.MaxTimestamp)
 			newest, failed := l.NewestTime(offset, limit)
 			if err != nil || failed != nil || found != want || newest != wantNewest {
-				return fmt.Errorf("time %d from offset %d on: %d, %w, want %d; the newest is %d, %w, want %d",
+				return fmt.Errorf("timestamp %d from offset %d: FindTime = %d, %w, want %d; NewestTime = %d, %w, want %d",
 					h.MaxTimestamp, offset, found, err, want, newest, failed, wantNewest)
 			}
 		}
@@ -123,7 +123,7 @@ func fetchAll(l *Log, right storedBatches) error {
 	return nil
 }
 
-// Many read at once where all records of an index are wrong, each in its own way.
+// Every record of the indexes is corrupt in a different byte.
 func TestConcurrentReadsRebuildCorruptIndex(t *testing.T) {
 	s := newStoredLog(t)
 	right := batchesOf(s.entries)
@@ -147,7 +147,6 @@ func TestConcurrentReadsRebuildCorruptIndex(t *testing.T) {
 	must(t, l.Close())
 }
 
-// A segment in which the log is bad is read whole once, however often somebody meets the damage.
 func TestCorruptSegmentIsRescannedOnce(t *testing.T) {
 	s := newStoredLog(t)
 	name, reads := storedNames[0]+logSuffix, 0
@@ -174,12 +173,12 @@ func TestCorruptSegmentIsRescannedOnce(t *testing.T) {
 			}
 		}
 		if failed != 1 {
-			t.Fatalf("%d entries cannot be read", failed)
+			t.Fatalf("unreadable entries = %d, want 1", failed)
 		}
 		counts[reads]++
 	}
-	if counts[9] != 19 { // the eight, and the bad one again
-		t.Errorf("reads of the segment: %v", counts)
+	if counts[9] != 19 { // eight entries, and one retry of the corrupt one
+		t.Errorf("rounds by number of segment reads = %v, want 19 rounds of 9", counts)
 	}
 	must(t, l.Close())
 }

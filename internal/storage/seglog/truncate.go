@@ -7,13 +7,13 @@ import (
 	"slices"
 )
 
-// DropBefore removes all segments before the one that begins with first. They are out of the log at once: FirstIndex is
-// first, and a read that still has a part of them fails with ErrOutOfRange. Then their files go, oldest first; they are
-// gone for good when DropBefore returns. ErrOutOfRange: no segment begins with first. When it is below FirstIndex, its
-// segments are gone already.
+// DropBefore removes all segments before the one that starts at first. They leave the log at once:
+// FirstIndex becomes first, and reads of them fail with ErrOutOfRange. Their files are then removed
+// durably, oldest first. A first below FirstIndex drops nothing new; any other index that starts no
+// segment is ErrOutOfRange.
 //
-// After an error that is not ErrSync, files may be left; the next call goes on with them, and if there is none, they are
-// in the log again when it is opened anew.
+// After an error other than ErrSync, files may remain. The next call removes them; otherwise they
+// rejoin the log when it is reopened.
 func (l *Log) DropBefore(first Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
@@ -24,12 +24,12 @@ func (l *Log) DropBefore(first Index) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("drop what is before entry %d from log %s: %w", first, l.cfg.Dir, err)
+		return fmt.Errorf("drop entries before %d from log %s: %w", first, l.cfg.Dir, err)
 	}
 	return nil
 }
 
-// unlist takes the segments before the one that begins with first out of the list, and closes them.
+// detachBefore removes the segments before index first from the list and closes them.
 func (l *Log) detachBefore(first Index) error {
 	l.mu.Lock()
 	n := slices.IndexFunc(l.segments, func(s *segment) bool { return s.first >= first })
@@ -37,10 +37,10 @@ func (l *Log) detachBefore(first Index) error {
 	switch {
 	case l.closed:
 		err = fs.ErrClosed
-	case l.failed != nil: // a removal that came later could become durable before one whose sync has failed
+	case l.failed != nil: // a later removal could become durable before one whose sync failed
 		err = l.failed
 	case n < 0 || n > 0 && l.segments[n].first != first:
-		err = fmt.Errorf("no segment begins with it: %w", ErrOutOfRange)
+		err = fmt.Errorf("no segment starts at that index: %w", ErrOutOfRange)
 	}
 	if err != nil {
 		l.mu.Unlock()
@@ -56,8 +56,8 @@ func (l *Log) detachBefore(first Index) error {
 	return err
 }
 
-// removeSegment removes the files of a segment, as far as they are there, and makes that durable (L9). The index goes
-// last: without its segment it is nothing, and Open removes it, but without its index a segment has to be read.
+// removeSegment durably removes those files of a segment that exist (L9). The index goes last: Open
+// simply removes an orphaned index, but must scan a segment without one.
 func removeSegment(cfg Config, first Index) error {
 	for _, suffix := range []string{logSuffix, indexSuffix} {
 		if err := cfg.FS.Remove(segmentName(cfg.Dir, first, suffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -67,16 +67,18 @@ func removeSegment(cfg Config, first Index) error {
 	return cfg.syncDir()
 }
 
-// TruncateSuffix removes all entries from from on: the log ends with entry from - 1, durable, and goes on from there.
-// The segment that begins with from stays, without an entry. Nothing happens when the log ends before from.
-// ErrOutOfRange: from is below FirstIndex. A *DamageError found no whole entries before from in its segment, or could not read
-// them, and a *FormatError some of a newer version; nothing was changed. A durable mark from from on must not be handed to Open any more, from before the call.
+// TruncateSuffix durably removes all entries from index from on. A segment that starts at from
+// stays, empty. It does nothing if the log ends before from. Once it is called, recovery points at
+// or after from must not be passed to Open. Reads of removed entries fail or see their
+// replacements; other reads are unaffected.
 //
-// A read of what goes fails, or finds what is appended later in its place; one of what stays does not notice. Whole segments
-// go first, newest first, then a part of the one that stays, so that the log can be opened whenever the process
-// or the machine ends meanwhile: it has at least the entries before from, and the call has to be repeated, which is
-// for the caller to remember. Every other error is ErrSync, whatever its cause: the log must be opened anew and the call
-// repeated.
+// Whole segments are removed first, newest first, and then the end of the remaining one. After a
+// crash at any point the log opens with at least the entries before from, and the caller must
+// remember to repeat the call.
+//
+// These errors change nothing: ErrOutOfRange if from is below FirstIndex, *CorruptionError if the
+// segment's entries before from are invalid or unreadable, and *FormatError if they have a newer
+// format. Any other error is ErrSync, whatever its cause: reopen the log and repeat the call.
 func (l *Log) TruncateSuffix(from Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
@@ -94,7 +96,7 @@ func (l *Log) truncateSuffix(from Index) error {
 	if from < v.firstIndex() {
 		return ErrOutOfRange
 	}
-	// What a failed write or roll left is not in the log, but could be at the next start.
+	// Leftovers of a failed write or roll are not in the log, but could be after a restart.
 	if from > v.lastIndex() && !a.dirtyTail && a.next == nil {
 		return nil
 	}
@@ -104,7 +106,8 @@ func (l *Log) truncateSuffix(from Index) error {
 	}
 	l.mu.Lock()
 	removed := l.segments[k+1:]
-	l.segments = append(slices.Clone(l.segments[:k]), kept) // a copy, as readers use the list and the segment
+	// a copy, because readers share the list and the segment
+	l.segments = append(slices.Clone(l.segments[:k]), kept)
 	l.mu.Unlock()
 	if a.next != nil {
 		removed = append(slices.Clone(removed), a.next)
@@ -116,7 +119,7 @@ func (l *Log) truncateSuffix(from Index) error {
 	return nil
 }
 
-// removeEnd removes segments, newest first, and what is behind the tail of the one before them.
+// removeEnd removes the given segments, newest first, and truncates kept to its tail.
 func (l *Log) removeEnd(removed []*segment, kept *segment) error {
 	var err error
 	for _, s := range removed {
@@ -133,8 +136,8 @@ func (l *Log) removeEnd(removed []*segment, kept *segment) error {
 	return kept.truncateToTail()
 }
 
-// beginning returns the number of the segment that entry from belongs to, or would belong to at the end of the log, and
-// that segment as it is without the entries from from on. Nothing is changed.
+// segmentPrefix returns the number of the segment that holds entry from, or the last segment, and a
+// copy of it without the entries from that index on. It changes nothing.
 func (v view) segmentPrefix(from Index) (int, *segment, error) {
 	last := len(v.segments) - 1
 	k := v.segmentOf(from)
@@ -143,7 +146,7 @@ func (v view) segmentPrefix(from Index) (int, *segment, error) {
 	s.rescanned, s.rebuildErr = false, nil
 	n := int(min(from, v.lastIndex()+1) - s.first)
 	switch {
-	case k < last: // its index is in a file, which is not proved
+	case k < last: // its index file is unverified
 		s.records = make([]record, 0, n)
 		var w window
 		var err error
@@ -159,11 +162,13 @@ func (v view) segmentPrefix(from Index) (int, *segment, error) {
 			s.tail.term, s.tail.maxTimestamp = s.records[n-1].term, s.records[n-1].maxTimestamp
 		}
 	}
-	s.records = s.records[:n:n] // what is appended goes elsewhere: readers use what is behind
+	// force the next append to copy: readers still use the records after n
+	s.records = s.records[:n:n]
 	return k, &s, nil
 }
 
-// asDamage makes an error of reading a segment one of its damage, unless it says what is wrong with it already.
+// asCorruption wraps a read error in a *CorruptionError, unless it already is one or is a
+// *FormatError.
 func (s *segment) asCorruption(err error) error {
 	_, corruption := errors.AsType[*CorruptionError](err)
 	_, format := errors.AsType[*FormatError](err)

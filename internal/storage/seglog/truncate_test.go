@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// opened is a log with 23 entries in segments that begin with 2, 10 and 18.
+// opened returns an open log with 23 entries in segments that start at 2, 10 and 18.
 func opened(t testing.TB) (*Log, *storedLog) {
 	s := newStoredLog(t)
 	l, _ := open(t, s.cfg, OpenOptions{RecoveryPoint: s.point})
@@ -31,15 +31,16 @@ func TestRollSealsActiveSegment(t *testing.T) {
 	for range 2 { // the second time the active segment is empty
 		must(t, l.Roll())
 		if end := l.End(); end != (RecoveryPoint{Index: 24, Segment: 25, Position: headerSize}) {
-			t.Fatalf("the log ends at %+v", end)
+			t.Fatalf("End = %+v, want the header of segment 25", end)
 		}
 		check(t, l, s.entries, rng)
 	}
 	again, report := open(t, testConfig(s.disk.CrashClone(0, nil)), OpenOptions{RecoveryPoint: l.End(), From: 25})
 	check(t, again, s.entries, rng)
-	// The index of a sealed segment is on disk too: else a start after the machine went down would have to read them all.
+	// A sealed segment's index is durable too, or every segment would be scanned after a machine
+	// crash.
 	if slices.ContainsFunc(report.RebuiltIndexes, func(name string) bool { return filepath.Base(name) != "00000000000000000025.idx" }) {
-		t.Errorf("made anew are %v", report.RebuiltIndexes)
+		t.Errorf("rebuilt indexes = %v, want at most the active one", report.RebuiltIndexes)
 	}
 	m := newEntryGen(1)
 	m.resumeAfter(s.entries)
@@ -48,8 +49,8 @@ func TestRollSealsActiveSegment(t *testing.T) {
 	check(t, l, more, rng)
 }
 
-// TestRollFails at each operation on the disk: it is done by the next call of Roll or Append, and the log can be read
-// and appended to as if it had been right away.
+// Roll fails at each disk operation. The next Roll or Append completes it, and the log stays
+// usable.
 func TestFailedRollCanBeRetried(t *testing.T) {
 	for n := 0; ; n++ {
 		for _, again := range []bool{true, false} {
@@ -71,7 +72,7 @@ func TestFailedRollCanBeRetried(t *testing.T) {
 				return
 			}
 			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrSync) || l.End() != s.point {
-				t.Fatalf("%s: %v, the log ends at %+v", injector, err, l.End())
+				t.Fatalf("%s: err = %v, End = %+v; want ENOSPC and an unchanged end", injector, err, l.End())
 			}
 			if again {
 				must(t, l.Roll())
@@ -82,7 +83,7 @@ func TestFailedRollCanBeRetried(t *testing.T) {
 			must(t, l.Append(entries[23:]))
 			check(t, l, entries, m.rng)
 			if l.End().Segment != 25 {
-				t.Fatalf("%s: the log ends at %+v", injector, l.End())
+				t.Fatalf("%s: End = %+v, want segment 25", injector, l.End())
 			}
 		}
 	}
@@ -99,7 +100,7 @@ func TestDropBeforeRemovesOldSegments(t *testing.T) {
 	}
 	for _, first := range []Index{3, 9, 17, 19, 25, 1000} {
 		if err := l.DropBefore(first); !errors.Is(err, ErrOutOfRange) {
-			t.Fatalf("drop before %d: %v", first, err)
+			t.Fatalf("DropBefore(%d) = %v, want ErrOutOfRange", first, err)
 		}
 	}
 	for k, first := range []Index{10, 18} {
@@ -109,26 +110,26 @@ func TestDropBeforeRemovesOldSegments(t *testing.T) {
 			names, err := disk.List(testDir)
 			must(t, err)
 			if want := 2 * (2 - k); len(names) != want || names[0] != segmentName("", first, indexSuffix) {
-				t.Fatalf("dropped before %d: left are %v", first, names)
+				t.Fatalf("unexpected files after DropBefore(%d): %v", first, names)
 			}
 		}
 		for _, before := range []Index{2, first} {
 			must(t, l.DropBefore(before))
 		}
 		if _, err := l.Read(nil, ranges); !errors.Is(err, ErrOutOfRange) || errors.Is(err, fs.ErrClosed) {
-			t.Fatalf("a read of what was dropped: %v", err)
+			t.Fatalf("Read of dropped data = %v, want ErrOutOfRange", err)
 		}
 		again, _ := open(t, testConfig(s.disk.KillClone()), OpenOptions{RecoveryPoint: s.point, SameBoot: true})
 		checkFrom(t, again, first, s.entries, rng)
 	}
 	must(t, l.Close())
 	if err := l.DropBefore(18); !errors.Is(err, fs.ErrClosed) {
-		t.Fatalf("after Close: %v", err)
+		t.Fatalf("DropBefore after Close = %v, want fs.ErrClosed", err)
 	}
 }
 
-// TestDropBeforeFails at each operation on the disk. The segments are out of the log; the next call removes what was
-// left.
+// DropBefore fails at each disk operation. The segments leave the log anyway, and the next call
+// removes their files.
 func TestFailedDropBeforeCanBeRetried(t *testing.T) {
 	for n := 0; ; n++ {
 		l, s := opened(t)
@@ -148,27 +149,26 @@ func TestFailedDropBeforeCanBeRetried(t *testing.T) {
 		if !injector.Reached() {
 			must(t, err)
 			if n != 10 {
-				t.Errorf("%d operations", n)
+				t.Errorf("operations = %d, want 10", n)
 			}
 			return
 		}
 		if !errors.Is(err, syscall.EIO) || l.FirstIndex() != 18 {
-			t.Fatalf("%s: %v, the first index is %d", injector, err, l.FirstIndex())
+			t.Fatalf("%s: err = %v, FirstIndex = %d; want EIO and 18", injector, err, l.FirstIndex())
 		}
 		checkFrom(t, l, 18, s.entries, rand.New(rand.NewPCG(1, 1)))
 		if again := l.DropBefore(18); errors.Is(err, ErrSync) != errors.Is(again, ErrSync) {
-			t.Fatalf("%s: %v, then %v", injector, err, again)
+			t.Fatalf("%s: err = %v, retry = %v, want both or neither to be ErrSync", injector, err, again)
 		} else if again == nil {
 			if names, err := s.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 2 {
-				t.Fatalf("%s: left are %v, %v", injector, names, err)
+				t.Fatalf("%s: files = %v, %v, want 2", injector, names, err)
 			}
 		}
 		must(t, l.Close())
 	}
 }
 
-// TestDropWhileReading reads by all ways while segments are appended and dropped. Whatever a reader is shown is what was
-// appended, or it is told that it is there no more.
+// All read methods run while segments are appended and dropped.
 func TestReadsDuringDropSucceedOrAreOutOfRange(t *testing.T) {
 	m := newEntryGen(12)
 	entries := m.randomEntries(1500, 120)
@@ -210,13 +210,13 @@ func TestReadsDuringDropSucceedOrAreOutOfRange(t *testing.T) {
 	readers.Wait()
 	dropper.Wait()
 	if l.LastIndex() != 1501 || len(l.Segments()) != 1 {
-		t.Errorf("left are %+v", l.Segments())
+		t.Errorf("unexpected segments %+v", l.Segments())
 	}
 	must(t, l.Close())
-	t.Logf("%v reads came too late", late)
+	t.Logf("reads of dropped data: %v", late)
 }
 
-// TestTruncateSuffix cuts a log off before each entry, reopens what is left as after a crash, and goes on.
+// The log is truncated before each entry, recovered from a crash, and appended to.
 func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for from := Index(2); from <= 26; from++ {
@@ -233,7 +233,7 @@ func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 			}
 		}
 		if l.End().Segment != want {
-			t.Fatalf("from %d: the log ends at %+v", from, l.End())
+			t.Fatalf("from %d: End = %+v is in the wrong segment", from, l.End())
 		}
 		for sameBoot, disk := range map[bool]vfs.FS{true: s.disk.KillClone(), false: s.disk.CrashClone(0, nil)} {
 			again, report := open(t, testConfig(disk), OpenOptions{RecoveryPoint: l.End(), SameBoot: sameBoot, From: want})
@@ -247,7 +247,7 @@ func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 		must(t, err)
 		got, err := l.Read(nil, stale)
 		if len(left) == 0 != errors.Is(err, ErrOutOfRange) || !bytes.Equal(got, complete) {
-			t.Fatalf("from %d: a read that began before gives %d bytes, %v; left are %d", from, len(got), err, len(complete))
+			t.Fatalf("from %d: Read of stale ranges = %d bytes, %v, want the remaining %d", from, len(got), err, len(complete))
 		}
 		must(t, l.TruncateSuffix(from))
 		m := newEntryGen(uint64(from))
@@ -268,11 +268,11 @@ func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 	}
 	must(t, l.TruncateSuffix(10))
 	if l.FirstIndex() != 10 || l.LastIndex() != 9 {
-		t.Errorf("left are %+v", l.Segments())
+		t.Errorf("unexpected segments %+v", l.Segments())
 	}
 }
 
-// TestTruncateAfterFailedWrite: what a failed write or roll has left behind the end does not come to life either.
+// Leftovers of a failed write or roll do not reappear after a truncation.
 func TestTruncateRemovesFailedWrite(t *testing.T) {
 	for _, from := range []Index{24, 25, 26} {
 		for _, suffix := range []string{logSuffix, indexSuffix} {
@@ -311,8 +311,7 @@ func TestTruncateRemovesFailedWrite(t *testing.T) {
 	check(t, again, s.entries[:22], rand.New(rand.NewPCG(1, 1)))
 }
 
-// TestTruncateIntoDamage: the segment that becomes the last one is read first, and nothing is removed when it is not
-// whole.
+// The segment that becomes the last one is scanned first, and nothing is removed if it is corrupt.
 func TestTruncateIntoCorruptSegmentChangesNothing(t *testing.T) {
 	l, s := opened(t)
 	name := storedNames[1] + logSuffix
@@ -326,16 +325,16 @@ func TestTruncateIntoCorruptSegmentChangesNothing(t *testing.T) {
 	err = l.TruncateSuffix(17)
 	checkCorruption(t, err, testDir)
 	if err == nil || errors.Is(err, ErrSync) || !mapsEqual(before, files(t, s.disk, testDir)) || l.LastIndex() != 24 {
-		t.Fatalf("%v, or files were changed", err)
+		t.Fatalf("err = %v, want corruption and no change", err)
 	}
-	must(t, l.TruncateSuffix(18)) // that one stays, without an entry
-	must(t, l.TruncateSuffix(11)) // and the damage is behind this
+	must(t, l.TruncateSuffix(18)) // segment 18 stays, empty
+	must(t, l.TruncateSuffix(11)) // the corruption is after entry 10
 	if l.LastIndex() != 10 {
-		t.Errorf("the log ends with entry %d", l.LastIndex())
+		t.Errorf("LastIndex = %d, want 10", l.LastIndex())
 	}
 }
 
-// TestTruncateIntoUnreadable: a part of a segment that the disk does not give back is damage, too.
+// A read error counts as corruption.
 func TestTruncateIntoUnreadableSegmentChangesNothing(t *testing.T) {
 	for n := 0; ; n++ {
 		l, s := opened(t)
@@ -359,14 +358,13 @@ func TestTruncateIntoUnreadableSegmentChangesNothing(t *testing.T) {
 		}
 		checkCorruption(t, err, testDir)
 		if err == nil || !mapsEqual(before, files(t, s.disk, testDir)) || l.LastIndex() != 24 {
-			t.Fatalf("%v, or files were changed", err)
+			t.Fatalf("err = %v, want corruption and no change", err)
 		}
 		on = false
 		must(t, l.TruncateSuffix(17))
 	}
 }
 
-// TestViewsStay: what a reader was shown before a truncation is not changed by what is appended after it.
 func TestViewIsUnchangedByTruncateAndAppend(t *testing.T) {
 	l, s := opened(t)
 	v := l.view()
@@ -376,11 +374,11 @@ func TestViewIsUnchangedByTruncateAndAppend(t *testing.T) {
 	m.resumeAfter(s.entries[:18])
 	must(t, l.Append(m.randomEntries(10, 100)))
 	if !slices.Equal(records, v.records) || v.lastIndex() != 24 || v.segments[2].tail.entries != 7 {
-		t.Error("the view has changed")
+		t.Error("view changed")
 	}
 	must(t, l.TruncateSuffix(12))
 	must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 50}}))
 	if len(v.segments) != 3 || v.segments[1].tail.entries != 8 || v.segments[1].tail.term == 50 || v.tail.offset == batch.Offset(0) {
-		t.Error("the view has changed")
+		t.Error("view changed")
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// scan reads the entries.
+// scan reads the entries of all segments.
 func (r *recovery) scan() error {
-	var before *logPosition // behind the segment before, nil when that has no right end
+	var before *logPosition // end of the previous segment, or nil if that segment is corrupt
 	for k, s := range r.segments {
 		if corruption := r.badHeaders[s.first]; corruption != nil {
 			if err := r.reportBadHeader(s, corruption, before); err != nil {
@@ -22,7 +22,7 @@ func (r *recovery) scan() error {
 			if err := r.reportCorruption(Finding{
 				File: s.name, Index: before.index, Offset: before.offset,
 				Detail: fmt.Sprintf(
-					"it begins with index %d, offset %d after term %d, and the segment before it ends at index %d, offset %d, term %d",
+					"segment starts at index %d, offset %d after term %d, but the previous one ends at index %d, offset %d, term %d",
 					here.index, here.offset, here.term, before.index-1, before.offset, before.term),
 			}); err != nil {
 				return err
@@ -43,8 +43,8 @@ func (r *recovery) scan() error {
 	return nil
 }
 
-// takeOlder takes over segment number k, when it is one before OpenOptions.From, as its files and the header of the next
-// one describe it. False: it has to be read.
+// acceptUnscanned derives the tail of segment k from its index and the next segment's header, if
+// the segment is before OpenOptions.From. It returns false if the segment must be scanned.
 func (r *recovery) acceptUnscanned(k int) (bool, error) {
 	if k >= r.firstScanned || r.badHeaders[r.segments[k+1].first] != nil {
 		return false, nil
@@ -70,9 +70,10 @@ func (r *recovery) acceptUnscanned(k int) (bool, error) {
 	return agrees, err
 }
 
-// endsAs says whether the last records of the index, the header of the last entry, and the size say that the segment in
-// r.head ends with a tail, and completes that: the position and the largest timestamp. A record has no checksum, so each
-// field of the last one is compared with another source. The others are for those who read there (Log.mend).
+// tailMatches reports whether the last index records, the last entry's header and the file size
+// agree that the segment in r.head ends at t. It fills in t's position and maximum timestamp.
+// Records have no checksum, so each field of the last one is checked against another source.
+// Earlier records are checked when they are read (see Log.rebuildIndex).
 func (r *recovery) tailMatches(s *segment, t *tail) (bool, error) {
 	before, last := record{}, record{kind: KindEmpty, position: headerSize, offset: s.firstOffset, term: s.previousTerm, maxTimestamp: -1}
 	start := max(t.entries-2, 0)
@@ -107,7 +108,7 @@ func (r *recovery) tailMatches(s *segment, t *tail) (bool, error) {
 	return next == t.offset && last.maxTimestamp == max(before.maxTimestamp, timestamp), nil
 }
 
-// scanSegment reads segment number k. Whole: it ends with its last entry.
+// scanSegment reads segment k and reports whether it ends cleanly after its last valid entry.
 func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	s, last := r.segments[k], k == len(r.segments)-1
 	if err := r.window.open(s.file, windowBytes); err != nil {
@@ -138,7 +139,7 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	s.tail = c.tail
 	r.invalidIndex[s.first] = !check.complete()
 	if c.bad != nil && (!last || r.incomplete != nil) {
-		err = r.reportCorruption(s.findingAt(s.tail, fmt.Sprintf("%v; another segment follows, so this one was whole", c.bad)))
+		err = r.reportCorruption(s.findingAt(s.tail, fmt.Sprintf("%v; this is not a torn write, because another segment follows", c.bad)))
 	}
 	if r.bad = c.bad; r.inspector != nil {
 		r.inspector.badEnd[s.first] = c.bad != nil
@@ -146,7 +147,7 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	return c.bad == nil, err
 }
 
-// lostFrom makes the finding of what is wrong behind a tail.
+// findingAt returns a finding for corruption at t.
 func (s *segment) findingAt(t tail, detail string) Finding {
 	return Finding{File: s.name, Position: t.position, Detail: detail, Index: s.first + Index(t.entries), Offset: t.offset}
 }
@@ -168,20 +169,20 @@ func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 	return nil
 }
 
-// meetFloor notes that the floor is where it can be: behind an entry or a header.
+// matchRecoveryPoint records whether the recovery point is at t, the end of an entry or header.
 func (r *recovery) matchRecoveryPoint(s *segment, t tail) {
 	here := RecoveryPoint{Index: s.first + Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
 	r.recoveryPointFound = r.recoveryPointFound || here == r.opt.RecoveryPoint
 }
 
-// judge decides whether the log may end as it does, and whether a bad end may be cut off.
+// validateEnd checks that the log may end where it does, and that a torn tail may be truncated.
 func (r *recovery) validateEnd() error {
 	if len(r.segments) == 0 || r.isCorrupt(r.segments[len(r.segments)-1]) {
 		return nil
 	}
 	point, from, last := r.opt.RecoveryPoint, r.segments[r.firstScanned].first, r.segments[len(r.segments)-1]
 	known := point.Segment >= from
-	ends := "the log ends here"
+	ends := "log ends here"
 	if r.bad != nil {
 		ends = r.bad.Error()
 	}
@@ -190,14 +191,14 @@ func (r *recovery) validateEnd() error {
 	case !known && point.Index >= from:
 		return r.reportCorruption(Finding{
 			File: segmentName(r.cfg.Dir, point.Segment, logSuffix), Offset: -1,
-			Detail: fmt.Sprintf("the segment of the durable mark is missing, or entry %d is not in it", point.Index),
+			Detail: fmt.Sprintf("segment of the recovery point is missing or does not hold entry %d", point.Index),
 		})
 	case known && next <= point.Index:
-		detail = fmt.Sprintf("%s, where entry %d must be: all up to %d were on disk", ends, next, point.Index)
+		detail = fmt.Sprintf("%s; expected entry %d, because the recovery point is at entry %d", ends, next, point.Index)
 	case known && !r.recoveryPointFound:
 		return r.reportCorruption(Finding{
 			File: segmentName(r.cfg.Dir, point.Segment, logSuffix), Position: int64(point.Position), Index: point.Index, Offset: -1,
-			Detail: fmt.Sprintf("entry %d does not end here, as the durable mark has it", point.Index),
+			Detail: fmt.Sprintf("entry %d does not end at the recovery point", point.Index),
 		})
 	case r.opt.SameBoot:
 		why, err := r.evidenceOfCompleteWrite(last)
@@ -211,15 +212,16 @@ func (r *recovery) validateEnd() error {
 	return r.reportCorruption(last.findingAt(last.tail, detail))
 }
 
-// wasWhole says why the last segment, in the window, was written whole behind its last valid entry, when its index
-// tells so: an index record is written after the entry (L5), and entries one after the other. Empty: nothing tells.
+// evidenceOfCompleteWrite explains why the data after the last valid entry of the last segment,
+// which must be in the window, cannot be a torn write, or returns "". Entries are written in order,
+// and each before its index record (L5).
 func (r *recovery) evidenceOfCompleteWrite(s *segment) (string, error) {
 	if s.idx == nil {
 		return "", nil
 	}
 	check := indexReader{file: s.idx, at: int64(s.tail.entries) * recordSize}
 	if b := check.next(); b != nil && parseRecord(b).follows(s.tail) {
-		return fmt.Sprintf(", but entry %d was whole when the index was written", s.next().index), nil
+		return fmt.Sprintf(", but the index shows that entry %d was completely written", s.next().index), nil
 	}
 	if r.bad == nil {
 		return "", nil
@@ -231,14 +233,14 @@ func (r *recovery) evidenceOfCompleteWrite(s *segment) (string, error) {
 	return fmt.Sprintf(", but a valid entry follows at byte %d", valid.position), nil
 }
 
-// follows says whether the record can be that of the entry behind a tail.
+// follows reports whether r can describe the entry after t.
 func (r record) follows(t tail) bool {
 	return int64(r.position) == t.position && r.length >= frameHeaderSize && r.offset == t.offset &&
 		(r.term == t.term || r.term > t.term && r.kind == KindEmpty) && r.maxTimestamp >= t.maxTimestamp
 }
 
-// findValid looks for a valid entry in the segment in the window, behind the first one that does not belong to a tail,
-// where the index names one, and returns its number and record.
+// findValid uses the index to find a valid entry after the bad one at t, in the segment in the
+// window. It returns the entry's number and record.
 func (r *recovery) findValid(s *segment, t tail) (int, *record, error) {
 	if s.idx == nil {
 		return 0, nil, nil
@@ -267,7 +269,7 @@ func (r *recovery) findValid(s *segment, t tail) (int, *record, error) {
 		if err != nil {
 			return 0, nil, err
 		}
-		// An entry of a kind that only a newer version knows is a valid one too.
+		// An entry of a kind from a newer version also counts as valid.
 		if _, _, err := parseEntry(complete, logPosition{index: index, offset: rec.offset, term: rec.term}); !isInvalidEntry(err) {
 			return n, &rec, nil
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// TestAlike runs one random script on the operating system's file system, on the one in memory and through a wrapper
-// that injects nothing, and through one that has hardly a file open: each step must have the same result on all of them.
+// One random script gives the same results on the OS file system, on memfs, through an errfs that
+// injects nothing, and through LimitOpenFiles with very few handles.
 func TestImplementationsAgreeOnRandomScripts(t *testing.T) {
 	for seed := range uint64(40) {
 		mem, wrapped := memfs.New(), memfs.New()
@@ -42,7 +42,7 @@ func TestImplementationsAgreeOnRandomScripts(t *testing.T) {
 	}
 }
 
-// script is a random sequence of operations that a seed determines. It touches few names so that they meet.
+// script is a seeded random sequence of operations. It uses few names so that they collide.
 type script struct {
 	fs    vfs.FS
 	dir   string
@@ -76,7 +76,7 @@ func (s *script) name() string {
 	return filepath.Join(s.dir, names[s.rng.IntN(len(names))])
 }
 
-// step does one thing and says what came of it.
+// step runs one operation and describes its result.
 func (s *script) step() string {
 	switch op := s.rng.IntN(13); op {
 	case 0, 1:
@@ -84,7 +84,8 @@ func (s *script) step() string {
 	case 2:
 		return "remove " + errorClass(s.fs.Remove(s.name()))
 	case 3:
-		names := []string{"a", "b", "d/a", "d/e/a", "missing"} // no directories: the contract is about files
+		// no directories: Rename is specified for files only
+		names := []string{"a", "b", "d/a", "d/e/a", "missing"}
 		from, to := names[s.rng.IntN(len(names))], names[s.rng.IntN(len(names))]
 		return "rename " + errorClass(s.fs.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))
 	case 4:
@@ -135,7 +136,7 @@ func (s *script) lock() string {
 	return "lock " + errorClass(err)
 }
 
-// file does something with an open file. One in 22 of them is closed.
+// file runs an operation on an open file. One in 22 operations is Close.
 func (s *script) file() string {
 	f := s.files[s.rng.IntN(len(s.files))]
 	op, off, n := s.rng.IntN(22), s.rng.Int64N(20000)-10, s.rng.IntN(9000)
@@ -170,7 +171,7 @@ func (s *script) file() string {
 	}
 }
 
-// class says what callers may tell errors apart by.
+// errorClass reduces err to what callers can distinguish.
 func errorClass(err error) string {
 	for _, target := range []error{io.EOF, fs.ErrClosed, vfs.ErrLocked, fs.ErrExist, fs.ErrNotExist} {
 		if errors.Is(err, target) {

@@ -9,55 +9,57 @@ import (
 	"sync/atomic"
 )
 
-// Bounded returns a file system on inner that keeps at most files of its Files really open: for one more it closes one
-// that was not used for a while, and opens it again by its name when it is used. So a log of hundreds of segments needs
-// no more descriptors than are in use. It goes beyond the bound, and does not wait, when all are in use at once; and when
-// inner says that no further file can be opened, it closes some of its own and tries again.
+// LimitOpenFiles returns a file system that keeps at most files handles open on inner. To open
+// another, it closes a handle that was not used recently and reopens that file by name on its next
+// use, so a log with hundreds of segments needs descriptors only for those in use. If all handles
+// are in use, it exceeds the limit instead of waiting. If inner fails with EMFILE or ENFILE, it
+// closes idle handles and retries.
 //
-// Nothing of the contract is lost by that:
+// The FS contract still holds:
 //
-//  1. What was written through a handle is synced before the handle is closed: an error of the disk that came up in
-//     between would be told to nobody. It is what the next SyncData returns.
-//  2. A File whose name leads elsewhere, or nowhere, keeps its handle. Nobody else may rename or remove the files.
+//  1. A handle with unsynced writes is synced before it is closed, because a later I/O error would
+//     be lost. The next SyncData returns the error of that sync.
+//  2. A File whose name was removed or replaced keeps its handle. Files must be renamed and removed
+//     only through this file system.
 func LimitOpenFiles(inner FS, files int) FS {
 	b := &limitedFS{FS: inner, max: files, named: map[string][]*limitedFile{}, locked: map[string]bool{}}
 	b.unlocked.L = &b.mu
 	return b
 }
 
-// bounded is the file system of Bounded. Locks are taken in this order: lockNames, boundedFile.use,
-// mu. No call to the inner file system holds mu, so a slow file does not delay the others.
+// limitedFS implements LimitOpenFiles. The lock order is lockNames, limitedFile.use, mu. No call to
+// the inner file system holds mu, so a slow file does not delay the others.
 type limitedFS struct {
 	FS
 	max int
 
 	mu    sync.Mutex
-	count int            // handles, those that are about to be opened included
-	open  []*limitedFile // those that have a handle, in no order
-	hand  int            // goes round in open, as that of a clock
+	count int            // open handles, including those being opened
+	open  []*limitedFile // files with a handle, unordered
+	hand  int            // clock hand for eviction: an index into open
 	named map[string][]*limitedFile
 
 	locked   map[string]bool // names that are being opened, removed or renamed
-	unlocked sync.Cond       // a name has left locked
+	unlocked sync.Cond       // broadcast when a name leaves locked
 }
 
-// boundedFile is a File that has a handle of inner only part of the time.
+// limitedFile is a File whose inner handle is closed and reopened on demand.
 type limitedFile struct {
 	fs *limitedFS
 
-	// use is held for reading while an operation uses the handle, for writing while the handle changes.
+	// use is read-locked while an operation uses the handle, and write-locked to change the handle.
 	use    sync.RWMutex
 	name   string
-	handle File // nil: not open at the moment
-	pinned bool // the name does not lead to this file any more
+	handle File // nil while evicted
+	pinned bool // the name no longer leads to this file, so it cannot be evicted
 	closed bool
 
-	// Under bounded.mu, by whoever holds use, for reading at least.
-	slot        int   // in bounded.open
-	evictionErr error // of a sync that nobody asked for; the next SyncData returns it
+	// Guarded by limitedFS.mu, with use at least read-locked.
+	slot        int   // index in limitedFS.open
+	evictionErr error // error of a sync on eviction; the next SyncData returns it
 
-	unsynced atomic.Bool // written to since the last sync
-	recent   atomic.Bool // used since the hand came by
+	unsynced atomic.Bool // written since the last sync
+	recent   atomic.Bool // used since the clock hand last passed
 }
 
 // lockNames locks clean file names. It takes all of them at once, so two renames cannot deadlock.
@@ -102,7 +104,7 @@ func (b *limitedFS) openNew(name string, open func(string) (File, error)) (File,
 	return f, nil
 }
 
-// openHandle gives f, whose use is held for writing, a handle.
+// openHandle opens the handle of f. The caller must write-lock f.use.
 func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -127,8 +129,8 @@ func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) 
 	return nil
 }
 
-// closeOne closes a handle that was not used since the hand came by last, if there is one that can be closed. It is
-// called with mu held, which it gives up meanwhile.
+// evictOne closes a handle that was not used since the clock hand last passed, and reports whether
+// it found one. The caller must hold mu, which is released during I/O.
 func (b *limitedFS) evictOne() bool {
 	f := b.findIdle()
 	if f == nil {
@@ -147,11 +149,11 @@ func (b *limitedFS) evictOne() bool {
 	return true
 }
 
-// idle returns a file whose handle can be closed, with its use held for writing; nil when there is none. It does not wait
-// for one that is in use.
+// findIdle returns an evictable file with its use write-locked, or nil. It does not wait for files
+// in use.
 func (b *limitedFS) findIdle() *limitedFile {
 	for range 2 * len(b.open) {
-		b.hand = (b.hand + 1) % len(b.open) // which may have become shorter
+		b.hand = (b.hand + 1) % len(b.open) // open may have shrunk
 		f := b.open[b.hand]
 		if f.recent.Swap(false) || !f.use.TryLock() {
 			continue
@@ -164,7 +166,7 @@ func (b *limitedFS) findIdle() *limitedFile {
 	return nil
 }
 
-// forget takes a file out of those that have a handle. mu is held.
+// removeOpen removes f from b.open. The caller must hold mu.
 func (b *limitedFS) removeOpen(f *limitedFile) {
 	last := len(b.open) - 1
 	b.open[f.slot] = b.open[last]
@@ -189,8 +191,8 @@ func (b *limitedFS) Rename(oldName, newName string) error {
 	return b.rename(from, to, func() error { return b.FS.Rename(oldName, newName) })
 }
 
-// rename has do give the files named from the name to, "" for none. Those named to before keep their handles, for they
-// have no name then. Both names are locked, so there are no others.
+// rename runs do, which renames from to to, or removes from if to is "". Files that lose their name
+// keep their handles. The caller has locked both names, so no new file can get either.
 func (b *limitedFS) rename(from, to string, do func() error) error {
 	b.mu.Lock()
 	moved, replaced := slices.Clone(b.named[from]), slices.Clone(b.named[to])
@@ -221,7 +223,7 @@ func (b *limitedFS) rename(from, to string, do func() error) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	still := b.named[from] // some of moved may have been closed before their use was taken
+	still := b.named[from] // some of moved may have been closed before they were locked
 	delete(b.named, from)
 	delete(b.named, to)
 	if to != "" && len(still) > 0 {
@@ -230,7 +232,7 @@ func (b *limitedFS) rename(from, to string, do func() error) error {
 	return nil
 }
 
-// with calls do with the handle, which stays open meanwhile.
+// withHandle calls do with the handle, which stays open during the call.
 func (f *limitedFile) withHandle(op string, do func(File) error) error {
 	f.use.RLock()
 	if f.handle != nil && !f.closed {
@@ -241,7 +243,7 @@ func (f *limitedFile) withHandle(op string, do func(File) error) error {
 		return do(f.handle)
 	}
 	f.use.RUnlock()
-	// Held for writing until do has returned: else the handle could be closed again in between, time after time.
+	// Keep the write lock until do returns, or the handle could be evicted again indefinitely.
 	f.use.Lock()
 	defer f.use.Unlock()
 	if f.closed {
@@ -255,11 +257,11 @@ func (f *limitedFile) withHandle(op string, do func(File) error) error {
 	return do(f.handle)
 }
 
-// write is with for what changes the file.
+// write is withHandle for operations that modify the file.
 func (f *limitedFile) write(op string, do func(File) error) error {
 	return f.withHandle(op, func(handle File) error {
-		// After the change, and before the handle can be closed: set before it, a sync that began in between would take
-		// the note away without having seen the bytes.
+		// Set the flag after the write and before the handle can be evicted. If it were set first,
+		// a concurrent sync could clear it without covering these bytes.
 		defer f.unsynced.Store(true)
 		return do(handle)
 	})
@@ -312,7 +314,7 @@ func (f *limitedFile) SyncData() error {
 	})
 }
 
-// takeFailed returns, once, the error of a sync that nobody asked for.
+// takeEvictionErr returns and clears the error of a sync on eviction.
 func (f *limitedFile) takeEvictionErr() error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()

@@ -41,8 +41,8 @@ func read(t *testing.T, f vfs.File, n int) string {
 	return string(b[:got])
 }
 
-// TestBounded uses many files from many goroutines: each holds what was written to it, and no more are open than there may
-// be, plus those that are in use at the same time.
+// Many goroutines use many files. Each file keeps its content, and open handles exceed the limit
+// only by those in use.
 func TestLimitOpenFilesHoldsUnderConcurrentUse(t *testing.T) {
 	const files, workers, limit = 50, 4, 8
 	inner := errfs.NewFileLimit(memfs.New(), 1<<30)
@@ -78,18 +78,18 @@ func TestLimitOpenFilesHoldsUnderConcurrentUse(t *testing.T) {
 	}
 	all.Wait()
 	if _, most := inner.Files(); most < limit || most > limit+2*workers {
-		t.Errorf("%d files were open at a time", most)
+		t.Errorf("peak open files = %d, want the limit plus at most those in use", most)
 	}
 	for _, file := range open {
 		mustDo(t, file.Close())
 	}
 	if left, _ := inner.Files(); left != 0 {
-		t.Errorf("%d files are open after all were closed", left)
+		t.Errorf("open files after closing all = %d, want 0", left)
 	}
 }
 
-// TestBoundedSyncs: what was written through a handle is on disk when that is closed to make room; an error of this sync is
-// the next one's that somebody asks for, and of that one only.
+// Evicting a handle syncs its writes. An error of that sync is returned by the file's next
+// SyncData, and only by that one.
 func TestEvictionSyncsAndReportsErrorOnce(t *testing.T) {
 	mem := memfs.New()
 	f := vfs.LimitOpenFiles(mem, 1)
@@ -97,27 +97,27 @@ func TestEvictionSyncsAndReportsErrorOnce(t *testing.T) {
 	mustDo(t, err)
 	mustDo(t, f.SyncDir("/"))
 	write(t, first, 0, "one")
-	other, err := f.Create("other") // which closes the handle of the first
+	other, err := f.Create("other") // evicts the first file
 	mustDo(t, err)
 	left, err := mem.CrashClone(0, nil).Open("first")
 	mustDo(t, err)
 	if got := read(t, left, 10); got != "one" {
-		t.Fatalf("the disk has %q", got)
+		t.Fatalf("durable content = %q, want \"one\"", got)
 	}
 	write(t, first, 0, "two")
 	mem.FailSync(syscall.EIO)
 	write(t, other, 0, "x")
 	if err := other.SyncData(); err != nil {
-		t.Fatalf("the error of another file: %v", err)
+		t.Fatalf("SyncData of the other file = %v, want nil", err)
 	}
 	if err := first.SyncData(); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("the error of the sync is lost: %v", err)
+		t.Fatalf("SyncData after a failed eviction = %v, want EIO", err)
 	}
 	mustDo(t, first.SyncData())
 }
 
-// TestBoundedNames: a file that was removed or replaced stays usable through the Files that are open, one that was renamed
-// is found again, and when a renaming fails nothing has changed.
+// Open Files stay usable after their name is removed or replaced, a renamed file can be reopened,
+// and a failed rename changes nothing.
 func TestLimitedFilesSurviveRemoveAndRename(t *testing.T) {
 	f := vfs.LimitOpenFiles(memfs.New(), 1)
 	create := func(name string) vfs.File {
@@ -130,23 +130,23 @@ func TestLimitedFilesSurviveRemoveAndRename(t *testing.T) {
 	mustDo(t, f.Remove("removed"))
 	mustDo(t, f.Rename("renamed", "replaced"))
 	if err := f.Rename("stays", "no directory/x"); err == nil {
-		t.Fatal("renamed into a directory that is not there")
+		t.Fatal("Rename into a missing directory succeeded")
 	}
 	mustDo(t, create("removed").Close())
 	mustDo(t, create("renamed").Close())
 	for want, file := range map[string]vfs.File{"removed": removed, "replaced": replaced, "renamed": renamed, "stays": stays} {
 		if got := read(t, file, 10); got != want {
-			t.Errorf("%s holds %q", want, got)
+			t.Errorf("content of %s = %q, want its name", want, got)
 		}
 		mustDo(t, file.Close())
 		if err := file.Close(); !errors.Is(err, fs.ErrClosed) {
-			t.Errorf("closed twice: %v", err)
+			t.Errorf("second Close = %v, want fs.ErrClosed", err)
 		}
 	}
 }
 
-// TestBoundedOutOfFiles: when the system opens no further file, others are closed for it. When none can be closed, the error
-// is the system's; the wrapper is none the worse for it.
+// EMFILE from the inner file system evicts idle handles. If none can be evicted, the error is
+// returned and the wrapper stays usable.
 func TestEMFILEEvictsIdleHandles(t *testing.T) {
 	f := vfs.LimitOpenFiles(errfs.NewFileLimit(memfs.New(), 2), 1000)
 	var files []vfs.File
@@ -158,7 +158,7 @@ func TestEMFILEEvictsIdleHandles(t *testing.T) {
 	}
 	for i, name := range []string{"a", "b", "c"} {
 		if got := read(t, files[i], 1); got != name {
-			t.Fatalf("%s holds %q", name, got)
+			t.Fatalf("content of %s = %q, want its name", name, got)
 		}
 	}
 	mustDo(t, f.Remove("a"))
@@ -188,8 +188,7 @@ func (s stall) Inject(op errfs.Op) error {
 
 func (s stall) String() string { return "stall(" + string(s.kind) + ")" }
 
-// A slow operation on one file does not delay other files. Close is among them, because the last
-// close of a removed file is what frees its blocks.
+// Close is among the slow operations, because the last close of a removed file frees its blocks.
 func TestSlowFileDoesNotBlockOthers(t *testing.T) {
 	for kind, slow := range map[errfs.Kind]func(vfs.FS, vfs.File) error{
 		errfs.OpRemove: func(f vfs.FS, _ vfs.File) error { return f.Remove("slow") },

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 )
 
-// SyncUpwards makes the names in a directory durable, and those that lead to it.
+// SyncDirAndParents makes the entries of dir and of all its ancestors durable.
 func SyncDirAndParents(fsys FS, dir string) error {
 	for ; ; dir = filepath.Dir(dir) {
-		// A directory that this process may not even read is not one that was made for this node.
+		// A directory that this process cannot read was not created for this node.
 		if err := fsys.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrPermission) {
 			return fmt.Errorf("sync directory: %w", err)
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// Scarce is a file system on which only so many files can be open at a time, as in a process with a low limit: one more
-// fails with EMFILE.
+// FileLimit is a file system with a limit on open files, like a process with a low rlimit. Opening
+// more fails with EMFILE.
 type FileLimit struct {
 	vfs.FS
 	max int
@@ -18,7 +18,7 @@ type FileLimit struct {
 	open, peak int
 }
 
-// NewScarce returns a file system on inner with at most max open files.
+// NewFileLimit returns a file system on inner that allows at most max open files.
 func NewFileLimit(inner vfs.FS, max int) *FileLimit { return &FileLimit{FS: inner, max: max} }
 
 // Open implements vfs.FS.
@@ -27,7 +27,7 @@ func (s *FileLimit) Open(name string) (vfs.File, error) { return s.file(name, s.
 // Create implements vfs.FS.
 func (s *FileLimit) Create(name string) (vfs.File, error) { return s.file(name, s.FS.Create) }
 
-// Files returns how many files are open, and how many were at the same time at most.
+// Files returns the current and the peak number of open files.
 func (s *FileLimit) Files() (now, peak int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
