@@ -104,7 +104,7 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 		b[len(b)-1] ^= 1
 		return b
 	})
-	where := fmt.Sprintf("%s is damaged at byte %d", filepath.Base(log), position)
+	where := fmt.Sprintf("%s is corrupt at byte %d", filepath.Base(log), position)
 
 	var logs logBuffer
 	n := openWithLog(t, fs, config, &logs)

@@ -16,7 +16,7 @@ import (
 func discardAndOpen(t *testing.T, cfg Config, what string) *Log {
 	t.Helper()
 	for n := range 2 {
-		if err := DiscardCorrupt(cfg, []byte(emptyBody)); err != nil && !strings.Contains(err.Error(), "not damaged") {
+		if err := DiscardCorrupt(cfg, []byte(emptyBody)); err != nil && !strings.Contains(err.Error(), "not corrupt") {
 			t.Errorf("%s: DiscardCorrupt call %d: %v", what, n+1, err)
 		}
 	}

@@ -71,7 +71,7 @@ func TestDiscardRepairsRandomCorruption(t *testing.T) {
 			seen[(&closedGroup{groupScript: c, disk: disk}).recover(t, disk, boot, what)]++
 		}
 	}
-	for _, result := range []string{"healthy", "given up"} {
+	for _, result := range []string{"healthy", "discarded"} {
 		if seen[result] == 0 {
 			t.Errorf("no group was %s: %v", result, seen)
 		}
@@ -84,7 +84,7 @@ func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what 
 	i := p.inspect(t, disk, boot)
 	l, _, err := OpenGroup(p.on(t, disk.KillClone(), boot))
 	if (err == nil) != (i.Err == nil) {
-		t.Errorf("%s: inspected: %v, opened: %v", what, i.Err, err)
+		t.Errorf("%s: Inspect error = %v, OpenGroup error = %v", what, i.Err, err)
 	}
 	if err == nil {
 		must(t, l.Close())
@@ -99,7 +99,7 @@ func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what 
 	discardErr := DiscardCorrupt(cfg, []byte(emptyBody))
 	if l, _, err = OpenGroup(cfg); err != nil || discardErr != nil {
 		t.Errorf("%s: for %v: DiscardCorrupt = %v, OpenGroup = %v", what, i.Err, discardErr, err)
-		return "given up"
+		return "discarded"
 	}
 	p.checkLoss(t, l, i.Loss, what)
 	for index := l.segments.FirstIndex(); index <= p.lastOriginal(l); index++ {
@@ -108,9 +108,9 @@ func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what 
 		case err != nil:
 			t.Errorf("%s: %v", what, err)
 		case int(index) > len(p.states) || !bytes.Equal(fromLog(index, e).GetData(), p.states[index-1].entry.GetData()):
-			t.Errorf("%s: entry %d is another one", what, index)
+			t.Errorf("%s: entry %d differs from the original", what, index)
 		}
 	}
 	must(t, l.Close())
-	return "given up"
+	return "discarded"
 }

@@ -65,19 +65,19 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 	probe := disk.KillClone()
 	l, _, err := OpenGroup(p.on(t, probe, boot))
 	if (err == nil) != (i.Err == nil) {
-		t.Fatalf("%s: inspected: %v, opened: %v", what, i.Err, err)
+		t.Fatalf("%s: Inspect error = %v, OpenGroup error = %v", what, i.Err, err)
 	}
 	if err == nil {
 		must(t, l.Close())
 	} else if found, ok := errors.AsType[*seglog.CorruptionError](err); ok {
 		listed := slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.File == found.File })
 		if said, ok := errors.AsType[*seglog.CorruptionError](i.Err); !ok || said.File != found.File && !listed {
-			t.Fatalf("%s: inspected: %v, opened: %v", what, i.Err, err)
+			t.Fatalf("%s: Inspect error = %v, OpenGroup error = %v", what, i.Err, err)
 		}
 	}
 	cfg := p.on(t, disk, boot)
 	if i.Err == nil && len(i.Log.Findings) == 0 {
-		if err := DiscardCorrupt(cfg, nil); err == nil || !strings.Contains(err.Error(), "not damaged") {
+		if err := DiscardCorrupt(cfg, nil); err == nil || !strings.Contains(err.Error(), "not corrupt") {
 			t.Fatalf("%s: DiscardCorrupt of an intact group = %v, want a rejection", what, err)
 		}
 		return "healthy"
@@ -126,7 +126,7 @@ func (p *closedGroup) checkDiscarded(t *testing.T, cfg Config, loss Loss, what s
 		entry, err := l.segments.Entry(i)
 		must(t, err)
 		if want := p.states[i-1].entry; !bytes.Equal(fromLog(i, entry).GetData(), want.GetData()) {
-			t.Fatalf("%s: entry %d is another one", what, i)
+			t.Fatalf("%s: entry %d differs from the original", what, i)
 		}
 	}
 	p.checkLoss(t, l, loss, what)
@@ -435,7 +435,7 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, i.Err, err)
 		}
 		if fmt.Sprint(filesOf(t, disk, cfg.Dir)) != before {
-			t.Errorf("%s: files were changed", name)
+			t.Errorf("%s: files changed", name)
 		}
 	}
 	raft0 := p.on(t, corrupt.KillClone(), boot1)

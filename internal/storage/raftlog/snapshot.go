@@ -71,7 +71,7 @@ func (m Members) confState() *pb.ConfState {
 type Snapshot struct {
 	Cluster [16]byte
 	Group   seglog.GroupID
-	Index   seglog.Index // from 1 upwards
+	Index   seglog.Index // at least 1
 	Term    batch.Term   // term of entry Index
 	Members Members
 	// LogStart is the log start offset, and NextOffset the offset of the first record after Index.
@@ -275,7 +275,7 @@ func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {
 	}
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); n < len(b) {
-		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("it cannot be read: %v", err)}
+		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("unreadable: %v", err)}
 	}
 	return b, nil
 }

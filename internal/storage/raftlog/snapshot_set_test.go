@@ -170,7 +170,7 @@ func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 			t.Fatalf("%s: %v", how, err)
 		}
 		if after := filesOf(t, disk, cfg.Dir); fmt.Sprint(after) != fmt.Sprint(before) {
-			t.Fatalf("%s: files were changed", how)
+			t.Fatalf("%s: files changed", how)
 		}
 		cfg.InitialSnapshot = new(c.snap(1))
 		l, report, err := OpenGroup(cfg)

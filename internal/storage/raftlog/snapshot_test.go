@@ -75,7 +75,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 		got, err = ReadSnapshot(mem, snapshotPath(stateDir, snap.Index))
 		must(t, err)
 		if !reflect.DeepEqual(got, snap) {
-			t.Fatalf("read %+v, want %+v", got, snap)
+			t.Fatalf("ReadSnapshot = %+v, want %+v", got, snap)
 		}
 		if !slices.Contains(want, snap.Index) {
 			want = append(want, snap.Index)
@@ -101,7 +101,7 @@ func TestMembersConvertToConfState(t *testing.T) {
 	c := m.confState()
 	got := Members{c.GetVoters(), c.GetLearners(), c.GetVotersOutgoing(), c.GetLearnersNext(), c.GetAutoLeave()}
 	if !reflect.DeepEqual(got, m) {
-		t.Fatalf("got %+v, want %+v", got, m)
+		t.Fatalf("confState = %+v, want %+v", got, m)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestReadSnapshotRejectsWrongFileName(t *testing.T) {
 	must(t, mem.Rename(snapshotPath(stateDir, 1), other))
 	_, err := ReadSnapshot(mem, other)
 	if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(corruption.Detail, "index 1") {
-		t.Fatalf("error %v", err)
+		t.Fatalf("err = %v, want a *SnapshotCorruptionError with details", err)
 	}
 }
 
@@ -283,6 +283,6 @@ func TestReadSnapshotRejectsCorruptLength(t *testing.T) {
 	must(t, f.Close())
 	_, err = ReadSnapshot(mem, path)
 	if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(fmt.Sprint(corruption), path) {
-		t.Fatalf("error %v", err)
+		t.Fatalf("err = %v, want a *SnapshotCorruptionError with details", err)
 	}
 }

@@ -64,7 +64,7 @@ func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool
 	for i := l.FirstIndex(); i <= l.LastIndex(); i++ {
 		want := s.entries[i-2]
 		if e, err := l.Entry(i); saw(err) && !equal(e, want) {
-			t.Fatalf("%s: entry %d is another one", where, i)
+			t.Fatalf("%s: entry %d differs from the stored one", where, i)
 		}
 		if term, err := l.Term(i); saw(err) && term != want.Term {
 			t.Fatalf("%s: Term(%d) = %d, want the stored term", where, i, term)
@@ -134,6 +134,6 @@ func checkCorruption(t *testing.T, err error, dir string) {
 	t.Helper()
 	corruption, ok := errors.AsType[*CorruptionError](err)
 	if err != nil && (!ok || filepath.Dir(corruption.File) != dir) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("err = %v, want nil or a *CorruptionError in the log directory", err)
 	}
 }

@@ -132,7 +132,7 @@ func quarantineSegment(cfg Config, first Index) error {
 func (s *segment) quarantineTail(cfg Config) error {
 	var w window
 	if err := w.open(s.file, windowBytes); err != nil {
-		return fmt.Errorf("find size of segment: %w", err)
+		return fmt.Errorf("stat segment: %w", err)
 	}
 	zeros, err := w.zerosFrom(s.tail.position)
 	if err != nil {

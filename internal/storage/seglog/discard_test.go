@@ -64,7 +64,7 @@ func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 		}
 		for _, sameBoot := range []bool{true, false} {
 			if report := left.opens(t, int(from-2), OpenOptions{SameBoot: sameBoot}); report.TruncatedBytes != 0 {
-				t.Fatalf("from %d: %+v", from, report)
+				t.Fatalf("from %d: report = %+v, want no truncation", from, report)
 			}
 		}
 	}

@@ -175,5 +175,5 @@ func (s *segment) asCorruption(err error) error {
 	if err == nil || corruption || format {
 		return err
 	}
-	return s.corruptionAt(s.tail.position, fmt.Sprintf("it cannot be read: %v", err))
+	return s.corruptionAt(s.tail.position, fmt.Sprintf("unreadable: %v", err))
 }

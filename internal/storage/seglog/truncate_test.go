@@ -263,7 +263,7 @@ func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 	must(t, l.DropBefore(10))
 	for _, from := range []Index{0, 2, 9} {
 		if err := l.TruncateSuffix(from); !errors.Is(err, ErrOutOfRange) {
-			t.Errorf("from %d: %v", from, err)
+			t.Errorf("TruncateSuffix(%d) = %v, want ErrOutOfRange", from, err)
 		}
 	}
 	must(t, l.TruncateSuffix(10))

@@ -58,7 +58,7 @@ func (r *recovery) acceptUnscanned(k int) (bool, error) {
 		return false, nil
 	}
 	if err := r.head.open(s.file, headBytes); err != nil {
-		return false, fmt.Errorf("find size of segment: %w", err)
+		return false, fmt.Errorf("stat segment: %w", err)
 	}
 	t := tail{entries: int(n), offset: end.offset, term: end.term}
 	agrees, err := r.tailMatches(s, &t)
@@ -112,7 +112,7 @@ func (r *recovery) tailMatches(s *segment, t *tail) (bool, error) {
 func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	s, last := r.segments[k], k == len(r.segments)-1
 	if err := r.window.open(s.file, windowBytes); err != nil {
-		return false, fmt.Errorf("find size of segment: %w", err)
+		return false, fmt.Errorf("stat segment: %w", err)
 	}
 	c := scanner{s: s, w: &r.window, tail: s.start()}
 	check := indexReader{file: s.idx}

@@ -164,7 +164,7 @@ func TestEMFILEEvictsIdleHandles(t *testing.T) {
 	mustDo(t, f.Remove("a"))
 	mustDo(t, f.Remove("b"))
 	if _, err := f.Create("d"); !errors.Is(err, syscall.EMFILE) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Create = %v, want EMFILE", err)
 	}
 	mustDo(t, files[0].Close())
 	file, err := f.Create("d")
