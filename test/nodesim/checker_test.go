@@ -36,13 +36,13 @@ type violation struct {
 	evidence []*op
 }
 
-// verdict is the result of checking a history.
+// checkResult is the result of checking a history.
 type checkResult struct {
 	violations []violation    // the first of each rule
 	counts     map[string]int // what the checker could verify or explain
 }
 
-// What a verdict counts.
+// The keys of checkResult.counts.
 const (
 	recordsVerified = "acknowledged records read back"
 	recordsExpired  = "records deleted by retention"
@@ -331,7 +331,8 @@ func (c *checker) checkOffsets(topics *incarnations, ops []*op) {
 }
 
 // commitMayExpire reports whether a commit that may be the latest one at a read may have expired on
-// a majority of the nodes. Its age counts from the true time, whatever the coordinator's clock said.
+// a majority of the nodes. Its age counts from the true time, whatever the coordinator's clock
+// said.
 func (c *checker) commitMayExpire(commits register, read *op) bool {
 	for _, v := range commits {
 		expiredOn := func(id nodeID) bool {
@@ -345,7 +346,7 @@ func (c *checker) commitMayExpire(commits register, read *op) bool {
 	return false
 }
 
-// describe explains a verdict's violations, followed by the history that led to the first one.
+// describe explains the violations, followed by the history that led to the first one.
 func (v checkResult) describe(h *history) string {
 	var rules []string
 	var text strings.Builder

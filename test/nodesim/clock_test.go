@@ -18,7 +18,7 @@ var processStart = time.Now()
 // the wall time and leaves the monotonic reading alone.
 type clock struct{ skew atomic.Int64 }
 
-// Now implements replica.Clock. Times in a bubble have no monotonic reading and package time
+// Now implements node.Env.Clock. Times in a bubble have no monotonic reading and package time
 // cannot set one, so Now derives it from a real time and takes the skew back out of it.
 func (c *clock) Now() time.Time {
 	skew := time.Duration(c.skew.Load())

@@ -22,13 +22,13 @@ const (
 	clockBehind     = "fault: clock behind"
 )
 
-// nemesis injects faults. Faults of the network, of processes and of the clock overlap freely. What
-// draws a varying amount of randomness gets its own dice, so a seed fixes the kinds of its faults.
+// nemesis injects faults. Network, process and clock faults overlap freely. Code that consumes a
+// varying amount of randomness gets its own rng, so a seed fixes the kinds of its faults.
 type nemesis struct {
 	*workload
 	settings staticSettings // of a node that is configured like the others
-	// odd is the only node that gets wrong settings or a wrong clock. With two such nodes a majority
-	// could legally delete almost anything.
+	// misconfigured is the only node that gets wrong settings or a wrong clock. With two such nodes
+	// a majority could legally delete almost anything.
 	misconfigured nodeID
 
 	countsMu sync.Mutex
@@ -60,8 +60,8 @@ func (n *nemesis) count(kind string) {
 	n.counts[kind]++
 }
 
-// breakLinks cuts or delays links of one node for a while: all of them, or the one to a peer that is
-// usually the metadata leader.
+// breakLinks cuts or delays links of one node for a while: all of them, or the one to a peer that
+// is usually the metadata leader.
 func (n *nemesis) breakLinks(d rng) {
 	leader := n.metadataLeader()
 	peer := cmp.Or(leader, d.node())
@@ -118,7 +118,8 @@ func (n *nemesis) breakLinks(d rng) {
 	n.net.set(linkFault{}, links...)
 }
 
-// restart stops a node, cleanly or not, and starts it again; the odd node often with other settings.
+// restart stops a node, cleanly or not, and starts it again. The misconfigured node often gets
+// different settings.
 func (n *nemesis) restart(d rng) {
 	id := pick(d, n.misconfigured, d.node())
 	if d.chance(50) {
@@ -139,7 +140,7 @@ func (n *nemesis) restart(d rng) {
 	n.cluster.start(id, settings)
 }
 
-// skewClock steps the odd node's clock by days for a while.
+// skewClock steps the misconfigured node's clock by days for a while.
 func (n *nemesis) skewClock(d rng) {
 	kind, skew := clockAhead, pick(d, 8*day, 100*day)
 	if d.chance(40) {

@@ -13,7 +13,7 @@ import (
 // keepAll are the static settings with which every scenario starts.
 var keepAll = staticSettings{records: forever, offsets: 7 * day}
 
-// scene is a healthy cluster for a scripted failure.
+// scenario is a healthy cluster for a scripted failure.
 type scenario struct {
 	*cluster
 	t *testing.T
@@ -23,7 +23,7 @@ type scenario struct {
 	topic          topicRef // by name
 }
 
-// play runs a script, and then the same recovery and checker as a random run.
+// runScenario runs a script, and then the same recovery and checker as a random run.
 func runScenario(t *testing.T, name string, script func(*scenario)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -85,7 +85,7 @@ func (s *scenario) freshRecord(age time.Duration) record {
 	return s.newRecord(producer, 0, age)
 }
 
-// wantLog demands that the partition of a created topic holds exactly these values.
+// wantLog checks that the partition of a created topic holds exactly these values.
 func (s *scenario) wantLog(created *op, want ...int64) {
 	s.t.Helper()
 	read := s.onAnyNode("the log is read", func(to nodeID) *op { return s.readLog(to, topicRef{created.topic, created.id}, 0) })
@@ -149,7 +149,8 @@ func TestStaleRetentionDeletesNothing(t *testing.T) {
 func TestNoRecordGoesToADeletedTopic(t *testing.T) {
 	for _, stale := range staleness {
 		runScenario(t, stale.name, func(s *scenario) {
-			s.create(forever, 1) // with more replicas, those that know of the deletion block the write
+			// with more replicas, those that know of the deletion block the write
+			s.create(forever, 1)
 			s.write(0)
 			heal := s.breakLinks(linkFault{cut: true}, stale.links(s))
 			s.must(s.deleteTopic(s.leader, s.topic))
@@ -247,7 +248,8 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 			created := s.create(retention, 3)
 			want := []int64{s.write(oldAge), s.write(oldAge)}
 			misconfigure(s, s.victim)
-			s.retry(func() *op { return s.readLog(s.victim, topicRef{created.topic, created.id}, 0) }) // it leads
+			// it leads
+			s.retry(func() *op { return s.readLog(s.victim, topicRef{created.topic, created.id}, 0) })
 			pause(10 * time.Second)
 			s.wantLog(created, want...)
 

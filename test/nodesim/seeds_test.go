@@ -23,7 +23,8 @@ var (
 // faultPeriod is how long the clients and the faults of one seed go on.
 const faultPeriod = 80 * time.Second
 
-// expectedCounts must all occur in the default seeds, and in any 20: a run checks only what it does.
+// expectedCounts must all occur in the default seeds, and in any 20: a run checks only what it
+// does.
 var expectedCounts = []string{
 	cutBothWays, cutOneWay, cutToLeader, isolation, shortDelay, longDelay, connectionReset,
 	cleanRestart, powerCut, otherSettings, clockAhead, clockBehind,
@@ -106,7 +107,8 @@ func (c *cluster) finish(t *testing.T, run string) map[string]int {
 	return v.counts
 }
 
-// onAnyNode repeats a request on each node in turn until one succeeds, and returns the last attempt.
+// onAnyNode repeats a request on each node in turn until one succeeds, and returns the last
+// attempt.
 func (c *cluster) onAnyNode(what string, request func(to nodeID) *op) (last *op) {
 	c.eventually(what, func() bool {
 		return slices.ContainsFunc(nodes, func(to nodeID) bool {
@@ -169,7 +171,7 @@ func (c *cluster) checkRecovery(names, groups []string) {
 	}
 }
 
-// awaitLogs reads each partition of a described topic until it is as wanted.
+// awaitLogs reads each partition of a described topic until wanted accepts the result.
 func (c *cluster) awaitLogs(topic *op, what string, wanted func(read *op) bool) {
 	for partition, replicas := range topic.replicas {
 		c.eventually(fmt.Sprintf("%s/%d %s", topic.topic, partition, what), func() bool {

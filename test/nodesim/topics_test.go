@@ -15,18 +15,19 @@ type incarnation struct {
 	create   *op        // nil: its creation was not acknowledged
 	replicas [][]nodeID // as far as they were seen
 
-	notBefore        time.Duration // it did not exist before
-	seen             time.Duration // it was created by then
-	notDeletedBefore time.Duration // it was not deleted before
-	deleted          time.Duration // its deletion was acknowledged then
-	closed           time.Duration // no node may acknowledge writes to it after
-	soleFrom         time.Duration // all earlier topics of its name are closed after
+	notBefore        time.Duration // it did not exist before this time
+	seen             time.Duration // it existed by this time
+	notDeletedBefore time.Duration // it was not deleted before this time
+	deleted          time.Duration // its deletion was acknowledged at this time
+	closed           time.Duration // no node may acknowledge writes to it after this time
+	soleFrom         time.Duration // all earlier topics of its name are closed after this time
 }
 
 // incarnations are the topics of one name.
 type incarnations struct {
 	all []*incarnation
-	// incomplete is set if a topic may have been created and deleted without any client seeing its id.
+	// incomplete is set if a topic may have been created and deleted without any client seeing its
+	// id.
 	incomplete bool
 }
 

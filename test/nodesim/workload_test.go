@@ -27,7 +27,7 @@ var (
 	idleGroups = []string{"idle1", "idle2", "idle3"}
 )
 
-// dice is the random source of one goroutine.
+// rng is the random source of one goroutine.
 type rng struct{ *rand.Rand }
 
 func newRNG(seed uint64) rng { return rng{rand.New(rand.NewPCG(seed, 0))} }
@@ -101,7 +101,7 @@ func (w *workload) learn(o *op) *op {
 	return o
 }
 
-// described returns the response that tells the id and the replicas that clients believe a topic has.
+// described returns the response with the ID and replicas that clients believe a topic has.
 func (w *workload) described(name string) *op {
 	if o, ok := w.known.Load(name); ok {
 		return o.(*op)
@@ -237,8 +237,8 @@ func (w *workload) runGroup(d rng, group string, topics []string, commitUntil ti
 	}
 }
 
-// provoke makes the admin requests that are most dangerous while a node's links are failing.
-// Requests at random times would rarely fall into the second or two that matter.
+// raceAdminRequests makes the admin requests that are most dangerous while a node's links are
+// failing. Requests at random times would rarely fall into the second or two that matter.
 func (w *workload) raceAdminRequests(d rng, victim nodeID) {
 	healthy := victim.others()
 	if d.chance(60) {

@@ -214,7 +214,7 @@ func TestCheckDataOfOneNodeOfThree(t *testing.T) {
 		t.Errorf("%v, printed is\n%s", err, &out)
 	}
 	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
-		if !strings.Contains(text, "the other replicas go on") || strings.Contains(text, "restore a backup") || strings.Contains(text, "not made yet") {
+		if !strings.Contains(text, "the other replicas go on") || strings.Contains(text, "restore a backup") || strings.Contains(text, "has not been created yet") {
 			t.Errorf("said is\n%s", text)
 		}
 	}

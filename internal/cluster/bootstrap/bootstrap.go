@@ -18,25 +18,26 @@ import (
 const (
 	minBackoff = 50 * time.Millisecond
 	maxBackoff = time.Second
-	// askTimeout is how long one question may take.
+	// requestTimeout limits one round of requests.
 	requestTimeout = 2 * time.Second
-	// repeatWaiting is after how many pauses in all it is said again what is waited for.
+	// waitLogInterval is the total backoff after which an unchanged wait is logged again.
 	waitLogInterval = 10 * time.Second
 )
 
-// Ask puts one question to the node at an address and returns its answer.
+// RequestFunc sends a bootstrap request to the node at address and returns its response.
 type RequestFunc func(ctx context.Context, address string, request []byte) ([]byte, error)
 
-// foundingAnswer is an answer: who the answering node is, or why it does not answer.
+// response is the responder's identity, or its reason for rejecting the request.
 type response struct {
 	identityRecord
 	Rejected string `json:"refused,omitempty"`
 }
 
-// heard is which first founders were told that this node is blank, since a round of questions began.
+// firstFounderDisks tracks the first founders to which this node has reported being blank during
+// the current round.
 type firstFounderDisks struct {
-	disk  metadata.ID // of the first one; zero: none
-	other bool        // and another one
+	disk  metadata.ID // of the first requester; zero if none
+	other bool        // there was a requester with a different disk
 }
 
 func (h *firstFounderDisks) add(disk metadata.ID) {
@@ -46,13 +47,13 @@ func (h *firstFounderDisks) add(disk metadata.ID) {
 	h.other = h.other || h.disk != disk
 }
 
-// only says whether nobody was told but the first founder with a disk.
+// only reports whether no disk other than the given one was added.
 func (h *firstFounderDisks) only(disk metadata.ID) bool {
 	return !h.other && (h.disk == metadata.ID{} || h.disk == disk)
 }
 
-// Answer answers a question of another founder, or what may not be one. It waits for the disk while the cluster is being
-// written. Question and answer have at most 64 KiB.
+// HandleRequest responds to a bootstrap request, which may be arbitrary bytes. It blocks while the
+// identity file is being written. Requests and responses have at most 64 KiB.
 func (i *Identity) HandleRequest(request []byte) []byte {
 	requester, err := decodeRequest(request)
 	i.mu.Lock()
@@ -68,16 +69,16 @@ func (i *Identity) HandleRequest(request []byte) []byte {
 		i.blankReportedTo.add(requester.Disk)
 	}
 	if i.record.bootstrapped() && i.record.Disks[requester.Node-1] != requester.Disk {
-		i.logRejection(requester, "its data directory is empty, or another one than when the cluster was founded")
+		i.logRejection(requester, "data directory is empty or differs from the one used at bootstrap")
 	} else {
 		delete(i.lastRejection, requester.Node)
 	}
 	resp := i.record
-	resp.Started = false // nobody else's concern
+	resp.Started = false // local state, not part of the protocol
 	return mustMarshal(resp)
 }
 
-// refusal is an answer that says nothing else.
+// rejection is the encoding of a response without an identity.
 type rejection struct {
 	Version  int    `json:"version"`
 	Rejected string `json:"refused"`
@@ -85,14 +86,14 @@ type rejection struct {
 
 func decodeRequest(b []byte) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
-		return nil, fmt.Errorf("question of %d bytes", len(b))
+		return nil, fmt.Errorf("request of %d bytes is too large", len(b))
 	}
 	var requester identityRecord
 	if err := decodeVersioned(b, &requester); err != nil {
-		return nil, fmt.Errorf("question: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	if err := requester.check(); err != nil {
-		return nil, fmt.Errorf("question: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	return &requester, nil
 }
@@ -100,17 +101,18 @@ func decodeRequest(b []byte) (*identityRecord, error) {
 func (i *Identity) checkRequester(requester *identityRecord) error {
 	switch {
 	case !slices.Equal(requester.Founders, i.record.Founders):
-		return fmt.Errorf("the lists of founders differ: node %d has %s, node %d has %s",
+		return fmt.Errorf("founder lists differ: node %d has %s, node %d has %s",
 			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
 	case requester.Node == i.record.Node:
-		return fmt.Errorf("two nodes are started as founder %d, %s", i.record.Node, i.cfg.Self)
+		return fmt.Errorf("two nodes were started as founder %d, %s", i.record.Node, i.cfg.Self)
 	case i.failed != nil:
-		return fmt.Errorf("node %d could not write its identity", i.record.Node)
+		return fmt.Errorf("node %d failed to write its identity", i.record.Node)
 	}
 	return nil
 }
 
-// logRefusal logs why a founder was refused, once for each reason. mu is held.
+// logRejection logs a rejected request, unless that founder's last rejection had the same reason.
+// The caller holds mu.
 func (i *Identity) logRejection(requester *identityRecord, reason string) {
 	node, address := uint32(0), ""
 	if requester != nil {
@@ -120,39 +122,40 @@ func (i *Identity) logRejection(requester *identityRecord, reason string) {
 		return
 	}
 	i.lastRejection[node] = reason
-	i.cfg.Logger.Warn("a founder was refused", "founder", node, "address", address, "reason", reason)
+	i.cfg.Logger.Warn("rejected bootstrap request", "founder", node, "address", address, "reason", reason)
 }
 
-// decodeAnswer reads the answer of the node at a place in this node's list.
+// decodeResponse decodes and validates the response of the founder with the given ID.
 func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
-		return nil, fmt.Errorf("answer of %d bytes", len(b))
+		return nil, fmt.Errorf("response of %d bytes is too large", len(b))
 	}
 	var resp response
 	if err := decodeVersioned(b, &resp); err != nil {
-		return nil, fmt.Errorf("its answer cannot be read: %w", err)
+		return nil, fmt.Errorf("malformed response: %w", err)
 	}
 	if resp.Rejected != "" {
-		return nil, fmt.Errorf("it refuses: %.1000q", resp.Rejected)
+		return nil, fmt.Errorf("request rejected: %.1000q", resp.Rejected)
 	}
 	if err := resp.check(); err != nil {
-		return nil, fmt.Errorf("its answer cannot be: %w", err)
+		return nil, fmt.Errorf("invalid response: %w", err)
 	}
 	if !slices.Equal(resp.Founders, i.cfg.Founders) {
-		return nil, fmt.Errorf("the lists of founders differ: it has %s, this node has %s", formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
+		return nil, fmt.Errorf("founder lists differ: the peer has %s, this node has %s", formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
 	}
 	if resp.Node != node {
-		return nil, fmt.Errorf("it says that it is founder %d", resp.Node)
+		return nil, fmt.Errorf("peer identifies as founder %d", resp.Node)
 	}
 	if resp.bootstrapped() && resp.Disks[node-1] != resp.Disk {
-		return nil, errors.New("it says that it is another one than the founder")
+		return nil, errors.New("peer's disk ID differs from the one recorded at bootstrap")
 	}
 	return &resp.identityRecord, nil
 }
 
-// Found returns once the cluster is founded and this node knows it, durably: at once when it was founded before. It asks
-// again after 50 ms to 1 s, as long as ctx allows, and logs what it waits for: whenever that changes, and again after 10 s or a little more. After a full disk
-// (vfs.IsFull) it may be called again. Errors: ErrEmptied; those of the file system; ctx's cause.
+// Bootstrap returns once the cluster exists and this node has durably recorded it, at once if that
+// is already so. It polls with a backoff from 50 ms to 1 s, and logs what it waits for on every
+// change and about every 10 s. It may be called again after a full disk (vfs.IsDiskFull). Errors
+// are ErrEmptied, those of the file system, and ctx's cause.
 func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 	backoff := minBackoff
 	logged, since := "", time.Duration(0)
@@ -170,7 +173,7 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 			logged, since = waiting, 0
 		}
 		if err := sleep(ctx, backoff); err != nil {
-			return fmt.Errorf("found the cluster: %w", err)
+			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
 		since += backoff
 		backoff = min(2*backoff, maxBackoff)
@@ -189,14 +192,14 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// told is what one of the others answered.
+// peerResult is the outcome of a request to one peer.
 type peerResult struct {
 	Founder
-	resp *identityRecord // nil: err says why
+	resp *identityRecord // nil if err is set
 	err  error
 }
 
-// askAll asks all others once, at the same time.
+// queryPeers sends one request to all peers concurrently.
 func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
 	i.mu.Lock()
 	i.blankReportedTo = firstFounderDisks{}
@@ -214,7 +217,8 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 		all.Go(func() {
 			b, err := send(ctx, t.Address, request)
 			if err != nil {
-				t.err = errors.New("it does not answer") // the reason changes from time to time, and would be logged again
+				// a varying cause would be logged again and again
+				t.err = errors.New("no response")
 				return
 			}
 			t.resp, t.err = i.decodeResponse(b, t.Node)
@@ -224,7 +228,8 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 	return results
 }
 
-// decide founds the cluster or takes it over, when the answers of one round allow it; else it says what is missing.
+// decide creates or adopts the cluster if one round's results allow it. Otherwise it returns what
+// it is waiting for.
 func (i *Identity) decide(results []peerResult) (waiting string, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -245,7 +250,7 @@ func (i *Identity) decide(results []peerResult) (waiting string, err error) {
 	case len(missing) > 0:
 		return strings.Join(missing, "; "), nil
 	case i.record.Node != 1:
-		return fmt.Sprintf("founder 1 (%s): it has not founded yet", i.record.Founders[0]), nil
+		return fmt.Sprintf("founder 1 (%s): has not created the cluster yet", i.record.Founders[0]), nil
 	}
 	next := i.record
 	if next.Cluster, err = i.randomID(); err != nil {
@@ -255,19 +260,19 @@ func (i *Identity) decide(results []peerResult) (waiting string, err error) {
 	return "", i.write(next)
 }
 
-// takeOver makes the cluster that another founder knows this node's own. mu is held.
+// adoptCluster durably joins the cluster that a peer reported. The caller holds mu.
 func (i *Identity) adoptCluster(from *identityRecord) (waiting string, err error) {
 	own := i.record
 	switch {
 	case from.Disks[own.Node-1] != own.Disk:
-		return "", fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory: a node that has lost its "+
-			"data cannot come back under its old identity, since it has forgotten what it voted for and stored",
+		return "", fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory: a node that lost its "+
+			"data cannot rejoin under its old identity, because its votes and log are gone",
 			ErrEmptied, i.cfg.Dir, FormatClusterID(from.Cluster), own.Node)
 	case own.Node == 1:
-		return "", fmt.Errorf("%w: %s has lost what it knew: node %d knows cluster %s, which this directory has founded",
+		return "", fmt.Errorf("%w: %s is out of date: node %d knows cluster %s, which was created from this directory",
 			ErrEmptied, i.cfg.Dir, from.Node, FormatClusterID(from.Cluster))
 	case !i.blankReportedTo.only(from.Disks[0]):
-		return "founder 1 was started anew meanwhile", nil
+		return "founder 1 restarted with a different disk", nil
 	}
 	next := own
 	next.Cluster, next.Disks = from.Cluster, slices.Clone(from.Disks)
@@ -282,5 +287,5 @@ func mustMarshal(v any) []byte {
 	return b
 }
 
-// ClusterName is a cluster's id as Kafka prints it: 22 characters of URL-safe base64.
+// FormatClusterID formats a cluster ID as Kafka does: 22 characters of URL-safe base64.
 func FormatClusterID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }

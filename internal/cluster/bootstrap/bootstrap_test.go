@@ -21,12 +21,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var crashSeeds = flag.Int("node.founding-seeds", 60, "random lives of TestFoundingWithCrashes")
+var crashSeeds = flag.Int("node.founding-seeds", 60, "number of seeds in TestBootstrapWithCrashes")
 
 var three = []string{"h1:9192", "h2:9192", "h3:9192"}
 
-// draws are what is drawn by a seed. What several goroutines draw depends on the time and on what it is for, not on which
-// of them comes first.
+// seededRand is a seeded random source. The result of below depends on the virtual time and a
+// label, not on the order in which goroutines call it.
 type seededRand struct {
 	seed uint64
 	mu   sync.Mutex
@@ -56,7 +56,7 @@ func newSeededRand(seed uint64) *seededRand {
 	return &seededRand{seed: seed, rng: mathrand.New(mathrand.NewPCG(seed, 6))}
 }
 
-// logLines collects what is logged.
+// logBuffer collects log output.
 type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -74,11 +74,11 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// founders are nodes that reach each other in memory.
+// testNetwork connects founders in memory.
 type testNetwork struct {
 	t    testing.TB
 	rng  *seededRand
-	loss int // of a hundred questions, and of as many answers
+	loss int // percentage of requests, and of responses, that are lost
 	log  *logBuffer
 
 	mu    sync.Mutex
@@ -158,22 +158,22 @@ func TestBootstrapAgreesOnCluster(t *testing.T) {
 		all.Wait()
 		for at, i := range nodes {
 			if i.Cluster() != nodes[0].Cluster() || i.Cluster() == [16]byte{} || i.Node() != uint32(at+1) || !i.Bootstrapped() {
-				t.Errorf("node %d: cluster %x, first one's %x", i.Node(), i.Cluster(), nodes[0].Cluster())
+				t.Errorf("node %d: cluster = %x, want %x", i.Node(), i.Cluster(), nodes[0].Cluster())
 			}
 			for _, peer := range i.Peers() {
 				if other := nodes[peer.Node-1]; peer.Address != three[peer.Node-1] || peer.Disk != other.Disk() || other == i {
-					t.Errorf("node %d has peer %+v", i.Node(), peer)
+					t.Errorf("node %d has wrong peer %+v", i.Node(), peer)
 				}
 			}
 			again := f.mustStart(disks[at].CrashClone(0, nil), three[at])
 			if again.Cluster() != i.Cluster() || again.Disk() != i.Disk() || len(again.Peers()) != 2 {
-				t.Errorf("node %d came back as %x with disk %x", i.Node(), again.Cluster(), again.Disk())
+				t.Errorf("node %d after a crash: cluster = %x, disk = %x, want them unchanged", i.Node(), again.Cluster(), again.Disk())
 			}
 		}
 	})
 }
 
-// founderLife runs one founder by a seed: it is killed, goes down with its machine, or loses its disk, and comes back.
+// crashingFounder runs one founder through seeded kills, power losses and disk losses.
 type crashingFounder struct {
 	net   *testNetwork
 	self  string
@@ -181,7 +181,7 @@ type crashingFounder struct {
 	known *clusterLog
 }
 
-// knowledge is which founder knew which cluster, in order.
+// clusterLog records, in order, which founder learned which cluster ID.
 type clusterLog struct {
 	mu      sync.Mutex
 	entries []observation
@@ -198,8 +198,8 @@ func (k *clusterLog) add(self string, cluster [16]byte) {
 	k.entries = append(k.entries, observation{self, cluster})
 }
 
-// second says whether there was a second cluster. An id that only the first founder knew, which was emptied before it told
-// anybody, is none.
+// sawSecondCluster reports whether two clusters existed. An ID that only the first founder knew
+// before its disk was emptied does not count.
 func (k *clusterLog) sawSecondCluster(mayEmpty bool) bool {
 	for at, one := range k.entries {
 		for _, later := range k.entries[at:] {
@@ -219,7 +219,7 @@ func (l *crashingFounder) run(ctx context.Context, crashes int, mayEmpty bool) (
 		running, kill := context.WithCancel(ctx)
 		fs, restart := vfs.FS(l.fs), n < crashes
 		if restart {
-			// The process ends at some write, or at some time.
+			// The process is killed at a random operation or time.
 			fs = errfs.Wrap(l.fs, errfs.OnIndex(l.net.rng.below(20, "write of "+l.self), errfs.Fail(errors.New("killed"))))
 			time.AfterFunc(l.net.rng.pause(time.Second, "life of "+l.self), kill)
 		}
@@ -254,7 +254,7 @@ func (l *crashingFounder) crash(mayEmpty bool) {
 	}
 }
 
-// TestFoundingWithCrashes: at most one cluster comes to be, and all get to know it, however nodes crash meanwhile.
+// Despite crashes, at most one cluster is created, and all founders learn it.
 func TestBootstrapWithCrashes(t *testing.T) {
 	for seed := range uint64(*crashSeeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { bootstrapWithCrashes(t, seed) }) })
@@ -268,7 +268,8 @@ func bootstrapWithCrashes(t *testing.T, seed uint64) {
 	defer cancel()
 	var known clusterLog
 	var all sync.WaitGroup
-	mayEmpty, emptied := seed%2 == 1, three[f.rng.below(3, "emptied")] // one: of several all might know the cluster that forget it
+	// only one, or every node that knows the cluster might lose it
+	mayEmpty, emptied := seed%2 == 1, three[f.rng.below(3, "emptied")]
 	for _, self := range three {
 		l := &crashingFounder{net: f, self: self, fs: memfs.New(), known: &known}
 		crashes := f.rng.below(8, "crashes of "+self)
@@ -282,11 +283,11 @@ func bootstrapWithCrashes(t *testing.T, seed uint64) {
 	}
 	all.Wait()
 	if known.sawSecondCluster(mayEmpty) || len(known.entries) < 3 && !mayEmpty {
-		t.Errorf("clusters: %v\n%s", known.entries, f.log)
+		t.Errorf("clusters = %v, want one that all know\n%s", known.entries, f.log)
 	}
 }
 
-// founded makes a cluster of three.
+// mustBootstrap bootstraps a cluster of three.
 func mustBootstrap(t *testing.T, f *testNetwork, disks []*memfs.FS) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -301,7 +302,8 @@ func mustBootstrap(t *testing.T, f *testNetwork, disks []*memfs.FS) {
 	all.Wait()
 }
 
-// TestEmptiedDisk: whoever has lost its data directory is not let in, and the first founder does not found again.
+// A founder that has lost its data directory cannot rejoin, and the first founder creates no second
+// cluster.
 func TestEmptiedDiskIsRejected(t *testing.T) {
 	for at, self := range three {
 		t.Run(self, func(t *testing.T) {
@@ -313,37 +315,38 @@ func TestEmptiedDiskIsRejected(t *testing.T) {
 				err := i.Bootstrap(t.Context(), f.send)
 				want := fmt.Sprintf("knows node %d with another data directory", at+1)
 				if !errors.Is(err, ErrEmptied) || !strings.Contains(err.Error(), want) || i.Bootstrapped() {
-					t.Errorf("got %v, want ErrEmptied that %s", err, want)
+					t.Errorf("Bootstrap = %v, want ErrEmptied with %q", err, want)
 				}
-				if !strings.Contains(f.log.String(), "a founder was refused") {
-					t.Error("nobody says that it was refused")
+				if !strings.Contains(f.log.String(), "rejected bootstrap request") {
+					t.Error("no peer logged the rejection")
 				}
 			})
 		})
 	}
 }
 
-// TestFirstFounderWaitsForAll: an emptied first founder that does not reach those that know the cluster founds nothing.
+// An emptied first founder creates no cluster while the nodes that know the old one are
+// unreachable.
 func TestFirstFounderWaitsForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 3)
 		disks := []*memfs.FS{memfs.New(), memfs.New(), memfs.New()}
 		mustBootstrap(t, f, disks)
 		f.set(three[1], nil)
-		f.mustStart(memfs.New(), three[2]) // emptied too, and so blank
+		f.mustStart(memfs.New(), three[2]) // also emptied, so blank
 		i := f.mustStart(memfs.New(), three[0])
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := i.Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) || i.Bootstrapped() {
-			t.Errorf("got %v, founded: %t", err, i.Bootstrapped())
+			t.Errorf("Bootstrap = %v, Bootstrapped = %t, want a timeout and false", err, i.Bootstrapped())
 		}
 		if n := strings.Count(f.log.String(), "waiting for the founders"); n < 200 || n > 363 {
-			t.Errorf("in an hour it is said %d times what is waited for", n)
+			t.Errorf("wait logged %d times in an hour, want 200 to 363", n)
 		}
 	})
 }
 
-// TestFoundersDiffer: nodes with other lists do not get together, and both say it.
+// Nodes with different founder lists form no cluster, and each logs both lists.
 func TestMismatchedFounderListsAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 4)
@@ -362,7 +365,7 @@ func TestMismatchedFounderListsAreLogged(t *testing.T) {
 		for _, i := range f.alive {
 			all.Go(func() {
 				if err := i.Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("node %d: %v", i.Node(), err)
+					t.Errorf("node %d: Bootstrap = %v, want a timeout", i.Node(), err)
 				}
 			})
 		}
@@ -374,14 +377,14 @@ func TestMismatchedFounderListsAreLogged(t *testing.T) {
 					strings.Contains(line, strings.Join(three, ",")) && strings.Contains(line, strings.Join(reordered, ","))
 			}
 			if !logged {
-				t.Errorf("%s does not say both lists:\n%s", self, f.log)
+				t.Errorf("%s did not log both lists:\n%s", self, f.log)
 			}
 		}
 	})
 }
 
-// TestFirstFounderStartedAnew is the story of the comment in founding.go: an answer that was under way while the node told
-// another first founder that it is blank is not taken over.
+// This is the first case in the package comment: a node ignores a response that was in flight while
+// it reported being blank to a different first founder.
 func TestStaleResponseOfReplacedFirstFounderIsIgnored(t *testing.T) {
 	f := newTestNetwork(t, 5)
 	first := f.mustStart(memfs.New(), three[0])
@@ -408,11 +411,11 @@ func TestStaleResponseOfReplacedFirstFounderIsIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if second.Cluster() == first.Cluster() {
-		t.Error("it is in a cluster whose first founder is gone")
+		t.Error("node adopted the cluster of the replaced first founder")
 	}
 }
 
-// TestAnswerAfterFailedWrite: what the disk holds is unknown then, so nothing is said about it.
+// After a failed write the file's content is unknown, so the node must not report it.
 func TestRequestsAreRejectedAfterFailedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 9)
@@ -423,12 +426,12 @@ func TestRequestsAreRejectedAfterFailedWrite(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := f.alive[three[0]].Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the cluster is founded: %v", err)
+			t.Errorf("Bootstrap = %v, want a timeout", err)
 		}
 	})
 }
 
-// TestQuestionsAndAnswersOfNobody: what no founder says is refused, and said so.
+// Messages that no founder could send are rejected with a reason.
 func TestInvalidMessagesAreRejected(t *testing.T) {
 	f := newTestNetwork(t, 11)
 	first, second := f.mustStart(memfs.New(), three[0]), f.mustStart(memfs.New(), three[1])
@@ -441,17 +444,17 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		request []byte
 		want    string
 	}{
-		{long, "question of"},
+		{long, "request of"},
 		{nil, "unexpected end"},
-		{[]byte(`{"version":2}`), "of a newer version of oncemq: 2"},
+		{[]byte(`{"version":2}`), "by a newer version of oncemq: 2"},
 		{[]byte(`{"version":1,"colour":1}`), "unknown field"},
 		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
-		{change(second.record, func(r *identityRecord) { r.Node = 1 }), "two nodes are started as founder 1"},
-		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "the lists of founders differ"},
+		{change(second.record, func(r *identityRecord) { r.Node = 1 }), "two nodes were started as founder 1"},
+		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},
 	} {
 		_, err := second.decodeResponse(first.HandleRequest(c.request), 1)
-		if err == nil || !strings.Contains(err.Error(), "it refuses") || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%.100q: got %v, want %s", c.request, err, c.want)
+		if err == nil || !strings.Contains(err.Error(), "request rejected") || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%.100q: err = %v, want %s", c.request, err, c.want)
 		}
 	}
 	disks := []metadata.ID{{1}, {2}, {3}}
@@ -459,21 +462,21 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		resp []byte
 		want string
 	}{
-		{long, "answer of"},
-		{[]byte("{"), "cannot be read"},
-		{change(second.record, func(r *identityRecord) { r.Disk = metadata.ID{} }), "cannot be"},
-		{change(second.record, func(r *identityRecord) { r.Node = 3 }), "it says that it is founder 3"},
-		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "the lists of founders differ"},
-		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks }), "another one than the founder"},
-		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks[:2] }), "2 disks of 3"},
+		{long, "response of"},
+		{[]byte("{"), "malformed response"},
+		{change(second.record, func(r *identityRecord) { r.Disk = metadata.ID{} }), "invalid response"},
+		{change(second.record, func(r *identityRecord) { r.Node = 3 }), "identifies as founder 3"},
+		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},
+		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks }), "disk ID differs"},
+		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks[:2] }), "2 disks for 3"},
 	} {
 		if _, err := first.decodeResponse(c.resp, 2); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%.100q: got %v, want %s", c.resp, err, c.want)
+			t.Errorf("%.100q: err = %v, want %s", c.resp, err, c.want)
 		}
 	}
 }
 
-// TestFirstFounderForgets: a first founder whose directory is that of an earlier day does not found again.
+// A first founder restored from a copy older than the bootstrap creates no second cluster.
 func TestRolledBackFirstFounderIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 12)
@@ -482,12 +485,11 @@ func TestRolledBackFirstFounderIsRejected(t *testing.T) {
 		earlier := disks[0].KillClone()
 		mustBootstrap(t, f, disks)
 		if err := f.mustStart(earlier, three[0]).Bootstrap(t.Context(), f.send); !errors.Is(err, ErrEmptied) {
-			t.Errorf("got %v", err)
+			t.Errorf("Bootstrap = %v, want ErrEmptied", err)
 		}
 	})
 }
 
-// TestFoundingOnFullDisk: what found no room is done by calling again.
 func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 	fs := memfs.New()
 	f := newTestNetwork(t, 13)
@@ -495,7 +497,7 @@ func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 	fs.SetCapacity(4096)
 	cfg := f.config(fs, "h:1", []string{"h:1"})
 	if _, err := OpenIdentity(cfg); !vfs.IsDiskFull(err) {
-		t.Fatalf("opened with %v", err)
+		t.Fatalf("OpenIdentity = %v, want a full disk", err)
 	}
 	fs.SetCapacity(0)
 	i, err := OpenIdentity(cfg)
@@ -504,7 +506,7 @@ func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 	}
 	fs.SetCapacity(4096)
 	if err := i.Bootstrap(t.Context(), f.send); !vfs.IsDiskFull(err) || i.Bootstrapped() {
-		t.Fatalf("founded with %v", err)
+		t.Fatalf("Bootstrap = %v, want a full disk", err)
 	}
 	fs.SetCapacity(0)
 	if err := i.Bootstrap(t.Context(), f.send); err != nil || !i.Bootstrapped() || len(i.Peers()) > 0 {
@@ -512,7 +514,7 @@ func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 	}
 }
 
-// FuzzFounding: no question and no answer from the network does more than be refused.
+// FuzzMessages checks that invalid requests and responses are rejected without a panic.
 func FuzzMessages(f *testing.F) {
 	n := newTestNetwork(f, 10)
 	first, second := n.mustStart(memfs.New(), three[0]), n.mustStart(memfs.New(), three[1])
@@ -526,8 +528,8 @@ func FuzzMessages(f *testing.F) {
 		if r, err := decodeRequest(b); err == nil && (r.check() != nil || len(b) > identityBytesMax) {
 			t.Errorf("accepted %q", b)
 		}
-		if _, err := first.decodeResponse(first.HandleRequest(b), 1); err != nil && !strings.Contains(err.Error(), "it refuses") {
-			t.Errorf("an answer of its own cannot be read: %v", err)
+		if _, err := first.decodeResponse(first.HandleRequest(b), 1); err != nil && !strings.Contains(err.Error(), "request rejected") {
+			t.Errorf("cannot decode the node's own response: %v", err)
 		}
 		if r, err := first.decodeResponse(b, 2); err == nil && (r.Node != 2 || r.check() != nil) {
 			t.Errorf("accepted %+v", r)

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// CheckClusterName returns an error unless name is a cluster id as ClusterName formats it.
+// CheckClusterID returns an error unless name is a cluster ID as FormatClusterID prints it.
 func CheckClusterID(name string) error {
 	id, err := base64.RawURLEncoding.DecodeString(name)
 	if err != nil || len(id) != 16 || FormatClusterID([16]byte(id)) != name {
@@ -18,8 +18,8 @@ func CheckClusterID(name string) error {
 	return nil
 }
 
-// ReadCluster returns the cluster id in a founder's identity file, or zero if there is no such file
-// or no cluster yet. It changes nothing. Errors are those of OpenIdentity.
+// ReadClusterID returns the cluster ID in a founder's identity file, or zero if there is no such
+// file or no cluster yet. It changes nothing. Errors are those of OpenIdentity.
 func ReadClusterID(fsys vfs.FS, dir string) ([16]byte, error) {
 	record, err := readIdentity(fsys, dir)
 	switch {

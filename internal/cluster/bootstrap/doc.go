@@ -1,32 +1,34 @@
-// Package bootstrap is how several nodes found a cluster, once and for ever, and how each knows afterwards who it is.
+// Package bootstrap creates a multi-node cluster exactly once, and stores each node's identity in
+// it.
 //
-// Identity is the file that keeps it (identity.go); Found and Answer are the two sides of the questions that founders ask
-// each other (founding.go). Questions and answers are bytes: who carries them is the caller's affair.
+// Identity is the identity file (identity.go). Bootstrap and HandleRequest are the two sides of the
+// protocol (bootstrap.go). Messages are opaque bytes, and the caller transports them.
 //
-// Each node is started with the same list of founders. One whose data directory is empty draws a disk id and makes it
-// durable before it says anything: so it is blank. The first founder asks all others, and when in one round each of them has
-// answered that it is blank, with the same list, it draws the cluster's id and makes it durable, together with the disk ids
-// of all: the cluster is founded. The others ask everybody until one knows the cluster, and take it over, durably, if the
-// disk in their place is their own.
+// All nodes start with the same list of founding voters ("founders"). A node with an empty data
+// directory generates a disk ID and makes it durable before it sends anything. It is blank until it
+// knows a cluster. The first founder polls all others. When all report in one round that they are
+// blank and have the same list, it generates the cluster ID and makes it durable together with all
+// disk IDs. The others poll every peer until one knows the cluster, and durably adopt it if it
+// lists their own disk ID.
 //
-// There is never a second cluster. Only the first founder founds, and tells of a cluster only once it is durable; so a
-// second one could only come from a first founder whose directory was emptied since, F', with another disk than F. It founds
-// only after everybody has told it that he is blank. Let N be the first to take F's cluster over after it has told F' that
-// it is blank. If it asked before it told F', it does not take over: it has meanwhile told another first founder than
-// that of the answer that it is blank, and asks again. If it asked after that, it was not answered by F, which was gone
-// before F' came; and who else knew the cluster has taken it over before N, so, N being the first, before F' asked him: then
-// F' heard of it, and has not founded. An id that F made durable and told nobody dies with its disk, and so does a cluster of which the
-// directories of all that knew it were emptied.
+// There is never a second cluster. Only the first founder creates one, and reveals it only once it
+// is durable. A second cluster could thus come only from F', the first founder F restarted on an
+// emptied disk, and only after every peer has reported to F' that it is blank. Let N be the first
+// node to adopt F's cluster after reporting blank to F'.
 //
-// A crash loses nothing of this: what was told is durable, and an answer that was under way dies with the one who waits
-// for it.
+//   - If N sent its request before that report, it does not adopt: it notices that it has meanwhile
+//     reported blank to a first founder with a different disk, and polls again.
+//   - If N sent it afterwards, the response was not from F, which stopped before F' started. The
+//     responder adopted the cluster before N and so, N being the first, before F' polled it. Then
+//     F' learned of the cluster and created none.
+//
+// A cluster ID that F never revealed is lost with F's disk, as is a cluster whose every informed
+// node was emptied. Crashes do not affect the argument: whatever a node reported is durable, and a
+// response in flight is lost with the process that waits for it.
 //
 // Invariants:
 //
-//  1. What a founder has told of itself is durable.
-//  2. A node is in the cluster only with the disk that it had when the cluster was founded.
-//  3. There is one cluster: all founders that know one know the same.
-//
-// The path of an id: the first founder draws it, makes it durable, and tells it to whoever asks; each of the others takes it over,
-// durably, and tells it on.
+//  1. Whatever a founder has reported about itself is durable.
+//  2. A node is a member only with the disk that it had at bootstrap.
+//  3. All founders that know a cluster know the same one.
 package bootstrap

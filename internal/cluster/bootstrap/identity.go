@@ -20,84 +20,85 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// FoundersMax is the largest number of nodes that may found a cluster together: each of them votes on every change of the
-// metadata.
+// FoundersMax is the maximum number of founding voters. Each votes on every metadata change.
 const FoundersMax = 15
 
-// The ways in which a data directory does not fit what the operator wants of it. Nothing was changed.
+// Errors for a data directory that does not match the configuration. Nothing was changed.
 var (
-	// ErrFounders: the list of founders is unusable, or not the one with which this data directory was first used.
-	ErrFounders = errors.New("the founders do not fit")
-	// ErrEmptied: this data directory is empty, but the cluster exists and knows this node with another one.
+	// ErrFounders means that the founder list is invalid or differs from the data directory's.
+	ErrFounders = errors.New("invalid founder list")
+	// ErrEmptied means that the data directory is empty, but the cluster knows this node with
+	// another one.
 	ErrEmptied = errors.New("data directory was emptied")
-	// ErrDamage: the identity, or the state file beside it, is not what was stored.
-	ErrCorrupt = errors.New("data directory is damaged")
-	// ErrNewerFormat: the identity was written by a newer version.
-	ErrNewerFormat = errors.New("data directory is of a newer format")
+	// ErrCorrupt means that the identity file is corrupt or contradicts the state file.
+	ErrCorrupt = errors.New("data directory is corrupt")
+	// ErrNewerFormat means that a newer version wrote the identity file.
+	ErrNewerFormat = errors.New("data directory has a newer format")
 )
 
 const (
 	identityName     = "identity"
 	identityVersion  = 1
-	identityBytesMax = 64 << 10 // also of a question and of an answer
+	identityBytesMax = 64 << 10 // also limits requests and responses
 
 	temporarySuffix = ".tmp"
-	statePrefix     = "state-" // of the state file's names
+	statePrefix     = "state-" // prefix of the state file's name
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// IdentityConfig says which founder a node is, and where that is kept.
+// IdentityConfig configures OpenIdentity.
 type IdentityConfig struct {
 	FS     vfs.FS
 	Dir    string    // the data directory, locked by the caller
 	Random io.Reader // cryptographically secure
-	// Self is this node's entry among the Founders. An entry is host:port, where the founders reach each other; the id of
-	// a node is its place in the list, from 1. All founders have the same list, for ever.
+	// Self is this node's entry in Founders. Entries are peer addresses as host:port, and a node's
+	// ID is its position, from 1. The list is the same on all founders and never changes.
 	Self     string
 	Founders []string
 	Logger   *slog.Logger
 }
 
-// Founder is a node that has founded the cluster, as the others see it.
+// Founder is a founding voter as its peers see it.
 type Founder struct {
 	Node    uint32
 	Address string
-	// Disk was drawn when the founder first used its data directory: another one in its place is somebody else.
+	// Disk is the random ID of the founder's data directory. A node with a different one is not
+	// this founder.
 	Disk [16]byte
 }
 
-// Identity is who this node is among the founders of a cluster, and the file that keeps it: see founding.go. Its methods may
-// be called at the same time, but for Found, which one goroutine calls.
+// Identity is this node's durable identity among the founders. It is safe for concurrent use,
+// except that only one goroutine may call Bootstrap.
 type Identity struct {
 	cfg IdentityConfig
 
 	mu     sync.Mutex
 	record identityRecord
-	// failed is the error of the last write. What the file holds is unknown then, and until a write succeeds nothing is
-	// said about it.
+	// failed is the error of the last write. The file's content is unknown then, so requests are
+	// rejected until a write succeeds.
 	failed          error
 	blankReportedTo firstFounderDisks
-	// refused is what askers were last refused for, by the number that they gave: each reason is logged once.
+	// lastRejection is the last logged reason by the requester's claimed node ID.
 	lastRejection map[uint32]string
 }
 
-// identityRecord is the file's content, and what founders tell each other.
+// identityRecord is the content of the identity file and of bootstrap messages.
 type identityRecord struct {
 	Version  int         `json:"version"`
 	Node     uint32      `json:"node"`
 	Founders []string    `json:"founders"`
 	Disk     metadata.ID `json:"disk"`
-	// Cluster and Disks, those of all founders in the order of the list, are there once the cluster is founded.
+	// Cluster and Disks, in founder order, are set once the cluster is bootstrapped.
 	Cluster metadata.ID   `json:"cluster,omitzero"`
 	Disks   []metadata.ID `json:"disks,omitempty"`
-	// Started: the state file of this node was made; one that is missing is lost.
+	// Started means that the state file was created, so a missing one was lost.
 	Started bool `json:"started,omitempty"`
 }
 
 func (r *identityRecord) bootstrapped() bool { return r.Cluster != metadata.ID{} }
 
-// check says what no founder writes.
+// check rejects a record that no founder could have written.
 func (r *identityRecord) check() error {
 	if err := checkFounders(r.Founders); err != nil {
 		return err
@@ -108,19 +109,19 @@ func (r *identityRecord) check() error {
 	}
 	if !r.bootstrapped() {
 		if len(r.Disks) > 0 || r.Started {
-			return errors.New("disks without a cluster")
+			return errors.New("disk IDs or started flag without a cluster ID")
 		}
 		return nil
 	}
 	if len(r.Disks) != n || slices.Contains(r.Disks, metadata.ID{}) {
-		return fmt.Errorf("%d disks of %d founders", len(r.Disks), n)
+		return fmt.Errorf("missing disk IDs: %d disks for %d founders", len(r.Disks), n)
 	}
 	return nil
 }
 
 func checkFounders(founders []string) error {
 	if len(founders) < 1 || len(founders) > FoundersMax {
-		return fmt.Errorf("%d founders, allowed are 1 to %d", len(founders), FoundersMax)
+		return fmt.Errorf("%d founders, must be 1 to %d", len(founders), FoundersMax)
 	}
 	for i, address := range founders {
 		host, port, err := net.SplitHostPort(address)
@@ -131,25 +132,26 @@ func checkFounders(founders []string) error {
 			return fmt.Errorf("founder %q: %w", address, err)
 		}
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-			return fmt.Errorf("founder %q has port %q, allowed are 1 to 65535", address, port)
+			return fmt.Errorf("founder %q has port %q, must be 1 to 65535", address, port)
 		}
 		if slices.Contains(founders[:i], address) {
-			return fmt.Errorf("founder %q stands in the list twice", address)
+			return fmt.Errorf("founder %q is listed twice", address)
 		}
 	}
 	return nil
 }
 
-// OpenIdentity reads the identity in a data directory, or gives it one: that of a founder whose cluster is not founded yet.
-// What it returns is durable, and so are the directories that lead to it. After a full disk (vfs.IsFull) it may be called
-// again. Errors: ErrFounders, ErrDamage, ErrNewerFormat, and those of the file system.
+// OpenIdentity reads a data directory's identity, or creates a blank one. The identity and its
+// parent directories are durable when it returns. It may be called again after a full disk
+// (vfs.IsDiskFull). Errors are ErrFounders, ErrCorrupt, ErrNewerFormat and those of the file
+// system.
 func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	position := slices.Index(cfg.Founders, cfg.Self)
 	if err := checkFounders(cfg.Founders); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrFounders, err)
 	}
 	if position < 0 {
-		return nil, fmt.Errorf("%w: this node's address %s is not among them: %s", ErrFounders, cfg.Self, formatFounders(cfg.Founders))
+		return nil, fmt.Errorf("%w: this node's address %s is not in %s", ErrFounders, cfg.Self, formatFounders(cfg.Founders))
 	}
 	used, err := hasState(cfg.FS, cfg.Dir)
 	if err != nil {
@@ -159,8 +161,8 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	record, err := readIdentity(cfg.FS, cfg.Dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && used:
-		return nil, fmt.Errorf("%w: %s is the data directory of a cluster of one node, which was not founded by several; "+
-			"start it without founders, or give this node an empty directory", ErrFounders, cfg.Dir)
+		return nil, fmt.Errorf("%w: %s is the data directory of a single-node cluster; "+
+			"start it without founders, or use an empty directory", ErrFounders, cfg.Dir)
 	case errors.Is(err, fs.ErrNotExist):
 		if err := i.create(uint32(position) + 1); err != nil {
 			return nil, err
@@ -169,22 +171,23 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	case err != nil:
 		return nil, err
 	case !slices.Equal(record.Founders, cfg.Founders) || record.Node != uint32(position)+1:
-		return nil, fmt.Errorf("%w: %s belongs to founder %d of %s; it was started as %s of %s", ErrFounders,
+		return nil, fmt.Errorf("%w: %s belongs to founder %d of %s, but was started as %s of %s", ErrFounders,
 			cfg.Dir, record.Node, formatFounders(record.Founders), cfg.Self, formatFounders(cfg.Founders))
 	case used && !record.bootstrapped():
-		return nil, fmt.Errorf("%w: %s has a state file, but its identity does not know the cluster", ErrCorrupt, cfg.Dir)
+		return nil, fmt.Errorf("%w: %s has a state file, but its identity has no cluster ID", ErrCorrupt, cfg.Dir)
 	case !used && record.Started:
-		return nil, fmt.Errorf("%w: %s has lost its state file, and with it the votes of this node", ErrCorrupt, cfg.Dir)
+		return nil, fmt.Errorf("%w: %s has lost its state file, which holds this node's votes", ErrCorrupt, cfg.Dir)
 	}
 	i.record = *record
-	if err := vfs.SyncDirAndParents(cfg.FS, cfg.Dir); err != nil { // a process that was killed may have left the renaming undurable
+	if err := vfs.SyncDirAndParents(cfg.FS, cfg.Dir); err != nil {
+		// a killed process may not have synced its rename
 		return nil, err
 	}
 	return i, nil
 }
 
-// CheckAlone fails with ErrFounders when a data directory has the identity of a founder, and so cannot be used without the
-// list of founders; or with the errors of OpenIdentity.
+// CheckStandalone returns ErrFounders if a data directory belongs to a founder and so cannot be
+// used without the founder list. Other errors are those of OpenIdentity.
 func CheckStandalone(fsys vfs.FS, dir string) error {
 	record, err := readIdentity(fsys, dir)
 	switch {
@@ -193,11 +196,11 @@ func CheckStandalone(fsys vfs.FS, dir string) error {
 	case err != nil:
 		return err
 	}
-	return fmt.Errorf("%w: %s belongs to founder %d of %s; it must be started with this list of founders", ErrFounders,
+	return fmt.Errorf("%w: %s belongs to founder %d of %s and must be started with that list", ErrFounders,
 		dir, record.Node, formatFounders(record.Founders))
 }
 
-// ReadFounders returns the list of founders to which a data directory belongs; nil: that of a cluster of one. It changes
+// ReadFounders returns a data directory's founder list, or nil for a standalone node. It changes
 // nothing. Errors are those of OpenIdentity.
 func ReadFounders(fsys vfs.FS, dir string) ([]string, error) {
 	record, err := readIdentity(fsys, dir)
@@ -210,22 +213,23 @@ func ReadFounders(fsys vfs.FS, dir string) ([]string, error) {
 	return record.Founders, nil
 }
 
-// Founded says whether the cluster is founded: before that Cluster is zero and Peers has no disks.
+// Bootstrapped reports whether this node knows its cluster. Until then, Cluster and the disk IDs of
+// Peers are zero.
 func (i *Identity) Bootstrapped() bool {
 	r := i.read()
 	return r.bootstrapped()
 }
 
-// Cluster is the id of the cluster.
+// Cluster returns the cluster ID.
 func (i *Identity) Cluster() [16]byte { return i.read().Cluster }
 
-// Node is this node's place among the founders, from 1.
+// Node returns this node's position in the founder list, from 1.
 func (i *Identity) Node() uint32 { return i.read().Node }
 
-// Disk was drawn when this data directory was first used.
+// Disk returns the random ID that the data directory got at its first use.
 func (i *Identity) Disk() [16]byte { return i.read().Disk }
 
-// Peers returns the other founders, ascending. The list is the caller's.
+// Peers returns the other founders, sorted by ID. The caller owns the slice.
 func (i *Identity) Peers() []Founder {
 	r := i.read()
 	var peers []Founder
@@ -241,8 +245,9 @@ func (i *Identity) Peers() []Founder {
 	return peers
 }
 
-// NoteStarted takes note, durably, that the state file of this node is made and durable. From then on a data directory
-// without one is damaged: a node that has forgotten its votes must not vote again. It is a bug before Founded.
+// MarkStarted durably records that this node's state file exists and is durable. From then on a
+// directory without one is corrupt, since a node that has lost its votes must not vote again. It
+// must not be called before Bootstrapped.
 func (i *Identity) MarkStarted() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -260,7 +265,7 @@ func (i *Identity) read() identityRecord {
 	return i.record
 }
 
-// create gives an empty data directory its identity.
+// create writes a blank identity.
 func (i *Identity) create(node uint32) error {
 	record := identityRecord{Version: identityVersion, Node: node, Founders: slices.Clone(i.cfg.Founders)}
 	var err error
@@ -268,7 +273,7 @@ func (i *Identity) create(node uint32) error {
 		return err
 	}
 	if err := i.cfg.FS.MkdirAll(i.cfg.Dir); err != nil {
-		return fmt.Errorf("make data directory: %w", err)
+		return fmt.Errorf("create data directory: %w", err)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -278,17 +283,17 @@ func (i *Identity) create(node uint32) error {
 	return vfs.SyncDirAndParents(i.cfg.FS, i.cfg.Dir)
 }
 
-// draw draws an id that is not zero.
+// randomID returns a random nonzero ID.
 func (i *Identity) randomID() (id metadata.ID, err error) {
 	for id == (metadata.ID{}) {
 		if _, err := io.ReadFull(i.cfg.Random, id[:]); err != nil {
-			return id, fmt.Errorf("draw an id: %w", err)
+			return id, fmt.Errorf("generate ID: %w", err)
 		}
 	}
 	return id, nil
 }
 
-// write makes a record the identity, durably. After a crash it is there whole, or the one before it. mu is held.
+// write replaces the identity atomically and durably. The caller holds mu.
 func (i *Identity) write(next identityRecord) error {
 	name := filepath.Join(i.cfg.Dir, identityName)
 	err := replaceFile(i.cfg.FS, name, encodeIdentity(&next))
@@ -303,7 +308,7 @@ func (i *Identity) write(next identityRecord) error {
 	return nil
 }
 
-// replaceFile gives a file another content, all or nothing. The new name is not durable yet.
+// replaceFile replaces a file's content atomically. The caller must sync the directory.
 func replaceFile(fsys vfs.FS, name string, content []byte) error {
 	temporary := name + temporarySuffix
 	if err := fsys.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -323,17 +328,17 @@ func replaceFile(fsys vfs.FS, name string, content []byte) error {
 	return fsys.Rename(temporary, name)
 }
 
-// encodeIdentity is the file: the record as JSON in one line, and the CRC-32C of that line in hexadecimal digits.
+// encodeIdentity returns the file content: one line of JSON, then a line with its CRC-32C in hex.
 func encodeIdentity(r *identityRecord) []byte {
 	line := append(mustMarshal(r), '\n')
 	return fmt.Appendf(line, "%08x\n", crc32.Checksum(line, castagnoli))
 }
 
-// decodeIdentity reads what encodeIdentity wrote. Errors: ErrDamage, ErrNewerFormat.
+// decodeIdentity decodes the result of encodeIdentity. Errors wrap ErrCorrupt or ErrNewerFormat.
 func decodeIdentity(name string, b []byte) (*identityRecord, error) {
 	end := bytes.IndexByte(b, '\n') + 1
 	if end == 0 || string(b[end:]) != fmt.Sprintf("%08x\n", crc32.Checksum(b[:end], castagnoli)) {
-		return nil, fmt.Errorf("%w: the checksum of %s is wrong", ErrCorrupt, name)
+		return nil, fmt.Errorf("%w: checksum mismatch in %s", ErrCorrupt, name)
 	}
 	var record identityRecord
 	if err := decodeVersioned(b[:end], &record); err != nil {
@@ -346,12 +351,12 @@ func decodeIdentity(name string, b []byte) (*identityRecord, error) {
 		return nil, fmt.Errorf("%w: %s: %w", ErrCorrupt, name, err)
 	}
 	if record.bootstrapped() && record.Disks[record.Node-1] != record.Disk {
-		return nil, fmt.Errorf("%w: %s: the cluster knows another disk", ErrCorrupt, name)
+		return nil, fmt.Errorf("%w: %s: disk ID differs from the one recorded at bootstrap", ErrCorrupt, name)
 	}
 	return &record, nil
 }
 
-// readIdentity fails with fs.ErrNotExist when there is none.
+// readIdentity reads the identity file. It fails with fs.ErrNotExist if there is none.
 func readIdentity(fsys vfs.FS, dir string) (*identityRecord, error) {
 	name := filepath.Join(dir, identityName)
 	file, err := fsys.Open(name)
@@ -372,11 +377,11 @@ func readIdentity(fsys vfs.FS, dir string) (*identityRecord, error) {
 	return decodeIdentity(name, b)
 }
 
-// hasState says whether a node has lived in a directory: what it lives in may hold a lock and a reserve before.
+// hasState reports whether a directory has a state file. A lock or a reserve alone does not count.
 func hasState(fsys vfs.FS, dir string) (bool, error) {
 	names, err := fsys.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, fmt.Errorf("look for a state file: %w", err)
+		return false, fmt.Errorf("list data directory: %w", err)
 	}
 	return slices.ContainsFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, statePrefix) && !strings.HasSuffix(name, temporarySuffix)
@@ -385,10 +390,10 @@ func hasState(fsys vfs.FS, dir string) (bool, error) {
 
 func formatFounders(founders []string) string { return strings.Join(founders, ",") }
 
-var errNewerVersion = errors.New("it is of a newer version of oncemq")
+var errNewerVersion = errors.New("written by a newer version of oncemq")
 
-// decodeVersioned reads a JSON object that has a version. One of a newer version is an errNewerVersion, everything else
-// that is not known an error.
+// decodeVersioned decodes a JSON object with a version field. A newer version is an
+// errNewerVersion; an older one or an unknown field is a different error.
 func decodeVersioned(b []byte, v any) error {
 	var version struct {
 		Version int `json:"version"`
@@ -400,7 +405,7 @@ func decodeVersioned(b []byte, v any) error {
 		return fmt.Errorf("%w: %d", errNewerVersion, version.Version)
 	}
 	if version.Version < identityVersion {
-		return fmt.Errorf("version %d", version.Version)
+		return fmt.Errorf("invalid version %d", version.Version)
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()

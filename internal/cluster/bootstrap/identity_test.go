@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// TestFoundersAndDirectory: a data directory is started again only as what it was.
+// A data directory opens only with its original founder list and position.
 func TestDirectoryMustMatchFounders(t *testing.T) {
 	alone := memfs.New()
 	if err := alone.MkdirAll("var/data"); err != nil {
@@ -28,11 +28,11 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 		list       []string
 		want       string
 	}{
-		{"of a cluster of one", three[0], alone, three, "is the data directory of a cluster of one node"},
-		{"of another node", three[2], member, three, "belongs to founder 2"},
-		{"of another list", three[1], member, three[:2], "belongs to founder 2"},
-		{"not in the list", "h4:9192", memfs.New(), three, "h4:9192 is not among them"},
-		{"no list", three[0], memfs.New(), nil, "not among"},
+		{"standalone directory", three[0], alone, three, "is the data directory of a single-node cluster"},
+		{"another node's directory", three[2], member, three, "belongs to founder 2"},
+		{"different list", three[1], member, three[:2], "belongs to founder 2"},
+		{"not in the list", "h4:9192", memfs.New(), three, "h4:9192 is not in"},
+		{"no list", three[0], memfs.New(), nil, "is not in"},
 		{"twice in the list", three[0], memfs.New(), []string{three[0], three[0]}, "twice"},
 		{"no port", "h1", memfs.New(), []string{"h1"}, "missing port"},
 		{"port 0", "h1:0", memfs.New(), []string{"h1:0"}, "port"},
@@ -44,14 +44,14 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 			c.want = "0 founders"
 		}
 		if !errors.Is(err, ErrFounders) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: got %v, want %s", c.name, err, c.want)
+			t.Errorf("%s: err = %v, want %s", c.name, err, c.want)
 		}
 	}
 	if _, err := OpenIdentity(f.config(memfs.New(), "h:1", many(FoundersMax))); err != nil {
 		t.Error(err)
 	}
 	if err := CheckStandalone(member, "var/data"); !errors.Is(err, ErrFounders) {
-		t.Errorf("alone: %v", err)
+		t.Errorf("CheckStandalone = %v, want ErrFounders", err)
 	}
 	if err := errors.Join(CheckStandalone(alone, "var/data"), CheckStandalone(memfs.New(), "var/data")); err != nil {
 		t.Error(err)
@@ -93,7 +93,7 @@ func setFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 	}
 }
 
-// TestIdentityDamage: each flipped bit and each missing byte is noticed, and so is what another version wrote.
+// Every flipped byte, truncation, invalid record and foreign version is detected.
 func TestCorruptIdentityIsDetected(t *testing.T) {
 	fs := memfs.New()
 	f := newTestNetwork(t, 7)
@@ -127,12 +127,12 @@ func TestCorruptIdentityIsDetected(t *testing.T) {
 		c.change(&changed)
 		setIdentityFile(t, fs, encodeIdentity(&changed))
 		if _, err := f.start(fs, three[0]); !errors.Is(err, c.want) {
-			t.Errorf("%+v: got %v, want %v", changed, err, c.want)
+			t.Errorf("%+v: err = %v, want %v", changed, err, c.want)
 		}
 	}
 }
 
-// TestStateLost: a founder that has lost its state file, or the knowledge of its cluster, does not start.
+// A founder that has lost its state file or its cluster ID does not start.
 func TestLostStateIsCorruption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
@@ -144,14 +144,14 @@ func TestLostStateIsCorruption(t *testing.T) {
 		if err := i.Bootstrap(t.Context(), f.send); err != nil {
 			t.Fatal(err)
 		}
-		f.mustStart(fs, three[0]) // the state file was not made yet
+		f.mustStart(fs, three[0]) // the state file was never created
 		for range 2 {
 			if err := i.MarkStarted(); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("without a state file: %v", err)
+			t.Errorf("without a state file: %v, want ErrCorrupt", err)
 		}
 		state, err := fs.Create("var/data/state-0000000000000001")
 		if err != nil {
@@ -163,7 +163,7 @@ func TestLostStateIsCorruption(t *testing.T) {
 		f.mustStart(fs, three[0])
 		setIdentityFile(t, fs, blank)
 		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("without the cluster: %v", err)
+			t.Errorf("without the cluster ID: %v, want ErrCorrupt", err)
 		}
 	})
 }

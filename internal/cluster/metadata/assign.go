@@ -6,17 +6,18 @@ import (
 	"slices"
 )
 
-// Load is how much one node carries already.
+// Load is what a node hosts already.
 type Load struct {
 	Replicas int
 	Leaders  int // replicas that are the preferred leaders of their partitions
 }
 
-// Assign chooses the nodes of the replicas of a new topic's partitions, the preferred leader first: of each partition on
-// different nodes, and on as many racks as possible; and, as far as that allows, so that all nodes carry equally many
-// replicas, and are the preferred leader of equally many. A node of which nobody said the rack is a rack of its own. Brokers
-// have different ids; load is that of theirs, missing is none. Equal arguments give equal results. Errors:
-// ErrInvalidReplication, ErrInvalidPartitions.
+// Assign chooses the nodes for each partition of a new topic, preferred leader first. A partition's
+// replicas are on distinct nodes and on as many racks as possible. Within that constraint, replicas
+// and preferred leaders are balanced across nodes. A node without a rack counts as its own rack.
+//
+// Broker IDs must be distinct, and a broker missing from load has none. The result is
+// deterministic. Errors wrap ErrInvalidReplication or ErrInvalidPartitions.
 func Assign(brokers []Broker, load map[int32]Load, partitions int32, replication int16) ([][]int32, error) {
 	switch {
 	case replication < 1:
@@ -24,7 +25,7 @@ func Assign(brokers []Broker, load map[int32]Load, partitions int32, replication
 	case int(replication) > len(brokers):
 		return nil, fmt.Errorf("%w: replication factor: %d larger than available brokers: %d", ErrInvalidReplication, replication, len(brokers))
 	case partitions < 1 || partitions > PartitionsPerTopicMax:
-		return nil, fmt.Errorf("%w: %d, allowed are 1 to %d", ErrInvalidPartitions, partitions, PartitionsPerTopicMax)
+		return nil, fmt.Errorf("%w: %d, must be 1 to %d", ErrInvalidPartitions, partitions, PartitionsPerTopicMax)
 	}
 	p := newPlacement(brokers, load)
 	chosen := make([][]*candidate, partitions)
@@ -42,21 +43,21 @@ func Assign(brokers []Broker, load map[int32]Load, partitions int32, replication
 	return assignment, nil
 }
 
-// placement is the work of one Assign.
+// placement is the state of one Assign call.
 type placement struct {
 	nodes []*candidate
-	racks []int // how many replicas of the partition at hand are on each rack
-	// turn is which node goes first among equals: topics of one partition must not all go to the first node, though the
-	// load does not tell of them yet.
+	racks []int // replicas of the current partition on each rack
+	// turn rotates the order among equally loaded nodes, so that single-partition topics do not all
+	// go to the first node.
 	turn int
 }
 
 type candidate struct {
 	Load
 	id       int32
-	position int // among the nodes
+	position int // index in placement.nodes
 	rack     int
-	taken    bool // has a replica of the partition at hand
+	taken    bool // has a replica of the current partition
 }
 
 func newPlacement(brokers []Broker, load map[int32]Load) *placement {
@@ -75,7 +76,7 @@ func newPlacement(brokers []Broker, load map[int32]Load) *placement {
 	return p
 }
 
-// choose takes the nodes of one partition.
+// choose picks the nodes of one partition.
 func (p *placement) choose(replication int) []*candidate {
 	clear(p.racks)
 	for _, c := range p.nodes {
@@ -85,7 +86,7 @@ func (p *placement) choose(replication int) []*candidate {
 	for i := range replicas {
 		best := p.best(p.nodes, func(c *candidate) (int, int) {
 			if c.taken {
-				return replication, 0 // no rack has as many
+				return replication, 0 // worse than any rack
 			}
 			return p.racks[c.rack], c.Replicas
 		})
@@ -100,7 +101,7 @@ func (p *placement) choose(replication int) []*candidate {
 	return replicas
 }
 
-// least returns the one with the least key; among equals, whose turn it is.
+// best returns the candidate with the smallest key, breaking ties by turn.
 func (p *placement) best(of []*candidate, key func(*candidate) (int, int)) *candidate {
 	n := len(p.nodes)
 	return slices.MinFunc(of, func(a, b *candidate) int {
@@ -111,27 +112,27 @@ func (p *placement) best(of []*candidate, key func(*candidate) (int, int)) *cand
 	})
 }
 
-// lead makes one of the replicas the first.
+// makePreferred moves leader to the front of replicas.
 func makePreferred(replicas []*candidate, leader *candidate) {
 	at := slices.Index(replicas, leader)
 	replicas[0], replicas[at] = replicas[at], replicas[0]
 }
 
-// levelLeaders hands the preferred leadership of partitions on, along chains of nodes that have replicas in common, until
-// no chain leads from a node to another one that has it of two partitions less.
+// balanceLeaders shifts preferred leadership along chains of nodes that share partitions, until no
+// chain ends at a node with at least two leaders fewer than its start.
 func (p *placement) balanceLeaders(chosen [][]*candidate) {
 	for p.shiftLeadership(chosen) {
 	}
 }
 
-// handOn hands leadership on along one chain, if there is one that makes it more even.
+// shiftLeadership finds one such chain by breadth-first search, and reports whether it found one.
 func (p *placement) shiftLeadership(chosen [][]*candidate) bool {
 	led := map[*candidate][][]*candidate{}
 	for _, replicas := range chosen {
 		led[replicas[0]] = append(led[replicas[0]], replicas)
 	}
 	for _, from := range p.nodes {
-		// by is the partition by which the search came to a node.
+		// via is the partition through which the search reached each node.
 		via := map[*candidate][]*candidate{from: nil}
 		for queue := []*candidate{from}; len(queue) > 0; queue = queue[1:] {
 			if to := queue[0]; to.Leaders < from.Leaders-1 {
@@ -158,16 +159,16 @@ func (p *placement) shiftLeadership(chosen [][]*candidate) bool {
 	return false
 }
 
-// CheckAssignment says what is wrong with the replicas of a new topic's partitions, by number, as an operator has chosen
-// them: each partition must have some, all equally many, on different nodes that are there. Errors: ErrInvalidAssignment,
+// CheckAssignment validates a manual replica assignment: all partitions need the same nonzero
+// number of replicas, on distinct registered brokers. Errors wrap ErrInvalidAssignment or
 // ErrInvalidPartitions.
 func CheckAssignment(partitions [][]int32, brokers []Broker) error {
 	if n := len(partitions); n < 1 || n > PartitionsPerTopicMax {
-		return fmt.Errorf("%w: %d, allowed are 1 to %d", ErrInvalidPartitions, n, PartitionsPerTopicMax)
+		return fmt.Errorf("%w: %d, must be 1 to %d", ErrInvalidPartitions, n, PartitionsPerTopicMax)
 	}
 	for i, replicas := range partitions {
 		if len(replicas) == 0 {
-			return fmt.Errorf("%w: no replicas are given for partition %d of %d", ErrInvalidAssignment, i, len(partitions))
+			return fmt.Errorf("%w: partition %d of %d has no replicas", ErrInvalidAssignment, i, len(partitions))
 		}
 		for at, id := range replicas {
 			if slices.Contains(replicas[:at], id) {

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// onRacks makes brokers 1, 2, … on the racks that are named.
+// onRacks returns brokers 1, 2, ... on the given racks.
 func onRacks(racks ...string) []Broker {
 	var brokers []Broker
 	for i, rack := range racks {
@@ -31,16 +31,16 @@ func TestAssign(t *testing.T) {
 		{"one node", []string{""}, nil, 3, 1, "[[1] [1] [1]]"},
 		{"three of three", []string{"", "", ""}, nil, 3, 3, "[[1 2 3] [2 3 1] [3 1 2]]"},
 		{"one replica each", []string{"", "", ""}, nil, 4, 1, "[[1] [2] [3] [1]]"},
-		{"a topic before", []string{"", "", ""}, map[int32]Load{1: {1, 1}}, 1, 1, "[[2]]"},
-		{"whose turn it is among equals", []string{"", "", ""}, map[int32]Load{1: {1, 1}, 2: {2, 1}, 3: {1, 1}}, 1, 1, "[[3]]"},
-		{"a node that is new", []string{"", "", ""}, map[int32]Load{1: {9, 5}, 2: {9, 4}}, 2, 2, "[[3 1] [3 2]]"},
+		{"existing topic", []string{"", "", ""}, map[int32]Load{1: {1, 1}}, 1, 1, "[[2]]"},
+		{"tie broken by turn", []string{"", "", ""}, map[int32]Load{1: {1, 1}, 2: {2, 1}, 3: {1, 1}}, 1, 1, "[[3]]"},
+		{"new node", []string{"", "", ""}, map[int32]Load{1: {9, 5}, 2: {9, 4}}, 2, 2, "[[3 1] [3 2]]"},
 		{"two racks", []string{"a", "a", "b", "b"}, nil, 4, 2, "[[1 3] [2 4] [3 1] [4 2]]"},
 		{"more replicas than racks", []string{"a", "a", "b"}, nil, 1, 3, "[[1 3 2]]"},
-		{"a rack of one", []string{"a", "a", "b"}, nil, 2, 2, "[[1 3] [2 3]]"},
+		{"rack with one node", []string{"a", "a", "b"}, nil, 2, 2, "[[1 3] [2 3]]"},
 	} {
 		got, err := Assign(onRacks(c.racks...), c.load, c.partitions, c.replication)
 		if fmt.Sprint(got) != c.want || err != nil {
-			t.Errorf("%s: got %v, %v, want %s", c.name, got, err, c.want)
+			t.Errorf("%s: Assign = %v, %v, want %s", c.name, got, err, c.want)
 		}
 	}
 }
@@ -54,11 +54,11 @@ func TestAssignRejectsInvalidArguments(t *testing.T) {
 	}{
 		{1, 3, ErrInvalidReplication, "replication factor: 3 larger than available brokers: 2"},
 		{1, 0, ErrInvalidReplication, "replication factor: 0, must be larger than 0"},
-		{0, 1, ErrInvalidPartitions, "0, allowed are 1 to 10000"},
-		{PartitionsPerTopicMax + 1, 1, ErrInvalidPartitions, "10001, allowed are"},
+		{0, 1, ErrInvalidPartitions, "0, must be 1 to 10000"},
+		{PartitionsPerTopicMax + 1, 1, ErrInvalidPartitions, "10001, must be"},
 	} {
 		if _, err := Assign(onRacks("", ""), nil, c.partitions, c.replication); !errors.Is(err, c.class) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("got %v, want %s", err, c.want)
+			t.Errorf("err = %v, want %s", err, c.want)
 		}
 	}
 	if _, err := Assign(onRacks("", ""), nil, PartitionsPerTopicMax, 2); err != nil {
@@ -66,8 +66,8 @@ func TestAssignRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-// TestAssignIsFair: whatever the cluster, the replicas of a partition are on different nodes and on as many racks as there
-// can be; on equal nodes replicas and leaders differ by at most one.
+// A partition's replicas are on distinct nodes and on as many racks as possible. On equal nodes,
+// the replica and leader counts differ by at most one.
 func TestAssignIsBalanced(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		racks := rapid.SliceOfN(rapid.SampledFrom([]string{"", "a", "b", "c"}), 1, 9).Draw(t, "racks")
@@ -89,12 +89,12 @@ func TestAssignIsBalanced(t *testing.T) {
 		}
 		slices.Reverse(brokers)
 		if again, err := Assign(brokers, load, partitions, int16(replication)); fmt.Sprint(again) != fmt.Sprint(got) {
-			t.Fatalf("first %v, then %v, %v", got, again, err)
+			t.Fatalf("Assign = %v, but with reversed brokers %v, %v", got, again, err)
 		}
 		replicas, leaders := make([]int, len(racks)), make([]int, len(racks))
 		for _, p := range got {
 			if want := min(replication, racksOf(racks, nil)); len(p) != replication || racksOf(racks, p) != want {
-				t.Fatalf("%v is on %d racks, %d are possible", p, racksOf(racks, p), want)
+				t.Fatalf("%v is on %d racks, want %d", p, racksOf(racks, p), want)
 			}
 			leaders[p[0]-1]++
 			for _, id := range p {
@@ -105,12 +105,12 @@ func TestAssignIsBalanced(t *testing.T) {
 			t.Fatal(err)
 		}
 		if equal && (slices.Max(replicas)-slices.Min(replicas) > 1 || slices.Max(leaders)-slices.Min(leaders) > 1) {
-			t.Fatalf("replicas %v, leaders %v", replicas, leaders)
+			t.Fatalf("replicas per node = %v, leaders = %v, want them balanced", replicas, leaders)
 		}
 	})
 }
 
-// racksOf counts the racks of some nodes, of all when ids is nil.
+// racksOf counts the racks of the given nodes, or of all nodes if ids is nil.
 func racksOf(racks []string, ids []int32) int {
 	seen := map[string]bool{}
 	for i, rack := range racks {
@@ -131,16 +131,16 @@ func TestCheckAssignment(t *testing.T) {
 		want       string
 	}{
 		{[][]int32{{1, 2}, {2, 1}}, nil, ""},
-		{nil, ErrInvalidPartitions, "0, allowed are"},
-		{make([][]int32, PartitionsPerTopicMax+1), ErrInvalidPartitions, "10001, allowed are"},
-		{[][]int32{{1}, nil}, ErrInvalidAssignment, "no replicas are given for partition 1 of 2"},
+		{nil, ErrInvalidPartitions, "0, must be"},
+		{make([][]int32, PartitionsPerTopicMax+1), ErrInvalidPartitions, "10001, must be"},
+		{[][]int32{{1}, nil}, ErrInvalidAssignment, "partition 1 of 2 has no replicas"},
 		{[][]int32{{1, 2, 1}}, ErrInvalidAssignment, "partition 0 has broker 1 more than once"},
 		{[][]int32{{1}, {3}}, ErrInvalidAssignment, "partition 1 has broker 3, but no such broker is registered"},
 		{[][]int32{{1}, {2, 1}}, ErrInvalidAssignment, "partition 1 has 2 replicas, but partition 0 has 1"},
 	} {
 		err := CheckAssignment(c.partitions, onRacks("", ""))
 		if !errors.Is(err, c.class) || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("got %v, want %s", err, c.want)
+			t.Errorf("err = %v, want %s", err, c.want)
 		}
 	}
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// ErrNewerVersion says that a command or a base snapshot has something that this version does not know. Whoever met it
-// must stop: its state would differ from the other nodes'.
+// ErrNewerVersion means that a command or snapshot contains something that this version does not
+// know. The node must stop, or its state would diverge from the other nodes'.
 var ErrNewerVersion = errors.New("cluster metadata was written by a newer version of oncemq")
 
-// ID is 16 random bytes that name something: a cluster, a topic, a nonce. In JSON it is 32 hexadecimal digits.
+// ID is 16 random bytes that identify a cluster, topic, disk or nonce. In JSON it is 32 hex digits.
 type ID [16]byte
 
 // MarshalText implements encoding.TextMarshaler.
@@ -31,8 +31,8 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Command is a change of the metadata: a pointer to one of the structs below. On disk it is its type as u16,
-// big-endian, and JSON.
+// Command is a metadata change: a pointer to one of the structs below. It is encoded as its type, a
+// big-endian u16, followed by JSON.
 type Command interface {
 	commandType() uint16
 }
@@ -47,83 +47,82 @@ const (
 	typeAddPartitions = 7
 )
 
-// Cluster is the first command of a cluster: it is born. A second one is refused with ErrClusterExists, so that
-// several nodes may propose it at the same time.
+// CreateCluster is the first command of a cluster. Later ones are rejected with ErrClusterExists,
+// so several nodes can propose it concurrently.
 type CreateCluster struct {
 	ID ID `json:"id"`
-	// FirstStartNumber is the start number that the first Start gets, drawn at random from 1 to
-	// FirstStartNumberMax by the proposer: a cluster that is made anew at the same place must not give out the
-	// producer ids of the one before it, for clients may outlive that.
+	// FirstProducerIDBlock is the block of the first RegisterNode. The proposer picks it at random
+	// from 1 to FirstProducerIDBlockMax: clients may outlive a cluster, so one recreated at the
+	// same address must not reuse its producer IDs.
 	FirstProducerIDBlock uint32 `json:"first_start_number"`
 }
 
-// Start gives a node a new start number and takes note of its address.
+// RegisterNode records a node's address and allocates a new producer ID block to it.
 type RegisterNode struct {
-	Node int32 `json:"node"` // from 1 upwards
-	// Nonce is drawn anew for each number wanted. A proposal whose outcome is unknown is repeated with the same
-	// nonce: however often it is applied before the node's next nonce, it gets one number.
+	Node int32 `json:"node"` // at least 1
+	// Nonce is random for each block requested. A proposal with an unknown outcome is retried with
+	// the same nonce, and gets the same block until the node uses another nonce.
 	Nonce ID `json:"nonce"`
-	// Host and Port are the address that the node tells to Kafka clients.
+	// Host and Port are the address advertised to Kafka clients.
 	Host string `json:"host"`
 	Port int32  `json:"port"`
-	// Rack is where the node stands, printable ASCII of at most 255 bytes; empty: nobody said it.
+	// Rack is the node's broker.rack: at most 255 bytes of printable ASCII, or empty.
 	Rack string `json:"rack,omitempty"`
 }
 
-// CreateTopic creates a topic. A proposal whose outcome is unknown may be repeated: a topic of this name with the same
-// ID is answered like a new one, and one that was deleted meanwhile does not come back (ErrInvalidTopicID).
+// CreateTopic creates a topic. It is safe to retry: an existing topic with the same name and ID
+// counts as success, and a topic deleted in the meantime is not recreated (ErrInvalidTopicID).
 type CreateTopic struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
-	// Partitions has the nodes of each partition's replicas, the preferred leader first.
+	// Partitions lists the nodes of each partition, preferred leader first.
 	Partitions [][]int32 `json:"partitions"`
-	// Rules is the version of the decision rules with which the partitions begin.
+	// Rules is the version of the deduplication rules with which the partitions start.
 	Rules uint16 `json:"rules"`
-	// Floor: partitions begin with all start numbers below it marked as possibly forgotten.
+	// ExpiryFloor makes the partitions treat producers from lower ID blocks as possibly expired.
 	ExpiryFloor uint32 `json:"floor"`
-	// AfterDeletion: a topic of this name was deleted not long ago, and producers may have lived through it. The
-	// partitions begin with every start number marked that was given out before this command is applied.
+	// AfterDeletion means that a topic of this name was deleted recently, and producers may have
+	// survived it. It raises ExpiryFloor above all blocks allocated before this command.
 	AfterDeletion bool `json:"after_deletion"`
-	// DeletedSince, when it is not 0, has the same effect if a topic of this name was deleted at that time or later, by
-	// View.DeletedAt at the moment when this command is applied. In milliseconds, of the clock of the proposer.
+	// DeletedSince, if not 0, acts like AfterDeletion if View.DeletedAt is at or after this time
+	// when the command is applied. It is in milliseconds by the proposer's clock.
 	DeletedSince int64 `json:"deleted_since,omitempty"`
-	// Settings are those that the topic has of its own.
+	// Settings are the topic's overrides.
 	Settings Settings `json:"settings,omitempty"`
 }
 
-// DeleteTopic deletes the topic that has both the name and the ID. Its groups are deleted for ever. A proposal whose
-// outcome is unknown may be repeated: it is refused with ErrUnknownTopic when the topic is gone.
+// DeleteTopic permanently deletes the topic with this name and ID, and its Raft groups. It is safe
+// to retry: once the topic is deleted, it is rejected with ErrUnknownTopic.
 type DeleteTopic struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
-	// Time is that of the proposer's wall clock, in milliseconds. Nothing but View.DeletedAt depends on it.
+	// Time is the proposer's wall clock in milliseconds. It affects only View.DeletedAt.
 	Time int64 `json:"time"`
 }
 
-// AlterTopic changes the settings of the topic that has both the name and the ID. It is refused with ErrUnknownTopic when
-// there is none.
+// AlterTopic changes the settings of the topic with this name and ID. It is rejected with
+// ErrUnknownTopic if there is none.
 type AlterTopic struct {
 	Name   string `json:"name"`
 	ID     ID     `json:"id"`
 	Change Change `json:"change"`
 }
 
-// AlterNodes changes the settings of a node that has started before, or of AllNodes.
+// AlterNodes changes the broker settings of a registered node, or of AllNodes.
 type AlterNodes struct {
 	Node   int32  `json:"node"`
 	Change Change `json:"change"`
 }
 
-// AddPartitions gives more partitions to the topic that has both the name and the ID. They begin as those did with which the
-// topic was created, with the same rules and the same marks: a producer that lived through the deletion of a topic of this
-// name knows the numbers of its partitions, too. A proposal whose outcome is unknown may be repeated: partitions that are
-// there, and on the same nodes, are answered like new ones.
+// AddPartitions extends the topic with this name and ID. The new partitions get the topic's Rules
+// and ExpiryFloor, since a producer that survived an earlier topic of this name may write to them
+// too. It is safe to retry: partitions that already exist on the same nodes count as success.
 type AddPartitions struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
-	// From is the number of the first new one: as many as there are.
+	// From is the index of the first new partition, which must be the current partition count.
 	From int `json:"from"`
-	// Partitions has the nodes of each new partition's replicas, the preferred leader first.
+	// Partitions lists the nodes of each new partition, preferred leader first.
 	Partitions [][]int32 `json:"partitions"`
 }
 
@@ -135,7 +134,7 @@ func (*AlterTopic) commandType() uint16    { return typeAlterTopic }
 func (*AlterNodes) commandType() uint16    { return typeAlterNodes }
 func (*AddPartitions) commandType() uint16 { return typeAddPartitions }
 
-// Encode returns the bytes of a command, as Decode reads them.
+// Encode returns the encoding of a command, which Decode reads.
 func Encode(c Command) []byte {
 	text, err := json.Marshal(c)
 	if err != nil {
@@ -144,8 +143,8 @@ func Encode(c Command) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, c.commandType()), text...)
 }
 
-// Decode reads what Encode wrote. Everything else is an ErrNewerVersion: the bytes are protected by the log's CRC, so
-// what this version cannot read, another one wrote.
+// Decode decodes the result of Encode. Every error is an ErrNewerVersion: the log's CRC protects
+// the bytes, so only another version can have written what this one cannot read.
 func Decode(b []byte) (Command, error) {
 	if len(b) < 2 {
 		return nil, fmt.Errorf("%w: command of %d bytes", ErrNewerVersion, len(b))
@@ -175,7 +174,7 @@ func Decode(b []byte) (Command, error) {
 	return c, nil
 }
 
-// decodeStrictly reads one JSON object and nothing behind it; a field that v does not have is an error.
+// decodeStrictly decodes one JSON object, and rejects unknown fields and trailing data.
 func decodeStrictly(b []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()

@@ -8,32 +8,32 @@ import (
 	"strings"
 )
 
-// DeletedNamesMax is the number of deletions that are remembered with the name and the id of the topic: 3 MiB with
-// the longest names.
+// DeletedNamesMax is the number of deletions whose topic name and ID are kept. With the longest
+// names they take 3 MiB.
 const DeletedNamesMax = 10_000
 
-// deletion is a topic that was deleted. It never changes.
+// deletion is the immutable record of a deleted topic.
 type deletion struct {
 	name string
 	id   ID
-	time int64 // ms, of the clock of the proposer
+	time int64 // milliseconds, by the proposer's clock
 }
 
-// deletions are the topics that were deleted, as a View shows them.
+// deletions is a View's record of deleted topics.
 type deletions struct {
-	names index[*deletion] // by name, of each name the last one
-	// before is the latest time of the deletions that are not remembered any more, 0 when there are none.
+	names index[*deletion] // latest deletion of each name, sorted by name
+	// before is the latest time among evicted deletions, or 0 if there are none.
 	before int64
-	groups index[groupRange] // of all deleted topics, ascending; neighbours are one
+	groups index[groupRange] // Raft groups of all deleted topics, ascending and merged
 }
 
-// groups are the group ids from first to last.
+// groupRange is the Raft group IDs from first to last, inclusive.
 type groupRange struct{ first, last uint64 }
 
-// DeletedAt says when a topic of this name was last deleted, in milliseconds of the wall clock of whoever proposed it,
-// which may have been wrong; ok is false when that never happened. Of more than DeletedNamesMax deletions the oldest are
-// not known by name any more: every name that is not among the others then counts as deleted at the latest time of
-// those.
+// DeletedAt returns when a topic of this name was last deleted, in milliseconds by the proposer's
+// wall clock, which may have been wrong. ok is false if there was no deletion. Beyond
+// DeletedNamesMax the oldest deletions are evicted, and every unknown name then counts as deleted
+// at the latest evicted time.
 func (v *View) DeletedAt(name string) (ms int64, ok bool) {
 	if p, found := v.deleted.findName(name); found {
 		return v.deleted.names.at(p).time, true
@@ -41,19 +41,19 @@ func (v *View) DeletedAt(name string) (ms int64, ok bool) {
 	return v.deleted.before, v.deleted.before > 0
 }
 
-// GroupDeleted says whether a group was a partition of a topic that is deleted. It is false for a group that was not
-// given out yet.
+// GroupDeleted reports whether a Raft group belonged to a deleted topic. It is false for a group
+// that has not been allocated yet.
 func (v *View) GroupDeleted(group uint64) bool {
 	_, found := v.deleted.findGroup(group)
 	return found
 }
 
-// findName returns where the last deletion of a topic of this name is or would be.
+// findName returns the position of a name's latest deletion, or its insertion point.
 func (d *deletions) findName(name string) (position, bool) {
 	return d.names.find(func(entry *deletion) int { return strings.Compare(entry.name, name) })
 }
 
-// findGroup returns where the deleted groups that this one is among are or would be.
+// findGroup returns the position of the deleted range that contains group, or its insertion point.
 func (d *deletions) findGroup(group uint64) (position, bool) {
 	return d.groups.find(func(g groupRange) int {
 		switch {
@@ -66,7 +66,7 @@ func (d *deletions) findGroup(group uint64) (position, bool) {
 	})
 }
 
-// add takes note of a deletion by its name.
+// add records a deletion under its name, replacing an earlier one.
 func (d *deletions) add(entry *deletion) {
 	p, found := d.findName(entry.name)
 	if found {
@@ -76,7 +76,7 @@ func (d *deletions) add(entry *deletion) {
 	d.names = d.names.inserted(p, entry)
 }
 
-// drop forgets the oldest deletion, of which only its time remains.
+// drop evicts the oldest deletion and keeps only its time.
 func (d *deletions) drop(oldest *deletion) {
 	d.before = max(d.before, oldest.time)
 	if p, found := d.findName(oldest.name); found && d.names.at(p) == oldest {
@@ -84,7 +84,7 @@ func (d *deletions) drop(oldest *deletion) {
 	}
 }
 
-// addGroups takes note of the groups of a deleted topic.
+// addGroups records the Raft groups of a deleted topic.
 func (d *deletions) addGroups(partitions []Partition) {
 	run := groupRange{partitions[0].Group, partitions[0].Group}
 	for _, p := range partitions[1:] {
@@ -97,7 +97,7 @@ func (d *deletions) addGroups(partitions []Partition) {
 	d.addRun(run)
 }
 
-// addRun takes note of deleted groups, and makes them one with those that end before or begin behind them.
+// addRun records a range of deleted Raft groups and merges it with adjacent ranges.
 func (d *deletions) addRun(run groupRange) {
 	if p, found := d.findGroup(run.first - 1); found {
 		run.first = d.groups.at(p).first
@@ -111,7 +111,7 @@ func (d *deletions) addRun(run groupRange) {
 	d.groups = d.groups.inserted(p, run)
 }
 
-// bodyDeletions is the part of the body that tells of deleted topics.
+// snapshotDeletions is the part of a snapshot that records deleted topics.
 type snapshotDeletions struct {
 	Deleted       []snapshotDeletion   `json:"deleted"` // oldest first
 	DeletedBefore int64                `json:"deleted_before"`
@@ -137,7 +137,7 @@ func (s *State) snapshotDeletions() snapshotDeletions {
 	b := snapshotDeletions{
 		Deleted:       make([]snapshotDeletion, len(s.deletions)),
 		DeletedBefore: s.view.deleted.before,
-		DeletedGroups: []snapshotGroupRange{}, // not null when there is none
+		DeletedGroups: []snapshotGroupRange{}, // encodes as [], not null
 	}
 	for i, d := range s.deletions {
 		b.Deleted[i] = snapshotDeletion{Name: d.name, ID: d.id, Time: d.time}
@@ -148,17 +148,18 @@ func (s *State) snapshotDeletions() snapshotDeletions {
 	return b
 }
 
-// addDeletions reads what bodyDeletions wrote, but for the bounds of the groups. The topics must be there.
+// addDeletions validates and loads the deletions of a snapshot, after its topics. checkGroups
+// validates the ranges.
 func (s *State) addDeletions(b *snapshotDeletions) error {
 	if len(b.Deleted) > DeletedNamesMax || b.DeletedBefore < 0 {
-		return fmt.Errorf("%d deletions, and those before %d", len(b.Deleted), b.DeletedBefore)
+		return fmt.Errorf("invalid deletions: count %d, deleted_before %d", len(b.Deleted), b.DeletedBefore)
 	}
 	for _, d := range b.Deleted {
 		if err := CheckTopicName(d.Name); err != nil {
 			return fmt.Errorf("deleted topic: %w", err)
 		}
 		if _, exists := s.view.ByID(d.ID); exists || s.deletedIDs[d.ID] || d.ID == (ID{}) {
-			return fmt.Errorf("deleted topic %q: id %x is 0 or not its own", d.Name, d.ID)
+			return fmt.Errorf("deleted topic %q: ID %x is zero or not unique", d.Name, d.ID)
 		}
 		s.deletedIDs[d.ID] = true
 		s.deletions = append(s.deletions, &deletion{name: d.Name, id: d.ID, time: d.Time})
@@ -172,7 +173,7 @@ func (s *State) addDeletions(b *snapshotDeletions) error {
 		}
 	}
 	if !slices.IsSortedFunc(b.DeletedGroups, func(a, b snapshotGroupRange) int { return cmp.Compare(a.First, b.First) }) {
-		return errors.New("deleted groups are not ascending")
+		return errors.New("deleted Raft groups are out of order")
 	}
 	deleted := make([]groupRange, len(b.DeletedGroups))
 	for i, g := range b.DeletedGroups {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// made creates a topic of n partitions, and deleted deletes it.
+// mustCreate creates a topic with n partitions.
 func mustCreate(t testing.TB, s *State, name string, id uint64, n int) {
 	t.Helper()
 	apply(t, s, &CreateTopic{Name: name, ID: number(id), Partitions: slices.Repeat([][]int32{{1}}, n)})
@@ -22,24 +22,24 @@ func mustDelete(t testing.TB, s *State, name string, id uint64, time int64) {
 	apply(t, s, &DeleteTopic{Name: name, ID: number(id), Time: time})
 }
 
-// checkChunks demands that an index is in order and cut as it should be.
+// checkChunks checks that an index is sorted and that its chunk sizes are valid.
 func checkChunks[T any](t *testing.T, x index[T], order func(a, b T) int) {
 	t.Helper()
 	for _, chunk := range x.chunks {
 		if len(chunk) == 0 || len(chunk) > chunkMax {
-			t.Fatalf("a chunk of %d", len(chunk))
+			t.Fatalf("chunk size = %d, want 1 to chunkMax", len(chunk))
 		}
 	}
 	all := x.all()
 	for i := 1; i < len(all); i++ {
 		if order(all[i-1], all[i]) >= 0 {
-			t.Fatalf("element %d is not in order", i)
+			t.Fatalf("element %d is out of order", i)
 		}
 	}
 }
 
-// Of more deletions than are remembered the oldest ones leave their latest time, for every name that is not known. Names
-// come again: what counts is the last time.
+// Beyond DeletedNamesMax, unknown names get the latest evicted time. A name that was deleted
+// repeatedly gets its last deletion.
 func TestOldestDeletionsAreEvicted(t *testing.T) {
 	const seed, more = 3, 300
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -66,11 +66,11 @@ func TestOldestDeletionsAreEvicted(t *testing.T) {
 				want = before
 			}
 			if at, ok := v.DeletedAt(name); at != want || ok != (known || before > 0) {
-				t.Fatalf("seed %d, %d deletions: %s was deleted at %d (%t), want %d (%t)", seed, len(all), name, at, ok, want, known)
+				t.Fatalf("seed %d, %d deletions: DeletedAt(%s) = %d, %t, want %d, %t", seed, len(all), name, at, ok, want, known)
 			}
 		}
 		if n := len(v.deleted.names.all()); n != len(last) {
-			t.Fatalf("seed %d: %d names are remembered, want %d", seed, n, len(last))
+			t.Fatalf("seed %d: deleted names = %d, want %d", seed, n, len(last))
 		}
 		checkChunks(t, v.deleted.names, func(a, b *deletion) int { return strings.Compare(a.name, b.name) })
 	}
@@ -88,26 +88,26 @@ func TestOldestDeletionsAreEvicted(t *testing.T) {
 	}
 	check(s.View())
 	if n := len(s.deletions); n != DeletedNamesMax {
-		t.Fatalf("%d deletions are remembered", n)
+		t.Fatalf("deletions = %d, want DeletedNamesMax", n)
 	}
 	parsed, err := Parse(s.AppendTo(nil))
 	must(t, err)
 	check(parsed.View())
 	if !bytes.Equal(parsed.AppendTo(nil), s.AppendTo(nil)) {
-		t.Fatal("parsing changed the state")
+		t.Fatal("round trip changed the state")
 	}
 	for _, s := range []*State{s, parsed} {
-		mustCreate(t, s, "again", more, 1) // the id of the newest deletion that is not remembered
+		mustCreate(t, s, "again", more, 1) // the ID of the newest evicted deletion
 		r, err := s.Apply(Encode(&CreateTopic{Name: "again-2", ID: number(more + 1), Partitions: [][]int32{{1}}}))
 		must(t, err)
 		if !errors.Is(r.Rejected, ErrInvalidTopicID) {
-			t.Fatalf("the id of the oldest deletion that is remembered: %v", r.Rejected)
+			t.Fatalf("reusing the oldest retained ID: %v, want ErrInvalidTopicID", r.Rejected)
 		}
 	}
 }
 
-// Thousands of topics are deleted in any order, and some created again: views find what is there, groups that were
-// deleted are told from all others, old views stay.
+// Thousands of topics are deleted in random order. Views show the remaining topics and exactly the
+// deleted Raft groups, and old views do not change.
 func TestManyDeletions(t *testing.T) {
 	const seed, n = 5, 10 * chunkMax
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -127,7 +127,7 @@ func TestManyDeletions(t *testing.T) {
 		checkChunks(t, v.deleted.groups, func(a, b groupRange) int { return int(a.last+1) - int(b.first) })
 		for g := range s.nextGroup + 2 {
 			if v.GroupDeleted(g) != gone[g] {
-				t.Fatalf("seed %d: group %d deleted: %t", seed, g, v.GroupDeleted(g))
+				t.Fatalf("seed %d: GroupDeleted(%d) = %t, want the opposite", seed, g, v.GroupDeleted(g))
 			}
 		}
 	}
@@ -136,13 +136,13 @@ func TestManyDeletions(t *testing.T) {
 		topic := all[i]
 		r := apply(t, s, &DeleteTopic{Name: topic.Name, ID: topic.ID})
 		if r.Deleted != topic {
-			t.Fatalf("seed %d: deleted %v", seed, r.Deleted)
+			t.Fatalf("seed %d: Deleted = %v, want the requested topic", seed, r.Deleted)
 		}
 		for _, p := range topic.Partitions {
 			gone[p.Group] = true
 		}
 		if _, ok := s.View().ByName(topic.Name); ok {
-			t.Fatalf("seed %d: topic %s is found", seed, topic.Name)
+			t.Fatalf("seed %d: deleted topic %s is still found", seed, topic.Name)
 		}
 		if k%400 == 0 {
 			check(s.View(), n-k-1)
@@ -150,16 +150,16 @@ func TestManyDeletions(t *testing.T) {
 	}
 	check(s.View(), 0)
 	if r := s.View().deleted.groups.all(); len(r) != 1 || s.partitions != 0 {
-		t.Fatalf("deleted groups are %v, %d partitions left", r, s.partitions)
+		t.Fatalf("deleted ranges = %v, partitions = %d, want one range and 0", r, s.partitions)
 	}
 	gone = map[uint64]bool{}
 	check(full, n)
 	if _, ok := full.ByName("t00001"); !ok {
-		t.Fatal("a topic of an old view is gone")
+		t.Fatal("topic is missing from an old view")
 	}
 }
 
-// Deleted groups of a topic whose partitions are not in order, between others.
+// Deleted ranges merge even if a topic's Raft groups are unordered and interleaved with others.
 func TestDeletedGroupsMerge(t *testing.T) {
 	const seed = 6
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -182,7 +182,7 @@ func TestDeletedGroupsMerge(t *testing.T) {
 			v := View{deleted: d}
 			for g := range uint64(33) {
 				if v.GroupDeleted(g) != gone[g] {
-					t.Fatalf("seed %d: %v, group %d", seed, d.groups.all(), g)
+					t.Fatalf("seed %d: ranges %v: wrong GroupDeleted(%d)", seed, d.groups.all(), g)
 				}
 			}
 			checkChunks(t, d.groups, func(a, b groupRange) int { return int(a.last+1) - int(b.first) })
@@ -190,7 +190,6 @@ func TestDeletedGroupsMerge(t *testing.T) {
 	}
 }
 
-// Deletion makes room for as many partitions as are gone.
 func TestDeletionFreesPartitionCapacity(t *testing.T) {
 	s := newCluster(t)
 	mustCreate(t, s, "a", 1, 3)
@@ -201,11 +200,11 @@ func TestDeletionFreesPartitionCapacity(t *testing.T) {
 	r, err := s.Apply(Encode(&CreateTopic{Name: "more", ID: number(4), Partitions: [][]int32{{1}}}))
 	must(t, err)
 	if !errors.Is(r.Rejected, ErrInvalidPartitions) {
-		t.Fatalf("one partition too many: %v", r.Rejected)
+		t.Fatalf("above the limit: Rejected = %v, want ErrInvalidPartitions", r.Rejected)
 	}
 }
 
-// A topic of many partitions is deleted at the price of one.
+// Deleting a topic does not allocate per partition.
 func TestDeletingManyPartitionsIsCheap(t *testing.T) {
 	s := newCluster(t)
 	mustCreate(t, s, "a", 1, PartitionsPerTopicMax)
@@ -216,11 +215,11 @@ func TestDeletingManyPartitionsIsCheap(t *testing.T) {
 			t.Fatal(err, r.Rejected)
 		}
 	}); n > 100 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("allocations = %v, want at most 100", n)
 	}
 }
 
-// A chunk is full before it is divided, and goes with its last element.
+// A chunk is split only when it overflows, and is removed with its last element.
 func TestIndexChunks(t *testing.T) {
 	var x index[int]
 	insert := func(n int) {
@@ -231,27 +230,26 @@ func TestIndexChunks(t *testing.T) {
 		insert(n)
 	}
 	if len(x.chunks) != 1 {
-		t.Fatalf("%d elements are in %d chunks", chunkMax, len(x.chunks))
+		t.Fatalf("%d elements: unexpected chunk count %d", chunkMax, len(x.chunks))
 	}
 	insert(chunkMax)
 	if len(x.chunks) != 2 {
-		t.Fatalf("%d elements are in %d chunks", chunkMax+1, len(x.chunks))
+		t.Fatalf("%d elements: unexpected chunk count %d", chunkMax+1, len(x.chunks))
 	}
 	for n := range chunkMax + 1 {
 		p, found := x.find(func(m int) int { return m - n })
 		if !found {
-			t.Fatalf("%d is not found", n)
+			t.Fatalf("element %d not found", n)
 		}
 		if x = x.removed(p); len(x.all()) != chunkMax-n {
-			t.Fatalf("%d elements left behind %d", len(x.all()), n)
+			t.Fatalf("%d elements left after removing %d", len(x.all()), n)
 		}
 	}
 	if len(x.chunks) != 0 {
-		t.Fatalf("%d chunks of nothing", len(x.chunks))
+		t.Fatalf("empty index has %d chunks, want 0", len(x.chunks))
 	}
 }
 
-// A base snapshot whose deletions no commands could have made is refused.
 func TestParseRejectsInvalidDeletions(t *testing.T) {
 	s := newCluster(t)
 	for id, name := range []string{"a", "b", "c", "d", "e"} {
@@ -264,25 +262,25 @@ func TestParseRejectsInvalidDeletions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, change := range map[string][2]string{
-		"unknown field":          {`"time":100`, `"when":100`},
-		"no name":                {`{"name":"a",`, `{"name":"",`},
-		"bad name":               {`{"name":"a",`, `{"name":"a/",`},
-		"id 0":                   {`"name":"a","id":"00000000000000000000000000000001"`, `"name":"a","id":"00000000000000000000000000000000"`},
-		"id of another deletion": {`"name":"a","id":"00000000000000000000000000000001"`, `"name":"a","id":"00000000000000000000000000000003"`},
-		"id of a topic":          {`"name":"a","id":"00000000000000000000000000000001"`, `"name":"a","id":"00000000000000000000000000000002"`},
-		"negative time":          {`"deleted_before":0`, `"deleted_before":-1`},
-		"group 0":                {`{"first":1,"last":2}`, `{"first":0,"last":2}`},
-		"group of a topic":       {`{"first":1,"last":2}`, `{"first":1,"last":3}`},
-		"group of nobody":        {`{"first":1,"last":2}`, `{"first":1,"last":1}`},
-		"first group of nobody":  {`{"first":1,"last":2}`, `{"first":2,"last":2}`},
-		"groups not given out":   {`{"first":5,"last":6}`, `{"first":5,"last":6},{"first":11,"last":11}`},
-		"groups without end":     {`{"first":5,"last":6}`, `{"first":5,"last":6},{"first":11,"last":18446744073709551615}`},
-		"groups from the end":    {`{"first":5,"last":6}`, `{"first":5,"last":4},{"first":5,"last":6}`},
-		"neighbours":             {`{"first":1,"last":2}`, `{"first":1,"last":1},{"first":2,"last":2}`},
-		"the same twice":         {`{"first":1,"last":2}`, `{"first":1,"last":2},{"first":1,"last":2}`},
-		"not ascending":          {`{"first":1,"last":2},{"first":5,"last":6}`, `{"first":5,"last":6},{"first":1,"last":2}`},
-		"next group too high":    {`"next_group":11`, `"next_group":12`},
-		"next group too low":     {`"next_group":11`, `"next_group":10`},
+		"unknown field":              {`"time":100`, `"when":100`},
+		"no name":                    {`{"name":"a",`, `{"name":"",`},
+		"bad name":                   {`{"name":"a",`, `{"name":"a/",`},
+		"id 0":                       {`"name":"a","id":"00000000000000000000000000000001"`, `"name":"a","id":"00000000000000000000000000000000"`},
+		"id of another deletion":     {`"name":"a","id":"00000000000000000000000000000001"`, `"name":"a","id":"00000000000000000000000000000003"`},
+		"id of a topic":              {`"name":"a","id":"00000000000000000000000000000001"`, `"name":"a","id":"00000000000000000000000000000002"`},
+		"negative time":              {`"deleted_before":0`, `"deleted_before":-1`},
+		"group 0":                    {`{"first":1,"last":2}`, `{"first":0,"last":2}`},
+		"group of a topic":           {`{"first":1,"last":2}`, `{"first":1,"last":3}`},
+		"unaccounted group":          {`{"first":1,"last":2}`, `{"first":1,"last":1}`},
+		"unaccounted first group":    {`{"first":1,"last":2}`, `{"first":2,"last":2}`},
+		"unallocated groups":         {`{"first":5,"last":6}`, `{"first":5,"last":6},{"first":11,"last":11}`},
+		"range up to the maximum ID": {`{"first":5,"last":6}`, `{"first":5,"last":6},{"first":11,"last":18446744073709551615}`},
+		"reversed range":             {`{"first":5,"last":6}`, `{"first":5,"last":4},{"first":5,"last":6}`},
+		"unmerged ranges":            {`{"first":1,"last":2}`, `{"first":1,"last":1},{"first":2,"last":2}`},
+		"duplicate range":            {`{"first":1,"last":2}`, `{"first":1,"last":2},{"first":1,"last":2}`},
+		"not ascending":              {`{"first":1,"last":2},{"first":5,"last":6}`, `{"first":5,"last":6},{"first":1,"last":2}`},
+		"next group too high":        {`"next_group":11`, `"next_group":12`},
+		"next group too low":         {`"next_group":11`, `"next_group":10`},
 	} {
 		text := strings.Replace(good, change[0], change[1], 1)
 		if text == good {
@@ -295,7 +293,6 @@ func TestParseRejectsInvalidDeletions(t *testing.T) {
 	}
 }
 
-// More deletions than are ever remembered, and exactly as many.
 func TestParseEnforcesDeletionLimit(t *testing.T) {
 	text := string(newCluster(t).AppendTo(nil))
 	list := func(n int) string {
@@ -308,14 +305,14 @@ func TestParseEnforcesDeletionLimit(t *testing.T) {
 	s, err := Parse([]byte(list(DeletedNamesMax)))
 	must(t, err)
 	if at, ok := s.View().DeletedAt("a"); at != DeletedNamesMax-1 || !ok {
-		t.Errorf("a was deleted at %d (%t)", at, ok)
+		t.Errorf("DeletedAt(a) = %d, %t, want the last deletion", at, ok)
 	}
 	if _, err := Parse([]byte(list(DeletedNamesMax + 1))); err == nil {
-		t.Error("one deletion too many is not refused")
+		t.Error("Parse accepted more than DeletedNamesMax deletions")
 	}
 }
 
-// The extremes of what a clock can say.
+// Extreme deletion times survive a snapshot.
 func TestDeletionTimes(t *testing.T) {
 	s := newCluster(t)
 	for i, time := range []int64{math.MinInt64, -1, 0, 1, math.MaxInt64} {
@@ -324,10 +321,10 @@ func TestDeletionTimes(t *testing.T) {
 		parsed, err := Parse(s.AppendTo(nil))
 		must(t, err)
 		if at, ok := parsed.View().DeletedAt("a"); at != time || !ok {
-			t.Errorf("deleted at %d: %d (%t)", time, at, ok)
+			t.Errorf("deleted at %d: DeletedAt = %d, %t", time, at, ok)
 		}
 		if at, ok := s.View().DeletedAt("b"); at != 0 || ok {
-			t.Errorf("b was deleted at %d (%t)", at, ok)
+			t.Errorf("DeletedAt(b) = %d, %t, want 0, false", at, ok)
 		}
 	}
 }
@@ -346,7 +343,7 @@ func BenchmarkDeleteWith10000Topics(b *testing.B) {
 	}
 }
 
-// BenchmarkCreateAgain creates and deletes a topic where as many deletions are remembered as ever.
+// BenchmarkCreateAndDelete runs with the list of deletions at its limit.
 func BenchmarkCreateAndDelete(b *testing.B) {
 	s := newCluster(b)
 	id := uint64(0)

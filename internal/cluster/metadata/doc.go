@@ -1,26 +1,29 @@
-// Package metadata is the state machine of the cluster's metadata: which nodes and topics there are, which Raft group each
-// partition is, which start numbers were given out, and what was deleted.
+// Package metadata is the state machine of the cluster metadata: brokers, topics, the Raft group of
+// each partition, producer ID blocks, dynamic settings and deletions.
 //
-// Its commands are the entries of the metadata group, raft0. Every node applies the same commands in the same order and
-// so has the same State; nothing else goes in: no clock, no randomness (the proposer draws what must be random, and it
-// stands in the command), no file, no lock.
+// Its commands are the entries of the metadata group (raft0). Every node applies the same commands
+// in the same order and so has the same State. The package uses no clock, randomness, file or lock;
+// the proposer puts times and random values into the command.
 //
 // Invariants:
 //
-//  1. Equal commands in equal order make equal states, byte for byte (AppendTo), and equal results.
-//  2. A refused command is refused by all nodes alike, and changes nothing.
-//  3. A start number is given out once, to one nonce of one node; they rise. Together with ProducerIDs: no producer id
-//     is given out twice.
-//  4. A group id is given out once; they rise from 1. Each that was given out is a partition of one topic, or deleted
-//     for ever: what a node may remove from its disk is said outright, never concluded from what is not there.
-//  5. A View never changes. What a later command does to the State is seen in a later View only.
-//  6. Of two topics neither name nor id are equal, and no two names differ only in '.' and '_'. No topic has the id of one
-//     of the last DeletedNamesMax that were deleted.
-//  7. Whoever asks for it when creating a topic has every start number marked that was given out before: the topic may
-//     have had the name of another one, which producers outlived.
+//  1. The same commands in the same order produce the same results and byte-identical states
+//     (AppendTo).
+//  2. A rejected command is rejected on all nodes, and changes nothing.
+//  3. Producer ID blocks increase, and each is allocated once, to one nonce of one node. With
+//     ProducerIDs, no producer ID is issued twice.
+//  4. Raft group IDs increase from 1, and each is allocated once. An allocated group is either a
+//     partition of one topic or permanently deleted, so a node removes files only by an explicit
+//     tombstone, never because a group is missing.
+//  5. A View is immutable. Later commands are visible only in later Views.
+//  6. Topic names and IDs are unique, and no two names differ only in '.' and '_'. No topic has the
+//     ID of one of the last DeletedNamesMax deleted topics.
+//  7. On request, a new topic treats producers from all earlier ID blocks as possibly expired,
+//     since they may have survived a deleted topic of the same name.
 //
-// The path of data: a node encodes a Command and proposes it; when the entry is committed, each node's loop of raft0
-// calls Apply, publishes State.View for the readers (Metadata, Produce, …), and answers the proposer by the Result. A node
-// opens the groups of the topics in the View, and removes those of which View.GroupDeleted is true.
-// AppendTo is the body of raft0's base snapshot, Parse reads it at start.
+// A node encodes a Command and proposes it. When the entry commits, each node's metadata loop calls
+// Apply, publishes State.View to the request handlers, and returns the Result to the proposer. A
+// node opens the Raft groups of the topics in the View and removes those for which
+// View.GroupDeleted is true. AppendTo writes the metadata group's snapshot, and Parse reads it at
+// startup.
 package metadata

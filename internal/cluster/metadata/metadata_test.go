@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-var seeds = flag.Int("meta.seeds", 5, "random command sequences of TestDeterminism")
+var seeds = flag.Int("meta.seeds", 5, "number of random command sequences in TestDeterminism")
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -28,13 +28,13 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// number makes an ID of a small number.
+// number returns the ID with the value n.
 func number(n uint64) (id ID) {
 	binary.BigEndian.PutUint64(id[8:], n)
 	return id
 }
 
-// TestStories runs the stories in testdata.
+// TestDataDriven runs the scripts in testdata.
 func TestDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := New()
@@ -60,7 +60,7 @@ func TestDataDriven(t *testing.T) {
 	})
 }
 
-// story reads the arguments of one line of a story.
+// testCase reads the arguments of one script command.
 type testCase struct {
 	t *testing.T
 	d *datadriven.TestData
@@ -120,7 +120,8 @@ func (s testCase) command() Command {
 	return nil
 }
 
-// deleted shows when the topics of the names were deleted, and which of the first groups are.
+// deleted prints the deletion times of the given names, and which of the first Raft groups are
+// deleted.
 func (s testCase) deleted(v *View) string {
 	return showDeleted(v, s.number("groups", 0), strings.Split(s.text("names", ""), ",")...)
 }
@@ -140,7 +141,8 @@ func showDeleted(v *View, groups uint64, names ...string) string {
 	return text + "\n"
 }
 
-// partitions reads "1,2/2,1": two partitions of two replicas; "-" is one without any.
+// partitions parses an assignment: "1,2/2,1" is two partitions with two replicas, and "-" a
+// partition without any.
 func (s testCase) partitions() [][]int32 {
 	text := s.text("replicas", "")
 	if text == "" {
@@ -166,13 +168,13 @@ func outcome(r Result, err error) string {
 	case err != nil:
 		return fmt.Sprintf("error: %v\n", err)
 	case r.Rejected != nil:
-		return fmt.Sprintf("refused: %v\n", r.Rejected)
+		return fmt.Sprintf("rejected: %v\n", r.Rejected)
 	case r.Topic != nil:
 		return "topic " + showTopic(r.Topic)
 	case r.Deleted != nil:
 		return "deleted " + showTopic(r.Deleted)
 	case r.ProducerIDBlock != 0:
-		return fmt.Sprintf("start number %d\n", r.ProducerIDBlock)
+		return fmt.Sprintf("producer ID block %d\n", r.ProducerIDBlock)
 	}
 	return "ok\n"
 }
@@ -234,12 +236,12 @@ func TestHosts(t *testing.T) {
 	}
 	for _, bad := range []string{"", " ", "a b", "a\x7f", "\u00e4", strings.Repeat("x", 256)} {
 		if err := CheckHost(bad); err == nil {
-			t.Errorf("%q is not refused", bad)
+			t.Errorf("CheckHost(%q) = nil, want an error", bad)
 		}
 	}
 }
 
-// compareNames is the comparison of the names with '.' replaced.
+// compareNames matches strings.Compare on names with '.' replaced by '_'.
 func TestCompareNames(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 20_000 {
@@ -253,12 +255,12 @@ func TestCompareNames(t *testing.T) {
 		a, b := draw(), draw()
 		want := strings.Compare(strings.ReplaceAll(a, ".", "_"), strings.ReplaceAll(b, ".", "_"))
 		if got := compareNames(a, b); got != want {
-			t.Fatalf("compare %q with %q: got %d, want %d", a, b, got, want)
+			t.Fatalf("compareNames(%q, %q) = %d, want %d", a, b, got, want)
 		}
 	}
 }
 
-// randomCommand draws a command that often, but not always, is carried out.
+// randomCommand returns a command that is usually, but not always, valid.
 func randomCommand(rng *rand.Rand, v *View) Command {
 	switch rng.IntN(20) {
 	case 0:
@@ -300,9 +302,9 @@ func randomCommand(rng *rand.Rand, v *View) Command {
 	return c
 }
 
-// The same commands, applied by two nodes, one of which restarts from a base snapshot now and then, give the same
-// results and the same bytes. No start number and no group is given out twice; a refused command changes nothing; a
-// view stays what it was.
+// Two nodes apply the same commands, and one occasionally restarts from a snapshot. Their results
+// and states are identical, no producer ID block or Raft group is allocated twice, rejected
+// commands change nothing, and views are immutable.
 func TestDeterminism(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -322,19 +324,19 @@ func TestDeterminism(t *testing.T) {
 				t.Fatalf("seed %d step %d: %+v\n%s\n%s\nthen\n%s\n%s", seed, step, c, outcome(r, nil), outcome(again, nil), text, two.AppendTo(nil))
 			}
 			if r.Rejected != nil && !bytes.Equal(before, text) {
-				t.Fatalf("seed %d step %d: %+v is refused and changes the state", seed, step, c)
+				t.Fatalf("seed %d step %d: rejected command %+v changed the state", seed, step, c)
 			}
 			if rng.IntN(10) == 0 {
 				two, err = Parse(text)
 				must(t, err)
 				if two.partitions != one.partitions {
-					t.Fatalf("seed %d: %d partitions counted after a restart, %d before", seed, two.partitions, one.partitions)
+					t.Fatalf("seed %d: partitions after a restart = %d, want %d", seed, two.partitions, one.partitions)
 				}
 			}
 			if r.ProducerIDBlock != 0 {
 				start := *c.(*RegisterNode)
 				if first, given := blocks[r.ProducerIDBlock]; given && (first.Node != start.Node || first.Nonce != start.Nonce) {
-					t.Fatalf("seed %d step %d: start number %d for %+v and %+v", seed, step, r.ProducerIDBlock, first, start)
+					t.Fatalf("seed %d step %d: producer ID block %d allocated to both %+v and %+v", seed, step, r.ProducerIDBlock, first, start)
 				}
 				blocks[r.ProducerIDBlock] = start
 			}
@@ -342,7 +344,7 @@ func TestDeterminism(t *testing.T) {
 				checkTopic(t, one.View(), r.Topic)
 				for _, p := range r.Topic.Partitions {
 					if other, given := groups[p.Group]; given && other != r.Topic.ID {
-						t.Fatalf("seed %d step %d: group %d for %x and %x", seed, step, p.Group, other, r.Topic.ID)
+						t.Fatalf("seed %d step %d: Raft group %d allocated to both %x and %x", seed, step, p.Group, other, r.Topic.ID)
 					}
 					groups[p.Group] = r.Topic.ID
 				}
@@ -355,7 +357,7 @@ func TestDeterminism(t *testing.T) {
 			}
 		}
 		if len(blocks) < 5 || len(groups) < 20 {
-			t.Fatalf("seed %d: only %d starts and %d groups", seed, len(blocks), len(groups))
+			t.Fatalf("seed %d: only %d producer ID blocks and %d Raft groups were allocated", seed, len(blocks), len(groups))
 		}
 	}
 }
@@ -368,14 +370,14 @@ func checkTopic(t *testing.T, v *View, topic *Topic) {
 		t.Fatalf("topic %q is not in the view", topic.Name)
 	}
 	if err := v.CheckNewTopic(topic.Name); !errors.Is(err, ErrTopicExists) {
-		t.Fatalf("topic %q again: %v", topic.Name, err)
+		t.Fatalf("CheckNewTopic(%q) = %v, want ErrTopicExists", topic.Name, err)
 	}
 	if other := strings.ReplaceAll(topic.Name, ".", "_"); other != topic.Name {
 		if err := v.CheckNewTopic(other); !errors.Is(err, ErrInvalidName) {
-			t.Fatalf("topic %q beside %q: %v", other, topic.Name, err)
+			t.Fatalf("CheckNewTopic(%q) while %q exists = %v, want ErrInvalidName", other, topic.Name, err)
 		}
 		if _, ok := v.ByName(other); ok {
-			t.Fatalf("%q finds %q", other, topic.Name)
+			t.Fatalf("ByName(%q) found %q", other, topic.Name)
 		}
 	}
 	if !slices.IsSortedFunc(v.All(), func(a, b *Topic) int { return compareNames(a.Name, b.Name) }) {
@@ -383,7 +385,8 @@ func checkTopic(t *testing.T, v *View, topic *Topic) {
 	}
 }
 
-// Thousands of topics, in views that share most of their lists, are found as in one sorted list; old views stay.
+// With thousands of topics, views that share chunks behave like one sorted list, and old views do
+// not change.
 func TestManyTopics(t *testing.T) {
 	const n = 20 * chunkMax
 	s := newCluster(t)
@@ -393,7 +396,7 @@ func TestManyTopics(t *testing.T) {
 	for i := range n {
 		name := fmt.Sprintf("%c%x", "ab."[i%3], rng.Uint64())
 		if i > n/2 {
-			name = fmt.Sprintf("sorted-%08d", i) // at the end, always
+			name = fmt.Sprintf("sorted-%08d", i) // always sorts last
 		}
 		names = append(names, name)
 		apply(t, s, &CreateTopic{Name: name, ID: number(rng.Uint64()), Partitions: [][]int32{{1}}})
@@ -410,7 +413,7 @@ func TestManyTopics(t *testing.T) {
 		}
 		all := v.All()
 		if len(all) != len(have) {
-			t.Fatalf("view %d has %d topics, expected %d", i, len(all), len(have))
+			t.Fatalf("view %d has %d topics, want %d", i, len(all), len(have))
 		}
 		for _, name := range have {
 			topic, ok := v.ByName(name)
@@ -422,7 +425,7 @@ func TestManyTopics(t *testing.T) {
 			}
 		}
 		if _, ok := v.ByName("never-made"); ok {
-			t.Fatal("a topic is found that was never made")
+			t.Fatal("ByName found a topic that was never created")
 		}
 		if !slices.IsSortedFunc(all, func(a, b *Topic) int { return compareNames(a.Name, b.Name) }) {
 			t.Fatalf("view %d is not in order", i)
@@ -435,7 +438,7 @@ func TestManyTopics(t *testing.T) {
 	}
 }
 
-// The order in which topics came does not matter to the bytes, but for the ids that they were given.
+// The topic order does not depend on the order of creation, and snapshots round-trip.
 func TestSnapshotIsCanonical(t *testing.T) {
 	names := []string{"a", "b", "c", "d", "e", "f", "a.", "-"}
 	var first []string
@@ -453,12 +456,12 @@ func TestSnapshotIsCanonical(t *testing.T) {
 			first = got
 		}
 		if !slices.Equal(got, first) {
-			t.Fatalf("seed %d: %v, before %v", seed, got, first)
+			t.Fatalf("seed %d: topics = %v, want %v", seed, got, first)
 		}
 		parsed, err := Parse(s.AppendTo([]byte(nil)))
 		must(t, err)
 		if !bytes.Equal(parsed.AppendTo(nil), s.AppendTo(nil)) {
-			t.Fatal("parsing changed the state")
+			t.Fatal("round trip changed the state")
 		}
 	}
 }
@@ -490,12 +493,12 @@ func TestApplyEnforcesLimits(t *testing.T) {
 		return r.Rejected
 	}
 	if err := create(PartitionsPerTopicMax + 1); !errors.Is(err, ErrInvalidPartitions) {
-		t.Fatalf("too many partitions: %v", err)
+		t.Fatalf("topic above the limit: %v, want ErrInvalidPartitions", err)
 	}
 	must(t, create(PartitionsPerTopicMax))
 	s.partitions = PartitionsMax - 1
 	if err := create(2); !errors.Is(err, ErrInvalidPartitions) {
-		t.Fatalf("one partition too many in the cluster: %v", err)
+		t.Fatalf("cluster above the limit: %v, want ErrInvalidPartitions", err)
 	}
 	must(t, create(1))
 
@@ -505,7 +508,7 @@ func TestApplyEnforcesLimits(t *testing.T) {
 	r, err := s.Apply(Encode(&RegisterNode{Node: NodesMax + 1, Nonce: number(1), Host: "h", Port: 1}))
 	must(t, err)
 	if !errors.Is(r.Rejected, ErrInvalidNode) || !strings.Contains(r.Rejected.Error(), fmt.Sprintf("would be number %d,", NodesMax+1)) {
-		t.Fatalf("one node too many: %v", r.Rejected)
+		t.Fatalf("too many nodes: %v, want ErrInvalidNode", r.Rejected)
 	}
 }
 
@@ -515,19 +518,19 @@ func TestProducerIDBlocksExhausted(t *testing.T) {
 	s, err := Parse([]byte(text))
 	must(t, err)
 	if r := apply(t, s, &RegisterNode{Node: 1, Nonce: number(2), Host: "h", Port: 1}); r.ProducerIDBlock != ProducerIDBlockMax {
-		t.Fatalf("start number %d", r.ProducerIDBlock)
+		t.Fatalf("ProducerIDBlock = %d, want ProducerIDBlockMax", r.ProducerIDBlock)
 	}
 	r, err := s.Apply(Encode(&RegisterNode{Node: 1, Nonce: number(3), Host: "h", Port: 1}))
 	must(t, err)
 	if !errors.Is(r.Rejected, ErrProducerIDBlocksExhausted) {
-		t.Fatalf("refused: %v", r.Rejected)
+		t.Fatalf("Rejected = %v, want ErrProducerIDBlocksExhausted", r.Rejected)
 	}
-	// That state is still one that can be read.
+	// The exhausted state can still be parsed.
 	_, err = Parse(s.AppendTo(nil))
 	must(t, err)
 }
 
-// A base snapshot that no commands could have made is refused.
+// Parse rejects a snapshot that no sequence of commands could produce.
 func TestParseRejectsInvalidState(t *testing.T) {
 	s := newCluster(t)
 	apply(t, s, &RegisterNode{Node: 2, Nonce: number(2), Host: "h", Port: 1})
@@ -535,29 +538,29 @@ func TestParseRejectsInvalidState(t *testing.T) {
 	apply(t, s, &CreateTopic{Name: "b", ID: number(8), Partitions: [][]int32{{1}}})
 	good := string(s.AppendTo(nil))
 	for name, change := range map[string][2]string{
-		"unknown field":        {`"rules"`, `"laws"`},
-		"trailing bytes":       {`"deleted_groups":[]}`, `"deleted_groups":[]} 1`},
-		"cut off":              {`"deleted_groups":[]}`, `"deleted_groups":[]`},
-		"no cluster":           {`"cluster":"00000000000000000000000000000001"`, `"cluster":"00000000000000000000000000000000"`},
-		"start number to come": {`"start_number":2`, `"start_number":3`},
-		"start number twice":   {`"start_number":2`, `"start_number":1`},
-		"start number 0":       {`"start_number":2`, `"start_number":0`},
-		"no next start number": {`"next_start_number":3`, `"next_start_number":0`},
-		"last start number":    {`"next_start_number":3`, `"next_start_number":2147483649`},
-		"nodes not in order":   {`"id":2,`, `"id":1,`},
-		"bad port":             {`"port":1`, `"port":0`},
-		"group to come":        {`"group":3`, `"group":4`},
-		"group twice":          {`"group":3`, `"group":1`},
-		"group 0":              {`"group":3`, `"group":0`},
-		"group ids at an end":  {`"next_group":4`, `"next_group":18446744073709551615`},
-		"topics not in order":  {`"name":"b"`, `"name":"A"`},
-		"topic twice":          {`"name":"b"`, `"name":"a"`},
-		"bad name":             {`"name":"b"`, `"name":"b/"`},
-		"topic id twice":       {`00000000000000000000000000000008`, `00000000000000000000000000000007`},
-		"topic id 0":           {`00000000000000000000000000000008`, `00000000000000000000000000000000`},
-		"unknown node":         {`"replicas":[1]`, `"replicas":[9]`},
-		"no replicas":          {`"replicas":[1]`, `"replicas":[]`},
-		"no partitions":        {`"partitions":[{"group":3,"replicas":[1]}]`, `"partitions":[]`},
+		"unknown field":       {`"rules"`, `"laws"`},
+		"trailing bytes":      {`"deleted_groups":[]}`, `"deleted_groups":[]} 1`},
+		"truncated":           {`"deleted_groups":[]}`, `"deleted_groups":[]`},
+		"no cluster":          {`"cluster":"00000000000000000000000000000001"`, `"cluster":"00000000000000000000000000000000"`},
+		"unallocated block":   {`"start_number":2`, `"start_number":3`},
+		"duplicate block":     {`"start_number":2`, `"start_number":1`},
+		"block 0":             {`"start_number":2`, `"start_number":0`},
+		"next block 0":        {`"next_start_number":3`, `"next_start_number":0`},
+		"next block too high": {`"next_start_number":3`, `"next_start_number":2147483649`},
+		"nodes not in order":  {`"id":2,`, `"id":1,`},
+		"bad port":            {`"port":1`, `"port":0`},
+		"unallocated group":   {`"group":3`, `"group":4`},
+		"group twice":         {`"group":3`, `"group":1`},
+		"group 0":             {`"group":3`, `"group":0`},
+		"next group too high": {`"next_group":4`, `"next_group":18446744073709551615`},
+		"topics not in order": {`"name":"b"`, `"name":"A"`},
+		"topic twice":         {`"name":"b"`, `"name":"a"`},
+		"bad name":            {`"name":"b"`, `"name":"b/"`},
+		"topic id twice":      {`00000000000000000000000000000008`, `00000000000000000000000000000007`},
+		"topic id 0":          {`00000000000000000000000000000008`, `00000000000000000000000000000000`},
+		"unknown node":        {`"replicas":[1]`, `"replicas":[9]`},
+		"no replicas":         {`"replicas":[1]`, `"replicas":[]`},
+		"no partitions":       {`"partitions":[{"group":3,"replicas":[1]}]`, `"partitions":[]`},
 	} {
 		text := strings.Replace(good, change[0], change[1], 1)
 		if text == good {
@@ -565,9 +568,9 @@ func TestParseRejectsInvalidState(t *testing.T) {
 		}
 		_, err := Parse([]byte(text))
 		if err == nil {
-			t.Errorf("%s is not refused: %s", name, text)
+			t.Errorf("%s: Parse accepted %s", name, text)
 		}
-		if newer := slices.Contains([]string{"unknown field", "trailing bytes", "cut off"}, name); errors.Is(err, ErrNewerVersion) != newer {
+		if newer := slices.Contains([]string{"unknown field", "trailing bytes", "truncated"}, name); errors.Is(err, ErrNewerVersion) != newer {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -576,29 +579,29 @@ func TestParseRejectsInvalidState(t *testing.T) {
 func TestProducerIDs(t *testing.T) {
 	var ids ProducerIDs
 	if id, ok := ids.Next(); ok || id != -1 {
-		t.Fatalf("id %d without a start number", id)
+		t.Fatalf("Next = %d without a block", id)
 	}
 	ids.Use(3)
 	for want := range batch.ProducerID(3) {
 		if id, ok := ids.Next(); !ok || id != 3<<32|want {
-			t.Fatalf("id %d (%t)", id, ok)
+			t.Fatalf("Next = %d, %t, want the block's next ID", id, ok)
 		}
 	}
-	// All but one of a start number's ids are used up.
+	// Leave one ID in the block.
 	ids.state.Store(3<<remainingBits | 1)
 	if id, ok := ids.Next(); !ok || id != 4<<32-1 {
-		t.Fatalf("last id %d (%t)", id, ok)
+		t.Fatalf("Next = %d, %t, want the block's last ID", id, ok)
 	}
 	for range 3 {
 		if id, ok := ids.Next(); ok {
-			t.Fatalf("id %d behind the last one", id)
+			t.Fatalf("Next = %d after the block was used up", id)
 		}
 	}
 	for _, used := range []uint32{3, 2, 0, ProducerIDBlockMax + 1} {
 		func() {
 			defer func() {
 				if text := fmt.Sprint(recover()); !strings.HasPrefix(text, "BUG: ") {
-					t.Errorf("start number %d after 3: %s", used, text)
+					t.Errorf("Use(%d) after Use(3): %s, want a BUG panic", used, text)
 				}
 			}()
 			ids.Use(used)
@@ -606,11 +609,11 @@ func TestProducerIDs(t *testing.T) {
 	}
 	ids.Use(ProducerIDBlockMax)
 	if id, ok := ids.Next(); !ok || id != ProducerIDBlockMax<<32 {
-		t.Fatalf("id %d (%t)", id, ok)
+		t.Fatalf("Next = %d, %t, want the block's next ID", id, ok)
 	}
 }
 
-// Many goroutines take ids while start numbers run out and new ones come: none comes twice.
+// No ID is issued twice while goroutines use up blocks and new blocks arrive.
 func TestProducerIDsConcurrently(t *testing.T) {
 	var ids ProducerIDs
 	const workers, rounds, each = 4, 50, 200
@@ -622,7 +625,7 @@ func TestProducerIDsConcurrently(t *testing.T) {
 			for len(taken[w]) < rounds*each {
 				if id, ok := ids.Next(); ok {
 					if taken[w][id] {
-						t.Errorf("id %d twice", id)
+						t.Errorf("ID %d was issued twice", id)
 						return
 					}
 					taken[w][id] = true
@@ -635,7 +638,7 @@ func TestProducerIDsConcurrently(t *testing.T) {
 	feeder.Go(func() {
 		for start := uint32(1); ; start++ {
 			ids.Use(start)
-			// As if most of its ids had been taken.
+			// Skip most of the block.
 			for {
 				old := ids.state.Load()
 				if left := old & (1<<remainingBits - 1); left < each || ids.state.CompareAndSwap(old, old-left+each) {
@@ -658,7 +661,7 @@ func TestProducerIDsConcurrently(t *testing.T) {
 	for _, some := range taken {
 		for id := range maps.Keys(some) {
 			if all[id] {
-				t.Fatalf("id %d twice", id)
+				t.Fatalf("ID %d was issued twice", id)
 			}
 			all[id] = true
 		}
@@ -677,16 +680,16 @@ func FuzzApply(f *testing.F) {
 		before := s.AppendTo(nil)
 		r, err := s.Apply(command)
 		if err != nil && !errors.Is(err, ErrNewerVersion) {
-			t.Fatalf("error %v", err)
+			t.Fatalf("Apply = %v, want nil or ErrNewerVersion", err)
 		}
 		text := s.AppendTo(nil)
 		if (err != nil || r.Rejected != nil) && !bytes.Equal(before, text) {
-			t.Fatalf("a refused command changed the state to %s", text)
+			t.Fatalf("a rejected command changed the state to %s", text)
 		}
 		parsed, err := Parse(text)
 		must(t, err)
 		if !bytes.Equal(parsed.AppendTo(nil), text) {
-			t.Fatal("parsing changed the state")
+			t.Fatal("round trip changed the state")
 		}
 		if c, err := Decode(command); err == nil {
 			again, err := Decode(Encode(c))
@@ -713,7 +716,7 @@ func FuzzParse(f *testing.F) {
 		again, err := Parse(text)
 		must(t, err)
 		if !bytes.Equal(again.AppendTo(nil), text) {
-			t.Fatal("parsing changed the state")
+			t.Fatal("round trip changed the state")
 		}
 		rng := rand.New(rand.NewPCG(1, 1))
 		for range 10 {
@@ -725,7 +728,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// manyTopics makes a cluster of n topics with a view for each step.
+// manyTopics returns a cluster with n topics, taking a view after each.
 func manyTopics(b testing.TB, n int) *State {
 	s := newCluster(b)
 	for i := range n {

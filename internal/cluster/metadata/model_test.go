@@ -11,15 +11,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is the metadata told a second time, as plainly as possible, without bounds and without text: lists that are
-// searched from the beginning.
+// model is a naive reimplementation of State, with linear searches and without limits or error
+// texts.
 type model struct {
 	cluster   ID
 	nextBlock uint32
 	nextGroup uint64
 	nodes     map[int32]modelNode
 	topics    []*Topic
-	deleted   []modelDeletion // all that ever were
+	deleted   []modelDeletion // never evicted
 	settings  map[int32]Settings
 }
 
@@ -38,7 +38,7 @@ func newModel() *model {
 	return &model{nextGroup: 1, nodes: map[int32]modelNode{}, settings: map[int32]Settings{}}
 }
 
-// apply returns what Apply has to.
+// apply returns the result that State.Apply must return.
 func (m *model) apply(command Command) Result {
 	if c, ok := command.(*CreateCluster); ok {
 		switch {
@@ -87,7 +87,7 @@ func (m *model) apply(command Command) Result {
 	panic("unknown command")
 }
 
-// replace has a topic changed, if it is there.
+// replace applies change to a copy of the topic, if the topic exists.
 func (m *model) replace(name string, id ID, change func(*Topic) error) Result {
 	for i, t := range m.topics {
 		if t.Name == name && t.ID == id {
@@ -102,7 +102,7 @@ func (m *model) replace(name string, id ID, change func(*Topic) error) Result {
 	return Result{Rejected: ErrUnknownTopic}
 }
 
-// change tells a Change one name after the other.
+// change applies a Change one name at a time.
 func change(old Settings, c Change) (Settings, error) {
 	after := Settings{}
 	for _, name := range []string{"x", "y", "z"} {
@@ -125,7 +125,7 @@ func change(old Settings, c Change) (Settings, error) {
 func (m *model) grow(t *Topic, c *AddPartitions) error {
 	n := len(t.Partitions)
 	if c.From != n || len(c.Partitions) == 0 {
-		var last [][]int32 // those that an earlier command may have added
+		var last [][]int32 // possibly added by an earlier attempt
 		for _, p := range t.Partitions[min(max(c.From, 0), n):] {
 			last = append(last, p.Replicas)
 		}
@@ -214,7 +214,7 @@ func (m *model) create(c *CreateTopic) Result {
 	return Result{Topic: t}
 }
 
-// complaint says where a view does not tell what the model knows; empty: nowhere.
+// mismatch names the first difference between a view and the model, or returns "".
 func (m *model) mismatch(v *View) string {
 	if id, ok := v.Cluster(); id != m.cluster || ok != (m.cluster != ID{}) {
 		return "the cluster"
@@ -275,7 +275,7 @@ func (m *model) deletionMismatch(v *View) string {
 	return ""
 }
 
-// drawCommand draws a command that is likely to matter.
+// drawCommand draws a command that is likely to affect the state.
 func drawCommand(t *rapid.T, m *model) Command {
 	id := func() ID { return number(rapid.Uint64Range(0, 12).Draw(t, "id")) }
 	names := []string{"a", "b", "a.b", "a_b", "c", "d", ".."}
@@ -330,8 +330,8 @@ func drawChange(t *rapid.T, set Settings) Change {
 	}
 }
 
-// stateProgram runs random commands on a state and on the model: they agree on every result and on everything that a
-// view tells, also after the state was written and read back.
+// stateProgram applies random commands to a State and the model. Results and views must match, also
+// after a snapshot round trip.
 func stateProgram(t *rapid.T) {
 	s, m := New(), newModel()
 	for range rapid.IntRange(1, 60).Draw(t, "commands") {
@@ -342,10 +342,10 @@ func stateProgram(t *rapid.T) {
 		}
 		want := m.apply(c)
 		if !errors.Is(got.Rejected, want.Rejected) || (got.Rejected == nil) != (want.Rejected == nil) {
-			t.Fatalf("%+v: refused %v, the model says %v", c, got.Rejected, want.Rejected)
+			t.Fatalf("%+v: Rejected = %v, want %v", c, got.Rejected, want.Rejected)
 		}
 		if got.Rejected == nil && outcome(got, nil) != outcome(want, nil) {
-			t.Fatalf("%+v: %s, the model says %s", c, outcome(got, nil), outcome(want, nil))
+			t.Fatalf("%+v: result = %s, want %s", c, outcome(got, nil), outcome(want, nil))
 		}
 		parsed, err := Parse(s.AppendTo(nil))
 		if err != nil {
@@ -353,7 +353,7 @@ func stateProgram(t *rapid.T) {
 		}
 		for _, v := range []*View{s.View(), parsed.View()} {
 			if what := m.mismatch(v); what != "" {
-				t.Fatalf("after %+v: %s is wrong", c, what)
+				t.Fatalf("after %+v: %s differs from the model", c, what)
 			}
 		}
 		if rapid.IntRange(0, 4).Draw(t, "restart") == 0 {

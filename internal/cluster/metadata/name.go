@@ -5,38 +5,38 @@ import (
 	"fmt"
 )
 
-// TopicNameMax is the longest topic name in bytes, as in Kafka: a directory of such a name and a partition number fits
-// into what file systems allow.
+// TopicNameMax is the maximum length of a topic name in bytes. As in Kafka, the name and a
+// partition number then fit into a file name.
 const TopicNameMax = 249
 
-// OffsetsTopic is the topic in which consumer groups and their offsets are kept.
+// OffsetsTopic stores consumer groups and their committed offsets.
 const OffsetsTopic = "__consumer_offsets"
 
-// IsInternal tells whether a topic is one of the brokers' own, as clients are told.
+// IsInternal reports whether clients see a topic as internal.
 func IsInternal(name string) bool { return name == OffsetsTopic }
 
-// CheckTopicName returns an error that wraps ErrInvalidName and tells what is wrong with a name: Kafka allows 1 to 249
-// of the characters a-z, A-Z, 0-9, '.', '_' and '-', but neither "." nor "..".
+// CheckTopicName returns an error wrapping ErrInvalidName unless Kafka allows the name: 1 to 249
+// characters from a-z, A-Z, 0-9, '.', '_' and '-', other than "." and "..".
 func CheckTopicName(name string) error {
 	switch {
 	case name == "":
-		return fmt.Errorf("%w: it is empty", ErrInvalidName)
+		return fmt.Errorf("%w: name is empty", ErrInvalidName)
 	case name == "." || name == "..":
 		return fmt.Errorf("%w: %q is not allowed", ErrInvalidName, name)
 	case len(name) > TopicNameMax:
-		return fmt.Errorf("%w: it has %d bytes, allowed are %d", ErrInvalidName, len(name), TopicNameMax)
+		return fmt.Errorf("%w: %d bytes, must be at most %d", ErrInvalidName, len(name), TopicNameMax)
 	}
 	for i := range len(name) {
 		if c := name[i]; !allowedInName(c) {
-			return fmt.Errorf("%w: %q has %q at byte %d, allowed are letters and digits of ASCII, '.', '_' and '-'",
+			return fmt.Errorf("%w: %q has %q at byte %d, must contain only ASCII letters, digits, '.', '_' and '-'",
 				ErrInvalidName, name, c, i)
 		}
 	}
 	return nil
 }
 
-// CheckReserved returns an error that wraps ErrInvalidName for the names of topics that Kafka's brokers keep their own
-// state in. A client must not make them: what it put there would later be read as the broker's.
+// CheckReserved returns an error wrapping ErrInvalidName for the names of Kafka's internal topics.
+// Clients must not create them, or their records would later be read as broker state.
 func CheckReserved(name string) error {
 	switch name {
 	case OffsetsTopic, "__transaction_state", "__share_group_state", "__cluster_metadata", "__remote_log_metadata":
@@ -49,8 +49,8 @@ func allowedInName(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-'
 }
 
-// compareNames orders names byte by byte with '.' counted as '_'. Names that compare equal are the same in Kafka's
-// metric names, so only one of them may exist; and one order serves to find both a name and what it collides with.
+// compareNames orders names bytewise with '.' treated as '_'. Names that compare equal collide in
+// Kafka's metric names, so only one may exist, and one lookup finds both a name and its collision.
 func compareNames(a, b string) int {
 	for i := range min(len(a), len(b)) {
 		x, y := a[i], b[i]

@@ -7,37 +7,36 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// idsPerStart is the number of producer ids of one start number.
+// idsPerBlock is the number of producer IDs in a block.
 const idsPerBlock = 1 << 32
 
-// ProducerIDs gives out producer ids from memory: the start number in the upper half, a counter from 0 in the lower. As
-// start numbers never repeat, neither do ids, whatever becomes of the node. The zero value has none to give. It is
-// safe for concurrent use.
+// ProducerIDs issues producer IDs from memory: the block number in the upper 32 bits and a counter
+// from 0 in the lower. Blocks never repeat, so neither do IDs, even across crashes. The zero value
+// has no IDs. It is safe for concurrent use.
 type ProducerIDs struct {
-	// The start number in the upper 31 bits, the ids left of it in the lower 33. In one word, so that taking an
-	// id is one step: with two, a goroutine could read the old start number, sleep while the last id of it is taken
-	// and the next number arrives, and then take counter 0 of the old one for a second time.
+	// state holds the block in the upper 31 bits and its remaining IDs in the lower 33. One word
+	// makes Next atomic. With two, a goroutine could read the old block, pause while the next block
+	// arrives, and then issue counter 0 of the old block again.
 	state atomic.Uint64
 }
 
 const remainingBits = 33
 
-// Use begins with the ids of a start number, which is higher than any used before, and drops what was left of the old
-// one.
+// Use switches to a block and drops the rest of the previous one. It panics unless the block is
+// higher than all earlier ones.
 func (p *ProducerIDs) Use(block uint32) {
-	invariant.Check(block <= ProducerIDBlockMax, "start number %d is too high", block)
+	invariant.Check(block <= ProducerIDBlockMax, "producer ID block %d is too high", block)
 	next := uint64(block)<<remainingBits | idsPerBlock
 	for {
 		old := p.state.Load()
-		invariant.Check(uint64(block) > old>>remainingBits, "start number %d is used a second time", block)
+		invariant.Check(uint64(block) > old>>remainingBits, "producer ID block %d is reused", block)
 		if p.state.CompareAndSwap(old, next) {
 			return
 		}
 	}
 }
 
-// Next returns an id that was never given out before. ok is false when there is none left, or was none yet: a new
-// start number is needed.
+// Next returns an unused ID. ok is false if a new block is needed.
 func (p *ProducerIDs) Next() (id batch.ProducerID, ok bool) {
 	for {
 		old := p.state.Load()

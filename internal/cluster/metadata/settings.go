@@ -6,29 +6,29 @@ import (
 	"slices"
 )
 
-// Bounds of what is set. What the settings mean is not known here: whoever proposes a command has checked them.
+// Limits on settings. This package does not interpret settings; the proposer validates them.
 const (
-	// SettingsMax is the number of settings that a topic, a node or all nodes together may have.
+	// SettingsMax is the maximum number of settings of a topic, a node or AllNodes.
 	SettingsMax = 256
 
 	settingNameMax  = 128 // in bytes
 	settingValueMax = 1024
 )
 
-// Settings are texts by the names of settings, as somebody has set them. They never change.
+// Settings maps setting names to their values as they were set. A Settings is never modified.
 type Settings map[string]string
 
-// Change is a change of settings. All of it is made at once, on what there is when the command is applied: of two changes
-// that are made at the same time neither undoes what only the other one has named.
+// Change is an atomic update of the settings that exist when its command is applied. Concurrent
+// changes of different names do not undo each other.
 type Change struct {
-	// Replace: nothing stays that is not in Set.
+	// Replace removes all settings that are not in Set.
 	Replace bool     `json:"replace,omitempty"`
 	Set     Settings `json:"set,omitempty"`
-	// Unset are names that have no value any more. None of them is in Set.
+	// Unset lists the settings to remove. None of them is in Set.
 	Unset []string `json:"unset,omitempty"`
 }
 
-// On returns what the change makes of settings. The error is an ErrInvalidSetting.
+// Apply returns the settings that result from the change. The error wraps ErrInvalidSetting.
 func (c Change) Apply(old Settings) (Settings, error) {
 	changed := Settings{}
 	if !c.Replace {
@@ -46,22 +46,23 @@ func (c Change) Apply(old Settings) (Settings, error) {
 
 func (s Settings) check() error {
 	if len(s) > SettingsMax {
-		return fmt.Errorf("%w: %d settings, allowed are %d", ErrInvalidSetting, len(s), SettingsMax)
+		return fmt.Errorf("%w: %d settings, must be at most %d", ErrInvalidSetting, len(s), SettingsMax)
 	}
-	for _, name := range slices.Sorted(maps.Keys(s)) { // so that all nodes name the same one
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		// sorted, so that all nodes report the same one
 		value := s[name]
 		if name == "" || len(name) > settingNameMax || len(value) > settingValueMax || firstUnprintable(name+value) >= 0 {
-			return fmt.Errorf("%w: %.150q=%.150q, allowed are %d and %d printable characters of ASCII",
+			return fmt.Errorf("%w: %.150q=%.150q, name and value must be at most %d and %d printable ASCII characters",
 				ErrInvalidSetting, name, value, settingNameMax, settingValueMax)
 		}
 	}
 	return nil
 }
 
-// AllNodes stands for all nodes where a command names one.
+// AllNodes is the node ID of the cluster-wide broker settings.
 const AllNodes = 0
 
-// Settings returns what is set for a node alone, or for AllNodes.
+// Settings returns the dynamic settings of one node or of AllNodes, without inherited values.
 func (v *View) Settings(node int32) Settings { return v.settings[node] }
 
 func (s *State) applyAlterTopic(c *AlterTopic) (*Topic, error) {
@@ -79,7 +80,7 @@ func (s *State) applyAlterTopic(c *AlterTopic) (*Topic, error) {
 
 func (s *State) applyAlterNodes(c *AlterNodes) error {
 	if c.Node != AllNodes && !s.isRegistered(c.Node) {
-		return fmt.Errorf("%w: node %d is not known", ErrInvalidNode, c.Node)
+		return fmt.Errorf("%w: node %d is not registered", ErrInvalidNode, c.Node)
 	}
 	changed, err := c.Change.Apply(s.view.settings[c.Node])
 	if err != nil {

@@ -12,14 +12,15 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// body is the State as JSON, in the base snapshot of raft0. Lists are in the order of the State's.
+// snapshot is the JSON form of a State in the metadata group's snapshots. Lists keep the State's
+// order.
 type snapshot struct {
 	Cluster             ID              `json:"cluster"`
 	NextProducerIDBlock uint32          `json:"next_start_number"`
 	NextGroup           uint64          `json:"next_group"`
 	Nodes               []snapshotNode  `json:"nodes"`
 	Topics              []snapshotTopic `json:"topics"`
-	// Settings are those of the nodes by id, 0: of all.
+	// Settings are the dynamic broker settings by node ID, or AllNodes.
 	Settings map[int32]Settings `json:"settings,omitempty"`
 	snapshotDeletions
 }
@@ -47,14 +48,14 @@ type snapshotPartition struct {
 	Replicas []int32 `json:"replicas"`
 }
 
-// AppendTo appends the state in the form in which Parse reads it. Equal states append equal bytes.
+// AppendTo appends the state's snapshot, which Parse reads. Equal states produce equal bytes.
 func (s *State) AppendTo(dst []byte) []byte {
 	b := snapshot{
 		Cluster:             s.view.cluster,
 		NextProducerIDBlock: s.nextBlock,
 		NextGroup:           s.nextGroup,
 		Nodes:               make([]snapshotNode, len(s.nodes)),
-		Topics:              []snapshotTopic{}, // not null when there is none
+		Topics:              []snapshotTopic{}, // encodes as [], not null
 		Settings:            s.view.settings,
 		snapshotDeletions:   s.snapshotDeletions(),
 	}
@@ -78,12 +79,12 @@ func (s *State) AppendTo(dst []byte) []byte {
 	return append(dst, text...)
 }
 
-// Parse reads what AppendTo wrote. An unknown field is an ErrNewerVersion; a state that no commands could have made is
-// another error.
+// Parse decodes the result of AppendTo. Invalid JSON or an unknown field is an ErrNewerVersion. A
+// state that no sequence of commands could produce is a different error.
 func Parse(src []byte) (*State, error) {
 	var b snapshot
 	if err := decodeStrictly(src, &b); err != nil {
-		return nil, fmt.Errorf("%w: base snapshot of raft0: %w", ErrNewerVersion, err)
+		return nil, fmt.Errorf("%w: metadata snapshot: %w", ErrNewerVersion, err)
 	}
 	s, err := b.state()
 	if err != nil {
@@ -96,12 +97,12 @@ func (b *snapshot) state() (*State, error) {
 	s := New()
 	if b.Cluster == (ID{}) {
 		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() {
-			return nil, errors.New("there are nodes, topics, settings, deletions or numbers without a cluster")
+			return nil, errors.New("snapshot has nodes, topics, settings, deletions or counters, but no cluster ID")
 		}
 		return s, nil
 	}
 	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
-		return nil, fmt.Errorf("next start number %d, next group %d", b.NextProducerIDBlock, b.NextGroup)
+		return nil, fmt.Errorf("invalid counters: next producer ID block %d, next Raft group %d", b.NextProducerIDBlock, b.NextGroup)
 	}
 	s.view.cluster, s.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
 	if err := s.addNodes(b.Nodes); err != nil {
@@ -128,7 +129,7 @@ func (b *snapshot) state() (*State, error) {
 
 func (s *State) addNodes(nodes []snapshotNode) error {
 	if len(nodes) > NodesMax {
-		return fmt.Errorf("%d nodes", len(nodes))
+		return fmt.Errorf("too many nodes: %d", len(nodes))
 	}
 	previous := int32(0)
 	blocks := make(map[uint32]int32, len(nodes))
@@ -138,10 +139,10 @@ func (s *State) addNodes(nodes []snapshotNode) error {
 			return err
 		}
 		if n.ID <= previous {
-			return fmt.Errorf("node %d behind node %d", n.ID, previous)
+			return fmt.Errorf("nodes out of order: %d after %d", n.ID, previous)
 		}
 		if other, used := blocks[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.nextBlock || n.Nonce == (ID{}) {
-			return fmt.Errorf("node %d has start number %d (node %d: %t), next is %d", n.ID, n.ProducerIDBlock, other, used, s.nextBlock)
+			return fmt.Errorf("invalid registration: node %d has producer ID block %d (used by node %d: %t), next is %d", n.ID, n.ProducerIDBlock, other, used, s.nextBlock)
 		}
 		blocks[n.ProducerIDBlock], previous = n.ID, n.ID
 		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, block: n.ProducerIDBlock})
@@ -154,7 +155,7 @@ func (s *State) addSettings(settings map[int32]Settings) error {
 	for _, id := range slices.Sorted(maps.Keys(settings)) {
 		set := settings[id]
 		if id != AllNodes && !s.isRegistered(id) || len(set) == 0 {
-			return fmt.Errorf("%d settings of node %d", len(set), id)
+			return fmt.Errorf("invalid entry of %d settings for node %d", len(set), id)
 		}
 		if err := set.check(); err != nil {
 			return err
@@ -164,17 +165,17 @@ func (s *State) addSettings(settings map[int32]Settings) error {
 	return nil
 }
 
-// readTopic returns a topic and counts its partitions.
+// readTopic validates and converts a topic, and adds its partitions to the state's count.
 func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 	if err := CheckTopicName(b.Name); err != nil {
 		return nil, err
 	}
 	if b.ID == (ID{}) {
-		return nil, errors.New("id 0")
+		return nil, errors.New("topic ID is zero")
 	}
 	n := len(b.Partitions)
 	if n < 1 || n > PartitionsPerTopicMax || n > PartitionsMax-s.partitions {
-		return nil, fmt.Errorf("%d partitions", n)
+		return nil, fmt.Errorf("invalid partition count %d", n)
 	}
 	if err := b.Settings.check(); err != nil {
 		return nil, err
@@ -190,26 +191,26 @@ func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 	return t, nil
 }
 
-// addTopics makes the indexes of the state's view, which nobody has seen yet.
+// addTopics builds the indexes of the state's view, which must not be published yet.
 func (s *State) addTopics(topics []*Topic) error {
 	for i := 1; i < len(topics); i++ {
 		if one, other := topics[i-1], topics[i]; compareNames(one.Name, other.Name) >= 0 {
-			return fmt.Errorf("topic %q stands behind %q", other.Name, one.Name)
+			return fmt.Errorf("topics out of order: %q after %q", other.Name, one.Name)
 		}
 	}
 	ids := slices.Clone(topics)
 	slices.SortFunc(ids, func(a, b *Topic) int { return bytes.Compare(a.ID[:], b.ID[:]) })
 	for i := 1; i < len(ids); i++ {
 		if ids[i].ID == ids[i-1].ID {
-			return fmt.Errorf("topics %q and %q have the id %x", ids[i-1].Name, ids[i].Name, ids[i].ID)
+			return fmt.Errorf("topics %q and %q have the same ID %x", ids[i-1].Name, ids[i].Name, ids[i].ID)
 		}
 	}
 	s.view.names, s.view.ids = newIndex(topics), newIndex(ids)
 	return nil
 }
 
-// checkGroups demands that each group that was given out is either one partition or deleted, and that deleted
-// neighbours are one.
+// checkGroups checks that every allocated Raft group is either exactly one partition or deleted,
+// and that adjacent deleted ranges are merged.
 func (s *State) checkGroups(topics []*Topic) error {
 	type part struct {
 		groupRange
@@ -228,13 +229,13 @@ func (s *State) checkGroups(topics []*Topic) error {
 	previous := part{}
 	for _, p := range parts {
 		if p.first != previous.last+1 || p.last < p.first || p.deleted && previous.deleted {
-			return fmt.Errorf("groups %d to %d (deleted: %t) behind groups %d to %d (%t)",
+			return fmt.Errorf("Raft groups %d to %d (deleted: %t) cannot follow %d to %d (%t)",
 				p.first, p.last, p.deleted, previous.first, previous.last, previous.deleted)
 		}
 		previous = p
 	}
 	if previous.last != s.nextGroup-1 {
-		return fmt.Errorf("group %d is the last one, next is %d", previous.last, s.nextGroup)
+		return fmt.Errorf("last Raft group is %d, but next is %d", previous.last, s.nextGroup)
 	}
 	return nil
 }

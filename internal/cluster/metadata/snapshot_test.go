@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// readable demands that a base snapshot is read as what it is, or refused.
+// checkParse checks that a snapshot round-trips if want is set, and is rejected otherwise.
 func checkParse(t *testing.T, what, text string, want bool) {
 	t.Helper()
 	s, err := Parse([]byte(text))
@@ -16,11 +16,11 @@ func checkParse(t *testing.T, what, text string, want bool) {
 	case (err == nil) != want:
 		t.Errorf("%s: %v", what, err)
 	case want && !bytes.Equal(s.AppendTo(nil), []byte(text)):
-		t.Errorf("%s: parsing changed the state", what)
+		t.Errorf("%s: round trip changed the state", what)
 	}
 }
 
-// Before there is a cluster there is nothing else.
+// A snapshot without a cluster ID must be empty.
 func TestParseWithoutCluster(t *testing.T) {
 	empty := string(New().AppendTo(nil))
 	checkParse(t, "nothing", empty, true)
@@ -37,23 +37,23 @@ func TestParseWithoutCluster(t *testing.T) {
 	}
 }
 
-// A state that is full to its bounds can be read, and nothing beyond.
+// A state at its limits can be parsed, and one beyond them cannot.
 func TestParseEnforcesLimits(t *testing.T) {
 	s := newCluster(t)
 	groups := strings.Replace(string(s.AppendTo(nil)), `"deleted_groups":[]`, `"deleted_groups":[{"first":1,"last":4611686018427387903}]`, 1)
-	checkParse(t, "all groups", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387904`, 1), true)
+	checkParse(t, "maximum Raft group ID", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387904`, 1), true)
 	groups = strings.Replace(groups, "427387903}", "427387904}", 1)
-	checkParse(t, "a group too many", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387905`, 1), false)
+	checkParse(t, "Raft group ID too high", strings.Replace(groups, `"next_group":1`, `"next_group":4611686018427387905`, 1), false)
 
 	for n := int32(2); n <= NodesMax; n++ {
 		apply(t, s, &RegisterNode{Node: n, Nonce: number(uint64(n)), Host: "h", Port: 1})
 	}
 	text := string(s.AppendTo(nil))
-	checkParse(t, "all nodes", text, true)
+	checkParse(t, "maximum node count", text, true)
 	more := fmt.Sprintf(`,{"id":%d,"host":"h","port":1,"nonce":"%032x","start_number":%d}],"topics"`, NodesMax+1, 1, NodesMax+1)
 	text = strings.Replace(text, `],"topics"`, more, 1)
 	text = strings.Replace(text, fmt.Sprintf(`"next_start_number":%d`, NodesMax+1), fmt.Sprintf(`"next_start_number":%d`, NodesMax+2), 1)
-	checkParse(t, "a node too many", text, false)
+	checkParse(t, "too many nodes", text, false)
 }
 
 func TestParseEnforcesPartitionLimits(t *testing.T) {
@@ -74,11 +74,11 @@ func TestParseEnforcesPartitionLimits(t *testing.T) {
 		want      bool
 	}{
 		"no partition":                       {[]snapshotTopic{topic(1, 1, 0)}, 1, false},
-		"all partitions of a topic":          {full[:1], PartitionsPerTopicMax + 1, true},
-		"one too many":                       {[]snapshotTopic{topic(1, 1, PartitionsPerTopicMax+1)}, PartitionsPerTopicMax + 2, false},
-		"all partitions":                     {full, PartitionsMax + 1, true},
-		"one too many of all topics":         {append(full, topic(200, PartitionsMax+1, 1)), PartitionsMax + 2, false},
-		"one too many at one of many topics": {append(full[:5:5], topic(100, 5*PartitionsPerTopicMax+1, PartitionsPerTopicMax+1)), 6*PartitionsPerTopicMax + 2, false},
+		"topic at the limit":                 {full[:1], PartitionsPerTopicMax + 1, true},
+		"topic above the limit":              {[]snapshotTopic{topic(1, 1, PartitionsPerTopicMax+1)}, PartitionsPerTopicMax + 2, false},
+		"cluster at the limit":               {full, PartitionsMax + 1, true},
+		"cluster above the limit":            {append(full, topic(200, PartitionsMax+1, 1)), PartitionsMax + 2, false},
+		"one of many topics above the limit": {append(full[:5:5], topic(100, 5*PartitionsPerTopicMax+1, PartitionsPerTopicMax+1)), 6*PartitionsPerTopicMax + 2, false},
 	} {
 		b := snapshot{Cluster: ID{1}, NextProducerIDBlock: 2, NextGroup: c.nextGroup, Topics: c.topics}
 		b.Nodes = []snapshotNode{{ID: 1, Host: "h", Port: 1, Nonce: ID{1}, ProducerIDBlock: 1}}
@@ -88,18 +88,17 @@ func TestParseEnforcesPartitionLimits(t *testing.T) {
 	}
 }
 
-// What is wrong is named.
 func TestParseErrorNamesProblem(t *testing.T) {
 	s := newCluster(t)
 	for i, name := range []string{"a", "b", "c"} {
 		apply(t, s, &CreateTopic{Name: name, ID: number(uint64(i + 7)), Partitions: [][]int32{{1}}})
 	}
 	for _, c := range []struct{ old, changed, want string }{
-		{`00000000000000000000000000000009`, `00000000000000000000000000000007`, `topics "a" and "c" have the id 00000000000000000000000000000007`},
-		{`"name":"c"`, `"name":"B"`, `topic "B" stands behind "b"`},
-		{`"group":3`, `"group":2`, `groups 2 to 2 (deleted: false) behind groups 2 to 2 (false)`},
-		{`"next_group":4`, `"next_group":6`, `group 3 is the last one, next is 6`},
-		{`"start_number":1`, `"start_number":2`, `node 1 has start number 2`},
+		{`00000000000000000000000000000009`, `00000000000000000000000000000007`, `topics "a" and "c" have the same ID 00000000000000000000000000000007`},
+		{`"name":"c"`, `"name":"B"`, `topics out of order: "B" after "b"`},
+		{`"group":3`, `"group":2`, `groups 2 to 2 (deleted: false) cannot follow 2 to 2 (false)`},
+		{`"next_group":4`, `"next_group":6`, `last Raft group is 3, but next is 6`},
+		{`"start_number":1`, `"start_number":2`, `node 1 has producer ID block 2`},
 	} {
 		text := strings.Replace(string(s.AppendTo(nil)), c.old, c.changed, 1)
 		if _, err := Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -108,7 +107,7 @@ func TestParseErrorNamesProblem(t *testing.T) {
 	}
 }
 
-// A command that is cut off is told from one of a type that is not known.
+// Decode distinguishes a truncated command from an unknown type.
 func TestDecodeErrorNamesProblem(t *testing.T) {
 	for _, c := range []struct {
 		command []byte
@@ -120,7 +119,7 @@ func TestDecodeErrorNamesProblem(t *testing.T) {
 		{[]byte{0, 4}, "command type 4: EOF"},
 	} {
 		if _, err := Decode(c.command); !errors.Is(err, ErrNewerVersion) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%x: got %v, want %s", c.command, err, c.want)
+			t.Errorf("Decode(%x) = %v, want %s", c.command, err, c.want)
 		}
 	}
 }

@@ -8,74 +8,80 @@ import (
 	"strings"
 )
 
-// Bounds of a cluster. They keep a mistaken command from filling memory and disks of every node for good.
+// Cluster limits. They keep a mistaken command from permanently filling every node's memory and
+// disk.
 const (
-	// FirstStartNumberMax is the highest start number that a cluster may begin with: below 2^20, so that producer
-	// ids stay below 2^53, where JavaScript counts exactly, for the first million starts.
+	// FirstProducerIDBlockMax is the highest initial block. It is below 2^20, so that for the first
+	// million starts producer IDs stay below 2^53 and are exact in JavaScript.
 	FirstProducerIDBlockMax = 1<<20 - 1
-	// StartNumberMax is the last start number: a producer id is a positive int64.
+	// ProducerIDBlockMax is the last block, since a producer ID is a positive int64.
 	ProducerIDBlockMax = 1<<31 - 1
-	// NodesMax is the number of nodes that may ever have started.
+	// NodesMax is the maximum number of nodes that can ever register.
 	NodesMax = 1024
-	// PartitionsPerTopicMax is the largest number of partitions of a topic.
+	// PartitionsPerTopicMax is the maximum number of partitions of a topic.
 	PartitionsPerTopicMax = 10_000
-	// PartitionsMax is the largest number of partitions of all topics, and with it of topics.
+	// PartitionsMax is the maximum number of partitions, and thus of topics, in the cluster.
 	PartitionsMax = 200_000
 
-	hostMax = 255 // of a host name, in bytes
+	hostMax = 255 // bytes of a host name
 	rackMax = 255
 )
 
-// The reasons for which a command is refused. Results wrap them, with a text for people.
+// The reasons for rejecting a command. Result.Rejected wraps them with details.
 var (
-	ErrTopicExists               = errors.New("topic already exists")          // Kafka code 36
-	ErrUnknownTopic              = errors.New("unknown topic")                 // 3
-	ErrInvalidName               = errors.New("invalid topic name")            // 17
-	ErrInvalidPartitions         = errors.New("invalid number of partitions")  // 37
-	ErrInvalidReplication        = errors.New("invalid replication factor")    // 38
-	ErrInvalidAssignment         = errors.New("invalid replica assignment")    // 39
-	ErrInvalidSetting            = errors.New("invalid setting")               // 40
-	ErrInvalidTopicID            = errors.New("invalid topic id")              // the proposer's mistake
-	ErrInvalidNode               = errors.New("invalid node")                  // the same
-	ErrInvalidCluster            = errors.New("invalid cluster")               // the same
-	ErrClusterExists             = errors.New("cluster already exists")        // somebody else made it
-	ErrNoCluster                 = errors.New("cluster does not exist yet")    // its first command is missing
-	ErrProducerIDBlocksExhausted = errors.New("all start numbers are used up") // after two thousand million starts
+	ErrTopicExists        = errors.New("topic already exists")         // Kafka code 36
+	ErrUnknownTopic       = errors.New("unknown topic")                // 3
+	ErrInvalidName        = errors.New("invalid topic name")           // 17
+	ErrInvalidPartitions  = errors.New("invalid number of partitions") // 37
+	ErrInvalidReplication = errors.New("invalid replication factor")   // 38
+	ErrInvalidAssignment  = errors.New("invalid replica assignment")   // 39
+	ErrInvalidSetting     = errors.New("invalid setting")              // 40
+	// a proposer's bug
+	ErrInvalidTopicID = errors.New("invalid topic id")
+	// a proposer's bug
+	ErrInvalidNode = errors.New("invalid node")
+	// a proposer's bug
+	ErrInvalidCluster = errors.New("invalid cluster")
+	// another node won
+	ErrClusterExists = errors.New("cluster already exists")
+	// before CreateCluster
+	ErrNoCluster = errors.New("cluster does not exist yet")
+	// after 2^31 starts
+	ErrProducerIDBlocksExhausted = errors.New("producer ID blocks are exhausted")
 )
 
-// Result is what a command did. It is the same on every node.
+// Result is the outcome of a command. It is the same on every node.
 type Result struct {
-	// Refused says why the command changed nothing; nil when it was carried out.
+	// Rejected is the reason why the command changed nothing, or nil if it was executed.
 	Rejected error
-	// StartNumber is the node's, for a Start.
+	// ProducerIDBlock is the block that a RegisterNode allocated.
 	ProducerIDBlock uint32
-	// Topic is the new one, for a CreateTopic, or the one that an earlier application of this command made; for an AlterTopic
-	// or AddPartitions the topic as it is now.
+	// Topic is the topic after a CreateTopic (even a retried one), AlterTopic or AddPartitions.
 	Topic *Topic
-	// Deleted is the topic that is gone, for a DeleteTopic.
+	// Deleted is the topic that a DeleteTopic removed.
 	Deleted *Topic
-	// Nodes shows the settings of nodes when these are others, and all else as it is behind this command; else it is nil.
+	// Nodes is the View after an executed AlterNodes, and otherwise nil.
 	Nodes *View
 }
 
-// State is the metadata. It belongs to one goroutine; others read its Views.
+// State is the mutable metadata. One goroutine owns it, and others read its Views.
 type State struct {
 	view       *View
-	nextBlock  uint32 // from 1 to StartNumberMax+1; 0: no cluster yet
+	nextBlock  uint32 // 1 to ProducerIDBlockMax+1; 0 before CreateCluster
 	nextGroup  uint64
 	partitions int    // of all topics
-	nodes      []node // ascending by id
-	// deletions are those that are remembered, oldest first, at most DeletedNamesMax, and deletedIDs the ids of their
-	// topics.
+	nodes      []node // sorted by ID
+	// deletions are the last DeletedNamesMax deletions, oldest first, and deletedIDs their topic
+	// IDs.
 	deletions  []*deletion
 	deletedIDs map[ID]bool
 }
 
-// node is what only the State knows of a broker.
+// node is the part of a broker's registration that Views do not show.
 type node struct {
 	id    int32
-	nonce ID     // of its newest Start
-	block uint32 // the number that it got
+	nonce ID     // of its latest RegisterNode
+	block uint32 // allocated for that nonce
 }
 
 // New returns the state before the first command.
@@ -83,11 +89,11 @@ func New() *State {
 	return &State{view: &View{}, nextGroup: 1, deletedIDs: map[ID]bool{}}
 }
 
-// View returns the metadata as it is now.
+// View returns an immutable view of the current metadata.
 func (s *State) View() *View { return s.view }
 
-// Apply carries out one command in the form of Encode. The error is an ErrNewerVersion: nothing was changed, and the
-// caller must not go on.
+// Apply executes one encoded command. The error wraps ErrNewerVersion: nothing was changed, and the
+// caller must stop applying.
 func (s *State) Apply(command []byte) (Result, error) {
 	decoded, err := Decode(command)
 	if err != nil {
@@ -124,10 +130,10 @@ func (s *State) applyCreateCluster(c *CreateCluster) error {
 		return ErrClusterExists
 	}
 	if c.ID == (ID{}) {
-		return fmt.Errorf("%w: id 0", ErrInvalidCluster)
+		return fmt.Errorf("%w: ID is zero", ErrInvalidCluster)
 	}
 	if c.FirstProducerIDBlock == 0 || c.FirstProducerIDBlock > FirstProducerIDBlockMax {
-		return fmt.Errorf("%w: first start number %d, allowed are 1 to %d", ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
+		return fmt.Errorf("%w: first producer ID block %d, must be 1 to %d", ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
 	}
 	next := *s.view
 	next.cluster = c.ID
@@ -148,7 +154,7 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	case c.Nonce == ID{}:
 		return 0, fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)
 	case !known && len(s.nodes) == NodesMax:
-		return 0, fmt.Errorf("%w: node %d would be number %d, allowed are %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)
+		return 0, fmt.Errorf("%w: node %d would be number %d, the limit is %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)
 	case s.nextBlock > ProducerIDBlockMax:
 		return 0, ErrProducerIDBlocksExhausted
 	}
@@ -166,10 +172,10 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	return registered.block, nil
 }
 
-// check says what is wrong with a broker.
+// check validates a broker's ID, address and rack.
 func (b Broker) check() error {
 	if b.ID < 1 {
-		return fmt.Errorf("%w: id %d, allowed are positive ones", ErrInvalidNode, b.ID)
+		return fmt.Errorf("%w: ID %d, must be positive", ErrInvalidNode, b.ID)
 	}
 	if b.Port < 1 || b.Port > 1<<16-1 {
 		return fmt.Errorf("%w: node %d has port %d", ErrInvalidNode, b.ID, b.Port)
@@ -183,30 +189,30 @@ func (b Broker) check() error {
 	return nil
 }
 
-// CheckRack returns an error that tells why a rack cannot have this name. The empty name stands for none.
+// CheckRack validates a rack name. The empty name means no rack.
 func CheckRack(rack string) error {
 	if len(rack) > rackMax {
-		return fmt.Errorf("rack of %d bytes, allowed are %d", len(rack), rackMax)
+		return fmt.Errorf("rack of %d bytes, must be at most %d", len(rack), rackMax)
 	}
 	if i := firstUnprintable(rack); i >= 0 {
-		return fmt.Errorf("rack %q with %q at byte %d, allowed are the printable characters of ASCII", rack, rack[i], i)
+		return fmt.Errorf("rack %q with %q at byte %d, must be printable ASCII", rack, rack[i], i)
 	}
 	return nil
 }
 
-// firstUnprintable is where the first byte is that is no printable character of ASCII; -1: there is none.
+// firstUnprintable returns the index of the first byte that is not printable ASCII, or -1.
 func firstUnprintable(text string) int {
 	return strings.IndexFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
-// CheckHost returns an error that tells why clients cannot be told a host name or address.
+// CheckHost validates a host name or address that is advertised to clients.
 func CheckHost(host string) error {
 	if len(host) == 0 || len(host) > hostMax {
-		return fmt.Errorf("host name of %d bytes, allowed are 1 to %d", len(host), hostMax)
+		return fmt.Errorf("host name of %d bytes, must be 1 to %d", len(host), hostMax)
 	}
 	for i := range len(host) {
 		if c := host[i]; c <= ' ' || c > '~' {
-			return fmt.Errorf("host name %q with %q at byte %d, allowed are the visible characters of ASCII", host, c, i)
+			return fmt.Errorf("host name %q with %q at byte %d, must be printable ASCII without spaces", host, c, i)
 		}
 	}
 	return nil
@@ -220,17 +226,17 @@ func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
 		return nil, err
 	}
 	if other, ok := s.view.ByID(c.ID); ok {
-		return nil, fmt.Errorf("%w: topic %q has the one that is wanted for %q", ErrInvalidTopicID, other.Name, c.Name)
+		return nil, fmt.Errorf("%w: topic %q already has the ID requested for %q", ErrInvalidTopicID, other.Name, c.Name)
 	}
 	if c.ID == (ID{}) {
 		return nil, fmt.Errorf("%w: 0 for topic %q", ErrInvalidTopicID, c.Name)
 	}
 	if s.deletedIDs[c.ID] {
-		return nil, fmt.Errorf("%w: the one that is wanted for topic %q was that of a deleted topic", ErrInvalidTopicID, c.Name)
+		return nil, fmt.Errorf("%w: the ID requested for topic %q belonged to a deleted topic", ErrInvalidTopicID, c.Name)
 	}
 	n := len(c.Partitions)
 	if n < 1 || n > PartitionsPerTopicMax {
-		return nil, fmt.Errorf("%w: %d for topic %q, allowed are 1 to %d", ErrInvalidPartitions, n, c.Name, PartitionsPerTopicMax)
+		return nil, fmt.Errorf("%w: %d for topic %q, must be 1 to %d", ErrInvalidPartitions, n, c.Name, PartitionsPerTopicMax)
 	}
 	if err := c.Settings.check(); err != nil {
 		return nil, fmt.Errorf("topic %q: %w", c.Name, err)
@@ -247,7 +253,7 @@ func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
 	return topic, nil
 }
 
-// addPartitions gives partitions to a topic that nobody has seen yet.
+// addPartitions appends partitions to a topic that is not published yet.
 func (s *State) addPartitions(topic *Topic, assignment [][]int32) error {
 	n := len(assignment)
 	if n > PartitionsMax-s.partitions {
@@ -275,12 +281,12 @@ func (s *State) applyAddPartitions(c *AddPartitions) (*Topic, error) {
 	have, total := len(topic.Partitions), c.From+len(c.Partitions)
 	switch {
 	case len(c.Partitions) == 0 || c.From < 1 || c.From > PartitionsPerTopicMax-len(c.Partitions):
-		return nil, fmt.Errorf("%w: %d more than %d for topic %q, allowed are %d in all",
+		return nil, fmt.Errorf("%w: cannot add %d to the %d of topic %q: must add at least 1, up to a total of %d",
 			ErrInvalidPartitions, len(c.Partitions), c.From, c.Name, PartitionsPerTopicMax)
 	case total <= have && slices.EqualFunc(topic.Partitions[c.From:total], c.Partitions, Partition.isOn):
 		return topic, nil
 	case c.From != have:
-		return nil, fmt.Errorf("%w: topic %q has %d partitions by now", ErrInvalidPartitions, c.Name, have)
+		return nil, fmt.Errorf("%w: topic %q now has %d partitions", ErrInvalidPartitions, c.Name, have)
 	}
 	grown := *topic
 	if err := s.addPartitions(&grown, c.Partitions); err != nil {
@@ -312,23 +318,22 @@ func (s *State) applyDeleteTopic(c *DeleteTopic) (*Topic, error) {
 	return topic, nil
 }
 
-// checkReplicas demands one replica at least, each on a node of its own that has started before.
+// checkReplicas requires at least one replica, all on distinct registered nodes.
 func (s *State) checkReplicas(replicas []int32) error {
 	if len(replicas) == 0 {
 		return errors.New("no replicas")
 	}
 	for i, id := range replicas {
 		if slices.Contains(replicas[:i], id) {
-			return fmt.Errorf("node %d twice", id)
+			return fmt.Errorf("duplicate node %d", id)
 		}
 		if !s.isRegistered(id) {
-			return fmt.Errorf("node %d is not known", id)
+			return fmt.Errorf("node %d is not registered", id)
 		}
 	}
 	return nil
 }
 
-// knows says whether a node has started before.
 func (s *State) isRegistered(id int32) bool {
 	_, known := slices.BinarySearchFunc(s.nodes, id, func(n node, id int32) int { return cmp.Compare(n.id, id) })
 	return known

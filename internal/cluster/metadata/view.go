@@ -11,55 +11,55 @@ type Broker struct {
 	ID   int32
 	Host string
 	Port int32
-	Rack string // empty: not known
+	Rack string // empty if not set
 }
 
-// Topic is one topic at one moment. It never changes: a topic that is changed is another Topic with the same ID.
+// Topic is an immutable version of a topic. A change produces a new Topic with the same ID.
 type Topic struct {
 	Name       string
 	ID         [16]byte
-	Partitions []Partition // by number
-	// Rules is the version of the decision rules, and Floor the first start number that is not marked, with which
-	// the partitions are born.
+	Partitions []Partition // by index
+	// Rules is the version of the deduplication rules with which the partitions start. They treat
+	// producers from ID blocks below ExpiryFloor as possibly expired.
 	Rules       uint16
 	ExpiryFloor uint32
-	// Settings are those that the topic has of its own; the others are as the brokers are set.
+	// Settings are the topic's overrides of the broker settings.
 	Settings Settings
 }
 
-// Equal says whether the topic has not changed since it was t. Both have the same ID.
+// Equal reports whether two versions of the same topic have the same partitions and settings.
 func (t *Topic) Equal(other *Topic) bool {
 	return len(t.Partitions) == len(other.Partitions) && maps.Equal(t.Settings, other.Settings)
 }
 
 // Partition is one partition of a topic.
 type Partition struct {
-	Group    uint64  // the Raft group, from 1 upwards, never used again
-	Replicas []int32 // nodes, the preferred leader first
+	Group    uint64  // Raft group ID, from 1 and never reused
+	Replicas []int32 // nodes, preferred leader first
 }
 
-// View is the metadata at one moment. It is safe for concurrent use and never changes; nothing that its methods return
-// may be changed by the caller, except the list of All.
+// View is an immutable version of the metadata, safe for concurrent use. Callers must not modify
+// what its methods return, except the slice from All.
 type View struct {
-	cluster ID // zero: no cluster yet
+	cluster ID // zero before CreateCluster
 	brokers []Broker
 	names   index[*Topic] // all topics by compareNames
 	ids     index[*Topic] // all topics by ID
 	deleted deletions
-	// settings are those of the nodes; see Settings.
+	// settings are the dynamic broker settings; see Settings.
 	settings map[int32]Settings
 }
 
-// Cluster returns the cluster's id. ok is false before the first command.
+// Cluster returns the cluster ID. ok is false before CreateCluster.
 func (v *View) Cluster() (id [16]byte, ok bool) { return v.cluster, v.cluster != ID{} }
 
-// Brokers returns all nodes that have ever started, ascending by id.
+// Brokers returns all nodes that have ever registered, sorted by ID.
 func (v *View) Brokers() []Broker { return v.brokers }
 
-// All returns all topics in ascending order of their names, with '.' counted as '_'. The list is the caller's.
+// All returns all topics sorted by name, with '.' treated as '_'. The caller owns the slice.
 func (v *View) All() []*Topic { return v.names.all() }
 
-// ByName returns the topic with a name.
+// ByName returns the topic with the given name.
 func (v *View) ByName(name string) (*Topic, bool) {
 	if p, found := v.findName(name); found && v.names.at(p).Name == name {
 		return v.names.at(p), true
@@ -67,7 +67,7 @@ func (v *View) ByName(name string) (*Topic, bool) {
 	return nil, false
 }
 
-// ByID returns the topic with an id.
+// ByID returns the topic with the given ID.
 func (v *View) ByID(id [16]byte) (*Topic, bool) {
 	if p, found := v.findID(id); found {
 		return v.ids.at(p), true
@@ -75,7 +75,7 @@ func (v *View) ByID(id [16]byte) (*Topic, bool) {
 	return nil, false
 }
 
-// find returns the topic that has both the name and the id. The error is an ErrUnknownTopic.
+// find returns the topic with this name and ID, or an error wrapping ErrUnknownTopic.
 func (v *View) find(name string, id ID) (*Topic, error) {
 	if topic, ok := v.ByName(name); ok && topic.ID == id {
 		return topic, nil
@@ -83,8 +83,8 @@ func (v *View) find(name string, id ID) (*Topic, error) {
 	return nil, fmt.Errorf("%w: %q with id %x", ErrUnknownTopic, name, id)
 }
 
-// CheckNewTopic says whether a topic could be created under a name now. Errors wrap ErrInvalidName, also for a name that
-// collides with another one, or ErrTopicExists.
+// CheckNewTopic checks that a topic with this name can be created. Errors wrap ErrTopicExists, or
+// ErrInvalidName if the name is invalid or collides with another.
 func (v *View) CheckNewTopic(name string) error {
 	if err := CheckTopicName(name); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (v *View) CheckNewTopic(name string) error {
 	return fmt.Errorf("%w: %q", ErrTopicExists, name)
 }
 
-// findName returns where the topic with this name, or one that collides with it, is or would be.
+// findName returns the position of the topic with this or a colliding name, or the insertion point.
 func (v *View) findName(name string) (position, bool) {
 	return v.names.find(func(t *Topic) int { return compareNames(t.Name, name) })
 }
@@ -108,7 +108,7 @@ func (v *View) findID(id [16]byte) (position, bool) {
 	return v.ids.find(func(t *Topic) int { return bytes.Compare(t.ID[:], id[:]) })
 }
 
-// with returns a view that has one more topic. Neither its name nor its id is there yet.
+// with returns a copy of the view with t added. Its name and ID must be unused.
 func (v *View) with(t *Topic) *View {
 	next := *v
 	p, _ := v.findName(t.Name)
@@ -118,7 +118,7 @@ func (v *View) with(t *Topic) *View {
 	return &next
 }
 
-// without returns a view that does not have t.
+// without returns a copy of the view without t.
 func (v *View) without(t *Topic) *View {
 	next := *v
 	p, _ := v.findName(t.Name)

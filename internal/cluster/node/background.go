@@ -2,14 +2,15 @@ package node
 
 import "sync"
 
-// backgroundWorkers is how many jobs run at the same time. They read and write whole files, beside the flushers.
+// backgroundWorkers is the number of concurrent background jobs. They read and write whole files,
+// in parallel with the flushers.
 const backgroundWorkers = 4
 
-// background runs the jobs that nobody waits for: base snapshots, files of deleted topics. It keeps them in a list, which
-// those who give jobs bound: a replica has one or two at a time, and deletion has one.
+// workerPool runs jobs that no request waits for: writing snapshots and removing the files of
+// deleted topics. The callers limit the queue: a replica has at most two jobs, and removal has one.
 type workerPool struct {
 	mu     sync.Mutex
-	wakeup sync.Cond // jobs grew, or it is closed
+	wakeup sync.Cond // a job was added, or the pool was closed
 	jobs   []func()
 	closed bool
 	done   sync.WaitGroup
@@ -22,7 +23,7 @@ func (b *workerPool) start() {
 	}
 }
 
-// add has job run later, after those that were added before have begun. It does not block. After close it does nothing.
+// add queues a job; jobs start in FIFO order. It does not block, and does nothing after close.
 func (b *workerPool) add(job func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -51,7 +52,8 @@ func (b *workerPool) run() {
 	}
 }
 
-// close waits for the jobs that run and drops the others. What a job would have done is found again at the next start.
+// close waits for running jobs and drops queued ones. The next start finds the unfinished work
+// again.
 func (b *workerPool) close() {
 	b.mu.Lock()
 	b.closed, b.jobs = true, nil

@@ -12,16 +12,16 @@ import (
 // The methods that nodes call on each other. Integers are big-endian. The first release has only
 // methods 1 to 3, so callers of the others must handle isUnsupported.
 const (
-	// callPropose has the metadata leader apply a command. The request is the command as package
-	// meta encodes it, the response a proposed.
+	// callPropose has the metadata leader apply a command. The request is the result of
+	// metadata.Encode, the response a leaderResponse.
 	callPropose = 1
-	// callConfirm asks the metadata leader for its commit index (ReadIndex). The request is empty,
-	// the response a proposed.
+	// callReadIndex asks the metadata leader for its commit index. The request is empty, the
+	// response a leaderResponse.
 	callReadIndex = 2
 	// callTransfer asks a leader to transfer a partition's leadership; see transfer.go.
 	callTransfer = 3
 	// callProposeOnce is callPropose with deduplication. The request is the index for
-	// replica.Metadata.ProposeOnce as u64, then the command.
+	// Controller.ProposeOnce as u64, then the command.
 	callProposeOnce = 4
 	// callRelay asks a node to pass a call on. The request is the target node as u32 (toLeader: the
 	// metadata leader), the method as u8, then that method's request.
@@ -35,15 +35,16 @@ const (
 )
 
 const (
-	// callPatience is the timeout of one call.
+	// callTimeout is the timeout of one call.
 	callTimeout = 3 * time.Second
-	// callPause is the backoff after a failed call to the metadata leader.
+	// callBackoff is the delay after a failed call to the metadata leader.
 	callBackoff = 50 * time.Millisecond
 )
 
 var errMalformedCall = errors.New("malformed peer request")
 
-// unsupportedText is how every release ends the error for a method that it does not know.
+// unsupportedText is how every release ends the error for an unknown method. Peers parse it, so it
+// must not change.
 func unsupportedText(method uint8) string {
 	return fmt.Sprintf("calls method %d, which this version does not have", method)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// Whatever is done to topics and settings at the same time, and whoever is away meanwhile: in the end all nodes agree, each
-// partition has a leader, each replica obeys what the metadata says, and no file and no room is taken by what is gone.
+// After concurrent topic and settings changes with nodes restarting, every partition has a leader,
+// every replica has the settings in the metadata, and deleted topics hold no files or capacity.
 func TestNodesConvergeAfterTopicChurn(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -28,7 +28,7 @@ func TestNodesConvergeAfterTopicChurn(t *testing.T) {
 	}
 }
 
-// churn leaves all nodes running.
+// churn makes random changes while nodes restart. All nodes are running when it returns.
 func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 	c.configure = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
 	count := len(c.nodes)
@@ -80,7 +80,7 @@ func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 	}
 }
 
-// compare checks each node against the metadata that it shows itself.
+// checkAgainstMetadata checks each node's replicas against its own view of the metadata.
 func checkAgainstMetadata(t *testing.T, c *testCluster) {
 	for i, n := range c.nodes {
 		if err := n.refresh(t.Context()); err != nil {
@@ -95,16 +95,16 @@ func checkAgainstMetadata(t *testing.T, c *testCluster) {
 				}
 				placed, ok := n.placer.find(topic.ID, int32(p))
 				if !ok || *placed.settings.Load() != want {
-					t.Errorf("node %d: %s/%d obeys others", i+1, topic.Name, p)
+					t.Errorf("node %d: %s/%d has wrong settings", i+1, topic.Name, p)
 				}
 			}
 			local += n.countLocal(replicasOf(topic))
 		}
 		if left := n.partitionLimit.available(); left != n.cfg.PartitionsMax-local {
-			t.Errorf("node %d: room for %d, and %d here of %d", i+1, left, local, n.cfg.PartitionsMax)
+			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", i+1, left, local, n.cfg.PartitionsMax)
 		}
 		if files, err := n.env.FS.List(n.groupsDir()); err != nil || len(files) != local+1 {
-			t.Errorf("node %d: %d groups, %v, and %d here", i+1, len(files), err, local)
+			t.Errorf("node %d: group directories = %d, %v, want %d and the metadata group", i+1, len(files), err, local)
 		}
 	}
 }

@@ -25,16 +25,16 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// wires is a network in memory: each node listens at its address, a node that is cut off reaches nobody, and what a node
-// that is frozen sends or receives stands still.
+// testNetwork is an in-memory network. An isolated node has no connections, and a frozen node's
+// traffic stalls.
 type testNetwork struct {
 	mu        sync.Mutex
-	thawed    sync.Cond // frozen shrank, or a connection was closed
+	thawed    sync.Cond // a node thawed, a link was released, or a connection was closed
 	frozen    map[string]bool
 	listeners map[string]*testListener
-	open      map[net.Conn][2]string // both ends, with the addresses of who dialed and who was dialed
+	open      map[net.Conn][2]string // both ends, with the dialing and the dialed address
 	isolated  map[string]bool
-	// held are the directions of links, as sender and receiver, in which no byte arrives.
+	// held are the link directions, as sender and receiver, in which no bytes arrive.
 	held map[[2]string]bool
 }
 
@@ -45,12 +45,12 @@ func newTestNetwork() *testNetwork {
 	return w
 }
 
-// end is a node's end of a connection.
+// testConn is one end of a connection.
 type testConn struct {
 	net.Conn
 	net         *testNetwork
 	node, other string
-	closed      bool // of wires.mu
+	closed      bool // guarded by net.mu
 }
 
 func (e *testConn) awaitThaw() {
@@ -85,7 +85,7 @@ func (e *testConn) Close() error {
 	return e.Conn.Close()
 }
 
-// freeze freezes nodes until the function that it returns is called.
+// freeze freezes nodes until thaw is called.
 func (w *testNetwork) freeze(nodes ...string) (thaw func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -100,7 +100,7 @@ func (w *testNetwork) freeze(nodes ...string) (thaw func()) {
 	}
 }
 
-// hold keeps back what one node sends to another, until the function that it returns is called.
+// hold delays everything that one node sends to another until release is called.
 func (w *testNetwork) hold(from, to string) (release func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,7 +113,6 @@ func (w *testNetwork) hold(from, to string) (release func()) {
 	}
 }
 
-// socket is a listener.
 type testListener struct {
 	net     *testNetwork
 	address string
@@ -153,7 +152,7 @@ func (s *testListener) Close() error {
 
 func (s *testListener) Addr() net.Addr { return &net.UnixAddr{Name: s.address, Net: "memory"} }
 
-// dialer returns what a node dials with.
+// dialer returns a node's Env.Dial.
 func (w *testNetwork) dialer(from string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		w.mu.Lock()
@@ -176,7 +175,7 @@ func (w *testNetwork) dialer(from string) func(context.Context, string) (net.Con
 	}
 }
 
-// cut ends all connections of a node, and lets none be made until it is joined.
+// isolate closes a node's connections and refuses new ones until reconnect.
 func (w *testNetwork) isolate(address string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -195,18 +194,18 @@ func (w *testNetwork) reconnect(address string) {
 	delete(w.isolated, address)
 }
 
-// crew is a cluster of several nodes, each on a file system of its own. It lives in a bubble of synctest.
+// testCluster is several nodes, each with its own file system. It must run in a synctest bubble.
 type testCluster struct {
 	t         *testing.T
 	net       *testNetwork
 	founders  []string
 	fs        []vfs.FS
 	mu        sync.Mutex
-	nodes     []*Node // nil: it does not run; changed with mu held
-	boots     []byte  // of the machines
+	nodes     []*Node // nil if stopped; written with mu held
+	boots     []byte  // boot ID of each machine
 	configure func(*Config)
 	clocks    [7]skewedClock
-	logs      []strings.Builder // of the nodes, if they are wanted
+	logs      []strings.Builder // if not nil, collects each node's log
 }
 
 // skewedClock is a wall clock that a test can step.
@@ -214,7 +213,7 @@ type skewedClock struct{ ahead atomic.Int64 }
 
 func (c *skewedClock) Now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 
-// form makes a cluster, and closes what of it runs at the end of the test.
+// startCluster bootstraps a cluster. The test must call stopAll.
 func startCluster(t *testing.T, count int) *testCluster {
 	t.Helper()
 	c := &testCluster{t: t, net: newTestNetwork(), fs: make([]vfs.FS, count), nodes: make([]*Node, count), boots: make([]byte, count)}
@@ -255,7 +254,7 @@ func (c *testCluster) start(i int) error {
 	e := env(c.t, c.fs[i], c.boots[i])
 	e.Dial, e.Clock = c.net.dialer(address), &c.clocks[i]
 	if c.logs != nil {
-		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil)) // which writes one line at a time
+		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil)) // the handler serializes writes
 	}
 	if out, ok := os.LookupEnv("NODE_TEST_LOG"); ok && out != "" {
 		e.Logger = slog.New(slog.NewTextHandler(io.Writer(os.Stderr), nil)).With("on", i+1)
@@ -267,7 +266,7 @@ func (c *testCluster) start(i int) error {
 	return err
 }
 
-// set puts a node, or none, in a place, and returns the one before.
+// set replaces node i and returns the previous one.
 func (c *testCluster) set(i int, n *Node) (before *Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -291,7 +290,7 @@ func (c *testCluster) stopAll() {
 	all.Wait()
 }
 
-// kill ends a node as the end of its process would: nobody hears of it again, and its files are as they were at that
+// kill simulates kill -9: the node's connections close, and its files stay as they are at that
 // moment.
 func (c *testCluster) kill(i int) {
 	c.t.Helper()
@@ -303,7 +302,7 @@ func (c *testCluster) kill(i int) {
 	}
 }
 
-// powerOff ends a node and its machine: of what was not synced, only a part is on the disk.
+// powerOff simulates a power loss: only part of the unsynced data survives.
 func (c *testCluster) powerOff(i int, rng *rand.Rand) {
 	c.t.Helper()
 	c.net.isolate(c.founders[i])
@@ -311,11 +310,11 @@ func (c *testCluster) powerOff(i int, rng *rand.Rand) {
 	c.fs[i] = c.fs[i].(*memfs.FS).CrashClone(50, rng)
 	c.boots[i]++
 	if err := n.Close(); err != nil {
-		c.t.Logf("close of node %d, whose machine is off: %v", i+1, err)
+		c.t.Logf("close of the powered-off node %d: %v", i+1, err)
 	}
 }
 
-// becomes waits until a condition holds, for at most a minute of the bubble's time. It returns how long that took.
+// eventually waits up to a minute for a condition, and returns how long it waited.
 func eventually(t testing.TB, what string, condition func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -323,13 +322,13 @@ func eventually(t testing.TB, what string, condition func() bool) time.Duration 
 	defer ticker.Stop()
 	for ; !condition(); <-ticker.C {
 		if time.Since(start) > time.Minute {
-			t.Fatalf("in vain: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 	return time.Since(start)
 }
 
-// sees waits until a node has a topic.
+// awaitTopic waits until node i has a topic.
 func (c *testCluster) awaitTopic(i int, name string) *metadata.Topic {
 	c.t.Helper()
 	var topic *metadata.Topic
@@ -340,7 +339,7 @@ func (c *testCluster) awaitTopic(i int, name string) *metadata.Topic {
 	return topic
 }
 
-// leader waits until all running nodes agree on who leads a partition, and returns its place among the nodes.
+// leader waits until all running nodes agree on a partition's leader, and returns its index.
 func (c *testCluster) leader(topic *metadata.Topic, partition int32) int {
 	c.t.Helper()
 	var leader int32
@@ -376,7 +375,6 @@ func (c *testCluster) create(i int, topic NewTopic) *metadata.Topic {
 	return created
 }
 
-// Nodes found a cluster, and are themselves again after a restart.
 func TestBootstrapKeepsIdentityAcrossRestarts(t *testing.T) {
 	for _, count := range []int{1, 2, 3, 5} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
@@ -403,11 +401,11 @@ func testBootstrap(t *testing.T, count int) {
 	c.stopAll()
 	slices.Sort(blocks)
 	if different := len(slices.Compact(slices.Clone(blocks))); different != len(blocks) {
-		t.Errorf("start numbers %v", blocks)
+		t.Errorf("producer ID blocks = %v, want no duplicates", blocks)
 	}
 }
 
-// The directory of a stopped node is whole, and a replica whose group has others is not to be cut.
+// A stopped member's directory is intact, and DiscardCorrupt rejects its replicated partitions.
 func TestInspectClusterMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -427,12 +425,11 @@ func TestInspectClusterMember(t *testing.T) {
 		log := filesOf(t, c.fs[0], 1, ".log")[0]
 		rewriteFile(t, c.fs[0], log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 		if lost, err := DiscardCorrupt(env(t, c.fs[0], 0), config.Dir, "payments", 0, confirmed); err == nil {
-			t.Errorf("a replica of several is cut: %+v", lost)
+			t.Errorf("DiscardCorrupt of a replicated partition = %+v, want an error", lost)
 		}
 	})
 }
 
-// A topic that is created, or deleted, on any node is so on all.
 func TestTopicChangesReachAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -442,10 +439,10 @@ func TestTopicChangesReachAllNodes(t *testing.T) {
 				seen := c.awaitTopic(j, topic.Name)
 				for p := range int32(3) {
 					if l := seen.Partitions[p].Replicas; len(l) != 3 {
-						t.Errorf("replicas %v", l)
+						t.Errorf("replicas = %v, want 3", l)
 					}
 					if took := eventually(t, "a leader", func() bool { return n.Leadership(seen, p).Ready }); took > time.Second {
-						t.Errorf("node %d knows the leader of %s/%d after %v", j+1, seen.Name, p, took)
+						t.Errorf("node %d learned the leader of %s/%d after %v, want at most 1s", j+1, seen.Name, p, took)
 					}
 				}
 			}
@@ -465,7 +462,7 @@ func TestTopicChangesReachAllNodes(t *testing.T) {
 	})
 }
 
-// What was stored by a leader that is killed then has its old offset when it is sent again to the next one.
+// After the leader is killed, the new leader acknowledges retries with their original offsets.
 func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -491,7 +488,7 @@ func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 	})
 }
 
-// produceAt stores one batch of one record for acks=all, and returns its answer.
+// produceAt produces a single-record batch with acks=all and returns the result.
 func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id batch.ProducerID, sequence int32) partition.Ack {
 	t.Helper()
 	p, ok := n.Partition(topic.ID, partition)
@@ -507,19 +504,18 @@ func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id
 	return <-d
 }
 
-// A node whose disk was emptied does not come back under its old identity, and a directory of a founder is opened with the
-// same founders only.
+// A founder does not start on an emptied disk or without its founder list.
 func TestFounderRejectsWrongDataDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stop(2)
 		whole := c.fs[2]
 		if _, err := Open(t.Context(), env(t, whole, 1), config); !errors.Is(err, bootstrap.ErrFounders) {
-			t.Errorf("a founder that is started alone: %v", err)
+			t.Errorf("start without founders: %v, want ErrFounders", err)
 		}
 		c.fs[2] = memfs.New()
 		if err := c.start(2); !errors.Is(err, bootstrap.ErrEmptied) {
-			t.Errorf("an emptied disk: %v", err)
+			t.Errorf("start on an emptied disk: %v, want ErrEmptied", err)
 		}
 		c.fs[2] = whole
 		if err := c.start(2); err != nil {
@@ -529,36 +525,36 @@ func TestFounderRejectsWrongDataDirectory(t *testing.T) {
 	})
 }
 
-// A node waits for a majority, and stops when it is told to while it waits.
+// Open waits for a majority until its context ends.
 func TestStartWaitsForMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stopAll()
 		if err := c.start(0); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("a node alone is ready: %v", err)
+			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}
 		c.startAll()
 		c.stopAll()
 	})
 }
 
-// A start that waits says whom it waits for: soon, and then every 10 s.
+// A waiting start logs the missing peers after 1 s and then every 10 s.
 func TestStartLogsMissingPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stopAll()
 		c.logs = make([]strings.Builder, 3)
 		if err := c.start(0); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("a node alone is ready: %v", err)
+			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}
 		logs := c.logs[0].String()
 		if n := strings.Count(logs, `not_connected="node2:9192, node3:9192"`); n != 6 {
-			t.Errorf("said %d times in a minute:\n%s", n, logs)
+			t.Errorf("logged %d times in a minute, want 6:\n%s", n, logs)
 		}
 		c.startAll()
 		c.stopAll()
 		if strings.Contains(c.logs[1].String(), "waiting") {
-			t.Errorf("a start that waits for nobody says:\n%s", c.logs[1].String())
+			t.Errorf("a start with all peers up logged a wait:\n%s", c.logs[1].String())
 		}
 	})
 }

@@ -22,14 +22,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// small has segments of a few entries, so that a short script has several of them, with their base snapshots.
+// smallSegments makes a short test produce several segments and snapshots.
 func smallSegments() Config {
 	cfg := config
 	cfg.Settings.SegmentEntries = 8
 	return cfg
 }
 
-// change gives a file another content, on the disk itself.
+// rewriteFile durably replaces a file's content with the result of f.
 func rewriteFile(t testing.TB, fs vfs.FS, name string, f func([]byte) []byte) {
 	t.Helper()
 	b := f(bytes.Clone(content(t, fs, name)))
@@ -43,7 +43,7 @@ func rewriteFile(t testing.TB, fs vfs.FS, name string, f func([]byte) []byte) {
 	}
 }
 
-// readAll returns all records of partition 0 of a topic, and the base offsets of the batches.
+// readAll returns the bytes and base offsets of all batches in partition 0 of a topic.
 func readAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets []batch.Offset) {
 	t.Helper()
 	p, ok := n.Partition(topic.ID, 0)
@@ -60,7 +60,6 @@ func readAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets 
 	return all, offsets
 }
 
-// openSaying opens a node that logs into said.
 func openWithLog(t testing.TB, fs vfs.FS, cfg Config, logs *logBuffer) *Node {
 	t.Helper()
 	e := env(t, fs, 1)
@@ -72,15 +71,16 @@ func openWithLog(t testing.TB, fs vfs.FS, cfg Config, logs *logBuffer) *Node {
 	return n
 }
 
-// lastBatch is the position of the last batch in a segment that holds some of those of produce.
+// lastBatch returns the position of the last batch that produce wrote to a segment.
 func lastBatch(b []byte) int { return bytes.LastIndex(b, []byte("record")) - batch.HeaderSize }
 
-// filled is a closed node with the topics "damaged" and "whole", five batches of one producer in each. It returns the ids.
+// createFilledTopics leaves a closed node with the topics "corrupt" and "intact", each with five
+// batches of the returned producer.
 func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerID) {
 	t.Helper()
 	n := openWith(t, fs, cfg)
 	id = producerID(t, n)
-	for _, name := range []string{"damaged", "whole"} {
+	for _, name := range []string{"corrupt", "intact"} {
 		topic := create(t, n, name, 1)
 		for i := range batch.Sequence(5) {
 			if a := produce(t, n, topic, id, i); a.Err != nil {
@@ -92,8 +92,8 @@ func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerI
 	return id
 }
 
-// Damage in one partition keeps that one offline, and says where. The node is up, the other partition serves, and the
-// damaged one goes on when its operator gives up what is damaged: then any producer may begin anywhere in it.
+// A corrupt partition is offline and reports the location, while the node and its other partition
+// serve. After DiscardCorrupt it serves again and accepts an unknown producer at any sequence.
 func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	fs := memfs.New()
 	id := createFilledTopics(t, fs, config)
@@ -108,30 +108,31 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 
 	var logs logBuffer
 	n := openWithLog(t, fs, config, &logs)
-	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=damaged partition=0") != 1 {
-		t.Errorf("%d errors are logged, want one with %q:\n%s", got, where, &logs)
+	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=corrupt partition=0") != 1 {
+		t.Errorf("%d errors logged, want one with %q:\n%s", got, where, &logs)
 	}
 	offline := func(err error) {
 		t.Helper()
 		if !errors.Is(err, raftgroup.ErrOffline) || !strings.Contains(err.Error(), where) {
-			t.Errorf("answers %v, want ErrOffline with %q", err, where)
+			t.Errorf("err = %v, want ErrOffline with %q", err, where)
 		}
 	}
-	corrupt, _ := n.Topics().ByName("damaged")
-	intact, _ := n.Topics().ByName("whole")
+	corrupt, _ := n.Topics().ByName("corrupt")
+	intact, _ := n.Topics().ByName("intact")
 	offline(produce(t, n, corrupt, id, 4).Err)
 	offline(produce(t, n, corrupt, id, 5).Err)
 	p, _ := n.Partition(corrupt.ID, 0)
 	_, err := p.Read(nil, 0, 1000, true)
 	offline(err)
-	if st := p.Status(); st.Ready || st.Offline == nil || st.Term != 2 { // that in which it was filled
-		t.Errorf("status %+v", st)
+	if st := p.Status(); st.Ready || st.Offline == nil || st.Term != 2 {
+		// the term in which it was filled
+		t.Errorf("status = %+v, want offline in term 2", st)
 	}
 	if a := produce(t, n, intact, id, 4); a.Err != nil || a.Base != 4 {
 		t.Errorf("retry on the other partition: %+v", a)
 	}
 	if _, err := Inspect(env(t, fs, 1), config.Dir); !errors.Is(err, ErrInUse) {
-		t.Errorf("inspected while a node runs: %v", err)
+		t.Errorf("Inspect of a running node = %v, want ErrInUse", err)
 	}
 	closeNode(t, n)
 
@@ -140,29 +141,30 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	n = open(t, fs, 1)
 	defer closeNode(t, n)
 	if _, offsets := readAll(t, n, corrupt); len(offsets) != 4 || offsets[3] != 3 {
-		t.Errorf("after giving up there are the batches %v", offsets)
+		t.Errorf("batches after the discard = %v, want 0 to 3", offsets)
 	}
 	if a := produce(t, n, corrupt, id+1<<32, 17); a.Err != nil || a.Base != 4 {
-		t.Errorf("after giving up a new producer begins in the middle: %+v", a)
+		t.Errorf("unknown producer at sequence 17 after the discard: %+v, want offset 4", a)
 	}
 	if a := produce(t, n, corrupt, id, 3); a.Err != nil || a.Base != 3 || a.Decision.Outcome != dedupe.Duplicate {
-		t.Errorf("retry of a batch that is there: %+v", a)
+		t.Errorf("retry of a kept batch: %+v, want a duplicate at offset 3", a)
 	}
 	if len(filesOf(t, fs, 1, ".cut")) == 0 {
-		t.Error("what was given up is not kept")
+		t.Error("discarded data has no quarantine file")
 	}
 }
 
-// testGiveUp has the partition "damaged" be inspected and given up: the others are not to be.
+// testDiscardCorrupt inspects and repairs the partition "corrupt", and checks that other partitions
+// are rejected.
 func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 	t.Helper()
 	e := env(t, fs, 1)
 	found, err := Inspect(e, config.Dir)
 	if err != nil || len(found.Problems) > 0 || len(found.Groups) != 3 {
-		t.Fatalf("inspection: %+v, %v", found, err)
+		t.Fatalf("Inspect = %+v, %v", found, err)
 	}
 	for _, g := range found.Groups {
-		if g.Topic != "damaged" {
+		if g.Topic != "corrupt" {
 			if !g.Opens || len(g.Findings) > 0 {
 				t.Errorf("%+v", g)
 			}
@@ -170,29 +172,29 @@ func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 		}
 		if g.Opens || !g.Salvageable || g.Loss.First() != 4 || g.Loss.Records() != 1 || len(g.Findings) != 1 ||
 			filepath.Base(g.Findings[0].File) != file || g.Findings[0].Position != int64(position) {
-			t.Errorf("the damaged partition: %+v", g)
+			t.Errorf("inspection of the corrupt partition = %+v", g)
 		}
 	}
 	for _, c := range []struct {
 		topic     string
 		partition int32
-	}{{"whole", 0}, {"damaged", 1}, {"damaged", -1}, {"none", 0}} {
-		if _, err := DiscardCorrupt(e, config.Dir, c.topic, c.partition, confirmed); err == nil || (c.topic != "whole") != errors.Is(err, metadata.ErrUnknownTopic) {
-			t.Errorf("give up %s/%d: %v", c.topic, c.partition, err)
+	}{{"intact", 0}, {"corrupt", 1}, {"corrupt", -1}, {"none", 0}} {
+		if _, err := DiscardCorrupt(e, config.Dir, c.topic, c.partition, confirmed); err == nil || (c.topic != "intact") != errors.Is(err, metadata.ErrUnknownTopic) {
+			t.Errorf("DiscardCorrupt(%s/%d) = %v, want a rejection", c.topic, c.partition, err)
 		}
 	}
-	lost, err := DiscardCorrupt(e, config.Dir, "damaged", 0, confirmed)
+	lost, err := DiscardCorrupt(e, config.Dir, "corrupt", 0, confirmed)
 	if err != nil || lost.Partition.Loss.First() != 4 || lost.Partition.Loss.Records() != 1 {
-		t.Fatalf("given up: %+v, %v", lost, err)
+		t.Fatalf("DiscardCorrupt = %+v, %v, want the loss of offset 4", lost, err)
 	}
 	if found, err = Inspect(e, config.Dir); err != nil || !found.Groups[1].Opens || len(found.Groups[1].Findings) > 0 {
-		t.Errorf("inspection after giving up: %+v, %v", found.Groups[1], err)
+		t.Errorf("Inspect after the discard = %+v, %v, want no findings", found.Groups[1], err)
 	}
 }
 
-// Whatever is missing or unreadable of a partition, only that one is offline.
+// Missing or unreadable files take only their own partition offline.
 func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
-	const corruptGroup = 1 // its group
+	const corruptGroup = 1 // the Raft group of topic "corrupt"
 	dir := filepath.Join(config.Dir, groupsName, groupName(corruptGroup))
 	removeAll := func(t *testing.T, fs *memfs.FS, suffix string) {
 		for _, name := range filesOf(t, fs, corruptGroup, suffix) {
@@ -219,11 +221,11 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 			rewriteFile(t, fs, filesOf(t, fs, corruptGroup, ".log")[0], func([]byte) []byte { return foreign })
 			return fs
 		}},
-		{"cut below the mark", func(t *testing.T, fs *memfs.FS) vfs.FS {
+		{"truncated below the recovery point", func(t *testing.T, fs *memfs.FS) vfs.FS {
 			rewriteFile(t, fs, filesOf(t, fs, corruptGroup, ".log")[0], func(b []byte) []byte { return b[:lastBatch(b)] })
 			return fs
 		}},
-		{"the disk cannot read it", func(t *testing.T, fs *memfs.FS) vfs.FS {
+		{"read error", func(t *testing.T, fs *memfs.FS) vfs.FS {
 			return errfs.Wrap(fs, errfs.PathSuffix(filesOf(t, fs, corruptGroup, ".log")[0], errfs.On(errfs.OpRead, errfs.EIO)))
 		}},
 	} {
@@ -233,51 +235,51 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 			fs := c.do(t, mem)
 			var logs logBuffer
 			n := openWithLog(t, fs, config, &logs)
-			for name, want := range map[string]error{"damaged": raftgroup.ErrOffline, "whole": nil} {
+			for name, want := range map[string]error{"corrupt": raftgroup.ErrOffline, "intact": nil} {
 				topic, _ := n.Topics().ByName(name)
 				if a := produce(t, n, topic, id, 4); !errors.Is(a.Err, want) {
-					t.Errorf("%s answers %+v", name, a)
+					t.Errorf("produce to %s = %+v", name, a)
 				}
 			}
-			if got := logs.count("level=ERROR"); got != 1 || logs.count("is damaged and stays offline") != 1 || logs.count(groupName(corruptGroup)) == 0 {
-				t.Errorf("%d errors are logged:\n%s", got, &logs)
+			if got := logs.count("level=ERROR"); got != 1 || logs.count("is corrupt and stays offline") != 1 || logs.count(groupName(corruptGroup)) == 0 {
+				t.Errorf("%d errors logged, want one naming the partition:\n%s", got, &logs)
 			}
-			deleteTopic(t, n, "damaged") // a way out, when there is nothing to save
+			deleteTopic(t, n, "corrupt") // the way out if nothing can be saved
 			awaitRemoval(t, n)
-			create(t, n, "damaged", 1)
+			create(t, n, "corrupt", 1)
 			closeNode(t, n)
 			closeNode(t, open(t, mem, 1))
 		})
 	}
 }
 
-// Damage of what all partitions depend on ends the start, and nothing is changed. Never are a partition's files taken for
-// those of a deleted topic because raft0 has forgotten it.
+// A corrupt metadata group or state file fails the start and changes nothing. In particular,
+// partitions that the metadata has lost are not mistaken for deleted ones.
 func TestCorruptMetadataFailsStart(t *testing.T) {
 	metadataFiles := func(t *testing.T, fs *memfs.FS) []string { return filesOf(t, fs, metadataGroup, "") }
 	for _, c := range []struct {
 		name string
 		do   func(t *testing.T, fs *memfs.FS)
 	}{
-		{"raft0 is gone", func(t *testing.T, fs *memfs.FS) {
+		{"metadata files missing", func(t *testing.T, fs *memfs.FS) {
 			for _, name := range metadataFiles(t, fs) {
 				if err := fs.Remove(name); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}},
-		{"raft0 is empty", func(t *testing.T, fs *memfs.FS) {
+		{"metadata files empty", func(t *testing.T, fs *memfs.FS) {
 			for _, name := range metadataFiles(t, fs) {
 				rewriteFile(t, fs, name, func([]byte) []byte { return nil })
 			}
 		}},
-		{"raft0's log has a bad byte", func(t *testing.T, fs *memfs.FS) {
+		{"flipped bit in the metadata log", func(t *testing.T, fs *memfs.FS) {
 			rewriteFile(t, fs, filesOf(t, fs, metadataGroup, ".log")[0], func(b []byte) []byte { b[200] ^= 1; return b })
 		}},
-		{"raft0's log is as of birth", func(t *testing.T, fs *memfs.FS) {
+		{"metadata log without entries", func(t *testing.T, fs *memfs.FS) {
 			rewriteFile(t, fs, filesOf(t, fs, metadataGroup, ".log")[0], func(b []byte) []byte { return b[:96] })
 		}},
-		{"the state file has a bad byte", func(t *testing.T, fs *memfs.FS) {
+		{"flipped bit in the state file", func(t *testing.T, fs *memfs.FS) {
 			rewriteFile(t, fs, filepath.Join(config.Dir, "state-0000000000000001"), func(b []byte) []byte { b[100] ^= 1; return b })
 		}},
 	} {
@@ -287,23 +289,23 @@ func TestCorruptMetadataFailsStart(t *testing.T) {
 			c.do(t, fs)
 			before := listing(t, fs, config.Dir)
 			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
-				t.Errorf("opened with %v, want ErrDamage", err)
+				t.Errorf("Open = %v, want ErrCorrupt", err)
 			}
 			found, err := Inspect(env(t, fs, 1), config.Dir)
 			if err != nil || len(found.Problems) != 1 {
-				t.Errorf("inspection: %+v, %v", found.Problems, err)
+				t.Errorf("Inspect = %+v, %v", found.Problems, err)
 			}
-			if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "damaged", 0, confirmed); !errors.Is(err, ErrCorrupt) {
-				t.Errorf("GiveUp = %v, want ErrDamage", err)
+			if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "corrupt", 0, confirmed); !errors.Is(err, ErrCorrupt) {
+				t.Errorf("DiscardCorrupt = %v, want ErrCorrupt", err)
 			}
 			if after := listing(t, fs, config.Dir); after != before {
-				t.Errorf("the directory was\n%s\nand is\n%s", before, after)
+				t.Errorf("directory changed from\n%s\nto\n%s", before, after)
 			}
 		})
 	}
 }
 
-// listing has the name and size of each file below dir, and its bytes as a checksum.
+// listing returns the name, size and checksum of each file below dir.
 func listing(t testing.TB, fs vfs.FS, dir string) string {
 	t.Helper()
 	names, err := fs.List(dir)
@@ -323,8 +325,8 @@ func listing(t testing.TB, fs vfs.FS, dir string) string {
 	return all.String()
 }
 
-// TestDerivedFiles damages each file that is neither log nor state, after the process was killed: the node starts, says so
-// in a line, and serves the same records; retries of the last five batches get their offsets.
+// Each index and snapshot is corrupted after a kill. The node starts, logs one line, serves the
+// same records, and deduplicates retries of the last five batches.
 func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 	var killed *memfs.FS
 	var topic *metadata.Topic
@@ -338,11 +340,11 @@ func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 			if a := produce(t, n, topic, id, i); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			synctest.Wait() // until the base snapshot is written, when there is one to be
+			synctest.Wait() // until any pending snapshot is written
 		}
 		var offsets []batch.Offset
 		if want, offsets = readAll(t, n, topic); len(offsets) != 30 {
-			t.Fatalf("batches %v", offsets)
+			t.Fatalf("batches = %v, want 30", offsets)
 		}
 		killed = mem.KillClone()
 		closeNode(t, n)
@@ -355,7 +357,7 @@ func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 				files++
 				lines := 1
 				if suffix == ".base" && i < len(names)-1 {
-					lines = 0 // nobody reads an older one before it is needed
+					lines = 0 // older snapshots are read only on demand
 				}
 				for kind, corrupt := range derivedCorruptions(t) {
 					t.Run(fmt.Sprintf("%s of group %d %s", filepath.Base(name), g, kind), func(t *testing.T) {
@@ -368,7 +370,7 @@ func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 		}
 	}
 	if files < 10 {
-		t.Errorf("only %d files were damaged", files)
+		t.Errorf("only %d files were corrupted", files)
 	}
 }
 
@@ -382,8 +384,8 @@ func derivedCorruptions(t *testing.T) map[string]func(fs *memfs.FS, name string)
 				t.Fatal(err)
 			}
 		},
-		"cut to nothing":    changed(func([]byte) []byte { return nil }),
-		"cut in the middle": changed(func(b []byte) []byte { return b[:len(b)/2] }),
+		"emptied":           changed(func([]byte) []byte { return nil }),
+		"truncated by half": changed(func(b []byte) []byte { return b[:len(b)/2] }),
 		"with a zeroed end": changed(func(b []byte) []byte { clear(b[max(0, len(b)-64):]); return b }),
 	}
 }
@@ -393,7 +395,7 @@ func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *
 	for start := range 2 {
 		n := openWithLog(t, fs, smallSegments(), &logs)
 		if got, _ := readAll(t, n, topic); !bytes.Equal(got, want) {
-			t.Errorf("start %d: %d bytes of records, or others, want %d", start, len(got), len(want))
+			t.Errorf("start %d: records differ: %d bytes, want %d", start, len(got), len(want))
 		}
 		for i := batch.Sequence(25); i < 30; i++ {
 			if a := produce(t, n, topic, id, i); a.Err != nil || a.Base != batch.Offset(i) {
@@ -408,8 +410,8 @@ func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *
 	}
 }
 
-// Whether all logs were read back since the machine came up decides how the next start judges a bad end. One that the disk
-// could not read was not; one that is damaged was.
+// Whether all logs were read back since the machine booted decides how the next start judges an
+// invalid tail. A corrupt log counts as read, and an unreadable one does not.
 func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 	mem := memfs.New()
 	createFilledTopics(t, mem, config)
@@ -427,13 +429,14 @@ func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 		}
 		n := open(t, start.fs, start.boot)
 		if n.sameBoot != start.same {
-			t.Errorf("start %d: the machine was up since: %v", i, n.sameBoot)
+			t.Errorf("start %d: sameBoot = %v, want the opposite", i, n.sameBoot)
 		}
 		closeNode(t, n)
 	}
 }
 
-// A copy of a directory, which has no LOCK, is inspected and left as it is. Where no node was, nothing is said.
+// Inspect works on a copy without LOCK and leaves it unchanged. It fails on a directory that no
+// node has used.
 func TestInspectLeavesCopyUnchanged(t *testing.T) {
 	fs := memfs.New()
 	createFilledTopics(t, fs, config)
@@ -443,29 +446,28 @@ func TestInspectLeavesCopyUnchanged(t *testing.T) {
 	before := listing(t, fs, config.Dir)
 	found, err := Inspect(env(t, fs, 9), config.Dir)
 	if err != nil || len(found.Groups) != 3 || len(found.Problems)+len(found.Warnings) > 0 || found.Groups[2].Next != 5 {
-		t.Errorf("inspection %+v, %v", found, err)
+		t.Errorf("Inspect = %+v, %v", found, err)
 	}
 	if after := listing(t, fs, config.Dir); after != before {
-		t.Errorf("the directory was\n%s\nand is\n%s", before, after)
+		t.Errorf("directory changed from\n%s\nto\n%s", before, after)
 	}
 	if err := fs.MkdirAll("var/empty"); err != nil {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{"var/empty", "var/none"} {
 		if _, err := Inspect(env(t, fs, 1), dir); err == nil {
-			t.Errorf("%s is inspected", dir)
+			t.Errorf("Inspect(%s) succeeded, want an error", dir)
 		}
-		if _, err := DiscardCorrupt(env(t, fs, 1), dir, "damaged", 0, confirmed); err == nil {
-			t.Errorf("%s is given up", dir)
+		if _, err := DiscardCorrupt(env(t, fs, 1), dir, "corrupt", 0, confirmed); err == nil {
+			t.Errorf("DiscardCorrupt(%s) succeeded, want an error", dir)
 		}
 	}
 	if names, err := fs.List("var/empty"); err != nil || len(names) > 0 {
-		t.Errorf("%v was made, %v", names, err)
+		t.Errorf("empty directory now has %v, %v", names, err)
 	}
 }
 
-// Damage that clients meet again and again, in several places by turns, stands in the log once for each place, and for a
-// bounded number of them.
+// Corruption that clients hit repeatedly is logged once per location, up to a limit.
 func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
 	var logs logBuffer
 	h := host{logger: logs.logger()}

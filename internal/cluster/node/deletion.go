@@ -9,14 +9,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// endReplica closes the replica of a deleted topic, and has the files of its group removed.
+// deleteReplica closes a replica of a deleted topic and queues its files for removal.
 func (n *Node) deleteReplica(j job) {
 	t := j.topic.topic
 	if err := j.topic.slot(j.partition).close(); err != nil {
-		n.env.Logger.Warn("closing a partition of a deleted topic", "topic", t.Name, "partition", j.partition, "error", err)
+		n.env.Logger.Warn("failed to close partition of deleted topic", "topic", t.Name, "partition", j.partition, "error", err)
 	}
 	group := seglog.GroupID(t.Partitions[j.partition].Group)
-	n.members.remove(group) // behind close: who was opening it has made it a member
+	n.members.remove(group) // after close, since a concurrent open may have just added it
 	n.partitionLimit.free(1)
 	n.remove(group)
 	if j.topic.unclosed.Add(-1) == 0 {
@@ -29,7 +29,7 @@ func (n *Node) deleteReplica(j job) {
 func (n *Node) resumeDeletions() error {
 	names, err := n.env.FS.List(n.groupsDir())
 	if err != nil {
-		return fmt.Errorf("look for groups: %w", err)
+		return fmt.Errorf("list Raft group directories: %w", err)
 	}
 	groups := n.state.Groups()
 	for _, name := range names {
@@ -42,7 +42,7 @@ func (n *Node) resumeDeletions() error {
 	live := liveGroups(view)
 	for _, t := range n.placer.endReplay() {
 		for _, p := range t.Partitions {
-			live[seglog.GroupID(p.Group)] = true // it is removed when its replica is closed
+			live[seglog.GroupID(p.Group)] = true // removed when its replica is closed
 		}
 	}
 	for _, g := range slices.Compact(groups) {
@@ -53,9 +53,9 @@ func (n *Node) resumeDeletions() error {
 	return nil
 }
 
-// mayRemove decides about a group that has files or a record here. It is removed only if its deletion was begun, or if
-// raft0 says that its topic was deleted: one of which raft0 knows nothing is left alone, and reported, since it may be
-// raft0 that has lost something.
+// mayRemove reports whether a Raft group with local files or a state file record is to be removed:
+// only if its removal had started or the metadata has a tombstone for it. An unknown group is
+// logged and kept, since the metadata may be what has lost data.
 func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.GroupID]bool) bool {
 	group, exists := n.state.Group(g)
 	switch {
@@ -68,11 +68,11 @@ func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.
 	case exists && !n.state.HasReplica(g):
 		return true // it has a delete intent
 	}
-	n.env.Logger.Error("a group belongs to no topic, and to none that was deleted: it is left as it is", "dir", n.groupConfig(g, [16]byte{}, -1).Dir)
+	n.env.Logger.Error("orphaned partition directory; not removing it", "dir", n.groupConfig(g, [16]byte{}, -1).Dir)
 	return false
 }
 
-// ownedGroups are the groups of all topics, and raft0.
+// liveGroups returns the metadata group and the Raft groups of all topics.
 func liveGroups(view *metadata.View) map[seglog.GroupID]bool {
 	owned := map[seglog.GroupID]bool{metadataGroup: true}
 	for _, t := range view.All() {

@@ -28,7 +28,7 @@ func deleteTopic(t testing.TB, n *Node, name string) *metadata.Topic {
 	t.Helper()
 	topic, ok := n.Topics().ByName(name)
 	if !ok {
-		t.Fatalf("there is no topic %s", name)
+		t.Fatalf("topic %s does not exist", name)
 	}
 	if err := n.DeleteTopic(t.Context(), topic); err != nil {
 		t.Fatalf("delete %s: %v", name, err)
@@ -36,7 +36,7 @@ func deleteTopic(t testing.TB, n *Node, name string) *metadata.Topic {
 	return topic
 }
 
-// groupDirs returns the directories of groups but raft0's.
+// groupDirs returns the directories of all Raft groups except the metadata group.
 func groupDirs(t testing.TB, fs vfs.FS) []string {
 	t.Helper()
 	names, err := fs.List(filepath.Join(config.Dir, "groups"))
@@ -46,7 +46,7 @@ func groupDirs(t testing.TB, fs vfs.FS) []string {
 	return names[1:]
 }
 
-// awaitRemoval waits until no work in the background is left.
+// awaitRemoval waits until no removal is queued or running.
 func awaitRemoval(t testing.TB, n *Node) {
 	t.Helper()
 	for {
@@ -71,8 +71,8 @@ func producerID(t testing.TB, n *Node) batch.ProducerID {
 	return id
 }
 
-// A deleted topic is gone when DeleteTopic returns, whoever still holds its partitions, and its files soon after. Other
-// topics do not notice, and there is room for as many partitions as before.
+// After DeleteTopic the topic is unusable even through a retained replica, and its files are soon
+// removed. Other topics are unaffected, and the partition capacity is freed.
 func TestDeleteTopic(t *testing.T) {
 	fs := memfs.New()
 	limited := config
@@ -80,7 +80,7 @@ func TestDeleteTopic(t *testing.T) {
 	n := openWith(t, fs, limited)
 	id := producerID(t, n)
 	stays := create(t, n, "stays", 1)
-	for range 3 { // more than there is room for, were it not given back
+	for range 3 { // exceeds the limit unless capacity is freed
 		gone := create(t, n, "gone", 3)
 		for _, topic := range []*metadata.Topic{stays, gone} {
 			if a := produce(t, n, topic, id, 0); a.Err != nil {
@@ -90,38 +90,38 @@ func TestDeleteTopic(t *testing.T) {
 		held, _ := n.Partition(gone.ID, 0)
 		deleteTopic(t, n, "gone")
 		if _, ok := n.Topics().ByName("gone"); ok {
-			t.Fatal("the topic is there")
+			t.Fatal("deleted topic still exists")
 		}
 		if _, ok := n.Partition(gone.ID, 0); ok {
-			t.Fatal("its partition is there")
+			t.Fatal("partition of the deleted topic still exists")
 		}
 		if err := held.Submit(&partition.Submission{Done: make(done, 1)}); !errors.Is(err, raftgroup.ErrStopped) {
-			t.Fatalf("its partition takes batches: %v", err)
+			t.Fatalf("Submit to a deleted partition = %v, want ErrStopped", err)
 		}
 		if err := n.DeleteTopic(t.Context(), gone); !errors.Is(err, metadata.ErrUnknownTopic) {
-			t.Fatalf("deleted twice: %v", err)
+			t.Fatalf("second DeleteTopic = %v, want ErrUnknownTopic", err)
 		}
 		awaitRemoval(t, n)
 		if left := groupDirs(t, fs); len(left) != 1 {
-			t.Fatalf("groups %v are left", left)
+			t.Fatalf("unexpected group directories %v", left)
 		}
 	}
 	closeNode(t, n)
 	n = openWith(t, fs, limited)
 	defer closeNode(t, n)
 	if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 4, Replication: -1}, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
-		t.Fatalf("there is room for more partitions than there may be: %v", err)
+		t.Fatalf("CreateTopic above the limit = %v, want ErrInvalidPartitions", err)
 	}
 	if a := produce(t, n, stays, id, 0); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
-		t.Fatalf("retry on the topic that stays: %+v", a)
+		t.Fatalf("retry on the remaining topic = %+v, want a duplicate", a)
 	}
 	if all := n.Topics().All(); len(all) != 1 || len(groupDirs(t, fs)) != 1 {
-		t.Fatalf("topics %v, groups %v", all, groupDirs(t, fs))
+		t.Fatalf("topics = %v, group directories = %v, want one each", all, groupDirs(t, fs))
 	}
 }
 
-// A topic of the same name is a new one, with offsets from 0. Made soon after the deletion it does not stop the producers
-// that lived through it; made later it demands of everybody to begin at 0, as every new topic does.
+// A recreated topic is new and starts at offset 0. Soon after the deletion it accepts producers
+// that survived it; later it requires sequence 0, like any new topic.
 func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
@@ -139,7 +139,7 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 			}
 			deleteTopic(t, n, "payments")
 			time.Sleep(wait)
-			if round == 1 { // what was deleted when is known after a restart too
+			if round == 1 { // the deletion time survives a restart
 				closeNode(t, n)
 				n = openWith(t, fs, short)
 			}
@@ -149,10 +149,10 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 			}
 			a := produce(t, n, created, id, 3)
 			if lived := wait < expiration; lived != (a.Err == nil) || lived && a.Base != 0 {
-				t.Fatalf("after %v: the producer goes on with %+v", wait, a)
+				t.Fatalf("after %v: surviving producer got %+v", wait, a)
 			}
 			if a := produce(t, n, created, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, partition.ErrRejected) {
-				t.Fatalf("after %v: a producer of a later start begins in the middle: %+v", wait, a)
+				t.Fatalf("after %v: producer of a later block at sequence 1 got %+v, want a rejection", wait, a)
 			}
 			deleteTopic(t, n, "payments")
 			time.Sleep(2 * expiration)
@@ -161,7 +161,7 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 	})
 }
 
-// A wall clock that was set back makes a deletion lie in the future: it counts as lately.
+// After a backward clock step, a deletion in the future counts as recent.
 func TestFutureDeletionCountsAsRecent(t *testing.T) {
 	fs := memfs.New()
 	e := env(t, fs, 1)
@@ -180,12 +180,12 @@ func TestFutureDeletionCountsAsRecent(t *testing.T) {
 	}
 	defer closeNode(t, n)
 	if topic := create(t, n, "payments", 1); topic.ExpiryFloor == 0 {
-		t.Error("no start number is marked")
+		t.Error("ExpiryFloor = 0, want it raised")
 	}
 }
 
-// Many create, fill and delete the same few topics at the same time, until the node is closed over it. What is left is what
-// raft0 says, and the next start finds nothing to repair.
+// Goroutines concurrently create, fill and delete a few topics. After a restart, the files on disk
+// match the metadata.
 func TestConcurrentCreateAndDelete(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
@@ -228,12 +228,11 @@ func TestConcurrentCreateAndDelete(t *testing.T) {
 		partitions += len(topic.Partitions)
 	}
 	if left := groupDirs(t, fs); len(left) != partitions {
-		t.Errorf("%d groups are left, of %d partitions: %v", len(left), partitions, left)
+		t.Errorf("%d group directories, want %d: %v", len(left), partitions, left)
 	}
 }
 
-// checkAfterDeletion demands that each topic that was made again begins with the start numbers marked that were given out
-// before, and no other one does.
+// checkAfterDeletion checks that exactly the recreated topics have an ExpiryFloor.
 func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 	t.Helper()
 	n := &Node{env: env(t, fs, 1), cfg: config}
@@ -257,18 +256,18 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 				again++
 			}
 			if deleted[created.Name] != (created.ExpiryFloor > 0) {
-				t.Errorf("%s is created behind its deletion: %v, its floor is %d", created.Name, deleted[created.Name], created.ExpiryFloor)
+				t.Errorf("%s: recreated = %v, but ExpiryFloor = %d", created.Name, deleted[created.Name], created.ExpiryFloor)
 			}
 		}
 		return err
 	})
 	if err != nil || again == 0 {
-		t.Errorf("%d topics were made again, %v", again, err)
+		t.Errorf("recreated topics = %d, %v, want some", again, err)
 	}
 }
 
-// A group that no topic has is left alone and reported, whatever state it is in: perhaps it is raft0 that has lost
-// something.
+// A Raft group without a topic is logged and kept, whatever its state, since the metadata may have
+// lost data.
 func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
@@ -292,14 +291,13 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	defer closeNode(t, n)
 	awaitRemoval(t, n)
 	if left := groupDirs(t, fs); len(left) != 3 {
-		t.Errorf("groups %v are left", left)
+		t.Errorf("unexpected group directories %v", left)
 	}
-	if got := log.count("left as it is"); got != 2 {
-		t.Errorf("%d groups are reported:\n%s", got, &log)
+	if got := log.count("orphaned partition directory"); got != 2 {
+		t.Errorf("%d orphans logged, want 2:\n%s", got, &log)
 	}
 }
 
-// The files of a topic that cannot be removed are no trouble for anybody, and are tried again at the next start.
 func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	mem := memfs.New()
 	var log logBuffer
@@ -313,19 +311,18 @@ func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	create(t, n, "stays", 1)
 	deleteTopic(t, n, "gone")
 	awaitRemoval(t, n)
-	if got := log.count("cannot remove the files"); got != 2 || len(groupDirs(t, mem)) != 3 {
-		t.Errorf("%d groups %v are reported:\n%s", got, groupDirs(t, mem), &log)
+	if got := log.count("failed to remove files"); got != 2 || len(groupDirs(t, mem)) != 3 {
+		t.Errorf("%d failures logged with directories %v, want 2 and 3:\n%s", got, groupDirs(t, mem), &log)
 	}
 	closeNode(t, n)
 	n = open(t, mem, 1)
 	defer closeNode(t, n)
 	awaitRemoval(t, n)
 	if left := groupDirs(t, mem); len(left) != 1 {
-		t.Errorf("groups %v are left", left)
+		t.Errorf("unexpected group directories %v", left)
 	}
 }
 
-// DeleteTopic does not wait longer than its caller has time.
 func TestDeleteTopicWithCanceledContext(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
@@ -336,13 +333,13 @@ func TestDeleteTopicWithCanceledContext(t *testing.T) {
 		t.Error(err)
 	}
 	if _, ok := n.Topics().ByName("payments"); !ok {
-		t.Error("the topic is gone")
+		t.Error("topic was deleted despite the canceled context")
 	}
 }
 
-// The machine goes down before each operation on the disk of a topic's whole life: it is made, filled, deleted, made again
-// under the same name, filled again, and has its records deleted, while segments are begun and removed. What was answered
-// holds, and nothing is left of what is gone.
+// The machine crashes before each disk operation while a topic is created, filled, deleted,
+// recreated, refilled and trimmed, with segments rolling and being removed. Everything acknowledged
+// survives, and nothing deleted remains.
 func TestCrashDuringTopicLifecycle(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -357,12 +354,12 @@ func TestCrashDuringTopicLifecycle(t *testing.T) {
 	}
 }
 
-// life is what was answered: how often the topic was made and deleted, and how many batches are in the last one.
+// topicHistory is what was acknowledged: creations, deletions, and the batches of the latest topic.
 type topicHistory struct {
 	id                                   batch.ProducerID
-	created, deletionsStarted, deletions int // begun: deletions that were asked for
+	created, deletionsStarted, deletions int
 	batches                              batch.Sequence
-	batchesPerTopic                      batch.Sequence // batches of a topic that is full
+	batchesPerTopic                      batch.Sequence
 	logStart                             batch.Offset
 }
 
@@ -421,7 +418,7 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 	if left == nil {
 		return false
 	}
-	atCrash.check(t, left, fmt.Sprintf("crash before operation %d, %d %% of what was not synced is left", at, percent))
+	atCrash.check(t, left, fmt.Sprintf("crash before operation %d, keeping %d%% of unsynced data", at, percent))
 	return true
 }
 
@@ -436,7 +433,7 @@ func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 	must := l.created > l.deletionsStarted
 	may := must || l.created == l.deletions || l.deletionsStarted > l.deletions
 	if must && !there || there && !may {
-		t.Fatalf("%s: the topic is there: %v, %+v", when, there, l)
+		t.Fatalf("%s: topic exists = %v, acknowledged: %+v", when, there, l)
 	}
 	awaitRemoval(t, n)
 	want := 0
@@ -444,7 +441,7 @@ func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 		want = 2
 	}
 	if left := groupDirs(t, fs); len(left) != want {
-		t.Fatalf("%s: groups %v are left, the topic is there: %v", when, left, there)
+		t.Fatalf("%s: group directories = %v, topic exists = %v", when, left, there)
 	}
 	if !there {
 		topic = create(t, n, "topic", 2)
@@ -452,9 +449,10 @@ func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 	if !must {
 		return
 	}
-	// One more may be stored that was not answered, and has pushed the fifth out of the producer's window.
+	// An unacknowledged batch may have been stored and pushed the fifth out of the producer's
+	// window.
 	if p, ok := n.Partition(topic.ID, 0); !ok || p.Status().LogStart < l.logStart || p.Status().NextOffset < batch.Offset(l.batches) {
-		t.Fatalf("%s: %+v of %+v", when, p.Status(), l)
+		t.Fatalf("%s: status = %+v, acknowledged: %+v", when, p.Status(), l)
 	}
 	for i := max(0, l.batches-4); i < l.batches; i++ {
 		if a := produce(t, n, topic, l.id, l.batchesPerTopic*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Outcome != dedupe.Duplicate {
@@ -463,7 +461,7 @@ func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 	}
 }
 
-// segments returns the names of a group's files that end in a suffix.
+// filesOf returns the paths of a Raft group's files that end in suffix.
 func filesOf(t testing.TB, fs vfs.FS, group seglog.GroupID, suffix string) []string {
 	t.Helper()
 	dir := filepath.Join(config.Dir, "groups", fmt.Sprintf("%016x", uint64(group)))

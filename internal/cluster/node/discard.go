@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// GiveUpPlan describes what GiveUp does to a partition and its consumer groups.
+// DiscardPlan describes what DiscardCorrupt does to a partition and its consumer groups.
 type DiscardPlan struct {
 	Partition GroupInspection
 	// Groups are the consumer groups whose committed offset is outside the kept records, by name.
@@ -30,7 +30,7 @@ type DiscardPlan struct {
 type AffectedGroup struct {
 	Name              string
 	Committed, Resume batch.Offset
-	// Clamped reports that GiveUp commits Resume. It cannot if the group's partition of
+	// Clamped reports that DiscardCorrupt commits Resume. It cannot if the group's partition of
 	// __consumer_offsets is replicated; the operator must then reset the offset.
 	Clamped bool
 }
@@ -42,13 +42,13 @@ type offsetsWrite struct {
 	batches   [][]byte
 }
 
-// GiveUp removes the corruption from a partition with one replica; see raftlog.GiveUp. It passes
-// the plan to confirm, and executes that plan if confirm returns nil. The directory stays locked in
-// between. Of env it uses FS and Boot.
+// DiscardCorrupt removes the corruption from a partition with one replica; see
+// raftlog.DiscardCorrupt. It passes the plan to confirm, and executes that plan if confirm returns
+// nil. The directory stays locked in between. It uses only env.FS and env.Boot.
 //
-// It changes nothing if the partition does not exist (meta.ErrUnknownTopic), is not corrupt, has
-// several replicas or cannot be repaired, or if the metadata is corrupt (ErrDamage). After any
-// other error or a crash, repeat the call unless Inspect finds the partition sound.
+// It changes nothing if the partition does not exist (metadata.ErrUnknownTopic), is not corrupt,
+// has several replicas or cannot be repaired, or if the metadata is corrupt (ErrCorrupt). After any
+// other error or a crash, repeat the call unless Inspect finds the partition intact.
 func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
 	plan, err := n.discardCorrupt(topic, partition, confirm)

@@ -56,7 +56,7 @@ func corruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 	})
 }
 
-// A replica of three is never repaired alone, whichever of its files are corrupt.
+// DiscardCorrupt rejects one of three replicas, whichever of its files are corrupt.
 func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -79,7 +79,7 @@ func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 				t.Errorf("corrupt %v: Inspect = %+v, %v", suffixes, found.Groups, err)
 			}
 			if _, err := DiscardCorrupt(env(t, fs, 0), config.Dir, "payments", 0, confirmed); err == nil || listing(t, fs, config.Dir) != before {
-				t.Errorf("corrupt %v: GiveUp = %v, or files were changed", suffixes, err)
+				t.Errorf("corrupt %v: DiscardCorrupt = %v, or files were changed", suffixes, err)
 			}
 		}
 	})
@@ -223,11 +223,12 @@ func TestDiscardClampsCommittedOffsets(t *testing.T) {
 func TestDiscardWithCorruptOffsetsTopic(t *testing.T) {
 	fs, topic, names := withGroups(t)
 	corruptBatch(t, fs, topic, 5)
-	corruptBatch(t, fs, &metadata.Topic{Partitions: []metadata.Partition{{Group: 3}}}, 22) // after the groups in names
+	// after the groups in names
+	corruptBatch(t, fs, &metadata.Topic{Partitions: []metadata.Partition{{Group: 3}}}, 22)
 	before := listing(t, fs, config.Dir)
 	_, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
 	if err == nil || !strings.Contains(err.Error(), "__consumer_offsets/0 is corrupt too") || listing(t, fs, config.Dir) != before {
-		t.Fatalf("GiveUp = %v, or files were changed", err)
+		t.Fatalf("DiscardCorrupt = %v, or files were changed", err)
 	}
 	for _, name := range []string{metadata.OffsetsTopic, "payments"} {
 		if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, name, 0, confirmed); err != nil {
@@ -280,6 +281,6 @@ func TestDiscardHoldsLockDuringConfirmation(t *testing.T) {
 		return err
 	})
 	if !errors.Is(err, ErrInUse) || listing(t, fs, config.Dir) != before {
-		t.Errorf("GiveUp = %v, want ErrInUse and no change", err)
+		t.Errorf("DiscardCorrupt = %v, want ErrInUse and no change", err)
 	}
 }

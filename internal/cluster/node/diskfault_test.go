@@ -23,8 +23,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// counted leaves out what the watch over the free space does: it comes at times of its own, and so would shift the numbers
-// of all other operations. It tells which operation fails.
+// loggedInjector logs injected errors. It skips the disk monitor's operations, whose timing would
+// shift the indexes of all others.
 type loggedInjector struct {
 	errfs.Injector
 	log *slog.Logger
@@ -41,15 +41,15 @@ func (c loggedInjector) Inject(op errfs.Op) error {
 	return err
 }
 
-// stride is how many operations apart those are before which a crash comes, or which fail, from one drawn at random on.
-var stride = flag.Int("node.stride", 4, "crash at, and fail, every n-th operation only of the longer scripts; 1: each")
+// stride is the distance between the operations that are tested, starting at a random one.
+var stride = flag.Int("node.stride", 4, "in the longer tests, crash at or fail only every n-th operation; 1 tests all")
 
-// faults are the ways in which each operation fails in turn. What is no write fails whole.
+// faults are the errors injected into each operation. Operations other than writes fail completely.
 var faults = []errfs.Injector{errfs.ShortWrite(1, syscall.EIO), errfs.ShortWrite(50, syscall.ENOSPC), errfs.ENOSPC}
 
-// TestEachOperationFails fails each operation of a node's life in turn, once: it starts, has topics made, filled, deleted and
-// made again, with several segments, and stops. Whatever fails, either all goes on, or the node ends and says why; what was
-// answered is true, and the next start finds nothing wrong.
+// Each disk operation fails once while a node starts, creates, fills, deletes and recreates a topic
+// with several segments, and stops. The node either continues or reports a fatal error. Everything
+// acknowledged survives, and the next start succeeds.
 func TestDiskErrorDuringTopicLifecycle(t *testing.T) {
 	for _, fault := range faults {
 		for at := rand.IntN(*stride); ; at += *stride {
@@ -68,8 +68,8 @@ func TestDiskErrorDuringTopicLifecycle(t *testing.T) {
 	}
 }
 
-// TestStartFails fails each operation of a start in turn, on what a killed process has left: segments that were begun, a
-// topic whose deletion was. The start succeeds all the same or says why it does not, and the next one finds nothing wrong.
+// Each disk operation of a start fails once, after a kill that left new segments and an unfinished
+// deletion. The start succeeds or returns an error, and the next start succeeds.
 func TestDiskErrorDuringStart(t *testing.T) {
 	var killed *memfs.FS
 	before := topicHistory{batchesPerTopic: 10}
@@ -83,7 +83,7 @@ func TestDiskErrorDuringStart(t *testing.T) {
 		}))
 		n := openWith(t, stuck, smallSegments())
 		if before.run(t, n, new(atomic.Bool)); t.Failed() {
-			t.Fatal("the script fails without a fault")
+			t.Fatal("the script failed without a fault")
 		}
 		killed = mem.KillClone()
 		close(removing)
@@ -115,13 +115,13 @@ func TestDiskErrorDuringStart(t *testing.T) {
 	}
 }
 
-// failIn runs the script up to its end, or to the node's, and starts the node again on what is left.
+// runLifecycleWithFault runs the script until it or the node ends, and checks a restart.
 func runLifecycleWithFault(t *testing.T, index *errfs.Index) {
 	acked := topicHistory{batchesPerTopic: 10}
 	acked.runWithFault(t, memfs.New(), index, func(n *Node, ended *atomic.Bool) { acked.run(t, n, ended) })
 }
 
-// live starts a node on a disk that fails once, has script use it, and looks at what is left when it has ended.
+// runWithFault runs script on a node whose disk fails once, and then checks a restart.
 func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*Node, *atomic.Bool)) {
 	var logs logBuffer
 	defer func() {
@@ -142,12 +142,13 @@ func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.In
 		err = n.Close()
 	}
 	if err != nil && !index.Reached() {
-		t.Errorf("fails without a reason: %v", err)
+		t.Errorf("error without an injected fault: %v", err)
 	}
-	l.check(t, mem.KillClone(), "after the error") // what a process leaves that has ended at once
+	l.check(t, mem.KillClone(), "after the error") // as if the process had exited at once
 }
 
-// run makes a topic, fills and deletes it, and does it again, as long as the node lives. What fails is tried again.
+// run creates, fills and deletes a topic, and creates and fills it again. It retries failed steps
+// until the node reports a fatal error.
 func (l *topicHistory) run(t *testing.T, n *Node, ended *atomic.Bool) {
 	id, err := n.NextProducerID()
 	if err != nil {
@@ -177,21 +178,21 @@ func (l *topicHistory) run(t *testing.T, n *Node, ended *atomic.Bool) {
 	}
 }
 
-// until tries a step again, for a minute at most, until it succeeds; false: the node has ended, or the partition cannot be
-// read and is offline.
+// retryUntil retries a step for up to a minute. It returns false if the node reported a fatal error
+// or the partition is offline after a read error.
 func retryUntil(t *testing.T, ended *atomic.Bool, step func() error) bool {
 	t.Helper()
 	var err error
 	for range 60 {
 		if err = step(); err == nil {
-			synctest.Wait() // for what goes on in the background
+			synctest.Wait() // for background work
 			return true
 		}
 		if advance(time.Second); ended.Load() || errors.Is(err, raftgroup.ErrOffline) && errors.Is(err, syscall.EIO) {
 			return false
 		}
 	}
-	t.Errorf("fails again and again: %v", err)
+	t.Errorf("still failing after a minute: %v", err)
 	return false
 }
 
@@ -222,14 +223,14 @@ func (l *topicHistory) produce(t *testing.T, n *Node, topic *metadata.Topic, i b
 		select {
 		case a := <-d:
 			if want := batch.Offset(i - l.batchesPerTopic*batch.Sequence(l.deletions)); a.Err == nil && a.Base != want {
-				t.Errorf("batch %d is answered with offset %d", i, a.Base)
+				t.Errorf("batch %d acknowledged with wrong offset %d", i, a.Base)
 			}
 			if errors.Is(a.Err, partition.ErrRejected) {
-				t.Errorf("batch %d is refused: %+v", i, a.Decision)
+				t.Errorf("batch %d rejected: %+v", i, a.Decision)
 			}
 			return a.Err
 		case <-time.After(time.Second):
-			return fmt.Errorf("batch %d: no answer", i)
+			return fmt.Errorf("batch %d: no response", i)
 		}
 	})
 }

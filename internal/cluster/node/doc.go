@@ -1,51 +1,58 @@
-// Package node is one OnceMQ node: it opens everything in order, gives each partition its replica, keeps house for all of
-// them, and closes in reverse.
+// Package node runs one OnceMQ node: its lifecycle, the placement of its replicas, and topic
+// operations.
 //
 // Invariants:
 //
-//  1. One process at a time uses a data directory (LOCK), and nothing is touched before the lock is held.
-//  2. What is opened is opened in this order: lock, identity and listener for peers, state file, flushers, connections to
-//     peers, raft0, partitions; and closed in reverse. The background pool works until the last replica is closed, and so do
-//     the ticks and the connections.
-//  3. A group's files are durable before the state file names its replica; a replica that is named has its files, or is
-//     damaged, until the state file says that it is gone.
-//  4. Producer ids are given out only under a start number that this run of the process got from raft0, which never
-//     repeats.
-//  5. A node says that it is ready when raft0 has applied, here, what this run has proposed, and every partition that has a
-//     replica here is open, or is offline and the log says why; one that has its only replica here has a ready leader. Damage
-//     of one partition, and a disk that is full, end nothing; damage of raft0 or the state file ends the start.
-//  6. The files of a group are removed only after raft0 has applied the deletion of its topic and its commit index is
-//     recorded. A group of which raft0 knows nothing is reported and left as it is.
-//  7. What was accepted is written in the end, however long the disk is full; what would not find room is refused before.
-//  8. Only the nodes that have founded a cluster are in it, each with the data directory that it had then (package founding).
-//  9. A message of Raft reaches a replica only from the node that its sender is on, and only under the replica's own id.
-//  10. What must be the same for all nodes is decided where raft0's commands are applied. Nothing there depends on what one
-//     node knows; the table of leaders, which does, decides nothing.
-//  11. A partition accepts writes only while the node holds its metadata lease (lease.go). The deletion
-//     of a topic completes only when no lease predates it (fence.go).
+//  1. One process at a time uses a data directory (LOCK), and nothing is modified before the lock
+//     is held.
+//  2. Components open in this order and close in reverse: lock, identity and peer listener, state
+//     file, flushers, peer connections, metadata group, partitions. The worker pool, the Raft
+//     ticker and the connections run until the last replica is closed.
+//  3. A Raft group's files are durable before the state file records its replica. Until the state
+//     file records the removal, a recorded replica without files is corrupt.
+//  4. Producer IDs come only from a block that this process got from the metadata group. No block
+//     is allocated twice.
+//  5. A node is ready once it has applied its own registration and every local replica is open, or
+//     offline with the reason logged. A partition whose only replica is local then has a ready
+//     leader. A corrupt partition or a full disk never stops the node; a corrupt metadata group or
+//     state file fails the start.
+//  6. A Raft group's files are removed only after the topic's deletion is applied and the metadata
+//     commit index is recorded. A group that the metadata does not know is logged and kept.
+//  7. An accepted batch is eventually written, however long the disk is full. Batches that would
+//     not fit are rejected beforehand.
+//  8. Only the founding voters are members of the cluster, each with its original data directory
+//     (package bootstrap).
+//  9. A Raft message reaches a replica only from the node that hosts its sender, and only if it is
+//     addressed to that replica's ID.
+//  10. Whatever all nodes must agree on is decided when a metadata command is applied, independently
+//     of node-local state. The leader table is node-local and decides nothing.
+//  11. A partition accepts writes only while the node holds its metadata lease (lease.go). A topic
+//     deletion completes only when no lease predates it (fence.go).
 //  12. Records, producers and committed offsets expire only under confirmed metadata, and only if a
 //     majority's clocks and settings agree (poll.go, retention.go).
 //  13. A forwarded command takes effect at most once (forward.go).
 //
-// The path of a topic: CreateTopic, on any node, chooses the nodes of the replicas and has a command applied by raft0,
-// through the node that leads it (forward.go); applying it mints the group ids, and puts the topic into the placer's queue on
-// every node; the placer makes and opens the replicas that are its node's; CreateTopic answers when each partition has a ready
-// leader. A topic whose creation was cut short by a crash goes the same way at the next start, since raft0's log is applied
-// again. DeleteTopic has a command applied too; that takes the topic out of the placers, whose workers close the replicas;
-// DeleteTopic answers when those here are closed; the background pool removes the files, in batches (removal.go), and a
-// start goes on with that.
+// Topics. CreateTopic, on any node, assigns the replicas and forwards a command to the metadata
+// leader (forward.go). Applying it allocates the Raft group IDs and queues the topic in every
+// node's placer, which creates and opens the local replicas. CreateTopic returns when each
+// partition has a ready leader. A creation interrupted by a crash resumes when the next start
+// replays the metadata log. DeleteTopic also proposes a command, and returns when the placer has
+// closed the local replicas. The worker pool then removes their files in batches (removal.go),
+// resuming after a restart.
 //
-// The path of a leadership: a replica says what it knows of its group (partition.Host); the table of leaders keeps the newest
-// (leaders.go); each node tells the others what it leads, and what it leads no more (gossip.go); clients are sent to whom the
-// table names. Leaderships go to the preferred replica when it is back, and to others before a node stops (transfer.go).
+// Leadership. Replicas report leader changes to the node (host.go), which keeps them in a
+// leaders.Table and sends its own to the peers (gossip.go). Clients are directed by that table.
+// Leadership is transferred to the preferred replica when it returns, and to other replicas before
+// a shutdown (transfer.go).
 //
-// The path of a message between replicas: peer.Transport hands it to peering.Message (peering.go), which finds the replica
-// among the members (members.go). These are the replicas of groups of several: they tick, and hear of nodes that are gone.
+// Raft messages. The transport passes them to peerHandler.Message (peering.go), which looks the
+// replica up in the memberSet (members.go). That set holds the replicas of multi-voter Raft groups,
+// which are ticked and notified of nodes that are down.
 //
-// Beside that run: space.go, which watches the disk, refuses batches below the low-water mark and has those writers try
-// again that have met a full disk; and housekeeping.go, which has all replicas write
-// base snapshots, and keeps the number of producers of the whole node below its cap.
+// Background work. A diskspace.Monitor rejects batches below the low-water mark and retries writers
+// after a full disk. maintenance.go retries failed snapshots and keeps the node's producer state
+// below its limit.
 //
-// Open files are bounded below all this, by vfs.Bounded: replicas hold a file for each segment and its index, of which there
-// may be hundreds, but only those in use are really open. Inspect and GiveUp work on a directory that no node uses.
+// Replicas hold a handle for each segment and index, possibly hundreds; vfs.LimitOpenFiles keeps
+// only those in use open. Inspect and DiscardCorrupt work on a directory that no node is using.
 package node

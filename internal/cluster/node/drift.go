@@ -24,7 +24,8 @@ type Drift struct {
 	DifferingSettings []string
 }
 
-// expirySettings returns the settings by which a node deletes data, as setting.Values.With reads them.
+// expirySettings returns the settings by which a node deletes data, as settings.Values.With reads
+// them.
 func expirySettings(v *settings.Values) map[string]string {
 	format := func(n int64) string { return strconv.FormatInt(max(n, -1), 10) }
 	retention := v.Retention.Milliseconds()
@@ -36,7 +37,8 @@ func expirySettings(v *settings.Values) map[string]string {
 		"log.retention.bytes":       format(v.RetentionBytes),
 		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
 		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
-		// Eviction protects the leader's memory and needs no majority; a difference is only reported.
+		// Eviction protects the leader's memory and needs no majority; a difference is only
+		// reported.
 		"producer.id.eviction.min.age.ms": format(v.ProducerEvictionMinAge.Milliseconds()),
 		"producer.id.max.per.node":        format(int64(v.ProducersPerNode)),
 		"producer.id.max.per.partition":   format(int64(v.ProducersPerPartition)),
@@ -64,8 +66,8 @@ func (n *Node) drift() []Drift {
 	return all
 }
 
-// logDifferences logs what has changed between a peer and this node since the comparison that it
-// returned before.
+// logDifferences compares a peer with this node, logs what has changed since the comparison before,
+// and returns the new one.
 func (n *Node) logDifferences(before Drift, node transport.NodeID, status peerStatus) Drift {
 	now, logger := n.compare(node, status), n.env.Logger
 	switch was, is := before.ClockSkew.Abs() > clockSkewMax, now.ClockSkew.Abs() > clockSkewMax; {

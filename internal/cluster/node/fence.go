@@ -17,8 +17,9 @@ const fenceDelay = leaseDuration + leaseDuration/10
 // anyTopic stands for all names, and is not a valid name itself.
 const anyTopic = ""
 
-// recentDeletions records when this node applied topic deletions, by the monotonic clock. A deletion
-// is committed before it is applied, so no node accepts writes to the topic fenceDelay later.
+// recentDeletions records when this node applied topic deletions, by the monotonic clock. A
+// deletion is committed before it is applied, so no node accepts writes to the topic fenceDelay
+// later.
 type recentDeletions struct {
 	mu     sync.Mutex
 	byName map[string]time.Time
@@ -64,8 +65,8 @@ func (d *recentDeletions) fencedAt(name string) time.Time {
 // takes up to 5.5 s while a node is unreachable. Errors are ctx's and raftgroup.ErrStopped.
 func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
 
-// awaitDeletion waits until each peer has applied the deletions of a name, or its lease has expired.
-// Peers of the first release hold no lease and are not waited for.
+// awaitDeletion waits until each peer has applied the deletions of a name, or its lease has
+// expired. Peers of the first release hold no lease and are not waited for.
 func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.multiNode() {
 		return nil

@@ -25,17 +25,20 @@ const (
 	hedgeDelay = 300 * time.Millisecond
 )
 
-// errNoLeader: raft0 has no leader that this node knows of.
-var errNoLeader = errors.New("the cluster has no leader at the moment: a majority of its nodes is needed")
+// errNoLeader means that this node knows no leader of the metadata group.
+var errNoLeader = errors.New("no metadata leader: a majority of the nodes must be available")
 
-// errSeveralRoutes marks the error of one copy of a call whose other copies may have taken effect.
-var errMultipleRoutes = errors.New("the call was sent by several routes")
+// errMultipleRoutes marks the error of one copy of a call whose other copies may have taken effect.
+var errMultipleRoutes = errors.New("call was sent over multiple routes")
 
-// proposed is what raft0's leader answers. Fields that are not known are passed over, so that versions mix.
+// leaderResponse is the metadata leader's response to a call. Unknown fields are ignored, so
+// versions can mix.
 type leaderResponse struct {
-	// Index is where the leader's raft0 stood when it answered: what it says is true of every node that has come so far.
+	// Index is the leader's applied index when it responded. The response holds on every node that
+	// has applied this index.
 	Index uint64 `json:"index"`
-	// Refusal is the number in refusals of the reason for which the command was refused, 0: it was not; Text tells why.
+	// Rejection is the position in rejectionCodes of the reason for rejecting the command, or 0 if
+	// it was accepted. Text is the error message.
 	Rejection       int    `json:"refusal,omitempty"`
 	Text            string `json:"text,omitempty"`
 	ProducerIDBlock uint32 `json:"start_number,omitempty"`
@@ -43,16 +46,16 @@ type leaderResponse struct {
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// refusals are the reasons of refused commands by their numbers between nodes, which never change. 0 is none, and 1 any
-// that has no number.
+// rejectionCodes maps the rejection codes of the peer protocol to errors. The positions must never
+// change. 0 is no rejection, and 1 any error without its own code.
 var rejectionCodes = []error{
-	nil, errors.New("refused"),
+	nil, errors.New("rejected"),
 	metadata.ErrTopicExists, metadata.ErrUnknownTopic, metadata.ErrInvalidName, metadata.ErrInvalidPartitions, metadata.ErrInvalidReplication,
 	metadata.ErrInvalidTopicID, metadata.ErrInvalidNode, metadata.ErrInvalidCluster, metadata.ErrClusterExists, metadata.ErrNoCluster,
 	metadata.ErrProducerIDBlocksExhausted, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
 }
 
-// refused is a refusal as another node told it.
+// remoteRejection is a rejection decoded from a leaderResponse.
 type remoteRejection struct {
 	kind error
 	text string
@@ -109,7 +112,7 @@ func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result
 	return result, nil
 }
 
-// forwarded is a command and the state of its retries.
+// forwardedCommand is a command and the state of its retries.
 type forwardedCommand struct {
 	command metadata.Command
 	encoded []byte
@@ -119,7 +122,7 @@ type forwardedCommand struct {
 	attempts int
 }
 
-// repeatable reports whether applying the command again is harmless. Package meta recognizes a
+// repeatable reports whether applying the command again is harmless. Package metadata recognizes a
 // repeat of every command but a change of settings, which would undo the changes in between.
 func (f *forwardedCommand) repeatable() bool {
 	switch f.command.(type) {
@@ -186,7 +189,8 @@ func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) 
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error()) // the last attempt may say no, but not those before it
+			// not wrapped: earlier attempts may have taken effect
+			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error())
 		case <-n.running.Done():
 			return fmt.Errorf("%w: %s", raftgroup.ErrStopped, err.Error())
 		case <-time.After(callBackoff):
@@ -291,7 +295,7 @@ func (n *Node) routesToLeader(leader transport.NodeID, method uint8, body []byte
 	return routes
 }
 
-// serveAsLeader serves a callConfirm, callPropose or callProposeOnce. It fails unless this node
+// serveAsLeader serves a callReadIndex, callPropose or callProposeOnce. It fails unless this node
 // leads the metadata group.
 func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var result metadata.Result

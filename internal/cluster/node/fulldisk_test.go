@@ -20,7 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// tight is for a disk of some MiB: segments of 64 batches of text16.
+// smallDiskConfig suits a disk of a few MiB: a segment holds 64 batches of text16.
 func smallDiskConfig() Config {
 	cfg := config
 	cfg.Settings.SegmentEntries = 64
@@ -35,7 +35,7 @@ func smallDisk() *memfs.FS {
 	return mem
 }
 
-// openTight opens a node and waits until it has its reserve.
+// openWithReserve opens a node and waits until its reserve is allocated.
 func openWithReserve(t testing.TB, mem *memfs.FS, cfg Config) *Node {
 	t.Helper()
 	n := openWith(t, mem, cfg)
@@ -45,7 +45,7 @@ func openWithReserve(t testing.TB, mem *memfs.FS, cfg Config) *Node {
 
 var text16 = strings.Repeat("0123456789abcdef", 1<<10)
 
-// send submits a batch of 16 KiB. Its answer comes through the channel.
+// send submits a 16 KiB batch and returns the channel for its result.
 func send(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) done {
 	t.Helper()
 	d := make(done, 1)
@@ -53,19 +53,20 @@ func send(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, seq
 	return d
 }
 
-// await waits for an answer, for a minute at most.
+// await waits up to a minute for a result.
 func await(t testing.TB, d done) partition.Ack {
 	t.Helper()
 	select {
 	case a := <-d:
 		return a
 	case <-time.After(time.Minute):
-		t.Error("no answer")
+		t.Error("no response within a minute")
 		return partition.Ack{Err: raftgroup.ErrStopped}
 	}
 }
 
-// sendUntil sends batches from a sequence on, one every 10 ms, until one ends with want, and returns its sequence.
+// sendUntil sends a batch every 10 ms, starting at sequence from, and returns the sequence of the
+// first that fails with want.
 func sendUntil(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, from batch.Sequence, want error) batch.Sequence {
 	t.Helper()
 	for i := from; i < from+10_000; i++ {
@@ -78,20 +79,20 @@ func sendUntil(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("no batch ends with %v", want)
+	t.Fatalf("no batch failed with %v", want)
 	return 0
 }
 
 func checkSpace(t testing.TB, mem *memfs.FS, least int64) {
 	t.Helper()
 	if free, _, err := mem.Space("/"); err != nil || free < least {
-		t.Fatalf("%d bytes are free, %v, want %d", free, err, least)
+		t.Fatalf("free bytes = %d, %v, want at least %d", free, err, least)
 	}
 }
 
-// The disk fills up by what is produced. Batches are refused before anything is written and before the disk is really full;
-// retries of stored ones, reads, DeleteRecords and the deletion of topics go on; and what they free lets the refused
-// batch in, once, without a restart.
+// Producers fill the disk. New batches are rejected before the disk is actually full, while
+// retries, reads, DeleteRecords and topic deletion continue. Freed space lets the rejected batch
+// in, once and without a restart.
 func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
@@ -111,10 +112,10 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 				}
 			}
 			if a := await(t, send(t, n, other, id, 1)); !errors.Is(a.Err, partition.ErrDiskFull) {
-				t.Fatalf("round %d: the other partition answers %+v", round, a)
+				t.Fatalf("round %d: produce to the other partition = %+v, want ErrDiskFull", round, a)
 			}
 			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 1, Replication: -1}, false); !errors.Is(err, partition.ErrDiskFull) {
-				t.Fatalf("round %d: a topic is created: %v", round, err)
+				t.Fatalf("round %d: CreateTopic = %v, want ErrDiskFull", round, err)
 			}
 			readAll(t, n, topic)
 			if round == 2 {
@@ -133,31 +134,32 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 			t.Fatalf("after the other topic was deleted: %+v", a)
 		}
 		if all, _ := readAll(t, n, other); len(all) < 2*len(text16) {
-			t.Fatalf("%d bytes are read", len(all))
+			t.Fatalf("read %d bytes, want two batches", len(all))
 		}
 	})
 }
 
-// Somebody else fills the disk, so that a write fails in its middle. What was accepted is kept and finished when there
-// is room: nothing is failed, nothing is stored twice, nothing ends. The reserve is that room, the first time.
+// Another program fills the disk, so a write fails partway. Accepted batches complete when space is
+// freed, the first time from the reserve. None fails or is stored twice, and the node keeps
+// running.
 func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
-		cfg.Settings.DiskLowWaterBytes = 1 // so that batches go on until a write fails
+		cfg.Settings.DiskLowWaterBytes = 1 // accept batches until a write fails
 		n := openWithReserve(t, mem, cfg)
 		defer closeNode(t, n)
 		w := &diskFiller{mem: mem}
 		id := producerID(t, n)
 		topic := create(t, n, "payments", 1)
 		w.fill(t, 40<<10)
-		// The disk has room for two batches of 16 KiB, the reserve for some more.
+		// Two 16 KiB batches fit on the disk, and a few more in the reserve.
 		next := sendUntil(t, n, topic, id, 0, partition.ErrDiskFull)
 		if next < 2 || next > 4 {
-			t.Fatalf("%d batches found room", next)
+			t.Fatalf("%d batches were accepted, want 2 to 4", next)
 		}
 		advance(2 * diskspace.MinFullDuration)
-		for w.fill(t, 0); ; next++ { // the reserve as well
+		for w.fill(t, 0); ; next++ { // use up the released reserve too
 			d := send(t, n, topic, id, next)
 			advance(time.Second)
 			select {
@@ -174,22 +176,22 @@ func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 	})
 }
 
-// testParked has a batch wait for the disk for a while, and lets it be written then.
+// testParked keeps a batch waiting for disk space for a minute, and then frees space.
 func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack done) {
 	retry := send(t, n, topic, id, waits)
 	if a := await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, partition.ErrDiskFull) {
-		t.Fatalf("a new batch is answered with %+v", a)
+		t.Fatalf("new batch = %+v, want ErrDiskFull", a)
 	}
 	advance(time.Minute)
 	if len(ack) > 0 || len(retry) > 0 {
-		t.Fatal("a batch that is not on disk was answered")
+		t.Fatal("a batch was acknowledged before it was written")
 	}
 	readAll(t, n, topic)
 	w.clear(t)
 	advance(2 * diskspace.MinFullDuration)
 	for _, d := range []done{ack, retry} {
 		if a := <-d; a.Err != nil || a.Base != batch.Offset(waits) {
-			t.Fatalf("the batch that waited: %+v", a)
+			t.Fatalf("parked batch = %+v, want success", a)
 		}
 	}
 	if a := await(t, send(t, n, topic, id, waits+1)); a.Err != nil || a.Base != batch.Offset(waits)+1 {
@@ -200,8 +202,8 @@ func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id 
 	}
 }
 
-// A node is stopped, and started again, while the disk is full and the reserve is used up. The stop does not wait for room.
-// The start does, if it needs any, and goes on by itself.
+// A node restarts on a full disk without a reserve. Close does not wait for space. Open waits if it
+// needs any, and then continues by itself.
 func TestRestartOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
@@ -224,7 +226,7 @@ func TestRestartOnFullDisk(t *testing.T) {
 			t.Errorf("close: %v", err)
 		}
 		if a := <-d; !errors.Is(a.Err, raftgroup.ErrStopped) {
-			t.Errorf("the batch that waited is answered with %+v", a)
+			t.Errorf("parked batch = %+v, want ErrStopped", a)
 		}
 
 		opened := make(chan *Node)
@@ -248,8 +250,8 @@ func TestRestartOnFullDisk(t *testing.T) {
 	})
 }
 
-// There is no room to make the partitions of a new topic, in spite of the low-water mark. The topic exists, its partitions
-// answer as a full disk does, and come to be when there is room; or go, when the topic is deleted before.
+// A new topic's partitions do not fit on the disk, despite the low-water mark. The topic exists,
+// and its partitions are created when space is freed, or removed if the topic is deleted first.
 func TestCreateTopicOnFullDisk(t *testing.T) {
 	for _, removed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -263,13 +265,13 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 			if err := mem.Remove(config.Dir + "/" + diskspace.ReserveFile); err != nil {
 				t.Fatal(err)
 			}
-			w.fill(t, 8192) // enough for raft0, too little for the partitions
+			w.fill(t, 8192) // enough for the metadata, too little for the partitions
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 			_, err := n.CreateTopic(ctx, NewTopic{Name: "payments", Partitions: 3, Replication: -1}, false)
 			cancel()
-			// One that was made in spite of all may wait with its first entry.
+			// A partition that did fit may be waiting to write its first entry.
 			if !errors.Is(err, partition.ErrDiskFull) && !errors.Is(err, context.DeadlineExceeded) {
-				t.Fatalf("created: %v", err)
+				t.Fatalf("CreateTopic = %v, want the partitions to fail", err)
 			}
 			topic, ok := n.Topics().ByName("payments")
 			if !ok {
@@ -280,14 +282,14 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 				deleteTopic(t, n, "payments")
 				advance(time.Minute)
 				if left := groupDirs(t, mem); len(left) > 0 {
-					t.Errorf("groups %v are left", left)
+					t.Errorf("unexpected group directories %v", left)
 				}
 			} else {
 				advance(time.Minute)
 				w.clear(t)
 				advance(time.Minute)
 				if a := await(t, send(t, n, topic, id, 0)); a.Err != nil || a.Base != 0 {
-					t.Errorf("with room again: %+v", a)
+					t.Errorf("produce after freeing space = %+v", a)
 				}
 			}
 			closeNode(t, n)
@@ -296,7 +298,7 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 	}
 }
 
-// switched is an injector that can be switched on.
+// toggledInjector injects errors only while on is set.
 type toggledInjector struct {
 	errfs.Injector
 	on atomic.Bool
@@ -309,8 +311,8 @@ func (s *toggledInjector) Inject(op errfs.Op) error {
 	return nil
 }
 
-// To remove the files of a topic something has to be written first. When there is no room even for that, they are removed
-// when there is.
+// Removing a topic's files starts with a write. If that fails on a full disk, the removal resumes
+// when space is freed.
 func TestRemovalResumesAfterFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
@@ -322,18 +324,18 @@ func TestRemovalResumesAfterFullDisk(t *testing.T) {
 		deleteTopic(t, n, "payments")
 		advance(time.Minute)
 		if left := groupDirs(t, mem); len(left) != 3 {
-			t.Errorf("groups %v are left", left)
+			t.Errorf("unexpected group directories %v", left)
 		}
 		full.on.Store(false)
 		advance(2 * diskspace.MinFullDuration)
 		if left := groupDirs(t, mem); len(left) != 0 {
-			t.Errorf("groups %v are left with room again", left)
+			t.Errorf("group directories after freeing space = %v, want none", left)
 		}
 	})
 }
 
-// A partition that cannot be made, for any reason but the loss of what was written, does not end the node: it is offline, and
-// made later.
+// A failure to create a partition is not fatal unless written data was lost. The partition is
+// offline until a retry succeeds.
 func TestFailedPartitionCreationIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := &toggledInjector{Injector: errfs.On(errfs.OpCreate, errfs.Fail(syscall.EMFILE))}
@@ -342,22 +344,22 @@ func TestFailedPartitionCreationIsRetried(t *testing.T) {
 		id := producerID(t, n)
 		bad.on.Store(true)
 		if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Partitions: 2, Replication: -1}, false); !errors.Is(err, raftgroup.ErrOffline) || !errors.Is(err, syscall.EMFILE) {
-			t.Fatalf("created: %v", err)
+			t.Fatalf("CreateTopic = %v, want the partitions to fail", err)
 		}
 		topic, _ := n.Topics().ByName("payments")
 		if a := produce(t, n, topic, id, 0); !errors.Is(a.Err, raftgroup.ErrOffline) {
-			t.Errorf("answers %+v", a)
+			t.Errorf("produce = %+v, want ErrOffline", a)
 		}
 		advance(2 * retryInterval)
 		bad.on.Store(false)
 		advance(retryInterval)
 		if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 {
-			t.Errorf("later: %+v", a)
+			t.Errorf("produce after the retry = %+v", a)
 		}
 	})
 }
 
-// When the disk fills up, retention does not wait for its time: what has expired makes room at once.
+// A full disk triggers retention at once, so expired records free space.
 func TestFullDiskTriggersRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
@@ -377,12 +379,12 @@ func TestFullDiskTriggersRetention(t *testing.T) {
 		advance(10 * time.Second)
 		checkSpace(t, mem, 3<<20)
 		if a := await(t, send(t, n, topic, id, 200)); a.Err != nil || a.Base != 200 {
-			t.Errorf("with the room that retention made: %+v", a)
+			t.Errorf("produce after retention = %+v", a)
 		}
 	})
 }
 
-// A start that meets a full disk, in the state file or in raft0, uses the reserve.
+// A start that runs out of space in the state file or the metadata log releases the reserve.
 func TestStartOnFullDiskUsesReserve(t *testing.T) {
 	for _, suffix := range []string{"state-0000000000000001", groupName(metadataGroup) + "/00000000000000000002.log"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -402,14 +404,14 @@ func TestStartOnFullDiskUsesReserve(t *testing.T) {
 				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, onOp(func(errfs.Op) { given = true }))),
 			}), 1)
 			if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 || !full.Reached() || !given {
-				t.Errorf("%s: %+v, met a full disk: %v, reserve given back: %v", suffix, a, full.Reached(), given)
+				t.Errorf("%s: %+v, hit the full disk: %v, released the reserve: %v", suffix, a, full.Reached(), given)
 			}
 			closeNode(t, n)
 		})
 	}
 }
 
-// both asks two injectors.
+// injectorPair applies two injectors.
 type injectorPair [2]errfs.Injector
 
 func (b injectorPair) Inject(op errfs.Op) error { return errors.Join(b[0].Inject(op), b[1].Inject(op)) }

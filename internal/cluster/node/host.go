@@ -15,38 +15,40 @@ import (
 type host struct {
 	node   *Node
 	group  seglog.GroupID
-	logger *slog.Logger // names the partition
+	logger *slog.Logger // has the topic and partition as attributes
 
 	mu     sync.Mutex
-	logged map[string]bool // the damage that was logged, at most damagesSaid
+	logged map[string]bool // corruption errors already logged; at most maxCorruptionLogs
 }
 
-// damagesSaid is how many different places of damage in one partition the log tells.
+// maxCorruptionLogs is the number of distinct corruption errors that are logged for one partition.
 const maxCorruptionLogs = 100
 
 func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger) partition.Host {
 	return &host{node: n, group: group, logger: logger}
 }
 
-// DiskFull implements partition.Host.
+// DiskFull reports whether new batches must be rejected for lack of disk space.
 func (h *host) DiskFull() bool { return h.node.space.Full() }
 
-// MetadataStale implements partition.Host. The lease is read first: a lease that was renewed after
-// the topic's deletion implies a View that shows the deletion, while the replica may still be open.
+// MetadataStale reports whether the replica must reject writes. The lease is read first: a lease
+// that was renewed after the topic's deletion implies a View that shows the deletion, while the
+// replica may still be open.
 func (h *host) MetadataStale() bool {
 	n := h.node
 	return n.cluster.multiNode() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
 }
 
-// ProducerExpirationMin implements partition.Host.
+// ProducerExpirationMin returns the producer expiration that a majority of the nodes last agreed
+// on.
 func (h *host) ProducerExpirationMin() time.Duration {
 	return time.Duration(h.node.producerExpirationMin.Load())
 }
 
-// Background implements partition.Host.
+// Background runs a job in the node's worker pool.
 func (h *host) Background(job func()) { h.node.jobs.add(job) }
 
-// ReserveProducer implements partition.Host.
+// ReserveProducer counts one more producer, unless the node is at its limit.
 func (h *host) ReserveProducer() bool {
 	for {
 		have := h.node.producers.Load()
@@ -59,10 +61,10 @@ func (h *host) ReserveProducer() bool {
 	}
 }
 
-// CountProducers implements partition.Host.
+// CountProducers adds n to the node's producer count.
 func (h *host) CountProducers(n int) { h.node.producers.Add(int64(n)) }
 
-// Forgot implements partition.Host.
+// ProducersRemoved counts expired or evicted producers for Stats.
 func (h *host) ProducersRemoved(n int, evicted bool) {
 	if evicted {
 		h.node.evicted.Add(int64(n))
@@ -71,7 +73,7 @@ func (h *host) ProducersRemoved(n int, evicted bool) {
 	}
 }
 
-// Damaged implements partition.Host. A client that asks for damaged records again and again makes one line for each place.
+// ReportCorruption logs each distinct error once, however often clients fetch the corrupt records.
 func (h *host) ReportCorruption(err error) {
 	text := err.Error()
 	h.mu.Lock()
@@ -83,10 +85,10 @@ func (h *host) ReportCorruption(err error) {
 		h.logged = make(map[string]bool)
 	}
 	h.logged[text] = true
-	h.logger.Error("stored data is damaged", "error", err)
+	h.logger.Error("log corruption detected", "error", err)
 }
 
-// Led implements partition.Host.
+// LeadershipChanged updates the leader table.
 func (h *host) LeadershipChanged(l raftgroup.Leadership) {
 	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
 }

@@ -16,52 +16,56 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Inspection is what Inspect found in a data directory.
+// Inspection is the result of Inspect.
 type Inspection struct {
-	Cluster string // as Node.ClusterID
+	Cluster string // formatted like Node.ClusterID
 	Node    int32
-	// Several says that the cluster has other nodes. It is known with a damaged state file too.
+	// MultiNode reports that the cluster has other nodes. It is valid even if the state file is
+	// corrupt.
 	MultiNode bool
-	// Problems keep the whole node from starting: damage of the state file or of raft0.
+	// Problems prevent the node from starting: a corrupt state file or metadata group.
 	Problems []string
-	// Warnings are what an operator should know, and a start reports.
+	// Warnings do not prevent a start.
 	Warnings []string
-	// Groups are raft0 and the partitions, by topic and partition. Behind damage of raft0 topics may be missing, and with
-	// a damaged state file all of them are.
+	// Groups has the metadata group, then the partitions by topic and index. Topics may be missing
+	// if the metadata group is corrupt, and all are if the state file is.
 	Groups []GroupInspection
 }
 
-// GroupInspection is what Inspect found of one group.
+// GroupInspection is the result of Inspect for one Raft group.
 type GroupInspection struct {
-	Topic     string // "" for raft0, and when Deleted
+	Topic     string // empty for the metadata group, and if Deleted
 	TopicID   [16]byte
 	Partition int32
-	Replicas  int // of the partition, this one among them
+	Replicas  int // the partition's replication factor
 	Group     seglog.GroupID
-	Dir       string // within the data directory
-	// Deleted: the topic was deleted, and the next start removes the files.
+	Dir       string // relative to the data directory
+	// Deleted reports that the topic was deleted. The next start removes the files.
 	Deleted bool
-	// Opens says that a start would open the group; else Why says why not.
+	// Opens reports whether a start could open the group. If not, OpenError is the reason.
 	Opens     bool
 	OpenError string
-	// Findings are the damage in the log, in its order: also what a start does not read, and only meets when it is read.
+	// Findings lists the corruption in log order, including parts that a start does not read.
 	Findings []seglog.Finding
-	// Salvageable reports that GiveUp can remove the corruption, at the cost of Loss.
+	// Salvageable reports that DiscardCorrupt can remove the corruption, at the cost of Loss.
 	Salvageable bool
 	Loss        raftlog.Loss
-	// LogStart is the first offset that is not deleted, and Next follows the last one.
+	// LogStart is the log start offset, and Next the offset after the last record.
 	LogStart, Next      batch.Offset
 	Segments, Snapshots int
-	Bytes               int64 // of the segments
-	TornBytes           int64 // of a bad end that a start would cut off
-	// Unfinished is what a crash has interrupted, and the next start ends: "delete", "truncate", "give up".
+	Bytes               int64 // total size of the segments
+	TornBytes           int64 // size of a torn tail that a start would truncate
+	// Unfinished lists the operations that a crash interrupted and the next start completes:
+	// "delete", "truncate" or "give up".
 	Unfinished []string
-	// Warnings are damage of files that are made anew: base snapshots that are passed over, wrong or missing indexes.
+	// Warnings report derived files that a start rebuilds: unusable snapshots, and invalid or
+	// missing indexes.
 	Warnings []string
 }
 
-// Inspect reads a whole data directory, judges it as a start would, and changes nothing. Of env it uses FS and Boot. It
-// fails only when nothing can be said: with ErrInUse, raftlog.ErrNoState, ErrNewerFormat, or an error of the file system.
+// Inspect validates a whole data directory as a start would, without changing it. It uses only
+// env.FS and env.Boot. Corruption is reported in the result; the errors are ErrInUse,
+// raftlog.ErrNoState, ErrNewerFormat and those of the file system.
 func Inspect(env Env, dir string) (Inspection, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
 	result, err := n.inspect()
@@ -105,7 +109,7 @@ func (n *Node) inspect() (Inspection, error) {
 	result.Groups = []GroupInspection{own}
 	for _, problem := range []string{own.OpenError, errorText(err)} {
 		if problem != "" && len(result.Problems) == 0 {
-			result.Problems = []string{"raft0: " + problem}
+			result.Problems = []string{"metadata group: " + problem}
 		}
 	}
 	if err == nil {
@@ -121,8 +125,8 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// lockExisting takes the lock of a data directory that was used before. Without a LOCK nobody can hold it: the directory
-// is a copy, and is left as it is.
+// lockExisting locks a data directory that has a state file. A directory without LOCK is a copy
+// that no process holds, and is left unchanged.
 func (n *Node) lockExisting() error {
 	names, err := n.env.FS.List(n.cfg.Dir)
 	if err != nil {
@@ -142,7 +146,7 @@ func (n *Node) takeLock() (io.Closer, error) {
 	return n.env.FS.Lock(filepath.Join(n.cfg.Dir, lockName))
 }
 
-// readFounders finds out who else has a replica of raft0.
+// readFounders loads the voters of the metadata group from the identity file.
 func (n *Node) readFounders() error {
 	founders, err := bootstrap.ReadFounders(n.env.FS, n.cfg.Dir)
 	for i := range founders {
@@ -151,7 +155,7 @@ func (n *Node) readFounders() error {
 	return err
 }
 
-// readTopics returns the metadata as raft0's log adds it up, up to the first damage, if there is any.
+// readTopics replays the metadata log, up to the first corruption if there is any.
 func (n *Node) readTopics() (*metadata.View, error) {
 	var commands [][]byte
 	base, err := raftlog.ReadGroup(n.metadataConfig(), func(e seglog.Entry) error {
@@ -181,7 +185,7 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 		for i, p := range t.Partitions {
 			if _, exists := n.state.Group(seglog.GroupID(p.Group)); !exists {
 				if slices.Contains(p.Replicas, n.NodeID()) {
-					result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d is not made yet: a start makes it", t.Name, i))
+					result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d has not been created yet; the next start creates it", t.Name, i))
 				}
 				continue
 			}
@@ -199,12 +203,12 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 				Group: g, Dir: relativeGroupDir(g), Deleted: true, Unfinished: []string{"delete"},
 			})
 		default:
-			result.Warnings = append(result.Warnings, relativeGroupDir(g)+" belongs to no topic, and to none that was deleted: a start leaves it as it is")
+			result.Warnings = append(result.Warnings, relativeGroupDir(g)+" is an orphaned partition directory; a start does not remove it")
 		}
 	}
 }
 
-// within is the directory of a group, within the data directory.
+// relativeGroupDir returns a Raft group's directory, relative to the data directory.
 func relativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName, groupName(g)) }
 
 func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
@@ -237,7 +241,7 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 		}
 	}
 	for _, name := range found.Log.InvalidIndexes {
-		result.Warnings = append(result.Warnings, name+" is missing or does not agree with its segment: it is made anew")
+		result.Warnings = append(result.Warnings, name+" is missing or does not match its segment; it will be rebuilt")
 	}
 	return result
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// roles waits until the nodes know each other, and returns the places of the metadata leader and of
-// its two followers.
+// roles waits until the nodes have exchanged their status, and returns the indexes of the metadata
+// leader and its two followers.
 func (c *testCluster) roles() (leader, follower, third int) {
 	c.t.Helper()
 	advance(2 * statusInterval)
@@ -23,7 +23,7 @@ func (c *testCluster) roles() (leader, follower, third int) {
 	return leader, (leader + 1) % 3, (leader + 2) % 3
 }
 
-// createOn creates a topic of one partition with replicas at these places, the leader first.
+// createOn creates a topic with one partition on the nodes with these indexes, leader first.
 func (c *testCluster) createOn(name string, settings map[string]string, places ...int) *metadata.Topic {
 	c.t.Helper()
 	var replicas []int32
@@ -94,7 +94,7 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 				for i := range 12 {
 					c.createOn(fmt.Sprint("topic", i), large, leader)
 				}
-				advance(11 * time.Minute) // the leader keeps its log for 10
+				advance(11 * time.Minute) // the leader keeps its log for 10 minutes
 				c.createOn("last", nil, leader)
 				linkFaults["both ways"](c, c.founders[leader], c.founders[follower])
 				if err := c.start(follower); err != nil {
@@ -160,8 +160,8 @@ func deleteAndFence(ctx context.Context, n *Node, topic *metadata.Topic) error {
 	return errors.Join(n.DeleteTopic(ctx, topic), n.AwaitDeletions(ctx))
 }
 
-// When the deletion of a topic, or the creation of its successor, has been acknowledged, an isolated
-// node accepts no more writes to it, not even in the moment when it rejoins.
+// When the deletion of a topic, or the creation of its successor, has been acknowledged, an
+// isolated node accepts no more writes to it, not even in the moment when it rejoins.
 func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 	for name, replace := range map[string]func(c *testCluster, i int, topic *metadata.Topic){
 		"deletion": func(c *testCluster, i int, topic *metadata.Topic) {

@@ -9,15 +9,16 @@ import (
 )
 
 const (
-	// retryInterval is how often everything is tried again that has failed.
+	// retryInterval is how often failed background work is retried.
 	retryInterval = time.Minute
-	// reliefInterval is how often the number of producers is compared with the node's cap.
+	// evictionInterval is how often the producer count is compared with the node's limit.
 	evictionInterval = time.Second
-	// reliefPause is the pause after a round that found nobody to evict, as a part of the age at which there can be one.
+	// evictionBackoffDivisor divides the minimum eviction age to give the delay after a round that
+	// found no producer to evict.
 	evictionBackoffDivisor = 16
 )
 
-// keepHouse has all replicas do what is due now and then, until the node is closed.
+// runMaintenance does the node's periodic work until the node is closed.
 func (n *Node) runMaintenance() {
 	retry, eviction := time.NewTicker(retryInterval), time.NewTicker(evictionInterval)
 	defer retry.Stop()
@@ -38,7 +39,7 @@ func (n *Node) runMaintenance() {
 	}
 }
 
-// repeat runs a task at each interval, and whenever wanted is signalled, until the node is closed.
+// repeat runs a task at each interval, and whenever trigger is signaled, until the node is closed.
 func (n *Node) repeat(interval time.Duration, trigger <-chan struct{}, task func()) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -61,7 +62,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// doChores asks every replica to do chores. It does not wait for any of them.
+// scheduleOnAll schedules maintenance tasks on every replica without waiting for them.
 func (n *Node) scheduleOnAll(tasks raftgroup.MaintenanceTask) {
 	n.metadata.ScheduleMaintenance(tasks)
 	for _, p := range n.placer.replicas() {
@@ -69,16 +70,17 @@ func (n *Node) scheduleOnAll(tasks raftgroup.MaintenanceTask) {
 	}
 }
 
-// reliever keeps the number of producers that all partitions remember below the node's cap: above 95 % of it, the least
-// recently used ones of the whole node go, down to 90 %.
+// producerEvictor keeps the node's producer count below its limit. Above 95% of the limit it evicts
+// the least recently used producers of all partitions, down to 90%.
 //
-// A partition only tells how long its least recently used producer has been idle, as of its last look, and it looks when
-// it is asked to expire or evict some. So this goes in rounds: in the first all look, in each that follows those go that
-// were idle for at least 7/8 of the longest time that any partition tells.
+// A partition reports only the idle time of its least recently used producer, as of its last scan,
+// and scans when it is asked to expire or evict. Eviction therefore works in rounds: the first
+// makes all partitions scan, and each later one evicts the producers idle for at least 7/8 of the
+// longest reported time.
 type producerEvictor struct {
 	active  bool
-	scanned bool      // all have been asked to look since active
-	next    time.Time // no round before
+	scanned bool      // all partitions were asked to scan since active was set
+	next    time.Time // earliest time of the next round
 }
 
 func (r *producerEvictor) step(n *Node, now time.Time) {
@@ -107,21 +109,22 @@ func (r *producerEvictor) step(n *Node, now time.Time) {
 		total += int64(c.producers)
 	}
 	for _, c := range candidates {
-		// In proportion to what it has, rounded up: how many of them were idle for so long only the partition knows.
+		// Proportional to its producer count and rounded up: only the partition knows how many are
+		// idle that long.
 		share := (surplus*int64(c.producers) + total - 1) / total
 		c.partition.EvictIdle(idle, int(share))
 	}
 }
 
-// candidate is a partition that has producers to evict, as far as it tells.
+// evictionCandidate is a partition and its last reported producer statistics.
 type evictionCandidate struct {
 	partition *partition.Replica
-	oldest    time.Duration // idle time of the least recently used one
+	oldest    time.Duration // idle time of the least recently used producer
 	producers int
 }
 
-// candidates returns what all partitions that can forget somebody tell of their producers. One that is offline cannot, and
-// its oldest must not set the age that the others' are measured by.
+// evictionCandidates returns the ready partitions. An offline partition cannot evict, so its oldest
+// producer must not set the threshold for the others.
 func (n *Node) evictionCandidates() []evictionCandidate {
 	var all []evictionCandidate
 	for _, p := range n.placer.replicas() {
@@ -132,8 +135,8 @@ func (n *Node) evictionCandidates() []evictionCandidate {
 	return all
 }
 
-// idlest returns those of all partitions whose least recently used producers are about the least recently used ones of
-// them all, and how long these were idle at least: not less than minAge. It reuses all.
+// idlest returns the candidates whose oldest producer is nearly the oldest on the node, and the
+// idle time from which to evict, at least minAge. It modifies all.
 func idlest(all []evictionCandidate, minAge time.Duration) ([]evictionCandidate, time.Duration) {
 	idle := minAge
 	for _, c := range all {

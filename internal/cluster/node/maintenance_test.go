@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// The node remembers no more producers than it may, whatever each partition may. The least recently used ones of all
-// partitions go, none that is too young; a new one is refused, retriably, while all are.
+// The node's producer limit holds across partitions. The least recently used producers are evicted,
+// but none below the minimum age. While all are too young, new producers get a retriable error.
 func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, minAge = 40, 10 * time.Minute
@@ -28,7 +28,7 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 		if a := produce(t, n, topics[0], steady, 0); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		// A new producer a minute, on each topic in turn: after half an hour the cap is near.
+		// One new producer a minute, on alternating topics, nears the limit after half an hour.
 		for i := range batch.ProducerID(200) {
 			if a := produce(t, n, topics[i%2], first+i, 0); a.Err != nil {
 				t.Fatalf("producer %d: %v", i, a.Err)
@@ -38,17 +38,17 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 			}
 			advance(time.Minute)
 			if have := n.producers.Load(); have > limit*95/100 || i > limit && have < limit*80/100 {
-				t.Fatalf("%d producers are remembered after %d", have, i)
+				t.Fatalf("producers = %d after %d minutes, want 80 to 95 percent of the limit", have, i)
 			}
 		}
-		for i := range batch.ProducerID(20) { // they are remembered: a gap is noticed
+		for i := range batch.ProducerID(20) { // not evicted, so a gap is detected
 			id := first + 199 - i
 			if a := produce(t, n, topics[id%2^first%2], id, 7); !errors.Is(a.Err, partition.ErrRejected) {
-				t.Fatalf("one of the youngest producers, %d, is forgotten: %+v", i, a)
+				t.Fatalf("recent producer %d was evicted: %+v", i, a)
 			}
 		}
 		if a := produce(t, n, topics[0], first, 7); a.Err != nil {
-			t.Fatalf("the oldest producer is not forgotten: %+v", a)
+			t.Fatalf("oldest producer was not evicted: %+v", a)
 		}
 		testProducerLimit(t, n, topics, first+200)
 		held := n.producers.Load()
@@ -59,7 +59,7 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 		left := n.producers.Load()
 		closeNode(t, n)
 		if n.producers.Load() != 0 {
-			t.Errorf("%d producers are remembered of a closed node", n.producers.Load())
+			t.Errorf("producers after Close = %d, want 0", n.producers.Load())
 		}
 		n = openWith(t, fs, cfg)
 		if again := n.producers.Load(); again != left {
@@ -69,7 +69,7 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 	})
 }
 
-// testCap has more new producers come than the node may remember before any is old enough.
+// testProducerLimit exceeds the node's limit before any producer is old enough to evict.
 func testProducerLimit(t *testing.T, n *Node, topics []*metadata.Topic, next batch.ProducerID) {
 	rejected := 0
 	for i := range batch.ProducerID(n.cfg.Settings.ProducersPerNode) {
@@ -81,19 +81,18 @@ func testProducerLimit(t *testing.T, n *Node, topics []*metadata.Topic, next bat
 		}
 		advance(time.Second)
 		if have := n.producers.Load(); have > int64(n.cfg.Settings.ProducersPerNode) {
-			t.Fatalf("%d producers are remembered", have)
+			t.Fatalf("producers = %d, above the limit", have)
 		}
 	}
 	if rejected == 0 {
-		t.Fatal("none is refused")
+		t.Fatal("no producer was rejected")
 	}
 	advance(2 * n.cfg.Settings.ProducerEvictionMinAge)
 	if a := produce(t, n, topics[0], next+batch.ProducerID(n.cfg.Settings.ProducersPerNode), 0); a.Err != nil {
-		t.Fatalf("later a new producer is still refused: %v", a.Err)
+		t.Fatalf("new producer after the minimum eviction age: %v", a.Err)
 	}
 }
 
-// Expiry and retention are looked for as often as they are to be, without anybody producing.
 func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := smallSegments()
@@ -110,11 +109,11 @@ func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
 		p, _ := n.Partition(topic.ID, 0)
 		advance(59 * time.Minute)
 		if got := p.Status().Producers; got != 1 {
-			t.Errorf("%d producers are remembered before expiry", got)
+			t.Errorf("producers before expiry = %d, want 1", got)
 		}
 		advance(30 * time.Minute)
 		if got := p.Status().Producers; got != 0 {
-			t.Errorf("%d producers are remembered after expiry", got)
+			t.Errorf("producers after expiry = %d, want 0", got)
 		}
 		segments := len(filesOf(t, fs, 1, ".log"))
 		if p.Status().LogStart != 0 || segments < 3 {
@@ -128,31 +127,31 @@ func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
 	})
 }
 
-// A partition that is offline has nobody to give, and does not say how old those of the others must be.
+// An offline partition cannot evict, so it must not set the idle threshold for the others.
 func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	create(t, n, "a", 2)
 	topic := create(t, n, "b", 1)
 	if got := len(n.evictionCandidates()); got != 3 {
-		t.Errorf("%d candidates", got)
+		t.Errorf("candidates = %d, want 3", got)
 	}
 	b, _ := n.placer.find(topic.ID, 0)
 	before := b.partitions[0].replica.Swap(partition.OpenOffline(1, errors.New("input/output error")))
 	defer b.partitions[0].replica.Store(before)
 	if got := len(n.evictionCandidates()); got != 2 {
-		t.Errorf("%d candidates, with one partition offline", got)
+		t.Errorf("candidates with one partition offline = %d, want 2", got)
 	}
 }
 
-// The reliever leaves those alone that have nobody old enough, and takes from the others in proportion.
+// idlest selects only partitions that have producers old enough to evict.
 func TestIdlest(t *testing.T) {
 	c := []evictionCandidate{{nil, 10 * time.Hour, 5}, {nil, 9 * time.Hour, 1}, {nil, 8 * time.Hour, 1}, {nil, 0, 7}, {nil, 10 * time.Hour, 0}}
 	got, idle := idlest(slices.Clone(c), time.Hour)
 	if want := 10 * time.Hour / 8 * 7; idle != want || !slices.Equal(got, c[:2]) {
-		t.Errorf("%v of %v", got, idle)
+		t.Errorf("idlest = %v, %v", got, idle)
 	}
 	if got, _ := idlest(slices.Clone(c), 11*time.Hour); len(got) > 0 {
-		t.Errorf("%v are to give, and all are too young", got)
+		t.Errorf("idlest = %v, want none below the minimum age", got)
 	}
 }

@@ -10,14 +10,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// tickInterval is the time by which Raft counts: a leader that is silent for 10 to 20 of them is replaced.
+// tickInterval is the duration of a Raft tick. The election timeout is 10 to 20 ticks.
 const tickInterval = 100 * time.Millisecond
 
-// members are the replicas here of groups of several: those that exchange messages with other nodes, and tick.
+// memberSet holds the local replicas of multi-voter Raft groups, which exchange messages and are
+// ticked.
 type memberSet struct {
 	mu      sync.RWMutex
 	byGroup map[seglog.GroupID]raftgroup.Member
-	list    []raftgroup.Member // of byGroup; nil when it is to be made
+	list    []raftgroup.Member // cached values of byGroup; nil after a change
 }
 
 func (m *memberSet) init() { m.byGroup = make(map[seglog.GroupID]raftgroup.Member) }
@@ -42,7 +43,7 @@ func (m *memberSet) get(g seglog.GroupID) (raftgroup.Member, bool) {
 	return r, ok
 }
 
-// all returns all members. The list is nobody's to change.
+// all returns all members. The caller must not modify the slice.
 func (m *memberSet) all() []raftgroup.Member {
 	m.mu.RLock()
 	list := m.list
@@ -58,8 +59,8 @@ func (m *memberSet) all() []raftgroup.Member {
 	return m.list
 }
 
-// tick lets the members' time pass until stop is closed. When the process was held up, the ticks that it has missed are
-// not made up for: many at once would make every follower of a healthy leader campaign.
+// tick ticks all members until stop is closed. Ticks missed while the process was paused are
+// dropped: a burst would make every follower of a healthy leader campaign.
 func (n *Node) tick(stop <-chan struct{}) {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()

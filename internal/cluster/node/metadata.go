@@ -14,10 +14,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// raft0 is the group that holds the cluster's metadata.
+// metadataGroup is the ID of the Raft group that holds the cluster metadata. Logs call it raft0.
 const metadataGroup = 0
 
-// ErrNotReady: the node has no start number at the moment, so it cannot give out a producer id; it is on its way.
+// ErrNotReady means that the node has no producer IDs left and is acquiring a new block.
 var ErrNotReady = errors.New("no producer ids available yet")
 
 func (n *Node) openMetadata(ctx context.Context) error {
@@ -53,8 +53,9 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	return n.metadata.WaitOpen(ctx)
 }
 
-// startRun gets this run's start number, and founds the cluster first, if it is new. Of several nodes that do so at the same
-// time one does, and all may go on. In a cluster of several it waits for a majority.
+// register registers this process and acquires its producer ID block, first creating the cluster in
+// the metadata if necessary. If several nodes race to create it, one wins and all continue. It
+// waits for a majority.
 func (n *Node) register(ctx context.Context) error {
 	defer n.logWhileWaiting()()
 	for {
@@ -71,18 +72,18 @@ func (n *Node) register(ctx context.Context) error {
 			err = result.Rejected
 		}
 		if err != nil {
-			return fmt.Errorf("found the cluster: %w", err)
+			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
 	}
 }
 
-// drawFirstStartNumber draws from 1 to FirstStartNumberMax, evenly: a cluster that is made again in the same place must
-// not give out the ids of the one before.
+// randomFirstBlock returns a uniformly random block from 1 to FirstProducerIDBlockMax, so that a
+// cluster recreated at the same address does not reuse its predecessor's producer IDs.
 func (n *Node) randomFirstBlock() (uint32, error) {
 	for {
 		var b [4]byte
 		if _, err := io.ReadFull(n.env.Random, b[:]); err != nil {
-			return 0, fmt.Errorf("draw the first start number: %w", err)
+			return 0, fmt.Errorf("generate first producer ID block: %w", err)
 		}
 		if number := binary.BigEndian.Uint32(b[:]) & metadata.FirstProducerIDBlockMax; number > 0 {
 			return number, nil
@@ -93,18 +94,19 @@ func (n *Node) randomFirstBlock() (uint32, error) {
 func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
 	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack}
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
-		return fmt.Errorf("draw a nonce: %w", err)
+		return fmt.Errorf("generate nonce: %w", err)
 	}
 	result, err := n.propose(ctx, &start)
 	if err = errors.Join(err, result.Rejected); err != nil {
-		return fmt.Errorf("get a start number: %w", err)
+		return fmt.Errorf("acquire producer ID block: %w", err)
 	}
 	n.ids.Use(result.ProducerIDBlock)
 	return nil
 }
 
-// NextProducerID returns an id that was never given out before and never will be again, from memory. ErrNotReady means
-// that four thousand million ids are used up and a new start number is on its way.
+// NextProducerID returns a producer ID that is unique for the lifetime of the cluster. It does not
+// block. It returns ErrNotReady if the block's 2^32 IDs are used up and a new block is being
+// acquired.
 func (n *Node) NextProducerID() (batch.ProducerID, error) {
 	if id, ok := n.ids.Next(); ok {
 		return id, nil
@@ -113,7 +115,7 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 		n.tasks.Go(func() {
 			defer n.renewing.Store(false)
 			if err := n.acquireProducerIDBlock(n.running); err != nil {
-				n.env.Logger.Error("no producer ids left", "error", err)
+				n.env.Logger.Error("failed to acquire a new producer ID block", "error", err)
 			}
 		})
 	}
@@ -123,13 +125,13 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 // Brokers returns the nodes of the cluster.
 func (n *Node) Brokers() []metadata.Broker { return n.metadata.View().Brokers() }
 
-// Up reports whether a node of the cluster is up, as far as this one sees: it is connected to it, or is it.
+// Up reports whether a node is this one or is connected to it.
 func (n *Node) Up(node int32) bool {
 	return node == n.NodeID() || n.cluster.multiNode() && n.cluster.transport.Connected(transport.NodeID(node))
 }
 
-// Space returns how many bytes can still be written on the disk of the data directory, and how many it has in all.
+// Space returns the free and total bytes of the data directory's file system.
 func (n *Node) Space() (free, total int64, err error) { return n.env.FS.Space(n.cfg.Dir) }
 
-// Topics returns the topics of the cluster as they are now.
+// Topics returns this node's current view of the metadata.
 func (n *Node) Topics() *metadata.View { return n.metadata.View() }

@@ -15,14 +15,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// TestNewerBase: a base snapshot whose body only a newer version reads is no damage, and no failure of unknown kind.
+// A snapshot that only a newer version can read is reported as such, not as corruption or a generic
+// error.
 func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 	for _, c := range []struct {
 		name, group string
 		newer       func(body []byte) []byte
 	}{
-		{"decision rules", "0000000000000001", func(b []byte) []byte { b[1]++; return b }},
-		{"field of raft0", "0000000000000000", func(b []byte) []byte {
+		{"deduplication rules", "0000000000000001", func(b []byte) []byte { b[1]++; return b }},
+		{"metadata field", "0000000000000000", func(b []byte) []byte {
 			return []byte(strings.Replace(string(b), "{", `{"colour":1,`, 1))
 		}},
 	} {
@@ -37,10 +38,10 @@ func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrNewerFormat) {
-				t.Errorf("opened with %v, want ErrNewerFormat", err)
+				t.Errorf("Open = %v, want ErrNewerFormat", err)
 			}
 			if _, err := fs.Open(reserve); c.group == groupName(metadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
-				t.Errorf("a reserve is made in a directory of a newer version: %v", err)
+				t.Errorf("reserve was created in a newer version's directory: %v", err)
 			}
 		})
 	}
@@ -58,8 +59,8 @@ func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []
 	}
 }
 
-// TestTopicOfNewerRules: a topic that a newer version created, and whose partition was not born before that version
-// ended, stops this one with the class that tells an operator which version to use.
+// A newer version created a topic but stopped before creating its partition. This version fails
+// with the error that tells the operator to upgrade.
 func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 	fs := memfs.New()
 	e := env(t, fs, 1)
@@ -78,6 +79,6 @@ func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 	}
 	closeNode(t, n)
 	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrNewerFormat) {
-		t.Errorf("opened with %v, want ErrNewerFormat", err)
+		t.Errorf("Open = %v, want ErrNewerFormat", err)
 	}
 }

@@ -27,77 +27,81 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// The ways in which a data directory can be unusable. Each is wrapped in an error that says more. ErrSuperseded is for Env.Fatal.
+// Errors for an unusable data directory. They are returned wrapped, with details.
 var (
-	// ErrInUse: another process holds the data directory.
+	// ErrInUse means that another process has locked the data directory.
 	ErrInUse = errors.New("data directory is in use by another process")
-	// ErrNewerFormat: the directory was written by a newer version.
-	ErrNewerFormat = errors.New("data directory is of a newer format")
-	// ErrSuperseded: another process runs as this node, on a copy of its data directory most likely.
+	// ErrNewerFormat means that a newer version wrote the data directory.
+	ErrNewerFormat = errors.New("data directory has a newer format")
+	// ErrSuperseded means that another process runs as this node, most likely on a copy of its data
+	// directory. It is passed to Env.Fatal.
 	ErrSuperseded = errors.New("another process runs as this node")
-	// ErrDamage: something in the directory is damaged; nothing was changed.
-	ErrCorrupt = errors.New("data directory is damaged")
+	// ErrCorrupt means that the data directory is corrupt. Nothing was changed.
+	ErrCorrupt = errors.New("data directory is corrupt")
 )
 
-// flushers is how many groups are written and synced at the same time: the file system merges what syncs in parallel.
+// flusherCount is the number of Raft groups that are written and fsynced concurrently. The file
+// system merges parallel fsyncs.
 const flusherCount = 16
 
-// What lies in a data directory, beside the state file and the reserve.
+// Names in the data directory, besides the state file, the identity and the reserve.
 const (
 	lockName   = "LOCK"
 	groupsName = "groups"
 )
 
 const (
-	// The id of a node that founds its own cluster.
+	// firstNode is the ID of a standalone node.
 	firstNode = 1
-	// The count of this node's disks: part of each replica's id.
+	// diskGeneration counts a node's disks. It is the lower half of each replica ID.
 	diskGeneration = 1
 )
 
-// Env is everything that a node takes from its surroundings.
+// Env holds a node's external dependencies.
 type Env struct {
 	FS     vfs.FS
 	Clock  raftgroup.Clock
 	Random io.Reader // cryptographically secure
 	Logger *slog.Logger
-	// Dial connects to another node; nil: over TCP.
+	// Dial connects to another node. nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Boot is the id of the machine's present run.
+	// Boot is the machine's boot ID.
 	Boot [16]byte
-	// Fatal is called when a write or a sync has failed: what is on disk is unknown then; or with ErrSuperseded. The process
-	// must end. It may be called more than once, and by several goroutines.
+	// Fatal is called after a failed write or fsync, which leaves the disk contents unknown, or
+	// with ErrSuperseded. The process must then exit. Fatal may be called repeatedly and
+	// concurrently.
 	Fatal func(error)
 }
 
-// Config is what an operator chooses. What has no default must be set.
+// Config is a node's static configuration. Fields without a stated default are required.
 type Config struct {
 	// Dir is the data directory.
 	Dir string
 	// ClusterID, if set, is the cluster that Dir must already belong to, formatted like
 	// Node.ClusterID. Open fails with ErrNoCluster or ErrWrongCluster otherwise.
 	ClusterID string
-	// Host and Port are where clients reach this node.
+	// Host and Port are the address advertised to clients.
 	Host string
 	Port int32
 
-	// Founders are the addresses at which the nodes that found a cluster together reach each other, the same list on all of
-	// them, this node's PeerAddress among them. Empty: the node is a cluster of its own.
+	// Founders are the peer addresses of the founding voters. The list is the same on all nodes and
+	// includes PeerAddress. If it is empty, the node is a single-node cluster.
 	Founders    []string
 	PeerAddress string
-	// PeerListener is where the other founders connect; the node closes it. It is nil without Founders.
+	// PeerListener accepts connections from peers, and the node closes it. It is nil without
+	// Founders.
 	PeerListener net.Listener
-	// Rack is where the node stands: the replicas of a partition are spread over racks (broker.rack). It may be empty.
+	// Rack is broker.rack, and may be empty. A partition's replicas are spread over racks.
 	Rack string
 
-	// PartitionsMax is how many partitions the node can have open; beyond it no topic is created. 0 means
-	// meta.PartitionsMax. A bound that was lowered below what there is stops no start.
+	// PartitionsMax is the number of local replicas beyond which this node creates no topics. 0
+	// means metadata.PartitionsMax. A limit below the existing replicas does not prevent a start.
 	PartitionsMax int
-	// OpenFiles is how many files of the data directory are open at the same time, those not counted that are in use
-	// right then (see vfs.Bounded); 0: as many as there are.
+	// OpenFiles limits the open files of the data directory, not counting those currently in use;
+	// see vfs.LimitOpenFiles. 0 means no limit.
 	OpenFiles int
 
-	// Settings are what the node obeys where nothing else is set while it runs.
+	// Settings are the static broker settings, which dynamic settings override.
 	Settings settings.Values
 }
 
@@ -105,11 +109,12 @@ type Config struct {
 type Node struct {
 	env       Env
 	cfg       Config
-	effective atomic.Pointer[settings.Values] // see settings
+	effective atomic.Pointer[settings.Values] // see Node.settings
 	lock      io.Closer
 	state     *raftlog.StateFile
 	sameBoot  bool
-	// recovered: the state file says that all logs were read back since the machine came up. unread: one could not be.
+	// recovered is set once the state file records that all logs were read back since the machine
+	// booted. unreadable is set if a log could not be read.
 	recovered, unreadable atomic.Bool
 	flushers              *raftlog.Flushers
 	cluster               cluster
@@ -124,11 +129,12 @@ type Node struct {
 	metadata              *controller.Controller
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
-	// retentionWanted requests a retention check before the next regular one. Its capacity is 1.
+	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
 	// producerExpirationMin is the time.Duration that a majority of the nodes last agreed on.
 	producerExpirationMin atomic.Int64
-	// governs: raft0 is open here, so that other nodes may ask what it decides. draining: no leadership is wanted here.
+	// metadataOpen is set while the metadata group is open and can serve peers. draining is set by
+	// Drain.
 	metadataOpen, draining atomic.Bool
 	ids                    metadata.ProducerIDs
 	renewing               atomic.Bool
@@ -137,24 +143,25 @@ type Node struct {
 	removal                removal
 	space                  *diskspace.Monitor
 	jobs                   workerPool
-	// producers are those that the partitions remember; see host.
+	// producers is the number of producers in the state of all local partitions; see host.
 	producers atomic.Int64
-	// expired and evicted are the producers that were forgotten by entries of replicas here.
+	// expired and evicted count removed producers for Stats.
 	expired, evicted atomic.Int64
-	ready            atomic.Bool // Open has returned, and Close was not called yet
+	ready            atomic.Bool // set between Open and Close
 
-	// running ends when the node is closed; tasks are the goroutines that it ends.
+	// running is canceled by Close, which then waits for tasks.
 	running context.Context
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup
-	// ticking ends when stopTicks is closed, which is after the last replica was closed.
+	// ticking ends when stopTicks is closed, after the last replica.
 	ticking   sync.WaitGroup
 	stopTicks chan struct{}
 }
 
-// Open starts a node on cfg.Dir, which is made when it does not exist. It returns when every partition that has its only
-// replica here is ready or, being damaged, offline: then the log says which, and Partition.Status why. In a cluster of several
-// it waits until all founders are there, the first time, and later until a majority of them is.
+// Open starts a node on cfg.Dir, creating the directory if necessary. It returns when every
+// partition whose only replica is local is ready, or offline because it is corrupt; the log and the
+// replica's Status then give the reason. In a multi-node cluster, the first start waits for all
+// founding voters and later starts wait for a majority.
 func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	if cfg.OpenFiles > 0 {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
@@ -202,9 +209,9 @@ func (n *Node) open(ctx context.Context) error {
 	return n.finishRecovery()
 }
 
-// openPartitions has the replicas opened and takes part in the cluster. The deletions that were not ended need a View that
-// shows all that was deleted before: of a cluster of one raft0 has it when it is open, of another one when it has applied what
-// this run has proposed.
+// openPartitions starts the placer and registers the node. Unfinished deletions can resume only
+// when the View shows all earlier ones: a single node has it as soon as the metadata group is open,
+// a cluster member once it has applied its own registration.
 func (n *Node) openPartitions(ctx context.Context) error {
 	n.placer.start()
 	if !n.cluster.multiNode() {
@@ -230,7 +237,8 @@ func (n *Node) initPartitions() {
 	n.placer.init(n.NodeID(), &n.partitionLimit)
 }
 
-// withRoom carries out a step of the start. When the disk is full, the reserve is for that.
+// retryWithReserve runs a startup step. If the disk is full, it releases the reserve and retries
+// once.
 func (n *Node) retryWithReserve(step func() error) error {
 	err := step()
 	if isDiskFull(err) && n.space.ReleaseReserve() {
@@ -239,9 +247,10 @@ func (n *Node) retryWithReserve(step func() error) error {
 	return err
 }
 
-// finishRecovery takes note that all logs were read back since the machine came up: from now on what is found behind a bad
-// entry is judged as after the end of the process alone. It does nothing while some have not been read: those that are tried
-// again, after which it is called again, and those that the disk could not read. One that is damaged was read.
+// finishRecovery records that all logs were read back since the machine booted, so that later
+// starts judge an invalid log tail as after a process crash and not a power loss. It does nothing
+// while a replica is postponed (it is called again after the retry) or a log was unreadable. A
+// corrupt log counts as read.
 func (n *Node) finishRecovery() error {
 	if n.recovered.Load() || n.unreadable.Load() || n.placer.hasPostponed() {
 		return nil
@@ -255,10 +264,10 @@ func (n *Node) finishRecovery() error {
 	return err
 }
 
-// resume goes on with what could not be done before, mostly for want of room on the disk.
+// resume retries postponed work, most of which failed because the disk was full.
 func (n *Node) resume() {
 	if !n.ready.Load() {
-		return // the start has not come so far
+		return // still starting
 	}
 	n.placer.resume()
 	n.resumeRemoval()
@@ -273,14 +282,14 @@ func (n *Node) initSpace() {
 		LowWaterBytes: n.cfg.Settings.DiskLowWaterBytes, ReserveBytes: n.cfg.Settings.DiskReserveBytes,
 		Parked: func() int {
 			if n.flushers == nil {
-				return 0 // the start has not come so far
+				return 0 // still starting
 			}
 			return n.flushers.Parked()
 		},
 		Retry: func() { n.flushers.Retry() },
 		OnFull: func() {
 			if n.ready.Load() {
-				signal(n.retentionRequested) // what has expired since the last look makes room
+				signal(n.retentionRequested) // expired records may free space
 			}
 		},
 		OnRecovered: n.resume,
@@ -292,7 +301,7 @@ func (n *Node) openDirectory() error {
 		return err
 	}
 	if err := n.env.FS.MkdirAll(n.cfg.Dir); err != nil {
-		return fmt.Errorf("make data directory: %w", err)
+		return fmt.Errorf("create data directory: %w", err)
 	}
 	lock, err := n.takeLock()
 	if err != nil {
@@ -302,8 +311,8 @@ func (n *Node) openDirectory() error {
 	return nil
 }
 
-// openState opens the state file, or makes that of a node that founds a cluster. Groups without a state file are a lost
-// state file, and with it lost votes: nothing is made then.
+// openState opens the state file, or creates it at the first start. Raft group directories without
+// a state file mean that the file and its votes were lost, which is corruption.
 func (n *Node) openState(ctx context.Context) error {
 	if err := n.openIdentity(); err != nil {
 		return err
@@ -312,7 +321,7 @@ func (n *Node) openState(ctx context.Context) error {
 	if err == nil {
 		n.setState(state, report.SameBoot)
 		if report.TruncatedBytes > 0 {
-			n.env.Logger.Info("cut a torn end off the state file", "bytes", report.TruncatedBytes)
+			n.env.Logger.Info("truncated torn tail of state file", "bytes", report.TruncatedBytes)
 		}
 		return n.verifyIdentityOrClose()
 	}
@@ -321,18 +330,19 @@ func (n *Node) openState(ctx context.Context) error {
 	}
 	groups, err := n.env.FS.List(n.groupsDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look for groups: %w", err)
+		return fmt.Errorf("list Raft group directories: %w", err)
 	}
 	if len(groups) > 0 {
-		return fmt.Errorf("%w: %s holds groups, but %s has no state file", ErrCorrupt, n.groupsDir(), n.cfg.Dir)
+		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file", ErrCorrupt, n.groupsDir(), n.cfg.Dir)
 	}
 	return n.createState(ctx)
 }
 
-// found makes the state file of a new node. The directories that lead to it are durable before.
+// createState bootstraps a new node and creates its state file, after making the parent directories
+// durable.
 func (n *Node) createState(ctx context.Context) error {
 	if err := n.env.FS.MkdirAll(n.groupsDir()); err != nil {
-		return fmt.Errorf("make directory for groups: %w", err)
+		return fmt.Errorf("create Raft groups directory: %w", err)
 	}
 	if err := vfs.SyncDirAndParents(n.env.FS, n.cfg.Dir); err != nil {
 		return err
@@ -355,8 +365,8 @@ func (n *Node) setState(state *raftlog.StateFile, sameBoot bool) {
 	n.recovered.Store(sameBoot)
 }
 
-// Close stops the node: what was accepted is stored and answered first. The listener for clients must be closed before, and
-// Drain should have been called.
+// Close stops the node after storing and acknowledging all accepted batches. Close the client
+// listener first, and call Drain before that.
 func (n *Node) Close() error {
 	n.ready.Store(false)
 	var errs []error
@@ -370,7 +380,7 @@ func (n *Node) Close() error {
 		errs = append(errs, n.metadata.Close())
 	}
 	errs = append(errs, n.leavePeers())
-	n.jobs.close() // behind the replicas: they wait for theirs
+	n.jobs.close() // after the replicas, which wait for their jobs
 	if n.flushers != nil {
 		n.flushers.Close()
 	}
@@ -383,10 +393,10 @@ func (n *Node) Close() error {
 	return errors.Join(errs...)
 }
 
-// NodeID is this node's id in Kafka's sense (broker.id), from 1 upwards.
+// NodeID returns this node's broker.id, which is at least 1.
 func (n *Node) NodeID() int32 { return int32(n.state.Node().Node) }
 
-// ClusterID is the cluster's id as Kafka prints it: 22 characters of URL-safe base64.
+// ClusterID returns the cluster ID as Kafka prints it: 22 characters of URL-safe base64.
 func (n *Node) ClusterID() string {
 	id := n.state.Node().Cluster
 	return base64.RawURLEncoding.EncodeToString(id[:])
@@ -400,7 +410,7 @@ func (n *Node) replicaID() seglog.ReplicaID {
 	return seglog.ReplicaID(n.state.Node().Node)<<32 | diskGeneration
 }
 
-// groupConfig says where a group lies and who it is.
+// groupConfig returns the directory, identity and segment settings of a Raft group.
 func (n *Node) groupConfig(group seglog.GroupID, topic [16]byte, partition int32) raftlog.Config {
 	return raftlog.Config{
 		FS:  n.env.FS,
@@ -416,7 +426,8 @@ func (n *Node) groupConfig(group seglog.GroupID, topic [16]byte, partition int32
 	}
 }
 
-// classify adds the class by which a caller can decide whether trying again makes sense.
+// classify wraps err in ErrInUse, ErrNewerFormat or ErrCorrupt if one applies, so that callers can
+// tell whether a retry is useful.
 func classify(err error) error {
 	if lock, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, vfs.ErrLocked) {
 		return fmt.Errorf("%w, which has locked %s", ErrInUse, lock.Path)

@@ -90,7 +90,7 @@ type done chan partition.Ack
 func (done) ReleaseBuffer()         {}
 func (d done) Done(a partition.Ack) { d <- a }
 
-// submission is a batch of one record, of now. done gets its answer.
+// submission returns a single-record batch with the current time. d receives its result.
 func submission(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d done) *partition.Submission {
 	t.Helper()
 	return submissionOf(t, id, sequence, d, "record")
@@ -114,7 +114,7 @@ func submissionOf(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d 
 	return &partition.Submission{Batch: b, Header: h, Done: d}
 }
 
-// produce stores one batch of one record and returns its answer.
+// produce submits a single-record batch to partition 0 and returns the result.
 func produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) partition.Ack {
 	t.Helper()
 	d := make(done, 1)
@@ -158,7 +158,7 @@ func TestSingleNodeKeepsStateAcrossRestarts(t *testing.T) {
 	for restart := range batch.ProducerID(3) {
 		n = open(t, fs, 1)
 		if n.ClusterID() != cluster {
-			t.Fatal("another cluster after a restart")
+			t.Fatal("cluster ID changed after a restart")
 		}
 		again, ok := n.Topics().ByName("payments")
 		if !ok || again.ID != topic.ID || len(again.Partitions) != 3 {
@@ -204,7 +204,7 @@ func TestCreateTopicRejectsInvalidRequests(t *testing.T) {
 		t.Error(err)
 	}
 	if len(n.Topics().All()) != 1 {
-		t.Errorf("topics %v", n.Topics().All())
+		t.Errorf("topics = %v, want one", n.Topics().All())
 	}
 }
 
@@ -225,7 +225,7 @@ func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 	}
 	all.Wait()
 	if created.Load() != 1 {
-		t.Fatalf("made %d times", created.Load())
+		t.Fatalf("CreateTopic succeeded %d times, want once", created.Load())
 	}
 }
 
@@ -242,7 +242,7 @@ func TestSecondProcessFailsWithErrInUse(t *testing.T) {
 		}
 	}))
 	if _, err := Open(t.Context(), env(t, watched, 1), config); !errors.Is(err, ErrInUse) {
-		t.Fatalf("second process: %v", err)
+		t.Fatalf("second Open = %v, want ErrInUse", err)
 	}
 	if changes.Load() != 0 {
 		t.Fatal("the second process touched the directory")
@@ -264,7 +264,7 @@ func TestLostStateFileIsCorruption(t *testing.T) {
 		}
 	}
 	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("groups without a state file: %v", err)
+		t.Fatalf("Open without a state file = %v, want ErrCorrupt", err)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestOpenWithCanceledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Open(ctx, env(t, memfs.New(), 1), config); !errors.Is(err, context.Canceled) {
-		t.Fatalf("opened under a context that had ended: %v", err)
+		t.Fatalf("Open = %v, want context.Canceled", err)
 	}
 }
 
@@ -282,8 +282,8 @@ type onOp func(errfs.Op)
 func (f onOp) Inject(op errfs.Op) error { f(op); return nil }
 func (f onOp) String() string           { return "watch" }
 
-// The machine goes down before each single operation on the disk of a node's founding, of making a topic and of a few
-// batches. The next start must succeed, whatever is left, and everything that was answered must be there.
+// The machine crashes before each disk operation of a first start, a topic creation and a few
+// batches. The next start must succeed and have everything that was acknowledged.
 func TestCrashAtEveryOperation(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -298,8 +298,8 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	}
 }
 
-// crashAt runs the script up to operation n, and opens what is left of the disk then. It reports false when the script
-// has fewer operations.
+// crashAt crashes the script before operation n and checks a restart. It returns false if the
+// script has fewer operations.
 func crashAt(t *testing.T, n, percent int, rng *mathrand.Rand) bool {
 	mem := memfs.New()
 	var mu sync.Mutex
@@ -334,11 +334,11 @@ func crashAt(t *testing.T, n, percent int, rng *mathrand.Rand) bool {
 	if left == nil {
 		return false
 	}
-	atCrash.check(t, left, fmt.Sprintf("crash before operation %d, %d %% of what was not synced is left", n, percent))
+	atCrash.check(t, left, fmt.Sprintf("crash before operation %d, keeping %d%% of unsynced data", n, percent))
 	return true
 }
 
-// script is what was answered before the crash.
+// ackedState is what was acknowledged before the crash.
 type ackedState struct {
 	id      batch.ProducerID
 	topic   *metadata.Topic

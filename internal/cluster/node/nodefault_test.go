@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// any returns a node that runs.
+// randomNode returns a running node.
 func (c *testCluster) randomNode(rng *rand.Rand) *Node {
 	for {
 		c.mu.Lock()
@@ -30,13 +30,13 @@ func (c *testCluster) randomNode(rng *rand.Rand) *Node {
 	}
 }
 
-// disturb takes one node after the other away, and gives it back: it is killed, or its machine is, it is cut off, or stopped as
-// an operator does.
+// injectFaults takes one random node at a time down and up again, by a kill, a network partition, a
+// power loss or a clean shutdown.
 func (c *testCluster) injectFaults(rng *rand.Rand, rounds int) {
 	pause := func(limit time.Duration) { <-time.After(time.Duration(rng.Int64N(int64(limit)))) }
 	back := func(i int) {
 		if err := c.start(i); err != nil {
-			c.t.Errorf("node %d does not come back: %v", i+1, err)
+			c.t.Errorf("restart of node %d: %v", i+1, err)
 		}
 	}
 	for range rounds {
@@ -63,12 +63,12 @@ func (c *testCluster) injectFaults(rng *rand.Rand, rounds int) {
 	}
 }
 
-// sender is a producer that sends one batch after the other until each is answered, to whomever leads.
+// sender is a producer that retries each batch on the current leader until it is acknowledged.
 type sender struct {
 	cluster *testCluster
 	topic   *metadata.Topic
 	id      batch.ProducerID
-	offsets []batch.Offset // of the batches that were answered
+	offsets []batch.Offset // of the acknowledged batches
 }
 
 func (s *sender) run(rng *rand.Rand, stop <-chan struct{}) {
@@ -116,7 +116,7 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 			case a.Err == nil:
 				return a.Base, true
 			case errors.Is(a.Err, partition.ErrRejected):
-				t.Errorf("producer %x, sequence %d: refused: %+v", s.id, sequence, a)
+				t.Errorf("producer %x, sequence %d: rejected: %+v", s.id, sequence, a)
 				return 0, false
 			}
 		case <-time.After(5 * time.Second):
@@ -124,7 +124,7 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 	}
 }
 
-// check demands that each batch is stored once, where it was answered to be, and in order.
+// check verifies that each batch is stored once, in order, at its acknowledged offset.
 func (s *sender) check(n *Node) {
 	all, _ := readAll(s.cluster.t, n, s.topic)
 	var next batch.Sequence
@@ -134,16 +134,16 @@ func (s *sender) check(n *Node) {
 			continue
 		}
 		if h.BaseSequence != next || int(next) < len(s.offsets) && s.offsets[next] != h.BaseOffset {
-			s.cluster.t.Errorf("producer %x: sequence %d stands at %d, where %d is expected", s.id, h.BaseSequence, h.BaseOffset, next)
+			s.cluster.t.Errorf("producer %x: sequence %d at offset %d, want sequence %d at its acknowledged offset", s.id, h.BaseSequence, h.BaseOffset, next)
 		}
 		next = h.BaseSequence + 1
 	}
 	if int(next) < len(s.offsets) {
-		s.cluster.t.Errorf("producer %x: %d batches are answered, %d stored", s.id, len(s.offsets), next)
+		s.cluster.t.Errorf("producer %x: %d batches acknowledged, %d stored", s.id, len(s.offsets), next)
 	}
 }
 
-// administer creates and deletes topics on any node until it is stopped.
+// churnTopics creates and deletes topics on random nodes until stop is closed.
 func (c *testCluster) churnTopics(rng *rand.Rand, stop <-chan struct{}) {
 	for i := 0; ; i++ {
 		select {
@@ -167,7 +167,8 @@ func (c *testCluster) churnTopics(rng *rand.Rand, stop <-chan struct{}) {
 	}
 }
 
-// allowed demands that a change ends well, with the refusal that others may have caused, or without an answer in time.
+// checkAdminError accepts success, a timeout, a stopped node, or the rejection that a concurrent
+// change can cause.
 func checkAdminError(t *testing.T, what string, err, rejection error) {
 	t.Helper()
 	if err != nil && !errors.Is(err, rejection) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, raftgroup.ErrStopped) {
@@ -175,7 +176,8 @@ func checkAdminError(t *testing.T, what string, err, rejection error) {
 	}
 }
 
-// agree waits until all nodes have the same topics, with a leader for each partition, and groups of no other.
+// awaitConvergence waits until all nodes have the same topics, a leader for each partition, and no
+// other Raft groups.
 func (c *testCluster) awaitConvergence() {
 	c.t.Helper()
 	eventually(c.t, "the nodes agree", func() bool {
@@ -206,8 +208,8 @@ func sameTopics(a, b *metadata.View) bool {
 	return slices.EqualFunc(a.All(), b.All(), func(one, other *metadata.Topic) bool { return one.ID == other.ID })
 }
 
-// Whatever becomes of one node at a time, and of the machines of all in the end, what was answered is stored once, in order,
-// where it was answered to be; and all nodes have the same topics.
+// Nodes fail one at a time, and finally all lose power. Every acknowledged batch is stored once, in
+// order, at its offset, and all nodes have the same topics.
 func TestRollingFaultsLoseNothing(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -8,12 +8,12 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// offsetsMessageBytes is max.message.bytes of __consumer_offsets: one record has all members of a group, and package group lets them
-// have less than that.
+// offsetsMessageBytes is max.message.bytes of __consumer_offsets. One record holds all members of a
+// consumer group, and package classic keeps it below this size.
 const offsetsMessageBytes = 16 << 20
 
-// OffsetsTopic returns the topic in which consumer groups are kept, which is created when there is none. Nothing in it is deleted
-// for its age or size: what is outdated the coordinators remove. Errors are as of CreateTopic.
+// OffsetsTopic returns __consumer_offsets, creating it if necessary. The topic has no time or size
+// retention; the coordinators delete outdated records. Errors are those of CreateTopic.
 func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 		return topic, nil
@@ -31,7 +31,7 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 			"max.message.bytes": strconv.Itoa(offsetsMessageBytes),
 		},
 	}, false)
-	if errors.Is(err, metadata.ErrTopicExists) { // by now
+	if errors.Is(err, metadata.ErrTopicExists) { // created concurrently
 		if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 			return topic, nil
 		}
@@ -39,5 +39,6 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	return topic, err
 }
 
-// Changed returns a channel that is closed when next what this node knows changes of who leads a partition, or whether that exists.
+// Changed returns a channel that is closed when this node next learns of a leadership change or a
+// topic deletion.
 func (n *Node) Changed() <-chan struct{} { return n.leaders.Changed() }

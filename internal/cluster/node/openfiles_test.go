@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// A node has many times more files than the process may have open. It works, and starts again, also with a bound on its
-// open files that is too high: then it notices when no further file can be opened.
+// A node works and restarts with many more files than the process can open, even if
+// Config.OpenFiles is too high and the node runs into EMFILE.
 func TestMoreFilesThanOpenFileLimit(t *testing.T) {
 	for _, limit := range []int{8, 1000} {
 		mem := memfs.New()
@@ -42,12 +42,12 @@ func TestMoreFilesThanOpenFileLimit(t *testing.T) {
 			}
 			for _, topic := range topics {
 				if _, offsets := readAll(t, n, topic); len(offsets) != batches {
-					t.Fatalf("%d batches are read", len(offsets))
+					t.Fatalf("read %d batches, want 60", len(offsets))
 				}
 			}
 			closeNode(t, n)
 			if open, _ := scarce.Files(); open != 0 {
-				t.Fatalf("%d files are open after the end", open)
+				t.Fatalf("%d files open after Close, want 0", open)
 			}
 			n = openWith(t, scarce, cfg)
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// place opens and closes queued replicas until the node is closed.
+// runPlacer opens and closes queued replicas until the node is closed.
 func (n *Node) runPlacer() {
 	stopped := context.AfterFunc(n.running, n.placer.close)
 	defer stopped()
@@ -44,7 +44,7 @@ func (n *Node) runPlacer() {
 	workers.Wait()
 }
 
-// beginReplica makes and opens one replica. A failure at the start ends the start; later it ends the process.
+// openReplica creates and opens one replica. An error fails the start, or is fatal after it.
 //
 // While old metadata is replayed, only existing replicas are opened. A missing one may belong to a
 // topic that a later entry deletes, and must be neither created nor reported as corrupt.
@@ -73,8 +73,8 @@ func (n *Node) openReplica(j job) {
 	}
 }
 
-// openSlot fills a slot, and waits until the replica in it is ready or offline. The error is one with which the node cannot go
-// on; from one that concerns this partition alone the others are not to suffer.
+// openSlot fills a slot and waits until its replica is ready or offline. It returns only errors
+// that are fatal for the node, so that one failed partition does not affect the others.
 func (n *Node) openSlot(j job) error {
 	s := j.topic.slot(j.partition)
 	logger := n.env.Logger.With("topic", j.topic.topic.Name, "partition", j.partition)
@@ -85,10 +85,11 @@ func (n *Node) openSlot(j job) error {
 	if err := p.WaitOpen(n.running); isNewer(err) {
 		return err
 	}
-	return nil // if it is offline, the replica itself has said why
+	return nil // an offline replica has logged the reason itself
 }
 
-// fill puts into the slot what there is for it: a replica, which is returned, or one that is offline from the beginning.
+// fillSlot opens a replica, stores it in the slot and returns it. If only this partition is
+// affected by a failure, it stores an offline placeholder and returns nil.
 func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica, error) {
 	s.busy.Lock()
 	defer s.busy.Unlock()
@@ -100,23 +101,23 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 	switch {
 	case err == nil:
 		s.replica.Store(p)
-		if j.topic.settings.Load() != settings { // changed before anybody else could tell the replica
+		if j.topic.settings.Load() != settings { // changed while the slot was still empty
 			p.ApplyConfig(j.topic.settings.Load)
 		}
 		return p, nil
 	case isCorruption(err) || isUnreadable(err):
-		logger.Error("the partition is damaged and stays offline; `oncemq check-data` tells what is lost without its damaged part", "error", err)
+		logger.Error("partition is corrupt and stays offline; run `oncemq check-data` to see what a repair would lose", "error", err)
 		if isUnreadable(err) {
 			n.unreadable.Store(true)
 		}
 	case isDiskFull(err):
-		logger.Error("no room on the disk for the partition: it is offline until there is some", "error", err)
+		logger.Error("disk full; partition is offline until space is freed", "error", err)
 		n.space.ReportFull(err)
 		n.placer.postpone(j)
 		err = fmt.Errorf("%w: %w", partition.ErrDiskFull, err)
 	case n.ready.Load() && !isNewer(err) && !errors.Is(err, seglog.ErrSync):
-		// Nothing in it was answered yet, so nothing is in doubt.
-		logger.Error("the partition cannot be opened at the moment: it is offline, and is tried again", "error", err)
+		// The replica has acknowledged nothing yet, so a retry is safe.
+		logger.Error("failed to open partition; it is offline and will be retried", "error", err)
 		n.placer.postpone(j)
 	default:
 		return nil, err
@@ -126,7 +127,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 	return nil, nil
 }
 
-// isUnreadable says whether the disk could not read a file back: the damage that the disk itself has noticed.
+// isUnreadable reports whether a read failed with EIO, which is corruption that the disk detected.
 func isUnreadable(err error) bool {
 	bad, ok := errors.AsType[*fs.PathError](err)
 	return ok && bad.Op == "read" && errors.Is(bad, syscall.EIO)
@@ -135,7 +136,7 @@ func isUnreadable(err error) bool {
 func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
 	t := j.topic.topic
 	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
-		return nil, fmt.Errorf("begin with rules %d: %w", t.Rules, dedupe.ErrUnknownRules)
+		return nil, fmt.Errorf("create partition with rules version %d: %w", t.Rules, dedupe.ErrUnknownRules)
 	}
 	cfg := n.partitionConfig(t, j.partition)
 	log, err := n.openGroup(cfg, logger)
@@ -154,11 +155,11 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 	return p, nil
 }
 
-// openGroup opens a group, which is made when there is none.
+// openGroup opens a Raft group's log, creating it if necessary.
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	switch known, exists := n.state.Group(cfg.Identity.Group); {
 	case exists && !known.Live:
-		return nil, fmt.Errorf("%w: the state file says that the replica in %s was removed", ErrCorrupt, cfg.Dir)
+		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
 	case !exists:
 		if err := raftlog.CreateGroup(cfg, *cfg.InitialSnapshot); err != nil {
 			return nil, err
@@ -166,7 +167,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	}
 	log, report, err := raftlog.OpenGroup(cfg)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w: the state file has a record of it: %w", ErrCorrupt, err)
+		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", ErrCorrupt, err)
 	}
 	if err != nil {
 		return nil, err
@@ -175,33 +176,34 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	return log, nil
 }
 
-// reportOpening tells what opening a group has put right, or is going to: each file in a line.
+// logRecovery logs one line for each file that opening a Raft group has repaired or will repair.
 func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger *slog.Logger) {
 	if r.TruncatedBytes > 0 {
-		logger.Warn("cut a torn end off the log", "bytes", r.TruncatedBytes, "saved_as", r.QuarantineFile)
+		logger.Warn("truncated torn tail of log", "bytes", r.TruncatedBytes, "saved_as", r.QuarantineFile)
 	}
 	for _, name := range r.RebuiltIndexes {
-		logger.Warn("an index was missing or wrong and is made anew", "file", name)
+		logger.Warn("rebuilding missing or invalid index", "file", name)
 	}
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}
 	for _, corruption := range r.CorruptSnapshots {
 		name := corruption.Path
 		if name == cfg.Dir {
-			name = file(cfg.InitialSnapshot.Index + 1) // there is none at all: this one is missed
+			name = file(cfg.InitialSnapshot.Index + 1) // no snapshot at all: name the initial one
 		}
-		logger.Warn("a base snapshot is damaged or missing and is made anew", "file", name, "error", corruption.Detail)
+		logger.Warn("rebuilding corrupt or missing snapshot", "file", name, "error", corruption.Detail)
 		bad[name] = true
 	}
 	for _, first := range log.MissingSnapshots() {
 		if name := file(first); !bad[name] {
-			logger.Info("a base snapshot is missing and is made", "file", name)
+			logger.Info("writing missing snapshot", "file", name)
 		}
 	}
 }
 
-// birth is the base snapshot that a group begins with; voters are its replicas, ascending, and body is the state in it. It
-// follows from what raft0 knows, that of raft0 from who founded the cluster: all replicas have the same.
+// initialSnapshot returns the snapshot from which a Raft group starts. voters must be ascending. It
+// is the same on all replicas, since it derives from the metadata or, for the metadata group, from
+// the founding voters.
 func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
 	return &raftlog.Snapshot{
 		Cluster: id.Cluster, Group: id.Group,
@@ -211,14 +213,14 @@ func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.
 	}
 }
 
-// metadataConfig is the configuration of raft0.
+// metadataConfig returns the log configuration of the metadata group.
 func (n *Node) metadataConfig() raftlog.Config {
 	cfg := n.groupConfig(metadataGroup, [16]byte{}, -1)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(n.metadataVoters()), metadata.New().AppendTo(nil))
 	return cfg
 }
 
-// governors are the nodes that have a replica of raft0.
+// metadataVoters returns the nodes that have a replica of the metadata group.
 func (n *Node) metadataVoters() []int32 {
 	if n.cluster.founders == nil {
 		return []int32{n.NodeID()}
@@ -226,7 +228,7 @@ func (n *Node) metadataVoters() []int32 {
 	return n.cluster.founders
 }
 
-// votersOn are the replicas of a group on nodes, ascending.
+// votersOn returns the replica IDs on nodes, ascending.
 func votersOn(nodes []int32) []uint64 {
 	voters := make([]uint64, len(nodes))
 	for i, node := range nodes {
@@ -236,14 +238,15 @@ func votersOn(nodes []int32) []uint64 {
 	return voters
 }
 
-// partitionConfig is the configuration of a partition's group.
+// partitionConfig returns the log configuration of a partition.
 func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
 	return cfg
 }
 
-// replicaConfig is the configuration of a replica of a group on nodes, the preferred leader first.
+// replicaConfig returns the configuration of the local replica of a Raft group. nodes lists the
+// preferred leader first.
 func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logger) raftgroup.Config {
 	cfg := raftgroup.Config{
 		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
@@ -256,7 +259,8 @@ func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logge
 
 func afterFunc(d time.Duration, f func()) { time.AfterFunc(d, f) }
 
-// Partition returns the replica of a partition; ok is false when there is no such partition or it is not open yet.
+// Partition returns the local replica of a partition. ok is false if there is none or it is not
+// open yet.
 func (n *Node) Partition(topic [16]byte, partition int32) (p *partition.Replica, ok bool) {
 	t, ok := n.placer.find(topic, partition)
 	if !ok {

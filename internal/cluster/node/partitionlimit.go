@@ -2,22 +2,23 @@ package node
 
 import "sync"
 
-// room is how many partitions more this node can have open. A partition that cannot be opened, for want of file
-// descriptors, ends the process, and every start after it: so this node creates no topic that has more replicas here than
-// there is room for. A topic that another node creates is opened all the same.
+// partitionLimit counts how many more replicas this node can open. Running out of file descriptors
+// while opening a partition would end the process, and every later start too, so the node creates
+// no topic whose local replicas exceed the limit. Topics created through other nodes are opened
+// regardless.
 //
-// Invariant: left is the bound without the replicas of the topics that there are, and without promised.
+// Invariant: remaining is the limit minus the existing replicas and the reservations.
 type partitionLimit struct {
 	mu        sync.Mutex
 	remaining int
-	reserved  map[[16]byte]int // to topics that are being created, or get more partitions, by their ids
+	reserved  map[[16]byte]int // by ID of a topic that is being created or extended
 }
 
 func (r *partitionLimit) init(partitionsMax int) {
 	r.remaining, r.reserved = partitionsMax, make(map[[16]byte]int)
 }
 
-// free is how many partitions more there is room for, not below 0.
+// available returns the number of replicas that can still be added, at least 0.
 func (r *partitionLimit) available() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -26,8 +27,8 @@ func (r *partitionLimit) available() int {
 
 func (r *partitionLimit) has(partitions int) bool { return partitions <= r.available() }
 
-// take takes room for the partitions of a topic that is about to be created, or about to get more, if there is any and nobody
-// has done so for this topic.
+// reserve reserves capacity for a topic's new replicas. It fails if there is too little, or if the
+// topic already has a reservation.
 func (r *partitionLimit) reserve(topic [16]byte, partitions int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -39,7 +40,7 @@ func (r *partitionLimit) reserve(topic [16]byte, partitions int) bool {
 	return true
 }
 
-// giveBack gives back what was taken for partitions that are not going to be created.
+// release cancels a topic's reservation, if it has one.
 func (r *partitionLimit) release(topic [16]byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,7 +48,7 @@ func (r *partitionLimit) release(topic [16]byte) {
 	delete(r.reserved, topic)
 }
 
-// fill counts the partitions of a topic that are created, whether room was taken for it here or not.
+// commit counts a topic's new replicas in place of its reservation, if it has one.
 func (r *partitionLimit) commit(topic [16]byte, partitions int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,7 +56,7 @@ func (r *partitionLimit) commit(topic [16]byte, partitions int) {
 	delete(r.reserved, topic)
 }
 
-// empty gives back the room of partitions that are deleted.
+// free returns the capacity of deleted replicas.
 func (r *partitionLimit) free(partitions int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// A node creates no more partitions than it can have open, whoever asks, also after a restart. What was refused uses up
-// nothing.
+// The partition limit holds under concurrent requests and after a restart. Rejected requests use up
+// no capacity.
 func TestPartitionLimitIsEnforced(t *testing.T) {
 	fs := memfs.New()
 	limited := config
@@ -23,7 +23,7 @@ func TestPartitionLimitIsEnforced(t *testing.T) {
 		t.Helper()
 		for _, validateOnly := range []bool{true, false} {
 			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: partitions, Replication: -1}, validateOnly); !errors.Is(err, metadata.ErrInvalidPartitions) {
-				t.Errorf("%d partitions more: %v", partitions, err)
+				t.Errorf("create %d more partitions: %v, want ErrInvalidPartitions", partitions, err)
 			}
 		}
 	}
@@ -51,12 +51,12 @@ func TestPartitionLimitIsEnforced(t *testing.T) {
 	create(t, n, "three", 1)
 	wantRejected(n, 1)
 	if topics := n.Topics().All(); len(topics) != 3 {
-		t.Errorf("%d topics", len(topics))
+		t.Errorf("topics = %d, want 3", len(topics))
 	}
 }
 
-// Nothing is begun for a caller who has no time left: a request that names ten thousand topics must not create them all
-// after it was answered.
+// A canceled caller starts no creation. Otherwise a request with ten thousand topics would keep
+// creating them after it has timed out.
 func TestCreateTopicWithCanceledContext(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
@@ -67,11 +67,11 @@ func TestCreateTopicWithCanceledContext(t *testing.T) {
 	}
 	create(t, n, "after", 1)
 	if _, ok := n.Topics().ByName("late"); ok {
-		t.Error("the topic exists")
+		t.Error("topic was created despite the canceled context")
 	}
 }
 
-// syncGate is a file system on which nothing is synced while the gate is shut.
+// syncGate is a file system whose fsyncs block while gate is locked.
 type syncGate struct {
 	vfs.FS
 	gate sync.RWMutex
@@ -98,7 +98,8 @@ func (f *gatedFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// The refused one of two creations of a topic gives its room back, also when its caller has gone before it was refused.
+// Of two concurrent creations of a topic, the rejected one releases its reservation, even if its
+// caller has already given up.
 func TestRejectedTopicReleasesReservation(t *testing.T) {
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
@@ -108,7 +109,7 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 		t.Helper()
 		for deadline := time.Now().Add(30 * time.Second); n.partitionLimit.available() != before-3*topics; runtime.Gosched() {
 			if time.Now().After(deadline) {
-				t.Fatalf("room for %d partitions before, %d with %d topics", before, n.partitionLimit.available(), topics)
+				t.Fatalf("capacity was %d and is %d, want a reservation for %d topics", before, n.partitionLimit.available(), topics)
 			}
 		}
 	}
@@ -127,10 +128,11 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 	taken(2)
 	cancel()
 	if err := <-second; !errors.Is(err, context.Canceled) {
-		t.Errorf("the second creation: %v", err)
+		t.Errorf("second CreateTopic = %v, want context.Canceled", err)
 	}
 	fs.gate.Unlock()
-	if err := <-first; err != nil && !errors.Is(err, metadata.ErrTopicExists) { // who is refused is not certain
+	if err := <-first; err != nil && !errors.Is(err, metadata.ErrTopicExists) {
+		// either one may be rejected
 		t.Fatal(err)
 	}
 	taken(1)
@@ -138,7 +140,7 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 	taken(0)
 }
 
-// Who deletes a topic waits no longer than it may, whatever others that change topics wait for.
+// DeleteTopic returns at its deadline even while another topic change is blocked.
 func TestDeleteTopicHonorsDeadline(t *testing.T) {
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
@@ -159,10 +161,10 @@ func TestDeleteTopicHonorsDeadline(t *testing.T) {
 	select {
 	case err := <-deleted:
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("deleted: %v", err)
+			t.Errorf("DeleteTopic = %v, want a timeout", err)
 		}
 	case <-time.After(30 * time.Second):
-		t.Error("the deletion waits for the creation of another topic")
+		t.Error("DeleteTopic is blocked by the creation of another topic")
 	}
 	fs.gate.Unlock()
 	if err := <-created; err != nil {

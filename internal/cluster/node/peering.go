@@ -19,28 +19,28 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// cluster is what a node has in a cluster of several. Of a cluster of one it is zero.
+// cluster is a node's membership and connections. It is zero on a standalone node.
 type cluster struct {
 	identity  *bootstrap.Identity
 	listener  *transport.Listener
 	transport *transport.Transport
 	peers     []transport.Peer // the other nodes
-	founders  []int32          // all nodes, ascending; nil: this node alone
+	founders  []int32          // all nodes, ascending; nil on a standalone node
 }
 
 func (c *cluster) multiNode() bool { return len(c.peers) > 0 }
 
-// openIdentity finds out which of the founders this node is, and answers the questions of the others from then on. A node
-// without founders must not have been one.
+// openIdentity loads or creates this founder's identity and starts serving bootstrap requests.
+// Without Config.Founders it checks that the directory is not a founder's.
 func (n *Node) openIdentity() error {
 	if len(n.cfg.Founders) == 0 {
 		return bootstrap.CheckStandalone(n.env.FS, n.cfg.Dir)
 	}
 	if n.cfg.PeerListener == nil {
-		return fmt.Errorf("%w: there is no listener for the other ones", bootstrap.ErrFounders)
+		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
 	}
 	if n.cluster.identity != nil {
-		return nil // the disk was full behind this
+		return nil // this is a retry after a full disk
 	}
 	identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
 		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Self: n.cfg.PeerAddress, Founders: n.cfg.Founders, Logger: n.env.Logger,
@@ -53,13 +53,13 @@ func (n *Node) openIdentity() error {
 	return nil
 }
 
-// newIdentity founds the cluster, alone or together with the other founders.
+// newIdentity bootstraps the cluster, alone or with the other founders.
 func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	identity := n.cluster.identity
 	if identity == nil {
 		standalone := raftlog.NodeIdentity{Node: firstNode}
 		if _, err := io.ReadFull(n.env.Random, standalone.Cluster[:]); err != nil {
-			return standalone, fmt.Errorf("draw cluster id: %w", err)
+			return standalone, fmt.Errorf("generate cluster ID: %w", err)
 		}
 		return standalone, nil
 	}
@@ -69,8 +69,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	return raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}, err
 }
 
-// confirmIdentity compares the state file, which is open, with who this node is among the founders. When it fails the file is
-// closed again.
+// verifyIdentityOrClose calls adoptIdentity on a founder, and closes the state file if that fails.
 func (n *Node) verifyIdentityOrClose() error {
 	if n.cluster.identity == nil {
 		return nil
@@ -83,10 +82,11 @@ func (n *Node) verifyIdentityOrClose() error {
 	return err
 }
 
-// checkIdentity demands that the state file is that of a founder, and takes over from him who the others are.
+// adoptIdentity checks that the state file matches the identity, takes the peers from the identity,
+// and marks it as started.
 func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 	if stored := n.state.Node(); stored.Cluster != identity.Cluster() || stored.Node != identity.Node() {
-		return fmt.Errorf("%w: the state file in %s is of node %d of cluster %s, its identity is node %d of cluster %s", ErrCorrupt,
+		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s", ErrCorrupt,
 			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
 	}
 	n.cluster.founders = []int32{int32(identity.Node())}
@@ -99,12 +99,12 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 	return identity.MarkStarted()
 }
 
-// joinPeers lets the other nodes in and connects to them. From then on messages may arrive, for replicas that are not open
-// yet too.
+// joinPeers starts the transport. From then on messages can arrive, even for replicas that are not
+// open yet.
 func (n *Node) joinPeers() {
 	identity := n.state.Node()
 	n.peers.init(n.cluster.peers)
-	n.producerExpirationMin.Store(math.MaxInt64) // until the nodes have been asked
+	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.Join(transport.Config{
 		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
 		Dial: n.env.Dial, Logger: n.env.Logger, Handler: peerHandler{n},
@@ -121,12 +121,12 @@ func (n *Node) joinPeers() {
 }
 
 const (
-	// waitingAfter is how long a start waits for a majority before it says so, and waitingAgain how often it says it again.
+	// A start that waits for a majority logs so after waitLogDelay, and then every waitLogInterval.
 	waitLogDelay    = time.Second
 	waitLogInterval = 10 * time.Second
 )
 
-// tellWaiting says whom a start waits for, until the function that it returns is called.
+// logWhileWaiting periodically logs the disconnected peers until stop is called.
 func (n *Node) logWhileWaiting() (stop func()) {
 	ctx, cancel := context.WithCancel(n.running)
 	n.tasks.Go(func() {
@@ -149,7 +149,7 @@ func (n *Node) logWhileWaiting() (stop func()) {
 	return cancel
 }
 
-// leavePeers closes all connections, after the last replica was closed.
+// leavePeers stops the ticker and closes all connections. The replicas must be closed first.
 func (n *Node) leavePeers() error {
 	if n.stopTicks != nil {
 		close(n.stopTicks)
@@ -169,13 +169,13 @@ func (n *Node) leavePeers() error {
 	return errors.Join(errs...)
 }
 
-// peering is the node as its transport sees it. No method but Call may block.
+// peerHandler handles the events of the transport. Only Call may block.
 type peerHandler struct{ node *Node }
 
 var _ transport.Handler = peerHandler{}
 
-// Message implements peer.Handler. A message for a replica that is not open here, or not of the node that it claims to be
-// from, is dropped: Raft says everything again that is still of interest.
+// Message implements transport.Handler. It drops a message if the replica is not open here or the
+// sender is not on the node that sent it. Raft resends whatever still matters.
 func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
 	if seglog.ReplicaID(m.GetTo()) != p.node.replicaID() || nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) {
 		return
@@ -185,10 +185,10 @@ func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.
 	}
 }
 
-// Unreachable implements peer.Handler. Only a leader keeps account of what it has sent; the others are left asleep, for this
-// comes ten times a second while a node is away.
+// Unreachable implements transport.Handler. It is called ten times a second while a node is down,
+// so it wakes only leaders, which track what they have sent.
 func (p peerHandler) Unreachable(node transport.NodeID) {
-	var relayed raftgroup.Member // the metadata group, if its messages take another way
+	var relayed raftgroup.Member // the metadata group, if its messages are relayed
 	if _, ok := p.node.relayFor(node); ok {
 		relayed, _ = p.node.members.get(metadataGroup)
 	}
@@ -199,36 +199,36 @@ func (p peerHandler) Unreachable(node transport.NodeID) {
 	}
 }
 
-// SnapshotSent implements peer.Handler.
+// SnapshotSent implements transport.Handler.
 func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
 	if r, known := p.node.members.get(group); known {
 		r.ReportSnapshot(to, ok)
 	}
 }
 
-// Up implements peer.Handler.
+// Up implements transport.Handler.
 func (p peerHandler) Up(node transport.NodeID) {
 	p.node.leaders.RequestFullSync(uint32(node))
 	p.node.balancer.nodeUp()
 	p.node.peers.wake(node)
 }
 
-// Down implements peer.Handler.
+// Down implements transport.Handler.
 func (p peerHandler) Down(node transport.NodeID) {
 	p.node.leaders.NodeDown(uint32(node))
-	p.node.leaders.SetDraining(uint32(node), false) // and comes back as one that stays
+	p.node.leaders.SetDraining(uint32(node), false) // its next process is not draining
 	for _, r := range p.node.members.all() {
 		r.ReportNodeDown(uint32(node))
 	}
 }
 
-// Superseded implements peer.Handler. What this process has stored and voted is no longer what its node has: it must not
-// serve any more, and the transport has cut it off already.
+// Superseded implements transport.Handler. This process's log and votes no longer represent the
+// node, so it must stop serving. The transport has already disconnected it.
 func (p peerHandler) Superseded(by transport.NodeID, reason string) {
-	p.node.env.Fatal(fmt.Errorf("%w, says node %d: %s", ErrSuperseded, by, reason))
+	p.node.env.Fatal(fmt.Errorf("%w, according to node %d: %s", ErrSuperseded, by, reason))
 }
 
-// Told implements peer.Handler. A kind that this version does not know is of a newer one, and nothing that matters to it.
+// Notified implements transport.Handler. Unknown kinds come from newer versions and are ignored.
 func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	switch kind {
 	case notifyLeaders:
@@ -240,10 +240,10 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	}
 }
 
-// Call implements peer.Handler.
+// Call implements transport.Handler.
 func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
 	if !p.node.metadataOpen.Load() {
-		return nil, errNoLeader // the start has not come so far, or the end has begun
+		return nil, errNoLeader // starting or shutting down
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

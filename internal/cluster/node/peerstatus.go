@@ -63,7 +63,7 @@ func (p *peerStatuses) init(peers []transport.Peer) {
 	}
 }
 
-// wake has a peer asked at once.
+// wake triggers an immediate status request to a peer.
 func (p *peerStatuses) wake(node transport.NodeID) { signal(p.wakers[node]) }
 
 func (p *peerStatuses) record(node transport.NodeID, status peerStatus) {
@@ -84,8 +84,8 @@ func (p *peerStatuses) recent(node transport.NodeID) (status peerStatus, ok bool
 	return status, !status.legacy && elapsed(status.received) <= statusAgeMax
 }
 
-// haveApplied reports whether all peers have applied a metadata index. If not, it has them asked,
-// and returns a channel that is closed at the next response.
+// haveApplied reports whether all peers have applied a metadata index. If not, it triggers status
+// requests and returns a channel that is closed at the next response.
 func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,7 +129,7 @@ func (n *Node) watchPeer(node transport.NodeID) {
 	})
 }
 
-// askStatus calls a peer, which first waits up to statusInterval to apply a metadata index.
+// fetchStatus calls a peer, which first waits up to statusInterval to apply a metadata index.
 func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -153,7 +153,8 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusInterval)
 	defer cancel()
-	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body))) // the report shows how far it got
+	// the report shows how far it got
+	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
 	for _, p := range n.cluster.peers {
 		if n.cluster.transport.Connected(p.ID) {

@@ -14,57 +14,58 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// placers is how many replicas are opened or closed at the same time.
+// placerWorkers is the number of replicas that are opened or closed concurrently.
 const placerWorkers = 16
 
-// placer knows the replicas of this node, and those that are still to be opened or closed.
+// placer tracks the local replicas and queues the jobs that open and close them.
 type placer struct {
 	node   int32 // this node
 	limit  *partitionLimit
 	mu     sync.Mutex
-	wakeup sync.Cond                    // jobs grew, or the placer is closed
-	topics map[[16]byte][]*partitionSet // ascending
-	// deleted are topics some of whose replicas are still to be closed.
+	wakeup sync.Cond                    // a job was added, or the placer was closed
+	topics map[[16]byte][]*partitionSet // by topic ID, in partition order
+	// deleted are the sets of deleted topics that still have replicas to close.
 	deleted   map[*partitionSet]struct{}
-	jobs      []job // at most two a partition
-	postponed []job // to open those that cannot be opened at the moment
-	retrying  int   // jobs of the kind openAgain that have not ended
+	jobs      []job // at most two per partition
+	postponed []job // open jobs that failed and wait for resume
+	retrying  int   // unfinished jobs of kind openRetry
 	started   bool
 	closed    bool
 	// replaying is set from start until endReplay, while the metadata may be older than this run.
-	// early are the topics deleted in that time, and held are the jobs that wait for its end.
+	// deletedInReplay are the topics deleted in that time, and held are the jobs that wait for its
+	// end.
 	replaying       bool
 	deletedInReplay []*metadata.Topic
 	held            []job
 }
 
-// placed are partitions of a topic whose replicas are open, or about to be: those that it had when this node first heard of it,
-// or those that were added later.
+// partitionSet is the partitions of a topic that this node learned of together: the initial ones,
+// or those added later.
 type partitionSet struct {
-	topic      *metadata.Topic // as it was then
+	topic      *metadata.Topic // as of when the set was added
 	first      int32
-	local      []int32       // the partitions that have a replica on this node, ascending
-	partitions []slot        // from first on; of those that are not here empty
-	remaining  atomic.Int32  // of here, to be opened
+	local      []int32       // partitions with a replica on this node, ascending
+	partitions []slot        // indexed from first; empty unless local
+	remaining  atomic.Int32  // local replicas still to open
 	done       chan struct{} // closed when remaining is 0
 	failure    atomic.Pointer[error]
-	// settings are what the replicas obey, or soon will.
+	// settings are the replicas' current or pending settings.
 	settings atomic.Pointer[partition.Settings]
 
 	deleted   atomic.Bool
-	unclosed  atomic.Int32  // of here, of a deleted topic
+	unclosed  atomic.Int32  // local replicas still to close after a deletion
 	allClosed chan struct{} // closed when unclosed is 0
 }
 
-// slot is where a partition's replica is.
+// slot holds a partition's local replica.
 type slot struct {
 	replica atomic.Pointer[partition.Replica]
-	// busy is held by the one worker that opens or closes the replica. A topic may be deleted while its creation is
-	// still being carried out: who closes waits for who opens.
+	// busy is held while a worker opens or closes the replica. A topic can be deleted while it is
+	// being created, and the close must then wait for the open.
 	busy sync.Mutex
 }
 
-// job is to open a partition's replica, or to close it because the topic is deleted.
+// job opens a partition's replica, or closes it because the topic was deleted.
 type job struct {
 	topic     *partitionSet
 	partition int32
@@ -75,7 +76,7 @@ type jobKind uint8
 
 const (
 	openFirst jobKind = iota
-	openRetry         // it was postponed before
+	openRetry         // after postpone
 	closeAndDelete
 )
 
@@ -86,8 +87,8 @@ func (p *placer) init(node int32, limit *partitionLimit) {
 	p.deleted = make(map[*partitionSet]struct{})
 }
 
-// add queues the partitions of a topic that are not queued yet, and has all of them obey settings. It is called from raft0's
-// loop, before anybody hears of what is new, and does not block.
+// add queues a topic's new partitions and applies settings to all of its partitions. The metadata
+// group's loop calls it before publishing the change. It does not block.
 func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,10 +121,9 @@ func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 	p.queue(topic, openFirst)
 }
 
-// slot returns that of a partition.
 func (t *partitionSet) slot(partition int32) *slot { return &t.partitions[partition-t.first] }
 
-// obey has the replicas obey other settings. One that is being opened is told by who opens it.
+// applyConfig passes changed settings to the open replicas. fillSlot covers those being opened.
 func (t *partitionSet) applyConfig(settings *partition.Settings) {
 	if *t.settings.Swap(settings) == *settings {
 		return
@@ -135,7 +135,8 @@ func (t *partitionSet) applyConfig(settings *partition.Settings) {
 	}
 }
 
-// remove queues the end of a topic. It is called from raft0's loop, as add.
+// remove queues the closing of a deleted topic's replicas. Like add, it is called by the metadata
+// group's loop.
 func (p *placer) remove(t *metadata.Topic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,7 +146,7 @@ func (p *placer) remove(t *metadata.Topic) {
 	for _, topic := range p.topics[t.ID] {
 		topic.deleted.Store(true)
 		switch {
-		case !p.started: // it was deleted by an earlier run of the node; see resumeDeletions
+		case !p.started: // deleted in an earlier run; see resumeDeletions
 			p.limit.free(len(topic.local))
 		case len(topic.local) == 0:
 			close(topic.allClosed)
@@ -209,14 +210,14 @@ func (p *placer) next() (job, bool) {
 	return j, true
 }
 
-// postpone keeps a job to open a replica for later.
+// postpone keeps a failed open job until resume.
 func (p *placer) postpone(j job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.postponed = append(p.postponed, job{j.topic, j.partition, openRetry})
 }
 
-// resume has all that was postponed tried again.
+// resume queues all postponed jobs.
 func (p *placer) resume() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -226,14 +227,14 @@ func (p *placer) resume() {
 	p.wakeup.Broadcast()
 }
 
-// tried notes that a job that was postponed has ended, or was postponed once more.
+// retryDone records that an openRetry job has finished or was postponed again.
 func (p *placer) retryDone() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.retrying--
 }
 
-// waiting says whether a replica could not be opened yet.
+// hasPostponed reports whether any replica is waiting for, or undergoing, a retry.
 func (p *placer) hasPostponed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -247,7 +248,7 @@ func (p *placer) close() {
 	p.wakeup.Broadcast()
 }
 
-// find returns a partition, with those that came with it.
+// find returns the set that contains a partition.
 func (p *placer) find(topic [16]byte, partition int32) (*partitionSet, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -259,7 +260,8 @@ func (p *placer) find(topic [16]byte, partition int32) (*partitionSet, bool) {
 	return nil, false
 }
 
-// closing returns what is closed when replicas of a deleted topic are closed: closedChannel when all are.
+// closing returns a channel that is closed when one more set of a deleted topic is closed, or
+// closedChannel if none is left.
 func (p *placer) closing(topic [16]byte) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -271,7 +273,6 @@ func (p *placer) closing(topic [16]byte) <-chan struct{} {
 	return closedChannel
 }
 
-// closedChannel is closed.
 var closedChannel = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
 func (p *placer) all() []*partitionSet {
@@ -293,7 +294,7 @@ func (p *placer) replicas() []*partition.Replica {
 	return list
 }
 
-// settled waits until all topics that are known now are open; it returns the first failure.
+// awaitAllOpen waits until all currently known partitions are open, and returns the first failure.
 func (p *placer) awaitAllOpen(ctx context.Context) error {
 	for _, t := range p.all() {
 		if err := t.awaitOpen(ctx); err != nil {
@@ -315,7 +316,8 @@ func (t *partitionSet) awaitOpen(ctx context.Context) error {
 	return nil
 }
 
-// usable waits as opened does, and returns why one of the partitions is offline that nobody else has, if one is.
+// awaitUsable is like awaitOpen, but also fails if a partition whose only replica is local is
+// offline.
 func (t *partitionSet) awaitUsable(ctx context.Context) error {
 	if err := t.awaitOpen(ctx); err != nil {
 		return err
@@ -330,7 +332,7 @@ func (t *partitionSet) awaitUsable(ctx context.Context) error {
 	return nil
 }
 
-// ended notes that a topic has no replica any more.
+// markClosed records that all replicas of a deleted set are closed.
 func (p *placer) markClosed(t *partitionSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -338,7 +340,7 @@ func (p *placer) markClosed(t *partitionSet) {
 	close(t.allClosed)
 }
 
-// closeAll closes all replicas, many at a time: each waits for what it has accepted.
+// closeAll closes all replicas concurrently, since each waits for its accepted batches.
 func (p *placer) closeAll() error {
 	p.mu.Lock()
 	topics := slices.AppendSeq(slices.Concat(slices.Collect(maps.Values(p.topics))...), maps.Keys(p.deleted))

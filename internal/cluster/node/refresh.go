@@ -8,26 +8,27 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// refreshPatience bounds a question of what is committed: a node that cannot learn it says so while clients still wait.
+// refreshTimeout limits a ReadIndex round, so that a node without a quorum reports an error before
+// clients time out.
 const refreshTimeout = 2 * time.Second
 
-// refreshes are the questions of what is committed in raft0 that answers to clients wait for. One is under way at a time,
-// however many ask: those who come meanwhile share the next one, since the answer to this one may be older than they are.
+// refreshes batches the ReadIndex rounds that client requests wait for. One round is in flight at a
+// time. Callers that arrive meanwhile share the next round, since the current one may predate them.
 type refreshes struct {
 	mu      sync.Mutex
 	running bool
-	next    *refreshRound // asked for, and not begun; nil: nobody waits for one
+	next    *refreshRound // requested but not started; nil if nobody waits
 }
 
-// refreshRound is one question. err is set before done is closed.
+// refreshRound is one ReadIndex round. err is set before done is closed.
 type refreshRound struct {
 	done chan struct{}
 	err  error
 }
 
-// Refresh waits until Topics shows all that was committed when Refresh was called; what it does not show then did not
-// exist. It waits for at most 2 s, and asks nobody in a cluster of one. Errors: of ctx; another one when that could not be
-// learned, as without a majority.
+// Refresh waits until Topics shows everything that was committed before the call. It waits at most
+// 2 s, and returns at once on a single node. It fails if ctx ends or the metadata leader cannot
+// confirm, for example without a quorum.
 func (n *Node) Refresh(ctx context.Context) error {
 	if !n.cluster.multiNode() {
 		return nil
@@ -46,7 +47,7 @@ func (n *Node) Refresh(ctx context.Context) error {
 	}
 }
 
-// joinRefresh returns the next question, and sees to it that it is asked.
+// joinRefresh returns the next round and makes sure that it will run.
 func (n *Node) joinRefresh() *refreshRound {
 	r := &n.refreshes
 	r.mu.Lock()
@@ -62,7 +63,7 @@ func (n *Node) joinRefresh() *refreshRound {
 	return round
 }
 
-// runRefreshes asks one question after the other until nobody wants another.
+// runRefreshes runs rounds until no more are requested.
 func (n *Node) runRefreshes() {
 	r := &n.refreshes
 	for {

@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// What was created on one node before Refresh is called on another one is there when that returns, however many call it.
+// After Refresh, every one of many concurrent callers sees a topic created earlier through another
+// node.
 func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -38,7 +39,8 @@ func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 	})
 }
 
-// One question is under way at a time, and all who come meanwhile share the next one. Nobody waits for more than 2 s.
+// One round is in flight at a time, and callers that arrive meanwhile share the next. None waits
+// longer than 2 s.
 func TestRefreshesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -48,36 +50,36 @@ func TestRefreshesAreShared(t *testing.T) {
 		synctest.Wait()
 		second := n.joinRefresh()
 		if second == first || n.joinRefresh() != second {
-			t.Error("a question that is under way is shared, or the one that waits is not")
+			t.Error("callers must share the pending round, not the one in flight")
 		}
 		start := time.Now()
 		var all sync.WaitGroup
 		for range 1000 {
 			all.Go(func() {
 				if err := n.Refresh(t.Context()); err == nil {
-					t.Error("a node that is cut off knows what is committed")
+					t.Error("Refresh succeeded on an isolated node")
 				}
 			})
 		}
 		all.Wait()
 		if took := time.Since(start); took > refreshTimeout {
-			t.Errorf("told after %v", took)
+			t.Errorf("Refresh took %v, want at most refreshTimeout", took)
 		}
 		<-first.done
 		synctest.Wait()
 		if n.joinRefresh() == second {
-			t.Error("a question that has begun is shared")
+			t.Error("a caller joined a round that had already started")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := n.Refresh(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("nobody waits any more: %v", err)
+			t.Errorf("Refresh = %v, want context.Canceled", err)
 		}
 		c.net.reconnect(c.founders[0])
-		eventually(t, "an answer", func() bool { return n.Refresh(t.Context()) == nil })
+		eventually(t, "a successful Refresh", func() bool { return n.Refresh(t.Context()) == nil })
 		c.stopAll()
 		if err := n.Refresh(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {
-			t.Errorf("a node that is closed: %v", err)
+			t.Errorf("Refresh after Close = %v, want ErrStopped", err)
 		}
 	})
 }

@@ -38,7 +38,7 @@ type relay struct {
 // metadataPeers sends the messages of the metadata group.
 type metadataPeers struct{ node *Node }
 
-// Send implements replica.Peers.
+// Send sends each message directly, or through a third node if the link to its target is down.
 func (p metadataPeers) Send(group seglog.GroupID, messages []*pb.Message) {
 	n := p.node
 	for i, m := range messages {

@@ -27,8 +27,8 @@ type removal struct {
 	committed seglog.Index     // a metadata index at or after every topic deletion of this run
 }
 
-// noteDeletion records a metadata index that covers a topic deletion. The metadata group's loop
-// calls it before the placer learns of the deletion, which is before Metadata.Applied advances.
+// recordDeletion records a metadata index that covers a topic deletion. The metadata group's loop
+// calls it before the placer learns of the deletion, which is before Controller.Applied advances.
 func (r *removal) recordDeletion(applied seglog.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,7 +64,7 @@ func (n *Node) removeNext() {
 			n.space.ReportFull(err)
 			postponed = append(postponed, groups[i])
 		default:
-			n.env.Logger.Error("cannot remove the files of a deleted topic; the next start tries again",
+			n.env.Logger.Error("failed to remove files of deleted topic; retrying at next start",
 				"dir", n.groupConfig(groups[i], [16]byte{}, -1).Dir, "error", err)
 		}
 	}

@@ -153,7 +153,8 @@ func crashDuringRemoval(t *testing.T, count int) {
 		if metadata, _ := state.Group(metadataGroup); metadata.Commit < deletedAt {
 			t.Fatalf("crash %d: commit index %d, want at least %d", i, metadata.Commit, deletedAt)
 		}
-		if count == 1 { // in a cluster, going back to an earlier disk would lose acknowledged entries
+		if count == 1 {
+			// in a cluster, going back to an earlier disk would lose acknowledged entries
 			c.boots[0] = 1
 			restartWatched(t, c, disk, gone)
 		}

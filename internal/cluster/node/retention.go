@@ -25,7 +25,8 @@ type ledPartition struct {
 // expired. The logs are read before the metadata is confirmed, so a record that was written after a
 // change of settings is never judged by the old ones.
 func (n *Node) applyRetention() {
-	n.scheduleOnAll(raftgroup.TaskRetention) // rolling and removing segments must not wait for other nodes
+	// rolling and removing segments must not wait for other nodes
+	n.scheduleOnAll(raftgroup.TaskRetention)
 	led := n.ledPartitions()
 	if len(led) == 0 {
 		return
@@ -84,8 +85,8 @@ func (n *Node) expireProducers() {
 }
 
 // OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and
-// offsets.retention.minutes of this node and of a majority of the nodes. It asks the peers and waits
-// at most 4 s. After an error nothing may be expired.
+// offsets.retention.minutes of this node and of a majority of the nodes. It asks the peers and
+// waits at most 4 s. After an error nothing may be expired.
 func (n *Node) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
 	p, err := n.takePoll(ctx)
 	if err != nil {

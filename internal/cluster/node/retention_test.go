@@ -35,7 +35,8 @@ func (c *testCluster) logStart(topic *metadata.Topic) batch.Offset {
 	return p.Status().LogStart
 }
 
-// Records are deleted if two of three nodes consider them expired, and not if the leader alone does.
+// Records are deleted if two of three nodes consider them expired, and not if the leader alone
+// does.
 func TestRetentionNeedsAMajority(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*settings.Values)
@@ -117,8 +118,8 @@ func TestProducerExpirationNeedsAMajority(t *testing.T) {
 	}
 }
 
-// One node's clock or setting neither moves the cutoff for committed offsets nor the cluster's time,
-// and both differences are logged and measured.
+// One node's clock or setting neither moves the cutoff for committed offsets nor the cluster's
+// time, and both differences are logged and measured.
 func TestOneNodeDrifts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)

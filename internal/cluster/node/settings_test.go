@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// obeyed are the settings of a topic's first partition on a node, nil when it has none.
+// effectiveSettingsOf returns the settings of a topic's partition 0 on a node, or nil if the node
+// does not know it.
 func effectiveSettingsOf(n *Node, topic *metadata.Topic) *partition.Settings {
 	t, ok := n.placer.find(topic.ID, 0)
 	if !ok {
@@ -25,8 +26,8 @@ func effectiveSettingsOf(n *Node, topic *metadata.Topic) *partition.Settings {
 
 func set(assignments map[string]string) metadata.Change { return metadata.Change{Set: assignments} }
 
-// What is set while the nodes run reaches every replica on every node, counts in Kafka's order, and stays: over a restart, and
-// for a node that was away so long that it gets a snapshot of raft0.
+// Dynamic settings reach every replica with Kafka's precedence. They survive a restart, and reach a
+// node that catches up from a metadata snapshot.
 func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -78,7 +79,8 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 	})
 }
 
-// Any node adds partitions to a topic, each of which has a leader then; of many that want the same at the same time one does it.
+// Any node can add partitions, and each new one gets a leader. Concurrent identical requests add
+// them once.
 func TestAddPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -119,7 +121,7 @@ func TestAddPartitions(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		for i, n := range c.nodes {
 			if left, err := n.env.FS.List(n.groupsDir()); err != nil || len(left) != 1 {
-				t.Errorf("node %d has still the groups %v, %v", i+1, left, err)
+				t.Errorf("node %d still has group directories %v, %v", i+1, left, err)
 			}
 		}
 	})
@@ -141,7 +143,7 @@ func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
 		{topic, 2, nil, metadata.ErrInvalidPartitions},
 		{topic, -1, nil, metadata.ErrInvalidPartitions},
 		{topic, metadata.PartitionsPerTopicMax + 1, nil, metadata.ErrInvalidPartitions},
-		{topic, 6, nil, metadata.ErrInvalidPartitions}, // the node has room for two
+		{topic, 6, nil, metadata.ErrInvalidPartitions}, // the node has capacity for two more
 		{topic, 5, [][]int32{{1}}, metadata.ErrInvalidAssignment},
 		{topic, 4, [][]int32{}, metadata.ErrInvalidAssignment},
 		{topic, 4, [][]int32{{}}, metadata.ErrInvalidAssignment},
@@ -157,7 +159,7 @@ func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
 		}
 	}
 	if err := n.AddPartitions(t.Context(), other, 2, nil, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
-		t.Errorf("more than there is room for: %v", err)
+		t.Errorf("AddPartitions above the limit = %v, want ErrInvalidPartitions", err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -166,8 +168,8 @@ func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// A producer that lived through the deletion of a topic goes on where it was, also on a partition that the new topic gets only
-// later; a new producer has to begin at the beginning there.
+// A producer that survived a topic's deletion continues its sequence even on a partition that is
+// added to the new topic later. A new producer must start at 0 there.
 func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
@@ -194,14 +196,15 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a := produceAt(t, n, topic, 1, alive, 1); a.Err != nil || a.Base != 0 {
-		t.Errorf("a producer that lived through it: %+v", a)
+		t.Errorf("surviving producer = %+v, want offset 0", a)
 	}
 	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, partition.ErrRejected) {
-		t.Errorf("the second batch of a new producer: %+v", a)
+		t.Errorf("new producer at sequence 1 = %+v, want a rejection", a)
 	}
 }
 
-// What happened to settings and topics one after the other reaches a node at once when it reads the log at its start.
+// A start replays changes of broker settings and topics in one step, and must still open added
+// partitions.
 func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
 	files := memfs.New()
 	n := open(t, files, 1)
@@ -221,7 +224,8 @@ func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
 	}
 }
 
-// Of two who add the same partitions at the same time the second changes nothing, and takes no room.
+// Of two concurrent requests for the same partitions, the second changes nothing and uses no
+// capacity.
 func TestSamePartitionsAddedTwice(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
@@ -238,9 +242,9 @@ func TestSamePartitionsAddedTwice(t *testing.T) {
 		t.Fatal(err)
 	}
 	if now := n.partitionLimit.available(); now != free {
-		t.Errorf("room for %d partitions, and %d before", now, free)
+		t.Errorf("capacity = %d, want %d", now, free)
 	}
 	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {
-		t.Errorf("afterwards: %v", err)
+		t.Errorf("later AddPartitions: %v", err)
 	}
 }

@@ -1,15 +1,17 @@
 package node
 
-// Vitals are figures of a node at one moment. Those that are counted are counted from the node's start on.
+// Stats is a snapshot of a node's metrics. Counters start at 0 when the node starts.
 type Stats struct {
-	// Producers are remembered by the partitions here, at most ProducersMax.
+	// Producers is the number of producers in the state of all local partitions, and ProducersMax
+	// its limit.
 	Producers, ProducersMax int64
-	// Expired and Evicted producers were forgotten by partitions that are, or were, led here.
+	// Expired and Evicted count the producers removed by partitions while this node led them.
 	Expired, Evicted int64
-	// Won is how often a replica here has become its partition's leader.
+	// ElectionsWon counts how often a local replica became its partition's leader.
 	ElectionsWon int64
-	// DiskFree bytes of DiskSize can be written on the disk of the data directory; both are 0 when it does not tell. DiskFull
-	// says that new batches are refused for want of room, and Parked how many partitions wait for room with what was accepted.
+	// DiskFree and DiskSize are the bytes of the data directory's file system, both 0 if unknown.
+	// DiskFull reports that new batches are rejected for lack of space. Parked is the number of
+	// partitions whose accepted writes wait for space.
 	DiskFree, DiskSize int64
 	DiskFull           bool
 	Parked             int
@@ -19,7 +21,7 @@ type Stats struct {
 	Drift []Drift
 }
 
-// Vitals reads the figures. It asks the file system.
+// Stats returns the node's metrics. It queries the file system.
 func (n *Node) Stats() Stats {
 	v := Stats{
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),

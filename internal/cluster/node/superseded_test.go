@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// A second process on a copy of a node's data directory ends with a clear error before it is ready, and the cluster does not
-// feel it: the one that runs keeps its place.
+// A second process on a copy of a data directory fails with a clear error before it is ready, and
+// the running node is unaffected.
 func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -38,11 +38,11 @@ func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		if err := <-fatal; !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "copied") {
-			t.Errorf("the second process ended with %v", err)
+			t.Errorf("second process: Fatal(%v), want ErrSuperseded", err)
 		}
 		cancel()
 		if err := <-opened; !errors.Is(err, context.Canceled) {
-			t.Errorf("it was ready: %v", err)
+			t.Errorf("second process: Open = %v, want context.Canceled", err)
 		}
 		if now := c.leader(topic, 0); now != leader {
 			t.Errorf("the leader has changed from %d to %d", leader+1, now+1)

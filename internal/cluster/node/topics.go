@@ -15,26 +15,30 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// replicationDefault is the replication factor of a cluster that has as many nodes, unless default.replication.factor says another.
+// replicationDefault is the replication factor if default.replication.factor is not set and the
+// cluster has enough nodes.
 const replicationDefault = 3
 
-// NewTopic is a topic that is wanted.
+// NewTopic describes a topic to create.
 type NewTopic struct {
 	Name string
-	// Partitions is their number, and Replication how many replicas each has; -1: the default. Both are passed over when
-	// there is an Assignment.
+	// Partitions is the partition count, and Replication the replication factor or -1 for the
+	// default. Both are ignored if Assignment is set.
 	Partitions  int32
 	Replication int16
-	// Assignment has the nodes of each partition's replicas, the preferred leader first; nil: the node chooses.
+	// Assignment lists the nodes of each partition, preferred leader first. nil lets the node
+	// choose.
 	Assignment [][]int32
-	// Settings are those that the topic has of its own, which the caller has checked.
+	// Settings are the topic's overrides. The caller must have validated them.
 	Settings map[string]string
 }
 
-// CreateTopic creates a topic and returns when each of its partitions has a ready leader. With validateOnly it only says
-// whether it would, and what it returns has the replicas that the topic would have, and no groups. Errors are meta's refusals;
-// partition.ErrDiskFull; raftgroup.ErrOffline, when the topic exists and a partition that has its only replica here cannot be made at
-// the moment; or ctx's: then the topic may exist nevertheless.
+// CreateTopic creates a topic and returns when each partition has a ready leader. With validateOnly
+// it changes nothing and returns the planned topic, with replicas but without Raft groups.
+//
+// Errors are the rejections of package metadata; ErrDiskFull; ErrOffline, if the topic exists but a
+// partition whose only replica is local cannot be created yet; and ctx's, after which the topic may
+// exist anyway.
 func (n *Node) CreateTopic(ctx context.Context, t NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	if err := metadata.CheckReserved(t.Name); err != nil {
 		return nil, err
@@ -42,12 +46,12 @@ func (n *Node) CreateTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	return n.createTopic(ctx, t, validateOnly)
 }
 
-// createTopic is CreateTopic for the brokers' own topics, too.
+// createTopic is CreateTopic without the check for reserved names.
 func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if err := n.refresh(ctx); err != nil { // a topic that another node has deleted is not in the way
+	if err := n.refresh(ctx); err != nil { // see deletions made through other nodes
 		return nil, err
 	}
 	if err := cmp.Or(n.Topics().CheckNewTopic(t.Name), n.checkReplicas(t, n.expectedBrokers())); err != nil {
@@ -70,20 +74,20 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 		return nil, err
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {
-		n.env.Logger.Warn("a partition with two replicas is away when either of their nodes is, and one with three only when two are", "topic", t.Name)
+		n.env.Logger.Warn("replication factor 2 tolerates no node failure; factor 3 tolerates one", "topic", t.Name)
 	}
-	if err := n.awaitDeletion(ctx, t.Name); err != nil { // the name may have been used again meanwhile
+	if err := n.awaitDeletion(ctx, t.Name); err != nil { // the name may have been reused meanwhile
 		return nil, err
 	}
 	topic, ok := n.Topics().ByID(command.ID)
-	if !ok { // and deleted since
+	if !ok { // deleted in the meantime
 		return planned(command), nil
 	}
 	return topic, n.awaitPartitions(ctx, topic, 0)
 }
 
-// awaitPartitions waits until each partition of a topic from first on has a ready leader, or until the topic is deleted. It
-// returns why one cannot be made that has its only replica here.
+// awaitPartitions waits until each partition from first on has a ready leader, or the topic is
+// deleted. It fails if a partition whose only replica is local cannot be created.
 func (n *Node) awaitPartitions(ctx context.Context, topic *metadata.Topic, first int32) error {
 	if created, ok := n.placer.find(topic.ID, first); ok {
 		if err := created.awaitUsable(ctx); err != nil {
@@ -102,7 +106,7 @@ func (n *Node) awaitPartitions(ctx context.Context, topic *metadata.Topic, first
 	return nil
 }
 
-// planned is a topic that does not exist: it has no groups.
+// planned returns the topic that a command would create, without Raft groups.
 func planned(c *metadata.CreateTopic) *metadata.Topic {
 	t := &metadata.Topic{Name: c.Name, ID: c.ID, Partitions: make([]metadata.Partition, len(c.Partitions)), Settings: c.Settings}
 	for i, replicas := range c.Partitions {
@@ -111,7 +115,7 @@ func planned(c *metadata.CreateTopic) *metadata.Topic {
 	return t
 }
 
-// planTopic checks a topic that is wanted, and returns the command that creates it.
+// planTopic validates a new topic and returns the command that creates it.
 func (n *Node) planTopic(t NewTopic) (*metadata.CreateTopic, error) {
 	if err := n.Topics().CheckNewTopic(t.Name); err != nil {
 		return nil, err
@@ -128,36 +132,39 @@ func (n *Node) planTopic(t NewTopic) (*metadata.CreateTopic, error) {
 		return nil, err
 	}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
-		return nil, fmt.Errorf("draw a topic id: %w", err)
+		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}
 	return command, nil
 }
 
-// checkRoom says why partitions cannot be made at the moment.
+// checkCapacity fails if the partition limit or a full disk prevents creating partitions.
 func (n *Node) checkCapacity(partitions [][]int32) error {
 	if local := n.countLocal(partitions); !n.partitionLimit.has(local) {
 		return n.partitionLimitError(local)
 	}
 	if n.space.Full() {
-		return fmt.Errorf("%w: no partition is made", partition.ErrDiskFull)
+		return fmt.Errorf("%w: cannot create partitions", partition.ErrDiskFull)
 	}
 	return nil
 }
 
-// deletedSince is the time, in milliseconds, since when a deletion is so late that producers may have lived through it. One
-// that lies ahead of the clock was done before the clock was set back, nobody knows how long ago: it counts as late.
+// deletedSince returns the time, in milliseconds, from which a topic deletion is recent enough for
+// producers to have survived it. A deletion in the future predates a backward clock step, so its
+// age is unknown and it counts as recent too.
 func (n *Node) deletedSince() int64 {
-	now := min(n.ClusterTime().UnixMilli(), n.env.Clock.Now().UnixMilli()) // in doubt, a deletion is recent
+	// in doubt, a deletion is recent
+	now := min(n.ClusterTime().UnixMilli(), n.env.Clock.Now().UnixMilli())
 	return max(now-n.settings().ProducerExpiration.Milliseconds()+1, 1)
 }
 
-// checkReplicas says what is wrong with the replicas that are wanted of a new topic, in a cluster of these nodes.
+// checkReplicas validates a new topic's partition count, replication factor or assignment against
+// brokers.
 func (n *Node) checkReplicas(t NewTopic, brokers []metadata.Broker) error {
 	if t.Assignment != nil {
 		return metadata.CheckAssignment(t.Assignment, brokers)
 	}
 	if t.Partitions < 1 || t.Partitions > metadata.PartitionsPerTopicMax {
-		return fmt.Errorf("%w: %d, allowed are 1 to %d", metadata.ErrInvalidPartitions, t.Partitions, metadata.PartitionsPerTopicMax)
+		return fmt.Errorf("%w: %d, must be 1 to %d", metadata.ErrInvalidPartitions, t.Partitions, metadata.PartitionsPerTopicMax)
 	}
 	if replication := n.replication(t); replication < 1 || int(replication) > len(brokers) {
 		return fmt.Errorf("%w: replication factor %d, but the cluster has %s", metadata.ErrInvalidReplication, replication, countNodes(len(brokers)))
@@ -165,7 +172,7 @@ func (n *Node) checkReplicas(t NewTopic, brokers []metadata.Broker) error {
 	return nil
 }
 
-// assign says where the replicas of a new topic go.
+// assign returns the replica assignment of a new topic.
 func (n *Node) assign(view *metadata.View, t NewTopic) ([][]int32, error) {
 	if err := n.checkReplicas(t, view.Brokers()); err != nil || t.Assignment != nil {
 		return t.Assignment, err
@@ -173,12 +180,12 @@ func (n *Node) assign(view *metadata.View, t NewTopic) ([][]int32, error) {
 	replication := n.replication(t)
 	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.isUp(b.ID) })
 	if len(brokers) < int(replication) {
-		brokers = view.Brokers() // those that are away get their replicas when they are back
+		brokers = view.Brokers() // nodes that are down create their replicas when they return
 	}
 	return metadata.Assign(brokers, loads(view), t.Partitions, replication)
 }
 
-// replication is how many replicas each partition of a new topic is to have.
+// replication returns the replication factor of a new topic.
 func (n *Node) replication(t NewTopic) int16 {
 	if t.Replication == -1 {
 		if chosen := n.cfg.Settings.Replication; chosen > 0 {
@@ -189,12 +196,12 @@ func (n *Node) replication(t NewTopic) int16 {
 	return t.Replication
 }
 
-// replicationMost is how many replicas a partition has where nobody has said anything else.
+// defaultReplication returns the replication factor that applies if none is configured.
 func (n *Node) defaultReplication() int16 {
 	return int16(min(replicationDefault, len(n.cluster.peers)+1))
 }
 
-// expected are the nodes of the cluster, those founders among them that are not known to clients yet.
+// expectedBrokers returns the registered brokers and the founders that have not registered yet.
 func (n *Node) expectedBrokers() []metadata.Broker {
 	brokers := slices.Clone(n.Brokers())
 	for _, founder := range n.cluster.founders {
@@ -205,34 +212,35 @@ func (n *Node) expectedBrokers() []metadata.Broker {
 	return brokers
 }
 
-// awaitFounders waits until the nodes are known to clients that a topic needs, which has nothing wrong otherwise: soon after
-// the founding it is no reason to say no for good that some are not.
+// awaitFounders waits until the nodes that an otherwise valid topic needs have registered. Just
+// after bootstrap, a missing registration must not cause a fatal error.
 func (n *Node) awaitFounders(ctx context.Context, t NewTopic) error {
 	for {
-		applied := n.metadata.Applied() // before the brokers are looked at, so that no change of them is missed
+		// read before the brokers, so that no registration is missed
+		applied := n.metadata.Applied()
 		brokers := n.Brokers()
 		if len(brokers) >= len(n.cluster.founders) || n.checkReplicas(t, brokers) == nil {
 			return nil
 		}
 		if err := n.metadata.WaitApplied(ctx, applied+1); err != nil {
-			return fmt.Errorf("%w: the cluster's nodes have not all started yet: %d of %d", err, len(brokers), len(n.cluster.founders))
+			return fmt.Errorf("%w: only %d of %d nodes have started", err, len(brokers), len(n.cluster.founders))
 		}
 	}
 }
 
-// isThere says whether a node is this one, or connected.
+// isUp reports whether a node is this one or is connected to it.
 func (n *Node) isUp(node int32) bool {
 	return node == n.NodeID() || n.cluster.multiNode() && n.cluster.transport.Connected(transport.NodeID(node))
 }
 
 func countNodes(nodes int) string {
 	if nodes == 1 {
-		return "one node"
+		return "1 node"
 	}
 	return fmt.Sprintf("%d nodes", nodes)
 }
 
-// loads counts what each node has to carry already.
+// loads counts the replicas and preferred leaders of each node.
 func loads(view *metadata.View) map[int32]metadata.Load {
 	loads := make(map[int32]metadata.Load)
 	for _, t := range view.All() {
@@ -250,7 +258,7 @@ func loads(view *metadata.View) map[int32]metadata.Load {
 	return loads
 }
 
-// countHere counts the partitions that have a replica here.
+// countLocal counts the partitions that have a replica on this node.
 func (n *Node) countLocal(partitions [][]int32) int {
 	local := 0
 	for _, replicas := range partitions {
@@ -261,9 +269,9 @@ func (n *Node) countLocal(partitions [][]int32) int {
 	return local
 }
 
-// orderPartitions has a command applied that makes partitions of a topic. The room that they take here is given back when there
-// will be no such partitions, also when that turns out after the end of ctx: so at most as many proposals outlive their callers
-// as there is room for partitions.
+// proposePartitions reserves capacity for new partitions and proposes the command that creates
+// them. The reservation is released once the outcome is known, even after ctx has ended. The
+// partition limit thus also limits the proposals that outlive their callers.
 func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partitions [][]int32, command metadata.Command) error {
 	local := n.countLocal(partitions)
 	if !n.partitionLimit.reserve(topic, local) {
@@ -272,7 +280,8 @@ func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partiti
 	result, err := n.propose(ctx, command)
 	switch {
 	case outcomeKnown(err), n.cluster.multiNode():
-		n.partitionLimit.release(topic) // a topic of another node takes its room when it is there, and so does this one
+		// if the command is applied later, it is counted like another node's
+		n.partitionLimit.release(topic)
 	case ctx.Err() != nil && local > 0:
 		n.tasks.Go(func() {
 			if _, err := n.propose(n.running, command); outcomeKnown(err) {
@@ -283,9 +292,9 @@ func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partiti
 	return cmp.Or(err, result.Rejected)
 }
 
-// decided says whether it is known what became of a command that makes partitions: those that it has made have their room by now,
-// and others, as when somebody else has made the same ones, need none. After another error they may exist, and their room stays
-// taken until the next start.
+// outcomeKnown reports whether a proposal's error settles its reservation: created partitions are
+// counted by now, and otherwise none are needed. After any other error the partitions may exist,
+// and the reservation is kept until the next start.
 func outcomeKnown(err error) bool {
 	return err == nil || errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline)
 }
@@ -293,13 +302,13 @@ func outcomeKnown(err error) bool {
 func (n *Node) partitionLimitError(partitions int) error {
 	free := n.partitionLimit.available()
 	if partitions <= free {
-		return fmt.Errorf("%w: others are being added to the topic at the moment", metadata.ErrInvalidPartitions)
+		return fmt.Errorf("%w: partitions are already being added to this topic", metadata.ErrInvalidPartitions)
 	}
-	return fmt.Errorf("%w: %d, but this node can open only %d more: allow the process more open files (ulimit -n) and start it again",
+	return fmt.Errorf("%w: %d, but this node can open only %d more: raise the open file limit (ulimit -n) and restart it",
 		metadata.ErrInvalidPartitions, partitions, free)
 }
 
-// awaitLeadership waits until the leadership of a partition is as wanted, as far as this node knows.
+// awaitLeadership waits until this node's view of a partition's leadership satisfies accept.
 func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, accept func(Leadership) bool) error {
 	for {
 		changed := n.leaders.Changed()
@@ -307,7 +316,7 @@ func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition
 			return nil
 		}
 		if _, there := n.placer.find(t.ID, partition); !there {
-			return fmt.Errorf("%w: %q is deleted", metadata.ErrUnknownTopic, t.Name)
+			return fmt.Errorf("%w: %q was deleted", metadata.ErrUnknownTopic, t.Name)
 		}
 		select {
 		case <-changed:
@@ -319,9 +328,10 @@ func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition
 	}
 }
 
-// DeleteTopic deletes a topic, as a View had it, and returns when its partitions here are closed. Other nodes may accept
-// writes to it until AwaitDeletions has returned. Files go later. Errors are meta.ErrUnknownTopic, when it is gone already; those of
-// partition.Metadata.Propose; or ctx's: then the topic may be deleted nevertheless, or soon.
+// DeleteTopic deletes a topic from a View and returns when its local replicas are closed. Other
+// nodes may accept writes to it until AwaitDeletions returns, and its files are removed later.
+// Errors are metadata.ErrUnknownTopic if it is already deleted, those of Controller.Propose, and
+// ctx's, after which the deletion may still take effect.
 func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -345,12 +355,12 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	}
 }
 
-// deleted takes note that a topic is deleted. It is called from raft0's loop.
+// topicDeleted handles a deleted topic. The metadata group's loop calls it.
 func (n *Node) topicDeleted(t *metadata.Topic) {
 	n.deletions.record(t.Name)
 	n.placer.remove(t)
 	n.leaders.WakeWatchers()
 }
 
-// retireLeaders keeps the table of leaders free of groups that are deleted for ever.
+// pruneLeaders drops deleted Raft groups from the leader table.
 func (n *Node) pruneLeaders() { n.leaders.DropDeleted(n.Topics().GroupDeleted) }

@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// A founder that has not registered yet (it crashed between the founding and its first start number) is no reason to say for
-// good that the replication factor is wrong.
+// A founder that crashed between bootstrap and registration must not cause a fatal error about the
+// replication factor.
 func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
@@ -45,7 +45,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 		defer cancel()
 		_, err = c.nodes[0].CreateTopic(ctx, newTopic("early", 1, -1), false)
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, metadata.ErrInvalidReplication) {
-			t.Errorf("a final no that is not true: %v", err)
+			t.Errorf("CreateTopic = %v, want a timeout and no ErrInvalidReplication", err)
 		}
 		for _, wrong := range []NewTopic{
 			{Name: "wrong", Assignment: [][]int32{{1, 3}, {2, 4}}}, {Name: "wrong", Assignment: [][]int32{{3}, {3, 3}}}, newTopic("wrong", 1, 4),
@@ -63,7 +63,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Second)
 		if len(created) > 0 {
-			t.Errorf("a topic is placed on a node that has not registered: %v", <-created)
+			t.Errorf("CreateTopic returned %v before the node had registered", <-created)
 		}
 		third.Close()
 		if err := c.start(2); err != nil {
@@ -75,7 +75,6 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	})
 }
 
-// A topic that is deleted while its replicas are being opened leaves nothing behind.
 func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -100,7 +99,7 @@ func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 		for i, n := range c.nodes {
 			n.members.mu.Lock()
 			if left := len(n.members.byGroup); left != 1 {
-				t.Errorf("node %d: %d members, only raft0 was expected", i+1, left)
+				t.Errorf("node %d: %d members, want only the metadata group", i+1, left)
 			}
 			n.members.mu.Unlock()
 		}

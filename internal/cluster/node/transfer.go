@@ -16,34 +16,36 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// The ways in which an election of the preferred leader can end without one.
+// Errors of a preferred leader election.
 var (
-	// ErrNoLeader: the partition has no leader that is known (Kafka code 5).
-	ErrNoLeader = errors.New("the partition has no leader at the moment")
-	// ErrElectionNotNeeded: the preferred leader leads (Kafka code 84).
-	ErrElectionNotNeeded = errors.New("the preferred replica leads already")
-	// ErrPreferredNotAvailable: the preferred leader is not in sync, or its node is away (Kafka code 80).
-	ErrPreferredNotAvailable = errors.New("the preferred replica is not in sync")
+	// ErrNoLeader means that the partition has no known leader: LEADER_NOT_AVAILABLE (5).
+	ErrNoLeader = errors.New("partition has no leader")
+	// ErrElectionNotNeeded means that the preferred replica already leads: ELECTION_NOT_NEEDED
+	// (84).
+	ErrElectionNotNeeded = errors.New("preferred replica is already the leader")
+	// ErrPreferredNotAvailable means that the preferred replica is not in the ISR or its node is
+	// down: PREFERRED_LEADER_NOT_AVAILABLE (80).
+	ErrPreferredNotAvailable = errors.New("preferred replica is not in sync")
 )
 
 const (
-	// transferPatience is how long a hand-over may take before it is tried again, or given up: an election timeout, in
-	// which Raft gives it up itself.
+	// transferTimeout limits one leadership transfer. It is one election timeout, after which Raft
+	// aborts the transfer itself.
 	transferTimeout = time.Second
-	// electTries is how often a hand-over that somebody asks for is tried. A replica counts as in sync for some time after it has
-	// fallen behind, and may decline.
+	// electAttempts is how often ElectLeader tries. A lagging replica stays in the ISR for a while,
+	// and may decline.
 	electAttempts = 4
-	// balanceWidth is how many leaderships are handed over at the same time to balance them, drainWidth to stop.
+	// The number of concurrent transfers for leader balancing and for Drain.
 	balanceConcurrency, drainConcurrency = 16, 64
-	// drainMax is how long a node that stops waits for its leaderships to be taken over.
+	// drainTimeout limits Drain.
 	drainTimeout = 10 * time.Second
-	// settleTime is how long a node must have been back before that is done because of it.
+	// rebalanceDelay is the time from a node's return to the leader balancing that it triggers.
 	rebalanceDelay = 5 * time.Second
 )
 
-// ElectLeader has the first of a partition's replicas take over its leadership, and returns when it leads, as far as this node
-// knows. Errors are ErrNoLeader, ErrElectionNotNeeded, ErrPreferredNotAvailable, or ctx's: then it may come to lead
-// nevertheless.
+// ElectLeader transfers a partition's leadership to its preferred replica, and returns when this
+// node sees that replica lead. Errors are ErrNoLeader, ErrElectionNotNeeded,
+// ErrPreferredNotAvailable, and ctx's, after which the transfer may still succeed.
 func (n *Node) ElectLeader(ctx context.Context, t *metadata.Topic, partition int32) error {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return fmt.Errorf("%w: %s/%d", metadata.ErrUnknownTopic, t.Name, partition)
@@ -63,10 +65,10 @@ func (n *Node) ElectLeader(ctx context.Context, t *metadata.Topic, partition int
 			return err
 		}
 	}
-	return fmt.Errorf("%w: %s/%d, node %d does not take over", ErrPreferredNotAvailable, t.Name, partition, preferred)
+	return fmt.Errorf("%w: %s/%d, node %d did not accept leadership", ErrPreferredNotAvailable, t.Name, partition, preferred)
 }
 
-// askTransfer asks the leader of a partition, here or on another node, to hand it over.
+// requestTransfer asks a partition's leader, local or remote, to transfer its leadership.
 func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition, to int32) error {
 	known := n.Leadership(t, partition)
 	switch {
@@ -86,20 +88,21 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if _, err := n.cluster.transport.Call(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {
-		return fmt.Errorf("%w: %s/%d, and node %d does not hand it over: %w", ErrNoLeader, t.Name, partition, known.Leader, err)
+		return fmt.Errorf("%w: %s/%d, leadership transfer from node %d failed: %w", ErrNoLeader, t.Name, partition, known.Leader, err)
 	}
 	return nil
 }
 
-// serveTransfer hands over the leadership that another node asks for: of the group u64 to the node u32.
+// serveTransfer serves a callTransfer. The request is the Raft group as u64 and the transferee's
+// node as u32.
 func (n *Node) serveTransfer(body []byte) error {
 	if len(body) != 12 {
-		return fmt.Errorf("request of %d bytes", len(body))
+		return fmt.Errorf("invalid transfer request of %d bytes", len(body))
 	}
 	return n.transfer(seglog.GroupID(binary.BigEndian.Uint64(body)), int32(binary.BigEndian.Uint32(body[8:])))
 }
 
-// transfer begins to hand over the leadership of a group that leads here.
+// transfer starts a leadership transfer of a Raft group that this node leads.
 func (n *Node) transfer(group seglog.GroupID, to int32) error {
 	r, ok := n.members.get(group)
 	if !ok {
@@ -117,7 +120,8 @@ func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
 
 func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | diskGeneration }
 
-// successors are the nodes to which a replica here could hand its leadership over; none, if it does not lead.
+// transferees returns the nodes that can take over from a local leader: in the ISR, connected and
+// not draining. It returns nil if the local replica does not lead.
 func (n *Node) transferees(l raftgroup.Leadership) []int32 {
 	if l.Leader != n.replicaID() {
 		return nil
@@ -132,7 +136,8 @@ func (n *Node) transferees(l raftgroup.Leadership) []int32 {
 	return nodes
 }
 
-// handOver hands leaderships over, width at a time. Each is given transferPatience, and then the next ones have their turn.
+// transferAll runs leadership transfers with limited concurrency, and waits at most transferTimeout
+// for each.
 func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concurrency int) {
 	var all sync.WaitGroup
 	free := make(chan struct{}, concurrency)
@@ -154,14 +159,14 @@ func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concur
 	all.Wait()
 }
 
-// led is a leadership that this node has, and the node that is to have it.
+// plannedTransfer is a Raft group that this node leads, and its transferee.
 type plannedTransfer struct {
 	group  seglog.GroupID
 	member raftgroup.Member
 	to     int32
 }
 
-// awaitLoss waits until a replica here leads no more.
+// awaitStepDown waits until the local replica no longer leads, or ctx ends.
 func (n *Node) awaitStepDown(ctx context.Context, g plannedTransfer) {
 	for {
 		changed := n.leaders.Changed()
@@ -176,12 +181,12 @@ func (n *Node) awaitStepDown(ctx context.Context, g plannedTransfer) {
 	}
 }
 
-// balancer says when leaderships are to be looked at.
+// balancer triggers leader balancing.
 type balancer struct{ woken chan struct{} }
 
 func (b *balancer) init() { b.woken = make(chan struct{}, 1) }
 
-// nodeUp takes note that a node is back, which may be the preferred leader of what is led here.
+// nodeUp reports that a node has connected. It may be the preferred leader of partitions led here.
 func (b *balancer) nodeUp() {
 	select {
 	case b.woken <- struct{}{}:
@@ -189,8 +194,8 @@ func (b *balancer) nodeUp() {
 	}
 }
 
-// balance gives leaderships back to the preferred leaders, now and then and after a node has come back, until the node is
-// closed.
+// balance transfers leadership to the preferred replicas, periodically and after a node returns,
+// until the node is closed.
 func (n *Node) balance() {
 	ticker := time.NewTicker(n.cfg.Settings.LeaderBalanceInterval)
 	defer ticker.Stop()
@@ -212,7 +217,7 @@ func (n *Node) balance() {
 	}
 }
 
-// misplaced are the leaderships of partitions that others are preferred for, and could take over.
+// balanceTransfers returns the partitions led here whose preferred replica could take over.
 func (n *Node) balanceTransfers() []plannedTransfer {
 	var list []plannedTransfer
 	for _, t := range n.placer.all() {
@@ -232,15 +237,17 @@ func (n *Node) balanceTransfers() []plannedTransfer {
 	return list
 }
 
-// Drain hands all leaderships over that others can take, so that nobody waits for an election when the node stops. It returns
-// when none is left, at the end of ctx, or after ten seconds, whichever comes first. It may be called again.
+// Drain transfers every leadership that another node can take, so that a shutdown causes no
+// election. It returns when none is left, when ctx ends, or after 10 s. It may be called
+// repeatedly.
 func (n *Node) Drain(ctx context.Context) {
 	if !n.cluster.multiNode() {
 		return
 	}
 	n.draining.Store(true)
 	for _, p := range n.cluster.peers {
-		n.cluster.transport.Notify(p.ID, notifyDraining, nil) // one that misses it hands back what it is given, at worst
+		// a peer that misses this may, at worst, transfer leadership back
+		n.cluster.transport.Notify(p.ID, notifyDraining, nil)
 	}
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
@@ -253,8 +260,9 @@ func (n *Node) Drain(ctx context.Context) {
 	}
 }
 
-// departing are the leaderships that others could take over, each for the one that comes first in its assignment; in further
-// rounds for the one behind it, since the first may be connected and do nothing.
+// drainTransfers returns the Raft groups led here that another node could take over. Round 0 picks
+// the first eligible node in assignment order, and each later round the next one, since a node may
+// be connected but stalled.
 func (n *Node) drainTransfers(round int) []plannedTransfer {
 	var list []plannedTransfer
 	add := func(g seglog.GroupID, r raftgroup.Member, order []int32) {

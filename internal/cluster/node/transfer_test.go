@@ -16,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// leading counts the partitions of a topic that a node leads, by its own word.
+// leading counts the partitions of a topic whose replica on n considers itself the leader.
 func leading(n *Node, topic *metadata.Topic) int {
 	count := 0
 	for i := range topic.Partitions {
@@ -27,8 +27,8 @@ func leading(n *Node, topic *metadata.Topic) int {
 	return count
 }
 
-// awaitInSync waits until so many Raft groups have a leader that counts all nodes as in sync. The
-// table of leaders cannot tell: it lists all replicas while the leader is unknown.
+// awaitInSync waits until the given number of Raft groups have a leader with all nodes in its ISR.
+// The leader table cannot tell, since it lists all replicas while the leader is unknown.
 func (c *testCluster) awaitInSync(groups int) {
 	c.t.Helper()
 	eventually(c.t, "all replicas in sync", func() bool {
@@ -44,7 +44,8 @@ func (c *testCluster) awaitInSync(groups int) {
 	})
 }
 
-// A node that is to stop hands over what it leads, raft0 too, and nobody waits for an election.
+// Drain transfers all leadership, including the metadata group's, so the shutdown causes no
+// election.
 func TestDrainTransfersAllLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -53,10 +54,10 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 			c.awaitInSync(len(topic.Partitions) + 1)
 			n.Drain(t.Context())
 			if led := leading(n, topic); led > 0 {
-				t.Errorf("node %d leads %d partitions when it has drained", i+1, led)
+				t.Errorf("node %d leads %d partitions after Drain, want 0", i+1, led)
 			}
 			if n.metadata.Leadership().Leader == n.replicaID() {
-				t.Errorf("node %d leads raft0 when it has drained", i+1)
+				t.Errorf("node %d leads the metadata group after Drain", i+1)
 			}
 			start := time.Now()
 			c.stop(i)
@@ -64,7 +65,7 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 				c.leader(topic, int32(p))
 			}
 			if took := time.Since(start); took > 300*time.Millisecond {
-				t.Errorf("leaders after %v", took)
+				t.Errorf("leaders known after %v, want at most 300ms", took)
 			}
 			if err := c.start(i); err != nil {
 				t.Fatal(err)
@@ -75,7 +76,7 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 	})
 }
 
-// Nodes that all stop at the same time do not hand leaderships to each other for long.
+// Nodes that drain concurrently do not keep transferring leadership to each other.
 func TestConcurrentDrainsFinishQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -90,13 +91,13 @@ func TestConcurrentDrainsFinishQuickly(t *testing.T) {
 		}
 		all.Wait()
 		if took := time.Since(start); took > 2*time.Second {
-			t.Errorf("drained after %v", took)
+			t.Errorf("Drain took too long: %v", took)
 		}
 		c.stopAll()
 	})
 }
 
-// A node whose successors are connected and do nothing drains for 6 s at most, as it is told, and closes soon after that.
+// With connected but frozen transferees, Drain returns at its 6 s deadline, and Close soon after.
 func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -111,18 +112,17 @@ func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 		cancel()
 		drained := time.Now()
 		if took := drained.Sub(start); took > 6*time.Second+100*time.Millisecond {
-			t.Errorf("drained after %v", took)
+			t.Errorf("Drain took too long: %v", took)
 		}
 		c.stop(0)
 		if took := time.Since(drained); took > 3*time.Second {
-			t.Errorf("closed after %v", took)
+			t.Errorf("Close took %v, want at most 3s", took)
 		}
 		thaw()
 		c.stopAll()
 	})
 }
 
-// A node that drains alone waits for nobody.
 func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -135,13 +135,14 @@ func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
 		start := time.Now()
 		c.nodes[0].Drain(t.Context())
 		if took := time.Since(start); took > 5*time.Second {
-			t.Errorf("drained after %v", took)
+			t.Errorf("Drain took too long: %v", took)
 		}
 		c.stop(0)
 	})
 }
 
-// The preferred replica leads again when it is asked for on any node, and some seconds after its node is back.
+// The preferred replica leads again after ElectLeader on any node, or by itself a few seconds after
+// its node returns.
 func TestPreferredLeaderElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -155,7 +156,7 @@ func TestPreferredLeaderElection(t *testing.T) {
 			}
 		}
 		if err := c.nodes[preferred].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrElectionNotNeeded) {
-			t.Errorf("an election that is not needed: %v", err)
+			t.Errorf("ElectLeader = %v, want ErrElectionNotNeeded", err)
 		}
 		for _, asked := range []int{0, 1, 2, -1} {
 			c.kill(preferred)
@@ -164,13 +165,13 @@ func TestPreferredLeaderElection(t *testing.T) {
 				t.Fatal("a killed node leads")
 			}
 			if err := c.nodes[next].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrPreferredNotAvailable) && err != nil {
-				t.Errorf("the preferred node is away: %v", err)
+				t.Errorf("ElectLeader with the preferred node down = %v", err)
 			}
 			if err := c.start(preferred); err != nil {
 				t.Fatal(err)
 			}
 			if asked >= 0 {
-				eventually(t, "the preferred one is in sync", func() bool {
+				eventually(t, "the preferred replica is in sync", func() bool {
 					l := c.nodes[asked].Leadership(topic, 0)
 					return l.Ready && len(l.InSync) == 3
 				})
@@ -178,17 +179,18 @@ func TestPreferredLeaderElection(t *testing.T) {
 					t.Errorf("elect on node %d: %v", asked+1, err)
 				}
 			}
-			if took := eventually(t, "the preferred one leads", func() bool {
+			if took := eventually(t, "the preferred replica leads", func() bool {
 				return c.nodes[0].Leadership(topic, 0).Leader == int32(preferred)+1
 			}); asked < 0 && took > rebalanceDelay+2*time.Second {
-				t.Errorf("balanced after %v", took)
+				t.Errorf("leader balancing took too long: %v", took)
 			}
 		}
 		c.stopAll()
 	})
 }
 
-// Who leads instead of the preferred replica gives the leadership back at the next look, as often as is set, or never.
+// Leadership returns to the preferred replica at the configured interval, or never if balancing is
+// off.
 func TestLeaderBalanceFollowsSettings(t *testing.T) {
 	for interval, want := range map[time.Duration]bool{time.Minute: true, 20 * time.Minute: false, 0: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -208,13 +210,13 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 			}
 			time.Sleep(10 * time.Minute)
 			if back := c.leader(topic, 0)+1 == int(preferred); back != want {
-				t.Errorf("every %v: the preferred replica leads again: %v", interval, back)
+				t.Errorf("interval %v: preferred replica leads = %v, want the opposite", interval, back)
 			}
 		})
 	}
 }
 
-// A damaged replica is quarantined, and its partition serves.
+// A corrupt replica goes offline, and the other replicas serve the partition.
 func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -237,7 +239,7 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 		}
 		next := c.leader(topic, 0)
 		if next == leader {
-			t.Fatal("the damaged replica leads")
+			t.Fatal("the corrupt replica leads")
 		}
 		for i := range int32(10) {
 			if a := produceAt(t, c.nodes[next], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
@@ -245,13 +247,14 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 			}
 		}
 		if a := produceAt(t, c.nodes[leader], topic, 0, id, 10); !errors.Is(a.Err, raftgroup.ErrOffline) {
-			t.Errorf("the damaged replica answers %+v", a)
+			t.Errorf("produce to the corrupt replica = %+v, want ErrOffline", a)
 		}
 		c.stopAll()
 	})
 }
 
-// A preferred leader whose disk is full does not take over. To ask for it, and again and again, keeps no producer waiting.
+// A preferred replica with a full disk declines leadership, and repeated transfer attempts delay no
+// producer.
 func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -259,10 +262,11 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 		id := producerID(t, c.nodes[0])
 		preferred := c.leader(topic, 0)
 		c.nodes[preferred].space.ReportFull(nil)
-		eventually(t, "another one leads", func() bool { return c.leader(topic, 0) != preferred })
+		eventually(t, "another replica leads", func() bool { return c.leader(topic, 0) != preferred })
 		leader := c.nodes[c.leader(topic, 0)]
 		eventually(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
-		// The deadline falls within ElectLeader's last try, while the disk still counts as full.
+		// The deadline falls within ElectLeader's last attempt, while the disk still counts as
+		// full.
 		ctx, cancel := context.WithTimeout(t.Context(), electAttempts*transferTimeout-transferTimeout/2)
 		defer cancel()
 		elected := make(chan error, 1)
@@ -275,13 +279,14 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if err := <-elected; !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the election ends with %v", err)
+			t.Errorf("ElectLeader = %v, want a timeout", err)
 		}
 		c.stopAll()
 	})
 }
 
-// A preferred replica that is in sync and does not take over, here for its full disk, is refused within 5 s.
+// ElectLeader fails within 5 s if the preferred replica is in sync but declines, here because of a
+// full disk.
 func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -297,12 +302,12 @@ func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
 		}
 		ballast, err := disk.Create("/ballast")
 		if err != nil || errors.Join(ballast.Allocate(free-config.Settings.DiskLowWaterBytes/2), ballast.Close()) != nil {
-			t.Fatal("the disk is not filled")
+			t.Fatal("failed to fill the disk")
 		}
 		advance(time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if err := c.nodes[c.leader(topic, 0)].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrPreferredNotAvailable) || !strings.Contains(err.Error(), "does not take over") {
+		if err := c.nodes[c.leader(topic, 0)].ElectLeader(ctx, topic, 0); !errors.Is(err, ErrPreferredNotAvailable) || !strings.Contains(err.Error(), "did not accept leadership") {
 			t.Error(err)
 		}
 	})
