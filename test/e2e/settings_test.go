@@ -162,7 +162,7 @@ var testedElsewhere = map[string]string{
 	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
 	"offsets.retention.minutes":               "internal/consumergroup/coordinator/coordinator_test.go:TestOffsetsExpire",
 	"queued.max.request.bytes":                "internal/server/slowdown_test.go:TestSlowPartitionsSlowProducersDown",
-	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestClusterShrinks",
+	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestShrunkISRRejectsNewBatches",
 }
 
 func (s *settingEnv) must(holds bool, format string, args ...any) {

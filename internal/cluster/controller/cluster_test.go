@@ -20,12 +20,12 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// metadataCluster is three replicas of raft0, stepped by the test.
+// metadataCluster is three replicas of the metadata group, stepped by the test.
 type metadataCluster struct {
 	t     *testing.T
 	clock *replicatest.Clock
 	nodes []*metadataNode
-	off   int // this node is cut off; 0: none
+	off   int // the partitioned node, or 0
 }
 
 type metadataNode struct {
@@ -38,7 +38,7 @@ type metadataNode struct {
 	flushers *raftlog.Flushers
 	step     func() bool
 	jobs     []func()
-	told     []string
+	notified []string
 }
 
 func newMetadataCluster(t *testing.T) *metadataCluster {
@@ -65,8 +65,8 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 			Log: node.log, Flushers: node.flushers, Clock: c.clock, Logger: quiet(), Host: node, Peers: node,
 			Preferred: n == 1, Stepped: func(step func() bool) { node.step = step },
 		}, Listener{
-			Topic:   func(topic *metadata.Topic) { node.told = append(node.told, topic.Name) },
-			Deleted: func(topic *metadata.Topic) { node.told = append(node.told, "-"+topic.Name) },
+			Topic:   func(topic *metadata.Topic) { node.notified = append(node.notified, topic.Name) },
+			Deleted: func(topic *metadata.Topic) { node.notified = append(node.notified, "-"+topic.Name) },
 			Nodes:   func(*metadata.View) {},
 		})
 		must(t, err)
@@ -75,7 +75,7 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 	return c
 }
 
-// Send implements Peers.
+// Send implements raftgroup.Peers.
 func (n *metadataNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 	for _, m := range messages {
 		to := int(m.GetTo() >> 32)
@@ -89,7 +89,7 @@ func (n *metadataNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 	}
 }
 
-// Background implements Host.
+// Background implements raftgroup.Host.
 func (n *metadataNode) Background(job func()) { n.jobs = append(n.jobs, job) }
 
 func (c *metadataCluster) until(what string, so func() bool) {
@@ -115,7 +115,7 @@ func (c *metadataCluster) until(what string, so func() bool) {
 			n.m.Tick()
 		}
 	}
-	c.t.Fatalf("%s does not come", what)
+	c.t.Fatalf("timed out waiting for %s", what)
 }
 
 func (c *metadataCluster) leader() (leader *metadataNode) {
@@ -131,7 +131,7 @@ func (c *metadataCluster) leader() (leader *metadataNode) {
 	return leader
 }
 
-// apply has a command applied by the leader.
+// apply applies a command through the leader.
 func (c *metadataCluster) apply(command metadata.Command) {
 	c.t.Helper()
 	p, err := c.leader().m.ProposeAsync(command)
@@ -142,12 +142,12 @@ func (c *metadataCluster) apply(command metadata.Command) {
 	}
 }
 
-// Three replicas of raft0: what a deposed leader had accepted and what was cut off ends with ErrCutOff; one that was away
-// for too long gets a base snapshot, and tells its node of the topics that came and went meanwhile.
-func TestMetadataOfThree(t *testing.T) {
+// A deposed leader's truncated proposal fails with ErrLeadershipLost. After a long partition the
+// replica gets a snapshot, and its Listener gets the topics created and deleted in the meantime.
+func TestDeposedLeaderCatchesUpBySnapshot(t *testing.T) {
 	c := newMetadataCluster(t)
 	c.apply(&metadata.CreateCluster{ID: testCluster, FirstProducerIDBlock: 100})
-	c.apply(startCommand(0))
+	c.apply(registerCommand(0))
 	c.apply(topicCommand(0))
 	old := c.leader()
 	c.off = old.n
@@ -158,33 +158,33 @@ func TestMetadataOfThree(t *testing.T) {
 	for i := range 5 {
 		c.apply(topicCommand(i + 2))
 	}
-	c.until("the gone follower to be given up", func() bool {
+	c.until("the catch-up timeout of the partitioned follower", func() bool {
 		return c.clock.Now().After(next.m.sm.TestHooks().ActiveAt(replicaOf(old.n)).Add(raftgroup.TestCatchUpTimeout))
 	})
 	for range 2 {
 		next.m.loop.Post(func(time.Time) { next.m.sm.RequestRoll() })
-		c.apply(startCommand(uint32(next.m.Applied())))
+		c.apply(registerCommand(uint32(next.m.Applied())))
 	}
 	next.m.ScheduleMaintenance(raftgroup.TaskRetrySnapshots)
-	c.until("the log to be cut", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.LastIndex() })
+	c.until("old segments to be deleted", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.LastIndex() })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := old.m.WaitApplied(ctx, next.m.Applied()); !errors.Is(err, context.Canceled) {
-		t.Fatalf("await: %v", err)
+		t.Fatalf("WaitApplied = %v, want context.Canceled", err)
 	}
 	c.off = 0
-	c.until("the replica is level", func() bool { return old.m.Applied() == next.m.Applied() })
+	c.until("the replica to catch up", func() bool { return old.m.Applied() == next.m.Applied() })
 	must(t, old.m.WaitApplied(t.Context(), next.m.Applied()))
 	if o := <-lost.done; !errors.Is(o.err, raftgroup.ErrLeadershipLost) {
-		t.Fatalf("what was cut off: %+v", o)
+		t.Fatalf("truncated proposal = %+v, want ErrLeadershipLost", o)
 	}
 	want := []string{"topic-0", "-topic-0"}
 	for i := range 5 {
 		want = append(want, fmt.Sprint("topic-", i+2))
 	}
 	for _, n := range c.nodes {
-		if !slices.Equal(n.told, want) || !bytes.Equal(n.m.sm.state.AppendTo(nil), next.m.sm.state.AppendTo(nil)) {
-			t.Errorf("node %d was told of %v", n.n, n.told)
+		if !slices.Equal(n.notified, want) || !bytes.Equal(n.m.sm.state.AppendTo(nil), next.m.sm.state.AppendTo(nil)) {
+			t.Errorf("node %d: unexpected state or notifications %v", n.n, n.notified)
 		}
 	}
 	for _, n := range c.nodes {

@@ -19,21 +19,21 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Metadata is this node's replica of raft0, the group whose commands add up to the cluster's metadata.
+// Controller is this node's replica of the metadata group. Its methods are safe for concurrent use.
 type Controller struct {
 	sm   *stateMachine
 	loop *raftgroup.Loop[*Proposal]
 	view atomic.Pointer[metadata.View]
 
 	mu             sync.Mutex
-	applied        seglog.Index  // the last entry that view shows
-	appliedChanged chan struct{} // closed when applied moves; nil: nobody waits
+	applied        seglog.Index  // last entry that view includes
+	appliedChanged chan struct{} // closed when applied advances; nil without waiters
 
 	listener Listener
 	tasks    raftgroup.TaskQueue
 }
 
-// Proposal is a command on its way.
+// Proposal is a command in flight.
 type Proposal struct {
 	command []byte
 	digest  commandDigest
@@ -46,22 +46,23 @@ type outcome struct {
 	err    error
 }
 
-// Audience is who hears of changes, from the replica's loop: before a View shows them, and before their proposer hears of
-// them. None of its functions may block.
+// Listener receives metadata changes on the loop goroutine, before a View shows them and before
+// their proposer gets its result. Its functions must not block.
 type Listener struct {
-	// Topic is called for each topic that is created or changed; at a start for all that there are.
+	// Topic is called for each created or changed topic, and for every topic at startup.
 	Topic func(*metadata.Topic)
-	// Deleted is called for each topic that is deleted; at a start for all whose deletion the log still holds.
+	// Deleted is called for each deleted topic, and at startup for every deletion still in the log.
 	Deleted func(*metadata.Topic)
-	// Nodes is called when the settings of nodes are others, with the View as that change has left it, which shows no topic as it
-	// became later; at a start before all others.
+	// Nodes is called when broker settings change, with the View right after that change, without
+	// later topic changes. At startup it is called first.
 	Nodes func(*metadata.View)
-	// Snapshot, unless it is nil, is called when a snapshot has replaced the state, also at a start.
-	// Topics that were both created and deleted before the snapshot are not reported to Deleted.
+	// Snapshot, unless it is nil, is called when a snapshot has replaced the state, also at a
+	// start. Topics that were both created and deleted before the snapshot are not reported to
+	// Deleted.
 	Snapshot func()
 }
 
-// OpenMetadata starts the replica whose log was opened as cfg.Log.
+// Open starts the replica on cfg.Log. On success the Controller owns the log.
 func Open(id seglog.ReplicaID, cfg raftgroup.Config, listener Listener) (*Controller, error) {
 	sm, err := newStateMachine(id, cfg)
 	if err != nil {
@@ -79,13 +80,14 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, listener Listener) (*Contro
 	return m, nil
 }
 
-// Opened waits until all that was committed before is applied; it returns why that will not be, or the context's error.
+// WaitOpen waits until a single voter has applied all committed commands, or a replica of a
+// multi-voter group runs. It returns why the replica went offline instead, or the context's error.
 func (m *Controller) WaitOpen(ctx context.Context) error { return m.loop.WaitOpen(ctx) }
 
 // View returns the metadata as last applied.
 func (m *Controller) View() *metadata.View { return m.view.Load() }
 
-// show publishes the metadata, and wakes those who wait for it.
+// publishView publishes the metadata and wakes the callers of WaitApplied.
 func (m *Controller) publishView() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -107,8 +109,8 @@ func (m *Controller) Applied() seglog.Index {
 	return m.applied
 }
 
-// Await waits until View shows the entry of an index. It fails with ErrStopped when the replica ends before, and with the
-// error of a ctx that ends first.
+// WaitApplied waits until View includes the entry at index. It returns raftgroup.ErrStopped if the
+// replica stops first, or the context's error.
 func (m *Controller) WaitApplied(ctx context.Context, index seglog.Index) error {
 	for {
 		m.mu.Lock()
@@ -130,7 +132,7 @@ func (m *Controller) WaitApplied(ctx context.Context, index seglog.Index) error 
 	}
 }
 
-// Propose has a command applied and returns what it did. It is Begin, and then Wait.
+// Propose applies a command and returns its result. It is ProposeAsync followed by Wait.
 func (m *Controller) Propose(ctx context.Context, c metadata.Command) (metadata.Result, error) {
 	p, err := m.ProposeAsync(c)
 	if err != nil {
@@ -141,8 +143,9 @@ func (m *Controller) Propose(ctx context.Context, c metadata.Command) (metadata.
 
 // ProposeOnce is Propose for a command that may be a retry. after is the commit index that the
 // caller confirmed before its first attempt. If an identical command was applied after that index,
-// or is in flight, its result is returned (Refused and StartNumber only) and nothing is proposed.
-// An identical command of another caller counts too: it took effect while this caller waited.
+// or is in flight, its result is returned (Rejected and ProducerIDBlock only) and nothing is
+// proposed. An identical command of another caller counts too: it took effect while this caller
+// waited.
 //
 // The error is ErrOutcomeUnknown if the replica does not remember all commands since after.
 func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after seglog.Index) (metadata.Result, error) {
@@ -153,8 +156,8 @@ func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after 
 	return p.Wait(ctx)
 }
 
-// Begin hands a command over: it is applied before all that are handed over later. It fails with ErrStopped when the replica
-// is closed; the command was never accepted then.
+// ProposeAsync submits a command. Commands are applied in submission order. If the replica is
+// closed it returns raftgroup.ErrStopped, and the command was not accepted.
 func (m *Controller) ProposeAsync(c metadata.Command) (*Proposal, error) { return m.proposeAsync(c, 0) }
 
 func (m *Controller) proposeAsync(c metadata.Command, after seglog.Index) (*Proposal, error) {
@@ -166,9 +169,9 @@ func (m *Controller) proposeAsync(c metadata.Command, after seglog.Index) (*Prop
 	return p, nil
 }
 
-// Wait returns what the command did when it was applied. An error, ErrCutOff for one, means that the outcome is not known,
-// unless it is ErrNotLeader or ErrOffline: then the command was never accepted. After the error of a ctx that ended first it can be
-// called again.
+// Wait returns the result of the applied command. raftgroup.ErrNotLeader and raftgroup.ErrOffline
+// mean that the command was not accepted; after any other error its outcome is unknown. Wait may be
+// called again after a context error.
 func (p *Proposal) Wait(ctx context.Context) (metadata.Result, error) {
 	select {
 	case o := <-p.done:
@@ -178,7 +181,8 @@ func (p *Proposal) Wait(ctx context.Context) (metadata.Result, error) {
 	}
 }
 
-// Housekeep has RetryBases done soon, in the replica's own goroutine; raft0 knows no other chore. It does not wait.
+// ScheduleMaintenance runs raftgroup.TaskRetrySnapshots soon on the loop goroutine and ignores
+// other tasks. It does not block.
 func (m *Controller) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	m.tasks.Add(tasks, func() bool { return m.loop.Post(m.runMaintenance) })
 }
@@ -189,8 +193,8 @@ func (m *Controller) runMaintenance(time.Time) {
 	}
 }
 
-// Close lets nothing further in, waits until all that was accepted is applied, and closes the log. The flushers must
-// still run.
+// Close stops accepting commands, waits until the accepted ones have completed, and closes the log.
+// The flushers must still be running.
 func (m *Controller) Close() error {
 	m.loop.Close()
 	return m.sm.Log().Close()
@@ -199,10 +203,10 @@ func (m *Controller) Close() error {
 // handler implements raftgroup.Handler without adding its methods to the API of Controller.
 type handler Controller
 
-// admit implements shell.
+// Admit implements raftgroup.Handler.
 func (h *handler) Admit(_ time.Time, proposals []*Proposal) { h.sm.proposeAll(proposals) }
 
-// publish implements shell.
+// Publish implements raftgroup.Handler.
 func (h *handler) Publish() {
 	m := (*Controller)(h)
 	for _, r := range m.sm.changes {
@@ -239,23 +243,23 @@ func (m *Controller) notifySnapshot() {
 	m.sm.restored = false
 }
 
-// metadataCore is the pure core of raft0.
+// stateMachine is the metadata group's raftgroup.StateMachine. The loop goroutine owns it.
 type stateMachine struct {
 	*raftgroup.Core
 	state     *metadata.State
 	history   commandHistory
-	flight    []inFlight // own proposals that are not applied yet, in log order
+	flight    []inFlight // this replica's unapplied proposals, in log order
 	completed []completed
-	// changes are those since the last publish that somebody hears of, in log order.
+	// changes holds the results for the Listener since the last Publish, in log order.
 	changes []metadata.Result
-	// restored is set when the state was read from a snapshot since the last publish.
+	// restored is set if a snapshot has replaced the state since the last Publish.
 	restored bool
 }
 
 type inFlight struct {
 	index seglog.Index
 	term  batch.Term
-	// proposals are the one that made the entry, and its retries.
+	// proposals holds the original proposal and its retries.
 	proposals []*Proposal
 }
 
@@ -268,7 +272,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config) (*stateMachine, 
 	base := cfg.Log.LoadedSnapshot()
 	state, err := metadata.Parse(base.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read base snapshot of raft0 at index %d: %w", base.Index, err)
+		return nil, fmt.Errorf("read metadata snapshot at index %d: %w", base.Index, err)
 	}
 	m := &stateMachine{state: state, history: newCommandHistory(base.Index), restored: true}
 	if m.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, m); err != nil {
@@ -298,9 +302,10 @@ func (m *stateMachine) proposeAll(proposals []*Proposal) {
 	}
 }
 
-// deduplicate ends a retry with the outcome of its original, or makes it wait for the original. It
-// reports false if the command must be proposed. A ready leader has applied every entry of earlier
-// terms that can still commit, so the history and the entries in flight cover the whole log.
+// deduplicate completes a retry with the outcome of its original, or makes it wait for the
+// original. It returns false if the command must be proposed. A ready leader has applied every
+// entry of earlier terms that can still commit, so the history and the entries in flight cover the
+// whole log.
 func (m *stateMachine) deduplicate(p *Proposal) bool {
 	if p.after == 0 {
 		return false
@@ -328,11 +333,11 @@ func (m *stateMachine) complete(p *Proposal, o outcome) {
 	m.completed = append(m.completed, completed{proposal: p, outcome: o})
 }
 
-// apply implements machine.
+// Apply implements raftgroup.StateMachine.
 func (m *stateMachine) Apply(_ time.Time, e *pb.Entry) error {
 	c, ok := raftlog.DecodeCommand(e.GetData())
 	if !ok || c.Kind != seglog.KindCommand || c.Version != 1 {
-		return fmt.Errorf("%w: kind %d version %d in raft0", raftgroup.ErrNewerLog, c.Kind, c.Version)
+		return fmt.Errorf("%w: kind %d version %d in the metadata group", raftgroup.ErrNewerLog, c.Kind, c.Version)
 	}
 	result, err := m.state.Apply(c.Payload)
 	if err != nil {
@@ -342,25 +347,25 @@ func (m *stateMachine) Apply(_ time.Time, e *pb.Entry) error {
 	m.history.record(sha256.Sum256(e.GetData()), seglog.Index(e.GetIndex()), result)
 	if len(m.flight) > 0 && m.flight[0].index == seglog.Index(e.GetIndex()) {
 		own := m.flight[0]
-		invariant.Check(uint64(own.term) == e.GetTerm(), "command %d of term %d is applied, of term %d was proposed and not cut off", own.index, e.GetTerm(), own.term)
+		invariant.Check(uint64(own.term) == e.GetTerm(), "applied command %d has term %d, but the proposal in flight has term %d", own.index, e.GetTerm(), own.term)
 		m.completeAll(own.proposals, outcome{result: result})
 		m.flight = slices.Delete(m.flight, 0, 1)
 	}
 	return nil
 }
 
-// lead and follow implement machine: there is nothing that only a leader knows. A proposal that Raft has accepted stays in
-// flight when its leader steps down.
+// StartServing implements raftgroup.StateMachine. There is no leader-only state.
 func (m *stateMachine) StartServing() {
-	invariant.Check(len(m.flight) == 0, "proposals of an earlier term are in flight when a leader begins to serve")
+	invariant.Check(len(m.flight) == 0, "proposals of an earlier term in flight when the leader starts serving")
 }
 
+// StepDown implements raftgroup.StateMachine. Proposals that Raft accepted stay in flight.
 func (m *stateMachine) StepDown() {}
 
-// replicated implements machine: a command waits for its commit alone.
+// Replicated implements raftgroup.StateMachine. A command waits only for its commit.
 func (m *stateMachine) Replicated() {}
 
-// cutOff implements machine.
+// Truncate implements raftgroup.StateMachine.
 func (m *stateMachine) Truncate(from seglog.Index) {
 	at := len(m.flight)
 	for at > 0 && m.flight[at-1].index >= from {
@@ -369,7 +374,7 @@ func (m *stateMachine) Truncate(from seglog.Index) {
 	m.drop(at, raftgroup.ErrLeadershipLost)
 }
 
-// drop ends the proposals from at on.
+// drop fails the proposals in flight from position at on.
 func (m *stateMachine) drop(at int, reason error) {
 	for _, f := range m.flight[at:] {
 		m.completeAll(f.proposals, outcome{err: reason})
@@ -377,10 +382,11 @@ func (m *stateMachine) drop(at int, reason error) {
 	m.flight = m.flight[:at:at]
 }
 
-// parse implements machine.
+// ParseSnapshot implements raftgroup.StateMachine.
 func (m *stateMachine) ParseSnapshot(body []byte) (any, error) { return metadata.Parse(body) }
 
-// install implements machine. What the entries would have told, the difference between the two states tells.
+// Restore implements raftgroup.StateMachine. The Listener gets the difference between the two
+// states in place of the skipped entries.
 func (m *stateMachine) Restore(_ time.Time, b raftlog.Snapshot, parsed any) {
 	m.history, m.restored = newCommandHistory(b.Index), true
 	before := m.state.View()
@@ -399,20 +405,21 @@ func (m *stateMachine) Restore(_ time.Time, b raftlog.Snapshot, parsed any) {
 	}
 }
 
-// cut implements machine. The metadata is small: it is encoded at once.
+// Snapshot implements raftgroup.StateMachine. The metadata is small, so it is encoded immediately.
 func (m *stateMachine) Snapshot() raftgroup.Snapshot {
 	body := encodedState(m.state.AppendTo(nil))
 	return raftgroup.Snapshot{Body: body, Size: len(body)}
 }
 
-// encoded is the body of a base snapshot that is encoded already.
+// encodedState is a snapshot body that is already encoded.
 type encodedState []byte
 
 // AppendTo appends the body.
 func (e encodedState) AppendTo(dst []byte) []byte { return append(dst, e...) }
 
-// start implements machine: raft0 has no offsets, and all that it was told stands in its newest base snapshot.
+// LogStart implements raftgroup.StateMachine. The metadata group has no offsets, and its newest
+// snapshot makes all earlier entries obsolete.
 func (m *stateMachine) LogStart() batch.Offset { return 0 }
 
-// fail implements machine.
+// Fail implements raftgroup.StateMachine.
 func (m *stateMachine) Fail(err error) { m.drop(0, fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)) }

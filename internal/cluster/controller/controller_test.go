@@ -22,17 +22,17 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// metadataStack is raft0 over its real log, state file and flushers.
+// metadataStack is a Controller on a real log, state file and flushers.
 type metadataStack struct {
 	t        *testing.T
 	state    *raftlog.StateFile
 	flushers *raftlog.Flushers
 	log      *raftlog.Log
 	metadata *Controller
-	shown    atomic.Pointer[Controller] // the same, for the loop
-	open     atomic.Bool                // it was opened
+	shown    atomic.Pointer[Controller] // the same Controller, for the loop goroutine
+	open     atomic.Bool                // startup is complete
 	mu       sync.Mutex
-	created  []string // topics in the order in which they were told of
+	created  []string // topic names in notification order
 	nodes    atomic.Pointer[metadata.View]
 }
 
@@ -55,7 +55,7 @@ func openMetadataFiles(t *testing.T, fs vfs.FS) *metadataStack {
 		FS: fs, Dir: "data/groups/0", State: state, SameBoot: true, SegmentBytes: segmentBytes,
 		Identity: seglog.Identity{Cluster: testCluster, Replica: testReplica, Partition: -1},
 	}
-	if _, born := state.Group(0); !born {
+	if _, exists := state.Group(0); !exists {
 		must(t, raftlog.CreateGroup(cfg, raftlog.Snapshot{
 			Cluster: testCluster, Index: 1, Term: 1,
 			Members: raftlog.Members{Voters: []uint64{uint64(testReplica)}}, Body: metadata.New().AppendTo(nil),
@@ -72,33 +72,34 @@ func (s *metadataStack) startMetadata(fatal func(error)) {
 	var err error
 	cfg := raftgroup.Config{Log: s.log, Flushers: s.flushers, Clock: replicatest.NewClock(), Logger: quiet(), Host: testHost{}}
 	s.metadata, err = Open(testReplica, cfg, Listener{
-		Topic: s.noteTopic, Deleted: s.forgetTopic, Nodes: func(v *metadata.View) { s.nodes.Store(v) },
+		Topic: s.onTopic, Deleted: s.onDeleted, Nodes: func(v *metadata.View) { s.nodes.Store(v) },
 	})
 	must(s.t, err)
 	s.shown.Store(s.metadata)
 }
 
-// noteTopic is told of a topic that is created or changed.
-func (s *metadataStack) noteTopic(topic *metadata.Topic) {
+// onTopic is the Listener's Topic.
+func (s *metadataStack) onTopic(topic *metadata.Topic) {
 	if shown, ok := s.view().ByID(topic.ID); ok && shown.Equal(topic) {
-		s.t.Errorf("topic %s is shown before the node was told of it", topic.Name)
+		s.t.Errorf("View shows topic %s before the Listener got it", topic.Name)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.created = append(s.created, topic.Name)
 }
 
-// forgetTopic is told of a topic that is deleted.
-func (s *metadataStack) forgetTopic(topic *metadata.Topic) {
-	if _, shown := s.view().ByID(topic.ID); !shown && s.open.Load() { // at a start it was never shown
-		s.t.Errorf("topic %s is not shown any more before the node was told of it", topic.Name)
+// onDeleted is the Listener's Deleted.
+func (s *metadataStack) onDeleted(topic *metadata.Topic) {
+	if _, shown := s.view().ByID(topic.ID); !shown && s.open.Load() {
+		// at startup the View never showed it
+		s.t.Errorf("View dropped topic %s before the Listener got its deletion", topic.Name)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.created = append(s.created, "-"+topic.Name)
 }
 
-// view is what readers see; before raft0 is open that is nothing.
+// view returns the current View, or an empty one before the Controller is open.
 func (s *metadataStack) view() *metadata.View {
 	if m := s.shown.Load(); m != nil {
 		return m.View()
@@ -106,7 +107,7 @@ func (s *metadataStack) view() *metadata.View {
 	return metadata.New().View()
 }
 
-func (s *metadataStack) told() []string {
+func (s *metadataStack) notified() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.created)
@@ -123,7 +124,7 @@ func (s *metadataStack) held() int {
 	return s.metadata.loop.TestHooks().HeldBytes()
 }
 
-func startCommand(nonce uint32) *metadata.RegisterNode {
+func registerCommand(nonce uint32) *metadata.RegisterNode {
 	c := &metadata.RegisterNode{Node: 1, Host: "localhost", Port: 9092}
 	binary.BigEndian.PutUint32(c.Nonce[:], nonce+1)
 	return c
@@ -133,24 +134,25 @@ func topicCommand(n int) *metadata.CreateTopic {
 	return &metadata.CreateTopic{ID: metadata.ID{byte(n + 1), 1}, Name: fmt.Sprint("topic-", n), Rules: 1, Partitions: [][]int32{{1}}}
 }
 
-// found makes the cluster and its only node.
-func (s *metadataStack) found() {
+// bootstrap creates the cluster and registers its only node.
+func (s *metadataStack) bootstrap() {
 	s.t.Helper()
 	must(s.t, s.metadata.WaitOpen(s.t.Context()))
 	_, err := s.metadata.Propose(s.t.Context(), &metadata.CreateCluster{ID: testCluster, FirstProducerIDBlock: 100})
 	must(s.t, err)
-	first, err := s.metadata.Propose(s.t.Context(), startCommand(0))
+	first, err := s.metadata.Propose(s.t.Context(), registerCommand(0))
 	must(s.t, err)
 	if first.ProducerIDBlock != 100 {
-		s.t.Fatalf("first start number %d", first.ProducerIDBlock)
+		s.t.Fatalf("first producer ID block = %d, want 100", first.ProducerIDBlock)
 	}
 }
 
-// Each proposer hears what its own command did, however many are on their way, and what it is told stays.
-func TestProposersHearOfTheirOwn(t *testing.T) {
+// Each proposer gets the result of its own command, however many are in flight, and the results
+// survive a restart.
+func TestEachProposerGetsItsOwnResult(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	s.found()
+	s.bootstrap()
 	open := fs.Block()
 	const topics = 40
 	var all sync.WaitGroup
@@ -161,8 +163,8 @@ func TestProposersHearOfTheirOwn(t *testing.T) {
 				t.Errorf("topic %d: %+v, %v", n, result, err)
 				return
 			}
-			if _, shown := s.metadata.View().ByID(result.Topic.ID); !shown || !slices.Contains(s.told(), result.Topic.Name) {
-				t.Errorf("topic %d is not there when its proposer hears of it", n)
+			if _, shown := s.metadata.View().ByID(result.Topic.ID); !shown || !slices.Contains(s.notified(), result.Topic.Name) {
+				t.Errorf("topic %d is not published when Propose returns", n)
 			}
 		})
 	}
@@ -172,35 +174,35 @@ func TestProposersHearOfTheirOwn(t *testing.T) {
 		propose(n)
 	}
 	if _, early := s.metadata.View().ByName("topic-0"); early {
-		t.Error("a topic is shown before the sync")
+		t.Error("topic is visible before the fsync")
 	}
 	open()
 	all.Wait()
 	if again, err := s.metadata.Propose(t.Context(), &metadata.CreateTopic{ID: metadata.ID{99}, Name: "topic-3", Rules: 1, Partitions: [][]int32{{1}}}); err != nil || !errors.Is(again.Rejected, metadata.ErrTopicExists) {
-		t.Fatalf("a second topic of one name: %+v, %v", again, err)
+		t.Fatalf("duplicate topic name: %+v, %v; want ErrTopicExists", again, err)
 	}
 	replicatest.WaitFor(t, func() bool { return s.held() == 0 })
-	told := s.told()
+	notified := s.notified()
 	s.close()
 
 	s = openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
 	must(t, s.metadata.WaitOpen(t.Context()))
-	if again := s.told(); !slices.Equal(again, told) {
-		t.Errorf("told of %v at a restart, before of %v", again, told)
+	if again := s.notified(); !slices.Equal(again, notified) {
+		t.Errorf("notifications after restart = %v, want %v", again, notified)
 	}
-	if next, err := s.metadata.Propose(t.Context(), startCommand(1)); err != nil || next.ProducerIDBlock != 101 {
-		t.Fatalf("the next start number is %d, %v", next.ProducerIDBlock, err)
+	if next, err := s.metadata.Propose(t.Context(), registerCommand(1)); err != nil || next.ProducerIDBlock != 101 {
+		t.Fatalf("next producer ID block = %d, %v; want 101", next.ProducerIDBlock, err)
 	}
 	s.close()
 }
 
-// A command whose outcome is not known ends in an error that does not say that it was never accepted; one that comes
-// later was not. Whoever stops waiting leaves nothing behind.
-func TestMetadataFailures(t *testing.T) {
+// A command with an unknown outcome never gets an error that means "not accepted"; a later command
+// does. A caller that stops waiting leaks nothing.
+func TestErrorsDistinguishUnknownOutcomeFromNotAccepted(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	var fatal atomic.Bool
 	s := openMetadataStack(t, fs, func(error) { fatal.Store(true) })
-	s.found()
+	s.bootstrap()
 	open := fs.Block()
 	ended := make(chan error, 2)
 	propose := func(ctx context.Context, n int) {
@@ -209,34 +211,34 @@ func TestMetadataFailures(t *testing.T) {
 	}
 	go propose(t.Context(), 0)
 	<-fs.Blocked
-	impatient, cancel := context.WithCancelCause(t.Context())
-	tired := errors.New("tired of waiting")
-	cancel(tired)
-	propose(impatient, 1)
-	if err := <-ended; !errors.Is(err, tired) {
-		t.Errorf("a proposal whose context has ended: %v", err)
+	canceled, cancel := context.WithCancelCause(t.Context())
+	errTimeout := errors.New("caller timed out")
+	cancel(errTimeout)
+	propose(canceled, 1)
+	if err := <-ended; !errors.Is(err, errTimeout) {
+		t.Errorf("Propose with a canceled context = %v, want its cause", err)
 	}
 	broken := errors.New("input/output error")
 	fs.SyncErr.Store(&broken)
 	open()
 	if err := <-ended; !errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrOffline) || errors.Is(err, raftgroup.ErrNotLeader) {
-		t.Errorf("an accepted proposal after a failed sync: %v", err)
+		t.Errorf("accepted proposal after a failed fsync = %v, want only ErrStopped", err)
 	}
 	if _, err := s.metadata.Propose(t.Context(), topicCommand(2)); !errors.Is(err, raftgroup.ErrOffline) {
-		t.Errorf("a proposal to an offline replica: %v", err)
+		t.Errorf("Propose on an offline replica = %v, want ErrOffline", err)
 	}
 	_ = s.metadata.Close()
 	if _, err := s.metadata.Propose(t.Context(), topicCommand(3)); !errors.Is(err, raftgroup.ErrStopped) {
-		t.Errorf("a proposal after the end: %v", err)
+		t.Errorf("Propose after Close = %v, want ErrStopped", err)
 	}
 	s.flushers.Close()
-	if !fatal.Load() || s.held() != 0 || len(s.told()) != 0 || len(s.metadata.sm.flight) != 0 {
-		t.Fatalf("fatal: %v, %d bytes held, told of %v", fatal.Load(), s.held(), s.told())
+	if !fatal.Load() || s.held() != 0 || len(s.notified()) != 0 || len(s.metadata.sm.flight) != 0 {
+		t.Fatalf("fatal = %v, %d bytes held, notifications %v; want true and nothing left", fatal.Load(), s.held(), s.notified())
 	}
 }
 
-// What this version does not know stops raft0: to pass over it would make its metadata differ from the other nodes'.
-func TestUnknownMetadataStops(t *testing.T) {
+// An unknown command stops the replica, because skipping it would make the metadata diverge.
+func TestUnknownCommandFailsApply(t *testing.T) {
 	m := &stateMachine{Core: &raftgroup.Core{}, state: metadata.New()}
 	for name, data := range map[string][]byte{
 		"a batch":            replicatest.Batch(-1, -1, -1, 1, nil),
@@ -251,29 +253,31 @@ func TestUnknownMetadataStops(t *testing.T) {
 	}
 }
 
-// Before the first entry of this term is applied the metadata may lack what was committed: nothing is decided on it.
-func TestMetadataIsNotReadyAtOnce(t *testing.T) {
+// Until the term's first entry is applied, the metadata may lack committed commands, so nothing is
+// proposed.
+func TestProposalBeforeReadyIsRejected(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	s.found()
+	s.bootstrap()
 	s.close()
 	s = openMetadataFiles(t, fs)
 	open := fs.Block()
 	s.startMetadata(func(err error) { t.Errorf("fatal: %v", err) })
 	<-fs.Blocked
-	if _, err := s.metadata.Propose(t.Context(), startCommand(5)); !errors.Is(err, raftgroup.ErrNotLeader) {
-		t.Errorf("a proposal before ready: %v", err)
+	if _, err := s.metadata.Propose(t.Context(), registerCommand(5)); !errors.Is(err, raftgroup.ErrNotLeader) {
+		t.Errorf("Propose before ready = %v, want ErrNotLeader", err)
 	}
 	open()
 	must(t, s.metadata.WaitOpen(t.Context()))
 	s.close()
 }
 
-// The node hears of creations and deletions in the order of the log, at a restart again of those that the log still holds.
-func TestDeletedTopics(t *testing.T) {
+// The Listener gets creations and deletions in log order, and after a restart again those still in
+// the log.
+func TestListenerGetsCreationsAndDeletionsInOrder(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	s.found()
+	s.bootstrap()
 	s.open.Store(true)
 	propose := func(c metadata.Command) metadata.Result {
 		t.Helper()
@@ -287,30 +291,31 @@ func TestDeletedTopics(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	if _, shown := s.metadata.View().ByName("topic-1"); shown {
-		t.Fatal("a deleted topic is shown")
+		t.Fatal("View shows a deleted topic")
 	}
 	if r := propose(&metadata.DeleteTopic{Name: "topic-1", ID: topicCommand(1).ID, Time: 8}); !errors.Is(r.Rejected, metadata.ErrUnknownTopic) {
 		t.Fatalf("%+v", r)
 	}
 	want := []string{"topic-1", "topic-2", "-topic-1"}
-	if told := s.told(); !slices.Equal(told, want) {
-		t.Fatalf("told of %v", told)
+	if notified := s.notified(); !slices.Equal(notified, want) {
+		t.Fatalf("unexpected notifications %v", notified)
 	}
 	s.close()
 	s = openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
 	must(t, s.metadata.WaitOpen(t.Context()))
-	if told := s.told(); !slices.Equal(told, want) {
-		t.Fatalf("told of %v at a restart", told)
+	if notified := s.notified(); !slices.Equal(notified, want) {
+		t.Fatalf("unexpected notifications after restart: %v", notified)
 	}
 	s.close()
 }
 
-// raft0 keeps its newest base snapshot and the entries behind it, and begins with them.
-func TestMetadataBases(t *testing.T) {
+// The metadata group keeps only its newest snapshot and the entries after it, and restarts from
+// them.
+func TestRestartResumesFromNewestSnapshot(t *testing.T) {
 	setSegmentBytes(t, 2000)
 	fs := replicatest.NewGateFS()
 	s := openMetadataStack(t, fs, func(err error) { t.Errorf("fatal: %v", err) })
-	s.found()
+	s.bootstrap()
 	segments := func(atMost int) {
 		t.Helper()
 		names := func(suffix string) int {
@@ -327,7 +332,7 @@ func TestMetadataBases(t *testing.T) {
 	}
 	segments(2)
 	if base := s.log.Segments().FirstIndex(); base < topics/2 {
-		t.Fatalf("the log still begins at %d", base)
+		t.Fatalf("log still starts at index %d", base)
 	}
 	for n := range topics / 2 {
 		_, err := s.metadata.Propose(t.Context(), &metadata.DeleteTopic{Name: fmt.Sprint("topic-", n), ID: topicCommand(n).ID})
@@ -340,13 +345,13 @@ func TestMetadataBases(t *testing.T) {
 	if again := s.metadata.View(); len(again.All()) != topics/2 || !reflect.DeepEqual(again.All(), view.All()) {
 		t.Fatalf("%d topics after a restart", len(again.All()))
 	}
-	told := map[string]bool{}
-	for _, name := range s.told() {
-		told[name] = true
+	notified := map[string]bool{}
+	for _, name := range s.notified() {
+		notified[name] = true
 	}
 	for _, topic := range view.All() {
-		if !told[topic.Name] {
-			t.Errorf("not told of %s at a restart", topic.Name)
+		if !notified[topic.Name] {
+			t.Errorf("no notification for %s after restart", topic.Name)
 		}
 	}
 	s.metadata.ScheduleMaintenance(raftgroup.TaskExpireProducers | raftgroup.TaskRetention | raftgroup.TaskRetrySnapshots)

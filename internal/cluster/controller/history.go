@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// historyMax is how many applied metadata commands a replica remembers to deduplicate retries.
+// maxHistory is how many applied metadata commands a replica remembers to deduplicate retries.
 const maxHistory = 4096
 
 // ErrOutcomeUnknown means that an earlier attempt may have applied a metadata command, and that a
@@ -23,7 +23,7 @@ type commandDigest [sha256.Size]byte
 type commandHistory struct {
 	// since is the index after which every applied command is known.
 	since  seglog.Index
-	order  []appliedCommand // oldest first, at most historyMax
+	order  []appliedCommand // oldest first, at most maxHistory
 	latest map[commandDigest]appliedCommand
 }
 
@@ -51,8 +51,8 @@ func (h *commandHistory) record(digest commandDigest, index seglog.Index, result
 	}
 }
 
-// lookUp returns the outcome of a command that was, or may have been, applied after an index.
-// found is false only if it certainly was not.
+// lookup returns the outcome of a command that was, or may have been, applied after an index. found
+// is false only if it certainly was not.
 func (h *commandHistory) lookup(digest commandDigest, after seglog.Index) (o outcome, found bool) {
 	if applied, ok := h.latest[digest]; ok && applied.index > after {
 		return outcome{result: metadata.Result{Rejected: applied.rejected, ProducerIDBlock: applied.startNumber}}, true

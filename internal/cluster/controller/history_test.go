@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// The history finds a command, rules it out, or says that it does not reach back far enough.
-func TestCommandHistory(t *testing.T) {
+// The history finds a command, rules it out, or reports that it does not reach back far enough.
+func TestHistoryFindsCommandOrReportsUnknownOutcome(t *testing.T) {
 	h := newCommandHistory(1)
 	digest := func(i int) commandDigest { return commandDigest{byte(i), byte(i >> 8)} }
 	for i := 2; i < maxHistory+12; i++ {
@@ -32,7 +32,8 @@ func TestCommandHistory(t *testing.T) {
 	}
 }
 
-// Retries make one entry, whether the original is in flight, applied, or applied by an earlier leader.
+// Retries make one entry, whether the original is in flight, applied, or applied by an earlier
+// leader.
 func TestRetriedCommandIsProposedOnce(t *testing.T) {
 	c := newMetadataCluster(t)
 	c.apply(&metadata.CreateCluster{ID: testCluster, FirstProducerIDBlock: 100})
@@ -56,17 +57,17 @@ func TestRetriedCommandIsProposedOnce(t *testing.T) {
 	}
 	after := c.leader().m.Applied()
 	if got := retry(3, after); got != 1 {
-		t.Errorf("three copies at once made %d entries", got)
+		t.Errorf("three concurrent copies made %d entries, want 1", got)
 	}
 	c.apply(set("-1"))
 	if got := retry(1, after); got != 0 {
-		t.Errorf("a late retry made %d entries", got)
+		t.Errorf("a late retry made %d entries, want 0", got)
 	}
 	c.off = c.leader().n
 	if got := retry(1, after); got != 0 {
-		t.Errorf("a retry at the next leader made %d entries", got)
+		t.Errorf("a retry on the next leader made %d entries, want 0", got)
 	}
 	if got := retry(1, c.leader().m.Applied()); got != 1 {
-		t.Errorf("the same change as a new request made %d entries", got)
+		t.Errorf("the same change as a new request made %d entries, want 1", got)
 	}
 }

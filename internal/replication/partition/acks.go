@@ -13,12 +13,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// answer is an Ack on its way out.
+// response is an Ack that has not been delivered yet.
 type response struct {
-	done Completion // nil: it is out
+	done Completion // nil once the response is released
 	ack  Ack
-	size int // bytes that the mailbox holds for it
-	// all: it waits for the commit and min.insync.replicas, else for the leader's disk.
+	size int // bytes held in the mailbox
+	// all is true for acks=all, which waits for the commit and min.insync.replicas. Other responses
+	// wait only for the leader's fsync.
 	all bool
 }
 
@@ -26,14 +27,15 @@ func responseTo(s *Submission, ack Ack) response {
 	return response{done: s.Done, size: s.held(), ack: ack, all: s.Acks == -1}
 }
 
-// inheritor is a retry of a batch that is applied and that nobody waits for any more: an earlier leader has stored it, or this
-// one when it was sent with other acks. It waits for an entry behind its original to be on enough replicas.
+// waitingRetry is a retry of an applied batch that is no longer in flight: an earlier leader stored
+// it, or this leader did with different acks. The retry waits until index, an entry at or after the
+// original, is on min.insync.replicas replicas.
 type waitingRetry struct {
 	response response
 	index    seglog.Index
 }
 
-// wait has w wait for the batch at base, as long as a batch with w's acks would.
+// wait holds w until the batch at base satisfies w's acks.
 func (p *stateMachine) wait(base batch.Offset, w response) {
 	f, onDisk := p.flight.find(base)
 	switch {
@@ -42,7 +44,7 @@ func (p *stateMachine) wait(base batch.Offset, w response) {
 	case f != nil:
 		p.respond(&w)
 	default:
-		invariant.Check(base < p.highWatermark, "the original of a retry is neither applied nor on its way")
+		invariant.Check(base < p.highWatermark, "original of a retried batch is neither applied nor in flight")
 		if w.all && p.MinISRIndex() < p.Applied() {
 			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.Applied()})
 			return
@@ -51,7 +53,7 @@ func (p *stateMachine) wait(base batch.Offset, w response) {
 	}
 }
 
-// replicated implements machine.
+// Replicated implements raftgroup.StateMachine.
 func (p *stateMachine) Replicated() {
 	for f := p.flight.nextFlushed(p.FlushedIndex()); f != nil; f = p.flight.nextFlushed(p.FlushedIndex()) {
 		if !f.response.all && f.command == nil {
@@ -82,8 +84,8 @@ func (p *stateMachine) failWaitingRetries(reason error) {
 	p.waitingRetries = nil
 }
 
-// settle answers for the entries that are applied and on enough replicas, and is done with those that nobody waits for. Of
-// those of a replica that has stepped down since, on how many they are is not known.
+// releaseReplicated responds for the entries that are applied and on enough replicas, and drops
+// those without waiters. A replica that has stepped down cannot tell how many replicas have them.
 func (p *stateMachine) releaseReplicated() {
 	for {
 		enough := p.MinISRIndex()
@@ -98,7 +100,7 @@ func (p *stateMachine) releaseReplicated() {
 		sure := p.stillLeads(&f) || p.MajoritySuffices()
 		f.each(func(w *response) {
 			if w.all && !sure {
-				p.respondError(w, fmt.Errorf("%w: on how many replicas it is stored is not known", raftgroup.ErrLeadershipLost))
+				p.respondError(w, fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
 				return
 			}
 			p.respond(w)
@@ -106,7 +108,7 @@ func (p *stateMachine) releaseReplicated() {
 	}
 }
 
-// each visits the answers that wait for an entry.
+// each visits the responses that wait for the entry.
 func (f *inFlight) each(visit func(*response)) {
 	if f.command != nil {
 		return
@@ -117,7 +119,7 @@ func (f *inFlight) each(visit func(*response)) {
 	}
 }
 
-// release answers, unless the answer is out.
+// respond queues w for delivery, unless it was released already.
 func (p *stateMachine) respond(w *response) {
 	if w.done == nil {
 		return
@@ -127,7 +129,7 @@ func (p *stateMachine) respond(w *response) {
 	w.done = nil
 }
 
-// end answers with an error, unless the answer is out.
+// respondError queues w with an error, unless it was released already.
 func (p *stateMachine) respondError(w *response, reason error) {
 	if w.done == nil {
 		return
@@ -137,7 +139,7 @@ func (p *stateMachine) respondError(w *response, reason error) {
 	w.done = nil
 }
 
-// abandon ends those who wait for entries that will not be applied, or not here.
+// abandon fails the waiters of entries that this replica will not apply.
 func (p *stateMachine) abandon(entries []inFlight, reason error) {
 	for i := range entries {
 		p.freed += entries[i].heldBytes
@@ -145,7 +147,7 @@ func (p *stateMachine) abandon(entries []inFlight, reason error) {
 	}
 }
 
-// short says that too few replicas are in sync for a batch that waits for all of them.
+// checkMinISR returns ErrNotEnoughReplicas if the ISR is too small for an acks=all batch.
 func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
 	minInSync := p.settings.MinInSync
 	if acks != -1 || len(p.ISR()) >= minInSync {
@@ -157,13 +159,15 @@ func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
 	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(p.ISR()), minInSync)
 }
 
-// firstEver is the entry with which the first leader of a group begins: its birth stands at index 1.
+// firstLeaderIndex is the first entry of a Raft group's first leader; the initial snapshot is at
+// index 1.
 const firstLeaderIndex seglog.Index = 2
 
-// lead implements machine: all that was stored is applied, and nothing is on its way.
+// StartServing implements raftgroup.StateMachine. Every stored entry is applied and none is in
+// flight.
 func (p *stateMachine) StartServing() {
-	invariant.Check(p.flight.empty(), "entries of an earlier term are in flight when a leader begins to serve")
-	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
+	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
 	if p.MultiVoter() && p.TermStart() > firstLeaderIndex {
 		p.failoverGrace = reorder.NewFailoverGrace(p.Now())
@@ -171,36 +175,38 @@ func (p *stateMachine) StartServing() {
 	}
 }
 
-// follow implements machine. What Raft has accepted may still be committed, so it stays in flight.
+// StepDown implements raftgroup.StateMachine. Entries that Raft accepted may still commit, so they
+// stay in flight.
 func (p *stateMachine) StepDown() {
-	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.releaseReplicated()
 	p.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
-	p.failWaitingRetries(fmt.Errorf("%w: on how many replicas it is stored is not known", raftgroup.ErrLeadershipLost))
+	p.failWaitingRetries(fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
 	p.failDeletions(raftgroup.ErrLeadershipLost)
 }
 
-// cutOff implements machine.
+// Truncate implements raftgroup.StateMachine.
 func (p *stateMachine) Truncate(from seglog.Index) {
 	gone := p.flight.truncate(from)
 	for i := range gone {
-		if f := &gone[i]; f.awaited() { // its producer sends it again
+		if f := &gone[i]; f.awaited() { // the producer will retry it
 			p.expectRetry(f.id)
 		}
 	}
 	p.abandon(gone, raftgroup.ErrLeadershipLost)
 }
 
-// parse implements machine.
+// ParseSnapshot implements raftgroup.StateMachine.
 func (p *stateMachine) ParseSnapshot(body []byte) (any, error) { return dedupe.Parse(body) }
 
-// install implements machine.
+// Restore implements raftgroup.StateMachine.
 func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
 	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.Log().Segments().FirstOffset()
-	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
-	p.firstBatches, p.priorWindows = reorder.PendingFirstBatches{}, reorder.PriorTermWindows{} // the entries that would have ended them are never applied here
+	// the entries that would clear them are never applied here
+	p.firstBatches, p.priorWindows = reorder.PendingFirstBatches{}, reorder.PriorTermWindows{}
 	p.startMoved = true
 	p.SetDiverged(false)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// apply implements machine.
+// Apply implements raftgroup.StateMachine.
 func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	c, isCommand := raftlog.DecodeCommand(e.GetData())
 	var err error
@@ -29,7 +29,7 @@ func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	}
 	if f := p.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
 		p.onApplied(f)
-		if f.heldBytes > submissionBytes { // Raft holds the batch no more
+		if f.heldBytes > submissionBytes { // Raft no longer holds the batch
 			p.freed += f.heldBytes - submissionBytes
 			f.heldBytes = submissionBytes
 		}
@@ -38,10 +38,10 @@ func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	return nil
 }
 
-// applyBatch decides again (invariant 4) and makes the batch visible.
+// applyBatch repeats the deduplication decision (invariant 4) and advances the high watermark.
 func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
 	h, ok := batch.ParseHeader(e.GetData())
-	invariant.Check(ok, "an entry without a batch header is applied")
+	invariant.Check(ok, "applied entry has no batch header")
 	if h.BaseOffset != p.highWatermark {
 		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.highWatermark)}
 	}
@@ -108,20 +108,20 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 	return nil
 }
 
-// land tells the head that an entry of this replica is applied. The head of a replica that has stepped down since knows
-// nothing of it.
+// onApplied updates the pending state for an applied entry that this replica proposed. If the
+// replica has stepped down since, its pending state no longer includes the entry.
 func (p *stateMachine) onApplied(f *inFlight) {
 	leads := p.stillLeads(f)
 	switch c := f.command; {
 	case c == nil:
 		if leads {
-			p.head.Applied(f.id)
+			p.pending.Applied(f.id)
 		}
 	default:
 		if c.remove != nil {
 			p.host.ProducersRemoved(len(c.remove), c.kind == seglog.KindEvict)
 			if leads {
-				p.head.ExpireApplied(c.remove)
+				p.pending.ExpireApplied(c.remove)
 			}
 		}
 		if c.applied != nil {
@@ -130,10 +130,10 @@ func (p *stateMachine) onApplied(f *inFlight) {
 	}
 }
 
-// leads reports whether the leader that proposed an entry still leads.
+// stillLeads reports whether this replica is still the leader of the term in which it proposed f.
 func (p *stateMachine) stillLeads(f *inFlight) bool { return p.TermStart() > 0 && f.term == p.Term() }
 
-// cut implements machine.
+// Snapshot implements raftgroup.StateMachine.
 func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 	p.segmentClock = -1
 	return raftgroup.Snapshot{
@@ -142,16 +142,16 @@ func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 	}
 }
 
-// The copy of a table takes about producerBytes a producer, and tableBytes for its marks; no less than what it is written
-// as.
+// A cloned table takes about producerBytes per producer plus tableBytes for its expiry watermarks.
+// Its encoding is never larger.
 const (
 	producerBytes = 160
 	tableBytes    = 10 << 10
 )
 
-// MismatchError: a committed entry is not what the rule would have made (invariant 4).
+// MismatchError reports a committed entry that contradicts the partition's state (invariant 4).
 type MismatchError struct {
-	// Header is that of the batch; Size 0: the entry is none.
+	// Header is the batch's header. Its Size is 0 if the entry is not a batch.
 	Header   batch.Header
 	Decision dedupe.Decision
 	Detail   string
@@ -160,8 +160,8 @@ type MismatchError struct {
 func (e *MismatchError) Error() string {
 	h := e.Header
 	if h.Size == 0 {
-		return "committed entry does not follow the rule: " + e.Detail
+		return "committed entry contradicts the partition state: " + e.Detail
 	}
-	return fmt.Sprintf("committed batch at offset %d (producer %d epoch %d sequence %d, %d records) does not follow the rule: %s",
+	return fmt.Sprintf("committed batch at offset %d (producer %d epoch %d sequence %d, %d records) contradicts the partition state: %s",
 		h.BaseOffset, h.ProducerID, h.ProducerEpoch, h.BaseSequence, h.Count, e.Detail)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// BenchmarkProduce is a batch of 1 KiB from its submission to its answer, on a disk in memory, 50 of ten producers in
-// flight.
+// BenchmarkProduce measures a 1 KiB batch from submission to response on an in-memory disk, with 50
+// batches of ten producers in flight.
 func BenchmarkProduce(b *testing.B) {
 	setSegmentBytes(b, 1<<30)
 	s := openStack(b, memfs.New(), 1)
@@ -36,7 +36,7 @@ func BenchmarkProduce(b *testing.B) {
 		if f.p != nil {
 			must(b, f.p.wait(b).Err)
 		}
-		batchAgain(f.batch, batch.Sequence(i/10))
+		resetBatch(f.batch, batch.Sequence(i/10))
 		h, _ := batch.CheckProduce(f.batch)
 		f.p = newPending()
 		must(b, s.partition.Submit(&Submission{Batch: f.batch, Header: h, Done: f.p}))
@@ -48,14 +48,14 @@ func BenchmarkProduce(b *testing.B) {
 	}
 }
 
-// batchAgain makes a stored batch one that a client sends, with another sequence.
-func batchAgain(b []byte, first batch.Sequence) {
+// resetBatch turns a stored batch back into a client's batch with another sequence.
+func resetBatch(b []byte, first batch.Sequence) {
 	h, _ := batch.ParseHeader(b)
 	copy(b, batchOf(h.ProducerID, 0, first, 1, b[batch.HeaderSize:]))
 }
 
-// crowdedCore is a core whose table has producers with full windows.
-func crowdedCore(n int) *stateMachine {
+// populatedStateMachine returns a state machine with n producers that have full windows.
+func populatedStateMachine(n int) *stateMachine {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(1)
 	offset := batch.Offset(0)
@@ -67,15 +67,16 @@ func crowdedCore(n int) *stateMachine {
 	}
 	settings := testSettings()
 	settings.ProducersMax = n
-	return &stateMachine{Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, highWatermark: offset}
+	return &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, highWatermark: offset}
 }
 
-// BenchmarkCut is how long the loop stands still where a segment begins; bytes/producer is what the copy takes until it is
-// on disk. BenchmarkBaseBody is the work that is done beside the loop.
-func BenchmarkCut(b *testing.B) {
+// BenchmarkSnapshot measures how long the loop blocks at a segment boundary; bytes/producer is the
+// memory that the copy holds until it is written. BenchmarkSnapshotEncode measures the background
+// work.
+func BenchmarkSnapshot(b *testing.B) {
 	for _, n := range []int{1000, 100_000, 1_000_000} {
 		b.Run(fmt.Sprint("producers=", n), func(b *testing.B) {
-			p := crowdedCore(n)
+			p := populatedStateMachine(n)
 			var kept raftgroup.Snapshot
 			var before, after runtime.MemStats
 			runtime.GC()
@@ -93,10 +94,10 @@ func BenchmarkCut(b *testing.B) {
 	}
 }
 
-func BenchmarkBaseBody(b *testing.B) {
+func BenchmarkSnapshotEncode(b *testing.B) {
 	for _, n := range []int{100_000, 1_000_000} {
 		b.Run(fmt.Sprint("producers=", n), func(b *testing.B) {
-			body := crowdedCore(n).Snapshot().Body
+			body := populatedStateMachine(n).Snapshot().Body
 			size := 0
 			for b.Loop() {
 				size = len(body.AppendTo(nil))
@@ -106,23 +107,23 @@ func BenchmarkBaseBody(b *testing.B) {
 	}
 }
 
-// BenchmarkExpire is how long the loop looks for idle producers when there is none, and when all are.
+// BenchmarkExpire measures the scan for idle producers when none is idle and when all are.
 func BenchmarkExpire(b *testing.B) {
 	for _, n := range []int{100_000, 1_000_000} {
-		p := crowdedCore(n)
+		p := populatedStateMachine(n)
 		now := time.Now()
 		p.clockApplied = now.Add(-time.Hour)
 		b.Run(fmt.Sprint("none/producers=", n), func(b *testing.B) {
 			for b.Loop() {
-				if len(p.head.Idle(0, dedupe.MaxExpiredPerEntry)) > 0 {
-					b.Fatal("somebody is idle")
+				if len(p.pending.Idle(0, dedupe.MaxExpiredPerEntry)) > 0 {
+					b.Fatal("found an idle producer, want none")
 				}
 			}
 		})
 		b.Run(fmt.Sprint("all/producers=", n), func(b *testing.B) {
 			for b.Loop() {
-				if len(p.head.Idle(p.idleBefore(now, time.Minute), dedupe.MaxExpiredPerEntry)) != dedupe.MaxExpiredPerEntry {
-					b.Fatal("not all are idle")
+				if len(p.pending.Idle(p.idleBefore(now, time.Minute), dedupe.MaxExpiredPerEntry)) != dedupe.MaxExpiredPerEntry {
+					b.Fatal("too few idle producers")
 				}
 			}
 		})
@@ -130,7 +131,7 @@ func BenchmarkExpire(b *testing.B) {
 			early := p.clockApplied
 			for b.Loop() {
 				if p.admitProducer(early) == nil {
-					b.Fatal("there is room")
+					b.Fatal("admitProducer succeeded at the limit")
 				}
 			}
 		})

@@ -11,16 +11,16 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// chaos is a producer that sends one batch after the other to whoever leads, and again until it is answered with success,
-// while the cluster is troubled.
+// chaos injects faults into a cluster while its producers send one batch at a time and retry it
+// until it succeeds.
 type chaos struct {
 	*cluster
-	next   []batch.Sequence // of each producer
+	next   []batch.Sequence // per producer
 	stored map[batch.Offset]string
-	asked  []*question
+	asked  []*chaosRequest
 }
 
-type question struct {
+type chaosRequest struct {
 	*pending
 	id       int
 	sequence batch.Sequence
@@ -28,7 +28,7 @@ type question struct {
 	acks     int16
 }
 
-// turn troubles the cluster, and lets the producers go on.
+// turn injects a random fault and advances the producers.
 func (c *chaos) turn() {
 	n := c.nodes[c.rng.IntN(3)]
 	switch k := c.rng.IntN(100); {
@@ -65,7 +65,7 @@ func (c *chaos) turn() {
 	case k < 54 && !n.stopped:
 		start := n.p.Status().HighWatermark - 5
 		n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(start) })
-		housekeep(n.p, raftgroup.TaskRetention)
+		maintain(n.p, raftgroup.TaskRetention)
 	case k < 56 && !n.stopped:
 		n.p.ReportNodeDown(uint32(c.rng.IntN(3) + 1))
 	}
@@ -81,11 +81,11 @@ func (c *chaos) turn() {
 			}
 		}
 	}
-	c.pass(time.Duration(c.rng.IntN(20)) * 10 * time.Millisecond)
-	c.judge()
+	c.advance(time.Duration(c.rng.IntN(20)) * 10 * time.Millisecond)
+	c.checkResponses()
 }
 
-// produce has each producer that waits for nothing send its next batch, and those that wait send it again, now and then.
+// produce has a random subset of the producers send or resend their current batch.
 func (c *chaos) produce() {
 	for id := range c.next {
 		to := c.nodes[c.rng.IntN(3)]
@@ -97,7 +97,7 @@ func (c *chaos) produce() {
 			acks = 1
 		}
 		p := to.submit(c.batch(id, c.next[id]), acks)
-		c.asked = append(c.asked, &question{pending: p, id: id, sequence: c.next[id], to: to, acks: acks})
+		c.asked = append(c.asked, &chaosRequest{pending: p, id: id, sequence: c.next[id], to: to, acks: acks})
 	}
 }
 
@@ -105,9 +105,9 @@ func (c *chaos) batch(id int, first batch.Sequence) []byte {
 	return batchOf(batch.ProducerID(id+1), 0, first, 1, []byte(fmt.Sprintf("%d of %d %0*d", first, id, 50*(id+1), 0)))
 }
 
-// judge looks at the answers that have come. A batch is sent again with the same sequence until acks=all is answered with
-// success; with acks=1 that may be lost, so nobody counts on it.
-func (c *chaos) judge() {
+// checkResponses checks the responses that have arrived. A batch is retried until acks=all
+// succeeds; a success with acks=1 may be lost, so it does not count.
+func (c *chaos) checkResponses() {
 	waiting := c.asked[:0]
 	for _, q := range c.asked {
 		if !q.ended() {
@@ -116,36 +116,36 @@ func (c *chaos) judge() {
 			}
 			continue
 		}
-		c.judgeAnswer(q)
+		c.checkResponse(q)
 	}
 	c.asked = waiting
 }
 
-func (c *chaos) judgeAnswer(q *question) {
+func (c *chaos) checkResponse(q *chaosRequest) {
 	key := fmt.Sprint(q.id, " ", q.sequence)
 	switch err := q.ack.Err; {
 	case err == nil && q.acks == 1:
 	case err == nil:
 		if had, known := c.stored[q.ack.Base]; known && had != key {
-			c.t.Fatalf("offset %d was that of %q, and is now that of %q", q.ack.Base, had, key)
+			c.t.Fatalf("offset %d was acknowledged for %q and then for %q", q.ack.Base, had, key)
 		}
 		c.stored[q.ack.Base] = key
 		if q.sequence == c.next[q.id] {
 			c.next[q.id]++
 		}
 	case errors.Is(err, ErrRejected):
-		// True of an old one that was sent again and has left the window.
+		// Correct for an old retry that has left the window.
 		if q.ack.Decision.Reason == dedupe.Gap || q.sequence >= c.next[q.id] {
-			c.t.Fatalf("%q is refused with %+v, next is %d", key, q.ack.Decision, c.next[q.id])
+			c.t.Fatalf("%q was rejected with %+v, next sequence is %d", key, q.ack.Decision, c.next[q.id])
 		}
 	case !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, raftgroup.ErrLeadershipLost) && !errors.Is(err, ErrNotEnoughReplicas):
-		c.t.Fatalf("%q is answered %v", key, err)
+		c.t.Fatalf("%q: unexpected error %v", key, err)
 	}
 }
 
-// Whatever befalls three replicas: what was answered is stored, once, at its offset, and no producer is ever told that
-// something is missing that is not.
-func TestClusterUnderTrouble(t *testing.T) {
+// Under any faults, every acknowledged batch is stored once at its offset, and no producer is told
+// of a gap that does not exist.
+func TestRandomFaultsLoseAndDuplicateNothing(t *testing.T) {
 	setSegmentBytes(t, 4<<10)
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -168,7 +168,8 @@ func TestClusterUnderTrouble(t *testing.T) {
 	}
 }
 
-// check reads the log of a replica: what was answered with success stands where the answers said, and nothing twice.
+// check reads one replica's log: every acknowledged batch is at its offset, and none is there
+// twice.
 func (c *chaos) check() {
 	seen := map[string]batch.Offset{}
 	log := c.nodes[0].log.Segments()
@@ -187,9 +188,9 @@ func (c *chaos) check() {
 	}
 	for offset, key := range c.stored {
 		if at, found := seen[key]; found && at != offset {
-			c.t.Fatalf("%q is stored at %d, answered was %d", key, at, offset)
+			c.t.Fatalf("%q is stored at %d, but was acknowledged with %d", key, at, offset)
 		} else if !found && offset >= log.FirstOffset() {
-			c.t.Fatalf("%q, answered with offset %d, is not stored", key, offset)
+			c.t.Fatalf("%q was acknowledged with offset %d, but is not stored", key, offset)
 		}
 	}
 }

@@ -7,27 +7,28 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// compareEvery is the least time after a comparison that agreed. Each looks at all producers, and a replica that catches up applies the
-// checksums of days in seconds.
+// minChecksumInterval is the minimum time from a matching checksum to the next verification. Each
+// one scans all producers, and a replica that catches up applies days of checksums in seconds.
 const minChecksumInterval = time.Second
 
-// stageChecksum tells the other replicas what the table is at this place of the log (invariant 17).
+// stageChecksum stages the checksum of the producer state at this log position (invariant 11).
 func (p *stateMachine) stageChecksum() {
 	if p.MultiVoter() {
-		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.head.Checksum()), command{kind: seglog.KindChecksum})
+		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.pending.Checksum()), command{kind: seglog.KindChecksum})
 	}
 }
 
-// compare applies a checksum entry. A difference does not say which of the two tables is wrong, so it takes nobody offline: the
-// entry of one wrong leader would end all right replicas, at each start again.
+// verifyChecksum applies a checksum entry. A mismatch does not show which side is wrong, so it
+// takes no replica offline: one faulty leader would stop all correct replicas, again at every
+// restart.
 func (p *stateMachine) verifyChecksum(now time.Time, leaderSum uint64) {
 	if now.Sub(p.compared) < minChecksumInterval && !p.Diverged() {
 		return
 	}
 	own := p.table.Checksum()
 	if own != leaderSum && !p.Diverged() {
-		p.logger.Error("replica remembers its producers otherwise than the leader, and leads only if no other one does: see docs/operations.md",
-			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leaders_checksum", leaderSum)
+		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
+			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", leaderSum)
 	}
 	p.compared = now
 	p.SetDiverged(own != leaderSum)

@@ -21,22 +21,22 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// cluster is three replicas of one partition over memory, stepped by the test: everything that happens is the test's doing,
-// and follows from its seed.
+// cluster is three in-memory replicas of one partition. The test steps them, so a run depends only
+// on its seed.
 type cluster struct {
 	t         *testing.T
 	rng       *rand.Rand
 	clock     *replicatest.Clock
 	minInSync int
 	lagMax    time.Duration
-	forgotten uint32 // start numbers below it may have been forgotten
+	expired   uint32 // producer ID blocks below it may have expired
 	nodes     []*clusterNode
 	net       []packet
-	cut       map[[2]int]bool   // what one node sends to another is lost
-	loss      int               // in a hundred; so many are also sent twice
-	lose      func(packet) bool // nil: none by itself
-	late      time.Duration     // the longest that a message is under way
-	events    []event           // what is to happen at a time
+	cut       map[[2]int]bool   // directed links that drop all messages
+	loss      int               // percentage of messages that are lost or duplicated
+	lose      func(packet) bool // selects messages to drop; may be nil
+	late      time.Duration     // maximum message delay
+	events    []event           // timers
 	open      []*pending
 }
 
@@ -51,11 +51,11 @@ type event struct {
 	do func()
 }
 
-// clusterNode is one of them. It is the host of its replica.
+// clusterNode is one node of a cluster, and the Host of its replica.
 type clusterNode struct {
 	*testHost
 	c        *cluster
-	n        int // from 1 upwards
+	n        int // node ID, from 1
 	fs       *memfs.FS
 	state    *raftlog.StateFile
 	flushers *raftlog.Flushers
@@ -63,7 +63,7 @@ type clusterNode struct {
 	p        *Replica
 	step     func() bool
 	jobs     []func()
-	// frozen: nothing is written there. stopped: nothing runs there.
+	// frozen stalls the disk; stopped stops the process.
 	frozen, stopped bool
 	led             []raftgroup.Leadership
 }
@@ -90,7 +90,7 @@ func newCluster(t *testing.T, seed uint64, change func(*cluster)) *cluster {
 	return c
 }
 
-// start opens the node's files, which are made first if there are none, and its replica.
+// start opens the node's files, creating them if needed, and its replica.
 func (n *clusterNode) start() {
 	t := n.c.t
 	t.Helper()
@@ -103,8 +103,8 @@ func (n *clusterNode) start() {
 	identity := testIdentity
 	identity.Replica = replicaOf(n.n)
 	cfg := raftlog.Config{FS: n.fs, Dir: "data/groups/7", Identity: identity, State: state, SameBoot: true, SegmentBytes: segmentBytes}
-	if _, born := state.Group(testGroup); !born {
-		base := raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, n.c.forgotten).AppendTo(nil)}
+	if _, exists := state.Group(testGroup); !exists {
+		base := raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, n.c.expired).AppendTo(nil)}
 		base.Cluster, base.Group, base.Index, base.Term = identity.Cluster, testGroup, 1, 1
 		for v := 1; v <= 3; v++ {
 			base.Members.Voters = append(base.Members.Voters, uint64(replicaOf(v)))
@@ -130,7 +130,7 @@ func (c *cluster) after(d time.Duration, f func()) {
 	c.events = append(c.events, event{c.clock.Now().Add(d), f})
 }
 
-// Send implements Peers.
+// Send implements raftgroup.Peers.
 func (n *clusterNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 	for _, m := range messages {
 		copies := 1
@@ -157,10 +157,10 @@ func (n *clusterNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 // Background implements Host.
 func (n *clusterNode) Background(job func()) { n.jobs = append(n.jobs, job) }
 
-// Led implements Host.
+// LeadershipChanged implements Host.
 func (n *clusterNode) LeadershipChanged(l raftgroup.Leadership) { n.led = append(n.led, l) }
 
-// deliver brings the messages that are due.
+// deliver delivers the messages that are due.
 func (c *cluster) deliver() (some bool) {
 	now := c.clock.Now()
 	var rest, due []packet
@@ -185,14 +185,14 @@ func (c *cluster) deliver() (some bool) {
 	return len(due) > 0
 }
 
-// run has everything happen that can without time passing.
+// run runs the cluster until nothing more can happen without time passing.
 func (c *cluster) run() {
 	for turns := 0; ; turns++ {
 		if turns > 2_000 {
 			for _, p := range c.net {
 				c.t.Logf("%d to %d: %v", p.from, p.to, p.m)
 			}
-			c.t.Fatal("the cluster does not come to rest")
+			c.t.Fatal("cluster does not become idle")
 		}
 		some := c.deliver()
 		for _, n := range c.nodes {
@@ -216,8 +216,8 @@ func (c *cluster) run() {
 	}
 }
 
-// pass lets time pass, with a tick each 100 ms.
-func (c *cluster) pass(d time.Duration) {
+// advance advances the clock by d, with a tick every 100 ms.
+func (c *cluster) advance(d time.Duration) {
 	for ; d > 0; d -= 10 * time.Millisecond {
 		c.clock.Advance(10 * time.Millisecond)
 		now := c.clock.Now()
@@ -239,7 +239,7 @@ func (c *cluster) pass(d time.Duration) {
 	}
 }
 
-// until lets time pass until something is so.
+// until advances the clock until so returns true.
 func (c *cluster) until(what string, so func() bool) {
 	c.t.Helper()
 	c.run()
@@ -247,15 +247,15 @@ func (c *cluster) until(what string, so func() bool) {
 		if so() {
 			return
 		}
-		c.pass(100 * time.Millisecond)
+		c.advance(100 * time.Millisecond)
 	}
 	for _, n := range c.nodes {
 		c.t.Logf("node %d: stopped %v, %+v, %+v", n.n, n.stopped, n.p.Status(), n.p.sm.TestHooks().Raft().BasicStatus())
 	}
-	c.t.Fatalf("%s: not within a minute", what)
+	c.t.Fatalf("timed out after a minute of virtual time waiting for: %s", what)
 }
 
-// leader waits for a leader that serves, not counting some nodes.
+// leader waits for a ready leader, ignoring the nodes in without.
 func (c *cluster) leader(without ...int) *clusterNode {
 	c.t.Helper()
 	var leader *clusterNode
@@ -271,32 +271,32 @@ func (c *cluster) leader(without ...int) *clusterNode {
 	return leader
 }
 
-// others are the nodes beside one.
+// others returns the two nodes other than n.
 func (c *cluster) others(n *clusterNode) (a, b *clusterNode) {
 	rest := slices.DeleteFunc(slices.Clone(c.nodes), func(o *clusterNode) bool { return o == n })
 	return rest[0], rest[1]
 }
 
-// isolate cuts a node off from the others, or joins it again.
+// isolate partitions a node from the others, or reconnects it.
 func (c *cluster) isolate(n *clusterNode, off bool) {
 	for _, o := range c.nodes {
 		c.cut[[2]int{n.n, o.n}], c.cut[[2]int{o.n, n.n}] = off, off
 	}
 }
 
-// submit hands a copy of b over.
+// submit submits a copy of b.
 func (n *clusterNode) submit(b []byte, acks int16) *pending {
 	n.c.t.Helper()
 	return n.submitWithin(0, b, acks)
 }
 
-// submitWithin is submit for a batch that belongs to one term.
+// submitWithin is submit for a batch that is fenced to one term.
 func (n *clusterNode) submitWithin(term batch.Term, b []byte, acks int16) *pending {
 	n.c.t.Helper()
 	mine := bytes.Clone(b)
 	h, fault := batch.CheckProduce(mine)
 	if fault != batch.FaultNone {
-		n.c.t.Fatalf("test batch is bad: %v", fault)
+		n.c.t.Fatalf("invalid test batch: %v", fault)
 	}
 	p := newPending()
 	p.batch, p.size = mine, len(mine)
@@ -305,7 +305,7 @@ func (n *clusterNode) submitWithin(term batch.Term, b []byte, acks int16) *pendi
 	return p
 }
 
-// ended reports whether there is an answer.
+// ended reports whether the response has arrived.
 func (p *pending) ended() bool {
 	select {
 	case <-p.done:
@@ -315,11 +315,11 @@ func (p *pending) ended() bool {
 	}
 }
 
-// produce submits a batch with acks=all and waits for its answer.
+// produce submits a batch with acks=all and waits for the response.
 func (n *clusterNode) produce(b []byte) Ack {
 	n.c.t.Helper()
 	p := n.submit(b, -1)
-	n.c.until("an answer", p.ended)
+	n.c.until("a response", p.ended)
 	return p.ack
 }
 
@@ -332,7 +332,8 @@ func (n *clusterNode) stored(b []byte) batch.Offset {
 	return a.Base
 }
 
-// kill ends the node's process: what was written stays. The others hear of it.
+// kill ends the node's process; written data survives. With tell, the other nodes notice
+// immediately.
 func (n *clusterNode) kill(tell bool) {
 	n.stopped = true
 	n.fs = n.fs.KillClone()
@@ -346,8 +347,8 @@ func (n *clusterNode) kill(tell bool) {
 	}
 }
 
-// settle joins all, waits until they are level, and compares them: what they store, and what they remember. Everybody has
-// an answer, and nothing is held.
+// settle heals the cluster, waits until all replicas have caught up, and compares their logs and
+// producer state. Every submission must have a response, and no bytes may be held.
 func (c *cluster) settle() {
 	c.loss, c.late = 0, 0
 	clear(c.cut)
@@ -362,12 +363,12 @@ func (c *cluster) settle() {
 	l := c.leader()
 	for tries := 0; l.produce(batchOf(999, 0, 0, 1, []byte("the last"))).Err != nil; tries++ {
 		if tries > 20 {
-			c.t.Fatal("a cluster without trouble stores nothing")
+			c.t.Fatal("healed cluster stores nothing")
 		}
-		c.pass(time.Second)
+		c.advance(time.Second)
 		l = c.leader()
 	}
-	c.until("level replicas", func() bool {
+	c.until("all replicas to catch up", func() bool {
 		for _, n := range c.nodes {
 			if n.p.sm.Applied() != l.p.sm.Applied() {
 				return false
@@ -377,21 +378,21 @@ func (c *cluster) settle() {
 	})
 	for _, n := range c.nodes {
 		if !bytes.Equal(n.p.sm.table.AppendTo(nil), l.p.sm.table.AppendTo(nil)) || n.p.sm.highWatermark != l.p.sm.highWatermark {
-			c.t.Errorf("nodes %d and %d remember different things", n.n, l.n)
+			c.t.Errorf("nodes %d and %d have different state", n.n, l.n)
 		}
 	}
 	c.compareLogs()
 	for i, p := range c.open {
 		if !p.ended() && !p.dead {
-			c.t.Errorf("submission %d has no answer", i)
+			c.t.Errorf("submission %d has no response", i)
 		}
 	}
 	for _, n := range c.nodes {
 		if n.p.loop.TestHooks().HeldBytes() != 0 || !n.p.sm.flight.empty() || len(n.p.sm.waitingRetries) > 0 || len(n.p.sm.rejections) > 0 || n.p.loop.TestHooks().Waiting() > 0 {
-			c.t.Errorf("node %d holds %d bytes at the end", n.n, n.p.loop.TestHooks().HeldBytes())
+			c.t.Errorf("node %d still has pending work and holds %d bytes", n.n, n.p.loop.TestHooks().HeldBytes())
 		}
-		if len(n.damaged()) > 0 {
-			c.t.Errorf("node %d: %v", n.n, n.damaged())
+		if len(n.corruptions()) > 0 {
+			c.t.Errorf("node %d: %v", n.n, n.corruptions())
 		}
 	}
 }

@@ -26,10 +26,10 @@ import (
 )
 
 var (
-	crashSeeds = flag.Int("crash.seeds", 1, "scripts of TestEveryCrash")
-	crashTurns = flag.Int("crash.turns", 40, "turns of each script of TestEveryCrash")
-	faultTurns = flag.Int("fault.turns", 10, "turns of each script of TestEveryFault")
-	crashSeed  = flag.Uint64("crash.seed", 0, "first seed of TestEveryCrash and TestEveryFault; 0: by the time")
+	crashSeeds = flag.Int("crash.seeds", 1, "number of scripts in TestCrashAfterEveryOperationLosesNothing")
+	crashTurns = flag.Int("crash.turns", 40, "turns per script in TestCrashAfterEveryOperationLosesNothing")
+	faultTurns = flag.Int("fault.turns", 10, "turns per script in TestFaultAtEveryOperationLosesNothing")
+	crashSeed  = flag.Uint64("crash.seed", 0, "first seed of the crash and fault scripts; 0 derives it from the time")
 )
 
 func firstSeed() uint64 {
@@ -39,18 +39,18 @@ func firstSeed() uint64 {
 	return uint64(time.Now().UnixNano())
 }
 
-// hookFS calls after behind each operation that changes something, and keeps the segments and base snapshots that go.
+// hookFS calls after following each mutating operation, and keeps copies of segments and snapshots.
 type hookFS struct {
 	*memfs.FS
 	after func()
 
-	mu    sync.Mutex
-	gone  map[string][]byte // segments that were removed, by their names
-	bases map[string][]byte // all base snapshots that there ever were, by their names
+	mu        sync.Mutex
+	gone      map[string][]byte // deleted segments by name
+	snapshots map[string][]byte // every snapshot ever written, by name
 }
 
 func newHookFS() *hookFS {
-	return &hookFS{FS: memfs.New(), after: func() {}, gone: map[string][]byte{}, bases: map[string][]byte{}}
+	return &hookFS{FS: memfs.New(), after: func() {}, gone: map[string][]byte{}, snapshots: map[string][]byte{}}
 }
 
 func (f *hookFS) Create(name string) (vfs.File, error) {
@@ -79,7 +79,7 @@ func (f *hookFS) Remove(name string) error {
 func (f *hookFS) Rename(oldName, newName string) error {
 	err := f.FS.Rename(oldName, newName)
 	if strings.HasSuffix(newName, ".base") && err == nil {
-		f.keep(f.bases, newName)
+		f.keep(f.snapshots, newName)
 	}
 	f.after()
 	return err
@@ -136,20 +136,22 @@ func (f *hookFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// crash is what a disk was left with, and what the clients knew then.
+// crash is a disk after a crash, and what the clients knew at that time.
 type crash struct {
-	fs   *memfs.FS
-	boot byte
-	book book
-	what string
+	fs    *memfs.FS
+	boot  byte
+	model clientModel
+	what  string
 }
 
-// TestEveryCrash lets a partition live a long random life, and takes the disk away behind every operation that changes
-// something on it, as the end of the process or of the machine would leave it. Each of these disks is opened, and then
-// everything that was answered is there, once, at its offset, unless it lies below the log start; the last five batches of
-// each producer that was not idle for too long are known; what is in doubt is stored once when it is sent again; and
-// the state is what the log alone adds up to.
-func TestEveryCrash(t *testing.T) {
+// A partition runs a long random script, and the disk is cloned after every mutating operation as a
+// process crash or power loss would leave it. On each clone:
+//
+//   - every acknowledged batch at or above the log start offset is stored once, at its offset;
+//   - the last five batches of each unexpired producer are deduplicated;
+//   - a retried batch with an unknown outcome is stored once;
+//   - the state equals a replay of the log.
+func TestCrashAfterEveryOperationLosesNothing(t *testing.T) {
 	setSegmentBytes(t, 3000)
 	first := firstSeed()
 	for seed := first; seed < first+uint64(*crashSeeds); seed++ {
@@ -171,17 +173,17 @@ func everyCrash(t *testing.T, seed uint64) {
 		if rng.IntN(8) == 0 {
 			fs.WriteBack(50, rng)
 		}
-		// First the book: what is answered from here on is more than the disk below must hold.
+		// Copy the model first: the disk clone need not hold what is acknowledged after this.
 		c.mu.Lock()
-		known := c.book.clone()
+		known := c.model.clone()
 		c.mu.Unlock()
 		if rng.IntN(3) == 0 {
-			crashes = append(crashes, crash{fs: fs.KillClone(), boot: c.boot, book: known, what: fmt.Sprint("kill behind operation ", operations)})
+			crashes = append(crashes, crash{fs: fs.KillClone(), boot: c.boot, model: known, what: fmt.Sprint("kill after operation ", operations)})
 			return
 		}
 		percent := []int{0, 50, 100}[rng.IntN(3)]
 		left := fs.CrashClone(percent, rng)
-		crashes = append(crashes, crash{fs: left, boot: c.boot + 1, book: known, what: fmt.Sprintf("crash behind operation %d (%d %%)", operations, percent)})
+		crashes = append(crashes, crash{fs: left, boot: c.boot + 1, model: known, what: fmt.Sprintf("power loss after operation %d (%d %%)", operations, percent)})
 	}
 	drain := func() {
 		mu.Lock()
@@ -205,14 +207,14 @@ func everyCrash(t *testing.T, seed uint64) {
 	drain()
 	checkRebuilt(t, c.s)
 	checkRecording(t, fs, c.s)
-	t.Logf("%d operations, %d producers, log from %d to %d, %d segments and %d bases are gone", operations,
-		len(c.book.producers), c.s.partition.sm.logStart, c.s.partition.sm.highWatermark, len(fs.gone), len(fs.bases)-len(c.s.files(".base")))
+	t.Logf("%d operations, %d producers, log from %d to %d, %d segments and %d snapshots deleted", operations,
+		len(c.model.producers), c.s.partition.sm.logStart, c.s.partition.sm.highWatermark, len(fs.gone), len(fs.snapshots)-len(c.s.files(".base")))
 }
 
-// check opens what a crash has left.
+// check opens and verifies the disk that a crash left.
 func (k crash) check(t *testing.T) {
 	t.Helper()
-	state, log, err := openLog(k.fs, k.boot, newborn())
+	state, log, err := openLog(k.fs, k.boot, initialSnapshot())
 	if err != nil {
 		t.Errorf("open: %v", err)
 		return
@@ -224,21 +226,21 @@ func (k crash) check(t *testing.T) {
 		t.Errorf("open: %v", err)
 		return
 	}
-	k.book.check(s)
+	k.model.check(s)
 	s.settle()
 	if n := s.host.counted(); n != s.partition.Status().Producers {
-		t.Errorf("%d producers counted, %d remembered", n, s.partition.Status().Producers)
+		t.Errorf("node counts %d producers, partition has %d", n, s.partition.Status().Producers)
 	}
 	s.close()
 	checkRebuilt(t, s)
 }
 
-// check holds a partition against what its clients know, and lets them send again what is in doubt.
-func (b *book) check(s *stack) {
+// check compares a partition with the model, and retries the batches with an unknown outcome.
+func (b *clientModel) check(s *stack) {
 	s.t.Helper()
 	st := s.partition.Status()
 	if st.LogStart < b.started || st.LogStart > b.startMax {
-		s.t.Errorf("log start %d, answered was %d, asked for %d at most", st.LogStart, b.started, b.startMax)
+		s.t.Errorf("log start offset = %d, want between %d (acknowledged) and %d (requested)", st.LogStart, b.started, b.startMax)
 	}
 	stored := b.stored(s)
 	for _, l := range b.anonymous {
@@ -246,20 +248,20 @@ func (b *book) check(s *stack) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.producers)) {
 		p := b.producers[id]
-		newest := len(p.lines) - 1
-		for newest >= 0 && !s.remembered(p.lines[newest].bytes()) {
+		newest := len(p.batches) - 1
+		for newest >= 0 && !s.remembered(p.batches[newest].bytes()) {
 			newest--
 		}
-		for i, l := range p.lines {
+		for i, l := range p.batches {
 			b.present(s, stored, l)
 			if i >= p.sure && l.base >= 0 && i > newest {
-				s.t.Errorf("producer %d: batch %d was answered and is not known", id, i)
+				s.t.Errorf("producer %d: acknowledged batch %d is not in the producer state", id, i)
 			}
-			if inWindow := i >= p.sure && i <= newest && i > newest-5 && l.stamp.Epoch == p.lines[newest].stamp.Epoch; !inWindow {
+			if inWindow := i >= p.sure && i <= newest && i > newest-5 && l.stamp.Epoch == p.batches[newest].stamp.Epoch; !inWindow {
 				continue
 			}
 			if a := s.produce(l.bytes()); a.Err != nil || a.Decision.Outcome != dedupe.Duplicate || l.base >= 0 && a.Base != l.base {
-				s.t.Errorf("producer %d: retry of batch %d, answered with %d: %+v", id, i, l.base, a)
+				s.t.Errorf("producer %d: retry of batch %d, acknowledged with offset %d: %+v", id, i, l.base, a)
 			}
 		}
 		b.sendAgain(s, p)
@@ -267,37 +269,37 @@ func (b *book) check(s *stack) {
 	b.stored(s)
 }
 
-// sendAgain sends what is in doubt, in order.
-func (b *book) sendAgain(s *stack, p *producerBook) {
+// sendAgain retries the batches with an unknown outcome, in order.
+func (b *clientModel) sendAgain(s *stack, p *producerModel) {
 	s.t.Helper()
-	for i, l := range p.lines {
+	for i, l := range p.batches {
 		if l.base >= 0 {
 			continue
 		}
 		a := s.produce(l.bytes())
 		if errors.Is(a.Err, ErrTooManyProducers) && i >= 0 {
-			return // it goes on later
+			return // retriable
 		}
 		if a.Err != nil {
-			s.t.Errorf("batch %+v is sent again: %+v", l.stamp, a)
+			s.t.Errorf("retry of batch %+v: %+v", l.stamp, a)
 		}
 	}
 }
 
-// present demands that an answered batch is where the answer said, unless that is below the log start.
-func (b *book) present(s *stack, stored map[string]batch.Offset, l line) {
+// present checks that an acknowledged batch is at its offset, unless that is below the log start
+// offset.
+func (b *clientModel) present(s *stack, stored map[string]batch.Offset, l sentBatch) {
 	s.t.Helper()
 	if l.base < 0 || l.base < s.partition.Status().LogStart {
 		return
 	}
 	if at, is := stored[l.key]; !is || at != l.base {
-		s.t.Errorf("%+v was answered with offset %d; stored: %v at %d", l.stamp, l.base, is, at)
+		s.t.Errorf("%+v was acknowledged with offset %d; stored: %v at %d", l.stamp, l.base, is, at)
 	}
 }
 
-// stored reads the whole partition. No two batches are the same, and none is there of which an answer has said that it is
-// not.
-func (b *book) stored(s *stack) map[string]batch.Offset {
+// stored reads the whole partition and checks that it holds no duplicate and no rejected batch.
+func (b *clientModel) stored(s *stack) map[string]batch.Offset {
 	s.t.Helper()
 	at := make(map[string]batch.Offset)
 	st := s.partition.Status()
@@ -318,16 +320,16 @@ func (b *book) stored(s *stack) map[string]batch.Offset {
 			data, from = data[h.Size:], h.NextOffset()
 		}
 	}
-	for _, key := range b.refused {
+	for _, key := range b.rejected {
 		if base, is := at[key]; is {
-			s.t.Errorf("a batch that was refused is stored at %d", base)
+			s.t.Errorf("rejected batch is stored at %d", base)
 		}
 	}
 	return at
 }
 
-// checkRecording reads all that was ever in the log from its first entry on, removed segments included: a naive reader of
-// it comes to the state that the partition has, and past each base snapshot that there ever was.
+// checkRecording replays the whole log, including deleted segments. The replay must match every
+// snapshot ever written, and end in the partition's state.
 func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 	t.Helper()
 	whole := memfs.New()
@@ -343,16 +345,16 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 		must(t, err)
 		must(t, file.Close())
 	}
-	bases := map[seglog.Index]raftlog.Snapshot{}
-	for name, content := range fs.bases {
+	snapshots := map[seglog.Index]raftlog.Snapshot{}
+	for name, content := range fs.snapshots {
 		b, err := raftlog.DecodeSnapshot(name, content)
 		must(t, err)
-		bases[b.Index] = b
+		snapshots[b.Index] = b
 	}
-	r := rebuildFrom(t, raftlog.Snapshot{Index: 1, Term: 1, Body: newborn().Body})
+	r := rebuildFrom(t, raftlog.Snapshot{Index: 1, Term: 1, Body: initialSnapshot().Body})
 	compare := func() {
-		if b, is := bases[r.index]; is {
-			delete(bases, r.index)
+		if b, is := snapshots[r.index]; is {
+			delete(snapshots, r.index)
 			if d := r.differs(b); d != "" {
 				t.Error(d)
 			}
@@ -368,18 +370,18 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 	must(t, err)
 	compare()
 	must(t, log.Close())
-	if d := r.differs(s.base()); d != "" {
+	if d := r.differs(s.snapshot()); d != "" {
 		t.Error(d)
 	}
-	if len(bases) > 0 {
-		t.Errorf("bases %v stand nowhere in the log", slices.Collect(maps.Keys(bases)))
+	if len(snapshots) > 0 {
+		t.Errorf("snapshots %v match no position in the log", slices.Collect(maps.Keys(snapshots)))
 	}
 }
 
-// TestEveryFault lets a partition live a short random life in which one operation on the disk fails, each in turn, and then
-// looks at what the process leaves when it ends, and the machine. No batch is lost that was answered, and none is
-// stored twice. A disk that has no room for a moment ends nothing.
-func TestEveryFault(t *testing.T) {
+// A partition runs a short random script in which each disk operation fails in turn. After a
+// process crash and after a power loss, no acknowledged batch is lost or duplicated. A briefly full
+// disk is not fatal.
+func TestFaultAtEveryOperationLosesNothing(t *testing.T) {
 	setSegmentBytes(t, 3000)
 	seed := firstSeed()
 	t.Logf("seed %d", seed)
@@ -387,7 +389,8 @@ func TestEveryFault(t *testing.T) {
 		errfs.EIO, errfs.ENOSPC, errfs.ShortWrite(int(seed%700), syscall.ENOSPC), errfs.ShortWrite(int(seed%700), syscall.EIO),
 	} {
 		operations := 0
-		for next := seed; operations < 100 && next < seed+3; next++ { // a seed may draw a short script
+		for next := seed; operations < 100 && next < seed+3; next++ {
+			// a seed may draw a short script
 			for n := 0; everyFault(t, next, n, fault) && !t.Failed(); n++ {
 				operations++
 			}
@@ -398,7 +401,7 @@ func TestEveryFault(t *testing.T) {
 	}
 }
 
-// atIndex is an OnIndex that tells what it has failed.
+// atIndex is an errfs.OnIndex injector that records the operation it failed.
 type atIndex struct {
 	*errfs.Index
 	failed atomic.Pointer[errfs.Op]
@@ -412,7 +415,7 @@ func (i *atIndex) Inject(op errfs.Op) error {
 	return err
 }
 
-// everyFault fails operation n. It returns false when there are not so many.
+// everyFault fails operation n. It returns false if the script has fewer operations.
 func everyFault(t *testing.T, seed uint64, n int, fault errfs.Injector) bool {
 	mem := memfs.New()
 	at := &atIndex{Index: errfs.OnIndex(n, fault)}
@@ -434,12 +437,12 @@ func everyFault(t *testing.T, seed uint64, n int, fault errfs.Injector) bool {
 	what := fmt.Sprintf("seed %d, %v at %+v", seed, at, *op)
 	room := strings.Contains(fault.String(), errfs.ENOSPC.String()) && (op.Kind == errfs.OpWrite || op.Kind == errfs.OpCreate)
 	if err := c.failure(); err != nil && room {
-		t.Errorf("%s: a full disk ends the process: %v", what, err)
+		t.Errorf("%s: a full disk ended the process: %v", what, err)
 	}
 	rng := rand.New(rand.NewPCG(seed, uint64(n)))
 	for _, k := range []crash{
-		{fs: mem.KillClone(), boot: c.boot, book: c.book.clone()},
-		{fs: mem.CrashClone([]int{0, 50, 100}[rng.IntN(3)], rng), boot: c.boot + 1, book: c.book.clone()},
+		{fs: mem.KillClone(), boot: c.boot, model: c.model.clone()},
+		{fs: mem.CrashClone([]int{0, 50, 100}[rng.IntN(3)], rng), boot: c.boot + 1, model: c.model.clone()},
 	} {
 		k.check(t)
 		if t.Failed() {

@@ -14,9 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// While the node says that the disk is full nothing new gets in, and a retry of what is stored is answered as ever. Of a
-// pipeline each batch hears of the disk, not of the gap that the first one leaves. Log start and expiry go on.
-func TestFullDiskRefuses(t *testing.T) {
+// A full disk rejects new batches but still acknowledges retries. Every pipelined batch gets the
+// disk error, not a sequence gap. DeleteRecords and expiry keep working.
+func TestFullDiskRejectsNewBatches(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
 	s.accepted(next(7, 0))
@@ -26,14 +26,14 @@ func TestFullDiskRefuses(t *testing.T) {
 		next(7, 1), next(7, 2), next(8, 0), batchOf(-1, -1, -1, 1, nil), batchOf(7, 0, 1, 1, make([]byte, testMaxMessageBytes)),
 	} {
 		if a := s.produce(b); !errors.Is(a.Err, ErrDiskFull) || a.Base != -1 {
-			t.Fatalf("answer %+v", a)
+			t.Fatalf("unexpected response %+v", a)
 		}
 	}
 	if a := s.produce(next(7, 0)); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
-		t.Fatalf("a retry: %+v", a)
+		t.Fatalf("retry = %+v, want a duplicate at offset 0", a)
 	}
 	if last := s.log.Segments().LastIndex(); last != before || s.host.counted() != 1 {
-		t.Fatalf("the log went from %d to %d", before, last)
+		t.Fatalf("last index went from %d to %d, or a producer was added", before, last)
 	}
 	if data, err := s.partition.Read(nil, 0, 1000, true); len(data) == 0 || err != nil {
 		t.Fatalf("read: %d bytes, %v", len(data), err)
@@ -42,19 +42,19 @@ func TestFullDiskRefuses(t *testing.T) {
 		t.Fatalf("DeleteRecords: %d, %v", start, err)
 	}
 	s.clock.Advance(48 * time.Hour)
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if s.remembered(next(7, 0)) {
-		t.Fatal("nobody expires while the disk is full")
+		t.Fatal("producer did not expire on a full disk")
 	}
 	s.host.full.Store(false)
 	if a := s.produce(next(7, 1)); a.Err != nil || a.Base != 1 {
-		t.Fatalf("when there is room again: %+v", a)
+		t.Fatalf("after space was freed: response = %+v, want offset 1", a)
 	}
 }
 
-// openNarrow opens a partition that holds one batch, on a disk with room for so many bytes more. It is told by parked,
-// each time, that the writer waits for room.
-func openNarrow(t *testing.T, room int64) (s *stack, fs *memfs.FS, parked <-chan struct{}) {
+// openNearlyFull opens a partition with one batch on a disk with room bytes free. parked receives a
+// value each time the writer waits for space.
+func openNearlyFull(t *testing.T, room int64) (s *stack, fs *memfs.FS, parked <-chan struct{}) {
 	t.Helper()
 	fs = memfs.New()
 	s = openFiles(t, fs, 1)
@@ -68,33 +68,33 @@ func openNarrow(t *testing.T, room int64) (s *stack, fs *memfs.FS, parked <-chan
 	return s, fs, full
 }
 
-// A batch that was accepted and meets a full disk waits, as do those behind it; when there is room each is stored once,
-// at the offset that it was given.
-func TestAcceptedWaitsForRoom(t *testing.T) {
-	s, fs, parked := openNarrow(t, 4<<10)
+// An accepted batch that hits a full disk waits, as do later ones. Once there is space, each is
+// stored once at its assigned offset.
+func TestAcceptedBatchWaitsForDiskSpace(t *testing.T) {
+	s, fs, parked := openNearlyFull(t, 4<<10)
 	var all []*pending
 	for k := batch.Sequence(1); k < 6; k++ {
 		all = append(all, s.submit(batchOf(7, 0, k, 1, make([]byte, 10_000))))
 	}
 	<-parked
 	retry := s.submit(batchOf(7, 0, 1, 1, make([]byte, 10_000)))
-	s.flushers.Retry() // there is no room yet
+	s.flushers.Retry() // still no space
 	<-parked
 	for i, p := range append(all, retry) {
 		select {
 		case <-p.done:
-			t.Fatalf("answer %d on a full disk: %+v", i, p.ack)
+			t.Fatalf("unexpected response %d on a full disk: %+v", i, p.ack)
 		default:
 		}
 	}
 	if st := s.partition.Status(); !st.Ready || st.HighWatermark != 1 {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 	fs.SetCapacity(0)
 	s.flushers.Retry()
 	for i, p := range all {
 		if a := p.wait(t); a.Err != nil || a.Base != batch.Offset(i+1) {
-			t.Fatalf("answer %d: %+v", i, a)
+			t.Fatalf("unexpected response %d: %+v", i, a)
 		}
 	}
 	if a := retry.wait(t); a.Err != nil || a.Base != 1 {
@@ -107,10 +107,10 @@ func TestAcceptedWaitsForRoom(t *testing.T) {
 	checkRebuilt(t, s)
 }
 
-// A partition on a full disk can be closed: what it accepted and could not store ends without a word of whether it is
-// stored, and its retry finds out.
-func TestCloseOnAFullDisk(t *testing.T) {
-	s, fs, parked := openNarrow(t, 0)
+// Close works on a full disk. Accepted batches that were not written end with an unknown outcome,
+// which a retry resolves.
+func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
+	s, fs, parked := openNearlyFull(t, 0)
 	b := batchOf(7, 0, 1, 1, make([]byte, 10_000))
 	p := s.submit(b)
 	<-parked
@@ -126,16 +126,16 @@ func TestCloseOnAFullDisk(t *testing.T) {
 	})
 	ended := background(func() { must(t, s.partition.Close()) })
 	if a := p.wait(t); !errors.Is(a.Err, raftgroup.ErrStopped) {
-		t.Fatalf("answer %+v", a)
+		t.Fatalf("unexpected response %+v", a)
 	}
 	if err := <-deleted; !errors.Is(err, raftgroup.ErrStopped) {
 		t.Fatalf("DeleteRecords: %v", err)
 	}
-	wait(t, "the end of Close", ended)
+	wait(t, "Close to return", ended)
 	s.flushers.Close()
 	must(t, s.state.Close())
 	if s.held() != 0 {
-		t.Fatalf("%d bytes are held", s.held())
+		t.Fatalf("held bytes = %d, want 0", s.held())
 	}
 	fs.SetCapacity(0)
 	s = openStack(t, fs, 1)
@@ -148,10 +148,10 @@ func TestCloseOnAFullDisk(t *testing.T) {
 	}
 }
 
-// A partition that could not be opened answers everything with the reason.
-func TestOpenOffline(t *testing.T) {
-	damage := errors.New("segment is damaged at byte 7")
-	p := OpenOffline(3, damage)
+// Every request to a partition that failed to open gets the cause.
+func TestOpenOfflineFailsEveryRequest(t *testing.T) {
+	corruption := errors.New("segment is corrupt at byte 7")
+	p := OpenOffline(3, corruption)
 	done := newPending()
 	b := next(7, 0)
 	h, _ := batch.CheckProduce(b)
@@ -159,13 +159,13 @@ func TestOpenOffline(t *testing.T) {
 	select {
 	case <-done.done:
 	default:
-		t.Fatal("no answer when Submit returns")
+		t.Fatal("no response when Submit returned")
 	}
-	if a := done.ack; !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, damage) || a.Base != -1 {
-		t.Fatalf("answer %+v", a)
+	if a := done.ack; !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, corruption) || a.Base != -1 {
+		t.Fatalf("unexpected response %+v", a)
 	}
-	if err := p.WaitOpen(t.Context()); !errors.Is(err, damage) {
-		t.Errorf("opened: %v", err)
+	if err := p.WaitOpen(t.Context()); !errors.Is(err, corruption) {
+		t.Errorf("WaitOpen: %v", err)
 	}
 	if _, err := p.Read(nil, 0, 1, true); !errors.Is(err, raftgroup.ErrOffline) {
 		t.Errorf("read: %v", err)
@@ -182,19 +182,20 @@ func TestOpenOffline(t *testing.T) {
 	if _, err := p.DeleteRecords(t.Context(), -1); !errors.Is(err, raftgroup.ErrOffline) {
 		t.Errorf("DeleteRecords: %v", err)
 	}
-	housekeep(p, raftgroup.TaskExpireProducers|raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)
+	maintain(p, raftgroup.TaskExpireProducers|raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)
 	p.EvictIdle(0, 1)
-	wake := make(waking, 1)
+	wake := make(chanWatcher, 1)
 	p.Watch(wake)
 	p.Unwatch(wake)
-	if st := p.Status(); st.Ready || st.Term != 3 || st.Offline != damage || st.OldestIdle != 0 {
-		t.Errorf("status %+v", st)
+	if st := p.Status(); st.Ready || st.Term != 3 || st.Offline != corruption || st.OldestIdle != 0 {
+		t.Errorf("unexpected status %+v", st)
 	}
 	must(t, p.Close())
 }
 
-// Damage that a read meets is never given to anybody; the node hears of it, and the rest of the partition is read.
-func TestDamageIsNotServed(t *testing.T) {
+// A read never returns corrupt data. The node is notified, and the rest of the partition stays
+// readable.
+func TestCorruptDataIsNotServed(t *testing.T) {
 	setSegmentBytes(t, 5000)
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
@@ -203,11 +204,11 @@ func TestDamageIsNotServed(t *testing.T) {
 	flip(t, fs, "data/groups/7/"+s.files(".log")[0], 1500)
 	before, err := s.partition.Read(nil, 0, 5000, true)
 	if err != nil || len(before) == 0 {
-		t.Fatalf("read what is before the damage: %d bytes, %v", len(before), err)
+		t.Fatalf("read before the corruption: %d bytes, %v", len(before), err)
 	}
 	last, err := batch.CheckStored(before)
 	if err != nil || last.Size != len(before) {
-		t.Fatalf("what is before the damage is not one whole batch of %d bytes: %v", len(before), err)
+		t.Fatalf("the %d bytes before the corruption are not one whole batch: %v", len(before), err)
 	}
 	for range 2 {
 		data, err := s.partition.Read([]byte("before"), last.NextOffset(), 5000, true)
@@ -215,8 +216,8 @@ func TestDamageIsNotServed(t *testing.T) {
 			t.Fatalf("read %d bytes, %v", len(data), err)
 		}
 	}
-	if d := s.host.damaged(); len(d) != 2 {
-		t.Fatalf("the node heard %v", d)
+	if d := s.host.corruptions(); len(d) != 2 {
+		t.Fatalf("unexpected corruption reports %v", d)
 	}
 	if data, err := s.partition.Read(nil, 8, 5000, true); err != nil || len(data) == 0 {
 		t.Fatalf("read elsewhere: %d bytes, %v", len(data), err)
@@ -224,7 +225,7 @@ func TestDamageIsNotServed(t *testing.T) {
 	s.fill(7, 10, 1)
 }
 
-// flip turns one bit of a file.
+// flip flips one bit of a file.
 func flip(t testing.TB, fs vfs.FS, path string, at int64) {
 	t.Helper()
 	file, err := fs.Open(path)
@@ -238,18 +239,17 @@ func flip(t testing.TB, fs vfs.FS, path string, at int64) {
 	must(t, file.Close())
 }
 
-// Where Raft reads its log and the disk fails, the partition goes offline; the process goes on. The bug of anybody else
-// still ends it.
-func TestStorageOfRaftFails(t *testing.T) {
+// If Raft fails to read its log, the partition goes offline and the process lives.
+func TestFailedRaftReadTakesPartitionOffline(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.accepted(next(7, 0))
 	broken := errors.New("input/output error")
 	s.do(func(time.Time) { s.partition.sm.TestHooks().FailStorage(broken) })
 	if a := s.produce(next(7, 1)); !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, broken) {
-		t.Fatalf("answer %+v", a)
+		t.Fatalf("unexpected response %+v", a)
 	}
-	if d := s.host.damaged(); len(d) != 1 || !errors.Is(d[0], broken) {
-		t.Fatalf("the node heard %v", d)
+	if d := s.host.corruptions(); len(d) != 1 || !errors.Is(d[0], broken) {
+		t.Fatalf("unexpected corruption reports %v", d)
 	}
 	s.close()
 }

@@ -16,25 +16,25 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// disks looks, at the moment at which an answer is given, at what the disks of the three nodes would have if all machines
-// went down there.
+// disks checks, at each acknowledgment, what the three disks would hold after a simultaneous power
+// loss.
 type disks struct {
 	*cluster
-	answers int
-	left    []outage
+	responses int
+	left      []outage
 }
 
-// powerCutIn: behind one answer in so many the machines come back, two at a time.
+// powerCutIn is how many acknowledgments there are per full restart check.
 const powerCutIn = 10
 
-// outage is what the disks have when an answer was given, and the answer.
+// outage is an acknowledged batch and the disks at that moment.
 type outage struct {
 	fs   []*memfs.FS
 	sent []byte
 	base batch.Offset
 }
 
-// witness is a submission at whose answer the disks are looked at.
+// witness is a Completion that checks the disks on success.
 type witness struct {
 	*pending
 	d    *disks
@@ -54,18 +54,18 @@ func newDisks(t *testing.T, seed uint64, minInSync int) *disks {
 		c.minInSync = minInSync
 		c.loss, c.late = int(seed%2)*10, 30*time.Millisecond
 	})}
-	for _, n := range d.nodes { // as the program does before it opens a node
+	for _, n := range d.nodes { // as the broker does before it opens a node
 		must(t, errors.Join(n.fs.SyncDir("data"), n.fs.SyncDir(".")))
 	}
 	return d
 }
 
-// submit hands a batch over with acks=all.
+// submit submits a batch with acks=all.
 func (d *disks) submit(n *clusterNode, sent []byte) *pending {
 	mine := bytes.Clone(sent)
 	h, fault := batch.CheckProduce(mine)
 	if fault != batch.FaultNone {
-		d.t.Fatalf("test batch is bad: %v", fault)
+		d.t.Fatalf("invalid test batch: %v", fault)
 	}
 	w := &witness{pending: newPending(), d: d, sent: sent}
 	w.batch, w.size = mine, len(mine)
@@ -74,7 +74,7 @@ func (d *disks) submit(n *clusterNode, sent []byte) *pending {
 	return w.pending
 }
 
-// look demands that the disks of a majority, and of as many as min.insync.replicas asks for, have a batch.
+// look checks that a batch is durable on a majority and on min.insync.replicas replicas.
 func (d *disks) look(sent []byte, base batch.Offset) {
 	left := outage{sent: sent, base: base}
 	have := 0
@@ -86,15 +86,15 @@ func (d *disks) look(sent []byte, base batch.Offset) {
 		}
 	}
 	if have < max(2, d.minInSync) {
-		d.t.Errorf("answered with offset %d, and %d disks have it", base, have)
+		d.t.Errorf("acknowledged with offset %d, but only %d disks have the batch", base, have)
 	}
-	d.answers++
-	if d.answers%powerCutIn == 0 {
+	d.responses++
+	if d.responses%powerCutIn == 0 {
 		d.left = append(d.left, left)
 	}
 }
 
-// has reports whether a file of the log has these bytes in it.
+// has reports whether a file of the log contains record.
 func (d *disks) has(fs *memfs.FS, record []byte) bool {
 	const dir = "data/groups/7"
 	names, err := fs.List(dir)
@@ -114,7 +114,7 @@ func (d *disks) has(fs *memfs.FS, record []byte) bool {
 	return false
 }
 
-// turn lets the nodes go on, each as fast as the seed has it.
+// turn steps the nodes at random speeds.
 func (d *disks) turn() {
 	for range 4 {
 		d.deliver()
@@ -127,14 +127,14 @@ func (d *disks) turn() {
 			}
 		}
 	}
-	d.pass(time.Duration(d.rng.IntN(20)) * 10 * time.Millisecond)
+	d.advance(time.Duration(d.rng.IntN(20)) * 10 * time.Millisecond)
 }
 
-// Acknowledged before it is on disk (nats-io/nats-server issue 7564): the answer left, and a power cut took the record from all
-// machines. Right is: at the moment of each answer the disks of two of three have it, or of three where three are asked for,
-// if nothing but what was synced survives; and any two of the three machines come back with it, and answer its retry
-// with the same offset.
-func TestClusterAnswersFromTheDisks(t *testing.T) {
+// Regression test for acknowledging before the fsync (nats-io/nats-server issue 7564). At each
+// acknowledgment, the fsynced data of two of three disks must hold the batch, or of all three if
+// min.insync.replicas is 3. Any two machines must restart with it and give its retry the same
+// offset.
+func TestAcknowledgedBatchSurvivesPowerLoss(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			d := newDisks(t, seed, 1+int(seed%3))
@@ -169,11 +169,11 @@ func TestClusterAnswersFromTheDisks(t *testing.T) {
 				}
 			}
 			for _, o := range d.left {
-				for away := range o.fs {
-					o.comesBack(t, away)
+				for down := range o.fs {
+					o.restartWithout(t, down)
 				}
 			}
-			t.Logf("%d answers, %d power cuts", d.answers, 3*len(d.left))
+			t.Logf("%d acknowledgments, %d power losses", d.responses, 3*len(d.left))
 		})
 	}
 }
@@ -182,12 +182,12 @@ func (d *disks) batch(id int, first batch.Sequence) []byte {
 	return batchOf(batch.ProducerID(id+1), 0, first, 1, fmt.Appendf(nil, "<record %d of %d>", first, id))
 }
 
-// comesBack starts two of the three machines behind the power cut, and sends the batch again.
-func (o outage) comesBack(t *testing.T, away int) {
+// restartWithout restarts two of the three machines after the power loss and retries the batch.
+func (o outage) restartWithout(t *testing.T, down int) {
 	t.Helper()
-	c := &cluster{t: t, rng: rand.New(rand.NewPCG(uint64(away), 17)), clock: replicatest.NewClock(), cut: map[[2]int]bool{}, minInSync: 1}
+	c := &cluster{t: t, rng: rand.New(rand.NewPCG(uint64(down), 17)), clock: replicatest.NewClock(), cut: map[[2]int]bool{}, minInSync: 1}
 	for i, fs := range o.fs {
-		n := &clusterNode{testHost: &testHost{}, c: c, n: i + 1, fs: fs.CrashClone(0, nil), stopped: i == away}
+		n := &clusterNode{testHost: &testHost{}, c: c, n: i + 1, fs: fs.CrashClone(0, nil), stopped: i == down}
 		c.nodes = append(c.nodes, n)
 		if !n.stopped {
 			n.recover()
@@ -196,9 +196,9 @@ func (o outage) comesBack(t *testing.T, away int) {
 	}
 	l := c.leader()
 	p := l.submit(o.sent, -1)
-	c.until("an answer", p.ended)
+	c.until("a response", p.ended)
 	if p.ack.Err != nil || p.ack.Base != o.base || p.ack.Decision.Outcome != dedupe.Duplicate {
-		t.Errorf("answered with offset %d before the power cut, and without node %d behind it: %+v", o.base, away+1, p.ack)
+		t.Errorf("acknowledged with offset %d before the power loss; retry without node %d: %+v", o.base, down+1, p.ack)
 	}
 	for _, n := range c.nodes {
 		if !n.stopped {
@@ -211,14 +211,14 @@ func (o outage) comesBack(t *testing.T, away int) {
 	}
 }
 
-// recover is what a start does when the machine has been down: nothing is trusted that was not synced.
+// recover runs the recovery after a reboot, which trusts only fsynced data.
 func (n *clusterNode) recover() {
 	t := n.c.t
 	t.Helper()
 	state, report, err := raftlog.OpenState(n.fs, "data", [16]byte{2})
 	must(t, err)
 	if report.SameBoot {
-		t.Error("the state file takes a power cut for the end of a process")
+		t.Error("state file mistakes a power loss for a process crash")
 	}
 	identity := testIdentity
 	identity.Replica = replicaOf(n.n)

@@ -9,14 +9,14 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// Two voters ask for each other's vote at the same time. One of them leads in the next term, without a timeout of Raft's,
-// also when the other one's vote is slow to reach its disk.
-func TestClusterSplitVote(t *testing.T) {
+// Two voters campaign at the same time. One leads in the next term without an election timeout,
+// even if the other is slow to fsync its vote.
+func TestSplitVoteResolvesWithoutElectionTimeout(t *testing.T) {
 	for _, slowDisk := range []bool{false, true} {
 		c := newCluster(t, 207, nil)
 		withoutTicks := func(d time.Duration) {
 			for range d / (10 * time.Millisecond) {
-				c.pass(10 * time.Millisecond)
+				c.advance(10 * time.Millisecond)
 			}
 		}
 		old := c.leader()
@@ -30,7 +30,7 @@ func TestClusterSplitVote(t *testing.T) {
 			n.p.Tick()
 		}
 		if c.run(); a.p.sm.Term() != split || b.p.sm.Term() != split || a.p.sm.Leader() != 0 {
-			t.Fatalf("the vote is not split: %+v, %+v", a.p.Status(), b.p.Status())
+			t.Fatalf("vote is not split: %+v, %+v", a.p.Status(), b.p.Status())
 		}
 		c.lose = func(p packet) bool {
 			b.frozen = b.frozen || slowDisk && p.m.GetType() == pb.MsgVote

@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// epochCache is what a Kafka broker keeps to answer OffsetForLeaderEpoch (KIP-101): the leader epochs that have records, and where
-// each begins.
+// epochCache models Kafka's leader epoch cache (KIP-101): the start offset of each epoch that has
+// records.
 type epochCache []epochStart
 
 type epochStart struct {
@@ -19,13 +19,13 @@ type epochStart struct {
 	start batch.Offset
 }
 
-// begin notes a new leader; of an epoch without records nothing stays.
+// begin records a new leader, and drops epochs without records.
 func (c *epochCache) begin(epoch int32, at batch.Offset) {
 	*c = slices.DeleteFunc(*c, func(e epochStart) bool { return e.start >= at })
 	*c = append(*c, epochStart{epoch, at})
 }
 
-// trim notes that the records before an offset are deleted.
+// trim records the deletion of the records before an offset.
 func (c *epochCache) trim(to batch.Offset) {
 	first := epochStart{epoch: -1}
 	*c = slices.DeleteFunc(*c, func(e epochStart) bool {
@@ -57,9 +57,8 @@ func (c epochCache) end(epoch int32, logEnd batch.Offset) (last int32, end batch
 	return c[higher-1].epoch, c[higher].start
 }
 
-// TestEpochEnd: whatever happens to leaders, to what they have not committed and to old records, an epoch ends where it ends in
-// Kafka's cache.
-func TestEpochEnd(t *testing.T) {
+// Across failovers, truncations and deletions, EpochEnd agrees with Kafka's leader epoch cache.
+func TestEpochEndMatchesKafka(t *testing.T) {
 	setSegmentBytes(t, 4<<10)
 	for seed := range uint64(4) {
 		c := newCluster(t, seed, nil)
@@ -68,7 +67,7 @@ func TestEpochEnd(t *testing.T) {
 		next := 0
 		for range 25 {
 			switch c.rng.IntN(6) {
-			case 0: // a leader of which something is cut off
+			case 0: // failover with truncation
 				old := l
 				c.isolate(old, true)
 				for range c.rng.IntN(3) {
@@ -77,19 +76,19 @@ func TestEpochEnd(t *testing.T) {
 				c.run()
 				l = c.leader(old.n)
 				c.isolate(old, false)
-				c.pass(time.Second)
+				c.advance(time.Second)
 				l = c.leader()
 			case 1:
 				a, _ := c.others(l)
 				l.p.TransferLeadership(replicaOf(a.n))
-				c.pass(time.Second)
+				c.advance(time.Second)
 				l = c.leader()
 			case 2:
 				to := batch.Offset(c.rng.IntN(next + 1))
 				l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(to) })
-				c.pass(raftgroup.TestCatchUpTimeout)
+				c.advance(raftgroup.TestCatchUpTimeout)
 				l = c.leader()
-				housekeep(l.p, raftgroup.TaskRetention)
+				maintain(l.p, raftgroup.TaskRetention)
 				c.run()
 			}
 			now := l.p.Status()
@@ -106,36 +105,36 @@ func TestEpochEnd(t *testing.T) {
 				last, offset, err := l.p.EpochEnd(epoch)
 				must(t, err)
 				if wantLast, want := cache.end(epoch, end); last != wantLast || offset != want {
-					t.Fatalf("seed %d: epoch %d ends at %d, behind epoch %d; in Kafka at %d, behind epoch %d: %v", seed, epoch, offset, last, want, wantLast, cache)
+					t.Fatalf("seed %d: EpochEnd(%d) = offset %d, epoch %d; want offset %d, epoch %d; cache %v", seed, epoch, offset, last, want, wantLast, cache)
 				}
 			}
 		}
 	}
 }
 
-// A batch for one term is stored in no other, also when the same replica leads again.
-func TestSubmissionOfOneTerm(t *testing.T) {
+// A batch fenced to one term is stored in no other, even if the same replica leads again.
+func TestSubmissionIsFencedByTerm(t *testing.T) {
 	c := newCluster(t, 9, nil)
 	old := c.leader()
 	term := old.p.Status().Term
 	within := func(term batch.Term) Ack {
 		p := old.submitWithin(term, batchOf(-1, -1, -1, 1, []byte("x")), -1)
-		c.until("an answer", p.ended)
+		c.until("a response", p.ended)
 		return p.ack
 	}
 	if a := within(term); a.Err != nil || a.Base != 0 {
-		t.Fatalf("in its term: %+v", a)
+		t.Fatalf("in its term: response = %+v, want offset 0", a)
 	}
 	next, _ := c.others(old)
 	old.p.TransferLeadership(replicaOf(next.n))
-	c.until("the other one leads", func() bool { return next.p.Status().Ready })
+	c.until("the transferee to lead", func() bool { return next.p.Status().Ready })
 	next.stored(sequence(0))
 	next.p.TransferLeadership(replicaOf(old.n))
-	c.until("the first one leads again", func() bool { return old.p.Status().Ready })
+	c.until("the old leader to lead again", func() bool { return old.p.Status().Ready })
 	if a := within(term); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
-		t.Fatalf("in a later term: %+v", a)
+		t.Fatalf("in a later term: response = %+v, want ErrNotLeader", a)
 	}
 	if a := within(old.p.Status().Term); a.Err != nil || a.Base != 2 {
-		t.Fatalf("in the new term: %+v", a)
+		t.Fatalf("fenced to the new term: response = %+v, want offset 2", a)
 	}
 }

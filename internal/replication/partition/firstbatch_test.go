@@ -18,98 +18,98 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// openMarked opens a partition that may have forgotten every producer below start number 100.
-func openMarked(t *testing.T, change func(*Settings)) *stack {
+// openWithExpired opens a partition in which every producer below ID block 100 may have expired.
+func openWithExpired(t *testing.T, change func(*Settings)) *stack {
 	t.Helper()
 	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 100).AppendTo(nil)})
 	change(s.settings)
 	return s.opened()
 }
 
-// awaitsBeginning reports whether what comes behind a batch would not be taken as its producer's beginning.
-func awaitsBeginning(c *stateMachine, s batch.Identity) bool {
+// awaitsFirstBatch reports whether the batch after s would be rejected as its producer's first.
+func awaitsFirstBatch(c *stateMachine, s batch.Identity) bool {
 	d := dedupe.Decision{Outcome: dedupe.Append}
 	s.First = batch.AddSequence(s.Last, 1)
 	c.firstBatches.Check(&d, s, time.Time{})
 	return d.Outcome != dedupe.Append
 }
 
-// refusedBeginning has the first batch of a producer refused for a reason that has passed when the second one comes. The
-// second must wait for the first: else the first could never be stored.
-func refusedBeginning(t *testing.T, s *stack, first, again, second []byte, reason error, pass func()) {
+// checkFirstBatchRetry has a producer's first batch rejected for a reason that is gone when the
+// second arrives. The second must wait for the first, which could otherwise never be stored.
+func checkFirstBatchRetry(t *testing.T, s *stack, first, again, second []byte, reason error, pass func()) {
 	t.Helper()
 	defer s.close()
 	if a := s.produce(first); !errors.Is(a.Err, reason) {
-		t.Fatalf("the first batch: %+v", a)
+		t.Fatalf("first batch: unexpected response %+v", a)
 	}
 	pass()
-	if reason == ErrDiskFull { // of late
+	if reason == ErrDiskFull { // a recent retriable error
 		if a := s.produce(second); a.Err != errGapAfterRejection {
-			t.Fatalf("the second batch a moment later: %+v", a)
+			t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
 		}
 		s.clock.Advance(2 * reorder.RejectionTTL)
 	}
 	h, _ := batch.ParseHeader(first)
 	if a := s.produce(second); !errors.Is(a.Err, ErrRejected) || a.Decision.Outcome != dedupe.OutOfOrder ||
 		a.Decision.Reason != dedupe.Gap || a.Decision.Expected != h.BaseSequence {
-		t.Fatalf("the second batch: %+v", a)
+		t.Fatalf("second batch = %+v, want a gap", a)
 	}
 	s.accepted(again)
-	if awaitsBeginning(s.partition.sm, h.Identity()) {
-		t.Error("the note stands")
+	if awaitsFirstBatch(s.partition.sm, h.Identity()) {
+		t.Error("first batch is still pending after it was stored")
 	}
 	s.accepted(second)
 }
 
-func TestBeginningRefusedOnAFullDisk(t *testing.T) {
+func TestFirstBatchRejectedOnFullDiskKeepsItsPlace(t *testing.T) {
 	for _, first := range []batch.Sequence{0, 5, math.MaxInt32} {
-		s := openMarked(t, func(*Settings) {})
+		s := openWithExpired(t, func(*Settings) {})
 		s.host.full.Store(true)
 		b := next(7, first)
-		refusedBeginning(t, s, b, b, next(7, batch.AddSequence(first, 1)), ErrDiskFull, func() { s.host.full.Store(false) })
+		checkFirstBatchRetry(t, s, b, b, next(7, batch.AddSequence(first, 1)), ErrDiskFull, func() { s.host.full.Store(false) })
 	}
 }
 
-func TestBeginningRefusedAtTheCap(t *testing.T) {
-	s := openMarked(t, func(c *Settings) { c.ProducersMax, c.ProducerEvictionMinAge = 1, time.Minute })
+func TestFirstBatchRejectedAtProducerLimitKeepsItsPlace(t *testing.T) {
+	s := openWithExpired(t, func(c *Settings) { c.ProducersMax, c.ProducerEvictionMinAge = 1, time.Minute })
 	s.accepted(next(8, 0))
-	refusedBeginning(t, s, next(7, 5), next(7, 5), next(7, 6), ErrTooManyProducers, func() { s.clock.Advance(2 * time.Minute) })
+	checkFirstBatchRetry(t, s, next(7, 5), next(7, 5), next(7, 6), ErrTooManyProducers, func() { s.clock.Advance(2 * time.Minute) })
 }
 
-func TestBeginningRefusedForItsSize(t *testing.T) {
-	s := openMarked(t, func(c *Settings) { c.MaxMessageBytes = 200 })
+func TestOversizedFirstBatchKeepsItsPlace(t *testing.T) {
+	s := openWithExpired(t, func(c *Settings) { c.MaxMessageBytes = 200 })
 	large, half := batchOf(7, 0, 5, 2, make([]byte, 300)), batchOf(7, 0, 5, 2, make([]byte, 50))
-	refusedBeginning(t, s, large, half, next(7, 7), ErrTooLarge, func() {})
+	checkFirstBatchRetry(t, s, large, half, next(7, 7), ErrTooLarge, func() {})
 }
 
-// Before the partition is ready nobody knows which batches are beginnings.
-func TestBeginningRefusedBeforeReady(t *testing.T) {
-	s := openMarked(t, func(*Settings) {})
+// A partition that is not ready cannot tell which batches are first batches.
+func TestFirstBatchRejectedBeforeReadyKeepsItsPlace(t *testing.T) {
+	s := openWithExpired(t, func(*Settings) {})
 	b := next(7, 5)
-	s.do(func(now time.Time) { // as it is until the first entry of the term is applied
+	s.do(func(now time.Time) { // as before the term's first entry is applied
 		c := s.partition.sm
 		own := c.TermStart()
 		c.TestHooks().SetTermStart(c.Applied() + 1)
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
-		c.responses = c.responses[:0] // its bytes are not of the mailbox
+		c.responses = c.responses[:0] // its bytes are not held in the mailbox
 		c.TestHooks().SetTermStart(own)
 	})
 	if a := s.produce(next(7, 6)); a.Err != errGapAfterRejection {
-		t.Fatalf("the second batch a moment later: %+v", a)
+		t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
 	}
 	s.clock.Advance(2 * reorder.RejectionTTL)
 	if a := s.produce(next(7, 6)); a.Decision.Reason != dedupe.Gap || a.Decision.Expected != 5 {
-		t.Fatalf("the second batch: %+v", a)
+		t.Fatalf("second batch = %+v, want a gap", a)
 	}
 	s.accepted(b)
 	s.close()
 }
 
-// What is refused here, since another replica leads, and is applied here all the same, is no beginning that is still to come:
-// were the producer forgotten, its next batch would be taken for one that has left a gap.
-func TestNoBeginningOfWhatIsStored(t *testing.T) {
-	s := openMarked(t, func(*Settings) {})
+// A batch that a follower rejected but has applied is not a pending first batch. Otherwise, once
+// the producer expired, its next batch would look like a gap.
+func TestStoredBatchIsNotAPendingFirstBatch(t *testing.T) {
+	s := openWithExpired(t, func(*Settings) {})
 	defer s.close()
 	b := next(7, 5)
 	h, _ := batch.ParseHeader(b)
@@ -121,38 +121,39 @@ func TestNoBeginningOfWhatIsStored(t *testing.T) {
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.responses = c.responses[:0]
 		c.TestHooks().SetTermStart(own)
-		if awaitsBeginning(c, h.Identity()) {
-			t.Error("it is noted")
+		if awaitsFirstBatch(c, h.Identity()) {
+			t.Error("stored batch is tracked as a pending first batch")
 		}
 		c.firstBatches.Add(h.Identity(), now)
 	})
 	s.accepted(next(7, 6)) // applied
-	if awaitsBeginning(s.partition.sm, h.Identity()) {
-		t.Error("the note stands after a batch behind it is applied")
+	if awaitsFirstBatch(s.partition.sm, h.Identity()) {
+		t.Error("first batch is still pending after a later batch was applied")
 	}
 }
 
-// ignored is a Done that nobody waits for.
+// ignored is a Completion that discards the response.
 type ignored struct{}
 
 func (ignored) ReleaseBuffer() {}
 func (ignored) Done(Ack)       {}
 
-// The log tells of producers that begin in the middle, once a minute at most, and of each of them once.
-func TestBeginningsInTheMiddleAreLogged(t *testing.T) {
+// Producers that resume at a nonzero sequence are logged at most once a minute, and counted once
+// each.
+func TestResumedProducersAreLoggedOncePerMinute(t *testing.T) {
 	var log bytes.Buffer
-	s := openMarked(t, func(*Settings) {})
+	s := openWithExpired(t, func(*Settings) {})
 	defer s.close()
 	s.do(func(time.Time) { s.partition.logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	wrote := func(want ...int) {
 		t.Helper()
 		s.do(func(time.Time) {
 			if got := strings.Count(log.String(), "\n"); got != len(want) {
-				t.Errorf("%d lines: %s", got, log.String())
+				t.Errorf("unexpected number of log lines (%d): %s", got, log.String())
 			}
 			for _, n := range want {
 				if !strings.Contains(log.String(), fmt.Sprintf("producers=%d\n", n)) {
-					t.Errorf("no line of %d: %s", n, log.String())
+					t.Errorf("no log line with producers=%d: %s", n, log.String())
 				}
 			}
 		})
@@ -171,8 +172,9 @@ func TestBeginningsInTheMiddleAreLogged(t *testing.T) {
 	wrote(1, 3)
 }
 
-// Offline, a retry is not told that its batch is not stored: what is applied is stored, and what was on its way may be.
-func TestRetryWhileOffline(t *testing.T) {
+// An offline partition never tells a retry that its batch is not stored: an applied batch is
+// stored, and one in flight may be.
+func TestOfflinePartitionNeverDeniesAcceptedBatch(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	applied, under, never := next(7, 0), next(7, 1), next(7, 2)
 	base := s.accepted(applied)
@@ -183,44 +185,44 @@ func TestRetryWhileOffline(t *testing.T) {
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		s.partition.loop.TestHooks().Fail(broken)
-		c.responses = c.responses[:0] // its bytes are not of the mailbox
+		c.responses = c.responses[:0] // its bytes are not held in the mailbox
 	})
 	if a := s.produce(applied); a.Err != nil || a.Base != base || a.Decision.Outcome != dedupe.Duplicate {
-		t.Errorf("a batch that is applied: %+v", a)
+		t.Errorf("applied batch = %+v, want a duplicate", a)
 	}
 	if a := s.produce(under); !errors.Is(a.Err, raftgroup.ErrStopped) || !errors.Is(a.Err, broken) || a.Base != -1 {
-		t.Errorf("a batch that was on its way: %+v", a)
+		t.Errorf("batch in flight = %+v, want ErrStopped with the cause", a)
 	}
 	if a := s.produce(never); !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, broken) {
-		t.Errorf("a batch that never came: %+v", a)
+		t.Errorf("new batch = %+v, want ErrOffline with the cause", a)
 	}
 	_ = s.partition.Close()
 	s.flushers.Close()
 }
 
-// The least recently used producer of a partition that is offline cannot be forgotten, so nothing is told of it.
-func TestOfflineHasNobodyIdle(t *testing.T) {
+// An offline partition cannot evict producers, so it reports no idle time.
+func TestOfflinePartitionReportsNoIdleProducer(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.accepted(next(7, 0))
 	s.clock.Advance(time.Hour)
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if idle := s.partition.Status().OldestIdle; idle < 30*time.Minute {
-		t.Fatalf("idle for %v", idle)
+		t.Fatalf("OldestIdle = %v, want at least 30m", idle)
 	}
 	s.do(func(time.Time) { s.partition.loop.TestHooks().Fail(errors.New("input/output error")) })
 	if st := s.partition.Status(); st.Offline == nil || st.OldestIdle != 0 || st.Producers != 1 {
-		t.Errorf("status %+v", st)
+		t.Errorf("unexpected status %+v", st)
 	}
 	_ = s.partition.Close()
 	s.flushers.Close()
 }
 
-// A follower refuses a late copy of a batch that was stored long ago, from within the window or from before it. When it leads, and the
-// producer is forgotten, that copy is no beginning that the next batch has to wait for.
-func TestStoredBatchIsNoBeginning(t *testing.T) {
+// A follower rejects a late copy of a stored batch, from inside or before the window. After it
+// becomes leader and the producer expires, the next batch must not wait for that copy.
+func TestLateRetryOnFollowerDoesNotBlockExpiredProducer(t *testing.T) {
 	const batches = 7
 	for i := range 2 * batches {
-		late, applied := batch.Sequence(i/2), i%2 == 0 // the entry that forgets it is applied, or on its way
+		late, applied := batch.Sequence(i/2), i%2 == 0 // the expire entry is applied or in flight
 		c := newCluster(t, 1, nil)
 		first := c.leader()
 		for i := range batch.Sequence(batches) {
@@ -233,7 +235,7 @@ func TestStoredBatchIsNoBeginning(t *testing.T) {
 		}
 		first.kill(true)
 		next := c.leader(first.n)
-		c.pass(2 * maxClockInterval)
+		c.advance(2 * maxClockInterval)
 		next.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 		if applied {
 			c.run()
@@ -242,6 +244,6 @@ func TestStoredBatchIsNoBeginning(t *testing.T) {
 		if ack := next.produce(batchOf(7, 0, batches, 1, []byte("x"))); ack.Decision.Reason != dedupe.UnknownProducerMaybeExpired || ack.Err != nil {
 			t.Errorf("after a late copy of batch %d: %+v", late, ack)
 		}
-		doubted(t, put.ack)
+		wantGapAfterFailover(t, put.ack)
 	}
 }

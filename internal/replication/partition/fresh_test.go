@@ -10,8 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// Whenever batches come: each is fresh for half of seglog.FreshFor, none for all of it, and none that an earlier process has stored.
-func TestFresh(t *testing.T) {
+// A batch is fresh for at least half of the freshness period and less than all of it, and never
+// after a restart.
+func TestFreshCoversOnlyRecentWrites(t *testing.T) {
 	disk, random := memfs.New(), rand.New(rand.NewPCG(1, 2))
 	s := openStack(t, disk, 1)
 	var stored []time.Time
@@ -26,7 +27,7 @@ func TestFresh(t *testing.T) {
 		for offset, at := range stored {
 			ranges, age := s.partition.Fresh(batch.Offset(offset), 1<<20), s.clock.Now().Sub(at)
 			if fresh := len(ranges) > 0; fresh && age >= seglog.FreshFor || !fresh && age <= seglog.FreshFor/2 {
-				t.Fatalf("offset %d, after %v: fresh is %v", offset, age, fresh)
+				t.Fatalf("offset %d after %v: fresh = %v", offset, age, fresh)
 			}
 		}
 	}
@@ -37,6 +38,6 @@ func TestFresh(t *testing.T) {
 	store()
 	last := batch.Offset(len(stored) - 1)
 	if before, after := s.partition.Fresh(last-1, 1<<20), s.partition.Fresh(last, 1<<20); len(before) != 0 || len(after) != 1 {
-		t.Errorf("%d ranges from before the restart, %d from after it", len(before), len(after))
+		t.Errorf("%d ranges from before the restart and %d from after it, want 0 and 1", len(before), len(after))
 	}
 }

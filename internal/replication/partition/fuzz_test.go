@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// FuzzApply: a committed entry is applied, or stops the partition because a newer version wrote it or because it does not
-// follow the rule. A batch is one that the log let pass, so its header is that of a right batch.
+// FuzzApply checks that a committed entry is applied, or fails with ErrNewerLog or a MismatchError.
+// Batches have valid headers, since the log has validated them.
 func FuzzApply(f *testing.F) {
 	f.Add(raftlog.EncodeCommand(seglog.KindClock, binary.BigEndian.AppendUint64(nil, 1_790_000_000_000)), []byte{})
 	f.Add(raftlog.EncodeCommand(seglog.KindClock, nil), make([]byte, batch.HeaderSize))
@@ -30,7 +30,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(batchOf(-1, -1, -1, 2, nil), batchOf(8, 1, 0, 1, nil))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &stateMachine{Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings()}
+		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}
 		for k, data := range [][]byte{first, second} {
 			if _, isCommand := raftlog.DecodeCommand(data); !isCommand {
 				if data = storedHeader(data, p.highWatermark); data == nil {
@@ -57,8 +57,8 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// storedHeader returns the header of a batch that stands at an offset, with the fields that every stored batch has; nil when
-// the bytes are none. The checksum was right when the log looked at it.
+// storedHeader returns data's header as stored at an offset, or nil if no stored batch could have
+// it. The log has already verified the checksum.
 func storedHeader(data []byte, at batch.Offset) []byte {
 	h, ok := batch.ParseHeader(data)
 	none := h.ProducerID == -1 && h.ProducerEpoch == -1 && h.BaseSequence == -1

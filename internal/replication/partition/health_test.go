@@ -11,82 +11,84 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// hung freezes the disk of a leader that others follow, with a batch on its way.
-func hung(c *cluster) (old *clusterNode, p *pending) {
+// stallLeader stalls the disk of an established leader with a batch in flight.
+func stallLeader(c *cluster) (old *clusterNode, p *pending) {
 	c.t.Helper()
 	old = c.leader()
 	old.stored(sequence(0))
-	c.pass(time.Second)
+	c.advance(time.Second)
 	old.frozen = true
 	return old, old.submit(sequence(1), -1)
 }
 
-// The disk of a leader stands still: it hands over within one and a half seconds. Who waits for it hears that nobody knows,
-// and finds out from the new one. When the disk goes on the old leader is a follower like any other.
-func TestHungLeaderHandsOver(t *testing.T) {
+// A leader with a stalled disk transfers leadership within 1.5 s. Its waiters get an unknown
+// outcome, which the new leader resolves. When the disk recovers, the old leader is a normal
+// follower.
+func TestStalledLeaderTransfersLeadership(t *testing.T) {
 	c := newCluster(t, 301, nil)
-	old, p := hung(c)
+	old, p := stallLeader(c)
 	before := c.clock.Now()
 	next := c.leader(old.n)
 	if took := c.clock.Now().Sub(before); took > 1500*time.Millisecond {
-		t.Errorf("a new leader after %v", took)
+		t.Errorf("failover took too long: %v", took)
 	}
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if !p.ended() || !errors.Is(p.ack.Err, raftgroup.ErrLeadershipLost) {
-		t.Fatalf("the one who waits: %v %+v", p.ended(), p.ack)
+		t.Fatalf("waiting batch: done = %v, response = %+v, want ErrLeadershipLost", p.ended(), p.ack)
 	}
 	if a := next.produce(sequence(1)); a.Err != nil || a.Base != 1 || a.Decision.Outcome != dedupe.Duplicate {
-		t.Fatalf("its retry: %+v", a)
+		t.Fatalf("retry = %+v, want a duplicate at offset 1", a)
 	}
 	term := next.p.Status().Term
-	c.pass(10 * time.Second)
+	c.advance(10 * time.Second)
 	old.frozen = false
-	c.pass(5 * time.Second)
+	c.advance(5 * time.Second)
 	if st := old.p.Status(); st.Ready || st.Leader != replicaOf(next.n) || st.Term != term || st.HighWatermark != 2 {
-		t.Fatalf("the old leader with its disk back: %+v", st)
+		t.Fatalf("old leader after its disk recovered: status = %+v, want a caught-up follower", st)
 	}
 }
 
-// It cannot hand over: it says nothing more, and the others elect. It gives up leading, and does not campaign.
-func TestHungLeaderFallsSilent(t *testing.T) {
+// If the transfer fails, the leader goes silent and the others elect a new one. It steps down and
+// does not campaign.
+func TestStalledLeaderGoesSilentIfTransferFails(t *testing.T) {
 	c := newCluster(t, 302, nil)
-	old, p := hung(c)
+	old, p := stallLeader(c)
 	c.lose = func(p packet) bool {
 		if p.from == old.n && p.m.GetType() == pb.MsgPreVote {
-			t.Errorf("the replica with the hung disk campaigns")
+			t.Errorf("replica with a stalled disk campaigned")
 		}
 		return p.m.GetType() == pb.MsgTimeoutNow
 	}
 	before := c.clock.Now()
 	c.leader(old.n)
 	if took := c.clock.Now().Sub(before); took > 5*time.Second {
-		t.Errorf("a new leader after %v", took)
+		t.Errorf("failover took too long: %v", took)
 	}
-	c.until("the old leader hears of it", func() bool { return !old.p.Status().Ready && p.ended() })
-	c.pass(5 * time.Second)
+	c.until("the old leader to step down", func() bool { return !old.p.Status().Ready && p.ended() })
+	c.advance(5 * time.Second)
 }
 
-// The others cannot elect without it: it leads on, and nothing is lost.
-func TestHungLeaderLeadsOnAlone(t *testing.T) {
+// If the others are no majority, the leader keeps leading and nothing is lost.
+func TestStalledLeaderStaysWithoutOtherMajority(t *testing.T) {
 	c := newCluster(t, 303, nil)
 	a, b := c.others(c.leader())
 	b.kill(true)
-	c.pass(3 * time.Second)
-	old, p := hung(c)
+	c.advance(3 * time.Second)
+	old, p := stallLeader(c)
 	term := old.p.Status().Term
-	c.pass(8 * time.Second)
+	c.advance(8 * time.Second)
 	if st := old.p.Status(); !st.Ready || st.Term != term || p.ended() || a.p.Status().Ready {
-		t.Fatalf("the leader after 8 s: %+v", st)
+		t.Fatalf("after 8 s: status = %+v, want the same leader with the batch still waiting", st)
 	}
 	old.frozen = false
-	c.until("the answer", p.ended)
+	c.until("the response", p.ended)
 	if p.ack.Err != nil || p.ack.Base != 1 {
 		t.Fatalf("%+v", p.ack)
 	}
 }
 
-// A process that was stopped for some seconds does not blame its disk.
-func TestPausedLeaderLeadsOn(t *testing.T) {
+// A process that was paused for some seconds does not consider its disk stalled.
+func TestPausedLeaderKeepsLeadership(t *testing.T) {
 	c := newCluster(t, 304, nil)
 	l := c.leader()
 	l.stored(sequence(0))
@@ -99,23 +101,23 @@ func TestPausedLeaderLeadsOn(t *testing.T) {
 	if st := l.p.Status(); !st.Ready {
 		t.Fatalf("%+v", st)
 	}
-	if c.until("the answer", p.ended); p.ack.Err != nil {
+	if c.until("the response", p.ended); p.ack.Err != nil {
 		t.Fatalf("%+v", p.ack)
 	}
 }
 
-// A replica whose disk stands still does not campaign, and is not handed leadership.
-func TestHungFollowerDoesNotLead(t *testing.T) {
+// A replica with a stalled disk neither campaigns nor accepts leadership.
+func TestStalledFollowerDoesNotLead(t *testing.T) {
 	c := newCluster(t, 305, nil)
 	l := c.leader()
 	a, b := c.others(l)
 	b.frozen = true
 	l.stored(sequence(0))
-	c.pass(2 * time.Second)
+	c.advance(2 * time.Second)
 	l.p.TransferLeadership(replicaOf(b.n))
-	c.pass(time.Second)
+	c.advance(time.Second)
 	if !l.p.Status().Ready {
-		t.Fatal("leadership went to a replica with a hung disk")
+		t.Fatal("leadership moved to a replica with a stalled disk")
 	}
 	asked := false
 	c.lose = func(p packet) bool {
@@ -123,42 +125,43 @@ func TestHungFollowerDoesNotLead(t *testing.T) {
 		return false
 	}
 	l.kill(true)
-	c.pass(10 * time.Second)
+	c.advance(10 * time.Second)
 	if asked || a.p.Status().Ready {
-		t.Fatalf("asked for votes: %v, leads with the vote of a hung disk: %v", asked, a.p.Status().Ready)
+		t.Fatalf("stalled replica campaigned: %v, its vote elected a leader: %v; want neither", asked, a.p.Status().Ready)
 	}
 	b.frozen = false
 	c.leader()
 }
 
-// A leader whose disk is full hands over to one whose disk is not, and gets nothing back while it is full.
-func TestFullLeaderHandsOver(t *testing.T) {
+// A leader with a full disk transfers to a replica with space, and declines leadership until it has
+// space again.
+func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 	c := newCluster(t, 306, nil)
 	old := c.leader()
 	a, b := c.others(old)
 	old.stored(sequence(0))
-	c.pass(time.Second)
+	c.advance(time.Second)
 	old.full.Store(true)
 	a.full.Store(true)
-	c.until("the one with room leads", func() bool { return b.p.Status().Ready })
+	c.until("the replica with space to lead", func() bool { return b.p.Status().Ready })
 	if base := b.stored(sequence(1)); base != 1 {
-		t.Fatalf("stored at %d", base)
+		t.Fatalf("offset = %d, want 1", base)
 	}
 	b.p.TransferLeadership(replicaOf(old.n))
-	c.pass(5 * time.Second)
+	c.advance(5 * time.Second)
 	if !b.p.Status().Ready {
-		t.Fatal("leadership went to a full disk")
+		t.Fatal("leadership moved to a replica with a full disk")
 	}
 	old.full.Store(false)
 	b.p.TransferLeadership(replicaOf(old.n))
-	c.pass(time.Second)
+	c.advance(time.Second)
 	if !old.p.Status().Ready {
-		t.Fatal("a disk that has room again is not taken for one")
+		t.Fatal("replica declined leadership after space was freed")
 	}
 }
 
-// All disks are full: the leader leads on, and tries less and less often.
-func TestAllFull(t *testing.T) {
+// If all disks are full, the leader stays and its transfer attempts back off.
+func TestTransfersBackOffWhenAllDisksAreFull(t *testing.T) {
 	c := newCluster(t, 307, nil)
 	l := c.leader()
 	l.stored(sequence(0))
@@ -173,27 +176,28 @@ func TestAllFull(t *testing.T) {
 		return false
 	}
 	term := l.p.Status().Term
-	c.pass(2 * time.Minute)
+	c.advance(2 * time.Minute)
 	if st := l.p.Status(); !st.Ready || st.Term != term || offers < 3 || offers > 8 {
-		t.Fatalf("%d offers, %+v", offers, st)
+		t.Fatalf("%d transfer attempts, status %+v; want 3 to 8 and the same leader", offers, st)
 	}
-	l.kill(true) // those that are left elect all the same
+	l.kill(true) // the remaining replicas still elect a leader
 	before := c.clock.Now()
 	c.leader()
 	if took := c.clock.Now().Sub(before); took > 8*time.Second {
-		t.Errorf("a new leader after %v", took)
+		t.Errorf("failover took too long: %v", took)
 	}
 }
 
-// All disks were full for long, and the leader's stands still when the others have room again: it hands over as soon as any other.
-func TestHungAfterAllWereFull(t *testing.T) {
+// After all disks were full for a long time, the others get space and the leader's disk stalls. It
+// transfers leadership without waiting for the backoff.
+func TestStalledLeaderIgnoresTransferBackoff(t *testing.T) {
 	c := newCluster(t, 308, nil)
 	l := c.leader()
 	l.stored(sequence(0))
 	for _, n := range c.nodes {
 		n.full.Store(true)
 	}
-	c.pass(40 * time.Second)
+	c.advance(40 * time.Second)
 	a, b := c.others(l)
 	a.full.Store(false)
 	b.full.Store(false)
@@ -202,54 +206,56 @@ func TestHungAfterAllWereFull(t *testing.T) {
 	before := c.clock.Now()
 	c.leader(l.n)
 	if took := c.clock.Now().Sub(before); took > 3*time.Second {
-		t.Errorf("another leader after %v", took)
+		t.Errorf("failover took %v, want at most 3s", took)
 	}
 }
 
-// The leader is gone: the replica with room campaigns, also when the full one would come first.
+// After the leader fails, the replica with space wins, even if the one with a full disk is first in
+// the campaign order.
 func TestFullReplicaLetsOthersCampaign(t *testing.T) {
 	for seed := range uint64(10) {
 		c := newCluster(t, 320+seed, nil)
 		l := c.leader()
 		a, b := c.others(l)
 		l.stored(sequence(0))
-		c.pass(time.Second)
+		c.advance(time.Second)
 		a.full.Store(true)
 		l.kill(seed%2 == 0)
 		before := c.clock.Now()
 		if next := c.leader(); next != b {
-			t.Fatalf("seed %d: the full one leads", seed)
+			t.Fatalf("seed %d: the replica with a full disk leads", seed)
 		}
 		if took := c.clock.Now().Sub(before); took > 3*time.Second {
-			t.Errorf("seed %d: a new leader after %v", seed, took)
+			t.Errorf("seed %d: failover took %v, want at most 3s", seed, took)
 		}
 	}
 }
 
-// Nothing reaches the leader, but what it sends arrives, so nobody misses it. When it gives up, another one leads at once.
-func TestDeafLeaderIsReplaced(t *testing.T) {
+// The leader receives nothing, but its heartbeats arrive, so no follower times out. When it steps
+// down, another replica takes over immediately.
+func TestLeaderThatReceivesNothingIsReplaced(t *testing.T) {
 	c := newCluster(t, 341, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	c.pass(time.Second)
+	c.advance(time.Second)
 	for _, o := range c.nodes {
 		c.cut[[2]int{o.n, old.n}] = true
 	}
 	before := c.clock.Now()
-	c.until("the old one gives up", func() bool { return !old.p.Status().Ready })
+	c.until("the old leader to step down", func() bool { return !old.p.Status().Ready })
 	gone := c.clock.Now()
 	c.leader()
 	if waited, took := gone.Sub(before), c.clock.Now().Sub(gone); waited > 2100*time.Millisecond || took > 100*time.Millisecond {
-		t.Errorf("the old one leads for %v, a new one %v later", waited, took)
+		t.Errorf("step-down after %v and new leader %v later, want at most 2.1s and 100ms", waited, took)
 	}
 }
 
-// A leader that goes offline leads no more at once, and another one leads at once.
+// A leader that goes offline is replaced immediately.
 func TestOfflineLeaderIsReplaced(t *testing.T) {
 	c := newCluster(t, 340, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	c.pass(time.Second)
+	c.advance(time.Second)
 	old.p.loop.TestHooks().FailWrite(errors.New("planted"))
 	before := c.clock.Now()
 	c.run()
@@ -258,10 +264,10 @@ func TestOfflineLeaderIsReplaced(t *testing.T) {
 	}
 	next := c.leader(old.n)
 	if took := c.clock.Now().Sub(before); took > 100*time.Millisecond {
-		t.Errorf("a new leader after %v", took)
+		t.Errorf("failover took too long: %v", took)
 	}
 	if base := next.stored(sequence(1)); base != 1 {
-		t.Fatalf("stored at %d", base)
+		t.Fatalf("offset = %d, want 1", base)
 	}
 	old.kill(false)
 }

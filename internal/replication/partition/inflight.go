@@ -10,50 +10,54 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// flight holds this leader's entries that are proposed or about to be, and whose answers are not out, in log order. It is
-// the one place where answers wait: a batch's own and those of its retries. An entry waits to be applied, and, while this
-// replica leads, to be on as many replicas as min.insync.replicas asks for. After it has stepped down its entries stay
-// until they are applied here, or cut off; when it leads again and serves, none of them is left.
+// inFlightQueue holds this leader's staged and proposed entries, in log order, until their
+// responses are released. It is the one place where a batch and its retries wait. An entry waits to
+// be applied and, while this replica leads, to reach min.insync.replicas replicas. After a
+// step-down, entries stay until they are applied or truncated; none is left when the replica serves
+// again.
 //
-// Invariants: indexes and offsets ascend; all proposed entries are of one term; the applied ones come first, then the other
-// proposed ones (index set), then the staged ones.
+// Indexes and offsets ascend, and all proposed entries have the same term. Applied entries come
+// first, then the other proposed entries (index set), then the staged ones.
 //
-// It is bounded: batches and retries by the bytes that the mailbox holds for each; clock entries, since each goes in front
-// of a batch; expire and evict entries, since nobody is named by two of them at once; and there is one log start entry.
+// The queue is bounded: batches and retries by the bytes they hold in the mailbox, clock entries
+// because each precedes a batch, expire and evict entries because no two name the same producer,
+// and log start entries because there is at most one.
 type inFlightQueue struct {
-	// queue[first:] are the entries, queue[first:applied] the applied ones, queue[first:staged] the proposed ones. Those
-	// before onDisk are on this leader's disk as far as heard of.
+	// queue[first:] holds the entries: queue[first:applied] are applied, queue[first:staged] are
+	// proposed, and queue[first:onDisk] are known to be fsynced by this leader.
 	queue                          []inFlight
 	first, applied, onDisk, staged int
 }
 
-// inFlight is a batch, or a command.
+// inFlight is a batch or a command in the inFlightQueue.
 type inFlight struct {
-	index    seglog.Index // 0: staged
+	index    seglog.Index // 0 while staged
 	term     batch.Term
-	base     batch.Offset // of a command: the offset that the next batch has
-	next     batch.Offset // after its last record; of a command the same as base
+	base     batch.Offset // for a command, the offset of the next batch
+	next     batch.Offset // offset after the last record; base for a command
 	id       batch.Identity
 	response response
 	retries  []response
-	// owed are the bytes that the mailbox holds for a batch that is answered: all of it until it is applied, then what it
-	// costs here, for as long as it stands behind one that is waited for.
+	// heldBytes is what an acknowledged batch still holds in the mailbox: its full size until it is
+	// applied, then submissionBytes while it is queued after an entry that has waiters.
 	heldBytes int
-	command   *command // nil: a batch
+	command   *command // nil for a batch
 }
 
-// command is a zero-width entry of this leader: of the fields clock, forget and logStart it has the one of its kind.
+// command is an entry without records. Its kind determines which of clock, remove and logStart is
+// set.
 type command struct {
 	kind     seglog.Kind
 	clock    int64
 	remove   []dedupe.ExpiredProducer
 	logStart batch.Offset
-	// applied runs when the entry is applied; nil: nothing is to be done.
+	// applied, if not nil, runs when the entry is applied.
 	applied func()
 }
 
-// stage adds an entry that goes into the next proposal. When there is no room at the end and more than half of the queue
-// is behind us, the rest moves to the front, so that a partition that is never idle does not grow its queue for ever.
+// stage adds an entry to the next proposal. If the slice is full and more than half consumed, the
+// rest moves to the front, so that the queue of a partition that is never idle does not grow
+// forever.
 func (f *inFlightQueue) stage(b inFlight) {
 	if len(f.queue) == cap(f.queue) && f.first > len(f.queue)/2 {
 		n := copy(f.queue, f.queue[f.first:])
@@ -64,7 +68,7 @@ func (f *inFlightQueue) stage(b inFlight) {
 	f.queue = append(f.queue, b)
 }
 
-// proposed says that Raft has accepted all that is staged, from index first on, in a term.
+// proposed records that Raft accepted all staged entries in term, starting at index first.
 func (f *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
 	for ; f.staged < len(f.queue); f.staged++ {
 		f.queue[f.staged].index, f.queue[f.staged].term = first, term
@@ -72,10 +76,10 @@ func (f *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
 	}
 }
 
-// withdraw removes what is staged and returns it.
+// withdraw removes and returns the staged entries.
 func (f *inFlightQueue) withdraw() []inFlight { return f.removeFrom(f.staged) }
 
-// cutOff removes what is proposed from an index on and not applied, and returns it.
+// truncate removes and returns the unapplied proposed entries from index from on.
 func (f *inFlightQueue) truncate(from seglog.Index) []inFlight {
 	waiting := f.queue[f.applied:f.staged]
 	at := f.applied + sort.Search(len(waiting), func(i int) bool { return waiting[i].index >= from })
@@ -93,7 +97,7 @@ func (f *inFlightQueue) removeFrom(at int) []inFlight {
 	return gone
 }
 
-// find returns the batch at base, nil when it is not here, and whether it is on this leader's disk.
+// find returns the batch at base, or nil, and whether this leader has fsynced it.
 func (f *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
 	waiting := f.queue[f.first:]
 	i := sort.Search(len(waiting), func(i int) bool { return waiting[i].next > base })
@@ -103,18 +107,18 @@ func (f *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
 	return &waiting[i], f.first+i < f.onDisk
 }
 
-// land takes note that an entry is applied, and returns it. An entry that an earlier leader proposed is not here.
+// markApplied marks an entry as applied and returns it. It returns nil for another leader's entry.
 func (f *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFlight {
 	if f.applied == f.staged || f.queue[f.applied].index != index {
 		return nil
 	}
 	landed := &f.queue[f.applied]
-	invariant.Check(landed.term == term, "entry %d of term %d is applied, of term %d was proposed and not cut off", index, term, landed.term)
+	invariant.Check(landed.term == term, "applied entry %d has term %d, but the entry in flight has term %d", index, term, landed.term)
 	f.applied++
 	return landed
 }
 
-// pop removes the oldest entry if it is applied, and not above enough or nobody waits for it.
+// pop removes the oldest entry if it is applied and either is at most enough or has no waiters.
 func (f *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
 	if f.first == f.applied || f.queue[f.first].index > enough && f.queue[f.first].awaited() {
 		return inFlight{}, false
@@ -129,7 +133,8 @@ func (f *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
 	return oldest, true
 }
 
-// flushed returns the next entry that is on this leader's disk, which holds all up to end, each once; nil for none.
+// nextFlushed returns each entry up to end, the leader's last fsynced index, once. It returns nil
+// when there are no more.
 func (f *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
 	if f.onDisk == f.staged || f.queue[f.onDisk].index > end {
 		return nil
@@ -138,19 +143,18 @@ func (f *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
 	return &f.queue[f.onDisk-1]
 }
 
-// awaited reports whether an answer waits for the entry.
+// awaited reports whether a response waits for the entry.
 func (f *inFlight) awaited() bool {
 	waits := false
 	f.each(func(w *response) { waits = waits || w.done != nil })
 	return waits
 }
 
-// eachAhead visits all that are not applied, in log order.
+// eachUnapplied visits the unapplied entries in log order.
 func (f *inFlightQueue) eachUnapplied(visit func(*inFlight)) {
 	for i := range f.queue[f.applied:] {
 		visit(&f.queue[f.applied+i])
 	}
 }
 
-// empty reports whether there is none.
 func (f *inFlightQueue) empty() bool { return f.first == len(f.queue) }

@@ -8,13 +8,13 @@ import (
 )
 
 // A queue that is never empty keeps its order and does not grow.
-func TestFlightThatNeverLands(t *testing.T) {
+func TestBusyInFlightQueueDoesNotGrow(t *testing.T) {
 	var f inFlightQueue
 	const pending = 10
 	landed := seglog.Index(0)
 	for i := range batch.Offset(10_000) {
 		f.stage(inFlight{base: i, next: i + 1, response: response{size: int(i)}})
-		if i%3 == 0 { // the others are proposed together with the next
+		if i%3 == 0 { // proposed together with the next entry
 			continue
 		}
 		f.proposed(seglog.Index(f.queue[f.staged].base)+1, 1)
@@ -31,7 +31,7 @@ func TestFlightThatNeverLands(t *testing.T) {
 		}
 	}
 	if c := cap(f.queue); c > 8*pending {
-		t.Fatalf("queue has room for %d, with %d in flight", c, pending)
+		t.Fatalf("queue capacity = %d with %d entries in flight", c, pending)
 	}
 	seen := landed
 	f.eachUnapplied(func(b *inFlight) {
@@ -42,7 +42,7 @@ func TestFlightThatNeverLands(t *testing.T) {
 	})
 }
 
-func TestFlightWithdraw(t *testing.T) {
+func TestWithdrawRemovesOnlyStagedEntries(t *testing.T) {
 	var f inFlightQueue
 	f.stage(inFlight{base: 0, next: 1, response: response{size: 1}})
 	f.proposed(7, 1)
@@ -52,7 +52,7 @@ func TestFlightWithdraw(t *testing.T) {
 		t.Fatalf("withdrawn %+v", w)
 	}
 	if b, ok := pop(&f, 7); !ok || b.base != 0 {
-		t.Fatalf("the proposed one is gone: %+v", b)
+		t.Fatalf("proposed entry was withdrawn too: %+v", b)
 	}
 }
 
@@ -66,7 +66,7 @@ func join(t *testing.T, f *inFlightQueue, base batch.Offset, w response) {
 	b.retries = append(b.retries, w)
 }
 
-// pop has an entry land, and removes it.
+// pop marks an entry as applied and removes it.
 func pop(f *inFlightQueue, index seglog.Index) (inFlight, bool) {
 	if f.markApplied(index, 1) == nil {
 		return inFlight{}, false

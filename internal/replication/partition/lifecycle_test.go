@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// held is how many bytes the mailbox holds.
+// held returns the bytes held in the mailbox.
 func (s *stack) held() int {
 	return s.partition.loop.TestHooks().HeldBytes()
 }
@@ -41,12 +41,11 @@ func wait(t *testing.T, what string, ended <-chan struct{}) {
 	select {
 	case <-ended:
 	case <-time.After(30 * time.Second):
-		t.Fatalf("%s does not come", what)
+		t.Fatalf("timed out waiting for %s", what)
 	}
 }
 
-// Whatever becomes of a submission, its bytes are given back.
-func TestEveryByteIsGivenBack(t *testing.T) {
+func TestEveryOutcomeReleasesMailboxBytes(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openFiles(t, gate, 1)
 	open := gate.Block()
@@ -56,7 +55,7 @@ func TestEveryByteIsGivenBack(t *testing.T) {
 	open()
 	must(t, s.partition.WaitOpen(t.Context()))
 	must(t, s.produce(batchOf(7, 0, 0, 1, []byte("a"))).Err)
-	answers := []Ack{
+	responses := []Ack{
 		early,
 		s.produce(batchOf(7, 0, 0, 1, []byte("applied, a retry"))),
 		s.produce(batchOf(7, 0, 5, 1, []byte("gap"))),
@@ -65,29 +64,28 @@ func TestEveryByteIsGivenBack(t *testing.T) {
 	open = gate.Block()
 	first := s.submit(batchOf(8, 0, 0, 1, []byte("b")))
 	<-gate.Blocked
-	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, on its way")))
+	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, in flight")))
 	wait(t, "the retry", retry.taken)
 	if want := first.size + retry.size + 2*submissionBytes; s.held() != want {
-		t.Fatalf("%d bytes are held while %d wait", s.held(), want)
+		t.Fatalf("held bytes = %d, want %d", s.held(), want)
 	}
 	broken := errors.New("input/output error")
 	gate.SyncErr.Store(&broken)
 	open()
-	answers = append(answers, first.wait(t), retry.wait(t), s.produce(batchOf(7, 0, 1, 1, []byte("offline"))))
+	responses = append(responses, first.wait(t), retry.wait(t), s.produce(batchOf(7, 0, 1, 1, []byte("offline"))))
 	for i, want := range []error{raftgroup.ErrNotLeader, nil, ErrRejected, ErrTooLarge, raftgroup.ErrStopped, raftgroup.ErrStopped, raftgroup.ErrOffline} {
-		if !errors.Is(answers[i].Err, want) {
-			t.Errorf("answer %d: %+v, want %v", i, answers[i], want)
+		if !errors.Is(responses[i].Err, want) {
+			t.Errorf("unexpected response %d: %+v, want %v", i, responses[i], want)
 		}
 	}
 	_ = s.partition.Close()
 	if s.held() != 0 || len(s.partition.sm.flight.queue) != 0 {
-		t.Fatalf("%d bytes are held, and %d batches, when all is answered", s.held(), len(s.partition.sm.flight.queue))
+		t.Fatalf("%d bytes and %d batches are held after all responses, want none", s.held(), len(s.partition.sm.flight.queue))
 	}
 	s.flushers.Close()
 }
 
-// Who waits for a replica to open hears of it when it is closed before.
-func TestClosedBeforeReady(t *testing.T) {
+func TestCloseBeforeReadyEndsWaitOpen(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openFiles(t, gate, 1)
 	open := gate.Block()
@@ -97,16 +95,16 @@ func TestClosedBeforeReady(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := s.partition.WaitOpen(ctx); !errors.Is(err, raftgroup.ErrStopped) {
-		t.Errorf("opened: %v", err)
+		t.Errorf("WaitOpen: %v", err)
 	}
 	open()
-	wait(t, "the end of Close", ended)
+	wait(t, "Close to return", ended)
 	s.flushers.Close()
 	must(t, s.state.Close())
 }
 
-// A replica that went offline still has entries on their way to the disk. Its log stays open until they are there: a
-// flusher that finds the file closed would take it for a broken disk, and end the process.
+// An offline replica may still have writes pending. Its log must stay open until they finish, or
+// the flusher would mistake the closed file for a disk failure and end the process.
 func TestCloseWaitsForTheFlusher(t *testing.T) { synctest.Test(t, closeWhileFlushing) }
 
 func closeWhileFlushing(t *testing.T) {
@@ -120,14 +118,15 @@ func closeWhileFlushing(t *testing.T) {
 	<-gate.Blocked
 	b := s.submit(batchOf(7, 0, 1, 1, []byte("b")))
 	wait(t, "the second batch", b.taken)
-	// What is applied next does not follow the rule; the loop waits for the disk and looks at the table afterwards.
+	// Make the next applied entry contradict the table. The loop reads the table only after the
+	// fsync.
 	h, _ := batch.ParseHeader(batchOf(7, 0, 0, 1, nil))
 	s.do(func(time.Time) { s.partition.sm.table.Record(h.Identity(), 0) })
 	second := gate.Block()
 	first()
 	for _, p := range []*pending{a, b} {
 		if got := p.wait(t); !errors.Is(got.Err, raftgroup.ErrStopped) {
-			t.Fatalf("answer of a partition that went offline: %+v", got)
+			t.Fatalf("response after going offline = %+v, want ErrStopped", got)
 		}
 	}
 	<-gate.Blocked // the second batch is written and in its fdatasync
@@ -135,11 +134,11 @@ func closeWhileFlushing(t *testing.T) {
 	synctest.Wait()
 	select {
 	case <-ended:
-		t.Error("closed while the flusher works")
+		t.Error("Close returned during a flush")
 	default:
 	}
 	second()
-	wait(t, "the end of Close", ended)
+	wait(t, "Close to return", ended)
 	s.flushers.Close()
 	if err := fatal.Load(); err != nil {
 		t.Fatalf("fatal: %v", *err)
@@ -147,8 +146,7 @@ func closeWhileFlushing(t *testing.T) {
 	must(t, s.state.Close())
 }
 
-// The disk fails while a partition is being closed, with batches on their way and submitters at the door.
-func TestFailureWhileClosing(t *testing.T) {
+func TestFsyncFailureDuringCloseFailsBatchesInFlight(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openFiles(t, gate, 1)
 	var fatal atomic.Bool
@@ -163,27 +161,28 @@ func TestFailureWhileClosing(t *testing.T) {
 	})
 	select {
 	case <-ended:
-		t.Fatal("closed with a batch on its way")
+		t.Fatal("Close returned with a batch in flight")
 	case <-p.done:
-		t.Fatal("answered before the sync")
+		t.Fatal("response before the fsync")
 	default:
 	}
 	broken := errors.New("input/output error")
 	gate.SyncErr.Store(&broken)
 	open()
 	if a := p.wait(t); !errors.Is(a.Err, raftgroup.ErrStopped) {
-		t.Fatalf("answer after a failed sync: %+v", a)
+		t.Fatalf("response after a failed fsync = %+v, want ErrStopped", a)
 	}
-	wait(t, "the end of Close", ended)
+	wait(t, "Close to return", ended)
 	replicatest.WaitFor(t, fatal.Load)
 	if s.held() != 0 {
-		t.Fatalf("%d bytes held", s.held())
+		t.Fatalf("held bytes = %d, want 0", s.held())
 	}
 	s.flushers.Close()
 }
 
-// Closing turns away those who wait for room and lets the others end.
-func TestCloseWhileSubmittersWait(t *testing.T) {
+// Close rejects the submitters that are blocked on the mailbox limit, and completes the accepted
+// batches.
+func TestCloseRejectsBlockedSubmitters(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openStack(t, gate, 1)
 	open := gate.Block()
@@ -193,7 +192,7 @@ func TestCloseWhileSubmittersWait(t *testing.T) {
 		in = append(in, s.submit(batchOf(id, 0, 0, 1, payload)))
 	}
 	<-gate.Blocked
-	var turnedAway atomic.Int64
+	var rejected atomic.Int64
 	var waiting sync.WaitGroup
 	for id := range batch.ProducerID(5) {
 		b := batchOf(100+id, 0, 0, 1, payload)
@@ -201,62 +200,62 @@ func TestCloseWhileSubmittersWait(t *testing.T) {
 		waiting.Go(func() {
 			p := newPending()
 			if err := s.partition.Submit(&Submission{Batch: b, Header: h, Done: p}); !errors.Is(err, raftgroup.ErrStopped) {
-				t.Errorf("submitted to a partition that is being closed: %v", err)
+				t.Errorf("Submit during Close = %v, want ErrStopped", err)
 			}
-			turnedAway.Add(1)
+			rejected.Add(1)
 		})
 	}
 	ended := background(func() { must(t, s.partition.Close()) })
-	wait(t, "the end of those who wait", background(waiting.Wait))
+	wait(t, "blocked submitters to return", background(waiting.Wait))
 	open()
 	for _, p := range in {
 		must(t, p.wait(t).Err)
 	}
-	wait(t, "the end of Close", ended)
+	wait(t, "Close to return", ended)
 	if s.held() != 0 {
-		t.Fatalf("%d bytes held", s.held())
+		t.Fatalf("held bytes = %d, want 0", s.held())
 	}
-	// After the end: no read, no write, and a reader that waits is told.
+	// A closed partition is not ready and cannot be read.
 	if st := s.partition.Status(); st.Ready || st.HighWatermark != batch.Offset(len(in)) {
-		t.Errorf("status after the end: %+v", st)
+		t.Errorf("unexpected status after Close: %+v", st)
 	}
 	if _, err := s.partition.Read(nil, 0, 1, true); err == nil || errors.Is(err, fs.ErrClosed) {
-		t.Errorf("read after the end: %v", err)
+		t.Errorf("Read after Close = %v, want an error other than fs.ErrClosed", err)
 	}
 	s.flushers.Close()
 	must(t, s.state.Close())
 }
 
-// A base snapshot may stand long after the first clock entry. Its log time goes on from there with the time that passes
-// here, and does not count what passed before.
-func TestLogTimeGoesOnFromTheBase(t *testing.T) {
+// A snapshot may be taken long after the first clock entry. Log time continues from the snapshot's
+// clock and counts only the time since it was loaded.
+func TestLogTimeResumesFromSnapshot(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(5000)
 	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: table.AppendTo(nil)}).opened()
 	defer s.close()
 	must(t, s.produce(batchOf(7, 0, 0, 1, []byte("a"))).Err)
 	if got := s.clocks(); len(got) != 0 {
-		t.Fatalf("clock entries %v, and no time has passed", got)
+		t.Fatalf("clock entries = %v, want none before time passes", got)
 	}
 	s.clock.Advance(61 * time.Second)
 	must(t, s.produce(batchOf(7, 0, 1, 1, []byte("b"))).Err)
 	if got := s.clocks(); !slices.Equal(got, []int64{66_000}) {
-		t.Fatalf("clock entries %v", got)
+		t.Fatalf("clock entries = %v, want [66000]", got)
 	}
 }
 
-// More is in flight, and later in the log, than Raft gives out at once to apply.
-func TestPagesOfCommittedEntries(t *testing.T) {
+// More entries are in flight, and later in the log, than Raft hands out for applying at once.
+func TestCommittedEntriesSpanningSeveralReadysAreApplied(t *testing.T) {
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
-	const batches = 2 * raftgroup.TestMaxMessageBytes / (batch.HeaderSize + 10) // of stubs
+	const batches = 2 * raftgroup.TestMaxMessageBytes / (batch.HeaderSize + 10) // header stubs
 	var all []*pending
 	for range batches / 3 {
 		all = append(all, s.submit(batchOf(-1, -1, -1, 3, nil)))
 	}
 	for i, p := range all {
 		if a := p.wait(t); a.Err != nil || a.Base != batch.Offset(3*i) {
-			t.Fatalf("answer %d: %+v", i, a)
+			t.Fatalf("unexpected response %d: %+v", i, a)
 		}
 	}
 	for range 2 * batches / 3 {
@@ -269,18 +268,17 @@ func TestPagesOfCommittedEntries(t *testing.T) {
 	s = openStack(t, fs, 1)
 	defer s.close()
 	if st := s.partition.Status(); st.HighWatermark != batch.Offset(3*len(all)) || st.NextOffset != st.HighWatermark {
-		t.Fatalf("status after a restart: %+v, stored were %d", st, 3*len(all))
+		t.Fatalf("status after restart = %+v, want high watermark %d", st, 3*len(all))
 	}
 	if a := s.produce(batchOf(7, 0, 0, 1, nil)); a.Err != nil || a.Base != batch.Offset(3*len(all)) {
 		t.Fatalf("%+v", a)
 	}
 }
 
-// A batch that does not stand at the next offset is not what this replica's rule stored, wherever it stands.
-func TestAppliedAtAnotherOffset(t *testing.T) {
+func TestBatchAtWrongOffsetIsAMismatch(t *testing.T) {
 	for at := range batch.Offset(3) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &stateMachine{Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 1}
+		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1}
 		b := batchOf(7, 0, 0, 1, nil)
 		batch.SetOffsetAndTerm(b, at, 1)
 		err := p.Apply(time.Time{}, &pb.Entry{Index: new(uint64(2)), Data: b})
@@ -290,9 +288,8 @@ func TestAppliedAtAnotherOffset(t *testing.T) {
 	}
 }
 
-// A partition whose log begins at a later offset says so in every answer.
-func TestAnswersNameTheLogStart(t *testing.T) {
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: 5, NextOffset: 5, Body: newborn().Body}).opened()
+func TestResponsesIncludeLogStartOffset(t *testing.T) {
+	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: 5, NextOffset: 5, Body: initialSnapshot().Body}).opened()
 	defer s.close()
 	for _, what := range []string{"batch", "retry"} {
 		if a := s.produce(batchOf(7, 0, 0, 3, nil)); a.Base != 5 || a.LogStart != 5 || a.Err != nil {
@@ -300,7 +297,7 @@ func TestAnswersNameTheLogStart(t *testing.T) {
 		}
 	}
 	if a := s.produce(batchOf(7, 0, 9, 1, nil)); a.Base != -1 || a.LogStart != 5 || !errors.Is(a.Err, ErrRejected) {
-		t.Errorf("refusal: %+v", a)
+		t.Errorf("unexpected rejection %+v", a)
 	}
 	if _, err := s.partition.Read(nil, 4, 1, true); !errors.Is(err, ErrOutOfRange) {
 		t.Errorf("read below the log start: %v", err)
@@ -310,14 +307,14 @@ func TestAnswersNameTheLogStart(t *testing.T) {
 	}
 	newest, err := s.partition.NewestTime(6, 8)
 	if found, missing := s.partition.FindTime(6, 8, newest); err != nil || missing != nil || found != 5 {
-		t.Errorf("the newest time is %d, %v, and at offset %d, %v", newest, err, found, missing)
+		t.Errorf("NewestTime = %d, %v; FindTime = %d, %v; want offset 5", newest, err, found, missing)
 	}
 	if st := s.partition.Status(); st.LogStart != 5 || st.HighWatermark != 8 {
-		t.Errorf("status %+v", st)
+		t.Errorf("unexpected status %+v", st)
 	}
 }
 
-// observer is a submission that looks at the partition at the moment of its answer.
+// observer is a Completion that records the partition's status at the time of the response.
 type observer struct {
 	*pending
 	partition *Replica
@@ -329,18 +326,18 @@ func (o *observer) Done(a Ack) {
 	o.pending.Done(a)
 }
 
-// What a status says, and when: the high watermark before the answers that follow from it; what is proposed and not
-// committed lies inside the log and is not given to readers; and readers that wait hear when there is no leader any more.
-func TestStatusAndReaders(t *testing.T) {
+// The high watermark is published before the responses that depend on it. Uncommitted batches are
+// inside the log but not readable. Watchers wake when readiness changes.
+func TestStatusIsPublishedBeforeResponses(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openFiles(t, gate, 1)
 	open := gate.Block()
 	s.start(func(error) {})
-	wake := make(waking, 1)
+	wake := make(chanWatcher, 1)
 	s.partition.Watch(wake)
 	open()
 	must(t, s.partition.WaitOpen(t.Context()))
-	wait(t, "the waking of a reader when the partition is ready", wake1(wake))
+	wait(t, "a watcher to wake when the partition is ready", wake1(wake))
 
 	open = gate.Block()
 	b := batchOf(7, 0, 0, 1, nil)
@@ -353,15 +350,15 @@ func TestStatusAndReaders(t *testing.T) {
 		t.Errorf("read at the log end: %d bytes, %v", len(data), err)
 	}
 	if data, err := s.partition.Read(nil, 0, 100, true); err != nil || len(data) != 0 {
-		t.Errorf("read of what is not committed: %d bytes, %v", len(data), err)
+		t.Errorf("read of an uncommitted batch: %d bytes, %v", len(data), err)
 	}
 	if _, err := s.partition.Read(nil, 2, 100, true); !errors.Is(err, ErrOutOfRange) {
-		t.Errorf("read behind the log end: %v", err)
+		t.Errorf("read past the log end = %v, want ErrOutOfRange", err)
 	}
 	open()
 	must(t, o.wait(t).Err)
 	if o.status.HighWatermark != 1 {
-		t.Errorf("status at the answer: %+v", o.status)
+		t.Errorf("status at the response = %+v, want high watermark 1", o.status)
 	}
 	s.partition.Watch(wake)
 	for len(wake) > 0 {
@@ -370,10 +367,10 @@ func TestStatusAndReaders(t *testing.T) {
 	broken := errors.New("input/output error")
 	gate.SyncErr.Store(&broken)
 	s.produce(batchOf(7, 0, 1, 1, nil))
-	wait(t, "the waking of a reader when the partition is offline", wake1(wake))
+	wait(t, "a watcher to wake when the partition goes offline", wake1(wake))
 	_ = s.partition.Close()
 	s.flushers.Close()
 }
 
-// wake1 is closed when wake has got a value.
+// wake1 returns a channel that is closed once wake receives a value.
 func wake1(wake <-chan struct{}) <-chan struct{} { return background(func() { <-wake }) }

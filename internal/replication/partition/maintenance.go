@@ -23,24 +23,24 @@ type taskArgs struct {
 	retentionLimit batch.Offset
 }
 
-// Housekeep has the chores done soon, in the partition's own goroutine. It does not wait.
+// ScheduleMaintenance runs tasks soon on the loop goroutine. It does not block.
 func (p *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	if p.loop != nil {
 		p.tasks.Add(tasks, func() bool { return p.loop.Post(p.runMaintenance) })
 	}
 }
 
-// Obey has the partition obey other settings soon, before any batch that is submitted later. They are what newest returns in the
-// partition's own goroutine: so the newest count, whoever called last. It does not wait.
+// ApplyConfig replaces the settings before any batch that is submitted later. It calls newest on
+// the loop goroutine, so the latest settings win whatever the order of calls. It does not block.
 func (p *Replica) ApplyConfig(newest func() *Settings) {
 	if p.loop != nil {
 		p.loop.Post(func(time.Time) { p.sm.applyConfig(newest()) })
 	}
 }
 
-// EvictIdle has up to most producers forgotten soon, least recently used first, of those that have been idle for as
-// long as idle, and at least for ProducerEvictionMinAge. It does not wait. Of two calls that come close together the
-// second may count for both.
+// EvictIdle schedules the eviction of up to most producers, least recently used first, among those
+// that have been idle for both idle and ProducerEvictionMinAge. It does not block. Of two calls
+// close together, the second may replace the first.
 func (p *Replica) EvictIdle(idle time.Duration, most int) {
 	p.args.mu.Lock()
 	p.args.idle, p.args.most = idle, most
@@ -48,9 +48,9 @@ func (p *Replica) EvictIdle(idle time.Duration, most int) {
 	p.ScheduleMaintenance(taskEvictProducers)
 }
 
-// ApplyRetention is Housekeep(Retain), and also moves the log start past the segments that are
-// expired by the partition's own settings and clock, but never above limit. The caller derives
-// limit from a LogExtent. It does not wait.
+// ApplyRetention schedules raftgroup.TaskRetention, and also advances the log start offset past the
+// segments that are expired by the partition's own settings and clock, but never above limit. The
+// caller derives limit from a LogExtent. It does not block.
 func (p *Replica) ApplyRetention(limit batch.Offset) {
 	p.args.mu.Lock()
 	p.args.retentionLimit = limit
@@ -79,7 +79,7 @@ func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
 	return min(s.expiredBefore(now.UnixMilli(), e.segments), e.high)
 }
 
-// housekeep does in the loop what the agenda says.
+// runMaintenance runs the scheduled tasks on the loop goroutine.
 func (p *Replica) runMaintenance(now time.Time) {
 	tasks := p.tasks.Take()
 	if tasks&raftgroup.TaskExpireProducers != 0 {
@@ -104,9 +104,10 @@ func (p *Replica) runMaintenance(now time.Time) {
 	}
 }
 
-// DeleteRecords moves the log start up to before, or to the high watermark when before is -1. It returns the log start
-// when that is durable; one that is higher already stays. ErrOutOfRange: before lies above the high watermark. ErrStopped,
-// or the error of a ctx that ends first: the log start may move nevertheless.
+// DeleteRecords advances the log start offset to before, or to the high watermark if before is -1.
+// It returns the log start offset once that is durable; the offset never moves back. It returns
+// ErrOutOfRange if before is above the high watermark. After raftgroup.ErrStopped or the context's
+// error, the offset may still advance.
 func (p *Replica) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
 	if p.loop == nil {
 		return -1, p.offline()

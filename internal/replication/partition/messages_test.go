@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// What no replica in order sends changes nothing, and ends nothing: not at a follower, not at a leader.
-func TestMessagesThatCannotBe(t *testing.T) {
+// A message that no correct replica sends has no effect on a follower or a leader.
+func TestInvalidRaftMessagesAreDropped(t *testing.T) {
 	c := newCluster(t, 20, nil)
 	l := c.leader()
 	l.stored(sequence(0))
@@ -19,17 +19,17 @@ func TestMessagesThatCannotBe(t *testing.T) {
 			from = f
 		}
 		before := to.p.Status()
-		for i, m := range impossible(from, to) {
+		for i, m := range invalidMessages(from, to) {
 			m.From, m.To = or(m.From, uint64(replicaOf(from.n))), or(m.To, uint64(replicaOf(to.n)))
 			m.Term = or(m.Term, uint64(before.Term))
 			if to.p.sm.TestHooks().Validate(m) == nil {
-				t.Errorf("message %d to node %d is taken: %v", i, to.n, m)
+				t.Errorf("message %d to node %d passed validation: %v", i, to.n, m)
 			}
 			to.p.Receive(m)
 			c.run()
 		}
 		if now := to.p.Status(); now.Term != before.Term || now.Offline != nil || now.HighWatermark != before.HighWatermark {
-			t.Errorf("status %+v, was %+v", now, before)
+			t.Errorf("unexpected status %+v, was %+v", now, before)
 		}
 	}
 	l.stored(sequence(1))
@@ -42,7 +42,7 @@ func or(have *uint64, instead uint64) *uint64 {
 	return &instead
 }
 
-func impossible(from, to *clusterNode) []*pb.Message {
+func invalidMessages(from, to *clusterNode) []*pb.Message {
 	last := uint64(to.p.sm.LastIndex())
 	term := uint64(to.p.sm.Term())
 	entry := func(index, term uint64, data []byte) *pb.Entry {

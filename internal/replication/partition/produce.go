@@ -15,64 +15,67 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// errOutrun refuses what lies behind batches that were put off.
-var errGapAfterRejection = fmt.Errorf("%w: a batch of this producer before this one was refused a moment ago, and is to come first", raftgroup.ErrNotLeader)
+// errGapAfterRejection rejects a batch whose predecessor just got a retriable error.
+var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error: retry the earlier batches first", raftgroup.ErrNotLeader)
 
-// errElsewhere refuses what may lie behind batches that went to an earlier leader.
-var errGapAfterFailover = fmt.Errorf("%w: a batch of this producer before this one may lie with an earlier leader, and is to come first", raftgroup.ErrNotLeader)
+// errGapAfterFailover rejects a batch whose predecessor may have gone to an earlier leader.
+var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: retry the earlier batches first", raftgroup.ErrNotLeader)
 
 // errStaleMetadata rejects a batch for a topic that may have been deleted or reconfigured.
 var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadata is current", raftgroup.ErrNotLeader)
 
-// partitionCore is the pure core of a partition: it decides, proposes and applies.
+// stateMachine is a partition's raftgroup.StateMachine. It decides on batches, proposes them and
+// applies them. The loop goroutine owns it.
 type stateMachine struct {
 	*raftgroup.Core
 	settings *Settings
 	host     Host
 	logger   *slog.Logger
 
-	// table is a function of the committed entries alone; head is table plus own proposals.
-	table *dedupe.Table
-	head  *dedupe.PendingState
-	// high is the offset after the last applied batch, next the one after the last proposed.
+	// table is the producer state of the committed entries alone. pending adds this leader's
+	// proposals.
+	table   *dedupe.Table
+	pending *dedupe.PendingState
+	// highWatermark is the offset after the last applied batch, next the offset after the last
+	// proposed one.
 	highWatermark, next batch.Offset
-	// logStart is that of the newest log start entry that is applied, starting of the newest that is proposed: the
-	// two differ while one is on its way. retained is the first offset that the log held when it was opened.
+	// logStart comes from the latest applied log start entry and proposedLogStart from the latest
+	// proposed one; they differ while one is in flight. firstRetained is the log's first offset
+	// when it was opened.
 	logStart, proposedLogStart, firstRetained batch.Offset
-	// clockApplied is when the table got its clock here, from an entry or from the base snapshot, or when this replica began to
-	// serve, if that was later.
+	// clockApplied is when the table got its clock from an entry or a snapshot, or when this
+	// replica started serving if that was later.
 	clockApplied time.Time
-	// inherited is the log time of the newest clock entry that was proposed by an earlier leader, or with other settings; -1
-	// without one.
+	// inheritedClock is the log time of the latest clock entry proposed by an earlier leader or
+	// under other settings, or -1.
 	inheritedClock int64
-	// segmentClock is the log time of the first applied batch of the segment that entries are applied from, -1 while
-	// it has none.
+	// segmentClock is the log time of the first applied batch in the segment being applied, or -1.
 	segmentClock int64
-	// counted is how many producers the node was told of.
+	// counted is how many of the node's producer count belong to this partition.
 	counted int
-	// compared is when the table was last held against a checksum.
+	// compared is when a checksum was last verified.
 	compared time.Time
 
 	flight         inFlightQueue
-	waitingRetries []waitingRetry // ascending
-	// deletions wait for the log start to move: one for each call of DeleteRecords that has not returned, and those that
-	// have given up since the newest came.
+	waitingRetries []waitingRetry // ascending by index
+	// deletions wait for the log start offset to advance: one per running DeleteRecords call, plus
+	// the calls canceled since the latest one arrived.
 	deletions           []deletion
-	rejections          []*pendingRejection // with ascending indexes
+	rejections          []*pendingRejection // ascending by index
 	firstBatches        reorder.PendingFirstBatches
 	retriableRejections reorder.RetriableRejections
 	failoverGrace       reorder.FailoverGrace
 	priorWindows        reorder.PriorTermWindows
 
-	entries []*pb.Entry   // of the proposal in the making; flight has staged one for each
-	staged  []*Submission // those of the batches among them
+	entries []*pb.Entry   // the next proposal; each is also staged in flight
+	staged  []*Submission // the submissions among entries
 
-	// What the turn has ended, for publish.
+	// Results of the current turn, for Publish.
 	responses  []response
-	freed      int // bytes that the mailbox need not hold any more, beside those of answers
+	freed      int // mailbox bytes to release in addition to those of responses
 	afterTurn  []func()
 	startMoved bool
-	// resumed counts producers that began in the middle, because they may have been forgotten; the shell reports them.
+	// resumed counts possibly expired producers that started at a nonzero sequence, for the log.
 	resumed int
 }
 
@@ -80,14 +83,14 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	base := cfg.Log.LoadedSnapshot()
 	table, err := dedupe.Parse(base.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read base snapshot at index %d: %w", base.Index, err)
+		return nil, fmt.Errorf("read snapshot at index %d: %w", base.Index, err)
 	}
 	segments := cfg.Log.Segments()
 	p := &stateMachine{
 		host:             host,
 		logger:           cfg.Logger,
 		table:            table,
-		head:             dedupe.NewPendingState(table),
+		pending:          dedupe.NewPendingState(table),
 		highWatermark:    base.NextOffset,
 		next:             segments.NextOffset(),
 		logStart:         base.LogStart,
@@ -101,29 +104,29 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	}
 	p.SetHealthChecks(host.DiskFull, host.MetadataStale)
 	p.applyConfig(settings)
-	if p.MultiVoter() { // what is not applied may be cut off
+	if p.MultiVoter() { // unapplied entries may be truncated
 		p.next = p.highWatermark
 	}
 	return p, nil
 }
 
-// obey has the partition obey other settings from now on.
+// applyConfig replaces the settings.
 func (p *stateMachine) applyConfig(s *Settings) {
-	p.settings, p.inheritedClock = s, p.head.Clock()
+	p.settings, p.inheritedClock = s, p.pending.Clock()
 	if s.SegmentBytes > 0 {
 		p.Log().Segments().SetSegmentBytes(s.SegmentBytes)
 	}
 	p.ConfigureISR(s.MinInSync, s.LagMax)
 }
 
-// produce decides each submission in order and proposes all that are to be stored at once. Answers that need not
-// wait are in p.answers afterwards.
+// produce decides on each submission in order and proposes the new batches together. Responses that
+// need not wait are left in p.responses.
 func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 	full, stale := p.host.DiskFull(), p.host.MetadataStale()
 	p.SetNow(now)
 	for _, s := range subs {
 		if stale && p.Ready() {
-			p.rejectRetriable(now, s, p.head.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
+			p.rejectRetriable(now, s, p.pending.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
 			continue
 		}
 		p.admit(now, s, full)
@@ -131,22 +134,24 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 	p.proposeStaged()
 }
 
-// admit decides one submission: it is answered, joins the wait for its original, or is staged for the proposal. A retry
-// is recognised before all that may have changed since the original was stored. On a full disk nothing else is said of a
-// batch, true as it may be: a client that hears of a full disk for one batch and of a gap for those behind it would
-// take the gap for a loss.
+// admit decides on one submission: it is rejected, waits for its original, or is staged.
+//
+// Duplicates are detected first, before any check whose result may have changed since the original
+// was stored. A full disk takes precedence over all other rejections: a client that got a disk
+// error for one batch and a sequence gap for the next would assume data loss.
 func (p *stateMachine) admit(now time.Time, s *Submission, full bool) {
 	id := s.Header.Identity()
 	reason := p.CheckReady()
-	if reason != nil && !p.CaughtUp() { // what the head would say may be wrong
-		p.rejectRetriable(now, s, p.table.Decide(id).Outcome != dedupe.Duplicate, reason) // else another leader has stored it
+	if reason != nil && !p.CaughtUp() { // the pending state may be out of date
+		// a duplicate was stored by another leader
+		p.rejectRetriable(now, s, p.table.Decide(id).Outcome != dedupe.Duplicate, reason)
 		return
 	}
 	if s.Term != 0 && s.Term != p.Term() {
 		p.reject(s, Ack{Err: raftgroup.ErrNotLeader})
 		return
 	}
-	d := p.head.Decide(id)
+	d := p.pending.Decide(id)
 	p.priorWindows.Check(&d, id, p.table, p.next, now)
 	if d.AddsProducer() {
 		p.firstBatches.Check(&d, id, now)
@@ -195,26 +200,26 @@ func (p *stateMachine) admit(now time.Time, s *Submission, full bool) {
 	p.stageBatch(now, s, id, d)
 }
 
-// unfit says why a batch that is new is not to be stored, whoever sent it: an error that stays the same for as long as the settings
-// do, and almost so for a timestamp.
+// validate checks a new batch against the size and timestamp limits. A retry fails the same way
+// until the settings change or, for a timestamp, time passes.
 func (settings *Settings) validate(s *Submission, now time.Time) error {
 	wall, newest := now.UnixMilli(), s.Header.MaxTimestamp
 	switch {
 	case s.Header.Size > settings.MaxMessageBytes:
 		return fmt.Errorf("%w: expected at most %d bytes", ErrTooLarge, settings.MaxMessageBytes)
 	case newest > wall && newest-wall > settings.TimestampAfterMax:
-		return fmt.Errorf("%w: expected at most %d, the broker's clock and message.timestamp.after.max.ms=%d, got %d",
+		return fmt.Errorf("%w: expected at most %d (broker time plus message.timestamp.after.max.ms=%d), got %d",
 			ErrTimestamp, wall+settings.TimestampAfterMax, settings.TimestampAfterMax, newest)
 	case s.MinTimestamp < wall-settings.TimestampBeforeMax:
-		return fmt.Errorf("%w: expected at least %d, the broker's clock less message.timestamp.before.max.ms=%d, got %d",
+		return fmt.Errorf("%w: expected at least %d (broker time minus message.timestamp.before.max.ms=%d), got %d",
 			ErrTimestamp, wall-settings.TimestampBeforeMax, settings.TimestampBeforeMax, s.MinTimestamp)
 	default:
 		return nil
 	}
 }
 
-// repeat answers a retry, or has it wait for its original. Offline, whether an original that is not applied is stored
-// will not be known here; one that is applied is.
+// handleDuplicate acknowledges a retry or makes it wait for its original. An offline replica can
+// vouch only for an original that is applied.
 func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 	if p.Offline() != nil && (d.Base >= p.highWatermark || !p.MajoritySuffices()) {
 		p.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, p.Offline())})
@@ -224,7 +229,8 @@ func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 	p.wait(d.Base, responseTo(s, Ack{Base: d.Base, Decision: d}))
 }
 
-// postpone refuses a batch for a reason that passes; begins: it may be its producer's beginning.
+// rejectRetriable rejects a batch with a retriable error. maybeFirst means that it may be the
+// producer's first batch here.
 func (p *stateMachine) rejectRetriable(now time.Time, s *Submission, begins bool, reason error) {
 	id := s.Header.Identity()
 	if begins {
@@ -234,7 +240,8 @@ func (p *stateMachine) rejectRetriable(now time.Time, s *Submission, begins bool
 	p.reject(s, Ack{Err: reason})
 }
 
-// comesAgain notes a batch that was taken back, or not judged in the end: it may be its producer's beginning.
+// expectRetry records a batch that was withdrawn, truncated or left undecided. It may be its
+// producer's first batch here.
 func (p *stateMachine) expectRetry(id batch.Identity) {
 	p.firstBatches.Add(id, p.Now())
 	p.retriableRejections.Add(id, p.Now())
@@ -246,7 +253,7 @@ func (p *stateMachine) reject(s *Submission, ack Ack) {
 	p.responses = append(p.responses, responseTo(s, ack))
 }
 
-// stageBatch gives the batch its place in the log.
+// stageBatch assigns the batch its offset and term and adds it to the next proposal.
 func (p *stateMachine) stageBatch(now time.Time, s *Submission, id batch.Identity, d dedupe.Decision) {
 	p.stageClock(now)
 	p.firstBatches.Proposed(id)
@@ -270,23 +277,23 @@ func (p *stateMachine) stage(data []byte, f inFlight) {
 	p.track(&f)
 }
 
-// note counts an entry in that is on its way.
+// track adds an in-flight entry to the pending state.
 func (p *stateMachine) track(f *inFlight) {
 	p.next = f.next
 	switch c := f.command; {
 	case c == nil:
-		p.head.Record(f.id, f.base)
+		p.pending.Record(f.id, f.base)
 	case c.kind == seglog.KindClock:
-		p.head.SetClock(c.clock)
+		p.pending.SetClock(c.clock)
 	case c.kind == seglog.KindLogStart:
 		p.proposedLogStart = c.logStart
 	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
-		p.head.Expire(c.remove)
+		p.pending.Expire(c.remove)
 		p.firstBatches.ProducersRemoved(c.remove)
 	}
 }
 
-// send proposes all that is staged.
+// proposeStaged proposes all staged entries.
 func (p *stateMachine) proposeStaged() {
 	if len(p.entries) == 0 {
 		return
@@ -305,26 +312,28 @@ func (p *stateMachine) proposeStaged() {
 	p.entries, p.staged = p.entries[:0], p.staged[:0]
 }
 
-// withdraw takes back all that was staged, after Raft has refused the whole proposal: nothing of it was accepted. The head
-// cannot take proposals back, so it is made anew from the table and those that are still on their way.
+// withdraw takes back the staged entries after Raft has dropped the whole proposal. The pending
+// state cannot undo entries, so it is rebuilt from the table and the entries still in flight.
 func (p *stateMachine) withdraw(reason error) {
 	withdrawn := p.flight.withdraw()
 	p.abandon(withdrawn, reason)
 	p.cancelRejectionsAfter(p.LastIndex(), reason)
 	for _, f := range withdrawn {
 		switch {
-		case f.command == nil && p.MultiVoter(): // while leadership is handed over, which may fail
+		case f.command == nil && p.MultiVoter():
+			// dropped during a leadership transfer, which may fail
 			p.expectRetry(f.id)
 		case f.command == nil:
 		case f.command.kind == seglog.KindLogStart:
 			p.failDeletions(reason)
 		}
 	}
-	p.head, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.flight.eachUnapplied(p.track)
 }
 
-// fail implements machine: what Raft has accepted may be stored or not, so nobody is told either.
+// Fail implements raftgroup.StateMachine. Entries that Raft accepted may or may not be stored, so
+// their waiters get ErrStopped, which claims neither.
 func (p *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
@@ -338,7 +347,7 @@ func (p *stateMachine) status() Status {
 	s := Status{
 		Ready: p.Ready(), Term: p.Term(),
 		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
-		Producers: p.head.Producers(),
+		Producers: p.pending.Producers(),
 		Leader:    p.Leader(),
 		Diverged:  p.Diverged(),
 	}

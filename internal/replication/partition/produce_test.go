@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestAppendAndRetry(t *testing.T) {
+func TestRetryGetsOriginalOffset(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
 	first := batchOf(7, 0, 0, 3, []byte("abc"))
@@ -46,11 +46,11 @@ func TestAppendAndRetry(t *testing.T) {
 		t.Fatalf("%d batches stored, want 3", n)
 	}
 	if st := s.partition.Status(); st.HighWatermark != 6 || st.NextOffset != 6 || !st.Ready {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 }
 
-func TestSizeLimitIsBehindTheRetry(t *testing.T) {
+func TestDuplicateCheckPrecedesSizeLimit(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
 	small := batchOf(7, 0, 0, 1, []byte("a"))
@@ -64,11 +64,11 @@ func TestSizeLimitIsBehindTheRetry(t *testing.T) {
 		t.Fatalf("large batch: %+v", a)
 	}
 	if a := s.produce(batchOf(7, 0, 1, 1, []byte("b"))); a.Err != nil || a.Base != 1 {
-		t.Fatalf("the refused batch used up a sequence: %+v", a)
+		t.Fatalf("rejected batch consumed a sequence number: %+v", a)
 	}
 }
 
-func TestNoAnswerBeforeTheSync(t *testing.T) {
+func TestNoResponseBeforeFsync(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openStack(t, fs, 1)
 	defer s.close()
@@ -77,7 +77,7 @@ func TestNoAnswerBeforeTheSync(t *testing.T) {
 
 	first := batchOf(7, 0, 0, 1, []byte("a"))
 	original := s.submit(first)
-	<-fs.Blocked // written, and now in its fdatasync
+	<-fs.Blocked // written, and blocked in fdatasync
 	retry := s.submit(first)
 	second := s.submit(batchOf(7, 0, 1, 1, []byte("b")))
 	<-retry.taken
@@ -85,21 +85,21 @@ func TestNoAnswerBeforeTheSync(t *testing.T) {
 	for name, p := range map[string]*pending{"original": original, "retry": retry, "second": second} {
 		select {
 		case <-p.done:
-			t.Fatalf("%s answered before the sync: %+v", name, p.ack)
+			t.Fatalf("%s got a response before the fsync: %+v", name, p.ack)
 		default:
 		}
 	}
 	if st := s.partition.Status(); st.HighWatermark != 0 {
-		t.Fatalf("visible before the sync: %+v", st)
+		t.Fatalf("batch is visible before the fsync: %+v", st)
 	}
 	fs.Gate.Store(nil)
 	close(gate)
 	if a, b, c := original.wait(t), retry.wait(t), second.wait(t); a.Base != 0 || b.Base != 0 || c.Base != 1 || a.Err != nil || b.Err != nil || c.Err != nil {
-		t.Fatalf("answers %+v %+v %+v", a, b, c)
+		t.Fatalf("unexpected responses %+v %+v %+v", a, b, c)
 	}
 }
 
-func TestWaitingBatchesShareOneSync(t *testing.T) {
+func TestWaitingBatchesShareOneFsync(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openStack(t, fs, 1)
 	defer s.close()
@@ -122,12 +122,12 @@ func TestWaitingBatchesShareOneSync(t *testing.T) {
 		}
 	}
 	if n := fs.Syncs.Load() - before; n != 2 {
-		t.Fatalf("%d syncs, want 2: the one under way and one for all that waited", n)
+		t.Fatalf("%d fsyncs, want 2: the running one and one for all waiting batches", n)
 	}
 }
 
-// Nothing is read from the segments while Raft's Ready is made: not for what was just proposed, and not at a start, for
-// what was read back. The counted reads are all reads of files between opening the log and the end.
+// Applying entries reads nothing from the segments, neither for new proposals nor at startup. The
+// test counts all file reads after the log is opened.
 func TestNoPayloadIsReadToApply(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openStack(t, fs, 1)
@@ -135,7 +135,7 @@ func TestNoPayloadIsReadToApply(t *testing.T) {
 		s.produce(batchOf(7, 0, i, 1, bytes.Repeat([]byte("p"), 1000)))
 	}
 	if n := fs.Reads.Load(); n > 20 {
-		t.Fatalf("%d reads to make and apply 100 batches", n)
+		t.Fatalf("%d reads to append and apply 100 batches, want at most 20", n)
 	}
 	s.close()
 
@@ -146,14 +146,14 @@ func TestNoPayloadIsReadToApply(t *testing.T) {
 	must(t, s.partition.WaitOpen(t.Context()))
 	s.produce(batchOf(7, 0, 100, 1, []byte("p")))
 	if n := fs.Reads.Load() - opened; n != 0 {
-		t.Fatalf("%d reads between the opened log and a ready partition", n)
+		t.Fatalf("%d reads between opening the log and serving, want 0", n)
 	}
 	if st := s.partition.Status(); st.HighWatermark != 101 {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 }
 
-func TestFailedSyncAnswersNobody(t *testing.T) {
+func TestFailedFsyncAcknowledgesNothing(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	var fatal atomic.Bool
 	s := openFiles(t, fs, 1)
@@ -162,14 +162,14 @@ func TestFailedSyncAnswersNobody(t *testing.T) {
 	broken := errors.New("input/output error")
 	fs.SyncErr.Store(&broken)
 	if a := s.produce(batchOf(7, 0, 0, 1, []byte("a"))); !errors.Is(a.Err, raftgroup.ErrStopped) {
-		t.Fatalf("answer after a failed sync: %+v", a)
+		t.Fatalf("response after a failed fsync = %+v, want ErrStopped", a)
 	}
 	if a := s.produce(batchOf(7, 0, 1, 1, []byte("b"))); !errors.Is(a.Err, raftgroup.ErrOffline) {
-		t.Fatalf("answer once offline: %+v", a)
+		t.Fatalf("response once offline = %+v, want ErrOffline", a)
 	}
-	replicatest.WaitFor(t, fatal.Load) // a failed sync is fatal for the process
+	replicatest.WaitFor(t, fatal.Load) // a failed fsync ends the process
 	if st := s.partition.Status(); st.Ready {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 	_ = s.partition.Close()
 	s.flushers.Close()
@@ -185,13 +185,14 @@ func TestNothingIsDecidedBeforeReady(t *testing.T) {
 	open := fs.Block()
 	s.start(s.noFatal)
 	defer s.close()
-	for _, at := range []string{"the vote", "the first entry of the term"} { // it leads from the first to the second
+	for _, at := range []string{"the vote", "the first entry of the term"} {
+		// it becomes leader between the two
 		<-fs.Blocked
 		if a := s.produce(batchOf(7, 0, 5, 1, []byte("gap"))); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
-			t.Fatalf("answer before ready, at %s: %+v", at, a)
+			t.Fatalf("response while writing %s = %+v, want ErrNotLeader", at, a)
 		}
 		if _, err := s.partition.Read(nil, 0, 100, true); !errors.Is(err, raftgroup.ErrNotLeader) {
-			t.Fatalf("read before ready, at %s: %v", at, err)
+			t.Fatalf("Read while writing %s = %v, want ErrNotLeader", at, err)
 		}
 		before := open
 		open = fs.Block()
@@ -204,7 +205,7 @@ func TestNothingIsDecidedBeforeReady(t *testing.T) {
 	}
 }
 
-func TestMailboxBoundHoldsSubmittersBack(t *testing.T) {
+func TestMailboxLimitBlocksSubmitters(t *testing.T) {
 	fs := replicatest.NewGateFS()
 	s := openStack(t, fs, 1)
 	defer s.close()
@@ -240,10 +241,10 @@ func TestMailboxBoundHoldsSubmittersBack(t *testing.T) {
 func TestWatchWakesOnCommit(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
-	wake := make(waking, 1)
+	wake := make(chanWatcher, 1)
 	s.partition.Watch(wake)
 	s.produce(batchOf(7, 0, 0, 1, []byte("a")))
-	<-wake // sent before the answer
+	<-wake // sent before the response
 	s.produce(batchOf(7, 0, 1, 1, []byte("a")))
 	s.partition.Watch(wake)
 	s.partition.Unwatch(wake)
@@ -255,20 +256,20 @@ func TestWatchWakesOnCommit(t *testing.T) {
 	}
 }
 
-// waking is a Watcher that passes on what it can without waiting.
-type waking chan struct{}
+// chanWatcher is a Watcher that signals a channel without blocking.
+type chanWatcher chan struct{}
 
-func (w waking) Changed() {
+func (w chanWatcher) Changed() {
 	select {
 	case w <- struct{}{}:
 	default:
 	}
 }
 
-func TestClockEntries(t *testing.T) {
+func TestClockEntryPrecedesBatchOncePerInterval(t *testing.T) {
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
-	s.clock.Advance(10 * time.Minute) // without a batch no clock
+	s.clock.Advance(10 * time.Minute) // no clock entry without a batch
 	s.produce(batchOf(7, 0, 0, 1, []byte("a")))
 	wall := s.clock.Now().UnixMilli()
 	s.clock.Advance(59 * time.Second)
@@ -280,7 +281,7 @@ func TestClockEntries(t *testing.T) {
 	}
 	s.close()
 
-	// The time that passes while nobody leads does not count: late expiry is safe, early expiry is not.
+	// Time without a leader does not count: late expiry is safe, early expiry is not.
 	s = openStack(t, fs, 1)
 	defer s.close()
 	s.clock.Advance(time.Hour)
@@ -307,7 +308,8 @@ func (s *stack) clocks() []int64 {
 	return times
 }
 
-// A committed batch that the rule would not have stored takes the partition offline and says everything about it.
+// A committed batch that deduplication would have rejected takes the partition offline with a
+// detailed error.
 func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
@@ -315,7 +317,7 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	last := s.log.Segments().LastIndex()
 	s.close()
 
-	// Write past the decision, as only a bug could.
+	// Bypass the decision, as only a bug could.
 	cfg := stackConfig(fs, nil, true)
 	log, _, err := seglog.Open(seglog.Config{FS: fs, Dir: cfg.Dir, Identity: cfg.Identity}, seglog.OpenOptions{SameBoot: true})
 	must(t, err)
@@ -333,20 +335,20 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	err = s.partition.WaitOpen(t.Context())
 	m, ok := errors.AsType[*MismatchError](err)
 	if !ok || m.Header.BaseSequence != 5 || m.Decision.Reason != dedupe.Gap {
-		t.Fatalf("opened: %v", err)
+		t.Fatalf("WaitOpen: %v", err)
 	}
 	if a := s.produce(batchOf(7, 0, 1, 1, []byte("b"))); !errors.Is(a.Err, raftgroup.ErrOffline) {
-		t.Fatalf("answer of an offline partition: %+v", a)
+		t.Fatalf("response of an offline partition = %+v, want ErrOffline", a)
 	}
 }
 
-// When Raft drops a proposal, nothing of it was accepted: it leaves no offset and no sequence behind.
+// A proposal that Raft drops consumes no offset and no sequence number.
 func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.produce(batchOf(7, 0, 0, 1, []byte("a")))
 	s.close()
 
-	// A core that believes to be ready, over a node that is not leader: Raft drops what it proposes.
+	// The Core considers itself ready, but its Raft node is not the leader and drops proposals.
 	core := s.partition.sm
 	fresh, err := raftgroup.NewCore(testReplica, s.log, quiet(), core)
 	must(t, err)
@@ -360,27 +362,26 @@ func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 		{Batch: b, Header: h, Done: newPending()}, // a retry of it
 	})
 	if len(core.responses) != 2 || !errors.Is(core.responses[0].ack.Err, raftgroup.ErrNotLeader) || !errors.Is(core.responses[1].ack.Err, raftgroup.ErrNotLeader) {
-		t.Fatalf("answers %+v", core.responses)
+		t.Fatalf("unexpected responses %+v", core.responses)
 	}
 	if after := fmt.Sprintf("%+v", core.status()); after != before {
 		t.Fatalf("status %s, before %s", after, before)
 	}
-	if d := core.head.Decide(h.Identity()); d.Outcome != dedupe.Append {
-		t.Fatalf("the dropped batch is remembered: %+v", d)
+	if d := core.pending.Decide(h.Identity()); d.Outcome != dedupe.Append {
+		t.Fatalf("dropped batch is in the pending state: %+v", d)
 	}
 }
 
-// retained is what a producer of the crash test knows of one of its batches.
+// retained is what a producer in the crash test knows about one of its batches.
 type retained struct {
 	bytes []byte
 	base  batch.Offset
 	acked bool
 }
 
-// TestCrashesLoseNothing runs producers against a partition and takes the disk away at random points, as a machine
-// that loses power would leave it. Everything that was answered before must be there, once, at its offset; the last
-// five batches of each producer, sent again, get their original offsets; and the table is the one that the log alone
-// adds up to.
+// Producers write while the disk is cloned at random points, as a crash would leave it. Every
+// acknowledged batch must be stored once at its offset, retries of each producer's last five
+// batches must get their original offsets, and the table must equal a replay of the log.
 func TestCrashesLoseNothing(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -412,7 +413,8 @@ func TestCrashesLoseNothing(t *testing.T) {
 	checkRebuilt(t, s)
 }
 
-// runProducers sends batches until crash is called after n answers; what is answered afterwards is not counted on.
+// runProducers sends batches and calls crash after n responses. Later responses do not count as
+// acknowledged.
 func runProducers(s *stack, history map[batch.ProducerID][]retained, n, producers int, crash func()) {
 	type sent struct {
 		id batch.ProducerID
@@ -448,7 +450,8 @@ func runProducers(s *stack, history map[batch.ProducerID][]retained, n, producer
 	}
 }
 
-// checkHistory holds the partition against what was answered, and sends each producer's last batches again.
+// checkHistory compares the partition with the acknowledgments and retries each producer's last
+// batches.
 func checkHistory(t *testing.T, s *stack, history map[batch.ProducerID][]retained) {
 	t.Helper()
 	at := make(map[string]batch.Offset)
@@ -464,13 +467,14 @@ func checkHistory(t *testing.T, s *stack, history map[batch.ProducerID][]retaine
 		for i, r := range list {
 			base, stored := at[string(r.bytes[batch.HeaderSize:])]
 			if r.acked && (!stored || base != r.base) {
-				t.Fatalf("producer %d batch %d was answered with offset %d; stored %v at %d", id, i, r.base, stored, base)
+				t.Fatalf("producer %d batch %d was acknowledged with offset %d; stored %v at %d", id, i, r.base, stored, base)
 			}
 			if stored {
 				list[i].base, list[i].acked = base, true
 			}
 		}
-		// What was never answered may be lost, from some batch on; the producer sends it again, in order.
+		// Unacknowledged batches may be lost from some point on. The producer retries them in
+		// order.
 		from := max(0, len(list)-8)
 		for i := max(from, len(list)-5); i < len(list); i++ {
 			if list[i].acked && i >= storedEnd(list)-5 {

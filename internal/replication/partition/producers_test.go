@@ -20,70 +20,70 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// next is a batch of one record of a producer, epoch 0.
+// next returns a one-record batch of a producer in epoch 0.
 func next(id batch.ProducerID, first batch.Sequence) []byte {
 	return batchOf(id, 0, first, 1, fmt.Appendf(nil, "%d/%d", id, first))
 }
 
-// accepted produces and demands that the batch was stored now.
+// accepted produces b and checks that it was appended, not deduplicated.
 func (s *stack) accepted(b []byte) batch.Offset {
 	s.t.Helper()
 	a := s.produce(b)
 	if a.Err != nil || a.Decision.Outcome == dedupe.Duplicate {
-		s.t.Fatalf("answer %+v", a)
+		s.t.Fatalf("unexpected response %+v", a)
 	}
 	return a.Base
 }
 
-// remembered reports whether the partition recognises a retry of a stored batch; if not, nothing is stored.
+// remembered reports whether the partition would deduplicate b. It stores nothing.
 func (s *stack) remembered(b []byte) bool {
 	s.t.Helper()
 	h, _ := batch.ParseHeader(b)
 	known := false
-	s.do(func(time.Time) { known = s.partition.sm.head.Decide(h.Identity()).Outcome == dedupe.Duplicate })
+	s.do(func(time.Time) { known = s.partition.sm.pending.Decide(h.Identity()).Outcome == dedupe.Duplicate })
 	return known
 }
 
-// An idle producer is forgotten after the expiration time and not before, however it was reckoned, and goes on as if it
-// had never been away; one that the partition never knew must begin at 0.
-func TestExpire(t *testing.T) {
+// An idle producer expires after the expiration time and never earlier, and can then continue its
+// sequence. A producer that the partition never knew must start at 0.
+func TestIdleProducerExpires(t *testing.T) {
 	s := openWith(t, memfs.New(), 1, func(c *Settings) { c.ProducerExpiration, c.ProducerEvictionMinAge = time.Hour, time.Hour })
 	defer s.close()
 	s.accepted(next(7, 0))
 	s.accepted(next(9, 0))
 	s.clock.Advance(time.Hour)
 	s.accepted(next(9, 1)) // not idle
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if !s.remembered(next(7, 0)) {
-		t.Fatal("forgotten an hour after its batch, of which the clock may say less")
+		t.Fatal("producer expired before the clock interval's allowance had passed")
 	}
 	s.clock.Advance(s.settings.clockInterval())
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if s.remembered(next(7, 0)) || !s.remembered(next(9, 1)) || s.partition.Status().Producers != 1 || s.host.counted() != 1 {
-		t.Fatalf("status %+v, counted %d", s.partition.Status(), s.host.counted())
+		t.Fatalf("unexpected status %+v, counted %d", s.partition.Status(), s.host.counted())
 	}
 	before := len(s.kinds())
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if kinds := s.kinds(); len(kinds) != before || kinds[before-1] != seglog.KindExpire {
-		t.Fatalf("entries %v", kinds)
+		t.Fatalf("unexpected entries %v", kinds)
 	}
 	if a := s.produce(next(8, 5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.UnknownProducerNotFromZero {
-		t.Fatalf("a producer above the mark begins in the middle: %+v", a)
+		t.Fatalf("producer above the expiry watermark at a nonzero sequence = %+v, want a rejection", a)
 	}
 	if a := s.produce(next(7, 1)); a.Err != nil {
-		t.Fatalf("the idle producer comes back: %+v", a)
+		t.Fatalf("expired producer resumes: %+v", a)
 	}
 	if a := s.produce(next(7, 1)); a.Err != nil || a.Base != 3 || a.Decision.Outcome != dedupe.Duplicate {
-		t.Fatalf("a retry of it: %+v", a)
+		t.Fatalf("retry = %+v, want a duplicate at offset 3", a)
 	}
 	if a := s.produce(next(6, 5)); a.Err != nil {
-		t.Fatalf("a producer that may have been forgotten: %+v", a)
+		t.Fatalf("possibly expired producer = %+v, want success", a)
 	}
 }
 
-// A producer that has a batch on its way is not idle, whatever the table says; neither is one that is forgotten already
-// forgotten again.
-func TestNobodyInFlightIsForgotten(t *testing.T) {
+// A producer with a batch in flight is not idle, whatever the table says. A producer is not expired
+// twice.
+func TestProducerWithBatchInFlightDoesNotExpire(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openStack(t, gate, 1)
 	defer s.close()
@@ -97,13 +97,13 @@ func TestNobodyInFlightIsForgotten(t *testing.T) {
 	s.do(func(time.Time) {})
 	s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 	s.do(func(time.Time) {})
-	q := s.submit(next(8, 1)) // behind its own expiry, as a producer that may have been forgotten
+	q := s.submit(next(8, 1)) // after its own expire entry, as a possibly expired producer
 	open()
 	must(t, p.wait(t).Err)
 	must(t, q.wait(t).Err)
 	s.settle()
 	if n := countKind(s.kinds(), seglog.KindExpire); n != 1 || !s.remembered(next(7, 0)) || s.remembered(next(8, 0)) || !s.remembered(next(8, 1)) {
-		t.Fatalf("%d expire entries, 7 remembered: %v, 8: %v", n, s.remembered(next(7, 0)), s.remembered(next(8, 0)))
+		t.Fatalf("%d expire entries, producer 7 known: %v, producer 8 known: %v; want 1, true, false", n, s.remembered(next(7, 0)), s.remembered(next(8, 0)))
 	}
 }
 
@@ -117,8 +117,8 @@ func countKind(kinds []seglog.Kind, kind seglog.Kind) int {
 	return n
 }
 
-// More than one entry can name are forgotten one entry after the other, and other work is done in between.
-func TestExpireMany(t *testing.T) {
+// More producers than fit into one entry are removed entry by entry, with other work in between.
+func TestMassExpiryUsesSeveralEntries(t *testing.T) {
 	setSegmentBytes(t, 1<<20)
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(1000)
@@ -129,33 +129,34 @@ func TestExpireMany(t *testing.T) {
 	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
 	defer s.close()
 	if n := s.host.counted(); n != many {
-		t.Fatalf("the node counts %d of the %d that were there", n, many)
+		t.Fatalf("node counts %d producers, want %d", n, many)
 	}
 	if idle := s.partition.Status().OldestIdle; idle != 0 {
-		t.Fatalf("idle for %v, and no time has passed here", idle)
+		t.Fatalf("OldestIdle = %v, want 0 before time passes", idle)
 	}
 	s.clock.Advance(25 * time.Hour)
 	if st := s.partition.Status(); st.OldestIdle != 25*time.Hour || st.Producers != many {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 	s.partition.EvictIdle(time.Hour, dedupe.MaxExpiredPerEntry+10)
 	s.settle()
 	if n := s.host.counted(); n != many-dedupe.MaxExpiredPerEntry-10 {
-		t.Fatalf("%d are left", n)
+		t.Fatalf("unexpected producer count %d after eviction", n)
 	}
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if st := s.partition.Status(); st.Producers != 0 || st.OldestIdle != 0 || s.host.counted() != 0 {
-		t.Fatalf("status %+v, counted %d", st, s.host.counted())
+		t.Fatalf("unexpected status %+v, counted %d", st, s.host.counted())
 	}
 	kinds := s.kinds()
 	if countKind(kinds, seglog.KindEvict) != 2 || countKind(kinds, seglog.KindExpire) != 2 {
-		t.Fatalf("entries %v", kinds)
+		t.Fatalf("unexpected entries %v", kinds)
 	}
 }
 
-// At the cap a new producer makes room: the least recently used go, in front of its batch in the same proposal; when nobody
-// may go it is refused, with a reason and a time, and nothing is stored or counted.
-func TestCap(t *testing.T) {
+// At the limit, a new producer evicts the least recently used ones in the same proposal as its
+// batch. If none can be evicted, the error names the limit and the wait, and nothing is stored or
+// counted.
+func TestProducerLimitEvictsLeastRecentlyUsed(t *testing.T) {
 	fs := memfs.New()
 	small := func(c *Settings) { c.ProducersMax, c.ProducerEvictionMinAge = 3, time.Minute }
 	s := openWith(t, fs, 1, small)
@@ -164,7 +165,7 @@ func TestCap(t *testing.T) {
 		s.clock.Advance(20 * time.Second)
 	}
 	s.accepted(next(10, 1))                       // used again: 11 is the oldest now, idle for 40 s
-	for _, wait := range []string{"15s", "20s"} { // 10 was the oldest at the last look
+	for _, wait := range []string{"15s", "20s"} { // 10 was the oldest at the last scan
 		a := s.produce(next(13, 0))
 		if !errors.Is(a.Err, ErrTooManyProducers) || a.Base != -1 || !strings.Contains(a.Err.Error(), "producer.id.max.per.partition (3)") ||
 			!strings.Contains(a.Err.Error(), "in "+wait+" at the earliest") {
@@ -177,35 +178,35 @@ func TestCap(t *testing.T) {
 	}
 	s.clock.Advance(5*time.Second - time.Millisecond)
 	if a := s.produce(next(13, 0)); !errors.Is(a.Err, ErrTooManyProducers) {
-		t.Fatalf("too early: %+v", a)
+		t.Fatalf("before the eviction age = %+v, want ErrTooManyProducers", a)
 	}
 	s.clock.Advance(time.Millisecond)
 	s.accepted(next(13, 0))
 	kinds := s.kinds()
 	if n := len(kinds); kinds[n-3] != seglog.KindEvict || kinds[n-2] != seglog.KindClock || kinds[n-1] != seglog.KindBatch {
-		t.Fatalf("entries %v", kinds)
+		t.Fatalf("unexpected entries %v", kinds)
 	}
 	if s.remembered(next(11, 0)) || !s.remembered(next(12, 0)) || !s.remembered(next(10, 1)) {
-		t.Fatal("not the least recently used was forgotten")
+		t.Fatal("evicted producer is not the least recently used")
 	}
 	s.clock.Advance(20 * time.Second)
-	s.accepted(next(11, 1)) // it is marked, and makes room for itself in turn
+	s.accepted(next(11, 1)) // possibly expired; it evicts another in turn
 	if n := s.host.counted(); n != 3 || s.remembered(next(12, 0)) {
-		t.Fatalf("%d counted, 12 remembered: %v", n, s.remembered(next(12, 0)))
+		t.Fatalf("count = %d, producer 12 known: %v; want 3, false", n, s.remembered(next(12, 0)))
 	}
 	s.close()
 	if n := s.host.counted(); n != 0 {
-		t.Fatalf("%d counted after the end", n)
+		t.Fatalf("count after Close = %d, want 0", n)
 	}
 	s = openWith(t, fs, 1, small)
 	defer s.close()
 	if n := s.host.counted(); n != 3 {
-		t.Fatalf("%d counted after a restart", n)
+		t.Fatalf("count after restart = %d, want 3", n)
 	}
 }
 
 // A refused flood costs no look at all producers each.
-func TestFloodAtTheCap(t *testing.T) {
+func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(1000)
 	const many = 50_000
@@ -213,7 +214,7 @@ func TestFloodAtTheCap(t *testing.T) {
 		table.Record(batch.Identity{ID: id}, batch.Offset(id))
 	}
 	p := &stateMachine{
-		Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
+		Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
 	}
 	p.settings.ProducersMax = many
 	now := time.Now()
@@ -230,23 +231,24 @@ func TestFloodAtTheCap(t *testing.T) {
 			t.Errorf("the first refusal takes %v, a later one %v", first, took)
 		}
 	}
-	// Then one of them makes room for many.
+	// Once eviction is possible, one new producer makes room for many.
 	now = now.Add(time.Hour)
 	must(t, p.admitProducer(now))
-	if got, want := p.head.Producers(), many-many/evictionDivisor; got != want || len(p.entries) != 1 {
-		t.Fatalf("%d remembered, want %d; %d entries", got, want, len(p.entries))
+	if got, want := p.pending.Producers(), many-many/evictionDivisor; got != want || len(p.entries) != 1 {
+		t.Fatalf("%d producers, want %d; %d entries, want 1", got, want, len(p.entries))
 	}
 	for range many / evictionDivisor {
 		must(t, p.admitProducer(now))
-		p.head.Record(batch.Identity{ID: batch.ProducerID(p.head.Producers() + 1<<40)}, batch.Offset(p.head.Producers()))
+		p.pending.Record(batch.Identity{ID: batch.ProducerID(p.pending.Producers() + 1<<40)}, batch.Offset(p.pending.Producers()))
 	}
 	if len(p.entries) != 1 {
-		t.Fatalf("%d entries to let in as many as the first made room for", len(p.entries))
+		t.Fatalf("%d evict entries after filling the freed slots, want 1", len(p.entries))
 	}
 }
 
-// A cap that was lowered far below what there is frees one entry's worth at a time, until there is room.
-func TestLoweredCap(t *testing.T) {
+// After the limit is lowered far below the producer count, one entry's worth is evicted at a time
+// until there is room.
+func TestLoweredProducerLimitEvictsExcess(t *testing.T) {
 	fs := memfs.New()
 	s := openWith(t, fs, 1, func(*Settings) {})
 	for id := range batch.ProducerID(50) {
@@ -261,12 +263,13 @@ func TestLoweredCap(t *testing.T) {
 	s.clock.Advance(time.Hour)
 	s.accepted(next(100, 0))
 	if st := s.partition.Status(); st.Producers != 4 || s.host.counted() != 4 {
-		t.Fatalf("status %+v, counted %d", st, s.host.counted())
+		t.Fatalf("unexpected status %+v, counted %d", st, s.host.counted())
 	}
 }
 
-// At the node's cap a new producer is refused, and an old one served; what a partition forgets counts at once.
-func TestNodeCap(t *testing.T) {
+// At the node's limit a new producer is rejected and a known one is served. Evictions free the
+// count immediately.
+func TestNodeProducerLimitRejectsOnlyNewProducers(t *testing.T) {
 	s := openWith(t, memfs.New(), 1, func(c *Settings) { c.ProducersMax = 2 })
 	defer s.close()
 	s.host.cap = 3
@@ -274,16 +277,16 @@ func TestNodeCap(t *testing.T) {
 	s.accepted(next(1, 0))
 	s.accepted(next(2, 0))
 	s.clock.Advance(time.Hour)
-	s.accepted(next(3, 0)) // the partition is full as well, and forgets one for it
+	s.accepted(next(3, 0)) // the partition is full too, and evicts one
 	s.host.CountProducers(1)
 	s.partition.EvictIdle(0, 1)
 	s.settle()
 	if n := s.host.counted(); n != 3 {
-		t.Fatalf("%d counted", n)
+		t.Fatalf("unexpected producer count %d", n)
 	}
 	a := s.produce(next(4, 0))
 	if !errors.Is(a.Err, ErrTooManyProducers) || !strings.Contains(a.Err.Error(), "producer.id.max.per.node") || s.host.counted() != 3 {
-		t.Fatalf("beyond the node's cap: %+v, counted %d", a, s.host.counted())
+		t.Fatalf("past the node's limit: response = %+v, count = %d; want ErrTooManyProducers and 3", a, s.host.counted())
 	}
 	s.accepted(next(3, 1))
 	s.accepted(batchOf(-1, -1, -1, 1, nil))
@@ -291,8 +294,8 @@ func TestNodeCap(t *testing.T) {
 	s.accepted(next(4, 0))
 }
 
-// What Raft refuses is not counted, and what was to be forgotten with it stays.
-func TestWithdrawnCount(t *testing.T) {
+// A proposal that Raft drops neither counts its producer nor evicts any.
+func TestDroppedProposalKeepsProducerCount(t *testing.T) {
 	s := openWith(t, memfs.New(), 1, func(c *Settings) { c.ProducersMax = 2 })
 	s.accepted(next(1, 0))
 	s.accepted(next(2, 0))
@@ -310,20 +313,20 @@ func TestWithdrawnCount(t *testing.T) {
 	s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 	s.do(func(time.Time) { s.partition.sm.TestHooks().SetRaft(leader) })
 	if !s.remembered(next(1, 0)) || !s.remembered(next(2, 0)) || s.partition.sm.proposedLogStart != 0 {
-		t.Fatal("forgotten by an entry that was refused")
+		t.Fatal("a dropped entry took effect")
 	}
 	s.accepted(next(3, 0))
 	if n := s.host.counted(); n != 2 || s.remembered(next(1, 0)) {
-		t.Fatalf("%d counted", n)
+		t.Fatalf("unexpected producer count %d", n)
 	}
 	s.close()
 	if n := s.host.counted(); n != 0 {
-		t.Fatalf("%d counted after the end", n)
+		t.Fatalf("count after Close = %d, want 0", n)
 	}
 }
 
-// An offline partition still holds its table, so it counts until it is closed.
-func TestOfflineCount(t *testing.T) {
+// An offline partition still holds its table, so its producers count until Close.
+func TestOfflineProducersCountUntilClose(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openFiles(t, gate, 1)
 	s.start(func(error) {})
@@ -333,7 +336,7 @@ func TestOfflineCount(t *testing.T) {
 	gate.SyncErr.Store(&broken)
 	s.produce(next(2, 0))
 	if st := s.partition.Status(); !errors.Is(st.Offline, broken) || st.Ready {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 	if _, err := s.partition.Read(nil, 0, 100, true); !errors.Is(err, raftgroup.ErrOffline) {
 		t.Fatalf("read: %v", err)
@@ -342,22 +345,22 @@ func TestOfflineCount(t *testing.T) {
 		t.Fatalf("DeleteRecords: %v", err)
 	}
 	if a := s.produce(next(1, 1)); !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, broken) {
-		t.Fatalf("answer %+v", a)
+		t.Fatalf("unexpected response %+v", a)
 	}
 	_ = s.partition.Close()
 	if n := s.host.counted(); n != 0 {
-		t.Fatalf("%d counted after the end", n)
+		t.Fatalf("count after Close = %d, want 0", n)
 	}
 	s.flushers.Close()
 }
 
-// Whatever the settings, their changes, the times and the restarts: nobody is forgotten before the time that its setting names has
-// passed since its last batch was answered.
-func TestNeverEarly(t *testing.T) {
+// Under any settings, config changes, timing and restarts, no producer is removed before its
+// configured idle time has passed since its last acknowledged batch.
+func TestProducersNeverExpireEarly(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 3))
-	forgotten := 0
+	expired := 0
 	for range 20 {
 		fs := memfs.New()
 		var settings Settings
@@ -389,8 +392,8 @@ func TestNeverEarly(t *testing.T) {
 				s.close()
 				s = restart()
 			case 1:
-				s.housekeep(raftgroup.TaskExpireProducers)
-				if rng.IntN(3) == 0 { // others, from now on
+				s.maintain(raftgroup.TaskExpireProducers)
+				if rng.IntN(3) == 0 { // change the settings
 					settings = draw()
 					given := settings
 					s.partition.ApplyConfig(func() *Settings { return &given })
@@ -414,26 +417,26 @@ func TestNeverEarly(t *testing.T) {
 					continue
 				}
 				if silent := s.clock.Now().Sub(u.at); silent < idle {
-					t.Fatalf("producer %d is forgotten after %v, settings %+v", id, silent, settings)
+					t.Fatalf("producer %d was removed after only %v, settings %+v", id, silent, settings)
 				}
 				delete(used, id)
-				forgotten++
+				expired++
 			}
 		}
 		s.close()
 	}
-	if forgotten < 20 {
-		t.Errorf("only %d were forgotten", forgotten)
+	if expired < 20 {
+		t.Errorf("only %d producers were removed, want at least 20", expired)
 	}
 }
 
-// All kinds of entry are applied as they say, and what cannot be applied stops the partition.
-func TestApplyCommands(t *testing.T) {
+// Each kind of command is applied, and an invalid one fails without any effect.
+func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 	number := func(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
 	for _, c := range []struct {
 		kind    seglog.Kind
 		payload []byte
-		wrong   error // nil: it is right
+		wrong   error // nil for a valid command
 	}{
 		{seglog.KindRules, []byte{0, 1}, nil},
 		{seglog.KindRules, []byte{0, 2}, dedupe.ErrUnknownRules},
@@ -454,7 +457,7 @@ func TestApplyCommands(t *testing.T) {
 	} {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		table.Record(batch.Identity{ID: 7}, 0)
-		p := &stateMachine{Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
+		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 		before := table.AppendTo(nil)
 		data := raftlog.EncodeCommand(c.kind, c.payload)
 		for version := range 2 {
@@ -465,16 +468,16 @@ func TestApplyCommands(t *testing.T) {
 				t.Errorf("kind %d payload %x version %d: %v", c.kind, c.payload, 2-version, err)
 			}
 			if err != nil && (!slices.Equal(before, table.AppendTo(nil)) || p.logStart != 0) {
-				t.Errorf("kind %d payload %x is refused and has an effect", c.kind, c.payload)
+				t.Errorf("kind %d payload %x failed but changed the state", c.kind, c.payload)
 			}
 		}
 	}
 }
 
-// A log start entry that an earlier leader has proposed later than a higher one moves nothing back.
+// A log start entry below the current log start offset has no effect.
 func TestLogStartDoesNotGoBack(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
-	p := &stateMachine{Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 9, settings: testSettings()}
+	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 9, settings: testSettings()}
 	for i, c := range []struct{ to, want int64 }{{5, 5}, {3, 5}, {0, 5}, {9, 9}} {
 		payload := binary.BigEndian.AppendUint64(nil, uint64(c.to))
 		must(t, p.Apply(time.Now(), entryOf(uint64(i+2), raftlog.EncodeCommand(seglog.KindLogStart, payload))))
@@ -484,35 +487,36 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 	}
 }
 
-// Each forgetting entry leaves its mark, a mark-everything entry all of them.
-func TestMarksOfEntries(t *testing.T) {
+// An expire entry raises the expiry watermark of its producers' ID block. KindMarkEverything raises
+// all of them.
+func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.Record(batch.Identity{ID: 7}, 0)
-	p := &stateMachine{Core: &raftgroup.Core{}, table: table, head: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
+	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}
 	forget := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})
 	must(t, p.Apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, forget))))
-	if table.Producers() != 0 || p.head.Decide(batch.Identity{ID: 6, First: 3, Last: 3}).Outcome != dedupe.Append ||
-		p.head.Decide(stranger).Outcome != dedupe.OutOfOrder {
-		t.Fatal("an expire entry")
+	if table.Producers() != 0 || p.pending.Decide(batch.Identity{ID: 6, First: 3, Last: 3}).Outcome != dedupe.Append ||
+		p.pending.Decide(stranger).Outcome != dedupe.OutOfOrder {
+		t.Fatal("wrong state after an expire entry")
 	}
 	must(t, p.Apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindRaiseWatermarks, nil))))
-	if p.head.Decide(stranger).Outcome != dedupe.Append {
-		t.Fatal("a mark-everything entry")
+	if p.pending.Decide(stranger).Outcome != dedupe.Append {
+		t.Fatal("wrong state after KindMarkEverything")
 	}
 }
 
-// A batch of an earlier run may have a clock that is a minute old, whatever the settings are now: who wrote it is not
-// forgotten for a minute longer. What was written since is judged by the settings.
-func TestIdleOverARestart(t *testing.T) {
+// A batch from before a restart may have a clock that is a minute old, whatever the current
+// settings, so its producer expires a minute later. Newer batches use the current interval.
+func TestIdleTimeAfterRestartAssumesMaxClockInterval(t *testing.T) {
 	fs := memfs.New()
 	s := openWith(t, fs, 1, func(*Settings) {})
 	s.accepted(next(7, 0))
 	s.clock.Advance(59 * time.Second)
-	s.accepted(next(8, 0)) // its clock is as old
+	s.accepted(next(8, 0)) // its clock entry is 59 s old
 	s.accepted(next(9, 0))
 	s.clock.Advance(time.Second)
-	s.accepted(next(7, 1)) // with a clock entry of its own
+	s.accepted(next(7, 1)) // gets a new clock entry
 	begun := s.clock
 	s.close()
 	s = openFiles(t, fs, 1)
@@ -521,30 +525,30 @@ func TestIdleOverARestart(t *testing.T) {
 	s.opened()
 	defer s.close()
 	s.clock.Advance(3 * time.Second)
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if !s.remembered(next(8, 0)) {
-		t.Fatal("forgotten 4 s after its batch, of which the restart has not seen as much")
+		t.Fatal("producer expired 4 s after its batch, without the allowance for the old clock interval")
 	}
 	s.clock.Advance(time.Second)
 	s.accepted(next(9, 1))
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if s.remembered(next(8, 0)) || !s.remembered(next(7, 1)) || !s.remembered(next(9, 1)) {
-		t.Fatal("64 s after the clock entry before it")
+		t.Fatal("wrong producers expired 64 s after the first clock entry")
 	}
 	s.clock.Advance(60*time.Second - time.Millisecond)
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if !s.remembered(next(7, 1)) || !s.remembered(next(9, 1)) {
-		t.Fatal("forgotten less than a minute later than the settings of this run say")
+		t.Fatal("producer expired less than a minute after the current expiration time")
 	}
 	s.clock.Advance(time.Millisecond)
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if n := s.partition.Status().Producers; n != 0 {
-		t.Fatalf("%d are remembered", n)
+		t.Fatalf("%d producers, want 0", n)
 	}
 	s.accepted(next(9, 2))
 	s.clock.Advance(5 * time.Second)
-	s.housekeep(raftgroup.TaskExpireProducers)
+	s.maintain(raftgroup.TaskExpireProducers)
 	if s.remembered(next(9, 2)) {
-		t.Fatal("a batch of this run is not judged by its settings")
+		t.Fatal("batch written after the restart did not expire by the current settings")
 	}
 }

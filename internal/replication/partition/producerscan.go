@@ -9,34 +9,36 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// Producers is what a partition remembers of its producers. Nobody may change it: others have it too.
+// Producers is the producer state of a partition. It is shared and must not be modified.
 type Producers struct {
-	List []dedupe.ProducerState // ascending by id
-	// LogTime is the partition's time in milliseconds, with which the clocks in the list are to be compared.
+	List []dedupe.ProducerState // ascending by ID
+	// LogTime is the partition's time in milliseconds, the reference for the clocks in List.
 	LogTime int64
 }
 
-// survey has the loop look at all producers, a part of them a turn, so that it goes on meanwhile with what it has to do. One look
-// is taken at a time, and all who ask before it begins share it: however many ask, it does not become more.
+// producerScanner lists the producers on the loop goroutine, one chunk per turn, so that other work
+// continues. One scan runs at a time, and all requests that arrive before it starts share it, so
+// more requests add no work.
 type producerScanner struct {
 	mu   sync.Mutex
-	busy bool          // the loop looks, or is going to
-	next *producerScan // for those who have asked since it began; nil: nobody
+	busy bool          // a scan is running or posted
+	next *producerScan // for requests since the current scan started, or nil
 
-	// Of the loop.
+	// Owned by the loop goroutine.
 	current *producerScan
 	from    uint64
 }
 
 type producerScan struct {
-	done      chan struct{} // closed when the rest is there
+	done      chan struct{} // closed when producers and err are set
 	sort      sync.Once
 	producers Producers
 	err       error
 }
 
-// Producers returns what the partition remembers of its producers, each as it was at a moment after the call, all batches
-// counted in that were committed before. Errors: ErrNotLeader, ErrOffline, ErrStopped, and that of a ctx that ends first.
+// Producers returns each producer's state as of some time after the call, including all batches
+// committed before it. It fails with raftgroup.ErrNotLeader, ErrOffline or ErrStopped, or the
+// context's error.
 func (p *Replica) Producers(ctx context.Context) (Producers, error) {
 	if p.loop == nil {
 		return Producers{}, p.offline()
@@ -57,8 +59,8 @@ func (p *Replica) Producers(ctx context.Context) (Producers, error) {
 	return l.producers, nil
 }
 
-// join returns the next look, which has room for so many producers, so that the loop need not make it; nil: the loop takes
-// none any more.
+// join returns the next scan, or nil if the loop is closed. It preallocates the list, so that the
+// loop does not have to.
 func (s *producerScanner) join(producers int, post func() bool) *producerScan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +70,7 @@ func (s *producerScanner) join(producers int, post func() bool) *producerScan {
 	return s.next
 }
 
-// begin makes the next look the current one; false: there is none.
+// begin makes the next scan current. It returns false if there is none.
 func (s *producerScanner) begin() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,7 +79,7 @@ func (s *producerScanner) begin() bool {
 	return s.busy
 }
 
-// look looks at a part of the producers, in the loop.
+// scanProducers scans one chunk of producers on the loop goroutine.
 func (p *Replica) scanProducers(now time.Time) {
 	s := &p.scanner
 	if s.current == nil && !s.begin() {

@@ -13,11 +13,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// Many ask for the producers while these go on: everybody is told of all that were there, at least as far as they were when
-// asked about.
-func TestProducers(t *testing.T) {
+// Concurrent scans during writes each list all producers, at least as of the call.
+func TestConcurrentProducerScansAreComplete(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
-	const producers = 10_000 // several parts
+	const producers = 10_000 // several chunks
 	for id := range batch.ProducerID(producers) {
 		s.accepted(next(id, 0))
 	}
@@ -33,7 +32,7 @@ func TestProducers(t *testing.T) {
 				}
 				for i := range known.List {
 					if r := &known.List[i]; r.ID != batch.ProducerID(i) || known.LogTime-r.Clock() != 1000 {
-						t.Errorf("place %d: %+v at %d", i, *r, known.LogTime)
+						t.Errorf("position %d: %+v at log time %d", i, *r, known.LogTime)
 						return
 					}
 				}
@@ -58,13 +57,12 @@ func TestProducers(t *testing.T) {
 	if _, err := s.partition.Producers(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {
 		t.Errorf("closed: %v", err)
 	}
-	if _, err := OpenOffline(3, errors.New("damage")).Producers(t.Context()); !errors.Is(err, raftgroup.ErrOffline) {
+	if _, err := OpenOffline(3, errors.New("corrupt")).Producers(t.Context()); !errors.Is(err, raftgroup.ErrOffline) {
 		t.Errorf("offline: %v", err)
 	}
 }
 
-// A partition that is closed while somebody asks leaves nobody waiting.
-func TestProducersOfOneThatCloses(t *testing.T) {
+func TestCloseEndsProducerScans(t *testing.T) {
 	for i := range 20 {
 		s := openStack(t, memfs.New(), 1)
 		s.accepted(next(1, 0))

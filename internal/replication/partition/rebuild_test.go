@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// rebuilt is what a naive reader makes of the entries of a log, one after the other.
+// rebuilt is the state that a naive replay of a log produces.
 type rebuilt struct {
 	table          *dedupe.Table
 	logStart, next batch.Offset
@@ -22,7 +22,7 @@ type rebuilt struct {
 	term           batch.Term
 }
 
-// rebuildFrom begins with a base snapshot.
+// rebuildFrom starts a replay at a snapshot.
 func rebuildFrom(t testing.TB, b raftlog.Snapshot) *rebuilt {
 	t.Helper()
 	table, err := dedupe.Parse(b.Body)
@@ -32,7 +32,7 @@ func rebuildFrom(t testing.TB, b raftlog.Snapshot) *rebuilt {
 
 func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) error {
 	if index != r.index+1 {
-		return fmt.Errorf("entry %d behind %d", index, r.index)
+		return fmt.Errorf("entry %d after %d", index, r.index)
 	}
 	r.index, r.term = index, e.Term
 	var number uint64
@@ -70,37 +70,37 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 	return r.table.Check()
 }
 
-// differs says in what the state differs from a base snapshot at its place, "" in nothing.
+// differs describes how the state differs from the snapshot b, or returns "".
 func (r *rebuilt) differs(b raftlog.Snapshot) string {
 	if r.index != b.Index || r.term != b.Term || r.logStart != b.LogStart || r.next != b.NextOffset {
-		return fmt.Sprintf("base is at index %d term %d log start %d next offset %d, rebuilt is %d %d %d %d",
+		return fmt.Sprintf("snapshot has index %d term %d log start %d next offset %d, replay has %d %d %d %d",
 			b.Index, b.Term, b.LogStart, b.NextOffset, r.index, r.term, r.logStart, r.next)
 	}
 	if want := r.table.AppendTo(nil); !bytes.Equal(want, b.Body) {
-		return fmt.Sprintf("base at index %d has the table\n%x, rebuilt is\n%x", b.Index, b.Body, want)
+		return fmt.Sprintf("snapshot at index %d has table\n%x, replay has\n%x", b.Index, b.Body, want)
 	}
 	return ""
 }
 
-// rebuild reads the log of a partition that is closed from its oldest base snapshot on, and holds each later base snapshot
-// against what it has read up to there.
+// rebuild replays a closed partition's log from its oldest snapshot, and compares each later
+// snapshot with the replay.
 func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	t.Helper()
 	cfg := stackConfig(fsys, nil, true)
-	bases := map[seglog.Index]raftlog.Snapshot{}
+	snapshots := map[seglog.Index]raftlog.Snapshot{}
 	indexes, err := raftlog.ListSnapshots(fsys, cfg.Dir)
 	must(t, err)
 	for _, index := range indexes {
 		b, err := raftlog.ReadSnapshot(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)))
 		must(t, err)
-		bases[index] = b
+		snapshots[index] = b
 	}
-	r := rebuildFrom(t, bases[indexes[0]])
+	r := rebuildFrom(t, snapshots[indexes[0]])
 	compared := 1
 	log, _, err := seglog.Open(seglog.Config{FS: fsys, Dir: cfg.Dir, Identity: cfg.Identity}, seglog.OpenOptions{
 		SameBoot: true,
 		Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
-			if b, is := bases[index-1]; is && index-1 != indexes[0] {
+			if b, is := snapshots[index-1]; is && index-1 != indexes[0] {
 				compared++
 				if d := r.differs(b); d != "" {
 					t.Error(d)
@@ -113,28 +113,28 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	must(t, log.Close())
 	if last := indexes[len(indexes)-1]; last == r.index && last != indexes[0] {
 		compared++
-		if d := r.differs(bases[last]); d != "" {
+		if d := r.differs(snapshots[last]); d != "" {
 			t.Error(d)
 		}
 	}
 	if compared != len(indexes) {
-		t.Errorf("%d of the bases %v stand inside the log, which ends with %d", compared, indexes, r.index)
+		t.Errorf("only %d of the snapshots %v are inside the log, which ends at %d", compared, indexes, r.index)
 	}
 	return r
 }
 
-// base is the state of a partition that is closed, as its base snapshot would be.
-func (s *stack) base() raftlog.Snapshot {
+// snapshot returns the state of a closed partition as a snapshot.
+func (s *stack) snapshot() raftlog.Snapshot {
 	p := s.partition.sm
 	return raftlog.Snapshot{
 		Index: p.Applied(), Term: p.TestHooks().AppliedTerm(), LogStart: p.logStart, NextOffset: p.highWatermark, Body: p.table.AppendTo(nil),
 	}
 }
 
-// checkRebuilt demands that a partition that is closed had the state that its log alone adds up to.
+// checkRebuilt checks that a closed partition's state equals a replay of its log.
 func checkRebuilt(t testing.TB, s *stack) {
 	t.Helper()
-	if d := rebuild(t, s.fs).differs(s.base()); d != "" {
+	if d := rebuild(t, s.fs).differs(s.snapshot()); d != "" {
 		t.Error(d)
 	}
 }

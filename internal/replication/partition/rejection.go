@@ -5,21 +5,22 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// verdict is the answer that a batch must not be stored, on its way out. It makes a client give up, so it waits until nothing
-// can make it untrue any more.
+// pendingRejection is a fatal error for a batch. A client does not retry after one, so it is held
+// until nothing can invalidate it.
 //
-// In a group of several a majority has to confirm, after the decision, that this replica leads: else another one may have
-// stored what it knows nothing of. And in every group the entries that the decision rests on have to be applied: were one of
-// them lost with its leader, or with the process before it is on the disk, the batch might be in order after all.
+// In a multi-voter group, a majority must confirm this leader after the decision; otherwise another
+// leader may have stored batches that this one does not know. In every group, the entries that the
+// decision depends on must be applied: if one were lost in a failover or a crash, the batch might
+// be valid after all.
 type pendingRejection struct {
 	response  response
 	id        batch.Identity
-	index     seglog.Index // of the last entry on its way at the decision
+	index     seglog.Index // last entry in flight at the decision
 	confirmed bool
 }
 
-// verdict answers that a batch must not be stored, with ack, when that is certain, and with ErrNotLeader when it will not
-// be here.
+// rejectFatal responds with ack once the rejection is certain, or with a retriable error if it
+// cannot become certain on this replica.
 func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
 	ack.Base = -1
@@ -32,7 +33,8 @@ func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	})
 }
 
-// pronounce answers the verdicts that are certain. They become so in the order in which they were made.
+// releaseRejections releases the rejections that are certain. They become certain in decision
+// order.
 func (p *stateMachine) releaseRejections() {
 	for len(p.rejections) > 0 {
 		v := p.rejections[0]
@@ -45,7 +47,7 @@ func (p *stateMachine) releaseRejections() {
 	}
 }
 
-// overturn ends the verdicts that rest on entries behind an index.
+// cancelRejectionsAfter cancels the rejections that depend on entries after index.
 func (p *stateMachine) cancelRejectionsAfter(index seglog.Index, reason error) {
 	for _, v := range p.rejections {
 		if v.index > index {
@@ -54,7 +56,7 @@ func (p *stateMachine) cancelRejectionsAfter(index seglog.Index, reason error) {
 	}
 }
 
-// unsay ends a verdict that will not be certain, unless it is answered.
+// cancelRejection responds with reason instead, unless the rejection was released already.
 func (p *stateMachine) cancelRejection(v *pendingRejection, reason error) {
 	if v.response.done == nil {
 		return

@@ -23,35 +23,35 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var replaySeeds = flag.Int("replay.seeds", 12, "scripts of TestHeadIsTheReplayOfTheLog")
+var replaySeeds = flag.Int("replay.seeds", 12, "number of scripts in TestPendingStateMatchesLogReplay")
 
-// TestHeadIsTheReplayOfTheLog runs a core without its loop. Storage messages are carried out late, when the script says
-// so, and what was not is lost in a restart. At every step
+// The test runs a state machine without its loop. The script flushes storage messages late, and a
+// restart loses the unflushed ones. At every step:
 //
-//   - the head decides as a table that has replayed all that Raft accepted (overlay + applied = replay of the log);
-//   - the applied table has the bytes of one that has replayed what is applied, and so has each snapshot at its place;
-//   - each submission is answered once, with what a second decision in the order of the submissions says, and with
-//     success only when the entry is on disk;
-//   - the bytes of a batch are the partition's only until Taken.
-func TestHeadIsTheReplayOfTheLog(t *testing.T) {
-	bases, forgotten := 0, 0
+//   - the pending state decides like a table that has replayed everything Raft accepted;
+//   - the applied table and every snapshot match a replay of the applied entries byte for byte;
+//   - each submission gets one response, which matches an independent decision in submission order,
+//     and succeeds only after its entry is on disk;
+//   - the partition uses a batch's bytes only until ReleaseBuffer.
+func TestPendingStateMatchesLogReplay(t *testing.T) {
+	snapshots, expired := 0, 0
 	for seed := range uint64(*replaySeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			r := newReplay(t, seed)
 			for range 250 {
 				r.turn()
 			}
-			r.carryOut(len(r.queue))
+			r.flush(len(r.queue))
 			r.ended()
-			bases, forgotten = bases+r.bases, forgotten+r.forgotten()
+			snapshots, expired = snapshots+r.snapshots, expired+r.expired()
 		})
 	}
-	if !t.Failed() && (bases < 10**replaySeeds || forgotten < 2**replaySeeds) {
-		t.Errorf("only %d snapshots were compared, %d producers forgotten", bases, forgotten)
+	if !t.Failed() && (snapshots < 10**replaySeeds || expired < 2**replaySeeds) {
+		t.Errorf("only %d snapshots compared and %d producers expired", snapshots, expired)
 	}
 }
 
-// replay is a core, the storage that a script plays, and what a naive reader of the log knows.
+// replay is a state machine with scripted storage, and a naive model of its log.
 type replay struct {
 	t     *testing.T
 	rng   *rand.Rand
@@ -59,18 +59,18 @@ type replay struct {
 	core  *stateMachine
 	now   time.Time
 
-	queue   []*pb.Message // of the core's writer, in order, not carried out
+	queue   []*pb.Message // unflushed storage messages, in order
 	follows *raft.RawNode // a follower: it drops all proposals
 
-	accepted []acceptedEntry // all that Raft has accepted, in log order
-	whole    *dedupe.Table   // replay of accepted
-	next     batch.Offset    // behind accepted
-	table    *dedupe.Table   // replay of those that are applied
-	logStart batch.Offset    // of those that are applied
-	replayed int             // how many of accepted are in table
-	durable  batch.Offset    // behind what is on disk
-	bases    int             // snapshots that were compared
-	deleted  []moved
+	accepted  []acceptedEntry // everything Raft has accepted, in log order
+	whole     *dedupe.Table   // replay of accepted
+	next      batch.Offset    // offset after accepted
+	table     *dedupe.Table   // replay of the applied entries
+	logStart  batch.Offset    // after the applied entries
+	replayed  int             // how many of accepted are in table
+	durable   batch.Offset    // offset after the entries on disk
+	snapshots int             // snapshots that were compared
+	deleted   []deleteCall
 
 	open   map[*scripted]bool
 	held   int
@@ -80,12 +80,12 @@ type replay struct {
 type acceptedEntry struct {
 	index seglog.Index
 	batch bool
-	rest  []byte // behind the place, which the partition writes
+	rest  []byte // the bytes after the offset and term, which the partition overwrites
 	stamp batch.Identity
 	base  batch.Offset
 	next  batch.Offset
-	clock int64 // -1: none
-	// forget and logStart: 0 for none.
+	clock int64 // -1 if none
+	// forget and logStart are zero if unused.
 	forget   []dedupe.ExpiredProducer
 	logStart batch.Offset
 }
@@ -101,41 +101,41 @@ func (a acceptedEntry) replay(t *dedupe.Table) {
 	}
 }
 
-// moved is a DeleteRecords and how it ended.
-type moved struct {
+// deleteCall is a DeleteRecords call and its result.
+type deleteCall struct {
 	before, start, high batch.Offset
 	err                 error
 	ended               int
 }
 
-// scripted is one submission and what must become of it.
+// scripted is one submission and its expected outcome.
 type scripted struct {
 	r       *replay
 	sent    []byte // as the client sent it
-	batch   []byte // what the partition works on
+	batch   []byte // the partition's copy
 	size    int
 	taken   bool
 	done    bool
 	ack     Ack
 	want    dedupe.Decision
-	base    batch.Offset // where it is stored, -1
-	next    batch.Offset // behind it, or behind all that its refusal rests on
+	base    batch.Offset // expected offset, or -1
+	next    batch.Offset // offset after it, or after everything its rejection depends on
 	dropped bool         // Raft dropped what it waits for
 }
 
 func (s *scripted) ReleaseBuffer() {
 	if s.taken {
-		s.r.t.Fatal("taken twice")
+		s.r.t.Fatal("ReleaseBuffer called twice")
 	}
 	s.taken = true
 	for i := range s.batch {
-		s.batch[i] = 0xee // the client's next request comes into the same buffer
+		s.batch[i] = 0xee // the client's next request reuses the buffer
 	}
 }
 
 func (s *scripted) Done(a Ack) {
 	if !s.taken || s.done {
-		s.r.t.Fatalf("done: taken %v, done %v", s.taken, s.done)
+		s.r.t.Fatalf("Done called with released = %v, done = %v; want true, false", s.taken, s.done)
 	}
 	s.ack, s.done = a, true
 }
@@ -154,13 +154,13 @@ func newReplay(t *testing.T, seed uint64) *replay {
 	return r
 }
 
-// Now implements Clock.
+// Now implements raftgroup.Clock.
 func (r *replay) Now() time.Time { return r.now }
 
-// fresh is the table at birth: ids of start number 0 may begin anywhere.
+// fresh returns the initial table, in which producers of ID block 0 may start at any sequence.
 func (r *replay) fresh() *dedupe.Table { return dedupe.New(dedupe.RulesVersion, 1) }
 
-// start makes a core over the log and brings it to readiness.
+// start creates a state machine on the log and runs it until it is ready.
 func (r *replay) start() {
 	var err error
 	r.core, err = newStateMachine(testReplica, raftgroup.Config{Log: r.files.log, Clock: r, Logger: quiet()}, r.files.host, r.files.settings)
@@ -171,11 +171,11 @@ func (r *replay) start() {
 	must(r.t, r.core.TestHooks().Campaign())
 	for !r.core.Ready() {
 		r.advance()
-		r.carryOut(len(r.queue))
+		r.flush(len(r.queue))
 	}
 }
 
-// restart takes away what was not carried out, and all who wait, and opens the log again.
+// restart discards unflushed messages and all waiters, and reopens the log.
 func (r *replay) restart() {
 	must(r.t, r.files.log.Close())
 	r.queue, r.deleted = nil, nil
@@ -193,7 +193,7 @@ func (r *replay) restart() {
 		r.next = max(r.next, a.next)
 	}
 	if r.next != r.durable {
-		r.t.Fatalf("log ends at offset %d, on disk was %d", r.next, r.durable)
+		r.t.Fatalf("log ends at offset %d, want the durable offset %d", r.next, r.durable)
 	}
 	r.start()
 }
@@ -209,28 +209,28 @@ func (r *replay) turn() {
 		if n < 6 {
 			r.produce(true)
 		} else {
-			r.chore()
+			r.maintain()
 		}
 		r.core.TestHooks().SetRaft(leader)
 	case n < 15:
-		r.chore()
+		r.maintain()
 	case n < 70:
 		r.produce(false)
 	default:
-		r.carryOut(r.rng.IntN(len(r.queue) + 1))
+		r.flush(r.rng.IntN(len(r.queue) + 1))
 	}
 	r.check()
 }
 
-// chore forgets somebody, or moves the log start.
-func (r *replay) chore() {
+// maintain expires or evicts producers, or advances the log start offset.
+func (r *replay) maintain() {
 	switch r.rng.IntN(3) {
 	case 0:
 		r.core.expire(r.now)
 	case 1:
 		r.core.evict(r.now, 0, r.rng.IntN(3)+1)
 	default:
-		r.deleted = append(r.deleted, moved{high: r.core.highWatermark})
+		r.deleted = append(r.deleted, deleteCall{high: r.core.highWatermark})
 		d := &r.deleted[len(r.deleted)-1]
 		d.before = batch.Offset(r.rng.Int64N(int64(r.core.highWatermark)+3)) - 1
 		at := len(r.deleted) - 1
@@ -243,8 +243,8 @@ func (r *replay) chore() {
 	r.advance()
 }
 
-// produce submits some batches at once. A second table decides on them, one after the other, as if each were stored
-// when it is decided.
+// produce submits several batches at once. A second table decides on them in order, as if each were
+// stored immediately.
 func (r *replay) produce(drops bool) {
 	second, err := dedupe.Parse(r.whole.AppendTo(nil))
 	must(r.t, err)
@@ -257,7 +257,7 @@ func (r *replay) produce(drops bool) {
 		s := &scripted{r: r, sent: sent, batch: bytes.Clone(sent), size: len(sent) + submissionBytes, base: -1}
 		h, fault := batch.CheckProduce(s.batch)
 		if fault != batch.FaultNone {
-			r.t.Fatalf("bad test batch: %v", fault)
+			r.t.Fatalf("invalid test batch: %v", fault)
 		}
 		s.want = second.Decide(stamp)
 		switch s.want.Outcome {
@@ -269,7 +269,7 @@ func (r *replay) produce(drops bool) {
 		case dedupe.Duplicate:
 			s.base, s.next = s.want.Base, s.want.Last+1
 			s.dropped = drops && s.base >= accepted
-		default: // rests on all before it
+		default: // depends on all earlier batches
 			s.next, s.dropped = at, drops && at > accepted
 		}
 		r.open[s], r.held = true, r.held+s.size
@@ -278,7 +278,7 @@ func (r *replay) produce(drops bool) {
 	r.core.produce(r.now, subs)
 	for _, s := range all {
 		if !s.taken {
-			r.t.Fatal("not taken when the turn is over")
+			r.t.Fatal("buffer not released at the end of the turn")
 		}
 	}
 	before := len(r.accepted)
@@ -286,7 +286,7 @@ func (r *replay) produce(drops bool) {
 	r.compare(all, r.accepted[before:])
 }
 
-// compare demands that Raft has accepted the batches that are to be stored, and no others.
+// compare checks that Raft accepted exactly the batches that should be stored.
 func (r *replay) compare(all []*scripted, accepted []acceptedEntry) {
 	for _, s := range all {
 		if s.want.Outcome != dedupe.Append || s.dropped {
@@ -301,11 +301,12 @@ func (r *replay) compare(all []*scripted, accepted []acceptedEntry) {
 		accepted = accepted[1:]
 	}
 	if len(accepted) > 0 {
-		r.t.Fatalf("accepted, and sent by nobody: %+v", accepted)
+		r.t.Fatalf("accepted entries that were never submitted: %+v", accepted)
 	}
 }
 
-// draw makes a batch of one of six producers: mostly the next one, else a retry, a gap, an overlap, another epoch.
+// draw returns a batch of one of six producers: usually the next one, otherwise a retry, a gap, an
+// overlap or another epoch.
 func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 	n := int32(r.rng.IntN(3) + 1)
 	if r.rng.IntN(20) == 0 {
@@ -322,7 +323,7 @@ func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 	epoch := max(seen, 0)
 	first := second.Decide(batch.Identity{ID: id, Epoch: epoch, First: 1 << 30, Last: 1 << 30}).Expected
 	switch k := r.rng.IntN(100); {
-	case seen < 0 && id>>32 == 0: // begins just below the wrap
+	case seen < 0 && id>>32 == 0: // start just below the sequence wrap
 		first = 1<<31 - 1 - batch.Sequence(r.rng.IntN(20))
 	case k < 8: // gap
 		first = batch.AddSequence(first, int32(r.rng.IntN(3)+1))
@@ -336,7 +337,7 @@ func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 	return batch.Identity{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n-1)}, n
 }
 
-// advance takes out of the core what it has to say, and holds its answers against what was expected.
+// advance processes Raft's output and checks the responses.
 func (r *replay) advance() {
 	store, err := r.core.TestHooks().Advance(r.now)
 	must(r.t, err)
@@ -345,7 +346,7 @@ func (r *replay) advance() {
 		for _, e := range m.GetEntries() {
 			a := r.read(e)
 			if newest := r.whole.Clock(); a.clock >= 0 && newest >= 0 && a.clock-newest < r.files.settings.clockInterval().Milliseconds() {
-				r.t.Fatalf("clock entry %d behind %d", a.clock, newest)
+				r.t.Fatalf("clock entry %d too soon after %d", a.clock, newest)
 			}
 			a.replay(r.whole)
 			r.next = max(r.next, a.next)
@@ -356,12 +357,12 @@ func (r *replay) advance() {
 	for _, a := range r.core.responses {
 		s := a.done.(*scripted)
 		if !r.open[s] || a.size != s.size {
-			r.t.Fatalf("answer of %d bytes for a submission of %d that is open: %v", a.size, s.size, r.open[s])
+			r.t.Fatalf("response releases %d bytes for a submission of %d (open: %v)", a.size, s.size, r.open[s])
 		}
 		delete(r.open, s)
 		r.held -= a.size
 		s.Done(a.ack)
-		r.judge(s)
+		r.checkResponses(s)
 	}
 	r.core.responses = r.core.responses[:0]
 	r.core.onLogStartMoved()
@@ -377,7 +378,7 @@ func (r *replay) advance() {
 	}
 }
 
-// read reads an accepted entry by hand. The log checks checksums; here it is the offset and the term.
+// read decodes an accepted entry and checks its offset and term.
 func (r *replay) read(e *pb.Entry) acceptedEntry {
 	a := acceptedEntry{index: seglog.Index(e.GetIndex()), clock: -1}
 	if c, ok := raftlog.DecodeCommand(e.GetData()); ok {
@@ -395,38 +396,38 @@ func (r *replay) read(e *pb.Entry) acceptedEntry {
 		h, err := batch.CheckStored(e.GetData())
 		must(r.t, err)
 		if h.BaseOffset != r.next || uint64(h.Term) != e.GetTerm() {
-			r.t.Fatalf("batch for offset %d, term %d in an entry of term %d behind offset %d", h.BaseOffset, h.Term, e.GetTerm(), r.next)
+			r.t.Fatalf("batch with offset %d and term %d in an entry of term %d, want offset %d", h.BaseOffset, h.Term, e.GetTerm(), r.next)
 		}
 		a.batch, a.rest, a.stamp, a.base, a.next = true, e.GetData()[16:], h.Identity(), h.BaseOffset, h.NextOffset()
 	}
 	return a
 }
 
-// judge holds an answer against the second decision.
-func (r *replay) judge(s *scripted) {
+// checkResponses compares a response with the independent decision.
+func (r *replay) checkResponses(s *scripted) {
 	switch {
 	case s.dropped:
 		if !errors.Is(s.ack.Err, raftgroup.ErrNotLeader) || s.ack.Base != -1 {
-			r.t.Fatalf("dropped, and answered %+v", s.ack)
+			r.t.Fatalf("dropped proposal: response = %+v, want ErrNotLeader", s.ack)
 		}
 	case s.base < 0:
 		if !errors.Is(s.ack.Err, ErrRejected) || s.ack.Decision != s.want || s.ack.Base != -1 {
-			r.t.Fatalf("decided %+v, answered %+v", s.want, s.ack)
+			r.t.Fatalf("want decision %+v, got response %+v", s.want, s.ack)
 		}
 		if s.next > r.durable {
-			r.t.Fatalf("refused for what is stored below offset %d, on disk is all below %d", s.next, r.durable)
+			r.t.Fatalf("rejection depends on offsets below %d, but the durable offset is %d", s.next, r.durable)
 		}
 	case s.ack.Err != nil || s.ack.Base != s.base || s.ack.LogStart > r.core.logStart:
-		r.t.Fatalf("stored at %d, log start %d, answered %+v", s.base, r.core.logStart, s.ack)
+		r.t.Fatalf("want offset %d and log start at most %d, got response %+v", s.base, r.core.logStart, s.ack)
 	case s.next > r.durable:
-		r.t.Fatalf("answered for offset %d to %d, on disk is all below %d", s.base, s.next, r.durable)
+		r.t.Fatalf("acknowledged offsets %d to %d, but the durable offset is %d", s.base, s.next, r.durable)
 	case s.want.Outcome == dedupe.Duplicate && s.ack.Decision != s.want:
-		r.t.Fatalf("decided %+v, answered %+v", s.want, s.ack)
+		r.t.Fatalf("want decision %+v, got response %+v", s.want, s.ack)
 	}
 }
 
-// carryOut does with the oldest n storage messages what a flusher does, and gives the core their responses at once.
-func (r *replay) carryOut(n int) {
+// flush writes the oldest n storage messages like a flusher, and delivers their responses.
+func (r *replay) flush(n int) {
 	var responses []*pb.Message
 	var rolled []seglog.Index
 	segments := r.files.log.Segments()
@@ -462,14 +463,14 @@ func logEntry(e *pb.Entry) seglog.Entry {
 	return entry
 }
 
-// check compares the core with the naive reader.
+// check compares the state machine with the model.
 func (r *replay) check() {
 	for r.replayed < len(r.accepted) && r.accepted[r.replayed].index <= r.core.Applied() {
 		a := r.accepted[r.replayed]
 		a.replay(r.table)
 		r.logStart = max(r.logStart, a.logStart)
 		r.replayed++
-		r.compareBase(a)
+		r.compareSnapshot(a)
 	}
 	if r.core.logStart != r.logStart {
 		r.t.Fatalf("log start %d, replay %d", r.core.logStart, r.logStart)
@@ -477,8 +478,8 @@ func (r *replay) check() {
 	if got, want := r.core.table.AppendTo(nil), r.table.AppendTo(nil); !bytes.Equal(got, want) {
 		r.t.Fatalf("applied table is\n%x, replay is\n%x", got, want)
 	}
-	if r.core.next != r.next || r.core.head.Clock() != r.whole.Clock() {
-		r.t.Fatalf("next offset %d, clock %d; replay %d, %d", r.core.next, r.core.head.Clock(), r.next, r.whole.Clock())
+	if r.core.next != r.next || r.core.pending.Clock() != r.whole.Clock() {
+		r.t.Fatalf("next offset %d, clock %d; replay %d, %d", r.core.next, r.core.pending.Clock(), r.next, r.whole.Clock())
 	}
 	for start := range batch.ProducerID(2) {
 		for counter := range batch.ProducerID(4) {
@@ -487,8 +488,8 @@ func (r *replay) check() {
 	}
 }
 
-// compareBase compares the snapshot that stands behind an entry, if there is one, with the replay.
-func (r *replay) compareBase(a acceptedEntry) {
+// compareSnapshot compares the snapshot after an entry, if there is one, with the replay.
+func (r *replay) compareSnapshot(a acceptedEntry) {
 	for {
 		index, snapshot, ok := r.core.TestHooks().TakeSnapshot(a.index)
 		if !ok {
@@ -497,7 +498,7 @@ func (r *replay) compareBase(a acceptedEntry) {
 		if index < a.index {
 			continue // taken before a restart
 		}
-		r.bases++
+		r.snapshots++
 		if got, want := snapshot.Body.AppendTo(nil), r.table.AppendTo(nil); !bytes.Equal(got, want) || snapshot.LogStart != r.logStart {
 			r.t.Fatalf("the snapshot at index %d has log start %d and\n%x, replay is %d,\n%x", index, snapshot.LogStart, got, r.logStart, want)
 		}
@@ -512,16 +513,16 @@ func (r *replay) probe(id batch.ProducerID) {
 			first := batch.AddSequence(next, back&(1<<31-1))
 			for n := range int32(3) {
 				s := batch.Identity{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n)}
-				if got, want := r.core.head.Decide(s), r.whole.Decide(s); got != want {
-					r.t.Fatalf("%+v: the head decides %+v, a replay of the log %+v", s, got, want)
+				if got, want := r.core.pending.Decide(s), r.whole.Decide(s); got != want {
+					r.t.Fatalf("%+v: pending state decides %+v, replay %+v", s, got, want)
 				}
 			}
 		}
 	}
 }
 
-// forgotten counts what the accepted entries forget.
-func (r *replay) forgotten() int {
+// expired counts the producers that the accepted entries remove.
+func (r *replay) expired() int {
 	n := 0
 	for _, a := range r.accepted {
 		n += len(a.forget)
@@ -529,7 +530,7 @@ func (r *replay) forgotten() int {
 	return n
 }
 
-// ended checks that nobody waits and nothing is held when all is carried out.
+// ended checks that nothing waits or is held after the final flush.
 func (r *replay) ended() {
 	r.check()
 	for _, d := range r.deleted {
@@ -541,8 +542,8 @@ func (r *replay) ended() {
 			r.t.Fatalf("%+v", d)
 		}
 	}
-	if n := reflect.ValueOf(r.core.head).Elem().FieldByName("touched").FieldByName("n").Int(); n != 0 {
-		r.t.Fatalf("the head holds %d producers, and nothing is on its way", n)
+	if n := reflect.ValueOf(r.core.pending).Elem().FieldByName("overlay").FieldByName("n").Int(); n != 0 {
+		r.t.Fatalf("pending state holds %d producers with nothing in flight", n)
 	}
 	if len(r.open) > 0 || r.held != 0 || !r.core.TestHooks().Settled() || r.core.highWatermark != r.next {
 		r.t.Fatalf("%d wait, %d bytes are held, settled: %v, high watermark %d of %d", len(r.open), r.held, r.core.TestHooks().Settled(), r.core.highWatermark, r.next)

@@ -14,10 +14,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Partition is a partition's replica on this node. Its methods are safe for concurrent use. One that could not be opened
-// (OpenOffline) has a status and nothing else.
+// Replica is this node's replica of a partition. Its methods are safe for concurrent use. A Replica
+// from OpenOffline has only a status.
 type Replica struct {
-	sm      *stateMachine // of the loop
+	sm      *stateMachine // owned by the loop goroutine
 	loop    *raftgroup.Loop[*Submission]
 	log     *seglog.Log
 	host    Host
@@ -29,14 +29,15 @@ type Replica struct {
 
 	mu        sync.Mutex
 	status    Status           // without OldestIdle
-	oldestUse time.Time        // zero: nobody can be forgotten
-	fresh     seglog.Freshness // changed by the loop alone
+	oldestUse time.Time        // zero if no producer can be evicted
+	fresh     seglog.Freshness // written only by the loop goroutine
 	watchers  map[Watcher]struct{}
 
-	lastResumedLog time.Time // when reportResumed wrote last; of the loop
+	lastResumedLog time.Time // owned by the loop goroutine
 }
 
-// OpenPartition starts the replica whose log was opened as cfg.Log. It is ready some time later: see Opened.
+// Open starts the replica on cfg.Log with the given initial settings. host replaces cfg.Host. On
+// success the Replica owns the log; it becomes ready later, see WaitOpen.
 func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*Replica, error) {
 	cfg.Host = host
 	sm, err := newStateMachine(id, cfg, host, settings)
@@ -53,8 +54,8 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	return p, nil
 }
 
-// Opened waits until the replica is ready, in a group of several until it runs; it returns why it will not, or the context's
-// error.
+// WaitOpen waits until a single-voter replica is ready, or a multi-voter replica runs. It returns
+// why the replica went offline instead, or the context's error.
 func (p *Replica) WaitOpen(ctx context.Context) error {
 	if p.loop == nil {
 		return p.offline()
@@ -62,10 +63,12 @@ func (p *Replica) WaitOpen(ctx context.Context) error {
 	return p.loop.WaitOpen(ctx)
 }
 
-// Submit hands a batch over. Submissions of one caller are decided in the order of its calls. Submit does not wait for
-// the disk; it waits while the partition holds 32 MiB that it has not answered yet. When it returns an error the
-// partition is closed, and neither Taken nor Done is called. A partition that could not be opened calls both before
-// it returns.
+// Submit queues a batch. One caller's submissions are decided in call order. Submit does not wait
+// for the disk, but blocks while the partition holds raftgroup.MaxHeldBytes of unfinished
+// submissions.
+//
+// An error means that the partition is closed, and s.Done is not called. A Replica from OpenOffline
+// calls both methods of s.Done before Submit returns.
 func (p *Replica) Submit(s *Submission) error {
 	if p.loop == nil {
 		s.Done.ReleaseBuffer()
@@ -78,8 +81,9 @@ func (p *Replica) Submit(s *Submission) error {
 	return nil
 }
 
-// OpenOffline returns a partition that cannot be opened because of err: it answers every submission and every read with
-// ErrOffline and err. term is the newest that is recorded of it, 0 when there is none. Its Close does nothing.
+// OpenOffline returns a placeholder for a partition that failed to open with err. Every submission
+// and read fails with raftgroup.ErrOffline and err, and Close does nothing. term is the latest
+// recorded term, or 0.
 func OpenOffline(term batch.Term, err error) *Replica {
 	return &Replica{
 		status:   Status{Term: term, Offline: err},
@@ -87,7 +91,7 @@ func OpenOffline(term batch.Term, err error) *Replica {
 	}
 }
 
-// offline is the error of a partition that cannot store or read, nil while it can.
+// offline returns the error for requests to an offline partition, or nil.
 func (p *Replica) offline() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,8 +105,8 @@ func (s *Status) offlineError() error {
 	return fmt.Errorf("%w: %w", raftgroup.ErrOffline, s.Offline)
 }
 
-// Status returns the state of the partition as last published. An answer is delivered after the status that it
-// follows from is published.
+// Status returns the last published status. It is published before the responses that follow from
+// it.
 func (p *Replica) Status() Status {
 	p.mu.Lock()
 	s, used := p.status, p.oldestUse
@@ -113,7 +117,7 @@ func (p *Replica) Status() Status {
 	return s
 }
 
-// Size is how many bytes the log has on the disk, its indexes not counted; 0 when it could not be opened.
+// Size returns the log's size on disk in bytes, without indexes, or 0 if the log failed to open.
 func (p *Replica) Size() (bytes int64) {
 	if p.log == nil {
 		return 0
@@ -124,11 +128,13 @@ func (p *Replica) Size() (bytes int64) {
 	return bytes
 }
 
-// Read appends to dst whole batches below the high watermark, beginning with the one that holds from, of at most
-// maxBytes together; with minOne the first is given even when it is larger. At the high watermark there is nothing. It
-// fails with ErrNotLeader while the partition is not ready, with ErrOutOfRange when from lies outside the log, with
-// ErrOffline when the partition cannot read, and with ErrDamaged when the disk gives back something else than was
-// stored: dst is as it was then.
+// Read appends to dst whole batches below the high watermark, starting with the one that contains
+// from, up to maxBytes in total. With minOne the first batch is returned even if it is larger. A
+// read at the high watermark returns nothing.
+//
+// It returns dst unchanged with raftgroup.ErrNotLeader if the replica is not ready,
+// raftgroup.ErrOffline if it is offline, ErrOutOfRange if from is outside the log, and ErrCorrupt
+// if the stored data is corrupt.
 func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	ranges, err := p.locate(from, maxBytes, minOne)
 	if err != nil {
@@ -141,8 +147,7 @@ func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool)
 	return read, nil
 }
 
-// Available returns how many bytes Read would append, the first batch counted even when it is larger than maxBytes. It
-// fails as Read does.
+// Available returns how many bytes Read with minOne would append. It fails like Read.
 func (p *Replica) Available(from batch.Offset, maxBytes int) (int, error) {
 	ranges, err := p.locate(from, maxBytes, true)
 	total := 0
@@ -152,8 +157,9 @@ func (p *Replica) Available(from batch.Offset, maxBytes int) (int, error) {
 	return total, err
 }
 
-// Fresh returns where the batches lie that Read would append without minOne, for a reader that has the kernel send them. It returns
-// nil unless this process has stored all of them within the last minute, and whenever anything is amiss: Read knows what to do then.
+// Fresh returns the file ranges that Read without minOne would copy, for use with sendfile. It
+// returns nil unless this process wrote all of them within the last minute, and on any error. The
+// caller then falls back to Read.
 func (p *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	p.mu.Lock()
 	fresh := p.fresh
@@ -180,7 +186,7 @@ func (p *Replica) locate(from batch.Offset, maxBytes int, minOne bool) ([]seglog
 	return ranges, nil
 }
 
-// readable returns the high watermark, and an error when nothing can be read from an offset on.
+// readable returns the high watermark, or why a read at from must fail.
 func (p *Replica) readable(from batch.Offset) (batch.Offset, error) {
 	p.mu.Lock()
 	s := p.status
@@ -196,8 +202,9 @@ func (p *Replica) readable(from batch.Offset) (batch.Offset, error) {
 	return s.HighWatermark, nil
 }
 
-// FindTime returns the offset of the first batch that has a record of at least so many milliseconds since 1970, by its header, from
-// the one that holds from on and below limit, which is at most the high watermark; limit when there is none. It fails as Read does.
+// FindTime returns the offset of the first batch whose header has a maximum timestamp of at least
+// timestamp, in Unix milliseconds, or limit if there is none. It searches from the batch that
+// contains from up to limit, which must not exceed the high watermark. It fails like Read.
 func (p *Replica) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
 	if _, err := p.readable(from); err != nil {
 		return 0, err
@@ -209,7 +216,7 @@ func (p *Replica) FindTime(from, limit batch.Offset, timestamp int64) (batch.Off
 	return found, nil
 }
 
-// NewestTime returns the largest timestamp of the same batches as FindTime, by their headers; -1 when there is none.
+// NewestTime returns the largest header timestamp of the batches that FindTime searches, or -1.
 func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
 	if _, err := p.readable(from); err != nil {
 		return 0, err
@@ -221,9 +228,9 @@ func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
 	return newest, nil
 }
 
-// EpochEnd says where the records of a leader epoch end, and of all before it: at the offset end, and the last of them is of the
-// epoch last. Where none is left it is the log start and the epoch that was asked for, as in Kafka. Both are -1 for an epoch
-// that has not begun. It fails as Read does.
+// EpochEnd returns the offset at which the records of epoch and all earlier leader epochs end, and
+// the epoch of the last such record. If none is left, it returns epoch and the log start offset, as
+// Kafka does. Both results are -1 for a future epoch. It fails like Read.
 func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
 	s := p.Status()
 	switch {
@@ -246,13 +253,13 @@ func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error
 	return int32(term), end, nil
 }
 
-// readError says what a failed read means. A segment may have been removed between the look at the status and the read.
+// readError translates a failed read. A segment may have been deleted since the status was checked.
 func (p *Replica) readError(from batch.Offset, err error) error {
 	if errors.Is(err, seglog.ErrOutOfRange) {
 		if from < p.Status().LogStart {
 			return ErrOutOfRange
 		}
-		return raftgroup.ErrNotLeader // a snapshot has taken the place of the log, so another replica leads
+		return raftgroup.ErrNotLeader // a snapshot replaced the log, so another replica leads
 	}
 	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); !corrupt {
 		return err
@@ -261,28 +268,29 @@ func (p *Replica) readError(from batch.Offset, err error) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
-// Watcher is told of a change. Changed is called on the partition's goroutine: it must not wait, nor call the partition.
+// Watcher is notified of a status change. Changed runs on the loop goroutine and must neither block
+// nor call the Replica.
 type Watcher interface{ Changed() }
 
-// Watch has w told of the next change of Status that a reader may care about: high watermark, log start, term, readiness. Who
-// wants to hear of the one after it watches again, and looks at the Status after that. Unwatch ends it.
+// Watch notifies w once, at the next change of the high watermark, log start offset, term or
+// readiness. To miss no change, call Watch again and then read Status.
 func (p *Replica) Watch(w Watcher) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.watchers[w] = struct{}{}
 }
 
-// Unwatch ends what Watch began.
+// Unwatch cancels Watch.
 func (p *Replica) Unwatch(w Watcher) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.watchers, w)
 }
 
-// Close lets nothing further in, waits until all that was accepted is stored and answered, and closes the log. On a disk
-// that is full it does not wait for room: what was accepted and is not stored is answered with ErrStopped. In a group of
-// several it does not wait for the others either. The flushers must still run, or, when it is Stepped, have carried out
-// what was submitted to them.
+// Close stops accepting work, waits until every accepted batch is stored and has a response, and
+// closes the log. It waits neither for disk space nor for other replicas: batches that cannot
+// complete fail with raftgroup.ErrStopped. The flushers must still be running or, for a stepped
+// replica, have finished their work.
 func (p *Replica) Close() error {
 	if p.loop == nil {
 		return nil
@@ -295,7 +303,7 @@ func (p *Replica) Close() error {
 // handler implements raftgroup.Handler without adding its methods to the API of Replica.
 type handler Replica
 
-// admit implements shell.
+// Admit implements raftgroup.Handler.
 func (h *handler) Admit(now time.Time, submissions []*Submission) {
 	p := (*Replica)(h)
 	if p.fresh.Due(now) {
@@ -307,7 +315,7 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 	p.sm.produce(now, submissions)
 }
 
-// publish implements shell: first the status, then the answers that follow from it.
+// Publish implements raftgroup.Handler. The status is published before the responses (invariant 5).
 func (h *handler) Publish() {
 	p := (*Replica)(h)
 	p.sm.syncProducerCount()
@@ -334,10 +342,10 @@ func (h *handler) Publish() {
 	p.sm.afterTurn = p.sm.afterTurn[:0]
 }
 
-// reportInterval is how often it is logged, at most, that producers began in the middle.
+// reportInterval is the minimum time between log lines about resumed producers.
 const reportInterval = time.Minute
 
-// reportResumed logs how many producers began in the middle since it was logged last.
+// reportResumed logs how many producers have started at a nonzero sequence since the last report.
 func (p *Replica) reportResumed() {
 	if p.sm.resumed == 0 {
 		return
@@ -346,7 +354,7 @@ func (p *Replica) reportResumed() {
 	if !p.lastResumedLog.IsZero() && now.Sub(p.lastResumedLog) < reportInterval {
 		return
 	}
-	p.logger.Info("producers that may have been forgotten here began in the middle of their sequences", "producers", p.sm.resumed)
+	p.logger.Info("possibly expired producers resumed at a nonzero sequence", "producers", p.sm.resumed)
 	p.lastResumedLog, p.sm.resumed = now, 0
 }
 

@@ -12,12 +12,12 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// Three replicas elect the preferred one, store what it is sent, and all hold the same.
+// Three replicas elect the preferred leader and replicate its batches.
 func TestClusterElectsAndStores(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	l := c.leader()
 	if l.n != 1 {
-		t.Fatalf("node %d leads", l.n)
+		t.Fatalf("node %d leads, want node 1", l.n)
 	}
 	for i := range 20 {
 		if base := l.stored(batchOf(7, 0, batch.Sequence(i), 1, []byte("x"))); int(base) != i {
@@ -29,19 +29,19 @@ func TestClusterElectsAndStores(t *testing.T) {
 	}
 	a, _ := c.others(l)
 	if got := a.produce(batchOf(7, 0, 20, 1, []byte("x"))); !errors.Is(got.Err, raftgroup.ErrNotLeader) {
-		t.Fatalf("a follower answers %+v", got)
+		t.Fatalf("follower's response = %+v, want ErrNotLeader", got)
 	}
 	if st := a.p.Status(); st.Leader != replicaOf(1) || st.Ready || st.HighWatermark != 20 {
 		t.Fatalf("status of a follower: %+v", st)
 	}
 	if in := l.p.Leadership().InSync; len(in) != 3 {
-		t.Fatalf("in sync: %v", in)
+		t.Fatalf("ISR = %v, want three replicas", in)
 	}
 }
 
-// The process of the leader ends: another one leads within half a second, and answers the retries of all that the old one
-// has answered for, with the same offsets.
-func TestClusterFailover(t *testing.T) {
+// After the leader's process exits, another replica leads within 500 ms and gives retries their
+// original offsets.
+func TestRetriesKeepOffsetsAfterFailover(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	l := c.leader()
 	for i := range 5 {
@@ -51,7 +51,7 @@ func TestClusterFailover(t *testing.T) {
 	before := c.clock.Now()
 	next := c.leader(l.n)
 	if took := c.clock.Now().Sub(before); took > 500*time.Millisecond {
-		t.Errorf("a new leader after %v", took)
+		t.Errorf("failover took %v, want at most 500ms", took)
 	}
 	for i := range 5 {
 		if a := next.produce(batchOf(7, 0, batch.Sequence(i), 1, []byte("x"))); a.Err != nil || int(a.Base) != i || a.Decision.Outcome != dedupe.Duplicate {
@@ -59,57 +59,58 @@ func TestClusterFailover(t *testing.T) {
 		}
 	}
 	if base := next.stored(batchOf(7, 0, 5, 1, []byte("x"))); base != 5 {
-		t.Fatalf("the next is stored at %d", base)
+		t.Fatalf("next offset = %d, want 5", base)
 	}
 }
 
-// sequence makes the i-th batch of a producer, of one record.
+// sequence returns the i-th one-record batch of producer 7.
 func sequence(i int) []byte {
 	return batchOf(7, 0, batch.Sequence(i), 1, []byte(fmt.Sprint("record ", i)))
 }
 
-// What a deposed leader had on its way is cut off by the next one: its producer hears that nobody knows, and its retry is
-// stored. The answer of an entry is never that of another one at the same index.
-func TestClusterCutOff(t *testing.T) {
+// The next leader truncates a deposed leader's batches in flight. Their producer gets an unknown
+// outcome, and the retry is stored. A waiter never gets the result of another entry at the same
+// index.
+func TestTruncatedBatchFailsWithLeadershipLost(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
 	old.stored(sequence(0))
 	c.isolate(old, true)
 	lost, again := old.submit(sequence(1), -1), old.submit(sequence(1), -1)
-	forgotten := old.submit(batchOf(8, 0, 0, 3, []byte("of another producer")), 1)
+	expired := old.submit(batchOf(8, 0, 0, 3, []byte("of another producer")), 1)
 	c.run()
-	if lost.ended() || again.ended() || !forgotten.ended() || forgotten.ack.Err != nil {
-		t.Fatalf("answers of a leader without a majority: %v %v %+v", lost.ended(), again.ended(), forgotten.ack)
+	if lost.ended() || again.ended() || !expired.ended() || expired.ack.Err != nil {
+		t.Fatalf("leader without a majority: acks=all done = %v, %v, acks=1 response = %+v; want only acks=1 to succeed", lost.ended(), again.ended(), expired.ack)
 	}
 	next := c.leader(old.n)
 	for i := range 3 { // at the same indexes
 		next.stored(batchOf(-1, -1, -1, 1, []byte(fmt.Sprint("other ", i))))
 	}
 	if lost.ended() {
-		t.Fatalf("the old leader has answered %+v", lost.ack)
+		t.Fatalf("partitioned leader responded with %+v", lost.ack)
 	}
 	c.isolate(old, false)
-	c.until("the answers", func() bool { return lost.ended() && again.ended() })
+	c.until("the responses", func() bool { return lost.ended() && again.ended() })
 	if !errors.Is(lost.ack.Err, raftgroup.ErrLeadershipLost) || !errors.Is(again.ack.Err, raftgroup.ErrLeadershipLost) {
-		t.Fatalf("answers to what was cut off: %+v, %+v", lost.ack, again.ack)
+		t.Fatalf("responses for truncated batches = %+v, %+v; want ErrLeadershipLost", lost.ack, again.ack)
 	}
 	if base := next.stored(sequence(1)); base != 4 {
-		t.Fatalf("the retry is stored at %d", base)
+		t.Fatalf("retry's offset = %d, want 4", base)
 	}
 	if a := next.produce(batchOf(8, 0, 0, 3, []byte("of another producer"))); a.Err != nil || a.Base != 5 || a.Decision.Outcome == dedupe.Duplicate {
-		t.Fatalf("what only the old leader's disk had, with acks=1: %+v", a)
+		t.Fatalf("retry of a lost acks=1 batch = %+v, want a new append at offset 5", a)
 	}
 }
 
-// The uncommitted tail of a leader that is gone is on a follower, which is elected: what was in the tail is stored, and
-// its retries are recognised with the offsets that it has, as are those of what was committed.
-func TestClusterInheritsTheTail(t *testing.T) {
+// A follower with the failed leader's uncommitted tail is elected. The tail commits, and retries of
+// tail and committed batches get their original offsets.
+func TestNewLeaderDeduplicatesUncommittedTail(t *testing.T) {
 	c := newCluster(t, 4, nil)
 	old := c.leader()
 	a, b := c.others(old)
 	old.stored(sequence(0))
 	old.stored(sequence(1))
-	c.cut[[2]int{a.n, old.n}], c.cut[[2]int{b.n, old.n}] = true, true // acknowledgements
+	c.cut[[2]int{a.n, old.n}], c.cut[[2]int{b.n, old.n}] = true, true // drop the acknowledgments
 	c.cut[[2]int{old.n, b.n}] = true
 	var tail []*pending
 	for i := 2; i < 5; i++ {
@@ -119,7 +120,7 @@ func TestClusterInheritsTheTail(t *testing.T) {
 	old.kill(true)
 	for _, p := range tail {
 		if p.ended() {
-			t.Fatal("answered without a majority")
+			t.Fatal("response without a majority")
 		}
 		p.dead = true
 	}
@@ -136,9 +137,9 @@ func TestClusterInheritsTheTail(t *testing.T) {
 	next.stored(sequence(5))
 }
 
-// A leader is deposed with a batch on its way that another replica has too, and the batch is committed by the next term:
-// success, with the offset it was given. Then it leads again.
-func TestClusterDeposedAndBack(t *testing.T) {
+// A leader is deposed with a replicated batch in flight, which the next term commits. The batch
+// succeeds with its assigned offset. Then the old leader leads again.
+func TestDeposedLeaderAcknowledgesCommittedBatch(t *testing.T) {
 	c := newCluster(t, 5, nil)
 	old := c.leader()
 	a, b := c.others(old)
@@ -148,68 +149,68 @@ func TestClusterDeposedAndBack(t *testing.T) {
 	c.run()
 	next := c.leader(old.n)
 	if staged.ended() {
-		t.Fatalf("answered by a leader that hears nothing: %+v", staged.ack)
+		t.Fatalf("leader that receives nothing responded with %+v", staged.ack)
 	}
 	clear(c.cut)
-	c.until("the answer", staged.ended)
+	c.until("the response", staged.ended)
 	if staged.ack.Err != nil || staged.ack.Base != 1 {
-		t.Fatalf("answer of the deposed leader: %+v", staged.ack)
+		t.Fatalf("deposed leader's response = %+v, want offset 1", staged.ack)
 	}
-	c.pass(time.Second)
+	c.advance(time.Second)
 	next.p.TransferLeadership(replicaOf(old.n))
-	c.until("the old leader leads again", func() bool { return old.p.Status().Ready })
+	c.until("the old leader to lead again", func() bool { return old.p.Status().Ready })
 	if got := old.produce(sequence(1)); got.Err != nil || got.Base != 1 || got.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry: %+v", got)
 	}
 	if base := old.stored(sequence(2)); base != 2 {
-		t.Fatalf("stored at %d", base)
+		t.Fatalf("offset = %d, want 2", base)
 	}
 }
 
-// With min.insync.replicas above the majority an answer waits for the slowest; the commit does not. A retry waits as its
-// original does, under the next leader, too.
-func TestClusterMinInSync(t *testing.T) {
+// With min.insync.replicas above the majority, the response waits for the slowest replica but the
+// commit does not. A retry waits like its original, also on the next leader.
+func TestAcksAllWaitsForMinISRAboveMajority(t *testing.T) {
 	c := newCluster(t, 6, func(c *cluster) { c.minInSync = 3 })
 	l := c.leader()
-	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	a, slow := c.others(l)
 	l.stored(sequence(0))
 	slow.frozen = true
 	first, fast := l.submit(sequence(1), -1), l.submit(sequence(1), 1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if st := l.p.Status(); st.HighWatermark != 2 || first.ended() || !fast.ended() || fast.ack.Base != 1 {
-		t.Fatalf("high watermark %d, answered %v, with acks=1 %v", st.HighWatermark, first.ended(), fast.ended())
+		t.Fatalf("high watermark %d, acks=all done = %v, acks=1 done = %v; want 2, false, true", st.HighWatermark, first.ended(), fast.ended())
 	}
 	retry := l.submit(sequence(1), -1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if retry.ended() {
-		t.Fatalf("the retry of what waits is answered %+v", retry.ack)
+		t.Fatalf("retry of a waiting batch got %+v", retry.ack)
 	}
-	c.pass(time.Second)
+	c.advance(time.Second)
 	l.p.TransferLeadership(replicaOf(a.n))
-	c.until("the other leads", func() bool { return a.p.Status().Ready })
+	c.until("the transferee to lead", func() bool { return a.p.Status().Ready })
 	for _, p := range []*pending{first, retry} {
 		if !p.ended() || !errors.Is(p.ack.Err, raftgroup.ErrLeadershipLost) {
-			t.Fatalf("the deposed leader answers %v, %+v", p.ended(), p.ack)
+			t.Fatalf("deposed leader: done = %v, response = %+v; want ErrLeadershipLost", p.ended(), p.ack)
 		}
 	}
-	inherited := a.submit(sequence(1), -1)
-	c.pass(300 * time.Millisecond)
-	if inherited.ended() {
-		t.Fatalf("a retry of what an earlier leader stored on two is answered %+v", inherited.ack)
+	failOverWithUnackedBatches := a.submit(sequence(1), -1)
+	c.advance(300 * time.Millisecond)
+	if failOverWithUnackedBatches.ended() {
+		t.Fatalf("retry of a batch on only two replicas got %+v", failOverWithUnackedBatches.ack)
 	}
 	slow.frozen = false
-	c.until("the answer", inherited.ended)
-	if inherited.ack.Err != nil || inherited.ack.Base != 1 || inherited.ack.Decision.Outcome != dedupe.Duplicate {
-		t.Fatalf("%+v", inherited.ack)
+	c.until("the response", failOverWithUnackedBatches.ended)
+	if failOverWithUnackedBatches.ack.Err != nil || failOverWithUnackedBatches.ack.Base != 1 || failOverWithUnackedBatches.ack.Decision.Outcome != dedupe.Duplicate {
+		t.Fatalf("%+v", failOverWithUnackedBatches.ack)
 	}
 }
 
-// Other settings count from the moment when they are given, also for what waits already.
-func TestClusterObeysOtherSettings(t *testing.T) {
+// New settings take effect immediately, also for batches that are already waiting.
+func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 	c := newCluster(t, 6, func(c *cluster) { c.minInSync = 3 })
 	l := c.leader()
-	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	_, slow := c.others(l)
 	l.stored(sequence(0))
 	slow.frozen = true
@@ -220,24 +221,24 @@ func TestClusterObeysOtherSettings(t *testing.T) {
 		l.p.ApplyConfig(func() *Settings { return s })
 	}
 	first := l.submit(sequence(1), -1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if first.ended() {
-		t.Fatalf("answered %+v by two of three", first.ack)
+		t.Fatalf("response %+v with only two of three replicas", first.ack)
 	}
 	obey(func(s *Settings) { s.MinInSync = 1 })
-	c.until("the answer", first.ended)
+	c.until("the response", first.ended)
 	if first.ack.Err != nil || first.ack.Base != 1 {
 		t.Fatalf("%+v", first.ack)
 	}
 	l.stored(sequence(2))
 	obey(func(s *Settings) { s.MinInSync, s.MaxMessageBytes = 3, 300 })
 	second, large := l.submit(sequence(3), -1), l.submit(batchOf(8, 0, 0, 1, make([]byte, 300)), 1)
-	c.until("a refusal", large.ended)
+	c.until("the rejection", large.ended)
 	if !errors.Is(large.ack.Err, ErrTooLarge) || second.ended() {
-		t.Fatalf("%+v; answered by two of three: %v", large.ack, second.ended())
+		t.Fatalf("oversized batch = %+v, acks=all done with two of three replicas = %v; want ErrTooLarge, false", large.ack, second.ended())
 	}
 	slow.frozen = false
-	c.until("the answer of three", second.ended)
+	c.until("the response from three replicas", second.ended)
 	if second.ack.Err != nil || second.ack.Base != 3 {
 		t.Fatalf("%+v", second.ack)
 	}
@@ -250,145 +251,145 @@ func TestClusterObeysOtherSettings(t *testing.T) {
 	}
 }
 
-// What was sent with acks=1 and is applied takes no room of the mailbox for its bytes while it stands behind a batch that waits
-// for the slowest replica, whether the leader's disk had it before or after the others' had.
-func TestClusterAcks1BehindAcksAll(t *testing.T) {
+// An applied acks=1 batch releases its bytes even while it is queued after a batch that waits for
+// the slowest replica, whether the leader's fsync comes before or after the followers'.
+func TestAcks1AfterWaitingAcksAllReleasesMailbox(t *testing.T) {
 	c := newCluster(t, 13, func(c *cluster) { c.minInSync = 3 })
 	l := c.leader()
-	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	a, slow := c.others(l)
 	l.stored(sequence(0))
 	slow.frozen = true
 	all := l.submit(sequence(1), -1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	held := func(batches int) {
 		t.Helper()
 		if got := l.p.loop.TestHooks().HeldBytes(); got != all.size+submissionBytes+batches*submissionBytes {
-			t.Fatalf("%d bytes are held for %d batches that are answered", got-all.size-submissionBytes, batches)
+			t.Fatalf("%d bytes held for %d acknowledged batches, want only their overhead", got-all.size-submissionBytes, batches)
 		}
 	}
 	a.frozen = true
 	one := l.submit(batchOf(8, 0, 0, 1, make([]byte, 1000)), 1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if got := l.p.loop.TestHooks().HeldBytes(); !one.ended() || got != all.size+one.size+2*submissionBytes {
-		t.Fatalf("answered %v, %d bytes are held for what is not applied", one.ended(), got)
+		t.Fatalf("unapplied batch: done = %v, %d bytes held; want done with its full size held", one.ended(), got)
 	}
 	a.frozen = false
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	held(1)
 	l.frozen = true
 	last := l.submit(batchOf(8, 0, 1, 1, make([]byte, 1000)), 1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if last.ended() {
-		t.Fatalf("answered before the leader's disk has it: %+v", last.ack)
+		t.Fatalf("response before the leader's fsync: %+v", last.ack)
 	}
 	l.frozen = false
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if !last.ended() || all.ended() || last.ack.Err != nil {
-		t.Fatalf("answered %v, %v, %+v", last.ended(), all.ended(), last.ack)
+		t.Fatalf("acks=1 done = %v, acks=all done = %v, response %+v; want only acks=1 to succeed", last.ended(), all.ended(), last.ack)
 	}
 	held(2)
 }
 
-// A replica that is not level for long enough is not in sync: then a new batch is refused that waits for it, and a retry
-// is not.
-func TestClusterShrinks(t *testing.T) {
+// A replica that lags for too long leaves the ISR. New acks=all batches are then rejected, but
+// retries are not.
+func TestShrunkISRRejectsNewBatches(t *testing.T) {
 	c := newCluster(t, 7, func(c *cluster) { c.minInSync, c.lagMax = 3, 2*time.Second })
 	l := c.leader()
 	_, slow := c.others(l)
-	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(0))
 	c.isolate(slow, true)
-	c.pass(time.Second)
+	c.advance(time.Second)
 	if in := l.p.Status().InSync; len(in) != 3 {
-		t.Fatalf("in sync after a second: %x", in)
+		t.Fatalf("ISR after 1 s = %x, want three replicas", in)
 	}
-	c.pass(2 * time.Second)
+	c.advance(2 * time.Second)
 	if in := l.led[len(l.led)-1].InSync; len(in) != 2 {
-		t.Fatalf("in sync, as the node was told: %x", in)
+		t.Fatalf("ISR reported to the node = %x, want two replicas", in)
 	}
 	if a := l.produce(sequence(1)); !errors.Is(a.Err, ErrNotEnoughReplicas) {
-		t.Fatalf("answer %+v", a)
+		t.Fatalf("unexpected response %+v", a)
 	}
 	if a := l.produce(sequence(0)); a.Err != nil || a.Base != 0 {
-		t.Fatalf("answer to a retry %+v", a)
+		t.Fatalf("retry = %+v, want offset 0", a)
 	}
 	one := l.submit(sequence(1), 1)
-	c.until("the answer", one.ended)
+	c.until("the response", one.ended)
 	if one.ack.Err != nil || one.ack.Base != 1 {
 		t.Fatalf("with acks=1: %+v", one.ack)
 	}
 	c.isolate(slow, false)
-	c.until("all in sync again", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR again", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(2))
 }
 
-// A replica that was away for longer than the log reaches gets a base snapshot, and what it then remembers is what the
-// others do: it leads, and answers retries.
-func TestClusterSnapshot(t *testing.T) {
+// A replica that has fallen behind the start of the log gets a snapshot with the producer state. It
+// can then lead and deduplicate retries.
+func TestLaggingReplicaCatchesUpBySnapshot(t *testing.T) {
 	setSegmentBytes(t, 4<<10)
 	c := newCluster(t, 8, nil)
 	l := c.leader()
-	_, away := c.others(l)
-	c.isolate(away, true)
+	_, down := c.others(l)
+	c.isolate(down, true)
 	for i := range 60 {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300)))
 	}
 	l.p.loop.Post(func(now time.Time) { l.p.sm.proposeLogStart(50) })
-	c.pass(time.Second)
+	c.advance(time.Second)
 	if first := l.log.Segments().FirstIndex(); first != 2 {
-		t.Fatalf("what an active follower is still fed from is dropped: the log begins at %d", first)
+		t.Fatalf("log starts at index %d, want 2 while an active follower needs it", first)
 	}
-	c.pass(raftgroup.TestCatchUpTimeout)
-	housekeep(l.p, raftgroup.TaskRetention)
+	c.advance(raftgroup.TestCatchUpTimeout)
+	maintain(l.p, raftgroup.TaskRetention)
 	c.run()
 	if first := l.log.Segments().FirstIndex(); first < 40 {
-		t.Fatalf("the log begins at %d", first)
+		t.Fatalf("log starts at index %d, want at least 40", first)
 	}
-	c.isolate(away, false)
-	c.until("the replica is level", func() bool { return away.p.Status().HighWatermark == 60 })
-	if st := away.p.Status(); st.LogStart != 50 && st.LogStart != l.p.Status().LogStart {
+	c.isolate(down, false)
+	c.until("the replica to catch up", func() bool { return down.p.Status().HighWatermark == 60 })
+	if st := down.p.Status(); st.LogStart != 50 && st.LogStart != l.p.Status().LogStart {
 		t.Fatalf("log start %d", st.LogStart)
 	}
-	c.pass(time.Second)
-	c.leader().p.TransferLeadership(replicaOf(away.n))
-	c.until("it leads", func() bool { return away.p.Status().Ready })
+	c.advance(time.Second)
+	c.leader().p.TransferLeadership(replicaOf(down.n))
+	c.until("the replica to lead", func() bool { return down.p.Status().Ready })
 	for i := 55; i < 60; i++ {
-		if a := away.produce(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300))); a.Err != nil || a.Base != batch.Offset(i) {
+		if a := down.produce(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300))); a.Err != nil || a.Base != batch.Offset(i) {
 			t.Fatalf("retry of batch %d: %+v", i, a)
 		}
 	}
-	away.stored(batchOf(7, 0, 60, 1, make([]byte, 300)))
-	away.kill(true) // and starts again at the end
+	down.stored(batchOf(7, 0, 60, 1, make([]byte, 300)))
+	down.kill(true) // the cleanup restarts it
 }
 
-// An old leader that is cut off does not know what the new one stores: it never says that a batch is out of order.
-func TestClusterNoVerdictOfAnOldLeader(t *testing.T) {
+// A partitioned leader does not know what the new leader stores, so it never rejects a batch as out
+// of order.
+func TestPartitionedLeaderReturnsNoFatalError(t *testing.T) {
 	c := newCluster(t, 9, nil)
 	old := c.leader()
 	old.stored(sequence(0))
 	if a := old.produce(sequence(5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.Gap {
-		t.Fatalf("a gap is answered %+v", a)
+		t.Fatalf("gap = %+v, want ErrRejected", a)
 	}
 	c.isolate(old, true)
 	gap := old.submit(sequence(2), -1)
 	large := old.submit(batchOf(7, 0, 1, 1, make([]byte, testMaxMessageBytes)), -1)
 	c.run()
 	if gap.ended() || large.ended() {
-		t.Fatalf("a leader that is cut off says %+v, %+v", gap.ack, large.ack)
+		t.Fatalf("partitioned leader responded with %+v, %+v", gap.ack, large.ack)
 	}
 	next := c.leader(old.n)
 	next.stored(sequence(1))
 	next.stored(sequence(2))
-	c.until("the answers", func() bool { return gap.ended() && large.ended() })
+	c.until("the responses", func() bool { return gap.ended() && large.ended() })
 	if !errors.Is(gap.ack.Err, raftgroup.ErrNotLeader) || !errors.Is(large.ack.Err, raftgroup.ErrNotLeader) {
-		t.Fatalf("a leader that was cut off says %+v, %+v", gap.ack, large.ack)
+		t.Fatalf("deposed leader's responses = %+v, %+v; want ErrNotLeader", gap.ack, large.ack)
 	}
 }
 
-// Leadership is handed over under load, again and again: producers hear nothing but success, and that they are to ask
-// somebody else.
-func TestClusterTransferUnderLoad(t *testing.T) {
+// During repeated leadership transfers under load, producers get only success or ErrNotLeader.
+func TestTransfersUnderLoadReturnOnlyRetriableErrors(t *testing.T) {
 	c := newCluster(t, 10, nil)
 	c.leader()
 	moves := 0
@@ -396,7 +397,7 @@ func TestClusterTransferUnderLoad(t *testing.T) {
 		l := c.leader()
 		if i == 10*moves+5 {
 			a, _ := c.others(l)
-			c.pass(100 * time.Millisecond)
+			c.advance(100 * time.Millisecond)
 			l.p.TransferLeadership(replicaOf(a.n))
 			moves++
 		}
@@ -410,13 +411,13 @@ func TestClusterTransferUnderLoad(t *testing.T) {
 	}
 	term := c.leader().p.Status().Term
 	if moves < 10 || int(term) < moves/2 {
-		t.Fatalf("%d moves, term %d", moves, term)
+		t.Fatalf("only %d transfers, term %d", moves, term)
 	}
 }
 
-// A hand-over to a replica that does not answer comes to nothing: submissions wait for half a second, then they are told to
-// ask somebody else, and what comes later is stored.
-func TestClusterTransferInVain(t *testing.T) {
+// A transfer to an unreachable replica fails. Submissions wait for 500 ms and get ErrNotLeader;
+// later ones are stored.
+func TestFailedTransferHoldsSubmissionsBriefly(t *testing.T) {
 	c := newCluster(t, 11, nil)
 	l := c.leader()
 	a, b := c.others(l)
@@ -425,22 +426,21 @@ func TestClusterTransferInVain(t *testing.T) {
 	l.p.TransferLeadership(replicaOf(a.n))
 	c.run()
 	held := l.submit(sequence(1), -1)
-	c.pass(300 * time.Millisecond)
+	c.advance(300 * time.Millisecond)
 	if held.ended() {
-		t.Fatalf("answered %+v while leadership is handed over", held.ack)
+		t.Fatalf("response %+v during the leadership transfer", held.ack)
 	}
-	c.pass(400 * time.Millisecond)
+	c.advance(400 * time.Millisecond)
 	if !held.ended() || !errors.Is(held.ack.Err, raftgroup.ErrNotLeader) {
-		t.Fatalf("answered %v, %+v", held.ended(), held.ack)
+		t.Fatalf("done = %v, response = %+v", held.ended(), held.ack)
 	}
 	clear(c.cut)
-	c.pass(2 * time.Second)
+	c.advance(2 * time.Second)
 	_ = b
 	c.leader().stored(sequence(1))
 }
 
-// A question whether this replica leads is answered with yes only by one that does.
-func TestClusterConfirm(t *testing.T) {
+func TestReadIndexSucceedsOnlyOnCurrentLeader(t *testing.T) {
 	c := newCluster(t, 12, nil)
 	l := c.leader()
 	ask := func(n *clusterNode) (answer func() error) {
@@ -448,7 +448,7 @@ func TestClusterConfirm(t *testing.T) {
 		ended := false
 		n.p.loop.Post(func(time.Time) { n.p.sm.ReadIndex(func(err error) { got, ended = err, true }) })
 		return func() error {
-			c.until("the answer", func() bool { return ended })
+			c.until("the response", func() bool { return ended })
 			return got
 		}
 	}
@@ -457,14 +457,14 @@ func TestClusterConfirm(t *testing.T) {
 	}
 	a, _ := c.others(l)
 	if err := ask(a)(); !errors.Is(err, raftgroup.ErrNotLeader) {
-		t.Fatalf("a follower: %v", err)
+		t.Fatalf("ReadIndex on a follower = %v, want ErrNotLeader", err)
 	}
 	c.isolate(l, true)
 	first, second := ask(l), ask(l)
 	next := c.leader(l.n)
 	next.stored(sequence(0))
 	if err := errors.Join(first(), second()); !errors.Is(err, raftgroup.ErrNotLeader) {
-		t.Fatalf("an old leader: %v", err)
+		t.Fatalf("ReadIndex on a deposed leader = %v, want ErrNotLeader", err)
 	}
 	if err := ask(next)(); err != nil {
 		t.Fatal(err)
@@ -472,17 +472,17 @@ func TestClusterConfirm(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := next.p.ReadIndex(ctx); !errors.Is(err, context.Canceled) {
-		t.Fatalf("given up: %v", err)
+		t.Fatalf("ReadIndex with a canceled context = %v, want context.Canceled", err)
 	}
 }
 
-// A producer that has just written is not forgotten by a leader whose process is older than that of the leader before it: how long
-// nobody wrote does not count for those who have written since.
-func TestClusterTimeOfAnOlderProcess(t *testing.T) {
+// A leader whose process is older than its predecessor's does not expire a producer that has just
+// written. Earlier idle time does not count against it.
+func TestLeaderWithOlderProcessDoesNotExpireEarly(t *testing.T) {
 	c := newCluster(t, 13, nil)
 	l := c.leader()
 	l.stored(sequence(0))
-	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	c.clock.Advance(2 * testSettings().ProducerExpiration)
 	young, old := c.others(l)
 	young.kill(true)
@@ -494,12 +494,12 @@ func TestClusterTimeOfAnOlderProcess(t *testing.T) {
 			return n.p.Status().Ready
 		}
 	}
-	c.until("the young one leads", leads(young))
+	c.until("the restarted node to lead", leads(young))
 	base := young.stored(sequence(1))
-	c.until("the old one leads", leads(old))
+	c.until("the long-running node to lead", leads(old))
 	old.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 	c.run()
 	if a := old.produce(sequence(1)); a.Err != nil || a.Base != base {
-		t.Errorf("a batch was stored at %d, and its retry a moment later is answered %+v", base, a)
+		t.Errorf("batch stored at %d, but its immediate retry got %+v", base, a)
 	}
 }

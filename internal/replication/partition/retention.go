@@ -10,12 +10,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// start implements machine: the effective log start. The log may begin above the newest log start entry that is applied:
-// at a restart that entry may be still to come.
+// LogStart implements raftgroup.StateMachine. It returns the effective log start offset. After a
+// restart the log may begin above the latest applied log start entry, until the newer one is
+// replayed.
 func (p *stateMachine) LogStart() batch.Offset { return max(p.logStart, p.firstRetained) }
 
-// retain moves the log start up behind the segments that are too old, or too much, at most to limit, and ends the active
-// segment when it is old enough.
+// applyRetention advances the log start offset past the segments that exceed the retention time or
+// size, at most to limit, and rolls the active segment if it is old enough.
 func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
 	if p.CheckReady() != nil {
 		return
@@ -31,8 +32,9 @@ func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
 	}
 }
 
-// spent returns the offset behind the oldest segments that nobody wants any more, by the wall clock in milliseconds and by
-// the bytes that they have together. Segments without a timestamp are not old, whatever the clock says.
+// expiredBefore returns the offset after the oldest segments that exceed the retention time, at
+// wall in Unix milliseconds, or the retention size. Segments without a timestamp never expire by
+// time.
 func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batch.Offset {
 	var bytes int64
 	for _, segment := range segments {
@@ -52,15 +54,15 @@ func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batc
 	return end
 }
 
-// deletion is somebody who waits for the log start to come to an offset.
+// deletion is a DeleteRecords call that waits for the log start offset to reach before.
 type deletion struct {
 	before   batch.Offset
 	done     func(start batch.Offset, err error)
-	canceled func() bool // nobody listens any more
+	canceled func() bool // reports that the caller has stopped waiting
 }
 
-// deleteRecords moves the log start up to d.before, -1 for the high watermark, and answers when that is durable, or at
-// once when it cannot be.
+// deleteRecords advances the log start offset to d.before, or to the high watermark for -1. It
+// completes d when that is durable, or immediately on an error.
 func (p *stateMachine) deleteRecords(d deletion) {
 	if d.before == -1 {
 		d.before = p.highWatermark
@@ -84,7 +86,7 @@ func (p *stateMachine) finishDeletion(d deletion, err error) {
 	p.afterTurn = append(p.afterTurn, func() { d.done(start, err) })
 }
 
-// endDeletions ends those who wait in vain.
+// failDeletions fails all waiting deletions.
 func (p *stateMachine) failDeletions(err error) {
 	for _, d := range p.deletions {
 		p.finishDeletion(d, err)
@@ -92,8 +94,8 @@ func (p *stateMachine) failDeletions(err error) {
 	p.deletions = nil
 }
 
-// moveStart proposes a log start entry for the highest offset that is wanted, by the deletions or as to, unless one is on
-// its way: so there is no more than one, however many ask while the disk is full.
+// proposeLogStart proposes a log start entry for the highest of to and the waiting deletions,
+// unless one is in flight. Requests on a full disk therefore add at most one entry.
 func (p *stateMachine) proposeLogStart(to batch.Offset) {
 	for _, d := range p.deletions {
 		to = max(to, d.before)
@@ -105,8 +107,8 @@ func (p *stateMachine) proposeLogStart(to batch.Offset) {
 	p.proposeStaged()
 }
 
-// followStart does what follows when the log start has moved in this turn: it answers deletions, and has segments removed.
-// The active one cannot be: when it holds nothing but what lies below the log start, it is ended.
+// onLogStartMoved completes deletions and requests a segment sweep if the log start offset moved in
+// this turn. The active segment cannot be deleted, so it is rolled if all its records are obsolete.
 func (p *stateMachine) onLogStartMoved() {
 	if !p.startMoved {
 		return

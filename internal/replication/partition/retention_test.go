@@ -22,15 +22,15 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// stamped sets the time of a batch's records.
-func stamped(b []byte, at time.Time) []byte {
+// withTimestamp sets the timestamps of a batch.
+func withTimestamp(b []byte, at time.Time) []byte {
 	binary.BigEndian.PutUint64(b[27:], uint64(at.UnixMilli()))
 	binary.BigEndian.PutUint64(b[35:], uint64(at.UnixMilli()))
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
 
-// files returns the names in the group's directory that end so.
+// files returns the names in the partition's directory that end in suffix.
 func (s *stack) files(suffix string) []string {
 	s.t.Helper()
 	names, err := s.fs.List("data/groups/7")
@@ -38,17 +38,17 @@ func (s *stack) files(suffix string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, suffix) })
 }
 
-// fill writes batches of one producer from a sequence on, of about a kilobyte each, and returns the offset behind them.
+// fill writes n batches of about 1 KB starting at sequence first, and returns the next offset.
 func (s *stack) fill(id batch.ProducerID, first, n batch.Sequence) (next batch.Offset) {
 	s.t.Helper()
 	for k := first; k < first+n; k++ {
-		b := stamped(batchOf(id, 0, k, 1, make([]byte, 1000)), s.clock.Now())
+		b := withTimestamp(batchOf(id, 0, k, 1, make([]byte, 1000)), s.clock.Now())
 		next = s.accepted(b) + 1
 	}
 	return next
 }
 
-// checkFiles demands one index and one base snapshot for each segment.
+// checkFiles checks the number of segments, and that each has one index and one snapshot.
 func (s *stack) checkFiles(segments int) {
 	s.t.Helper()
 	logs := s.files(".log")
@@ -61,7 +61,7 @@ func (s *stack) checkFiles(segments int) {
 			other[k] = strings.TrimSuffix(other[k], suffix) + ".log"
 		}
 		if !slices.Equal(other, logs) {
-			s.t.Fatalf("segments %v, %s %v", logs, []string{"indexes", "bases"}[i], other)
+			s.t.Fatalf("segments %v, %s %v", logs, []string{"indexes", "snapshots"}[i], other)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestRetentionByBytes(t *testing.T) {
 	end := s.fill(7, 0, 40)
 	s.settle()
 	s.checkFiles(len(s.log.Segments().Segments()))
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	st := s.partition.Status()
 	var bytes int64
 	segments := s.log.Segments().Segments()
@@ -81,17 +81,17 @@ func TestRetentionByBytes(t *testing.T) {
 		bytes += segment.Bytes
 	}
 	if st.HighWatermark != end || st.LogStart != segments[0].FirstOffset || bytes < 12_000 || bytes-segments[0].Bytes >= 12_000 {
-		t.Fatalf("status %+v, %d bytes in %+v", st, bytes, segments)
+		t.Fatalf("unexpected status %+v, %d bytes in %+v", st, bytes, segments)
 	}
 	s.checkFiles(len(segments))
 	if _, err := s.partition.Read(nil, st.LogStart-1, 100, true); !errors.Is(err, ErrOutOfRange) {
 		t.Fatalf("read below the log start: %v", err)
 	}
-	// What is gone is not forgotten, before and after a restart.
+	// Producer state outlives the deleted records, also across a restart.
 	for range 2 {
 		for k := batch.Sequence(35); k < 40; k++ {
 			if !s.remembered(batchOf(7, 0, k, 1, nil)) {
-				t.Fatalf("sequence %d is not remembered", k)
+				t.Fatalf("sequence %d is not deduplicated", k)
 			}
 		}
 		s.close()
@@ -103,7 +103,7 @@ func TestRetentionByBytes(t *testing.T) {
 	s.close()
 }
 
-// When all records are too old the active segment goes as well; offsets and sequences go on.
+// When all records are expired, the active segment is deleted too. Offsets and sequences continue.
 func TestRetentionByTime(t *testing.T) {
 	setSegmentBytes(t, 5000)
 	s := openWith(t, memfs.New(), 1, func(c *Settings) { c.Retention = time.Hour })
@@ -112,64 +112,65 @@ func TestRetentionByTime(t *testing.T) {
 	s.clock.Advance(30 * time.Minute)
 	end := s.fill(7, 10, 2)
 	s.clock.Advance(30*time.Minute + time.Millisecond)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	st := s.partition.Status()
 	first := s.log.Segments().Segments()[0]
 	if st.LogStart == 0 || st.LogStart >= end || st.LogStart != first.FirstOffset || first.MaxTimestamp < s.clock.Now().Add(-time.Hour).UnixMilli() {
-		t.Fatalf("status %+v, first segment %+v", st, first)
+		t.Fatalf("unexpected status %+v, first segment %+v", st, first)
 	}
 	s.clock.Advance(time.Hour)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	if st := s.partition.Status(); st.LogStart != end || st.HighWatermark != end {
-		t.Fatalf("status %+v, all is too old", st)
+		t.Fatalf("status = %+v, want all records expired", st)
 	}
 	s.checkFiles(1)
 	if segments := s.log.Segments().Segments(); segments[0].FirstOffset != end {
-		t.Fatalf("left is %+v", segments)
+		t.Fatalf("unexpected remaining segments %+v", segments)
 	}
 	before := len(s.kinds())
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	if kinds := s.kinds(); len(kinds) != before || len(s.files(".log")) != 1 {
-		t.Fatalf("entries %v of nothing to do", kinds)
+		t.Fatalf("retention with nothing to do changed the log: %v", kinds)
 	}
 	if a := s.produce(batchOf(7, 0, 11, 1, nil)); a.Base != end-1 || a.LogStart != end || a.Decision.Outcome != dedupe.Duplicate {
-		t.Fatalf("a retry of what is gone: %+v", a)
+		t.Fatalf("retry of a deleted batch = %+v, want a duplicate", a)
 	}
 	if got := s.fill(7, 12, 1); got != end+1 {
 		t.Fatalf("the next offset is %d", got)
 	}
 }
 
-func TestSegmentAge(t *testing.T) {
+func TestSegmentRollsByAge(t *testing.T) {
 	fs := memfs.New()
 	day := func(c *Settings) { c.SegmentAge = 24 * time.Hour }
 	s := openWith(t, fs, 1, day)
 	s.clock.Advance(48 * time.Hour)
-	s.housekeep(raftgroup.TaskRetention) // there is nothing in it
+	s.maintain(raftgroup.TaskRetention) // the segment is empty
 	s.fill(7, 0, 1)
 	s.clock.Advance(23 * time.Hour)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(1)
 	s.close()
-	s = openWith(t, fs, 1, day) // the age is that of the first batch, over a restart
+	s = openWith(t, fs, 1, day) // the age counts from the first batch, across a restart
 	s.fill(7, 1, 1)
 	s.clock.Advance(24*time.Hour - time.Millisecond)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(1)
 	s.clock.Advance(time.Millisecond)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(2)
 	s.clock.Advance(48 * time.Hour)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(2)
 	s.fill(7, 2, 1)
-	s.housekeep(raftgroup.TaskRetention)
+	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(2)
 	s.close()
 }
 
-// spentByKafka is what Kafka does, written down as one pass by time and one by size, again and again.
-func spentByKafka(s *Settings, wall int64, segments []seglog.SegmentInfo) batch.Offset {
+// expiredBeforeInKafka models Kafka: one pass by time and one by size, repeated until nothing
+// changes.
+func expiredBeforeInKafka(s *Settings, wall int64, segments []seglog.SegmentInfo) batch.Offset {
 	end := batch.Offset(0)
 	for before := -1; before != len(segments); {
 		before = len(segments)
@@ -193,7 +194,7 @@ func spentByKafka(s *Settings, wall int64, segments []seglog.SegmentInfo) batch.
 	return end
 }
 
-func TestSpentLikeKafka(t *testing.T) {
+func TestRetentionMatchesKafka(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 4))
@@ -210,27 +211,27 @@ func TestSpentLikeKafka(t *testing.T) {
 			segments = append(segments, g)
 		}
 		s := &Settings{Retention: time.Duration(rng.Int64N(12)-1) * time.Millisecond, RetentionBytes: rng.Int64N(20) - 1}
-		if got, want := s.expiredBefore(20, segments), spentByKafka(s, 20, segments); got != want {
-			t.Fatalf("behind %d, want %d: %+v, %+v", got, want, s, segments)
+		if got, want := s.expiredBefore(20, segments), expiredBeforeInKafka(s, 20, segments); got != want {
+			t.Fatalf("expiredBefore = %d, want %d: %+v, %+v", got, want, s, segments)
 		}
 	}
 }
 
-// deletions is how many wait for the log start to move.
+// deletions returns the number of waiting DeleteRecords calls.
 func (s *stack) deletions() (n int) {
 	s.t.Helper()
 	s.do(func(time.Time) { n = len(s.partition.sm.deletions) })
 	return n
 }
 
-func TestDeleteRecords(t *testing.T) {
+func TestDeleteRecordsAdvancesLogStartOffset(t *testing.T) {
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
 	if start, err := s.partition.DeleteRecords(t.Context(), -1); start != 0 || err != nil {
-		t.Fatalf("of an empty partition: %d, %v", start, err)
+		t.Fatalf("DeleteRecords on an empty partition = %d, %v; want 0", start, err)
 	}
 	s.accepted(batchOf(7, 0, 0, 5, []byte("five")))
-	wake := make(waking, 1)
+	wake := make(chanWatcher, 1)
 	s.partition.Watch(wake)
 	for _, c := range []struct {
 		before, start batch.Offset
@@ -243,52 +244,52 @@ func TestDeleteRecords(t *testing.T) {
 			t.Fatalf("before %d: %d, %v", c.before, start, err)
 		}
 		if st := s.partition.Status(); c.err == nil && st.LogStart != c.start {
-			t.Fatalf("status %+v after an answer of %d", st, c.start)
+			t.Fatalf("status = %+v after DeleteRecords returned %d", st, c.start)
 		}
-		if c.before == 2 { // a batch that holds the log start is read whole
+		if c.before == 2 { // the batch that contains the log start offset is read whole
 			if data, err := s.partition.Read(nil, 2, 1000, true); err != nil || len(data) != batch.HeaderSize+4 {
 				t.Fatalf("read from the log start: %d bytes, %v", len(data), err)
 			}
 		}
 	}
 	if len(wake) == 0 {
-		t.Fatal("a reader that waits was not woken")
+		t.Fatal("watcher was not woken")
 	}
 	s.settle()
-	if n := countKind(s.kinds(), seglog.KindLogStart); n != 0 { // the segment that held them is gone
-		t.Fatalf("entries %v", s.kinds())
+	if n := countKind(s.kinds(), seglog.KindLogStart); n != 0 { // their segment is deleted
+		t.Fatalf("unexpected entries %v", s.kinds())
 	}
 	s.checkFiles(1)
 
-	// Offsets do not restart, sequences go on, and a stranger must begin at 0.
+	// Offsets and sequences continue, and an unknown producer must start at 0.
 	for range 2 {
 		for _, b := range [][]byte{batchOf(7, 0, 5, 1, []byte("next")), batchOf(7, 0, 5, 1, []byte("next"))} {
 			if a := s.produce(b); a.Err != nil || a.Base != 5 || a.LogStart != 5 {
-				t.Fatalf("answer %+v", a)
+				t.Fatalf("unexpected response %+v", a)
 			}
 		}
 		for _, b := range [][]byte{batchOf(7, 0, 9, 1, nil), batchOf(8, 0, 40, 1, nil)} {
 			if a := s.produce(b); !errors.Is(a.Err, ErrRejected) || a.Decision.Outcome != dedupe.OutOfOrder {
-				t.Fatalf("answer %+v", a)
+				t.Fatalf("unexpected response %+v", a)
 			}
 		}
 		s.close()
 		s = openStack(t, fs, 1)
 	}
 	ended, cancel := context.WithCancelCause(t.Context())
-	tired := errors.New("tired of waiting")
-	cancel(tired)
-	if _, err := s.partition.DeleteRecords(ended, -1); err != nil && !errors.Is(err, tired) {
-		t.Fatalf("with a context that has ended: %v", err)
+	errTimeout := errors.New("caller timed out")
+	cancel(errTimeout)
+	if _, err := s.partition.DeleteRecords(ended, -1); err != nil && !errors.Is(err, errTimeout) {
+		t.Fatalf("DeleteRecords with a canceled context: %v", err)
 	}
 	s.close()
 	if _, err := s.partition.DeleteRecords(t.Context(), -1); !errors.Is(err, raftgroup.ErrStopped) {
-		t.Fatalf("after the end: %v", err)
+		t.Fatalf("DeleteRecords after Close = %v, want ErrStopped", err)
 	}
 }
 
-// The answer of DeleteRecords comes when the log start is durable, and when that will not be known, it says so.
-func TestDeleteRecordsWaitsForTheSync(t *testing.T) {
+// DeleteRecords returns once the log start offset is durable, or reports an unknown outcome.
+func TestDeleteRecordsWaitsForFsync(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openFiles(t, gate, 1)
 	s.start(func(error) {})
@@ -296,34 +297,35 @@ func TestDeleteRecordsWaitsForTheSync(t *testing.T) {
 	s.accepted(next(7, 0))
 	s.accepted(next(7, 1))
 	open := gate.Block()
-	answers := make(chan error, 2)
+	responses := make(chan error, 2)
 	for before := range batch.Offset(2) {
 		go func() {
 			_, err := s.partition.DeleteRecords(t.Context(), before+1)
-			answers <- err
+			responses <- err
 		}()
 		if before == 0 {
 			<-gate.Blocked
 		}
 	}
 	replicatest.WaitFor(t, func() bool { return s.deletions() == 2 })
-	if st := s.partition.Status(); st.LogStart != 0 || len(answers) != 0 {
-		t.Fatalf("status %+v, %d answers before the sync", st, len(answers))
+	if st := s.partition.Status(); st.LogStart != 0 || len(responses) != 0 {
+		t.Fatalf("before the fsync: status %+v and %d responses, want no effect", st, len(responses))
 	}
 	broken := errors.New("input/output error")
 	gate.SyncErr.Store(&broken)
 	open()
 	for range 2 {
-		if err := <-answers; !errors.Is(err, raftgroup.ErrStopped) {
-			t.Fatalf("answer after a failed sync: %v", err)
+		if err := <-responses; !errors.Is(err, raftgroup.ErrStopped) {
+			t.Fatalf("DeleteRecords after a failed fsync = %v, want ErrStopped", err)
 		}
 	}
 	_ = s.partition.Close()
 	s.flushers.Close()
 }
 
-// A segment goes only when the next one has its base snapshot, and what a stop has kept from going goes after the start.
-func TestSegmentsWaitForTheBase(t *testing.T) {
+// A segment is deleted only once the next one has its snapshot. Deletions that a shutdown prevented
+// happen after the restart.
+func TestSegmentDeletionWaitsForSnapshot(t *testing.T) {
 	setSegmentBytes(t, 5000)
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
@@ -333,15 +335,15 @@ func TestSegmentsWaitForTheBase(t *testing.T) {
 	if _, err := s.partition.DeleteRecords(t.Context(), -1); err != nil {
 		t.Fatal(err)
 	}
-	housekeep(s.partition, raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)
+	maintain(s.partition, raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)
 	s.do(func(time.Time) {})
 	if n := len(s.files(".log")); n < segments || len(s.files(".base")) != 1 {
-		t.Fatalf("%d segments of %d, bases %v", n, segments, s.files(".base"))
+		t.Fatalf("%d of %d segments, snapshots %v; want no deletion and one snapshot", n, segments, s.files(".base"))
 	}
 	s.close()
-	release() // too late for anything to be done
+	release() // too late: the log is closed
 	if n := len(s.files(".log")); n < segments || len(s.files(".base")) != 1 {
-		t.Fatalf("%d segments of %d, bases %v", n, segments, s.files(".base"))
+		t.Fatalf("%d of %d segments, snapshots %v; want no deletion and one snapshot", n, segments, s.files(".base"))
 	}
 
 	s = openStack(t, fs, 1)
@@ -349,16 +351,16 @@ func TestSegmentsWaitForTheBase(t *testing.T) {
 	s.settle()
 	s.checkFiles(1)
 	if st := s.partition.Status(); st.LogStart != 20 || st.HighWatermark != 20 {
-		t.Fatalf("status %+v", st)
+		t.Fatalf("unexpected status %+v", st)
 	}
 }
 
-// What could not be removed is removed when a chore says so, or at the next start. A segment that holds a record at or above
-// the log start stays.
-func TestRemovalsAreMadeUpFor(t *testing.T) {
+// A failed deletion is retried by a maintenance task or at the next start. A segment with a record
+// at or above the log start offset stays.
+func TestFailedSegmentDeletionIsRetried(t *testing.T) {
 	setSegmentBytes(t, 5000)
 	mem := memfs.New()
-	inject := &failing{part: ".log"}
+	inject := &faultInjector{part: ".log"}
 	s := openStack(t, errfs.Wrap(mem, errfs.On(errfs.OpRemove, inject)), 1)
 	s.fill(7, 0, 30)
 	s.settle()
@@ -372,22 +374,22 @@ func TestRemovalsAreMadeUpFor(t *testing.T) {
 	remove(segments[2].FirstOffset - 1)
 	s.checkFiles(len(segments) - 1)
 	if data, err := s.partition.Read(nil, segments[2].FirstOffset-1, 1, true); err != nil || len(data) == 0 {
-		t.Fatalf("the first record is not read: %v", err)
+		t.Fatalf("cannot read the first record: %v", err)
 	}
 	inject.on(syscall.EIO)
 	remove(segments[2].FirstOffset)
-	s.housekeep(raftgroup.TaskRetention | raftgroup.TaskRetrySnapshots)
+	s.maintain(raftgroup.TaskRetention | raftgroup.TaskRetrySnapshots)
 	if n := len(s.files(".log")); n != len(segments)-1 {
-		t.Fatalf("%d segments, removed while that fails", n)
+		t.Fatalf("%d segments left, want no deletion while removals fail", n)
 	}
 	inject.off()
-	s.housekeep(raftgroup.TaskRetrySnapshots)
+	s.maintain(raftgroup.TaskRetrySnapshots)
 	s.checkFiles(len(segments) - 2)
 	inject.on(syscall.EIO)
 	remove(segments[4].FirstOffset)
 	s.close()
 	if n := len(s.files(".log")); n != len(segments)-2 {
-		t.Fatalf("%d segments, removed while that fails", n)
+		t.Fatalf("%d segments left, want no deletion while removals fail", n)
 	}
 	s = openStack(t, mem, 1)
 	defer s.close()
@@ -395,8 +397,8 @@ func TestRemovalsAreMadeUpFor(t *testing.T) {
 	s.checkFiles(len(segments) - 4)
 }
 
-// Readers and removals meet: whoever reads what goes gets it, or hears that it is below the log start.
-func TestReadsWhileSegmentsGo(t *testing.T) {
+// A read that races with a deletion returns the data or ErrOutOfRange.
+func TestReadsRaceSafelyWithSegmentDeletion(t *testing.T) {
 	setSegmentBytes(t, 5000)
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
@@ -434,21 +436,21 @@ func TestReadsWhileSegmentsGo(t *testing.T) {
 		}
 	}
 	close(stop)
-	wait(t, "the reader's end", read)
+	wait(t, "the reader to stop", read)
 	s.settle()
 	if n := len(s.files(".log")); n > 6 {
 		t.Fatalf("%d segments are left", n)
 	}
 }
 
-// However many want to delete while the disk does not answer, one log start entry is on its way; those who have given up
-// are not waited for.
+// While the disk is blocked, any number of DeleteRecords calls have one log start entry in flight.
+// Canceled calls are dropped.
 func TestDeletionsShareAnEntry(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	s := openStack(t, gate, 1)
 	s.fill(7, 0, 20)
 	open := gate.Block()
-	impatient, giveUp := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	var ended []chan error
 	remove := func(ctx context.Context, before batch.Offset) {
 		done := make(chan error, 1)
@@ -457,7 +459,7 @@ func TestDeletionsShareAnEntry(t *testing.T) {
 		go func() {
 			start, err := s.partition.DeleteRecords(ctx, before)
 			if err == nil && start < before {
-				err = fmt.Errorf("log start %d, wanted %d", start, before)
+				err = fmt.Errorf("log start offset = %d, want at least %d", start, before)
 			}
 			done <- err
 		}()
@@ -466,16 +468,16 @@ func TestDeletionsShareAnEntry(t *testing.T) {
 	remove(t.Context(), 3)
 	<-gate.Blocked
 	for before := batch.Offset(18); before > 4; before -= 2 {
-		remove(impatient, before)
+		remove(canceled, before)
 	}
 	remove(t.Context(), 2)
-	giveUp()
+	cancel()
 	for _, done := range ended[1:8] {
 		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Fatalf("whoever gave up hears %v", err)
+			t.Fatalf("canceled DeleteRecords = %v, want context.Canceled", err)
 		}
 	}
-	go func() { // it clears away those who have given up
+	go func() { // a new call drops the canceled ones
 		_, err := s.partition.DeleteRecords(t.Context(), 7)
 		ended[1] <- err
 	}()
@@ -486,7 +488,7 @@ func TestDeletionsShareAnEntry(t *testing.T) {
 	}
 	s.settle()
 	if st := s.partition.Status(); st.LogStart != 7 || countKind(s.kinds(), seglog.KindLogStart) != 2 {
-		t.Fatalf("status %+v, entries %v", st, s.kinds())
+		t.Fatalf("unexpected status %+v, entries %v", st, s.kinds())
 	}
 	s.close()
 }

@@ -13,29 +13,30 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// outrun demands that a batch is refused because one before it was, a moment ago.
-func outrun(t *testing.T, a Ack) {
+// wantGapAfterRejection checks that a batch got a retriable error because its predecessor just did.
+func wantGapAfterRejection(t *testing.T, a Ack) {
 	t.Helper()
 	if a.Err != errGapAfterRejection || !errors.Is(a.Err, raftgroup.ErrNotLeader) || a.Base != -1 {
-		t.Fatalf("the answer to a batch behind one that was put off: %+v", a)
+		t.Fatalf("response = %+v, want errGapAfterRejection", a)
 	}
 }
 
-// refusedFor demands the verdict that a batch is out of order, for a reason.
-func refusedFor(t *testing.T, a Ack, reason dedupe.Reason) {
+// wantRejected checks that a batch got ErrRejected for reason.
+func wantRejected(t *testing.T, a Ack, reason dedupe.Reason) {
 	t.Helper()
 	if !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != reason {
-		t.Fatalf("answer %+v, want %v", a, reason)
+		t.Fatalf("unexpected response %+v, want %v", a, reason)
 	}
 }
 
-// A replica is asked too early for the first of several batches, and leads when the others come: they are to come again,
-// behind the first. That is so for a producer that is known, for one that begins, and for one with a new epoch.
-func TestClusterPutOffAtALeaderChange(t *testing.T) {
+// A follower rejects the first of several batches and is the leader when the others arrive. They
+// get retriable errors until the first is retried. This holds for a known producer, a new one and a
+// new epoch.
+func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 	c := newCluster(t, 201, nil)
 	l := c.leader()
 	soon, _ := c.others(l)
-	c.until("all in sync", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(0))
 	l.stored(batchOf(9, 0, 0, 1, []byte("epoch 0")))
 	producers := [][]byte{sequence(1), batchOf(8, 0, 0, 1, []byte("a")), batchOf(9, 1, 0, 1, []byte("epoch 1"))}
@@ -45,30 +46,31 @@ func TestClusterPutOffAtALeaderChange(t *testing.T) {
 	}
 	for _, b := range producers {
 		if a := soon.produce(b); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
-			t.Fatalf("a follower answers %+v", a)
+			t.Fatalf("follower's response = %+v, want ErrNotLeader", a)
 		}
 	}
 	l.p.TransferLeadership(replicaOf(soon.n))
-	c.until("the other leads", func() bool { return soon.p.Status().Ready })
+	c.until("the transferee to lead", func() bool { return soon.p.Status().Ready })
 	for _, b := range behind {
-		outrun(t, soon.produce(b))
+		wantGapAfterRejection(t, soon.produce(b))
 	}
 	for _, b := range producers {
 		soon.stored(b)
 	}
-	for _, b := range behind[3:] { // of what was put off, not the next one
-		outrun(t, soon.produce(b))
+	for _, b := range behind[3:] { // rejected earlier, but not next in sequence
+		wantGapAfterRejection(t, soon.produce(b))
 	}
 	for _, b := range behind {
 		soon.stored(b)
 	}
-	doubted(t, soon.produce(sequence(5)))
-	c.pass(reorder.GracePeriod)
-	refusedFor(t, soon.produce(sequence(5)), dedupe.Gap)
+	wantGapAfterFailover(t, soon.produce(sequence(5)))
+	c.advance(reorder.GracePeriod)
+	wantRejected(t, soon.produce(sequence(5)), dedupe.Gap)
 }
 
-// A hand-over that fails withdraws what was proposed in the meantime, and the leader goes on.
-func TestClusterPutOffByAHandOver(t *testing.T) {
+// Batches proposed during a failed leadership transfer get a retriable error, and so do later
+// batches until the producer has retried the first.
+func TestFailedLeaderTransferKeepsGapsRetriable(t *testing.T) {
 	c := newCluster(t, 202, nil)
 	l := c.leader()
 	a, _ := c.others(l)
@@ -76,27 +78,27 @@ func TestClusterPutOffByAHandOver(t *testing.T) {
 	c.cut[[2]int{l.n, a.n}] = true
 	l.p.TransferLeadership(replicaOf(a.n))
 	held, gap := l.submit(sequence(1), -1), l.submit(sequence(5), -1)
-	c.pass(700 * time.Millisecond)
-	for _, p := range []*pending{held, gap} { // the verdict rests on what was withdrawn
+	c.advance(700 * time.Millisecond)
+	for _, p := range []*pending{held, gap} { // the rejection depends on the withdrawn batch
 		if !p.ended() || !errors.Is(p.ack.Err, raftgroup.ErrNotLeader) {
-			t.Fatalf("answered %v, %+v", p.ended(), p.ack)
+			t.Fatalf("done = %v, response = %+v", p.ended(), p.ack)
 		}
 	}
 	clear(c.cut)
-	c.until("the end of the hand-over", func() bool { return l.p.sm.TestHooks().Raft().BasicStatus().LeadTransferee == 0 })
+	c.until("the transfer to end", func() bool { return l.p.sm.TestHooks().Raft().BasicStatus().LeadTransferee == 0 })
 	if !l.p.Status().Ready {
-		t.Fatal("it leads no more")
+		t.Fatal("not the leader after the failed transfer")
 	}
-	outrun(t, l.produce(sequence(2)))
+	wantGapAfterRejection(t, l.produce(sequence(2)))
 	l.stored(sequence(1))
 	l.stored(sequence(2))
-	outrun(t, l.produce(sequence(6))) // 5 was put off, too
-	c.pass(2 * reorder.RejectionTTL)
-	refusedFor(t, l.produce(sequence(6)), dedupe.Gap)
+	wantGapAfterRejection(t, l.produce(sequence(6))) // 5 got a retriable error too
+	c.advance(2 * reorder.RejectionTTL)
+	wantRejected(t, l.produce(sequence(6)), dedupe.Gap)
 }
 
-// What a deposed leader had on its way is cut off, and then it leads again.
-func TestClusterPutOffByACut(t *testing.T) {
+// A deposed leader's batches in flight are truncated, and then it leads again.
+func TestTruncationKeepsGapsRetriable(t *testing.T) {
 	c := newCluster(t, 203, nil)
 	old := c.leader()
 	old.stored(sequence(0))
@@ -105,23 +107,24 @@ func TestClusterPutOffByACut(t *testing.T) {
 	next := c.leader(old.n)
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
 	c.isolate(old, false)
-	c.until("the answers", func() bool { return all.ended() && leader.ended() })
+	c.until("the responses", func() bool { return all.ended() && leader.ended() })
 	if !errors.Is(all.ack.Err, raftgroup.ErrLeadershipLost) || leader.ack.Err != nil {
-		t.Fatalf("answers %+v, %+v", all.ack, leader.ack)
+		t.Fatalf("unexpected responses %+v, %+v", all.ack, leader.ack)
 	}
-	c.until("it can lead", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
-	outrun(t, old.produce(sequence(2)))
+	c.until("the old leader to lead again", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
+	wantGapAfterRejection(t, old.produce(sequence(2)))
 	old.stored(sequence(1))
 	old.stored(sequence(2))
 	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
-	doubted(t, old.produce(goneOn))
-	c.pass(reorder.GracePeriod)
-	refusedFor(t, old.produce(goneOn), dedupe.UnknownProducerNotFromZero)
+	wantGapAfterFailover(t, old.produce(goneOn))
+	c.advance(reorder.GracePeriod)
+	wantRejected(t, old.produce(goneOn), dedupe.UnknownProducerNotFromZero)
 }
 
-// The first batch of a producer that may have been forgotten is cut off: what comes behind it is not taken as the beginning.
-func TestClusterBeginningIsCutOff(t *testing.T) {
-	c := newCluster(t, 204, func(c *cluster) { c.forgotten = 100 })
+// The first batch of a possibly expired producer is truncated. The next batch is not accepted in
+// its place.
+func TestTruncatedFirstBatchKeepsItsPlace(t *testing.T) {
+	c := newCluster(t, 204, func(c *cluster) { c.expired = 100 })
 	old := c.leader()
 	old.stored(sequence(0))
 	c.isolate(old, true)
@@ -129,21 +132,22 @@ func TestClusterBeginningIsCutOff(t *testing.T) {
 	next := c.leader(old.n)
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
 	c.isolate(old, false)
-	c.until("the answer", first.ended)
+	c.until("the response", first.ended)
 	if !errors.Is(first.ack.Err, raftgroup.ErrLeadershipLost) {
-		t.Fatalf("answer %+v", first.ack)
+		t.Fatalf("unexpected response %+v", first.ack)
 	}
-	c.until("it can lead", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
-	outrun(t, old.produce(batchOf(8, 0, 6, 1, []byte("b"))))
-	doubted(t, old.produce(batchOf(8, 0, 5, 1, []byte("a"))))
+	c.until("the old leader to lead again", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
+	wantGapAfterRejection(t, old.produce(batchOf(8, 0, 6, 1, []byte("b"))))
+	wantGapAfterFailover(t, old.produce(batchOf(8, 0, 5, 1, []byte("a"))))
 	old.stored(batchOf(8, 0, 5, 1, []byte("a")))
 	old.stored(batchOf(8, 0, 6, 1, []byte("b")))
 }
 
-// A batch is refused on a full disk, and there is room when those behind it come. The sequences may begin anew in between.
-func TestPutOffOnAFullDisk(t *testing.T) {
+// A batch is rejected on a full disk, and there is space when the later ones arrive. The sequence
+// may wrap in between.
+func TestFullDiskKeepsGapsRetriable(t *testing.T) {
 	for _, first := range []batch.Sequence{0, 5, math.MaxInt32 - 2, math.MaxInt32 - 1, math.MaxInt32} {
-		s := openMarked(t, func(*Settings) {})
+		s := openWithExpired(t, func(*Settings) {})
 		seq := func(i int32) []byte { return next(7, batch.AddSequence(first, i)) }
 		s.accepted(seq(0))
 		s.host.full.Store(true)
@@ -153,21 +157,21 @@ func TestPutOffOnAFullDisk(t *testing.T) {
 			}
 		}
 		s.host.full.Store(false)
-		outrun(t, s.produce(seq(2)))
-		outrun(t, s.produce(seq(3)))
+		wantGapAfterRejection(t, s.produce(seq(2)))
+		wantGapAfterRejection(t, s.produce(seq(3)))
 		for i := range int32(4) {
 			if a := s.produce(seq(i)); a.Err != nil {
 				t.Fatalf("batch %d: %+v", i, a)
 			}
 		}
-		refusedFor(t, s.produce(seq(5)), dedupe.Gap)
+		wantRejected(t, s.produce(seq(5)), dedupe.Gap)
 		s.close()
 	}
 }
 
-// What was put off tells nothing of a batch of another incarnation, of one that is behind what is stored, and of the first
-// that was put off itself. One that is too large does not come again.
-func TestPutOffIsNoExcuse(t *testing.T) {
+// A retriable rejection does not cover another epoch, a stale batch, or the first rejected batch
+// itself. An oversized batch is not expected to be retried.
+func TestUnrelatedRejectionsStayFatal(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
 	for epoch := range batch.Epoch(2) {
@@ -175,7 +179,7 @@ func TestPutOffIsNoExcuse(t *testing.T) {
 			s.accepted(batchOf(7, epoch, i, 1, []byte("x")))
 		}
 	}
-	refusedFor(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.Gap)
 	s.host.full.Store(true)
 	for _, b := range [][]byte{batchOf(7, 1, 9, 1, []byte("x")), batchOf(8, 0, 3, 1, []byte("x")), batchOf(7, 0, 0, 1, []byte("x"))} {
 		if a := s.produce(b); !errors.Is(a.Err, ErrDiskFull) {
@@ -183,22 +187,22 @@ func TestPutOffIsNoExcuse(t *testing.T) {
 		}
 	}
 	s.host.full.Store(false)
-	refusedFor(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.Gap)
-	refusedFor(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
-	refusedFor(t, s.produce(batchOf(7, 1, 1, 1, []byte("x"))), dedupe.Stale)
-	refusedFor(t, s.produce(batchOf(7, 0, 1, 1, []byte("x"))), dedupe.OldEpoch)
-	refusedFor(t, s.produce(batchOf(7, 2, 10, 1, []byte("x"))), dedupe.EpochNotFromZero)
-	refusedFor(t, s.produce(batchOf(8, 0, 3, 1, []byte("x"))), dedupe.UnknownProducerNotFromZero)
-	outrun(t, s.produce(batchOf(7, 1, 10, 1, []byte("x"))))
+	wantRejected(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 1, 1, []byte("x"))), dedupe.Stale)
+	wantRejected(t, s.produce(batchOf(7, 0, 1, 1, []byte("x"))), dedupe.OldEpoch)
+	wantRejected(t, s.produce(batchOf(7, 2, 10, 1, []byte("x"))), dedupe.EpochNotFromZero)
+	wantRejected(t, s.produce(batchOf(8, 0, 3, 1, []byte("x"))), dedupe.UnknownProducerNotFromZero)
+	wantGapAfterRejection(t, s.produce(batchOf(7, 1, 10, 1, []byte("x"))))
 	if a := s.produce(batchOf(7, 1, 7, 2, make([]byte, testMaxMessageBytes))); !errors.Is(a.Err, ErrTooLarge) {
 		t.Fatalf("%+v", a)
 	}
 	s.clock.Advance(2 * reorder.RejectionTTL)
-	refusedFor(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
 }
 
-// A producer that has lost a batch asks again and again, and hears of it.
-func TestPutOffComesToAnEnd(t *testing.T) {
+// A producer that lost a batch and keeps retrying the next one eventually gets the fatal error.
+func TestPersistentGapBecomesFatal(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	defer s.close()
 	s.accepted(next(7, 0))
@@ -208,9 +212,9 @@ func TestPutOffComesToAnEnd(t *testing.T) {
 	for waited := time.Duration(0); ; waited += time.Second {
 		a := s.produce(next(7, 2))
 		if a.Err != errGapAfterRejection {
-			refusedFor(t, a, dedupe.Gap)
+			wantRejected(t, a, dedupe.Gap)
 			if waited < reorder.RejectionTTL || waited > 2*reorder.RejectionTTL {
-				t.Errorf("the verdict comes after %v", waited)
+				t.Errorf("fatal error after %v, want between one and two RejectionTTL", waited)
 			}
 			return
 		}

@@ -19,49 +19,50 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// line is one batch that a client has sent.
-type line struct {
+// sentBatch is a batch that a client has sent.
+type sentBatch struct {
 	stamp batch.Identity
 	n     int32
-	key   string // its records: no other batch has them
+	key   string // its record bytes, which are unique
 	at    time.Time
-	base  batch.Offset // -1: not answered, or without success
+	base  batch.Offset // -1 unless acknowledged
 }
 
-func (l line) bytes() []byte {
-	return stamped(batchOf(l.stamp.ID, l.stamp.Epoch, l.stamp.First, l.n, []byte(l.key)), l.at)
+func (l sentBatch) bytes() []byte {
+	return withTimestamp(batchOf(l.stamp.ID, l.stamp.Epoch, l.stamp.First, l.n, []byte(l.key)), l.at)
 }
 
-// producerBook is what a client knows of one producer.
-type producerBook struct {
-	lines []line
-	// sure: the partition must remember lines[sure:], as far as its window goes. Before, it may have forgotten.
+// producerModel is what a client knows about one producer.
+type producerModel struct {
+	batches []sentBatch
+	// The partition must deduplicate batches[sure:], as far as its window reaches. Earlier ones may
+	// have expired.
 	sure int
 	used time.Time
 }
 
-// book is what the clients of a partition know.
-type book struct {
-	producers map[batch.ProducerID]*producerBook
-	anonymous []line
-	refused   []string // keys of batches that are not stored, as an answer has said
-	// started is the highest log start that an answer has told of, asked for was at most startMax.
+// clientModel is what the clients of a partition know.
+type clientModel struct {
+	producers map[batch.ProducerID]*producerModel
+	anonymous []sentBatch
+	rejected  []string // keys of batches reported as not stored
+	// started is the highest acknowledged log start offset, startMax the highest requested.
 	started, startMax batch.Offset
 }
 
-func (b *book) clone() book {
+func (b *clientModel) clone() clientModel {
 	c := *b
-	c.producers = make(map[batch.ProducerID]*producerBook)
+	c.producers = make(map[batch.ProducerID]*producerModel)
 	for id, p := range b.producers {
 		own := *p
-		own.lines = slices.Clone(p.lines)
+		own.batches = slices.Clone(p.batches)
 		c.producers[id] = &own
 	}
-	c.anonymous, c.refused = slices.Clone(b.anonymous), slices.Clone(b.refused)
+	c.anonymous, c.rejected = slices.Clone(b.anonymous), slices.Clone(b.rejected)
 	return c
 }
 
-// script is a long random life of a partition.
+// script runs random operations on a partition.
 type script struct {
 	t     *testing.T
 	rng   *rand.Rand
@@ -69,26 +70,26 @@ type script struct {
 	boot  byte
 	clock *replicatest.Clock
 	s     *stack
-	// faults: operations fail, so a partition may not open, nor close without an error.
+	// faults is set if disk operations fail, so opening and closing may return errors.
 	faults bool
 
 	ids  batch.ProducerID
 	keys int
 
-	mu   sync.Mutex
-	book book
-	// ended: a write has failed, and the process is to end.
+	mu    sync.Mutex
+	model clientModel
+	// ended is the write error that would end the process.
 	ended error
 }
 
 func newScript(t *testing.T, fs vfs.FS, seed uint64) *script {
 	return &script{
 		t: t, rng: rand.New(rand.NewPCG(seed, 5)), fs: fs, boot: 1, clock: replicatest.NewClock(),
-		book: book{producers: map[batch.ProducerID]*producerBook{}},
+		model: clientModel{producers: map[batch.ProducerID]*producerModel{}},
 	}
 }
 
-// scriptSettings are small, so that all that a setting limits happens soon.
+// scriptSettings returns small limits, so that each is reached soon.
 func scriptSettings() *Settings {
 	s := testSettings()
 	s.ProducersMax, s.ProducerEvictionMinAge, s.ProducerExpiration = 6, 40*time.Second, 2*time.Minute
@@ -96,9 +97,9 @@ func scriptSettings() *Settings {
 	return s
 }
 
-// open opens the partition. It gives up with the error of whatever fails.
+// open opens the partition and returns the first error.
 func (c *script) open() error {
-	state, log, err := openLog(c.fs, c.boot, newborn())
+	state, log, err := openLog(c.fs, c.boot, initialSnapshot())
 	if err != nil {
 		return err
 	}
@@ -147,25 +148,26 @@ func (c *script) close() {
 	}
 }
 
-// turn does something. It returns false when the process is to end; the partition is closed then.
+// turn runs one random operation. If the process would end, it closes the partition and returns
+// false.
 func (c *script) turn() bool {
 	c.clock.Advance(time.Duration(c.rng.IntN(12_000)) * time.Millisecond)
 	switch k := c.rng.IntN(100); {
 	case k < 60:
 		c.produce()
 	case k < 66:
-		c.mayForget()
+		c.noteExpirable()
 		c.s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
-		c.s.do(func(time.Time) {}) // before the clock goes on
+		c.s.do(func(time.Time) {}) // before the clock advances
 	case k < 72:
-		c.mayForget()
+		c.noteExpirable()
 		c.s.partition.EvictIdle(time.Duration(c.rng.IntN(60))*time.Second, c.rng.IntN(3)+1)
 		c.s.do(func(time.Time) {})
 	case k < 78:
 		c.s.partition.loop.Post(func(time.Time) { c.s.partition.sm.RequestRoll() })
 	case k < 84:
 		c.startMayMove(c.s.partition.Status().HighWatermark)
-		housekeep(c.s.partition, raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)
+		maintain(c.s.partition, raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)
 	case k < 92:
 		c.deleteRecords()
 	default:
@@ -187,13 +189,14 @@ func (c *script) turn() bool {
 	return true
 }
 
-// mayForget notes who may be forgotten from now on: who was silent for the shorter of the times.
-func (c *script) mayForget() {
+// noteExpirable marks the producers that may be removed from now on: those idle for the minimum
+// eviction age.
+func (c *script) noteExpirable() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, p := range c.book.producers {
+	for _, p := range c.model.producers {
 		if c.clock.Now().Sub(p.used) >= c.s.settings.ProducerEvictionMinAge {
-			p.sure = len(p.lines)
+			p.sure = len(p.batches)
 		}
 	}
 }
@@ -201,7 +204,7 @@ func (c *script) mayForget() {
 func (c *script) startMayMove(to batch.Offset) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.book.startMax = max(c.book.startMax, to)
+	c.model.startMax = max(c.model.startMax, to)
 }
 
 func (c *script) deleteRecords() {
@@ -221,10 +224,10 @@ func (c *script) deleteRecords() {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.book.started = max(c.book.started, start)
+	c.model.started = max(c.model.started, start)
 }
 
-// mustHaveEnded: the error is one that the end of the process explains.
+// mustHaveEnded checks that a fatal disk error explains err.
 func (c *script) mustHaveEnded(err error) {
 	c.t.Helper()
 	if !errors.Is(err, raftgroup.ErrStopped) && !errors.Is(err, raftgroup.ErrOffline) {
@@ -234,18 +237,18 @@ func (c *script) mustHaveEnded(err error) {
 	replicatest.WaitFor(c.t, func() bool { return c.failure() != nil })
 }
 
-// scriptDone is the answer to a line.
+// scriptDone is the Completion of a sentBatch.
 type scriptDone struct {
 	c         *script
 	id        batch.ProducerID
 	key       string
-	duplicate batch.Offset // of a retry: what its answer must be; -1
+	duplicate batch.Offset // expected offset of a retry, or -1
 	ended     chan struct{}
 }
 
 func (d *scriptDone) ReleaseBuffer() {}
 
-// Done writes the answer down at once: a crash that comes later must not change it.
+// Done records the response immediately, so that a later crash must honor it.
 func (d *scriptDone) Done(a Ack) {
 	defer close(d.ended)
 	d.c.mu.Lock()
@@ -256,25 +259,25 @@ func (d *scriptDone) Done(a Ack) {
 		}
 		return
 	}
-	lines := &d.c.book.anonymous
+	lines := &d.c.model.anonymous
 	if d.id >= 0 {
-		lines = &d.c.book.producers[d.id].lines
+		lines = &d.c.model.producers[d.id].batches
 	}
-	at := slices.IndexFunc(*lines, func(l line) bool { return l.key == d.key })
+	at := slices.IndexFunc(*lines, func(l sentBatch) bool { return l.key == d.key })
 	switch {
 	case a.Err == nil:
 		(*lines)[at].base = a.Base
 	case errors.Is(a.Err, ErrTooManyProducers) || errors.Is(a.Err, raftgroup.ErrOffline):
 		*lines = slices.Delete(*lines, at, at+1)
-		d.c.book.refused = append(d.c.book.refused, d.key)
+		d.c.model.rejected = append(d.c.model.rejected, d.key)
 	case !errors.Is(a.Err, raftgroup.ErrStopped):
-		d.c.t.Errorf("answer to %q: %+v", d.key, a)
+		d.c.t.Errorf("response to %q: %+v", d.key, a)
 	}
 }
 
-// produce sends a few batches at once and waits for the answers.
+// produce sends several batches at once and waits for the responses.
 func (c *script) produce() {
-	c.mayForget()
+	c.noteExpirable()
 	var waiting []*scriptDone
 	fresh := map[batch.ProducerID]bool{}
 	for range c.rng.IntN(5) + 1 { // as many as a client has in flight
@@ -285,35 +288,36 @@ func (c *script) produce() {
 		}
 		h, fault := batch.CheckProduce(b)
 		if fault != batch.FaultNone {
-			c.t.Fatalf("bad test batch: %v", fault)
+			c.t.Fatalf("invalid test batch: %v", fault)
 		}
 		must(c.t, c.s.partition.Submit(&Submission{Batch: b, Header: h, Done: d}))
 		waiting = append(waiting, d)
 	}
 	for _, d := range waiting {
-		wait(c.t, "the answer to "+d.key, d.ended)
+		wait(c.t, "the response to "+d.key, d.ended)
 	}
 }
 
-// draw makes a batch: the next of a producer, or the first of a new one or of a new epoch, or a retry, or one without a
-// producer. fresh are producers of this turn that may be refused: nothing may follow them in it.
+// draw returns a producer's next batch, the first of a new producer or epoch, a retry, or a
+// non-idempotent batch. fresh holds this turn's producers that may be rejected; they send nothing
+// more in it.
 func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.keys++
 	d.key = fmt.Sprintf("<%d>%s", c.keys, bytes.Repeat([]byte("."), c.rng.IntN(900)))
-	l := line{stamp: batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, n: int32(c.rng.IntN(4) + 1), key: d.key, at: c.clock.Now(), base: -1}
-	ids := slices.Sorted(maps.Keys(c.book.producers))
+	l := sentBatch{stamp: batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, n: int32(c.rng.IntN(4) + 1), key: d.key, at: c.clock.Now(), base: -1}
+	ids := slices.Sorted(maps.Keys(c.model.producers))
 	k := c.rng.IntN(100)
 	switch {
 	case k < 8:
 		d.id = -1
-		c.book.anonymous = append(c.book.anonymous, l)
+		c.model.anonymous = append(c.model.anonymous, l)
 		return l.bytes(), true
 	case k < 20 || len(ids) == 0:
 		c.ids += batch.ProducerID(c.rng.IntN(2)+1) | batch.ProducerID(c.rng.IntN(10)/9)<<32
 		d.id = c.ids
-		c.book.producers[d.id] = &producerBook{}
+		c.model.producers[d.id] = &producerModel{}
 		l.stamp = batch.Identity{ID: d.id}
 		fresh[d.id] = true
 	default:
@@ -321,36 +325,36 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 		if fresh[d.id] {
 			return nil, false
 		}
-		p := c.book.producers[d.id]
-		if len(p.lines) == 0 { // it was refused
+		p := c.model.producers[d.id]
+		if len(p.batches) == 0 { // its first batch was rejected
 			l.stamp = batch.Identity{ID: d.id}
-		} else if newest := p.lines[len(p.lines)-1]; k < 35 && c.retry(d, p) {
+		} else if newest := p.batches[len(p.batches)-1]; k < 35 && c.retry(d, p) {
 			return d.bytesOf(p), true
-		} else if l.stamp = newest.stamp; k < 40 && newest.base >= 0 { // with nothing in doubt
+		} else if l.stamp = newest.stamp; k < 40 && newest.base >= 0 { // no outcome is unknown
 			l.stamp.Epoch++
 			l.stamp.First = 0
 		} else {
 			l.stamp.First = batch.AddSequence(newest.stamp.Last, 1)
 		}
-		fresh[d.id] = p.sure == len(p.lines)
+		fresh[d.id] = p.sure == len(p.batches)
 	}
 	l.stamp.Last = batch.AddSequence(l.stamp.First, l.n-1)
-	p := c.book.producers[d.id]
-	p.lines, p.used = append(p.lines, l), c.clock.Now()
+	p := c.model.producers[d.id]
+	p.batches, p.used = append(p.batches, l), c.clock.Now()
 	return l.bytes(), true
 }
 
-// retry picks an answered line that must be remembered.
-func (c *script) retry(d *scriptDone, p *producerBook) bool {
-	at := max(len(p.lines)-1-c.rng.IntN(5), 0)
-	l := p.lines[at]
-	if at < p.sure || l.base < 0 || l.stamp.Epoch != p.lines[len(p.lines)-1].stamp.Epoch {
+// retry picks an acknowledged batch that must be deduplicated.
+func (c *script) retry(d *scriptDone, p *producerModel) bool {
+	at := max(len(p.batches)-1-c.rng.IntN(5), 0)
+	l := p.batches[at]
+	if at < p.sure || l.base < 0 || l.stamp.Epoch != p.batches[len(p.batches)-1].stamp.Epoch {
 		return false
 	}
 	d.key, d.duplicate = l.key, l.base
 	return true
 }
 
-func (d *scriptDone) bytesOf(p *producerBook) []byte {
-	return p.lines[slices.IndexFunc(p.lines, func(l line) bool { return l.key == d.key })].bytes()
+func (d *scriptDone) bytesOf(p *producerModel) []byte {
+	return p.batches[slices.IndexFunc(p.batches, func(l sentBatch) bool { return l.key == d.key })].bytes()
 }

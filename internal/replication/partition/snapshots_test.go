@@ -20,26 +20,26 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
-// failing is an injector that fails what it is switched on for.
-type failing struct {
-	part string // of the name
+// faultInjector fails the operations on matching files while it is on.
+type faultInjector struct {
+	part string // substring of the file name
 	err  atomic.Pointer[error]
 }
 
-func (f *failing) Inject(op errfs.Op) error {
+func (f *faultInjector) Inject(op errfs.Op) error {
 	if err := f.err.Load(); err != nil && strings.Contains(op.Path, f.part) {
 		return *err
 	}
 	return nil
 }
 
-func (f *failing) String() string { return "failing " + f.part }
+func (f *faultInjector) String() string { return "failing " + f.part }
 
-func (f *failing) on(err error) { f.err.Store(&err) }
-func (f *failing) off()         { f.err.Store(nil) }
+func (f *faultInjector) on(err error) { f.err.Store(&err) }
+func (f *faultInjector) off()         { f.err.Store(nil) }
 
-// Each segment gets the state at its beginning, whatever stands in the log.
-func TestBases(t *testing.T) {
+// Each segment gets a snapshot of the state at its start, whatever the log holds.
+func TestEverySegmentGetsASnapshot(t *testing.T) {
 	setSegmentBytes(t, 3000)
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
@@ -52,24 +52,24 @@ func TestBases(t *testing.T) {
 	s.settle()
 	s.checkFiles(len(s.files(".log")))
 	if n := len(s.files(".base")); n < 12 {
-		t.Fatalf("%d bases", n)
+		t.Fatalf("%d snapshots, want at least 12", n)
 	}
 	s.close()
 	checkRebuilt(t, s)
 
-	// A restart begins with the newest, and makes none anew.
+	// A restart loads the newest snapshot and rewrites none.
 	before := read(t, fs, s.files(".base"))
 	s = openStack(t, fs, 1)
 	if n := s.partition.sm.TestHooks().PendingSnapshots(); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
-		t.Fatalf("begun with base %d, the newest segment is %d, %d are to be written", s.log.LoadedSnapshot().Index, newest(s).First, n)
+		t.Fatalf("after restart: loaded snapshot %d, newest segment %d, %d pending; want the newest snapshot and none pending", s.log.LoadedSnapshot().Index, newest(s).First, n)
 	}
 	s.settle()
 	s.close()
 	if after := read(t, fs, s.files(".base")); !slices.Equal(after, before) {
-		t.Fatal("bases differ after a restart")
+		t.Fatal("snapshots changed by a restart")
 	}
 
-	// Those that are damaged or missing are made again, as they were, when the replay passes their places.
+	// The replay rebuilds corrupt or missing snapshots with identical content.
 	names := s.files(".base")
 	for i, name := range names[len(names)-5:] {
 		path := filepath.Join("data/groups/7", name)
@@ -87,7 +87,7 @@ func TestBases(t *testing.T) {
 	s.settle()
 	s.close()
 	if after := read(t, fs, s.files(".base")); !slices.Equal(after, before) {
-		t.Fatal("bases differ after they were made again")
+		t.Fatal("rebuilt snapshots differ from the originals")
 	}
 	checkRebuilt(t, s)
 }
@@ -97,23 +97,24 @@ func newest(s *stack) seglog.SegmentInfo {
 	return segments[len(segments)-1]
 }
 
-// read returns the content of files in the group's directory, with their names.
+// read returns the names and contents of files in the partition's directory.
 func read(t *testing.T, fs vfs.FS, names []string) []string {
 	t.Helper()
 	var all []string
 	for _, name := range names {
 		content := readFile(fs, filepath.Join("data/groups/7", name))
 		if content == nil {
-			t.Fatalf("%s cannot be read", name)
+			t.Fatalf("cannot read %s", name)
 		}
 		all = append(all, fmt.Sprintf("%s %x", name, content))
 	}
 	return all
 }
 
-// A base that cannot be written is written later: when told, or when another is due. The partition does not suffer from it.
-func TestBaseThatCannotBeWritten(t *testing.T) {
-	inject := &failing{part: ".base"}
+// A failed snapshot write is retried on request or when the next snapshot is due. The partition
+// keeps working.
+func TestFailedSnapshotWriteIsRetried(t *testing.T) {
+	inject := &faultInjector{part: ".base"}
 	fs := errfs.Wrap(memfs.New(), inject)
 	s := openStack(t, fs, 1)
 	s.fill(7, 0, 2)
@@ -125,16 +126,16 @@ func TestBaseThatCannotBeWritten(t *testing.T) {
 		s.roll()
 		s.fill(7, batch.Sequence(s.partition.Status().NextOffset), 2)
 		if n := len(s.files(".base")); n != have {
-			t.Fatalf("bases %v, written while that fails", s.files(".base"))
+			t.Fatalf("snapshots = %v, want no new one while writes fail", s.files(".base"))
 		}
-		s.housekeep(raftgroup.TaskRetrySnapshots)
+		s.maintain(raftgroup.TaskRetrySnapshots)
 		inject.off()
-		s.housekeep(raftgroup.TaskRetention) // it is not tried again by itself
+		s.maintain(raftgroup.TaskRetention) // does not retry snapshots
 		if n := len(s.files(".base")); n != have {
-			t.Fatalf("bases %v, and nobody has said anything", s.files(".base"))
+			t.Fatalf("snapshots = %v, want no new one before a retry", s.files(".base"))
 		}
 		if err == syscall.ENOSPC {
-			s.housekeep(raftgroup.TaskRetrySnapshots)
+			s.maintain(raftgroup.TaskRetrySnapshots)
 		} else {
 			s.roll()
 		}
@@ -144,8 +145,8 @@ func TestBaseThatCannotBeWritten(t *testing.T) {
 	checkRebuilt(t, s)
 }
 
-// While a base is being written the partition goes on, and Close waits for it.
-func TestBaseIsWrittenBeside(t *testing.T) {
+// The partition keeps serving during a snapshot write, and Close waits for the write.
+func TestSnapshotWriteBlocksOnlyClose(t *testing.T) {
 	gate := replicatest.NewGateFS()
 	gate.Match = ".base"
 	s := openStack(t, gate, 1)
@@ -158,21 +159,21 @@ func TestBaseIsWrittenBeside(t *testing.T) {
 	<-s.partition.loop.Done()
 	select {
 	case <-ended:
-		t.Fatal("closed while a base is being written")
+		t.Fatal("Close returned during a snapshot write")
 	default:
 	}
 	open()
-	wait(t, "the end of Close", ended)
+	wait(t, "Close to return", ended)
 	s.flushers.Close()
 	must(t, s.state.Close())
 	s.checkFiles(2)
 	checkRebuilt(t, s)
 }
 
-// unsynced fails the sync of the directory that follows the renaming of a base snapshot, once it is armed.
-type unsynced struct{ armed, renamed atomic.Bool }
+// dirSyncFailure, once armed, fails the directory fsync that follows the rename of a snapshot.
+type dirSyncFailure struct{ armed, renamed atomic.Bool }
 
-func (u *unsynced) Inject(op errfs.Op) error {
+func (u *dirSyncFailure) Inject(op errfs.Op) error {
 	switch {
 	case op.Kind == errfs.OpRename && strings.Contains(op.Path, ".base"):
 		u.renamed.Store(u.armed.Load())
@@ -182,18 +183,18 @@ func (u *unsynced) Inject(op errfs.Op) error {
 	return nil
 }
 
-func (u *unsynced) String() string { return "unsynced" }
+func (u *dirSyncFailure) String() string { return "unsynced" }
 
-// A directory that cannot be synced behind a base snapshot is the end of the process, and nothing has to be produced for
-// that: the next sync of it, by a new segment, would succeed without what was lost.
-func TestFailedSyncOfDirectoryIsFatal(t *testing.T) {
-	inject := &unsynced{}
+// A failed directory fsync after a snapshot ends the process without waiting for a produce request.
+// The next fsync, for a new segment, would succeed without the lost changes.
+func TestFailedDirectoryFsyncIsFatal(t *testing.T) {
+	inject := &dirSyncFailure{}
 	s := openFiles(t, errfs.Wrap(memfs.New(), inject), 1)
 	fatal := make(chan error, 1)
 	s.start(func(err error) {
 		select {
 		case fatal <- err:
-		default: // it has been told
+		default: // already reported
 		}
 	})
 	must(t, s.partition.WaitOpen(t.Context()))
@@ -207,9 +208,9 @@ func TestFailedSyncOfDirectoryIsFatal(t *testing.T) {
 			t.Errorf("fatal: %v", err)
 		}
 	case <-time.After(30 * time.Second):
-		t.Error("nobody is told")
+		t.Error("no fatal error was reported")
 	}
-	_ = s.partition.Close() // the process would end instead
+	_ = s.partition.Close() // the process would exit instead
 	s.flushers.Close()
 	must(t, s.state.Close())
 }

@@ -41,17 +41,17 @@ func testSettings() *Settings {
 	}
 }
 
-// testHost is the node of one replica.
+// testHost is the Host of one replica.
 type testHost struct {
 	full atomic.Bool
 
-	mu        sync.Mutex
-	stale     atomic.Bool
-	producers int
-	cap       int // 0: none
-	damage    []error
-	held      bool // background jobs wait in jobs
-	jobs      []func()
+	mu         sync.Mutex
+	stale      atomic.Bool
+	producers  int
+	cap        int // producer limit; 0 for none
+	corruption []error
+	held       bool // background jobs wait in jobs
+	jobs       []func()
 }
 
 func (h *testHost) DiskFull() bool { return h.full.Load() }
@@ -70,7 +70,7 @@ func (h *testHost) Background(job func()) {
 	go job()
 }
 
-// hold keeps back the background jobs that come from now on; release runs them, and those that follow.
+// hold queues background jobs from now on. release runs them and stops queueing.
 func (h *testHost) hold() (release func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -109,23 +109,23 @@ func (h *testHost) LeadershipChanged(raftgroup.Leadership) {}
 func (h *testHost) ReportCorruption(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.damage = append(h.damage, err)
+	h.corruption = append(h.corruption, err)
 }
 
-// counted is how many producers the node counts.
+// counted returns the node's producer count.
 func (h *testHost) counted() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.producers
 }
 
-func (h *testHost) damaged() []error {
+func (h *testHost) corruptions() []error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.damage)
+	return slices.Clone(h.corruption)
 }
 
-// stack is one partition over its real log, state file and flushers.
+// stack is one partition on a real log, state file and flushers.
 type stack struct {
 	t         testing.TB
 	fs        vfs.FS
@@ -138,10 +138,10 @@ type stack struct {
 	partition *Replica
 }
 
-// segmentBytes bounds the segments of the tests' logs.
+// segmentBytes is the segment size of the tests' logs.
 var segmentBytes = int64(64 << 10)
 
-// setSegmentBytes has a test use segments of another size.
+// setSegmentBytes changes segmentBytes for one test.
 func setSegmentBytes(t testing.TB, n int64) {
 	before := segmentBytes
 	segmentBytes = n
@@ -152,13 +152,13 @@ func stackConfig(fs vfs.FS, state *raftlog.StateFile, sameBoot bool) raftlog.Con
 	return raftlog.Config{FS: fs, Dir: "data/groups/7", Identity: testIdentity, State: state, SameBoot: sameBoot, SegmentBytes: segmentBytes}
 }
 
-// openStack opens a partition, which is born first if fs holds none, and waits until it is ready.
+// openStack opens a partition, creating it if needed, and waits until it is ready.
 func openStack(t testing.TB, fs vfs.FS, boot byte) *stack {
 	t.Helper()
 	return openFiles(t, fs, boot).opened()
 }
 
-// openWith opens a partition with settings of its own.
+// openWith is openStack with modified settings.
 func openWith(t testing.TB, fs vfs.FS, boot byte, change func(*Settings)) *stack {
 	t.Helper()
 	s := openFiles(t, fs, boot)
@@ -166,14 +166,14 @@ func openWith(t testing.TB, fs vfs.FS, boot byte, change func(*Settings)) *stack
 	return s.opened()
 }
 
-// openFiles opens all that lies under a partition; opened or start starts the partition itself. boot counts the machine's
-// runs: another one than when the files were written says that the machine went down in between.
+// openFiles opens a partition's files; opened or start then starts it. boot is the machine's boot
+// ID. If it differs from the one that wrote the files, the machine has rebooted.
 func openFiles(t testing.TB, fs vfs.FS, boot byte) *stack {
 	t.Helper()
-	return openFilesWith(t, fs, boot, newborn())
+	return openFilesWith(t, fs, boot, initialSnapshot())
 }
 
-// openFilesWith opens the files of a partition that is born, if need be, with the offsets and the table of a base.
+// openFilesWith is openFiles, but creates a missing partition with the offsets and table of base.
 func openFilesWith(t testing.TB, fs vfs.FS, boot byte, base raftlog.Snapshot) *stack {
 	t.Helper()
 	state, log, err := openLog(fs, boot, base)
@@ -185,12 +185,12 @@ func newStack(t testing.TB, fs vfs.FS, state *raftlog.StateFile, log *raftlog.Lo
 	return &stack{t: t, fs: fs, state: state, log: log, clock: replicatest.NewClock(), settings: testSettings(), host: &testHost{}}
 }
 
-// newborn is the base snapshot of a partition that remembers nobody.
-func newborn() raftlog.Snapshot {
+// initialSnapshot returns the snapshot of a partition without producers.
+func initialSnapshot() raftlog.Snapshot {
 	return raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil)}
 }
 
-// openLog opens the files; it closes what it has opened when it returns an error.
+// openLog opens the files. On an error it closes what it has opened.
 func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile, _ *raftlog.Log, err error) {
 	if err := errors.Join(fs.MkdirAll("data/groups"), fs.SyncDir("data"), fs.SyncDir(".")); err != nil {
 		return nil, nil, err
@@ -204,7 +204,7 @@ func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile,
 		return nil, nil, err
 	}
 	cfg := stackConfig(fs, state, report.SameBoot)
-	if _, born := state.Group(testGroup); !born {
+	if _, exists := state.Group(testGroup); !exists {
 		base.Cluster, base.Group, base.Index, base.Term = testIdentity.Cluster, testGroup, 1, 1
 		base.Members.Voters = []uint64{uint64(testReplica)}
 		if err := raftlog.CreateGroup(cfg, base); err != nil {
@@ -221,7 +221,7 @@ func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile,
 	return state, log, nil
 }
 
-// opened starts the partition, which nothing fatal is to befall, and waits until it is ready.
+// opened starts the partition and waits until it is ready. A fatal error fails the test.
 func (s *stack) opened() *stack {
 	s.t.Helper()
 	s.start(s.noFatal)
@@ -255,7 +255,7 @@ func (s *stack) close() {
 	must(s.t, s.state.Close())
 }
 
-// do runs f in the partition's loop, and returns when it has run and the turn is published.
+// do runs f on the loop goroutine and returns after that turn is published.
 func (s *stack) do(f func(now time.Time)) {
 	s.t.Helper()
 	ran := make(chan struct{})
@@ -263,55 +263,56 @@ func (s *stack) do(f func(now time.Time)) {
 		f(now)
 		s.partition.sm.afterTurn = append(s.partition.sm.afterTurn, func() { close(ran) })
 	}) {
-		s.t.Fatal("the partition is closed")
+		s.t.Fatal("partition is closed")
 	}
 	select {
 	case <-ran:
 	case <-time.After(30 * time.Second):
-		s.t.Fatal("the loop does not come to a task")
+		s.t.Fatal("timed out waiting for the loop to run a task")
 	}
 }
 
-// settle waits until nothing is on its way any more: no entry, no chore, no base snapshot, no removal.
+// settle waits until no entry, task, snapshot or deletion is pending.
 func (s *stack) settle() {
 	s.t.Helper()
 	var busy string
-	looks := 0 // a task that was due may stand in the mailbox behind the first look
+	looks := 0 // a deferred task may be queued after the first check
 	for deadline := time.Now().Add(30 * time.Second); looks < 2; looks++ {
 		s.do(func(time.Time) { busy = s.partition.loop.TestHooks().Busy() })
 		if busy == "" {
 			continue
 		}
 		if looks = -1; time.Now().After(deadline) {
-			s.t.Fatalf("the partition does not settle: %s", busy)
+			s.t.Fatalf("partition does not settle: %s", busy)
 		}
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// housekeep does chores and waits until they are done.
-func (s *stack) housekeep(tasks raftgroup.MaintenanceTask) {
+// maintain runs maintenance tasks and waits until they are done.
+func (s *stack) maintain(tasks raftgroup.MaintenanceTask) {
 	s.t.Helper()
-	housekeep(s.partition, tasks)
+	maintain(s.partition, tasks)
 	s.settle()
 }
 
-// housekeep has chores done; Retain deletes all that the partition itself considers expired.
-func housekeep(p *Replica, tasks raftgroup.MaintenanceTask) {
+// maintain schedules maintenance tasks. TaskRetention deletes all that the partition itself
+// considers expired.
+func maintain(p *Replica, tasks raftgroup.MaintenanceTask) {
 	if tasks&raftgroup.TaskRetention != 0 {
 		p.ApplyRetention(math.MaxInt64)
 	}
 	p.ScheduleMaintenance(tasks &^ raftgroup.TaskRetention)
 }
 
-// roll ends the active segment, and waits until the next one has its base snapshot.
+// roll rolls the active segment and waits until the next one has its snapshot.
 func (s *stack) roll() {
 	s.t.Helper()
 	s.do(func(time.Time) { s.partition.sm.RequestRoll() })
 	s.settle()
 }
 
-// kinds returns what stands in the log: the kinds of its entries, from the first retained one on.
+// kinds returns the kinds of all retained log entries.
 func (s *stack) kinds() []seglog.Kind {
 	s.t.Helper()
 	var kinds []seglog.Kind
@@ -333,18 +334,18 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// pending is a submission whose end the test waits for.
+// pending is a Completion that the test can wait for.
 type pending struct {
 	taken, done chan struct{}
 	ack         Ack
-	batch       []byte // the partition's until it is taken
+	batch       []byte // owned by the partition until ReleaseBuffer
 	size        int
-	dead        bool // the process that had it is gone
+	dead        bool // its process was killed
 }
 
 func newPending() *pending { return &pending{taken: make(chan struct{}), done: make(chan struct{})} }
 
-// Taken has the next request overwrite the batch, as it does in a connection's buffer.
+// ReleaseBuffer overwrites the batch, as the next request on a connection would.
 func (p *pending) ReleaseBuffer() {
 	for i := range p.batch {
 		p.batch[i] = 0xee
@@ -356,7 +357,7 @@ func (p *pending) Done(a Ack) {
 	select {
 	case <-p.taken:
 	default:
-		panic("done before taken")
+		panic("Done before ReleaseBuffer")
 	}
 	p.ack = a
 	close(p.done)
@@ -368,18 +369,18 @@ func (p *pending) wait(t testing.TB) Ack {
 	case <-p.done:
 		return p.ack
 	case <-time.After(30 * time.Second):
-		t.Fatal("no answer")
+		t.Fatal("timed out waiting for a response")
 		return Ack{}
 	}
 }
 
-// submit hands a copy of b over; the partition may scribble on it.
+// submit submits a copy of b, which the partition may modify.
 func (s *stack) submit(b []byte) *pending {
 	s.t.Helper()
 	mine := append([]byte(nil), b...)
 	h, fault := batch.CheckProduce(mine)
 	if fault != batch.FaultNone {
-		s.t.Fatalf("test batch is bad: %v", fault)
+		s.t.Fatalf("invalid test batch: %v", fault)
 	}
 	p := newPending()
 	p.batch, p.size = mine, len(mine)
@@ -414,7 +415,7 @@ func (s *stack) stored() [][]byte {
 	}
 }
 
-// entryOf is a committed entry.
+// entryOf returns a committed entry.
 func entryOf(index uint64, data []byte) *pb.Entry {
 	return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Data: data}
 }

@@ -35,9 +35,9 @@ func TestStaleLeaderTransfersLeadership(t *testing.T) {
 	for _, n := range c.nodes {
 		n.stale.Store(n.n != current)
 	}
-	c.pass(10 * time.Second)
+	c.advance(10 * time.Second)
 	term := c.leader().p.Status().Term
-	c.pass(30 * time.Second)
+	c.advance(30 * time.Second)
 	if l := c.leader(); l.n != current || l.p.Status().Term != term {
 		t.Errorf("node %d leads in term %d, want node %d in term %d", l.n, l.p.Status().Term, current, term)
 	}
@@ -55,7 +55,7 @@ func TestStaleReplicasElect(t *testing.T) {
 	before := c.clock.Now()
 	c.leader(old.n)
 	if took := c.clock.Now().Sub(before); took > 2500*time.Millisecond {
-		t.Errorf("a new leader after %v", took)
+		t.Errorf("failover took %v, want at most 2.5s", took)
 	}
 	for _, n := range c.nodes {
 		n.stale.Store(false)

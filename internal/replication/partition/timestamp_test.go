@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-func TestTimestampBounds(t *testing.T) {
+func TestTimestampOutsideLimitsIsRejected(t *testing.T) {
 	const wall = 1_000_000
 	for _, c := range []struct {
 		before, after, oldest, newest int64

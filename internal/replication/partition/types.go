@@ -10,133 +10,147 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// The failures with which a partition ends a submission. A refusal is no failure of the partition: it is
-// ErrRefused with the decision beside it.
+// Errors of submissions and reads, in addition to those of package raftgroup. They may be wrapped.
 var (
-	// ErrRefused: the decision says that this batch must not be stored (Kafka codes 45 and 47).
-	ErrRejected = errors.New("batch refused")
-	// ErrTooLarge: the batch is larger than max.message.bytes and not a retry of a stored one (Kafka code 10).
+	// ErrRejected means that the batch failed the sequence or epoch check. Ack.Decision has the
+	// reason (Kafka error codes 45 and 47).
+	ErrRejected = errors.New("batch rejected")
+	// ErrTooLarge means that the batch exceeds max.message.bytes and is not a retry of a stored
+	// batch (Kafka error code 10).
 	ErrTooLarge = errors.New("batch larger than max.message.bytes")
-	// ErrTimestamp: a record is older or newer than message.timestamp.before.max.ms and .after.max.ms allow, and the batch no
-	// retry of a stored one (Kafka code 32).
+	// ErrTimestamp means that a record violates message.timestamp.before.max.ms or
+	// message.timestamp.after.max.ms, and the batch is not a retry of a stored batch (Kafka error
+	// code 32).
 	ErrTimestamp = errors.New("timestamp out of bounds")
-	// ErrDiskFull: the disk has too little room left for new batches; the batch was never accepted (Kafka code 56).
+	// ErrDiskFull means that the disk has too little space for new batches. The batch was not
+	// accepted (Kafka error code 56).
 	ErrDiskFull = errors.New("disk is full")
-	// ErrTooManyProducers: a new producer, and the partition or the node remembers as many as it may, none of which
-	// it may forget yet; the batch was never accepted (Kafka code 19). The text says which cap, and when it can go on.
+	// ErrTooManyProducers means that the producer is new, the partition or node is at its producer
+	// limit, and no producer can be evicted yet. The batch was not accepted (Kafka error code 19).
+	// The message names the limit and the wait.
 	ErrTooManyProducers = errors.New("too many producers")
-	// ErrDamaged: what was to be read is stored, and the disk gives back something else (Kafka code 56).
-	ErrCorrupt = errors.New("stored data is damaged")
-	// ErrOutOfRange: the offset lies below the log start or above the log end (Kafka code 1).
+	// ErrCorrupt means that a read found corrupt data (Kafka error code 56).
+	ErrCorrupt = errors.New("stored data is corrupt")
+	// ErrOutOfRange means that the offset is below the log start offset or above the log end (Kafka
+	// error code 1).
 	ErrOutOfRange = errors.New("offset out of range")
-	// ErrNotEnoughReplicas: fewer replicas are in sync than min.insync.replicas asks for; the batch was never accepted
-	// (Kafka code 19).
+	// ErrNotEnoughReplicas means that the ISR is smaller than min.insync.replicas. The batch was
+	// not accepted (Kafka error code 19).
 	ErrNotEnoughReplicas = errors.New("fewer replicas in sync than min.insync.replicas")
 )
 
-// Done receives the end of one submission.
+// Completion receives the outcome of one submission.
 type Completion interface {
-	// Taken says that the partition needs the bytes of the batch no more. It is called exactly once, before Done.
+	// ReleaseBuffer returns ownership of Submission.Batch. It is called exactly once, before Done.
 	ReleaseBuffer()
-	// Done delivers the answer, exactly once, from the partition's goroutine; it must not block.
+	// Done delivers the response, exactly once, on the loop goroutine. It must not block.
 	Done(Ack)
 }
 
-// Submission is one batch on its way into a partition.
+// Submission is a request to append one record batch.
 type Submission struct {
-	// Batch is the whole record batch. It belongs to the partition, which writes base offset and term into it,
-	// until Done.Taken is called.
+	// Batch is the whole record batch. The partition owns it until Done.ReleaseBuffer is called,
+	// and writes the base offset and term into it.
 	Batch  []byte
 	Header batch.Header
-	// Oldest is the smallest timestamp of its records, in milliseconds since 1970, math.MaxInt64 when none has one; the largest is
-	// in the header.
+	// MinTimestamp is the smallest record timestamp in Unix milliseconds, or math.MaxInt64 if no
+	// record has one. The largest is in Header.
 	MinTimestamp int64
-	// Acks is what the producer waits for: -1 for the commit and min.insync.replicas, 1 and 0 for the leader's disk.
+	// Acks is -1 to wait for the commit and min.insync.replicas, and 1 or 0 to wait for the
+	// leader's fsync.
 	Acks int16
-	// Term is the only one in which the batch may be stored, else it ends with ErrNotLeader; 0: any. So nobody writes by what
-	// he knows of a log in which another leader has written since.
+	// Term, if not 0, is the only term in which the batch may be stored; in any other it fails with
+	// raftgroup.ErrNotLeader. It fences a writer whose view of the log predates another leader's
+	// writes.
 	Term batch.Term
 	Done Completion
 }
 
-// submissionBytes is about what a submission costs beside its batch, in the mailbox, in Raft and in flight: without it, batches
-// of one small record would take many times the bound on what is accepted.
+// submissionBytes approximates a submission's overhead in the mailbox, in Raft and in flight.
+// Without it, tiny batches would use many times raftgroup.MaxHeldBytes.
 const submissionBytes = 512
 
-// held is what the submission counts for in the mailbox, in bytes.
+// held returns the bytes that the submission holds in the mailbox.
 func (s *Submission) held() int { return s.Header.Size + submissionBytes }
 
-// Ack is the answer to a Submission.
+// Ack is the response to a Submission.
 type Ack struct {
-	// Base is the offset of the batch's first record: where it was stored, now or by the original of which it is
-	// a retry. -1 when Err is set.
+	// Base is the offset of the batch's first record; for a retry, that of the original. It is -1
+	// if Err is set.
 	Base batch.Offset
-	// LogStart is the partition's log start offset when the answer was made.
+	// LogStart is the log start offset at the time of the response.
 	LogStart batch.Offset
-	// Decision is set when Err is nil or ErrRefused.
+	// Decision is set if Err is nil or ErrRejected.
 	Decision dedupe.Decision
-	// Err is nil, or one of this package's errors, possibly wrapped.
+	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
 }
 
-// Status is what a partition says of itself to readers. It is a snapshot.
+// Status is a point-in-time view of a partition.
 type Status struct {
-	// Ready: this replica leads and has applied the first entry of its own term. Until then every read and write
-	// gets a retriable answer.
+	// Ready means that this replica is the leader and has applied the first entry of its term.
+	// Until then all reads and writes get a retriable error.
 	Ready bool
-	// Term is the Raft term, Kafka's leader epoch. It never goes backwards.
+	// Term is the Raft term, which is Kafka's leader epoch. It never decreases.
 	Term batch.Term
-	// LogStart is the first offset that may be read, HighWatermark the first that may not be read yet, NextOffset
-	// the first that is not stored yet. LogStart <= HighWatermark <= NextOffset.
+	// LogStart is the first readable offset, HighWatermark the first that is not readable yet, and
+	// NextOffset the first that is not assigned yet. LogStart <= HighWatermark <= NextOffset.
 	LogStart, HighWatermark, NextOffset batch.Offset
-	// Producers is how many producers the partition remembers, those of accepted batches counted.
+	// Producers is the number of known producers, including those with batches in flight.
 	Producers int
-	// OldestIdle is how long the least recently used of them that may be evicted has been idle by log time: at least
-	// so long, as of the last look; 0 when there is none, or the partition is offline. Every expiry and eviction looks anew.
+	// OldestIdle is the idle time, in log time, of the least recently used evictable producer as of
+	// the last scan. Every expiry and eviction scans again. It is 0 if there is none or the
+	// partition is offline.
 	OldestIdle time.Duration
-	// Offline is why the partition can neither store nor read; nil while it can.
+	// Offline is why the partition can neither write nor read, or nil.
 	Offline error
-	// Diverged: when they were last compared, this replica remembered its producers otherwise than the leader.
+	// Diverged means that the producer state differed from the leader's at the last comparison.
 	Diverged bool
-	// Leader is the replica that leads, as far as this one knows; 0: unknown.
+	// Leader is the known leader, or 0.
 	Leader seglog.ReplicaID
-	// InSync are the replicas in sync, ascending, this one included; of a leader only. Nobody may change it.
+	// InSync is the ISR in ascending order, including this replica. It is set only on a leader and
+	// must not be modified.
 	InSync []seglog.ReplicaID
 }
 
-// Settings are what a partition obeys, named here as those of brokers are. Several partitions may share them; they do not change:
-// Partition.Obey gives others.
+// Settings configure a partition; the comments give the broker-level names. A Settings value may be
+// shared and must not be modified. Replica.ApplyConfig replaces it.
 type Settings struct {
-	// MaxMessageBytes is the largest batch that is stored (message.max.bytes).
+	// MaxMessageBytes is the size of the largest accepted batch (message.max.bytes).
 	MaxMessageBytes int
-	// TimestampBeforeMax and TimestampAfterMax are how many milliseconds the timestamp of a record may lie before the broker's
-	// clock, and after it (log.message.timestamp.before.max.ms and .after.max.ms), from 0 upwards.
+	// TimestampBeforeMax and TimestampAfterMax are how many milliseconds a record timestamp may be
+	// before and after the broker's clock (log.message.timestamp.before.max.ms and .after.max.ms).
+	// Both are at least 0.
 	TimestampBeforeMax, TimestampAfterMax int64
-	// ProducerExpiration is how long a producer is silent before it is forgotten (producer.id.expiration.ms).
-	// ProducerEvictionMinAge is how long at least, when a cap is reached (producer.id.eviction.min.age.ms).
+	// ProducerExpiration is the idle time after which a producer expires
+	// (producer.id.expiration.ms). ProducerEvictionMinAge is the minimum idle time for eviction at
+	// a producer limit (producer.id.eviction.min.age.ms).
 	ProducerExpiration, ProducerEvictionMinAge time.Duration
-	// ProducersMax is how many producers a partition remembers (producer.id.max.per.partition), from 1 upwards.
+	// ProducersMax is the partition's producer limit, at least 1 (producer.id.max.per.partition).
 	ProducersMax int
-	// Retention is how long records are kept, by their timestamps (log.retention.ms); < 0: for ever.
+	// Retention is how long records are kept, by their timestamps (log.retention.ms). Negative
+	// means forever.
 	Retention time.Duration
-	// RetentionBytes is how many bytes of a partition are kept (log.retention.bytes); < 0: all.
+	// RetentionBytes is the retained size of a partition (log.retention.bytes). Negative means
+	// unlimited.
 	RetentionBytes int64
-	// LagMax is how long a replica that is not level with its leader counts as in sync (replica.lag.time.max.ms); 0: 30 s.
+	// LagMax is how long a lagging replica stays in the ISR (replica.lag.time.max.ms). 0 means 30
+	// s.
 	LagMax time.Duration
-	// SegmentAge is the log time after which a segment is not appended to any more (log.roll.ms), SegmentBytes its size
-	// (log.segment.bytes); 0: as the log was opened.
+	// SegmentAge is the log time after which a segment is rolled (log.roll.ms). SegmentBytes is the
+	// segment size (log.segment.bytes); 0 keeps the size that the log was opened with.
 	SegmentAge   time.Duration
 	SegmentBytes int64
-	// MinInSync is on how many replicas a batch must be on disk before acks=all is answered (min.insync.replicas); what is not
-	// more than Raft's majority asks for nothing.
+	// MinInSync is how many replicas must fsync a batch before acks=all succeeds
+	// (min.insync.replicas). A majority is always required.
 	MinInSync int
 }
 
-// Host is what a replica needs of its node while it runs. No method may block.
+// Host is the node that runs a partition. No method may block.
 type Host interface {
 	raftgroup.Host
 
-	// DiskFull says that no new batch is to be accepted.
+	// DiskFull reports that new batches must be rejected.
 	DiskFull() bool
 	// MetadataStale reports that the node cannot tell whether the partition's topic still exists
 	// and has the same settings. The replica then rejects batches, deletes and expires nothing,
@@ -145,14 +159,14 @@ type Host interface {
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
-	// ReserveProducer counts one more producer of the node; false, and nothing is counted, at the node's cap
-	// (producer.id.max.per.node).
+	// ReserveProducer adds one to the node's producer count. At the limit
+	// (producer.id.max.per.node) it returns false and adds nothing.
 	ReserveProducer() bool
-	// CountProducers adds n to the node's count of producers, whatever the cap says: those that are there already
-	// when a partition is opened (n > 0), and those that were forgotten, or are of a partition that is closed
-	// (n < 0).
+	// CountProducers adds n to the node's producer count regardless of the limit. n is positive for
+	// existing producers when a partition opens, and negative when producers are removed or the
+	// partition closes.
 	CountProducers(n int)
-	// Forgot tells that an entry of this replica has made its group forget n producers: for want of room when evicted, else
-	// because they were silent for long.
+	// ProducersRemoved reports that an entry proposed by this replica has evicted or expired n
+	// producers.
 	ProducersRemoved(n int, evicted bool)
 }

@@ -73,15 +73,15 @@ func (c *Core) OfflineError() error {
 	return fmt.Errorf("%w: %w", ErrOffline, c.offline)
 }
 
-// ConfigureISR sets min.insync.replicas and replica.lag.time.max.ms. A maxLag of 0 keeps the current
-// value, initially 30 s. It may call StateMachine.Replicated.
+// ConfigureISR sets min.insync.replicas and replica.lag.time.max.ms. A maxLag of 0 keeps the
+// current value, initially 30 s. It may call StateMachine.Replicated.
 func (c *Core) ConfigureISR(minInSync int, maxLag time.Duration) {
 	c.followers.configure(minInSync, maxLag)
 	c.updateMatch()
 }
 
-// ISR returns the in-sync replicas in ascending order. It is meaningful only on a leader. The caller
-// must not modify the slice.
+// ISR returns the in-sync replicas in ascending order. It is meaningful only on a leader. The
+// caller must not modify the slice.
 func (c *Core) ISR() []seglog.ReplicaID { return c.followers.isr }
 
 // MajoritySuffices reports whether every committed entry satisfies min.insync.replicas.

@@ -15,27 +15,29 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// core drives one RawNode. It belongs to one goroutine.
+// Core drives one raft.RawNode and applies committed entries to a StateMachine. It has no clock,
+// lock or goroutine of its own, and belongs to the loop goroutine.
 type Core struct {
 	id      seglog.ReplicaID
 	voters  []uint64 // ascending
-	multi   bool     // it had several voters when it was opened
+	multi   bool     // the Raft group had several voters when it was opened
 	logger  *slog.Logger
 	node    *raft.RawNode
-	storage *storage // what node reads
+	storage *storage // the log as node reads it
 	log     *raftlog.Log
 	sm      StateMachine
 
-	now       time.Time // of this turn
+	now       time.Time // time of the current turn
 	term      batch.Term
-	leader    seglog.ReplicaID // 0: unknown
-	termStart seglog.Index     // the first entry of its term as leader; 0: it does not lead
+	leader    seglog.ReplicaID // 0 if unknown
+	termStart seglog.Index     // first entry of this leader's term; 0 if not the leader
 	applied   seglog.Index
-	// last is the end of Raft's log, stored or on the way; stagedLast the same without what was proposed in this turn.
+	// lastIndex is the end of Raft's log, written or not. stagedLast excludes this turn's
+	// proposals.
 	lastIndex, stagedLast seglog.Index
-	appliedTerm           batch.Term // of the entry applied
-	// boundaries are the first indexes of the segments that begin above applied, as far as known here, ascending: no more
-	// than the log has segments.
+	appliedTerm           batch.Term // term of the last applied entry
+	// boundaries are the first indexes of the known segments above applied, in ascending order.
+	// There are never more than the log has segments.
 	boundaries       []seglog.Index
 	pendingSnapshots *pendingSnapshots
 
@@ -43,26 +45,28 @@ type Core struct {
 	election  election
 	health    health
 	reads     readRounds
-	incoming  *incomingSnapshot // the base snapshot that is being installed; nil: none
+	incoming  *incomingSnapshot // the snapshot being installed, or nil
 
-	// out is what is to be sent to other replicas, after what runs when the turn is published.
+	// out holds the messages to send to other replicas. afterPublish runs when the turn is
+	// published.
 	out          []*pb.Message
 	afterPublish []func()
 
-	// What the turn has made due: tasks for the next turn, one for each entry that was applied at most, the end of the
-	// active segment, a look for segments to remove.
+	// Work requested in this turn: tasks for the next turn (at most one per applied entry), a
+	// segment roll, and a sweep for obsolete segments.
 	deferred       []task
 	rollRequested  bool
 	sweepRequested bool
-	rolling        seglog.Index // first index of the segment that the writer was asked to end last
-	// warned is when it was logged last that a message of another replica was dropped.
+	rolling        seglog.Index // first index of the segment whose roll was requested last
+	// lastWarning is when a dropped peer message was last logged.
 	lastWarning time.Time
-	// offline is why the replica cannot go on; nil while it can.
+	// offline is why the replica has stopped, or nil.
 	offline error
 }
 
 const (
-	// A group of several is ticked every 100 ms, a group of one is not. A leader is missed after 10 to 20 ticks.
+	// A multi-voter group ticks every 100 ms; a single-voter group never does. The election timeout
+	// is 10 to 20 ticks.
 	electionTicks    = 10
 	heartbeatTicks   = 2
 	maxMessageBytes  = 1 << 20
@@ -70,8 +74,8 @@ const (
 	maxInflightBytes = 8 << 20
 )
 
-// NewCore starts Raft on log, with sm at the state of the log's newest snapshot. The caller must have
-// decoded that snapshot already: NewCore releases its body.
+// NewCore starts Raft on log, with sm at the state of the log's newest snapshot. The caller must
+// have decoded that snapshot already: NewCore releases its body.
 func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m StateMachine) (*Core, error) {
 	base := log.LoadedSnapshot()
 	defer log.ReleaseSnapshotBody()
@@ -82,7 +86,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("start raft of replica %x: %w", uint64(id), err)
+		return nil, fmt.Errorf("start Raft for replica %x: %w", uint64(id), err)
 	}
 	return &Core{
 		id: id, voters: base.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
@@ -98,8 +102,8 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 	}, nil
 }
 
-// raftConfig sets no MaxUncommittedEntriesSize: Raft would count each batch whole when it is proposed and take off only
-// the header that is applied, and drop every proposal from some point on.
+// raftConfig leaves MaxUncommittedEntriesSize unset. Raft would add each batch's full size when it
+// is proposed but subtract only the applied header, and eventually drop every proposal.
 func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Config {
 	return &raft.Config{
 		ID:                        uint64(id),
@@ -119,13 +123,13 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Co
 	}
 }
 
-// campaign makes a group of one leader: nothing else starts an election there, since it is not ticked. In a group of
-// several it asks the others.
+// campaign starts an election. A single-voter group does not tick, so this is its only way to get a
+// leader.
 func (c *Core) campaign() error {
 	return c.storage.guard(c.node.Campaign)
 }
 
-// step takes the responses of storage messages that were carried out: its own, and those that go to other replicas.
+// step delivers the responses to completed storage messages, to Raft or to other replicas.
 func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	for _, m := range responses {
 		if m.GetTo() != uint64(c.id) {
@@ -143,8 +147,8 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	return nil
 }
 
-// propose hands entries to Raft, all or none. The caller's buffers are free when it returns: Raft has copied them.
-// The first entry's index is returned.
+// Propose proposes all of entries or none, and returns the index of the first. Raft copies the
+// data, so the caller may reuse its buffers. After an error no entry was accepted.
 func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	proposal := &pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(c.id)), Entries: entries}
 	err := c.storage.guard(func() error { return c.node.Step(proposal) })
@@ -156,8 +160,8 @@ func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	return first, nil
 }
 
-// advance takes all that Raft is ready to say and applies what is committed. It returns the messages for the group's
-// writer, in order.
+// advance processes all of Raft's output and applies committed entries. It returns the storage
+// messages for the log writer, in order.
 func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 	c.now = now
 	for {
@@ -187,7 +191,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 					return store, err
 				}
 			default:
-				invariant.Check(c.MultiVoter(), "message %s to %x from a group of one", m.GetType(), m.GetTo())
+				invariant.Check(c.MultiVoter(), "%s to %x in a single-voter group", m.GetType(), m.GetTo())
 				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) {
 					c.out = append(c.out, m)
 				}
@@ -197,7 +201,8 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 	}
 }
 
-// stage takes note of what is on its way to the log. Entries that begin at or below its end replace those there.
+// stage records the entries and the snapshot that are about to be written. Entries at or below the
+// end of the log replace the existing ones.
 func (c *Core) stage(ready raft.Ready) {
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		c.beginInstall(ready.Snapshot)
@@ -206,9 +211,9 @@ func (c *Core) stage(ready raft.Ready) {
 		return
 	}
 	if first := seglog.Index(ready.Entries[0].GetIndex()); first <= c.stagedLast {
-		invariant.Check(first > c.applied, "applied entries are replaced from %d on, applied is %d", first, c.applied)
+		invariant.Check(first > c.applied, "entries from %d overwrite applied index %d", first, c.applied)
 		c.sm.Truncate(first)
-		c.rolling = 0 // the segment behind it may be gone
+		c.rolling = 0 // the truncation may remove the segment after it
 	}
 	c.stagedLast = seglog.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
 	c.lastIndex, c.health.writing = c.stagedLast, c.stagedLast
@@ -219,7 +224,7 @@ func (c *Core) stage(ready raft.Ready) {
 	c.log.Staged(ready.Entries)
 }
 
-// take takes what Raft has to say next.
+// takeReady returns Raft's next Ready, if there is one.
 func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 	err = c.storage.guard(func() error {
 		if some = c.node.HasReady(); some {
@@ -235,7 +240,7 @@ func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 	for _, e := range entries {
 		index := seglog.Index(e.GetIndex())
-		invariant.Check(index == c.applied+1, "entries are applied out of order")
+		invariant.Check(index == c.applied+1, "entries applied out of order")
 		if err := c.applyEntry(now, e); err != nil {
 			return fmt.Errorf("apply entry %d of term %d: %w", index, e.GetTerm(), err)
 		}
@@ -260,19 +265,19 @@ func (c *Core) applyEntry(now time.Time, e *pb.Entry) error {
 	return c.sm.Apply(now, e)
 }
 
-// begun takes note of segments that were begun. None of their entries is applied yet. One that begins at or below another
-// has taken its place: the entries there were replaced.
+// segmentsRolled records new segments, none of whose entries is applied yet. A segment that starts
+// at or below a known one replaces it, because those entries were truncated.
 func (c *Core) segmentsRolled(firsts []seglog.Index) {
 	for _, first := range firsts {
-		invariant.Check(first > c.applied, "segment %d is heard of when %d is applied", first, c.applied)
+		invariant.Check(first > c.applied, "segment %d reported after index %d was applied", first, c.applied)
 		c.boundaries = slices.DeleteFunc(c.boundaries, func(known seglog.Index) bool { return known >= first })
 		c.boundaries = append(c.boundaries, first)
 	}
 	c.snapshotAtBoundary()
 }
 
-// rollDue reports whether the writer is to be asked to end the active segment: once for each, and not while it is empty,
-// since that does nothing.
+// rollDue reports whether to ask the writer to roll the active segment. It asks once per segment,
+// and never for an empty one, where a roll does nothing.
 func (c *Core) rollDue() bool {
 	if !c.rollRequested {
 		return false
@@ -287,8 +292,8 @@ func (c *Core) rollDue() bool {
 	return true
 }
 
-// cross takes a snapshot of the state if a segment begins behind the entry applied last. One that was begun and then
-// removed, since its entries were replaced, needs none.
+// snapshotAtBoundary takes a snapshot if a segment starts right after the last applied entry. A
+// segment that truncation has removed needs none.
 func (c *Core) snapshotAtBoundary() {
 	if len(c.boundaries) == 0 || c.boundaries[0] != c.applied+1 {
 		return
@@ -301,7 +306,7 @@ func (c *Core) snapshotAtBoundary() {
 	c.pendingSnapshots.add(c.applied, c.appliedTerm, c.sm.Snapshot())
 }
 
-// takeOffline stops the core for good.
+// takeOffline stops the Core permanently.
 func (c *Core) takeOffline(err error) {
 	if c.offline = err; c.termStart > 0 && c.MultiVoter() && err != ErrStopped {
 		c.sendTimeoutNow(0)
@@ -310,8 +315,8 @@ func (c *Core) takeOffline(err error) {
 	c.failReads(c.OfflineError())
 }
 
-// settled reports that nothing is on its way: all that Raft accepted is applied, or never will be here. In a group of
-// several that depends on others, and is not waited for.
+// settled reports whether the loop may end: every accepted entry is applied or never will be here.
+// A multi-voter group depends on other replicas for that, so it does not wait.
 func (c *Core) settled() bool {
 	return c.offline != nil || c.MultiVoter() || c.applied == c.lastIndex
 }

@@ -41,9 +41,10 @@ func newLog(t *testing.T) *raftlog.Log {
 	return log
 }
 
-// What must not change unseen: entries are applied as stubs, which an accounting of uncommitted bytes does not survive;
-// a follower stamps no offsets; and no storage write is waited for.
-func TestRaftConfig(t *testing.T) {
+// These options must not change unnoticed: entries are applied as header stubs, which breaks the
+// accounting of uncommitted bytes; followers must not assign offsets; and the loop must not wait
+// for writes.
+func TestRaftConfigKeepsRequiredOptions(t *testing.T) {
 	cfg := raftConfig(1, &storage{Log: newLog(t)}, slog.New(slog.DiscardHandler))
 	if cfg.MaxUncommittedEntriesSize != 0 || !cfg.DisableProposalForwarding || !cfg.AsyncStorageWrites || !cfg.PreVote || !cfg.CheckQuorum {
 		t.Fatalf("%+v", cfg)
@@ -63,8 +64,8 @@ type recordingHost struct {
 
 func (h *recordingHost) ReportCorruption(err error) { h.reported = append(h.reported, err) }
 
-// The first reason for going offline stays: what fails afterwards follows from it.
-func TestFirstFailureStays(t *testing.T) {
+// Later failures are consequences of the first, so the first stays the cause.
+func TestFirstOfflineCauseIsKept(t *testing.T) {
 	host := &recordingHost{}
 	l := &Loop[int]{core: &Core{sm: failOnly{}}, logger: slog.New(slog.DiscardHandler), host: host}
 	first := errors.New("first")
@@ -73,7 +74,7 @@ func TestFirstFailureStays(t *testing.T) {
 	l.check(errors.New("second"))
 	l.goOffline(errors.New("third"))
 	if l.core.offline != first || !slices.Equal(host.reported, []error{first}) {
-		t.Fatalf("offline because of %v, the node was told of %v", l.core.offline, host.reported)
+		t.Fatalf("offline cause = %v, reported %v; want only the first error", l.core.offline, host.reported)
 	}
 }
 
@@ -82,11 +83,11 @@ func TestGuardRecoversOnlyStoragePanics(t *testing.T) {
 	broken := errors.New("input/output error")
 	st := &storage{}
 	if err := st.guard(func() error { st.failed = broken; panic(broken) }); err != broken {
-		t.Fatalf("a panic because of the storage: %v", err)
+		t.Fatalf("guard after a storage panic = %v, want the storage error", err)
 	}
 	defer func() {
 		if recover() != "bug" {
-			t.Fatal("a panic that has another reason is kept quiet")
+			t.Fatal("guard swallowed an unrelated panic")
 		}
 	}()
 	_ = (&storage{}).guard(func() error { panic("bug") })

@@ -11,35 +11,37 @@ import (
 )
 
 const (
-	// campaignStep lies between the campaigns of two voters that miss the same leader: long enough for the first to be
-	// elected.
+	// campaignStagger separates the campaigns of voters that lost the same leader. It is long
+	// enough for the first voter to win.
 	campaignStagger = 150 * time.Millisecond
-	// campaignSpread sets groups apart from each other, campaignWaitMax bounds how long a voter waits for the end of its campaign.
+	// campaignSpread offsets the campaigns of different Raft groups. maxCampaignInterval limits how
+	// long a voter waits for its campaign to succeed.
 	campaignSpread      = 5 * time.Millisecond
 	maxCampaignInterval = 8 * time.Second
-	// preferredDelay and otherDelay are how long a replica that was just opened waits to hear of a leader: it is the
-	// preferred one of a group that may be new, or another.
+	// preferredCampaignDelay and defaultCampaignDelay are how long a newly opened replica waits for
+	// a leader before it campaigns. The preferred leader goes first, since the Raft group may be
+	// new.
 	preferredCampaignDelay = 100 * time.Millisecond
 	defaultCampaignDelay   = 300 * time.Millisecond
-	// transferHold is how long submissions wait while leadership is handed over, transferLag how many entries the one that
-	// is to lead may be behind.
+	// transferHold is how long submissions wait for a leadership transfer. maxTransferLag is how
+	// many entries the transferee may lag.
 	transferHold   = 500 * time.Millisecond
 	maxTransferLag = 1024
 )
 
-// election is what a replica plans beside Raft's own timeouts.
+// election holds the timers that a replica runs in addition to Raft's timeouts.
 type election struct {
-	// campaignAt is when it campaigns, unless a leader is heard of before.
+	// campaignAt is when to campaign, unless a leader is known by then.
 	campaignAt time.Time
-	attempts   uint // campaigns since a leader was heard of
-	// transferUntil is until when submissions wait for the end of a hand-over.
+	attempts   uint // campaigns since a leader was last known
+	// transferUntil is when submissions stop waiting for a leadership transfer.
 	transferUntil time.Time
 }
 
-// ended says that there is a leader.
+// reset cancels the planned campaign once there is a leader.
 func (e *election) reset() { e.campaignAt, e.attempts = noTime, 0 }
 
-// open is called once, before all else.
+// open starts or schedules the first campaign. It is called once, before the first turn.
 func (c *Core) open(now time.Time, preferred bool) error {
 	switch {
 	case !c.MultiVoter():
@@ -52,7 +54,7 @@ func (c *Core) open(now time.Time, preferred bool) error {
 	return nil
 }
 
-// rank is how long this voter lets those before it try first; without is the one that is gone.
+// campaignDelay returns how long this voter lets the voters with lower IDs, except skip, go first.
 func (c *Core) campaignDelay(skip uint64) time.Duration {
 	rank := time.Duration(0)
 	for _, v := range c.voters {
@@ -63,7 +65,8 @@ func (c *Core) campaignDelay(skip uint64) time.Duration {
 	return rank * campaignStagger
 }
 
-// lost says that the process of a node is gone: when its replica leads, another one is to.
+// nodeDown handles the exit of a node's process. A leader removes that node's replica from the ISR;
+// a follower of that replica schedules a campaign.
 func (c *Core) nodeDown(now time.Time, node uint32) {
 	down := c.voter(node)
 	if !c.MultiVoter() || c.offline != nil || down == 0 || down == uint64(c.id) {
@@ -77,14 +80,14 @@ func (c *Core) nodeDown(now time.Time, node uint32) {
 	if c.leader != 0 && c.leader != seglog.ReplicaID(down) {
 		return
 	}
-	_ = c.node.ForgetLeader() // it fails for nobody but a candidate, who has none
+	_ = c.node.ForgetLeader() // fails only on a candidate, which has no leader
 	if c.election.campaignAt.IsZero() {
 		c.election.campaignAt = now.Add(c.campaignDelay(down))
 	}
 }
 
-// contested plans another campaign when a vote is refused. Two voters miss the leader in the same tick, and each votes for
-// itself: Raft would wait for another whole timeout.
+// retrySplitVote schedules another campaign when a vote is rejected. If two voters time out in the
+// same tick and each votes for itself, Raft would wait another full election timeout.
 func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
 	refused := m.GetType() == pb.MsgVoteResp && m.GetReject() && m.GetTerm() == uint64(c.term)
 	if refused && c.leader == 0 && c.election.campaignAt.IsZero() {
@@ -92,21 +95,21 @@ func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
 	}
 }
 
-// voted gives the one that this replica has voted for in a new term the time to win: a campaign of its own, begun while the
-// vote is on its way to the disk, would depose the winner.
+// deferCampaignAfterVote gives the candidate that this replica voted for in a new term time to win.
+// A campaign started while the vote is being fsynced would depose the winner.
 func (c *Core) deferCampaignAfterVote(candidate uint64) {
 	if candidate != 0 && candidate != uint64(c.id) && !c.election.campaignAt.IsZero() {
 		c.election.campaignAt = c.now.Add(c.campaignInterval())
 	}
 }
 
-// outOfSync takes a voter out of those in sync until it is heard of, and level again.
+// removeFromISR removes a voter from the ISR until it responds and catches up.
 func (c *Core) removeFromISR(voter uint64) {
 	v := c.followers.peer(voter)
 	v.caughtUpAt, v.down, v.sent = noTime, true, sentAppend{}
 }
 
-// campaignDue campaigns when that is due and still wanted, and again until there is a leader.
+// maybeCampaign starts a scheduled campaign and schedules the next, until there is a leader.
 func (c *Core) maybeCampaign(now time.Time) error {
 	at := c.election.campaignAt
 	if at.IsZero() || now.Before(at) || c.offline != nil {
@@ -117,15 +120,16 @@ func (c *Core) maybeCampaign(now time.Time) error {
 	return c.campaign()
 }
 
-// interval is how long this voter waits for the end of a campaign. It doubles, since where many groups elect at once votes
-// take their time, and a new campaign throws away those under way. Each voter has an interval of its own, and each group,
-// so that those who campaign at the same time once do not do so again and again.
+// campaignInterval returns how long this voter waits for a campaign to succeed. It doubles with
+// each attempt: votes are slow when many Raft groups elect at once, and a new campaign discards the
+// votes in flight. It differs per voter and Raft group, so that campaigns do not keep colliding.
 func (c *Core) campaignInterval() time.Duration {
 	first := time.Duration(len(c.voters))*campaignStagger + c.campaignDelay(0) + time.Duration(c.pendingSnapshots.template.Group%16)*campaignSpread
 	return min(first<<min(c.election.attempts, 10), maxCampaignInterval)
 }
 
-// transfer hands leadership over, if this replica leads and the other is nearly level.
+// maybeTransfer transfers leadership if this replica is ready and the transferee has nearly caught
+// up.
 func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
 	if !c.MultiVoter() || !c.Ready() || to == c.id {
 		return nil
@@ -141,7 +145,8 @@ func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
 	return c.transferTo(now, to)
 }
 
-// handTo hands leadership over. It comes to pass as soon as the other one has all of this log, or not at all.
+// transferTo starts a leadership transfer. It completes when the transferee has the whole log, or
+// not at all.
 func (c *Core) transferTo(now time.Time, to seglog.ReplicaID) error {
 	c.election.transferUntil = now.Add(transferHold)
 	return c.storage.guard(func() error {
@@ -150,13 +155,13 @@ func (c *Core) transferTo(now time.Time, to seglog.ReplicaID) error {
 	})
 }
 
-// transferring reports whether submissions are to wait for the end of a hand-over.
+// transferring reports whether submissions must wait for a leadership transfer.
 func (c *Core) transferring(now time.Time) bool {
 	until := c.election.transferUntil
 	return !until.IsZero() && now.Before(until) && c.offline == nil
 }
 
-// tick is one tick of Raft's clock.
+// tick advances Raft's clock by one tick.
 func (c *Core) tick(now time.Time) error {
 	if !c.MultiVoter() {
 		return nil

@@ -15,8 +15,8 @@ var (
 	// commit it, or the number of replicas that have it is unknown. A retry resolves the outcome
 	// (Kafka error code 20).
 	ErrLeadershipLost = errors.New("leadership lost after append; outcome unknown")
-	// ErrStopped means that the replica has stopped. The outcome of an accepted entry is unknown, so
-	// the server closes the connection and the client's retry resolves it.
+	// ErrStopped means that the replica has stopped. The outcome of an accepted entry is unknown,
+	// so the server closes the connection and the client's retry resolves it.
 	ErrStopped = errors.New("partition is stopped")
 	// ErrNewerLog means that the log holds an entry that this version does not know.
 	ErrNewerLog = errors.New("log was written by a newer version")

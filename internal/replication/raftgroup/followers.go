@@ -13,52 +13,55 @@ import (
 )
 
 const (
-	// lagMaxDefault is replica.lag.time.max.ms where Settings do not say.
+	// defaultMaxLag is the default of replica.lag.time.max.ms.
 	defaultMaxLag = 30 * time.Second
-	// feedMax is how long segments are kept for a voter whose log does not grow.
+	// catchUpTimeout is how long segments are kept for a voter that makes no progress.
 	catchUpTimeout = 10 * time.Minute
-	// An append is not sent again before a way of carryRate bytes a second has had the time to carry it, and repeatAfter more.
+	// An append is not resent until a link of minLinkRate bytes per second could have carried it,
+	// plus resendDelay.
 	minLinkRate = 1 << 20
 	resendDelay = 100 * time.Millisecond
-	// everything is an index that no log reaches.
+	// MaxIndex is an index that no log reaches.
 	MaxIndex = seglog.Index(math.MaxUint64)
 )
 
-// noTime is a moment that never comes.
+// noTime marks a time as unset.
 var noTime time.Time
 
-// followers is what a leader knows of the others' logs.
+// followers is a leader's view of the voters' logs.
 type followers struct {
 	maxLag    time.Duration
 	minInSync int
 
-	// flushed is the end of this leader's log on its disk, enough the last entry that is on as many replicas as
-	// min.insync.replicas asks for: everything, when the majority that commits an entry is enough.
+	// flushed is the last entry that this leader has fsynced. minISRIndex is the last entry on
+	// min.insync.replicas replicas, or MaxIndex if a majority suffices.
 	flushed, minISRIndex seglog.Index
-	// inSync are the replicas in sync, ascending. It is never changed in place.
+	// isr holds the in-sync replicas in ascending order. It is never modified in place.
 	isr []seglog.ReplicaID
 
-	peers           []peerProgress // of the voters, ascending, this one included
-	lastIndexAtTick seglog.Index   // of this log at the last tick
+	peers           []peerProgress // all voters including this one, ascending
+	lastIndexAtTick seglog.Index   // end of this log at the last tick
 	match           []seglog.Index
 }
 
-// peerLog is what a leader knows of one voter.
+// peerProgress is a leader's view of one voter. A zero time means never.
 type peerProgress struct {
 	id   uint64
-	next seglog.Index // the first entry that it may still have to be sent
-	// level is when it had all that the log held one tick before, active when it was level or its log has grown; zero: never.
+	next seglog.Index // first entry that the voter may still need
+	// caughtUpAt is when the voter last had everything that the log held one tick earlier. activeAt
+	// is when it was last caught up or made progress.
 	caughtUpAt, activeAt time.Time
-	// seen is when it had answered lately; zero: never.
+	// seenAt is when Raft last considered the voter recently active.
 	seenAt time.Time
 	match  seglog.Index
-	// gone: its process is, and nothing was heard of it since.
+	// down is set from the exit of the voter's process until its next message.
 	down bool
-	// sent is the append with entries that was sent last, and not reported as dropped.
+	// sent is the last append with entries, unless it was reported as dropped.
 	sent sentAppend
 }
 
-// sentAppend is one append that was sent: of what term, behind which entry, and until when it may be on its way.
+// sentAppend identifies a sent append by its term and preceding index. It may be in flight until
+// until.
 type sentAppend struct {
 	term, index uint64
 	until       time.Time
@@ -70,7 +73,7 @@ func newFollowers(id seglog.ReplicaID, voters []uint64) followers {
 	return f
 }
 
-// demand sets what is asked of the replicas in sync. On how many an entry is has to be measured then.
+// configure sets the ISR requirements. updateMatch must then recompute minISRIndex.
 func (f *followers) configure(minInSync int, lagMax time.Duration) {
 	f.minInSync, f.minISRIndex = minInSync, 0
 	if lagMax > 0 {
@@ -81,7 +84,7 @@ func (f *followers) configure(minInSync int, lagMax time.Duration) {
 	}
 }
 
-// of says who votes.
+// setVoters replaces the voters and resets their progress.
 func (f *followers) setVoters(voters []uint64) {
 	f.peers = nil
 	for _, v := range voters {
@@ -90,7 +93,7 @@ func (f *followers) setVoters(voters []uint64) {
 	f.reset()
 }
 
-// begin forgets what was known when this replica led before.
+// reset discards the progress recorded in an earlier term.
 func (f *followers) reset() {
 	f.flushed, f.lastIndexAtTick = 0, 0
 	f.configure(f.minInSync, f.maxLag)
@@ -99,12 +102,12 @@ func (f *followers) reset() {
 	}
 }
 
-// majority reports whether min.insync.replicas asks for no more than what commits an entry.
+// majoritySuffices reports whether every committed entry satisfies min.insync.replicas.
 func (f *followers) majoritySuffices() bool {
 	return len(f.peers) <= 1 || f.minInSync <= len(f.peers)/2+1
 }
 
-// peer returns what is known of a voter, nil of a stranger.
+// peer returns a voter's progress, or nil if id is not a voter.
 func (f *followers) peer(id uint64) *peerProgress {
 	at := slices.IndexFunc(f.peers, func(v peerProgress) bool { return v.id == id })
 	if at < 0 {
@@ -113,8 +116,9 @@ func (f *followers) peer(id uint64) *peerProgress {
 	return &f.peers[at]
 }
 
-// heard says that a voter's process, or the next one, is there. What it was sent before that is not on its way any more: its node may
-// have been there sooner. Nor is what one has lost that Raft took for level, and that misses something.
+// recordMessage notes that a voter's process is running. An append sent while it was down is no
+// longer in flight, since its node may have been up before the replica. Neither is an append to a
+// voter in StateReplicate that rejects one.
 func (c *Core) recordMessage(m *pb.Message) {
 	v := c.followers.peer(m.GetFrom())
 	if v == nil {
@@ -133,7 +137,7 @@ func (c *Core) recordMessage(m *pb.Message) {
 	})
 }
 
-// unreachable says that messages to a voter were dropped.
+// unreachable records that messages to a voter were dropped.
 func (c *Core) unreachable(voter uint64) {
 	if v := c.followers.peer(voter); v != nil {
 		v.sent = sentAppend{}
@@ -141,10 +145,13 @@ func (c *Core) unreachable(voter uint64) {
 	c.node.ReportUnreachable(voter)
 }
 
-// repeated reports whether an append is one that is on its way already, and so not to be sent. As long as Raft does not know where
-// a follower's log ends it sends the same entries with each answer to a heartbeat, and each confirmed read asks for one: over
-// a slow way a follower that catches up would be sent the same megabyte many times. What was lost without a word is sent again
-// later; to drop a message is always allowed.
+// isDuplicateAppend reports whether m repeats an append that is still in flight and must be
+// dropped.
+//
+// While Raft probes a follower, it resends the same entries after every heartbeat response, and
+// every ReadIndex round triggers a heartbeat. On a slow link, a follower that catches up would get
+// the same megabyte many times. Dropping a message is always safe, and a silently lost append is
+// resent later.
 func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 	if m.GetType() != pb.MsgApp || len(m.GetEntries()) == 0 {
 		return false
@@ -164,7 +171,7 @@ func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 	return false
 }
 
-// measure learns from Raft how far the followers' logs are on disk.
+// updateMatch reads from Raft how far each voter has fsynced its log.
 func (c *Core) updateMatch() {
 	if !c.MultiVoter() || c.termStart == 0 {
 		return
@@ -175,7 +182,7 @@ func (c *Core) updateMatch() {
 		match := seglog.Index(p.Match)
 		if id == uint64(c.id) {
 			if match < c.termStart {
-				match = 0 // what Raft takes for granted when it is elected, and may not be on the disk yet
+				match = 0 // Raft assumes it on election, but it may not be fsynced yet
 			}
 			f.flushed = match
 		}
@@ -188,8 +195,8 @@ func (c *Core) updateMatch() {
 	c.sm.Replicated()
 }
 
-// look finds out who is in sync: at each tick, when this leader begins to serve, and before a batch is refused for want of
-// replicas.
+// UpdateISR recomputes the ISR on a leader. The Core calls it on every tick and when the leader
+// starts serving. A StateMachine calls it before it rejects a request because the ISR is too small.
 func (c *Core) UpdateISR(now time.Time) {
 	if c.termStart == 0 {
 		return
@@ -211,7 +218,8 @@ func (c *Core) UpdateISR(now time.Time) {
 		if own || p.RecentActive && !v.down && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart) {
 			v.caughtUpAt, v.activeAt = now, now
 		}
-		if grown := seglog.Index(p.Match) > v.match; grown || v.activeAt.IsZero() { // at first it has until feedMax
+		if grown := seglog.Index(p.Match) > v.match; grown || v.activeAt.IsZero() {
+			// a new leader grants one catchUpTimeout
 			v.match, v.activeAt = seglog.Index(p.Match), now
 		}
 	})
@@ -226,13 +234,14 @@ func (c *Core) UpdateISR(now time.Time) {
 	}
 }
 
-// needed is the first entry that a follower is still to be fed: those from it on are not removed.
+// firstNeededIndex returns the first entry that a follower still needs. Entries from there on must
+// not be deleted.
 func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 	switch {
 	case c.termStart == 0:
 		return MaxIndex
 	case !c.CaughtUp():
-		return 0 // what the others have is not known yet
+		return 0 // the followers' progress is not known yet
 	}
 	first := MaxIndex
 	for _, v := range c.followers.peers {
@@ -243,7 +252,7 @@ func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 	return first
 }
 
-// voter returns the replica of a node in this group, 0 when it has none.
+// voter returns the ID of a node's replica in this Raft group, or 0.
 func (c *Core) voter(node uint32) uint64 {
 	for _, v := range c.voters {
 		if nodeOf(v) == node {

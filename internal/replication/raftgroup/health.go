@@ -11,45 +11,48 @@ import (
 )
 
 const (
-	// stallTicks is how many ticks a replica's disk may stand still, while something waits for it, before the replica is not fit
-	// to lead: a second, after which a leader that says nothing is missed too. Ticks are not made up for, so a process that
-	// was stopped does not blame its disk.
+	// stallTicks is how long pending writes may make no progress before the disk counts as stalled:
+	// one second, the same as the election timeout. Missed ticks are not replayed, so a paused
+	// process does not blame its disk.
 	stallTicks = electionTicks
-	// fullPatience is for how many ticks a replica whose disk is full leaves it to the others to campaign: longer than it takes
-	// one of them to miss the leader by itself, and to be elected.
+	// unhealthyCampaignTicks is how long an unhealthy replica leaves campaigning to the others. It
+	// is longer than they need to time out and elect a leader.
 	unhealthyCampaignTicks = 3 * electionTicks
 	// staleTicks is how long a leader's metadata is stale before it transfers leadership. A node
 	// that has just started needs that long to confirm its metadata.
 	staleTicks = electionTicks
-	// freshMax is how old the news may be that a replica is there and level with the leader, for leadership to be handed to it.
+	// maxProgressAge is how recently a replica must have been reachable and caught up to be a
+	// transferee.
 	maxProgressAge = electionTicks * 100 * time.Millisecond
-	// retreatPause is the shortest time between two tries to hand leadership over because the disk is full. It doubles up to
-	// retreatPauseMax: those that could take over may be full as well.
+	// minTransferBackoff is the minimum time between leadership transfers because of a full disk.
+	// It doubles up to maxTransferBackoff, since the other disks may be full too.
 	minTransferBackoff = 2 * time.Second
 	maxTransferBackoff = time.Minute
 )
 
-// health is what a replica of a group of several knows of its own disk and state.
+// health tracks whether a replica of a multi-voter group is fit to lead.
 //
-// A leader needs no disk for its heartbeats, nor the others for a majority without it. So one whose disk stands still, or is
-// full, would keep a group from serving for as long, though others could: it hands leadership over. If that does not come to
-// pass while the disk stands still, it falls silent, so that Raft elects another one and makes it step down. None of this
-// happens when the others could not elect: then leading on costs nothing.
+// Heartbeats need no disk, so a leader with a stalled or full disk would block its Raft group
+// indefinitely although the others could serve. It therefore transfers leadership. If that fails
+// while the disk is stalled, the leader goes silent, which forces an election. If the others cannot
+// form a majority, it keeps leading, which costs nothing.
 type health struct {
-	// full says that the node's disk takes no new batches; nil: that is no concern of this group.
+	// full reports that the node's disk accepts no new batches. It is nil if that does not affect
+	// this Raft group.
 	full func() bool
 	// stale reports that the node's metadata is not confirmed; nil for the metadata group itself.
 	stale func() bool
-	// diverged says that its state was not the leader's when they were last compared.
+	// diverged is set if the state differed from the leader's at the last comparison.
 	diverged bool
-	// writing is the end of the entries that are on their way to the disk; 0: there are none.
+	// writing is the last entry being written, or 0.
 	writing seglog.Index
-	// Ticks since something was written while more is on its way, since the disk is full, since the metadata is
-	// stale, and since no leader is known.
+	// Consecutive ticks with pending writes but no progress, with a full disk, with stale metadata,
+	// and without a known leader.
 	stalledFor, fullFor, staleFor, leaderlessFor int
 
-	// Of a leader: when it has tried to hand over since its disk stands still, and to whom, that it says nothing any more, when
-	// it may try again because its disk is full, and how often it has.
+	// Leader state: when a transfer because of a stalled disk started and to which replica, whether
+	// the leader has gone silent, and the backoff and attempt count of transfers because of a full
+	// disk.
 	transferStarted time.Time
 	transferee      uint64
 	silent          bool
@@ -57,7 +60,7 @@ type health struct {
 	transfers       uint
 }
 
-// stored takes note of what the disk has taken.
+// recordWrite records a completed log write.
 func (h *health) recordWrite(m *pb.Message) {
 	if m.GetType() != pb.MsgStorageAppendResp {
 		return
@@ -68,10 +71,10 @@ func (h *health) recordWrite(m *pb.Message) {
 	}
 }
 
-// stalled reports whether the disk stands still.
+// stalled reports whether the disk is stalled.
 func (h *health) stalled() bool { return h.stalledFor >= stallTicks }
 
-// tick counts.
+// tick advances the counters.
 func (h *health) tick(leaderless bool) {
 	count := func(n *int, holds bool) {
 		if *n++; !holds {
@@ -84,13 +87,16 @@ func (h *health) tick(leaderless bool) {
 	count(&h.leaderlessFor, leaderless)
 }
 
-// unfit reports whether this replica should not lead while another one can.
+// unhealthy reports whether this replica should not lead while another one can.
 func (c *Core) unhealthy() bool {
 	return c.MultiVoter() && (c.health.diverged || c.health.stalled() || c.health.full != nil && c.health.full())
 }
 
-// withheld reports whether a message that Raft has for another replica is not to be sent: what keeps a leader in its place
-// that has fallen silent, and a question for votes of one that should not lead. Unless its disk stands still that is only put off.
+// shouldDrop reports whether an outgoing Raft message must be dropped.
+//
+// A leader with a stalled disk that could not transfer leadership drops MsgHeartbeat and MsgApp,
+// which forces an election. An unhealthy replica drops MsgPreVote: while its disk is stalled, or
+// else until the Raft group has had no leader for three election timeouts.
 func (c *Core) shouldDrop(m *pb.Message) bool {
 	switch m.GetType() {
 	case pb.MsgHeartbeat, pb.MsgApp:
@@ -102,8 +108,8 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 	}
 }
 
-// declined takes out of the messages received those by which another replica hands leadership to this one, if it is not fit to
-// lead. The other one is told, leads on, and tries somebody else.
+// declineTransfers removes MsgTimeoutNow from messages if this replica is unhealthy. It notifies
+// the leader, which keeps leading and tries another replica.
 //
 // A replica with stale metadata declines too, but still campaigns: after a restart or a lost
 // majority the metadata is stale on every node, and elections must not wait for it.
@@ -115,27 +121,29 @@ func (c *Core) declineTransfers(messages []*pb.Message) []*pb.Message {
 		if m.GetType() != pb.MsgTimeoutNow {
 			return false
 		}
-		c.out = append(c.out, &pb.Message{ // Raft passes it over where no votes are counted
+		c.out = append(c.out, &pb.Message{ // Raft ignores it unless it is counting votes
 			Type: pb.MsgVoteResp.Enum(), From: new(uint64(c.id)), To: new(m.GetFrom()), Term: new(m.GetTerm()), Reject: new(true),
 		})
 		return true
 	})
 }
 
-// keep ends a hand-over of leadership to a replica that has declined it: what was to wait for its end would wait in vain.
+// abortDeclinedTransfer aborts a leadership transfer that the transferee has declined, so that
+// submissions stop waiting for it.
 func (c *Core) abortDeclinedTransfer(m *pb.Message) error {
 	if m.GetType() != pb.MsgVoteResp || !m.GetReject() || c.node.BasicStatus().LeadTransferee != m.GetFrom() {
 		return nil
 	}
 	c.election.transferUntil = noTime
 	return c.storage.guard(func() error {
-		c.node.TransferLeader(uint64(c.id)) // to itself: the one under way ends
+		c.node.TransferLeader(uint64(c.id)) // a transfer to self aborts the current one
 		return nil
 	})
 }
 
-// examine is called at each tick. It has those who wait for entries that an unfit disk holds back, and that another replica
-// may have stored meanwhile, find out by asking that one.
+// checkHealth runs on every tick. An unfit leader transfers leadership. A former leader with a
+// stalled disk fails its waiters: the new leader may have stored their entries, and a retry there
+// finds out.
 func (c *Core) checkHealth(now time.Time) error {
 	h := &c.health
 	h.tick(c.leader == 0)
@@ -155,7 +163,8 @@ func (c *Core) checkHealth(now time.Time) error {
 			c.sendTimeoutNow(h.transferee)
 		}
 		return nil
-	case h.stalled() || max(h.fullFor, h.staleFor-staleTicks) > int(c.pendingSnapshots.template.Group%electionTicks): // not all groups in the same tick
+	case h.stalled() || max(h.fullFor, h.staleFor-staleTicks) > int(c.pendingSnapshots.template.Group%electionTicks):
+		// spread the Raft groups over ticks
 		return c.transferAway(now)
 	case now.Sub(h.nextTransfer) > maxTransferBackoff:
 		h.transfers = 0
@@ -163,20 +172,20 @@ func (c *Core) checkHealth(now time.Time) error {
 	return nil
 }
 
-// retreat hands leadership over to one of those that could take it, to each in its turn.
+// transferAway transfers leadership to the candidates in rotation.
 func (c *Core) transferAway(now time.Time) error {
 	h := &c.health
 	candidates, canElect := c.transferCandidates(now)
 	if h.stalled() && !canElect || !h.stalled() && now.Before(h.nextTransfer) {
 		return nil
 	}
-	pause, reason := min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff), "its disk is full"
+	pause, reason := min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff), "disk full"
 	if h.staleFor > 0 {
-		reason = "its metadata is stale"
+		reason = "metadata stale"
 	}
 	if h.stalled() {
-		h.transferStarted = now // also when none is level: they can elect nevertheless
-		pause, reason = minTransferBackoff, "its disk stands still"
+		h.transferStarted = now // even without a candidate: the others can still elect a leader
+		pause, reason = minTransferBackoff, "disk stalled"
 	}
 	if len(candidates) == 0 {
 		return nil
@@ -185,13 +194,14 @@ func (c *Core) transferAway(now time.Time) error {
 	h.transferee = to
 	h.transfers++
 	h.nextTransfer = now.Add(pause)
-	c.logger.Warn("a leader hands over: "+reason, "group", c.pendingSnapshots.template.Group, "to", nodeOf(to))
+	c.logger.Warn("unhealthy leader is transferring leadership", "reason", reason,
+		"group", c.pendingSnapshots.template.Group, "to", nodeOf(to))
 	return c.transferTo(now, seglog.ReplicaID(to))
 }
 
-// summon has another replica campaign at once, without waiting for its timeout: the one with the longest log as far as this leader
-// knew at its last tick, which is not the one to pass over. Unlike a hand-over it needs nothing that must work here, and stays
-// without effect when that one is not there, not fit, or has not all that is stored.
+// sendTimeoutNow makes another replica campaign immediately: the one, other than skip, that had the
+// longest log at the last tick. Unlike a leadership transfer it needs nothing to work on this
+// replica. It has no effect if the recipient is down, unhealthy or lacks committed entries.
 func (c *Core) sendTimeoutNow(skip uint64) {
 	var best *peerProgress
 	for i := range c.followers.peers {
@@ -207,8 +217,8 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 	}
 }
 
-// successors are the others that are there and level with this leader, those with the longest log first, and whether the others
-// are a majority without it.
+// transferCandidates returns the other voters that are reachable and caught up, longest log first,
+// and whether the reachable voters are a majority without this leader.
 func (c *Core) transferCandidates(now time.Time) (candidates []uint64, canElect bool) {
 	reachable := 0
 	fresh := func(at time.Time) bool { return !at.IsZero() && now.Sub(at) <= maxProgressAge }

@@ -10,29 +10,29 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// coming is a base snapshot that the writer installs in place of the log.
+// incomingSnapshot is a snapshot that the log writer is installing in place of the log.
 type incomingSnapshot struct {
 	base   raftlog.Snapshot
 	parsed any
-	// behind are the entries that follow it and were staged meanwhile: the ring takes them when it stands at the base.
+	// following holds the entries staged in the meantime. The log takes them after the install.
 	following [][]*pb.Entry
 }
 
-// announced takes note of a snapshot that goes to the writer. All that is not applied of the log is gone with it, as far
-// as those who wait can know.
+// beginInstall records a snapshot that is handed to the log writer. To their waiters, all unapplied
+// entries count as truncated.
 func (c *Core) beginInstall(s *pb.Snapshot) {
 	b, err := c.decodeSnapshot(s)
-	invariant.Check(err == nil, "a snapshot that was good when it came: %v", err)
+	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	parsed, err := c.sm.ParseSnapshot(b.Body)
-	invariant.Check(err == nil, "a snapshot that was good when it came: %v", err)
-	invariant.Check(b.Index > c.applied, "snapshot of entry %d, applied is %d", b.Index, c.applied)
+	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
+	invariant.Check(b.Index > c.applied, "snapshot at index %d is not after applied index %d", b.Index, c.applied)
 	c.sm.Truncate(0)
 	c.incoming = &incomingSnapshot{base: b, parsed: parsed}
 	c.lastIndex, c.stagedLast = b.Index, b.Index
 }
 
-// installed makes the snapshot the state: the writer has put it in place of the log. An older one than the newest that is
-// coming is passed over.
+// finishInstall restores the state machine once the writer has replaced the log with s. It ignores
+// a snapshot that a newer one has superseded.
 func (c *Core) finishInstall(now time.Time, s *pb.Snapshot) {
 	incoming := c.incoming
 	if incoming == nil || incoming.base.Index != seglog.Index(s.GetMetadata().GetIndex()) {

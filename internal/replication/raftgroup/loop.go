@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// Clock tells the time. Its readings carry a monotonic part, as those of time.Now do.
+// Clock tells the time. Its readings must include a monotonic part, like those of time.Now.
 type Clock interface{ Now() time.Time }
 
 // Host is the node that runs a replica. No method may block.
@@ -25,36 +25,39 @@ type Host interface {
 	LeadershipChanged(Leadership)
 }
 
-// Config is what a replica needs from its node.
+// Config holds what a replica needs from its node.
 type Config struct {
-	// Log is the replica's log; the replica closes it when it is closed.
+	// Log is the replica's log. The owner of the Loop closes it after Loop.Close.
 	Log *raftlog.Log
-	// Flushers are closed by the node after the last replica has ended.
+	// Flushers must keep running until the last replica is closed.
 	Flushers *raftlog.Flushers
 	Clock    Clock
 	Logger   *slog.Logger
 	Host     Host
-	// Peers is nil for a group of one replica.
+	// Peers is nil for a single-voter group.
 	Peers Peers
-	// Preferred: of a group of several, this is the replica that is to lead when nobody does yet.
+	// Preferred makes this replica of a multi-voter group campaign first when it is opened.
 	Preferred bool
-	// After has f called once, on any goroutine, when d has passed, as time.AfterFunc does. When it is nil, what a group of
-	// several plans is done at the next Tick.
+	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
+	// campaigns start at the next Tick.
 	After func(d time.Duration, f func())
-	// Stepped is nil but for a simulation: then the replica has no goroutine of its own. It is given the function that makes
-	// one turn with what waits, and reports whether there was anything.
+	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
+	// function that runs one turn and reports whether there was any work.
 	Stepped func(step func() bool)
 }
 
-// shell is what a loop does with its core on behalf of the kind of replica.
+// Handler connects a Loop to the owner of its StateMachine. S is the type of a submission. Both
+// methods run on the loop goroutine.
 type Handler[S any] interface {
-	// admit takes submissions into the core.
+	// Admit validates and proposes submissions. It must not retain the slice.
 	Admit(now time.Time, submissions []S)
-	// publish shows the outside what the turn has changed, then delivers its answers.
+	// Publish ends a turn: it makes the new state visible, then delivers the responses.
 	Publish()
 }
 
-// loop is the one goroutine of a replica.
+// Loop is the goroutine of one replica. In each turn it empties its mailbox, steps the Core, hands
+// writes to the flushers and publishes the result. Its methods are safe for concurrent use unless
+// noted.
 type Loop[S any] struct {
 	core      *Core
 	handler   Handler[S]
@@ -69,17 +72,17 @@ type Loop[S any] struct {
 	after     func(d time.Duration, f func())
 	preferred bool
 	stepped   func(step func() bool)
-	armed     time.Time  // the time for which a wake-up was asked for last
-	waiting   []S        // submissions that wait for the end of a hand-over of leadership
-	published Leadership // as the host was told last
-	drain     func()     // of a replica that is stepped: makes the turns that are left
-	spare     mail[S]    // of the turn before
+	armed     time.Time  // time of the last requested wake-up
+	waiting   []S        // submissions held during a leadership transfer
+	published Leadership // last value reported to the host
+	drain     func()     // runs the remaining turns of a stepped replica
+	spare     mail[S]    // the previous turn's mail, reused
 
-	leadership atomic.Pointer[Leadership] // as shown
+	leadership atomic.Pointer[Leadership] // published, for other goroutines
 
 	openDone bool          // opened is closed
-	opened   chan struct{} // closed when the replica became ready, or will not
-	openErr  error         // why it will not; written before opened is closed
+	opened   chan struct{} // closed when WaitOpen may return
+	openErr  error         // result of WaitOpen; written before opened is closed
 	done     chan struct{}
 }
 
@@ -114,15 +117,17 @@ func (l *Loop[S]) Start() {
 	l.stepped(step)
 }
 
-// Submit queues s for Handler.Admit and holds size bytes until they are passed to Release. It blocks,
-// first come first served, while MaxHeldBytes are held. It returns false if the loop is closed.
+// Submit queues s for Handler.Admit and holds size bytes until they are passed to Release. It
+// blocks, first come first served, while MaxHeldBytes are held. It returns false if the loop is
+// closed.
 func (l *Loop[S]) Submit(s S, size int) bool { return l.box.put(s, size) }
 
 // Release returns the bytes of completed submissions.
 func (l *Loop[S]) Release(size int) { l.box.release(size) }
 
 // Post runs f on the loop goroutine, in call order and before the submissions of the same turn. It
-// never blocks, so the caller must limit how many are queued. It returns false if the loop is closed.
+// never blocks, so the caller must limit how many are queued. It returns false if the loop is
+// closed.
 func (l *Loop[S]) Post(f func(now time.Time)) bool { return l.box.post(f) }
 
 // RetrySnapshots retries failed snapshot writes and segment deletions after this turn. It must be
@@ -132,7 +137,7 @@ func (l *Loop[S]) RetrySnapshots() { l.snapshots.retry() }
 // Done returns a channel that is closed when the loop has ended.
 func (l *Loop[S]) Done() <-chan struct{} { return l.done }
 
-// run turns until the mailbox is closed and all that was accepted has ended. Then the replica is offline.
+// run runs turns until the mailbox is closed and the Core has settled. The replica is then offline.
 func (l *Loop[S]) run() {
 	l.check(l.core.open(l.clock.Now(), l.preferred))
 	for more := true; more; l.spare, more = l.box.take(l.spare, l.core.settled()) {
@@ -141,7 +146,7 @@ func (l *Loop[S]) run() {
 	l.finish()
 }
 
-// steps returns what makes one turn, if there is anything to do.
+// steps returns a function that runs one turn if there is any work.
 func (l *Loop[S]) steps() func() bool {
 	begun := false
 	return func() (some bool) {
@@ -164,7 +169,7 @@ func (l *Loop[S]) work(in *mail[S]) {
 	l.startDeferred()
 }
 
-// finish ends the loop.
+// finish takes the replica offline and fails the remaining submissions.
 func (l *Loop[S]) finish() {
 	if l.core.offline == nil {
 		l.core.takeOffline(ErrStopped)
@@ -174,9 +179,9 @@ func (l *Loop[S]) finish() {
 	close(l.done)
 }
 
-// turn takes in what the mailbox held, and hands on what the core has become ready to say. A segment is heard of before
-// the responses that let its entries be applied. Messages of other replicas come before what is proposed: they may
-// say that this one does not lead any more.
+// turn processes one batch of mail and then Raft's output. New segments come before the storage
+// responses that let their entries be applied. Peer messages come before proposals, because they
+// may depose this leader.
 func (l *Loop[S]) turn(in *mail[S]) {
 	if l.goOffline(in.failure); raftlog.IsCorruption(in.failure) {
 		l.host.ReportCorruption(in.failure)
@@ -196,7 +201,7 @@ func (l *Loop[S]) turn(in *mail[S]) {
 	if l.core.offline == nil {
 		l.check(l.advance(now))
 	}
-	if len(l.waiting) > 0 && !l.core.transferring(now) { // the hand-over has ended
+	if len(l.waiting) > 0 && !l.core.transferring(now) { // the leadership transfer has ended
 		l.resume(now)
 		if l.core.offline == nil {
 			l.check(l.advance(now))
@@ -204,7 +209,7 @@ func (l *Loop[S]) turn(in *mail[S]) {
 	}
 }
 
-// hear takes in what other replicas say, and the time that has passed.
+// stepPeers processes peer messages, ticks and scheduled campaigns.
 func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 	if err := l.core.receive(now, l.core.declineTransfers(in.received)); err != nil {
 		return err
@@ -217,8 +222,8 @@ func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 	return l.core.maybeCampaign(now)
 }
 
-// admit takes submissions into the core. While leadership is handed over they wait, for a while: the new leader is going
-// to be asked soon.
+// admit passes submissions to the handler. During a leadership transfer it holds them briefly, so
+// that clients retry when the new leader is in place.
 func (l *Loop[S]) Admit(now time.Time, submissions []S) {
 	if l.core.transferring(now) {
 		l.waiting = append(l.waiting, submissions...)
@@ -230,7 +235,7 @@ func (l *Loop[S]) Admit(now time.Time, submissions []S) {
 	}
 }
 
-// resume admits the submissions that wait.
+// resume admits the held submissions.
 func (l *Loop[S]) resume(now time.Time) {
 	if len(l.waiting) > 0 {
 		l.handler.Admit(now, l.waiting)
@@ -238,8 +243,8 @@ func (l *Loop[S]) resume(now time.Time) {
 	}
 }
 
-// publish has the shell publish, tells the host who leads, and lets those go on who wait for the replica to open, or for
-// what the turn has found out.
+// publish calls Handler.Publish, reports a leadership change to the host, and wakes the callers of
+// ReadIndex and WaitOpen.
 func (l *Loop[S]) Publish() {
 	now := l.core.leadership()
 	changed := !now.equal(l.published)
@@ -262,8 +267,8 @@ func (l *Loop[S]) Publish() {
 	}
 }
 
-// follow begins what the turn has made due. It comes after publish: a segment may go only when the log start that lets
-// it go was published.
+// startDeferred starts the work that the turn requested. It runs after publish, because a segment
+// may be deleted only after the log start offset that allows it is published.
 func (l *Loop[S]) startDeferred() {
 	if l.core.offline != nil {
 		return
@@ -286,7 +291,7 @@ func (l *Loop[S]) startDeferred() {
 	l.arm()
 }
 
-// arm asks for a wake-up when the core has something to do at a time of its own.
+// arm requests a wake-up for the next scheduled campaign.
 func (l *Loop[S]) arm() {
 	at := l.core.election.campaignAt
 	if l.after == nil || at.IsZero() || at.Equal(l.armed) {
@@ -296,7 +301,8 @@ func (l *Loop[S]) arm() {
 	l.after(at.Sub(l.clock.Now()), l.box.wake)
 }
 
-// wait waits until the replica is ready; it returns why it will not be, or the context's error.
+// WaitOpen waits until a single-voter replica is ready, or a multi-voter replica has run its first
+// turn. It returns why the replica went offline instead, or the context's error.
 func (l *Loop[S]) WaitOpen(ctx context.Context) error {
 	select {
 	case <-l.opened:
@@ -306,7 +312,7 @@ func (l *Loop[S]) WaitOpen(ctx context.Context) error {
 	}
 }
 
-// advance hands on what the core has become ready to say.
+// advance processes Raft's output and sends its messages to the peers and the log writer.
 func (l *Loop[S]) advance(now time.Time) error {
 	store, err := l.core.advance(now)
 	l.send()
@@ -316,7 +322,7 @@ func (l *Loop[S]) advance(now time.Time) error {
 	return err
 }
 
-// send sends what is to be sent to other replicas.
+// send sends the queued messages to other replicas.
 func (l *Loop[S]) send() {
 	if len(l.core.out) > 0 && l.peers != nil {
 		l.peers.Send(l.core.pendingSnapshots.template.Group, l.core.out)
@@ -324,7 +330,8 @@ func (l *Loop[S]) send() {
 	l.core.out = nil
 }
 
-// check takes the replica offline when it cannot go on, and tells the node when that is because of what stands in the log.
+// check takes the replica offline if err is not nil, and reports err as corruption unless it is
+// ErrNewerLog.
 func (l *Loop[S]) check(err error) {
 	if err == nil || l.core.offline != nil {
 		return
@@ -335,18 +342,20 @@ func (l *Loop[S]) check(err error) {
 	}
 }
 
-// failed takes the replica offline because of the flushers, which have told the node.
+// goOffline takes the replica offline without notifying the host. The flushers report their own
+// failures.
 func (l *Loop[S]) goOffline(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
-	l.logger.Error("replica goes offline", "error", err)
+	l.logger.Error("taking replica offline", "error", err)
 	l.core.takeOffline(err)
 	l.send()
 }
 
-// close waits until all that was accepted has been answered and nothing is on its way to the log any more. It does not wait
-// for room on the disk: what was accepted and found none ends with ErrStopped.
+// Close stops accepting work and waits until every submission has a response and no write is
+// pending. It waits neither for disk space nor for other replicas: what cannot complete fails with
+// ErrStopped. It does not close the log.
 func (l *Loop[S]) Close() {
 	l.box.close()
 	l.writer.BeginClose()

@@ -10,41 +10,42 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// heldMax bounds the bytes that a replica has accepted and not yet answered. At the bound put waits, so the connection
-// that submits stops reading and back-pressure reaches the client. One submission larger than the bound passes alone.
+// MaxHeldBytes limits the bytes that a replica has accepted and not yet released. At the limit
+// Loop.Submit blocks, so the connection stops reading and backpressure reaches the client. A larger
+// submission is admitted alone.
 const MaxHeldBytes = 32 << 20
 
-// mailbox is the only way into a replica's loop: submissions from connections, in the order in which they were put,
-// what the flushers have to say (it is their raftlog.Sink), messages of other replicas, ticks, and tasks.
+// mailbox is the only way into a Loop. It carries submissions in order, results from the flushers
+// (it is their raftlog.Sink), peer messages, ticks and tasks.
 type mailbox[S any] struct {
 	mu     sync.Mutex
-	filled sync.Cond // there is something to take, or it is closed
+	filled sync.Cond // signaled on new mail and on close
 
 	waiting mail[S]
 	held    int          // bytes put and not yet released
-	blocked []*sync.Cond // of those that wait for room, in the order in which they came
+	blocked []*sync.Cond // callers of put that wait for space, in arrival order
 	closed  bool
 }
 
-// mail is what take finds.
+// mail is the input of one turn.
 type mail[S any] struct {
 	submissions []S
-	// responses are those of storage messages that were carried out; what there can be is bounded by submissions.
+	// responses belong to completed storage messages. The submissions limit their number.
 	responses []*pb.Message
-	// received are Raft's messages of other replicas, of receivedBytes. ticked: time has passed; woken: a time that the core
-	// has named may have come.
+	// received holds peer messages of receivedBytes in total. ticked is set by a tick, woken by the
+	// campaign timer.
 	received      []*pb.Message
 	receivedBytes int
 	ticked, woken bool
-	// rolled are the first indexes of the segments that were begun in the flushes that responses come from.
+	// rolled holds the first indexes of the segments created by the flushes behind responses.
 	rolled []seglog.Index
-	// tasks run in the loop, in order. Whoever posts them bounds how many there are.
+	// tasks run in order. Their senders limit their number.
 	tasks []task
-	// failure: the flushers could not write, and will deliver nothing any more.
+	// failure is set when the flushers have failed and will deliver nothing more.
 	failure error
 }
 
-// task is a piece of work for the loop.
+// task is a function that runs on the loop goroutine.
 type task = func(now time.Time)
 
 func (m *mail[S]) empty() bool {
@@ -58,8 +59,8 @@ func newMailbox[S any]() *mailbox[S] {
 	return m
 }
 
-// put adds a submission of size bytes; it waits while heldMax bytes are held, behind all who came before. It reports
-// false, and adds nothing, when the mailbox is closed.
+// put adds a submission of size bytes. It blocks, first come first served, while MaxHeldBytes are
+// held. It returns false and adds nothing if the mailbox is closed.
 func (m *mailbox[S]) put(s S, size int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -72,14 +73,14 @@ func (m *mailbox[S]) put(s S, size int) bool {
 	m.held += size
 	m.waiting.submissions = append(m.waiting.submissions, s)
 	m.filled.Signal()
-	m.wakeNext() // one release may give back enough for several
+	m.wakeNext() // one release may free enough for several
 	return true
 }
 
 func (m *mailbox[S]) fits(size int) bool { return m.held == 0 || m.held+size <= MaxHeldBytes }
 
-// wait waits for room. Were it not in order, small submissions could pass a large one for ever, which gets in only when
-// little is held.
+// wait blocks until size bytes fit. Without the ordering, small submissions could starve a large
+// one, which fits only when little is held.
 func (m *mailbox[S]) wait(size int) {
 	turn := sync.NewCond(&m.mu)
 	m.blocked = append(m.blocked, turn)
@@ -98,16 +99,16 @@ func (m *mailbox[S]) wakeNext() {
 	}
 }
 
-// release gives back the bytes of submissions that were answered.
+// release returns the bytes of completed submissions.
 func (m *mailbox[S]) release(size int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.held -= size
-	invariant.Check(m.held >= 0, "more bytes are given back than are held")
+	invariant.Check(m.held >= 0, "released more bytes than were held")
 	m.wakeNext()
 }
 
-// Carried implements raftlog.Sink. The slices are the caller's again on return.
+// Flushed implements raftlog.Sink. It does not retain the slices.
 func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,7 +117,7 @@ func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	m.filled.Signal()
 }
 
-// Failed implements raftlog.Sink: the flushers have given up.
+// Failed implements raftlog.Sink.
 func (m *mailbox[S]) Failed(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,7 +125,7 @@ func (m *mailbox[S]) Failed(err error) {
 	m.filled.Signal()
 }
 
-// post adds a task. It reports false, and adds nothing, when the mailbox is closed.
+// post adds a task. It returns false and adds nothing if the mailbox is closed.
 func (m *mailbox[S]) post(t task) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -136,9 +137,9 @@ func (m *mailbox[S]) post(t task) bool {
 	return true
 }
 
-// receive adds a message of another replica, unless the mailbox is closed or full: Raft sends again what it misses. The bound
-// lies above what Raft has under way to one replica, so that what it sends again fits. A message larger than half of the bound,
-// which may be larger than all of it, gets in while less than half is taken.
+// receive adds a peer message, or drops it if the mailbox is closed or full; Raft resends what is
+// lost. The limit exceeds what Raft keeps in flight to one replica, so that resent messages fit. A
+// message larger than half the limit, even one above it, is admitted while at most half is used.
 func (m *mailbox[S]) receive(message *pb.Message) {
 	size := messageBytes(message)
 	m.mu.Lock()
@@ -153,13 +154,13 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	m.filled.Signal()
 }
 
-// The bounds on the messages that wait in one mailbox.
+// Limits on the peer messages queued in one mailbox.
 const (
 	maxReceived      = 4096
 	maxReceivedBytes = 16 << 20
 )
 
-// messageBytes is about what a message takes.
+// messageBytes estimates the memory that m takes.
 func messageBytes(m *pb.Message) int {
 	size := 256 + len(m.GetSnapshot().GetData())
 	for _, e := range m.GetEntries() {
@@ -168,7 +169,7 @@ func messageBytes(m *pb.Message) int {
 	return size
 }
 
-// tick says that time has passed, wake that a time that the core has named may have come. Several that wait count once.
+// tick queues a Raft tick, and wake a check of the campaign timer. Repeated calls coalesce.
 func (m *mailbox[S]) tick() { m.setFlag(&m.waiting.ticked) }
 
 func (m *mailbox[S]) wake() { m.setFlag(&m.waiting.woken) }
@@ -182,8 +183,8 @@ func (m *mailbox[S]) setFlag(flag *bool) {
 	}
 }
 
-// take waits until there is mail and takes all of it. used is the mail of the call before: its slices are used again.
-// more is false when the mailbox is closed, empty, and settled says that no response is outstanding.
+// take blocks until there is mail and returns all of it. It reuses the slices of used, the previous
+// result. more is false once the mailbox is closed and empty and settled is true.
 func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 	used.reset()
 	m.mu.Lock()
@@ -197,7 +198,7 @@ func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 	return m.swap(used), true
 }
 
-// takeNow is take for who does not wait: some is false when there is no mail, and more as of take.
+// poll is take without blocking. some is false if there is no mail.
 func (m *mailbox[S]) poll(used mail[S], settled bool) (_ mail[S], some, more bool) {
 	used.reset()
 	m.mu.Lock()
@@ -214,7 +215,7 @@ func (m *mailbox[S]) swap(used mail[S]) mail[S] {
 	return taken
 }
 
-// reuse empties the mail, and keeps its slices.
+// reset empties the mail and keeps its slices.
 func (m *mail[S]) reset() {
 	clear(m.submissions)
 	clear(m.responses)
@@ -225,7 +226,7 @@ func (m *mail[S]) reset() {
 	}
 }
 
-// close lets no further submission in and wakes all that wait.
+// close rejects further input and wakes all blocked callers.
 func (m *mailbox[S]) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

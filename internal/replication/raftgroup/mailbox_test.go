@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Whoever came first gets in first. Otherwise a large batch could wait for ever while small ones pass it.
-func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
+// Without the ordering, small batches could starve a large one.
+func TestMailboxAdmitsBlockedSubmittersInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box := newMailbox[string]()
 		if !box.put("first", MaxHeldBytes/2) {
@@ -33,7 +33,7 @@ func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			if !slices.Equal(out, want) {
-				t.Fatalf("inside are %q, want %q", out, want)
+				t.Fatalf("admitted = %q, want %q", out, want)
 			}
 		}
 		enter("larger than all", 2*MaxHeldBytes)
@@ -43,23 +43,22 @@ func TestMailboxKeepsTheOrderAtTheDoor(t *testing.T) {
 		entered()
 		box.release(MaxHeldBytes/2 - 1)
 		entered()
-		box.release(1) // nothing is held: the large one passes, alone
+		box.release(1) // nothing is held, so the large one is admitted alone
 		entered("larger than all")
 		box.release(2 * MaxHeldBytes)
 		entered("larger than all", "small", "half", "last")
 		in, _ := box.take(mail[string]{}, false)
 		if want := []string{"first", "larger than all", "small", "half", "last"}; !slices.Equal(in.submissions, want) {
-			t.Fatalf("taken %q", in.submissions)
+			t.Fatalf("unexpected submission order %q", in.submissions)
 		}
 		box.release(1 + MaxHeldBytes/2 + 1)
 		if box.held != 0 {
-			t.Fatalf("%d bytes held", box.held)
+			t.Fatalf("held bytes = %d, want 0", box.held)
 		}
 	})
 }
 
-// Exactly the bound fits.
-func TestMailboxBound(t *testing.T) {
+func TestMailboxAdmitsExactlyTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box := newMailbox[int]()
 		box.put(1, MaxHeldBytes-1)
@@ -72,32 +71,32 @@ func TestMailboxBound(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-ended:
-			t.Fatal("one byte more than the bound")
+			t.Fatal("admitted one byte more than the limit")
 		default:
 		}
 		box.close()
 		<-ended
 		if box.put(4, 1) || box.held != MaxHeldBytes {
-			t.Fatalf("put into a closed mailbox, %d bytes held", box.held)
+			t.Fatalf("closed mailbox accepted a submission; %d bytes held", box.held)
 		}
 		if in, more := box.take(mail[int]{}, true); !more || !slices.Equal(in.submissions, []int{1, 2}) {
 			t.Fatalf("taken %v, more %v", in.submissions, more)
 		}
 		if _, more := box.take(mail[int]{}, true); more {
-			t.Fatal("more of a closed and empty mailbox")
+			t.Fatal("take on a closed, empty mailbox: more = true, want false")
 		}
 	})
 }
 
-// The largest batch finds room in a mailbox in which other messages wait: one that was dropped is sent again only when it may have
-// been lost on its way, which for so many bytes takes a minute.
-func TestTheLargestBatchIsReceived(t *testing.T) {
+// The largest batch fits into a mailbox that holds other messages. If it were dropped, the resend
+// delay for so many bytes would be a minute.
+func TestLargestBatchFitsIntoBusyMailbox(t *testing.T) {
 	box := newMailbox[int]()
 	box.receive(&pb.Message{Type: pb.MsgHeartbeat.Enum()})
 	for range 2 {
 		box.receive(&pb.Message{Type: pb.MsgApp.Enum(), Entries: []*pb.Entry{{Data: make([]byte, 64<<20)}}})
 	}
 	if in, _ := box.take(mail[int]{}, false); len(in.received) != 2 {
-		t.Errorf("%d messages are received, want the heartbeat and one batch", len(in.received))
+		t.Errorf("received %d messages, want the heartbeat and one batch", len(in.received))
 	}
 }

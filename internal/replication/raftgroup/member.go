@@ -11,29 +11,30 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Peers carries Raft's messages to the other replicas of a group.
+// Peers carries Raft messages to the other replicas of a Raft group.
 type Peers interface {
-	// Send hands messages over, each to the node of its To. It never blocks and owns the messages; the data of their
-	// entries must not be changed. What does not fit is dropped, and Unreachable tells of it.
+	// Send sends each message to the node of its To. It never blocks and takes ownership of the
+	// messages, but must not modify entry data. Messages that do not fit are dropped and reported
+	// through Member.ReportUnreachable.
 	Send(group seglog.GroupID, messages []*pb.Message)
 }
 
-// Leadership is what a replica knows of who leads its group.
+// Leadership is a replica's view of its Raft group's leadership.
 type Leadership struct {
-	Leader seglog.ReplicaID // 0: unknown
+	Leader seglog.ReplicaID // 0 if unknown
 	Term   batch.Term
-	Ready  bool // this replica leads and serves
-	// InSync are the replicas in sync, ascending, this one included; of a leader only.
+	Ready  bool // this replica is the leader and serves requests
+	// InSync is the ISR in ascending order, including this replica. It is set only on a leader.
 	InSync []seglog.ReplicaID
 }
 
-// Member is the node's interface to a replica of any Raft group. Its methods are safe for concurrent
-// use, and only ReadIndex blocks.
+// Member is the node's interface to a replica of any Raft group. Its methods are safe for
+// concurrent use, and only ReadIndex blocks.
 type Member interface {
 	// Tick advances Raft's clock by 100 ms. Ticks that arrive before the next turn count once.
 	Tick()
-	// Receive queues a Raft message from another replica. The queue holds 4,096 messages and 16 MiB,
-	// or 8 MiB plus one larger message. Messages beyond that, and invalid ones, are dropped.
+	// Receive queues a Raft message from another replica. The queue holds 4,096 messages and 16
+	// MiB, or 8 MiB plus one larger message. Messages beyond that, and invalid ones, are dropped.
 	Receive(m *pb.Message)
 	// ReportNodeDown reports that a node's process has exited. If that node was the leader, the
 	// replicas campaign in ID order until one wins, without waiting for the election timeout.
@@ -104,7 +105,8 @@ func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) {
 	l.postIfOnline(func(now time.Time) error { return l.core.maybeTransfer(now, to) })
 }
 
-// tell has f run in the loop of a group of several, unless the replica is offline then.
+// postIfOnline runs f on the loop goroutine of a multi-voter group, unless the replica is offline
+// by then.
 func (l *Loop[S]) postIfOnline(f func(now time.Time) error) {
 	if l == nil || !l.core.MultiVoter() {
 		return

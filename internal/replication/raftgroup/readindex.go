@@ -9,21 +9,23 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// reads confirms that this replica leads (Raft's ReadIndex): a majority must answer a heartbeat that was sent after the
-// question was asked. One round runs at a time; all who ask while it runs share the next one, since it began before they
-// asked. A round that is not answered is never asked again under the same number: Raft repeats it with each heartbeat,
-// until this replica steps down.
+// readRounds confirms leadership with Raft's ReadIndex: a majority must respond to a heartbeat sent
+// after the request. One round runs at a time. Requests that arrive meanwhile share the next round,
+// because the current one started before them. A round is never reissued: Raft repeats it with
+// every heartbeat until this replica steps down.
 type readRounds struct {
-	counter   uint64 // of the newest round, over all terms
-	rounds    uint64 // in this term
+	counter   uint64 // number of the latest round, across terms
+	rounds    uint64 // rounds in this term
 	waiting   []func(error)
-	current   []func(error) // of the round that runs; none runs: nil
-	confirmed bool          // the round is, and ends when index is applied
+	current   []func(error) // requests of the running round, or nil
+	confirmed bool          // the round finishes when index is applied
 	index     seglog.Index
 }
 
-// confirm has answer run in the loop, before the turn is published: with nil when this replica led at a moment after
-// this call, and all that was committed then is applied; with ErrNotLeader when it does not lead, or steps down before.
+// ReadIndex calls done on the loop goroutine, possibly before it returns, and before that turn is
+// published. The error is nil if this replica was the leader at some time after the call and has
+// applied everything committed by then. It is ErrNotLeader if the replica is not ready or steps
+// down first, and OfflineError if it is or goes offline.
 func (c *Core) ReadIndex(done func(error)) {
 	switch {
 	case c.offline != nil:
@@ -37,13 +39,14 @@ func (c *Core) ReadIndex(done func(error)) {
 	}
 }
 
-// askReads begins a round if somebody waits for one and none runs.
+// startReadRound starts a round if requests are waiting and none is running.
 func (c *Core) startReadRound() error {
 	r := &c.reads
 	if len(r.current) > 0 || len(r.waiting) == 0 {
 		return nil
 	}
-	if c.node.BasicStatus().RaftState != raft.StateLeader { // the Ready that says so ends all who wait
+	if c.node.BasicStatus().RaftState != raft.StateLeader {
+		// the Ready with the step-down fails the requests
 		return nil
 	}
 	r.current, r.waiting = r.waiting, nil
@@ -57,7 +60,7 @@ func (c *Core) startReadRound() error {
 	})
 }
 
-// noteReads takes what Raft says of the round.
+// recordReadStates marks the running round as confirmed if states includes it.
 func (c *Core) recordReadStates(states []raft.ReadState) {
 	for _, s := range states {
 		if len(s.RequestCtx) == 8 && binary.BigEndian.Uint64(s.RequestCtx) == c.reads.counter && len(c.reads.current) > 0 {
@@ -66,7 +69,7 @@ func (c *Core) recordReadStates(states []raft.ReadState) {
 	}
 }
 
-// answerReads ends the round when it is confirmed and what it read of is applied.
+// finishReadRound completes the round once it is confirmed and its read index is applied.
 func (c *Core) finishReadRound() {
 	r := &c.reads
 	if !r.confirmed || c.applied < r.index || !c.CaughtUp() {
@@ -79,7 +82,7 @@ func (c *Core) finishReadRound() {
 	}
 }
 
-// endReads ends all who wait for a round.
+// failReads fails all running and waiting requests.
 func (c *Core) failReads(err error) {
 	ending := append(c.reads.current, c.reads.waiting...)
 	c.reads = readRounds{counter: c.reads.counter}
@@ -88,7 +91,8 @@ func (c *Core) failReads(err error) {
 	}
 }
 
-// soundAck: the number in a heartbeat's answer, which Raft counts rounds with, is one that it has given out in this term.
+// validHeartbeatContext reports whether the round number in a heartbeat response is one that Raft
+// has issued in this term.
 func (c *Core) validHeartbeatContext(m *pb.Message) bool {
 	number := m.GetContext()
 	return len(number) == 0 || len(number) == 8 && binary.LittleEndian.Uint64(number) <= c.reads.rounds

@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// observe notes a change of term, of leader and of role. The entry with which a leader begins its term is in the same
-// Ready as the change.
+// observe handles a change of term, leader or role. A new leader's first entry is in the same Ready
+// as the change.
 func (c *Core) observe(ready raft.Ready) {
 	before := c.term
 	if !raft.IsEmptyHardState(ready.HardState) {
@@ -31,9 +31,11 @@ func (c *Core) observe(ready raft.Ready) {
 	}
 	leads := soft.RaftState == raft.StateLeader
 	if c.termStart > 0 {
-		invariant.Check(c.MultiVoter() && !leads, "a leader begins another term without stepping down")
+		invariant.Check(c.MultiVoter() && !leads, "leader entered a new term without stepping down")
 		c.stepDown()
-		if c.leader == 0 && c.term == before { // it hears of no majority, which may hear of it: the others would miss it only now
+		if c.leader == 0 && c.term == before {
+			// lost its quorum, but the followers may still get its heartbeats and would start
+			// timing out only now
 			c.sendTimeoutNow(0)
 		}
 	}
@@ -42,7 +44,7 @@ func (c *Core) observe(ready raft.Ready) {
 	}
 }
 
-// begin begins to lead. It serves when firstOwn is applied.
+// becomeLeader starts a term as leader. The replica serves once termStart is applied.
 func (c *Core) becomeLeader(ready raft.Ready) {
 	for _, e := range ready.Entries {
 		if e.GetTerm() == uint64(c.term) {
@@ -52,10 +54,10 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 			return
 		}
 	}
-	invariant.Bug("a new leader has no entry of its own term")
+	invariant.Bug("new leader has no entry of its own term")
 }
 
-// stepDown ends what only a leader does.
+// stepDown clears the leader's state.
 func (c *Core) stepDown() {
 	c.termStart = 0
 	c.election.transferUntil = noTime
@@ -63,7 +65,7 @@ func (c *Core) stepDown() {
 	c.failReads(ErrNotLeader)
 }
 
-// leadership is what the node is told.
+// leadership returns the view that is reported to the host.
 func (c *Core) leadership() Leadership {
 	if c.offline != nil {
 		return Leadership{Term: c.term}

@@ -11,18 +11,20 @@ import (
 )
 
 const (
-	// stockMax and stockBytesMax bound the snapshots of one replica that are not on disk yet. The newest is kept
-	// whatever its size: it is the one that shortens the next restart most.
+	// maxPendingSnapshots and maxPendingSnapshotBytes limit a replica's unwritten snapshots. The
+	// newest is kept whatever its size, because it shortens the next restart most.
 	maxPendingSnapshots     = 16
 	maxPendingSnapshotBytes = 32 << 20
 )
 
-// stock holds the states that were taken at the beginnings of segments and are not written yet. It belongs to the loop.
-// When it overflows, because segments are begun faster than their base snapshots are written or because the disk is full,
-// the oldest leaves it: its segment goes without, and can only be removed together with the one before it.
+// pendingSnapshots queues the snapshots that were taken at segment boundaries and are not written
+// yet. The loop owns it.
+//
+// If segments roll faster than snapshots are written, or the disk is full, the oldest snapshot is
+// dropped. The segment that ends there can then be deleted only together with the next one.
 type pendingSnapshots struct {
-	template raftlog.Snapshot  // what all base snapshots of the group have in common
-	queue    []pendingSnapshot // ascending
+	template raftlog.Snapshot  // the fields that all snapshots of the Raft group share
+	queue    []pendingSnapshot // ascending by index
 	bytes    int
 }
 
@@ -32,14 +34,14 @@ type pendingSnapshot struct {
 	state Snapshot
 }
 
-func newPendingSnapshots(frame raftlog.Snapshot) *pendingSnapshots {
-	frame.Body = nil
-	return &pendingSnapshots{template: frame}
+func newPendingSnapshots(template raftlog.Snapshot) *pendingSnapshots {
+	template.Body = nil
+	return &pendingSnapshots{template: template}
 }
 
-// restart drops all: the log was replaced by a base snapshot.
-func (s *pendingSnapshots) reset(frame raftlog.Snapshot) {
-	*s = *newPendingSnapshots(frame)
+// reset empties the queue after an installed snapshot has replaced the log.
+func (s *pendingSnapshots) reset(template raftlog.Snapshot) {
+	*s = *newPendingSnapshots(template)
 }
 
 func (s *pendingSnapshots) add(index seglog.Index, term batch.Term, st Snapshot) {
@@ -50,7 +52,7 @@ func (s *pendingSnapshots) add(index seglog.Index, term batch.Term, st Snapshot)
 	}
 }
 
-// newest is the index of the newest, 0 when there is none.
+// newest returns the index of the newest snapshot, or 0.
 func (s *pendingSnapshots) newest() seglog.Index {
 	if len(s.queue) == 0 {
 		return 0
@@ -58,7 +60,7 @@ func (s *pendingSnapshots) newest() seglog.Index {
 	return s.queue[len(s.queue)-1].index
 }
 
-// take removes the oldest.
+// take removes and returns the oldest snapshot.
 func (s *pendingSnapshots) take() pendingSnapshot {
 	oldest := s.queue[0]
 	s.queue[0] = pendingSnapshot{}
@@ -67,7 +69,7 @@ func (s *pendingSnapshots) take() pendingSnapshot {
 	return oldest
 }
 
-// giveBack puts back what was taken and could not be written, unless the stock is full of newer ones.
+// requeue puts back a snapshot that could not be written, unless newer ones fill the queue.
 func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 	if len(s.queue) < maxPendingSnapshots && s.bytes+u.state.Size <= maxPendingSnapshotBytes || len(s.queue) == 0 {
 		s.queue = append([]pendingSnapshot{u}, s.queue...)
@@ -75,8 +77,7 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 	}
 }
 
-// base is the snapshot as it goes to the disk; b has what all of the group have in common. Encoding takes its time: it is
-// called outside of the loop.
+// encode fills the template b with the snapshot. It is slow, so it runs outside the loop.
 func (u pendingSnapshot) encode(b raftlog.Snapshot) raftlog.Snapshot {
 	b.Index, b.Term = u.index, u.term
 	b.LogStart, b.NextOffset = u.state.LogStart, u.state.NextOffset
@@ -84,24 +85,24 @@ func (u pendingSnapshot) encode(b raftlog.Snapshot) raftlog.Snapshot {
 	return b
 }
 
-// keeper writes a replica's base snapshots and removes the segments that are not needed any more, outside of the loop, one
-// thing at a time. All but the jobs belongs to the loop.
+// snapshotWriter writes a replica's snapshots and deletes obsolete segments in background jobs, one
+// at a time. Everything but the jobs runs on the loop goroutine.
 type snapshotWriter struct {
 	log     *raftlog.Log
 	pending *pendingSnapshots
 	host    Host
 	logger  *slog.Logger
 	post    func(task) bool
-	// flush has the writer write. After a failed sync of the directory nothing may be written any more, and whoever
-	// tries next ends the process: that is to be now, not when the next batch comes.
+	// flush forces a log write. After a failed directory fsync the next write ends the process, and
+	// that must happen at once, not when the next batch arrives.
 	flush func()
 
 	busy bool
-	// failed is the newest in the stock when a base could not be written: none is tried before there is a newer one, or
-	// retry says so.
+	// failed is the newest pending index at the last failed write. No write is attempted until
+	// there is a newer snapshot or retry is called.
 	failed seglog.Index
-	// sweep: there may be segments that can be removed. left is the segment before which files could not be removed: the
-	// log does not know them any more. 0: none.
+	// sweep is set when segments may be deletable. undeletedBefore, if not 0, is the segment before
+	// which files could not be deleted; the log no longer tracks those files.
 	sweep           bool
 	undeletedBefore seglog.Index
 }
@@ -110,8 +111,8 @@ func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, fl
 	return &snapshotWriter{log: cfg.Log, pending: s, host: cfg.Host, logger: cfg.Logger, post: post, flush: flush, sweep: true}
 }
 
-// work begins the next job, if there is one and none is under way. Nothing below offset start is needed, and no entry before
-// needed.
+// startNext starts the next job unless one is running. A segment is obsolete if it is below both
+// the offset start and the index needed.
 func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 	if k.busy {
 		return
@@ -133,14 +134,14 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 	}
 }
 
-// retry has all be tried again that failed.
+// retry enables another attempt at failed writes and deletions.
 func (k *snapshotWriter) retry() { k.failed, k.sweep = 0, true }
 
 func (k *snapshotWriter) write(u pendingSnapshot) {
-	frame := k.pending.template // an install may change it while the job runs
-	k.run(func() error { return k.log.AddSnapshot(u.encode(frame)) }, func(err error) {
+	template := k.pending.template // a snapshot install may change it while the job runs
+	k.run(func() error { return k.log.AddSnapshot(u.encode(template)) }, func(err error) {
 		if err != nil {
-			k.logger.Warn("base snapshot was not written; it is tried again later", "index", u.index, "error", err)
+			k.logger.Warn("failed to write snapshot; will retry", "index", u.index, "error", err)
 			k.pending.requeue(u)
 			k.failed = k.pending.newest()
 			return
@@ -153,13 +154,13 @@ func (k *snapshotWriter) drop(first seglog.Index) {
 	k.run(func() error { return k.log.DropBefore(first) }, func(err error) {
 		if k.undeletedBefore = 0; err != nil {
 			k.undeletedBefore = first
-			k.logger.Warn("segments below the log start were not removed; it is tried again later", "before", first, "error", err)
+			k.logger.Warn("failed to delete segments below the log start offset; will retry", "before", first, "error", err)
 		}
 	})
 }
 
-// run has job run in the background, and ended in the loop afterwards. A job that comes to its turn when the log is closed
-// does nothing, and one that is under way is waited for by the log's Close.
+// run runs job in the background and then ended on the loop goroutine. A job that starts after the
+// log is closed does nothing, and the log's Close waits for a running job.
 func (k *snapshotWriter) run(job func() error, ended func(error)) {
 	k.busy = true
 	k.host.Background(func() {
@@ -174,8 +175,8 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 	})
 }
 
-// droppable returns the first index of the newest segment before which nothing is needed any more: all before it lies
-// below start and before needed, and its base snapshot is durable.
+// dropBoundary returns the first index of the newest segment whose predecessors can all be deleted:
+// they are below start and needed, and the segment's snapshot is durable.
 func dropBoundary(log *raftlog.Log, start batch.Offset, needed seglog.Index) (seglog.Index, bool) {
 	segments := log.Segments().Segments()
 	for i := len(segments) - 1; i > 0; i-- {

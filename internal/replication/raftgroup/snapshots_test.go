@@ -7,8 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// What waits to be written is bounded, and the newest is in it.
-func TestStockIsBounded(t *testing.T) {
+// The queue is limited in length and bytes, and always holds the newest snapshot.
+func TestPendingSnapshotsAreLimitedAndKeepNewest(t *testing.T) {
 	s := &pendingSnapshots{}
 	add := func(index seglog.Index, size int) { s.add(index, 1, Snapshot{Size: size}) }
 	check := func(want ...seglog.Index) {
@@ -19,31 +19,31 @@ func TestStockIsBounded(t *testing.T) {
 			have, sum = append(have, b.index), sum+b.state.Size
 		}
 		if !slices.Equal(have, want) || sum != s.bytes {
-			t.Fatalf("stock of %v with %d bytes in %d, want %v", have, sum, s.bytes, want)
+			t.Fatalf("queue = %v with %d bytes (counted %d), want %v", have, sum, s.bytes, want)
 		}
 	}
 	for i := range seglog.Index(2 * maxPendingSnapshots) {
 		add(i+1, 10)
 	}
 	if len(s.queue) != maxPendingSnapshots || s.newest() != 2*maxPendingSnapshots {
-		t.Fatalf("%d in stock, the newest %d", len(s.queue), s.newest())
+		t.Fatalf("queue has %d snapshots up to index %d, want the newest maxPendingSnapshots", len(s.queue), s.newest())
 	}
 	failed := s.take()
 	s.requeue(failed)
 	if len(s.queue) != maxPendingSnapshots || s.take().index != failed.index {
-		t.Fatal("what was given back is not the oldest")
+		t.Fatal("requeued snapshot is not the oldest")
 	}
 	add(100, 0)
-	s.requeue(failed) // there are as many newer ones
+	s.requeue(failed) // newer snapshots fill the queue
 	if len(s.queue) != maxPendingSnapshots || s.queue[0].index == failed.index {
-		t.Fatal("given back to a full stock")
+		t.Fatal("snapshot was requeued into a full queue")
 	}
 	add(101, maxPendingSnapshotBytes+1)
 	check(101)
 	large := s.take()
 	check()
 	if s.newest() != 0 {
-		t.Fatalf("newest %d of none", s.newest())
+		t.Fatalf("newest() = %d for an empty queue, want 0", s.newest())
 	}
 	s.requeue(large)
 	check(101)

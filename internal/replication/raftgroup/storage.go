@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// storage is the log as Raft sees it. Raft panics when its storage fails; storage remembers why, so that the panic of a
-// file that cannot be read can be told from a bug.
+// storage is the log as Raft sees it. Raft panics when its storage fails, so storage remembers the
+// error to distinguish an unreadable file from a bug.
 type storage struct {
 	*raftlog.Log
 	failed error
@@ -34,7 +34,7 @@ func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return snapshot, s.record(err)
 }
 
-// note remembers an error that Raft does not expect.
+// record remembers the first error that Raft does not expect.
 func (s *storage) record(err error) error {
 	if err != nil && s.failed == nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable) {
 		s.failed = err
@@ -42,15 +42,15 @@ func (s *storage) record(err error) error {
 	return err
 }
 
-// guard makes a call of Raft and returns its error, or that of the storage. After one of the storage Raft's state is good
-// for nothing, and no further call is made.
+// guard runs a call into Raft and returns its error or the storage's. After a storage error Raft's
+// state is unusable, and no further call is made.
 func (s *storage) guard(call func() error) (err error) {
 	if s.failed != nil {
 		return s.failed
 	}
 	defer func() {
 		if s.failed == nil {
-			return // a panic goes on
+			return // any other panic propagates
 		}
 		recover()
 		err = s.failed

@@ -95,8 +95,8 @@ func (h CoreHooks) ResetStall() { h.c.health.stalledFor = 0 }
 // FailStorage simulates a failed read of the log by Raft.
 func (h CoreHooks) FailStorage(err error) { h.c.storage.failed = err }
 
-// LoopHooks is the counterpart of CoreHooks for a Loop. Only HeldBytes, Closed and FailWrite may run
-// concurrently with a turn.
+// LoopHooks is the counterpart of CoreHooks for a Loop. Only HeldBytes, Closed and FailWrite may
+// run concurrently with a turn.
 type LoopHooks[S any] struct{ l *Loop[S] }
 
 // TestHooks returns the hooks of l.

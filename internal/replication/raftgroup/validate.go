@@ -15,9 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// receive steps messages of other replicas. Raft takes them on trust, and panics at those that cannot be: one that no
-// replica in order sends is dropped here. A replica that has lost the end of its log so stays behind, and the process
-// goes on.
+// receive steps messages from other replicas. Raft trusts its peers and panics on impossible
+// messages, so those are dropped first. A replica that has lost the end of its log therefore stays
+// behind instead of crashing the process.
 func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	for _, m := range messages {
 		if err := c.validate(m); err != nil {
@@ -27,7 +27,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		c.recordMessage(m)
 		c.retrySplitVote(now, m)
 		err := c.storage.guard(func() error {
-			_ = c.node.Step(m) // only what was proposed here can be refused
+			_ = c.node.Step(m) // only local proposals can be rejected
 			return nil
 		})
 		if err = cmp.Or(err, c.abortDeclinedTransfer(m)); err != nil {
@@ -37,7 +37,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	return nil
 }
 
-// warnInterval is how often it is logged, at most, that a message was dropped.
+// warnInterval is the minimum time between log lines about dropped messages.
 const warnInterval = time.Minute
 
 func (c *Core) warnDropped(now time.Time, m *pb.Message, reason error) {
@@ -45,36 +45,36 @@ func (c *Core) warnDropped(now time.Time, m *pb.Message, reason error) {
 		return
 	}
 	c.lastWarning = now
-	c.logger.Warn("message of another replica is dropped", "group", c.pendingSnapshots.template.Group, "type", m.GetType().String(),
+	c.logger.Warn("dropped invalid Raft message", "group", c.pendingSnapshots.template.Group, "type", m.GetType().String(),
 		"from", fmt.Sprintf("%x", m.GetFrom()), "term", m.GetTerm(), "reason", reason)
 }
 
-// judge says why a message must not be stepped, or nil.
+// validate returns why m must not be stepped, or nil.
 func (c *Core) validate(m *pb.Message) error {
 	switch {
 	case m.GetTo() != uint64(c.id):
-		return fmt.Errorf("it is for replica %x", m.GetTo())
+		return fmt.Errorf("addressed to replica %x", m.GetTo())
 	case m.GetFrom() == uint64(c.id) || !slices.Contains(c.voters, m.GetFrom()):
-		return fmt.Errorf("the group has no such other replica")
+		return fmt.Errorf("sender is not another voter of the group")
 	case m.GetTerm() == 0 || m.GetTerm() >= math.MaxInt32:
-		return fmt.Errorf("no term can be so")
+		return fmt.Errorf("term out of range")
 	}
 	switch m.GetType() {
 	case pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp, pb.MsgTimeoutNow:
 		return nil
 	case pb.MsgHeartbeat:
 		if m.GetTerm() >= uint64(c.term) && m.GetCommit() > uint64(c.lastIndex) {
-			return fmt.Errorf("entry %d is committed, as the leader knows of this replica's log, which ends at %d", m.GetCommit(), c.lastIndex)
+			return fmt.Errorf("commit index %d is past the end of the log at %d", m.GetCommit(), c.lastIndex)
 		}
 		return nil
 	case pb.MsgHeartbeatResp:
 		if m.GetTerm() >= uint64(c.term) && !c.validHeartbeatContext(m) {
-			return fmt.Errorf("it answers a question that was not asked")
+			return fmt.Errorf("heartbeat response for an unknown read round")
 		}
 		return nil
 	case pb.MsgAppResp:
 		if m.GetTerm() >= uint64(c.term) && !m.GetReject() && m.GetIndex() > uint64(c.lastIndex) {
-			return fmt.Errorf("entry %d is acknowledged, the log ends at %d", m.GetIndex(), c.lastIndex)
+			return fmt.Errorf("acknowledged index %d is past the end of the log at %d", m.GetIndex(), c.lastIndex)
 		}
 		return nil
 	case pb.MsgApp:
@@ -82,12 +82,11 @@ func (c *Core) validate(m *pb.Message) error {
 	case pb.MsgSnap:
 		return c.validateSnapshot(m.GetSnapshot())
 	default:
-		return fmt.Errorf("no replica sends such a one")
+		return fmt.Errorf("unexpected message type")
 	}
 }
 
-// judgeEntries says what is wrong with the entries of a MsgApp: each must follow the one before it, and be what can be
-// written into a log.
+// validateEntries checks that the entries of a MsgApp are consecutive and can be written to a log.
 func validateEntries(m *pb.Message) error {
 	index, term, next := m.GetIndex(), m.GetLogTerm(), batch.Offset(-1)
 	for _, e := range m.GetEntries() {
@@ -107,39 +106,39 @@ func validateEntries(m *pb.Message) error {
 		case !ok || h.Size != len(data) || h.BaseOffset < 0 || h.LastOffsetDelta < 0 || uint64(h.Term) != term:
 			return fmt.Errorf("entry %d is neither a command nor a batch of its term", index)
 		case next >= 0 && h.BaseOffset != next:
-			return fmt.Errorf("entry %d has offset %d, the one before it ends at %d", index, h.BaseOffset, next)
+			return fmt.Errorf("entry %d has offset %d, but the previous batch ends at %d", index, h.BaseOffset, next)
 		}
 		next = h.NextOffset()
 	}
 	return nil
 }
 
-// judgeSnapshot says what is wrong with a snapshot: it must hold a base snapshot of this group, whole, and be of its index,
-// term and membership.
+// validateSnapshot checks that s holds an intact snapshot of this Raft group that matches its
+// index, term and membership.
 func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 	b, err := c.decodeSnapshot(s)
 	if err != nil {
 		return err
 	}
 	if raft.IsEmptySnap(s) || !slices.Contains(b.Members.Voters, uint64(c.id)) {
-		return fmt.Errorf("snapshot of index %d, members %x", b.Index, b.Members.Voters)
+		return fmt.Errorf("snapshot at index %d is empty or omits this replica from voters %x", b.Index, b.Members.Voters)
 	}
 	_, err = c.sm.ParseSnapshot(b.Body)
 	return err
 }
 
-// baseOf returns the base snapshot that a snapshot holds. Its body aliases the snapshot.
+// decodeSnapshot decodes the snapshot in s. The result's body aliases s.
 func (c *Core) decodeSnapshot(s *pb.Snapshot) (raftlog.Snapshot, error) {
 	b, err := raftlog.DecodeSnapshot("received", s.GetData())
 	if err != nil {
 		return b, err
 	}
-	frame, meta := c.pendingSnapshots.template, s.GetMetadata()
-	if b.Cluster != frame.Cluster || b.Group != frame.Group {
-		return b, fmt.Errorf("it is a base snapshot of group %d of cluster %x", b.Group, b.Cluster)
+	template, meta := c.pendingSnapshots.template, s.GetMetadata()
+	if b.Cluster != template.Cluster || b.Group != template.Group {
+		return b, fmt.Errorf("snapshot belongs to group %d of cluster %x", b.Group, b.Cluster)
 	}
 	if b.Index != seglog.Index(meta.GetIndex()) || uint64(b.Term) != meta.GetTerm() || !sameMembers(b.Members, meta.GetConfState()) {
-		return b, fmt.Errorf("it says that it is of index %d and term %d and holds index %d and term %d", meta.GetIndex(), meta.GetTerm(), b.Index, b.Term)
+		return b, fmt.Errorf("snapshot metadata (index %d, term %d) does not match its content (index %d, term %d)", meta.GetIndex(), meta.GetTerm(), b.Index, b.Term)
 	}
 	return b, nil
 }

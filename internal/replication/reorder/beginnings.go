@@ -9,23 +9,23 @@ import (
 )
 
 const (
-	// beginningsMax is how many beginnings are noted. At the bound all are forgotten, and the next ones are noted.
+	// maxFirstBatches limits the entries. At the limit all are dropped to make room for new ones.
 	maxFirstBatches = 4096
-	// beginningKept is how long a note stands after the batch was refused last. A client tries again within seconds, and for
-	// 2 minutes with usual settings (delivery.timeout.ms).
+	// firstBatchTTL is how long an entry lasts after the batch was last rejected. Clients retry
+	// within seconds, and by default for 2 minutes (delivery.timeout.ms).
 	firstBatchTTL = 5 * time.Minute
 )
 
-// Beginnings notes where producers begin whose first batch was refused for a reason that passes.
+// PendingFirstBatches tracks producers whose first batch got a retriable error.
 //
-// A producer that may have been forgotten begins at any sequence. It sends several batches at once: when the first is
-// refused, because the disk is full, say, and there is room again when the second comes, the second would be taken for
-// the beginning, and the first would be too late for ever. While a note stands, nothing behind it is taken as a beginning.
+// A possibly expired producer may start at any sequence, and sends several batches at once. If the
+// first is rejected, say on a full disk, and the second is accepted as the start, the first can
+// never be stored. While a first batch is tracked, no later batch is accepted as the start.
 type PendingFirstBatches struct {
 	entries map[producerEpoch]firstBatch
 }
 
-// incarnation is a producer between two changes of its epoch.
+// producerEpoch identifies one epoch of a producer.
 type producerEpoch struct {
 	id    batch.ProducerID
 	epoch batch.Epoch
@@ -33,10 +33,10 @@ type producerEpoch struct {
 
 type firstBatch struct {
 	first      batch.Sequence
-	rejectedAt time.Time // last
+	rejectedAt time.Time // latest rejection
 }
 
-// Note notes a refused batch that is, or may be, its producer's first one here.
+// Add records a rejected batch that is, or may be, its producer's first in this partition.
 func (b *PendingFirstBatches) Add(s batch.Identity, now time.Time) {
 	if s.ID < 0 {
 		return
@@ -51,21 +51,23 @@ func (b *PendingFirstBatches) Add(s batch.Identity, now time.Time) {
 	b.entries[producerEpoch{s.ID, s.Epoch}] = firstBatch{first: s.First, rejectedAt: now}
 }
 
-// Judge turns the decision that a batch may be its producer's beginning into a gap if the noted beginning lies before it.
+// Check changes d, the decision to accept s as a producer's first batch, to a sequence gap if an
+// earlier first batch is pending.
 func (b *PendingFirstBatches) Check(d *dedupe.Decision, s batch.Identity, now time.Time) {
 	if entry, ok := b.find(s, now); ok && precedes(entry.first, s.First) {
 		d.Outcome, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, entry.first
 	}
 }
 
-// Drop ends a note: a batch of this producer is on its way into the log.
+// Proposed drops the producer's entry because one of its batches is being appended.
 func (b *PendingFirstBatches) Proposed(s batch.Identity) {
 	if len(b.entries) > 0 {
 		delete(b.entries, producerEpoch{s.ID, s.Epoch})
 	}
 }
 
-// Stored ends a note at or before a batch that is applied: another leader may have stored what was refused here.
+// Applied drops an entry at or before the applied batch s. Another leader may have stored what this
+// replica rejected.
 func (b *PendingFirstBatches) Applied(s batch.Identity) {
 	if len(b.entries) == 0 {
 		return
@@ -76,8 +78,9 @@ func (b *PendingFirstBatches) Applied(s batch.Identity) {
 	}
 }
 
-// Forgotten ends the notes of what these producers had stored. A late copy of such a batch may have been refused here, and nobody
-// sends it again: the batch that is due would be refused for a gap that there is not.
+// ProducersRemoved drops the entries for batches that these producers had stored. A late copy of
+// such a batch may have been rejected here and will not be retried, so the next batch would be
+// rejected for a gap that does not exist.
 func (b *PendingFirstBatches) ProducersRemoved(list []dedupe.ExpiredProducer) {
 	for _, f := range list {
 		b.Applied(batch.Identity{ID: f.ID, Epoch: f.Epoch, First: batch.AddSequence(f.NextSequence, math.MaxInt32)})
@@ -94,7 +97,8 @@ func (b *PendingFirstBatches) find(s batch.Identity, now time.Time) (firstBatch,
 	return entry, ok
 }
 
-// behind reports whether s comes after first: by less than half of all sequences, which live modulo 2^31.
+// precedes reports whether first comes before s by less than half of the sequence space, which
+// wraps at 2^31.
 func precedes(first, s batch.Sequence) bool {
 	distance := (uint32(s) - uint32(first)) & math.MaxInt32
 	return distance != 0 && distance < 1<<30

@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
-// A note concerns what lies behind it in the same incarnation, and stands for a while.
-func TestNotesOfBeginnings(t *testing.T) {
+// An entry affects only later batches of the same producer epoch, and expires.
+func TestPendingFirstBatchBlocksLaterBatches(t *testing.T) {
 	stamp := func(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence) batch.Identity {
 		return batch.Identity{ID: id, Epoch: epoch, First: first, Last: first}
 	}
@@ -22,36 +22,37 @@ func TestNotesOfBeginnings(t *testing.T) {
 	}
 	b.Add(batch.Identity{ID: -1}, now)
 	b.Add(stamp(7, 0, 5), now)
-	b.Add(stamp(7, 0, 6), now.Add(time.Minute)) // behind the first: it changes nothing
+	b.Add(stamp(7, 0, 6), now.Add(time.Minute)) // after the first batch: no effect
 	if len(b.entries) != 1 || taken(stamp(7, 0, 6)) || !taken(stamp(7, 0, 5)) || !taken(stamp(7, 0, 4)) || !taken(stamp(7, 1, 6)) || !taken(stamp(8, 0, 6)) {
-		t.Fatalf("notes %v", b.entries)
+		t.Fatalf("unexpected entries %v", b.entries)
 	}
-	b.Add(stamp(7, 0, 3), now) // one that was lost on its way comes after all
+	b.Add(stamp(7, 0, 3), now) // an earlier batch arrives late
 	if taken(stamp(7, 0, 5)) || taken(stamp(7, 0, 4)) || !taken(stamp(7, 0, 3)) {
-		t.Fatalf("notes %v", b.entries)
+		t.Fatalf("unexpected entries %v", b.entries)
 	}
 	now = now.Add(firstBatchTTL - 1)
 	if taken(stamp(7, 0, 4)) {
-		t.Fatal("the note is gone too soon")
+		t.Fatal("entry expired before firstBatchTTL")
 	}
 	if now = now.Add(1); !taken(stamp(7, 0, 4)) || len(b.entries) != 0 {
-		t.Fatal("the note stands for ever")
+		t.Fatal("entry did not expire after firstBatchTTL")
 	}
 	b.Add(stamp(7, 0, 5), now)
-	if b.Applied(stamp(7, 0, 4)); taken(stamp(7, 0, 6)) { // one before it, of another leader
-		t.Fatal("the note is gone, and nobody has stored its batch")
+	if b.Applied(stamp(7, 0, 4)); taken(stamp(7, 0, 6)) {
+		// an earlier batch, stored by another leader
+		t.Fatal("entry dropped before its batch was stored")
 	}
 	if b.Applied(stamp(7, 0, 5)); !taken(stamp(7, 0, 6)) {
-		t.Fatal("the note stands, and its batch is stored")
+		t.Fatal("entry kept after its batch was stored")
 	}
 	for id := range batch.ProducerID(maxFirstBatches) {
 		b.Add(stamp(id, 0, 5), now)
 	}
-	b.Add(stamp(0, 0, 5), now) // is noted already
+	b.Add(stamp(0, 0, 5), now) // already recorded
 	if len(b.entries) != maxFirstBatches || taken(stamp(0, 0, 6)) {
-		t.Fatalf("%d notes", len(b.entries))
+		t.Fatalf("at the limit: %d entries, want maxFirstBatches with producer 0 among them", len(b.entries))
 	}
 	if b.Add(stamp(maxFirstBatches, 0, 5), now); len(b.entries) != 1 || taken(stamp(maxFirstBatches, 0, 6)) {
-		t.Fatalf("%d notes after one too many", len(b.entries))
+		t.Fatalf("past the limit: %d entries, want only the new one", len(b.entries))
 	}
 }

@@ -1,18 +1,23 @@
-// Package reorder tells a batch that has overtaken another one from a batch whose predecessor is lost.
+// Package reorder distinguishes temporary sequence gaps from lost batches.
 //
-// A producer has up to five batches on their way. When one is refused for a reason that passes, or lies with another node, those
-// behind it are out of order. That is true, and dangerous to say: some clients give up, and librdkafka raises its epoch for all
-// partitions and numbers anew what is unanswered there, which is then stored twice (confluentinc/librdkafka issue 4953). All that
-// they have to do is to send the batches again in order, and after a retriable answer they do. And a batch that was
-// stored by an earlier leader may be overtaken by so many that its retry is older than the window: it is recognised all the same.
+// A producer has up to five batches in flight. If one gets a retriable error or went to the
+// previous leader, the later ones arrive with a gap. OUT_OF_ORDER_SEQUENCE_NUMBER would be correct
+// but harmful: some clients give up, and librdkafka bumps its epoch for all partitions and
+// renumbers its unacknowledged batches, which writes duplicates (confluentinc/librdkafka issue
+// 4953). The leader returns a retriable error instead, and the client resends in order. The package
+// also recognizes the retry of a batch that an earlier leader stored and that later batches have
+// pushed out of the window.
 //
 // Invariants:
 //
-//  1. What is noted here never has a batch stored that package dedupe would refuse, nor answered as stored unless an applied
-//     table has held it, with that offset.
-//  2. It is the memory of one replica and no part of the state: a note that is lost makes the partition as it was without.
-//  3. Notes are bounded in number and in time: a producer that has lost a batch, and asks again, hears of it.
+//  1. It never causes a batch to be stored that package dedupe would reject, and never acknowledges
+//     a batch unless an applied table has held it at that offset.
+//  2. Its data is local to one replica and not replicated. Losing an entry only brings back the
+//     plain decision of package dedupe.
+//  3. Entries are limited in number and lifetime, so a producer that really lost a batch eventually
+//     gets the error.
 //
-// The path of a batch: package replica has it decided, asks here before it acts on the decision, and tells what it has refused
-// for now and what it has stored. Each type is ready as its zero value, and belongs to the goroutine of its partition.
+// Package partition consults these types before it acts on a decision, and reports the batches that
+// it rejects and stores. Each zero value is ready for use and belongs to the partition's loop
+// goroutine.
 package reorder

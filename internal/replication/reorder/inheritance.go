@@ -9,25 +9,27 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
-// inheritedMax is how many windows are kept, about 100 bytes each: at the bound the oldest goes. As many producers are noted as
-// caught up; the windows of others count on.
+// maxWindows limits the saved windows, about 100 bytes each; the oldest is dropped first. It also
+// limits the producers marked as caught up; the windows of the others stay in effect.
 const maxWindows = 4096
 
-// Inheritance is the windows of producers as earlier leaders have left them.
+// PriorTermWindows keeps the producers' deduplication windows as earlier leaders left them.
 //
-// The Java client has five batches on their way for each connection, not for each partition. It sends A to E to a leader, which
-// passes them on and is cut off; it hears of the next leader, and stores F to Z there; then its requests time out, and A comes
-// again. A is stored, and the window has long moved on. So a window is put aside when its producer first writes in a term. Every
-// replica does that, since yet another one may lead when A comes. The zero value keeps nothing.
+// The Java client limits batches in flight per connection, not per partition. It sends A to E to a
+// leader, which replicates them and is then partitioned. The client stores F to Z on the next
+// leader before its first requests time out, and retries A, which has long left the window. A
+// window is therefore saved when its producer first writes in a term. Every replica does so,
+// because yet another one may lead when A arrives. The zero value saves nothing.
 type PriorTermWindows struct {
 	term     batch.Term
-	from     batch.Offset // of the first batch of the term
+	from     batch.Offset // offset of the term's first batch
 	until    time.Time
 	windows  []dedupe.ProducerState // oldest first
 	caughtUp map[batch.ProducerID]struct{}
 }
 
-// Begin says that the batches from an offset on are of a term. Only the first call for a term counts.
+// BeginTerm records that the batches from offset from on belong to term. Only the first call for a
+// term counts.
 func (h *PriorTermWindows) BeginTerm(term batch.Term, from batch.Offset, now time.Time) {
 	if term != h.term {
 		h.Expire(now)
@@ -35,14 +37,15 @@ func (h *PriorTermWindows) BeginTerm(term batch.Term, from batch.Offset, now tim
 	}
 }
 
-// Expire gives up all that is kept when the term is so old that nothing comes back from an earlier leader any more.
+// Expire drops all windows once the term is too old for retries from an earlier leader.
 func (h *PriorTermWindows) Expire(now time.Time) {
 	if !now.Before(h.until) {
 		*h = PriorTermWindows{term: h.term}
 	}
 }
 
-// Keep puts the window of a producer aside, if the batch that the table is about to record is its first one in the term.
+// Save saves the producer's window if the batch that table is about to record is its first in the
+// term.
 func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
 	if h.from == 0 {
 		return
@@ -55,7 +58,8 @@ func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
 	}
 }
 
-// Forgotten drops the windows of producers that an applied entry forgets: their sequences may name other batches from now on.
+// ProducersRemoved drops the windows of expired or evicted producers, whose sequences may be
+// reused.
 func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 	if len(h.windows) == 0 {
 		return
@@ -67,11 +71,11 @@ func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.ProducerState) bool { return gone[w.ID] })
 }
 
-// Judge turns the decision on a stale batch into Duplicate when the batch is in an inherited window; its original is applied then.
-// d is that of the head over table, and next the offset behind the head's last batch.
+// Check changes d from stale to Duplicate if s is in a saved window; the original is then applied.
+// d is the decision of the pending state over table, and next the offset after its last batch.
 //
-// A producer repeats its batches in order. One that has repeated its newest to this leader has caught up: nothing of it lies
-// elsewhere, and the window of five is all that counts for it.
+// Producers retry in order. One that has retried its latest batch on this leader has caught up: it
+// has nothing in flight elsewhere, and only the regular window of five applies to it.
 func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
 	if d.Outcome == dedupe.Append || h.from == 0 || !now.Before(h.until) {
 		return
@@ -79,7 +83,7 @@ func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *de
 	switch _, caughtUp := h.caughtUp[s.ID]; {
 	case caughtUp:
 	case d.Reason == dedupe.Stale:
-		// After 2^31 records the sequences may have come round, and name another batch.
+		// After 2^31 records the sequence may have wrapped and name another batch.
 		if old, ok := h.find(s, table); ok && next-old.Base <= math.MaxInt32 {
 			d.Outcome, d.Reason, d.Base, d.Last = old.Outcome, old.Reason, old.Base, old.Last
 		}
@@ -91,8 +95,8 @@ func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *de
 	}
 }
 
-// find looks for the original of a batch, in the newest window first. That one is still in the table while the batches that have
-// moved the head's window on are not applied.
+// find searches for the original of s, newest window first. The newest is still in table while the
+// batches that advanced the pending window are unapplied.
 func (h *PriorTermWindows) find(s batch.Identity, table *dedupe.Table) (dedupe.Decision, bool) {
 	if d := table.Decide(s); d.Outcome == dedupe.Duplicate && d.Base < h.from {
 		return d, true

@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
-// heir is as much of a partition as an Inheritance needs.
+// testPartition is the part of a partition that PriorTermWindows needs.
 type testPartition struct {
 	PriorTermWindows
 	table *dedupe.Table
@@ -33,16 +33,17 @@ func (h *testPartition) apply(term batch.Term, s batch.Identity) {
 	h.next += 2
 }
 
-// original is the offset that a retry is answered with, -1 when it is refused.
+// original returns the offset that a retry gets, or -1 if it is rejected.
 func (h *testPartition) original(s batch.Identity) batch.Offset {
 	d := h.table.Decide(s)
 	h.Check(&d, s, h.table, h.next, h.now)
 	return d.Base
 }
 
-// Held against a list of all batches: recognised are the last five, and the last five before each change of term unless the producer
-// has caught up; no others, none that is cut differently, and none from before the producer was forgotten.
-func TestInheritanceAgainstTheWholeLog(t *testing.T) {
+// Compared with a list of all batches, exactly these are recognized: the last five, and the last
+// five before each term change unless the producer has caught up. A batch with other boundaries, or
+// from before the producer expired, is not.
+func TestPriorTermWindowsMatchModel(t *testing.T) {
 	type stored struct {
 		term batch.Term
 		base batch.Offset
@@ -75,13 +76,13 @@ func TestInheritanceAgainstTheWholeLog(t *testing.T) {
 			half := nth(id, n)
 			half.Last--
 			if got := h.original(nth(id, n)); got != want || h.original(half) != -1 {
-				t.Fatalf("seed %d: batch %d of %v is at %d, want %d; its half at %d", seed, n, log, got, want, h.original(half))
+				t.Fatalf("seed %d: batch %d of %v: offset = %d, want %d; offset of its first half = %d, want -1", seed, n, log, got, want, h.original(half))
 			}
 		}
 	}
 }
 
-func TestInheritanceIsBounded(t *testing.T) {
+func TestPriorTermWindowsAreLimited(t *testing.T) {
 	h := newTestPartition()
 	for n := range 6 {
 		for id := range batch.ProducerID(maxWindows + 1) {
@@ -91,14 +92,14 @@ func TestInheritanceIsBounded(t *testing.T) {
 	expect := func(when string, id batch.ProducerID, want batch.Offset) {
 		t.Helper()
 		if got := h.original(nth(id, 0)); got != want {
-			t.Errorf("%s: the first batch of producer %d is at %d, want %d", when, id, got, want)
+			t.Errorf("%s: offset of the first batch of producer %d = %d, want %d", when, id, got, want)
 		}
 	}
 	expect("the oldest window", 0, -1)
 	h.next = 2 + math.MaxInt32
-	expect("before the sequences can come round", 1, 2)
+	expect("before sequences can wrap", 1, 2)
 	h.next++
-	expect("when they can", 1, -1)
+	expect("after sequences can wrap", 1, -1)
 
 	for id := range batch.ProducerID(maxWindows + 1) {
 		h.original(nth(id, 5))
@@ -106,9 +107,9 @@ func TestInheritanceIsBounded(t *testing.T) {
 	h.now = h.now.Add(failoverWindow - 1)
 	h.Expire(h.now)
 	expect("caught up", maxWindows-1, -1)
-	expect("one too many has caught up", maxWindows, 2*maxWindows)
+	expect("caught up past the limit", maxWindows, 2*maxWindows)
 	h.now = h.now.Add(1)
-	expect("after the succession", maxWindows, -1)
+	expect("after the failover window", maxWindows, -1)
 	h.BeginTerm(3, h.next, h.now)
-	expect("in the next one", maxWindows, -1)
+	expect("in the next term", maxWindows, -1)
 }

@@ -8,32 +8,35 @@ import (
 )
 
 const (
-	// putOffMax is how many incarnations of producers are noted in PutOffKept. At the bound no other is noted, and what lies
-	// behind its batches is judged as it is.
+	// maxRejections limits the producer epochs recorded per RejectionTTL. Gaps of any others get
+	// the plain decision.
 	maxRejections = 4096
-	// PutOffKept is how long a note stands at least after a batch was put off last, and half of how long it does at most.
-	// What a client had on its way when it was refused arrives within that, and it has begun again from the first.
+	// RejectionTTL is the minimum lifetime of an entry after the latest rejection; the maximum is
+	// twice that. Within it, the client's other batches in flight arrive and it retries from the
+	// first.
 	RejectionTTL = 10 * time.Second
 )
 
-// PutOff notes which batches were refused a moment ago for a reason that passes: they come again.
+// RetriableRejections tracks the batches that recently got a retriable error and will be retried.
 //
-// A producer sends batches A and B at once. A comes while this replica does not lead yet, and is refused; a moment later it
-// leads, B comes, and A is missing. That B is out of order is true, and makes some clients give up, where they only have to
-// send both again, in order. So while a note stands, what lies behind the noted batches is put off, too.
+// A producer sends A and B together. A arrives just before this replica becomes leader and is
+// rejected. B arrives just after and has a gap. Some clients give up on that error although they
+// only need to resend both in order. While an entry lasts, later batches therefore get a retriable
+// error too.
 //
-// What is refused for no other reason than that does not make a note stand longer: a producer that has lost a batch
-// hears of it when the note ends.
+// Those rejections do not extend the entry's lifetime, so a producer that really lost a batch gets
+// the error when the entry expires.
 type RetriableRejections struct {
-	// young holds the notes since began, old those of PutOffKept before. A note that is renewed is in both.
+	// current holds the entries since rotatedAt, previous those of the RejectionTTL before. A
+	// renewed entry is in both.
 	current, previous map[producerEpoch]*sequenceRange
 	rotatedAt         time.Time
 }
 
-// sequences are those of batches that were put off: the first of the first one, the last of the last one.
+// sequenceRange spans the rejected batches of one producer epoch.
 type sequenceRange struct{ lowest, highest batch.Sequence }
 
-// Note notes a batch that is refused for a reason that passes, and is no success.
+// Add records a batch that got a retriable error.
 func (o *RetriableRejections) Add(s batch.Identity, now time.Time) {
 	if s.ID < 0 {
 		return
@@ -53,8 +56,8 @@ func (o *RetriableRejections) Add(s batch.Identity, now time.Time) {
 	}
 }
 
-// Outruns reports whether a batch is out of order only because of batches before it that were put off, the one that must
-// come next among them. It is put off, too, then.
+// ExplainGap reports whether s is out of order only because of recorded batches, including the
+// expected one. If so it records s as well, and the caller must return a retriable error.
 func (o *RetriableRejections) ExplainGap(d dedupe.Decision, s batch.Identity, now time.Time) bool {
 	if d.Outcome != dedupe.OutOfOrder || d.Reason == dedupe.Stale {
 		return false
@@ -64,11 +67,11 @@ func (o *RetriableRejections) ExplainGap(d dedupe.Decision, s batch.Identity, no
 	if entry == nil || !precedes(entry.lowest, s.First) || precedes(entry.highest, d.Expected) {
 		return false
 	}
-	entry.extend(s) // what comes behind s when those before it are stored waits for s
+	entry.extend(s) // once the earlier batches are stored, later ones wait for s
 	return true
 }
 
-// Drop ends a note when the last of its batches is on its way into the log.
+// Proposed drops an entry when the last of its batches is being appended.
 func (o *RetriableRejections) Proposed(s batch.Identity) {
 	if len(o.current)+len(o.previous) == 0 {
 		return
@@ -87,7 +90,7 @@ func (o *RetriableRejections) find(key producerEpoch) *sequenceRange {
 	return o.previous[key]
 }
 
-// age lets go what was noted too long ago.
+// rotate drops expired entries.
 func (o *RetriableRejections) rotate(now time.Time) {
 	age := now.Sub(o.rotatedAt)
 	if age < RejectionTTL {

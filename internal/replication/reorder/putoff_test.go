@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
-// Notes are bounded in number and in time.
-func TestNotesOfWhatWasPutOff(t *testing.T) {
+// Entries are limited in number and lifetime.
+func TestRetriableRejectionsAreLimited(t *testing.T) {
 	stamp := func(id batch.ProducerID, first batch.Sequence) batch.Identity {
 		return batch.Identity{ID: id, First: first, Last: batch.AddSequence(first, 1)}
 	}
@@ -21,43 +21,43 @@ func TestNotesOfWhatWasPutOff(t *testing.T) {
 	o.Proposed(stamp(7, 5))
 	o.Add(batch.Identity{ID: -1}, now)
 	if o.ExplainGap(gap(5), stamp(7, 7), now) {
-		t.Fatal("put off without a note")
+		t.Fatal("gap explained without a rejection")
 	}
 	o.Add(stamp(7, 5), now)
-	o.Add(stamp(7, 3), now) // one that was late
+	o.Add(stamp(7, 3), now) // arrives late
 	if !o.ExplainGap(gap(3), stamp(7, 5), now) || !o.ExplainGap(gap(6), stamp(7, 7), now) || o.ExplainGap(gap(3), stamp(7, 3), now) {
-		t.Fatalf("notes %v", o.current)
+		t.Fatalf("unexpected entries %v", o.current)
 	}
 	if stale := (dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Stale, Expected: 6}); o.ExplainGap(stale, stamp(7, 4), now) {
-		t.Fatal("what is behind is put off")
+		t.Fatal("stale batch treated as a gap")
 	}
-	if o.Proposed(stamp(7, 5)); len(o.current) != 1 { // 7 and 8 were put off, too
-		t.Fatal("the note is gone before its last batch is stored")
+	if o.Proposed(stamp(7, 5)); len(o.current) != 1 { // 7 and 8 were rejected too
+		t.Fatal("entry dropped before its last batch was proposed")
 	}
 	if !o.ExplainGap(gap(8), stamp(7, 9), now) || o.ExplainGap(gap(11), stamp(7, 12), now) {
-		t.Fatalf("notes %v", o.current)
+		t.Fatalf("unexpected entries %v", o.current)
 	}
 	now = now.Add(RejectionTTL - 1)
 	o.Add(stamp(7, 9), now)
 	now = now.Add(RejectionTTL)
 	if !o.ExplainGap(gap(9), stamp(7, 11), now) {
-		t.Fatal("a note that was renewed is gone too soon")
+		t.Fatal("renewed entry expired early")
 	}
 	if o.Proposed(stamp(7, 11)); len(o.current)+len(o.previous) != 0 {
-		t.Fatalf("notes %v, %v", o.current, o.previous)
+		t.Fatalf("entries = %v, %v, want none", o.current, o.previous)
 	}
 	for id := range batch.ProducerID(maxRejections + 1) {
 		o.Add(stamp(id, 5), now)
 	}
 	if len(o.current) != maxRejections || !o.ExplainGap(gap(5), stamp(0, 7), now) || o.ExplainGap(gap(5), stamp(maxRejections, 7), now) {
-		t.Fatalf("%d notes", len(o.current))
+		t.Fatalf("at the limit: %d entries, want maxRejections without the last producer", len(o.current))
 	}
 	now = now.Add(RejectionTTL)
-	o.Add(stamp(maxRejections, 5), now) // there is room again
+	o.Add(stamp(maxRejections, 5), now) // the rotation makes room
 	if !o.ExplainGap(gap(5), stamp(0, 7), now) || !o.ExplainGap(gap(5), stamp(maxRejections, 7), now) {
-		t.Fatalf("%d notes, %d old ones", len(o.current), len(o.previous))
+		t.Fatalf("after rotation: %d current and %d previous entries, want both generations in effect", len(o.current), len(o.previous))
 	}
 	if now = now.Add(2 * RejectionTTL); o.ExplainGap(gap(5), stamp(maxRejections, 7), now) || len(o.current)+len(o.previous) != 0 {
-		t.Fatal("notes stand for ever")
+		t.Fatal("entries did not expire after twice RejectionTTL")
 	}
 }

@@ -8,39 +8,44 @@ import (
 )
 
 const (
-	// successionLasts is how long a producer may wait for a leader that is none any more: with usual settings it believes in it
-	// for 5 minutes (metadata.max.age.ms), and waits for its answer for another one.
+	// failoverWindow is how long a producer may keep waiting for a deposed leader. By default it
+	// trusts its metadata for 5 minutes (metadata.max.age.ms) and waits another minute for the
+	// response.
 	failoverWindow = 6 * time.Minute
-	// DoubtLasts is how long one gap is doubted: longer than a thread of a busy client waits for a processor.
+	// GracePeriod is how long one gap gets retriable errors. It exceeds the time that a thread of a
+	// busy client waits for a CPU.
 	GracePeriod = time.Second
-	// doubtedMax is how many incarnations of producers are noted. At the bound the batches of others are judged as they are.
+	// maxGaps limits the tracked producer epochs. Gaps of any others get the plain decision.
 	maxGaps = 4096
 )
 
-// Succession is the time in which batches may still come back from an earlier leader.
+// FailoverGrace covers the time after a failover in which batches sent to the previous leader may
+// still be retried.
 //
-// librdkafka has sent A and B to a leader that is gone, and holds C back from the new one until both have failed. The thread of
-// the old leader puts A back into the queue, and counts B as ended; the thread of the new one sees that nothing is on its way, and
-// sends A and C; only then B is put back. The new leader has never seen B, so PutOff knows nothing of it, and that A was in order
-// says nothing of C. Therefore every gap is put off for a moment. The zero value doubts nothing.
+// librdkafka has sent A and B to a failed leader and holds C back until both have failed. The old
+// leader's thread requeues A and counts B as finished. The new leader's thread sees nothing in
+// flight and sends A and C before B is requeued. The new leader has never seen B, so
+// RetriableRejections cannot explain the gap, and A being in order says nothing about C. Every gap
+// therefore gets a short grace period. The zero value grants none.
 type FailoverGrace struct {
 	until time.Time
 	gaps  map[producerEpoch]observedGap
 }
 
-// doubt is a producer's newest gap.
+// observedGap is a producer's latest gap.
 type observedGap struct {
 	expected batch.Sequence
 	since    time.Time
 }
 
-// Succeed begins the succession of a leader that serves from now on.
+// NewFailoverGrace returns the FailoverGrace of a leader that starts serving at now.
 func NewFailoverGrace(now time.Time) FailoverGrace {
 	return FailoverGrace{until: now.Add(failoverWindow), gaps: make(map[producerEpoch]observedGap)}
 }
 
-// Doubts reports whether a batch is to be put off because one before it may have gone to an earlier leader. A producer that may
-// have been forgotten is put off only once: most likely its batch is in order, and some clients try no more than four times.
+// CoversGap reports whether s must get a retriable error because its predecessor may have gone to
+// an earlier leader. A possibly expired producer gets only one: its batch is probably in order, and
+// some clients try at most four times.
 func (u *FailoverGrace) CoversGap(d dedupe.Decision, s batch.Identity, now time.Time) bool {
 	gap := d.Reason == dedupe.Gap || d.Reason == dedupe.UnknownProducerNotFromZero
 	if !gap && d.Reason != dedupe.UnknownProducerMaybeExpired || !now.Before(u.until) {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// calls are the calls into the product that wait for something, each on a goroutine of its own. Whenever an event has
-// happened, all goroutines have come to rest before the next one.
+// calls tracks the blocking calls into the product, each on its own goroutine. After every event,
+// all of them are blocked or finished before the next event runs.
 type calls struct {
 	world   *world
 	waiting []*call
@@ -16,11 +16,12 @@ type calls struct {
 type call struct {
 	process  *process
 	cancel   context.CancelFunc
-	returned bool // written by the call's goroutine, read when that is at rest
+	returned bool // written by the call's goroutine, read after synctest.Wait
 	ended    func()
 }
 
-// begin has a call made in a process. ended happens when it has returned; after limit its context ends.
+// begin starts a call in a process. Its context is canceled after limit, and ended runs after it
+// returns.
 func (c *calls) begin(p *process, limit time.Duration, make func(context.Context), ended func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	made := &call{process: p, cancel: cancel, ended: ended}
@@ -34,7 +35,7 @@ func (c *calls) begin(p *process, limit time.Duration, make func(context.Context
 	p.wake()
 }
 
-// cancel ends the calls into a process that is gone.
+// cancel cancels the calls into a process that has exited.
 func (c *calls) cancel(p *process) {
 	for _, made := range c.waiting {
 		if made.process == p {
@@ -43,7 +44,7 @@ func (c *calls) cancel(p *process) {
 	}
 }
 
-// settle ends the calls that have returned, in the order in which they began.
+// settle completes the calls that have returned, in start order.
 func (c *calls) settle() {
 	if len(c.waiting) == 0 {
 		return

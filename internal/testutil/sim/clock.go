@@ -5,26 +5,26 @@ import (
 	"unsafe"
 )
 
-// clock is the clock of a node's process: its monotonic part follows virtual time, its wall part can be set.
+// clock is a node's clock. Its monotonic part follows virtual time, and its wall part can jump.
 type clock struct {
 	world *world
-	wall  time.Duration // how far the wall clock was moved
+	wall  time.Duration // offset of the wall clock
 }
 
-// Now implements replica.Clock.
+// Now implements raftgroup.Clock.
 func (c *clock) Now() time.Time { return moment(c.world.now, c.wall) }
 
 const (
-	// monotonicFlag, and above secondShift bits of nanoseconds the seconds since 1885, are how package time represents a
-	// time with a monotonic reading.
+	// Package time represents a time with a monotonic reading as monotonicFlag, the seconds since
+	// 1885, and secondShift bits of nanoseconds.
 	monotonicFlag = 1 << 63
 	secondShift   = 30
-	// startSeconds is when a run begins: some day of 2026.
+	// startSeconds is the start of every run, a day in 2026.
 	startSeconds = 4450000000
 )
 
-// moment returns the time after so much virtual time, with the wall clock moved by whole seconds, as setting the clock of a
-// machine does, and the monotonic one not. Package time has no call for that, so it is done in its representation.
+// moment returns the time at virtual, with only the wall clock shifted by whole seconds, as when a
+// machine's clock is set. Package time has no API for that, so moment writes its representation.
 func moment(virtual, wall time.Duration) time.Time {
 	var start time.Time
 	raw := (*struct {

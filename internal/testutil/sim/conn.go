@@ -9,30 +9,30 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// conn is a client's connection to a process: requests arrive in order, and are answered in order.
+// conn is a client connection to a process. Requests and responses stay in order.
 type conn struct {
-	producer *producer
-	process  *process      // nil: nobody listens
-	attempts []*attempt    // not answered yet
-	answers  []*attempt    // whose answers are on their way back
-	there    time.Duration // when the newest request arrives
-	back     time.Duration // when the newest answer does
-	closed   bool
+	producer       *producer
+	process        *process      // nil if the node is down
+	attempts       []*attempt    // without a response yet
+	responses      []*attempt    // whose responses are in flight
+	lastRequestAt  time.Duration // arrival of the latest request
+	lastResponseAt time.Duration // arrival of the latest response
+	closed         bool
 }
 
 // attempt is one transmission of a batch.
 type attempt struct {
 	producer *producer
 	conn     *conn
-	send     *send
-	sure     bool // when it was sent all earlier batches were answered
+	send     *sentBatch
+	oldest   bool // all earlier batches were acknowledged when it was sent
 	bytes    []byte
-	taken    bool
-	done     bool // ack is the answer
+	released bool
+	done     bool // ack is set
 	ack      partition.Ack
 }
 
-// dial connects to a node: mostly to the one that leads.
+// dial connects to a node, usually the leader.
 func (c *producer) dial() *conn {
 	w := c.world
 	to := w.node(c.spec.nodes[w.rng.IntN(len(c.spec.nodes))])
@@ -47,20 +47,20 @@ func (c *producer) dial() *conn {
 	return made
 }
 
-// busy reports whether something is on its way.
+// busy reports whether a request is outstanding.
 func (c *conn) busy() bool { return len(c.attempts) > 0 }
 
 func (c *conn) send(a *attempt) {
 	w := c.producer.world
 	a.conn = c
 	c.attempts = append(c.attempts, a)
-	c.there = max(c.there, w.now+w.between(20*time.Microsecond, w.swarm.Latency))
+	c.lastRequestAt = max(c.lastRequestAt, w.now+w.between(20*time.Microsecond, w.swarm.Latency))
 	p := c.process
 	if p == nil || p.ended {
-		w.after(c.there-w.now, c.broken)
+		w.after(c.lastRequestAt-w.now, c.broken)
 		return
 	}
-	w.after(c.there-w.now, func() { p.laterFrom(c, 0, func() { p.submit(a) }) })
+	w.after(c.lastRequestAt-w.now, func() { p.laterFrom(c, 0, func() { p.submit(a) }) })
 	w.after(w.swarm.RequestTimeout, func() {
 		if !c.closed && !a.done {
 			c.broken()
@@ -68,20 +68,20 @@ func (c *conn) send(a *attempt) {
 	})
 }
 
-// offline answers in place of a replica that could not be opened.
-var offline = partition.OpenOffline(0, errRotten)
+// offline stands in for a replica that failed to open.
+var offline = partition.OpenOffline(0, errBitRot)
 
-// submit hands a batch to the partition.
+// submit submits a batch to the partition.
 func (p *process) submit(a *attempt) {
 	w := p.node.world
 	m := p.replicas[a.producer.spec.group]
 	a.bytes = append([]byte(nil), a.send.bytes...)
 	header, fault := batch.CheckProduce(a.bytes)
 	if fault != batch.FaultNone {
-		panic("sim: a client's batch is bad: " + fault.String())
+		panic("sim: invalid client batch: " + fault.String())
 	}
 	group := a.producer.spec.group
-	w.trace.add(w.now, "g%d producer %d batch %d at %d", group, a.send.number, a.send.place, p.node.id)
+	w.trace.add(w.now, "g%d producer %d batch %d at %d", group, a.send.number, a.send.position, p.node.id)
 	p.waiting++
 	replica := offline
 	if m != nil {
@@ -94,36 +94,37 @@ func (p *process) submit(a *attempt) {
 	}
 }
 
-// Taken implements partition.Done. The connection's buffer is overwritten by the next request.
+// ReleaseBuffer implements partition.Completion. It overwrites the buffer, as the next request
+// would.
 func (a *attempt) ReleaseBuffer() {
-	if a.taken {
-		a.producer.world.fail("a batch is taken twice")
+	if a.released {
+		a.producer.world.fail("ReleaseBuffer called twice")
 	}
-	a.taken = true
+	a.released = true
 	for i := range a.bytes {
 		a.bytes[i] = 0xee
 	}
 }
 
-// Done implements partition.Done.
+// Done implements partition.Completion.
 func (a *attempt) Done(ack partition.Ack) {
 	c, w := a.conn, a.producer.world
-	if !a.taken || a.done {
-		w.fail("an answer before the batch is taken, or a second one")
+	if !a.released || a.done {
+		w.fail("Done called twice or before ReleaseBuffer")
 	}
 	a.done, a.ack = true, ack
 	if ack.Err == nil {
 		w.checkStored(a)
-		if ack.Decision.Outcome == dedupe.Duplicate && !a.send.answered && a.producer.spec.ledger.inherited[ack.Base] {
-			w.counts[inheritedAnswered]++
+		if ack.Decision.Outcome == dedupe.Duplicate && !a.send.done && a.producer.spec.ledger.inherited[ack.Base] {
+			w.counts[inheritedAcked]++
 		}
 	}
 	c.process.waiting--
 	c.deliver()
 }
 
-// checkStored judges an answer when it is given: the batch must be in the leader's log, and with acks=all in those of as many
-// replicas as min.insync.replicas says. Of a node that is down it is not known.
+// checkStored checks an acknowledgment when it is made. The batch must be in the leader's log and,
+// with acks=all, in min.insync.replicas logs. A node that is down counts as having it.
 func (w *world) checkStored(a *attempt) {
 	p, spec := a.conn.process, a.producer.spec
 	have := 0
@@ -132,49 +133,49 @@ func (w *world) checkStored(a *attempt) {
 		if other == nil || other.log.Segments().NextOffset() > a.ack.Base {
 			have++
 		} else if other.process == p {
-			w.fail("node %d group %d: offset %d is answered, and not in the log", id, spec.group, a.ack.Base)
+			w.fail("node %d group %d: offset %d is acknowledged but not in the leader's log", id, spec.group, a.ack.Base)
 		}
 	}
 	want := max(w.swarm.MinInSync, len(spec.nodes)/2+1)
 	if a.producer.acks == -1 && have < want {
-		w.fail("node %d group %d: offset %d is answered, and in %d logs, want %d", p.node.id, spec.group, a.ack.Base, have, want)
+		w.fail("node %d group %d: acknowledged offset %d is in %d logs, want %d", p.node.id, spec.group, a.ack.Base, have, want)
 	}
 }
 
-// deliver sends the answers that are due, in order.
+// deliver sends the completed responses in order.
 func (c *conn) deliver() {
 	w := c.producer.world
 	for len(c.attempts) > 0 && c.attempts[0].done && !c.closed {
 		a := c.attempts[0]
-		c.attempts, c.answers = c.attempts[1:], append(c.answers, a)
-		c.back = max(c.back, w.now+w.between(20*time.Microsecond, w.swarm.Latency))
-		w.after(c.back-w.now, func() { a.arrive() })
+		c.attempts, c.responses = c.attempts[1:], append(c.responses, a)
+		c.lastResponseAt = max(c.lastResponseAt, w.now+w.between(20*time.Microsecond, w.swarm.Latency))
+		w.after(c.lastResponseAt-w.now, func() { a.arrive() })
 	}
 }
 
-// arrive brings an answer to the client. One of a connection that was closed meanwhile is lost.
+// arrive delivers a response to the client, unless the connection was closed.
 func (a *attempt) arrive() {
 	if !a.conn.closed {
-		a.conn.answers = a.conn.answers[1:]
-		a.producer.answered(a, a.ack)
+		a.conn.responses = a.conn.responses[1:]
+		a.producer.onResponse(a, a.ack)
 	}
 }
 
-// broken ends the connection: it was closed by the other side, or nobody answers.
+// broken closes the connection after a reset or a timeout.
 func (c *conn) broken() {
 	if !c.closed {
 		c.close()
 	}
 }
 
-// close ends the connection. What became of the requests on it is unknown.
+// close closes the connection. Its outstanding requests have an unknown outcome.
 func (c *conn) close() {
 	if c.closed {
 		return
 	}
 	c.closed = true
-	lost := append(c.answers, c.attempts...)
-	c.answers, c.attempts = nil, nil
+	lost := append(c.responses, c.attempts...)
+	c.responses, c.attempts = nil, nil
 	for _, a := range lost {
 		if c.process == nil {
 			c.producer.failed(a.send)

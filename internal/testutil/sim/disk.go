@@ -10,10 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// errRotten is why a replica could not be opened.
-var errRotten = errors.New("planted rot")
+// errBitRot is the cause for a replica that failed to open.
+var errBitRot = errors.New("injected bit rot")
 
-// fill leaves the disk little room, for a time. The process notices a little before or after.
+// fill leaves the disk almost no space for a while. The process notices immediately or at a failed
+// write.
 func (n *node) fill() {
 	w := n.world
 	free, total, err := n.disk.Space(dataDir)
@@ -22,43 +23,43 @@ func (n *node) fill() {
 	}
 	used := total - free
 	room := w.rng.Int64N(64 << 10)
-	w.trace.add(w.now, "disk of %d has room for %d bytes", n.id, room)
+	w.trace.add(w.now, "disk of node %d has %d bytes free", n.id, room)
 	n.disk.SetCapacity(used + room)
 	if n.leads() {
 		w.counts[leaderFull]++
 	}
 	n.full = n.full || w.chance(500)
-	w.after(w.away(), n.empty)
+	w.after(w.faultDuration(), n.freeDisk)
 }
 
-// empty gives the disk its room back.
-func (n *node) empty() {
-	n.world.trace.add(n.world.now, "disk of %d has room", n.id)
+// freeDisk restores the disk's capacity.
+func (n *node) freeDisk() {
+	n.world.trace.add(n.world.now, "disk of node %d has space again", n.id)
 	n.disk.SetCapacity(0)
 	n.full = false
 }
 
-// hang has the disk stand still, for a time: what is asked of it is not answered, and the process goes on as far as it can.
-func (n *node) hang() {
+// stall stalls the disk for a while. No I/O completes, but the process keeps running.
+func (n *node) stall() {
 	w := n.world
-	if n.hung {
+	if n.stalled {
 		return
 	}
-	w.trace.add(w.now, "disk of %d stands still", n.id)
+	w.trace.add(w.now, "disk of node %d stalls", n.id)
 	if n.leads() {
-		w.counts[leaderHung]++
+		w.counts[leaderStalled]++
 	}
-	n.hung = true
-	w.after(w.away(), n.goOn)
+	n.stalled = true
+	w.after(w.faultDuration(), n.unstall)
 }
 
-// goOn ends a hang.
-func (n *node) goOn() {
-	if !n.hung {
+// unstall ends a stall.
+func (n *node) unstall() {
+	if !n.stalled {
 		return
 	}
-	n.world.trace.add(n.world.now, "disk of %d goes on", n.id)
-	n.hung = false
+	n.world.trace.add(n.world.now, "disk of node %d resumes", n.id)
+	n.stalled = false
 	if n.process != nil {
 		n.process.wake()
 	}
@@ -74,11 +75,11 @@ func (n *node) leads() bool {
 	return false
 }
 
-// rot changes a byte of a replica of a partition whose node is down. One replica of a group is rotten at most, for good: a
-// replica that is damaged is rebuilt by nobody here, and the others are a majority.
+// rot corrupts one byte of a partition replica on a node that is down. At most one replica per Raft
+// group is corrupt. It is never repaired, and the others remain a majority.
 func (w *world) rot(n *node) {
 	spec := w.partitions[w.rng.IntN(len(w.partitions))]
-	if !spec.on(n.id) || n.process != nil || spec.rotten != 0 {
+	if !spec.on(n.id) || n.process != nil || spec.corruptNode != 0 {
 		return
 	}
 	name, size := n.durable(spec)
@@ -87,15 +88,15 @@ func (w *world) rot(n *node) {
 	}
 	at := w.rng.Int64N(size)
 	if err := n.flip(name, at, 1<<w.rng.IntN(8)); err != nil {
-		w.fail("rot of %s: %v", name, err)
+		w.fail("corrupt %s: %v", name, err)
 		return
 	}
-	w.trace.add(w.now, "node %d: byte %d of %s is rotten", n.id, at, name)
-	spec.rotten = n.id
+	w.trace.add(w.now, "node %d: corrupted byte %d of %s", n.id, at, name)
+	spec.corruptNode = n.id
 }
 
-// durable draws a file of a replica, and says how many of its bytes are durable beyond doubt: what is wrong with others may
-// be what a write has left that was interrupted, and is cut off.
+// durable picks a file of a replica and returns how many of its bytes are certainly durable.
+// Corruption past that point may be mistaken for a torn write and truncated.
 func (n *node) durable(spec *groupSpec) (name string, size int64) {
 	names, err := n.disk.List(spec.dir())
 	state, _, err2 := raftlog.OpenState(n.disk.KillClone(), dataDir, [16]byte{n.boot})
@@ -113,7 +114,7 @@ func (n *node) durable(spec *groupSpec) (name string, size int64) {
 	if len(files) == 0 {
 		return "", 0
 	}
-	name = files[n.world.rng.IntN(len(files))] // the oldest ones are not read at a start
+	name = files[n.world.rng.IntN(len(files))] // the oldest files are not read at startup
 	if first, isLog := strings.CutSuffix(name, ".log"); isLog {
 		var i seglog.Index
 		if _, err := fmt.Sscanf(first, "%d", &i); err != nil || i > mark.Segment {
@@ -135,7 +136,7 @@ func (n *node) durable(spec *groupSpec) (name string, size int64) {
 	return name, size
 }
 
-// flip changes bits of a byte of a file.
+// flip flips bits of one byte in a file.
 func (n *node) flip(name string, at int64, bits byte) error {
 	f, err := n.disk.Open(name)
 	if err != nil {
@@ -148,10 +149,11 @@ func (n *node) flip(name string, at int64, bits byte) error {
 	return errors.Join(err, err2, f.SyncData(), f.Close())
 }
 
-// reread reads all that the rotten replica of a partition holds: it is what is committed, or is said to be damaged. At the end there
-// may be what a deposed leader has left, which nobody has cut off yet.
+// reread reads the whole log of a partition's corrupt replica. Each entry must be the committed one
+// or be reported as corrupt. The log may end with a deposed leader's entries that are not truncated
+// yet.
 func (w *world) reread(spec *groupSpec) {
-	m := w.replica(spec, spec.rotten)
+	m := w.replica(spec, spec.corruptNode)
 	if m == nil {
 		return
 	}
@@ -165,21 +167,21 @@ func (w *world) reread(spec *groupSpec) {
 			err = spec.ledger.committed(i, e)
 		}
 		switch {
-		case m.excused(err):
-			w.counts[rottenMet]++
+		case m.expectedCorruption(err):
+			w.counts[corruptAtRuntime]++
 		case err != nil:
-			w.fail("node %d group %d, which is rotten: entry %d: %v", spec.rotten, spec.group, i, err)
+			w.fail("node %d group %d (corrupt replica): entry %d: %v", spec.corruptNode, spec.group, i, err)
 			return
 		}
 	}
 }
 
-// excused reports whether an error is damage of a replica that is rotten.
-func (m *member) excused(err error) bool {
-	return m.spec.rotten == m.process.node.id && raftlog.IsCorruption(err)
+// expectedCorruption reports whether err is corruption on the replica that rot corrupted.
+func (m *member) expectedCorruption(err error) bool {
+	return m.spec.corruptNode == m.process.node.id && raftlog.IsCorruption(err)
 }
 
-// replica returns the replica of a group on a node, nil when there is none that runs.
+// replica returns a Raft group's running replica on a node, or nil.
 func (w *world) replica(spec *groupSpec, id uint32) *member {
 	if n := w.node(id); n != nil && n.process != nil {
 		return n.process.replicas[spec.group]

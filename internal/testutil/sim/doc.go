@@ -1,28 +1,33 @@
-// Package sim runs whole clusters of replicas in one goroutine, in virtual time, with faults, and checks what they promise.
-// It is test support.
+// Package sim is a deterministic simulator for tests. It runs whole clusters of replicas on one
+// goroutine in virtual time, injects faults, and checks the guarantees.
 //
-// A run is a function of its seed: one PCG source draws the cluster, its faults (Swarm) and every delay, and all that
-// happens is an event of one queue ordered by time. Product code runs inside events only: replicas and flushers are
-// stepped, files are in memory (vfs/memfs), the clock is virtual, messages between replicas pass a simulated network.
-// Raft takes its jitter from crypto/rand, so a run belongs into a test that has called cryptotest.SetGlobalRandom; the few
-// calls that block run on goroutines of a testing/synctest bubble and are waited for, one event at a time.
+// A run is a function of its seed. One PCG source draws the cluster, its faults (Swarm) and every
+// delay, and everything that happens is an event in one time-ordered queue. Product code runs only
+// inside events: replicas and flushers are stepped, files are in memory (vfs/memfs), and the clock
+// and network are simulated. Raft takes its jitter from crypto/rand, so the test must call
+// cryptotest.SetGlobalRandom. The few blocking calls run on goroutines in a testing/synctest bubble
+// and are awaited after each event.
 //
-// The path of a batch: producer → (request, delay) → node → Partition.Submit → turns and flushes as events → messages →
-// (link, delay, loss) → other nodes → commit → Done → (answer, delay) → producer → history.
+// The path of a batch: a producer sends it with a delay to a node, which calls
+// partition.Replica.Submit. Turns and flushes run as events, and Raft messages cross links with
+// delay and loss. After the commit, the response returns with a delay and the producer records it
+// in the history.
 //
-// A run has two phases. Safety: everything may fail, each node comes back in the end. Liveness: all is healed and nothing
-// fails any more; all that was begun must end, and each partition must take a new batch, within a bounded time.
+// A run has two phases. In the safety phase anything may fail, and every node eventually returns.
+// In the liveness phase all faults are healed; every outstanding request must complete, and every
+// partition must accept a new batch, within a time limit.
 //
-// What is checked, outside of the system:
+// Invariants, checked from outside the system:
 //
-//  1. What was answered stands at its offset, once and in order; nothing else stands there (package history).
-//  2. Committed entries never differ between replicas, nor from one run of a process to the next: index, term, bytes.
-//  3. Every committed batch is what the rule would have made, at the next offset, stamped with its entry's term; and each
-//     base snapshot on each disk is, byte for byte, the state that a second application of the log comes to.
-//  4. A term has one leader.
-//  5. At one process the term and the high watermark do not go back.
-//  6. A batch of which all earlier ones are answered is never refused by sequence or epoch.
-//  7. A confirmed read sees all that was answered before it began.
-//  8. Nobody waits when all is quiet.
-//  9. No replica goes offline, and no process ends, but for a fault that the run has planted.
+//  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
+//     (package history).
+//  2. Committed entries have the same index, term and bytes on all replicas and across restarts.
+//  3. Every committed batch passes deduplication, has the next offset and carries its entry's term.
+//     Every snapshot on every disk matches an independent replay of the log byte for byte.
+//  4. A term has at most one leader.
+//  5. Within one process, the term and the high watermark never decrease.
+//  6. A batch whose predecessors are all acknowledged is never rejected for its sequence or epoch.
+//  7. A read after ReadIndex sees everything that was acknowledged before it started.
+//  8. No request is left waiting once the cluster is idle.
+//  9. A replica goes offline, or a process exits, only because of an injected fault.
 package sim

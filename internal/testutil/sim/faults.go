@@ -11,10 +11,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// errSync is what a disk says whose write has failed.
-var errSync = errors.New("planted failure of a sync")
+// errSync is the error of an injected fsync failure.
+var errSync = errors.New("injected fsync failure")
 
-// plan begins all kinds of faults and chores that the swarm has.
+// plan schedules the faults and maintenance tasks of the swarm.
 func (w *world) plan() {
 	s := w.swarm
 	onOne := func(mean time.Duration, act func(*node)) {
@@ -29,33 +29,33 @@ func (w *world) plan() {
 		}
 	})
 	onOne(s.Pause, (*node).pause)
-	onOne(s.Cut, (*node).cutOff)
+	onOne(s.Cut, (*node).isolate)
 	w.every(s.Reset, func() {
 		a, b := w.twoNodes()
 		w.trace.add(w.now, "connections of %d and %d are reset", a, b)
 		w.net.reset(a, b)
 	})
 	onOne(s.Full, (*node).fill)
-	onOne(s.Hang, (*node).hang)
+	onOne(s.Hang, (*node).stall)
 	w.every(s.Rot, func() { w.rot(w.nodes[w.rng.IntN(len(w.nodes))]) })
 	w.every(s.Depose, func() { w.depose(w.groups[w.rng.IntN(len(w.groups))]) })
 	onOne(s.SyncFailure, func(n *node) {
-		w.trace.add(w.now, "node %d: the next sync fails", n.id)
+		w.trace.add(w.now, "node %d: the next fsync will fail", n.id)
 		n.disk.FailSync(errSync)
 	})
 	onOne(s.ClockJump, func(n *node) {
 		n.clock.wall = time.Duration(w.rng.Int64N(7200)-3600) * time.Second
-		w.trace.add(w.now, "node %d: clock set by %v", n.id, n.clock.wall)
+		w.trace.add(w.now, "node %d: wall clock offset set to %v", n.id, n.clock.wall)
 	})
 	w.every(300*time.Millisecond, func() { w.nodes[w.rng.IntN(len(w.nodes))].disk.WriteBack(s.Unsynced, w.rng) })
 	w.every(s.Transfer, w.transfer)
 	w.every(s.Leap, func() { w.leap(w.victim()) })
 	w.every(s.Rest, w.rest)
-	w.every(s.Retain, func() { w.housekeep(raftgroup.TaskRetention) })
-	w.every(s.Expire, func() { w.housekeep(raftgroup.TaskExpireProducers) })
+	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
+	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }
 
-// victim draws a node: half of the time one that leads.
+// victim picks a node, a leader half of the time.
 func (w *world) victim() *node {
 	if m := w.leader(w.groups[w.rng.IntN(len(w.groups))]); m != nil && w.chance(500) {
 		return m.process.node
@@ -63,8 +63,8 @@ func (w *world) victim() *node {
 	return w.nodes[w.rng.IntN(len(w.nodes))]
 }
 
-// leap ends a machine, and soon afterwards lets a long time pass in which nothing runs: what is kept for a follower that is
-// away is not kept for ever.
+// leap powers a machine off and then skips minutes of time, so that leaders stop keeping segments
+// for it.
 func (w *world) leap(n *node) {
 	n.powerOff()
 	w.after(w.between(0, 2*time.Second), func() {
@@ -72,16 +72,18 @@ func (w *world) leap(n *node) {
 			return
 		}
 		by := w.between(5*time.Minute, 12*time.Minute)
-		w.trace.add(w.now, "nothing runs for %v", by)
+		w.trace.add(w.now, "time skips %v", by)
 		w.now += by
-		w.leapt += by
+		w.skipped += by
 	})
 }
 
-// away is how long a fault lasts.
-func (w *world) away() time.Duration { return w.between(10*time.Millisecond, w.swarm.Away) }
+// faultDuration draws how long a fault lasts.
+func (w *world) faultDuration() time.Duration {
+	return w.between(10*time.Millisecond, w.swarm.MaxDowntime)
+}
 
-// crash ends a process of the node, and has another one start after a time. What was written is there.
+// crash kills the node's process and schedules a restart. Written data survives.
 func (n *node) crash(p *process) {
 	if p == nil || p.ended {
 		return
@@ -91,13 +93,13 @@ func (n *node) crash(p *process) {
 	w.counts["crashes"]++
 	p.end()
 	n.disk = n.disk.KillClone()
-	n.gone()
+	n.onExit()
 }
 
-// stop ends a process in good order: everybody who waits hears something, and the files are closed.
+// stop shuts a process down cleanly: every waiter gets a response, and the files are closed.
 func (n *node) stop() {
 	p := n.process
-	if p == nil || p.frozen || n.hung {
+	if p == nil || p.frozen || n.stalled {
 		return
 	}
 	w := n.world
@@ -120,40 +122,41 @@ func (n *node) stop() {
 		w.fail("node %d: close: %v", n.id, err)
 	}
 	if p.waiting > 0 {
-		w.fail("node %d is stopped, and %d batches were not answered", n.id, p.waiting)
+		w.fail("node %d stopped with %d batches still waiting for a response", n.id, p.waiting)
 	}
 	p.end()
 	n.disk = n.disk.KillClone()
-	n.gone()
+	n.onExit()
 }
 
-// powerOff ends the machine: of what was not durable, parts are there.
+// powerOff simulates a power loss. Only part of the data that was not fsynced survives.
 func (n *node) powerOff() {
 	if n.process == nil {
 		return
 	}
 	w := n.world
-	w.trace.add(w.now, "machine %d goes down", n.id)
+	w.trace.add(w.now, "node %d loses power", n.id)
 	w.counts["power failures"]++
 	n.process.end()
 	n.disk = n.disk.CrashClone(w.swarm.Unsynced, w.rng)
 	n.boot++
-	n.gone()
+	n.onExit()
 }
 
-func (n *node) gone() {
+func (n *node) onExit() {
 	w := n.world
 	n.disk.FailSync(nil)
 	for _, other := range w.nodes {
 		if other != n {
-			w.net.hearLost(other.id, n.id)
+			w.net.reportDown(other.id, n.id)
 		}
 	}
-	w.after(w.away(), n.restart)
+	w.after(w.faultDuration(), n.restart)
 }
 
-// cutOff cuts directions between the node and others: one, or all of one kind, or all.
-func (n *node) cutOff() {
+// isolate partitions the node for a while: from one peer, in one direction from all peers, or
+// completely.
+func (n *node) isolate() {
 	w := n.world
 	mode := w.rng.IntN(4)
 	one := w.nodes[w.rng.IntN(len(w.nodes))]
@@ -169,20 +172,20 @@ func (n *node) cutOff() {
 			cut = append(cut, w.net.link(other.id, n.id))
 		}
 	}
-	w.trace.add(w.now, "node %d is cut off, mode %d, from %d", n.id, mode, one.id)
+	w.trace.add(w.now, "node %d is partitioned, mode %d, peer %d", n.id, mode, one.id)
 	for _, l := range cut {
 		l.cut = true
 	}
-	w.after(w.away(), func() {
-		w.trace.add(w.now, "node %d is not cut off any more", n.id)
+	w.after(w.faultDuration(), func() {
+		w.trace.add(w.now, "partition of node %d heals", n.id)
 		for _, l := range cut {
 			l.cut = false
 		}
 	})
 }
 
-// depose has the others of a group take their leader's process for gone, while nothing passes between it and them: they elect
-// another one, and what the leader goes on to take in is of no use. Soon it is to lead again.
+// depose partitions a leader and reports it as down to the others. They elect a new leader, so
+// whatever the old one still accepts is lost. Soon afterwards it is made leader again.
 func (w *world) depose(spec *groupSpec) {
 	m := w.leader(spec)
 	if m == nil {
@@ -193,7 +196,7 @@ func (w *world) depose(spec *groupSpec) {
 	var cut []*link
 	for _, other := range w.nodes {
 		if other != n {
-			w.net.hearLost(other.id, n.id)
+			w.net.reportDown(other.id, n.id)
 			cut = append(cut, w.net.link(n.id, other.id), w.net.link(other.id, n.id))
 		}
 	}
@@ -201,7 +204,7 @@ func (w *world) depose(spec *groupSpec) {
 		l.cut = true
 	}
 	if w.swarm.Expire > 0 {
-		w.after(w.between(0, 100*time.Millisecond), func() { w.housekeep(raftgroup.TaskExpireProducers) })
+		w.after(w.between(0, 100*time.Millisecond), func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 	}
 	w.after(w.between(100*time.Millisecond, 1500*time.Millisecond), func() {
 		w.trace.add(w.now, "node %d is back", n.id)
@@ -218,39 +221,39 @@ func (w *world) twoNodes() (a, b uint32) {
 	return w.nodes[i].id, w.nodes[j].id
 }
 
-// transfer has a partition's leader hand over to another replica.
+// transfer transfers a random Raft group's leadership to a random replica.
 func (w *world) transfer() {
 	spec := w.groups[w.rng.IntN(len(w.groups))]
 	to := spec.nodes[w.rng.IntN(len(spec.nodes))]
-	if spec.rotten != 0 && w.chance(500) {
-		to = spec.rotten
+	if spec.corruptNode != 0 && w.chance(500) {
+		to = spec.corruptNode
 	}
-	w.handOver(spec, to)
+	w.transferTo(spec, to)
 }
 
-// leadAgain is handOver as long as anything may happen.
+// leadAgain is transferTo, but only in the safety phase.
 func (w *world) leadAgain(spec *groupSpec, to uint32) {
 	if !w.healed {
-		w.handOver(spec, to)
+		w.transferTo(spec, to)
 	}
 }
 
-func (w *world) handOver(spec *groupSpec, to uint32) {
+func (w *world) transferTo(spec *groupSpec, to uint32) {
 	if m := w.leader(spec); m != nil && !m.process.frozen {
-		w.trace.add(w.now, "g%d: leader %d hands over to %d", spec.group, m.process.node.id, to)
+		w.trace.add(w.now, "g%d: leader %d transfers leadership to %d", spec.group, m.process.node.id, to)
 		m.raft.TransferLeadership(replicaOn(to))
 		m.process.wake()
 	}
 }
 
-func (w *world) housekeep(chores raftgroup.MaintenanceTask) {
+func (w *world) scheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	for _, n := range w.nodes {
 		if p := n.process; p != nil && !p.frozen {
 			for _, m := range p.ordered() {
-				if partition, ok := m.raft.(*partition.Replica); ok && chores == raftgroup.TaskRetention {
+				if partition, ok := m.raft.(*partition.Replica); ok && tasks == raftgroup.TaskRetention {
 					partition.ApplyRetention(math.MaxInt64)
 				} else {
-					m.raft.ScheduleMaintenance(chores)
+					m.raft.ScheduleMaintenance(tasks)
 				}
 			}
 			p.wake()
@@ -258,7 +261,7 @@ func (w *world) housekeep(chores raftgroup.MaintenanceTask) {
 	}
 }
 
-// leader returns the member that serves the group in the newest term, nil when there is none.
+// leader returns the ready leader with the highest term, or nil.
 func (w *world) leader(spec *groupSpec) *member {
 	var newest *member
 	for _, id := range spec.nodes {
@@ -286,8 +289,8 @@ func (w *world) heal() {
 	}
 	for _, n := range w.nodes {
 		n.disk.FailSync(nil)
-		n.empty()
-		n.goOn()
+		n.freeDisk()
+		n.unstall()
 		if n.process != nil {
 			n.process.thaw()
 		}
@@ -303,7 +306,7 @@ func (p *groupSpec) voters() []uint64 {
 	return ids
 }
 
-// dir is where a group's files lie.
+// dir returns the Raft group's directory.
 func (p *groupSpec) dir() string { return groupDir(p.group) }
 
 func groupDir(g seglog.GroupID) string { return dataDir + "/groups/" + string(rune('0'+g)) }

@@ -5,29 +5,29 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// judge looks at the end of all: nothing is under way any more.
-func (w *world) judge() {
+// checkFinalState runs the final checks, when nothing is in flight any more.
+func (w *world) checkFinalState() {
 	for _, n := range w.nodes {
 		if n.process != nil && n.process.waiting > 0 {
-			w.fail("node %d holds %d batches that nobody waits for", n.id, n.process.waiting)
+			w.fail("node %d holds %d batches that no client waits for", n.id, n.process.waiting)
 		}
 	}
 	for _, p := range w.partitions {
 		if p.newer() {
-			w.judgeNewer(p)
+			w.checkNewer(p)
 			continue
 		}
-		w.judgePartition(p)
+		w.checkPartition(p)
 	}
-	w.raft0.judge()
+	w.metadataGroup.checkFinalState()
 	if w.failed() {
 		return
 	}
-	w.judgeTables()
+	w.checkProducerStates()
 }
 
-// judgePartition reads the whole partition, and compares its replicas.
-func (w *world) judgePartition(p *groupSpec) {
+// checkPartition reads the whole partition and compares its replicas.
+func (w *world) checkPartition(p *groupSpec) {
 	m := w.leader(p)
 	if m == nil {
 		w.fail("group %d has no leader", p.group)
@@ -35,7 +35,7 @@ func (w *world) judgePartition(p *groupSpec) {
 	}
 	s := m.partition.Status()
 	for _, id := range p.nodes {
-		if p.rotten == id {
+		if p.corruptNode == id {
 			continue
 		}
 		other := w.replica(p, id).partition.Status()
@@ -47,7 +47,7 @@ func (w *world) judgePartition(p *groupSpec) {
 	for next := s.LogStart; next < s.HighWatermark; {
 		after := w.consume(m, next, 1<<20)
 		if after == next {
-			w.fail("group %d: nothing is read at offset %d", p.group, next)
+			w.fail("group %d: empty read at offset %d", p.group, next)
 			return
 		}
 		next = after
@@ -57,9 +57,9 @@ func (w *world) judgePartition(p *groupSpec) {
 	}
 }
 
-// judgeTables has each replica end its segment and write the state behind it, and compares these states. Moving the log
-// start to the end does that.
-func (w *world) judgeTables() {
+// checkProducerStates makes each replica roll its segment and write a snapshot, by deleting all
+// records, and compares the snapshots.
+func (w *world) checkProducerStates() {
 	ends := map[seglog.GroupID]batch.Offset{}
 	for _, p := range w.partitions {
 		if p.newer() {
@@ -72,18 +72,18 @@ func (w *world) judgeTables() {
 	w.runUntil(w.now+quietTime, func() bool { return false })
 	for _, p := range w.partitions {
 		for _, id := range p.nodes {
-			if p.rotten == id || p.newer() {
+			if p.corruptNode == id || p.newer() {
 				continue
 			}
 			m := w.replica(p, id)
-			m.watchBases()
+			m.checkSnapshots()
 			compared := false
-			for i, known := range m.watched.bases {
+			for i, known := range m.watched.snapshots {
 				compared = compared || known && p.ledger.at(i) != nil && p.ledger.at(i).high == ends[p.group]
 			}
 			if !compared && ends[p.group] > 0 {
-				w.fail("group %d: node %d has no base snapshot of the end, offset %d: it has %v, status %+v, segments %+v", p.group, id,
-					ends[p.group], m.watched.bases, m.partition.Status(), m.log.Segments().Segments())
+				w.fail("group %d: node %d has no snapshot at the log end, offset %d: snapshots %v, status %+v, segments %+v", p.group, id,
+					ends[p.group], m.watched.snapshots, m.partition.Status(), m.log.Segments().Segments())
 			}
 		}
 	}

@@ -10,61 +10,62 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// ledger is what is known of one partition beside its replicas: its committed log, as it was seen first, and the state to
-// which a second application of it comes.
+// ledger is the reference model of one Raft group: its committed log as first observed, and the
+// state from an independent replay.
 type ledger struct {
-	entries []record // of index 2 and up, without a gap
+	entries []record // consecutive from index 2
 	early   map[seglog.Index]arrival
 	leaders map[batch.Term]seglog.ReplicaID
-	term    batch.Term // the newest of leaders
-	// forgets are entries that forget producers, with their terms, of leaders that were deposed; cut counts those that were
-	// overwritten. inherited are the offsets of batches that were not known to be committed when the next leader was elected.
-	forgets   map[seglog.Index]batch.Term
-	cut       int
-	inherited map[batch.Offset]bool
+	term    batch.Term // highest term in leaders
+	// expiries holds the terms of deposed leaders' expire and evict entries; truncatedExpiries
+	// counts those that were overwritten. inherited holds the offsets of batches not known to be
+	// committed when the next leader was elected.
+	expiries          map[seglog.Index]batch.Term
+	truncatedExpiries int
+	inherited         map[batch.Offset]bool
 
-	birth    []byte
+	initial  []byte
 	machine  machine
 	logStart batch.Offset
 	high     batch.Offset
 
-	producers int          // how many numbers of producers were given out
-	acked     batch.Offset // behind the last batch that was answered
+	producers int          // producer numbers assigned so far
+	acked     batch.Offset // offset after the last acknowledged batch
 }
 
-// record is one committed entry, and the state behind it.
+// record is a committed entry and the state after it.
 type record struct {
 	term           batch.Term
-	sum            uint64 // of kind, version, term and data
-	state          uint64 // of the table's bytes
+	sum            uint64 // checksum of kind, version, term and data
+	state          uint64 // checksum of the encoded state
 	logStart, high batch.Offset
 }
 
-// arrival is an entry that was seen before those in front of it.
+// arrival is an entry that was observed before its predecessors.
 type arrival struct{ entry seglog.Entry }
 
-// machine is a second state.
+// machine is the reference state machine.
 type machine interface {
 	AppendTo(dst []byte) []byte
-	// command applies an entry that is no batch.
+	// command applies an entry that is not a batch.
 	command(e seglog.Entry) error
 }
 
-// table is the state of a partition.
+// table is the reference state of a partition.
 type table struct {
 	*dedupe.Table
-	forgotten int
+	expired int
 }
 
 func newLedger(m machine) *ledger {
 	return &ledger{
-		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, birth: m.AppendTo(nil),
-		forgets: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{},
+		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
+		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{},
 	}
 }
 
-// newborn is the body of the base snapshot with which the group is born.
-func (l *ledger) newborn() []byte { return l.birth }
+// initialSnapshot returns the body of the Raft group's first snapshot.
+func (l *ledger) initialSnapshot() []byte { return l.initial }
 
 var polynomial = crc64.MakeTable(crc64.ECMA)
 
@@ -73,7 +74,7 @@ func sumOf(e seglog.Entry) uint64 {
 	return crc64.Update(crc64.Checksum(head, polynomial), polynomial, e.Data)
 }
 
-// at returns the record of an index, nil when it is not known.
+// at returns the record at an index, or nil if it is unknown.
 func (l *ledger) at(i seglog.Index) *record {
 	if i < 2 || int(i-2) >= len(l.entries) {
 		return nil
@@ -81,11 +82,12 @@ func (l *ledger) at(i seglog.Index) *record {
 	return &l.entries[i-2]
 }
 
-// committed notes that a replica has an entry as committed, and compares it with what was seen before.
+// committed records that a replica has committed an entry, and compares it with earlier
+// observations.
 func (l *ledger) committed(i seglog.Index, e seglog.Entry) error {
 	if known := l.at(i); known != nil {
 		if known.sum != sumOf(e) {
-			return fmt.Errorf("entry %d of term %d (%v) is committed, and was committed with term %d before", i, e.Term, e.Kind, known.term)
+			return fmt.Errorf("entry %d committed with term %d (%v) differs from the one committed earlier with term %d", i, e.Term, e.Kind, known.term)
 		}
 		return nil
 	}
@@ -107,16 +109,16 @@ func (l *ledger) committed(i seglog.Index, e seglog.Entry) error {
 	}
 }
 
-// deposed notes an entry of a leader that was deposed, which forgets producers.
+// deposed records an expire or evict entry of a deposed leader.
 func (l *ledger) deposed(i seglog.Index, term batch.Term) {
 	if known := l.at(i); known == nil {
-		l.forgets[i] = term
+		l.expiries[i] = term
 	} else if known.term != term {
-		l.cut++
+		l.truncatedExpiries++
 	}
 }
 
-// apply carries an entry out on the second state.
+// apply applies an entry to the reference state.
 func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	var err error
 	switch e.Kind {
@@ -131,8 +133,8 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	if err != nil {
 		return fmt.Errorf("committed entry %d: %w", i, err)
 	}
-	if sent, ok := l.forgets[i]; ok && sent != e.Term {
-		l.cut++
+	if sent, ok := l.expiries[i]; ok && sent != e.Term {
+		l.truncatedExpiries++
 	}
 	l.entries = append(l.entries, record{
 		term: e.Term, sum: sumOf(e), state: crc64.Checksum(l.machine.AppendTo(nil), polynomial), logStart: l.logStart, high: l.high,
@@ -148,7 +150,7 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 	}
 	d := t.Decide(h.Identity())
 	if h.Term != e.Term || h.BaseOffset != l.high || h.Size != len(e.Data) || d.Outcome != dedupe.Append {
-		return fmt.Errorf("term %d, offset %d, %d bytes, %v %v; it is an entry of term %d, of %d bytes, and offset %d is next",
+		return fmt.Errorf("batch has term %d, offset %d, %d bytes, decision %v %v; want an append with term %d, %d bytes, offset %d",
 			h.Term, h.BaseOffset, h.Size, d.Outcome, d.Reason, e.Term, len(e.Data), l.high)
 	}
 	t.Record(h.Identity(), h.BaseOffset)
@@ -168,7 +170,7 @@ func (t *table) command(e seglog.Entry) error {
 		t.SetClock(number(e.Data))
 	case seglog.KindChecksum:
 		if said := uint64(number(e.Data)); said != t.Checksum() {
-			return fmt.Errorf("checksum %x, the log comes to %x", said, t.Checksum())
+			return fmt.Errorf("checksum = %x, want %x from the replay", said, t.Checksum())
 		}
 	case seglog.KindExpire, seglog.KindEvict:
 		list, err := dedupe.ParseExpired(e.Data)
@@ -176,7 +178,7 @@ func (t *table) command(e seglog.Entry) error {
 			return err
 		}
 		t.Expire(list)
-		t.forgotten += len(list)
+		t.expired += len(list)
 	default:
 		return fmt.Errorf("kind %d", e.Kind)
 	}
@@ -191,9 +193,9 @@ func number(payload []byte) int64 {
 	return n
 }
 
-// based compares a base snapshot with the second state; known is false when that has not come so far. Where a snapshot was
-// installed, records that the leader still has may be gone, so that the log starts later.
-func (l *ledger) based(b raftlog.Snapshot) (known bool, err error) {
+// checkSnapshot compares a snapshot with the reference state. known is false if the replay has not
+// reached it. After a snapshot install, the log may start later than the leader's.
+func (l *ledger) checkSnapshot(b raftlog.Snapshot) (known bool, err error) {
 	if b.Index == 1 {
 		return true, nil
 	}
@@ -203,7 +205,7 @@ func (l *ledger) based(b raftlog.Snapshot) (known bool, err error) {
 	}
 	if sum := crc64.Checksum(b.Body, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {
-		return true, fmt.Errorf("base snapshot %d of term %d, offsets %d to %d, %d bytes: the log comes to term %d, offsets %d to %d, same table: %t",
+		return true, fmt.Errorf("snapshot %d has term %d, offsets %d to %d, %d bytes; replay has term %d, offsets %d to %d, same state: %t",
 			b.Index, b.Term, b.LogStart, b.NextOffset, len(b.Body), r.term, r.logStart, r.high, sum == r.state)
 	}
 	return true, nil

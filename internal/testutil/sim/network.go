@@ -9,18 +9,19 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// network carries the messages of replicas. A direction between two nodes has two connections, as the real one has: one
-// for what has entries or a snapshot, one for the rest; each delivers in order, unless the swarm has messages overtaken.
+// network carries Raft messages. Like the real transport, each direction has two connections: one
+// for entries and snapshots, one for the rest. Each delivers in order unless the swarm reorders
+// messages.
 type network struct {
 	world *world
-	links map[[2]uint32]*link // by from and to
+	links map[[2]uint32]*link // keyed by sender and receiver
 }
 
 // link is one direction between two nodes.
 type link struct {
 	cut  bool
-	last [2]time.Duration // when the newest message of each connection arrives
-	// resets counts the ends of its connections: what was under way then is lost.
+	last [2]time.Duration // arrival of the latest message on each connection
+	// resets counts connection resets, each of which loses the messages in flight.
 	resets int
 }
 
@@ -38,10 +39,10 @@ func (n *network) link(from, to uint32) *link { return n.links[[2]uint32{from, t
 
 func nodeOf(id uint64) uint32 { return uint32(id >> 32) }
 
-// peers implements replica.Peers for the processes of one node.
+// peers implements raftgroup.Peers for one process.
 type peers struct{ process *process }
 
-// Send implements replica.Peers. It copies what it is given at once, as sending does.
+// Send implements raftgroup.Peers. It copies the messages immediately, as the real transport does.
 func (p *peers) Send(group seglog.GroupID, messages []*pb.Message) {
 	for _, m := range messages {
 		p.process.node.world.net.send(p.process, group, proto.Clone(m).(*pb.Message))
@@ -67,7 +68,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 	}
 }
 
-// carry has a message arrive, unless the connection ends before.
+// carry delivers a message unless the connection breaks first.
 func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.Message) {
 	w := n.world
 	connection := 0
@@ -89,7 +90,7 @@ func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.
 	}
 	resets := l.resets
 	w.after(at-w.now, func() {
-		// Every end of a transfer of a snapshot is reported: to a process that is paused it does not come to one in time.
+		// Every snapshot transfer gets a result. One to a paused process times out.
 		if l.cut || resets != l.resets || to.ended || m.GetType() == pb.MsgSnap && (to.frozen || to.backlog(l) != nil) {
 			n.lost(from, group, m)
 			return
@@ -109,7 +110,7 @@ func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.
 	})
 }
 
-// lost tells the sender that a message did not go out, as far as it is told.
+// lost reports a dropped message to its sender: always for a snapshot, otherwise sometimes.
 func (n *network) lost(from *process, group seglog.GroupID, m *pb.Message) {
 	if m.GetType() == pb.MsgSnap {
 		from.snapshotSent(group, seglog.ReplicaID(m.GetTo()), false)
@@ -133,25 +134,27 @@ func (p *process) snapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok boo
 	})
 }
 
-// reset ends the connections of two nodes: what is under way is lost, and both hear that the other one's process is gone.
+// reset resets the connections between two nodes. Messages in flight are lost, and each node
+// considers the other down.
 func (n *network) reset(a, b uint32) {
 	n.link(a, b).resets++
 	n.link(b, a).resets++
-	n.hearLost(a, b)
-	n.hearLost(b, a)
+	n.reportDown(a, b)
+	n.reportDown(b, a)
 }
 
-// hearLost tells a node that both connections to the process of another one have ended, unless nothing comes through.
-func (n *network) hearLost(at, of uint32) {
+// reportDown tells node at that both connections to node of have closed, unless the link is
+// partitioned.
+func (n *network) reportDown(at, of uint32) {
 	p := n.world.node(at).process
 	if p == nil || n.link(of, at).cut {
 		return
 	}
 	p.later(n.world.between(time.Millisecond, 20*time.Millisecond), func() {
-		n.world.trace.add(n.world.now, "%d hears that %d is gone", at, of)
+		n.world.trace.add(n.world.now, "node %d sees node %d as down", at, of)
 		for _, r := range p.ordered() {
 			if r.spec.on(of) {
-				r.forgets(of)
+				r.countFalseNodeDown(of)
 				r.raft.ReportNodeDown(of)
 			}
 		}

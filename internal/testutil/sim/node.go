@@ -19,39 +19,40 @@ import (
 const (
 	dataDir  = "data"
 	tickTime = 100 * time.Millisecond
-	// jobsMax is how many background jobs may wait at a process; what does not fit is dropped, as a node does.
+	// jobsMax limits a process's queued background jobs. Further jobs are dropped, as on a real
+	// node.
 	jobsMax = 64
 )
 
 var clusterID = [16]byte{1}
 
-// node is a machine: a disk, a clock, and a process now and then.
+// node is a machine: a disk, a clock and at most one process.
 type node struct {
 	world *world
 	id    uint32
 	disk  *memfs.FS
 	boot  byte
 	clock clock
-	// process runs; nil: it is down.
+	// process is nil while the node is down.
 	process *process
-	full    bool // the disk is full, as far as its process has noticed
-	hung    bool // the disk stands still
+	full    bool // the process has noticed that the disk is full
+	stalled bool // the disk is stalled
 }
 
-// process is one run of a node's program.
+// process is one run of the broker on a node.
 type process struct {
 	node     *node
 	state    *raftlog.StateFile
 	flushers *raftlog.Flushers
 	replicas map[seglog.GroupID]*member
 	ended    bool
-	frozen   bool // it is paused
+	frozen   bool // paused
 	backlogs []*backlog
-	// flushing and draining: an event of that kind is on its way.
+	// flushing and draining are set while such an event is scheduled.
 	flushing, draining bool
 	jobs               []job
 	conns              []*conn
-	waiting            int // how many batches were handed over and not answered
+	waiting            int // submitted batches without a response
 }
 
 // job is a background job of a replica.
@@ -60,27 +61,27 @@ type job struct {
 	run    func()
 }
 
-// raftMember is what all kinds of replica are.
+// raftMember is the common interface of partition and metadata replicas.
 type raftMember interface {
 	raftgroup.Member
 	ScheduleMaintenance(raftgroup.MaintenanceTask)
 	Close() error
 }
 
-// member is a replica of one group in a process.
+// member is a Raft group's replica in a process.
 type member struct {
 	process   *process
 	spec      *groupSpec
 	log       *raftlog.Log
 	raft      raftMember
-	partition *partition.Replica     // nil of raft0
-	metadata  *controller.Controller // nil of a partition
+	partition *partition.Replica     // nil in the metadata group
+	metadata  *controller.Controller // nil in a partition
 	step      func() bool
-	due       bool // an event that steps it is on its way
+	due       bool // a turn is scheduled
 	watched   watched
 }
 
-// ordered returns the replicas in the order of their groups.
+// ordered returns the replicas in group order.
 func (p *process) ordered() []*member {
 	all := make([]*member, 0, len(p.replicas))
 	for _, spec := range p.node.world.groups {
@@ -91,7 +92,7 @@ func (p *process) ordered() []*member {
 	return all
 }
 
-// start runs the program on what the disk holds. When that is full, or fails as planted, it is tried again.
+// start starts a process on the node's disk. It retries after a full disk or an injected failure.
 func (n *node) start() {
 	w := n.world
 	p := &process{node: n, replicas: map[seglog.GroupID]*member{}}
@@ -101,22 +102,22 @@ func (n *node) start() {
 	case err == nil:
 		n.process = p
 		p.tick()
-		p.marks()
+		p.writeRecoveryPoints()
 		p.retries()
 		p.wake()
 	case errors.Is(err, raftlog.ErrDiskFull), errors.Is(err, errSync):
-		n.disk = n.disk.KillClone() // the process ends
+		n.disk = n.disk.KillClone() // the process exits
 		w.after(w.between(100*time.Millisecond, time.Second), n.restart)
 	default:
-		w.fail("node %d does not start: %v", n.id, err)
+		w.fail("node %d failed to start: %v", n.id, err)
 	}
 }
 
-// restart starts the program unless it runs.
+// restart starts a process unless one is running.
 func (n *node) restart() {
 	switch {
 	case n.process != nil:
-	case n.hung:
+	case n.stalled:
 		n.world.after(100*time.Millisecond, n.restart)
 	default:
 		n.start()
@@ -143,9 +144,9 @@ func (p *process) open() error {
 			continue
 		}
 		log, err := p.openLog(spec, report.SameBoot)
-		if raftlog.IsCorruption(err) && spec.rotten == n.id {
-			n.world.trace.add(n.world.now, "node %d group %d is out: %v", n.id, spec.group, err)
-			n.world.counts[rottenOut]++
+		if raftlog.IsCorruption(err) && spec.corruptNode == n.id {
+			n.world.trace.add(n.world.now, "node %d group %d failed to open: %v", n.id, spec.group, err)
+			n.world.counts[corruptAtOpen]++
 			continue
 		}
 		if err != nil {
@@ -156,7 +157,7 @@ func (p *process) open() error {
 	if err := state.FinishRecovery(); err != nil {
 		return err
 	}
-	p.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: p.fatal, Full: p.met})
+	p.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: p.fatal, Full: p.onDiskFull})
 	for _, m := range p.ordered() {
 		if err := m.open(); err != nil {
 			return fmt.Errorf("start group %d: %w", m.spec.group, err)
@@ -165,7 +166,7 @@ func (p *process) open() error {
 	return nil
 }
 
-// openLog opens a group's files, after its birth if need be.
+// openLog opens a Raft group's files, creating them if needed.
 func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) {
 	n := p.node
 	cfg := raftlog.Config{
@@ -173,10 +174,10 @@ func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) 
 		Identity:     spec.identity(n.id),
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
 	}
-	if _, born := p.state.Group(spec.group); !born {
+	if _, exists := p.state.Group(spec.group); !exists {
 		base := raftlog.Snapshot{
 			Cluster: clusterID, Group: spec.group, Index: 1, Term: 1, Members: raftlog.Members{Voters: spec.voters()},
-			Body: spec.ledger.newborn(),
+			Body: spec.ledger.initialSnapshot(),
 		}
 		if err := raftlog.CreateGroup(cfg, base); err != nil {
 			return nil, err
@@ -194,7 +195,7 @@ func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) 
 
 func (m *member) open() error {
 	n := m.process.node
-	m.watched = watched{bases: map[seglog.Index]bool{}}
+	m.watched = watched{snapshots: map[seglog.Index]bool{}}
 	cfg := raftgroup.Config{
 		Log: m.log, Flushers: m.process.flushers, Clock: &n.clock, Logger: n.world.logger.With("node", n.id, "group", m.spec.group),
 		Host: &host{m}, Peers: &peers{m.process},
@@ -219,7 +220,7 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 	return err
 }
 
-// identity is that of the group's replica on a node.
+// identity returns the identity of the Raft group's replica on a node.
 func (p *groupSpec) identity(node uint32) seglog.Identity {
 	id := seglog.Identity{Cluster: clusterID, Group: p.group, Replica: replicaOn(node), Partition: -1}
 	if p.group > 0 {
@@ -230,7 +231,7 @@ func (p *groupSpec) identity(node uint32) seglog.Identity {
 
 func replicaOn(node uint32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
 
-// tick ticks all replicas now and then. A process that was paused ticks once for all that it has missed.
+// tick ticks all replicas periodically. After a pause, the missed ticks count as one.
 func (p *process) tick() {
 	p.later(tickTime+p.node.world.between(0, 2*time.Millisecond), func() {
 		for _, m := range p.ordered() {
@@ -241,17 +242,17 @@ func (p *process) tick() {
 	})
 }
 
-// marks writes the durable marks now and then.
-func (p *process) marks() {
+// writeRecoveryPoints writes the recovery points periodically.
+func (p *process) writeRecoveryPoints() {
 	p.later(p.node.world.between(200*time.Millisecond, 1500*time.Millisecond), func() {
-		if !p.node.hung {
+		if !p.node.stalled {
 			p.flushers.WriteRecoveryPoints()
 		}
-		p.marks()
+		p.writeRecoveryPoints()
 	})
 }
 
-// retries has parked groups write again, as a node does that looks for room.
+// retries periodically retries writes that failed on a full disk, as a real node does.
 func (p *process) retries() {
 	p.later(500*time.Millisecond, func() {
 		if p.flushers.Parked() > 0 {
@@ -265,7 +266,7 @@ func (p *process) retries() {
 	})
 }
 
-// wake has all of the process that may have something to do look for it soon.
+// wake schedules all of the process's pending work.
 func (p *process) wake() {
 	for _, m := range p.ordered() {
 		m.wake()
@@ -274,7 +275,7 @@ func (p *process) wake() {
 	p.drain()
 }
 
-// wake has the replica make a turn soon, and go on while there is something to do.
+// wake schedules turns of the replica until it has no more work.
 func (m *member) wake() {
 	p, w := m.process, m.process.node.world
 	if m.due {
@@ -293,15 +294,15 @@ func (m *member) wake() {
 	})
 }
 
-// flush has one group's work carried out.
+// flush schedules the flush of one Raft group.
 func (p *process) flush() {
-	if p.flushing || p.node.hung {
+	if p.flushing || p.node.stalled {
 		return
 	}
 	p.flushing = true
 	w := p.node.world
 	p.later(w.pace(w.swarm.Flush), func() {
-		if p.flushing = false; p.node.hung {
+		if p.flushing = false; p.node.stalled {
 			return
 		}
 		if p.flushers.Step() && !p.ended {
@@ -310,45 +311,45 @@ func (p *process) flush() {
 	})
 }
 
-// drain runs a background job.
+// drain schedules one background job.
 func (p *process) drain() {
-	if p.draining || len(p.jobs) == 0 || p.node.hung {
+	if p.draining || len(p.jobs) == 0 || p.node.stalled {
 		return
 	}
 	p.draining = true
 	w := p.node.world
 	p.later(w.pace(w.swarm.Job), func() {
-		if p.draining = false; p.node.hung {
+		if p.draining = false; p.node.stalled {
 			return
 		}
 		at := w.rng.IntN(len(p.jobs))
 		job := p.jobs[at]
 		p.jobs = slices.Delete(p.jobs, at, at+1)
-		job.member.watch() // a job may remove what was not looked at yet
+		job.member.watch() // the job may delete entries that were not checked yet
 		job.run()
-		job.member.watchBases()
+		job.member.checkSnapshots()
 		p.wake()
 	})
 }
 
-// fatal implements raftlog.Events: the process ends, as it must, and its machine stays up.
+// fatal handles raftlog.Events.Fatal: the process exits and the machine stays up.
 func (p *process) fatal(err error) {
 	w := p.node.world
 	w.trace.add(w.now, "node %d: fatal: %v", p.node.id, err)
-	w.counts["failed syncs"]++
+	w.counts["failed fsyncs"]++
 	if !errors.Is(err, errSync) {
 		w.fail("node %d: %v", p.node.id, err)
 	}
 	w.after(0, func() { p.node.crash(p) })
 }
 
-// met implements raftlog.Events: the disk is full.
-func (p *process) met(err error) {
+// onDiskFull handles raftlog.Events.Full.
+func (p *process) onDiskFull(err error) {
 	p.node.world.trace.add(p.node.world.now, "node %d: full: %v", p.node.id, err)
 	p.node.full = true
 }
 
-// end ends the process. Those who wait for it never hear of it.
+// end ends the process. Its waiters never get a response.
 func (p *process) end() {
 	p.ended = true
 	p.node.process = nil
@@ -384,23 +385,23 @@ func (h *host) ProducerExpirationMin() time.Duration { return 0 }
 // CountProducers implements partition.Host.
 func (h *host) CountProducers(int) {}
 
-// Forgot implements partition.Host.
+// ProducersRemoved implements partition.Host.
 func (h *host) ProducersRemoved(int, bool) {}
 
-// Damaged implements partition.Host.
+// ReportCorruption implements partition.Host.
 func (h *host) ReportCorruption(err error) {
 	m := h.member
 	w := m.process.node.world
-	if m.excused(err) {
-		w.trace.add(w.now, "node %d group %d is damaged: %v", m.process.node.id, m.spec.group, err)
-		w.counts[rottenMet]++
+	if m.expectedCorruption(err) {
+		w.trace.add(w.now, "node %d group %d is corrupt: %v", m.process.node.id, m.spec.group, err)
+		w.counts[corruptAtRuntime]++
 		return
 	}
-	w.fail("node %d group %d: damaged: %v", m.process.node.id, m.spec.group, err)
+	w.fail("node %d group %d: unexpected corruption: %v", m.process.node.id, m.spec.group, err)
 }
 
-// Led implements partition.Host.
-func (h *host) LeadershipChanged(l raftgroup.Leadership) { h.member.led(l) }
+// LeadershipChanged implements partition.Host.
+func (h *host) LeadershipChanged(l raftgroup.Leadership) { h.member.onLeadershipChange(l) }
 
 func newLogger(w *world) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{

@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// backlog is what came from one source while a process was paused, or behind such, in the order in which it came. It is
-// worked off when the process goes on, one event at a time; who is heard first is not said.
+// backlog holds, in order, the events from one source that arrived during a pause or queued up
+// after those. A resumed process handles them one at a time, with no order between sources.
 type backlog struct {
 	from any
 	late []func()
 }
 
-// later has something happen in a process when d has passed, if it still runs then; when it is paused, afterwards.
+// later runs an event in the process after d, unless it has exited. A pause delays the event.
 func (p *process) later(d time.Duration, run func()) { p.laterFrom(nil, d, run) }
 
-// laterFrom is later for what comes from a connection, whatever stands for that: it is in order also around a pause.
+// laterFrom is later for events from one source, such as a connection. They stay in order across a
+// pause.
 func (p *process) laterFrom(from any, d time.Duration, run func()) {
 	p.node.world.after(d, func() {
 		switch b := p.backlog(from); {
@@ -30,7 +31,7 @@ func (p *process) laterFrom(from any, d time.Duration, run func()) {
 	})
 }
 
-// backlog returns what is kept of a source; nil: nothing.
+// backlog returns the backlog of a source, or nil.
 func (p *process) backlog(from any) *backlog {
 	for _, b := range p.backlogs {
 		if b.from == from {
@@ -40,7 +41,7 @@ func (p *process) backlog(from any) *backlog {
 	return nil
 }
 
-// pause stops a process as SIGSTOP does, and has it go on after a time.
+// pause pauses the process like SIGSTOP, and resumes it after a while.
 func (n *node) pause() {
 	p := n.process
 	if p == nil || p.frozen {
@@ -50,7 +51,7 @@ func (n *node) pause() {
 	w.trace.add(w.now, "node %d is paused", n.id)
 	w.counts["pauses"]++
 	p.frozen = true
-	w.after(w.away(), p.thaw)
+	w.after(w.faultDuration(), p.thaw)
 }
 
 func (p *process) thaw() {
@@ -58,7 +59,7 @@ func (p *process) thaw() {
 	if p.ended || !p.frozen {
 		return
 	}
-	w.trace.add(w.now, "node %d goes on, %d sources late", p.node.id, len(p.backlogs))
+	w.trace.add(w.now, "node %d resumes with %d backlogs", p.node.id, len(p.backlogs))
 	p.frozen = false
 	for _, b := range p.backlogs {
 		wait := time.Duration(0)
@@ -69,7 +70,8 @@ func (p *process) thaw() {
 	}
 }
 
-// catchUp works off the next of a backlog. When the process is paused again meanwhile, it goes on after that.
+// catchUp runs the next event of a backlog. If the process is paused again, it continues after that
+// pause.
 func (p *process) catchUp(b *backlog) {
 	if p.ended || p.frozen || len(b.late) == 0 {
 		return

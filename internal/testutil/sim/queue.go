@@ -2,14 +2,14 @@ package sim
 
 import "time"
 
-// event is something that happens at a moment of virtual time.
+// event is an action at a point in virtual time.
 type event struct {
 	at  time.Duration
-	seq uint64 // of the events of one moment, in the order in which they were made
+	seq uint64 // orders simultaneous events by creation
 	run func()
 }
 
-// queue holds the events to come, as a heap: the next one first.
+// queue is a min-heap of future events.
 type queue []event
 
 func (q queue) before(i, j int) bool {
@@ -45,17 +45,17 @@ func (q *queue) pop() event {
 	return first
 }
 
-// after has run happen when d has passed.
+// after schedules run after d.
 func (w *world) after(d time.Duration, run func()) {
 	w.seq++
 	w.events.push(event{at: w.now + max(d, 0), seq: w.seq, run: run})
 }
 
-// runUntil lets events happen up to a moment, or until done says so; it reports whether done did.
+// runUntil runs events up to end, or until done returns true. It reports whether done did.
 func (w *world) runUntil(end time.Duration, done func() bool) bool {
 	for len(w.events) > 0 && w.events[0].at <= end && !w.failed() {
 		e := w.events.pop()
-		w.now = max(w.now, e.at) // after a leap it is late
+		w.now = max(w.now, e.at) // events are overdue after a leap
 		w.trace.steps++
 		e.run()
 		w.calls.settle()
@@ -67,7 +67,8 @@ func (w *world) runUntil(end time.Duration, done func() bool) bool {
 	return false
 }
 
-// every has act happen again and again, at intervals of mean on average, while the phase of safety lasts. 0: never.
+// every runs act at random intervals with the given mean during the safety phase. A mean of 0 means
+// never.
 func (w *world) every(mean time.Duration, act func()) {
 	if mean <= 0 {
 		return
@@ -81,12 +82,12 @@ func (w *world) every(mean time.Duration, act func()) {
 	})
 }
 
-// wait draws an exponential time.
+// wait draws an exponentially distributed duration.
 func (w *world) wait(mean time.Duration) time.Duration {
 	return min(time.Duration(w.rng.ExpFloat64()*float64(mean)), 20*mean)
 }
 
-// between draws a time from low to high.
+// between draws a duration from low to high.
 func (w *world) between(low, high time.Duration) time.Duration {
 	if high <= low {
 		return low
@@ -94,7 +95,7 @@ func (w *world) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rng.Int64N(int64(high-low)))
 }
 
-// pace draws how long work of a process waits, most at most: once all is healed nothing is slow.
+// pace draws a scheduling delay of at most most. After healing, nothing is slow.
 func (w *world) pace(most time.Duration) time.Duration {
 	if w.healed {
 		most = min(most, time.Millisecond)
@@ -102,5 +103,5 @@ func (w *world) pace(most time.Duration) time.Duration {
 	return w.between(0, most)
 }
 
-// chance draws whether something happens that does so perMille times in a thousand.
+// chance returns true with a probability of perMille in 1,000.
 func (w *world) chance(perMille int) bool { return perMille > 0 && w.rng.IntN(1000) < perMille }

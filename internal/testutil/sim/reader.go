@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
-// read has a consumer read a part of the partition from a node that serves it.
+// read reads a random part of the partition from its leader.
 func (w *world) read(spec *groupSpec) {
 	m := w.leader(spec)
 	if m == nil || m.process.frozen {
@@ -22,11 +22,11 @@ func (w *world) read(spec *groupSpec) {
 	w.consume(m, from, 4096)
 }
 
-// consume reads batches from an offset on and hands them to the history. It returns the offset behind them.
+// consume reads batches from an offset, records them in the history, and returns the next offset.
 func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
 	data, err := m.partition.Read(nil, from, most, true)
 	if err != nil {
-		if !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, partition.ErrOutOfRange) && !m.excused(err) {
+		if !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, partition.ErrOutOfRange) && !m.expectedCorruption(err) {
 			w.fail("node %d group %d: read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
 		}
 		return from
@@ -56,8 +56,9 @@ func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
 	return read.End
 }
 
-// confirm asks for a linearizable read: what was answered before it was sent must be visible.
-func (w *world) confirm(spec *groupSpec) {
+// readIndex performs a linearizable read, which must see everything acknowledged before it was
+// sent.
+func (w *world) readIndex(spec *groupSpec) {
 	p := w.node(spec.nodes[w.rng.IntN(len(spec.nodes))]).process
 	if m := w.leader(spec); m != nil && w.chance(400) {
 		p = m.process
@@ -74,12 +75,12 @@ func (w *world) confirm(spec *groupSpec) {
 		high = m.partition.Status().HighWatermark
 	}
 	heard := func() {
-		w.trace.add(w.now, "g%d: confirmed at %d: %d, %v", spec.group, p.node.id, high, err)
+		w.trace.add(w.now, "g%d: ReadIndex at node %d: %d, %v", spec.group, p.node.id, high, err)
 		if served && errors.Is(err, raftgroup.ErrNotLeader) {
 			w.counts[readsDropped]++
 		}
 		if err == nil && high < floor {
-			w.fail("node %d group %d: a confirmed read sees offsets below %d, and %d was answered before", p.node.id, spec.group, high, floor)
+			w.fail("node %d group %d: high watermark after ReadIndex = %d, want at least the acknowledged %d", p.node.id, spec.group, high, floor)
 		}
 	}
 	p.laterFrom(&high, w.between(20*time.Microsecond, w.swarm.Latency), func() {
@@ -88,7 +89,7 @@ func (w *world) confirm(spec *groupSpec) {
 	})
 }
 
-// deleteRecords has a client move the log start.
+// deleteRecords advances the log start offset to a random position.
 func (w *world) deleteRecords(spec *groupSpec) {
 	m := w.leader(spec)
 	if w.closing || m == nil || m.process.frozen {
@@ -110,7 +111,7 @@ func (w *world) trim(m *member, before batch.Offset) {
 	}, func() {
 		w.trace.add(w.now, "g%d: deleted before %d at %d: %d, %v", m.spec.group, before, m.process.node.id, start, err)
 		if err == nil && start < before {
-			w.fail("group %d: records before %d are deleted, and the log starts at %d", m.spec.group, before, start)
+			w.fail("group %d: deleted records before %d, but the log starts at %d", m.spec.group, before, start)
 		}
 	})
 }

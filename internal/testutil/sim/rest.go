@@ -3,14 +3,15 @@ package sim
 import "time"
 
 const (
-	// restMax is how long clients wait at most for a rest to begin, restStep is how often it is looked whether it can.
+	// restMax is how long clients wait for a rest to begin. restStep is the interval between
+	// checks.
 	restMax  = 3 * time.Second
 	restStep = 100 * time.Millisecond
 )
 
-// rest has all clients begin nothing until all that they have begun is answered, and then lets so much time pass in which
-// nothing runs that all producers have been idle for long enough to be forgotten, also by a leader that knows only from its
-// log how long. Nothing may be on its way then: what is sent again so late may be stored again.
+// rest pauses the clients until all their requests have completed, and then skips enough time for
+// every producer to expire, even on a leader that knows idle times only from its log. Nothing may
+// be in flight then, because such a late retry may be stored twice.
 func (w *world) rest() {
 	if !w.resting {
 		w.resting = true
@@ -18,18 +19,18 @@ func (w *world) rest() {
 	}
 }
 
-// tryRest begins the rest when twice in a row nothing was on its way.
+// tryRest skips the time once two consecutive checks find nothing in flight.
 func (w *world) tryRest(left time.Duration, quiet bool) {
-	switch still := w.still(); {
+	switch still := w.quiescent(); {
 	case w.healed || left <= 0:
 		w.resting = false
 	case quiet && still:
 		w.resting = false
 		by := w.between(80*time.Second, 160*time.Second)
-		w.trace.add(w.now, "all rests for %v", by)
+		w.trace.add(w.now, "clients rest for %v", by)
 		w.now += by
-		w.leapt += by
-		for i := range w.events { // what was planned comes as it was, only later
+		w.skipped += by
+		for i := range w.events { // shift the scheduled events
 			w.events[i].at += by
 		}
 		if w.swarm.Depose > 0 && w.chance(800) {
@@ -40,8 +41,8 @@ func (w *world) tryRest(left time.Duration, quiet bool) {
 	}
 }
 
-// still reports whether no request is on its way, as far as a client or a process knows.
-func (w *world) still() bool {
+// quiescent reports whether no client or process knows of a request in flight.
+func (w *world) quiescent() bool {
 	if !w.idle() {
 		return false
 	}

@@ -9,11 +9,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// A log may hold an entry that switches the rules by which batches are decided. This version knows one version of them, and
-// nobody proposes such an entry: so it is the first one of a partition's log, on all replicas alike. What is behind an entry
-// of rules that are not known is never decided here.
+// A log entry can switch the version of the deduplication rules. This release knows one version and
+// never proposes such an entry, so the simulator writes it as the first entry on all replicas. No
+// batch may be decided after an entry with unknown rules.
 
-// switchRules appends the entry to the log of a replica that was just born.
+// switchRules appends the entry to the log of a newly created replica.
 func (p *groupSpec) switchRules(cfg seglog.Config) error {
 	log, _, err := seglog.Open(cfg, seglog.OpenOptions{})
 	if err != nil {
@@ -27,11 +27,12 @@ func (p *groupSpec) switchRules(cfg seglog.Config) error {
 	return errors.Join(err, log.Close())
 }
 
-// newer reports whether the partition's log is of a version that is not known here.
+// newer reports whether the partition's log uses rules that this version does not know.
 func (p *groupSpec) newer() bool { return p.rules > dedupe.RulesVersion }
 
-// judgeNewer: nobody serves a partition whose log is newer, and whoever has found that out says so.
-func (w *world) judgeNewer(p *groupSpec) {
+// checkNewer checks that no replica serves a partition with a newer log, and counts those that
+// report it.
+func (w *world) checkNewer(p *groupSpec) {
 	for _, id := range p.nodes {
 		m := w.replica(p, id)
 		if m == nil {
@@ -39,10 +40,10 @@ func (w *world) judgeNewer(p *groupSpec) {
 		}
 		s := m.partition.Status()
 		if s.Ready || s.HighWatermark > 0 {
-			w.fail("node %d group %d serves what it does not know the rules of: %+v", id, p.group, s)
+			w.fail("node %d group %d serves a log with unknown rules: %+v", id, p.group, s)
 		}
 		if errors.Is(s.Offline, raftgroup.ErrNewerLog) {
-			w.counts[newerRefused]++
+			w.counts[newerLogOffline]++
 		}
 	}
 }

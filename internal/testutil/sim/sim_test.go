@@ -16,12 +16,12 @@ import (
 )
 
 var (
-	seeds   = flag.Int("sim.seeds", 3, "how many seeds TestSeeds runs")
-	from    = flag.Uint64("sim.from", 1, "the first seed of TestSeeds")
-	length  = flag.Duration("sim.time", 0, "run seeds for so long instead of counting them")
-	figures = flag.String("sim.figures", "", "a file for the figures of TestSeeds, as JSON")
-	replays = flag.Uint64("sim.replays", 1, "how many seeds TestSeedReplays runs twice")
-	keep    = flag.String("sim.keep", "", "leave only these kinds of faults, as the swarm names them, with commas between them")
+	seeds   = flag.Int("sim.seeds", 3, "number of seeds that TestSeeds runs")
+	from    = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
+	length  = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
+	figures = flag.String("sim.figures", "", "file to which TestSeeds writes its counters as JSON")
+	replays = flag.Uint64("sim.replays", 1, "number of seeds that TestSeedReplays runs twice")
+	keep    = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
 	hashes  = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
 	verbose = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
@@ -47,7 +47,7 @@ func options() Options {
 	return o
 }
 
-// report fails the test if the seed has found something.
+// report fails the test if the run found a violation.
 func report(t *testing.T, r *Result) bool {
 	t.Helper()
 	if len(r.Faults) == 0 {
@@ -89,22 +89,22 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// Seeds that have found something once. A seed means something else whenever what it draws changes, so what was found has a test
-// of its own in the package at fault; a row costs little and looks again.
-func TestFoundBefore(t *testing.T) {
+// These seeds once found a bug. A seed changes meaning whenever the random draws change, so each
+// bug also has a test in its own package; rerunning the seed is cheap.
+func TestRegressionSeeds(t *testing.T) {
 	for _, row := range []struct {
 		seed uint64
 		what string
 	}{
-		{44, "the end of a segment that became active again, since what was behind it was cut off, was never asked for"},
+		{44, "a segment that became active again after a truncation was never rolled"},
 	} {
 		if !report(t, runSeed(t, row.seed, Options{})) {
-			t.Log("the same seed has found before: " + row.what)
+			t.Log("this seed previously found: " + row.what)
 		}
 	}
 }
 
-// A seed is a function of nothing but itself: else a finding could not be looked at again.
+// A run must depend only on its seed, or a failure could not be reproduced.
 func TestSeedReplays(t *testing.T) {
 	for seed := range *replays {
 		first, second := runSeed(t, 1000+seed, Options{}), runSeed(t, 1000+seed, Options{})

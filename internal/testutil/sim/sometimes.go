@@ -8,39 +8,40 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// What must be seen in some of many seeds.
+// Counters of rare situations that some seeds must reach.
 const (
-	leaderAgain       = "leaders that were deposed with an uncommitted tail and led again"
-	leaderAgainCut    = "leaders that led again when that tail was cut off"
-	forgotten         = "producers forgotten"
-	forgottenAmong    = "messages with batches beside entries that forget producers"
-	forgottenCut      = "entries that forget producers and were overwritten"
-	snapshotLed       = "followers that came back by a snapshot and led"
-	snapshotOvertaken = "snapshots that retention has passed while they were on their way"
-	aloneForgot       = "voters that alone forgot a leader"
-	readsDropped      = "reads dropped when their leader stepped down"
-	inheritedAnswered = "retries answered out of a tail that another leader had left"
-	windowsMoved      = "windows of five sent again to another leader"
-	wrapped           = "batches behind which sequences begin at 0 again"
-	leaderFull        = "full disks of leaders"
-	leaderHung        = "disks of leaders that stood still"
-	newerRefused      = "replicas offline since their log is newer"
-	rottenOut         = "replicas not opened, since a byte is rotten"
-	rottenMet         = "rotten bytes met while running"
+	leaderAgain          = "leaders deposed with an uncommitted tail that led again"
+	leaderAgainTruncated = "leaders that led again after that tail was truncated"
+	producersExpired     = "producers expired or evicted"
+	expiryWithBatches    = "appends with both batches and expire or evict entries"
+	expiryTruncated      = "expire or evict entries overwritten"
+	snapshotLed          = "followers that led after a snapshot install"
+	snapshotOvertaken    = "snapshots overtaken by retention while in flight"
+	falseNodeDown        = "voters that alone saw a healthy leader as down"
+	readsDropped         = "ReadIndex calls failed by a step-down"
+	inheritedAcked       = "retries acknowledged from an earlier leader's tail"
+	windowsMoved         = "windows of five retried on another leader"
+	wrapped              = "batches after which the sequence wraps"
+	leaderFull           = "full disks of leaders"
+	leaderStalled        = "stalled disks of leaders"
+	newerLogOffline      = "replicas offline because of a newer log"
+	corruptAtOpen        = "replicas that failed to open because of corruption"
+	corruptAtRuntime     = "corruption found at run time"
 )
 
-// Sometimes are the counts (Result.Counts) none of which may be 0 over 200 seeds or more: what is never reached is not checked.
+// Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
+// never reached is never checked.
 var Sometimes = []string{
-	leaderAgain, leaderAgainCut, forgotten, forgottenAmong, forgottenCut, snapshotLed, snapshotOvertaken, aloneForgot, readsDropped,
-	inheritedAnswered, windowsMoved, wrapped, leaderFull, leaderHung, newerRefused, rottenOut, rottenMet,
+	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
+	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 }
 
-// watchRole notes when a replica steps down, and when it leads again.
+// watchRole records when a replica steps down and when it leads again.
 func (m *member) watchRole(before, now partition.Status) {
 	w, log := m.process.node.world, m.log.Segments()
 	switch {
 	case before.Ready && !now.Ready:
-		m.noteForgets()
+		m.recordExpiries()
 		if before.NextOffset > before.HighWatermark {
 			m.watched.tail = log.LastIndex()
 			m.watched.tailTerm, _ = log.Term(m.watched.tail)
@@ -55,14 +56,14 @@ func (m *member) watchRole(before, now partition.Status) {
 		}
 		w.counts[leaderAgain]++
 		if term, err := log.Term(m.watched.tail); err != nil || term != m.watched.tailTerm {
-			w.counts[leaderAgainCut]++
+			w.counts[leaderAgainTruncated]++
 		}
 		m.watched.tail = 0
 	}
 }
 
-// noteForgets notes the entries of a log's tail that forget producers.
-func (m *member) noteForgets() {
+// recordExpiries records the expire and evict entries in the log's uncommitted tail.
+func (m *member) recordExpiries() {
 	log := m.log.Segments()
 	for i := max(m.watched.seen+1, log.FirstIndex()); i <= log.LastIndex(); i++ {
 		if e, err := log.Entry(i); err == nil && (e.Kind == seglog.KindExpire || e.Kind == seglog.KindEvict) {
@@ -71,7 +72,7 @@ func (m *member) noteForgets() {
 	}
 }
 
-// overtaken notes a snapshot that arrives when its leader's log starts behind it.
+// overtaken counts a snapshot that arrives after the leader's log start offset has passed it.
 func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) {
 	if m.GetType() != pb.MsgSnap || from.ended {
 		return
@@ -82,8 +83,9 @@ func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) 
 	}
 }
 
-// forgets notes that a replica is about to forget its leader, which is there and has all others.
-func (m *member) forgets(node uint32) {
+// countFalseNodeDown counts a report that node is down while it is the ready leader of all
+// replicas.
+func (m *member) countFalseNodeDown(node uint32) {
 	w := m.process.node.world
 	for _, id := range m.spec.nodes {
 		other := w.replica(m.spec, id)
@@ -91,5 +93,5 @@ func (m *member) forgets(node uint32) {
 			return
 		}
 	}
-	w.counts[aloneForgot]++
+	w.counts[falseNodeDown]++
 }

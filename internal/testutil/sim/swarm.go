@@ -11,54 +11,57 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// Swarm is what one seed has drawn: the cluster, its load, and which faults there are. Of each kind of fault about half of
-// the seeds have none, so that no fault hides another.
+// Swarm is the configuration drawn from a seed: the cluster, its load and its faults. Each kind of
+// fault is absent in about half of the seeds, so that no fault hides another.
 type Swarm struct {
 	Nodes, Partitions, Replicas, MinInSync int
-	// Safety is how long faults happen.
+	// Safety is the length of the phase with faults.
 	Safety time.Duration
 
-	// Messages and requests take up to Latency. Of messages between replicas so many in a thousand are lost, delivered
-	// twice, or overtaken.
+	// Latency is the maximum delay of messages and requests. Loss, Duplicate and Reorder are per
+	// 1,000 Raft messages.
 	Latency                  time.Duration
 	Loss, Duplicate, Reorder int
 
-	// The mean times between two faults of a kind in the whole cluster; 0: there are none.
-	Crash, Power, Blackout time.Duration // of a process, of a machine, of all machines at once
-	Pause, Cut, Reset      time.Duration // of a process, of a direction between two nodes, of the connections of two nodes
-	Full, SyncFailure      time.Duration // of a disk
-	Hang                   time.Duration // of a disk: it stands still
-	Rot                    time.Duration // of a byte, while its node is down
-	Depose                 time.Duration // of a leader, which is to lead again soon
+	// Mean times between two faults of a kind in the whole cluster. 0 disables the fault.
+	// process crash, power loss of one machine, of all machines
+	Crash, Power, Blackout time.Duration
+	Pause, Cut, Reset      time.Duration // process pause, network partition, connection reset
+	Full, SyncFailure      time.Duration // full disk, failed fsync
+	Hang                   time.Duration // stalled disk
+	Rot                    time.Duration // corrupt byte on a node that is down
+	Depose                 time.Duration // leader is deposed and soon leads again
 	ClockJump, Transfer    time.Duration
-	Stop                   time.Duration // of a process, in good order
-	Leap                   time.Duration // of time, while a machine is down
-	Rest                   time.Duration // of all clients, until producers may be forgotten
-	Away                   time.Duration // how long a node is down, paused or cut off, at most
-	Unsynced               int           // percent of what is not durable that outlives a machine's end
+	Stop                   time.Duration // clean shutdown
+	Leap                   time.Duration // time skip while a machine is down
+	Rest                   time.Duration // all clients idle until producers may expire
+	MaxDowntime            time.Duration // longest that a node is down, paused or partitioned
+	Unsynced               int           // percentage of unsynced data that survives a power loss
 
-	// Upper bounds of what a turn of a loop, a flush and a background job wait.
+	// Maximum scheduling delays of a loop turn, a flush and a background job.
 	Turn, Flush, Job time.Duration
 
-	SegmentBytes                    int64
-	SegmentEntries                  int
-	Retain, Expire, Delete          time.Duration // mean times between two of them
-	Settings                        partition.Settings
-	Producers, Anonymous            int           // of each partition
-	Rules                           uint16        // to which the log of the last partition switches; 0: to none
-	Wrap                            bool          // producers begin a little below the last sequence
-	Think                           time.Duration // between two actions of a client, on average
+	SegmentBytes   int64
+	SegmentEntries int
+	// mean intervals of retention, expiry and DeleteRecords
+	Retain, Expire, Delete time.Duration
+	Settings               partition.Settings
+	Producers, Anonymous   int // idempotent and other producers per partition
+	// rules version that the last partition switches to, or 0
+	Rules                           uint16
+	Wrap                            bool          // producers start just below the sequence wrap
+	Think                           time.Duration // mean time between two actions of a client
 	RequestTimeout, DeliveryTimeout time.Duration
 }
 
-// draw draws a swarm.
+// draw draws a Swarm.
 func draw(rng *rand.Rand) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
 		Nodes: 3, Partitions: 1 + rng.IntN(3), Replicas: 3, MinInSync: 1 + rng.IntN(3),
-		Safety:  d.span(6*time.Second, 20*time.Second),
-		Latency: d.span(200*time.Microsecond, 10*time.Millisecond),
-		Away:    d.span(500*time.Millisecond, 6*time.Second), Unsynced: rng.IntN(101),
+		Safety:      d.span(6*time.Second, 20*time.Second),
+		Latency:     d.span(200*time.Microsecond, 10*time.Millisecond),
+		MaxDowntime: d.span(500*time.Millisecond, 6*time.Second), Unsynced: rng.IntN(101),
 		Turn: d.span(20*time.Microsecond, time.Millisecond), Flush: d.span(100*time.Microsecond, 5*time.Millisecond),
 		Job:          d.span(time.Millisecond, 50*time.Millisecond),
 		SegmentBytes: 1024 + rng.Int64N(16<<10), SegmentEntries: 8 + rng.IntN(200),
@@ -74,22 +77,23 @@ func draw(rng *rand.Rand) *Swarm {
 	return s
 }
 
-// floor is that of the partitions' producer tables: a producer that does not begin at 0 must be one that may have been forgotten.
+// floor returns the producer ID block below which producers may have expired. Only those may start
+// at a nonzero sequence.
 func (s *Swarm) floor() uint32 {
 	if s.Wrap {
-		return startNumber + 1
+		return producerIDBlock + 1
 	}
 	return 0
 }
 
 type drawer struct{ *rand.Rand }
 
-// span draws a time.
+// span draws a duration.
 func (d drawer) span(low, high time.Duration) time.Duration {
 	return low + time.Duration(d.Int64N(int64(high-low)))
 }
 
-// maybe is span in about half of the cases, else 0.
+// maybe returns span half of the time, and otherwise 0.
 func (d drawer) maybe(low, high time.Duration) time.Duration {
 	t := d.span(low, high)
 	if d.IntN(2) == 0 {
@@ -98,7 +102,7 @@ func (d drawer) maybe(low, high time.Duration) time.Duration {
 	return t
 }
 
-// rate draws one in a thousand to most, or 0.
+// rate returns 1 to most half of the time, and otherwise 0.
 func (d drawer) rate(most int) int {
 	r := 1 + d.IntN(most)
 	if d.IntN(2) == 0 {
@@ -118,7 +122,7 @@ func (d drawer) faults(s *Swarm) {
 	s.Leap = d.maybe(4*time.Second, 12*time.Second)
 	s.Hang, s.Depose = d.maybe(2*time.Second, 8*time.Second), d.maybe(500*time.Millisecond, 4*time.Second)
 	s.Rot = d.maybe(200*time.Millisecond, time.Second)
-	if s.Rot > 0 { // a replica may be out for good
+	if s.Rot > 0 { // one replica may be lost permanently
 		s.MinInSync = min(s.MinInSync, s.Replicas/2+1)
 	}
 	s.Wrap = d.IntN(4) == 0
@@ -144,11 +148,11 @@ func (d drawer) settings(s *Swarm) {
 	}
 	if s.Expire > 0 {
 		s.Leap, s.Rest = 0, d.span(2*time.Second, 8*time.Second)
-		// A client gives up, and begins anew, before it can be forgotten.
-		s.DeliveryTimeout, s.Away = d.span(time.Second, 3*time.Second), d.span(300*time.Millisecond, 1500*time.Millisecond)
+		// A client gives up and reinitializes before it can expire.
+		s.DeliveryTimeout, s.MaxDowntime = d.span(time.Second, 3*time.Second), d.span(300*time.Millisecond, 1500*time.Millisecond)
 		s.Settings.ProducerExpiration, s.Settings.ProducerEvictionMinAge = 8*time.Second, 5*time.Second
 		if d.IntN(2) == 0 {
-			s.DeliveryTimeout, s.Away, s.Expire = s.DeliveryTimeout*2/5, s.Away*2/5, s.Expire/5
+			s.DeliveryTimeout, s.MaxDowntime, s.Expire = s.DeliveryTimeout*2/5, s.MaxDowntime*2/5, s.Expire/5
 			s.Settings.ProducerExpiration, s.Settings.ProducerEvictionMinAge = 3200*time.Millisecond, 2*time.Second
 		}
 		s.Settings.ProducersMax = s.Producers + 3 + d.IntN(10)
@@ -159,7 +163,7 @@ func (d drawer) settings(s *Swarm) {
 	}
 }
 
-// String names what was drawn, without what is not there.
+// String describes the swarm, omitting disabled faults.
 func (s *Swarm) String() string {
 	text := fmt.Sprintf("%d nodes, %d partitions of %d replicas, min.insync %d, %v of faults, latency %v, loss %d, duplicate %d, reorder %d",
 		s.Nodes, s.Partitions, s.Replicas, s.MinInSync, s.Safety, s.Latency, s.Loss, s.Duplicate, s.Reorder)
@@ -168,11 +172,11 @@ func (s *Swarm) String() string {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
 		}
 	}
-	return text + fmt.Sprintf(", away up to %v, turn %v, flush %v, job %v, segments of %d bytes or %d entries",
-		s.Away, s.Turn, s.Flush, s.Job, s.SegmentBytes, s.SegmentEntries)
+	return text + fmt.Sprintf(", downtime up to %v, turn %v, flush %v, job %v, segments of %d bytes or %d entries",
+		s.MaxDowntime, s.Turn, s.Flush, s.Job, s.SegmentBytes, s.SegmentEntries)
 }
 
-// kind is a kind of fault, or of chore, that happens at intervals.
+// kind is a periodic fault or maintenance task.
 type kind struct {
 	name string
 	mean *time.Duration
@@ -187,8 +191,8 @@ func (s *Swarm) kinds() []kind {
 	}
 }
 
-// Keep leaves only the named kinds of faults and chores; those of messages stay. It shrinks a finding, or aims at something: a
-// kind that the seed does not have is given to it.
+// Keep disables all but the named faults and maintenance tasks, and enables those if the seed had
+// not. Message faults are unchanged. Use it to minimize a failure or to target a scenario.
 func (s *Swarm) Keep(names []string) {
 	for _, k := range s.kinds() {
 		switch {

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// traceLines is how many of the last events are kept as text.
+// traceLines is how many recent events are kept as text.
 const traceLines = 400
 
-// trace is what has happened: a hash over all of it, and its end as text.
+// trace is the history of a run: a hash of all events, and the latest ones as text.
 type trace struct {
 	sum   hash.Hash64
-	lines []string // a ring
+	lines []string // ring buffer
 	next  int
 	steps int
-	out   io.Writer // nil: none
+	out   io.Writer // may be nil
 }
 
 func newTrace(out io.Writer) *trace { return &trace{sum: fnv.New64a(), out: out} }
@@ -42,7 +42,7 @@ func (t *trace) add(now time.Duration, format string, args ...any) {
 	}
 }
 
-// note adds a line that is no part of the hash.
+// note adds a line that is not part of the hash.
 func (t *trace) note(now time.Duration, format string, args ...any) {
 	line := fmt.Sprintf("%11.6f ", now.Seconds()) + fmt.Sprintf(format, args...)
 	if t.next == len(t.lines) && len(t.lines) < traceLines {
@@ -64,7 +64,7 @@ func (t *trace) tail() []string {
 	return append(append([]string(nil), t.lines[t.next:]...), t.lines[:t.next]...)
 }
 
-// Write takes a line of the product's log.
+// Write adds a product log line to the trace.
 func (w *world) Write(line []byte) (int, error) {
 	w.trace.note(w.now, "log: %s", string(line[:max(len(line)-1, 0)]))
 	return len(line), nil

@@ -15,35 +15,35 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// watched is what was seen of one replica in one run of its process.
+// watched is what has been observed of one replica in one process.
 type watched struct {
-	status partition.Status
-	last   seglog.Index // of the log
-	seen   seglog.Index // committed entries up to here were compared
-	bases  map[seglog.Index]bool
-	// installed: its log was replaced by a snapshot. tail is the last entry that it had when it was deposed, tailTerm its
-	// term, when it was not committed; 0: it was not deposed, or had none.
+	status    partition.Status
+	last      seglog.Index // last index of the log
+	seen      seglog.Index // committed entries up to here have been compared
+	snapshots map[seglog.Index]bool
+	// installed is set after a snapshot install. tail and tailTerm identify the last entry if the
+	// replica was deposed with uncommitted entries; otherwise tail is 0.
 	installed bool
 	tail      seglog.Index
 	tailTerm  batch.Term
 }
 
-// led takes what a replica says of its group's leader.
-func (m *member) led(l raftgroup.Leadership) {
+// onLeadershipChange records a replica's view of the leader and checks invariant 4.
+func (m *member) onLeadershipChange(l raftgroup.Leadership) {
 	w := m.process.node.world
-	w.trace.add(w.now, "node %d g%d: leader %x term %d ready %t in sync %d", m.process.node.id, m.spec.group, l.Leader, l.Term, l.Ready, len(l.InSync))
+	w.trace.add(w.now, "node %d g%d: leader %x term %d ready %t ISR size %d", m.process.node.id, m.spec.group, l.Leader, l.Term, l.Ready, len(l.InSync))
 	if l.Leader == 0 {
 		return
 	}
 	known, ok := m.spec.ledger.leaders[l.Term]
 	if ok && known != l.Leader {
-		w.fail("group %d: node %d says that %x leads term %d, another one has said %x", m.spec.group, m.process.node.id, l.Leader, l.Term, known)
+		w.fail("group %d: node %d reports leader %x for term %d, but another reported %x", m.spec.group, m.process.node.id, l.Leader, l.Term, known)
 	}
 	m.spec.ledger.leaders[l.Term] = l.Leader
 	m.spec.ledger.term = max(m.spec.ledger.term, l.Term)
 }
 
-// watch looks at a replica after a turn.
+// watch checks a replica after a turn.
 func (m *member) watch() {
 	if m.metadata != nil {
 		m.watchMetadata()
@@ -55,15 +55,15 @@ func (m *member) watch() {
 	switch {
 	case now.Offline != nil:
 		newer := m.spec.newer() && errors.Is(now.Offline, raftgroup.ErrNewerLog)
-		if !errors.Is(now.Offline, errSync) && !m.excused(now.Offline) && !newer {
+		if !errors.Is(now.Offline, errSync) && !m.expectedCorruption(now.Offline) && !newer {
 			w.fail("node %d group %d is offline: %v", n, m.spec.group, now.Offline)
 		}
 	case now.Diverged:
-		w.fail("node %d group %d remembers its producers otherwise than its leader", n, m.spec.group)
+		w.fail("node %d group %d: producer state differs from the leader's", n, m.spec.group)
 	case now.Term < before.Term || now.HighWatermark < before.HighWatermark || now.LogStart < before.LogStart:
-		w.fail("node %d group %d goes back from %+v to %+v", n, m.spec.group, before, now)
+		w.fail("node %d group %d: status went back from %+v to %+v", n, m.spec.group, before, now)
 	case now.LogStart > now.HighWatermark || now.HighWatermark > now.NextOffset:
-		w.fail("node %d group %d: offsets in disorder: %+v", n, m.spec.group, now)
+		w.fail("node %d group %d: inconsistent offsets: %+v", n, m.spec.group, now)
 	}
 	last := m.log.Segments().LastIndex()
 	switch {
@@ -81,7 +81,8 @@ func (m *member) watch() {
 	}
 }
 
-// committed returns the last index that is surely committed: that of the last batch below the high watermark.
+// committed returns the last index that is certainly committed: the last batch below the high
+// watermark.
 func (m *member) committed(high batch.Offset) seglog.Index {
 	log := m.log.Segments()
 	last := m.watched.seen
@@ -119,18 +120,19 @@ func (m *member) compare(last seglog.Index) {
 	m.watched.seen = max(m.watched.seen, last)
 }
 
-// unreadable judges a failed read: what a disk says from which a planted failure is due is nobody's fault.
+// unreadable fails the run for a read error, unless it is injected corruption or a deleted entry.
 func (m *member) unreadable(i seglog.Index, err error) {
 	switch {
-	case m.excused(err):
-		m.process.node.world.counts[rottenMet]++
+	case m.expectedCorruption(err):
+		m.process.node.world.counts[corruptAtRuntime]++
 	case !errors.Is(err, seglog.ErrOutOfRange):
 		m.process.node.world.fail("node %d group %d: read entry %d: %v", m.process.node.id, m.spec.group, i, err)
 	}
 }
 
-// watchBases compares the base snapshots on the disk that were not looked at yet. What a base covers is committed.
-func (m *member) watchBases() {
+// checkSnapshots checks the snapshots on disk that are not verified yet. Everything that a snapshot
+// covers is committed.
+func (m *member) checkSnapshots() {
 	w, n := m.process.node.world, m.process.node
 	names, err := raftlog.ListSnapshots(n.disk, m.spec.dir())
 	if err != nil {
@@ -138,55 +140,55 @@ func (m *member) watchBases() {
 		return
 	}
 	for _, i := range names {
-		if m.watched.bases[i] {
+		if m.watched.snapshots[i] {
 			continue
 		}
 		m.compare(i)
-		base, err := raftlog.ReadSnapshot(n.disk, baseFile(m.spec.dir(), i))
-		if m.excused(err) {
-			m.watched.bases[i] = true
+		base, err := raftlog.ReadSnapshot(n.disk, snapshotFile(m.spec.dir(), i))
+		if m.expectedCorruption(err) {
+			m.watched.snapshots[i] = true
 			continue
 		}
 		if err != nil {
 			w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 			return
 		}
-		known, err := m.spec.ledger.based(base)
+		known, err := m.spec.ledger.checkSnapshot(base)
 		if err != nil {
 			w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 			return
 		}
-		m.watched.bases[i] = known
+		m.watched.snapshots[i] = known
 	}
 }
 
-// baseFile is the file of a base snapshot: it is named by the entry behind it.
-func baseFile(dir string, i seglog.Index) string {
+// snapshotFile returns the path of the snapshot at index i. It is named after the next entry.
+func snapshotFile(dir string, i seglog.Index) string {
 	return filepath.Join(dir, fmt.Sprintf("%020d.base", uint64(i)+1))
 }
 
-// checkSent judges a message as it leaves: what it carries must be whole.
+// checkSent checks that an outgoing append carries whole batches.
 func (w *world) checkSent(m *pb.Message) {
 	if m.GetType() != pb.MsgApp {
 		return
 	}
-	batches, forgets := false, false
+	batches, expires := false, false
 	for _, e := range m.GetEntries() {
 		h, ok := batch.ParseHeader(e.GetData())
 		c, command := raftlog.DecodeCommand(e.GetData())
 		if command && (c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict) {
-			forgets = true
+			expires = true
 		}
 		if command || len(e.GetData()) == 0 || e.GetType() != pb.EntryNormal {
 			continue
 		}
 		batches = true
 		if !ok || h.Size != len(e.GetData()) || uint64(h.Term) != e.GetTerm() {
-			w.fail("%s of term %d carries entry %d of term %d: a batch of %d bytes, %d of them there, stamped with term %d",
+			w.fail("%s of term %d carries entry %d of term %d: batch of %d bytes with %d present and term %d",
 				m.GetType(), m.GetTerm(), e.GetIndex(), e.GetTerm(), h.Size, len(e.GetData()), h.Term)
 		}
 	}
-	if batches && forgets {
-		w.counts[forgottenAmong]++
+	if batches && expires {
+		w.counts[expiryWithBatches]++
 	}
 }

@@ -16,41 +16,43 @@ import (
 )
 
 const (
-	// livenessMax is how long it may take, once all is healed, until all that was begun has ended and each partition has
-	// taken a new batch. A full table of producers that an earlier leader has stored may be made room in only after a minute.
+	// livenessMax limits the time after healing until all requests have completed and every
+	// partition has accepted a new batch. Evicting an earlier leader's producers from a full table
+	// can take a minute.
 	livenessMax = 100 * time.Second
-	// quietTime is how long nothing is begun before the end is judged.
+	// quietTime is the idle time before the final checks.
 	quietTime = 5 * time.Second
-	// faultsMax is how many findings are kept.
+	// faultsMax limits the violations kept per run.
 	faultsMax = 10
 )
 
-// Options say how a seed is run.
+// Options configure a run.
 type Options struct {
-	// Trace receives each event as a line of text; nil: nobody wants it.
+	// Trace, if not nil, receives each event as a line of text.
 	Trace io.Writer
-	// Change, if not nil, changes what the seed has drawn.
+	// Change, if not nil, modifies the drawn Swarm.
 	Change func(*Swarm)
 }
 
-// Result is what became of a seed.
+// Result is the outcome of a run.
 type Result struct {
 	Seed  uint64
 	Swarm *Swarm
-	// Faults are the findings, the first ones; none: the seed is good.
+	// Faults holds the first violations found. It is empty if the seed passed.
 	Faults []string
-	// Tail is the end of what happened, as text.
+	// Tail holds the last events as text.
 	Tail []string
-	// Hash is over all that happened: two runs of a seed have the same.
+	// Hash covers the whole history. Every run of a seed has the same hash.
 	Hash uint64
-	// Steps counts events, Virtual is the time that they took.
+	// Steps is the number of events, and Virtual the virtual time they took.
 	Steps   int
 	Virtual time.Duration
-	// Counts say how often what was seen: a swarm in which nothing happens proves nothing.
+	// Counts holds how often each situation occurred. A run in which nothing happens proves
+	// nothing.
 	Counts map[string]int
 }
 
-// world is one run.
+// world is the state of one run.
 type world struct {
 	seed   uint64
 	rng    *rand.Rand
@@ -61,38 +63,39 @@ type world struct {
 	now     time.Duration
 	seq     uint64
 	events  queue
-	leapt   time.Duration // what has passed in leaps
+	skipped time.Duration // time skipped by leaps and rests
 	healed  bool
-	closing bool // clients begin nothing any more
-	resting bool // nor for a while
+	closing bool // clients start no more requests
+	resting bool // clients start no requests for a while
 
-	nodes      []*node
-	net        *network
-	partitions []*groupSpec
-	raft0      *metadataModel
-	groups     []*groupSpec // raft0's, and the partitions
-	clients    []*producer
-	calls      *calls
-	faults     []string
-	counts     map[string]int
+	nodes         []*node
+	net           *network
+	partitions    []*groupSpec
+	metadataGroup *metadataModel
+	groups        []*groupSpec // the metadata group, then the partitions
+	clients       []*producer
+	calls         *calls
+	faults        []string
+	counts        map[string]int
 }
 
-// partition is one group.
+// groupSpec describes one Raft group.
 type groupSpec struct {
-	group   seglog.GroupID
-	nodes   []uint32 // that have a replica, ascending
-	history *history.History
-	ledger  *ledger
-	rotten  uint32 // the node whose replica has a byte that was changed; 0: none
-	rules   uint16 // its log begins with an entry that switches to these; 0: it does not
+	group       seglog.GroupID
+	nodes       []uint32 // nodes with a replica, ascending
+	history     *history.History
+	ledger      *ledger
+	corruptNode uint32 // node whose replica has a corrupt byte, or 0
+	rules       uint16 // rules version set by the log's first entry, or 0
 }
 
 func (p *groupSpec) on(node uint32) bool { return slices.Contains(p.nodes, node) }
 
-// Run runs a seed. It belongs into a bubble of testing/synctest, in a test with a deterministic crypto/rand.
+// Run runs a seed. It must be called in a testing/synctest bubble, with a deterministic
+// crypto/rand.
 func Run(seed uint64, o Options) *Result {
 	w := newWorld(seed, o)
-	w.guard(w.live)
+	w.guard(w.run)
 	r := &Result{
 		Seed: seed, Swarm: w.swarm, Faults: w.faults, Tail: w.trace.tail(), Hash: w.trace.sum.Sum64(),
 		Steps: w.trace.steps, Virtual: w.now, Counts: w.counts,
@@ -100,8 +103,8 @@ func Run(seed uint64, o Options) *Result {
 	for _, p := range w.partitions {
 		w.counts["terms"] += len(p.ledger.leaders)
 		w.counts["records"] += int(p.ledger.high)
-		w.counts[forgottenCut] += p.ledger.cut
-		w.counts[forgotten] += p.ledger.machine.(*table).forgotten
+		w.counts[expiryTruncated] += p.ledger.truncatedExpiries
+		w.counts[producersExpired] += p.ledger.machine.(*table).expired
 	}
 	for _, n := range w.nodes {
 		if n.process != nil {
@@ -124,8 +127,8 @@ func newWorld(seed uint64, o Options) *world {
 		w.nodes = append(w.nodes, &node{world: w, id: id + 1, disk: memfs.New(), boot: 1, clock: clock{world: w}})
 	}
 	w.net = newNetwork(w)
-	w.raft0 = newMetadata(w)
-	w.groups = []*groupSpec{w.raft0.groupSpec}
+	w.metadataGroup = newMetadata(w)
+	w.groups = []*groupSpec{w.metadataGroup.groupSpec}
 	for g := range w.swarm.Partitions {
 		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(&table{Table: dedupe.New(dedupe.RulesVersion, w.swarm.floor())})}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
@@ -136,7 +139,7 @@ func newWorld(seed uint64, o Options) *world {
 			p.rules = w.swarm.Rules
 		}
 		w.partitions, w.groups = append(w.partitions, p), append(w.groups, p)
-		w.enlist(p)
+		w.addClients(p)
 	}
 	return w
 }
@@ -148,13 +151,13 @@ func (w *world) node(id uint32) *node {
 	return w.nodes[id-1]
 }
 
-// fault draws whether a fault of the network happens: none does once all is healed.
+// fault draws whether a network fault happens. None does after healing.
 func (w *world) fault(perMille int) bool { return !w.healed && w.chance(perMille) }
 
-// fail notes that something is wrong. The run ends with the present event.
+// fail records a violation. The run ends after the current event.
 func (w *world) fail(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	w.trace.add(w.now, "WRONG: %s", text)
+	w.trace.add(w.now, "VIOLATION: %s", text)
 	if len(w.faults) < faultsMax {
 		w.faults = append(w.faults, text)
 	}
@@ -162,7 +165,7 @@ func (w *world) fail(format string, args ...any) {
 
 func (w *world) failed() bool { return len(w.faults) > 0 }
 
-// guard turns a panic of the product into a finding.
+// guard turns a panic in the product into a violation.
 func (w *world) guard(run func()) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -172,54 +175,55 @@ func (w *world) guard(run func()) {
 	run()
 }
 
-// live is the whole run.
-func (w *world) live() {
+// run runs both phases.
+func (w *world) run() {
 	for _, n := range w.nodes {
 		n.start()
 	}
 	w.plan()
 	never := func() bool { return false }
-	for w.now < w.swarm.Safety+w.leapt && !w.failed() {
-		w.runUntil(w.swarm.Safety+w.leapt, never)
+	for w.now < w.swarm.Safety+w.skipped && !w.failed() {
+		w.runUntil(w.swarm.Safety+w.skipped, never)
 	}
 	if w.failed() {
 		return
 	}
 	w.heal()
-	w.mend()
+	w.checkLiveness()
 }
 
-// mend is the phase of liveness, and the judgement.
-func (w *world) mend() {
+// checkLiveness runs the liveness phase and the final checks.
+func (w *world) checkLiveness() {
 	end := w.now + livenessMax
 	w.closing = true
 	if !w.runUntil(end, w.idle) {
-		w.stuck("what was begun before the end of all faults does not end")
+		w.stuck("requests from before healing did not complete")
 		return
 	}
 	for _, c := range w.clients {
 		c.probe()
 	}
 	if !w.runUntil(end, w.idle) {
-		w.stuck("a new batch is not answered")
+		w.stuck("a new batch got no response")
 		return
 	}
 	for _, p := range w.partitions {
 		w.reread(p)
 	}
-	if !w.leadWhole(end) {
-		w.stuck("a partition is not handed over to a replica that is whole")
+	if !w.moveLeadersOffCorrupt(end) {
+		w.stuck("leadership did not move off a corrupt replica")
 		return
 	}
 	w.runUntil(w.now+quietTime, func() bool { return false })
-	w.judge()
+	w.checkFinalState()
 }
 
-// leadWhole has each partition led by a replica that is not rotten, which can read all that there is.
-func (w *world) leadWhole(end time.Duration) bool {
+// moveLeadersOffCorrupt makes an intact replica, which can read the whole log, the leader of each
+// partition.
+func (w *world) moveLeadersOffCorrupt(end time.Duration) bool {
 	led := func() bool {
 		for _, p := range w.partitions {
-			if m := w.leader(p); !p.newer() && (m == nil || m.process.node.id == p.rotten) {
+			if m := w.leader(p); !p.newer() && (m == nil || m.process.node.id == p.corruptNode) {
 				return false
 			}
 		}
@@ -230,8 +234,8 @@ func (w *world) leadWhole(end time.Duration) bool {
 			return false
 		}
 		for _, p := range w.partitions {
-			if m := w.leader(p); m != nil && m.process.node.id == p.rotten {
-				w.handOver(p, p.nodes[w.rng.IntN(len(p.nodes))])
+			if m := w.leader(p); m != nil && m.process.node.id == p.corruptNode {
+				w.transferTo(p, p.nodes[w.rng.IntN(len(p.nodes))])
 			}
 		}
 		w.runUntil(w.now+time.Second, led)
@@ -239,7 +243,7 @@ func (w *world) leadWhole(end time.Duration) bool {
 	return true
 }
 
-// stuck says who waits.
+// stuck fails the run with a liveness violation and traces every replica's status.
 func (w *world) stuck(what string) {
 	if w.failed() {
 		return
@@ -247,17 +251,17 @@ func (w *world) stuck(what string) {
 	for _, p := range w.partitions {
 		for _, id := range p.nodes {
 			if m := w.replica(p, id); m != nil {
-				w.trace.note(w.now, "node %d group %d: %+v, %d wait", id, p.group, m.partition.Status(), m.process.waiting)
+				w.trace.note(w.now, "node %d group %d: %+v, %d waiting", id, p.group, m.partition.Status(), m.process.waiting)
 			}
 		}
 	}
 	w.fail("%s within %v", what, livenessMax)
 }
 
-// idle reports whether no client waits for anything.
+// idle reports whether no client is waiting.
 func (w *world) idle() bool {
 	for _, c := range w.clients {
-		if len(c.open) > 0 && !c.spec.newer() {
+		if len(c.unacked) > 0 && !c.spec.newer() {
 			return false
 		}
 	}

@@ -1,0 +1,44 @@
+// Package raftgroup runs one replica of a Raft group for any StateMachine. Packages partition and
+// controller are its two state machines.
+//
+// A replica is a Core inside a Loop. The Core drives a raft.RawNode and applies committed entries;
+// it has no clock, lock or goroutine. The Loop is the one goroutine that owns the Core. In each
+// turn it empties its mailbox, steps the Core, hands writes to the flushers (package raftlog) and
+// publishes the result. It never waits for the disk.
+//
+// To add a state machine, implement StateMachine (statemachine.go) on top of the methods of Core
+// (api.go), implement Handler, and call NewCore, NewLoop and Loop.Start. The node drives the
+// replica through Member. Leader changes are handled in role.go, election.go and health.go.
+//
+// Invariants:
+//
+//  1. Only the loop goroutine touches the Core and the StateMachine. Proposals are never forwarded
+//     to another replica.
+//  2. A leader is ready only after it has applied the first entry of its term, and therefore every
+//     entry of earlier leaders.
+//  3. A snapshot is exactly the state after the last entry of a segment. It is copied on the loop
+//     goroutine when the applied index is at that entry, and written in the background.
+//  4. A segment is deleted only when all of it is below the applied log start offset and the next
+//     segment has a durable snapshot. A leader also keeps it while an active follower needs it.
+//  5. A peer message that no correct replica sends is dropped before Raft can panic on it
+//     (validate.go). A replica that has lost the end of its log stays behind, and the process
+//     lives.
+//  6. A snapshot from another replica is fully validated before Raft sees it, and becomes the state
+//     in the turn in which the log writer has installed it (install.go).
+//  7. An offline replica neither ticks nor responds. The others elect a leader among themselves.
+//  8. A replica with a stalled or full disk leads only until another one can. It transfers
+//     leadership or goes silent, and meanwhile neither campaigns nor accepts leadership
+//     (health.go). If no other replica can lead, it keeps leading.
+//  9. A leader with stale metadata transfers leadership to a replica that accepts it.
+//  10. ReadIndex succeeds only after a majority has confirmed this leader since the call
+//     (readindex.go).
+//
+// A single-voter group never ticks. It campaigns once at startup, confirms its own leadership and
+// waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides
+// Raft's timeouts, its voters campaign one after another when the leader's process has exited or a
+// vote was split (election.go).
+//
+// The path of a segment: a flusher creates it, and the loop learns its first index before any of
+// its entries can be applied. When the applied index reaches the boundary, the loop takes a
+// snapshot. A background job encodes and writes it, and then the previous segment may be deleted.
+package raftgroup
