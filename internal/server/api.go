@@ -9,20 +9,26 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// api is one row of the dispatch table: an API and the versions of it that are served.
+// api is one row of the dispatch table: an API and its supported versions.
 type api struct {
 	key      wire.Key
 	min, max int16
-	// handle carries out a request and appends the whole response frame to call.out. It is nil for Produce, whose
-	// requests overlap. An error closes the connection.
+	// handle executes a request and appends the whole response frame to Call.Out. An error closes
+	// the connection. handle is nil for Produce, which is pipelined.
 	handle func(*request.Call) error
 }
 
-// apis is the dispatch table. The answer to ApiVersions is made from it. Handlers reach it as Server.apis: by its own
-// name the table would refer to itself.
+// dispatchTable returns the supported APIs in key order. ApiVersions responds from it.
 //
-// Produce 0 to 2 are advertised but only refused: librdkafka before 2.8.0 looks for version 0 before it compresses
-// (KAFKA-18659).
+// To add an API:
+//
+//  1. Add its key and request size limit to package wire.
+//  2. Write a Handler method, in a file named after the API, in package fetch (log reads), groups
+//     (consumer groups) or admin (topics, configs, cluster).
+//  3. Add a row here and to the table in docs/compatibility.md. A test compares the two.
+//
+// Produce v0-2 are advertised but always rejected: librdkafka before 2.8.0 compresses only if it
+// sees v0 (KAFKA-18659).
 func (s *Server) dispatchTable() []api {
 	return []api{
 		{wire.KeyProduce, 0, 13, nil},
@@ -65,8 +71,9 @@ type kmsgRequest[R any] interface {
 	kmsg.Request
 }
 
-// decoded makes a handler of a function that takes a request decoded by kmsg. What is decoded keeps no part of the
-// frame, which is released before the function runs: one may wait for minutes.
+// decoded adapts a handler that takes a kmsg request. The frame is released before the handler
+// runs, since it may wait for minutes. A handler that needs ClientID or byte fields of the request
+// must be wrapped in owned.
 func decoded[R any, P kmsgRequest[R]](handle func(*request.Call, P) error) func(*request.Call) error {
 	return func(c *request.Call) error {
 		req, err := P(new(R)), request.ErrAborted
@@ -83,7 +90,7 @@ func decoded[R any, P kmsgRequest[R]](handle func(*request.Call, P) error) func(
 	}
 }
 
-// owned makes a handler of one that keeps bytes of the request, which are not in the frame then.
+// owned wraps a handler that keeps bytes of the request, by copying them out of the frame first.
 func owned(handle func(*request.Call) error) func(*request.Call) error {
 	return func(c *request.Call) error {
 		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)

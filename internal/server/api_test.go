@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// TestCompatibilityDocument: the table of APIs in docs/compatibility.md is the dispatch table.
+// The API table in docs/compatibility.md must match the dispatch table.
 func TestCompatibilityDocument(t *testing.T) {
 	document, err := os.ReadFile("../../docs/compatibility.md")
 	if err != nil {
@@ -26,23 +26,23 @@ func TestCompatibilityDocument(t *testing.T) {
 		served = append(served, fmt.Sprintf("%d %s %d-%d", a.key, a.key, a.min, a.max))
 	}
 	if !slices.Equal(written, served) {
-		t.Errorf("docs/compatibility.md has\n%q, and served is\n%q", written, served)
+		t.Errorf("docs/compatibility.md lists\n%q, want\n%q", written, served)
 	}
 }
 
 func TestDispatchTable(t *testing.T) {
 	for i, a := range apis {
 		if i > 0 && a.key <= apis[i-1].key || a.min > a.max {
-			t.Errorf("row of %s is out of order", a.key)
+			t.Errorf("dispatch table row for %s is out of order or has min > max", a.key)
 		}
 		if err := (wire.Prefix{Key: a.key}).CheckFrame(100); err != nil {
 			t.Error(err)
 		}
 		if max := kmsg.RequestForKey(int16(a.key)).MaxVersion(); a.max > max {
-			t.Errorf("%s: version %d is served, kmsg knows %d", a.key, a.max, max)
+			t.Errorf("%s: max version = %d, want at most kmsg's %d", a.key, a.max, max)
 		}
 		if (a.handle == nil) != (a.key == wire.KeyProduce) {
-			t.Errorf("%s: handler", a.key)
+			t.Errorf("%s: want a nil handler for Produce and only for Produce", a.key)
 		}
 	}
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// The most that an ApiVersions response has on the wire, beside and for each row.
+// Upper bounds on the encoded size of an ApiVersions response: the fixed part and each row.
 const (
 	apiVersionsBytes    = 16
 	apiVersionsRowBytes = 8
 )
 
-// apiVersions answers ApiVersions (KIP-35), version 0 to 4, from the dispatch table.
+// apiVersions handles ApiVersions v0-4 (KIP-35) from the dispatch table.
 func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) error {
 	return c.Reply(apiVersionsBytes+len(s.apis)*apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
@@ -28,8 +28,9 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 	})
 }
 
-// unsupportedApiVersions answers an ApiVersions request of a version that is not served, whose body cannot be read: in
-// the encoding of version 0, which every client can read, with the row that tells it which versions to use (KIP-511).
+// unsupportedApiVersions responds to an ApiVersions request of an unsupported version without
+// reading its body. The response uses v0, which every client can decode, and lists the supported
+// ApiVersions versions (KIP-511).
 func unsupportedApiVersions(c *request.Call, a api) error {
 	c.Prefix.Version = 0
 	return c.Reply(apiVersionsBytes+apiVersionsRowBytes, func() kmsg.Response {
@@ -46,8 +47,8 @@ func apiVersionsRow(a api) kmsg.ApiVersionsResponseApiKey {
 	return row
 }
 
-// softwareWord tells whether s can be the name or the version of client software (KIP-511): letters, digits, dots and
-// hyphens, beginning and ending with a letter or a digit.
+// validSoftwareName reports whether s is a valid client software name or version (KIP-511):
+// letters, digits, dots and hyphens, starting and ending with a letter or digit.
 func validSoftwareName(s string) bool {
 	for i := range len(s) {
 		switch b := s[i]; {

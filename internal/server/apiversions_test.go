@@ -28,19 +28,20 @@ func TestApiVersions(t *testing.T) {
 			req.Version, req.ClientSoftwareName, req.ClientSoftwareVersion = v, "franz-go", "v1.22.3"
 			resp := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, req)
 			if got := rows(resp); resp.ErrorCode != 0 || got != want {
-				t.Errorf("v%d: error %d, %s", v, resp.ErrorCode, got)
+				t.Errorf("v%d: error %d, versions %s; want no error and the dispatch table", v, resp.ErrorCode, got)
 			}
 			for _, word := range []string{"", "-a", "a-", ".", "a b", "a\n", "ü"} {
 				req.ClientSoftwareVersion = word
 				resp := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, req)
-				if refused := resp.ErrorCode == 42 && len(resp.ApiKeys) == 0; refused != (v >= 3) {
-					t.Errorf("v%d: version %q: error %d", v, word, resp.ErrorCode)
+				if rejected := resp.ErrorCode == 42 && len(resp.ApiKeys) == 0; rejected != (v >= 3) {
+					t.Errorf("v%d: software version %q: error = %d, want 42 from v3 and none before", v, word, resp.ErrorCode)
 				}
 			}
 		}
-		// A newer version is answered in the encoding of version 0, with the one row that tells what to use instead.
+		// A newer version gets a v0 response with the supported ApiVersions versions.
 		for _, v := range []int16{5, 9, 32767} {
-			c.Raw <- []byte{0, 0, 0, 11, 0, 18, byte(v >> 8), byte(v), 0, 0, 0, 9, 1, 2, 3} // what follows the prefix is unknown
+			// the body is arbitrary
+			c.Raw <- []byte{0, 0, 0, 11, 0, 18, byte(v >> 8), byte(v), 0, 0, 0, 9, 1, 2, 3}
 			body, err := c.ReceiveFrame()
 			if err != nil {
 				t.Fatal(err)

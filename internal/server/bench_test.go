@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// loopConn gives the same bytes over and over, as a socket does: with a copy. What is written is forgotten.
+// loopConn returns the same frame forever, copying it as a socket does. It discards writes.
 type loopConn struct {
 	streamConn
 	frame []byte
@@ -43,7 +43,7 @@ func (c *loopConn) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// instantPartition answers at once and has one batch at every offset.
+// instantPartition acknowledges at once and has a batch at every offset.
 type instantPartition struct {
 	fakenode.Partition
 	data []byte
@@ -66,7 +66,7 @@ func (p *instantPartition) Read(dst []byte, _ batch.Offset, _ int, _ bool) ([]by
 	return append(dst, p.data...), nil
 }
 
-// instantNode has such partitions only.
+// instantNode serves every partition from one instantPartition.
 type instantNode struct {
 	*fakenode.Node
 	view      *metadata.View
@@ -137,8 +137,8 @@ func BenchmarkFetch(b *testing.B) {
 	}
 }
 
-// BenchmarkFetchOfMany is a fetch of a consumer of 1,000 partitions that has read all of them, or all but a batch of one, with a
-// session and without.
+// BenchmarkFetchOfMany measures a consumer of 1,000 partitions that is caught up or one batch
+// behind, with and without a session.
 func BenchmarkFetchOfMany(b *testing.B) {
 	const partitions = 1000
 	node := fakenode.New()

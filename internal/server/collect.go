@@ -8,15 +8,15 @@ import (
 )
 
 var (
-	connectionsDesc = prometheus.NewDesc("oncemq_connections", "Connections of Kafka clients that are open.", nil, nil)
-	waitingDesc     = prometheus.NewDesc("oncemq_produce_requests_waiting", "Produce requests that are read and not answered yet.", nil, nil)
-	heldDesc        = prometheus.NewDesc("oncemq_request_memory_bytes",
-		"Memory held for requests and answers beyond what each connection has of its own, by what it is for.", []string{"budget"}, nil)
-	heldMaxDesc = prometheus.NewDesc("oncemq_request_memory_max_bytes", "What oncemq_request_memory_bytes may be at most; connections wait at the bound.",
+	connectionsDesc = prometheus.NewDesc("oncemq_connections", "Open Kafka client connections.", nil, nil)
+	waitingDesc     = prometheus.NewDesc("oncemq_produce_requests_waiting", "Produce requests that have been read and await a response.", nil, nil)
+	memoryDesc      = prometheus.NewDesc("oncemq_request_memory_bytes",
+		"Memory reserved for requests and responses beyond each connection's own allowance, by budget.", []string{"budget"}, nil)
+	memoryMaxDesc = prometheus.NewDesc("oncemq_request_memory_max_bytes", "Limit of oncemq_request_memory_bytes; connections wait at the limit.",
 		[]string{"budget"}, nil)
-	sessionsDesc   = prometheus.NewDesc("oncemq_fetch_sessions", "Fetch sessions of consumers that are remembered.", nil, nil)
-	rememberedDesc = prometheus.NewDesc("oncemq_fetch_session_partitions", "Partitions that all fetch sessions have together.", nil, nil)
-	evictedDesc    = prometheus.NewDesc("oncemq_fetch_session_evictions_total", "Fetch sessions that were forgotten for want of room.", nil, nil)
+	sessionsDesc          = prometheus.NewDesc("oncemq_fetch_sessions", "Open fetch sessions.", nil, nil)
+	sessionPartitionsDesc = prometheus.NewDesc("oncemq_fetch_session_partitions", "Partitions in all fetch sessions.", nil, nil)
+	evictedDesc           = prometheus.NewDesc("oncemq_fetch_session_evictions_total", "Fetch sessions evicted because the session cache was full.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -24,7 +24,7 @@ func (s *Server) Describe(to chan<- *prometheus.Desc) {
 	for _, c := range s.Metrics.Collectors() {
 		c.Describe(to)
 	}
-	for _, d := range []*prometheus.Desc{connectionsDesc, waitingDesc, heldDesc, heldMaxDesc, sessionsDesc, rememberedDesc, evictedDesc} {
+	for _, d := range []*prometheus.Desc{connectionsDesc, waitingDesc, memoryDesc, memoryMaxDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc} {
 		to <- d
 	}
 }
@@ -45,16 +45,16 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	gauge(waitingDesc, waiting)
 	sessions, size, evicted := s.Fetch.SessionStats()
 	gauge(sessionsDesc, int64(sessions))
-	gauge(rememberedDesc, int64(size.Partitions))
+	gauge(sessionPartitionsDesc, int64(size.Partitions))
 	to <- prometheus.MustNewConstMetric(evictedDesc, prometheus.CounterValue, float64(evicted))
 	for _, b := range namedBudgets(&s.Budgets) {
-		mem, most := b.budget.Reserved(), b.budget.Limit()
-		gauge(heldDesc, mem, b.name)
-		gauge(heldMaxDesc, most, b.name)
+		mem, limit := b.budget.Reserved(), b.budget.Limit()
+		gauge(memoryDesc, mem, b.name)
+		gauge(memoryMaxDesc, limit, b.name)
 	}
 }
 
-// namedBudget is a budget by the name that operators see.
+// namedBudget is a budget with its metric label value.
 type namedBudget struct {
 	name   string
 	budget *memlimit.Budget

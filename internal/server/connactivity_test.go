@@ -10,32 +10,32 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// The janitor never closes a connection whose reader has seen a request: one of the two comes first.
-func TestIdleAndARequestAtOnce(t *testing.T) {
+// Either the reaper closes an idle connection or the reader starts a request, never both.
+func TestIdleCloseAndRequestAreExclusive(t *testing.T) {
 	var a connActivity
 	a.idleSince.Store(5)
 	if a.isIdle(8, 3) || !a.isIdle(9, 3) || a.isIdle(9, 3) {
-		t.Error("idle for 3 ticks is not idle for more than 3, or idle twice")
+		t.Error("want isIdle to be true only after more than 3 ticks, and only once")
 	}
 	if a.idleSince.Swap(0) != idleClosed {
-		t.Error("the reader does not hear that the connection is closed")
+		t.Error("reader does not see idleClosed")
 	}
 	a.idleSince.Store(5)
 	a.inFlight.Store(2)
 	if a.isIdle(100, 3) {
-		t.Error("idle with a produce unanswered")
+		t.Error("isIdle = true with produce requests in flight, want false")
 	}
 	a.responded(2, 99)
 	if a.isIdle(100, 3) || !a.isIdle(103, 3) {
-		t.Error("idleness does not begin with the last answer")
+		t.Error("idle time does not start at the last response")
 	}
 	a.idleSince.Store(0)
 	if a.responded(0, 110); a.isIdle(200, 3) {
-		t.Error("idle in the middle of a request")
+		t.Error("isIdle = true during a request, want false")
 	}
 }
 
-// lateConn brings a request in the moment in which the janitor closes its connection as idle.
+// lateConn delivers a request just as the reaper closes the connection as idle.
 type lateConn struct {
 	streamConn
 	c *connection
@@ -46,7 +46,7 @@ func (l *lateConn) Read(b []byte) (int, error) {
 	return l.streamConn.Read(b)
 }
 
-func TestNothingIsCarriedOutAfterTheIdleEnd(t *testing.T) {
+func TestRequestAfterIdleCloseIsNotExecuted(t *testing.T) {
 	s, err := newServer(Config{}, fakenode.New(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -55,6 +55,6 @@ func TestNothingIsCarriedOutAfterTheIdleEnd(t *testing.T) {
 	nc.c = newConnection(s, newConnections(), nc, t.Context(), make(chan struct{}))
 	nc.c.run()
 	if topics := s.Node.Topics().All(); len(topics) > 0 || nc.written > 0 || !errors.Is(nc.c.closeReason.err, errIdle) {
-		t.Errorf("%d topics are created, %d bytes answered: %v", len(topics), nc.written, nc.c.closeReason.err)
+		t.Errorf("%d topics created, %d bytes written, reason %v; want 0, 0 and errIdle", len(topics), nc.written, nc.c.closeReason.err)
 	}
 }

@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// readAhead is the size of a connection's read buffer. A frame head and a small request come with one system
-	// call; of a large frame at most this much passes through the buffer, and the rest goes straight into the frame.
-	// (Measured with requests of 200 bytes: 1.1 us of 21 saved by it, and a third when they are pipelined; with 64 KiB,
-	// no difference, up to 4 KiB of read-ahead.)
+	// readAhead is the size of a connection's read buffer. A frame head and a small request take
+	// one system call; the rest of a large frame bypasses the buffer. Measured with 200-byte
+	// requests it saves 1.1 us of 21, and a third when they are pipelined. With 64 KiB requests, a
+	// read-ahead of up to 4 KiB makes no difference.
 	readAhead = 1 << 10
-	// firstStep bounds the memory taken for a frame before more of it than that has arrived.
-	firstStep = 1<<20 + 1<<14 // the class of 1 MiB, whole
+	// firstStep limits the memory allocated for a frame until that many bytes have arrived.
+	firstStep = 1<<20 + 1<<14 // the 1 MiB buffer class
 )
 
-// ending is why a connection ends.
+// closeReason says why and how a connection is closed.
 type closeReason struct {
 	err  error
 	mode closeMode
@@ -37,9 +37,9 @@ type closeReason struct {
 type closeMode uint8
 
 const (
-	closeLogged closeMode = iota // cut at once, with a line in the log
-	closeQuiet                   // cut at once
-	closeDrain                   // no further request is read; what is outstanding is answered
+	closeLogged closeMode = iota // close immediately and log a warning
+	closeQuiet                   // close immediately
+	closeDrain                   // stop reading, but respond to in-flight requests
 )
 
 func (e closeReason) Error() string { return e.err.Error() }
@@ -50,36 +50,38 @@ func quiet(err error) closeReason  { return closeReason{err, closeQuiet} }
 func drain(err error) closeReason  { return closeReason{err, closeDrain} }
 
 var (
-	errServerStopping = errors.New("the server stops")
-	errClientClosed   = errors.New("the client has closed the connection")
-	// errOutcome: whether a batch is stored is not known, and only a closed connection says so.
-	errOutcomeUnknown = errors.New("the outcome of a produce is not known")
+	errServerStopping = errors.New("server stopping")
+	errClientClosed   = errors.New("connection closed by client")
+	// errOutcomeUnknown means that a batch may or may not be stored. Closing the connection is the
+	// only way to tell the client.
+	errOutcomeUnknown = errors.New("produce outcome unknown")
 )
 
-// connection is one client connection. Its fields belong to the goroutine of run, except where they say otherwise.
+// connection is one client connection. Its fields belong to the goroutine that calls run, unless
+// noted otherwise.
 type connection struct {
 	server   *Server
 	nc       net.Conn
-	ctx      context.Context // of handlers
+	ctx      context.Context // passed to handlers
 	stopping <-chan struct{}
 	in       *bufio.Reader
 	length   [wire.LengthSize]byte
 	head     [wire.PrefixSize]byte
 	prefix   wire.Prefix
-	out      []byte // used again for each response that is not large
+	out      []byte // reused for small responses
 	ticks    *atomic.Int64
 
-	// The produces that are not answered yet, see produce_writer.go. queue is nil until the first.
+	// In-flight produce requests; see produce_writer.go. queue is nil until the first one.
 	queue          chan *produceCall
 	freed          chan outstanding
 	outstanding    outstanding
-	written        chan struct{} // closed when the writing goroutine has ended
+	written        chan struct{} // closed when the writer goroutine exits
 	seenPartitions map[partitionKey]int
 
-	// Of any goroutine: abort.
+	// These fields are safe for use by any goroutine.
 	activity    connActivity
 	once        sync.Once
-	aborted     chan struct{} // closed by abort, after ending is set
+	aborted     chan struct{} // closed by abort, after closeReason is set
 	closeReason closeReason
 }
 
@@ -92,7 +94,7 @@ func newConnection(s *Server, g *connections, nc net.Conn, ctx context.Context, 
 	}
 }
 
-// run serves the connection until its end.
+// run serves the connection until it is closed.
 func (c *connection) run() {
 	e := c.read()
 	if e.mode != closeDrain {
@@ -105,17 +107,17 @@ func (c *connection) run() {
 	c.abort(quiet(e))
 	level, what := slog.LevelDebug, []any{"remote", c.nc.RemoteAddr().String(), "reason", c.closeReason.err}
 	if c.closeReason.mode == closeLogged {
-		if unsaid, now := c.server.closeLog.Due(c.server.Now()); now {
+		if suppressed, due := c.server.closeLog.Due(c.server.Now()); due {
 			level = slog.LevelWarn
-			if unsaid > 0 {
-				what = append(what, "similar", unsaid)
+			if suppressed > 0 {
+				what = append(what, "suppressed", suppressed)
 			}
 		}
 	}
 	c.server.Log.Log(c.ctx, level, "connection closed", what...)
 }
 
-// abort closes the connection at once. The first reason holds. It may be called from any goroutine.
+// abort closes the connection immediately. The first reason wins. Any goroutine may call it.
 func (c *connection) abort(e closeReason) {
 	c.once.Do(func() {
 		c.closeReason = e
@@ -124,13 +126,13 @@ func (c *connection) abort(e closeReason) {
 	})
 }
 
-// stopReading makes the connection end after the request that it has begun. It may be called from any goroutine, when
+// stopReading makes the connection close after its current request. Any goroutine may call it once
 // stopping is closed.
 func (c *connection) stopReading() {
 	c.nc.SetReadDeadline(time.Unix(1, 0))
 }
 
-// read carries out requests until there are no more, and says why.
+// read serves requests until the connection must close, and returns the reason.
 func (c *connection) read() closeReason {
 	for {
 		size, err := c.readHead()
@@ -158,12 +160,13 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// readHead reads the length and the prefix of the next request, and returns how many bytes follow them.
+// readHead reads the length and prefix of the next request, and returns the number of bytes that
+// follow.
 func (c *connection) readHead() (int, error) {
 	c.activity.idleSince.Store(c.ticks.Load())
 	err := c.fill(c.length[:], false)
 	if c.activity.idleSince.Swap(0) == idleClosed {
-		return 0, quiet(errIdle) // even if a request has come meanwhile: nothing of it is carried out
+		return 0, quiet(errIdle) // a request that arrived at the same time is not executed
 	}
 	if err != nil {
 		return 0, err
@@ -181,7 +184,8 @@ func (c *connection) readHead() (int, error) {
 	return length - wire.PrefixSize, c.prefix.CheckFrame(length)
 }
 
-// await says that the rest of a request is waited for, for which memory of b is held.
+// startRead tells the reaper that the connection is waiting for the rest of a request while holding
+// memory of b, which may be nil.
 func (c *connection) startRead(b *memlimit.Budget) {
 	c.activity.budget.Store(b)
 	c.activity.readingSince.Store(c.ticks.Load())
@@ -191,16 +195,16 @@ func (c *connection) endRead() {
 	c.activity.readingSince.Store(0)
 }
 
-// fill reads len(b) bytes. begun tells whether they are in the middle of a frame.
-func (c *connection) fill(b []byte, begun bool) error {
+// fill reads len(b) bytes. midFrame reports whether part of the frame was already read.
+func (c *connection) fill(b []byte, midFrame bool) error {
 	have, marked := 0, 0
 	for have < len(b) {
 		n, err := c.in.Read(b[have:])
 		have += n
 		if err != nil && have < len(b) {
-			return c.readFailure(err, begun || have > 0)
+			return c.readFailure(err, midFrame || have > 0)
 		}
-		if begun && have-marked >= readProgressBytes {
+		if midFrame && have-marked >= readProgressBytes {
 			marked = have
 			c.activity.readingSince.Store(c.ticks.Load())
 		}
@@ -208,16 +212,16 @@ func (c *connection) fill(b []byte, begun bool) error {
 	return nil
 }
 
-// readFailure says what a failed read means. begun tells whether it was in the middle of a frame.
-func (c *connection) readFailure(err error, begun bool) error {
+// readFailure classifies a read error. midFrame reports whether part of the frame was already read.
+func (c *connection) readFailure(err error, midFrame bool) error {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded) && closed(c.stopping):
 		return drain(errServerStopping)
-	case begun:
+	case midFrame:
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
-		return fmt.Errorf("request is cut off: %w", err)
+		return fmt.Errorf("truncated request: %w", err)
 	case err == io.EOF:
 		return drain(errClientClosed)
 	default:
@@ -225,8 +229,9 @@ func (c *connection) readFailure(err error, begun bool) error {
 	}
 }
 
-// readFrame reads what follows the head of a request, with room taken as it arrives: a client that announces much
-// and sends little costs firstStep bytes, for which lent is. It takes over lent; the frame has a loan for all of it.
+// readFrame reads the rest of a request after its head. The buffer grows as data arrives, so a
+// client that announces much and sends little costs only firstStep bytes, which mem covers.
+// readFrame takes ownership of mem. The returned frame has a reservation for its full size.
 func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Frame, error) {
 	f := c.server.Frames.Get(min(size, firstStep))
 	f.Mem = mem
@@ -248,8 +253,8 @@ func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Fra
 	}
 }
 
-// grow puts a larger frame in the place of one that is full. Where only its beginning is lent it waits until the
-// whole is, so that nothing else has to be waited for until it is complete.
+// grow replaces a full frame with a larger one. If only the first step is reserved, grow first
+// reserves the whole frame, so that it never waits for memory again.
 func (c *connection) grow(f **request.Frame, size, have int) error {
 	full, mem := *f, (*f).Mem
 	if mem.Budget() != &c.server.Budgets.ProduceLargeStart {
@@ -267,22 +272,23 @@ func (c *connection) grow(f **request.Frame, size, have int) error {
 	return nil
 }
 
-// borrow borrows bytes for a request, of which nothing must be done when it fails.
+// reserveMemory waits for memory for a request. If it fails, the request must not be executed.
 func (c *connection) reserveMemory(b *memlimit.Budget, bytes int) (memlimit.Reservation, error) {
 	mem, ok := b.Reserve(int64(bytes), c.aborted, c.stopping)
 	if !ok {
-		return memlimit.Reservation{}, drain(errServerStopping) // or the connection is closed, for a reason of its own
+		// if the connection was aborted instead, that reason wins
+		return memlimit.Reservation{}, drain(errServerStopping)
 	}
 	return mem, nil
 }
 
-// request carries out the request whose head was read. An error that is no ending closes the connection with a line in
-// the log.
+// serveRequest serves the request whose head was just read. An error other than a closeReason or
+// request.ErrAborted closes the connection with a logged warning.
 func (c *connection) serveRequest(size int) error {
 	a, ok := c.server.api(c.prefix.Key)
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
-		return fmt.Errorf("%s version %d is not supported, %d to %d are", c.prefix.Key, c.prefix.Version, a.min, a.max)
+		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d", c.prefix.Key, c.prefix.Version, a.min, a.max)
 	}
 	if a.handle == nil {
 		return c.produce(size)
@@ -300,13 +306,13 @@ func (c *connection) serveRequest(size int) error {
 	if err != nil {
 		return err
 	}
-	begun := c.server.Now()
+	start := c.server.Now()
 	err = c.execute(a, supported, f, size)
-	c.server.Metrics.ObserveRequest(a.key, c.server.Now().Sub(begun))
+	c.server.Metrics.ObserveRequest(a.key, c.server.Now().Sub(start))
 	return err
 }
 
-// carryOut carries out a request that is no produce, and writes the answer. It takes over the frame.
+// execute runs a request other than Produce and writes the response. It takes ownership of f.
 func (c *connection) execute(a api, supported bool, f *request.Frame, size int) error {
 	call := request.Call{
 		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Aborted: c.aborted,
@@ -332,7 +338,7 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 	return err
 }
 
-// send writes b, in pieces: so a client that takes an answer slowly is told from one that does not take it.
+// send writes b in chunks, so that the reaper can tell a slow reader from a stalled one.
 func (c *connection) send(b []byte) error {
 	defer c.activity.writingSince.Store(0)
 	for len(b) > 0 {

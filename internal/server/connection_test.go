@@ -24,8 +24,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// Whatever is wrong with a frame: the connection is closed, with one line in the log, and others are served.
-func TestBadFramesCloseTheirConnection(t *testing.T) {
+// A malformed frame closes its connection with one log line, and other connections are unaffected.
+func TestMalformedFrameClosesItsConnection(t *testing.T) {
 	good := kafkatest.Frame(kafkatest.Metadata(9, "t"), 1)
 	produce := kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")), 1)
 	change := func(b []byte, at int, to ...byte) []byte {
@@ -34,35 +34,35 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 		return b
 	}
 	for name, x := range map[string]struct {
-		bytes []byte
-		cut   bool // the client closes after it
-		words string
+		bytes     []byte
+		truncated bool // the client closes the connection after sending
+		words     string
 	}{
-		"negative length":              {[]byte{0xff, 0xff, 0xff, 0xff}, false, "below"},
-		"length of nothing":            {[]byte{0, 0, 0, 0}, false, "below"},
-		"length 9":                     {[]byte{0, 0, 0, 9}, false, "below"},
-		"an HTTP request":              {[]byte("GET / HTTP/1.1\r\n\r\n"), false, "above the limit of 104857600"},
-		"a TLS handshake":              {[]byte{0x16, 3, 1, 2, 0, 1, 0, 1}, false, "above"},
-		"produce above the limit":      {change(produce, 0, 0x06, 0x40, 0, 1), false, "above the limit of 104857600"},
-		"metadata above its limit":     {change(good, 0, 0, 8, 0, 1), false, "limit of 524288 bytes for Metadata"},
-		"unknown API":                  {change(good, 4, 0, 24), false, "unknown API key 24"},
-		"negative API":                 {change(good, 4, 0xff, 0xff), false, "unknown API key -1"},
-		"version too new":              {change(good, 6, 0, 14), false, "Metadata version 14 is not supported, 0 to 13"},
-		"version too old":              {change(good, 4, 0, 1, 0, 3), false, "Fetch version 3 is not supported"},
-		"negative version":             {change(good, 6, 0xff, 0xff), false, "version -1"},
-		"negative ApiVersions":         {change(good, 4, 0, 18, 0x80, 0), false, "ApiVersions version -32768"},
-		"cut off in the length":        {good[:3], true, "cut off"},
-		"cut off after the length":     {good[:4], true, "cut off"},
-		"cut off in the prefix":        {good[:9], true, "cut off"},
-		"cut off after the prefix":     {good[:12], true, "cut off"},
-		"cut off in the header":        {good[:13], true, "cut off"},
-		"cut off in the body":          {good[:len(good)-1], true, "cut off"},
-		"client id beyond the end":     {change(good, 12, 0x7f, 0xff), false, "header"},
-		"client id of -2":              {change(good, 12, 0xff, 0xfe), false, "header"},
-		"malformed body":               {change(good, len(good)-6, 0xff, 0xff, 0xff), false, "decode Metadata v9"},
-		"length shorter than the body": {change(good, 0, 0, 0, 0, byte(len(good)-4-5)), false, "decode Metadata v9"},
-		"produce shorter than it says": {change(produce, 0, 0, 0, 0, byte(len(produce)-4-5)), false, "parse Produce v9"},
-		"produce with trailing bytes":  {append(change(produce, 3, byte(len(produce)-4+1)), 0), false, "1 bytes follow"},
+		"negative length":                 {[]byte{0xff, 0xff, 0xff, 0xff}, false, "below"},
+		"zero length":                     {[]byte{0, 0, 0, 0}, false, "below"},
+		"length 9":                        {[]byte{0, 0, 0, 9}, false, "below"},
+		"an HTTP request":                 {[]byte("GET / HTTP/1.1\r\n\r\n"), false, "above the limit of 104857600"},
+		"a TLS handshake":                 {[]byte{0x16, 3, 1, 2, 0, 1, 0, 1}, false, "above"},
+		"produce above the limit":         {change(produce, 0, 0x06, 0x40, 0, 1), false, "above the limit of 104857600"},
+		"metadata above its limit":        {change(good, 0, 0, 8, 0, 1), false, "limit of 524288 bytes for Metadata"},
+		"unknown API":                     {change(good, 4, 0, 24), false, "unknown API key 24"},
+		"negative API":                    {change(good, 4, 0xff, 0xff), false, "unknown API key -1"},
+		"version too new":                 {change(good, 6, 0, 14), false, "unsupported Metadata version 14: supported versions are 0 to 13"},
+		"version too old":                 {change(good, 4, 0, 1, 0, 3), false, "unsupported Fetch version 3"},
+		"negative version":                {change(good, 6, 0xff, 0xff), false, "version -1"},
+		"negative ApiVersions":            {change(good, 4, 0, 18, 0x80, 0), false, "ApiVersions version -32768"},
+		"truncated in the length":         {good[:3], true, "truncated request"},
+		"truncated after the length":      {good[:4], true, "truncated request"},
+		"truncated in the prefix":         {good[:9], true, "truncated request"},
+		"truncated after the prefix":      {good[:12], true, "truncated request"},
+		"truncated in the header":         {good[:13], true, "truncated request"},
+		"truncated in the body":           {good[:len(good)-1], true, "truncated request"},
+		"client id beyond the end":        {change(good, 12, 0x7f, 0xff), false, "header"},
+		"client id of -2":                 {change(good, 12, 0xff, 0xfe), false, "header"},
+		"malformed body":                  {change(good, len(good)-6, 0xff, 0xff, 0xff), false, "decode Metadata v9"},
+		"length shorter than the body":    {change(good, 0, 0, 0, 0, byte(len(good)-4-5)), false, "decode Metadata v9"},
+		"produce shorter than its fields": {change(produce, 0, 0, 0, 0, byte(len(produce)-4-5)), false, "parse Produce v9"},
+		"produce with trailing bytes":     {append(change(produce, 3, byte(len(produce)-4+1)), 0), false, "1 bytes follow"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := fakenode.New()
@@ -71,7 +71,7 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 			defer h.Stop()
 			c := h.Client()
 			c.Raw <- x.bytes
-			if x.cut {
+			if x.truncated {
 				synctest.Wait()
 				c.Close()
 			} else {
@@ -89,21 +89,21 @@ func TestBadFramesCloseTheirConnection(t *testing.T) {
 	}
 }
 
-func TestEndsThatLeaveNoLine(t *testing.T) {
+func TestOrdinaryDisconnectsAreNotLogged(t *testing.T) {
 	servertest.Run(t, server.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		h.Client().Close() // at once
+		h.Client().Close() // before any request
 		kafkatest.Ask[*kmsg.MetadataResponse](c, kafkatest.Metadata(9))
 		c.Close() // between two requests
 		synctest.Wait()
-		gone := h.Client()
-		gone.Send(kafkatest.Metadata(9), kafkatest.Metadata(9)) // answers that nobody reads
-		gone.Close()
+		closing := h.Client()
+		closing.Send(kafkatest.Metadata(9), kafkatest.Metadata(9)) // responses are never read
+		closing.Close()
 		synctest.Wait()
 	})
 }
 
-// What the client has closed is only its own direction: its requests are answered.
-func TestHalfClosedConnectionIsAnswered(t *testing.T) {
+// A client that closes only its sending side still gets its responses.
+func TestHalfClosedConnectionGetsResponses(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
@@ -131,13 +131,13 @@ func TestHalfClosedConnectionIsAnswered(t *testing.T) {
 	p.Finish(2)
 	all, err := io.ReadAll(nc)
 	if err != nil || len(all) == 0 || binary.BigEndian.Uint32(all[4:]) != 1 || binary.BigEndian.Uint32(all[len(all)/2+4:]) != 2 {
-		t.Errorf("answers %x, %v", all, err)
+		t.Errorf("responses = %x, %v; want correlation IDs 1 and 2", all, err)
 	}
 	h.WantNoLog()
 }
 
-// A client that announces 100 MiB and sends little costs little.
-func TestLyingLengthCostsBoundedMemory(t *testing.T) {
+// A client that announces 100 MiB and sends little causes only a small allocation.
+func TestOverstatedLengthAllocatesLittle(t *testing.T) {
 	node := fakenode.New()
 	h := servertest.Start(t, server.Config{QueuedRequestBytesMax: -1}, node)
 	defer h.Stop()
@@ -155,16 +155,16 @@ func TestLyingLengthCostsBoundedMemory(t *testing.T) {
 	h.Stop()
 	runtime.ReadMemStats(&after)
 	if got := (after.TotalAlloc - before.TotalAlloc) / n; got > 2*server.FirstStep {
-		t.Errorf("%d bytes allocated for a connection", got)
+		t.Errorf("allocated %d bytes per connection, want at most 2*firstStep", got)
 	}
-	if lines := h.Log.Lines(); len(lines) != n || !strings.Contains(lines[0], "cut off") {
-		t.Errorf("log %q", lines)
+	if lines := h.Log.Lines(); len(lines) != n || !strings.Contains(lines[0], "truncated request") {
+		t.Errorf("log = %q, want one truncated request per connection", lines)
 	}
-	h.Done <- nil // for the deferred stop
+	h.Done <- nil // for the deferred Stop
 }
 
-// Frames of every size arrive whole, however they are cut up on their way, and buffers are used again.
-func TestFramesOfEverySize(t *testing.T) {
+// Frames of every size arrive intact while buffers are reused.
+func TestFramesOfEverySizeArriveIntact(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	h := servertest.Start(t, server.Config{}, node)
@@ -180,15 +180,15 @@ func TestFramesOfEverySize(t *testing.T) {
 		p := node.At("t", 0)
 		p.Mu.Lock()
 		if got := p.Data[len(p.Data)-size:]; !bytes.Equal(got, payload) {
-			t.Errorf("%d bytes arrived wrong", size)
+			t.Errorf("payload of %d bytes was corrupted", size)
 		}
 		p.Data, p.Batches = nil, nil
 		p.Mu.Unlock()
 	}
 }
 
-// However many connections are closed for what they send, the log is not flooded with them.
-func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
+// Log lines about bad connections are rate-limited.
+func TestBadConnectionLogIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, server.Config{}, fakenode.New())
 		defer h.Stop()
@@ -199,15 +199,15 @@ func TestManyBadConnectionsLeaveFewLines(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(h.Log.Lines()); n != 100 {
-			t.Errorf("%d lines", n)
+			t.Errorf("logged %d lines, want 100", n)
 		}
 		time.Sleep(loglimit.Interval)
 		c := h.Client()
 		c.Raw <- []byte("GET / HTTP/1.1\r\n\r\n")
 		c.WantClosed()
 		synctest.Wait()
-		if all := h.Log.Lines(); len(all) != 101 || !strings.Contains(all[100], "similar=150") {
-			t.Errorf("%d lines, the last is %q", len(all), all[len(all)-1])
+		if all := h.Log.Lines(); len(all) != 101 || !strings.Contains(all[100], "suppressed=150") {
+			t.Errorf("logged %d lines ending in %q, want 101 ending in suppressed=150", len(all), all[len(all)-1])
 		}
 	})
 }
@@ -223,11 +223,11 @@ func TestMaxConnections(t *testing.T) {
 			h.Client().WantClosed()
 		}
 		synctest.Wait()
-		h.WantLog("max.connections", "refused=1")
+		h.WantLog("max.connections", "rejected=1")
 		time.Sleep(loglimit.Interval)
 		h.Client().WantClosed()
 		synctest.Wait()
-		h.WantLog("refused=5")
+		h.WantLog("rejected=5")
 		a.Close()
 		synctest.Wait()
 		d := h.Client()
@@ -237,8 +237,8 @@ func TestMaxConnections(t *testing.T) {
 	})
 }
 
-// A stop lets what is in flight finish, wakes those that wait for data, and reads nothing further.
-func TestStop(t *testing.T) {
+// Stopping lets in-flight requests finish, ends long polls, and reads no further requests.
+func TestStopDrainsInFlightRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
 		p := node.At("t", 0)
@@ -267,18 +267,19 @@ func TestStop(t *testing.T) {
 		producer.WantClosed()
 		h.Stop()
 		if took := time.Since(began); took != 3*time.Second {
-			t.Errorf("stopped after %v", took)
+			t.Errorf("stopped after %v, want 3s", took)
 		}
 		h.WantNoLog()
 		select {
 		case h.Listener.Conns <- nil:
-			t.Error("the listener is open")
+			t.Error("listener is open, want it closed")
 		case <-h.Listener.Closed:
 		}
 	})
 }
 
-// A request for metadata that waits for the topic it creates is answered, so that its client asks another node.
+// A Metadata request that waits for auto-creation gets a response at shutdown, so that the client
+// tries another node.
 func TestStopEndsAutoCreation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
@@ -293,14 +294,14 @@ func TestStopEndsAutoCreation(t *testing.T) {
 		began := time.Now()
 		h.Cancel()
 		if got := servertest.FormatMetadata(t, c.Receive().(*kmsg.MetadataResponse)); got != "new:5" || time.Since(began) != 0 {
-			t.Errorf("%s after %v", got, time.Since(began))
+			t.Errorf("response = %s after %v, want new:5 at once", got, time.Since(began))
 		}
 		h.Stop()
 	})
 }
 
-// What does not finish in time is cut.
-func TestStopHasABound(t *testing.T) {
+// Connections that do not finish within StopTimeout are aborted.
+func TestStopTimeoutAbortsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
 		node.At("t", 0).Hold()
@@ -315,14 +316,15 @@ func TestStopHasABound(t *testing.T) {
 		producer.WantClosed()
 		creator.Close()
 		if err := <-h.Done; err != nil || time.Since(began) != 2*time.Second {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("Serve = %v after %v, want nil after 2s", err, time.Since(began))
 		}
-		node.At("t", 0).Finish(1) // late, and harmless
-		h.WantLog("connections=2 after=2s waiting_for_a_partition=0")
+		node.At("t", 0).Finish(1) // a late result is harmless
+		h.WantLog("connections=2 after=2s waiting_for_partition=0")
 	})
 }
 
-// failingListener fails a few times, as for a lack of file descriptors, and then for good.
+// failingListener fails temporarily a few times, as if out of file descriptors, and then
+// permanently.
 type failingListener struct {
 	*kafkatest.PipeListener
 	fails int
@@ -335,7 +337,7 @@ func (l *failingListener) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-func TestAcceptFailures(t *testing.T) {
+func TestAcceptErrorsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lines := &servertest.LogRecorder{}
 		s, err := server.New(server.Config{}, fakenode.New(), nil, slog.New(lines), time.Now)
@@ -345,15 +347,15 @@ func TestAcceptFailures(t *testing.T) {
 		began := time.Now()
 		err = s.Serve(t.Context(), &failingListener{PipeListener: kafkatest.NewPipeListener(), fails: 10})
 		if !errors.Is(err, net.ErrClosed) || len(lines.Lines()) != 10 || time.Since(began) < 3*time.Second {
-			t.Errorf("%v after %v, %q", err, time.Since(began), lines.Lines())
+			t.Errorf("Serve = %v after %v with log %q, want net.ErrClosed after at least 3s and 10 lines", err, time.Since(began), lines.Lines())
 		}
 	})
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	for _, bad := range []server.Config{{MaxConnections: -1}, {RequestBytesMax: 1<<30 + 1}, {FetchBytesMax: -5}, {NumPartitions: -1}} {
 		if _, err := server.New(bad, fakenode.New(), nil, slog.New(slog.DiscardHandler), time.Now); err == nil {
-			t.Errorf("%+v is accepted", bad)
+			t.Errorf("New(%+v) succeeded, want an error", bad)
 		}
 	}
 }

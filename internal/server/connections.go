@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// cutTimeout is how long connections that were cut have to end. Only one that waits for a partition takes so long.
+// abortTimeout is how long aborted connections get to exit. Only one that is blocked on a partition
+// takes that long.
 const abortTimeout = time.Second
 
-// connections are those that one Serve has open.
+// connections is the set of open connections of one Serve call.
 type connections struct {
 	mu      sync.Mutex
 	open    map[*connection]struct{}
 	running sync.WaitGroup
-	// ticks is the time of the janitor, which counts it up. It begins at 1.
+	// ticks is the reaper's clock. It starts at 1.
 	ticks atomic.Int64
 }
 
@@ -25,7 +26,7 @@ func newConnections() *connections {
 	return g
 }
 
-// start runs a connection, unless as many as may be are open already.
+// start runs c and reports true, unless limit connections are already open.
 func (g *connections) start(c *connection, limit int) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -42,7 +43,7 @@ func (g *connections) start(c *connection, limit int) bool {
 	return true
 }
 
-// each calls f for each connection that is open. f must not wait.
+// each calls f for every open connection and returns their number. f must not block.
 func (g *connections) each(f func(*connection)) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -52,8 +53,8 @@ func (g *connections) each(f func(*connection)) int {
 	return len(g.open)
 }
 
-// stop ends all connections. No further one may be started. It returns how many did not end within timeout and were
-// cut, and how many of these wait for a partition still.
+// stop closes all connections; start must not be called again. It returns how many were aborted
+// after timeout, and how many of those are still blocked on a partition.
 func (g *connections) stop(timeout time.Duration, abortHandlers context.CancelFunc) (aborted, waiting int) {
 	ended := make(chan struct{})
 	go func() {
@@ -72,7 +73,7 @@ func (g *connections) stop(timeout time.Duration, abortHandlers context.CancelFu
 	return aborted, waiting
 }
 
-// wait waits for done, at most for timeout.
+// wait reports whether done is closed within timeout.
 func wait(done <-chan struct{}, timeout time.Duration) bool {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()

@@ -21,21 +21,21 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// floodEach is what a connection may cost beside what the budgets count: two goroutines and small buffers, the end of the
-// client included, and what it may hold of answers and of decoded requests without asking.
+// perConnectionBytes is what a connection may cost outside the budgets: two goroutines, small
+// buffers at both ends, and its unmetered response and decoded request.
 const perConnectionBytes = 20<<10 + 2*request.UnmeteredBytes
 
-// live is how much of the heap is in use.
+// liveHeapBytes returns the heap size after garbage collection.
 func liveHeapBytes() int64 {
 	var m runtime.MemStats
-	for range 3 { // pooled buffers survive two
+	for range 3 { // pooled buffers survive two cycles
 		runtime.GC()
 	}
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }
 
-// flood opens connections that all send the same and read nothing.
+// flood opens connections that all send the same bytes and never read.
 func flood(h *servertest.Harness, clients int, bytes []byte) (close func()) {
 	var conns []net.Conn
 	for range clients {
@@ -51,15 +51,15 @@ func flood(h *servertest.Harness, clients int, bytes []byte) (close func()) {
 	}
 }
 
-// floodCase is a crowd of clients that all send the same, and one that behaves.
+// floodCase is many misbehaving clients that send the same bytes, and one well-behaved client.
 type floodCase struct {
 	name    string
 	clients int
-	budget  int64 // of each kind
-	kinds   int64 // of which the crowd uses
+	budget  int64 // limit of each budget
+	kinds   int64 // number of budgets that the flood uses
 	hostile []byte
 	good    kmsg.Request
-	within  time.Duration // the good one is answered
+	within  time.Duration // virtual time in which the good client gets its response
 }
 
 func (x floodCase) run(t *testing.T) {
@@ -85,18 +85,18 @@ func (x floodCase) run(t *testing.T) {
 	good.Receive()
 	took := time.Since(began)
 	bound := x.kinds*x.budget + int64(x.clients)*perConnectionBytes
-	t.Logf("%s: %d clients hold %d KiB, at most %d; the good one was answered after %v", x.name, x.clients, held>>10, bound>>10, took)
+	t.Logf("%s: %d clients hold %d KiB of at most %d; the good client waited %v", x.name, x.clients, held>>10, bound>>10, took)
 	if held > bound {
-		t.Errorf("%s: %d bytes are held, want at most %d", x.name, held, bound)
+		t.Errorf("%s: %d bytes held, want at most %d", x.name, held, bound)
 	}
 	if took > x.within {
-		t.Errorf("%s: the good client was answered after %v", x.name, took)
+		t.Errorf("%s: the good client waited %v, longer than allowed", x.name, took)
 	}
 }
 
-// Whatever a crowd of clients does that sends half a request or does not take its answers, the memory that it holds is
-// bounded, and clients that do neither get through while the crowd is there.
-func TestFloods(t *testing.T) {
+// Clients that send partial requests or never read responses hold limited memory, and well-behaved
+// clients are still served.
+func TestFloodsHoldLimitedMemory(t *testing.T) {
 	const large, rounds = 1 << 20, 30 * time.Second
 	produce := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", large-batch.HeaderSize)))
 	larger := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 5*large)))
@@ -110,9 +110,9 @@ func TestFloods(t *testing.T) {
 		topic.Topic = fmt.Sprintf("creation-%d", i)
 		creations.Topics = append(creations.Topics, topic)
 	}
-	refused := kafkatest.ProduceOne(9, -1, nil)
-	refused.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, 500)
-	idle := kafkatest.Fetch(4, slices.Repeat([]int64{1}, 4000)...) // the end of the log, 4000 times
+	rejected := kafkatest.ProduceOne(9, -1, nil)
+	rejected.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, 500)
+	idle := kafkatest.Fetch(4, slices.Repeat([]int64{1}, 4000)...) // the log end offset, 4000 times
 	for i := range idle.Topics[0].Partitions {
 		idle.Topics[0].Partitions[i].Partition = 0
 	}
@@ -123,14 +123,14 @@ func TestFloods(t *testing.T) {
 		{"half a produce", 500, 48 << 20, 1, kafkatest.Frame(produce, 1)[:large/2], produce, rounds},
 		{"the head of a produce", 500, 48 << 20, 1, kafkatest.Frame(produce, 1)[:12], produce, rounds},
 		{"much announced, little sent", 100, 48 << 20, 1, append([]byte{5}, kafkatest.Frame(produce, 1)[1:large/4]...), larger, rounds},
-		{"much announced, little sent, to ordinary ones", 200, 48 << 20, 1, append([]byte{5}, kafkatest.Frame(produce, 1)[1:large/4]...), produce, 0},
+		{"much announced, little sent, with a small good request", 200, 48 << 20, 1, append([]byte{5}, kafkatest.Frame(produce, 1)[1:large/4]...), produce, 0},
 		{"half a large produce", 40, 48 << 20, 1, kafkatest.Frame(larger, 1)[:3*large], larger, rounds},
-		{"fetches whose answer is not read", 500, 24 << 20, 1, kafkatest.Frame(fetch, 1), fetch, rounds},
+		{"unread fetch responses", 500, 24 << 20, 1, kafkatest.Frame(fetch, 1), fetch, rounds},
 		{"half a fetch", 150, 8 << 20, 1, kafkatest.Frame(largest, 1)[:400_000], idle, rounds},
 		{"metadata", 150, 8 << 20, 1, kafkatest.Frame(wide, 1), wide, rounds},
 		{"creations", 150, 8 << 20, 1, kafkatest.Frame(creations, 1), creations, rounds},
-		{"refusals", 150, 8 << 20, 1, slices.Repeat(kafkatest.Frame(refused, 1), 3), refused, rounds},
-		{"fetches that wait", 150, 8 << 20, 3, kafkatest.Frame(&waiting, 1), idle, rounds},
+		{"rejections", 150, 8 << 20, 1, slices.Repeat(kafkatest.Frame(rejected, 1), 3), rejected, rounds},
+		{"long polls", 150, 8 << 20, 3, kafkatest.Frame(&waiting, 1), idle, rounds},
 	} {
 		synctest.Test(t, x.run)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// Whatever a client sends: nothing panics, each connection ends, and no frame is left over or released twice.
+// For any input, nothing panics, the connection ends, and no frame is leaked or released twice.
 func FuzzConnection(f *testing.F) {
 	seeds := []kmsg.Request{kafkatest.Metadata(9, "t", "new"), kafkatest.Metadata(0), kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "seed")), kafkatest.ProduceOne(13, 0, kafkatest.Plain(1, "")), kafkatest.Fetch(12, 0, 0), kafkatest.SessionFetch(13, 0, 0, "t/0@0 t/1@0"), kafkatest.CreateTopics(7, nil)}
 	for _, a := range apis {
@@ -48,17 +48,17 @@ func FuzzConnection(f *testing.F) {
 			c.run()
 			runtime.ReadMemStats(&after)
 			if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 {
-				t.Errorf("%d bytes allocated for a stream of %d", n, len(stream))
+				t.Errorf("allocated %d bytes for a stream of %d, want at most 64 MiB", n, len(stream))
 			}
 			if nc.Len() > 0 && c.closeReason.mode == closeQuiet {
-				t.Errorf("%d bytes were not read, without a reason", nc.Len())
+				t.Errorf("connection closed quietly with %d bytes unread", nc.Len())
 			}
 		})
 	})
 }
 
-// Whatever is asked for, the answer fits into the room that was made for it, is whole, and nothing stays lent.
-func FuzzAnswers(f *testing.F) {
+// For any request, the response fits its reserved buffer and decodes, and all memory is released.
+func FuzzResponses(f *testing.F) {
 	for i, a := range apis {
 		for v := a.min; v <= a.max; v++ {
 			req := kmsg.RequestForKey(int16(a.key))
@@ -109,24 +109,24 @@ func FuzzAnswers(f *testing.F) {
 					room = len(c.OutFrame.Buf)
 				}
 				if len(c.Out) > room {
-					t.Errorf("%s v%d: an answer of %d bytes, and room for %d", a.key, version, len(c.Out), room)
+					t.Errorf("%s v%d: response has %d bytes, want at most %d", a.key, version, len(c.Out), room)
 				}
 				resp := kmsg.ResponseForKey(int16(a.key))
 				resp.SetVersion(version)
 				if rest := c.Out[len(c.Prefix.BeginResponse(nil)):]; resp.ReadFrom(rest) != nil {
-					t.Errorf("%s v%d: the answer is %x", a.key, version, rest)
+					t.Errorf("%s v%d: cannot decode response %x", a.key, version, rest)
 				}
 			}
 			c.Release()
 			if b := &s.Budgets; b.Decoded.Reserved() != 0 || b.Responses.Reserved() != 0 {
-				t.Errorf("%s v%d: %d and %d bytes are still lent", a.key, version, b.Decoded.Reserved(), b.Responses.Reserved())
+				t.Errorf("%s v%d: %d and %d bytes still reserved, want 0", a.key, version, b.Decoded.Reserved(), b.Responses.Reserved())
 			}
 		})
 	})
 }
 
-// The largest requests with the largest answers stay within what a connection may make the server allocate.
-func TestLargestAnswers(t *testing.T) {
+// The largest requests with the largest responses stay within the allocation limit of a connection.
+func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i%26), 'a' + byte(i/26%26), 'a' + byte(i/676%26), 'a' + byte(i/17576)})
 	}
@@ -149,10 +149,10 @@ func TestLargestAnswers(t *testing.T) {
 	offsets := kmsg.NewPtrListOffsetsRequest()
 	offsets.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: make([]kmsg.ListOffsetsRequestTopicPartition, 32_000)}}
 	fetch := kafkatest.Fetch(4, make([]int64, 32_000)...)
-	// A produce of 65,535 partitions that are refused, each with a text.
+	// A produce request with 65,535 partitions, each rejected with a message.
 	produce := kafkatest.ProduceOne(9, -1, nil)
 	produce.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, 65_535)
-	// A produce whose names are all unknown, and come back.
+	// A produce request with long unknown topic names, which the response repeats.
 	names := kafkatest.ProduceOne(9, -1, nil)
 	names.Topics[0].Topic = strings.Repeat("n", 32_000)
 	names.Topics = slices.Repeat(names.Topics, wire.ProduceNameBytesMax/32_000)
@@ -194,15 +194,15 @@ func TestLargestAnswers(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		c.run()
 		runtime.ReadMemStats(&after)
-		t.Logf("%T v%d: %d bytes, answer %d, allocated %d: %v", req, req.GetVersion(), len(stream), nc.written, after.TotalAlloc-before.TotalAlloc, c.closeReason)
+		t.Logf("%T v%d: request %d bytes, response %d, allocated %d: %v", req, req.GetVersion(), len(stream), nc.written, after.TotalAlloc-before.TotalAlloc, c.closeReason)
 		if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 || nc.written < len(stream)/2 {
-			t.Errorf("%T: %d bytes allocated, answer of %d bytes", req, n, nc.written)
+			t.Errorf("%T: allocated %d bytes for a response of %d, want at most 64 MiB and a complete response", req, n, nc.written)
 		}
 	}
 }
 
-// What an answer takes while it is made is what is lent for it.
-func TestAnswersTakeWhatIsLent(t *testing.T) {
+// Building a response allocates no more than was reserved for it.
+func TestResponsesAllocateWithinReservation(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("wide", 10_000)
 	coordinators := kmsg.NewPtrFindCoordinatorRequest()
@@ -227,14 +227,14 @@ func TestAnswersTakeWhatIsLent(t *testing.T) {
 		}
 		c := request.Call{Env: s.Env, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, Body: body, Frame: s.Frames.Get(0)}
 		n := allocated(func() { err = a.handle(&c) }) - allocated(decode)
-		t.Logf("%s: %d bytes allocated for an answer of %d in a buffer of %d", a.key, n, len(c.Out), cap(c.Out))
+		t.Logf("%s: allocated %d bytes for a response of %d in a buffer of %d", a.key, n, len(c.Out), cap(c.Out))
 		if err != nil || c.OutFrame == nil || n > request.ResponseAmplification*int64(len(c.OutFrame.Buf)) {
-			t.Errorf("%s: %d bytes allocated for an answer of %d, %v", a.key, n, len(c.Out), err)
+			t.Errorf("%s: allocated %d bytes for a response of %d (error %v), want at most the reservation", a.key, n, len(c.Out), err)
 		}
 	}
 }
 
-// allocated is how many bytes f allocates.
+// allocated returns the number of bytes that f allocates.
 func allocated(f func()) int64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -7,9 +7,9 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// initProducerID answers InitProducerId (KIP-98, KIP-360), version 0 to 5. It always gives a fresh id with epoch 0,
-// also to a producer that names the id and epoch it had: a fresh id is as good, and nothing about it can be stale.
-// There are no transactions, and a producer that asks for one must hear so before it sends anything.
+// initProducerID handles InitProducerId v0-5 (KIP-98, KIP-360). It always returns a new ID with
+// epoch 0, even if the producer sends its previous ID and epoch: a new ID works as well and has no
+// stale state. A transactional producer is rejected here, before it sends any records.
 func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest) error {
 	const size = 32
 	return c.Reply(size, func() kmsg.Response {
@@ -20,7 +20,7 @@ func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest
 			resp.ErrorCode = int16(errcode.InvalidRequest)
 		case id != nil:
 			resp.ErrorCode = int16(errcode.TransactionalIDNotAllowed)
-		case (req.ProducerID == -1) != (req.ProducerEpoch == -1): // both are -1 below version 3
+		case (req.ProducerID == -1) != (req.ProducerEpoch == -1): // both are -1 before v3
 			resp.ErrorCode = int16(errcode.InvalidRequest)
 		default:
 			if id, err := s.Node.NextProducerID(); err != nil {

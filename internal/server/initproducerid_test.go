@@ -30,20 +30,20 @@ func TestInitProducerID(t *testing.T) {
 					req.TransactionalID = &x.txn
 				}
 				want := fmt.Sprintf("%d %d %d", x.code, -1, -1)
-				if v < 3 && x.txn == "-" || x.code == 0 { // below version 3 id and epoch do not exist
+				if v < 3 && x.txn == "-" || x.code == 0 { // ID and epoch do not exist before v3
 					want = fmt.Sprintf("0 %d 0", next)
 					next++
 				}
 				resp := kafkatest.Ask[*kmsg.InitProducerIDResponse](c, req)
 				if got := fmt.Sprintf("%d %d %d", resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch); got != want {
-					t.Errorf("v%d %+v: %s, want %s", v, x, got, want)
+					t.Errorf("v%d %+v: response = %s, want %s", v, x, got, want)
 				}
 			}
 		}
 		node.ProducerIDErr = raftgroup.ErrNotLeader
 		req := kmsg.NewPtrInitProducerIDRequest()
 		if resp := kafkatest.Ask[*kmsg.InitProducerIDResponse](c, req); resp.ErrorCode != 14 || resp.ProducerID != -1 {
-			t.Errorf("not ready: %+v", resp)
+			t.Errorf("node not ready: response = %+v, want error 14 and no ID", resp)
 		}
 	})
 }

@@ -16,10 +16,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// streamConn is a connection that reads from bytes and forgets what is written.
+// streamConn is a connection that reads from a byte slice and discards writes.
 type streamConn struct {
 	*bytes.Reader
-	net.Conn // nil: no other method is called
+	net.Conn // nil: the other methods are never called
 	written  int
 }
 

@@ -14,51 +14,52 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// partitionsKept is the most partitions that a call may have to be used again.
+// partitionsKept is the largest partition count for which a produceCall is pooled.
 const partitionsKept = 1024
 
-// produceCall is one Produce request between the socket and its answer.
+// produceCall is one produce request, from the socket to its response.
 //
-// The reading goroutine fills it, queues it for the writing goroutine and then submits its batches, which may take long
-// when a partition has its hands full. From then on only the partitions change it: each its own producedPartition, which
-// the writing goroutine reads once its answer is there. Done may come at any time, also after the call was answered
-// without it (timeout_ms) or dropped: it finds the call as it was, because only a call whose every answer came is used
-// again.
+// The reader goroutine fills it, queues it for the writer goroutine, and then submits its batches,
+// which blocks while a partition is at its limit. After that only the partitions modify it, each
+// its own producedPartition, which the writer reads once acked is set. Done may be called at any
+// time, even after the call has timed out (timeout_ms) or was dropped. That is safe because a call
+// is reused only if all its partitions have responded.
 type produceCall struct {
 	prefix   wire.Prefix
 	acks     int16
 	timeout  time.Duration
 	deadline time.Time
-	size     int // of the frame
+	size     int // frame size in bytes
 	frame    *request.Frame
 	metrics  *request.Metrics
-	// lent is for the frame, and then for what the partitions keep of it: it is given back when all have answered.
-	// producing is for the call itself, and is given back when nobody uses it any more: users are the partitions, as one,
-	// and the writing goroutine, which may be done with the call long before them (timeout_ms).
+	// frameMem covers the frame, and later the partitions' copies of its batches. It is released
+	// when all partitions have responded. callMem covers the call itself and is released when users
+	// drops to 0. The two users are the partitions as a whole and the writer goroutine, which may
+	// finish much earlier (timeout_ms).
 	frameMem, callMem memlimit.Reservation
 	users             atomic.Int32
 
 	topics     []producedTopic
 	partitions []producedPartition // of all topics, in order
-	// open counts the submissions without an answer, and the reading goroutine until it has submitted all. Whoever
-	// makes it 0 sends to complete.
+	// open counts the pending submissions, plus one for the reader goroutine until it has submitted
+	// all. The goroutine that brings it to 0 signals complete.
 	open     atomic.Int32
-	complete chan struct{} // holds one
+	complete chan struct{} // capacity 1
 }
 
-// producedTopic is a topic of the request. It keeps no part of the frame.
+// producedTopic is a topic of the request. It does not refer to the frame.
 type producedTopic struct {
-	topic      *metadata.Topic // nil: it does not exist
+	topic      *metadata.Topic // nil if not found
 	name       string
 	id         [16]byte
 	partitions int
 }
 
-// producedPartition is a partition of the request. It is the Done of its submission.
+// producedPartition is a partition of the request, and the partition.Completion of its submission.
 type producedPartition struct {
 	call       *produceCall
 	index      int32
-	rejection  rejection // with a code: the partition is not asked
+	rejection  rejection // if it has a code, the batch is not submitted
 	partition  request.Partition
 	submission partition.Submission
 
@@ -66,12 +67,12 @@ type producedPartition struct {
 	acked atomic.Bool // ack is set
 }
 
-// Taken implements partition.Done.
+// ReleaseBuffer implements partition.Completion.
 func (p *producedPartition) ReleaseBuffer() {
 	p.call.frame.Release()
 }
 
-// Done implements partition.Done.
+// Done implements partition.Completion.
 func (p *producedPartition) Done(ack partition.Ack) {
 	p.call.metrics.CountBatch(&p.submission.Header, &ack)
 	p.ack = ack
@@ -82,19 +83,19 @@ func (p *producedPartition) Done(ack partition.Ack) {
 func (c *produceCall) closeOne() {
 	if c.open.Add(-1) == 0 {
 		c.frameMem.Release()
-		c.leave() // first: who finds the call complete may use it again
+		c.leave() // before signaling: the receiver may reuse the call
 		c.complete <- struct{}{}
 	}
 }
 
-// leave says that one of the two users is done with the call.
+// leave drops one of the call's two users.
 func (c *produceCall) leave() {
 	if c.users.Add(-1) == 0 {
 		c.callMem.Release()
 	}
 }
 
-// newProduceCall makes a call with room for the topics and partitions of req.
+// newProduceCall returns a call sized for the topics and partitions of req.
 func (s *Server) newProduceCall(req *wire.ProduceRequest) *produceCall {
 	call, _ := s.produceCalls.Get().(*produceCall)
 	if call == nil {
@@ -105,7 +106,7 @@ func (s *Server) newProduceCall(req *wire.ProduceRequest) *produceCall {
 	return call
 }
 
-// recycle keeps a call of which every answer came.
+// recycle pools a call whose partitions have all responded.
 func (s *Server) recycle(call *produceCall) {
 	if cap(call.partitions) > partitionsKept || cap(call.topics) > partitionsKept {
 		return
@@ -116,11 +117,12 @@ func (s *Server) recycle(call *produceCall) {
 	s.produceCalls.Put(call)
 }
 
-// producedBytes is at least what a topic or partition of a produce takes until it is answered, with the answer.
+// producedBytes is an upper bound on the memory of one topic or partition of a produce request,
+// including its part of the response.
 const producedBytes = 768
 
-// produce reads and carries out a Produce request (KIP-98), version 0 to 13: it is checked and handed to the partitions;
-// the writing goroutine answers it.
+// produce reads, validates and submits a Produce v0-13 request (KIP-98). The writer goroutine
+// responds.
 func (c *connection) produce(size int) error {
 	c.awaitProduceSlot(size)
 	b := &c.server.Budgets.Produce
@@ -146,7 +148,7 @@ func (c *connection) produce(size int) error {
 	return nil
 }
 
-// newProduceCall makes a call of a request, checked as far as possible without its partitions.
+// newProduceCall parses a request and validates all that does not depend on partition state.
 func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, error) {
 	_, body, err := c.prefix.ParseHeader(f.Buf[:size])
 	if err != nil {
@@ -178,7 +180,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	return call, nil
 }
 
-// submit hands the batches to their partitions, in order.
+// submit hands the batches to their partitions in order.
 func (c *produceCall) submit() {
 	for i := range c.partitions {
 		p := &c.partitions[i]
@@ -188,9 +190,10 @@ func (c *produceCall) submit() {
 		c.open.Add(1)
 		c.frame.Retain()
 		if err := p.partition.Submit(&p.submission); err != nil {
-			// The partition is closed, since its topic is deleted: it has not accepted this submission, and calls neither
-			// Taken nor Done. Whether it accepted the same batch before nobody can tell any more, and code 6 does not:
-			// clients ask where the partition is now. (When the node stops, partitions close after all connections.)
+			// The partition is closed because its topic was deleted; on shutdown, partitions close
+			// only after all connections. It did not accept this submission and calls neither
+			// ReleaseBuffer nor Done. It may have accepted the same batch earlier, and
+			// NOT_LEADER_OR_FOLLOWER does not deny that: clients just refresh their metadata.
 			p.ReleaseBuffer()
 			p.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		}

@@ -9,25 +9,27 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-// refusedBatches leaves lines in the log about batches that were refused: of each cause one in seldom.Interval, with the number of
-// those before it that were kept back.
+// rejectionLog logs rejected batches: at most one line per cause and loglimit.Interval, with the
+// number of suppressed lines.
 type rejectionLog struct {
 	mu      sync.Mutex
 	byCause map[rejectionCause]*loglimit.Line
 }
 
-// refusalCause tells refusals apart. There are few: codes, and reasons of decisions.
+// rejectionCause is the rate limit key. It has few distinct values.
 type rejectionCause struct {
 	code   errcode.Code
 	reason dedupe.Reason
 }
 
-// note notes the answer to a batch.
+// record logs a batch's result if it is a rejection.
 func (r *rejectionLog) record(c *connection, topic string, p *producedPartition, result wire.ProduceResult) {
 	switch errcode.Code(result.Code) {
-	case errcode.None, errcode.RequestTimedOut, errcode.NotEnoughAfterAppend: // stored, or it may be
+	case errcode.None, errcode.RequestTimedOut, errcode.NotEnoughAfterAppend:
+		// stored, or possibly stored
 		return
-	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID: // the client looks where the partition is
+	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:
+		// routine: the client refreshes its metadata
 		return
 	}
 	cause := rejectionCause{errcode.Code(result.Code), p.ack.Decision.Reason}
@@ -41,8 +43,8 @@ func (r *rejectionLog) record(c *connection, topic string, p *producedPartition,
 		r.byCause[cause] = lines
 	}
 	r.mu.Unlock()
-	if unsaid, now := lines.Due(c.server.Now()); now {
-		c.server.Log.Warn("batch refused", "topic", topic, "partition", result.Index, "code", result.Code, "reason", result.Message,
-			"remote", c.nc.RemoteAddr().String(), "similar", unsaid)
+	if suppressed, due := lines.Due(c.server.Now()); due {
+		c.server.Log.Warn("batch rejected", "topic", topic, "partition", result.Index, "code", result.Code, "reason", result.Message,
+			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }

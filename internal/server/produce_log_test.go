@@ -18,13 +18,13 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// However many batches are refused, of each cause there is a line now and then, which counts the others.
-func TestRefusedBatchesInTheLog(t *testing.T) {
+// Rejected batches are logged once per cause and interval, with a count of suppressed lines.
+func TestRejectedBatchLogIsRateLimited(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
 	servertest.Run(t, server.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		refuse := func(n int, ack partition.Ack) {
+		reject := func(n int, ack partition.Ack) {
 			p.Mu.Lock()
 			p.AckFunc = func(batch.Header) partition.Ack { return ack }
 			p.Mu.Unlock()
@@ -34,16 +34,16 @@ func TestRefusedBatchesInTheLog(t *testing.T) {
 		}
 		gap := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}
 		old := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}
-		refuse(50, gap)
-		refuse(50, old)
-		refuse(50, partition.Ack{Err: raftgroup.ErrNotLeader}) // a client finds its way
+		reject(50, gap)
+		reject(50, old)
+		reject(50, partition.Ack{Err: raftgroup.ErrNotLeader}) // routine, so not logged
 		<-time.After(loglimit.Interval)
-		refuse(50, gap)
+		reject(50, gap)
 		got := strings.Join(h.Log.Lines(), "\n")
-		if got != `batch refused topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe similar=0
-batch refused topic=t partition=0 code=47 reason=expected epoch 6 or a newer one, got 0: a newer incarnation of this producer has taken over (producer 3, epoch 0) remote=pipe similar=0
-batch refused topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe similar=49` {
-			t.Errorf("the log has\n%s", got)
+		if got != `batch rejected topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe suppressed=0
+batch rejected topic=t partition=0 code=47 reason=expected epoch 6 or later, got 0: fenced by a newer instance of this producer (producer 3, epoch 0) remote=pipe suppressed=0
+batch rejected topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe suppressed=49` {
+			t.Errorf("unexpected log:\n%s", got)
 		}
 	})
 }

@@ -38,7 +38,7 @@ func TestProduceEveryVersion(t *testing.T) {
 			}
 			start := 0
 			if v < 5 {
-				start = -1 // no such field: kmsg's default
+				start = -1 // kmsg's default for the missing field
 			}
 			kafkatest.WantProduced(t, resp, fmt.Sprintf("0:0@%d,%d 1:0@%d,%d 2:3@-1,-1", 2*offset, start, 3*offset, start))
 			offset++
@@ -48,7 +48,7 @@ func TestProduceEveryVersion(t *testing.T) {
 				}
 			}
 			if v < 13 && resp.Topics[0].Topic != "t" || v >= 13 && resp.Topics[0].TopicID != kafkatest.TopicID("t") {
-				t.Errorf("v%d: topic %q %x", v, resp.Topics[0].Topic, resp.Topics[0].TopicID)
+				t.Errorf("v%d: wrong topic name %q or ID %x", v, resp.Topics[0].Topic, resp.Topics[0].TopicID)
 			}
 		}
 		h.WantNoLog()
@@ -65,16 +65,15 @@ func TestProduceUnknownTopics(t *testing.T) {
 		resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(13, -1, kafkatest.Plain(1, "")))
 		kafkatest.WantProduced(t, resp, "0:100@-1,-1")
 		if resp.Topics[0].TopicID != kafkatest.TopicID("t") {
-			t.Errorf("topic id %x", resp.Topics[0].TopicID)
+			t.Errorf("topic ID = %x, want the requested one", resp.Topics[0].TopicID)
 		}
-		// No topics at all is an answer, too.
+		// A request without topics also gets a response.
 		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.Produce(9, -1, nil)), "")
 	})
 }
 
-// Each request goes to another partition, the partitions answer in the opposite order, the client gets the answers in
-// its own.
-func TestAnswersComeInTheOrderOfRequests(t *testing.T) {
+// Responses keep request order even if the partitions finish in reverse.
+func TestResponsesKeepRequestOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 5)
@@ -111,21 +110,21 @@ func TestFivePipelinedProducesLandInOrder(t *testing.T) {
 		for i := range 5 {
 			c.Send(kafkatest.ProduceOne(9, -1, kafkatest.Batch(9, 0, batch.Sequence(10*i), 10, fmt.Sprint(i))))
 		}
-		synctest.Wait() // all five are in the mailbox before one is answered
+		synctest.Wait() // all five are submitted before any completes
 		p.Finish(5)
 		for i := range 5 {
 			kafkatest.WantProduced(t, c.Receive(), fmt.Sprintf("0:0@%d,0", 10*i))
 		}
 		for i, b := range p.Batches {
 			if b.Header.BaseSequence != batch.Sequence(10*i) {
-				t.Errorf("batch %d has sequence %d", i, b.Header.BaseSequence)
+				t.Errorf("batch %d has sequence %d: out of order", i, b.Header.BaseSequence)
 			}
 		}
 	})
 }
 
-// A request that is no produce begins when the answers before it are out.
-func TestOtherRequestsWaitForTheAnswersBeforeThem(t *testing.T) {
+// A request other than Produce starts only after all earlier responses are written.
+func TestOtherRequestsWaitForEarlierProduces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
@@ -146,7 +145,7 @@ func TestOtherRequestsWaitForTheAnswersBeforeThem(t *testing.T) {
 		p.Finish(1)
 		kafkatest.WantProduced(t, c.Receive(), "0:0@0,0")
 		if got := c.Receive().(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; got != 4 {
-			t.Errorf("latest offset %d, want 4: the request did not wait", got)
+			t.Errorf("latest offset = %d, want 4: the request did not wait", got)
 		}
 		synctest.Wait()
 		p.Finish(1)
@@ -154,7 +153,7 @@ func TestOtherRequestsWaitForTheAnswersBeforeThem(t *testing.T) {
 	})
 }
 
-func TestProduceTimesOutAndTheLateAnswerIsHarmless(t *testing.T) {
+func TestLateAckAfterProduceTimeoutIsHarmless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 2)
@@ -171,29 +170,29 @@ func TestProduceTimesOutAndTheLateAnswerIsHarmless(t *testing.T) {
 		resp := c.Receive()
 		kafkatest.WantProduced(t, resp, "0:0@0,0 1:7@-1,-1")
 		if took := time.Since(began); took != 1500*time.Millisecond {
-			t.Errorf("answered after %v", took)
+			t.Errorf("response after %v, want 1.5s", took)
 		}
 		kafkatest.WantProduced(t, c.Receive(), "0:0@1,0")
 		producing := &h.Server.Budgets.ProducePartitions
 		if held := producing.Reserved(); held != 3*server.ProducedBytes {
-			t.Errorf("%d bytes are lent while a partition keeps a part of the request", held)
+			t.Errorf("%d bytes reserved while a partition is pending, want 3*producedBytes", held)
 		}
 		slow.Finish(1)
 		synctest.Wait()
 		if held := producing.Reserved(); held != 0 {
-			t.Errorf("%d bytes are lent when all partitions have answered", held)
+			t.Errorf("%d bytes reserved after all partitions responded, want 0", held)
 		}
 		if slow.Status().HighWatermark != 1 {
-			t.Error("the entry did not stay")
+			t.Error("timed-out batch was not stored")
 		}
 		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), "0:0@2,0")
 		h.WantNoLog()
 	})
 }
 
-// A partition that has its hands full lets its submitters wait. They are answered in time all the same, and what they
-// sent is stored in the end, once.
-func TestFullPartitionIsAnsweredInTime(t *testing.T) {
+// A partition at its byte limit blocks Submit. The request still times out on schedule, and its
+// batches are eventually stored once.
+func TestBlockedSubmitStillTimesOut(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 2)
 	p := node.At("t", 0)
@@ -206,7 +205,7 @@ func TestFullPartitionIsAnsweredInTime(t *testing.T) {
 		c.Send(req, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
 		kafkatest.WantProduced(t, c.Receive(), "0:7@-1,-1 1:7@-1,-1")
 		if took := time.Since(began); took != 1500*time.Millisecond {
-			t.Errorf("answered after %v", took)
+			t.Errorf("response after %v, want 1.5s", took)
 		}
 		p.Mu.Lock()
 		p.SubmitGate = nil
@@ -215,10 +214,10 @@ func TestFullPartitionIsAnsweredInTime(t *testing.T) {
 		kafkatest.WantProduced(t, c.Receive(), "0:0@1,0")
 		synctest.Wait()
 		if end := node.At("t", 1).Status().NextOffset; end != 2 {
-			t.Errorf("the other partition ends at %d", end)
+			t.Errorf("other partition's log end offset = %d, want 2", end)
 		}
 		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
-			t.Errorf("%d bytes are still lent", mem)
+			t.Errorf("%d bytes still reserved, want 0", mem)
 		}
 	})
 }
@@ -232,8 +231,8 @@ func TestAcksZero(t *testing.T) {
 		c := h.Client()
 		c.Send(kafkatest.ProduceOne(9, 0, kafkatest.Plain(1, "")), kafkatest.ProduceOne(9, 0, kafkatest.Plain(1, "")), kafkatest.ProduceOne(9, 1, kafkatest.Plain(1, "")))
 		c.Sent, c.CorrelationID = c.Sent[2:], 3
-		kafkatest.WantProduced(t, c.Receive(), "0:0@2,0") // the first two have no answer
-		// A timeout is no error when nobody waits for an answer.
+		kafkatest.WantProduced(t, c.Receive(), "0:0@2,0") // the first two get no response
+		// With acks=0, a timeout is not an error.
 		node.At("t", 0).Hold()
 		req := kafkatest.ProduceOne(9, 0, kafkatest.Plain(1, ""))
 		req.TimeoutMillis = 10
@@ -241,7 +240,7 @@ func TestAcksZero(t *testing.T) {
 		time.Sleep(time.Second)
 		node.At("t", 0).Finish(1)
 		h.WantNoLog()
-		// Any other is told by closing the connection.
+		// Any other error closes the connection.
 		c.Send(kafkatest.Produce(9, 0, map[string][][]byte{"t": {kafkatest.Plain(1, ""), nil}}))
 		c.WantClosed()
 		synctest.Wait()
@@ -256,7 +255,7 @@ func TestAcksZero(t *testing.T) {
 	})
 }
 
-func TestRefusedRequests(t *testing.T) {
+func TestInvalidProduceRequestsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 2)
@@ -284,16 +283,16 @@ func TestRefusedRequests(t *testing.T) {
 			want   string
 			text   string
 		}{
-			"acks 2":                {func(r *kmsg.ProduceRequest) { r.Acks = 2 }, good, "0:21@-1,-1 1:21@-1,-1", "2 came"},
-			"acks -2":               {func(r *kmsg.ProduceRequest) { r.Acks = -2 }, good, "0:21@-1,-1 1:21@-1,-1", "-2 came"},
+			"acks 2":                {func(r *kmsg.ProduceRequest) { r.Acks = 2 }, good, "0:21@-1,-1 1:21@-1,-1", "got 2"},
+			"acks -2":               {func(r *kmsg.ProduceRequest) { r.Acks = -2 }, good, "0:21@-1,-1 1:21@-1,-1", "got -2"},
 			"transactional id":      {func(r *kmsg.ProduceRequest) { r.TransactionID = &id }, good, "0:53@-1,-1 1:53@-1,-1", "transactional.id"},
 			"transactional bit":     {nil, transactional, "0:53@-1,-1 1:53@-1,-1", "remove transactional.id"},
 			"null records":          {nil, nil, "0:87@-1,5 1:0", "empty"},
 			"empty records":         {nil, []byte{}, "0:87@-1,5 1:0", "empty"},
 			"corrupt":               {nil, corrupt, "0:2@-1,-1 1:0", "crc"},
 			"corrupt transactional": {nil, corruptTransactional, "0:2@-1,-1 1:0", "crc"},
-			"two batches":           {nil, append(kafkatest.Plain(1, ""), kafkatest.Plain(1, "")...), "0:87@-1,5 1:0", "the batch has 70 bytes"},
-			"cut off":               {nil, good[:60], "0:2@-1,-1 1:0", "60 bytes"},
+			"two batches":           {nil, append(kafkatest.Plain(1, ""), kafkatest.Plain(1, "")...), "0:87@-1,5 1:0", "length field is 70 bytes"},
+			"truncated":             {nil, good[:60], "0:2@-1,-1 1:0", "60 bytes"},
 			"timestamp type":        {nil, timestamp, "0:32@-1,-1 1:0", "bit"},
 			"zstd in version 6":     {func(r *kmsg.ProduceRequest) { r.Version = 6 }, zstd, "0:76@-1,-1 1:0", ""},
 			"zstd":                  {nil, zstd, "0:0@", ""},
@@ -301,9 +300,9 @@ func TestRefusedRequests(t *testing.T) {
 			"partition 2":           {func(r *kmsg.ProduceRequest) { r.Topics[0].Partitions[0].Partition = 2 }, good, "2:3@-1,-1 1:0", "2 partitions"},
 			"twice in a topic": {func(r *kmsg.ProduceRequest) {
 				r.Topics[0].Partitions = append(r.Topics[0].Partitions, r.Topics[0].Partitions[0])
-			}, good, "0:87@-1,5 1:0 0:87@-1,5", "more than once"},
+			}, good, "0:87@-1,5 1:0 0:87@-1,5", "duplicate partition"},
 			"twice in two topics": {func(r *kmsg.ProduceRequest) { r.Topics = append(r.Topics, r.Topics[0]) },
-				good, "0:87@-1,5 1:87@-1,0 0:87@-1,5 1:87@-1,0", "more than once"},
+				good, "0:87@-1,5 1:87@-1,0 0:87@-1,5 1:87@-1,0", "duplicate partition"},
 		} {
 			before := node.At("t", 1).Status().NextOffset
 			req := kafkatest.Produce(9, -1, map[string][][]byte{"t": {x.first, good}})
@@ -313,20 +312,20 @@ func TestRefusedRequests(t *testing.T) {
 			resp := kafkatest.Ask[*kmsg.ProduceResponse](c, req)
 			got := strings.ReplaceAll(kafkatest.FormatProduce(resp), fmt.Sprintf("1:0@%d,0", before), "1:0")
 			if !strings.HasPrefix(got, x.want) {
-				t.Errorf("%s: answer %q, want %q", name, got, x.want)
+				t.Errorf("%s: response = %q, want %q", name, got, x.want)
 			}
 			if !strings.Contains(kafkatest.ProduceMessage(resp), x.text) {
-				t.Errorf("%s: text %q lacks %q", name, kafkatest.ProduceMessage(resp), x.text)
+				t.Errorf("%s: message = %q, want it to contain %q", name, kafkatest.ProduceMessage(resp), x.text)
 			}
 			if stored := node.At("t", 1).Status().NextOffset > before; stored != strings.Contains(got, "1:0") {
-				t.Errorf("%s: %q, but the other partition's batch stored: %v", name, got, stored)
+				t.Errorf("%s: response = %q, but the other partition's batch stored = %v", name, got, stored)
 			}
 		}
 		h.WantNoLog()
 	})
 }
 
-func TestPartitionVerdicts(t *testing.T) {
+func TestPartitionResultsMapToCodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
@@ -346,7 +345,7 @@ func TestPartitionVerdicts(t *testing.T) {
 			"too large":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrTooLarge}, "0:10@-1,-1", "got 84: send smaller"},
 			"not leader":   {partition.Ack{Base: -1, LogStart: 50, Err: raftgroup.ErrNotLeader}, "0:6@-1,-1", "leader"},
 			"offline":      {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: %w", raftgroup.ErrOffline, fakenode.ErrDisk)}, "0:56@-1,-1", fakenode.ErrDisk.Error()},
-			"disk full":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrDiskFull}, "0:56@-1,-1", "disk is full: nothing new is stored until there is room; delete"},
+			"disk full":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrDiskFull}, "0:56@-1,-1", "disk is full: writes are rejected until space is freed; delete"},
 			"many":         {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: wait", partition.ErrTooManyProducers)}, "0:19@-1,-1", "too many producers: wait"},
 		} {
 			p.Mu.Lock()
@@ -354,14 +353,14 @@ func TestPartitionVerdicts(t *testing.T) {
 			p.Mu.Unlock()
 			resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(11, -1, kafkatest.Batch(3, 5, 7, 3, "")))
 			if got := kafkatest.FormatProduce(resp); got != x.want || !strings.Contains(kafkatest.ProduceMessage(resp), x.text) {
-				t.Errorf("%s: answer %q %q, want %q %q", name, got, kafkatest.ProduceMessage(resp), x.want, x.text)
+				t.Errorf("%s: response = %q %q, want %q %q", name, got, kafkatest.ProduceMessage(resp), x.want, x.text)
 			}
 		}
 		h.WantNoLog()
 	})
 }
 
-func TestNothingIsAnsweredWhenTheOutcomeIsNotKnown(t *testing.T) {
+func TestUnknownOutcomeClosesConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
@@ -376,12 +375,12 @@ func TestNothingIsAnsweredWhenTheOutcomeIsNotKnown(t *testing.T) {
 			c.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
 			c.WantClosed()
 			synctest.Wait()
-			h.WantLog("outcome of a produce is not known", err.Error())
+			h.WantLog("produce outcome unknown", err.Error())
 		}
 	})
 }
 
-// A partition that is stopped has not accepted anything, because its topic is deleted or the node stops.
+// A partition that is stopped, by topic deletion or shutdown, rejects batches with error 6.
 func TestStoppedPartitionAcceptsNothing(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 3)
@@ -392,13 +391,13 @@ func TestStoppedPartitionAcceptsNothing(t *testing.T) {
 			kafkatest.WantProduced(t, resp, fmt.Sprintf("0:0@%d,0 1:6@-1,-1 2:0@%d,0", i, i))
 		}
 		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
-			t.Errorf("%d bytes are still lent", mem)
+			t.Errorf("%d bytes still reserved, want 0", mem)
 		}
 	})
 }
 
-// The answers before one that cannot be given are written.
-func TestAnswersBeforeAnUnknownOutcomeAreWritten(t *testing.T) {
+// Responses before a request with an unknown outcome are still written.
+func TestResponsesBeforeUnknownOutcomeAreWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
@@ -423,16 +422,16 @@ func TestAnswersBeforeAnUnknownOutcomeAreWritten(t *testing.T) {
 	})
 }
 
-// At the bound the connection is not read, and goes on when there is room.
-func TestOutstandingProducesAreBounded(t *testing.T) {
+// At the in-flight limit the connection is not read until a request completes.
+func TestInFlightProducesAreLimited(t *testing.T) {
 	for name, x := range map[string]struct {
 		config  server.Config
 		payload int
 		want    int
 	}{
-		"by number": {server.Config{}, 10, server.OutstandingMax},
-		"by bytes":  {server.Config{RequestBytesMax: 10_000}, 2_000, 4},
-		"one alone": {server.Config{RequestBytesMax: 10_000}, 9_000, 1},
+		"by number":            {server.Config{}, 10, server.OutstandingMax},
+		"by bytes":             {server.Config{RequestBytesMax: 10_000}, 2_000, 4},
+		"single large request": {server.Config{RequestBytesMax: 10_000}, 9_000, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := fakenode.New()
@@ -464,7 +463,7 @@ func TestOutstandingProducesAreBounded(t *testing.T) {
 				held := len(p.Pending)
 				p.Mu.Unlock()
 				if want := min(x.want, left); held != want {
-					t.Fatalf("%s: %d produces are outstanding, want %d", name, held, want)
+					t.Fatalf("%s: %d produce requests in flight, want %d", name, held, want)
 				}
 				p.Finish(held)
 				left -= held
@@ -472,14 +471,15 @@ func TestOutstandingProducesAreBounded(t *testing.T) {
 			}
 			synctest.Wait()
 			if len(got) != total {
-				t.Errorf("%s: %d answers", name, len(got))
+				t.Errorf("%s: %d responses, want one per request", name, len(got))
 			}
 		})
 	}
 }
 
-// A frame is given back when the last partition has taken its batch: not before, and whether or not it was answered.
-func TestFrameIsGivenBackWhenAllIsTaken(t *testing.T) {
+// A frame is freed exactly when the last partition releases its batch, whether or not the response
+// was sent.
+func TestFrameIsFreedAfterLastBatchIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 2)
@@ -512,8 +512,8 @@ func TestFrameIsGivenBackWhenAllIsTaken(t *testing.T) {
 	})
 }
 
-// Buffers are used again by many connections at once, and each batch arrives as it was sent. (The fake partitions
-// overwrite what they have taken.)
+// Batches arrive intact while many connections reuse buffers. The fake partitions overwrite each
+// batch that they release.
 func TestBuffersAreNotMixedUp(t *testing.T) {
 	const connections, requests, partitions = 8, 60, 3
 	node := fakenode.New()
@@ -539,7 +539,7 @@ func TestBuffersAreNotMixedUp(t *testing.T) {
 			for i := range requests {
 				for _, p := range c.Receive().(*kmsg.ProduceResponse).Topics[0].Partitions {
 					if p.ErrorCode != 0 || p.BaseOffset != int64(i) {
-						t.Errorf("connection %d request %d: %+v", k, i, p)
+						t.Errorf("connection %d request %d: unexpected result %+v", k, i, p)
 					}
 				}
 			}
@@ -551,23 +551,24 @@ func TestBuffersAreNotMixedUp(t *testing.T) {
 		for sequence, b := range p.Batches {
 			want := strings.Repeat(fmt.Sprintf("%d/%d/%d ", i/partitions, i%partitions, sequence), (sequence*37+i%partitions*1000)%3000)
 			if got := p.Data[b.At : b.At+b.Header.Size]; !strings.HasSuffix(string(got), want) || b.Header.BaseSequence != batch.Sequence(sequence) {
-				t.Fatalf("partition %d: batch %d is not what was sent", i, sequence)
+				t.Fatalf("partition %d: batch %d differs from the one sent", i, sequence)
 			}
 		}
 	}
 }
 
-// What is refused for a passing reason, franz-go sends again until it is stored: a full disk, and too many producers.
-func TestFranzRetriesWhatPasses(t *testing.T) {
+// franz-go retries after a full disk, the producer limit and a leader change until the batch is
+// stored.
+func TestFranzRetriesRetriableErrors(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
-	refusals := []error{partition.ErrDiskFull, partition.ErrTooManyProducers, raftgroup.ErrNotLeader}
+	rejections := []error{partition.ErrDiskFull, partition.ErrTooManyProducers, raftgroup.ErrNotLeader}
 	node.At("t", 0).AckFunc = func(h batch.Header) partition.Ack {
-		if len(refusals) == 0 {
+		if len(rejections) == 0 {
 			return partition.Ack{Base: 0}
 		}
-		err := refusals[0]
-		refusals = refusals[1:]
+		err := rejections[0]
+		rejections = rejections[1:]
 		return partition.Ack{Base: -1, Err: err}
 	}
 	h := servertest.Start(t, server.Config{}, node)
@@ -576,14 +577,14 @@ func TestFranzRetriesWhatPasses(t *testing.T) {
 		kgo.RetryBackoffFn(func(int) (none time.Duration) { return none }))
 	defer client.Close()
 	result := client.ProduceSync(t.Context(), &kgo.Record{Value: []byte("v")})
-	if err := result.FirstErr(); err != nil || result[0].Record.Offset != 0 || len(refusals) > 0 {
-		t.Errorf("%v, offset %d, %d refusals are left", err, result[0].Record.Offset, len(refusals))
+	if err := result.FirstErr(); err != nil || result[0].Record.Offset != 0 || len(rejections) > 0 {
+		t.Errorf("ProduceSync = %v at offset %d with %d rejections unused, want success at 0 after all rejections", err, result[0].Record.Offset, len(rejections))
 	}
 	h.WantNoLog()
 }
 
-// What a producer asks for reaches the partition, and what fails for want of replicas is tried again by every client.
-func TestAcksAndReplicas(t *testing.T) {
+// The acks value reaches the partition, and replication failures get retriable codes.
+func TestAcksAndReplicationErrors(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
@@ -593,7 +594,7 @@ func TestAcksAndReplicas(t *testing.T) {
 		synctest.Wait()
 		for i, acks := range []int16{-1, 0, 1} {
 			if got := p.Pending[i].Acks; got != acks {
-				t.Errorf("acks %d arrive as %d", acks, got)
+				t.Errorf("acks %d reached the partition as %d", acks, got)
 			}
 		}
 		p.Finish(3)

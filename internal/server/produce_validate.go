@@ -13,25 +13,26 @@ import (
 )
 
 const (
-	// codecZstd is zstd in the attributes of a batch. Clients that speak less than version 7 cannot read it (KIP-110).
+	// codecZstd is zstd in the batch attributes. It requires Produce v7 or later (KIP-110).
 	codecZstd            = 4
 	zstdVersionMin int16 = 7
-	// batchVersionMin is the first version whose records are batches (KIP-98); those before it carry message sets.
+	// batchVersionMin is the first version with record batches (KIP-98). Earlier ones carry message
+	// sets.
 	batchVersionMin int16 = 3
 )
 
-// produceCheck looks at a whole Produce request, and refuses what can be refused without asking a partition, before
-// any batch of it is submitted.
+// produceCheck validates a whole produce request before any of its batches is submitted.
 type produceCheck struct {
 	server *Server
 	topics request.TopicResolver
 	call   *produceCall
 	req    wire.ProduceRequest
-	// named has the place of each partition seen so far. It stays empty for a request of one partition.
+	// seen maps each partition so far to its index in the call. It stays empty for a
+	// single-partition request.
 	seen map[partitionKey]int
 }
 
-// partitionKey names a partition within a request.
+// partitionKey identifies a partition within a request.
 type partitionKey struct {
 	topic [16]byte
 	index int32
@@ -69,32 +70,33 @@ func (k *produceCheck) run() {
 	}
 }
 
-// refusal is a code and what to tell a person; without a code it is none.
+// rejection is an error code with its message. The zero value means no error.
 type rejection struct {
 	code     errcode.Code
 	text     string
-	logStart batch.Offset // -1 when not known, or not told with this code
+	logStart batch.Offset // -1 if unknown or not reported with this code
 }
 
 func reject(c errcode.Code, text string) rejection {
 	return rejection{c, text, -1}
 }
 
-// refuseRequest refuses what makes a whole request impossible.
+// validateRequest checks the fields that apply to the whole request.
 func validateRequest(req *wire.ProduceRequest) rejection {
 	switch {
 	case req.Version < batchVersionMin:
-		return reject(errcode.UnsupportedVersion, "expected record batches, got a message format from before Kafka 0.11: use a newer client")
+		return reject(errcode.UnsupportedVersion, "message formats older than Kafka 0.11 are not supported: use a newer client")
 	case req.TransactionalID != nil:
 		return reject(errcode.TransactionalIDNotAllowed, errcode.MsgNoTransactions)
 	case req.Acks < -1 || req.Acks > 1:
-		return reject(errcode.InvalidRequiredAcks, fmt.Sprintf("acks must be -1 (all), 1 or 0, %d came", req.Acks))
+		return reject(errcode.InvalidRequiredAcks, fmt.Sprintf("acks must be -1 (all), 1 or 0, got %d", req.Acks))
 	default:
 		return rejection{}
 	}
 }
 
-// find looks the topic up, by name below version 13 and by id from there on, and keeps what the answer needs of it.
+// find resolves the topic, by name before v13 and by ID from v13, and copies what the response
+// needs.
 func (t *producedTopic) find(topics *request.TopicResolver, version int16, requested wire.ProduceTopic) *metadata.Topic {
 	var topic *metadata.Topic
 	if version >= request.TopicIDVersionMin {
@@ -110,8 +112,8 @@ func (t *producedTopic) find(topics *request.TopicResolver, version int16, reque
 	return topic
 }
 
-// partition checks the records for one partition, and prepares their submission or a refusal. What it returns refuses
-// the whole request.
+// partition validates one partition's records and prepares their submission or rejection. A
+// returned rejection applies to the whole request.
 func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (whole rejection) {
 	p := &k.call.partitions[i]
 	header, fault := batch.CheckProduce(records)
@@ -131,7 +133,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 			p.rejection.logStart = replica.Status().LogStart
 		}
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
-		p.rejection = reject(errcode.UnsupportedCompressionType, "expected version 7 of Produce or a newer one for zstd: use a newer client, or another compression")
+		p.rejection = reject(errcode.UnsupportedCompressionType, "zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
 		header, oldest, err := k.server.ValidateRecords(records, header)
 		if err != nil {
@@ -144,7 +146,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	return rejection{}
 }
 
-// missing is the code and the text for a partition that is not there.
+// notFound returns the code and message for a partition without a local replica.
 func (k *produceCheck) notFound(c errcode.Code, topic *metadata.Topic) (errcode.Code, string) {
 	switch {
 	case c == errcode.NotLeaderOrFollower:
@@ -152,16 +154,16 @@ func (k *produceCheck) notFound(c errcode.Code, topic *metadata.Topic) (errcode.
 	case topic == nil && k.topics.Unconfirmed:
 		return errcode.NotLeaderOrFollower, errcode.MsgTopicUnconfirmed
 	case topic != nil:
-		return c, fmt.Sprintf("the topic has %d partitions", len(topic.Partitions))
+		return c, fmt.Sprintf("topic has %d partitions", len(topic.Partitions))
 	case k.req.Version >= request.TopicIDVersionMin:
-		return errcode.UnknownTopicID, "no topic has this id"
+		return errcode.UnknownTopicID, "topic ID does not exist"
 	default:
-		return c, "no topic has this name"
+		return c, "topic does not exist"
 	}
 }
 
-// again refuses a partition that the request names more than once, at each place where it does: it has exactly one
-// batch for a partition (KIP-98), and which of them came first means nothing.
+// rejectDuplicate rejects every occurrence of a partition that the request lists more than once. A
+// request has exactly one batch per partition (KIP-98), so their order has no meaning.
 func (k *produceCheck) rejectDuplicate(key partitionKey, i int, partition request.Partition) bool {
 	if len(k.call.partitions) == 1 {
 		return false
@@ -171,7 +173,7 @@ func (k *produceCheck) rejectDuplicate(key partitionKey, i int, partition reques
 		k.seen[key] = i
 		return false
 	}
-	twice := rejection{errcode.InvalidRecord, "the request names this partition more than once", partition.Status().LogStart}
+	twice := rejection{errcode.InvalidRecord, "duplicate partition in request", partition.Status().LogStart}
 	k.call.partitions[first].rejection = twice
 	k.call.partitions[i].rejection = twice
 	return true

@@ -17,6 +17,6 @@ func TestProduceToUnconfirmedTopicIsRetriable(t *testing.T) {
 	find.ByName("none")
 	k := produceCheck{topics: find}
 	if c, _ := k.notFound(errcode.UnknownTopicOrPartition, nil); c != errcode.NotLeaderOrFollower {
-		t.Errorf("produce: code %d", c)
+		t.Errorf("code = %d, want NOT_LEADER_OR_FOLLOWER", c)
 	}
 }

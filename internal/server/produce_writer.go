@@ -10,19 +10,20 @@ import (
 )
 
 const (
-	// outstandingMax bounds the produces of a connection that are not answered yet. Clients keep at most five when
-	// they are idempotent.
+	// outstandingMax limits a connection's in-flight produce requests. Idempotent clients use at
+	// most five.
 	outstandingMax = 64
-	// flushBytes is how many bytes of answers are collected before they are written.
+	// flushBytes is how many response bytes are buffered before a write.
 	flushBytes = 16 << 10
 )
 
-// outstanding counts produces that are not answered, and the bytes of their frames.
+// outstanding counts in-flight produce requests and their frame bytes.
 type outstanding struct {
 	calls, bytes int
 }
 
-// reserve waits until one more produce may be outstanding, with a frame of size bytes. One alone always may.
+// awaitProduceSlot waits until another produce request of size bytes may be in flight. A single
+// request is always admitted.
 func (c *connection) awaitProduceSlot(size int) {
 	for c.outstanding.calls >= outstandingMax ||
 		c.outstanding.calls > 0 && c.outstanding.bytes+size > c.server.Config.RequestBytesMax {
@@ -30,7 +31,7 @@ func (c *connection) awaitProduceSlot(size int) {
 	}
 }
 
-// reserveAll waits until every produce is answered.
+// awaitProduces waits until no produce request is in flight.
 func (c *connection) awaitProduces() {
 	for c.outstanding.calls > 0 {
 		c.free(<-c.freed)
@@ -42,7 +43,7 @@ func (c *connection) free(o outstanding) {
 	c.outstanding.bytes -= o.bytes
 }
 
-// enqueue hands a submitted call to the writing goroutine. It never waits: reserve has made sure of that.
+// enqueue hands a call to the writer goroutine. It never blocks, thanks to awaitProduceSlot.
 func (c *connection) enqueue(call *produceCall) {
 	if c.queue == nil {
 		c.queue = make(chan *produceCall, outstandingMax)
@@ -57,16 +58,16 @@ func (c *connection) enqueue(call *produceCall) {
 	c.queue <- call
 }
 
-// produceWriter is the writing goroutine of a connection: it answers the calls of the queue in their order.
+// produceWriter is a connection's writer goroutine. It responds to queued calls in order.
 type produceWriter struct {
 	c     *connection
 	timer *time.Timer
 	out   []byte
-	done  outstanding // answered in out, or without an answer; not reported to the reading goroutine
+	done  outstanding // completed calls not yet reported to the reader goroutine
 }
 
-// run ends when the queue is closed and empty. After an abort it still takes calls from the queue, so that the reading
-// goroutine, which may be waiting for room, comes to see the end.
+// run returns when the queue is closed and empty. It keeps draining the queue after an abort, to
+// unblock a reader goroutine that is waiting for a slot.
 func (w *produceWriter) run() {
 	defer close(w.c.written)
 	defer w.timer.Stop()
@@ -92,7 +93,7 @@ func (w *produceWriter) run() {
 	}
 }
 
-// next takes the next call from the queue; what is answered does not wait for it.
+// next returns the next call. It flushes buffered responses before it blocks.
 func (w *produceWriter) next() (*produceCall, bool) {
 	select {
 	case call, ok := <-w.c.queue:
@@ -107,8 +108,8 @@ func (w *produceWriter) next() (*produceCall, bool) {
 	}
 }
 
-// await waits until each partition has answered, at most until the deadline; what is answered before does not wait for
-// it. It tells whether the call is complete.
+// await waits until all partitions have responded or the deadline passes, and reports whether the
+// call is complete. It flushes buffered responses before it blocks.
 func (w *produceWriter) await(call *produceCall) bool {
 	select {
 	case <-call.complete:
@@ -127,7 +128,7 @@ func (w *produceWriter) await(call *produceCall) bool {
 	}
 }
 
-// flush writes the answers, and reports the calls that are done.
+// flush writes the buffered responses and reports the completed calls to the reader goroutine.
 func (w *produceWriter) flush() {
 	if len(w.out) > 0 {
 		if err := w.c.send(w.out); err != nil {
@@ -145,8 +146,8 @@ func (w *produceWriter) flush() {
 	}
 }
 
-// answer appends the response, unless none is due. It closes the connection when the outcome of a batch is not known,
-// and when a request that wants no answer has failed: nothing else would tell the client.
+// respond buffers the response, unless acks is 0. It closes the connection if a batch's outcome is
+// unknown or an acks=0 request failed, since there is no other way to tell the client.
 func (w *produceWriter) respond(call *produceCall) {
 	start := len(w.out)
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
@@ -162,7 +163,7 @@ func (w *produceWriter) respond(call *produceCall) {
 				err = fmt.Errorf("produce with acks=0 failed with error code %d: %s", result.Code, result.Message)
 			}
 			if err != nil {
-				w.flush() // the answers before this one are true
+				w.flush() // earlier responses are still valid
 				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", topic.name, result.Index, err)))
 				return
 			}
@@ -183,7 +184,7 @@ func (w *produceWriter) respond(call *produceCall) {
 	}
 }
 
-// result is the answer for the partition as it stands. An error means that there is none.
+// result returns the partition's current result. An error means that no response may be sent.
 func (p *producedPartition) result() (wire.ProduceResult, error) {
 	r := wire.ProduceResult{Index: p.index, BaseOffset: -1, LogStartOffset: -1}
 	if p.rejection.code != errcode.None {
@@ -192,7 +193,7 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	}
 	if !p.acked.Load() {
 		r.Code = int16(errcode.RequestTimedOut)
-		r.Message = fmt.Sprintf("not stored on enough disks within %v: it may be yet, and sending it again finds out", p.call.timeout)
+		r.Message = fmt.Sprintf("not fsynced on enough replicas within %v: the batch may still be stored; retry to find out", p.call.timeout)
 		return r, nil
 	}
 	code, text, ok := errcode.OfAck(p.ack, p.submission.Header)

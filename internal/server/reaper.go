@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// stallMax is how long a client may take to send the next receivedMin bytes of a request that it has begun, or to
-	// take the next sentMax bytes of an answer. While others wait for the memory that it holds, it is stallScarceMax.
+	// stallTimeout is how long a client may take to send the next readProgressBytes of a request,
+	// or to read the next writeProgressBytes of a response. stallTimeoutNearLimit applies instead
+	// while others need the memory that it holds.
 	stallTimeout          = 30 * time.Second
 	stallTimeoutNearLimit = 3 * time.Second
 	readProgressBytes     = 64 << 10
@@ -20,47 +21,49 @@ const (
 )
 
 var (
-	errIdle         = errors.New("nothing happened on the connection for connections.max.idle.ms")
-	errReadStalled  = errors.New("the client sent no more of a request that it had begun")
-	errWriteStalled = errors.New("the client did not take its answer")
+	errIdle         = errors.New("idle for longer than connections.max.idle.ms")
+	errReadStalled  = errors.New("client stalled while sending a request")
+	errWriteStalled = errors.New("client stalled while reading a response")
 )
 
-// attention is what the janitor sees of a connection. Of any goroutine. A time in it is a tick; 0 means not at all.
+// connActivity is the reaper's view of a connection. It is safe for concurrent use. Times are in
+// ticks; 0 means that the connection is not in that state.
 type connActivity struct {
-	idleSince    atomic.Int64                    // since when the next request is waited for, or the last answer was written; idleOver
-	inFlight     atomic.Int64                    // produces
-	readingSince atomic.Int64                    // since when the rest of a request is waited for
-	budget       atomic.Pointer[memlimit.Budget] // of which memory is held for it; nil: none
-	writingSince atomic.Int64                    // since when the client does not take an answer
+	// start of the wait for a request, time of the last response, or idleClosed
+	idleSince    atomic.Int64
+	inFlight     atomic.Int64                    // produce requests
+	readingSince atomic.Int64                    // start of the wait for the rest of a request
+	budget       atomic.Pointer[memlimit.Budget] // charged for that request; may be nil
+	writingSince atomic.Int64                    // start of the wait for the client to read
 }
 
-// idleOver: the janitor has closed the connection as idle.
+// idleClosed marks a connection that the reaper has closed as idle.
 const idleClosed = -1
 
-// answered says that n produces were answered just now.
+// responded records that n produce requests have just completed.
 func (a *connActivity) responded(n int, now int64) {
-	// The order matters: the janitor looks at idle, then at unanswered, and then closes the connection only if idle is
-	// what it was. So an answer of just now is seen in one or the other.
+	// Order matters. The reaper reads idleSince, then inFlight, and closes the connection only if
+	// idleSince is unchanged. It therefore sees a concurrent response in one of the two.
 	if since := a.idleSince.Load(); since > 0 {
 		a.idleSince.CompareAndSwap(since, now)
 	}
 	a.inFlight.Add(-int64(n))
 }
 
-// isIdle says whether nothing has happened for longer than ticks. When it is true, the reading goroutine will not begin
-// another request.
+// isIdle reports whether the connection has been idle for more than ticks. Once it returns true,
+// the reader goroutine starts no further request.
 func (a *connActivity) isIdle(now, ticks int64) bool {
 	since := a.idleSince.Load()
 	return since > 0 && now-since > ticks && a.inFlight.Load() == 0 && a.idleSince.CompareAndSwap(since, idleClosed)
 }
 
-// janitor closes connections whose clients do nothing, or keep the server waiting in the middle of something.
+// connReaper closes idle and stalled connections.
 type connReaper struct {
 	server      *Server
 	connections *connections
 }
 
-// run looks at all connections once a tick, until ctx ends.
+// run sweeps the connections and counts broker downtime once per tick, until ctx ends.
 func (j *connReaper) run(ctx context.Context) {
 	ticker := time.NewTicker(request.Tick)
 	defer ticker.Stop()
@@ -75,14 +78,14 @@ func (j *connReaper) run(ctx context.Context) {
 	}
 }
 
-// stalls are the connections that were cut for one reason in one look.
+// stalls counts the connections closed for one reason in one sweep.
 type stalls struct {
 	reason      error
 	connections int
-	remote      string // of one of them
+	remote      string // address of one of them
 }
 
-// look closes what has to be closed. What it says of clients is one line for each reason, however many they are.
+// sweep closes idle and stalled connections. It logs at most one line per kind of stall.
 func (j *connReaper) sweep(now int64) {
 	b := &j.server.Budgets
 	nearLimit := make(map[*memlimit.Budget]bool)
@@ -109,7 +112,7 @@ func (j *connReaper) sweep(now int64) {
 func (s *stalls) abort(c *connection) {
 	s.connections++
 	s.remote = c.nc.RemoteAddr().String()
-	// Closing waits for a sendfile, which may wait for a disk; and no connection is accepted while the janitor looks.
+	// Close waits for a running sendfile, which may wait for the disk, and a sweep blocks accepts.
 	go c.abort(quiet(s.reason))
 }
 
@@ -117,12 +120,12 @@ func (j *connReaper) report(s stalls) {
 	if s.connections == 0 {
 		return
 	}
-	if unsaid, now := j.server.closeLog.Due(j.server.Now()); now {
-		j.server.Log.Warn("connections cut", "reason", s.reason, "connections", s.connections, "one_remote", s.remote, "similar", unsaid)
+	if suppressed, due := j.server.closeLog.Due(j.server.Now()); due {
+		j.server.Log.Warn("closed stalled connections", "reason", s.reason, "connections", s.connections, "example_remote", s.remote, "suppressed", suppressed)
 	}
 }
 
-// stalled says whether a wait since a tick is over.
+// stalled reports whether a wait that started at tick since has timed out.
 func stalled(since, now int64, nearLimit bool) bool {
 	limit := stallTimeout
 	if nearLimit {

@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// endsAfter wants the connection to be closed by the server so long after began, not before and not much later.
+// wantClosedAfter checks that the server closes the connection least after began, within two ticks.
 func wantClosedAfter(c *kafkatest.Client, least time.Duration, began time.Time) {
 	c.T.Helper()
 	c.WantClosed()
@@ -34,7 +34,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		defer h.Stop()
 		began := time.Now()
 		silent, active, half, produced := h.Client(), h.Client(), h.Client(), h.Client()
-		half.Raw <- []byte{0, 0} // two bytes of a length are no request
+		half.Raw <- []byte{0, 0} // half a length field does not start a request
 		time.Sleep(40 * time.Second)
 		active.WantOpen()
 		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](produced, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), "0:0@9,0")
@@ -46,8 +46,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// A produce without an answer and a fetch that waits are no idleness, however long they take; and idleness begins with the
-// last answer.
+// A connection with an in-flight produce request or a long poll is never idle. Idle time starts at
+// the last response.
 func TestBusyConnectionsAreNotIdle(t *testing.T) {
 	const idle = 10 * time.Second
 	synctest.Test(t, func(t *testing.T) {
@@ -76,15 +76,15 @@ func TestBusyConnectionsAreNotIdle(t *testing.T) {
 	})
 }
 
-func TestIdleConnectionsStayWhenTheyMay(t *testing.T) {
+func TestNegativeIdleTimeoutKeepsConnections(t *testing.T) {
 	servertest.Run(t, server.Config{ConnectionIdleMax: -1}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		time.Sleep(2 * time.Hour)
 		c.WantOpen()
 	})
 }
 
-// Half of a frame does not lie in memory for ever, whatever it is the half of.
-func TestRequestsThatStopInTheMiddle(t *testing.T) {
+// A connection that stalls at any point of a frame is closed, and its memory is released.
+func TestStalledRequestClosesConnection(t *testing.T) {
 	produce := kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 1<<20))), 1)
 	for _, sent := range [][]byte{produce[:4], produce[:8], produce[:12], produce[:1<<19], produce[:len(produce)-1], kafkatest.Frame(kafkatest.Metadata(9, "t"), 1)[:20]} {
 		synctest.Test(t, func(t *testing.T) {
@@ -95,17 +95,17 @@ func TestRequestsThatStopInTheMiddle(t *testing.T) {
 			c.Raw <- sent
 			wantClosedAfter(c, server.StallTimeout, time.Now())
 			synctest.Wait()
-			h.WantLog("connections=1", "the client sent no more of a request that it had begun", "one_remote=pipe")
+			h.WantLog("connections=1", "client stalled while sending a request", "example_remote=pipe")
 			if b := &h.Server.Budgets; b.Produce.Reserved()+b.Requests.Reserved() != 0 {
-				t.Errorf("%d and %d bytes are still lent", b.Produce.Reserved(), b.Requests.Reserved())
+				t.Errorf("%d and %d bytes still reserved, want 0", b.Produce.Reserved(), b.Requests.Reserved())
 			}
 			other.WantOpen()
 		})
 	}
 }
 
-// A client with a slow line is not cut, as long as something comes.
-func TestSlowRequests(t *testing.T) {
+// A slow client stays connected as long as it makes progress.
+func TestSlowSenderStaysConnected(t *testing.T) {
 	servertest.Run(t, server.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		frame := kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 1<<20))), 1)
 		for len(frame) > 0 {
@@ -116,53 +116,55 @@ func TestSlowRequests(t *testing.T) {
 		}
 		body, err := c.ReceiveFrame()
 		if err != nil || body[3] != 1 {
-			t.Errorf("answer %x, %v", body, err)
+			t.Errorf("response = %x, %v; want correlation ID 1", body, err)
 		}
 	})
 }
 
-// A client that does not take its answers is cut: those of fetches and of produces.
-func TestAnswersThatAreNotTaken(t *testing.T) {
+// A client that does not read its fetch or produce responses is disconnected.
+func TestUnreadResponsesCloseConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, server.Config{}, fakenode.TwoPartitions())
 		defer h.Stop()
 		consumer, producer, slow := h.Client(), h.Client(), h.Client()
 		consumer.Send(kafkatest.Fetch(12, 0))
 		producer.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")), kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
-		// One that takes them slowly is not.
+		// A slow reader stays connected.
 		large := strings.Repeat("x", 3*server.WriteProgressBytes)
 		h.Node.At("t", 1).Append(kafkatest.Plain(1, large))
 		slow.Send(kafkatest.Fetch(12, 9, 3))
 		for range 3 {
 			time.Sleep(server.StallTimeout - request.Tick)
 			if _, err := io.ReadFull(slow.Conn, make([]byte, server.WriteProgressBytes)); err != nil {
-				t.Fatalf("a slow reader is cut: %v", err)
+				t.Fatalf("slow reader was disconnected: %v", err)
 			}
 		}
 		for _, c := range []*kafkatest.Client{consumer, producer} {
 			if n, err := c.Conn.Read(make([]byte, 1)); n > 0 || err == nil {
-				t.Error("a client that did not take its answer is not cut")
+				t.Error("stalled reader is still connected")
 			}
 			c.Close()
 		}
 		slow.Close()
 		synctest.Wait()
-		h.WantLog("connections=2", "the client did not take its answer")
+		h.WantLog("connections=2", "client stalled while reading a response")
 		if b := &h.Server.Budgets; b.Responses.Reserved()+b.ProducePartitions.Reserved() != 0 {
-			t.Errorf("%d and %d bytes are still lent", b.Responses.Reserved(), b.ProducePartitions.Reserved())
+			t.Errorf("%d and %d bytes still reserved, want 0", b.Responses.Reserved(), b.ProducePartitions.Reserved())
 		}
 	})
 }
 
-// While others need the memory, the patience is shorter; but only with those that hold it.
-func TestStallsAreShorterWhenMemoryIsScarce(t *testing.T) {
+// When a budget is near its limit, the stall timeout is shorter, but only for connections that hold
+// its memory.
+func TestStallTimeoutIsShorterNearMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 8 << 20}, fakenode.TwoPartitions())
 		defer h.Stop()
 		frame := kafkatest.Frame(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 1<<20))), 1)
 		other := h.Client()
 		defer other.Close()
-		other.Raw <- kafkatest.Frame(kafkatest.Metadata(9, "t"), 1)[:20] // holds nothing that is scarce
+		// charged to another budget
+		other.Raw <- kafkatest.Frame(kafkatest.Metadata(9, "t"), 1)[:20]
 		var halves []*kafkatest.Client
 		for range 3 {
 			c := h.Client()
@@ -175,7 +177,7 @@ func TestStallsAreShorterWhenMemoryIsScarce(t *testing.T) {
 		began := time.Now()
 		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](good, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 1<<20)))), "0:0@9,0")
 		if took := time.Since(began); took > server.StallTimeoutNearLimit+2*request.Tick {
-			t.Errorf("answered after %v", took)
+			t.Errorf("response after %v, want it within the short stall timeout", took)
 		}
 		for _, c := range halves {
 			c.WantClosed()
@@ -185,6 +187,6 @@ func TestStallsAreShorterWhenMemoryIsScarce(t *testing.T) {
 			t.Error(err)
 		}
 		synctest.Wait()
-		h.WantLog("the client sent no more of a request")
+		h.WantLog("client stalled while sending a request")
 	})
 }

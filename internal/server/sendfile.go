@@ -11,13 +11,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// plain tells whether what is written to the connection's socket is what the client reads.
+// plain reports whether the connection is unencrypted TCP, as sendfile requires.
 func (c *connection) plain() bool {
 	_, ok := c.nc.(*net.TCPConn)
 	return ok
 }
 
-// sendSpliced writes a response with the parts that are in files, which are in the order of their places.
+// sendSpliced writes a response with its splices, which must be sorted by position.
 func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	sent := 0
 	for _, s := range splices {
@@ -32,8 +32,8 @@ func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	return c.send(b[sent:])
 }
 
-// sendFile is send for batches in a file, on a plain connection. While it waits for the client it holds nothing of the file: a slow
-// client keeps no segment from being closed or deleted.
+// sendFile sends batches from a segment file on a plain connection. It does not hold the file while
+// it waits for the client, so a slow client never blocks closing or deleting a segment.
 func (c *connection) sendFile(batches seglog.Range) error {
 	raw, err := c.nc.(*net.TCPConn).SyscallConn()
 	if err != nil {
@@ -56,8 +56,8 @@ func (c *connection) sendFile(batches seglog.Range) error {
 		}
 		return true
 	})
-	// The length of the response is out, so only the end of the connection can tell of a failure. That is worth a line in the log,
-	// unless the client has gone, or the segment was deleted meanwhile.
+	// The response length is already sent, so a failure can only close the connection. It is logged
+	// unless the client disconnected or the segment was deleted meanwhile.
 	if err != nil || errors.Is(failed, fs.ErrClosed) || errors.Is(failed, syscall.EPIPE) || errors.Is(failed, syscall.ECONNRESET) {
 		return quiet(cmp.Or(failed, err))
 	}

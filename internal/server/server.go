@@ -19,8 +19,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// Server answers Kafka requests for one node. It is made by New and holds no connection until Serve. It is a
-// prometheus.Collector of its figures.
+// Server serves the Kafka protocol for one node. It is also the prometheus.Collector of its
+// metrics.
 type Server struct {
 	*request.Env
 
@@ -42,7 +42,8 @@ type Server struct {
 // Config holds the broker settings that the server and its handlers use.
 type Config = request.Config
 
-// New makes a server. groups are the consumer groups of the same node. It fails when a setting is out of its bounds. now is the clock.
+// New returns a server for node and its group coordinator, with now as its clock. It fails if a
+// setting is out of range. The server accepts no connection until Serve.
 func New(config Config, node request.Node, coord *coordinator.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
 	env, err := request.NewEnv(config, node, log, now)
 	if err != nil {
@@ -59,7 +60,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 	return s, nil
 }
 
-// api finds the row of an API in the dispatch table.
+// api returns the dispatch table row for key.
 func (s *Server) api(key wire.Key) (api, bool) {
 	for _, a := range s.apis {
 		if a.key == key {
@@ -69,20 +70,21 @@ func (s *Server) api(key wire.Key) (api, bool) {
 	return api{}, false
 }
 
-// Accepting pauses after a failure, such as a lack of file descriptors, for a time that doubles between these.
+// Range of the exponential backoff after an Accept error, such as running out of file descriptors.
 const (
 	acceptPauseMin = 5 * time.Millisecond
 	acceptPauseMax = time.Second
 )
 
-// Serve accepts connections from l until ctx ends, and then stops: it closes l, lets the requests in flight finish,
-// and closes each connection when its answers are written, all of them after Config.StopTimeout. Produces are in
-// flight until their partitions answer, so the partitions must be stopped after Serve has returned. The error is that
-// of a listener which failed for good; connections that had to be cut are a line in the log.
+// Serve accepts connections from l until ctx ends. It then closes l, lets in-flight requests
+// finish, and closes each connection once its responses are written, or after Config.StopTimeout.
+// Produce requests are in flight until their partitions respond, so stop the partitions only after
+// Serve returns. Serve returns an error only if the listener fails permanently; aborted connections
+// are logged.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	// Handlers may go on after ctx has ended, until the stop runs out of time.
+	// Handlers keep running after ctx ends, until StopTimeout.
 	handlerCtx, abortHandlers := context.WithCancel(context.WithoutCancel(ctx))
 	defer abortHandlers()
 	stop := context.AfterFunc(ctx, func() { s.BeginStop(); l.Close() })
@@ -98,22 +100,22 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		}
 		nc.Close()
 		s.Metrics.ConnsRejected.Inc()
-		if unsaid, now := s.connLimitLog.Due(s.Now()); now {
-			s.Log.Warn("connections refused: max.connections are open", "max.connections", s.Config.MaxConnections,
-				"refused", unsaid+1, "remote", nc.RemoteAddr().String())
+		if suppressed, due := s.connLimitLog.Due(s.Now()); due {
+			s.Log.Warn("connections rejected: max.connections reached", "max_connections", s.Config.MaxConnections,
+				"rejected", suppressed+1, "remote", nc.RemoteAddr().String())
 		}
 	})
 	s.BeginStop()
 	end()
 	watching.Wait()
 	if aborted, waiting := group.stop(s.Config.StopTimeout, abortHandlers); aborted > 0 {
-		s.Log.Warn("connections cut: their requests had not ended, or their clients did not read the answers",
-			"connections", aborted, "after", s.Config.StopTimeout, "waiting_for_a_partition", waiting)
+		s.Log.Warn("closed connections with unfinished requests or unread responses at shutdown",
+			"connections", aborted, "after", s.Config.StopTimeout, "waiting_for_partition", waiting)
 	}
 	return err
 }
 
-// accept hands connections to serve until ctx ends or the listener fails for good.
+// accept passes connections to serve until ctx ends or the listener fails permanently.
 func (s *Server) accept(ctx context.Context, l net.Listener, serve func(net.Conn)) error {
 	var pause time.Duration
 	for {
@@ -131,8 +133,8 @@ func (s *Server) accept(ctx context.Context, l net.Listener, serve func(net.Conn
 			return fmt.Errorf("accept connection: %w", err)
 		default:
 			pause = min(max(2*pause, acceptPauseMin), acceptPauseMax)
-			if unsaid, now := s.acceptErrorLog.Due(s.Now()); now {
-				s.Log.Error("accept connection failed", "err", err, "pause", pause, "similar", unsaid)
+			if suppressed, due := s.acceptErrorLog.Due(s.Now()); due {
+				s.Log.Error("failed to accept connection", "err", err, "pause", pause, "suppressed", suppressed)
 			}
 			select {
 			case <-ctx.Done():

@@ -18,8 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// When partitions answer slowly, requests pile up to the bound and no further. Then producers wait, and nobody else; and
-// when the partitions answer again everything that waited is stored, in order, and nothing has failed.
+// With slow partitions, produce requests accumulate up to the memory limit, and then only producers
+// wait. Once the partitions recover, every batch is stored in order and without errors.
 func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 	const producers, pipeline, payload = 20, 3, 100 << 10
 	synctest.Test(t, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 		}
 		most := (1 << 20) / request.BufferSize(payload)
 		if n := held(); n != most {
-			t.Errorf("%d requests are with the partitions, want %d", n, most)
+			t.Errorf("%d requests pending, want %d", n, most)
 		}
 		time.Sleep(5 * time.Minute)
 		consumer := h.Client()
@@ -64,7 +64,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 		for left := producers * pipeline; left > 0; {
 			n := held()
 			if n == 0 || n > most {
-				t.Fatalf("%d requests are with the partitions, %d are left", n, left)
+				t.Fatalf("%d requests pending with %d left, want at least one and at most the limit", n, left)
 			}
 			for i := range producers {
 				p := node.At("t", int32(i))
@@ -81,14 +81,14 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 			}
 		}
 		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
-			t.Errorf("%d bytes are still lent", mem)
+			t.Errorf("%d bytes still reserved, want 0", mem)
 		}
 		h.WantNoLog()
 	})
 }
 
-// Budgets that are smaller than any request let one at a time through, and nobody waits for ever.
-func TestTinyBudgets(t *testing.T) {
+// Budgets smaller than any request admit one request at a time, without deadlock.
+func TestTinyBudgetsDoNotDeadlock(t *testing.T) {
 	const connections, rounds = 8, 30
 	node := fakenode.New()
 	node.AddTopic("t", 2*connections)
@@ -118,15 +118,15 @@ func TestTinyBudgets(t *testing.T) {
 					for range 2 {
 						for _, p := range c.Receive().(*kmsg.ProduceResponse).Topics[0].Partitions {
 							if p.ErrorCode != 0 || p.BaseOffset/2 != int64(i) {
-								t.Errorf("connection %d round %d: %+v", k, i, p)
+								t.Errorf("connection %d round %d: unexpected produce result %+v", k, i, p)
 							}
 						}
 					}
 					if topics := c.Receive().(*kmsg.MetadataResponse).Topics; len(topics) != 2 || topics[0].ErrorCode != 17 || topics[1].ErrorCode != 0 {
-						t.Errorf("connection %d round %d: %d topics", k, i, len(topics))
+						t.Errorf("connection %d round %d: unexpected metadata for %d topics", k, i, len(topics))
 					}
 					if got := kafkatest.FormatFetch(t, c.Receive().(*kmsg.FetchResponse)); strings.Count(got, ":0<") != 2 {
-						t.Errorf("connection %d round %d: %s", k, i, got)
+						t.Errorf("connection %d round %d: fetch = %s, want no errors", k, i, got)
 					}
 				}
 			}()
@@ -134,14 +134,14 @@ func TestTinyBudgets(t *testing.T) {
 		synctest.Wait()
 		for _, b := range []*memlimit.Budget{&kinds.Produce, &kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
 			if b.Reserved() != 0 || b.Waiters() > 0 {
-				t.Errorf("%d bytes are still lent, %d wait", b.Reserved(), b.Waiters())
+				t.Errorf("%d bytes reserved and %d waiters, want 0", b.Reserved(), b.Waiters())
 			}
 		}
 	})
 }
 
-// Whoever waits for memory when the server stops, or when its connection is cut, waits no longer.
-func TestEndsOfThoseThatWaitForMemory(t *testing.T) {
+// A wait for memory ends when the server stops or the connection is closed.
+func TestMemoryWaitEndsOnStopOrClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
@@ -149,27 +149,27 @@ func TestEndsOfThoseThatWaitForMemory(t *testing.T) {
 		p.Hold()
 		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 1, ConnectionIdleMax: -1}, node)
 		produces := &h.Server.Budgets.Produce
-		deaf, holds, waits := h.Client(), h.Client(), h.Client()
+		stalled, holds, waits := h.Client(), h.Client(), h.Client()
 		unknown := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
 		unknown.Topics[0].Topic = "unknown"
-		deaf.Send(unknown) // whose answer is not taken
+		stalled.Send(unknown) // the response is never read
 		synctest.Wait()
-		patient := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
-		patient.TimeoutMillis = 600_000
-		holds.Send(patient)
+		slow := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
+		slow.TimeoutMillis = 600_000
+		holds.Send(slow)
 		synctest.Wait()
-		deaf.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
+		stalled.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
 		waits.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "")))
 		synctest.Wait()
 		if n := produces.Waiters(); n != 2 {
-			t.Fatalf("%d requests wait", n)
+			t.Fatalf("unexpected number of waiters: %d", n)
 		}
 		time.Sleep(server.StallTimeout + 2*request.Tick)
 		synctest.Wait()
-		h.WantLog("the client did not take its answer", "connections=1")
-		deaf.Close()
+		h.WantLog("client stalled while reading a response", "connections=1")
+		stalled.Close()
 		if n := produces.Waiters(); n != 1 {
-			t.Fatalf("%d requests wait", n)
+			t.Fatalf("unexpected number of waiters: %d", n)
 		}
 		began := time.Now()
 		h.Cancel()
@@ -179,7 +179,7 @@ func TestEndsOfThoseThatWaitForMemory(t *testing.T) {
 		holds.Close()
 		h.Stop()
 		if took := time.Since(began); took > 0 || produces.Reserved() != 0 {
-			t.Errorf("stopped after %v, %d bytes are still lent", took, produces.Reserved())
+			t.Errorf("stopped after %v with %d bytes reserved, want at once and 0", took, produces.Reserved())
 		}
 	})
 }

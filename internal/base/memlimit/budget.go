@@ -1,13 +1,16 @@
-// Package memlimit bounds the memory that many goroutines hold together. It counts bytes, and allocates none.
+// Package memlimit limits the memory that many goroutines hold together. It only counts bytes and
+// does not allocate them.
 //
-// Whoever needs memory takes a Loan of a Budget first (Take waits, Some takes what is there), shrinks it when it knows better, and
-// gives it back. A Budget is safe for concurrent use; a Loan belongs to one goroutine at a time.
+// A goroutine obtains a Reservation from a Budget, shrinks it once it knows its real need, and
+// releases it. A Budget is safe for concurrent use; a Reservation belongs to one goroutine at a
+// time.
 //
 // Invariants:
 //
-//  1. No more is lent than the bound.
-//  2. Those who wait have their turns in the order of their arrival, and nobody passes them.
-//  3. Everybody has a turn when loans come back: who wants more than the bound is lent all of it.
+//  1. The reserved bytes never exceed the limit.
+//  2. Waiters are served in arrival order, and no reservation overtakes them.
+//  3. Every waiter is served once reservations are released: a request above the limit gets the
+//     whole budget.
 package memlimit
 
 import (
@@ -15,60 +18,61 @@ import (
 	"sync"
 )
 
-// Budget bounds the bytes of one kind of memory. Whoever would exceed it waits, in the order of arrival.
+// Budget limits the bytes of one kind of memory. Call SetLimit before use.
 type Budget struct {
 	limit int64
 
 	mu        sync.Mutex
 	reserved  int64
 	queue     []*waiter
-	contended chan struct{} // closed as soon as somebody waits; nil: nobody wants to know
+	contended chan struct{} // closed when a goroutine starts waiting; nil until Contended is called
 }
 
-// turn is the place of somebody who waits.
+// waiter is a queued reservation.
 type waiter struct {
 	bytes   int64
-	granted chan struct{} // closed when they are lent
+	granted chan struct{} // closed once the bytes are reserved
 }
 
-// Loan is what was lent of a budget. The zero value holds nothing.
+// Reservation is a share of a Budget. The zero value holds nothing.
 type Reservation struct {
 	budget *Budget
 	bytes  int64
 }
 
-// Bytes is how many the loan holds now.
+// Bytes returns the number of bytes currently held.
 func (l Reservation) Bytes() int64 { return l.bytes }
 
-// From is the budget that has lent it; nil for the zero value.
+// Budget returns the budget that the reservation came from, or nil for the zero value.
 func (l Reservation) Budget() *Budget { return l.budget }
 
-// SetBound says how many bytes there are. It is called before anything is lent.
+// SetLimit sets the limit in bytes. It must be called before the first reservation.
 func (b *Budget) SetLimit(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.limit = bytes
 }
 
-// Bound is how many bytes there are.
+// Limit returns the limit in bytes.
 func (b *Budget) Limit() int64 { return b.limit }
 
-// Lent is how many of them are lent now.
+// Reserved returns the number of bytes currently reserved.
 func (b *Budget) Reserved() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.reserved
 }
 
-// Waiting is how many wait for their turn now.
+// Waiters returns the number of goroutines blocked in Reserve.
 func (b *Budget) Waiters() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.queue)
 }
 
-// Take lends bytes, which may be less than 1. It waits as long as it takes, or until a channel is closed: then it lends
-// nothing and says false. More than the budget has is taken for all of it, so that one alone always passes.
+// Reserve blocks until bytes are available. If either channel is closed first, it reserves nothing
+// and returns false. A request above the limit is capped at the limit, so that it can always
+// proceed alone. A request for 0 or fewer bytes succeeds at once.
 func (b *Budget) Reserve(bytes int64, aborted, stopping <-chan struct{}) (Reservation, bool) {
 	if bytes <= 0 {
 		return Reservation{}, true
@@ -88,7 +92,7 @@ func (b *Budget) Reserve(bytes int64, aborted, stopping <-chan struct{}) (Reserv
 	return Reservation{}, false
 }
 
-// join lends bytes at once, or returns a place in the queue.
+// reserveOrEnqueue reserves bytes and returns nil, or queues a waiter.
 func (b *Budget) reserveOrEnqueue(bytes int64) *waiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -105,19 +109,19 @@ func (b *Budget) reserveOrEnqueue(bytes int64) *waiter {
 	return t
 }
 
-// leave gives up a place in the queue.
+// dequeue cancels a waiter.
 func (b *Budget) dequeue(t *waiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if i := slices.Index(b.queue, t); i >= 0 {
 		b.queue = slices.Delete(b.queue, i, i+1)
 	} else {
-		b.reserved -= t.bytes // its turn came at the same moment
+		b.reserved -= t.bytes // granted concurrently
 	}
 	b.grant()
 }
 
-// call lends to those whose turn it is. The caller holds the lock.
+// grant serves the waiters that now fit. The caller holds b.mu.
 func (b *Budget) grant() {
 	for len(b.queue) > 0 && b.reserved+b.queue[0].bytes <= b.limit {
 		b.reserved += b.queue[0].bytes
@@ -127,8 +131,8 @@ func (b *Budget) grant() {
 	}
 }
 
-// Some lends up to bytes without waiting: at most half of what is left, so that something always is, and nothing while
-// others wait.
+// ReserveUpTo reserves at most bytes without blocking. It takes at most half of what is free, so
+// that some always remains, and nothing while others wait.
 func (b *Budget) ReserveUpTo(bytes int64) Reservation {
 	if bytes <= 0 {
 		return Reservation{}
@@ -143,14 +147,14 @@ func (b *Budget) ReserveUpTo(bytes int64) Reservation {
 	return l
 }
 
-// Scarce says that somebody waits, or soon will.
+// NearLimit reports whether a goroutine is waiting or more than three quarters are reserved.
 func (b *Budget) NearLimit() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.queue) > 0 || b.reserved > b.limit/4*3
 }
 
-// Crowded returns a channel that is closed as soon as somebody waits.
+// Contended returns a channel that is closed as soon as a goroutine is waiting.
 func (b *Budget) Contended() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -165,7 +169,7 @@ func (b *Budget) Contended() <-chan struct{} {
 	return b.contended
 }
 
-// Shrink gives back all but bytes. It never asks for more.
+// Shrink reduces the reservation to bytes. It never grows it.
 func (l *Reservation) Shrink(bytes int64) {
 	back := l.bytes - max(bytes, 0)
 	if back <= 0 {
@@ -178,7 +182,7 @@ func (l *Reservation) Shrink(bytes int64) {
 	l.budget.grant()
 }
 
-// GiveBack gives all back. A further time does nothing.
+// Release frees the whole reservation. It is idempotent.
 func (l *Reservation) Release() {
 	l.Shrink(0)
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// taker takes bytes in a goroutine of its own.
+// reserver calls Reserve in its own goroutine.
 type reserver struct {
 	l     Reservation
 	ok    bool
@@ -36,7 +36,7 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// state prints who of takers has been lent something, and how much is lent.
+// state formats what each reserver holds, followed by the total reserved.
 func (b *Budget) state(takers ...*reserver) string {
 	s := ""
 	for _, k := range takers {
@@ -44,7 +44,7 @@ func (b *Budget) state(takers ...*reserver) string {
 		case !closed(k.ended):
 			s += "waits "
 		case !k.ok:
-			s += "gone "
+			s += "canceled "
 		default:
 			s += fmt.Sprintf("%d ", k.l.bytes)
 		}
@@ -59,32 +59,34 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if got := b.state(takers...); got != want {
-				t.Errorf("%s, want %s", got, want)
+				t.Errorf("state = %s, want %s", got, want)
 			}
 		}
 		none := startReserving(b, -5)
 		first, second := startReserving(b, 60), startReserving(b, 50)
 		small, huge := startReserving(b, 1), startReserving(b, 1000)
 		after := startReserving(b, 10)
-		want("0 60 waits waits waits waits /60", none, first, second, small, huge, after) // in order, though the small one would fit
-		first.l.Shrink(70)                                                                // never more
+		// FIFO, although the small one would fit
+		want("0 60 waits waits waits waits /60", none, first, second, small, huge, after)
+		// never grows
+		first.l.Shrink(70)
 		first.l.Shrink(50)
 		want("50 50 waits waits waits /100", first, second, small, huge, after)
 		close(small.abort)
-		want("50 50 gone waits waits /100", first, second, small, huge, after)
+		want("50 50 canceled waits waits /100", first, second, small, huge, after)
 		first.l.Release()
 		first.l.Release()
-		want("0 50 gone waits waits /50", first, second, small, huge, after)
+		want("0 50 canceled waits waits /50", first, second, small, huge, after)
 		second.l.Release()
-		want("100 waits /100", huge, after) // more than there is passes alone
+		want("100 waits /100", huge, after) // a request above the limit proceeds alone
 		close(after.abort)
-		want("100 gone /100", huge, after)
+		want("100 canceled /100", huge, after)
 		huge.l.Release()
 		none.l.Release()
-		want("gone /0", after)
+		want("canceled /0", after)
 		first, second, small = startReserving(b, 60), startReserving(b, 50), startReserving(b, 40)
 		close(second.abort)
-		want("60 gone 40 /100", first, second, small) // whose turn it is when the one before it is gone
+		want("60 canceled 40 /100", first, second, small) // canceling a waiter unblocks the next
 	})
 }
 
@@ -98,11 +100,11 @@ func TestReserveUpToTakesAtMostHalfOfTheRest(t *testing.T) {
 			reservations, got = append(reservations, l), append(got, l.bytes)
 		}
 		if s := fmt.Sprint(got); s != "[20 40 20 1 0 0]" {
-			t.Errorf("lent %s", s)
+			t.Errorf("reserved %s, want [20 40 20 1 0 0]", s)
 		}
 		waits := startReserving(b, 50)
 		if l := b.ReserveUpTo(10); l.bytes != 0 {
-			t.Errorf("%d bytes are lent before somebody who waits", l.bytes)
+			t.Errorf("ReserveUpTo with a waiter = %d bytes, want 0", l.bytes)
 		}
 		for i := range reservations {
 			reservations[i].Release()
@@ -117,31 +119,31 @@ func TestNearLimitAndContended(t *testing.T) {
 		b := &Budget{limit: 100}
 		contended := b.Contended()
 		if contended != b.Contended() {
-			t.Error("two channels for the same event")
+			t.Error("Contended returned two channels for one event")
 		}
 		l, _ := b.Reserve(75, nil, nil)
 		if b.NearLimit() {
-			t.Error("scarce with a quarter left")
+			t.Error("NearLimit = true with a quarter free, want false")
 		}
 		more, _ := b.Reserve(1, nil, nil)
 		if !b.NearLimit() || closed(contended) {
-			t.Error("not scarce, or crowded without anybody waiting")
+			t.Error("above three quarters without waiters: want NearLimit and not Contended")
 		}
 		more.Release()
 		waits := startReserving(b, 90)
 		if !b.NearLimit() || !closed(contended) || !closed(b.Contended()) {
-			t.Error("not scarce or not crowded while somebody waits")
+			t.Error("with a waiter: want NearLimit and Contended")
 		}
 		l.Release()
 		<-waits.ended
 		waits.l.Release()
 		if b.NearLimit() || closed(b.Contended()) {
-			t.Error("scarce or crowded when all is given back")
+			t.Error("after releasing everything: want neither NearLimit nor Contended")
 		}
 	})
 }
 
-// Whatever many do at once: no more is lent than there is, everybody has a turn, and in the end all is there again.
+// Under concurrent use the limit holds, every goroutine is served, and all bytes are returned.
 func TestConcurrentReservationsStayWithinLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bytesMax, goroutines, rounds = 1000, 50, 40
@@ -168,7 +170,7 @@ func TestConcurrentReservationsStayWithinLimit(t *testing.T) {
 					time.Sleep(time.Duration(rng.IntN(100)))
 					b.mu.Lock()
 					if b.reserved > bytesMax || b.reserved < l.bytes || !ok && l.bytes > 0 {
-						t.Errorf("%d bytes are lent, %d of them here, %v", b.reserved, l.bytes, ok)
+						t.Errorf("%d bytes reserved, %d by this goroutine (ok = %v): inconsistent or above the limit", b.reserved, l.bytes, ok)
 					}
 					served++
 					b.mu.Unlock()
@@ -179,7 +181,7 @@ func TestConcurrentReservationsStayWithinLimit(t *testing.T) {
 		}
 		group.Wait()
 		if served != goroutines*rounds || b.reserved != 0 || len(b.queue) > 0 {
-			t.Errorf("%d of %d had their turn, %d bytes are lent, %d wait", served, goroutines*rounds, b.reserved, len(b.queue))
+			t.Errorf("served %d of %d, with %d bytes reserved and %d waiters left; want all served and nothing left", served, goroutines*rounds, b.reserved, len(b.queue))
 		}
 	})
 }

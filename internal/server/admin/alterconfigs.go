@@ -15,12 +15,12 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// alteration is a resource whose settings are to be changed.
+// alteration is the config change for one resource.
 type alteration struct {
 	resource
 	target configTarget
 	change metadata.Change
-	named  map[string]bool // the settings that the request names
+	named  map[string]bool // config names in the request
 	code   errcode.Code
 	text   string
 }
@@ -31,7 +31,7 @@ func (a *alteration) reject(code errcode.Code, err error) {
 	}
 }
 
-// alterations are those of one request.
+// alterations holds the config changes of one request.
 type alterations struct {
 	list  []alteration
 	index map[resource]int
@@ -41,10 +41,11 @@ func newAlterations(n int) *alterations {
 	return &alterations{make([]alteration, 0, n), make(map[resource]int, n)}
 }
 
-// add returns a resource of a request; nil: it is named again, and refused in one row.
+// add registers a resource of the request. If the resource is a duplicate, add rejects its first
+// row and returns nil.
 func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *alteration {
 	if first, again := l.index[r]; again {
-		l.list[first].reject(errcode.InvalidRequest, errors.New("the resource is named more than once in this request"))
+		l.list[first].reject(errcode.InvalidRequest, errors.New("duplicate resource in request"))
 		return nil
 	}
 	l.index[r] = len(l.list)
@@ -57,7 +58,7 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 	return a
 }
 
-// carryOut makes the changes of which nothing is refused.
+// execute applies the changes that were not rejected.
 func (l *alterations) execute(ctx context.Context, node request.Node, validateOnly bool) {
 	for i := range l.list {
 		l.list[i].protectOffsetsTopic()
@@ -82,7 +83,8 @@ func (l *alterations) execute(ctx context.Context, node request.Node, validateOn
 	})
 }
 
-// keepOffsets refuses to have consumer groups deleted by their age or size: their coordinators remove what is outdated.
+// protectOffsetsTopic rejects time or size retention on __consumer_offsets, which would delete live
+// consumer groups. The coordinators remove outdated records themselves.
 func (a *alteration) protectOffsetsTopic() {
 	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
 		return
@@ -95,9 +97,9 @@ func (a *alteration) protectOffsetsTopic() {
 	}
 }
 
-// size is at least what the rows have on the wire.
+// size returns an upper bound on the encoded size of the response.
 func (l *alterations) size() int {
-	const row = 16 // more than the fixed parts of one, and of the response
+	const row = 16 // upper bound on the fixed part of a row and of the response
 	size := row
 	for i := range l.list {
 		size += row + len(l.list[i].name) + len(l.list[i].text)
@@ -105,7 +107,7 @@ func (l *alterations) size() int {
 	return size
 }
 
-// message is the text of a refusal, nil when there is none.
+// message returns the error message, or nil if there is no error.
 func (a *alteration) message() *string {
 	if a.code == errcode.None {
 		return nil
@@ -113,7 +115,7 @@ func (a *alteration) message() *string {
 	return &a.text
 }
 
-// alterConfigs answers AlterConfigs, version 0 to 2: what a resource has is replaced by what the request gives it.
+// AlterConfigs handles AlterConfigs v0-2, which replaces all configs of each resource.
 func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
@@ -141,7 +143,8 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 	})
 }
 
-// incrementalAlterConfigs answers IncrementalAlterConfigs (KIP-339), version 0 and 1: nothing changes but what is named.
+// IncrementalAlterConfigs handles IncrementalAlterConfigs v0-1 (KIP-339), which changes only the
+// named configs.
 func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.IncrementalAlterConfigsRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
@@ -161,7 +164,7 @@ func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.Incremental
 			case kmsg.IncrementalAlterConfigOpAppend, kmsg.IncrementalAlterConfigOpSubtract:
 				a.editList(config.Name, config.Value, config.Op)
 			default:
-				a.reject(errcode.InvalidRequest, fmt.Errorf("setting %.100s: there is no operation %d", config.Name, config.Op))
+				a.reject(errcode.InvalidRequest, fmt.Errorf("config %.100s: unknown operation %d", config.Name, config.Op))
 			}
 		}
 	}
@@ -177,15 +180,15 @@ func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.Incremental
 	})
 }
 
-// note takes note of a name, of which there is to be one.
+// markNamed records a config name and rejects duplicates.
 func (a *alteration) markNamed(name string) {
 	if a.named[name] {
-		a.reject(errcode.InvalidRequest, fmt.Errorf("setting %.100s is named more than once", name))
+		a.reject(errcode.InvalidRequest, fmt.Errorf("duplicate config %.100s in request", name))
 	}
 	a.named[name] = true
 }
 
-// known finds a setting that is to be changed.
+// lookUp returns the definition of a config to be changed, and rejects unknown names.
 func (a *alteration) lookUp(name string) (s settings.Setting, ok bool) {
 	a.markNamed(name)
 	find := settings.Broker
@@ -199,14 +202,14 @@ func (a *alteration) lookUp(name string) (s settings.Setting, ok bool) {
 	return s, err == nil
 }
 
-// set gives a setting a value.
+// set validates a value and adds it to the change.
 func (a *alteration) set(name string, value *string) {
 	s, ok := a.lookUp(name)
 	if !ok {
 		return
 	}
 	if value == nil {
-		a.reject(errcode.InvalidRequest, fmt.Errorf("setting %s has no value", name))
+		a.reject(errcode.InvalidRequest, fmt.Errorf("config %s has no value", name))
 		return
 	}
 	text, err := validateValue(s, *value)
@@ -214,7 +217,7 @@ func (a *alteration) set(name string, value *string) {
 	case err != nil:
 		a.reject(errcode.InvalidConfig, err)
 	case a.target.topic == nil && !s.Dynamic:
-		a.reject(errcode.InvalidRequest, fmt.Errorf("%s cannot be changed while a broker runs: it is told at its start", name))
+		a.reject(errcode.InvalidRequest, fmt.Errorf("%s cannot be changed dynamically: set it at broker startup", name))
 	}
 	if a.change.Set == nil {
 		a.change.Set = make(metadata.Settings)
@@ -222,7 +225,7 @@ func (a *alteration) set(name string, value *string) {
 	a.change.Set[name] = text
 }
 
-// checked returns the value that is set, without blanks around it. The error is for a person.
+// validateValue returns value without surrounding whitespace. The error is meant for the user.
 func validateValue(s settings.Setting, value string) (string, error) {
 	value = strings.TrimSpace(value)
 	if err := s.Validate(value); err != nil {
@@ -231,7 +234,8 @@ func validateValue(s settings.Setting, value string) (string, error) {
 	return value, nil
 }
 
-// unset has a setting follow the others again. One that is not known may be set nevertheless, by a newer version.
+// unset removes an override. An unknown config can be removed if it is set, since a newer version
+// may have set it.
 func (a *alteration) unset(name string, view *metadata.View) {
 	own := view.Settings(a.target.node)
 	if a.target.topic != nil {
@@ -245,18 +249,18 @@ func (a *alteration) unset(name string, view *metadata.View) {
 	a.change.Unset = append(a.change.Unset, name)
 }
 
-// edit adds words to a list, or takes them out. Each list that there is has one possible value, its default: so either nothing
-// changes, or it is refused.
+// editList appends to or subtracts from a list config. Every list config supports only its default
+// value, so the edit is either a no-op or rejected.
 func (a *alteration) editList(name string, value *string, op kmsg.IncrementalAlterConfigOp) {
 	s, ok := a.lookUp(name)
 	switch {
 	case !ok:
 		return
 	case !s.Type.List():
-		a.reject(errcode.InvalidConfig, fmt.Errorf("%s is no list, to which something could be added", name))
+		a.reject(errcode.InvalidConfig, fmt.Errorf("%s is not a list: cannot append or subtract", name))
 		return
 	case value == nil:
-		a.reject(errcode.InvalidRequest, fmt.Errorf("setting %s has no value", name))
+		a.reject(errcode.InvalidRequest, fmt.Errorf("config %s has no value", name))
 		return
 	}
 	list := strings.Split(s.Default, ",")

@@ -10,11 +10,13 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// absentAfter is how long a broker is away before clients are no longer told of it: Kafka's broker.session.timeout.ms. While nodes
-// start or elect, a client may know a newer leader than this node does, and sarama gives records up when that one is not listed.
+// unlistAfter is how long a broker must be down before Metadata omits it, like Kafka's
+// broker.session.timeout.ms. The delay matters during startup and elections: a client may know a
+// newer leader than this node does, and sarama fails records if that leader is not listed.
 const unlistAfter = 9 * time.Second
 
-// countAbsences is called once a tick.
+// CountDownBrokers updates how long each unavailable broker has been down. It must be called once
+// per request.Tick.
 func (h *Handler) CountDownBrokers() {
 	before, now := *h.downTicks.Load(), make(map[int32]int64)
 	for _, b := range h.Node.Brokers() {
@@ -25,21 +27,22 @@ func (h *Handler) CountDownBrokers() {
 	h.downTicks.Store(&now)
 }
 
-// listed are the brokers that a client is told of. As in Kafka those are left out that stay away: tools ask each one, for its groups
-// or its disk, and would wait for it. But not one that the answer names as a leader; and none when this node misses the majority,
-// for it may be the one that is cut off, and its clients must not forget the others.
+// listedBrokers returns the brokers to include in a Metadata response. As in Kafka, brokers that
+// stay down are omitted, because tools query every listed broker and would wait for them. A broker
+// that the response names as a leader is kept. If this node cannot see a majority, all are kept: it
+// may be the partitioned one, and its clients must not forget the others.
 func (h *Handler) listedBrokers(brokers []metadata.Broker, topics []kmsg.MetadataResponseTopic) []metadata.Broker {
 	leads := func(node int32) bool {
 		return slices.ContainsFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
 			return slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader == node })
 		})
 	}
-	away := func(b metadata.Broker) bool { return !h.Node.Up(b.ID) }
-	if up := slices.DeleteFunc(slices.Clone(brokers), away); len(up) <= len(brokers)/2 {
+	down := func(b metadata.Broker) bool { return !h.Node.Up(b.ID) }
+	if up := slices.DeleteFunc(slices.Clone(brokers), down); len(up) <= len(brokers)/2 {
 		return brokers
 	}
-	absences := *h.downTicks.Load()
+	downTicks := *h.downTicks.Load()
 	return slices.DeleteFunc(slices.Clone(brokers), func(b metadata.Broker) bool {
-		return away(b) && absences[b.ID] >= request.Ticks(unlistAfter) && !leads(b.ID)
+		return down(b) && downTicks[b.ID] >= request.Ticks(unlistAfter) && !leads(b.ID)
 	})
 }

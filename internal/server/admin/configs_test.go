@@ -38,7 +38,7 @@ func describeRequest(version int16, resources ...configResource) *kmsg.DescribeC
 	return req
 }
 
-// said is what one resource says of a setting: its value, and the values that it would have, by their sources.
+// formatConfig formats one config of a resource: its value, then its synonyms by source.
 func formatConfig(row *kmsg.DescribeConfigsResponseResource, name string) string {
 	for _, c := range row.Configs {
 		if c.Name != name {
@@ -67,13 +67,13 @@ func TestDescribeConfigs(t *testing.T) {
 	node.Mu.Unlock()
 	node.Apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "6", "log.segment.bytes": "70000"}}})
 	node.Apply(&metadata.AlterNodes{Node: fakenode.ID, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "7"}}})
-	told := map[string]string{"log.retention.hours": "1", "log.roll.hours": "2"}
-	servertest.Run(t, request.Config{StaticConfig: told}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+	static := map[string]string{"log.retention.hours": "1", "log.roll.hours": "2"}
+	servertest.Run(t, request.Config{StaticConfig: static}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for v := int16(0); v <= 4; v++ {
 			resp := kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, describeRequest(v, configResource{ofTopic, "own"}, configResource{ofTopic, "plain"},
 				configResource{ofBroker, "7"}, configResource{ofBroker, ""}, configResource{ofTopic, "own"}))
 			if len(resp.Resources) != 4 || len(resp.Resources[0].Configs) != len(settings.Topics()) || len(resp.Resources[2].Configs) != len(settings.Brokers()) {
-				t.Fatalf("v%d: %d rows", v, len(resp.Resources))
+				t.Fatalf("v%d: %d rows, want 4 with all topic and broker configs", v, len(resp.Resources))
 			}
 			for i, want := range []string{
 				"own retention.ms=5 1:retention.ms=5 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=168",
@@ -120,7 +120,8 @@ func TestDescribeConfigs(t *testing.T) {
 	})
 }
 
-// changed asks for a change, by IncrementalAlterConfigs when op is not nil, and returns the code and the text.
+// alter sends AlterConfigs, or IncrementalAlterConfigs if op is set, and returns the code and
+// message.
 func alter(c *kafkatest.Client, r configResource, op *kmsg.IncrementalAlterConfigOp, validateOnly bool, assignments ...string) string {
 	value := func(assignment string) (string, *string) {
 		name, text, ok := strings.Cut(assignment, "=")
@@ -129,7 +130,7 @@ func alter(c *kafkatest.Client, r configResource, op *kmsg.IncrementalAlterConfi
 		}
 		return name, &text
 	}
-	answer := func(code int16, text *string) string {
+	format := func(code int16, text *string) string {
 		if text == nil {
 			return fmt.Sprint(code)
 		}
@@ -145,7 +146,7 @@ func alter(c *kafkatest.Client, r configResource, op *kmsg.IncrementalAlterConfi
 		}
 		req.Resources = append(req.Resources, row)
 		resp := kafkatest.Ask[*kmsg.AlterConfigsResponse](c, req)
-		return answer(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+		return format(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
 	}
 	req, row := kmsg.NewPtrIncrementalAlterConfigsRequest(), kmsg.NewIncrementalAlterConfigsRequestResource()
 	req.Version, req.ValidateOnly, row.ResourceType, row.ResourceName = 1, validateOnly, r.kind, r.name
@@ -157,7 +158,7 @@ func alter(c *kafkatest.Client, r configResource, op *kmsg.IncrementalAlterConfi
 	}
 	req.Resources = append(req.Resources, row)
 	resp := kafkatest.Ask[*kmsg.IncrementalAlterConfigsResponse](c, req)
-	return answer(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+	return format(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
 }
 
 func TestAlterConfigs(t *testing.T) {
@@ -169,10 +170,10 @@ func TestAlterConfigs(t *testing.T) {
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for i, x := range []struct {
 			on     configResource
-			op     *kmsg.IncrementalAlterConfigOp // nil: AlterConfigs
+			op     *kmsg.IncrementalAlterConfigOp // nil for AlterConfigs
 			change string
-			want   string // the code, and a part of the text
-			now    string // what is set then; "": as before
+			want   string // the code and a prefix of the message
+			now    string // overrides afterwards; "" if unchanged
 		}{
 			{orders, set, "retention.ms= 1000 |segment.ms=5", "0", "map[retention.ms:1000 segment.ms:5]"},
 			{orders, set, "retention.ms=-1", "0", "map[retention.ms:-1 segment.ms:5]"},
@@ -182,22 +183,22 @@ func TestAlterConfigs(t *testing.T) {
 			{orders, unset, "nonsense", "40 nonsense is not a setting", ""},
 			{orders, set, "retention.ms=x", "40 retention.ms=x: a whole number", ""},
 			{orders, set, "retention.ms=0", "40 retention.ms=0: a whole number from 1 to", ""},
-			{orders, set, "retention.ms", "42 setting retention.ms has no value", ""},
-			{orders, nil, "retention.ms", "42 setting retention.ms has no value", ""},
+			{orders, set, "retention.ms", "42 config retention.ms has no value", ""},
+			{orders, nil, "retention.ms", "42 config retention.ms has no value", ""},
 			{orders, set, "segment.ms=1|cleanup.policy=compact", `40 cleanup.policy=compact: only "delete" is possible: there is no compaction yet`, ""},
-			{orders, set, "segment.ms=1|segment.ms=1", "42 setting segment.ms is named more than once", ""},
-			{orders, add, "retention.ms=1", "40 retention.ms is no list", ""},
+			{orders, set, "segment.ms=1|segment.ms=1", "42 duplicate config segment.ms", ""},
+			{orders, add, "retention.ms=1", "40 retention.ms is not a list", ""},
 			{orders, add, "cleanup.policy=delete", "0", ""},
 			{orders, add, "cleanup.policy=compact", `40 cleanup.policy=delete,compact: only "delete"`, ""},
 			{orders, subtract, "cleanup.policy=compact", "0", ""},
 			{orders, subtract, "cleanup.policy=delete", "40 cleanup.policy=: only", ""},
 			{orders, set, "", "0", ""},
 			{orders, nil, "", "0", "map[]"},
-			{configResource{ofTopic, "nope"}, set, "retention.ms=1", "3 there is no topic nope", ""},
-			{configResource{ofBroker, "8"}, set, "log.retention.ms=1", "42 broker", ""},
-			{configResource{8, "7"}, set, "root=INFO", "42 topics and brokers", ""},
+			{configResource{ofTopic, "nope"}, set, "retention.ms=1", "3 topic nope does not exist", ""},
+			{configResource{ofBroker, "8"}, set, "log.retention.ms=1", "42 request for broker", ""},
+			{configResource{8, "7"}, set, "root=INFO", "42 unsupported resource type", ""},
 			{self, set, "log.retention.ms=1000|message.max.bytes=2000", "0", "map[log.retention.ms:1000 message.max.bytes:2000]"},
-			{self, set, "num.partitions=3", "42 num.partitions cannot be changed while a broker runs", ""},
+			{self, set, "num.partitions=3", "42 num.partitions cannot be changed dynamically", ""},
 			{self, set, "log.retention.hours=3", "42 log.retention.hours cannot", ""},
 			{self, set, "ssl.protocol=SSLv3", `40 ssl.protocol=SSLv3: only "TLSv1.3" is possible: there is no TLS yet`, ""},
 			{self, set, "retention.ms=3", "40 retention.ms is not a setting: did you mean log.retention.ms?", ""},
@@ -221,17 +222,17 @@ func TestAlterConfigs(t *testing.T) {
 			}
 			for _, validateOnly := range []bool{true, false} {
 				if got := alter(c, x.on, x.op, validateOnly, assignments...); got != x.want && (x.want == "0" || !strings.HasPrefix(got, x.want)) {
-					t.Errorf("case %d: %s, want %s", i, got, x.want)
+					t.Errorf("case %d: response = %s, want %s", i, got, x.want)
 				}
 				if validateOnly && view() != before {
-					t.Errorf("case %d: changed by a validation", i)
+					t.Errorf("case %d: validate-only request changed the config", i)
 				}
 			}
 			if x.now == "" {
 				x.now = before
 			}
 			if got := view(); got != x.now {
-				t.Errorf("case %d: set is %s, want %s", i, got, x.now)
+				t.Errorf("case %d: overrides = %s, want %s", i, got, x.now)
 			}
 		}
 		twice := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -239,11 +240,11 @@ func TestAlterConfigs(t *testing.T) {
 		row.ResourceType, row.ResourceName = ofTopic, "orders"
 		twice.Resources = append(twice.Resources, row, row)
 		if resp := kafkatest.Ask[*kmsg.IncrementalAlterConfigsResponse](c, twice); len(resp.Resources) != 1 || resp.Resources[0].ErrorCode != 42 {
-			t.Errorf("named twice: %+v", resp)
+			t.Errorf("duplicate resource: response = %+v, want one row with error 42", resp)
 		}
 		node.ChangeErr = raftgroup.ErrNotLeader
 		if got := alter(c, orders, set, false, "retention.ms=1"); !strings.HasPrefix(got, "41 ") {
-			t.Errorf("without a leader of the metadata: %s", got)
+			t.Errorf("without a metadata leader: response = %s, want error 41", got)
 		}
 	})
 }
@@ -278,11 +279,11 @@ func TestCreatePartitions(t *testing.T) {
 				{grow(v, false, 9, "orders", "orders"), "orders:42"},
 			} {
 				if x[0] != x[1] {
-					t.Errorf("v%d: %s, want %s", v, x[0], x[1])
+					t.Errorf("v%d: response = %s, want %s", v, x[0], x[1])
 				}
 			}
 			if topic, _ := node.Topics().ByName("orders"); len(topic.Partitions) != int(count) {
-				t.Errorf("v%d: %d partitions", v, len(topic.Partitions))
+				t.Errorf("v%d: wrong partition count %d", v, len(topic.Partitions))
 			}
 		}
 	})

@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// createPartitions answers CreatePartitions (KIP-195), version 0 to 3: each topic by itself, when each new partition has a ready
-// leader. A topic that is named more than once has one row.
+// CreatePartitions handles CreatePartitions v0-3 (KIP-195). Each topic is handled independently,
+// and succeeds once its new partitions have ready leaders. A duplicate topic gets one row.
 func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
@@ -22,15 +22,16 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 	for i := range req.Topics {
 		requested := &req.Topics[i]
 		if first, again := place[requested.Topic]; again {
-			increases[first].code, increases[first].text = errcode.InvalidRequest, "the topic is named more than once in this request"
+			increases[first].code, increases[first].text = errcode.InvalidRequest, "duplicate topic in request"
 			continue
 		}
 		place[requested.Topic] = len(increases)
 		g := partitionIncrease{requested: requested, topic: find.ByName(requested.Topic)}
 		if g.topic == nil {
-			g.code, g.text = errcode.UnknownTopicOrPartition, "no topic has this name"
+			g.code, g.text = errcode.UnknownTopicOrPartition, "topic does not exist"
 		}
-		if g.topic != nil && metadata.IsInternal(g.topic.Name) { // each group would be looked for in another partition
+		if g.topic != nil && metadata.IsInternal(g.topic.Name) {
+			// consumer groups would map to other partitions
 			g.code, g.text = errcode.InvalidTopic, errcode.MsgInternalTopic
 		}
 		if g.topic == nil && find.Unconfirmed {
@@ -39,7 +40,7 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 		increases = append(increases, g)
 	}
 	request.Parallel(len(increases), func(i int) { increases[i].execute(ctx, h.Node, req.ValidateOnly) })
-	const row = 16 // more than the fixed parts of one, and of the response
+	const row = 16 // upper bound on the fixed part of a row and of the response
 	size := row
 	for i := range increases {
 		size += row + len(increases[i].requested.Topic) + len(increases[i].text)
@@ -58,10 +59,10 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 	})
 }
 
-// growth is a topic that is to have more partitions.
+// partitionIncrease is the request to add partitions to one topic.
 type partitionIncrease struct {
 	requested *kmsg.CreatePartitionsRequestTopic
-	topic     *metadata.Topic // nil: it does not exist, as far as is known
+	topic     *metadata.Topic // nil if not found
 	code      errcode.Code
 	text      string
 }
@@ -82,6 +83,6 @@ func (g *partitionIncrease) execute(ctx context.Context, node request.Node, vali
 		return
 	}
 	if g.code, g.text = errcode.OfChange(err), err.Error(); g.code == errcode.RequestTimedOut {
-		g.text = fmt.Sprintf("not ready in time: the partitions may be added yet, and Metadata tells: %v", err)
+		g.text = fmt.Sprintf("timed out, but the partitions may still be added; check the topic's metadata: %v", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// createTopics answers CreateTopics, version 0 to 7: each topic by itself, in order. A topic that is reported as
-// created has a ready leader for each partition.
+// CreateTopics handles CreateTopics v0-7. Topics are created independently, in order. A topic
+// reported as created has a ready leader for every partition.
 func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
@@ -26,8 +26,8 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 		requested := &req.Topics[i]
 		switch n := times[requested.Topic]; {
 		case n > 1:
-			times[requested.Topic] = -1 // one row for all
-			rows = append(rows, createTopicsError(requested.Topic, errcode.InvalidRequest, "the topic is named more than once in this request"))
+			times[requested.Topic] = -1 // duplicates share one row
+			rows = append(rows, createTopicsError(requested.Topic, errcode.InvalidRequest, "duplicate topic in request"))
 		case n == 1:
 			rows = append(rows, h.createTopic(ctx, requested, configs, req.ValidateOnly))
 		}
@@ -39,9 +39,9 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 	})
 }
 
-// createTopicsSize is at least what the response has on the wire.
+// createTopicsSize returns an upper bound on the encoded size of the response.
 func (h *Handler) createTopicsSize(rows []kmsg.CreateTopicsResponseTopic) int {
-	const response, topic, setting = 16, 48, 16 // more than the fixed parts of each
+	const response, topic, setting = 16, 48, 16 // upper bounds on the fixed parts
 	size := response
 	for i := range rows {
 		size += topic + len(rows[i].Topic)
@@ -63,20 +63,20 @@ func createTopicsError(name string, code errcode.Code, text string) kmsg.CreateT
 }
 
 func (h *Handler) createTopic(ctx context.Context, requested *kmsg.CreateTopicsRequestTopic, configs *createdConfigs, validateOnly bool) kmsg.CreateTopicsResponseTopic {
-	wanted, code, err := h.checkPlacement(requested)
+	spec, code, err := h.checkPlacement(requested)
 	if err != nil {
 		return createTopicsError(requested.Topic, code, err.Error())
 	}
-	wanted.Name = requested.Topic
-	if wanted.Settings, err = topicSettings(requested.Configs); err != nil {
+	spec.Name = requested.Topic
+	if spec.Settings, err = topicSettings(requested.Configs); err != nil {
 		return createTopicsError(requested.Topic, errcode.InvalidConfig, err.Error())
 	}
-	topic, err := h.Node.CreateTopic(ctx, wanted, validateOnly)
+	topic, err := h.Node.CreateTopic(ctx, spec, validateOnly)
 	if err != nil {
 		return createTopicsError(requested.Topic, errcode.OfChange(err), err.Error())
 	}
 	row := kmsg.NewCreateTopicsResponseTopic()
-	row.Topic, row.NumPartitions, row.ReplicationFactor = requested.Topic, int32(len(topic.Partitions)), wanted.Replication
+	row.Topic, row.NumPartitions, row.ReplicationFactor = requested.Topic, int32(len(topic.Partitions)), spec.Replication
 	if len(topic.Partitions) > 0 {
 		row.ReplicationFactor = int16(len(topic.Partitions[0].Replicas))
 	}
@@ -87,7 +87,7 @@ func (h *Handler) createTopic(ctx context.Context, requested *kmsg.CreateTopicsR
 	return row
 }
 
-// topicSettings reads the settings that a topic is to have of its own.
+// topicSettings validates and returns the config overrides of a new topic.
 func topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, error) {
 	if len(configs) == 0 {
 		return nil, nil
@@ -99,7 +99,7 @@ func topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]st
 			return nil, err
 		}
 		if config.Value == nil {
-			return nil, fmt.Errorf("setting %s has no value", config.Name)
+			return nil, fmt.Errorf("config %s has no value", config.Name)
 		}
 		if own[config.Name], err = validateValue(known, *config.Value); err != nil {
 			return nil, err
@@ -108,10 +108,10 @@ func topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]st
 	return own, nil
 }
 
-// createdConfigs says which settings new topics have.
+// createdConfigs builds the config rows of a CreateTopics response.
 type createdConfigs struct {
 	describer *describer
-	common    []kmsg.CreateTopicsResponseTopicConfig // of a topic that has none of its own
+	common    []kmsg.CreateTopicsResponseTopicConfig // for topics without overrides
 }
 
 func newCreatedConfigs(layers settings.Layers) *createdConfigs {
@@ -133,36 +133,36 @@ func (c *createdConfigs) of(own map[string]string) []kmsg.CreateTopicsResponseTo
 	return rows
 }
 
-// checkPlacement returns how many partitions and replicas are wanted, or where. -1 is the default, at every version: KIP-464 gave
-// it to version 4, but Kafka's brokers take it before, and kafkajs asks for it with version 3. Whether there are such brokers, and
-// so many, is the node's to say.
+// checkPlacement returns the requested partition count and replication factor, or the replica
+// assignment. -1 selects the default in every version: KIP-464 introduced it in v4, but Kafka
+// brokers accept it earlier and kafkajs sends it in v3. The node checks that the brokers exist.
 func (h *Handler) checkPlacement(requested *kmsg.CreateTopicsRequestTopic) (request.NewTopic, errcode.Code, error) {
 	partitions, replication := requested.NumPartitions, requested.ReplicationFactor
 	if len(requested.ReplicaAssignment) > 0 {
 		if partitions != -1 || replication != -1 {
-			return request.NewTopic{}, errcode.InvalidRequest, fmt.Errorf("with a replica assignment the number of partitions and the replication factor must be -1, %d and %d came", partitions, replication)
+			return request.NewTopic{}, errcode.InvalidRequest, fmt.Errorf("partition count and replication factor must be -1 with a replica assignment, got %d and %d", partitions, replication)
 		}
 		assignment, err := orderAssignment(requested.ReplicaAssignment)
 		return request.NewTopic{Partitions: int32(len(assignment)), Replication: -1, Assignment: assignment}, errcode.InvalidReplicaAssignment, err
 	}
 	if replication < 1 && replication != -1 {
-		return request.NewTopic{}, errcode.InvalidReplicationFactor, fmt.Errorf("replication factor is %d, 1 or more was expected", replication)
+		return request.NewTopic{}, errcode.InvalidReplicationFactor, fmt.Errorf("invalid replication factor %d: must be at least 1", replication)
 	}
 	switch {
 	case partitions == -1:
 		partitions = h.Config.NumPartitions
 	case partitions < 1:
-		return request.NewTopic{}, errcode.InvalidPartitions, fmt.Errorf("number of partitions is %d, 1 or more was expected", partitions)
+		return request.NewTopic{}, errcode.InvalidPartitions, fmt.Errorf("invalid partition count %d: must be at least 1", partitions)
 	}
 	return request.NewTopic{Partitions: partitions, Replication: replication}, errcode.None, nil
 }
 
-// inOrder puts a replica assignment in the order of the partitions, from 0 to n-1, of which it must name each once.
+// orderAssignment sorts a replica assignment by partition. It must list each of 0 to n-1 once.
 func orderAssignment(rows []kmsg.CreateTopicsRequestTopicReplicaAssignment) ([][]int32, error) {
 	assignment, seen := make([][]int32, len(rows)), make([]bool, len(rows))
 	for _, a := range rows {
 		if a.Partition < 0 || int(a.Partition) >= len(rows) || seen[a.Partition] {
-			return nil, fmt.Errorf("replica assignment must name each partition from 0 to %d once, %d came", len(rows)-1, a.Partition)
+			return nil, fmt.Errorf("replica assignment must list each partition from 0 to %d once, got %d", len(rows)-1, a.Partition)
 		}
 		assignment[a.Partition], seen[a.Partition] = a.Replicas, true
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// A topic is made as it is asked for, and the answer says what it has.
+// A topic is created as requested, and the response reports its placement and configs.
 func TestCreateTopicsInACluster(t *testing.T) {
 	node := fakenode.ThreeNodes()
 	servertest.Run(t, request.Config{NumPartitions: 2, StaticConfig: map[string]string{"min.insync.replicas": "2"}}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
@@ -27,7 +27,7 @@ func TestCreateTopicsInACluster(t *testing.T) {
 		}
 		for i, x := range []struct {
 			change      func(*kmsg.CreateTopicsRequestTopic)
-			wanted      request.NewTopic
+			spec        request.NewTopic
 			partitions  int32
 			replication int16
 			minInSync   string
@@ -42,39 +42,40 @@ func TestCreateTopicsInACluster(t *testing.T) {
 			}, request.NewTopic{Partitions: 2, Replication: -1, Assignment: [][]int32{{8, 9}, {9, 7}}}, 2, 2, "2 4"},
 			{func(r *kmsg.CreateTopicsRequestTopic) { r.Configs = minInSync("3") },
 				request.NewTopic{Partitions: 2, Replication: 1, Settings: map[string]string{"min.insync.replicas": "3"}}, 2, 1, "3 1"},
-			{func(r *kmsg.CreateTopicsRequestTopic) { r.Configs = minInSync(" 2 ") }, // as the broker's, but it stays when that changes
+			// equal to the broker's value, but kept as an override
+			{func(r *kmsg.CreateTopicsRequestTopic) { r.Configs = minInSync(" 2 ") },
 				request.NewTopic{Partitions: 2, Replication: 1, Settings: map[string]string{"min.insync.replicas": "2"}}, 2, 1, "2 1"},
 		} {
 			for _, validate := range []bool{true, false} {
 				req := kafkatest.CreateTopics(7, x.change)
 				req.ValidateOnly = validate
 				name := fmt.Sprintf("topic-%d", i)
-				req.Topics[0].Topic, x.wanted.Name = name, name
+				req.Topics[0].Topic, x.spec.Name = name, name
 				row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]
 				if row.ErrorCode != 0 || row.NumPartitions != x.partitions || row.ReplicationFactor != x.replication || (row.TopicID == [16]byte{}) != validate {
-					t.Errorf("case %d: %+v", i, row)
+					t.Errorf("case %d: unexpected row %+v", i, row)
 				}
 				for _, config := range row.Configs {
 					if got := fmt.Sprintf("%s %d", *config.Value, config.Source); config.Name == "min.insync.replicas" && got != x.minInSync {
-						t.Errorf("case %d: min.insync.replicas %s", i, got)
+						t.Errorf("case %d: unexpected min.insync.replicas value and source %s", i, got)
 					}
 				}
 			}
-			if got := node.Created[len(node.Created)-1]; !reflect.DeepEqual(got, x.wanted) {
-				t.Errorf("case %d: created %+v", i, got)
+			if got := node.Created[len(node.Created)-1]; !reflect.DeepEqual(got, x.spec) {
+				t.Errorf("case %d: node received unexpected topic %+v", i, got)
 			}
 		}
 		for _, value := range []string{"0", "-1", "x", "", "1.5", "32768", "99999999999"} {
 			row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, kafkatest.CreateTopics(7, func(r *kmsg.CreateTopicsRequestTopic) { r.Configs = minInSync(value) })).Topics[0]
 			if row.ErrorCode != 40 || row.ErrorMessage == nil {
-				t.Errorf("min.insync.replicas=%q: %+v", value, row)
+				t.Errorf("min.insync.replicas=%q: row = %+v, want error 40", value, row)
 			}
 		}
 		row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, kafkatest.CreateTopics(7, func(r *kmsg.CreateTopicsRequestTopic) {
 			r.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas"}}
 		})).Topics[0]
 		if row.ErrorCode != 40 {
-			t.Errorf("without a value: %+v", row)
+			t.Errorf("config without a value: row = %+v, want error 40", row)
 		}
 	})
 }
@@ -88,7 +89,7 @@ func TestCreateTopicsEveryVersion(t *testing.T) {
 			req.ValidateOnly = v >= 1
 			row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]
 			if _, ok := node.Topics().ByName(name); ok != (v == 0) || row.ErrorCode != 0 {
-				t.Errorf("v%d: validated: %+v, created %v", v, row, ok)
+				t.Errorf("v%d: validate only: row = %+v, created = %v; want no error and no topic from v1", v, row, ok)
 			}
 			if v == 0 {
 				continue
@@ -101,7 +102,7 @@ func TestCreateTopicsEveryVersion(t *testing.T) {
 				t.Errorf("v%d: %+v", v, row)
 			}
 			if v >= 7 && row.TopicID != kafkatest.TopicID(name) {
-				t.Errorf("v%d: topic id %x", v, row.TopicID)
+				t.Errorf("v%d: wrong topic ID %x", v, row.TopicID)
 			}
 			if v >= 5 && (row.NumPartitions != 2 || row.ReplicationFactor != 1 || len(row.Configs) != len(settings.Topics()) ||
 				row.Configs[0].Name != "cleanup.policy" || *row.Configs[0].Value != "delete" || row.Configs[0].Source != 5) {
@@ -109,13 +110,13 @@ func TestCreateTopicsEveryVersion(t *testing.T) {
 			}
 			again := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]
 			if again.ErrorCode != 36 || !strings.Contains(*again.ErrorMessage, "already exists") {
-				t.Errorf("v%d: again: %+v", v, again)
+				t.Errorf("v%d: second creation = %+v, want error 36", v, again)
 			}
 		}
 	})
 }
 
-func TestCreateTopicsRefusals(t *testing.T) {
+func TestCreateTopicsValidation(t *testing.T) {
 	node := fakenode.New()
 	node.AddBroker(8, "")
 	node.AddBroker(9, "")
@@ -145,7 +146,7 @@ func TestCreateTopicsRefusals(t *testing.T) {
 		}{
 			{4, size(-1, -1), 0, "", 3},
 			{2, size(-1, -1), 0, "", 3}, // kafkajs
-			{4, size(0, 1), 37, "1 or more", 0},
+			{4, size(0, 1), 37, "at least 1", 0},
 			{4, size(-2, 1), 37, "-2", 0},
 			{4, size(1001, 1), 37, "", 0},
 			{4, size(1, 3), 0, "", 1},
@@ -196,7 +197,7 @@ func TestCreateTopicsRefusals(t *testing.T) {
 				t.Errorf("case %d: error %d %q, %d partitions; want %d %q, %d", i, row.ErrorCode, text, created, x.code, x.text, x.created)
 			}
 		}
-		// One topic's error is not another's; a name given twice is refused once and not created.
+		// Topics fail independently. A duplicate name is rejected in one row and not created.
 		req := kafkatest.CreateTopics(7, nil)
 		for _, name := range []string{"twice", "good", "twice", "b@d", "twice"} {
 			topic := req.Topics[0]
@@ -209,12 +210,12 @@ func TestCreateTopicsRefusals(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s:%d", row.Topic, row.ErrorCode))
 		}
 		if strings.Join(got, " ") != "twice:42 good:0 b@d:17" {
-			t.Errorf("rows %v", got)
+			t.Errorf("rows = %v, want twice:42 good:0 b@d:17", got)
 		}
 	})
 }
 
-func TestCreateTopicsErrorsOfTheNode(t *testing.T) {
+func TestCreateTopicsMapsNodeErrors(t *testing.T) {
 	node := fakenode.New()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for err, code := range map[error]int16{raftgroup.ErrNotLeader: 41, fakenode.ErrDisk: -1, metadata.ErrInvalidPartitions: 37} {
@@ -230,7 +231,7 @@ func TestCreateTopicsErrorsOfTheNode(t *testing.T) {
 			began := time.Now()
 			row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]
 			if took := time.Since(began); row.ErrorCode != 7 || took != want {
-				t.Errorf("timeout %d: %+v after %v", timeout, row, took)
+				t.Errorf("timeout %d: row = %+v after %v, want error 7 at the timeout", timeout, row, took)
 			}
 		}
 	})

@@ -13,13 +13,13 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// deleteRecords answers DeleteRecords (KIP-107), version 0 to 2: each partition by itself. A log start that it reports is
-// on disk: the records before it will never be served again.
+// DeleteRecords handles DeleteRecords v0-2 (KIP-107), each partition independently. A reported log
+// start offset is durable: earlier records are never served again.
 func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	find := h.ConfirmedResolver(ctx)
-	const response, topic, partition = 16, 16, 16 // at least the fixed parts of each
+	const response, topic, partition = 16, 16, 16 // upper bounds on the fixed parts
 	size, partitions := response, 0
 	for i := range req.Topics {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
@@ -49,10 +49,10 @@ func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest)
 	})
 }
 
-// trim is a partition whose records before an offset are to be deleted.
+// recordDeletion is the request to advance one partition's log start offset.
 type recordDeletion struct {
-	topic       *metadata.Topic // nil: it does not exist
-	unconfirmed bool            // the topic may exist
+	topic       *metadata.Topic // nil if not found
+	unconfirmed bool            // the topic was not found but may exist
 	index       int32
 	before      batch.Offset
 	code        errcode.Code
@@ -74,7 +74,8 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 	}
 	var err error
 	if t.logStart, err = replica.DeleteRecords(ctx, t.before); errors.Is(err, partition.ErrOutOfRange) {
-		// A leader that was deposed and does not know it would say so of what it has not heard of.
+		// A deposed leader that has not noticed yet would reject offsets that it has not seen, so
+		// confirm leadership and retry.
 		if _, t.code = h.ConfirmLeader(ctx, replica, t.topic, t.index, -1); t.code != errcode.None {
 			return
 		}

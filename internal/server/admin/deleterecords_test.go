@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// trimmed prints a DeleteRecords response: each partition with its error code and log start.
+// formatDeleteRecords formats each partition with its error code and log start offset.
 func formatDeleteRecords(t *testing.T, resp *kmsg.DeleteRecordsResponse) string {
 	t.Helper()
 	var s []string
@@ -27,7 +27,7 @@ func formatDeleteRecords(t *testing.T, resp *kmsg.DeleteRecordsResponse) string 
 		}
 	}
 	if resp.ThrottleMillis != 0 {
-		t.Errorf("v%d: throttled for %d ms", resp.Version, resp.ThrottleMillis)
+		t.Errorf("v%d: throttle time = %d ms, want 0", resp.Version, resp.ThrottleMillis)
 	}
 	return strings.Join(s, " ")
 }
@@ -42,8 +42,10 @@ func TestDeleteRecordsEveryVersion(t *testing.T) {
 			for _, x := range [][2]string{
 				{ask(kafkatest.DeleteRecords(v)), ""},
 				{ask(kafkatest.DeleteRecords(v, 0, 0)), "t/0:0@0 t/1:0@0"},
-				{ask(kafkatest.DeleteRecords(v, 4, 4, 0)), "t/0:0@4 t/1:1@-1 t/2:3@-1"}, // also in the middle of a batch
-				{ask(kafkatest.DeleteRecords(v, 3)), "t/0:0@4"},                         // it begins later already
+				// offset 4 is inside a batch
+				{ask(kafkatest.DeleteRecords(v, 4, 4, 0)), "t/0:0@4 t/1:1@-1 t/2:3@-1"},
+				// the log start offset is already higher
+				{ask(kafkatest.DeleteRecords(v, 3)), "t/0:0@4"},
 				{ask(kafkatest.DeleteRecords(v, 10, 3)), "t/0:1@-1 t/1:0@3"},
 				{ask(kafkatest.DeleteRecords(v, -2)), "t/0:1@-1"},
 				{ask(kafkatest.DeleteRecords(v, -1, -1)), "t/0:0@9 t/1:0@3"},
@@ -53,7 +55,7 @@ func TestDeleteRecordsEveryVersion(t *testing.T) {
 				}
 			}
 			if s := node.At("t", 0).Status(); s.LogStart != 9 {
-				t.Errorf("v%d: the log starts at %d", v, s.LogStart)
+				t.Errorf("v%d: log start offset = %d, want 9", v, s.LogStart)
 			}
 			other := kafkatest.DeleteRecords(v, 5)
 			other.Topics = append(other.Topics, kafkatest.DeleteRecords(v, 5, 5).Topics...)
@@ -65,7 +67,7 @@ func TestDeleteRecordsEveryVersion(t *testing.T) {
 	}
 }
 
-// One partition's trouble is not another's, and does not use up its time.
+// A failing or slow partition does not affect the others.
 func TestDeleteRecordsErrors(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	p := node.At("t", 0)
@@ -93,7 +95,7 @@ func TestDeleteRecordsErrors(t *testing.T) {
 			req.TimeoutMillis = timeout
 			began := time.Now()
 			if got, took := ask(req), time.Since(began); got != "t/0:7@-1 t/1:0@2" || took != want {
-				t.Errorf("timeout %d: %s after %v", timeout, got, took)
+				t.Errorf("timeout %d: response = %s after %v, want only partition 0 to time out", timeout, got, took)
 			}
 		}
 		p.SetStatus(func(s *partition.Status) { s.Ready = false })
@@ -104,7 +106,7 @@ func TestDeleteRecordsErrors(t *testing.T) {
 	})
 }
 
-// More partitions than are trimmed at a time, all of them slow: they still come to their end together.
+// More slow partitions than ParallelMax still finish within the timeout.
 func TestDeleteRecordsOfManyPartitions(t *testing.T) {
 	const partitions = 2*request.ParallelMax + 1
 	node := fakenode.New()
@@ -118,13 +120,14 @@ func TestDeleteRecordsOfManyPartitions(t *testing.T) {
 		began := time.Now()
 		got := formatDeleteRecords(t, kafkatest.Ask[*kmsg.DeleteRecordsResponse](c, kafkatest.DeleteRecords(2, make([]int64, partitions)...)))
 		if n := strings.Count(got, ":0@0"); n != partitions || time.Since(began) > 3*time.Second {
-			t.Errorf("%d partitions are trimmed after %v", n, time.Since(began))
+			t.Errorf("%d partitions done after %v, want all within 3s", n, time.Since(began))
 		}
 	})
 }
 
-// The same for DeleteRecords: who was deposed knows nothing of what came after it.
-func TestTrimsOutOfRangeAreConfirmed(t *testing.T) {
+// DeleteRecords confirms leadership before it returns OFFSET_OUT_OF_RANGE, because a deposed leader
+// lacks later records.
+func TestDeleteRecordsConfirmsOutOfRange(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	p := node.At("t", 0)
 	p.ConfirmFunc = func(context.Context) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// deleteTopics answers DeleteTopics, version 0 to 6: each topic by itself, by name or, from version 6 on, by name or id
+// DeleteTopics handles DeleteTopics v0-6, each topic independently. v6 can also name topics by ID
 // (KIP-516). No node accepts writes to a topic that is reported as deleted.
 func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
@@ -21,7 +21,7 @@ func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) e
 	deletions := h.findDeletions(ctx, c.Version(), req)
 	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h.Node) })
 	h.awaitFence(ctx, deletions)
-	const response, row = 16, 32 // more than the fixed parts of each
+	const response, row = 16, 32 // upper bounds on the fixed parts
 	size := response
 	for i := range deletions {
 		size += row + len(deletions[i].nameOf()) + len(deletions[i].text)
@@ -36,16 +36,16 @@ func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) e
 	})
 }
 
-// deletion is a topic that a request names.
+// topicDeletion is the request to delete one topic.
 type topicDeletion struct {
-	name  *string // nil: named by id
+	name  *string // nil if named by ID
 	id    [16]byte
-	topic *metadata.Topic // nil: it does not exist, or is not named rightly
+	topic *metadata.Topic // nil if not found or named invalidly
 	code  errcode.Code
 	text  string
 }
 
-// findDeletions finds what a request names. What it names more than once is refused, in one row.
+// findDeletions resolves the topics of a request. Duplicates are rejected in one row.
 func (h *Handler) findDeletions(ctx context.Context, version int16, req *kmsg.DeleteTopicsRequest) []topicDeletion {
 	requested := make([]topicDeletion, 0, len(req.TopicNames)+len(req.Topics))
 	if version < 6 {
@@ -70,16 +70,16 @@ func (d *topicDeletion) reject(code errcode.Code, text string) {
 func (d *topicDeletion) find(topics *request.TopicResolver) {
 	switch byID := d.id != [16]byte{}; {
 	case d.name == nil && !byID:
-		d.reject(errcode.InvalidRequest, "neither a name nor an id is given")
+		d.reject(errcode.InvalidRequest, "either a topic name or a topic ID is required")
 	case d.name != nil && byID:
-		d.reject(errcode.InvalidRequest, "both a name and an id are given")
+		d.reject(errcode.InvalidRequest, "topic name and topic ID must not both be set")
 	case byID:
 		if d.topic = topics.ByID(d.id); d.topic == nil {
-			d.reject(errcode.UnknownTopicID, "no topic has this id")
+			d.reject(errcode.UnknownTopicID, "topic ID does not exist")
 		}
 	default:
 		if d.topic = topics.ByName(*d.name); d.topic == nil {
-			d.reject(errcode.UnknownTopicOrPartition, "no topic has this name")
+			d.reject(errcode.UnknownTopicOrPartition, "topic does not exist")
 		}
 	}
 	if unknown := d.code == errcode.UnknownTopicID || d.code == errcode.UnknownTopicOrPartition; unknown && topics.Unconfirmed {
@@ -87,8 +87,9 @@ func (d *topicDeletion) find(topics *request.TopicResolver) {
 	}
 }
 
-// once leaves one row of what is named more than once, and refuses it: a list that contradicts itself, or that was made
-// by mistake, deletes nothing. A topic is named more than once by its name and its id as well.
+// rejectDuplicates keeps one row for a topic that is listed more than once, and rejects it, so that
+// a mistaken list does not delete the topic. A name and an ID of the same topic count as
+// duplicates.
 func rejectDuplicates(requested []topicDeletion) []topicDeletion {
 	type key struct {
 		name string
@@ -102,7 +103,7 @@ func rejectDuplicates(requested []topicDeletion) []topicDeletion {
 			k = key{id: d.topic.ID}
 		}
 		if first, again := rows[k]; again {
-			kept[first].reject(errcode.InvalidRequest, "the topic is named more than once in this request")
+			kept[first].reject(errcode.InvalidRequest, "duplicate topic in request")
 			continue
 		}
 		rows[k] = len(kept)
@@ -111,7 +112,7 @@ func rejectDuplicates(requested []topicDeletion) []topicDeletion {
 	return kept
 }
 
-// nameOf is the name of the topic, as far as it is known.
+// nameOf returns the topic's name, or "" if it is unknown.
 func (d *topicDeletion) nameOf() string {
 	switch {
 	case d.name != nil:
@@ -123,7 +124,7 @@ func (d *topicDeletion) nameOf() string {
 	}
 }
 
-// carryOut deletes the topic, unless it is refused already.
+// execute deletes the topic unless the deletion was rejected.
 func (d *topicDeletion) execute(ctx context.Context, node request.Node) {
 	if d.code != errcode.None {
 		return
@@ -133,29 +134,29 @@ func (d *topicDeletion) execute(ctx context.Context, node request.Node) {
 	case err == nil:
 	case errors.Is(err, metadata.ErrUnknownTopic) && d.name == nil:
 		d.topic = nil
-		d.reject(errcode.UnknownTopicID, "no topic has this id any more")
+		d.reject(errcode.UnknownTopicID, "topic ID no longer exists")
 	default:
 		text := err.Error()
 		if errcode.OfChange(err) == errcode.RequestTimedOut {
-			text = fmt.Sprintf("not deleted in time: it may be yet, and asking again finds out: %v", err)
+			text = fmt.Sprintf("timed out, but the topic may still be deleted; retry to find out: %v", err)
 		}
 		d.reject(errcode.OfChange(err), text)
 	}
 }
 
-// fence waits, once for the whole request, until no node accepts writes to the topics that the
-// response reports as gone. That includes unknown topics: the request may be a retry of one that
-// timed out during this wait.
+// awaitFence waits, once per request, until no node accepts writes to the topics that the response
+// reports as deleted. That includes unknown topics: the request may be a retry of one that timed
+// out during this wait.
 func (h *Handler) awaitFence(ctx context.Context, deletions []topicDeletion) {
-	gone := func(d topicDeletion) bool {
+	deleted := func(d topicDeletion) bool {
 		return d.code == errcode.None || d.code == errcode.UnknownTopicOrPartition || d.code == errcode.UnknownTopicID
 	}
-	if !slices.ContainsFunc(deletions, gone) {
+	if !slices.ContainsFunc(deletions, deleted) {
 		return
 	}
 	if err := h.Node.AwaitDeletions(ctx); err != nil {
 		for i := range deletions {
-			if gone(deletions[i]) {
+			if deleted(deletions[i]) {
 				deletions[i].reject(errcode.RequestTimedOut, err.Error())
 			}
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// deleted prints a DeleteTopics response: each topic with its error code.
+// formatDeleteTopics formats each topic with its error code.
 func formatDeleteTopics(t *testing.T, resp *kmsg.DeleteTopicsResponse) string {
 	t.Helper()
 	var s []string
@@ -34,7 +34,7 @@ func formatDeleteTopics(t *testing.T, resp *kmsg.DeleteTopicsResponse) string {
 		}
 	}
 	if resp.ThrottleMillis != 0 {
-		t.Errorf("v%d: throttled for %d ms", resp.Version, resp.ThrottleMillis)
+		t.Errorf("v%d: throttle time = %d ms, want 0", resp.Version, resp.ThrottleMillis)
 	}
 	return strings.Join(s, " ")
 }
@@ -61,7 +61,7 @@ func TestDeleteTopicsEveryVersion(t *testing.T) {
 				}
 			}
 			if left := node.Topics().All(); len(left) > 0 || len(node.Partitions) > 0 {
-				t.Errorf("v%d: %d topics and %d partitions are left", v, len(left), len(node.Partitions))
+				t.Errorf("v%d: %d topics and %d partitions left, want none", v, len(left), len(node.Partitions))
 			}
 		})
 	}
@@ -107,13 +107,13 @@ func TestDeleteTopicsByID(t *testing.T) {
 			}
 		}
 		if _, ok := node.Topics().ByName("d"); !ok {
-			t.Error("a topic is gone that no request named rightly")
+			t.Error("topic d was deleted by an invalid request")
 		}
 	})
 }
 
-// One topic's trouble is not another's, and does not use up its time.
-func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
+// A failing or slow topic does not affect the others.
+func TestDeleteTopicsMapsNodeErrors(t *testing.T) {
 	node := fakenode.New()
 	for _, name := range []string{"a", "slow", "b"} {
 		node.AddTopic(name, 1)
@@ -130,7 +130,7 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 			}
 			row = kafkatest.Ask[*kmsg.DeleteTopicsResponse](c, kafkatest.DeleteTopics(6, "#a")).Topics[0]
 			if errors.Is(err, metadata.ErrUnknownTopic) != (row.ErrorCode == 100 && row.Topic == nil && row.TopicID == kafkatest.TopicID("a")) {
-				t.Errorf("%v, by id: %+v", err, row)
+				t.Errorf("%v, by ID: row = %+v, want error 100 for ErrUnknownTopic only", err, row)
 			}
 		}
 		node.DeleteErr, node.DeleteGates = nil, map[string]chan struct{}{"slow": make(chan struct{})}
@@ -143,16 +143,17 @@ func TestDeleteTopicsErrorsOfTheNode(t *testing.T) {
 			began := time.Now()
 			got := formatDeleteTopics(t, kafkatest.Ask[*kmsg.DeleteTopicsResponse](c, req))
 			if took := time.Since(began); took != want || got != "slow:7 missing:3" && got != "a:0 slow:7 missing:3 b:0" {
-				t.Errorf("timeout %d: %s after %v", timeout, got, took)
+				t.Errorf("timeout %d: response = %s after %v, want only slow to time out", timeout, got, took)
 			}
 		}
 		if left := node.Topics().All(); len(left) != 1 {
-			t.Errorf("%d topics are left", len(left))
+			t.Errorf("%d topics left, want 1", len(left))
 		}
 	})
 }
 
-// Neither a deletion nor its retry reports the topic as gone while a node may accept writes to it.
+// Neither a deletion nor its retry reports the topic as deleted while a node may accept writes to
+// it.
 func TestDeleteTopicsWaitsForTheFence(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for _, step := range []struct {

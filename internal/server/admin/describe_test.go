@@ -40,7 +40,7 @@ func TestDescribeCluster(t *testing.T) {
 					got += "-fenced"
 				}
 				if b.Host == "" || b.Port == 0 || (b.Rack == nil) != (b.NodeID == fakenode.ID) {
-					t.Errorf("broker %+v", b)
+					t.Errorf("unexpected address or rack in %+v", b)
 				}
 			}
 			if got != x.want || (resp.ErrorCode == 0) != (resp.ErrorMessage == nil) || resp.ClusterID != node.ClusterID() ||
@@ -93,7 +93,7 @@ func TestListPartitionReassignments(t *testing.T) {
 	})
 }
 
-// Whatever the limit, the answers put together are what was asked for, in order, each partition once.
+// For any page size, the pages together contain each requested partition once, in order.
 func TestDescribeTopicPartitions(t *testing.T) {
 	node, all := fakenode.New(), []string(nil)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -123,12 +123,12 @@ func TestDescribeTopicPartitions(t *testing.T) {
 		req.Topics = []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "a"}}
 		req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: "a", Partition: -1}
 		if resp := kafkatest.Ask[*kmsg.DescribeTopicPartitionsResponse](c, req); len(resp.Topics) != 1 || resp.Topics[0].ErrorCode != 42 {
-			t.Errorf("a cursor below 0: %+v", resp)
+			t.Errorf("negative cursor: response = %+v, want error 42", resp)
 		}
 	})
 }
 
-// described75 asks until there is no more.
+// describeAllPages follows the cursor to the last page.
 func describeAllPages(t *testing.T, c *kafkatest.Client, limit int32, names []string) (got []string) {
 	t.Helper()
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
@@ -150,18 +150,18 @@ func describeAllPages(t *testing.T, c *kafkatest.Client, limit int32, names []st
 				leads := name != "a/0"
 				if p.ErrorCode != 0 || (p.LeaderID == fakenode.ID) != leads || p.LeaderEpoch != 3 || len(p.Replicas) != 1 || len(p.ISR) != 1 ||
 					p.EligibleLeaderReplicas == nil || p.LastKnownELR == nil || topic.TopicID != kafkatest.TopicID(*topic.Topic) {
-					t.Errorf("partition %+v", p)
+					t.Errorf("unexpected partition %+v", p)
 				}
 			}
 		}
 		if partitions > max(1, int(limit)) {
-			t.Errorf("%d partitions, the limit is %d", partitions, limit)
+			t.Errorf("page has %d partitions, want at most %d", partitions, limit)
 		}
 		if resp.NextCursor == nil {
 			return got
 		}
 		req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: resp.NextCursor.Topic, Partition: resp.NextCursor.Partition}
 	}
-	t.Fatalf("limit %d: no end", limit)
+	t.Fatalf("limit %d: pagination does not end", limit)
 	return nil
 }

@@ -10,22 +10,22 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// The kinds of endpoint that DescribeCluster can be asked for.
+// Endpoint types in a DescribeCluster request.
 const (
 	endpointBrokers     = 1
 	endpointControllers = 2
 )
 
-// describeCluster answers DescribeCluster (KIP-700, KIP-919, KIP-1073), version 0 to 2: the nodes that are up, as far as this one
-// sees, and on demand the others as fenced ones.
+// DescribeCluster handles DescribeCluster v0-2 (KIP-700, KIP-919, KIP-1073). It lists the nodes
+// that this node sees as up and, on request, the others as fenced.
 func (h *Handler) DescribeCluster(c *request.Call, req *kmsg.DescribeClusterRequest) error {
 	code, text := errcode.None, ""
 	switch {
 	case c.Version() == 0 || req.EndpointType == endpointBrokers:
 	case req.EndpointType == endpointControllers:
-		code, text = errcode.MismatchedEndpointType, "this is a broker, which takes what controllers do: ask for brokers"
+		code, text = errcode.MismatchedEndpointType, "no controller endpoints: brokers handle controller requests, so ask for brokers"
 	default:
-		code, text = errcode.UnsupportedEndpointType, fmt.Sprintf("endpoint type %d is not known", req.EndpointType)
+		code, text = errcode.UnsupportedEndpointType, fmt.Sprintf("unknown endpoint type %d", req.EndpointType)
 	}
 	var brokers []metadata.Broker
 	if code == errcode.None {

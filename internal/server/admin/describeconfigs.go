@@ -14,12 +14,12 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// describedBytesMax bounds an answer to DescribeConfigs: a topic that is named by a few bytes comes back with up to 8 KiB. It is
-// enough for 15,000 topics without documentation and synonyms.
+// describedBytesMax limits a DescribeConfigs response, because a topic name of a few bytes yields
+// up to 8 KiB. It suffices for 15,000 topics without documentation and synonyms.
 const describedBytesMax = 28 << 20
 
-// describeConfigs answers DescribeConfigs, version 0 to 4: every setting that is known, whether somebody has set it or not, or
-// those that are asked for. What is named more than once has one row.
+// DescribeConfigs handles DescribeConfigs v0-4. It returns the requested configs, or all known ones
+// whether set or not. A duplicate resource gets one row.
 func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
@@ -36,11 +36,11 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 		}
 	}
 	d := newDescriber(h.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
-	size := 16 // more than the fixed part of the response
+	size := 16 // upper bound on the fixed part of the response
 	for i := range all {
 		more := d.size(&all[i])
 		if size+more > describedBytesMax && all[i].err == nil {
-			all[i].code, all[i].err = errcode.InvalidRequest, errors.New("the answer would be too large: ask for fewer resources at a time")
+			all[i].code, all[i].err = errcode.InvalidRequest, errors.New("response too large: request fewer resources at a time")
 			more = d.size(&all[i])
 		}
 		size += more
@@ -62,19 +62,20 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 	})
 }
 
-// resource is what a request names that has settings.
+// resource is a config resource as named in a request.
 type resource struct {
 	kind kmsg.ConfigResourceType
 	name string
 }
 
-// configured is what has settings: a topic, or a node, or all of them.
+// configTarget is a resolved resource: a topic, this node, or all nodes.
 type configTarget struct {
-	topic *metadata.Topic // nil: nodes
-	node  int32           // meta.AllNodes, or this one
+	topic *metadata.Topic // nil for nodes
+	node  int32           // metadata.AllNodes or this node's ID
 }
 
-// configured finds what a request names. Another node's settings are that node's to tell: clients ask it.
+// resolveResource resolves a resource. Other brokers are rejected: clients must ask each broker for
+// its own configs.
 func (h *Handler) resolveResource(find *request.TopicResolver, r resource) (configTarget, errcode.Code, error) {
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
@@ -88,23 +89,23 @@ func (h *Handler) resolveResource(find *request.TopicResolver, r resource) (conf
 		case find.Unconfirmed:
 			return configTarget{}, errcode.RequestTimedOut, errors.New(errcode.MsgTopicUnconfirmed)
 		}
-		return configTarget{}, errcode.UnknownTopicOrPartition, fmt.Errorf("there is no topic %s", r.name)
+		return configTarget{}, errcode.UnknownTopicOrPartition, fmt.Errorf("topic %s does not exist", r.name)
 	case kmsg.ConfigResourceTypeBroker:
 		if r.name == "" && find.Unconfirmed {
-			return configTarget{}, errcode.RequestTimedOut, errors.New("this node cannot confirm its metadata at the moment")
+			return configTarget{}, errcode.RequestTimedOut, errors.New("broker cannot confirm its metadata at the moment")
 		}
 		if r.name == "" {
 			return configTarget{node: metadata.AllNodes}, errcode.None, nil
 		}
 		if own := h.Node.NodeID(); r.name != strconv.Itoa(int(own)) {
-			return configTarget{}, errcode.InvalidRequest, fmt.Errorf("broker %.100q was asked for, this is broker %d", r.name, own)
+			return configTarget{}, errcode.InvalidRequest, fmt.Errorf("request for broker %.100q was sent to broker %d", r.name, own)
 		}
 		return configTarget{node: h.Node.NodeID()}, errcode.None, nil
 	}
-	return configTarget{}, errcode.InvalidRequest, fmt.Errorf("topics and brokers have settings here, resources of type %d do not", r.kind)
+	return configTarget{}, errcode.InvalidRequest, fmt.Errorf("unsupported resource type %d: only topics and brokers have configs", r.kind)
 }
 
-// layers are the settings of this broker, by the places where they were set.
+// layers returns this broker's configs by source.
 func (h *Handler) layers(view *metadata.View) settings.Layers {
 	return settings.Layers{
 		settings.FromNode:    view.Settings(h.Node.NodeID()),
@@ -113,25 +114,25 @@ func (h *Handler) layers(view *metadata.View) settings.Layers {
 	}
 }
 
-// question is a resource whose settings are asked for.
+// configQuery is the request to describe one resource.
 type configQuery struct {
 	resource
-	names  []string // of settings; nil: all
+	names  []string // config names; nil means all
 	target configTarget
 	code   errcode.Code
 	err    error
 }
 
-// config is what is said of a setting.
+// configRow describes one config in the response.
 type configRow = kmsg.DescribeConfigsResponseResourceConfig
 
-// describer says what settings there are and what values they have.
+// describer builds config rows.
 type describer struct {
 	layers                  settings.Layers
 	synonyms, documentation bool
 
 	topics []settings.Setting
-	common []configRow // of a topic that has no settings of its own, which most have not
+	common []configRow // for topics without overrides, the usual case
 }
 
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
@@ -142,7 +143,8 @@ func newDescriber(layers settings.Layers, synonyms, documentation bool) *describ
 	return d
 }
 
-// rows describes the settings of a resource that have one of the names; nil: all. Nobody may change them.
+// rows describes the named configs of a resource, or all if names is nil. The caller must not
+// modify the result.
 func (d *describer) rows(on configTarget, names []string) []configRow {
 	if on.topic != nil {
 		return d.ofTopic(on.topic.Settings, names)
@@ -153,7 +155,7 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 		case names != nil && !slices.Contains(names, s.Name):
 		case on.node != metadata.AllNodes:
 			rows = append(rows, d.row(s, d.layers.Resolve(s), !s.Dynamic))
-		case set: // of all nodes together nothing else is told, as in Kafka
+		case set: // as in Kafka, the cluster-wide resource lists only its overrides
 			rows = append(rows, d.row(s, settings.Layers{settings.FromCluster: d.layers[settings.FromCluster]}.Resolve(s)[:1], false))
 		}
 	}
@@ -177,13 +179,13 @@ func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
 	return rows
 }
 
-// row describes a setting that has values, of which the first counts.
+// row describes one config. values are in order of precedence.
 func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bool) configRow {
 	row := kmsg.NewDescribeConfigsResponseResourceConfig()
 	row.Name, row.ReadOnly, row.IsSensitive, row.ConfigType = s.Name, readOnly, s.Type.Sensitive(), kmsg.ConfigType(s.Type)
 	row.Source, row.IsDefault = kmsg.ConfigSourceDefaultConfig, true
 	if s.Type.List() {
-		row.Value = new(string) // one without words
+		row.Value = new(string) // an empty list
 	}
 	if len(values) > 0 {
 		value := values[0].TextFor(s)
@@ -203,22 +205,23 @@ func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bo
 	return row
 }
 
-// size is at least what a resource has in the answer. Nothing is made for it that is as large as the answer.
+// size returns an upper bound on the encoded size of a resource without building its rows.
 func (d *describer) size(r *configQuery) int {
 	size := describedFixed + len(r.name)
 	switch {
 	case r.err != nil:
 		return size + len(r.err.Error())
-	case r.target.topic == nil: // one of two
+	case r.target.topic == nil: // at most two per request: this broker and all brokers
 		return size + sizeOf(d.rows(r.target, r.names))
 	}
-	for name, value := range r.target.topic.Settings { // instead of the common value, and as a synonym of its own
+	for name, value := range r.target.topic.Settings {
+		// an override appears as the value and as a synonym
 		size += describedFixed + len(name) + 2*len(value)
 	}
 	return size + sizeOf(d.ofTopic(nil, r.names))
 }
 
-// describedFixed is more than the fixed parts of a resource, a setting or a synonym.
+// describedFixed is an upper bound on the fixed part of a resource, config or synonym.
 const describedFixed = 16
 
 func sizeOf(rows []configRow) int {

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// describeLogDirs answers DescribeLogDirs (KIP-113, KIP-827), version 1 to 4: the data directory, and how many bytes each partition
-// has there, of those that are asked for and have a replica on this node. One that is offline is left out, as in Kafka.
+// DescribeLogDirs handles DescribeLogDirs v1-4 (KIP-113, KIP-827). It reports the data directory
+// and the size of each requested replica on this node. Offline replicas are omitted, as in Kafka.
 func (h *Handler) DescribeLogDirs(c *request.Call, req *kmsg.DescribeLogDirsRequest) error {
 	stored, size := h.storedPartitions(req)
 	disk := h.Node.Disk()
@@ -26,7 +26,7 @@ func (h *Handler) DescribeLogDirs(c *request.Call, req *kmsg.DescribeLogDirsRequ
 				if !ok || here.Status().Offline != nil {
 					continue
 				}
-				// OffsetLag is by how much the high watermark lies above the end of the log: never.
+				// OffsetLag stays 0: the high watermark never exceeds the log end offset.
 				p := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
 				p.Partition, p.Size = index, here.Size()
 				topic.Partitions = append(topic.Partitions, p)
@@ -40,22 +40,24 @@ func (h *Handler) DescribeLogDirs(c *request.Call, req *kmsg.DescribeLogDirsRequ
 	})
 }
 
-// storedTopic is a topic with those of its partitions that are asked for and have a replica here, ascending.
+// storedTopic is a topic with its requested partitions that have a local replica, in ascending
+// order.
 type storedTopic struct {
 	topic      *metadata.Topic
 	partitions []int32
 }
 
-// storedPartitions finds what a request asks for, each partition once, and at least the size of the answer.
+// storedPartitions returns the requested local partitions without duplicates, and an upper bound on
+// the response size.
 func (h *Handler) storedPartitions(req *kmsg.DescribeLogDirsRequest) (stored []storedTopic, size int) {
-	const response, topic, partition = 64, 16, 32 // more than the fixed parts of each
-	wanted := make(map[string][]int32)
+	const response, topic, partition = 64, 16, 32 // upper bounds on the fixed parts
+	spec := make(map[string][]int32)
 	for _, t := range req.Topics {
-		wanted[t.Topic] = append(wanted[t.Topic], t.Partitions...)
+		spec[t.Topic] = append(spec[t.Topic], t.Partitions...)
 	}
 	size = response
 	for _, t := range h.Node.Topics().All() {
-		of, requested := wanted[t.Name]
+		of, requested := spec[t.Name]
 		if !requested && req.Topics != nil {
 			continue
 		}

@@ -15,17 +15,18 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// producersMax is how many producers one answer describes, unless one partition alone has more.
+// producersMax limits the producers in one response, unless a single partition has more.
 const producersMax = 250_000
 
-// describeProducers answers DescribeProducers (KIP-664), version 0: what the partitions that this node leads remember of their
-// producers. LastTimestamp is the log time of a producer's last batch, by which it will be forgotten. To our own command it
-// tells the remembered batches as well (wire.ProducerWindow).
+// DescribeProducers handles DescribeProducers v0 (KIP-664). It returns the producer state of
+// partitions that this node leads. LastTimestamp is the log time of the producer's last batch, on
+// which expiry is based. The oncemq CLI can also request each producer's recent batches
+// (wire.ProducerWindow).
 func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducersRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
 	find := h.Resolver(ctx)
-	const response, topic, partition, producer = 16, 16, 64, 40 // more than the fixed parts of each
+	const response, topic, partition, producer = 16, 16, 64, 40 // upper bounds on the fixed parts
 	size, bytes := response, producer
 	if wire.RequestsProducerWindows(req) {
 		bytes += wire.ProducerWindowBytes
@@ -42,7 +43,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	producers := 0
 	for i := range requested {
 		if producers > 0 && producers+requested[i].producers > producersMax {
-			requested[i].reject(errcode.InvalidRequest, fmt.Sprintf("one answer has at most %d producers: ask for fewer partitions at a time", producersMax))
+			requested[i].reject(errcode.InvalidRequest, fmt.Sprintf("a response holds at most %d producers: request fewer partitions at a time", producersMax))
 		}
 		producers += requested[i].producers
 		size += partition + len(requested[i].text) + requested[i].producers*bytes
@@ -63,20 +64,21 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	})
 }
 
-// crowd is a partition whose producers are to be described.
+// producerQuery is the request to describe one partition's producers.
 type producerQuery struct {
-	topic       *metadata.Topic // nil: it does not exist
-	unconfirmed bool            // the topic may exist
+	topic       *metadata.Topic // nil if not found
+	unconfirmed bool            // the topic was not found but may exist
 	index       int32
 	leader      request.Partition
-	producers   int // about so many
+	producers   int // approximate count
 	code        errcode.Code
 	text        string
 }
 
 func (a *producerQuery) reject(c errcode.Code, text string) { a.code, a.text, a.producers = c, text, 0 }
 
-// find finds the partition, and has it confirm that it leads: a leader that was deposed knows old batches only.
+// find resolves the partition and confirms its leadership, since a deposed leader has stale
+// producer state.
 func (a *producerQuery) find(ctx context.Context, h *Handler) {
 	if a.unconfirmed {
 		a.reject(errcode.NotLeaderOrFollower, errcode.MsgTopicUnconfirmed)
@@ -90,21 +92,21 @@ func (a *producerQuery) find(ctx context.Context, h *Handler) {
 	switch code {
 	case errcode.None:
 	case errcode.NotLeaderOrFollower:
-		a.reject(code, "this node does not lead the partition")
+		a.reject(code, "broker is not the leader of the partition")
 	case errcode.UnknownTopicOrPartition:
-		a.reject(code, "no such partition")
+		a.reject(code, "partition does not exist")
 	default:
-		a.reject(code, "the partition is offline")
+		a.reject(code, "partition is offline")
 	}
 }
 
 func (a *producerQuery) row(ctx context.Context, windows bool) kmsg.DescribeProducersResponseTopicPartition {
 	row := kmsg.NewDescribeProducersResponseTopicPartition()
 	row.Partition = a.index
-	var remembered partition.Producers
+	var state partition.Producers
 	if a.code == errcode.None {
 		var err error
-		if remembered, err = a.leader.Producers(ctx); err != nil {
+		if state, err = a.leader.Producers(ctx); err != nil {
 			a.reject(errcode.OfRead(err), err.Error())
 		}
 	}
@@ -112,16 +114,16 @@ func (a *producerQuery) row(ctx context.Context, windows bool) kmsg.DescribeProd
 		row.ErrorCode, row.ErrorMessage = int16(a.code), &a.text
 		return row
 	}
-	row.ActiveProducers = make([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, len(remembered.List))
+	row.ActiveProducers = make([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, len(state.List))
 	var details []byte
-	for i := range remembered.List {
-		r := &remembered.List[i]
+	for i := range state.List {
+		r := &state.List[i]
 		p := kmsg.NewDescribeProducersResponseTopicPartitionActiveProducer()
 		p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch = int64(r.ID), int32(r.Epoch()), -1
 		p.LastSequence, p.LastTimestamp = int32(r.LastSequence()), r.Clock()
 		row.ActiveProducers[i] = p
 		if windows {
-			details = appendWindow(details, r, remembered.LogTime)
+			details = appendWindow(details, r, state.LogTime)
 		}
 	}
 	if windows {
@@ -130,7 +132,7 @@ func (a *producerQuery) row(ctx context.Context, windows bool) kmsg.DescribeProd
 	return row
 }
 
-// appendWindow appends the window of a producer as of a log time.
+// appendWindow appends a producer's recent batches and its idle time as of logTime.
 func appendWindow(dst []byte, r *dedupe.ProducerState, logTime int64) []byte {
 	var batches [wire.WindowMax]wire.WindowBatch
 	for i := range r.Batches() {

@@ -28,25 +28,25 @@ func TestDescribeProducers(t *testing.T) {
 			rows := resp.Topics[0].Partitions
 			for i, p := range rows[0].ActiveProducers {
 				if got := fmt.Sprint(p.ProducerID, p.ProducerEpoch, p.LastSequence, p.LastTimestamp, p.CoordinatorEpoch, p.CurrentTxnStartOffset); got != fmt.Sprint(i, " 2 69 1700000000000 -1 -1") {
-					t.Errorf("producer %d: %s", i, got)
+					t.Errorf("producer %d: unexpected fields %s", i, got)
 				}
 			}
 			if rows[0].ErrorCode != 0 || len(rows[0].ActiveProducers) != 2 || rows[1].ErrorCode != 0 || len(rows[1].ActiveProducers) != 0 || rows[2].ErrorCode != 3 {
-				t.Errorf("rows %+v", rows)
+				t.Errorf("rows = %+v, want 2 producers, none, and error 3", rows)
 			}
 			details, err := wire.ProducerWindows(&rows[0])
 			if err != nil || !windows && details != nil {
-				t.Errorf("windows %v: %+v, %v", windows, details, err)
+				t.Errorf("windows = %v: details = %+v, %v; want details only on request", windows, details, err)
 			}
 			if windows && (len(details) != 2 || details[1].Idle != 90*time.Second ||
 				fmt.Sprint(details[1].Batches) != "[{20 29 90} {30 39 100} {40 49 110} {50 59 120} {60 69 130}]") {
-				t.Errorf("windows %+v", details)
+				t.Errorf("windows = %+v, want the last five batches and 90s idle", details)
 			}
 		}
 	})
 }
 
-func TestDescribeProducersRefusals(t *testing.T) {
+func TestDescribeProducersErrors(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		expect := func(what string, code int16, text string) {
@@ -58,21 +58,21 @@ func TestDescribeProducersRefusals(t *testing.T) {
 		}
 		p := node.At("t", 0)
 		p.ConfirmFunc = func(context.Context) error { return raftgroup.ErrNotLeader }
-		expect("deposed", 6, "does not lead")
+		expect("deposed", 6, "broker is not the leader")
 		p.ConfirmFunc, p.ReadErr = nil, raftgroup.ErrNotLeader
-		expect("deposed meanwhile", 6, "not the leader")
+		expect("deposed after confirmation", 6, "not the leader")
 		p.SetStatus(func(s *partition.Status) { s.Offline = fakenode.ErrDisk })
 		expect("offline", 56, "offline")
 		p.SetStatus(func(s *partition.Status) { s.Offline, s.Ready = nil, false })
-		expect("not ready", 6, "does not lead")
+		expect("not ready", 6, "broker is not the leader")
 
-		// An answer is bounded: what a request names again and again, too.
+		// The response limit also counts duplicate partitions.
 		contended := node.At("t", 1)
 		contended.SetProducers(1000)
 		contended.SetStatus(func(s *partition.Status) { s.Producers = admin.ProducersMax/2 + 1 })
 		rows := kafkatest.Ask[*kmsg.DescribeProducersResponse](c, kafkatest.DescribeProducers(false, "t", 1, 1, 1)).Topics[0].Partitions
 		if rows[0].ErrorCode != 0 || rows[1].ErrorCode != 42 || rows[2].ErrorCode != 42 || !strings.Contains(*rows[1].ErrorMessage, "at most 250000 producers") {
-			t.Errorf("too many: %d %d %d", rows[0].ErrorCode, rows[1].ErrorCode, rows[2].ErrorCode)
+			t.Errorf("above the producer limit: errors = %d %d %d, want 0 42 42", rows[0].ErrorCode, rows[1].ErrorCode, rows[2].ErrorCode)
 		}
 	})
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// describedPartitionsMax is the most partitions in one answer, whatever the client asks for (max.request.partition.size.limit).
+// describedPartitionsMax limits the partitions in one response (max.request.partition.size.limit).
 const describedPartitionsMax = 2000
 
-// describeTopicPartitions answers DescribeTopicPartitions (KIP-966), version 0: topics in the order of their names, from a cursor
-// on, up to a number of partitions; and where to go on. There are no eligible leader replicas: whoever is elected has all that
-// was acknowledged.
+// DescribeTopicPartitions handles DescribeTopicPartitions v0 (KIP-966). It returns one page of
+// partitions in topic name order, and the cursor of the next page. There are no eligible leader
+// replicas: any elected leader has all acknowledged records.
 func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTopicPartitionsRequest) error {
 	from := cursor{}
 	if req.Cursor != nil {
 		from = cursor{req.Cursor.Topic, int(req.Cursor.Partition)}
 	}
 	rows := h.topicRows(c, req)
-	if from.partition < 0 { // the answer has no place for an error but the topics
+	if from.partition < 0 { // the response has only per-topic error codes
 		for i := range rows {
 			rows[i] = metadataRow{name: rows[i].name, code: errcode.InvalidRequest}
 		}
@@ -31,8 +31,8 @@ func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTop
 	}
 	slices.SortFunc(rows, func(a, b metadataRow) int { return cmp.Compare(*a.name, *b.name) })
 	rows = slices.DeleteFunc(rows, func(r metadataRow) bool { return *r.name < from.topic })
-	room := min(max(int(req.ResponsePartitionLimit), 1), describedPartitionsMax)
-	parts, next := paginate(rows, from, room)
+	limit := min(max(int(req.ResponsePartitionLimit), 1), describedPartitionsMax)
+	parts, next := paginate(rows, from, limit)
 	return c.Reply(metadataSize(nil, rows[:len(parts)])+len(next.topic), func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 		resp.Topics = make([]kmsg.DescribeTopicPartitionsResponseTopic, len(parts))
@@ -46,20 +46,20 @@ func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTop
 	})
 }
 
-// position is where an answer begins or goes on.
+// cursor is the start of a page.
 type cursor struct {
 	topic     string
 	partition int
 }
 
-// part are partitions of a topic.
+// partitionRange is a half-open range of a topic's partitions.
 type partitionRange struct{ from, to int }
 
-// divide says which partitions of which rows, from the first on, fit into an answer, and where the next one goes on; the zero
-// value: nothing is left.
-func paginate(rows []metadataRow, from cursor, room int) (parts []partitionRange, next cursor) {
+// paginate returns, for a prefix of rows, the partitions that fit in one page of at most limit.
+// next is zero on the last page.
+func paginate(rows []metadataRow, from cursor, limit int) (parts []partitionRange, next cursor) {
 	for _, row := range rows {
-		if room == 0 {
+		if limit == 0 {
 			return parts, cursor{*row.name, 0}
 		}
 		partitions, p := 0, partitionRange{}
@@ -69,17 +69,17 @@ func paginate(rows []metadataRow, from cursor, room int) (parts []partitionRange
 		if *row.name == from.topic {
 			p.from = min(from.partition, partitions)
 		}
-		p.to = min(partitions, p.from+room)
+		p.to = min(partitions, p.from+limit)
 		parts = append(parts, p)
 		if p.to < partitions {
 			return parts, cursor{*row.name, p.to}
 		}
-		room -= p.to - p.from
+		limit -= p.to - p.from
 	}
 	return parts, cursor{}
 }
 
-// topicRows finds the topics that a request asks for, each once, or all.
+// topicRows resolves the requested topics without duplicates, or all if none is named.
 func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRequest) (rows []metadataRow) {
 	if len(req.Topics) == 0 {
 		for _, topic := range h.Node.Topics().All() {
@@ -99,7 +99,8 @@ func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRe
 	return rows
 }
 
-// describePart is describe for a part of a topic, in the form of this API, which says by its leader alone that there is none.
+// describeRange is describeTopic for a range of partitions. This API reports a missing leader by
+// the leader ID alone, without an error code.
 func (h *Handler) describeRange(r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
 	row := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	row.Topic, row.ErrorCode = r.name, int16(r.code)
@@ -113,7 +114,8 @@ func (h *Handler) describeRange(r metadataRow, p partitionRange) kmsg.DescribeTo
 		row.Partitions = append(row.Partitions, kmsg.DescribeTopicPartitionsResponseTopicPartition{
 			Partition: known.Partition, LeaderID: known.Leader, LeaderEpoch: known.LeaderEpoch,
 			Replicas: known.Replicas, ISR: known.ISR, OfflineReplicas: known.OfflineReplicas,
-			EligibleLeaderReplicas: []int32{}, LastKnownELR: []int32{}, // Kafka's client does not take null
+			// the Java client rejects null
+			EligibleLeaderReplicas: []int32{}, LastKnownELR: []int32{},
 		})
 	}
 	return row

@@ -10,12 +10,13 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// electPreferred is the type of an election in which the preferred leader takes over (KIP-460). The other one makes a
-// leader of a replica that may lack what was acknowledged, and there is no such thing here.
+// electPreferred is the preferred leader election type (KIP-460). The other type, unclean election,
+// could lose acknowledged records and is not supported.
 const electPreferred = 0
 
-// electLeaders answers ElectLeaders (KIP-183), version 0 to 2: each partition by itself, when its preferred leader leads.
-// For all partitions, as in Kafka, those have no row that it leads already.
+// ElectLeaders handles ElectLeaders v0-2 (KIP-183). Each partition is handled independently, and
+// succeeds once its preferred leader leads. As in Kafka, a request for all partitions omits those
+// that need no election.
 func (h *Handler) ElectLeaders(c *request.Call, req *kmsg.ElectLeadersRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
@@ -24,12 +25,12 @@ func (h *Handler) ElectLeaders(c *request.Call, req *kmsg.ElectLeadersRequest) e
 	if req.ElectionType != electPreferred {
 		whole = errcode.InvalidRequest
 		for i := range elections {
-			elections[i].code, elections[i].text = whole, "only the preferred leader can be elected: no other election is sure to lose nothing"
+			elections[i].code, elections[i].text = whole, "only preferred leader election is supported: other elections can lose records"
 		}
 	} else {
 		request.Parallel(len(elections), func(i int) { elections[i].execute(ctx, h) })
 	}
-	const response, topic, partition = 32, 16, 16 // more than the fixed parts of each
+	const response, topic, partition = 32, 16, 16 // upper bounds on the fixed parts
 	size := response
 	for _, name := range names {
 		size += topic + len(name)
@@ -55,18 +56,18 @@ func (h *Handler) ElectLeaders(c *request.Call, req *kmsg.ElectLeadersRequest) e
 	})
 }
 
-// election is a partition whose preferred leader is to lead.
+// election is the preferred leader election of one partition.
 type election struct {
-	topicRow int             // of the topic in the answer
-	topic    *metadata.Topic // nil: it does not exist
+	topicRow int             // index of the topic in the response
+	topic    *metadata.Topic // nil if not found
 	index    int32
-	// unsure: the topic may exist.
+	// unconfirmed means that the topic was not found but may exist.
 	unconfirmed bool
 	code        errcode.Code
 	text        string
 }
 
-// elections finds what a request asks for, and the names of the topics in the answer.
+// elections returns the requested elections and the topic names of the response.
 func (h *Handler) elections(ctx context.Context, req *kmsg.ElectLeadersRequest) (elections []election, names []string) {
 	if req.Topics == nil && req.ElectionType == electPreferred {
 		return h.allElections(h.Node.Topics())
@@ -83,7 +84,7 @@ func (h *Handler) elections(ctx context.Context, req *kmsg.ElectLeadersRequest) 
 	return elections, names
 }
 
-// allElections finds every partition that another one than its preferred leader leads.
+// allElections returns an election for every partition that its preferred leader does not lead.
 func (h *Handler) allElections(view *metadata.View) (elections []election, names []string) {
 	for _, topic := range view.All() {
 		before := len(elections)
@@ -105,7 +106,7 @@ func (e *election) execute(ctx context.Context, h *Handler) {
 		return
 	}
 	if e.topic == nil || e.index < 0 || int(e.index) >= len(e.topic.Partitions) {
-		e.code, e.text = errcode.UnknownTopicOrPartition, "no such partition"
+		e.code, e.text = errcode.UnknownTopicOrPartition, "partition does not exist"
 		return
 	}
 	err := h.Node.ElectLeader(ctx, e.topic, e.index)
@@ -113,7 +114,7 @@ func (e *election) execute(ctx context.Context, h *Handler) {
 		return
 	}
 	if e.code, e.text = errcode.OfChange(err), err.Error(); e.code == errcode.NotController {
-		e.code = errcode.LeaderNotAvailable // the leader that is missing is the partition's
+		e.code = errcode.LeaderNotAvailable // the missing leader is the partition's
 	}
 }
 

@@ -18,7 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// electionOf asks for the election of partitions of topic "t"; without any, of all there are.
+// electRequest builds an ElectLeaders request for partitions of topic "t", or for all partitions if
+// none is given.
 func electRequest(version int16, partitions ...int32) *kmsg.ElectLeadersRequest {
 	req := kmsg.NewPtrElectLeadersRequest()
 	req.Version, req.TimeoutMillis = version, 5000
@@ -28,7 +29,7 @@ func electRequest(version int16, partitions ...int32) *kmsg.ElectLeadersRequest 
 	return req
 }
 
-// elected prints an ElectLeaders response: the error of the whole, and each partition with its own.
+// formatElections formats the top-level error code, then each partition with its own.
 func formatElections(resp *kmsg.ElectLeadersResponse) string {
 	s := []string{fmt.Sprint(resp.ErrorCode)}
 	for _, topic := range resp.Topics {
@@ -65,37 +66,37 @@ func TestElectLeaders(t *testing.T) {
 			if got := formatElections(ask(unknown)); got != "0 u/0:3" {
 				t.Errorf("v%d: %s", v, got)
 			}
-			// Of all partitions those of which the preferred leader leads are left out.
+			// A request for all partitions omits those that need no election.
 			node.Elected = nil
 			if got := formatElections(ask(electRequest(v))); got != "0 t/3:5 t/4:7" {
-				t.Errorf("v%d: all: %s", v, got)
+				t.Errorf("v%d: all partitions: response = %s, want 0 t/3:5 t/4:7", v, got)
 			}
 			slices.Sort(node.Elected)
 			if got := strings.Join(node.Elected, " "); got != "t/3 t/4" {
-				t.Errorf("v%d: elected %s", v, got)
+				t.Errorf("v%d: elected = %s, want t/3 t/4", v, got)
 			}
 			none := electRequest(v, 0)
 			none.Topics = []kmsg.ElectLeadersRequestTopic{}
 			if got := formatElections(ask(none)); got != "0" {
-				t.Errorf("v%d: none: %s", v, got)
+				t.Errorf("v%d: no partitions: response = %s, want 0", v, got)
 			}
 			if v == 0 {
 				continue
 			}
-			// An election of just any replica is refused.
+			// Unclean elections are rejected.
 			node.Elected = nil
 			unclean := electRequest(v, 0, 1)
 			unclean.ElectionType = 1
 			all := electRequest(v)
 			all.ElectionType = 2
 			if got := formatElections(ask(unclean)) + ", " + formatElections(ask(all)); got != "42 t/0:42 t/1:42, 42" || len(node.Elected) > 0 {
-				t.Errorf("v%d: unclean: %s, elected %v", v, got, node.Elected)
+				t.Errorf("v%d: unclean: response = %s, elected = %v; want error 42 and no election", v, got, node.Elected)
 			}
 		}
 	})
 }
 
-// What is elected meanwhile, or fails in other ways, is told as Kafka does.
+// Node errors and concurrently completed elections are reported as Kafka reports them.
 func TestElectLeadersErrors(t *testing.T) {
 	node := fakenode.ThreeNodes()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
@@ -124,6 +125,6 @@ func TestFranzElectsLeaders(t *testing.T) {
 	}
 	slices.Sort(node.Elected)
 	if got := strings.Join(node.Elected, " "); got != "t/0 t/4" {
-		t.Errorf("elected %s", got)
+		t.Errorf("elected = %s, want t/0 t/4", got)
 	}
 }

@@ -25,29 +25,29 @@ func TestFranzAdmin(t *testing.T) {
 	trims := kadm.Offsets{}
 	trims.AddOffset("t", 0, 4, -1)
 	trims.AddOffset("t", 1, -1, -1)
-	answers, err := admin.DeleteRecords(ctx, trims)
+	results, err := admin.DeleteRecords(ctx, trims)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for partition, want := range map[int32]int64{0: 4, 1: 3} {
-		if a, ok := answers.Lookup("t", partition); !ok || a.Err != nil || a.LowWatermark != want {
-			t.Errorf("partition %d: %+v", partition, a)
+		if a, ok := results.Lookup("t", partition); !ok || a.Err != nil || a.LowWatermark != want {
+			t.Errorf("partition %d: unexpected DeleteRecords result %+v", partition, a)
 		}
 	}
 	trims.AddOffset("t", 0, 10, -1)
-	if answers, err = admin.DeleteRecords(ctx, trims); err != nil || !errors.Is(answers.Error(), kerr.OffsetOutOfRange) {
-		t.Errorf("above the end: %+v, %v", answers, err)
+	if results, err = admin.DeleteRecords(ctx, trims); err != nil || !errors.Is(results.Error(), kerr.OffsetOutOfRange) {
+		t.Errorf("DeleteRecords past the end = %+v, %v; want OFFSET_OUT_OF_RANGE", results, err)
 	}
 	if starts, err := admin.ListStartOffsets(ctx, "t"); err != nil || starts["t"][0].Offset != 4 || starts["t"][1].Offset != 3 {
-		t.Errorf("offsets %+v, %v", starts, err)
+		t.Errorf("start offsets = %+v, %v; want 4 and 3", starts, err)
 	}
 
 	deletions, err := admin.DeleteTopics(ctx, "a", "missing", "t")
 	if err != nil || deletions["a"].Err != nil || deletions["t"].Err != nil || !errors.Is(deletions["missing"].Err, kerr.UnknownTopicOrPartition) {
-		t.Errorf("deletions %+v, %v", deletions, err)
+		t.Errorf("DeleteTopics = %+v, %v; want only the missing topic to fail", deletions, err)
 	}
 	if topics, err := admin.ListTopics(ctx); err != nil || len(topics) != 1 || !topics.Has("b") {
-		t.Errorf("topics %v, %v", topics.Names(), err)
+		t.Errorf("topics = %v, %v; want only b", topics.Names(), err)
 	}
 	h.WantNoLog()
 }

@@ -6,7 +6,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// listPartitionReassignments answers ListPartitionReassignments (KIP-455), version 0: replicas do not move, so there are none.
+// ListPartitionReassignments handles ListPartitionReassignments v0 (KIP-455). Replicas never move,
+// so the list is empty.
 func (h *Handler) ListPartitionReassignments(c *request.Call, _ *kmsg.ListPartitionReassignmentsRequest) error {
 	const size = 16
 	return c.Reply(size, func() kmsg.Response { return kmsg.NewPtrListPartitionReassignmentsResponse() })

@@ -8,17 +8,18 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// metadata answers Metadata, version 0 to 13: the brokers, and topics by name or by id, or all. A topic that does not
-// exist is created when both the client and the settings allow it, and then described as it is: every partition of it
-// has a ready leader. Each topic is described once, however often it is asked for, so that the size of the response
-// follows from the topics and not from the request.
+// Metadata handles Metadata v0-13. It returns the brokers, and the topics requested by name or ID,
+// or all. A missing topic is created if both the client and the config allow it, and is then
+// returned with ready leaders. Duplicates get one row, so that a request cannot inflate the
+// response.
 func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	rows := h.metadataRows(c, req)
 	brokers := h.Node.Brokers()
 	return c.Reply(metadataSize(brokers, rows), func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
 		clusterID := h.Node.ClusterID()
-		resp.ClusterID, resp.ControllerID = &clusterID, h.Node.NodeID() // any node takes what a controller does
+		// any node accepts controller requests
+		resp.ClusterID, resp.ControllerID = &clusterID, h.Node.NodeID()
 		resp.Topics = make([]kmsg.MetadataResponseTopic, len(rows))
 		for i := range rows {
 			resp.Topics[i] = h.describeTopic(rows[i])
@@ -35,18 +36,18 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	})
 }
 
-// metadataRow is a topic to be described, or why that is not possible.
+// metadataRow is a topic to describe, or an error.
 type metadataRow struct {
 	topic *metadata.Topic
-	// Without a topic: as it was asked for.
+	// If topic is nil: the requested name or ID, and the error.
 	name *string
 	id   [16]byte
 	code errcode.Code
 }
 
-// metadataSize is at least what the response has on the wire.
+// metadataSize returns an upper bound on the encoded size of the response.
 func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
-	const response, broker, topic, partition, replica = 64, 32, 40, 40, 4 // more than the fixed parts of each
+	const response, broker, topic, partition, replica = 64, 32, 40, 40, 4 // upper bounds on the fixed parts
 	size := response
 	for i := range brokers {
 		size += broker + len(brokers[i].Host) + len(brokers[i].Rack)
@@ -66,7 +67,7 @@ func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
 	return size
 }
 
-// metadataRows finds what a request asks for, and creates what may be created.
+// metadataRows resolves the requested topics, auto-creating them if allowed.
 func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) (rows []metadataRow) {
 	if all := req.Topics == nil || c.Version() == 0 && len(req.Topics) == 0; all {
 		for _, topic := range h.Node.Topics().All() {
@@ -74,7 +75,7 @@ func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) (rows
 		}
 		return rows
 	}
-	// Before version 4 a client could not say that it does not want topics created.
+	// Before v4 a client could not opt out of auto-creation.
 	create := !h.Config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.Version() < 4)
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
@@ -95,12 +96,12 @@ func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) (rows
 	return rows
 }
 
-// metadataByID finds a topic that is asked for by its id, which is possible from version 12 on (KIP-516).
+// metadataByID resolves a topic by ID, which is supported from v12 (KIP-516).
 func metadataByID(find *request.TopicResolver, version int16, requested *kmsg.MetadataRequestTopic) metadataRow {
 	if version < 12 {
 		row := metadataRow{id: requested.TopicID, name: requested.Topic, code: errcode.InvalidRequest}
 		if row.name == nil {
-			row.name = new(string) // not nullable before version 12
+			row.name = new(string) // not nullable before v12
 		}
 		return row
 	}
@@ -116,27 +117,27 @@ func (h *Handler) metadataByName(find *request.TopicResolver, name *string, crea
 	row.code = find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.LeaderNotAvailable)
 	if row.topic == nil && create && !find.Unconfirmed {
 		_, err := h.Node.CreateTopic(find.Ctx, request.NewTopic{Name: *name, Partitions: h.Config.NumPartitions, Replication: -1}, false)
-		row.topic, _ = h.Node.Topics().ByName(*name) // created here, or by another client meanwhile
+		row.topic, _ = h.Node.Topics().ByName(*name) // created by this request or a concurrent one
 		row.code = autoCreateCode(err)
 	}
 	return row
 }
 
-// autoCreateCode is the code of a topic that could not be created.
+// autoCreateCode returns the code for a topic that could not be auto-created.
 func autoCreateCode(err error) errcode.Code {
 	switch code, _ := errcode.Of(err); code {
 	case errcode.InvalidTopic, errcode.InvalidPartitions, errcode.InvalidReplicationFactor:
 		return code
 	default:
-		return errcode.LeaderNotAvailable // it may come yet: the client asks again
+		return errcode.LeaderNotAvailable // creation may still complete, and the client retries
 	}
 }
 
-// epochAtBirth is the term with which every partition's log begins, and so the least leader epoch that is told. It is
-// never -1: a client would take that for an epoch that goes backwards, and stop noticing truncations.
+// initialLeaderEpoch is the first term of every partition, and the lowest leader epoch reported. A
+// client would take -1 for an epoch that goes backwards and stop detecting truncation.
 const initialLeaderEpoch = 1
 
-// describe says what there is of a topic.
+// describeTopic builds the response row for a topic.
 func (h *Handler) describeTopic(r metadataRow) kmsg.MetadataResponseTopic {
 	row := kmsg.NewMetadataResponseTopic()
 	topic := r.topic
@@ -152,8 +153,9 @@ func (h *Handler) describeTopic(r metadataRow) kmsg.MetadataResponseTopic {
 	return row
 }
 
-// describePartition says who leads, by what this node knows, and which replicas are in sync. A partition without a leader tells
-// so by an error, so that clients that may choose a partition choose another one, and the rest wait.
+// describePartition returns a partition's leader and ISR as known to this node. A leaderless
+// partition has an error code, so that clients choose another partition if they can and wait
+// otherwise.
 func (h *Handler) describePartition(topic *metadata.Topic, index int32) kmsg.MetadataResponseTopicPartition {
 	known := h.Node.Leadership(topic, index)
 	p := kmsg.NewMetadataResponseTopicPartition()

@@ -87,20 +87,20 @@ func TestAutoCreate(t *testing.T) {
 			{ask(9, true, "bad name"), "bad name:17"},
 			{ask(9, true, strings.Repeat("x", 250)), strings.Repeat("x", 250) + ":17"},
 			{ask(9, true, "new_er"), "new_er:0 0@7/3 0@7/3 0@7/3"},
-			{ask(9, true, "new.er"), "new.er:17"}, // collides
+			{ask(9, true, "new.er"), "new.er:17"}, // collides with new_er
 		} {
 			if x[0] != x[1] {
-				t.Errorf("%q, want %q", x[0], x[1])
+				t.Errorf("response = %q, want %q", x[0], x[1])
 			}
 		}
 		var created []string
 		for _, topic := range node.Created {
 			if created = append(created, topic.Name); topic.Partitions != 3 || topic.Replication != -1 || topic.Assignment != nil || len(topic.Settings) > 0 {
-				t.Errorf("created %+v", topic)
+				t.Errorf("created topic = %+v, want 3 partitions and defaults", topic)
 			}
 		}
 		if got := strings.Join(created, " "); got != "new old-client new_er" {
-			t.Errorf("created %s", got)
+			t.Errorf("created topics = %s, want new old-client new_er", got)
 		}
 		for err, code := range map[error]int{
 			raftgroup.ErrNotLeader: 5, raftgroup.ErrStopped: 5, context.DeadlineExceeded: 5, metadata.ErrTopicExists: 5, fakenode.ErrDisk: 5,
@@ -111,11 +111,11 @@ func TestAutoCreate(t *testing.T) {
 				t.Errorf("%v: %s", err, got)
 			}
 		}
-		// It takes too long: the client asks again.
+		// Creation times out with a retriable error.
 		node.CreateErr, node.CreateGate = nil, make(chan struct{})
 		began := time.Now()
 		if got := ask(9, true, "slow"); got != "slow:5" || time.Since(began) != 10*time.Second {
-			t.Errorf("%s after %v", got, time.Since(began))
+			t.Errorf("slow creation = %s after %v, want slow:5 after 10s", got, time.Since(began))
 		}
 		close(node.CreateGate)
 		if got := ask(9, true, "slow"); !strings.HasPrefix(got, "slow:0") {
@@ -124,7 +124,7 @@ func TestAutoCreate(t *testing.T) {
 	})
 }
 
-// Any node tells of all partitions, wherever they are.
+// Any node describes all partitions, wherever their replicas are.
 func TestMetadataOfACluster(t *testing.T) {
 	node := fakenode.ThreeNodes()
 	node.At("t", 2).State.Offline = raftgroup.ErrOffline
@@ -144,7 +144,7 @@ func TestMetadataOfACluster(t *testing.T) {
 				racks = [3]int{}
 			}
 			if want := fmt.Sprintf("7=broker.example:9092/%d 8=broker8.example:9008/%d 9=broker9.example:9009/%d", racks[0], racks[1], racks[2]); strings.Join(got, " ") != want {
-				t.Errorf("v%d: brokers %v", v, got)
+				t.Errorf("v%d: unexpected brokers %v", v, got)
 			}
 			got = nil
 			for _, p := range resp.Topics[0].Partitions {
@@ -164,16 +164,16 @@ func TestMetadataOfACluster(t *testing.T) {
 	})
 }
 
-func TestMetadataLeavesOutWhoIsAway(t *testing.T) {
+func TestMetadataOmitsDownBrokers(t *testing.T) {
 	for name, test := range map[string]struct {
 		down   map[int32]bool
 		leader int32
-		want   string // brokers, and offline replicas
+		want   string // brokers and offline replicas
 	}{
-		"all are up":        {nil, 8, "[7 8 9] []"},
-		"one is away":       {map[int32]bool{9: true}, 8, "[7 8] [9]"},
-		"it still leads":    {map[int32]bool{9: true}, 9, "[7 8 9] []"},
-		"this one is alone": {map[int32]bool{8: true, 9: true}, -1, "[7 8 9] [8 9]"},
+		"all up":                        {nil, 8, "[7 8 9] []"},
+		"one down":                      {map[int32]bool{9: true}, 8, "[7 8] [9]"},
+		"one down but still the leader": {map[int32]bool{9: true}, 9, "[7 8 9] []"},
+		"no majority":                   {map[int32]bool{8: true, 9: true}, -1, "[7 8 9] [8 9]"},
 	} {
 		node := fakenode.New()
 		node.AddBroker(8, "")
@@ -184,7 +184,7 @@ func TestMetadataLeavesOutWhoIsAway(t *testing.T) {
 		servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 			<-time.After(admin.UnlistAfter - request.Tick/2)
 			if early := kafkatest.Ask[*kmsg.MetadataResponse](c, kafkatest.Metadata(9, "t")).Brokers; len(early) != 3 {
-				t.Errorf("%s: too early: %+v", name, early)
+				t.Errorf("%s: brokers before unlistAfter = %+v, want all 3", name, early)
 			}
 			<-time.After(request.Tick)
 			var got []int32

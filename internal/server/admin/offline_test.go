@@ -16,8 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// A partition that is offline says so, and the other one of its topic is served as before.
-func TestOfflinePartition(t *testing.T) {
+// An offline partition returns errors, while the topic's other partition is served.
+func TestOfflinePartitionFailsAlone(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrOffline, fakenode.ErrDisk)
 	p := node.At("t", 0)
@@ -39,10 +39,10 @@ func TestOfflinePartition(t *testing.T) {
 		list.Version = 7
 		list.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Partition: 0, Timestamp: -1, CurrentLeaderEpoch: -1}}}}
 		if got := kafkatest.Ask[*kmsg.ListOffsetsResponse](c, list).Topics[0].Partitions[0]; got.ErrorCode != 56 || got.Offset != -1 {
-			t.Errorf("list offsets: %+v", got)
+			t.Errorf("ListOffsets = %+v, want error 56", got)
 		}
 		if got := formatDeleteRecords(t, kafkatest.Ask[*kmsg.DeleteRecordsResponse](c, kafkatest.DeleteRecords(2, 1, 1))); got != "t/0:56@-1 t/1:0@1" {
-			t.Errorf("delete records: %s", got)
+			t.Errorf("DeleteRecords = %s, want t/0:56@-1 t/1:0@1", got)
 		}
 	})
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 )
 
-func TestFinderUnsure(t *testing.T) {
+func TestUnconfirmedTopicErrorsAreRetriable(t *testing.T) {
 	node := fakenode.New()
 	node.RefreshFunc = func() error { return errors.New("no majority") }
 	h := New(&request.Env{Node: node})
 	find := h.Resolver(context.Background())
 	row := h.metadataByName(&find, new("none"), true)
 	if row.code != errcode.LeaderNotAvailable || len(node.Created) > 0 {
-		t.Errorf("metadata: code %d, created %v", row.code, node.Created)
+		t.Errorf("Metadata: code = %d, created = %v; want LEADER_NOT_AVAILABLE and no topic", row.code, node.Created)
 	}
 	d := topicDeletion{name: new("none")}
 	if d.find(&find); d.code != errcode.RequestTimedOut {
-		t.Errorf("delete: code %d", d.code)
+		t.Errorf("DeleteTopics: code = %d, want REQUEST_TIMED_OUT", d.code)
 	}
 }

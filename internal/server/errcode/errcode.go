@@ -21,10 +21,10 @@ import (
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
-// code is a Kafka error code.
+// Code is a Kafka error code.
 type Code int16
 
-// The codes that this broker answers.
+// The codes that this broker returns, named after Kafka's.
 const (
 	UnknownServerError         Code = -1
 	None                       Code = 0
@@ -84,8 +84,7 @@ const (
 	UnsupportedEndpointType    Code = 115
 )
 
-// errorCodes maps every error that the node and its partitions document. partition.ErrRefused and raftgroup.ErrStopped are
-// not in it: the code of a refusal is the decision's, and after a stop nothing may be answered.
+// errorCodes maps every documented error of the node and its partitions, with two exceptions. The code for partition.ErrRejected depends on the dedupe decision, and after raftgroup.ErrStopped no response may be sent.
 var errorCodes = []struct {
 	err  error
 	code Code
@@ -135,7 +134,7 @@ var errorCodes = []struct {
 	{context.Canceled, RequestTimedOut},
 }
 
-// codeOf is the code of an error. It is false for one that is not in the table.
+// Of returns the code for err. For an unmapped error it returns UnknownServerError and false.
 func Of(err error) (Code, bool) {
 	for _, e := range errorCodes {
 		if errors.Is(err, e.err) {
@@ -145,7 +144,7 @@ func Of(err error) (Code, bool) {
 	return UnknownServerError, false
 }
 
-// groupCode is the code of what a coordinator has answered.
+// OfGroup returns the code for a result of the group coordinator. err may be nil.
 func OfGroup(err error) int16 {
 	if err == nil {
 		return int16(None)
@@ -154,7 +153,7 @@ func OfGroup(err error) int16 {
 	return int16(c)
 }
 
-// faultCode is the code of a batch that was refused before any decision about it.
+// OfFault returns the code for a batch that failed validation.
 func OfFault(f batch.Fault) Code {
 	switch f.Class() {
 	case batch.ClassCorrupt:
@@ -168,7 +167,7 @@ func OfFault(f batch.Fault) Code {
 	}
 }
 
-// decisionCode is the code of a batch that the partition decided not to store.
+// ofDecision returns the code for a batch that the dedupe decision rejected.
 func ofDecision(v dedupe.Outcome) (Code, bool) {
 	switch v {
 	case dedupe.Fenced:
@@ -180,8 +179,8 @@ func ofDecision(v dedupe.Outcome) (Code, bool) {
 	}
 }
 
-// ackCode is the code and the text of a partition's answer. It is false when nothing may be answered: whether the batch
-// is stored is not known then, and only a closed connection says so.
+// OfAck returns the code and message for a partition's result. It returns false if the batch may or
+// may not be stored and no code can say so; the caller must then close the connection.
 func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 	switch {
 	case ack.Err == nil:
@@ -192,20 +191,20 @@ func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 	case errors.Is(ack.Err, raftgroup.ErrStopped):
 		return UnknownServerError, "", false
 	case errors.Is(ack.Err, partition.ErrTooLarge):
-		return MessageTooLarge, fmt.Sprintf("%v, got %d: send smaller batches, or allow larger ones", ack.Err, h.Size), true
+		return MessageTooLarge, fmt.Sprintf("%v, got %d: send smaller batches or raise max.message.bytes", ack.Err, h.Size), true
 	case errors.Is(ack.Err, partition.ErrDiskFull):
-		return StorageError, fmt.Sprintf("%v: nothing new is stored until there is room; delete records or topics, keep less (log.retention.*), or make the disk larger, and send this again", ack.Err), true
+		return StorageError, fmt.Sprintf("%v: writes are rejected until space is freed; delete records or topics, lower log.retention.*, or grow the disk, then retry", ack.Err), true
 	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
-		return NotEnoughAfterAppend, fmt.Sprintf("%v: it is not known whether it is stored, and sending it again finds out", ack.Err), true
+		return NotEnoughAfterAppend, fmt.Sprintf("%v: the batch may or may not be stored; retry to find out", ack.Err), true
 	default:
 		c, ok := Of(ack.Err)
 		return c, ack.Err.Error(), ok
 	}
 }
 
-// readCode is the code of a failed read, or of a failed change of the log start: retriable, whatever it was, but for an
-// offset that does not exist. Who was cut off, as a leader that was deposed is, cannot know what has become of a change;
-// the new leader makes it anew.
+// OfRead returns the code for a failed read or a failed change of the log start offset. It is
+// retriable, except for an offset out of range. A deposed leader cannot know the outcome of a
+// change, so the client repeats it at the new leader.
 func OfRead(err error) Code {
 	if errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrLeadershipLost) {
 		return NotLeaderOrFollower
@@ -216,25 +215,25 @@ func OfRead(err error) Code {
 	return StorageError
 }
 
-// changeCode is the code of a change of the metadata that failed. When the node stops, or the metadata's leader was
-// deposed, it may be made nevertheless, which is what a timeout says.
+// OfChange returns the code for a failed metadata change. If the node is stopping or the metadata
+// leader was deposed, the change may still take effect, which REQUEST_TIMED_OUT conveys.
 func OfChange(err error) Code {
 	if errors.Is(err, raftgroup.ErrStopped) || errors.Is(err, raftgroup.ErrLeadershipLost) {
 		return RequestTimedOut
 	}
 	code, _ := Of(err)
 	if code == NotLeaderOrFollower {
-		return NotController // the leader that is missing is the metadata's
+		return NotController // the missing leader is the metadata group's
 	}
 	return code
 }
 
-// The ways in which an election of the preferred leader can end without one.
+// Errors of a preferred leader election.
 var (
-	// ErrNoLeader: the partition has no leader at the moment (Kafka code 5).
-	ErrNoLeader = errors.New("the partition has no leader at the moment")
-	// ErrElectionNotNeeded: the preferred leader leads already (Kafka code 84).
-	ErrElectionNotNeeded = errors.New("the preferred replica leads already")
-	// ErrPreferredNotAvailable: the preferred leader is not in sync, or its node is away (Kafka code 80).
-	ErrPreferredNotAvailable = errors.New("the preferred replica is not in sync")
+	// ErrNoLeader means that the partition currently has no leader (code 5).
+	ErrNoLeader = errors.New("partition has no leader")
+	// ErrElectionNotNeeded means that the preferred replica already leads (code 84).
+	ErrElectionNotNeeded = errors.New("preferred replica is already the leader")
+	// ErrPreferredNotAvailable means that the preferred replica is down or not in sync (code 80).
+	ErrPreferredNotAvailable = errors.New("preferred replica is not in sync")
 )

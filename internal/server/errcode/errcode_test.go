@@ -26,7 +26,7 @@ import (
 
 var errDisk = errors.New("disk on fire")
 
-func TestCodesAreKafkas(t *testing.T) {
+func TestCodesMatchKafka(t *testing.T) {
 	for code, name := range map[Code]string{
 		UnknownServerError: "UNKNOWN_SERVER_ERROR", OffsetOutOfRange: "OFFSET_OUT_OF_RANGE", CorruptMessage: "CORRUPT_MESSAGE",
 		UnknownTopicOrPartition: "UNKNOWN_TOPIC_OR_PARTITION", LeaderNotAvailable: "LEADER_NOT_AVAILABLE",
@@ -53,7 +53,7 @@ func TestCodesAreKafkas(t *testing.T) {
 	}
 }
 
-// declaredErrors finds the names of the exported sentinel errors of a package.
+// declaredErrors returns the names of a package's exported sentinel errors.
 func declaredErrors(t *testing.T, dir string) []string {
 	files, err := filepath.Glob(filepath.Join("../..", dir, "*.go"))
 	if err != nil || len(files) == 0 {
@@ -87,38 +87,41 @@ func declaredErrors(t *testing.T, dir string) []string {
 	return names
 }
 
-// Every sentinel error of the packages below has its code, or its reason to have none.
+// Every sentinel error of the packages below the server has a code, or is listed as having none.
 func TestEveryErrorHasACode(t *testing.T) {
 	const none = Code(-99)
 	table := map[string]struct {
 		err  error
 		code Code
 	}{
-		"raftgroup.ErrNotLeader":                {raftgroup.ErrNotLeader, 6},
-		"partition.ErrTooLarge":                 {partition.ErrTooLarge, 10},
-		"partition.ErrTimestamp":                {partition.ErrTimestamp, 32},
-		"raftgroup.ErrOffline":                  {raftgroup.ErrOffline, 56},
-		"partition.ErrCorrupt":                  {partition.ErrCorrupt, 56},
-		"partition.ErrDiskFull":                 {partition.ErrDiskFull, 56},
-		"partition.ErrTooManyProducers":         {partition.ErrTooManyProducers, 19},
-		"partition.ErrNotEnoughReplicas":        {partition.ErrNotEnoughReplicas, 19},
-		"raftgroup.ErrLeadershipLost":           {raftgroup.ErrLeadershipLost, 20},
-		"controller.ErrOutcomeUnknown":          {controller.ErrOutcomeUnknown, 7},
-		"partition.ErrOutOfRange":               {partition.ErrOutOfRange, 1},
-		"errcode.ErrNoLeader":                   {ErrNoLeader, 5},
-		"errcode.ErrElectionNotNeeded":          {ErrElectionNotNeeded, 84},
-		"errcode.ErrPreferredNotAvailable":      {ErrPreferredNotAvailable, 80},
-		"partition.ErrRejected":                 {partition.ErrRejected, none}, // the decision's
-		"raftgroup.ErrStopped":                  {raftgroup.ErrStopped, none},  // the connection is closed
-		"raftgroup.ErrNewerLog":                 {raftgroup.ErrNewerLog, none}, // ends the process
-		"metadata.ErrInvalidName":               {metadata.ErrInvalidName, 17},
-		"metadata.ErrTopicExists":               {metadata.ErrTopicExists, 36},
-		"metadata.ErrUnknownTopic":              {metadata.ErrUnknownTopic, 3},
-		"metadata.ErrInvalidPartitions":         {metadata.ErrInvalidPartitions, 37},
-		"metadata.ErrInvalidReplication":        {metadata.ErrInvalidReplication, 38},
-		"metadata.ErrInvalidAssignment":         {metadata.ErrInvalidAssignment, 39},
-		"metadata.ErrInvalidSetting":            {metadata.ErrInvalidSetting, 40},
-		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none}, // ends the process
+		"raftgroup.ErrNotLeader":           {raftgroup.ErrNotLeader, 6},
+		"partition.ErrTooLarge":            {partition.ErrTooLarge, 10},
+		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
+		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},
+		"partition.ErrCorrupt":             {partition.ErrCorrupt, 56},
+		"partition.ErrDiskFull":            {partition.ErrDiskFull, 56},
+		"partition.ErrTooManyProducers":    {partition.ErrTooManyProducers, 19},
+		"partition.ErrNotEnoughReplicas":   {partition.ErrNotEnoughReplicas, 19},
+		"raftgroup.ErrLeadershipLost":      {raftgroup.ErrLeadershipLost, 20},
+		"controller.ErrOutcomeUnknown":     {controller.ErrOutcomeUnknown, 7},
+		"partition.ErrOutOfRange":          {partition.ErrOutOfRange, 1},
+		"errcode.ErrNoLeader":              {ErrNoLeader, 5},
+		"errcode.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},
+		"errcode.ErrPreferredNotAvailable": {ErrPreferredNotAvailable, 80},
+		// depends on the dedupe decision
+		"partition.ErrRejected": {partition.ErrRejected, none},
+		// closes the connection
+		"raftgroup.ErrStopped":           {raftgroup.ErrStopped, none},
+		"raftgroup.ErrNewerLog":          {raftgroup.ErrNewerLog, none}, // stops the process
+		"metadata.ErrInvalidName":        {metadata.ErrInvalidName, 17},
+		"metadata.ErrTopicExists":        {metadata.ErrTopicExists, 36},
+		"metadata.ErrUnknownTopic":       {metadata.ErrUnknownTopic, 3},
+		"metadata.ErrInvalidPartitions":  {metadata.ErrInvalidPartitions, 37},
+		"metadata.ErrInvalidReplication": {metadata.ErrInvalidReplication, 38},
+		"metadata.ErrInvalidAssignment":  {metadata.ErrInvalidAssignment, 39},
+		"metadata.ErrInvalidSetting":     {metadata.ErrInvalidSetting, 40},
+		// stops the process
+		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none},
 		"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},
 		"metadata.ErrInvalidNode":               {metadata.ErrInvalidNode, none},
 		"metadata.ErrInvalidCluster":            {metadata.ErrInvalidCluster, none},
@@ -131,7 +134,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server/errcode"))
 	slices.Sort(declared)
 	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
-		t.Errorf("declared are %v\nthe table of this test has %v", declared, listed)
+		t.Errorf("declared errors = %v\nwant this test's table %v", declared, listed)
 	}
 	for name, x := range table {
 		got, ok := Of(fmt.Errorf("wrapped: %w", x.err))
@@ -146,12 +149,12 @@ func TestEveryErrorHasACode(t *testing.T) {
 	}
 }
 
-// last fails when a value behind the last one that a test walks over has a name: then there is one more.
+// wantLastValue fails if the enum value after the last one that a test covers has a name.
 func wantLastValue(t *testing.T, beyond fmt.Stringer) {
 	t.Helper()
 	defer func() {
 		if recover() == nil {
-			t.Errorf("there is another %T: %s", beyond, beyond)
+			t.Errorf("untested %T value %s", beyond, beyond)
 		}
 	}()
 	_ = beyond.String()
@@ -165,19 +168,19 @@ func TestEveryFaultHasACode(t *testing.T) {
 			t.Errorf("%s: code %d, want %d", f, got, want)
 		}
 		if text := FaultMessage(f, batch.Header{}, 1); !strings.HasPrefix(text, f.String()) || strings.Contains(text, "%!") {
-			t.Errorf("%s: text %q", f, text)
+			t.Errorf("%s: message = %q, want it well-formed and starting with the fault", f, text)
 		}
 	}
 }
 
-func TestEveryDecisionHasACodeAndAText(t *testing.T) {
+func TestEveryDecisionHasACodeAndAMessage(t *testing.T) {
 	wantLastValue(t, dedupe.OutOfOrder+1)
 	wantLastValue(t, dedupe.UnknownProducerNotFromZero+1)
 	for v := dedupe.Outcome(0); v <= dedupe.OutOfOrder; v++ {
 		want := map[dedupe.Outcome]Code{dedupe.Fenced: 47, dedupe.OutOfOrder: 45}[v]
 		got, ok := ofDecision(v)
 		if ok != (want != 0) || ok && got != want {
-			t.Errorf("%s: code %d, %v", v, got, ok)
+			t.Errorf("%s: unexpected code %d, %v", v, got, ok)
 		}
 	}
 	seen := make(map[string]dedupe.Reason)
@@ -187,20 +190,20 @@ func TestEveryDecisionHasACodeAndAText(t *testing.T) {
 			t.Errorf("%s: %q", r, text)
 		}
 		if other, again := seen[text]; again {
-			t.Errorf("%s and %s have the same text", r, other)
+			t.Errorf("%s and %s have the same message", r, other)
 		}
 		seen[text] = r
 		want := "expected sequence 33, got 44"
 		if r == dedupe.OldEpoch {
-			want = "expected epoch 55 or a newer one, got 22"
+			want = "expected epoch 55 or later, got 22"
 		}
-		if refused := r >= dedupe.OldEpoch; refused != strings.HasPrefix(text, want) {
-			t.Errorf("%s: %q does not begin with %q", r, text, want)
+		if rejected := r >= dedupe.OldEpoch; rejected != strings.HasPrefix(text, want) {
+			t.Errorf("%s: message = %q, want prefix %q for rejections only", r, text, want)
 		}
 	}
 }
 
-// No answer says "not stored" of a batch whose outcome is not known.
+// No response says "not stored" about a batch whose outcome is unknown.
 func TestAckCodes(t *testing.T) {
 	for _, x := range []struct {
 		ack  partition.Ack
@@ -212,15 +215,15 @@ func TestAckCodes(t *testing.T) {
 		{partition.Ack{Err: raftgroup.ErrStopped}, -1, false},
 		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, errDisk)}, -1, false},
 		{partition.Ack{Err: errDisk}, -1, false},
-		{partition.Ack{Err: partition.ErrRejected}, -1, false}, // refused without a verdict
+		{partition.Ack{Err: partition.ErrRejected}, -1, false}, // rejected without an outcome
 		{partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Append}}, -1, false},
 		{partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced}}, 47, true},
 		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrNotLeader, errDisk)}, 6, true},
 		{partition.Ack{Err: raftgroup.ErrOffline}, 56, true},
 		{partition.Ack{Err: fmt.Errorf("%w: 1 of 2", partition.ErrNotEnoughReplicas)}, 19, true},
 		{partition.Ack{Err: raftgroup.ErrLeadershipLost}, 20, true},
-		{partition.Ack{Err: fmt.Errorf("%w: no room", partition.ErrDiskFull)}, 56, true},
-		{partition.Ack{Err: fmt.Errorf("%w: 10 are remembered", partition.ErrTooManyProducers)}, 19, true},
+		{partition.Ack{Err: fmt.Errorf("%w: out of space", partition.ErrDiskFull)}, 56, true},
+		{partition.Ack{Err: fmt.Errorf("%w: 10 are active", partition.ErrTooManyProducers)}, 19, true},
 	} {
 		code, text, ok := OfAck(x.ack, batch.Header{})
 		if code != x.code || ok != x.ok || ok && (code == 0) != (text == "") {
@@ -229,15 +232,15 @@ func TestAckCodes(t *testing.T) {
 	}
 }
 
-// No error that a partition documents becomes UNKNOWN_SERVER_ERROR in the answer of a produce or a read: clients give up on
-// it, and number what follows anew.
-func TestNoUnknownErrors(t *testing.T) {
+// No documented error becomes UNKNOWN_SERVER_ERROR in a produce or read response. Clients treat
+// that code as fatal and reset their sequence numbers.
+func TestNoDocumentedErrorIsUnknownServerError(t *testing.T) {
 	for _, e := range errorCodes {
 		if c, text, ok := OfAck(partition.Ack{Err: fmt.Errorf("x: %w", e.err)}, batch.Header{}); !ok || c <= None || text == "" {
-			t.Errorf("%v: produce answers %d %q", e.err, c, text)
+			t.Errorf("%v: OfAck = %d %q, want a specific code and a message", e.err, c, text)
 		}
 		if c := OfRead(e.err); c <= None {
-			t.Errorf("%v: a read answers %d", e.err, c)
+			t.Errorf("%v: OfRead = %d, want a specific code", e.err, c)
 		}
 	}
 }

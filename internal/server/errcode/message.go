@@ -9,15 +9,16 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
-// faultText says what came, where the header holds it; the fault says what was expected.
+// FaultMessage describes a validation fault, adding the offending header values. size is the number
+// of bytes received.
 func FaultMessage(f batch.Fault, h batch.Header, size int) string {
 	switch f {
 	case batch.FaultMagic, batch.FaultShort:
-		return fmt.Sprintf("%s (%d bytes came)", f, size)
+		return fmt.Sprintf("%s (got %d bytes)", f, size)
 	case batch.FaultLengthBelowHeader, batch.FaultLengthBeyondEnd, batch.FaultTrailing:
-		return fmt.Sprintf("%s (the batch has %d bytes by its length field, %d came)", f, h.Size, size)
+		return fmt.Sprintf("%s (batch size by its length field is %d bytes, got %d)", f, h.Size, size)
 	case batch.FaultBaseOffset:
-		return fmt.Sprintf("%s (%d came)", f, h.BaseOffset)
+		return fmt.Sprintf("%s (got %d)", f, h.BaseOffset)
 	case batch.FaultCount:
 		return fmt.Sprintf("%s (recordCount %d, lastOffsetDelta %d)", f, h.Count, h.LastOffsetDelta)
 	case batch.FaultProducer:
@@ -29,28 +30,29 @@ func FaultMessage(f batch.Fault, h batch.Header, size int) string {
 	}
 }
 
-// noTransactions is what whoever asks for a transaction is told, wherever there is room for a text.
+// MsgNoTransactions rejects a transactional request, where the response has a message field.
 const MsgNoTransactions = "OnceMQ has idempotent producers and no transactions: remove transactional.id from the producer's settings"
 
-// unsureText is what a person is told of a topic that may exist.
-const MsgTopicUnconfirmed = "this node cannot find out at the moment whether the topic exists"
+// MsgTopicUnconfirmed explains that a topic was not found but may exist.
+const MsgTopicUnconfirmed = "broker cannot confirm at the moment whether the topic exists"
 
-// decisionText tells a producer in one sentence what was expected, what came, and how much is missing.
+// decisionMessage explains a rejected sequence or epoch: what was expected, what arrived, and how
+// many records are missing.
 func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 	text := ""
 	switch d.Reason {
 	case dedupe.OldEpoch:
-		text = fmt.Sprintf("expected epoch %d or a newer one, got %d: a newer incarnation of this producer has taken over", d.SeenEpoch, s.Epoch)
+		text = fmt.Sprintf("expected epoch %d or later, got %d: fenced by a newer instance of this producer", d.SeenEpoch, s.Epoch)
 	case dedupe.Gap:
 		text = fmt.Sprintf("expected sequence %d, got %d: %s", d.Expected, s.First, missingRecords(d.Expected, s.First))
 	case dedupe.EpochNotFromZero:
-		text = fmt.Sprintf("expected sequence %d, got %d: %s, since epoch %d, which follows epoch %d, begins at 0",
+		text = fmt.Sprintf("expected sequence %d, got %d: %s, since epoch %d, which follows epoch %d, starts at 0",
 			d.Expected, s.First, missingRecords(d.Expected, s.First), s.Epoch, d.SeenEpoch)
 	case dedupe.UnknownProducerNotFromZero:
 		text = fmt.Sprintf("expected sequence %d, got %d: %s, since the producer is new to this partition",
 			d.Expected, s.First, missingRecords(d.Expected, s.First))
 	case dedupe.Stale:
-		text = fmt.Sprintf("expected sequence %d, got %d to %d: it is older than the last %d batches, which a retry is recognised by, or cut in another way than they were",
+		text = fmt.Sprintf("expected sequence %d, got %d to %d: not a retry of the last %d batches; it is older or has different boundaries",
 			d.Expected, s.First, s.Last, wire.WindowMax)
 	default:
 		text = d.Reason.String()
@@ -58,7 +60,7 @@ func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 	return fmt.Sprintf("%s (producer %d, epoch %d)", text, s.ID, s.Epoch)
 }
 
-// missing says how many records there are from one sequence up to another.
+// missingRecords describes the size of the gap between two sequence numbers.
 func missingRecords(from, to batch.Sequence) string {
 	if n := (int64(to) - int64(from)) & math.MaxInt32; n != 1 {
 		return fmt.Sprintf("%d records before it are missing", n)
@@ -66,5 +68,5 @@ func missingRecords(from, to batch.Sequence) string {
 	return "1 record before it is missing"
 }
 
-// internalText is what a client is told that would write or delete what only brokers may.
-const MsgInternalTopic = "the topic is the brokers' own"
+// MsgInternalTopic rejects a client's write to, or change of, an internal topic.
+const MsgInternalTopic = "internal topics cannot be modified by clients"

@@ -6,33 +6,33 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// changes collects the partitions that have changed, of those that one request or session watches.
+// changeSet collects the watched partitions of one request or session that have changed.
 type changeSet struct {
-	wake chan struct{} // has a value when there is something to take
+	wake chan struct{} // signaled when changed is not empty
 
 	mu      sync.Mutex
 	changed []*fetchedPartition
-	taken   []*fetchedPartition // the memory of the take before, for the next one
+	taken   []*fetchedPartition // result of the previous take, reused by the next
 }
 
 func newChangeSet() *changeSet { return &changeSet{wake: make(chan struct{}, 1)} }
 
-// watch has p found in its changes at the next change of partition.
+// watch adds p to its changeSet at the replica's next change.
 func (p *fetchedPartition) watch(partition request.Partition) {
 	p.changes.mu.Lock()
 	before := p.watched
-	p.watched = partition // first: it may change at once
+	p.watched = partition // set before Watch, which may fire at once
 	p.changes.mu.Unlock()
 	if before == partition {
 		return
 	}
 	if before != nil {
-		before.Unwatch(p) // it never opened, or has told that it is closed: it does not change any more
+		before.Unwatch(p) // the old replica never opened or has reported closing, so it cannot fire
 	}
 	partition.Watch(p)
 }
 
-// unwatch ends the watch, if there is one.
+// unwatch cancels the watch, if any.
 func (p *fetchedPartition) unwatch() {
 	p.changes.mu.Lock()
 	partition := p.watched
@@ -43,7 +43,7 @@ func (p *fetchedPartition) unwatch() {
 	}
 }
 
-// Changed implements replica.Watcher.
+// Changed implements partition.Watcher.
 func (p *fetchedPartition) Changed() {
 	c := p.changes
 	c.mu.Lock()
@@ -56,7 +56,8 @@ func (p *fetchedPartition) Changed() {
 	}
 }
 
-// take returns the partitions that have changed since the last time. They are good until the next time.
+// take returns the partitions that changed since the previous call. The slice is valid until the
+// next call.
 func (c *changeSet) take() []*fetchedPartition {
 	c.mu.Lock()
 	defer c.mu.Unlock()

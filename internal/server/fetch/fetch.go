@@ -11,15 +11,15 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// fetchWaitMax bounds a long poll, whatever the client asks for: it is not noticed meanwhile that a client is gone.
+// fetchWaitMax limits a long poll, because a disconnected client is not noticed during the wait.
 const fetchWaitMax = 5 * time.Minute
 
-// fetch answers Fetch, version 4 to 17, from the partitions' logs up to their high watermarks. Which partitions are meant
-// stands in the request, or is known from the client's session (fetchsession.go).
+// Fetch handles Fetch v4-17. It returns records below the high watermark, for the partitions named
+// in the request or its session (sessions.go).
 //
-// It plans first, from offsets and sizes alone, what to return; waits, planning anew after each commit, until that is
-// enough; plans less when answers that nobody reads hold too much memory; and then reads it into the response, but for
-// what the kernel can send from the files (sendfile.go).
+// Fetch first plans the response from offsets and sizes alone. It then waits, replanning after each
+// commit, until there is enough data. It shrinks the plan if unread responses hold too much memory.
+// Finally it reads the records into the response, except for those sent with sendfile.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	f := fetchCall{handler: h, ctx: c.Ctx, version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)))
@@ -27,7 +27,7 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 		f.reject(c, code)
 		return nil
 	}
-	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // nothing of req is used from the wait on
+	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // req is not used once the wait starts
 	f.wait(c, time.Duration(max(req.MaxWaitMillis, 0))*time.Millisecond, int(req.MinBytes))
 	f.addLeaderHints()
 	err := f.reserveResponse(c)
@@ -43,22 +43,23 @@ type fetchCall struct {
 	handler  *Handler
 	ctx      context.Context
 	version  int16
-	follower bool // the client says that it is one
+	follower bool // the client claims to be a follower
 	maxBytes int
-	// partitions are those that may have something to tell, in the order in which they are planned: without a session, all of
-	// the request.
+	// partitions are those that may have an update, in planning order. Without a session, they are
+	// all partitions of the request.
 	partitions []*fetchedPartition
 	planned    int // bytes of records
 	leaders    request.LeaderHints
-	session    *fetchSession // nil: none
-	full       bool          // the response has all partitions, whether there is news of them or not
-	changes    *changeSet    // where partitions that change are found; nil: none is watched yet
+	session    *fetchSession // nil without a session
+	full       bool          // the response lists all partitions, even those without an update
+	changes    *changeSet    // nil until partitions are watched
 }
 
-// fetchedBytes is at least what a topic or partition of a request takes while the request waits.
+// fetchedBytes is an upper bound on the memory of one topic or partition of a waiting request.
 const fetchedBytes = 256
 
-// memory is at least what the request takes while it waits. What belongs to a session is counted there.
+// memory returns an upper bound on the memory of the waiting request. Session state is charged to
+// the session cache instead.
 func (f *fetchCall) memory() int64 {
 	if f.session != nil {
 		return 0
@@ -73,7 +74,7 @@ func (f *fetchCall) memory() int64 {
 	return int64(n)
 }
 
-// resolve takes the partitions of a request without a session.
+// resolve sets up the partitions of a request without a session.
 func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 	total := 0
 	for i := range req.Topics {
@@ -94,18 +95,19 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 	}
 }
 
-// admit begins to plan for a partition.
+// admit resets a partition's plan and resolves its topic.
 func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
 	p.fetchPlan = fetchPlan{}
 	if f.follower {
-		p.code = errcode.InvalidRequest // brokers replicate by other means, and consumers are -1
+		// brokers replicate through Raft; consumers send replica ID -1
+		p.code = errcode.InvalidRequest
 		return
 	}
 	p.code = p.topic.resolve(find, f.version)
 }
 
-// wait returns when there is enough to answer with: minBytes, an error, or nothing to wait for any longer. A request that
-// holds much memory while others need it does not wait: nothing is wrong with an answer that has less.
+// wait blocks until minBytes are available, a partition fails, or timeout expires. A request that
+// holds reserved memory returns early when others need it; a shorter response is always valid.
 func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 	minBytes = min(minBytes, f.maxBytes)
 	if f.plan(minBytes) || timeout == 0 || f.session == nil && len(f.partitions) == 0 {
@@ -136,8 +138,8 @@ func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 	}
 }
 
-// watch has all partitions looked at once more, and watched from then on until end: what is committed before that is seen by
-// the next plan.
+// watch makes the next plan reload and watch all partitions, so that no commit is missed. end
+// cancels the watches.
 func (f *fetchCall) watch() (end func()) {
 	f.changes = newChangeSet()
 	for _, p := range f.partitions {
@@ -150,7 +152,7 @@ func (f *fetchCall) watch() (end func()) {
 	}
 }
 
-// takeChanged has the partitions that have changed looked at once more.
+// takeChanged marks the changed partitions for reloading.
 func (f *fetchCall) takeChanged() {
 	find := f.handler.Resolver(f.ctx)
 	for _, p := range f.changes.take() {
@@ -162,8 +164,8 @@ func (f *fetchCall) takeChanged() {
 	}
 }
 
-// plan decides what to read of each partition, in order, and tells whether that is enough. A partition that cannot be read
-// is answered at once: it may have lost its leader while the client waits for data.
+// plan decides how much to read from each partition, in order, and reports whether to respond now.
+// A partition error ends the wait, because the partition may have lost its leader.
 func (f *fetchCall) plan(minBytes int) bool {
 	f.planned = 0
 	failed, outOfRange := false, []*fetchedPartition(nil)
@@ -188,15 +190,15 @@ func (f *fetchCall) plan(minBytes int) bool {
 	return failed || f.planned >= minBytes
 }
 
-// settle finds the codes of offsets that seem not to exist. Clients that hear so move to another offset, and so only a
-// leader may say it that has confirmed since that it leads, and finds the same again.
+// confirmOutOfRange rechecks offsets that appear out of range. Clients reset their position on that
+// error, so it is returned only if it still holds after leadership is confirmed.
 func (f *fetchCall) confirmOutOfRange(outOfRange []*fetchedPartition) {
 	ctx, cancel := context.WithTimeout(f.ctx, request.ConfirmTimeout)
 	defer cancel()
 	request.Parallel(len(outOfRange), func(i int) { outOfRange[i].confirmOutOfRange(ctx, f.handler) })
 }
 
-// locate finds the leaders of the partitions that are led elsewhere, and in newer epochs.
+// addLeaderHints adds the current leader to partitions that are led elsewhere or in a newer epoch.
 func (f *fetchCall) addLeaderHints() {
 	if !wire.KeyFetch.HasLeader(f.version) {
 		return
@@ -208,8 +210,8 @@ func (f *fetchCall) addLeaderHints() {
 	}
 }
 
-// makeRoom makes room for what is planned. When answers hold much memory already it plans less; only for what must be
-// returned in any case, a batch of its own or the parts around the records, it waits.
+// reserveResponse reserves memory for the planned response, shrinking the plan if memory is short.
+// It waits only for the minimum: one batch and the response's fixed parts.
 func (f *fetchCall) reserveResponse(c *request.Call) error {
 	size := f.responseSize()
 	c.OutMem = f.handler.Budgets.Responses.ReserveUpTo(meteredBytes(size))
@@ -226,14 +228,14 @@ func (f *fetchCall) reserveResponse(c *request.Call) error {
 	return c.ReserveOut(size, int64(request.BufferSize(size)))
 }
 
-// unowned is what a response of size bytes needs beyond what each connection has.
+// meteredBytes returns the reservation needed for a response of size bytes.
 func meteredBytes(size int) int64 {
 	return int64(request.BufferSize(size) - request.UnmeteredBytes)
 }
 
-// responseSize is at least what the response will have.
+// responseSize returns an upper bound on the encoded size of the response.
 func (f *fetchCall) responseSize() int {
-	const response, topic, partition = 32, 32, 64 // more than the fixed parts of each
+	const response, topic, partition = 32, 32, 64 // upper bounds on the fixed parts
 	size, last := response+f.planned+f.leaders.Size(), (*fetchedTopic)(nil)
 	for _, p := range f.partitions {
 		if !f.full && !p.hasUpdate() {
@@ -247,7 +249,7 @@ func (f *fetchCall) responseSize() int {
 	return size
 }
 
-// refuse answers a request that goes on with a session that it may not go on with.
+// reject responds with a fetch session error.
 func (f *fetchCall) reject(c *request.Call, code errcode.Code) {
 	e := wire.FetchEncoder{Dst: c.Prefix.BeginResponse(c.Out), Version: f.version}
 	e.Begin(int16(code), 0, 0)
@@ -256,7 +258,7 @@ func (f *fetchCall) reject(c *request.Call, code errcode.Code) {
 	c.Out = e.EndFrame()
 }
 
-// respond encodes the response, with the records or their places.
+// respond encodes the response, with the records or their file ranges.
 func (f *fetchCall) respond(c *request.Call) {
 	included := f.partitions
 	if !f.full {
@@ -293,7 +295,7 @@ func (f *fetchCall) respond(c *request.Call) {
 	c.Out = e.EndFrame()
 }
 
-// sameTopic is how many partitions at the beginning are of one topic.
+// sameTopic returns the number of leading partitions that belong to one topic.
 func sameTopic(partitions []*fetchedPartition) int {
 	n := 1
 	for n < len(partitions) && partitions[n].topic == partitions[0].topic {

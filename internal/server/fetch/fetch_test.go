@@ -43,13 +43,13 @@ func TestFetchEveryVersion(t *testing.T) {
 			kafkatest.WantFetched(t, resp, fmt.Sprintf("0:0<9[3-5][6-8] 1:0<3 2:3 0:%d", code))
 			p := resp.Topics[0].Partitions[0]
 			if !bytes.Equal(p.RecordBatches, node.At("t", 0).Data[161:]) {
-				t.Errorf("v%d: the records are not those of the log", v)
+				t.Errorf("v%d: fetched records differ from the log", v)
 			}
 			if v >= 5 && (p.LogStartOffset != 0 || resp.Topics[0].Partitions[2].LogStartOffset != -1) {
-				t.Errorf("v%d: log start offset %d", v, p.LogStartOffset)
+				t.Errorf("v%d: log start offset = %d, want 0, and -1 for the unknown partition", v, p.LogStartOffset)
 			}
 			if v < 13 && resp.Topics[0].Topic != "t" || v >= 13 && resp.Topics[0].TopicID != kafkatest.TopicID("t") {
-				t.Errorf("v%d: topic %+v", v, resp.Topics[0])
+				t.Errorf("v%d: wrong name or ID in %+v", v, resp.Topics[0])
 			}
 		}
 		h.WantNoLog()
@@ -67,16 +67,16 @@ func TestFetchLimits(t *testing.T) {
 			offset           int64
 			want             string
 		}{
-			{1 << 20, 1 << 20, 0, "0:0<9[0-2][3-5][6-8] 1:0<3"}, // the broker's own limit
+			{1 << 20, 1 << 20, 0, "0:0<9[0-2][3-5][6-8] 1:0<3"}, // the broker's limit
 			{1 << 20, 322, 0, "0:0<9[0-2][3-5] 1:0<3[0-2]"},
 			{1 << 20, 321, 0, "0:0<9[0-2] 1:0<3[0-2]"},
 			{1 << 20, 161, 1, "0:0<9[0-2] 1:0<3[0-2]"}, // from the middle of a batch
 			{321, 1 << 20, 0, "0:0<9[0-2] 1:0<3"},
 			{322, 161, 0, "0:0<9[0-2] 1:0<3[0-2]"},
-			{1 << 20, 100, 0, "0:0<9[0-2] 1:0<3"}, // the first batch, whatever the limits (KIP-74)
+			{1 << 20, 100, 0, "0:0<9[0-2] 1:0<3"}, // the first batch ignores the limits (KIP-74)
 			{0, 0, 4, "0:0<9[3-5] 1:0<3"},
 			{-1, -1, 4, "0:0<9[3-5] 1:0<3"},
-			{1 << 20, 0, 9, "0:0<9 1:0<3[0-2]"}, // the first that has data
+			{1 << 20, 0, 9, "0:0<9 1:0<3[0-2]"}, // also in the first partition with data
 		} {
 			req := kafkatest.Fetch(11, x.offset, 0)
 			req.MaxBytes = x.total
@@ -85,14 +85,15 @@ func TestFetchLimits(t *testing.T) {
 			}
 			resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
 			if got := kafkatest.FormatFetch(t, resp); got != x.want {
-				t.Errorf("%+v: fetched %q", x, got)
+				t.Errorf("%+v: response = %q", x, got)
 			}
 		}
 	})
 }
 
-// A client that says which epoch it has read last is told where the log has parted from that, at once and without records.
-func TestFetchDiverging(t *testing.T) {
+// A client that sends its last fetched epoch learns where the log diverges, at once and without
+// records.
+func TestFetchReportsDivergingEpoch(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
@@ -114,14 +115,14 @@ func TestFetchDiverging(t *testing.T) {
 				req := kafkatest.Fetch(v, x.from)
 				req.MaxWaitMillis = 60_000
 				req.Topics[0].Partitions[0].LastFetchedEpoch = x.epoch
-				begun := time.Now()
+				began := time.Now()
 				resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
 				got := kafkatest.FormatFetch(t, resp)
 				if d := resp.Topics[0].Partitions[0].DivergingEpoch; d.Epoch >= 0 {
 					got += fmt.Sprintf(" %d@%d", d.Epoch, d.EndOffset)
 				}
-				if got != x.want || time.Since(begun) > 0 {
-					t.Errorf("v%d %+v: %s after %v", v, x, got, time.Since(begun))
+				if got != x.want || time.Since(began) > 0 {
+					t.Errorf("v%d %+v: response = %s after %v, want no wait", v, x, got, time.Since(began))
 				}
 			}
 		}
@@ -157,28 +158,28 @@ func TestFetchErrors(t *testing.T) {
 			{"epoch", ask(epoch(3)), "0:0<6[3-5]"},
 			{"older epoch", ask(epoch(2)), "0:74"},
 			{"newer epoch", ask(epoch(4)), "0:75"},
-			{"session goes on", ask(func(r *kmsg.FetchRequest) { r.SessionID, r.SessionEpoch = 8, 1 }), "error 70 session 0"},
-			{"session goes on without an id", ask(func(r *kmsg.FetchRequest) { r.SessionEpoch = 5 }), "error 70 session 0"},
-			{"session ends", ask(func(r *kmsg.FetchRequest) { r.SessionID = 8 }), "0:0<6[3-5]"},
+			{"unknown session", ask(func(r *kmsg.FetchRequest) { r.SessionID, r.SessionEpoch = 8, 1 }), "error 70 session 0"},
+			{"session epoch without an ID", ask(func(r *kmsg.FetchRequest) { r.SessionEpoch = 5 }), "error 70 session 0"},
+			{"session closed", ask(func(r *kmsg.FetchRequest) { r.SessionID = 8 }), "0:0<6[3-5]"},
 			{"follower", ask(func(r *kmsg.FetchRequest) { r.ReplicaState.ID = 2 }), "0:42"},
-			{"follower, old", ask(func(r *kmsg.FetchRequest) { r.Version, r.ReplicaID = 12, 2 }), "0:42"},
+			{"follower before v15", ask(func(r *kmsg.FetchRequest) { r.Version, r.ReplicaID = 12, 2 }), "0:42"},
 			{"debugging consumer", ask(func(r *kmsg.FetchRequest) { r.Version, r.ReplicaID = 12, -2 }), "0:0<6[3-5]"},
 			{"no partitions", ask(func(r *kmsg.FetchRequest) { r.Topics[0].Partitions = nil }), ""},
 			{"no topics", ask(func(r *kmsg.FetchRequest) { r.Topics = nil }), ""},
 		} {
 			if x.got != x.want {
-				t.Errorf("%s: fetched %q, want %q", x.name, x.got, x.want)
+				t.Errorf("%s: response = %q, want %q", x.name, x.got, x.want)
 			}
 		}
-		// At the high watermark, below the end, there is nothing yet.
+		// An offset between the high watermark and the log end returns no records and no error.
 		req := kafkatest.Fetch(15, 7)
 		kafkatest.WantFetched(t, kafkatest.RoundTrip(c, req), "0:0<6")
 		p.SetStatus(func(s *partition.Status) { s.Ready = false })
 		if got := ask(offset(3)); got != "0:6" {
-			t.Errorf("not ready: %q", got)
+			t.Errorf("leader not ready: response = %q, want 0:6", got)
 		}
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("an error waited for data: %v", took)
+			t.Errorf("errors took %v, want no long poll", took)
 		}
 		h.WantNoLog()
 		p.SetStatus(func(s *partition.Status) { s.Ready = true })
@@ -193,7 +194,7 @@ func TestFetchErrors(t *testing.T) {
 				t.Errorf("%v: %q", x.err, got)
 			}
 		}
-		// What the partition has told already is not told again, and the rest not again and again.
+		// Errors with a Kafka code are not logged, and the others are rate-limited.
 		h.WantLog("topic=t", "partition=0", "offset=3", fakenode.ErrDisk.Error())
 	})
 }
@@ -207,18 +208,18 @@ func TestLongPoll(t *testing.T) {
 		took  time.Duration
 		want  string
 	}{
-		"data is there":           {1, 5000, nil, 0, ""},
-		"nothing comes":           {1, 5000, func(*fakenode.Node) {}, 5 * time.Second, "0:0<9 1:0<3"},
-		"no wait":                 {1, 0, func(*fakenode.Node) {}, 0, "0:0<9 1:0<3"},
-		"no minimum":              {0, 5000, func(*fakenode.Node) {}, 0, "0:0<9 1:0<3"},
-		"a commit":                {1, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<3"},
-		"a commit elsewhere":      {1, 5000, func(n *fakenode.Node) { n.At("t", 1).Append(batch1) }, time.Second, "0:0<9 1:0<6[3-5]"},
-		"too little":              {162, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
-		"enough of both":          {322, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1); n.At("t", 1).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<6[3-5]"},
-		"the minimum is too much": {1 << 30, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
-		"not ready any more": {1, 5000, func(n *fakenode.Node) { n.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false }) },
+		"data available":                     {1, 5000, nil, 0, ""},
+		"no data":                            {1, 5000, func(*fakenode.Node) {}, 5 * time.Second, "0:0<9 1:0<3"},
+		"no wait":                            {1, 0, func(*fakenode.Node) {}, 0, "0:0<9 1:0<3"},
+		"no minimum":                         {0, 5000, func(*fakenode.Node) {}, 0, "0:0<9 1:0<3"},
+		"a commit":                           {1, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<3"},
+		"a commit in another partition":      {1, 5000, func(n *fakenode.Node) { n.At("t", 1).Append(batch1) }, time.Second, "0:0<9 1:0<6[3-5]"},
+		"below the minimum":                  {162, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
+		"minimum reached by both partitions": {322, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1); n.At("t", 1).Append(batch1) }, time.Second, "0:0<12[9-11] 1:0<6[3-5]"},
+		"unreachable minimum":                {1 << 30, 5000, func(n *fakenode.Node) { n.At("t", 0).Append(batch1) }, 5 * time.Second, "0:0<12[9-11] 1:0<3"},
+		"leader no longer ready": {1, 5000, func(n *fakenode.Node) { n.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false }) },
 			time.Second, "0:0<9 1:6"},
-		"a wait beyond reason": {1, 1<<31 - 1, func(*fakenode.Node) {}, fetch.FetchWaitMax, "0:0<9 1:0<3"},
+		"wait above the limit": {1, 1<<31 - 1, func(*fakenode.Node) {}, fetch.FetchWaitMax, "0:0<9 1:0<3"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := fakenode.TwoPartitions()
@@ -247,28 +248,28 @@ func TestLongPoll(t *testing.T) {
 			kafkatest.WantFetched(t, resp, x.want)
 			synctest.Wait()
 			if n := node.At("t", 0).Watchers() + node.At("t", 1).Watchers(); n != 0 {
-				t.Errorf("%s: %d watches are left", name, n)
+				t.Errorf("%s: %d watches left, want 0", name, n)
 			}
 			time.Sleep(2 * time.Second)
 		})
 	}
 }
 
-// More than the response may have is not waited for.
-func TestLongPollForMoreThanFits(t *testing.T) {
+// MinBytes is capped at the response size limit.
+func TestLongPollCapsMinBytes(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		req := kafkatest.Fetch(12, 0)
 		req.MinBytes, req.MaxBytes, req.MaxWaitMillis = 5000, 161, 60_000
 		began := time.Now()
 		kafkatest.WantFetched(t, kafkatest.RoundTrip(c, req), "0:0<9[0-2]")
 		if took := time.Since(began); took > 0 {
-			t.Errorf("took %v", took)
+			t.Errorf("fetch took %v, want no wait", took)
 		}
 	})
 }
 
-// A fetch that waits holds what it needs for that, and no more: most hold nothing.
-func TestFetchesThatWaitHoldLittle(t *testing.T) {
+// A waiting fetch reserves only what it needs to wait, which is usually nothing.
+func TestLongPollHoldsLittleMemory(t *testing.T) {
 	for partitions, want := range map[int]int64{20: 0, 1000: 1001*fetch.FetchedBytes + 1 - request.UnmeteredBytes} {
 		servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 			req := kafkatest.Fetch(12, slices.Repeat([]int64{9}, partitions)...)
@@ -279,18 +280,18 @@ func TestFetchesThatWaitHoldLittle(t *testing.T) {
 			c.Send(req)
 			synctest.Wait()
 			if mem := h.Server.Budgets.Decoded.Reserved(); mem != want {
-				t.Errorf("%d partitions: %d bytes are lent, want %d", partitions, mem, want)
+				t.Errorf("%d partitions: %d bytes reserved, want %d", partitions, mem, want)
 			}
 			c.Receive()
 			synctest.Wait()
 			if mem := h.Server.Budgets.Decoded.Reserved(); mem != 0 {
-				t.Errorf("%d partitions: %d bytes are still lent", partitions, mem)
+				t.Errorf("%d partitions: %d bytes reserved after the response, want 0", partitions, mem)
 			}
 		})
 	}
 }
 
-// A partition that a request names twice is watched once.
+// A commit wakes a long poll that lists the same partition twice.
 func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
@@ -308,9 +309,9 @@ func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
 	})
 }
 
-// Clients that ask for much and do not read the answer hold a bounded amount of memory together; each gets something,
-// and when the answers are read there is room again.
-func TestAnswersThatAreNotReadHoldBoundedMemory(t *testing.T) {
+// Clients that fetch much and do not read their responses hold limited memory. Each gets some
+// records, and reading frees the memory.
+func TestUnreadResponsesHoldLimitedMemory(t *testing.T) {
 	const batchBytes, logBytes, bytesMax, clients = 32 << 10, 2 << 20, 3 << 20, 30
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
@@ -337,33 +338,33 @@ func TestAnswersThatAreNotReadHoldBoundedMemory(t *testing.T) {
 			for i, c := range slow {
 				n := len(c.Receive().(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches)
 				if total += n; n < batchBytes || i == 0 && n < bytesMax/3 {
-					t.Errorf("answer %d has %d bytes", i, n)
+					t.Errorf("response %d has only %d bytes", i, n)
 				}
 			}
 			if total > bytesMax+clients*request.UnmeteredBytes {
-				t.Errorf("%d clients hold %d bytes of answers that they do not read", clients, total)
+				t.Errorf("%d clients hold %d bytes of unread responses, above the limit", clients, total)
 			}
 			synctest.Wait()
 		}
 	})
 }
 
-// OFFSET_OUT_OF_RANGE sends a consumer elsewhere, to where it skips or repeats records: only a leader that has confirmed
-// says it, and only of what is still so then.
+// OFFSET_OUT_OF_RANGE makes a consumer skip or repeat records, so it is returned only if it still
+// holds after leadership is confirmed.
 func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
 	for name, x := range map[string]struct {
 		confirm func(*fakenode.Partition) error
 		took    time.Duration
 		want    string
 	}{
-		"confirmed": {nil, 0, "0:1 1:0<3[0-2]"},
-		"deposed":   {func(*fakenode.Partition) error { return raftgroup.ErrNotLeader }, 0, "0:6 1:0<3[0-2]"},
-		"not known": {func(*fakenode.Partition) error { return nil }, request.ConfirmTimeout, "0:6 1:0<3[0-2]"},
-		"not so": {func(p *fakenode.Partition) error {
+		"confirmed":              {nil, 0, "0:1 1:0<3[0-2]"},
+		"deposed":                {func(*fakenode.Partition) error { return raftgroup.ErrNotLeader }, 0, "0:6 1:0<3[0-2]"},
+		"confirmation times out": {func(*fakenode.Partition) error { return nil }, request.ConfirmTimeout, "0:6 1:0<3[0-2]"},
+		"in range after confirmation": {func(p *fakenode.Partition) error {
 			p.Append(kafkatest.Plain(3, ""))
 			return nil
 		}, 0, "0:6 1:0<3[0-2]"},
-		"offline now": {func(p *fakenode.Partition) error {
+		"offline after confirmation": {func(p *fakenode.Partition) error {
 			p.SetStatus(func(s *partition.Status) { s.Offline = fakenode.ErrDisk })
 			return nil
 		}, 0, "0:56 1:0<3[0-2]"},
@@ -387,13 +388,13 @@ func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
 				t.Errorf("%s: %s, want %s", name, got, x.want)
 			}
 			if took := time.Since(began); took != x.took {
-				t.Errorf("%s: took %v", name, took)
+				t.Errorf("%s: unexpected duration %v", name, took)
 			}
 		})
 	}
 }
 
-// A fetch that waits began with one leader; when there was another one since, it ends, even if this node leads again.
+// A term change ends a long poll, even if this node is the leader again.
 func TestNewTermEndsAWaitingFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()

@@ -13,18 +13,18 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// The timestamps that stand for a place instead of a time.
+// Special timestamps in a ListOffsets request.
 const (
 	timestampLatest          = -1
 	timestampEarliest        = -2
 	timestampNewest          = -3 // the record with the largest timestamp (KIP-734)
-	timestampEarliestLocal   = -4 // on the disks of the brokers
-	timestampLatestTiered    = -5 // in tiered storage, of which there is none
-	timestampEarliestPending = -6 // still to be brought there
+	timestampEarliestLocal   = -4 // the first offset on the brokers' disks
+	timestampLatestTiered    = -5 // the last offset in tiered storage, which is not supported
+	timestampEarliestPending = -6 // the first offset not yet uploaded to tiered storage
 )
 
-// firstVersion is the first version of ListOffsets that has a timestamp. In version 0 a time asks for something else: for
-// segments that are older.
+// firstVersion returns the first ListOffsets version that supports timestamp. In v0 an ordinary
+// timestamp has another meaning: it asks for older segments.
 func firstVersion(timestamp int64) int16 {
 	switch timestamp {
 	case timestampLatest, timestampEarliest:
@@ -44,13 +44,13 @@ func firstVersion(timestamp int64) int16 {
 	return 1
 }
 
-// listOffsets answers ListOffsets, version 0 to 11. The latest offset is the high watermark at either isolation level: there are
-// no transactions. All is read after this node has confirmed that it leads: no record that was acknowledged before the request
-// came is missing from what it says.
+// ListOffsets handles ListOffsets v0-11. Without transactions, the latest offset is the high
+// watermark at both isolation levels. Offsets are read after confirming leadership, so they cover
+// every record acknowledged before the request.
 func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
-	const response, topic, partition = 16, 16, 32 // more than the fixed parts of each
+	const response, topic, partition = 16, 16, 32 // upper bounds on the fixed parts
 	size, partitions := response, 0
 	for i := range req.Topics {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
@@ -81,26 +81,27 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	})
 }
 
-// lookup is a partition of which an offset is wanted.
+// lookup is the ListOffsets request for one partition.
 type lookup struct {
-	topic       *metadata.Topic // nil: it does not exist
-	unconfirmed bool            // the topic may exist
+	topic       *metadata.Topic // nil if not found
+	unconfirmed bool            // the topic was not found but may exist
 	requested   *kmsg.ListOffsetsRequestTopicPartition
 	leader      request.Partition
 	code        errcode.Code
 	found       offsetResult
 }
 
-// place is where a record is, and when; -1 each when there is none.
+// offsetResult is a record's offset, timestamp and leader epoch. All are -1 if there is no record.
 type offsetResult struct {
 	offset    batch.Offset
-	timestamp int64 // -1 when it was not asked for
+	timestamp int64 // -1 unless the lookup was by timestamp
 	epoch     int32
 }
 
 var noOffset = offsetResult{-1, -1, -1}
 
-// look carries out lookups, some at a time. Only those of partitions that this node takes itself to lead have to wait.
+// runLookups executes lookups in parallel. Only partitions that this node believes it leads have to
+// wait.
 func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []lookup) {
 	waiting := make([]int32, 0, len(lookups))
 	searched := make(map[lookupKey]bool)
@@ -114,7 +115,8 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		if l.leader, _, l.code = h.LeaderPartition(l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != errcode.None {
 			continue
 		}
-		if t := l.requested.Timestamp; t >= 0 || t == timestampNewest { // a batch is read: once for each partition and request
+		if t := l.requested.Timestamp; t >= 0 || t == timestampNewest {
+			// reads a batch, so allowed once per partition and request
 			key := lookupKey{l.topic.ID, l.requested.Partition}
 			if searched[key] {
 				l.code = errcode.InvalidRequest
@@ -152,7 +154,7 @@ func (l *lookup) execute(ctx context.Context, h *Handler, c *request.Call) {
 		search := timeSearch{handler: h, call: c, log: l.leader, from: status.LogStart, end: status.HighWatermark}
 		found, err := search.run(requested)
 		if err != nil {
-			h.LogStorageError("search by time failed", l.topic, l.requested.Partition, search.from, err)
+			h.LogStorageError("timestamp lookup failed", l.topic, l.requested.Partition, search.from, err)
 			l.code = searchCode(err)
 			return
 		}
@@ -160,8 +162,9 @@ func (l *lookup) execute(ctx context.Context, h *Handler, c *request.Call) {
 	}
 }
 
-// notLeading is the code for a partition that this node does not lead: another one does, or it is elected and not ready
-// yet, or nobody knows. The error that says so is new in version 5 (KIP-207).
+// notLeaderCode returns the code for a partition that this node does not lead. It distinguishes
+// another leader from a leader that is unknown or not ready; the code for the latter is new in v5
+// (KIP-207).
 func (h *Handler) notLeaderCode(version int16, topic *metadata.Topic, index int32) errcode.Code {
 	switch known := h.Node.Leadership(topic, index); {
 	case known.Ready && known.Leader != h.Node.NodeID():
@@ -177,7 +180,7 @@ func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 	p := kmsg.NewListOffsetsResponseTopicPartition()
 	p.Partition, p.ErrorCode = l.requested.Partition, int16(l.code)
 	p.Timestamp, p.Offset, p.LeaderEpoch = l.found.timestamp, int64(l.found.offset), l.found.epoch
-	// In version 0 none of these fields exists; an answer without an error has a list of offsets instead.
+	// v0 has a list of offsets instead of these fields.
 	if l.code == errcode.None && l.requested.MaxNumOffsets > 0 {
 		p.OldStyleOffsets = []int64{int64(l.found.offset)}
 	}

@@ -71,7 +71,7 @@ func TestListOffsets(t *testing.T) {
 			}
 			if v >= 4 {
 				if got := list(v, "t", 0, 3, -1) + " " + list(v, "t", 0, 5, -1) + " " + list(v, "t", 0, 4, -1); got != "74 -1/-1 75 -1/-1 0 6/4" {
-					t.Errorf("v%d: leader epochs: %s", v, got)
+					t.Errorf("v%d: older, newer and current leader epoch = %s, want errors 74, 75 and none", v, got)
 				}
 			}
 			node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false })
@@ -80,14 +80,14 @@ func TestListOffsets(t *testing.T) {
 				code = 5
 			}
 			if got := list(v, "t", 1, -1, -1); got != want(code, -1, -1) {
-				t.Errorf("v%d: not ready: %s", v, got)
+				t.Errorf("v%d: leader not ready: response = %s, want error 78, or 5 before v5", v, got)
 			}
 			node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = true })
 		}
 	})
 }
 
-// listed asks for the latest offset of the partitions of topic "t" from 0 to n-1.
+// latestOffsets lists and formats the latest offsets of partitions 0 to n-1 of topic "t".
 func latestOffsets(c *kafkatest.Client, version int16, n int) string {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Version = version
@@ -106,8 +106,7 @@ func latestOffsets(c *kafkatest.Client, version int16, n int) string {
 	return strings.Join(s, " ")
 }
 
-// An offset is told by a leader that has confirmed that it leads; who cannot says so in time, and nobody waits for it
-// longer than that.
+// ListOffsets responds only after confirming leadership, and fails if it cannot.
 func TestListOffsetsAreConfirmed(t *testing.T) {
 	node := fakenode.ThreeNodes()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
@@ -120,7 +119,7 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 			p.ConfirmFunc = f
 			p.Mu.Unlock()
 		}
-		// What is committed at the confirmation counts.
+		// Records committed during the confirmation count.
 		confirm(func(context.Context) error {
 			p.Append(kafkatest.Plain(2, ""))
 			return nil
@@ -128,7 +127,7 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 		if got := latestOffsets(c, 7, 1); got != "0:0@5" {
 			t.Error(got)
 		}
-		// It did not lead any more.
+		// The leader was deposed.
 		confirm(func(context.Context) error { return raftgroup.ErrNotLeader })
 		if got := latestOffsets(c, 7, 1); got != "0:78@-1" {
 			t.Error(got)
@@ -137,7 +136,7 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 		if got := latestOffsets(c, 7, 1); got != "0:6@-1" {
 			t.Error(got)
 		}
-		// It leads again, in another term, than the client knows.
+		// The replica is no longer ready after the confirmation.
 		confirm(func(context.Context) error {
 			p.SetStatus(func(s *partition.Status) { s.Ready = false })
 			return nil
@@ -148,7 +147,7 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 	})
 }
 
-func TestOnePartitionThatCannotConfirm(t *testing.T) {
+func TestStalledConfirmationFailsOnlyItsPartition(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 200)
 	stuck := func(ctx context.Context) error {
@@ -160,7 +159,7 @@ func TestOnePartitionThatCannotConfirm(t *testing.T) {
 		began := time.Now()
 		got := latestOffsets(c, 7, 200)
 		if took := time.Since(began); took != request.ConfirmTimeout {
-			t.Errorf("took %v", took)
+			t.Errorf("ListOffsets took %v, want ConfirmTimeout", took)
 		}
 		if strings.Count(got, ":0@0") != 198 || !strings.Contains(got, "150:78@-1") || !strings.HasPrefix(got, "0:78@-1") {
 			t.Error(got)

@@ -11,14 +11,14 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// offsetForLeaderEpoch answers OffsetForLeaderEpoch (KIP-101, KIP-320), version 2 to 4: where the records of a leader epoch end. A
-// consumer that was further has read what no majority had, and goes back. So only a leader may say it that has confirmed that
-// it leads.
+// OffsetForLeaderEpoch handles OffsetForLeaderEpoch v2-4 (KIP-101, KIP-320). It returns the end
+// offset of a leader epoch. A consumer beyond that offset has read records that no majority had,
+// and rewinds, so leadership is confirmed first.
 func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeaderEpochRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
 	find := h.Resolver(ctx)
-	const response, topic, partition = 16, 16, 24 // more than the fixed parts of each
+	const response, topic, partition = 16, 16, 24 // upper bounds on the fixed parts
 	size := response
 	var ends []epochEnd
 	for i := range req.Topics {
@@ -45,10 +45,10 @@ func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeade
 	})
 }
 
-// epochEnd is the end of a leader epoch of a partition.
+// epochEnd is the OffsetForLeaderEpoch request and result for one partition.
 type epochEnd struct {
-	topic       *metadata.Topic // nil: it does not exist
-	unconfirmed bool            // the topic may exist
+	topic       *metadata.Topic // nil if not found
+	unconfirmed bool            // the topic was not found but may exist
 	requested   *kmsg.OffsetForLeaderEpochRequestTopicPartition
 	code        errcode.Code
 	epoch       int32
@@ -69,7 +69,7 @@ func (e *epochEnd) find(ctx context.Context, h *Handler) {
 	}
 	var err error
 	if e.epoch, e.offset, err = leader.EpochEnd(e.requested.LeaderEpoch); err != nil {
-		h.LogStorageError("finding the end of a leader epoch failed", e.topic, e.requested.Partition, -1, err)
+		h.LogStorageError("leader epoch lookup failed", e.topic, e.requested.Partition, -1, err)
 		e.code = errcode.OfRead(err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func TestOffsetForLeaderEpoch(t *testing.T) {
-	node := fakenode.TwoPartitions() // all of epoch 3
+	node := fakenode.TwoPartitions() // all records have epoch 3
 	p := node.At("t", 0)
 	p.SetStatus(func(s *partition.Status) { s.Term = 5 })
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {

@@ -13,21 +13,21 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// fetchedName is what a client names a topic by: below version 13 the name, from there on the id. The other one is zero.
+// fetchedName identifies a topic by name before v13 and by ID from v13. The other field is zero.
 type fetchedName struct {
 	name string
 	id   [16]byte
 }
 
-// fetchedTopic is a topic of a request, or of a session.
+// fetchedTopic is a topic of a request or session.
 type fetchedTopic struct {
 	fetchedName
-	found      *metadata.Topic // nil: it does not exist
-	view       *metadata.View  // in which it was found
-	partitions int             // in the session
+	found      *metadata.Topic // nil if not found
+	view       *metadata.View  // the view that found came from
+	partitions int             // number of partitions in the session
 }
 
-// resolve finds the topic as it is now, or says with which code it is unknown.
+// resolve looks the topic up in the current view. It returns an error code if it is not found.
 func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errcode.Code {
 	if t.found != nil && t.view == find.View {
 		return errcode.None
@@ -45,42 +45,45 @@ func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errco
 	return find.NotFoundCode(absent, errcode.NotLeaderOrFollower)
 }
 
-// fetchedPartition is a partition of a request, or of a session, and what is planned for it.
+// fetchedPartition is a partition of a request or session, with its plan.
 type fetchedPartition struct {
-	topic            *fetchedTopic
-	index            int32
-	epoch            int32 // the leader epoch that the client knows; negative: none
-	from             batch.Offset
-	lastFetchedEpoch int32 // the leader epoch of the record before from, when the client says so (KIP-595); negative: it does not
+	topic *fetchedTopic
+	index int32
+	epoch int32 // the client's current leader epoch; negative if not given
+	from  batch.Offset
+	// leader epoch of the record before from (KIP-595); negative if not given
+	lastFetchedEpoch int32
 	maxBytes         int32
 	fetchPlan
 	sessionState
 }
 
-// fetchPlan is what one request finds out of a partition.
+// fetchPlan is the per-request state of a partition.
 type fetchPlan struct {
 	code   errcode.Code
-	loaded bool // what follows is as it was when the partition was looked at last
-	// sized: size is how many bytes are to be read, within limit, and first when nothing is planned before it.
+	loaded bool // the fields below reflect the replica's status at the last load
+	// sized means that size is the number of bytes to read, computed for limit and first. first
+	// means that no records are planned before this partition.
 	sized, first bool
 	size, limit  int
-	leader       wire.CurrentLeader // with some codes
+	leader       wire.CurrentLeader // set for some error codes
 	partition    request.Partition
-	// of the partition's status
+	// From the replica's status.
 	highWatermark, logStart batch.Offset
-	term                    batch.Term        // at the first look; 0: there was none yet
-	outOfRange              request.Partition // nil, or where the offset seems not to exist, or not to be what the client goes on from
-	diverging               *wire.EpochEnd    // where it has parted from what the client goes on from
+	term                    batch.Term        // at the first load; 0 before it
+	outOfRange              request.Partition // set if the offset appears out of range or divergent
+	// where the log diverges from what the client has read
+	diverging *wire.EpochEnd
 }
 
-// ask takes over what a client wants of the partition.
+// update takes the fetch position and limits from the request.
 func (p *fetchedPartition) update(requested *kmsg.FetchRequestTopicPartition) {
 	p.epoch, p.from, p.lastFetchedEpoch = requested.CurrentLeaderEpoch, batch.Offset(requested.FetchOffset), requested.LastFetchedEpoch
 	p.maxBytes = max(requested.PartitionMaxBytes, 0)
 }
 
-// planWithin plans for one partition, with room left for as many bytes. The first batch of a response is returned even
-// if it is larger than any limit, so that a consumer always gets on (KIP-74).
+// planWithin plans one partition with room bytes left in the response. The first batch of a
+// response is returned even if it exceeds every limit, so that consumers always progress (KIP-74).
 func (p *fetchedPartition) planWithin(h *Handler, room int, first bool) {
 	if !p.loaded && p.diverging == nil {
 		p.load(h)
@@ -90,7 +93,7 @@ func (p *fetchedPartition) planWithin(h *Handler, room int, first bool) {
 	}
 	limit := max(min(int(p.maxBytes), room), 0)
 	if p.sized && limit == p.limit && first == p.first {
-		return // as planned before
+		return // the previous plan still holds
 	}
 	p.sized, p.limit, p.first, p.size = true, limit, first, 0
 	if p.from >= p.highWatermark || limit == 0 && !first {
@@ -105,7 +108,7 @@ func (p *fetchedPartition) planWithin(h *Handler, room int, first bool) {
 	}
 }
 
-// look finds out how the partition is. It is watched before that, if at all, so that nothing is missed after it.
+// load reads the replica's status. Any watch is set first, so that no later change is missed.
 func (p *fetchedPartition) load(h *Handler) {
 	p.sized, p.size = false, 0
 	replica, code := h.LocalPartition(p.topic.found, p.index)
@@ -117,21 +120,21 @@ func (p *fetchedPartition) load(h *Handler) {
 		status, code = request.CheckLeader(replica, p.epoch)
 	}
 	if code == errcode.None && p.term != 0 && p.term != status.Term {
-		code = errcode.NotLeaderOrFollower // it is another leader than the one that the client began to wait for
+		code = errcode.NotLeaderOrFollower // leadership changed during the wait
 	}
 	if p.code = code; code != errcode.None {
 		return
 	}
-	begins := p.term == 0
+	firstLoad := p.term == 0
 	p.loaded, p.term = true, status.Term
-	if p.from < status.LogStart || p.from > status.NextOffset || begins && p.diverges(replica) {
+	if p.from < status.LogStart || p.from > status.NextOffset || firstLoad && p.diverges(replica) {
 		p.outOfRange = replica
 		return
 	}
 	p.partition, p.highWatermark, p.logStart = replica, status.HighWatermark, status.LogStart
 }
 
-// parts tells whether the client seems to have read what is not in the log.
+// diverges reports whether the client appears to have read records that are not in the log.
 func (p *fetchedPartition) diverges(partition request.Partition) bool {
 	if p.lastFetchedEpoch < 0 {
 		return false
@@ -140,12 +143,14 @@ func (p *fetchedPartition) diverges(partition request.Partition) bool {
 	return err != nil || !p.continuesLog(epoch, end)
 }
 
-// follows tells whether the client goes on from what is in the log, by the end of the epoch that it has read last.
+// continuesLog reports whether the client's position is consistent with the log, given the end of
+// its last fetched epoch.
 func (p *fetchedPartition) continuesLog(epoch int32, end batch.Offset) bool {
 	return p.lastFetchedEpoch < 0 || epoch == p.lastFetchedEpoch && end >= p.from
 }
 
-// settle finds the code of an offset that is outside, once the leader has confirmed that it leads.
+// confirmOutOfRange confirms leadership, then rechecks an offset that appeared out of range or
+// divergent.
 func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, h *Handler) {
 	status, code := h.ConfirmLeader(ctx, p.outOfRange, p.topic.found, p.index, p.epoch)
 	switch p.code = code; {
@@ -157,7 +162,7 @@ func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, h *Handler) {
 	}
 }
 
-// part says where the log has parted from what the client has read, or has it ask again.
+// setDiverging records where the log diverges from what the client has read, or sets an error code.
 func (p *fetchedPartition) setDiverging(status partition.Status) {
 	epoch, end, err := p.outOfRange.EpochEnd(p.lastFetchedEpoch)
 	switch {
@@ -171,7 +176,8 @@ func (p *fetchedPartition) setDiverging(status partition.Status) {
 	}
 }
 
-// failedRead is the code of a failed read. When the log has moved away from under it, the client asks again.
+// readErrorCode logs a failed read and returns its code. If the log start offset moved during the
+// read, the code is retriable.
 func (h *Handler) readErrorCode(p *fetchedPartition, err error) errcode.Code {
 	h.LogStorageError("fetch failed", p.topic.found, p.index, p.from, err)
 	if code := errcode.OfRead(err); code != errcode.OffsetOutOfRange {
@@ -180,8 +186,8 @@ func (h *Handler) readErrorCode(p *fetchedPartition, err error) errcode.Code {
 	return errcode.NotLeaderOrFollower
 }
 
-// read appends what is planned for the partition to dst, and no more, though more may be there by now: dst has room for
-// the plan.
+// read appends the planned records to dst. It reads no more than planned even if more is available
+// by now, because dst is sized for the plan.
 func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResult) {
 	if p.code != errcode.None || p.size == 0 {
 		return dst, p.result(p.code)
@@ -194,7 +200,8 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 	return read, p.result(errcode.None)
 }
 
-// splice encodes the partition and leaves its records in their files. It does nothing, and is false, when they have to be read.
+// splice encodes the partition and leaves its records to sendfile. If the records must be read
+// instead, it does nothing and returns false.
 func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.FetchResult, bool) {
 	if !c.Plain || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
@@ -217,18 +224,18 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	return result, true
 }
 
-// result is what the response says of the partition, once its records are found.
+// result returns the partition's response fields.
 func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
 	result := wire.FetchResult{Index: p.index, Code: int16(code), HighWatermark: -1, LogStartOffset: -1, Leader: p.leader, Diverging: p.diverging}
 	if code == errcode.None {
-		// The plan is newer than the status that it began with, and may reach above that high watermark.
+		// The plan is newer than the loaded status and may extend past that high watermark.
 		result.HighWatermark = int64(max(p.highWatermark, p.partition.Status().HighWatermark))
 		result.LogStartOffset = int64(p.logStart)
 	}
 	return result
 }
 
-// countRecords is how many records whole batches have.
+// countRecords returns the number of records in a sequence of whole batches.
 func countRecords(batches []byte) (records int) {
 	for {
 		h, ok := batch.ParseHeader(batches)
@@ -240,5 +247,6 @@ func countRecords(batches []byte) (records int) {
 	}
 }
 
-// spliceBytesMin is how many bytes of one partition are worth system calls of their own. Fewer are copied into the response.
+// spliceBytesMin is the smallest amount of one partition's records for which sendfile is worth its
+// system calls. Less is copied into the response.
 const spliceBytesMin = 64 << 10

@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// What is committed between the plan and the read is not in the response, but the next fetch has it; and the response
-// is whole when there is less than planned.
+// Records committed between planning and reading are left to the next fetch. The response is also
+// valid if fewer bytes are available than planned.
 func TestFetchReadsNoMoreThanPlanned(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	p := node.At("t", 0)
@@ -27,12 +27,12 @@ func TestFetchReadsNoMoreThanPlanned(t *testing.T) {
 	f := fetchCall{handler: h, version: 12, maxBytes: 1 << 20}
 	f.begin(kafkatest.Fetch(12, 0, 0))
 	if !f.plan(1) || f.planned != 161*4 {
-		t.Fatalf("planned %d bytes", f.planned)
+		t.Fatalf("planned %d bytes, want 644", f.planned)
 	}
 	p.Append(kafkatest.Plain(3, ""))
 	got, result := f.partitions[0].read(h, nil)
 	if len(got) != 161*3 || result.HighWatermark != 12 {
-		t.Errorf("%d bytes below %d", len(got), result.HighWatermark)
+		t.Errorf("read %d bytes with high watermark %d, want 483 and 12", len(got), result.HighWatermark)
 	}
 	p.Mu.Lock()
 	p.Batches = p.Batches[1:2]

@@ -13,45 +13,47 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// fetchSession is the session of a client that fetches (KIP-227): the broker remembers which partitions the client wants, and
-// a request names only those that it wants otherwise than before. A response has only those of which there is news.
+// fetchSession is an incremental fetch session (KIP-227). The broker remembers the client's
+// partitions, requests name only the changed ones, and responses contain only those with an update.
 //
-// What costs something is only what changes: a partition that had nothing to tell is watched, and not looked at again before
-// it has changed or the client wants something else of it. Until then it is not in the queue.
+// Idle partitions cost nothing per request: they are watched and stay out of the queue until they
+// change or the client updates them.
 type fetchSession = session.Session[*sessionPartitions]
 
-// sessionPartitions are the partitions of a session. They belong to the request that uses it.
+// sessionPartitions holds the partitions of a session. It belongs to the request that has acquired
+// the session.
 type sessionPartitions struct {
 	topics     map[fetchedName]*fetchedTopic
 	partitions map[sessionKey]*fetchedPartition
 	nameBytes  int
-	// queue has the partitions that may have something to tell, in the order in which they are planned. One that had records
-	// goes to its end, so that limits starve none.
+	// queue holds the partitions that may have an update, in planning order. A partition that
+	// returned records moves to the end, so that size limits starve none.
 	queue   []*fetchedPartition
 	changes *changeSet
 }
 
-// sessionKey finds a partition in a session.
+// sessionKey identifies a partition in a session.
 type sessionKey struct {
 	topic *fetchedTopic
 	index int32
 }
 
-// ofSession is what a session remembers of a partition.
+// sessionState is the part of a partition's state that outlives a request.
 type sessionState struct {
-	sentHighWatermark, sentLogStart int64 // as the client was told last; -1: it was not, or an error
+	sentHighWatermark, sentLogStart int64 // last values sent; -1 if none or after an error
 	queued, forgotten               bool
-	changes                         *changeSet        // where it is found when it has changed; nil: it is not watched
-	watched                         request.Partition // of the lock of changes
+	// receives the partition when it changes; nil if not watched
+	changes *changeSet
+	watched request.Partition // guarded by changes.mu
 }
 
-// What a partition and a topic of a session take, measured with the watch over the partition.
+// Measured memory of a session's partition, including its watch, and of a topic.
 const (
 	sessionPartitionBytes = 320
 	sessionTopicBytes     = 160
 )
 
-// sessionsBytesMax bounds what all sessions have together. It is enough for 400,000 partitions.
+// sessionsBytesMax limits the memory of all sessions. It suffices for 400,000 partitions.
 const sessionsBytesMax = 128 << 20
 
 func newSessionPartitions() *sessionPartitions {
@@ -62,7 +64,7 @@ func (s *sessionPartitions) size() session.Size {
 	return session.Size{Partitions: len(s.partitions), Bytes: int64(len(s.partitions)*sessionPartitionBytes + len(s.topics)*sessionTopicBytes + s.nameBytes)}
 }
 
-// sessionSizeOf is at most what the partitions of a request take in a session.
+// sessionSizeOf returns an upper bound on the session size for the partitions of req.
 func sessionSizeOf(req *kmsg.FetchRequest) session.Size {
 	var size session.Size
 	for i := range req.Topics {
@@ -73,7 +75,7 @@ func sessionSizeOf(req *kmsg.FetchRequest) session.Size {
 	return size
 }
 
-// update takes over what a client wants otherwise than before.
+// update applies the added, changed and forgotten partitions of req.
 func (s *sessionPartitions) update(req *kmsg.FetchRequest) {
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -130,18 +132,18 @@ func (s *sessionPartitions) forget(key sessionKey) {
 	}
 }
 
-// news tells whether the client of a session is to be told of the partition.
+// hasUpdate reports whether an incremental response must include the partition.
 func (p *fetchedPartition) hasUpdate() bool {
 	return p.code != errcode.None || p.size > 0 || p.diverging != nil ||
 		int64(p.highWatermark) != p.sentHighWatermark || int64(p.logStart) != p.sentLogStart
 }
 
-// silent tells whether the partition has nothing more to tell until it changes.
+// idle reports whether the partition can have no update until it changes.
 func (p *fetchedPartition) idle() bool {
 	return p.loaded && p.code == errcode.None && p.diverging == nil && p.from >= p.highWatermark
 }
 
-// requeue puts the partitions of a request that is answered back into the queue, for the next one.
+// requeue prepares the queue for the next request after a response.
 func (s *sessionPartitions) requeue(partitions []*fetchedPartition) {
 	queue, served := partitions[:0], []*fetchedPartition(nil)
 	for _, p := range partitions {
@@ -153,24 +155,24 @@ func (s *sessionPartitions) requeue(partitions []*fetchedPartition) {
 		default:
 			queue = append(queue, p)
 		}
-		// Nothing is kept that may be gone before the client comes again, if it ever does.
+		// Drop references to replicas and metadata: the client may never come back.
 		p.fetchPlan, p.topic.found, p.topic.view = fetchPlan{}, nil, nil
 	}
 	s.queue = append(queue, served...)
 }
 
-// fetchSessions are the sessions of all clients.
+// fetchSessions is the session cache with its lock.
 type fetchSessions struct {
 	mu    sync.Mutex
 	cache *session.Cache[*sessionPartitions]
 }
 
 func (s *fetchSessions) init(sessions int) {
-	bounds := session.Limits{Sessions: sessions, Bytes: sessionsBytesMax}
-	s.cache = session.New[*sessionPartitions](bounds, func() int32 { return 1 + rand.Int32N(math.MaxInt32) })
+	limits := session.Limits{Sessions: sessions, Bytes: sessionsBytesMax}
+	s.cache = session.New[*sessionPartitions](limits, func() int32 { return 1 + rand.Int32N(math.MaxInt32) })
 }
 
-// alone calls f while nobody else uses the cache, and frees the sessions that have ended by it.
+// withCache calls f under the lock, then frees the sessions that f returns as ended.
 func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (ended []*sessionPartitions)) {
 	s.mu.Lock()
 	ended := f(s.cache)
@@ -182,7 +184,7 @@ func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (en
 	}
 }
 
-// begin finds out which partitions a request is about, and takes its session into use, if it has one.
+// begin determines the request's partitions and acquires its session, if any.
 func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
 	var err error
@@ -211,7 +213,7 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 	return f.continueSession(req)
 }
 
-// goOn begins a request with a session.
+// continueSession is the rest of begin for a request with a session.
 func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) {
 	s := f.session.State
 	s.update(req)
@@ -223,7 +225,7 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 		case len(s.partitions) > 0 || f.full:
 			return ended
 		}
-		// There is no room for it, or nothing left in it: then Kafka, too, goes on without a session.
+		// The session is too large or empty. Like Kafka, continue without one.
 		ended = append(ended, c.End(f.session.ID())...)
 		ended = append(ended, c.Release(f.handler.Now(), f.session)...)
 		f.session = nil
@@ -244,7 +246,8 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 	return errcode.None
 }
 
-// end ends the use of the session. One whose client got no answer has ended: the client cannot know how to go on.
+// end releases the session. If no response was built, it also ends the session, because the client
+// cannot know its state.
 func (f *fetchCall) end(failed error) {
 	if f.session == nil {
 		return
@@ -258,7 +261,7 @@ func (f *fetchCall) end(failed error) {
 	})
 }
 
-// sessionID is what the client is to go on with; 0: without a session.
+// sessionID returns the session ID for the response, or 0 without a session.
 func (f *fetchCall) sessionID() int32 {
 	if f.session == nil {
 		return 0

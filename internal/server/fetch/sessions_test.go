@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// fetchedBy prints a response with the names of its topics, and returns the session in it.
+// formatSessionFetch formats a response with topic names and returns its session ID.
 func formatSessionFetch(t *testing.T, resp *kmsg.FetchResponse) (text string, id int32) {
 	t.Helper()
 	if id = resp.SessionID; resp.ErrorCode != 0 {
@@ -38,7 +38,7 @@ func formatSessionFetch(t *testing.T, resp *kmsg.FetchResponse) (text string, id
 	return strings.TrimSpace(text), id
 }
 
-// What a session is told, request after request, by name and by id.
+// Incremental responses contain exactly the partitions with updates, by topic name and by ID.
 func TestFetchSession(t *testing.T) {
 	for _, version := range []int16{7, 12, 13, 17} {
 		node := fakenode.TwoPartitions()
@@ -55,7 +55,7 @@ func TestFetchSession(t *testing.T) {
 				{nil, "t/0@9", ""},
 				{nil, "", ""},
 				{func() { node.At("u", 0).Append(kafkatest.Plain(1, "u")) }, "", "u/0:0<3[2-2]"},
-				{nil, "", "u/0:0<3[2-2]"}, // it did not say that it has them
+				{nil, "", "u/0:0<3[2-2]"}, // the client has not advanced its offset
 				{nil, "u/0@3", ""},
 				{func() { node.At("t", 1).SetStatus(func(s *partition.Status) { s.LogStart = 2 }) }, "", "t/1:0<3"},
 				{func() { node.At("t", 1).SetStatus(func(s *partition.Status) { s.Ready = false }) }, "", "t/1:6"},
@@ -78,14 +78,14 @@ func TestFetchSession(t *testing.T) {
 					t.Errorf("v%d: request %d %q: session %d, %q, want %d, %q", version, epoch, x.words, given, got, id, x.want)
 				}
 				if id = given; epoch == 0 && id <= 0 {
-					t.Fatal("no session is given")
+					t.Fatal("session ID <= 0, want a new session")
 				}
 			}
 			if id != 0 {
-				t.Error("a session without partitions goes on")
+				t.Error("session without partitions is still open, want it closed")
 			}
 			if open, size, _ := h.Server.Fetch.SessionStats(); open != 0 || size.Bytes != 0 || node.At("t", 0).Watchers()+node.At("t", 1).Watchers()+node.At("u", 0).Watchers() > 0 {
-				t.Errorf("%d sessions and %+v are left, or watches", open, size)
+				t.Errorf("%d sessions of size %+v, or watches, are left; want none", open, size)
 			}
 		})
 	}
@@ -105,10 +105,10 @@ func TestFetchSessionErrors(t *testing.T) {
 		a := try(12, 0, 0, all)
 		b := try(13, 0, 0, all)
 		if a == 0 || b == 0 || a == b {
-			t.Errorf("sessions %d and %d", a, b)
+			t.Errorf("session IDs = %d and %d, want two different sessions", a, b)
 		}
 		if third := try(12, 0, 0, all); third != 0 {
-			t.Error("there are more sessions than there may be")
+			t.Error("got a session above FetchSessionsMax, want none")
 		}
 		try(12, a, 2, "error 71")
 		try(12, a, -2, "error 71")
@@ -117,21 +117,21 @@ func TestFetchSessionErrors(t *testing.T) {
 		try(12, a, 1, "")
 		try(12, a, 1, "error 71")
 		if again := try(13, a, 0, all); again == 0 || again == a {
-			t.Errorf("session %d begins anew as %d", a, again)
+			t.Errorf("session %d restarted as %d, want a new ID", a, again)
 		}
 		try(12, a, 2, "error 70")
 		if none := try(13, b, -1, all); none != 0 {
-			t.Error("a request without a session is given one")
+			t.Error("sessionless request got a session")
 		}
 		try(13, b, 1, "error 70")
 	})
 }
 
-// A session that grows beyond what all may have together ends, and the client begins anew with what there is room for.
-func TestFetchSessionsHoldBoundedMemory(t *testing.T) {
+// A session that outgrows the cache's byte limit ends, and the client can open a smaller one.
+func TestFetchSessionEndsAtByteLimit(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		bounds := session.Limits{Sessions: 9, Bytes: 2 * (fetch.SessionPartitionBytes + fetch.SessionTopicBytes + 1)}
-		h.Server.Fetch.SetSessionCache(bounds, 5)
+		limits := session.Limits{Sessions: 9, Bytes: 2 * (fetch.SessionPartitionBytes + fetch.SessionTopicBytes + 1)}
+		h.Server.Fetch.SetSessionCache(limits, 5)
 		for _, x := range []struct {
 			epoch       int32
 			words, want string
@@ -145,18 +145,18 @@ func TestFetchSessionsHoldBoundedMemory(t *testing.T) {
 		} {
 			got, given := formatSessionFetch(t, kafkatest.Ask[*kmsg.FetchResponse](c, kafkatest.SessionFetch(12, 5, x.epoch, x.words)))
 			if got != x.want || given != x.given {
-				t.Errorf("%+v: session %d, %q", x, given, got)
+				t.Errorf("%+v: got session %d, response %q", x, given, got)
 			}
 		}
 		if n := h.Node.At("t", 0).Watchers() + h.Node.At("t", 1).Watchers(); n != 1 {
-			t.Errorf("%d partitions are watched", n)
+			t.Errorf("%d partitions watched, want 1", n)
 		}
 	})
 }
 
-// A client goes on over another connection. While one request of a session waits no other is carried out, and when the session
-// ends meanwhile it is answered nevertheless.
-func TestFetchSessionOverConnections(t *testing.T) {
+// A session can continue on another connection. While one of its requests waits, others are
+// rejected. The waiting request gets its response even if the session ends meanwhile.
+func TestFetchSessionAcrossConnections(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		other := h.Client()
@@ -171,24 +171,25 @@ func TestFetchSessionOverConnections(t *testing.T) {
 		synctest.Wait()
 		for epoch := int32(1); epoch < 3; epoch++ {
 			if got, _ := fetch(epoch, id); got != "error 71" {
-				t.Errorf("epoch %d meanwhile: %q", epoch, got)
+				t.Errorf("concurrent request at epoch %d = %q, want error 71", epoch, got)
 			}
 		}
 		if _, next := fetch(0, id); next == id || next == 0 {
-			t.Errorf("the next session is %d", next)
+			t.Errorf("next session ID = %d, want a new one", next)
 		}
 		node.At("t", 1).Append(kafkatest.Plain(1, "x"))
 		if got, _ := formatSessionFetch(t, other.Receive().(*kmsg.FetchResponse)); got != "t/1:0<4[3-3]" {
-			t.Errorf("the one that waited: %q", got)
+			t.Errorf("waiting request = %q, want t/1:0<4[3-3]", got)
 		}
 		if got, _ := fetch(2, id); got != "error 70" {
-			t.Errorf("after that: %q", got)
+			t.Errorf("request on the ended session = %q, want error 70", got)
 		}
 	})
 }
 
-// A request of a session that waits hears of what was silent when it began, and no other partition is looked at.
-func TestFetchSessionWaits(t *testing.T) {
+// A session's long poll wakes for partitions that were idle when it started, and returns only
+// those.
+func TestFetchSessionLongPoll(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	node.AddTopic("u", 100)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
@@ -227,8 +228,8 @@ func TestFetchSessionWaits(t *testing.T) {
 	})
 }
 
-// With a limit of one batch a response each partition gets its turn, whichever has the most.
-func TestFetchSessionStarvesNobody(t *testing.T) {
+// With room for one batch per response, the partitions take turns.
+func TestFetchSessionStarvesNoPartition(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 5)
 	for i := range int32(5) {
@@ -253,12 +254,13 @@ func TestFetchSessionStarvesNobody(t *testing.T) {
 			}
 		}
 		if !slices.Equal(next, []int64{10, 10, 10, 10, 10}) {
-			t.Errorf("after 50 batches the partitions are at %v", next)
+			t.Errorf("offsets after 50 batches = %v, want 10 each", next)
 		}
 	})
 }
 
-// A topic that is deleted and made anew: by name a session goes on with the new one, by id it hears that there is none.
+// After a topic is deleted and recreated, a session by name follows the new topic, and a session by
+// ID gets UNKNOWN_TOPIC_ID.
 func TestFetchSessionOfRecreatedTopic(t *testing.T) {
 	for version, want := range map[int16]string{12: "t/0:1 t/1:0<0", 13: "t/0:100 t/1:100"} {
 		node := fakenode.TwoPartitions()
@@ -284,7 +286,7 @@ func TestFetchSessionOfRecreatedTopic(t *testing.T) {
 	}
 }
 
-// A partition that could not be opened is opened after all, as another one: the session hears of that one from then on.
+// When an offline replica is replaced by a reopened one, the session watches the new replica.
 func TestFetchSessionOfReopenedPartition(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	broken := node.At("t", 0)
@@ -305,20 +307,20 @@ func TestFetchSessionOfReopenedPartition(t *testing.T) {
 		fetch(1, "t/0:0<0")
 		fetch(2, "")
 		if broken.Watchers() > 0 || node.At("t", 0).Watchers() != 1 {
-			t.Error("the wrong partition is watched")
+			t.Error("want a watch on the reopened replica only")
 		}
 	})
 }
 
-// knowledge is what a client of a session knows of each partition that it wants, by what it was told.
+// clientView is what a session's client knows about each of its partitions.
 type clientView map[string]struct {
 	offset      int64
 	high, start int64
 }
 
-// Whatever happens, and whatever a client asks for: a session tells it exactly that of which there is news, by a request without
-// a session for all that it wants at that moment.
-func TestFetchSessionAgainstFullFetches(t *testing.T) {
+// Under random changes and requests, a session returns exactly the updates that a full fetch of the
+// same partitions shows.
+func TestFetchSessionMatchesFullFetches(t *testing.T) {
 	for seed := range uint64(40) {
 		draw := rand.New(rand.NewPCG(seed, 0))
 		node := fakenode.New()
@@ -358,14 +360,14 @@ func TestFetchSessionAgainstFullFetches(t *testing.T) {
 				}
 				resp := kafkatest.Ask[*kmsg.FetchResponse](c, kafkatest.SessionFetch(version, id, epoch, words))
 				if resp.ErrorCode != 0 || resp.SessionID == 0 {
-					t.Fatalf("seed %d, step %d: error %d, session %d", seed, step, resp.ErrorCode, resp.SessionID)
+					t.Fatalf("seed %d, step %d: error %d, session %d; want no error and a session", seed, step, resp.ErrorCode, resp.SessionID)
 				}
-				want := known.news(t, c, version, epoch == 0)
+				want := known.updates(t, c, version, epoch == 0)
 				got, _ := formatSessionFetch(t, resp)
 				parts := strings.Fields(got)
 				slices.Sort(parts)
 				if !slices.Equal(parts, want) {
-					t.Fatalf("seed %d, step %d, v%d: told %q, want %q", seed, step, version, parts, want)
+					t.Fatalf("seed %d, step %d, v%d: response = %q, want %q", seed, step, version, parts, want)
 				}
 				id, epoch = resp.SessionID, epoch+1
 			}
@@ -373,7 +375,7 @@ func TestFetchSessionAgainstFullFetches(t *testing.T) {
 	}
 }
 
-// happen changes a partition, if it is there.
+// mutatePartition makes a random change to a partition, if it exists.
 func mutatePartition(draw *rand.Rand, node *fakenode.Node, place string) {
 	name, index, _ := strings.Cut(place, "/")
 	p := node.At(name, int32(index[0]-'0'))
@@ -392,8 +394,8 @@ func mutatePartition(draw *rand.Rand, node *fakenode.Node, place string) {
 	}
 }
 
-// news is what the client is to be told, sorted, and has it told.
-func (k clientView) news(t *testing.T, c *kafkatest.Client, version int16, full bool) (told []string) {
+// updates returns the sorted updates that the client should receive, and applies them to k.
+func (k clientView) updates(t *testing.T, c *kafkatest.Client, version int16, full bool) (sent []string) {
 	words := ""
 	for _, place := range slices.Sorted(maps.Keys(k)) {
 		words += fmt.Sprintf("%s@%d ", place, k[place].offset)
@@ -403,11 +405,11 @@ func (k clientView) news(t *testing.T, c *kafkatest.Client, version int16, full 
 		p := resp.Topics[i].Partitions[0]
 		if knows := k[place]; full || p.ErrorCode != 0 || len(p.RecordBatches) > 0 || p.HighWatermark != knows.high || p.LogStartOffset != knows.start {
 			text, _ := formatSessionFetch(t, &kmsg.FetchResponse{Version: version, Topics: resp.Topics[i : i+1]})
-			told = append(told, text)
+			sent = append(sent, text)
 			knows.high, knows.start = p.HighWatermark, p.LogStartOffset
 			k[place] = knows
 		}
 	}
-	slices.Sort(told)
-	return told
+	slices.Sort(sent)
+	return sent
 }

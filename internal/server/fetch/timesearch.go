@@ -11,32 +11,34 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// timeSearch looks for a record by its timestamp. Which batch has one its log knows from the headers; that one is read and looked
-// into, here, on a goroutine of the connection. A second one is read only when the log start lies within the first, and hides
-// what it was found for, or when a producer was trusted that wrote something else into a header than into its records.
+// timeSearch finds a record by timestamp. The log locates the batch by its header, and the
+// connection's goroutine reads and scans it. Another batch is read only if the match lies before
+// the log start offset, or if the header of an unvalidated batch disagrees with its records.
 type timeSearch struct {
 	handler *Handler
 	call    *request.Call
 	log     request.Partition
-	// from and end are the log start and the high watermark: what lies before the one, or from the other on, is not found.
+	// from and end are the log start offset and the high watermark. Only records in [from, end)
+	// match.
 	from, end batch.Offset
 }
 
-// errUnreadable: the records of a stored batch cannot be read. It came from a producer that was trusted.
-var errUnreadable = errors.New("the records of a batch cannot be read")
+// errUnreadable means that the records of a batch stored without validation cannot be decoded.
+var errUnreadable = errors.New("cannot decode the records of a stored batch")
 
-// searchCode is the code of a failed search.
+// searchCode returns the code for a failed search.
 func searchCode(err error) errcode.Code {
 	if errors.Is(err, errUnreadable) {
-		return errcode.InvalidRecord // and no other, as it stays so
+		return errcode.InvalidRecord // not retriable: the batch will not change
 	}
 	if c := errcode.OfRead(err); c != errcode.OffsetOutOfRange {
 		return c
 	}
-	return errcode.NotLeaderOrFollower // the log start has moved meanwhile: the client asks again
+	return errcode.NotLeaderOrFollower // the log start offset moved, and the client retries
 }
 
-// run finds the first record of at least that timestamp, or for timestampNewest the first with the largest one.
+// run returns the first record at or after timestamp. For timestampNewest it returns the first
+// record with the largest timestamp.
 func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 	best := noOffset
 	for at := s.from; ; {
@@ -65,14 +67,15 @@ func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 	}
 }
 
-// look calls see with the records of the batch at an offset until it has seen enough, and returns the header of the batch.
+// scanBatch calls see for each record of the batch at an offset until see returns true. It returns
+// the batch header.
 func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
-	at = max(at, s.from) // which may be within the batch
+	at = max(at, s.from) // the log start offset may be inside the batch
 	size, err := s.log.Available(at, 0)
 	if err != nil {
 		return batch.Header{}, err
 	}
-	// What is read counts as a part of the answer, as a fetch of it would.
+	// The read is charged to the response budget, like a fetch.
 	mem, ok := s.handler.Budgets.Responses.Reserve(int64(request.BufferSize(size)), s.call.Aborted, nil)
 	if !ok {
 		return batch.Header{}, raftgroup.ErrStopped

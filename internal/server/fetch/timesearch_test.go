@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// offsetAt asks partition 0 of topic "t" for the offset at a timestamp: code:offset@time/epoch.
+// offsetAt looks up a timestamp in partition 0 of topic "t" and returns code:offset@time/epoch.
 func offsetAt(c *kafkatest.Client, version int16, timestamp int64) string {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Version = version
@@ -31,10 +31,10 @@ func offsetAt(c *kafkatest.Client, version int16, timestamp int64) string {
 	return fmt.Sprintf("%d:%d@%d/%d", got.ErrorCode, got.Offset, got.Timestamp, got.LeaderEpoch)
 }
 
-// timed are the timestamps of a log, by offset.
+// timestampLog holds the timestamps of a log, by offset.
 type timestampLog []int64
 
-// first is the slow way: every record, one after the other.
+// first is the reference implementation: a linear scan.
 func (log timestampLog) first(start, end int, timestamp int64) string {
 	if timestamp == fetch.TimestampNewest {
 		for _, t := range log[start:end] {
@@ -49,16 +49,16 @@ func (log timestampLog) first(start, end int, timestamp int64) string {
 	return "0:-1@-1/-1"
 }
 
-// Timestamps in any order, batches of any length and codec, a log start and a high watermark anywhere: what is found is what
-// the slow way finds.
-func TestSearchByTime(t *testing.T) {
+// Lookups match a linear scan for any timestamp order, batch length, codec, log start offset and
+// high watermark.
+func TestTimestampLookupMatchesLinearScan(t *testing.T) {
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		node := fakenode.New()
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
 		var log timestampLog
-		ends := []int{0} // of batches
+		ends := []int{0} // batch end offsets
 		for range 1 + rng.IntN(12) {
 			b := rawclient.Plain(make([][]byte, 1+rng.IntN(5))...)
 			for range b.Records {
@@ -84,7 +84,8 @@ func TestSearchByTime(t *testing.T) {
 	}
 }
 
-// Each special timestamp is answered from the version on that has it. Without tiered storage two of them are nowhere.
+// Each special timestamp works from the version that introduced it. The two for tiered storage find
+// nothing.
 func TestSpecialTimestamps(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
@@ -113,8 +114,8 @@ func TestSpecialTimestamps(t *testing.T) {
 	})
 }
 
-// What cannot be read is an error of this partition, and no other harm.
-func TestSearchInDamagedBatches(t *testing.T) {
+// An unreadable batch fails only the lookup of its partition.
+func TestTimestampLookupInCorruptBatches(t *testing.T) {
 	broken := kafkatest.Plain(2, "")
 	broken[rawclient.BatchHeaderSize+3]++
 	for name, x := range map[string]struct {
@@ -123,14 +124,14 @@ func TestSearchInDamagedBatches(t *testing.T) {
 		want   string
 		logged bool
 	}{
-		"records that are none":       {kafkatest.Seal(broken), nil, "87:-1@-1/-1", true},
-		"a codec in name only":        {func() []byte { b := kafkatest.Plain(1, ""); b[22] = 4; return kafkatest.Seal(b) }(), nil, "87:-1@-1/-1", true},
-		"a bomb":                      {kafkatest.Zeros(kafkatest.Codec("gzip"), request.DecompressedBytesMax), nil, "87:-1@-1/-1", true},
-		"a disk that fails":           {kafkatest.Plain(1, ""), fakenode.ErrDisk, "56:-1@-1/-1", true},
-		"damage":                      {kafkatest.Plain(1, ""), partition.ErrCorrupt, "56:-1@-1/-1", false},
-		"a log start that has moved":  {kafkatest.Plain(1, ""), partition.ErrOutOfRange, "78:-1@-1/-1", false},
-		"a leader that was deposed":   {kafkatest.Plain(1, ""), raftgroup.ErrNotLeader, "78:-1@-1/-1", false},
-		"a partition that is stopped": {kafkatest.Plain(1, ""), raftgroup.ErrStopped, "78:-1@-1/-1", false},
+		"malformed records":             {kafkatest.Seal(broken), nil, "87:-1@-1/-1", true},
+		"codec bit without compression": {func() []byte { b := kafkatest.Plain(1, ""); b[22] = 4; return kafkatest.Seal(b) }(), nil, "87:-1@-1/-1", true},
+		"decompression bomb":            {kafkatest.Zeros(kafkatest.Codec("gzip"), request.DecompressedBytesMax), nil, "87:-1@-1/-1", true},
+		"disk error":                    {kafkatest.Plain(1, ""), fakenode.ErrDisk, "56:-1@-1/-1", true},
+		"corrupt log":                   {kafkatest.Plain(1, ""), partition.ErrCorrupt, "56:-1@-1/-1", false},
+		"log start offset moved":        {kafkatest.Plain(1, ""), partition.ErrOutOfRange, "78:-1@-1/-1", false},
+		"deposed leader":                {kafkatest.Plain(1, ""), raftgroup.ErrNotLeader, "78:-1@-1/-1", false},
+		"stopped partition":             {kafkatest.Plain(1, ""), raftgroup.ErrStopped, "78:-1@-1/-1", false},
 	} {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
@@ -144,14 +145,14 @@ func TestSearchInDamagedBatches(t *testing.T) {
 				}
 			}
 			if x.logged {
-				h.WantLog("search by time failed")
+				h.WantLog("timestamp lookup failed")
 			}
 		})
 	}
 }
 
-// A request can have each partition searched once.
-func TestSearchTwiceInOneRequest(t *testing.T) {
+// A request may look up only one timestamp per partition.
+func TestSecondTimestampLookupIsRejected(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		req := kmsg.NewPtrListOffsetsRequest()
 		req.Version = 7

@@ -7,10 +7,11 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// deleteGroups answers DeleteGroups, version 0 to 3: each group by itself, with all its offsets.
+// DeleteGroups handles DeleteGroups v0-3. Each consumer group is deleted independently, with all
+// its offsets.
 func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) error {
 	errs := make([]error, len(req.Groups))
-	const response, row = 16, 128 // more than the fixed parts of each
+	const response, row = 16, 128 // upper bounds on the fixed parts
 	size := response
 	request.Parallel(len(errs), func(i int) { errs[i] = h.coordinator.Delete(callerOf(c), req.Groups[i]) })
 	for _, id := range req.Groups {

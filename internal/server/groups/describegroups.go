@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// describeGroups answers DescribeGroups, version 0 to 6. A group that does not exist is dead, and an error from version 6 on
-// (KIP-1043). Each is described once, however often it is asked for.
+// DescribeGroups handles DescribeGroups v0-6. An unknown consumer group is reported as Dead, and
+// from v6 also as an error (KIP-1043). A duplicate gets one row.
 func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsRequest) error {
 	slices.Sort(req.Groups)
 	ids := slices.Compact(req.Groups)
@@ -24,7 +24,7 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 		}
 		rows[i] = describedGroup(ids[i], found, err)
 	})
-	const response, row, member = 16, 128, 32 // more than the fixed parts of each
+	const response, row, member = 16, 128, 32 // upper bounds on the fixed parts
 	size := response
 	for i, id := range ids {
 		size += row + 2*len(id) + len(rows[i].State) + len(rows[i].ProtocolType) + len(rows[i].Protocol)

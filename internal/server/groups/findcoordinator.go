@@ -13,14 +13,14 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// The kinds of coordinator that a client may look for.
+// Coordinator types in a FindCoordinator request.
 const (
 	coordinatorGroup       = 0
 	coordinatorTransaction = 1
 )
 
-// findCoordinator answers FindCoordinator, version 0 to 6. Nothing coordinates transactions, and no answer to who looks for that may
-// be retriable: a client would ask again for a minute before it told its user.
+// FindCoordinator handles FindCoordinator v0-6. Transactions are not supported, and that error must
+// be fatal: on a retriable one, clients would retry for a minute before reporting it.
 func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequest) error {
 	switch req.CoordinatorType {
 	case coordinatorGroup:
@@ -38,7 +38,7 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 	}
 }
 
-// found is where a coordinator is, or why none is known.
+// coordinatorResult is a coordinator's broker, or an error.
 type coordinatorResult struct {
 	broker metadata.Broker
 	code   errcode.Code
@@ -49,8 +49,8 @@ func sameForAll(f coordinatorResult) func(string) coordinatorResult {
 	return func(string) coordinatorResult { return f }
 }
 
-// findGroups says where the coordinators of groups are: on the leaders of the partitions that keep them. The first who asks has
-// the topic created.
+// findGroupCoordinators returns for each consumer group the leader of its __consumer_offsets
+// partition. The first request creates that topic.
 func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
@@ -64,30 +64,30 @@ func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinat
 		leader := h.Node.Leadership(topic, partition)
 		at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == leader.Leader })
 		if !leader.Ready || at < 0 {
-			return coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader at the moment", partition, topic.Name)}
+			return coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader", partition, topic.Name)}
 		}
 		return coordinatorResult{broker: brokers[at]}
 	})
 }
 
-// offsetsTopic finds the topic of all groups, or has it created.
+// offsetsTopic returns __consumer_offsets, creating it if necessary.
 func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	topic, err := h.Node.OffsetsTopic(ctx)
 	if err != nil {
-		if unsaid, now := h.StorageErrorLog.Due(h.Now()); now {
-			h.Log.Error("no consumer group can work: its topic cannot be created", "topic", metadata.OffsetsTopic, "err", err, "similar", unsaid)
+		if suppressed, due := h.StorageErrorLog.Due(h.Now()); due {
+			h.Log.Error("failed to create the offsets topic; consumer groups are unavailable", "topic", metadata.OffsetsTopic, "err", err, "suppressed", suppressed)
 		}
 	}
 	return topic, err
 }
 
-// answerCoordinators answers with a row for each key that is asked for; before version 4 there is one key, and no row.
+// replyCoordinators responds with one row per key. Before v4 there is a single key and no rows.
 func (h *Handler) replyCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest, find func(key string) coordinatorResult) error {
 	keys := req.CoordinatorKeys
 	if c.Version() < 4 {
 		keys = []string{req.CoordinatorKey}
 	}
-	const response, row = 32, 32 // more than the fixed parts of each
+	const response, row = 32, 32 // upper bounds on the fixed parts
 	size, all := response, make([]coordinatorResult, len(keys))
 	for i, key := range keys {
 		all[i] = find(key)
@@ -113,9 +113,9 @@ func (h *Handler) replyCoordinators(c *request.Call, req *kmsg.FindCoordinatorRe
 	})
 }
 
-// transactionsRefused is the code with which a client gives up at once and shows its user the text. librdkafka, which uses
-// version 2, asks again for a minute unless it is 53. Java, from version 4 on, shows the text of any other one; for 53 it
-// speaks of missing rights.
+// noTransactionsCode returns the code that makes a client fail at once and show the message.
+// librdkafka (v2) retries for a minute on any code but 53. Java (v4 and later) shows the message
+// for other codes, but reports 53 as an authorization failure.
 func noTransactionsCode(version int16) errcode.Code {
 	if version < 4 {
 		return errcode.TransactionalIDNotAllowed
@@ -123,10 +123,11 @@ func noTransactionsCode(version int16) errcode.Code {
 	return errcode.UnsupportedVersion
 }
 
-// nameCoordinator answers version 3 with this node, which then refuses InitProducerId. sarama uses this version, and asks
-// again for five seconds whatever the error is. Java 2.4 to 2.8 use it too, and show no text of ours in either case.
+// replySelfAsCoordinator names this node in a v3 response, so that InitProducerId then fails.
+// sarama uses v3 and retries any error here for five seconds. Java 2.4 to 2.8 also use v3, and show
+// the broker's message in neither case.
 func replySelfAsCoordinator(c *request.Call, here metadata.Broker) error {
-	const response = 32 // more than the fixed parts
+	const response = 32 // upper bound on the fixed part
 	return c.Reply(response+len(here.Host), func() kmsg.Response {
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		resp.NodeID, resp.Host, resp.Port = here.ID, here.Host, here.Port

@@ -23,37 +23,37 @@ func TestFindGroupCoordinator(t *testing.T) {
 			}
 		}
 		if len(node.Created) != 1 {
-			t.Errorf("created are %+v", node.Created)
+			t.Errorf("created topics = %+v, want only __consumer_offsets", node.Created)
 		}
 		for i := range int32(5) {
 			node.SetLeader(metadata.OffsetsTopic, i, -1, 4)
 		}
 		for v := int16(0); v <= 6; v++ {
 			if a := kafkatest.FindCoordinator(c, v, "g"); a.ErrorCode != int16(errcode.CoordinatorNotAvailable) || a.NodeID != -1 {
-				t.Errorf("v%d without a leader: %+v", v, a)
+				t.Errorf("v%d without a leader: row = %+v, want COORDINATOR_NOT_AVAILABLE", v, a)
 			}
 		}
 	})
 }
 
-// Whoever looks for a coordinator that there is not is told so for good.
-func TestFindNoCoordinator(t *testing.T) {
+// Coordinator types other than consumer groups get a fatal error.
+func TestUnsupportedCoordinatorTypesAreFatal(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for v := int16(1); v <= 6; v++ { // version 0 is for groups
+		for v := int16(1); v <= 6; v++ { // v0 has no coordinator type
 			for kind, want := range map[int8]struct {
 				code int16
 				text string
 			}{1: {53, "no transactions: remove transactional.id"}, 2: {42, "type 2"}, -1: {42, "type -1"}} {
-				if kind == 1 && v > 3 { // the code with which Java shows the text
+				if kind == 1 && v > 3 { // Java shows the message for this code
 					want.code = 35
 				}
 				req := kmsg.NewPtrFindCoordinatorRequest()
 				req.Version, req.CoordinatorType, req.CoordinatorKey, req.CoordinatorKeys = v, kind, "k", []string{"k", "l"}
 				resp := kafkatest.Ask[*kmsg.FindCoordinatorResponse](c, req)
 				rows := resp.Coordinators
-				if kind == 1 && v == 3 { // this node, which refuses what comes next
+				if kind == 1 && v == 3 { // names this node, which then rejects InitProducerId
 					if here := h.Node.Brokers()[0]; resp.ErrorCode != 0 || resp.NodeID != here.ID || resp.Host != here.Host || resp.Port != here.Port {
-						t.Errorf("v3 of a transaction: %+v", resp)
+						t.Errorf("v3 transaction coordinator = %+v, want this node", resp)
 					}
 					continue
 				}
@@ -65,7 +65,7 @@ func TestFindNoCoordinator(t *testing.T) {
 				}
 				for _, row := range rows {
 					if row.ErrorCode != want.code || row.NodeID != -1 || row.Port != -1 || !strings.Contains(*row.ErrorMessage, want.text) {
-						t.Errorf("v%d type %d: %+v", v, kind, row)
+						t.Errorf("v%d type %d: unexpected row %+v", v, kind, row)
 					}
 				}
 			}

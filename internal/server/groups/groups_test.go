@@ -22,8 +22,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// No list is given while some groups would be in nobody's: their partition is not taken over yet, or has no leader.
-func TestNoListWithoutCoordinator(t *testing.T) {
+// ListGroups fails while a partition of __consumer_offsets is not loaded or has no leader, since no
+// node would list its consumer groups.
+func TestListGroupsFailsWhileACoordinatorIsMissing(t *testing.T) {
 	node := fakenode.New()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		want := func(when string, want errcode.Code) {
@@ -33,7 +34,7 @@ func TestNoListWithoutCoordinator(t *testing.T) {
 			}
 		}
 		kafkatest.FindCoordinator(c, 4, "g")
-		want("not taken over", errcode.CoordinatorLoadInProgress)
+		want("not loaded", errcode.CoordinatorLoadInProgress)
 		h.Coordinator.Start()
 		defer h.Coordinator.Close()
 		want("loaded", errcode.None)
@@ -44,7 +45,7 @@ func TestNoListWithoutCoordinator(t *testing.T) {
 	})
 }
 
-// joined has a member join a group of its own, and returns its answer to the last JoinGroup.
+// join joins a consumer group as its only member and returns the final JoinGroup response.
 func join(c *kafkatest.Client, version int16, group string, instance *string) *kmsg.JoinGroupResponse {
 	c.T.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
@@ -55,7 +56,7 @@ func join(c *kafkatest.Client, version int16, group string, instance *string) *k
 	}
 	a := kafkatest.Ask[*kmsg.JoinGroupResponse](c, req)
 	if again := version >= 4 && instance == nil; (a.ErrorCode == int16(errcode.MemberIDRequired)) != again {
-		c.T.Errorf("v%d: first answer %+v", version, a)
+		c.T.Errorf("v%d: first JoinGroup = %+v, want MEMBER_ID_REQUIRED only for dynamic members from v4", version, a)
 	} else if again {
 		req.MemberID = a.MemberID
 		a = kafkatest.Ask[*kmsg.JoinGroupResponse](c, req)
@@ -63,7 +64,7 @@ func join(c *kafkatest.Client, version int16, group string, instance *string) *k
 	return a
 }
 
-// A member joins, gets its assignment, lives, is described and leaves, by each version of each request.
+// A member joins, syncs, heartbeats, is described and leaves, in every API version.
 func TestGroupEveryVersion(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for v := int16(0); v <= 9; v++ {
@@ -75,49 +76,49 @@ func TestGroupEveryVersion(t *testing.T) {
 			a := join(c, v, group, instance)
 			if a.ErrorCode != 0 || a.Generation != 1 || a.LeaderID != a.MemberID || !strings.HasPrefix(a.MemberID, "test-") && instance == nil ||
 				len(a.Members) != 1 || string(a.Members[0].ProtocolMetadata) != "subscription "+*a.Protocol || v >= 7 && *a.ProtocolType != "consumer" {
-				t.Fatalf("v%d: join: %+v", v, a)
+				t.Fatalf("v%d: unexpected JoinGroup response %+v", v, a)
 			}
 			sync := kmsg.NewPtrSyncGroupRequest()
 			sync.Version, sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = min(v, 5), group, a.MemberID, 1, instance
 			sync.ProtocolType, sync.Protocol = a.ProtocolType, a.Protocol
 			sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: a.MemberID, MemberAssignment: []byte("all of it")}}
 			if a := kafkatest.Ask[*kmsg.SyncGroupResponse](c, sync); a.ErrorCode != 0 || string(a.MemberAssignment) != "all of it" {
-				t.Fatalf("v%d: sync: %+v", v, a)
+				t.Fatalf("v%d: SyncGroup = %+v, want the assignment", v, a)
 			}
 			beat := kmsg.NewPtrHeartbeatRequest()
 			beat.Version, beat.Group, beat.MemberID, beat.Generation = min(v, 4), group, a.MemberID, 1
 			if a := kafkatest.Ask[*kmsg.HeartbeatResponse](c, beat); a.ErrorCode != 0 {
-				t.Errorf("v%d: heartbeat: %+v", v, a)
+				t.Errorf("v%d: Heartbeat = %+v, want no error", v, a)
 			}
 			describe := kmsg.NewPtrDescribeGroupsRequest()
 			describe.Version, describe.Groups = min(v, 6), []string{group, group}
 			d := kafkatest.Ask[*kmsg.DescribeGroupsResponse](c, describe).Groups
 			if len(d) != 1 || d[0].State != "Stable" || d[0].Protocol != *a.Protocol || len(d[0].Members) != 1 || d[0].Members[0].ClientHost != "/pipe" ||
 				string(d[0].Members[0].MemberAssignment) != "all of it" {
-				t.Errorf("v%d: described as %+v", v, d)
+				t.Errorf("v%d: DescribeGroups = %+v, want one stable group with the member", v, d)
 			}
 			leave := kmsg.NewPtrLeaveGroupRequest()
 			leave.Version, leave.Group, leave.MemberID = min(v, 5), group, a.MemberID
 			leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: "nobody"}, {MemberID: a.MemberID}}
 			l := kafkatest.Ask[*kmsg.LeaveGroupResponse](c, leave)
 			if l.ErrorCode != 0 || v >= 3 && (l.Members[0].ErrorCode != int16(errcode.UnknownMemberID) || l.Members[1].ErrorCode != 0) {
-				t.Errorf("v%d: leave: %+v", v, l)
+				t.Errorf("v%d: LeaveGroup = %+v, want only the unknown member to fail", v, l)
 			}
 			if a := kafkatest.Ask[*kmsg.HeartbeatResponse](c, beat); a.ErrorCode != int16(errcode.UnknownMemberID) {
-				t.Errorf("v%d: heartbeat of who has left: %+v", v, a)
+				t.Errorf("v%d: Heartbeat after leaving = %+v, want UNKNOWN_MEMBER_ID", v, a)
 			}
 		}
 	})
 }
 
-// Members that wait for the others of their group, for minutes, hold nothing that those need to come.
-func TestMembersThatWaitHoldNothing(t *testing.T) {
+// Members that wait for a rebalance hold no memory that the other members need to join.
+func TestWaitingMembersHoldNoMemory(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		wantNothingLent := func(what string) {
+		wantNothingReserved := func(what string) {
 			t.Helper()
 			synctest.Wait()
 			if mem := h.Server.Budgets.Decoded.Reserved(); mem != 0 {
-				t.Errorf("%s: %d bytes are lent", what, mem)
+				t.Errorf("%s: %d bytes reserved, want 0", what, mem)
 			}
 		}
 		clients := []*kafkatest.Client{c, h.Client()}
@@ -128,7 +129,7 @@ func TestMembersThatWaitHoldNothing(t *testing.T) {
 		for _, c := range clients {
 			c.Send(join)
 		}
-		wantNothingLent("while members join")
+		wantNothingReserved("while members join")
 		for _, c := range clients {
 			a := c.Receive().(*kmsg.JoinGroupResponse)
 			if a.MemberID == a.LeaderID {
@@ -138,12 +139,13 @@ func TestMembersThatWaitHoldNothing(t *testing.T) {
 			sync.Group, sync.MemberID, sync.Generation = "g", a.MemberID, a.Generation
 			sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberAssignment: make([]byte, 20_000)}}
 			c.Send(sync)
-			wantNothingLent("while a member waits for its assignment")
+			wantNothingReserved("while a member waits for its assignment")
 		}
 	})
 }
 
-// offsetsOf asks for offsets of a group: of partitions of a topic, or with none of them all. It returns a line.
+// offsetsOf fetches and formats a consumer group's offsets for the given partitions, or all if none
+// is given.
 func offsetsOf(c *kafkatest.Client, version int16, group, topic string, partitions ...int32) string {
 	c.T.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
@@ -167,7 +169,7 @@ func offsetsOf(c *kafkatest.Client, version int16, group, topic string, partitio
 	for _, g := range resp.Groups {
 		line = fmt.Sprint(g.ErrorCode)
 		for _, t := range g.Topics {
-			if t.Topic == "" { // it is named by its id
+			if t.Topic == "" { // named by ID
 				t.Topic = strings.TrimRight(string(t.TopicID[:15]), "\x00")
 			}
 			for _, p := range t.Partitions {
@@ -187,7 +189,7 @@ func TestOffsetsEveryVersion(t *testing.T) {
 				unknown, nothing = errcode.UnknownTopicID, `0 nowhere/0:100:-1:""`
 			}
 			if got := offsetsOf(c, v, group, "t", 0); got != `0 t/0:0:-1:""` {
-				t.Errorf("v%d: of an unknown group: %s", v, got)
+				t.Errorf("v%d: unknown group: offsets = %s, want -1 and no error", v, got)
 			}
 			want := []int16{int16(errcode.UnknownTopicOrPartition), 0, int16(errcode.UnknownTopicOrPartition), int16(unknown), int16(unknown), int16(unknown)}
 			if got := kafkatest.Commit(c, v, group, 40+int64(v), -1, 1, 2); !slices.Equal(got, want) {
@@ -198,18 +200,18 @@ func TestOffsetsEveryVersion(t *testing.T) {
 				t.Errorf("v%d: %s", v, got)
 			}
 			if got := offsetsOf(c, v, group, "nowhere", 0); got != nothing {
-				t.Errorf("v%d: of an unknown topic: %s", v, got)
+				t.Errorf("v%d: unknown topic: unexpected offsets %s", v, got)
 			}
 			if got := offsetsOf(c, v, group, ""); v >= 2 && got != "0 "+committed {
-				t.Errorf("v%d: all: %s", v, got)
+				t.Errorf("v%d: all offsets = %s, want the committed one", v, got)
 			}
 		}
 	})
 }
 
-// What was committed for a topic that is deleted is gone, also when there is another one of that name. A node that may be behind
-// does not say so.
-func TestOffsetsOfDeletedTopics(t *testing.T) {
+// Offsets of a deleted topic are not returned, even if the name is reused. A node that cannot
+// confirm its metadata returns NOT_COORDINATOR instead.
+func TestOffsetsOfDeletedTopicsAreOmitted(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		if codes := kafkatest.Commit(c, 8, "g", 5, 0); codes[0] != 0 {
 			t.Fatal(codes)
@@ -219,14 +221,14 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 		h.Node.RefreshFunc = func() error { return raftgroup.ErrNotLeader }
 		h.Node.Mu.Unlock()
 		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
-			t.Errorf("while nobody knows: %s", got)
+			t.Errorf("unconfirmed metadata: response = %s, want 16", got)
 		}
 		h.Node.Mu.Lock()
 		h.Node.RefreshFunc = nil
 		h.Node.Mu.Unlock()
-		for _, when := range []string{"deleted", "made anew"} {
+		for _, when := range []string{"deleted", "recreated"} {
 			if got, all := offsetsOf(c, 8, "g", "t", 0), offsetsOf(c, 8, "g", ""); got != `0 t/0:0:-1:""` || all != "0" {
-				t.Errorf("%s: %s, all: %s", when, got, all)
+				t.Errorf("%s: offsets = %s, all offsets = %s; want none", when, got, all)
 			}
 			if when == "deleted" {
 				h.Node.Mu.Lock()
@@ -237,8 +239,9 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 	})
 }
 
-// A request for several groups takes a while: what a later one has committed for a topic that was made meanwhile is there.
-func TestOffsetsOfTopicMadeMeanwhile(t *testing.T) {
+// In a request for several consumer groups, a later group's offsets include a topic that was
+// created during the request.
+func TestOffsetFetchSeesTopicCreatedDuringRequest(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		if codes := kafkatest.Commit(c, 8, "a", 5, 0); codes[0] != 0 {
 			t.Fatal(codes)
@@ -270,8 +273,9 @@ func TestOffsetsOfTopicMadeMeanwhile(t *testing.T) {
 	})
 }
 
-// Groups are listed by state and type, described when there are none, and deleted with their offsets.
-func TestGroupsAdministered(t *testing.T) {
+// Consumer groups are listed by state and type, described as Dead if unknown, and deleted with
+// their offsets.
+func TestListDescribeAndDeleteGroups(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		kafkatest.Commit(c, 8, "empty", 5, 0, 1)
 		join(c, 9, "busy", nil)
@@ -296,10 +300,10 @@ func TestGroupsAdministered(t *testing.T) {
 			}
 		}
 		if got := list(5, []string{"empty"}, []string{"Classic"}); len(got) != 1 {
-			t.Errorf("the empty ones are %v", got)
+			t.Errorf("empty groups = %v, want one", got)
 		}
 		if got := list(5, nil, []string{"consumer"}); len(got) != 0 {
-			t.Errorf("of another type are %v", got)
+			t.Errorf("groups of type consumer = %v, want none", got)
 		}
 		for v := int16(0); v <= 6; v++ {
 			req := kmsg.NewPtrDescribeGroupsRequest()
@@ -315,7 +319,7 @@ func TestGroupsAdministered(t *testing.T) {
 			t.Errorf("%+v", a)
 		}
 		if got := offsetsOf(c, 8, "empty", ""); got != `0 t/0:0:5:"note"` {
-			t.Errorf("after one is deleted: %s", got)
+			t.Errorf("offsets after deleting partition 1 = %s, want only partition 0", got)
 		}
 		offsets.Group = "none"
 		if a := kafkatest.Ask[*kmsg.OffsetDeleteResponse](c, offsets); a.ErrorCode != int16(errcode.GroupIDNotFound) {
@@ -336,9 +340,9 @@ func TestGroupsAdministered(t *testing.T) {
 	})
 }
 
-// Who waits for the rest of a group is told to look for another coordinator when the server stops, and so is everybody whose
-// coordinator is none.
-func TestGroupsWithoutCoordinator(t *testing.T) {
+// Requests get NOT_COORDINATOR if this node is not the coordinator, and so does a waiting JoinGroup
+// when the server stops.
+func TestNonCoordinatorRejectsGroupRequests(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for i := range int32(5) {
 			h.Node.At(metadata.OffsetsTopic, i).SetStatus(func(s *partition.Status) { s.Ready = false })
@@ -346,18 +350,18 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 		synctest.Wait()
 		for v := int16(1); v <= 10; v++ {
 			if codes := kafkatest.Commit(c, v, "g", 5, 0); codes[0] != int16(errcode.NotCoordinator) {
-				t.Errorf("v%d: commit: %v", v, codes)
+				t.Errorf("v%d: commit = %v, want NOT_COORDINATOR", v, codes)
 			}
 			want := "16"
-			if v == 1 { // there is no other place for it
+			if v == 1 { // v1 has only per-partition error codes
 				want = `0 t/0:16:-1:""`
 			}
 			if got := offsetsOf(c, v, "g", "t", 0); got != want {
-				t.Errorf("v%d: fetch: %s", v, got)
+				t.Errorf("v%d: OffsetFetch = %s, want NOT_COORDINATOR", v, got)
 			}
 		}
 		h.Node.At(metadata.OffsetsTopic, 0).SetStatus(func(s *partition.Status) { s.Ready, s.Term = true, 9 })
-		h.Node.AddTopic("v", 1) // the node hears of changes by this
+		h.Node.AddTopic("v", 1) // wakes the coordinator
 		synctest.Wait()
 		other := h.Client()
 		defer other.Close()
@@ -366,65 +370,65 @@ func TestGroupsWithoutCoordinator(t *testing.T) {
 		req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 		req.InstanceID = kmsg.StringPtr("instance")
 		req.Version = 5
-		answered := make(chan kmsg.Response, 1)
-		go func() { answered <- kafkatest.Ask[kmsg.Response](other, req) }()
+		responses := make(chan kmsg.Response, 1)
+		go func() { responses <- kafkatest.Ask[kmsg.Response](other, req) }()
 		synctest.Wait()
-		if len(answered) > 0 {
-			t.Fatalf("a join does not wait: %+v", <-answered)
+		if len(responses) > 0 {
+			t.Fatalf("JoinGroup = %+v, want it to wait", <-responses)
 		}
 		h.Cancel()
-		if a := (<-answered).(*kmsg.JoinGroupResponse); a.ErrorCode != int16(errcode.NotCoordinator) {
-			t.Errorf("join when the server stops: %+v", a)
+		if a := (<-responses).(*kmsg.JoinGroupResponse); a.ErrorCode != int16(errcode.NotCoordinator) {
+			t.Errorf("JoinGroup at shutdown = %+v, want NOT_COORDINATOR", a)
 		}
 	})
 }
 
-// While groups are loaded members are told what makes them go on, and not give up.
-func TestGroupsAreLoaded(t *testing.T) {
+// While the coordinator loads, members get codes that clients do not treat as fatal.
+func TestLoadingCoordinatorReturnsRetriableErrors(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		kafkatest.Commit(c, 8, "d", 5, 0) // it is in partition 0
+		kafkatest.Commit(c, 8, "d", 5, 0) // group d maps to partition 0
 		p := h.Node.At(metadata.OffsetsTopic, 0)
 		p.Mu.Lock()
 		p.ReadErr = fakenode.ErrDisk
 		p.Mu.Unlock()
 		p.SetStatus(func(s *partition.Status) { s.Term++ })
-		h.Node.AddTopic("v", 1) // the node hears of changes by this
+		h.Node.AddTopic("v", 1) // wakes the coordinator
 		synctest.Wait()
 		beat, sync := kmsg.NewPtrHeartbeatRequest(), kmsg.NewPtrSyncGroupRequest()
 		beat.Group, sync.Group = "d", "d"
 		if a := kafkatest.Ask[*kmsg.HeartbeatResponse](c, beat); a.ErrorCode != 0 {
-			t.Errorf("heartbeat: code %d", a.ErrorCode)
+			t.Errorf("Heartbeat: code = %d, want 0", a.ErrorCode)
 		}
 		if a := kafkatest.Ask[*kmsg.SyncGroupResponse](c, sync); a.ErrorCode != int16(errcode.RebalanceInProgress) {
-			t.Errorf("sync: code %d", a.ErrorCode)
+			t.Errorf("SyncGroup: code = %d, want REBALANCE_IN_PROGRESS", a.ErrorCode)
 		}
 		if codes := kafkatest.Commit(c, 8, "d", 5, 0); codes[0] != int16(errcode.CoordinatorLoadInProgress) {
-			t.Errorf("commit: %v", codes)
+			t.Errorf("commit = %v, want COORDINATOR_LOAD_IN_PROGRESS", codes)
 		}
 		h.WantLog("reloading consumer group state", fakenode.ErrDisk.Error())
 	})
 }
 
-// Clients read the topic of the groups, and do nothing else to it.
-func TestInternalTopic(t *testing.T) {
+// Clients cannot write to, truncate or grow __consumer_offsets, or give it a retention.
+func TestOffsetsTopicIsReadOnlyForClients(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		meta1 := kafkatest.Ask[*kmsg.MetadataResponse](c, kafkatest.Metadata(9, metadata.OffsetsTopic, "t"))
 		if !meta1.Topics[0].IsInternal || meta1.Topics[1].IsInternal {
-			t.Errorf("metadata: %+v", meta1.Topics)
+			t.Errorf("topics = %+v, want only __consumer_offsets internal", meta1.Topics)
 		}
 		a := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.Produce(9, -1, map[string][][]byte{metadata.OffsetsTopic: {kafkatest.Plain(1, "x")}}))
 		if code := a.Topics[0].Partitions[0].ErrorCode; code != int16(errcode.InvalidTopic) {
-			t.Errorf("produce: code %d", code)
+			t.Errorf("Produce: code = %d, want INVALID_TOPIC_EXCEPTION", code)
 		}
 		trim := kmsg.NewPtrDeleteRecordsRequest()
 		trim.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: metadata.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
 		if code := kafkatest.Ask[*kmsg.DeleteRecordsResponse](c, trim).Topics[0].Partitions[0].ErrorCode; code != int16(errcode.InvalidTopic) {
-			t.Errorf("delete records: code %d", code)
+			t.Errorf("DeleteRecords: code = %d, want INVALID_TOPIC_EXCEPTION", code)
 		}
 		grow := kmsg.NewPtrCreatePartitionsRequest()
 		grow.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: metadata.OffsetsTopic, Count: 100}}
 		if code := kafkatest.Ask[*kmsg.CreatePartitionsResponse](c, grow).Topics[0].ErrorCode; code != int16(errcode.InvalidTopic) {
-			t.Errorf("create partitions: code %d", code)
+			t.Errorf("CreatePartitions: code = %d, want INVALID_TOPIC_EXCEPTION", code)
 		}
 		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: metadata.OffsetsTopic}}

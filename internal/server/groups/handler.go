@@ -21,20 +21,21 @@ func New(env *request.Env, coord *coordinator.Coordinator) *Handler {
 	return &Handler{Env: env, coordinator: coord}
 }
 
-// caller says how long to wait for a coordinator.
+// callerOf returns the signals that end a wait for the coordinator.
 func callerOf(c *request.Call) coordinator.Caller {
 	return coordinator.Caller{Stopping: c.Stopping, Aborted: c.Aborted}
 }
 
-// patient is caller for a request that may be answered in minutes, and of which nothing is used after that: it holds no memory then
-// that others need, who may be those it waits for.
+// longWaitCallerOf is callerOf for a request that may wait for minutes and does not use its decoded
+// form afterwards. It releases that memory before the wait, because the members it waits for may
+// need it.
 func longWaitCallerOf(c *request.Call) coordinator.Caller {
 	caller := callerOf(c)
 	caller.Taken = c.DecodedMem.Release
 	return caller
 }
 
-// text is what a string that may be null holds.
+// orEmpty returns the value of a nullable string, or "" for null.
 func orEmpty(s *string) string {
 	if s == nil {
 		return ""

@@ -11,13 +11,14 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// heartbeat answers Heartbeat, version 0 to 4. By REBALANCE_IN_PROGRESS (27) a member learns that it has to join again.
+// Heartbeat handles Heartbeat v0-4. REBALANCE_IN_PROGRESS (27) tells a member to rejoin.
 func (h *Handler) Heartbeat(c *request.Call, req *kmsg.HeartbeatRequest) error {
 	err := h.coordinator.Heartbeat(callerOf(c), classic.Membership{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 	})
 	if errors.Is(err, coordinator.ErrLoading) {
-		err = nil // as in Kafka: its client gives up at this code, and the session begins anew with the coordinator
+		// as in Kafka: the code is fatal to the Java client, and loading restarts the session
+		err = nil
 	}
 	const size = 16
 	return c.Reply(size, func() kmsg.Response {

@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// joinGroup answers JoinGroup, version 0 to 9, when the group has all its members: it may take as long as the slowest of them.
-// Meanwhile nothing else on the connection is answered, as in Kafka.
+// JoinGroup handles JoinGroup v0-9. It responds once all members have joined, which takes as long
+// as the slowest one. As in Kafka, the connection serves no other request meanwhile.
 func (h *Handler) JoinGroup(c *request.Call, req *kmsg.JoinGroupRequest) error {
 	j := classic.Join{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID,
@@ -21,7 +21,7 @@ func (h *Handler) JoinGroup(c *request.Call, req *kmsg.JoinGroupRequest) error {
 		NeedID:  c.Version() >= 4 && req.InstanceID == nil,
 		CanSkip: c.Version() >= 9,
 	}
-	if c.Version() == 0 { // it has no timeout of its own
+	if c.Version() == 0 { // v0 has no rebalance timeout
 		j.RebalanceTimeout = j.SessionTimeout
 	}
 	if req.Reason != nil {
@@ -30,9 +30,9 @@ func (h *Handler) JoinGroup(c *request.Call, req *kmsg.JoinGroupRequest) error {
 	for i, p := range req.Protocols {
 		j.Protocols[i] = classic.Protocol{Name: p.Name, Metadata: p.Metadata}
 	}
-	requested := req.MemberID // all that is used of the request from here on
+	requested := req.MemberID // the only part of req that is used after the wait
 	joined := h.coordinator.Join(longWaitCallerOf(c), &j)
-	const response, member = 64, 16 // more than the fixed parts of each
+	const response, member = 64, 16 // upper bounds on the fixed parts
 	size := response + len(joined.ProtocolType) + len(joined.Protocol) + len(joined.Leader) + len(joined.Member) + len(requested)
 	for i := range joined.Members {
 		m := &joined.Members[i]
@@ -59,7 +59,7 @@ func (h *Handler) JoinGroup(c *request.Call, req *kmsg.JoinGroupRequest) error {
 	})
 }
 
-// hostText is an address as Kafka shows where a member is: without the port, and with a slash where Java has the name.
+// hostText formats a member's address as Kafka does: a slash and the host, without the port.
 func hostText(a net.Addr) string {
 	host, _, err := net.SplitHostPort(a.String())
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// leaveGroup answers LeaveGroup, version 0 to 5: one member, and from version 3 on several (KIP-345), each with an error of its own.
+// LeaveGroup handles LeaveGroup v0-5. From v3 a request can name several members (KIP-345), each
+// with its own error code.
 func (h *Handler) LeaveGroup(c *request.Call, req *kmsg.LeaveGroupRequest) error {
 	single := c.Version() < 3
 	leaving := make([]classic.Leaving, len(req.Members), len(req.Members)+1)
@@ -22,7 +23,7 @@ func (h *Handler) LeaveGroup(c *request.Call, req *kmsg.LeaveGroupRequest) error
 	if single && err == nil {
 		err = members[0]
 	}
-	const response, member = 16, 16 // more than the fixed parts of each
+	const response, member = 16, 16 // upper bounds on the fixed parts
 	size := response
 	for i := range leaving {
 		size += member + len(leaving[i].Member) + len(orEmpty(leaving[i].Instance))

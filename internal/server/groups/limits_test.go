@@ -18,7 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// Ten thousand members, each on its connection, become one group and get their assignments. Another group commits meanwhile.
+// Ten thousand members, each on its own connection, form one consumer group and get their
+// assignments, while another group commits.
 func TestTenThousandMembers(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
@@ -33,14 +34,14 @@ func TestTenThousandMembers(t *testing.T) {
 			})
 		}
 		if codes := kafkatest.Commit(other, 8, "other", 1, 0); codes[0] != 0 {
-			t.Errorf("another group commits: %v", codes)
+			t.Errorf("commit of another group = %v, want success", codes)
 		}
 		share := func(id string) []byte { return []byte(strings.Repeat(id, 5)) }
 		ids := make([]string, len(members))
 		for i, m := range members {
 			a := m.Receive().(*kmsg.JoinGroupResponse)
 			if ids[i] = a.MemberID; a.ErrorCode != 0 || a.Generation != 1 {
-				t.Fatalf("member %d joins: code %d, generation %d", i, a.ErrorCode, a.Generation)
+				t.Fatalf("member %d: JoinGroup = code %d, generation %d; want 0 and 1", i, a.ErrorCode, a.Generation)
 			}
 			sync := &kmsg.SyncGroupRequest{Version: 5, Group: "crowd", MemberID: a.MemberID, Generation: 1}
 			for _, m := range a.Members {
@@ -50,18 +51,18 @@ func TestTenThousandMembers(t *testing.T) {
 		}
 		for i, m := range members {
 			if a := m.Receive().(*kmsg.SyncGroupResponse); a.ErrorCode != 0 || !slices.Equal(a.MemberAssignment, share(ids[i])) {
-				t.Fatalf("member %d syncs: %+v", i, a)
+				t.Fatalf("member %d: SyncGroup = %+v, want its assignment", i, a)
 			}
 		}
 	})
 }
 
-// Neither the log nor an answer becomes a thousand times the request.
-func TestOffsetsAreNotMultiplied(t *testing.T) {
+// A small request cannot cause a log write or a response a thousand times its size.
+func TestOffsetRequestsAreNotAmplified(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		again := make([]int32, 5000)
 		if codes := kafkatest.Commit(c, 8, strings.Repeat("g", 16_000), 1, again...); codes[0] != int16(errcode.InvalidCommitOffsetSize) {
-			t.Errorf("a commit of 80 MB: code %d", codes[0])
+			t.Errorf("commit of 80 MB: code = %d, want INVALID_COMMIT_OFFSET_SIZE", codes[0])
 		}
 		kafkatest.Commit(c, 8, "g", 1, 0)
 		for v := int16(1); v <= 10; v++ {
@@ -72,8 +73,8 @@ func TestOffsetsAreNotMultiplied(t *testing.T) {
 	})
 }
 
-// Large assignments that are announced and never come keep no other request waiting.
-func TestAnnouncedAssignmentsHoldNobodyUp(t *testing.T) {
+// Large SyncGroup requests that are announced but never sent do not block other requests.
+func TestUnsentAssignmentsDoNotBlockRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, request.Config{}, fakenode.TwoPartitions())
 		defer h.Stop()
@@ -87,9 +88,9 @@ func TestAnnouncedAssignmentsHoldNobodyUp(t *testing.T) {
 			liar.Raw <- head
 		}
 		synctest.Wait()
-		begun := time.Now()
-		if kafkatest.Commit(c, 8, "g", 1, make([]int32, 5000)...); time.Since(begun) > 0 {
-			t.Errorf("a large commit has waited for %v", time.Since(begun))
+		began := time.Now()
+		if kafkatest.Commit(c, 8, "g", 1, make([]int32, 5000)...); time.Since(began) > 0 {
+			t.Errorf("large commit waited %v, want no wait", time.Since(began))
 		}
 	})
 }

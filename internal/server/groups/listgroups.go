@@ -13,10 +13,11 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// classicGroup is the type of all groups that there are (KIP-848).
+// classicGroup is the only supported consumer group type (KIP-848).
 const classicGroup = "classic"
 
-// listGroups answers ListGroups, version 0 to 5, with the groups that this node coordinates: clients ask every node.
+// ListGroups handles ListGroups v0-5. It lists the consumer groups that this node coordinates;
+// clients ask every node.
 func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error {
 	listed, err := []classic.Listed(nil), coordinator.ErrLoading
 	if !h.hasLeaderlessOffsetsPartition() {
@@ -25,7 +26,7 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool {
 		return !matchesFilter(req.StatesFilter, g.State) || !matchesFilter(req.TypesFilter, classicGroup)
 	})
-	const response, row = 16, 64 // more than the fixed parts of each
+	const response, row = 16, 64 // upper bounds on the fixed parts
 	size := response
 	for i := range listed {
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
@@ -43,8 +44,9 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	})
 }
 
-// missesCoordinator tells whether this node knows no leader of a partition of __consumer_offsets, whose groups would be in nobody's
-// list. One that is damaged here is not waited for.
+// hasLeaderlessOffsetsPartition reports whether a partition of __consumer_offsets has no known
+// leader, so that no node would list its consumer groups. It ignores partitions that are offline on
+// this node.
 func (h *Handler) hasLeaderlessOffsetsPartition() bool {
 	topic, ok := h.Node.Topics().ByName(metadata.OffsetsTopic)
 	for i := int32(0); ok && int(i) < len(topic.Partitions); i++ {
@@ -55,7 +57,7 @@ func (h *Handler) hasLeaderlessOffsetsPartition() bool {
 	return false
 }
 
-// wanted says whether a filter lets a value pass: an empty one does, and case does not count.
+// matchesFilter reports whether filter is empty or contains value, ignoring case.
 func matchesFilter(filter []string, value string) bool {
 	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// offsetCommit answers OffsetCommit, version 1 to 10: partitions that do not exist have an error of their own, and the others are
-// committed together. The retention time of versions 2 to 4 is passed over, as in Kafka.
+// OffsetCommit handles OffsetCommit v1-10. Unknown partitions fail individually, and the others are
+// committed together. The retention time of v2-4 is ignored, as in Kafka.
 func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) error {
 	find := h.ConfirmedResolver(c.Ctx)
-	const response, topic, partition = 16, 32, 16 // more than the fixed parts of each
+	const response, topic, partition = 16, 32, 16 // upper bounds on the fixed parts
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 	var offsets []classic.Commit
-	var rows []*kmsg.OffsetCommitResponseTopicPartition // one for each of offsets
+	var rows []*kmsg.OffsetCommitResponseTopicPartition // parallel to offsets
 	for i := range req.Topics {
 		requested, out := &req.Topics[i], &resp.Topics[i]
 		known, missing := resolveOffsetTopic(&find, c.Version(), requested.Topic, requested.TopicID)
@@ -55,11 +55,12 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 	return c.Reply(size, func() kmsg.Response { return resp })
 }
 
-// topicIDOffsetsMin is the first version of OffsetCommit and OffsetFetch that names topics by their ids (KIP-848).
+// topicIDOffsetsMin is the first version of OffsetCommit and OffsetFetch that names topics by ID
+// (KIP-848).
 const topicIDOffsetsMin = 10
 
-// committed finds a topic that an offset is committed for, or the code for one that is not there. A node
-// that cannot confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
+// resolveOffsetTopic returns the topic of a committed offset, or an error code. A node that cannot
+// confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
 func resolveOffsetTopic(f *request.TopicResolver, version int16, name string, id [16]byte) (*metadata.Topic, errcode.Code) {
 	if version >= topicIDOffsetsMin {
 		if topic := f.ByID(id); topic != nil {

@@ -8,10 +8,11 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// offsetDelete answers OffsetDelete (KIP-496), version 0. Offsets of a topic that the group is subscribed to stay.
+// OffsetDelete handles OffsetDelete v0 (KIP-496). Offsets of topics that the consumer group
+// subscribes to are not deleted.
 func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) error {
 	var partitions []classic.Partition
-	const response, topic, partition = 16, 16, 8 // more than the fixed parts of each
+	const response, topic, partition = 16, 16, 8 // upper bounds on the fixed parts
 	size := response
 	for i := range req.Topics {
 		t := &req.Topics[i]

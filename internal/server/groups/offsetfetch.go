@@ -11,8 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// offsetFetch answers OffsetFetch, version 1 to 10, for one group, or from version 8 on for several. What is not committed has the
-// offset -1 and no error, also of a group that does not exist. There are no transactions, so that every offset is stable.
+// OffsetFetch handles OffsetFetch v1-10; from v8 a request can name several consumer groups. A
+// partition without a commit has offset -1 and no error, even in an unknown group. Without
+// transactions, every offset is stable.
 func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) error {
 	single := c.Version() < 8
 	if single {
@@ -20,7 +21,7 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	}
 	groups := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	seen := make(map[string]bool, len(req.Groups))
-	const response, group, topic, partition = 16, 16, 40, 32 // more than the fixed parts of each
+	const response, group, topic, partition = 16, 16, 40, 32 // upper bounds on the fixed parts
 	size := response
 	find := h.ConfirmedResolver(c.Ctx)
 	for i := range req.Groups {
@@ -48,11 +49,11 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	})
 }
 
-// singleGroup is the request of a version before 8 as one of the later ones.
+// singleGroup converts a request before v8 to the batched form.
 func singleGroup(req *kmsg.OffsetFetchRequest) kmsg.OffsetFetchRequestGroup {
 	g := kmsg.NewOffsetFetchRequestGroup()
 	g.Group = req.Group
-	if req.Topics == nil && req.Version >= 2 { // all
+	if req.Topics == nil && req.Version >= 2 { // all topics
 		return g
 	}
 	g.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
@@ -62,7 +63,7 @@ func singleGroup(req *kmsg.OffsetFetchRequest) kmsg.OffsetFetchRequestGroup {
 	return g
 }
 
-// flatten puts the answer for the one group where versions before 8 have it.
+// flatten converts the single group's result to the layout before v8.
 func flatten(resp *kmsg.OffsetFetchResponse, group *kmsg.OffsetFetchResponseGroup) {
 	resp.ErrorCode = group.ErrorCode
 	resp.Topics = make([]kmsg.OffsetFetchResponseTopic, len(group.Topics))
@@ -77,7 +78,8 @@ func flatten(resp *kmsg.OffsetFetchResponse, group *kmsg.OffsetFetchResponseGrou
 	}
 }
 
-// fetchOffsets answers for one group. A partition is told once, however often it is asked for: four bytes ask for all its metadata.
+// fetchOffsets fills in the offsets of one consumer group. A duplicate partition is returned once,
+// because four request bytes would otherwise repeat all its metadata.
 func (h *Handler) fetchOffsets(c *request.Call, find *request.TopicResolver, requested *kmsg.OffsetFetchRequestGroup, out *kmsg.OffsetFetchResponseGroup) {
 	var partitions []classic.Partition
 	seen := make(map[classic.Partition]bool)
@@ -108,7 +110,7 @@ func (h *Handler) fetchOffsets(c *request.Call, find *request.TopicResolver, req
 	switch {
 	case err != nil && c.Version() >= 2:
 		out.Topics, out.ErrorCode = nil, errcode.OfGroup(err)
-	case err != nil: // there is no other place for it
+	case err != nil: // v1 has only per-partition error codes
 		for i := range out.Topics {
 			for j := range out.Topics[i].Partitions {
 				out.Topics[i].Partitions[j].ErrorCode = errcode.OfGroup(err)
@@ -126,8 +128,9 @@ func (h *Handler) fetchOffsets(c *request.Call, find *request.TopicResolver, req
 	}
 }
 
-// groupPartition names a partition to a coordinator. That looks the name up for each partition while other groups wait, so one
-// that is longer than any topic's is cut to one that is still too long.
+// groupPartition returns the coordinator's key for a partition. The coordinator looks the name up
+// for each partition while other consumer groups wait, so an overlong name is shortened to one that
+// is still invalid.
 func groupPartition(topic string, index int32) classic.Partition {
 	const tooLong = 256
 	return classic.Partition{Topic: topic[:min(len(topic), tooLong)], Index: index}
@@ -143,8 +146,8 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Off
 	}
 }
 
-// currentOffsets returns a group's committed offsets, without those of deleted topics, even if a
-// topic of the same name exists again. find must be a confirmedFinder.
+// currentOffsets returns a consumer group's committed offsets, omitting those of deleted topics
+// even if the name was reused. find must come from ConfirmedResolver.
 func (h *Handler) currentOffsets(c *request.Call, find *request.TopicResolver, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
 	if find.Unconfirmed {
 		return nil, coordinator.ErrNotCoordinator
@@ -172,7 +175,7 @@ func (h *Handler) currentOffsets(c *request.Call, find *request.TopicResolver, g
 	return committed, nil
 }
 
-// offsetsByTopic makes rows of all offsets that there are, which come in the order of their topics.
+// offsetsByTopic builds response rows for committed offsets that are sorted by topic.
 func offsetsByTopic(f *request.TopicResolver, committed []classic.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
 	for _, o := range committed {
 		if o.Offset == nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// syncGroup answers SyncGroup, version 0 to 5, when the leader of the group has sent the assignment.
+// SyncGroup handles SyncGroup v0-5. It responds once the consumer group's leader has sent the
+// assignment.
 func (h *Handler) SyncGroup(c *request.Call, req *kmsg.SyncGroupRequest) error {
 	assignments := make(map[string][]byte, len(req.GroupAssignment))
 	for _, a := range req.GroupAssignment {
@@ -22,9 +23,10 @@ func (h *Handler) SyncGroup(c *request.Call, req *kmsg.SyncGroupRequest) error {
 		ProtocolType: req.ProtocolType, Protocol: req.Protocol, Assignments: assignments,
 	})
 	if errors.Is(synced.Err, coordinator.ErrLoading) {
-		synced.Err = classic.ErrRebalanceInProgress // Kafka's client gives up at the other code, and joins anew at this one
+		// the Java client rejoins on this code; the other is fatal
+		synced.Err = classic.ErrRebalanceInProgress
 	}
-	const response = 32 // more than the fixed parts
+	const response = 32 // upper bound on the fixed part
 	size := response + len(synced.ProtocolType) + len(synced.Protocol) + len(synced.Assignment)
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrSyncGroupResponse()

@@ -9,143 +9,144 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Node is what the server needs of the node that it runs in. Its methods are called from many goroutines.
+// Node is what the server needs from the node it runs on. It must be safe for concurrent use.
 type Node interface {
 	Cluster
 	Topics
-	// NextProducerID gives a producer id that no node of this cluster gave before and none will again. It answers
-	// from memory; an error means "not yet".
+	// NextProducerID returns a producer ID that is unique in the cluster for all time. It does not
+	// block. An error is retriable.
 	NextProducerID() (batch.ProducerID, error)
 }
 
-// Cluster is what the node knows of the cluster it belongs to.
+// Cluster is the node's view of its cluster.
 type Cluster interface {
 	NodeID() int32
-	// ClusterID is the cluster's id in the form that Kafka prints: 16 bytes, base64url without padding.
+	// ClusterID returns the cluster ID in Kafka's format: 16 bytes in unpadded base64url.
 	ClusterID() string
-	// Brokers are the nodes that clients can connect to, at the addresses that they advertise.
+	// Brokers returns all nodes with their advertised addresses.
 	Brokers() []metadata.Broker
-	// Up tells whether a node is up, as far as this one sees.
+	// Up reports whether this node sees node as up.
 	Up(node int32) bool
-	// Disk is where this node keeps its data.
+	// Disk describes this node's data directory.
 	Disk() Disk
 }
 
-// Disk is a data directory, and the disk that it lies on.
+// Disk describes a data directory and its file system.
 type Disk struct {
-	Dir           string // absolute
-	Usable, Total int64  // in bytes; -1: not known
+	Dir           string // absolute path
+	Usable, Total int64  // in bytes; -1 if unknown
 }
 
-// Leadership is what a node knows of who leads a partition, on whichever node that is.
+// Leadership is a node's view of a partition's leader, which may be on another node.
 type Leadership struct {
-	// Leader leads and serves the partition; -1: none is known at the moment.
+	// Leader is the ID of the serving leader, or -1 if none is known.
 	Leader int32
-	// Epoch is the newest leader epoch that is known, from 1 upwards. It never goes backwards.
+	// Epoch is the latest known leader epoch. It starts at 1 and never decreases.
 	Epoch int32
-	// InSync are the nodes whose replicas are in sync, a subset of those that have one. Nobody may change it.
+	// InSync is the ISR, a subset of the replicas. It must not be modified.
 	InSync []int32
-	// Ready says that there is a Leader.
+	// Ready reports whether there is a Leader.
 	Ready bool
 }
 
-// NewTopic is a topic that is to be created.
+// NewTopic describes a topic to create.
 type NewTopic struct {
 	Name string
-	// Partitions is how many there shall be, at least 1, and Replication how many replicas each has; -1 stands for the
-	// default. With an Assignment neither counts.
+	// Partitions is the partition count, at least 1. Replication is the replication factor, or -1
+	// for the default. Both are ignored if Assignment is set.
 	Partitions  int32
 	Replication int16
-	// Assignment has the nodes of each partition's replicas, the preferred leader first; nil: the cluster chooses.
+	// Assignment lists each partition's replicas, preferred leader first. If nil, the cluster
+	// chooses.
 	Assignment [][]int32
-	// Settings are those that the topic has of its own, checked.
+	// Settings holds the topic's validated config overrides.
 	Settings map[string]string
 }
 
-// Topics are the topics of the cluster, who leads their partitions, and the partitions that this node has.
+// Topics gives access to the cluster's topics, their leaders, and this node's replicas. If a method
+// that changes something returns a context error, the change may still take effect.
 type Topics interface {
-	// Topics is a snapshot that does not change any more.
+	// Topics returns an immutable snapshot of the metadata.
 	Topics() *metadata.View
-	// Refresh waits until Topics shows all that was committed when it was called, for about 2 s at most. An error says that
-	// this could not be learned: then what Topics does not show may exist.
+	// Refresh waits, for at most about 2 s, until Topics reflects everything committed before the
+	// call. After an error, topics missing from the snapshot may exist.
 	Refresh(ctx context.Context) error
-	// Partition is false, with a nil Partition, when this node has no such partition or has not opened it yet.
+	// Partition returns the local replica, or nil and false if there is none or it is not open yet.
 	Partition(topic [16]byte, index int32) (Partition, bool)
-	// Leadership is what this node knows of who leads a partition of a topic, wherever that is. It is cheap.
+	// Leadership returns what this node knows about a partition's leader. It is cheap.
 	Leadership(topic *metadata.Topic, partition int32) Leadership
-	// ElectLeader has the preferred leader of a partition, the first of its replicas, take over, and returns when it
-	// leads. Errors are ErrNoLeader, ErrElectionNotNeeded and ErrPreferredNotAvailable, or of ctx: then it may come to
-	// lead nevertheless.
+	// ElectLeader transfers leadership to the partition's first replica and waits until it leads.
+	// It fails with errcode.ErrNoLeader, errcode.ErrElectionNotNeeded,
+	// errcode.ErrPreferredNotAvailable or a context error.
 	ElectLeader(ctx context.Context, topic *metadata.Topic, partition int32) error
-	// CreateTopic returns when each partition of the new topic has a ready leader. With validateOnly it changes nothing,
-	// and what it returns has the partitions and replicas that the topic would have. Errors are those of package meta,
-	// or of ctx: then the topic may exist nevertheless, or soon.
+	// CreateTopic returns once every partition of the new topic has a ready leader. With
+	// validateOnly it changes nothing and returns the partitions and replicas that the topic would
+	// have. It fails with an error of package metadata or a context error.
 	CreateTopic(ctx context.Context, topic NewTopic, validateOnly bool) (*metadata.Topic, error)
-	// OffsetsTopic returns the topic in which consumer groups are kept, which is created when there is none. Errors are as of
-	// CreateTopic.
+	// OffsetsTopic returns __consumer_offsets, creating it if necessary. It fails like CreateTopic.
 	OffsetsTopic(ctx context.Context) (*metadata.Topic, error)
-	// DeleteTopic returns when the partitions of the topic on this node are closed; its files go later. It
-	// deletes the topic that it is given and no other one of the same name. Errors are meta.ErrUnknownTopic when it is
-	// gone already, those of package replica when it was not deleted now, or of ctx: then it may be deleted
-	// nevertheless, or soon.
+	// DeleteTopic returns once the topic's local replicas are closed; their files are removed
+	// later. It never deletes another topic of the same name. It fails with
+	// metadata.ErrUnknownTopic if the topic is already deleted, a replication error if it was not
+	// deleted now, or a context error.
 	DeleteTopic(ctx context.Context, topic *metadata.Topic) error
-	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. Errors
-	// are raftgroup.ErrStopped and ctx's.
+	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. It fails with raftgroup.ErrStopped or a context error.
 	AwaitDeletions(ctx context.Context) error
-	// AlterTopic changes the settings of a topic, which are checked. It returns when the partitions here obey. Errors are those
-	// of package meta, or of ctx: then they may be changed nevertheless, or soon.
+	// AlterTopic applies a validated config change and returns once the local replicas use it. It
+	// fails with an error of package metadata or a context error.
 	AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error
-	// AlterNodes is AlterTopic for the settings of a node, or of meta.AllNodes.
+	// AlterNodes is like AlterTopic for one node or for metadata.AllNodes.
 	AlterNodes(ctx context.Context, node int32, change metadata.Change) error
-	// AddPartitions gives a topic more partitions, so that it has count, and returns when each new one has a ready leader.
-	// assignment has the nodes of the new ones' replicas, as in NewTopic; nil: the cluster chooses. With validateOnly it
-	// changes nothing. Errors are as of CreateTopic, and meta.ErrUnknownTopic.
+	// AddPartitions grows a topic to count partitions and returns once the new ones have ready
+	// leaders. assignment lists their replicas as in NewTopic. With validateOnly it changes
+	// nothing. It fails like CreateTopic, or with metadata.ErrUnknownTopic.
 	AddPartitions(ctx context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error
 }
 
-// Partition is a replica of a partition on this node. Its methods are called from many goroutines.
+// Partition is a local replica of a partition. It must be safe for concurrent use. Errors come from
+// packages partition and raftgroup, or from the context.
 type Partition interface {
 	Log
-	// Submit hands over one batch. Batches submitted by one caller are decided in that order. It waits while the
-	// partition has accepted as many bytes as it may hold, and fails only when the partition is stopped: then
-	// neither Taken nor Done of the submission is called.
+	// Submit hands one batch to the partition. One caller's batches are decided in submission
+	// order. Submit blocks while the partition is at its byte limit. It fails only if the partition
+	// is stopped, and then calls neither ReleaseBuffer nor Done.
 	Submit(*partition.Submission) error
-	// DeleteRecords moves the log start up to before, or up to the high watermark when before is -1, and returns the
-	// log start when that is on disk: it may be higher. It fails with partition.ErrOutOfRange when before is above the
-	// high watermark or otherwise negative, with another error of package replica, or with that of ctx: then the log
-	// start may be moved nevertheless.
+	// DeleteRecords advances the log start offset to before, or to the high watermark if before is -1. It returns the durable log start offset, which may be higher. It fails with partition.ErrOutOfRange if before is above the high watermark or below -1. After a context error the offset may still advance.
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
-	// Confirm returns nil when this replica led and served at a moment after the call: what was committed then is in its
-	// Status. Errors are those of package replica, or of ctx.
+	// ReadIndex returns nil if this replica was the serving leader at some point after the call.
+	// Status then reflects everything committed at that point.
 	ReadIndex(ctx context.Context) error
-	// Producers is what the partition remembers of its producers, all counted in that was committed before the call. Nobody
-	// may change it. Errors are those of package replica, or of ctx.
+	// Producers returns the producer state, including everything committed before the call. It must
+	// not be modified.
 	Producers(ctx context.Context) (partition.Producers, error)
-	// Size is how many bytes the partition has on the disk.
+	// Size returns the replica's size on disk in bytes.
 	Size() int64
-	// Status is cheap: every request asks for it.
+	// Status must be cheap: every request calls it.
 	Status() partition.Status
 }
 
-// Log is what a reader needs of a partition. From the high watermark on there is nothing.
+// Log is the read side of a partition. It ends at the high watermark.
 type Log interface {
-	// Available is how many bytes Read would append, the first batch counted even if it is larger than maxBytes.
+	// Available returns the number of bytes that Read would append, counting the first batch even
+	// if it exceeds maxBytes.
 	Available(from batch.Offset, maxBytes int) (int, error)
-	// Read appends whole batches below the high watermark to dst, beginning with the one that holds from, as many
-	// as fit into maxBytes; with minOne the first one even if it does not fit.
+	// Read appends up to maxBytes of whole batches to dst, starting with the one that contains
+	// from. With minOne it appends the first batch even if that exceeds maxBytes.
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)
-	// Fresh is where the batches lie that Read would append without minOne, when they may be sent without being read; else nil.
+	// Fresh returns the file ranges of the batches that Read would append without minOne, or nil if
+	// they may not be sent unread.
 	Fresh(from batch.Offset, maxBytes int) []seglog.Range
-	// EpochEnd says where the records of a leader epoch end, and of which epoch the last one before is; both are -1 for an
-	// epoch that has not begun.
+	// EpochEnd returns the end offset of a leader epoch, and the epoch of the last record before
+	// it. Both are -1 for an epoch that has not started.
 	EpochEnd(epoch int32) (last int32, end batch.Offset, err error)
-	// FindTime is the offset of the first batch that has a record of at least that timestamp, by its header, from the one that
-	// holds from on and below limit; limit when there is none. NewestTime is the largest timestamp of the same batches; -1 when
-	// there is none. The limit is at most the high watermark.
+	// FindTime returns the offset of the first batch whose max timestamp is at least timestamp, or
+	// limit if there is none. NewestTime returns the largest timestamp, or -1. Both search from the
+	// batch that contains from up to limit, which must not exceed the high watermark.
 	FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error)
 	NewestTime(from, limit batch.Offset) (int64, error)
-	// Watch has w told, once, of the next change of the high watermark, the log start, Status.Ready or Status.Term, unless
-	// Unwatch comes first. It is told without a wait, and must not call the partition then.
+	// Watch notifies w once, at the next change of the high watermark, log start offset,
+	// Status.Ready or Status.Term, unless Unwatch is called first. w must neither block nor call
+	// the partition.
 	Watch(w partition.Watcher)
 	Unwatch(w partition.Watcher)
 }

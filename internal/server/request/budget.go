@@ -2,15 +2,15 @@ package request
 
 import "github.com/oncemq/oncemq/internal/base/memlimit"
 
-// ownBytes is what each connection may hold of each kind of memory without asking, beside its buffers: so a small request
-// is never kept waiting by others, and a batch of Kafka's default size always fits into an answer. It is a buffer of the
-// class of 32 KiB.
+// UnmeteredBytes is how much of each kind of memory a connection may use without a reservation, on
+// top of its own buffers. Small requests therefore never wait for other connections, and a batch of
+// Kafka's default size always fits in a response. It equals the 32 KiB buffer class.
 const UnmeteredBytes = 32<<10 + 32<<10>>6
 
-// requestBytesMax is the largest frame that is counted in budgets.requests.
+// SmallRequestBytesMax is the largest frame charged to Budgets.Requests.
 const SmallRequestBytesMax = 512 << 10
 
-// The budgets that are no settings.
+// Limits of the budgets that are not configurable.
 const (
 	producePartitionsBytesMax = 64 << 20
 	requestsBytesMax          = 64 << 20
@@ -19,30 +19,37 @@ const (
 	responsesBytesMax         = 128 << 20
 )
 
-// budgets bound the memory that all connections hold together. Clients decide how much that is and for how long: thirty
-// that asked for 55 MiB each and did not read the answers held 1.7 GiB.
+// Budgets limits the memory held by all connections together. Without it clients control how much
+// is held and for how long: thirty that fetched 55 MiB each and never read the responses held 1.7
+// GiB.
 //
-// A request that holds something of one budget waits only for budgets that come after it, and what is lent of the last one
-// comes back without any other: its clients read their answers, or are cut. So nobody waits in a circle.
+// To prevent deadlock, a request that holds memory of one budget waits only for budgets declared
+// after it. The last budget depends on no other: clients read their responses or are disconnected.
 type Budgets struct {
-	// produces: from the moment when a produce begins to come in until its partitions have answered. A produce that is
-	// larger than firstStep has no part in it: until so much has come it is counted in begun, and from then on, whole,
-	// in large. So one that announces much and sends little takes nothing away from the others.
+	// Produce covers a produce request from its first byte until its partitions have responded. A
+	// request above the 1 MiB buffer class is charged to ProduceLargeStart until that much has
+	// arrived, and then in full to ProduceLarge. A client that announces a large request and sends
+	// little thus takes nothing from the others.
 	Produce, ProduceLargeStart, ProduceLarge memlimit.Budget
-	// producing: what a produce of several partitions keeps of each until all have answered and its answer is made.
+	// ProducePartitions covers the per-partition state of a multi-partition produce request until
+	// its response is encoded.
 	//
-	// These four come back no sooner than the disk allows: a slow disk slows producers down by them, and nobody else.
+	// These four are released only as fast as the disk allows, so a slow disk applies backpressure
+	// to producers and to no one else.
 	ProducePartitions memlimit.Budget
-	// requests: the frames of other requests, until they are decoded. Those above requestBytesMax, which only the leaders of
-	// large groups send, are counted in assignments: a few that are announced and never come would keep all others waiting.
+	// Requests covers the frames of other requests until they are decoded. Frames above
+	// SmallRequestBytesMax, which only leaders of large consumer groups send, are charged to
+	// Assignments: otherwise a few that are announced but never sent would block all requests.
 	Requests, Assignments memlimit.Budget
-	// working: what they are decoded to, until they are answered; of a fetch that waits, what it needs for that.
+	// Decoded covers decoded requests until the response is built. A long-polling fetch keeps only
+	// what it needs to wait.
 	Decoded memlimit.Budget
-	// answers: those to other requests, from the moment before one is made until it is written.
+	// Responses covers responses other than Produce, from just before they are built until they are
+	// written.
 	Responses memlimit.Budget
 }
 
-// divide sets the bounds. Those of the first three budgets are queued together.
+// setLimits sets all limits. The first three budgets share queued bytes.
 func (b *Budgets) setLimits(queued int64) {
 	eighth := max(queued/8, 1)
 	b.Produce.SetLimit(4 * eighth)

@@ -12,40 +12,42 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// call is one request, other than Produce, that is carried out.
+// Call is a request in progress, other than Produce. The connection creates and releases it.
 type Call struct {
 	Env *Env
-	// ctx ends when the server stops and does not wait any longer.
+	// Ctx is canceled when a stopping server runs out of time.
 	Ctx context.Context
-	// stopping is closed when the server begins to stop: whoever waits for something to happen answers now.
+	// Stopping is closed when the server starts to stop. Long polls must then respond.
 	Stopping <-chan struct{}
-	// aborted is closed when there is nobody to answer any more.
+	// Aborted is closed when the connection is closed.
 	Aborted <-chan struct{}
 	Prefix  wire.Prefix
-	// client is the client id, host the address that it comes from.
+	// ClientID and Body point into Frame.
 	ClientID, Body []byte
 	RemoteAddr     net.Addr
-	Frame          *Frame               // holds client and body; released as soon as the body is decoded
-	DecodedMem     memlimit.Reservation // for what the request was turned into
-	// out is the response frame, of which answers holds the memory. It is in the buffer of response when it was large
-	// enough to be worth one of its own.
+	Frame          *Frame               // released as soon as Body is decoded
+	DecodedMem     memlimit.Reservation // covers the decoded request
+	// Out is the response frame, and OutMem its share of Budgets.Responses. A large response is
+	// built in the pooled buffer OutFrame.
 	Out      []byte
 	OutFrame *Frame
 	OutMem   memlimit.Reservation
-	// splices are the parts of the response that are not in out. Only a plain connection takes any.
+	// Splices are the parts of the response that are not in Out. They are allowed only if Plain is
+	// set, meaning that the connection is unencrypted TCP.
 	Splices []Splice
 	Plain   bool
 }
 
-// errGone ends a call whose connection was closed while it waited for memory.
-var ErrAborted = errors.New("the connection is closed")
+// ErrAborted ends a request whose connection was closed while it waited for memory.
+var ErrAborted = errors.New("connection closed")
 
-// version is the version of the request, and of its response.
+// Version returns the API version of the request and its response.
 func (c *Call) Version() int16 {
 	return c.Prefix.Version
 }
 
-// room makes room in out for a response of at most size bytes, which takes memory bytes while it is made.
+// ReserveOut waits for memory bytes of Budgets.Responses, then prepares Out for a response of at
+// most size bytes. It fails only with ErrAborted.
 func (c *Call) ReserveOut(size int, memory int64) error {
 	var ok bool
 	if c.OutMem, ok = c.Env.Budgets.Responses.Reserve(memory-UnmeteredBytes, c.Aborted, nil); !ok {
@@ -55,7 +57,8 @@ func (c *Call) ReserveOut(size int, memory int64) error {
 	return nil
 }
 
-// buffer has out hold size bytes, if that is worth a buffer of its own.
+// AllocOut moves Out to a pooled buffer if size exceeds KeptBufferBytes. The caller must have
+// reserved OutMem.
 func (c *Call) AllocOut(size int) {
 	if size > KeptBufferBytes {
 		c.OutFrame = c.Env.Frames.Get(size)
@@ -63,14 +66,16 @@ func (c *Call) AllocOut(size int) {
 	}
 }
 
-// answerAmplification is how many times the bytes of a response its kmsg structs and its buffer have together at most.
+// ResponseAmplification is the maximum ratio of the memory needed to build a response (kmsg structs
+// and buffer) to its encoded size.
 const ResponseAmplification = 6
 
-// responseHeaderSize is at least what a response frame has before its body.
+// responseHeaderSize is an upper bound on the bytes before the body of a response frame.
 const responseHeaderSize = 16
 
-// reply appends the response frame. The body has at most size bytes, and is made when there is room for it: nothing but
-// what is needed to make it is held while that is waited for.
+// Reply encodes the response frame into Out. size is an upper bound on the encoded body in bytes.
+// body is called only once memory is reserved, so a waiting request holds no response structs.
+// Reply fails only with ErrAborted.
 func (c *Call) Reply(size int, body func() kmsg.Response) error {
 	size += responseHeaderSize
 	if err := c.ReserveOut(size, ResponseAmplification*int64(size)); err != nil {
@@ -85,7 +90,7 @@ func (c *Call) Reply(size int, body func() kmsg.Response) error {
 	return nil
 }
 
-// giveBack ends the call: nothing of it is used any more.
+// Release frees the call's memory. The call must not be used afterwards.
 func (c *Call) Release() {
 	c.DecodedMem.Release()
 	c.OutMem.Release()
@@ -94,11 +99,11 @@ func (c *Call) Release() {
 	}
 }
 
-// outKept is the largest response buffer that a connection keeps.
+// KeptBufferBytes is the largest response buffer that a connection keeps for reuse.
 const KeptBufferBytes = 16 << 10
 
-// splice is a part of a response that is not in its buffer: the kernel sends it from the file (sendfile).
+// Splice is a part of a response that is sent from a segment file with sendfile.
 type Splice struct {
-	At      int // it belongs in front of this byte of the buffer
+	At      int // position in Call.Out before which it is inserted
 	Batches seglog.Range
 }

@@ -7,15 +7,17 @@ import (
 	"time"
 )
 
-// What creates or deletes something waits for it as long as the request says, but no longer than changeTimeoutMax. Of the
-// things that one request deletes, changesAtOnce are waited for at a time.
+// A request that changes something waits for its own timeout, but at most ChangeTimeoutMax.
+// Parallel runs at most ParallelMax operations of one request at a time.
 const (
 	ChangeTimeoutMax = 5 * time.Minute
 	ParallelMax      = 64
 )
 
-// within returns the context of a request that changes something and may take so long. Kafka would begin and report a
-// timeout at once when it names no time; here it is over sooner than the client can ask again.
+// ChangeContext returns the context for a request that changes something. It ends after
+// timeoutMillis or at BeginStop. Without a positive timeout, Kafka starts the change and reports a
+// timeout at once; this waits for Config.AutoCreateTimeout instead, because the change usually
+// finishes before the client could ask again.
 func (e *Env) ChangeContext(c *Call, timeoutMillis int32) (context.Context, context.CancelFunc) {
 	timeout := time.Duration(timeoutMillis) * time.Millisecond
 	if timeout <= 0 {
@@ -25,7 +27,7 @@ func (e *Env) ChangeContext(c *Call, timeoutMillis int32) (context.Context, cont
 	return untilStopped(ctx, cancel, c.Env.changeCtx)
 }
 
-// untilStopped has a context end with stop as well.
+// untilStopped makes ctx end when stop does.
 func untilStopped(ctx context.Context, cancel context.CancelFunc, stop context.Context) (context.Context, context.CancelFunc) {
 	release := context.AfterFunc(stop, cancel)
 	return ctx, func() {
@@ -34,13 +36,14 @@ func untilStopped(ctx context.Context, cancel context.CancelFunc, stop context.C
 	}
 }
 
-// each calls change for 0 to n-1, some at a time, so that one that has to wait does not use up the time of the others.
+// Parallel calls change for 0 to n-1, up to ParallelMax at a time, and waits for all calls. One
+// slow operation thus does not use up the timeout of the others.
 func Parallel(n int, change func(i int)) {
 	var group sync.WaitGroup
-	var begun atomic.Int64
+	var started atomic.Int64
 	for range min(n, ParallelMax) {
 		group.Go(func() {
-			for i := int(begun.Add(1)) - 1; i < n; i = int(begun.Add(1)) - 1 {
+			for i := int(started.Add(1)) - 1; i < n; i = int(started.Add(1)) - 1 {
 				change(i)
 			}
 		})

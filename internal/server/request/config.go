@@ -5,45 +5,47 @@ import (
 	"time"
 )
 
-// Config holds the broker settings that the server carries out. The zero value of a field is its default.
+// Config holds the broker settings that the server uses. A zero field selects the default.
 type Config struct {
-	// MaxConnections is max.connections: a connection above it is closed when it is accepted. Default 10,000. (Kafka
-	// has no bound here; an idle connection costs about 14 KiB, measured.)
+	// MaxConnections is max.connections. Further connections are closed on accept. Default 10,000.
+	// Kafka has no default limit; an idle connection was measured at about 14 KiB.
 	MaxConnections int
-	// ConnectionIdleMax is connections.max.idle.ms: a connection on which nothing happens for so long, no produce is
-	// unanswered and no fetch waits, is closed without a word. Default 10 min; negative: never.
+	// ConnectionIdleMax is connections.max.idle.ms. A connection with no traffic, no produce
+	// request in flight and no waiting fetch is closed silently after this time. Default 10 min;
+	// negative means never.
 	ConnectionIdleMax time.Duration
-	// RequestBytesMax is socket.request.max.bytes: the largest produce request, and the most that the outstanding
-	// produces of one connection have together. Other requests have lower bounds of their own. Default 100 MiB.
+	// RequestBytesMax is socket.request.max.bytes. It limits one produce request, and the total
+	// size of a connection's in-flight produce requests. Other APIs have lower limits. Default 100
+	// MiB.
 	RequestBytesMax int
-	// QueuedRequestBytesMax is queued.max.request.bytes: the most that the produces of all connections have together,
-	// from the moment when a request begins to come in until its partitions have answered: one half of it is for those
-	// of up to 1 MiB, the other for larger ones. At the bound a further request is left in the socket until there is
-	// room; one alone always passes. Default 256 MiB; negative: no bound.
+	// QueuedRequestBytesMax is queued.max.request.bytes. It limits the produce requests of all
+	// connections, from their first byte until their partitions have responded. Half is for
+	// requests of up to 1 MiB and half for larger ones. At the limit, requests stay in the socket;
+	// a single request is always admitted. Default 256 MiB; negative means unlimited.
 	QueuedRequestBytesMax int64
-	// FetchBytesMax is fetch.max.bytes: the most that one fetch returns, but for a single batch that is larger.
-	// Default 55 MiB.
+	// FetchBytesMax is fetch.max.bytes, the limit on the records in one fetch response. A single
+	// larger batch is still returned. Default 55 MiB.
 	FetchBytesMax int
-	// FetchSessionsMax is max.incremental.fetch.session.cache.slots: the most fetch sessions that are remembered. Further
-	// consumers name all their partitions in each request. Default 1,000; negative: none.
+	// FetchSessionsMax is max.incremental.fetch.session.cache.slots. Consumers beyond it send full
+	// fetch requests. Default 1,000; negative disables sessions.
 	FetchSessionsMax int
-	// NumPartitions is num.partitions: the partitions of a topic when the client names no number. Default 1.
+	// NumPartitions is num.partitions, used when a client gives no partition count. Default 1.
 	NumPartitions int32
-	// NoAutoCreateTopics is the opposite of auto.create.topics.enable, which is on by default.
+	// NoAutoCreateTopics is the inverse of auto.create.topics.enable.
 	NoAutoCreateTopics bool
-	// Told are the settings that this broker was told at its start, by name, for clients that ask.
+	// StaticConfig holds the settings given at startup, by name, for DescribeConfigs.
 	StaticConfig map[string]string
-	// NoCompressedCheck is the opposite of log.message.compressed.check.enable, which is on by default: compressed batches are
-	// stored without a look inside.
+	// NoCompressedCheck is the inverse of log.message.compressed.check.enable. If set, the records
+	// of compressed batches are not validated.
 	NoCompressedCheck bool
-	// AutoCreateTimeout bounds how long one Metadata request waits for the topics that it creates, and a request that
-	// creates or deletes something and names no time. Default 10 s.
+	// AutoCreateTimeout limits how long a Metadata request waits for the topics it creates. It also
+	// applies to admin requests without a timeout. Default 10 s.
 	AutoCreateTimeout time.Duration
-	// StopTimeout bounds how long a stop waits for requests in flight. Default 10 s.
+	// StopTimeout limits how long a stopping server waits for in-flight requests. Default 10 s.
 	StopTimeout time.Duration
 }
 
-// bytesNoBound stands for no bound: more than any machine has.
+// unlimitedBytes is more memory than any machine has.
 const unlimitedBytes = 1 << 60
 
 func (c Config) withDefaults() (Config, error) {
@@ -60,7 +62,7 @@ func (c Config) withDefaults() (Config, error) {
 			*field.value = field.is
 		}
 		if *field.value < 0 || *field.value > 1<<30 {
-			return c, fmt.Errorf("check setting %s: %d is not within 1 to %d", field.name, *field.value, 1<<30)
+			return c, fmt.Errorf("invalid value for %s: %d is not between 1 and %d", field.name, *field.value, 1<<30)
 		}
 	}
 	switch {
@@ -76,7 +78,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.NumPartitions = 1
 	}
 	if c.NumPartitions < 0 {
-		return c, fmt.Errorf("check setting num.partitions: %d is below 1", c.NumPartitions)
+		return c, fmt.Errorf("invalid value for num.partitions: %d is less than 1", c.NumPartitions)
 	}
 	if c.ConnectionIdleMax == 0 {
 		c.ConnectionIdleMax = 10 * time.Minute

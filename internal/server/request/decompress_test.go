@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// Many connections at once get the same answers as one, and none waits for ever.
-func TestInflatersAreShared(t *testing.T) {
+// Concurrent callers get correct results and none blocks forever.
+func TestConcurrentDecompression(t *testing.T) {
 	f := newDecompressors()
 	var group sync.WaitGroup
 	for i := range 16 {
@@ -21,7 +21,7 @@ func TestInflatersAreShared(t *testing.T) {
 				h, _ := batch.ParseHeader(raw)
 				if err := f.Decompress(raw, h, func(plain []byte) error {
 					if len(plain) < size*i*1000 {
-						t.Errorf("%s: %d bytes", codec.Name, len(plain))
+						t.Errorf("%s: only %d bytes decompressed", codec.Name, len(plain))
 					}
 					return nil
 				}); err != nil {
@@ -33,7 +33,7 @@ func TestInflatersAreShared(t *testing.T) {
 	group.Wait()
 }
 
-func TestLookInsideAllocatesNothing(t *testing.T) {
+func TestValidateRecordsAllocatesNothing(t *testing.T) {
 	var s Env
 	raw := kafkatest.Plain(100, "x")
 	h, _ := batch.ParseHeader(raw)
@@ -42,6 +42,6 @@ func TestLookInsideAllocatesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("allocations = %v, want 0", n)
 	}
 }

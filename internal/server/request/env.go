@@ -47,25 +47,27 @@ func NewEnv(config Config, node Node, log *slog.Logger, now func() time.Time) (*
 	return e, nil
 }
 
-// tick is how often the janitor looks. Connections note the time in ticks, which costs them no clock.
+// Tick is the interval of the server's periodic checks. Connections record times in ticks to avoid
+// reading the clock.
 const Tick = time.Second
 
-// ticksOf is how many ticks last for d: a wait of more ticks than that was never shorter.
+// Ticks converts d to ticks, rounding up, so that a wait of more ticks is never shorter than d.
 func Ticks(d time.Duration) int64 {
 	return int64((d + Tick - 1) / Tick)
 }
 
-// BeginStop ends the waits of requests that change something, now and from now on: they are answered with a timeout, and
-// what they asked for may happen yet. It may be called while Serve runs, before its context ends.
+// BeginStop ends all current and future waits for changes. Those requests respond with a timeout,
+// and their changes may still take effect. It may be called while the server is still serving.
 func (e *Env) BeginStop() { e.cancelChanges() }
 
-// storageFailed leaves a line in the log about a partition that could not be read or changed, but for what the partition
-// has told already: clients ask again and again, and each line would say the same.
+// LogStorageError logs, rate-limited, that a partition could not be read or changed. It skips
+// errors that have a Kafka code: the partition has reported those itself, and client retries would
+// only repeat the line.
 func (e *Env) LogStorageError(what string, topic *metadata.Topic, index int32, offset batch.Offset, err error) {
 	if _, known := errcode.Of(err); known || errors.Is(err, raftgroup.ErrStopped) {
 		return
 	}
-	if unsaid, now := e.StorageErrorLog.Due(e.Now()); now {
-		e.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "err", err, "similar", unsaid)
+	if suppressed, due := e.StorageErrorLog.Due(e.Now()); due {
+		e.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "err", err, "suppressed", suppressed)
 	}
 }

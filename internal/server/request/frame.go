@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
-// Buffers come in classes of doubling size, each with a sixty-fourth more: a batch of 64 KiB, or one of Kafka's default
-// max.message.bytes (1 MiB and 12 bytes), fits the class of that size with the request around it.
+// Buffer classes double in size, and each has 1/64 extra. A batch of 64 KiB, or of Kafka's default
+// max.message.bytes (1 MiB + 12), thus fits the class of that size together with its request.
 const (
 	classMin = 12 // 4 KiB
 	classMax = 27 // 128 MiB
@@ -20,7 +20,7 @@ func classSize(class int) int {
 	return 1<<class + 1<<(class-6)
 }
 
-// classOf is the smallest class that holds size bytes; it is above classMax when none does.
+// classOf returns the smallest class that holds size bytes, or a value above classMax if none does.
 func classOf(size int) int {
 	class := max(bits.Len(uint(max(size, 1)-1)), classMin)
 	if class > classMin && size <= classSize(class-1) {
@@ -29,7 +29,7 @@ func classOf(size int) int {
 	return class
 }
 
-// bufferSize is the size of the buffer that frames.get gives for size bytes.
+// BufferSize returns the size of the buffer that FramePool.Get returns for size bytes.
 func BufferSize(size int) int {
 	if class := classOf(size); class <= classMax {
 		return classSize(class)
@@ -37,7 +37,7 @@ func BufferSize(size int) int {
 	return size
 }
 
-// bufferWithin is the size of the largest buffer with a class that has at most size bytes, 0 when there is none.
+// BufferWithin returns the largest buffer class size that is at most size, or 0 if there is none.
 func BufferWithin(size int) int {
 	for class := classMax; class >= classMin; class-- {
 		if classSize(class) <= size {
@@ -47,13 +47,13 @@ func BufferWithin(size int) int {
 	return 0
 }
 
-// frames are buffers for request frames and responses that are used again. The garbage collector frees those
-// that lie unused for two of its cycles.
+// FramePool recycles buffers for requests and responses. The garbage collector frees buffers that
+// stay unused for two cycles. The zero value is ready to use.
 type FramePool struct {
 	classes [classMax - classMin + 1]sync.Pool
 }
 
-// get returns a frame with room for size bytes and one reference. What its buffer holds is left from before.
+// Get returns a frame of at least size bytes with one reference. The buffer is not zeroed.
 func (p *FramePool) Get(size int) *Frame {
 	class := classOf(size)
 	if class > classMax {
@@ -69,23 +69,24 @@ func (p *FramePool) Get(size int) *Frame {
 	return f
 }
 
-// frame is a buffer that is counted: each batch in it that a partition has not taken yet holds one reference, and so
-// does the goroutine that fills and parses it.
+// Frame is a reference-counted buffer. The goroutine that fills and parses it holds one reference,
+// and so does each batch in it that its partition has not released yet.
 type Frame struct {
-	pool *sync.Pool // nil: too large to be kept
-	Buf  []byte     // its whole size, always
+	pool *sync.Pool // nil if too large to pool
+	Buf  []byte     // always at full length
 	refs atomic.Int32
-	Mem  memlimit.Reservation // given back with the last reference
+	Mem  memlimit.Reservation // released with the last reference
 }
 
+// Retain adds a reference.
 func (f *Frame) Retain() {
 	f.refs.Add(1)
 }
 
-// release gives a reference back; with the last one the buffer may be used again at once.
+// Release drops a reference. After the last one, the buffer may be reused immediately.
 func (f *Frame) Release() {
 	refs := f.refs.Add(-1)
-	invariant.Check(refs >= 0, "a frame is released more often than it was retained")
+	invariant.Check(refs >= 0, "frame released more often than retained")
 	if refs > 0 {
 		return
 	}

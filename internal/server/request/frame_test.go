@@ -10,7 +10,7 @@ func TestFrameClasses(t *testing.T) {
 		var p FramePool
 		f := p.Get(x[0])
 		if len(f.Buf) != x[1] {
-			t.Errorf("a frame for %d bytes has %d, want %d", x[0], len(f.Buf), x[1])
+			t.Errorf("Get(%d) returned %d bytes, want %d", x[0], len(f.Buf), x[1])
 		}
 		f.Release()
 	}
@@ -22,12 +22,12 @@ func TestFrameReferences(t *testing.T) {
 	f.Retain()
 	f.Release()
 	if f.refs.Load() != 1 {
-		t.Errorf("%d references", f.refs.Load())
+		t.Errorf("references = %d, want 1", f.refs.Load())
 	}
 	f.Release()
 	defer func() {
 		if recover() == nil {
-			t.Error("a frame is released once too often")
+			t.Error("extra Release did not panic")
 		}
 	}()
 	f.Release()

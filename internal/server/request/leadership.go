@@ -10,11 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-// confirmMax bounds how long one request waits until this node knows that it leads. A leader that hears from no other
-// replica steps down before that.
+// ConfirmTimeout limits how long a request waits for leadership confirmation. A leader that has
+// lost its quorum steps down sooner.
 const ConfirmTimeout = 3 * time.Second
 
-// partition finds a partition on this node. The topic is nil when it does not exist.
+// LocalPartition returns this node's replica of a partition. topic is nil if it does not exist.
 func (e *Env) LocalPartition(topic *metadata.Topic, index int32) (Partition, errcode.Code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return nil, errcode.UnknownTopicOrPartition
@@ -26,8 +26,8 @@ func (e *Env) LocalPartition(topic *metadata.Topic, index int32) (Partition, err
 	return p, errcode.None
 }
 
-// leader finds a partition that leads and is ready, in the leader epoch that the client knows (KIP-320); a negative
-// epoch is any.
+// LeaderPartition returns this node's replica if it is the ready leader in the client's leader
+// epoch (KIP-320). A negative epoch matches any.
 func (e *Env) LeaderPartition(topic *metadata.Topic, index, epoch int32) (Partition, partition.Status, errcode.Code) {
 	p, code := e.LocalPartition(topic, index)
 	if code != errcode.None {
@@ -37,7 +37,8 @@ func (e *Env) LeaderPartition(topic *metadata.Topic, index, epoch int32) (Partit
 	return p, status, code
 }
 
-// led says how a partition is, and with which code it cannot serve a client that knows a leader epoch.
+// CheckLeader returns the status of p, and an error code unless p is the ready leader in epoch. A
+// negative epoch matches any.
 func CheckLeader(p Partition, epoch int32) (status partition.Status, code errcode.Code) {
 	status = p.Status()
 	switch {
@@ -53,26 +54,27 @@ func CheckLeader(p Partition, epoch int32) (status partition.Status, code errcod
 	return status, code
 }
 
-// confirm has a leader confirm that it leads, and then looks once more; see leader.
+// ConfirmLeader confirms with a ReadIndex round that p leads, then repeats the checks of
+// LeaderPartition.
 func (e *Env) ConfirmLeader(ctx context.Context, p Partition, topic *metadata.Topic, index, epoch int32) (partition.Status, errcode.Code) {
 	if err := p.ReadIndex(ctx); err != nil {
 		return partition.Status{}, errcode.NotLeaderOrFollower
 	}
 	again, status, code := e.LeaderPartition(topic, index, epoch)
 	if code == errcode.None && again != p {
-		code = errcode.NotLeaderOrFollower // closed and opened anew meanwhile, and not confirmed
+		code = errcode.NotLeaderOrFollower // reopened meanwhile, and the new replica is unconfirmed
 	}
 	return status, code
 }
 
-// hints are the leaders that one answer names, and where they are (KIP-951).
+// LeaderHints collects the current leaders that one response names, and their endpoints (KIP-951).
 type LeaderHints struct {
 	Env       *Env
 	Endpoints []wire.Endpoint
 }
 
-// of returns who leads a partition that was answered with a code; the zero value when that is no news. This node is not
-// named for a partition that it has just said not to lead, whatever the table of leaders has.
+// For returns the leader hint for a partition that failed with code c, or the zero value if there
+// is none. It never names this node after NOT_LEADER_OR_FOLLOWER, whatever the leader table says.
 func (h *LeaderHints) For(topic *metadata.Topic, index int32, c errcode.Code) wire.CurrentLeader {
 	if topic == nil || c != errcode.NotLeaderOrFollower && c != errcode.FencedLeaderEpoch {
 		return wire.CurrentLeader{}
@@ -84,7 +86,7 @@ func (h *LeaderHints) For(topic *metadata.Topic, index int32, c errcode.Code) wi
 	return wire.CurrentLeader{ID: known.Leader, Epoch: known.Epoch}
 }
 
-// add makes sure that an endpoint is told; false when it is not known.
+// add includes a node's endpoint. It returns false if the node is unknown.
 func (h *LeaderHints) add(node int32) bool {
 	for i := range h.Endpoints {
 		if h.Endpoints[i].ID == node {
@@ -100,7 +102,7 @@ func (h *LeaderHints) add(node int32) bool {
 	return false
 }
 
-// size is at least what the endpoints have on the wire.
+// Size returns an upper bound on the encoded size of the endpoints, in bytes.
 func (h *LeaderHints) Size() int {
 	size := wire.EndpointsBytes
 	for i := range h.Endpoints {

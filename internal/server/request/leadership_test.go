@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// hinted prints who leads the partitions of an answer, and where the brokers are that it tells of.
+// formatHints formats the leader hints and broker endpoints of a response.
 func formatHints(brokers []string, leaders ...string) string {
 	slices.Sort(brokers)
 	return strings.Join(leaders, " ") + " " + strings.Join(brokers, " ")
@@ -32,9 +32,9 @@ func rackLength(rack *string) int {
 	return len(*rack)
 }
 
-// What is led elsewhere is answered by 6 and, where the version has it, by who leads (KIP-951). A node never sends a client
-// back to itself.
-func TestProduceNamesTheLeader(t *testing.T) {
+// A partition that is led elsewhere gets error 6 and, in versions that support it, a leader hint
+// (KIP-951). A node never redirects a client to itself.
+func TestProduceReturnsLeaderHints(t *testing.T) {
 	node := fakenode.ThreeNodes()
 	for i := int32(2); i < 5; i++ {
 		node.At("t", i).AckFunc = func(batch.Header) partition.Ack { return partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader} }
@@ -62,7 +62,7 @@ func TestProduceNamesTheLeader(t *testing.T) {
 	})
 }
 
-func TestFetchNamesTheLeader(t *testing.T) {
+func TestFetchReturnsLeaderHints(t *testing.T) {
 	node := fakenode.ThreeNodes()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for v := int16(4); v <= 17; v++ {

@@ -17,10 +17,10 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-// judgement is what became of a batch that reached its partition, and why.
+// batchLabels are the label values of oncemq_batches_total.
 type batchLabels struct{ verdict, cause string }
 
-// decided are the judgements that the decision makes.
+// reasonLabels maps each dedupe decision to its labels.
 var reasonLabels = [...]batchLabels{
 	dedupe.NoProducer:                  {"stored", "no_producer"},
 	dedupe.UnknownProducer:             {"stored", "first_contact"},
@@ -35,8 +35,8 @@ var reasonLabels = [...]batchLabels{
 	dedupe.UnknownProducerNotFromZero:  {"out_of_order", "first_contact_not_zero"},
 }
 
-// undecided are the judgements of batches that failed with an error of package replica. What is postponed was not stored, and
-// clients send it again; of the uncertain nobody can say here whether it is stored.
+// errorLabels maps partition errors to their labels. "postponed" batches were not stored and
+// clients retry them; "uncertain" ones may or may not be stored.
 var errorLabels = []struct {
 	err error
 	batchLabels
@@ -51,7 +51,8 @@ var errorLabels = []struct {
 	{raftgroup.ErrNotLeader, batchLabels{"postponed", "not_leader"}},
 }
 
-// metrics are the server's figures that are counted as they come up. The others are read when they are asked for.
+// Metrics holds the server's counters and histograms. Gauges are computed at scrape time by the
+// server.
 type Metrics struct {
 	batches                                                                 *prometheus.CounterVec
 	byReason                                                                [len(reasonLabels)]prometheus.Counter
@@ -62,10 +63,10 @@ type Metrics struct {
 	apis                                                                    map[wire.Key]apiMetrics
 }
 
-// apiMetrics are those of one API.
+// apiMetrics holds the metrics of one API.
 type apiMetrics struct {
 	duration prometheus.Observer
-	codes    *codeFields // in its responses, if they are kmsg's
+	codes    *codeFields // error code fields of its kmsg response; may be nil
 }
 
 func counter(name, help string) prometheus.Counter {
@@ -76,19 +77,19 @@ func counter(name, help string) prometheus.Counter {
 func NewMetrics(keys []wire.Key) *Metrics {
 	m := &Metrics{
 		batches: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_batches_total",
-			Help: "Batches that their partitions have answered, by what became of them and why."}, []string{"verdict", "cause"}),
-		storedRecords:  counter("oncemq_stored_records_total", "Records stored, duplicates not counted."),
-		storedBytes:    counter("oncemq_stored_bytes_total", "Bytes of the batches stored, as they came, duplicates not counted."),
+			Help: "Produced batches that reached their partition, by outcome and cause."}, []string{"verdict", "cause"}),
+		storedRecords:  counter("oncemq_stored_records_total", "Records stored, excluding duplicates."),
+		storedBytes:    counter("oncemq_stored_bytes_total", "Bytes of stored batches as received, excluding duplicates."),
 		fetchedRecords: counter("oncemq_fetched_records_total", "Records sent to consumers."),
-		fetchedBytes:   counter("oncemq_fetched_bytes_total", "Bytes of the batches sent to consumers."),
-		SendfileBytes:  counter("oncemq_fetched_sendfile_bytes_total", "Bytes of the batches sent to consumers straight from the files."),
-		ProducerIDs:    counter("oncemq_producer_ids_total", "Producer ids given out."),
-		ConnsAccepted:  counter("oncemq_connections_accepted_total", "Connections of Kafka clients accepted."),
-		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections closed at once, since max.connections were open."),
+		fetchedBytes:   counter("oncemq_fetched_bytes_total", "Bytes of batches sent to consumers."),
+		SendfileBytes:  counter("oncemq_fetched_sendfile_bytes_total", "Bytes of batches sent to consumers with sendfile."),
+		ProducerIDs:    counter("oncemq_producer_ids_total", "Producer IDs allocated."),
+		ConnsAccepted:  counter("oncemq_connections_accepted_total", "Kafka client connections accepted."),
+		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections rejected because max.connections was reached."),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_request_errors_total",
-			Help: "Error codes answered, each place of an answer counted, by request and Kafka's name of the error."}, []string{"api", "error"}),
+			Help: "Error codes in responses, counted per occurrence, by API and Kafka error name."}, []string{"api", "error"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "oncemq_request_duration_seconds",
-			Help:    "Time from when a request was read until it was answered, by request; of Fetch with the wait for new records.",
+			Help:    "Time from reading a request to responding, by API. For Fetch it includes the long poll.",
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
 		apis: make(map[wire.Key]apiMetrics),
 	}
@@ -108,11 +109,12 @@ func NewMetrics(keys []wire.Key) *Metrics {
 	return m
 }
 
+// Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected, m.errors, m.durations}
 }
 
-// judged counts the answer of a partition.
+// CountBatch counts a partition's result for a produced batch.
 func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 	switch {
 	case ack.Err == nil:
@@ -133,14 +135,14 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 	}
 }
 
-// answered counts a request that is answered.
+// ObserveRequest records the duration of a completed request.
 func (m *Metrics) ObserveRequest(key wire.Key, took time.Duration) {
-	if a, ok := m.apis[key]; ok { // not that of a version of ApiVersions that nobody knows
+	if a, ok := m.apis[key]; ok { // ignore keys that are not in the dispatch table
 		a.duration.Observe(took.Seconds())
 	}
 }
 
-// failed counts an error code in an answer, if it is one.
+// CountError counts a code in a response, unless it is errcode.None.
 func (m *Metrics) CountError(key wire.Key, code int16) {
 	if code == int16(errcode.None) {
 		return
@@ -150,15 +152,16 @@ func (m *Metrics) CountError(key wire.Key, code int16) {
 	}
 }
 
-// fetched counts whole batches that are sent to a consumer.
+// CountFetched counts batches sent to a consumer.
 func (m *Metrics) CountFetched(bytes, records int) {
 	m.fetchedBytes.Add(float64(bytes))
 	m.fetchedRecords.Add(float64(records))
 }
 
-// codes are the places of a struct of kmsg where error codes stand: in the field ErrorCode, and in the structs of its lists.
+// codeFields locates the error codes in a kmsg struct: its ErrorCode field, and those of the
+// structs in its slices.
 type codeFields struct {
-	own   int // the field; -1: none
+	own   int // index of ErrorCode, or -1
 	lists []codeFieldsList
 }
 
@@ -167,7 +170,7 @@ type codeFieldsList struct {
 	within *codeFields
 }
 
-// codesOf finds them; nil when there are none.
+// codeFieldsOf returns the error code fields of t, or nil if it has none.
 func codeFieldsOf(t reflect.Type) *codeFields {
 	found := &codeFields{own: -1}
 	for i := range t.NumField() {
@@ -186,7 +189,7 @@ func codeFieldsOf(t reflect.Type) *codeFields {
 	return found
 }
 
-// each calls f for each code of v that is an error.
+// each calls f for every nonzero error code in v.
 func (c *codeFields) each(v reflect.Value, f func(code int16)) {
 	if c.own >= 0 {
 		if code := int16(v.Field(c.own).Int()); code != int16(errcode.None) {
@@ -201,7 +204,7 @@ func (c *codeFields) each(v reflect.Value, f func(code int16)) {
 	}
 }
 
-// respondedWith counts the error codes of a response.
+// countResponseErrors counts the error codes in a response.
 func (m *Metrics) countResponseErrors(key wire.Key, response kmsg.Response) {
 	if a := m.apis[key]; a.codes != nil {
 		a.codes.each(reflect.ValueOf(response).Elem(), func(code int16) { m.CountError(key, code) })

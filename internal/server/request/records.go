@@ -11,18 +11,18 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-// How far the records of a batch are inflated, in bytes. Almost all clients bound a batch by its size before it is compressed,
-// 1 MiB by default; only the Java client goes on for as long as the compressed size is small. Beyond 100 MB librdkafka's
-// consumers give up (receive.message.max.bytes): such a batch would be stored and never read. 8 MiB is also the window of zstd
-// up to level 19.
+// Limits on the decompressed size of a batch, in bytes. Almost all clients limit a batch before
+// compression, to 1 MiB by default; only the Java client fills it by compressed size. librdkafka
+// consumers fail above 100 MB (receive.message.max.bytes), so such a batch could be stored but
+// never read. 8 MiB is also zstd's window up to level 19.
 const (
 	DecompressedBytesUsual = 8 << 20
 	DecompressedBytesMax   = record.WindowMax
 )
 
-// inflaters inflate compressed batches, on the goroutines of the connections that brought them or ask for them: no partition
-// waits for it. As many run at once as there are processors, which more could not make faster, so that what they take is
-// bounded: some 8 MiB each. A batch that needs more waits for its turn among its like, so bombs keep one processor busy at most.
+// Decompressors decompresses batches on the connections' goroutines, so that no partition waits for
+// it. At most GOMAXPROCS run at a time, using about 8 MiB each. Larger batches are handled one at a
+// time, so decompression bombs occupy at most one CPU.
 type Decompressors struct {
 	usual chan *record.Decompressor
 	large *sync.Mutex
@@ -37,13 +37,14 @@ func newDecompressors() Decompressors {
 	return f
 }
 
-// inflate calls use with the records of a batch as they were before they were compressed; they are valid while it runs.
+// Decompress calls use with the uncompressed records of batch b. They are valid only during the
+// call. It fails with record.ErrTooLarge above DecompressedBytesMax.
 func (f *Decompressors) Decompress(b []byte, h batch.Header, use func(plain []byte) error) error {
 	if h.Codec() == 0 {
 		return use(b[batch.HeaderSize:])
 	}
-	attempt := func(inflater *record.Decompressor) error {
-		plain, err := inflater.Decompress(h, b[batch.HeaderSize:])
+	attempt := func(decompressor *record.Decompressor) error {
+		plain, err := decompressor.Decompress(h, b[batch.HeaderSize:])
 		if err != nil {
 			return err
 		}
@@ -58,19 +59,20 @@ func (f *Decompressors) Decompress(b []byte, h batch.Header, use func(plain []by
 	f.large.Lock()
 	defer f.large.Unlock()
 	if err = attempt(record.NewDecompressor(DecompressedBytesMax)); errors.Is(err, record.ErrTooLarge) {
-		return fmt.Errorf("%w: more than %d bytes, which clients do not read", err, DecompressedBytesMax)
+		return fmt.Errorf("%w: more than %d bytes, which clients cannot read", err, DecompressedBytesMax)
 	}
 	return err
 }
 
-// lookInside checks the records of a produced batch, and returns its header and their smallest timestamp, as record.Times has
-// it. An error is for the client; it would be the same for a retry.
+// ValidateRecords checks the records of a produced batch. It returns the header and the smallest
+// timestamp, as defined by record.Times. An error is meant for the client and is not retriable.
 //
-// Where the header's largest timestamp is not that of the records it is corrected, as Kafka does it, and not refused: some
-// clients have always sent -1 there. Retention and the search by time go by it: a false one would keep data for ever, or hide it.
+// Like Kafka, it corrects a wrong max timestamp in b instead of rejecting it, since some clients
+// always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep data
+// forever or hide it.
 func (e *Env) ValidateRecords(b []byte, h batch.Header) (_ batch.Header, oldest int64, err error) {
 	if h.Codec() != 0 && e.Config.NoCompressedCheck {
-		if oldest = h.BaseTimestamp; oldest == -1 { // the first record's, and it has none
+		if oldest = h.BaseTimestamp; oldest == -1 { // the first record has no timestamp
 			oldest = math.MaxInt64
 		}
 		return h, oldest, nil

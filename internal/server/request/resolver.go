@@ -7,24 +7,27 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-// finder finds the topics of one request. Before it says that there is none it makes sure, once, that this node is not
-// behind the others: clients take that for final.
+// TopicResolver looks up the topics of one request. Clients treat "unknown topic" as final, so
+// before reporting it the resolver confirms, once per request, that the metadata is current.
 type TopicResolver struct {
 	env  *Env
 	Ctx  context.Context
 	View *metadata.View
-	// refreshed: this node has asked. unsure: it has not learned what is committed, and nothing is known not to exist.
+	// refreshed means that a confirmation was attempted. Unconfirmed means that it failed, so a
+	// topic that is not found may still exist.
 	refreshed, Unconfirmed bool
-	// blind: the view may be stale, and the request must not use its topics.
+	// hideTopics means that View may be stale and the request must not use its topics.
 	hideTopics bool
 }
 
+// Resolver returns a resolver on the current metadata, for one request. It confirms the metadata only if a topic is not found.
 func (e *Env) Resolver(Ctx context.Context) TopicResolver {
 	return TopicResolver{env: e, Ctx: Ctx, View: e.Node.Topics()}
 }
 
-// confirmedFinder is finder for a request that must not act on a topic that has been deleted and
-// created again. It confirms the metadata first; if that fails, unsure is set and nothing is found.
+// ConfirmedResolver returns a resolver for a request that must not act on a topic that was deleted
+// and recreated. It confirms the metadata first. If that fails, Unconfirmed is set and every lookup
+// returns nil.
 func (e *Env) ConfirmedResolver(ctx context.Context) TopicResolver {
 	f := e.Resolver(ctx)
 	f.refresh()
@@ -32,7 +35,7 @@ func (e *Env) ConfirmedResolver(ctx context.Context) TopicResolver {
 	return f
 }
 
-// byName finds a topic; nil: there is none, or unsure is set.
+// ByName returns the topic, or nil if it is not found. Check Unconfirmed after a nil result.
 func (f *TopicResolver) ByName(name string) *metadata.Topic {
 	if f.hideTopics {
 		return nil
@@ -44,7 +47,7 @@ func (f *TopicResolver) ByName(name string) *metadata.Topic {
 	return topic
 }
 
-// byID is byName for an id.
+// ByID is like ByName for a topic ID.
 func (f *TopicResolver) ByID(id [16]byte) *metadata.Topic {
 	if f.hideTopics {
 		return nil
@@ -56,7 +59,7 @@ func (f *TopicResolver) ByID(id [16]byte) *metadata.Topic {
 	return topic
 }
 
-// refresh brings the view up to date, and says whether it may show more now. It does so once.
+// refresh updates the view, at most once, and reports whether this call did so.
 func (f *TopicResolver) refresh() bool {
 	if f.refreshed {
 		return false
@@ -67,13 +70,14 @@ func (f *TopicResolver) refresh() bool {
 	return true
 }
 
-// absent is the code for a topic that was not found: absent, or unsure when it may exist.
-func (f *TopicResolver) NotFoundCode(absent, unsure errcode.Code) errcode.Code {
+// NotFoundCode returns the code for a topic that was not found: unconfirmed if it may still exist,
+// else absent.
+func (f *TopicResolver) NotFoundCode(absent, unconfirmed errcode.Code) errcode.Code {
 	if f.Unconfirmed {
-		return unsure
+		return unconfirmed
 	}
 	return absent
 }
 
-// topicIDVersionMin is the first version of Produce, and of Fetch, that names topics by id (KIP-516).
+// TopicIDVersionMin is the first version of Produce and Fetch that names topics by ID (KIP-516).
 const TopicIDVersionMin int16 = 13

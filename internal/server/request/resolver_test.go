@@ -14,22 +14,22 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-func TestFinderMakesSureOnce(t *testing.T) {
+func TestResolverRefreshesOncePerRequest(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("known", 1)
 	node.RefreshFunc = func() error { node.AddTopic("late", 1); return nil }
 	find := (&request.Env{Node: node}).Resolver(context.Background())
 	if find.ByName("known") == nil || node.Refreshes != 0 {
-		t.Fatalf("a known topic asked %d times", node.Refreshes)
+		t.Fatalf("known topic caused %d refreshes, want it found with 0", node.Refreshes)
 	}
 	if find.ByName("late") == nil {
-		t.Error("a topic that the others know was not found")
+		t.Error("topic that appears after a refresh was not found")
 	}
 	if find.ByName("none") != nil || find.ByID([16]byte{9}) != nil || node.Refreshes != 1 {
-		t.Errorf("one request asked %d times", node.Refreshes)
+		t.Errorf("one request caused %d refreshes, want 1 and no unknown topics found", node.Refreshes)
 	}
 	if got := find.NotFoundCode(errcode.UnknownTopicID, errcode.LeaderNotAvailable); got != errcode.UnknownTopicID {
-		t.Errorf("code %d of what does not exist", got)
+		t.Errorf("code for a missing topic = %d, want UNKNOWN_TOPIC_ID", got)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestRequestsConfirmMetadata(t *testing.T) {
 				}
 				setRefresh(nil)
 				if got := errcode.Code(test.send(c)); got != errcode.None {
-					t.Errorf("confirmed: code %d", got)
+					t.Errorf("confirmed: code %d, want 0", got)
 				}
 			})
 		})

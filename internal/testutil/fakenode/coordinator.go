@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// groupsNode is how a coordinator sees the node.
+// coordinatorNode adapts a Node to the group coordinator.
 type coordinatorNode struct {
 	request.Node
 	changed func() <-chan struct{}

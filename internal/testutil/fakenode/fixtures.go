@@ -9,7 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// twoPartitions is a node with batches of three records and 161 bytes: three in partition 0, one in partition 1.
+// TwoPartitions returns a node with topic "t". Partition 0 has three batches and partition 1 has
+// one, each of three records and 161 bytes.
 func TwoPartitions() *Node {
 	node := New()
 	node.AddTopic("t", 2)
@@ -20,9 +21,13 @@ func TwoPartitions() *Node {
 	return node
 }
 
-// threeNodes is a cluster of the nodes 7, 8 and 9 with a topic of five partitions: this node leads partition 0, node 8 leads
-// partition 1 and has its only replica, node 9 leads partition 2, nobody partition 3, and partition 4 is led here by what
-// the table says, and not ready.
+// ThreeNodes returns node 7 of a cluster of nodes 7, 8 and 9, with five partitions of topic "t":
+//
+//   - 0 is led by this node.
+//   - 1 is led by node 8, which has its only replica.
+//   - 2 is led by node 9.
+//   - 3 has no leader.
+//   - 4 is led by this node according to Leadership, but its replica is not ready.
 func ThreeNodes() *Node {
 	node := New()
 	node.Apply(&metadata.RegisterNode{Node: ID, Nonce: metadata.ID{2}, Host: "broker.example", Port: 9092, Rack: "r7"})

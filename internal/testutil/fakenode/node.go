@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
+// ID is the node ID of every Node.
 const ID = 7
 
 // Key identifies a partition.
@@ -26,19 +27,20 @@ type Key struct {
 	Index int32
 }
 
-// fakeNode is a node whose topics come into being at once.
+// Node is an in-memory request.Node that creates topics instantly. A field named XxxErr makes the
+// matching operation fail.
 type Node struct {
 	Mu            sync.Mutex
 	state         *metadata.State
 	Partitions    map[Key]*Partition
 	nextID        batch.ProducerID
 	ProducerIDErr error
-	RefreshFunc   func() error // when set, Refresh is this, without the lock
+	RefreshFunc   func() error // if set, replaces Refresh; called without the lock
 	Refreshes     int
 	CreateErr     error
-	CreateGate    chan struct{} // when set, CreateTopic waits for it, or for its context
+	CreateGate    chan struct{} // if set, CreateTopic waits for it or its context
 	Created       []request.NewTopic
-	leaders       map[Key]request.Leadership // of partitions that are led elsewhere, or not at all
+	leaders       map[Key]request.Leadership // overrides set by SetLeader
 	ElectFunc     func(topic string, index int32) error
 	Elected       []string
 	Down          map[int32]bool
@@ -46,9 +48,11 @@ type Node struct {
 	FenceErr      error
 	ChangeErr     error
 	changed       chan struct{}
-	DeleteGates   map[string]chan struct{} // DeleteTopic of a name that is in it waits for the channel, or for its context
+	// DeleteTopic waits for the topic's channel or its context
+	DeleteGates map[string]chan struct{}
 }
 
+// New returns the only node of a cluster without topics.
 func New() *Node {
 	n := &Node{state: metadata.New(), Partitions: make(map[Key]*Partition), nextID: 1 << 32}
 	n.Apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
@@ -56,20 +60,22 @@ func New() *Node {
 	return n
 }
 
+// Apply applies a metadata command and panics if it is rejected. The caller must hold Mu.
 func (n *Node) Apply(c metadata.Command) {
 	if result, err := n.state.Apply(metadata.Encode(c)); err != nil || result.Rejected != nil {
 		panic(errors.Join(err, result.Rejected))
 	}
 }
 
-// add makes a topic whose partitions append at once.
+// AddTopic creates a topic whose partitions are led by this node.
 func (n *Node) AddTopic(name string, partitions int) *metadata.Topic {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.PlaceTopic(name, slices.Repeat([][]int32{{ID}}, partitions), nil)
 }
 
-// place makes a topic; the caller holds the lock. The partitions with a replica here are led here.
+// PlaceTopic creates a topic with a replica assignment. This node leads its local replicas. The
+// caller must hold Mu.
 func (n *Node) PlaceTopic(name string, assignment [][]int32, settings metadata.Settings) *metadata.Topic {
 	id := kafkatest.TopicID(name)
 	n.Apply(&metadata.CreateTopic{Name: name, ID: id, Partitions: assignment, Settings: settings})
@@ -86,30 +92,38 @@ func (n *Node) PlaceTopic(name string, assignment [][]int32, settings metadata.S
 	return topic
 }
 
+// At returns the local replica of a partition, or nil.
 func (n *Node) At(name string, index int32) *Partition {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.Partitions[Key{Topic: kafkatest.TopicID(name), Index: index}]
 }
 
-func (n *Node) NodeID() int32     { return ID }
+// NodeID implements request.Node.
+func (n *Node) NodeID() int32 { return ID }
+
+// ClusterID implements request.Node.
 func (n *Node) ClusterID() string { return "bm9uc2Vuc2Utbm9uc2Vuc2U" }
+
+// Brokers implements request.Node.
 func (n *Node) Brokers() []metadata.Broker {
 	return n.Topics().Brokers()
 }
 
+// Up implements request.Node.
 func (n *Node) Up(node int32) bool { return !n.Down[node] }
 
+// Disk implements request.Node.
 func (n *Node) Disk() request.Disk { return request.Disk{Dir: "/data", Usable: 5, Total: 9} }
 
-// join adds a node to the cluster.
+// AddBroker adds a node to the cluster.
 func (n *Node) AddBroker(id int32, rack string) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	n.Apply(&metadata.RegisterNode{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
 }
 
-// lead says who leads a partition; -1: nobody.
+// SetLeader sets the leader that Leadership reports for a partition; -1 means none.
 func (n *Node) SetLeader(name string, index, leader, epoch int32, inSync ...int32) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -119,6 +133,7 @@ func (n *Node) SetLeader(name string, index, leader, epoch int32, inSync ...int3
 	n.leaders[Key{Topic: kafkatest.TopicID(name), Index: index}] = request.Leadership{Leader: leader, Epoch: epoch, InSync: inSync, Ready: leader >= 0}
 }
 
+// Leadership implements request.Node.
 func (n *Node) Leadership(topic *metadata.Topic, index int32) request.Leadership {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -137,6 +152,7 @@ func (n *Node) Leadership(topic *metadata.Topic, index int32) request.Leadership
 	return known
 }
 
+// ElectLeader implements request.Node.
 func (n *Node) ElectLeader(ctx context.Context, topic *metadata.Topic, index int32) error {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -147,6 +163,7 @@ func (n *Node) ElectLeader(ctx context.Context, topic *metadata.Topic, index int
 	return n.ElectFunc(topic.Name, index)
 }
 
+// Refresh implements request.Node.
 func (n *Node) Refresh(context.Context) error {
 	n.Mu.Lock()
 	n.Refreshes++
@@ -158,12 +175,14 @@ func (n *Node) Refresh(context.Context) error {
 	return refresh()
 }
 
+// Topics implements request.Node.
 func (n *Node) Topics() *metadata.View {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.state.View()
 }
 
+// Partition implements request.Node.
 func (n *Node) Partition(topic [16]byte, index int32) (request.Partition, bool) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -173,6 +192,7 @@ func (n *Node) Partition(topic [16]byte, index int32) (request.Partition, bool) 
 	return nil, false
 }
 
+// NextProducerID implements request.Node.
 func (n *Node) NextProducerID() (batch.ProducerID, error) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -180,10 +200,11 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 	return n.nextID - 1, n.ProducerIDErr
 }
 
-func (n *Node) CreateTopic(ctx context.Context, wanted request.NewTopic, validateOnly bool) (*metadata.Topic, error) {
+// CreateTopic implements request.Node.
+func (n *Node) CreateTopic(ctx context.Context, spec request.NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	n.Mu.Lock()
 	err, creating := n.CreateErr, n.CreateGate
-	invalid := n.state.View().CheckNewTopic(wanted.Name)
+	invalid := n.state.View().CheckNewTopic(spec.Name)
 	brokers := n.state.View().Brokers()
 	n.Mu.Unlock()
 	if creating != nil {
@@ -198,29 +219,29 @@ func (n *Node) CreateTopic(ctx context.Context, wanted request.NewTopic, validat
 		return nil, err
 	case invalid != nil:
 		return nil, invalid
-	case wanted.Partitions < 1 || wanted.Partitions > 1000:
+	case spec.Partitions < 1 || spec.Partitions > 1000:
 		return nil, metadata.ErrInvalidPartitions
-	case wanted.Replication != -1 && (wanted.Replication < 1 || int(wanted.Replication) > len(brokers)):
+	case spec.Replication != -1 && (spec.Replication < 1 || int(spec.Replication) > len(brokers)):
 		return nil, metadata.ErrInvalidReplication
 	}
-	assignment := wanted.Assignment
+	assignment := spec.Assignment
 	if assignment != nil {
 		if err := metadata.CheckAssignment(assignment, brokers); err != nil {
 			return nil, err
 		}
 	} else {
 		var replicas []int32
-		replication := int(wanted.Replication)
+		replication := int(spec.Replication)
 		if replication == -1 {
 			replication = min(len(brokers), 3)
 		}
 		for _, b := range brokers[:replication] {
 			replicas = append(replicas, b.ID)
 		}
-		assignment = slices.Repeat([][]int32{replicas}, int(wanted.Partitions))
+		assignment = slices.Repeat([][]int32{replicas}, int(spec.Partitions))
 	}
 	if validateOnly {
-		topic := &metadata.Topic{Name: wanted.Name, Settings: wanted.Settings}
+		topic := &metadata.Topic{Name: spec.Name, Settings: spec.Settings}
 		for _, replicas := range assignment {
 			topic.Partitions = append(topic.Partitions, metadata.Partition{Replicas: replicas})
 		}
@@ -228,10 +249,11 @@ func (n *Node) CreateTopic(ctx context.Context, wanted request.NewTopic, validat
 	}
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
-	n.Created = append(n.Created, wanted)
-	return n.PlaceTopic(wanted.Name, assignment, wanted.Settings), nil
+	n.Created = append(n.Created, spec)
+	return n.PlaceTopic(spec.Name, assignment, spec.Settings), nil
 }
 
+// OffsetsTopic implements request.Node.
 func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 		return topic, nil
@@ -239,7 +261,7 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	return n.CreateTopic(ctx, request.NewTopic{Name: metadata.OffsetsTopic, Partitions: 5, Replication: -1}, false)
 }
 
-// Changed returns a channel that is closed when the next topic is made.
+// Changed returns a channel that is closed when the next topic is created.
 func (n *Node) Changed() <-chan struct{} {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -249,14 +271,17 @@ func (n *Node) Changed() <-chan struct{} {
 	return n.changed
 }
 
+// AlterTopic implements request.Node.
 func (n *Node) AlterTopic(_ context.Context, topic *metadata.Topic, change metadata.Change) error {
 	return n.change(&metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
 }
 
+// AlterNodes implements request.Node.
 func (n *Node) AlterNodes(_ context.Context, node int32, change metadata.Change) error {
 	return n.change(&metadata.AlterNodes{Node: node, Change: change})
 }
 
+// AddPartitions implements request.Node.
 func (n *Node) AddPartitions(_ context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
 	if assignment == nil && int(count) > len(topic.Partitions) {
 		assignment = slices.Repeat([][]int32{{ID}}, int(count)-len(topic.Partitions))
@@ -267,7 +292,7 @@ func (n *Node) AddPartitions(_ context.Context, topic *metadata.Topic, count int
 	return n.change(&metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: len(topic.Partitions), Partitions: assignment})
 }
 
-// change applies a command, unless changeErr is set.
+// change applies a command unless ChangeErr is set.
 func (n *Node) change(c metadata.Command) error {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -278,12 +303,14 @@ func (n *Node) change(c metadata.Command) error {
 	return errors.Join(err, result.Rejected)
 }
 
+// AwaitDeletions implements request.Node.
 func (n *Node) AwaitDeletions(context.Context) error {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.FenceErr
 }
 
+// DeleteTopic implements request.Node.
 func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	n.Mu.Lock()
 	err, deleting := n.DeleteErr, n.DeleteGates[topic.Name]
@@ -304,7 +331,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	for i := range topic.Partitions {
 		key := Key{Topic: topic.ID, Index: int32(i)}
 		if p := n.Partitions[key]; p != nil {
-			p.SetStatus(func(s *partition.Status) { s.Ready = false }) // as one that is closed
+			p.SetStatus(func(s *partition.Status) { s.Ready = false }) // like a closed replica
 		}
 		delete(n.Partitions, key)
 	}

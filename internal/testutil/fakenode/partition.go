@@ -13,7 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// fakePartition is a partition in memory. It answers at once, from a goroutine of its own, unless it is held.
+// Partition is an in-memory request.Partition. It acknowledges batches from its own goroutine, at
+// once unless Hold was called.
 type Partition struct {
 	Mu          sync.Mutex
 	State       partition.Status
@@ -22,23 +23,24 @@ type Partition struct {
 	watchers    map[partition.Watcher]struct{}
 	ReadErr     error
 	Stopped     bool
-	AckFunc     func(batch.Header) partition.Ack // of the next batches, when set
+	AckFunc     func(batch.Header) partition.Ack // if set, decides the result of each batch
 	Held        bool
 	Pending     []*partition.Submission
-	Arrived     chan *partition.Submission // when set, receives what arrives
-	SubmitGate  chan struct{}              // when set, Submit waits for it
+	Arrived     chan *partition.Submission // if set, receives every submission
+	SubmitGate  chan struct{}              // if set, Submit waits for it
 	DeleteErr   error
-	DeleteGate  chan struct{}               // when set, DeleteRecords waits for it, or for its context
-	ConfirmFunc func(context.Context) error // when set, Confirm is this
-	// producers is what Producers returns.
-	producers partition.Producers
+	DeleteGate  chan struct{}               // if set, DeleteRecords waits for it or its context
+	ConfirmFunc func(context.Context) error // if set, replaces ReadIndex
+	producers   partition.Producers
 }
 
+// StoredBatch is a batch and its byte position in Partition.Data.
 type StoredBatch struct {
 	Header batch.Header
 	At     int
 }
 
+// NewPartition returns an empty partition that is the ready leader in term 3.
 func NewPartition() *Partition {
 	return &Partition{
 		State:    partition.Status{Ready: true, Term: 3},
@@ -46,6 +48,7 @@ func NewPartition() *Partition {
 	}
 }
 
+// Submit implements request.Partition.
 func (p *Partition) Submit(s *partition.Submission) error {
 	p.Mu.Lock()
 	full := p.SubmitGate
@@ -68,6 +71,7 @@ func (p *Partition) Submit(s *partition.Submission) error {
 	return nil
 }
 
+// ReadIndex implements request.Partition.
 func (p *Partition) ReadIndex(ctx context.Context) error {
 	p.Mu.Lock()
 	confirm := p.ConfirmFunc
@@ -78,6 +82,7 @@ func (p *Partition) ReadIndex(ctx context.Context) error {
 	return confirm(ctx)
 }
 
+// EpochEnd implements request.Partition.
 func (p *Partition) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -93,18 +98,21 @@ func (p *Partition) EpochEnd(epoch int32) (last int32, end batch.Offset, err err
 	return last, end, nil
 }
 
+// Size implements request.Partition.
 func (p *Partition) Size() int64 {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return int64(len(p.Data))
 }
 
+// Producers implements request.Partition.
 func (p *Partition) Producers(context.Context) (partition.Producers, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return p.producers, p.ReadErr
 }
 
+// DeleteRecords implements request.Partition.
 func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
 	p.Mu.Lock()
 	err, trimming := p.DeleteErr, p.DeleteGate
@@ -132,14 +140,14 @@ func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (bat
 	return p.State.LogStart, nil
 }
 
-// hold keeps submissions until finish.
+// Hold keeps submissions pending until Finish.
 func (p *Partition) Hold() {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	p.Held = true
 }
 
-// finish answers the first n submissions that wait, in order.
+// Finish completes the first n pending submissions in order.
 func (p *Partition) Finish(n int) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -151,7 +159,7 @@ func (p *Partition) Finish(n int) {
 		if ack.Err == nil && ack.Decision.Outcome != dedupe.Duplicate {
 			p.place(s.Batch)
 		}
-		// What the frame holds from here on is not this batch any more.
+		// Overwrite the frame to expose any use after release.
 		for i := range s.Batch {
 			s.Batch[i] = 0xdd
 		}
@@ -161,7 +169,7 @@ func (p *Partition) Finish(n int) {
 	p.Pending = slices.Delete(p.Pending, 0, n)
 }
 
-// place appends a batch; the caller holds the lock.
+// place appends a batch. The caller must hold Mu.
 func (p *Partition) place(b []byte) {
 	b = slices.Clone(b)
 	batch.SetOffsetAndTerm(b, p.State.NextOffset, p.State.Term)
@@ -183,7 +191,7 @@ func (p *Partition) notify() {
 	clear(p.watchers)
 }
 
-// set changes the status.
+// SetStatus changes the status and notifies watchers.
 func (p *Partition) SetStatus(change func(*partition.Status)) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -191,37 +199,42 @@ func (p *Partition) SetStatus(change func(*partition.Status)) {
 	p.notify()
 }
 
-// append places a batch as if some client had produced it.
+// Append stores a batch as if a client had produced it.
 func (p *Partition) Append(b []byte) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	p.place(b)
 }
 
+// Status implements request.Partition.
 func (p *Partition) Status() partition.Status {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return p.State
 }
 
+// Watch implements request.Partition.
 func (p *Partition) Watch(w partition.Watcher) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	p.watchers[w] = struct{}{}
 }
 
+// Unwatch implements request.Partition.
 func (p *Partition) Unwatch(w partition.Watcher) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	delete(p.watchers, w)
 }
 
+// Watchers returns the number of pending watches.
 func (p *Partition) Watchers() int {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return len(p.watchers)
 }
 
+// Available implements request.Partition.
 func (p *Partition) Available(from batch.Offset, maxBytes int) (int, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -229,6 +242,7 @@ func (p *Partition) Available(from batch.Offset, maxBytes int) (int, error) {
 	return len(b), err
 }
 
+// Read implements request.Partition.
 func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -236,9 +250,10 @@ func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne boo
 	return append(dst, b...), err
 }
 
-func (p *Partition) Fresh(batch.Offset, int) []seglog.Range { return nil } // it has no files
+// Fresh implements request.Partition.
+func (p *Partition) Fresh(batch.Offset, int) []seglog.Range { return nil } // no files
 
-// FindTime looks at each batch in turn.
+// FindTime scans all batches.
 func (p *Partition) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -250,6 +265,7 @@ func (p *Partition) FindTime(from, limit batch.Offset, timestamp int64) (batch.O
 	return limit, p.ReadErr
 }
 
+// NewestTime implements request.Partition.
 func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -262,6 +278,7 @@ func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
 	return newest, p.ReadErr
 }
 
+// ErrDisk is a storage error without a Kafka code.
 var ErrDisk = errors.New("disk on fire")
 
 func (p *Partition) find(from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
@@ -288,7 +305,7 @@ func (p *Partition) find(from batch.Offset, maxBytes int, minOne bool) ([]byte, 
 	return p.Data[start:end], nil
 }
 
-// remember has a partition remember n producers of seven batches each.
+// SetProducers gives the partition n producers with seven batches each.
 func (p *Partition) SetProducers(n int) {
 	table, base := dedupe.New(dedupe.RulesVersion, 0), batch.Offset(0)
 	table.SetClock(1_700_000_000_000)

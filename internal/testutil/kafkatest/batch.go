@@ -9,7 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// records makes a batch of n records for a producer. The batch ends with the payload: it is in the last header of the last record.
+// Batch builds a batch of n records for a producer. The batch ends with payload, which is a header
+// value of the last record.
 func Batch(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence, n int32, payload string) []byte {
 	b := rawclient.Idempotent(id, epoch, sequence, make([][]byte, n-1)...)
 	raw := b.Bytes()
@@ -23,22 +24,23 @@ func Batch(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence, n in
 	return Seal(raw)
 }
 
-// plain makes a batch without a producer.
+// Plain is like Batch without a producer ID.
 func Plain(n int32, payload string) []byte {
 	return Batch(-1, -1, -1, n, payload)
 }
 
-// seal writes the checksum.
+// Seal updates the checksum of b and returns b.
 func Seal(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
 
+// Codec returns the compression codec of the given name. It panics if there is none.
 func Codec(name string) rawclient.Codec {
 	return rawclient.Codecs[slices.IndexFunc(rawclient.Codecs, func(c rawclient.Codec) bool { return c.Name == name })]
 }
 
-// bomb is a batch of one record of zeros.
+// Zeros builds a compressed batch of one record with size zero bytes.
 func Zeros(c rawclient.Codec, size int) []byte {
 	return c.Compress(rawclient.Plain(make([]byte, size)).Bytes())
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// client is a connection to the server. Sending does not wait: a pipe holds nothing, and the server may be writing.
+// Client is a connection to a server. Sends are asynchronous, because a pipe has no buffer and the
+// server may be writing. Methods fail the test on errors.
 type Client struct {
 	T             testing.TB
 	Conn          net.Conn
@@ -32,7 +33,7 @@ func NewClient(t testing.TB, conn net.Conn) *Client {
 	c := &Client{T: t, Conn: conn, Raw: make(chan []byte, 1000)}
 	go func() {
 		for b := range c.Raw {
-			c.Conn.Write(b) // fails when the server has closed the connection, which is seen when reading
+			c.Conn.Write(b) // a closed connection is reported by the next read
 		}
 	}()
 	return c
@@ -46,12 +47,12 @@ func (c *Client) Close() {
 	})
 }
 
-// frameOf encodes a request.
+// Frame encodes a request with its length and header.
 func Frame(req kmsg.Request, correlation int32) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, correlation)
 }
 
-// send sends requests without waiting for answers.
+// Send sends requests without waiting for responses.
 func (c *Client) Send(reqs ...kmsg.Request) {
 	c.T.Helper()
 	for _, req := range reqs {
@@ -61,7 +62,8 @@ func (c *Client) Send(reqs ...kmsg.Request) {
 	}
 }
 
-// receive reads the answer to the oldest request without one. It checks that the response is whole and nothing more.
+// Receive returns the response to the oldest pending request. It checks that the response
+// re-encodes to exactly the bytes received.
 func (c *Client) Receive() kmsg.Response {
 	c.T.Helper()
 	body, err := c.ReceiveFrame()
@@ -72,12 +74,12 @@ func (c *Client) Receive() kmsg.Response {
 	c.Sent = c.Sent[1:]
 	want := c.CorrelationID - int32(len(c.Sent))
 	if got := int32(binary.BigEndian.Uint32(body)); got != want {
-		c.T.Fatalf("receive: correlation id %d, want %d", got, want)
+		c.T.Fatalf("correlation ID = %d, want %d", got, want)
 	}
 	body = body[4:]
 	if key := wire.Key(req.Key()); key != wire.KeyApiVersions && key.Flexible(req.GetVersion()) {
 		if body[0] != 0 {
-			c.T.Fatal("response header has tags")
+			c.T.Fatal("response header has tagged fields, want none")
 		}
 		body = body[1:]
 	}
@@ -87,11 +89,12 @@ func (c *Client) Receive() kmsg.Response {
 		c.T.Fatalf("decode %T v%d: %v", resp, resp.GetVersion(), err)
 	}
 	if again := resp.AppendTo(nil); !bytes.Equal(again, body) {
-		c.T.Fatalf("%T v%d: response of %d bytes is not the %d bytes that it decodes to:\n%x\n%x", resp, resp.GetVersion(), len(body), len(again), body, again)
+		c.T.Fatalf("%T v%d: response of %d bytes re-encodes to %d different bytes:\n%x\n%x", resp, resp.GetVersion(), len(body), len(again), body, again)
 	}
 	return resp
 }
 
+// ReceiveFrame reads one response frame and returns it without its length.
 func (c *Client) ReceiveFrame() ([]byte, error) {
 	var length [4]byte
 	if _, err := io.ReadFull(c.Conn, length[:]); err != nil {
@@ -102,29 +105,30 @@ func (c *Client) ReceiveFrame() ([]byte, error) {
 	return body, err
 }
 
-// ended wants the server to have closed the connection without a byte more.
+// WantClosed checks that the server closes the connection without sending anything more.
 func (c *Client) WantClosed() {
 	c.T.Helper()
 	if n, err := c.Conn.Read(make([]byte, 1)); n > 0 || err != io.EOF {
-		c.T.Fatalf("connection is not closed: %d bytes, %v", n, err)
+		c.T.Fatalf("read = %d bytes, %v; want EOF", n, err)
 	}
 	c.Close()
 }
 
-// ask sends a request and returns its answer.
+// Ask sends a request and returns its response, which must be of type R.
 func Ask[R kmsg.Response](c *Client, req kmsg.Request) R {
 	c.T.Helper()
 	c.Send(req)
 	return c.Receive().(R)
 }
 
+// RoundTrip is like Ask for a response of any type.
 func RoundTrip(c *Client, req kmsg.Request) kmsg.Response {
 	c.T.Helper()
 	c.Send(req)
 	return c.Receive()
 }
 
-// open wants the connection to be served.
+// WantOpen checks that the server still responds on the connection.
 func (c *Client) WantOpen() {
 	c.T.Helper()
 	Ask[*kmsg.MetadataResponse](c, Metadata(9))

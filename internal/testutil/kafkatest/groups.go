@@ -2,7 +2,7 @@ package kafkatest
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// findGroup asks for the coordinator of a group.
+// FindCoordinator looks up a consumer group's coordinator and returns it in the v4 layout.
 func FindCoordinator(c *Client, version int16, group string) kmsg.FindCoordinatorResponseCoordinator {
 	c.T.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
@@ -14,7 +14,8 @@ func FindCoordinator(c *Client, version int16, group string) kmsg.FindCoordinato
 	return kmsg.FindCoordinatorResponseCoordinator{Key: group, NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port, ErrorCode: resp.ErrorCode}
 }
 
-// commitAs commits an offset for partitions of topics t and nowhere as nobody, and returns the codes.
+// Commit commits offset without a member ID for the given partitions of topics "t" and "nowhere",
+// and returns the error codes.
 func Commit(c *Client, version int16, group string, offset int64, partitions ...int32) (codes []int16) {
 	c.T.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()

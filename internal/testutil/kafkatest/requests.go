@@ -9,7 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// produceOf makes a Produce request of one batch for each partition, from 0 on, of each topic.
+// Produce builds a Produce request with one batch per partition of each topic, starting at
+// partition 0.
 func Produce(version int16, acks int16, batches map[string][][]byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Version, req.Acks, req.TimeoutMillis = version, acks, 30_000
@@ -26,12 +27,13 @@ func Produce(version int16, acks int16, batches map[string][][]byte) *kmsg.Produ
 	return req
 }
 
-// one is a Produce request of one batch for partition 0 of topic "t".
+// ProduceOne builds a Produce request with one batch for partition 0 of topic "t".
 func ProduceOne(version, acks int16, b []byte) *kmsg.ProduceRequest {
 	return Produce(version, acks, map[string][][]byte{"t": {b}})
 }
 
-// trimOf makes a DeleteRecords request of topic "t" with an offset for each partition, from 0 on.
+// DeleteRecords builds a DeleteRecords request for topic "t" with one offset per partition,
+// starting at partition 0.
 func DeleteRecords(version int16, offsets ...int64) *kmsg.DeleteRecordsRequest {
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.Version, req.TimeoutMillis = version, 5000
@@ -46,7 +48,7 @@ func DeleteRecords(version int16, offsets ...int64) *kmsg.DeleteRecordsRequest {
 	return req
 }
 
-// deletionOf makes a DeleteTopics request of names and, as #name, ids.
+// DeleteTopics builds a DeleteTopics request. From v6, "#name" refers to a topic by its ID.
 func DeleteTopics(version int16, names ...string) *kmsg.DeleteTopicsRequest {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.Version, req.TimeoutMillis = version, 5000
@@ -66,13 +68,15 @@ func DeleteTopics(version int16, names ...string) *kmsg.DeleteTopicsRequest {
 	return req
 }
 
+// TopicID returns the ID that the fake node gives a topic name.
 func TopicID(name string) (id [16]byte) {
 	copy(id[:], name)
 	id[15] = 'T'
 	return id
 }
 
-// fetchOf makes a Fetch request of topic "t" with an offset for each partition, from 0 on, that waits for nothing.
+// Fetch builds a Fetch request for topic "t" with one offset per partition, starting at partition
+// 0. It has no session and does not wait.
 func Fetch(version int16, offsets ...int64) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.MinBytes, req.SessionEpoch = version, 1, -1
@@ -87,8 +91,8 @@ func Fetch(version int16, offsets ...int64) *kmsg.FetchRequest {
 	return req
 }
 
-// sessionFetch makes a Fetch request of a session from words: "t/0@3" wants partition 0 of topic t from offset 3 on, "-t/0"
-// wants it no more.
+// SessionFetch builds a session Fetch request from words: "t/0@3" fetches partition 0 of topic t
+// from offset 3, and "-t/0" forgets it.
 func SessionFetch(version int16, id, epoch int32, words string) *kmsg.FetchRequest {
 	req := Fetch(version)
 	req.SessionID, req.SessionEpoch, req.Topics = id, epoch, nil
@@ -113,6 +117,7 @@ func SessionFetch(version int16, id, epoch int32, words string) *kmsg.FetchReque
 	return req
 }
 
+// Metadata builds a Metadata request. The name "null" stands for a null topic name.
 func Metadata(version int16, names ...string) *kmsg.MetadataRequest {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version, req.Topics = version, []kmsg.MetadataRequestTopic{}
@@ -126,6 +131,8 @@ func Metadata(version int16, names ...string) *kmsg.MetadataRequest {
 	return req
 }
 
+// CreateTopics builds a CreateTopics request for a topic "v<version>" with two partitions and one
+// replica. change, if not nil, modifies the topic.
 func CreateTopics(version int16, change func(*kmsg.CreateTopicsRequestTopic)) *kmsg.CreateTopicsRequest {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version, req.TimeoutMillis = version, 5000
@@ -138,6 +145,7 @@ func CreateTopics(version int16, change func(*kmsg.CreateTopicsRequestTopic)) *k
 	return req
 }
 
+// DescribeProducers builds a DescribeProducers request. windows also asks for recent batches.
 func DescribeProducers(windows bool, topic string, partitions ...int32) *kmsg.DescribeProducersRequest {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: partitions}}

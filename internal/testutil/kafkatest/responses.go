@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// fetched prints a Fetch response in one line: partition:code, and when there is no error the high watermark, and the
-// offsets of the batches.
+// FormatFetch formats each partition as partition:code<highWatermark[first-last]..., with one
+// offset range per batch.
 func FormatFetch(t *testing.T, resp *kmsg.FetchResponse) string {
 	t.Helper()
 	var b strings.Builder
@@ -34,21 +34,22 @@ func FormatFetch(t *testing.T, resp *kmsg.FetchResponse) string {
 			}
 			b.WriteByte(' ')
 			if p.LastStableOffset != p.HighWatermark || p.PreferredReadReplica != -1 && resp.Version >= 11 || len(p.AbortedTransactions) > 0 {
-				t.Errorf("partition %+v", p)
+				t.Errorf("unexpected partition %+v", p)
 			}
 		}
 	}
 	return strings.TrimSpace(b.String())
 }
 
+// WantFetched checks a Fetch response against the format of FormatFetch.
 func WantFetched(t *testing.T, resp kmsg.Response, want string) {
 	t.Helper()
 	if got := FormatFetch(t, resp.(*kmsg.FetchResponse)); got != want {
-		t.Errorf("fetched %q, want %q", got, want)
+		t.Errorf("fetch response = %q, want %q", got, want)
 	}
 }
 
-// answers prints a Produce response in one line: partition:code@base,start.
+// FormatProduce formats each partition as partition:code@baseOffset,logStartOffset.
 func FormatProduce(resp *kmsg.ProduceResponse) string {
 	var b strings.Builder
 	for _, t := range resp.Topics {
@@ -59,13 +60,15 @@ func FormatProduce(resp *kmsg.ProduceResponse) string {
 	return strings.TrimSpace(b.String())
 }
 
+// WantProduced checks a Produce response against the format of FormatProduce.
 func WantProduced(t *testing.T, resp kmsg.Response, want string) {
 	t.Helper()
 	if got := FormatProduce(resp.(*kmsg.ProduceResponse)); got != want {
-		t.Errorf("answer %q, want %q", got, want)
+		t.Errorf("produce response = %q, want %q", got, want)
 	}
 }
 
+// ProduceMessage returns the error message of the first partition, or "".
 func ProduceMessage(resp kmsg.Response) string {
 	p := resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
 	if p.ErrorMessage == nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// harness is a server on a fake node.
+// Harness is a running server on a fake node.
 type Harness struct {
 	t           testing.TB
 	Node        *fakenode.Node
@@ -59,7 +59,7 @@ func StartOn(t testing.TB, config server.Config, node *fakenode.Node, l net.List
 	return h
 }
 
-// stop stops the server and wants it to have stopped in order.
+// Stop stops the server and fails the test if Serve returns an error.
 func (h *Harness) Stop() {
 	h.t.Helper()
 	h.Cancel()
@@ -73,7 +73,7 @@ func (h *Harness) Client() *kafkatest.Client {
 	return kafkatest.NewClient(h.t, h.Listener.Dial())
 }
 
-// grouped runs a test on a server that coordinates groups, and has topics t and u.
+// RunWithGroups is RunWithCoordinator on a node with topics t (two partitions) and u (one).
 func RunWithGroups(t *testing.T, f func(*testing.T, *Harness, *kafkatest.Client)) {
 	node := fakenode.New()
 	node.AddTopic("t", 2)
@@ -81,19 +81,22 @@ func RunWithGroups(t *testing.T, f func(*testing.T, *Harness, *kafkatest.Client)
 	RunWithCoordinator(t, server.Config{}, node, f)
 }
 
+// RunWithCoordinator is like Run, with a started group coordinator that has loaded
+// __consumer_offsets.
 func RunWithCoordinator(t *testing.T, config server.Config, node *fakenode.Node, f func(*testing.T, *Harness, *kafkatest.Client)) {
 	Run(t, config, node, func(t *testing.T, h *Harness, c *kafkatest.Client) {
 		h.Coordinator.Start()
 		defer h.Coordinator.Close()
 		if code := kafkatest.FindCoordinator(c, 4, "g").ErrorCode; code != 0 {
-			t.Fatalf("find the coordinator: code %d", code)
+			t.Fatalf("FindCoordinator: code = %d, want 0", code)
 		}
 		synctest.Wait()
 		f(t, h, c)
 	})
 }
 
-// served runs f in a bubble of virtual time with a client of a server on node.
+// Run calls f in a synctest bubble with a running server on node and one client. Afterwards it
+// checks that nothing unexpected was logged.
 func Run(t *testing.T, config server.Config, node *fakenode.Node, f func(*testing.T, *Harness, *kafkatest.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Start(t, config, node)
@@ -105,14 +108,15 @@ func Run(t *testing.T, config server.Config, node *fakenode.Node, f func(*testin
 	})
 }
 
-// described prints a Metadata response: each topic with its error, and for each partition error, leader and epoch.
+// FormatMetadata checks the fixed fields of a single-broker Metadata response. It formats each
+// topic as name:error and each partition as error@leader/epoch.
 func FormatMetadata(t *testing.T, resp *kmsg.MetadataResponse) string {
 	t.Helper()
 	if len(resp.Brokers) != 1 || resp.Brokers[0].NodeID != fakenode.ID || resp.Brokers[0].Host != "broker.example" || resp.Brokers[0].Port != 9092 || resp.Brokers[0].Rack != nil {
-		t.Errorf("brokers %+v", resp.Brokers)
+		t.Errorf("brokers = %+v, want only the fake node", resp.Brokers)
 	}
 	if v := resp.Version; v >= 1 && resp.ControllerID != fakenode.ID || v >= 2 && *resp.ClusterID != fakenode.New().ClusterID() || resp.ErrorCode != 0 || resp.AuthorizedOperations != -1<<31 {
-		t.Errorf("response %+v", resp)
+		t.Errorf("unexpected top-level fields in %+v", resp)
 	}
 	var s []string
 	for _, topic := range resp.Topics {
@@ -123,19 +127,19 @@ func FormatMetadata(t *testing.T, resp *kmsg.MetadataResponse) string {
 		line := fmt.Sprintf("%s:%d", name, topic.ErrorCode)
 		for i, p := range topic.Partitions {
 			if p.Partition != int32(i) || !slices.Equal(p.Replicas, []int32{fakenode.ID}) || !slices.Equal(p.ISR, p.Replicas) || len(p.OfflineReplicas) > 0 {
-				t.Errorf("partition %+v", p)
+				t.Errorf("unexpected partition %+v", p)
 			}
 			line += fmt.Sprintf(" %d@%d/%d", p.ErrorCode, p.Leader, p.LeaderEpoch)
 		}
 		if v := resp.Version; topic.IsInternal || topic.AuthorizedOperations != -1<<31 || v >= 10 && topic.ErrorCode == 0 && topic.TopicID != kafkatest.TopicID(name) {
-			t.Errorf("topic %+v", topic)
+			t.Errorf("unexpected flags or ID in %+v", topic)
 		}
 		s = append(s, line)
 	}
 	return strings.Join(s, ", ")
 }
 
-// franz is a client of franz-go.
+// FranzClient returns a franz-go client of the server. The caller must close it.
 func (h *Harness) FranzClient(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	dial := func(context.Context, string, string) (net.Conn, error) { return h.Listener.Dial(), nil }

@@ -9,18 +9,24 @@ import (
 	"sync"
 )
 
-// lines is a log handler that keeps what is worth a line.
+// LogRecorder is a slog.Handler that records lines at level Info and above.
 type LogRecorder struct {
 	mu   sync.Mutex
 	kept []string
 }
 
+// Enabled implements slog.Handler.
 func (l *LogRecorder) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= slog.LevelInfo
 }
-func (l *LogRecorder) WithAttrs([]slog.Attr) slog.Handler { return l }
-func (l *LogRecorder) WithGroup(string) slog.Handler      { return l }
 
+// WithAttrs implements slog.Handler.
+func (l *LogRecorder) WithAttrs([]slog.Attr) slog.Handler { return l }
+
+// WithGroup implements slog.Handler.
+func (l *LogRecorder) WithGroup(string) slog.Handler { return l }
+
+// Handle implements slog.Handler.
 func (l *LogRecorder) Handle(_ context.Context, r slog.Record) error {
 	line := r.Message
 	r.Attrs(func(a slog.Attr) bool {
@@ -33,22 +39,24 @@ func (l *LogRecorder) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
+// Lines returns a copy of the recorded lines.
 func (l *LogRecorder) Lines() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]string(nil), l.kept...)
 }
 
-// logged wants exactly one line in the log, with all of words in it, and forgets it.
+// WantLog checks that exactly one line was logged and that it contains all words, then clears the
+// log.
 func (h *Harness) WantLog(words ...string) {
 	h.t.Helper()
 	all := h.Log.Lines()
 	if len(all) != 1 {
-		h.t.Fatalf("%d lines in the log, want 1: %q", len(all), all)
+		h.t.Fatalf("logged %d lines, want 1: %q", len(all), all)
 	}
 	for _, word := range words {
 		if !strings.Contains(all[0], word) {
-			h.t.Errorf("log line %q lacks %q", all[0], word)
+			h.t.Errorf("log line = %q, want it to contain %q", all[0], word)
 		}
 	}
 	h.Log.mu.Lock()
@@ -56,11 +64,11 @@ func (h *Harness) WantLog(words ...string) {
 	h.Log.mu.Unlock()
 }
 
-// quiet wants nothing in the log, but for batches that were refused.
+// WantNoLog checks that nothing was logged except rejected batches.
 func (h *Harness) WantNoLog() {
 	h.t.Helper()
-	all := slices.DeleteFunc(h.Log.Lines(), func(line string) bool { return strings.HasPrefix(line, "batch refused") })
+	all := slices.DeleteFunc(h.Log.Lines(), func(line string) bool { return strings.HasPrefix(line, "batch rejected") })
 	if len(all) > 0 {
-		h.t.Errorf("the log has %q", all)
+		h.t.Errorf("log = %q, want it empty", all)
 	}
 }

@@ -1,14 +1,15 @@
-// Package session knows the fetch sessions of consumers (KIP-227): which there are, which request may go on with one,
-// and which has to go when there is no room. What a session remembers of its partitions is the caller's, and opaque here.
+// Package session is the cache of incremental fetch sessions (KIP-227). It validates session epochs
+// and chooses sessions to evict. The partitions of a session are opaque caller state.
 //
 // Invariants:
 //
-//  1. At most Bounds.Sessions are open, and what all of them have together is at most Bounds.Bytes, but for what a request has
-//     added to its session and is refused for. Those that end while a request uses them are counted in until it ends.
-//  2. One request at a time uses a session, and none uses it with an epoch that another one had.
-//  3. Of each session the caller is told once that it may free what the session remembers, and then nobody uses it.
+//  1. At most Limits.Sessions are open, and their total size is at most Limits.Bytes, apart from
+//     growth that Resize has just rejected. A session that ends while in use counts until it is
+//     released.
+//  2. Only one request uses a session at a time, and no epoch is used twice.
+//  3. Each session's state is returned for freeing exactly once, when it is not in use.
 //
-// The path of a request: Open or Use → the request is carried out, and may Resize → Release.
+// A request calls Open or Acquire, optionally Resize, and then Release.
 package session
 
 import (
@@ -18,71 +19,73 @@ import (
 	"time"
 )
 
-// Errors of Use. The client that gets one begins a new session.
+// Errors of Acquire. A client that gets one starts a new session.
 var (
-	// ErrNotFound: there is no such session, or not any more (Kafka code 70).
-	ErrNotFound = errors.New("no such fetch session")
-	// ErrEpoch: the request does not follow the one before it, or that one is still carried out (Kafka code 71).
-	ErrEpoch = errors.New("invalid epoch of the fetch session")
-	// ErrTopicID: the session has topics by name and the request by id, or the other way round (Kafka code 106).
-	ErrTopicID = errors.New("the fetch session does not name topics in this way")
+	// ErrNotFound means that the session does not exist or has ended (Kafka code 70).
+	ErrNotFound = errors.New("fetch session not found")
+	// ErrEpoch means that the epoch is not the next one, or that the previous request is still
+	// running (Kafka code 71).
+	ErrEpoch = errors.New("invalid fetch session epoch")
+	// ErrTopicID means that the request names topics by ID and the session by name, or vice versa
+	// (Kafka code 106).
+	ErrTopicID = errors.New("fetch session mixes topic names and IDs")
 )
 
-// evictionAgeMin is how long a session is safe from larger ones after its begin, and from all others after its last use. It is
-// Kafka's.
+// evictionAgeMin protects a session from larger ones after its creation, and from all others after
+// its last use. The value is Kafka's.
 const evictionAgeMin = 2 * time.Minute
 
-// Bounds bound the sessions of a node.
+// Limits caps the number and total size of a node's sessions.
 type Limits struct {
-	Sessions int // 0: there are none
+	Sessions int // 0 disables sessions
 	Bytes    int64
 }
 
-// Size is what a session has.
+// Size is the size of one or more sessions.
 type Size struct {
 	Partitions int
 	Bytes      int64
 }
 
-// Session is a fetch session that remembers a State.
+// Session is a fetch session with caller state of type S.
 type Session[S any] struct {
-	// State belongs to the request that uses the session.
+	// State belongs to the request that has acquired the session.
 	State S
 
-	id, epoch         int32 // epoch is that of the next request
+	id, epoch         int32 // epoch is the one expected next
 	byID              bool
 	created, lastUsed time.Time
 	size              Size
 	inUse             bool
-	ended             bool // while it was in use
+	ended             bool // ended while in use
 }
 
-// ID is what clients name the session by. It is above 0.
+// ID returns the session ID, which is positive.
 func (s *Session[S]) ID() int32 { return s.id }
 
-// Cache has the sessions of a node. It is not safe for concurrent use.
+// Cache holds a node's sessions. It is not safe for concurrent use.
 type Cache[S any] struct {
 	limits Limits
 	newID  func() int32
 	open   map[int32]*Session[S]
 	size   Size
-	// evicted counts the sessions that had to go for others.
+	// evicted counts the sessions evicted so far.
 	evicted int64
 }
 
-// New makes a cache. draw draws a random number above 0: a client that comes with a session of another node, or of an earlier
-// run, must not meet a stranger's.
+// New returns an empty cache. newID must return a random positive number, so that a session ID from
+// another node or an earlier run does not match another client's session.
 func New[S any](limits Limits, newID func() int32) *Cache[S] {
 	return &Cache[S]{limits: limits, newID: newID, open: make(map[int32]*Session[S])}
 }
 
-// Figures are how many sessions are open, what all have, and how many had to go for others so far.
+// Stats returns the number of open sessions, their total size, and the number of evictions.
 func (c *Cache[S]) Stats() (open int, size Size, evicted int64) {
 	return len(c.open), c.size, c.evicted
 }
 
-// Open makes a session for a request, which uses it; nil when there is no room. What was evicted for it is the caller's to
-// free. byID says that the session names topics by id.
+// Open creates and acquires a session, or returns nil if the cache is full. The caller must free
+// the evicted states. byID says whether the session names topics by ID.
 func (c *Cache[S]) Open(now time.Time, byID bool, size Size, state S) (s *Session[S], free []S) {
 	ok, free := c.makeRoom(now, 1, size.Partitions, size.Bytes)
 	if !ok {
@@ -98,7 +101,7 @@ func (c *Cache[S]) Open(now time.Time, byID bool, size Size, state S) (s *Sessio
 	return s, free
 }
 
-// Use gives a session to the request that goes on with it at an epoch.
+// Acquire gives a session to the request that continues it at epoch.
 func (c *Cache[S]) Acquire(id, epoch int32, byID bool) (*Session[S], error) {
 	s := c.open[id]
 	switch {
@@ -116,14 +119,16 @@ func (c *Cache[S]) Acquire(id, epoch int32, byID bool) (*Session[S], error) {
 	return s, nil
 }
 
-// Resize says what a session that is in use has now. It is false when there is no room for that: then the session is to end.
+// Resize sets the size of an acquired session. If ok is false the session does not fit and the
+// caller must end it. The caller must free the evicted states.
 func (c *Cache[S]) Resize(now time.Time, s *Session[S], size Size) (ok bool, free []S) {
 	ok, free = c.makeRoom(now, 0, size.Partitions, size.Bytes-s.size.Bytes)
 	c.resize(s, size)
 	return ok, free
 }
 
-// Release ends the use of a session. One that has ended meanwhile is the caller's to free.
+// Release gives up an acquired session. If the session has ended meanwhile, Release returns its
+// state for the caller to free.
 func (c *Cache[S]) Release(now time.Time, s *Session[S]) (free []S) {
 	s.inUse, s.lastUsed = false, now
 	if !s.ended {
@@ -133,7 +138,8 @@ func (c *Cache[S]) Release(now time.Time, s *Session[S]) (free []S) {
 	return []S{s.State}
 }
 
-// End ends the session of that id, if there is one. It is the caller's to free, now or when its use ends.
+// End ends a session, if it exists. Its state is returned for freeing, here or, if it is in use, by
+// Release.
 func (c *Cache[S]) End(id int32) (free []S) {
 	s := c.open[id]
 	if s == nil {
@@ -153,8 +159,8 @@ func (c *Cache[S]) resize(s *Session[S], size Size) {
 	s.size = size
 }
 
-// makeRoom evicts sessions until there is room for that many more and for bytes. It spares those that are worth more than one
-// of so many partitions.
+// makeRoom evicts sessions until the given additional sessions and bytes fit. partitions is the
+// size of the session that needs the room; see victim.
 func (c *Cache[S]) makeRoom(now time.Time, sessions, partitions int, bytes int64) (ok bool, free []S) {
 	if sessions > c.limits.Sessions || bytes > c.limits.Bytes {
 		return false, nil
@@ -173,9 +179,9 @@ func (c *Cache[S]) makeRoom(now time.Time, sessions, partitions int, bytes int64
 	}
 }
 
-// victim finds the session that has to go for one of so many partitions: the one that was used least recently, if that is long
-// ago; else the smallest of those that are smaller and not young. Nil: there is none. When memory is scarce it is one that is not
-// in use, of which memory comes back at once.
+// victim returns the session to evict for one of the given partition count, or nil. It prefers the
+// least recently used session if that is stale, and otherwise the smallest one that is smaller and
+// not new. With needBytes it skips sessions in use, whose memory is not freed at once.
 func (c *Cache[S]) victim(now time.Time, partitions int, needBytes bool) *Session[S] {
 	var idle, small *Session[S]
 	for _, s := range c.open {

@@ -12,18 +12,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestVectors runs the stories under testdata. A story is told in these commands:
+// TestVectors runs the scripts in testdata. The commands are:
 //
-//	new sessions=N bytes=N     a cache; each partition takes one byte, and the ids are 1, 2, 3, ...
-//	pass DURATION              time passes
-//	open PARTITIONS [by-id]    a request begins a session, uses it and ends
-//	use ID EPOCH [by-id]       a request takes a session into use
-//	resize ID PARTITIONS       it has now so many partitions
-//	release ID                 the request ends
-//	end ID                     the session ends
-//	show                       each session, and what all have
+//	new sessions=N bytes=N   create a cache; a partition takes one byte, and IDs are 1, 2, ...
+//	pass DURATION            advance the clock
+//	open PARTITIONS [by-id]  open and release a session
+//	use ID EPOCH [by-id]     acquire a session
+//	resize ID PARTITIONS     resize an acquired session
+//	release ID               release a session
+//	end ID                   end a session
+//	show                     print all sessions and the totals
 //
-// After a command stands which sessions are to be freed.
+// The output of a command lists the sessions to free.
 func TestVectors(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := &script{}
@@ -31,7 +31,7 @@ func TestVectors(t *testing.T) {
 	})
 }
 
-// story is the state in the middle of one file. What a session remembers is its id.
+// script is the state of one testdata file. Each session's state is its ID.
 type script struct {
 	cache *Cache[*int32]
 	ids   int32
@@ -71,7 +71,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		state := new(int32)
 		opened, free := s.cache.Open(s.now, byID, sized(arg(0)), state)
 		if opened == nil {
-			return "no room" + freed(free)
+			return "cache full" + freed(free)
 		}
 		*state = opened.ID()
 		free = append(free, s.cache.Release(s.now, opened)...)
@@ -84,7 +84,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		s.used[used.ID()] = used
 	case "resize":
 		ok, free := s.cache.Resize(s.now, s.used[int32(arg(0))], sized(arg(1)))
-		return map[bool]string{true: "fits", false: "no room"}[ok] + freed(free)
+		return map[bool]string{true: "fits", false: "cache full"}[ok] + freed(free)
 	case "release":
 		return "released" + freed(s.cache.Release(s.now, s.used[int32(arg(0))]))
 	case "end":
@@ -124,12 +124,13 @@ func TestEpochWrapsToOne(t *testing.T) {
 			s.epoch = epoch
 		}
 		if _, err := c.Acquire(5, epoch, false); err != nil {
-			t.Errorf("epoch %d: %v", epoch, err)
+			t.Errorf("Acquire(epoch %d) = %v, want nil", epoch, err)
 		}
 	}
 }
 
-// Whatever requests do, the bounds hold, the sum is that of the sessions, and each session is freed once, when nobody uses it.
+// For any sequence of operations the limits hold, the total matches the sessions, and each session
+// is freed once, when not in use.
 func TestInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limits := Limits{rapid.IntRange(0, 4).Draw(t, "sessions"), rapid.Int64Range(0, 40).Draw(t, "bytes")}
@@ -139,11 +140,11 @@ func TestInvariants(t *testing.T) {
 		free := func(list []*bool) {
 			for _, state := range list {
 				if _, ok := alive[state]; !ok {
-					t.Fatal("freed twice")
+					t.Fatal("session freed twice")
 				}
 				for s := range used {
 					if s.State == state {
-						t.Fatal("freed while it is in use")
+						t.Fatal("session freed while in use")
 					}
 				}
 				delete(alive, state)
@@ -171,7 +172,7 @@ func TestInvariants(t *testing.T) {
 				if e := c.open[id]; e != nil {
 					s, err := c.Acquire(id, e.epoch, false)
 					if (err == nil) == used[e] {
-						t.Fatalf("in use: %v, and given: %v", used[e], err)
+						t.Fatalf("in use = %v, but Acquire error = %v", used[e], err)
 					}
 					if err == nil {
 						used[s] = true
