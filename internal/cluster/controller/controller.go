@@ -269,12 +269,12 @@ type completed struct {
 }
 
 func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config) (*stateMachine, error) {
-	base := cfg.Log.LoadedSnapshot()
-	state, err := metadata.Parse(base.Body)
+	snapshot := cfg.Log.LoadedSnapshot()
+	state, err := metadata.Parse(snapshot.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read metadata snapshot at index %d: %w", base.Index, err)
+		return nil, fmt.Errorf("read metadata snapshot at index %d: %w", snapshot.Index, err)
 	}
-	m := &stateMachine{state: state, history: newCommandHistory(base.Index), restored: true}
+	m := &stateMachine{state: state, history: newCommandHistory(snapshot.Index), restored: true}
 	if m.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, m); err != nil {
 		return nil, err
 	}

@@ -331,8 +331,8 @@ func TestRestartResumesFromNewestSnapshot(t *testing.T) {
 		must(t, err)
 	}
 	segments(2)
-	if base := s.log.Segments().FirstIndex(); base < topics/2 {
-		t.Fatalf("log still starts at index %d", base)
+	if snapshot := s.log.Segments().FirstIndex(); snapshot < topics/2 {
+		t.Fatalf("log still starts at index %d", snapshot)
 	}
 	for n := range topics / 2 {
 		_, err := s.metadata.Propose(t.Context(), &metadata.DeleteTopic{Name: fmt.Sprint("topic-", n), ID: topicCommand(n).ID})

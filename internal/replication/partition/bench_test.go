@@ -127,7 +127,7 @@ func BenchmarkExpire(b *testing.B) {
 				}
 			}
 		})
-		b.Run(fmt.Sprint("refused/producers=", n), func(b *testing.B) {
+		b.Run(fmt.Sprint("rejected/producers=", n), func(b *testing.B) {
 			early := p.clockApplied
 			for b.Loop() {
 				if p.admitProducer(early) == nil {

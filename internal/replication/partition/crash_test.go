@@ -257,7 +257,7 @@ func (b *clientModel) check(s *stack) {
 			if i >= p.sure && l.base >= 0 && i > newest {
 				s.t.Errorf("producer %d: acknowledged batch %d is not in the producer state", id, i)
 			}
-			if inWindow := i >= p.sure && i <= newest && i > newest-5 && l.stamp.Epoch == p.batches[newest].stamp.Epoch; !inWindow {
+			if inWindow := i >= p.sure && i <= newest && i > newest-5 && l.identity.Epoch == p.batches[newest].identity.Epoch; !inWindow {
 				continue
 			}
 			if a := s.produce(l.bytes()); a.Err != nil || a.Decision.Outcome != dedupe.Duplicate || l.base >= 0 && a.Base != l.base {
@@ -281,7 +281,7 @@ func (b *clientModel) sendAgain(s *stack, p *producerModel) {
 			return // retriable
 		}
 		if a.Err != nil {
-			s.t.Errorf("retry of batch %+v: %+v", l.stamp, a)
+			s.t.Errorf("retry of batch %+v: %+v", l.identity, a)
 		}
 	}
 }
@@ -294,7 +294,7 @@ func (b *clientModel) present(s *stack, stored map[string]batch.Offset, l sentBa
 		return
 	}
 	if at, is := stored[l.key]; !is || at != l.base {
-		s.t.Errorf("%+v was acknowledged with offset %d; stored: %v at %d", l.stamp, l.base, is, at)
+		s.t.Errorf("%+v was acknowledged with offset %d; stored: %v at %d", l.identity, l.base, is, at)
 	}
 }
 

@@ -25,7 +25,7 @@ func wantGapAfterFailover(t *testing.T, a Ack) {
 // later. Those after the missing one are neither fatally rejected nor accepted as a first batch,
 // and are stored when retried in order.
 func TestGapAfterFailoverIsRetriable(t *testing.T) {
-	for name, first := range map[string]batch.Identity{"known": {ID: 7, First: 1}, "new": {ID: 100 << 32}, "forgotten": {ID: 8, First: 50}} {
+	for name, first := range map[string]batch.Identity{"known": {ID: 7, First: 1}, "new": {ID: 100 << 32}, "expired": {ID: 8, First: 50}} {
 		for i := range 8 {
 			missing, later := batch.Sequence(i/2), time.Duration(i%2)*time.Minute
 			t.Run(fmt.Sprintf("%s/%d/%v", name, missing, later), func(t *testing.T) {

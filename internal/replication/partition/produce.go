@@ -80,10 +80,10 @@ type stateMachine struct {
 }
 
 func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*stateMachine, error) {
-	base := cfg.Log.LoadedSnapshot()
-	table, err := dedupe.Parse(base.Body)
+	snapshot := cfg.Log.LoadedSnapshot()
+	table, err := dedupe.Parse(snapshot.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read snapshot at index %d: %w", base.Index, err)
+		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
 	segments := cfg.Log.Segments()
 	p := &stateMachine{
@@ -91,10 +91,10 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		logger:           cfg.Logger,
 		table:            table,
 		pending:          dedupe.NewPendingState(table),
-		highWatermark:    base.NextOffset,
+		highWatermark:    snapshot.NextOffset,
 		next:             segments.NextOffset(),
-		logStart:         base.LogStart,
-		proposedLogStart: base.LogStart,
+		logStart:         snapshot.LogStart,
+		proposedLogStart: snapshot.LogStart,
 		firstRetained:    segments.FirstOffset(),
 		clockApplied:     cfg.Clock.Now(),
 		segmentClock:     -1,

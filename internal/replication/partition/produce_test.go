@@ -422,9 +422,9 @@ func runProducers(s *stack, history map[batch.ProducerID][]retained, n, producer
 		p  *pending
 	}
 	var flight []sent
-	answered := 0
-	for answered < n || len(flight) > 0 {
-		if answered < n && len(flight) < 3*producers {
+	acked := 0
+	for acked < n || len(flight) > 0 {
+		if acked < n && len(flight) < 3*producers {
 			id := batch.ProducerID(len(flight)%producers) + 100
 			list := history[id]
 			next := batch.Sequence(0)
@@ -439,12 +439,12 @@ func runProducers(s *stack, history map[batch.ProducerID][]retained, n, producer
 		}
 		a := flight[0].p.wait(s.t)
 		must(s.t, a.Err)
-		if answered < n {
+		if acked < n {
 			history[flight[0].id][flight[0].at].base = a.Base
 			history[flight[0].id][flight[0].at].acked = true
 		}
 		flight = flight[1:]
-		if answered++; answered == n {
+		if acked++; acked == n {
 			crash()
 		}
 	}

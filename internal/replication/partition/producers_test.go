@@ -205,31 +205,36 @@ func TestProducerLimitEvictsLeastRecentlyUsed(t *testing.T) {
 	}
 }
 
-// A refused flood costs no look at all producers each.
+// At the limit, only the first rejection scans the producers.
 func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
-	table := dedupe.New(dedupe.RulesVersion, 0)
-	table.SetClock(1000)
-	const many = 50_000
-	for id := range batch.ProducerID(many) {
-		table.Record(batch.Identity{ID: id}, batch.Offset(id))
+	const many, clock = 50_000, 10_000_000
+	lastUsedAt := func(ms int64) *dedupe.Table {
+		table := dedupe.New(dedupe.RulesVersion, 0)
+		table.SetClock(ms)
+		for id := range batch.ProducerID(many) {
+			table.Record(batch.Identity{ID: id}, batch.Offset(id))
+		}
+		table.SetClock(clock)
+		return table
 	}
+	table := lastUsedAt(clock)
 	p := &stateMachine{
 		Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
 	}
 	p.settings.ProducersMax = many
 	now := time.Now()
 	p.clockApplied = now.Add(-time.Minute)
-	var first time.Duration
 	for i := range 1000 {
-		began := time.Now()
 		if err := p.admitProducer(now); !errors.Is(err, ErrTooManyProducers) {
-			t.Fatal(err)
+			t.Fatalf("attempt %d: admitProducer = %v, want ErrTooManyProducers", i, err)
 		}
-		if took := time.Since(began); i == 0 {
-			first = took
-		} else if i == 999 && took > first {
-			t.Errorf("the first refusal takes %v, a later one %v", first, took)
+		if i == 0 {
+			// Age the producers without telling the pending state. Another scan would evict them.
+			*table = *lastUsedAt(0)
 		}
+	}
+	if got := p.pending.OldestClock(); got != clock {
+		t.Errorf("OldestClock = %d, want %d from the first scan", got, clock)
 	}
 	// Once eviction is possible, one new producer makes room for many.
 	now = now.Add(time.Hour)
@@ -494,8 +499,8 @@ func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
 	table.Record(batch.Identity{ID: 7}, 0)
 	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}
-	forget := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})
-	must(t, p.Apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, forget))))
+	removed := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})
+	must(t, p.Apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, removed))))
 	if table.Producers() != 0 || p.pending.Decide(batch.Identity{ID: 6, First: 3, Last: 3}).Outcome != dedupe.Append ||
 		p.pending.Decide(stranger).Outcome != dedupe.OutOfOrder {
 		t.Fatal("wrong state after an expire entry")

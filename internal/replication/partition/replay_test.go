@@ -78,26 +78,26 @@ type replay struct {
 }
 
 type acceptedEntry struct {
-	index seglog.Index
-	batch bool
-	rest  []byte // the bytes after the offset and term, which the partition overwrites
-	stamp batch.Identity
-	base  batch.Offset
-	next  batch.Offset
-	clock int64 // -1 if none
-	// forget and logStart are zero if unused.
-	forget   []dedupe.ExpiredProducer
+	index    seglog.Index
+	batch    bool
+	rest     []byte // the bytes after the offset and term, which the partition overwrites
+	identity batch.Identity
+	base     batch.Offset
+	next     batch.Offset
+	clock    int64 // -1 if none
+	// removed and logStart are zero if unused.
+	removed  []dedupe.ExpiredProducer
 	logStart batch.Offset
 }
 
 func (a acceptedEntry) replay(t *dedupe.Table) {
 	switch {
 	case a.batch:
-		t.Record(a.stamp, a.base)
+		t.Record(a.identity, a.base)
 	case a.clock >= 0:
 		t.SetClock(a.clock)
-	case a.forget != nil:
-		t.Expire(a.forget)
+	case a.removed != nil:
+		t.Expire(a.removed)
 	}
 }
 
@@ -252,20 +252,20 @@ func (r *replay) produce(drops bool) {
 	var subs []*Submission
 	var all []*scripted
 	for range r.rng.IntN(7) + 1 {
-		stamp, n := r.draw(second)
-		sent := batchOf(stamp.ID, stamp.Epoch, stamp.First, n, make([]byte, r.rng.IntN(300)))
+		identity, n := r.draw(second)
+		sent := batchOf(identity.ID, identity.Epoch, identity.First, n, make([]byte, r.rng.IntN(300)))
 		s := &scripted{r: r, sent: sent, batch: bytes.Clone(sent), size: len(sent) + submissionBytes, base: -1}
 		h, fault := batch.CheckProduce(s.batch)
 		if fault != batch.FaultNone {
 			r.t.Fatalf("invalid test batch: %v", fault)
 		}
-		s.want = second.Decide(stamp)
+		s.want = second.Decide(identity)
 		switch s.want.Outcome {
 		case dedupe.Append:
 			s.base, s.next, s.dropped = at, h.NextOffset()+at, drops
-			second.Record(stamp, at)
+			second.Record(identity, at)
 			at = s.next
-			r.recent = append(r.recent, stamp)
+			r.recent = append(r.recent, identity)
 		case dedupe.Duplicate:
 			s.base, s.next = s.want.Base, s.want.Last+1
 			s.dropped = drops && s.base >= accepted
@@ -389,7 +389,7 @@ func (r *replay) read(e *pb.Entry) acceptedEntry {
 			a.logStart = batch.Offset(binary.BigEndian.Uint64(c.Payload))
 		default:
 			var err error
-			a.forget, err = dedupe.ParseExpired(c.Payload)
+			a.removed, err = dedupe.ParseExpired(c.Payload)
 			must(r.t, err)
 		}
 	} else if len(e.GetData()) > 0 {
@@ -398,7 +398,7 @@ func (r *replay) read(e *pb.Entry) acceptedEntry {
 		if h.BaseOffset != r.next || uint64(h.Term) != e.GetTerm() {
 			r.t.Fatalf("batch with offset %d and term %d in an entry of term %d, want offset %d", h.BaseOffset, h.Term, e.GetTerm(), r.next)
 		}
-		a.batch, a.rest, a.stamp, a.base, a.next = true, e.GetData()[16:], h.Identity(), h.BaseOffset, h.NextOffset()
+		a.batch, a.rest, a.identity, a.base, a.next = true, e.GetData()[16:], h.Identity(), h.BaseOffset, h.NextOffset()
 	}
 	return a
 }
@@ -525,7 +525,7 @@ func (r *replay) probe(id batch.ProducerID) {
 func (r *replay) expired() int {
 	n := 0
 	for _, a := range r.accepted {
-		n += len(a.forget)
+		n += len(a.removed)
 	}
 	return n
 }

@@ -443,7 +443,7 @@ func TestFailedTransferHoldsSubmissionsBriefly(t *testing.T) {
 func TestReadIndexSucceedsOnlyOnCurrentLeader(t *testing.T) {
 	c := newCluster(t, 12, nil)
 	l := c.leader()
-	ask := func(n *clusterNode) (answer func() error) {
+	ask := func(n *clusterNode) (result func() error) {
 		var got error
 		ended := false
 		n.p.loop.Post(func(time.Time) { n.p.sm.ReadIndex(func(err error) { got, ended = err, true }) })

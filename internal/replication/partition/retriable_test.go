@@ -40,7 +40,7 @@ func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 	l.stored(sequence(0))
 	l.stored(batchOf(9, 0, 0, 1, []byte("epoch 0")))
 	producers := [][]byte{sequence(1), batchOf(8, 0, 0, 1, []byte("a")), batchOf(9, 1, 0, 1, []byte("epoch 1"))}
-	behind := [][]byte{
+	later := [][]byte{
 		sequence(2), batchOf(8, 0, 1, 1, []byte("b")), batchOf(9, 1, 1, 1, []byte("b")),
 		sequence(3), batchOf(8, 0, 2, 1, []byte("c")), batchOf(9, 1, 2, 1, []byte("c")),
 	}
@@ -51,16 +51,16 @@ func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 	}
 	l.p.TransferLeadership(replicaOf(soon.n))
 	c.until("the transferee to lead", func() bool { return soon.p.Status().Ready })
-	for _, b := range behind {
+	for _, b := range later {
 		wantGapAfterRejection(t, soon.produce(b))
 	}
 	for _, b := range producers {
 		soon.stored(b)
 	}
-	for _, b := range behind[3:] { // rejected earlier, but not next in sequence
+	for _, b := range later[3:] { // rejected earlier, but not next in sequence
 		wantGapAfterRejection(t, soon.produce(b))
 	}
-	for _, b := range behind {
+	for _, b := range later {
 		soon.stored(b)
 	}
 	wantGapAfterFailover(t, soon.produce(sequence(5)))

@@ -21,15 +21,15 @@ import (
 
 // sentBatch is a batch that a client has sent.
 type sentBatch struct {
-	stamp batch.Identity
-	n     int32
-	key   string // its record bytes, which are unique
-	at    time.Time
-	base  batch.Offset // -1 unless acknowledged
+	identity batch.Identity
+	n        int32
+	key      string // its record bytes, which are unique
+	at       time.Time
+	base     batch.Offset // -1 unless acknowledged
 }
 
 func (l sentBatch) bytes() []byte {
-	return withTimestamp(batchOf(l.stamp.ID, l.stamp.Epoch, l.stamp.First, l.n, []byte(l.key)), l.at)
+	return withTimestamp(batchOf(l.identity.ID, l.identity.Epoch, l.identity.First, l.n, []byte(l.key)), l.at)
 }
 
 // producerModel is what a client knows about one producer.
@@ -306,7 +306,7 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 	defer c.mu.Unlock()
 	c.keys++
 	d.key = fmt.Sprintf("<%d>%s", c.keys, bytes.Repeat([]byte("."), c.rng.IntN(900)))
-	l := sentBatch{stamp: batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, n: int32(c.rng.IntN(4) + 1), key: d.key, at: c.clock.Now(), base: -1}
+	l := sentBatch{identity: batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, n: int32(c.rng.IntN(4) + 1), key: d.key, at: c.clock.Now(), base: -1}
 	ids := slices.Sorted(maps.Keys(c.model.producers))
 	k := c.rng.IntN(100)
 	switch {
@@ -318,7 +318,7 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 		c.ids += batch.ProducerID(c.rng.IntN(2)+1) | batch.ProducerID(c.rng.IntN(10)/9)<<32
 		d.id = c.ids
 		c.model.producers[d.id] = &producerModel{}
-		l.stamp = batch.Identity{ID: d.id}
+		l.identity = batch.Identity{ID: d.id}
 		fresh[d.id] = true
 	default:
 		d.id = ids[max(len(ids)-1-c.rng.IntN(8), 0)]
@@ -327,18 +327,19 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 		}
 		p := c.model.producers[d.id]
 		if len(p.batches) == 0 { // its first batch was rejected
-			l.stamp = batch.Identity{ID: d.id}
+			l.identity = batch.Identity{ID: d.id}
 		} else if newest := p.batches[len(p.batches)-1]; k < 35 && c.retry(d, p) {
 			return d.bytesOf(p), true
-		} else if l.stamp = newest.stamp; k < 40 && newest.base >= 0 { // no outcome is unknown
-			l.stamp.Epoch++
-			l.stamp.First = 0
+		} else if l.identity = newest.identity; k < 40 && newest.base >= 0 {
+			// no outcome is unknown
+			l.identity.Epoch++
+			l.identity.First = 0
 		} else {
-			l.stamp.First = batch.AddSequence(newest.stamp.Last, 1)
+			l.identity.First = batch.AddSequence(newest.identity.Last, 1)
 		}
 		fresh[d.id] = p.sure == len(p.batches)
 	}
-	l.stamp.Last = batch.AddSequence(l.stamp.First, l.n-1)
+	l.identity.Last = batch.AddSequence(l.identity.First, l.n-1)
 	p := c.model.producers[d.id]
 	p.batches, p.used = append(p.batches, l), c.clock.Now()
 	return l.bytes(), true
@@ -348,7 +349,7 @@ func (c *script) draw(d *scriptDone, fresh map[batch.ProducerID]bool) ([]byte, b
 func (c *script) retry(d *scriptDone, p *producerModel) bool {
 	at := max(len(p.batches)-1-c.rng.IntN(5), 0)
 	l := p.batches[at]
-	if at < p.sure || l.base < 0 || l.stamp.Epoch != p.batches[len(p.batches)-1].stamp.Epoch {
+	if at < p.sure || l.base < 0 || l.identity.Epoch != p.batches[len(p.batches)-1].identity.Epoch {
 		return false
 	}
 	d.key, d.duplicate = l.key, l.base

@@ -77,7 +77,7 @@ const (
 // NewCore starts Raft on log, with sm at the state of the log's newest snapshot. The caller must
 // have decoded that snapshot already: NewCore releases its body.
 func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m StateMachine) (*Core, error) {
-	base := log.LoadedSnapshot()
+	snapshot := log.LoadedSnapshot()
 	defer log.ReleaseSnapshotBody()
 	var node *raft.RawNode
 	storage := &storage{Log: log}
@@ -89,16 +89,16 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		return nil, fmt.Errorf("start Raft for replica %x: %w", uint64(id), err)
 	}
 	return &Core{
-		id: id, voters: base.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
-		multi:            len(base.Members.Voters) > 1,
-		followers:        newFollowers(id, base.Members.Voters),
+		id: id, voters: snapshot.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
+		multi:            len(snapshot.Members.Voters) > 1,
+		followers:        newFollowers(id, snapshot.Members.Voters),
 		term:             batch.Term(node.BasicStatus().GetTerm()),
-		applied:          base.Index,
-		appliedTerm:      base.Term,
+		applied:          snapshot.Index,
+		appliedTerm:      snapshot.Term,
 		lastIndex:        log.Segments().LastIndex(),
 		stagedLast:       log.Segments().LastIndex(),
 		boundaries:       log.MissingSnapshots(),
-		pendingSnapshots: newPendingSnapshots(base),
+		pendingSnapshots: newPendingSnapshots(snapshot),
 	}, nil
 }
 

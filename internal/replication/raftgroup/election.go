@@ -89,8 +89,8 @@ func (c *Core) nodeDown(now time.Time, node uint32) {
 // retrySplitVote schedules another campaign when a vote is rejected. If two voters time out in the
 // same tick and each votes for itself, Raft would wait another full election timeout.
 func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
-	refused := m.GetType() == pb.MsgVoteResp && m.GetReject() && m.GetTerm() == uint64(c.term)
-	if refused && c.leader == 0 && c.election.campaignAt.IsZero() {
+	rejected := m.GetType() == pb.MsgVoteResp && m.GetReject() && m.GetTerm() == uint64(c.term)
+	if rejected && c.leader == 0 && c.election.campaignAt.IsZero() {
 		c.election.campaignAt = now.Add(campaignStagger + c.campaignDelay(0))
 	}
 }

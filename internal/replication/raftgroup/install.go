@@ -12,8 +12,8 @@ import (
 
 // incomingSnapshot is a snapshot that the log writer is installing in place of the log.
 type incomingSnapshot struct {
-	base   raftlog.Snapshot
-	parsed any
+	snapshot raftlog.Snapshot
+	parsed   any
 	// following holds the entries staged in the meantime. The log takes them after the install.
 	following [][]*pb.Entry
 }
@@ -27,7 +27,7 @@ func (c *Core) beginInstall(s *pb.Snapshot) {
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	invariant.Check(b.Index > c.applied, "snapshot at index %d is not after applied index %d", b.Index, c.applied)
 	c.sm.Truncate(0)
-	c.incoming = &incomingSnapshot{base: b, parsed: parsed}
+	c.incoming = &incomingSnapshot{snapshot: b, parsed: parsed}
 	c.lastIndex, c.stagedLast = b.Index, b.Index
 }
 
@@ -35,11 +35,11 @@ func (c *Core) beginInstall(s *pb.Snapshot) {
 // a snapshot that a newer one has superseded.
 func (c *Core) finishInstall(now time.Time, s *pb.Snapshot) {
 	incoming := c.incoming
-	if incoming == nil || incoming.base.Index != seglog.Index(s.GetMetadata().GetIndex()) {
+	if incoming == nil || incoming.snapshot.Index != seglog.Index(s.GetMetadata().GetIndex()) {
 		return
 	}
 	c.incoming = nil
-	b := incoming.base
+	b := incoming.snapshot
 	c.log.Restored(b)
 	c.log.ReleaseSnapshotBody()
 	for _, entries := range incoming.following {

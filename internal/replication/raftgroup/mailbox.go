@@ -37,7 +37,7 @@ type mail[S any] struct {
 	received      []*pb.Message
 	receivedBytes int
 	ticked, woken bool
-	// rolled holds the first indexes of the segments created by the flushes behind responses.
+	// rolled holds the first indexes of the segments created by the same flushes.
 	rolled []seglog.Index
 	// tasks run in order. Their senders limit their number.
 	tasks []task

@@ -175,11 +175,11 @@ func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) 
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
 	}
 	if _, exists := p.state.Group(spec.group); !exists {
-		base := raftlog.Snapshot{
+		snapshot := raftlog.Snapshot{
 			Cluster: clusterID, Group: spec.group, Index: 1, Term: 1, Members: raftlog.Members{Voters: spec.voters()},
 			Body: spec.ledger.initialSnapshot(),
 		}
-		if err := raftlog.CreateGroup(cfg, base); err != nil {
+		if err := raftlog.CreateGroup(cfg, snapshot); err != nil {
 			return nil, err
 		}
 		if spec.rules != 0 {

@@ -77,8 +77,8 @@ func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) 
 	if m.GetType() != pb.MsgSnap || from.ended {
 		return
 	}
-	base, err := raftlog.DecodeSnapshot("sent", m.GetSnapshot().GetData())
-	if r := from.replicas[group]; err == nil && r.partition != nil && r.partition.Status().LogStart > base.NextOffset {
+	snapshot, err := raftlog.DecodeSnapshot("sent", m.GetSnapshot().GetData())
+	if r := from.replicas[group]; err == nil && r.partition != nil && r.partition.Status().LogStart > snapshot.NextOffset {
 		n.world.counts[snapshotOvertaken]++
 	}
 }

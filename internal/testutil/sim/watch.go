@@ -144,7 +144,7 @@ func (m *member) checkSnapshots() {
 			continue
 		}
 		m.compare(i)
-		base, err := raftlog.ReadSnapshot(n.disk, snapshotFile(m.spec.dir(), i))
+		snapshot, err := raftlog.ReadSnapshot(n.disk, snapshotFile(m.spec.dir(), i))
 		if m.expectedCorruption(err) {
 			m.watched.snapshots[i] = true
 			continue
@@ -153,7 +153,7 @@ func (m *member) checkSnapshots() {
 			w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 			return
 		}
-		known, err := m.spec.ledger.checkSnapshot(base)
+		known, err := m.spec.ledger.checkSnapshot(snapshot)
 		if err != nil {
 			w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 			return
