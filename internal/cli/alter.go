@@ -35,17 +35,17 @@ type alteredTopic struct {
 
 // AlterTopic changes a topic, when the broker says of all that is asked for that it can be done, and prints what is new.
 func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
-	n := env.notices()
+	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	detail, err := c.lookUp(ctx, o.Topic)
+	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*patience) // a broker may take its time for many partitions
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a broker may take its time for many partitions
 	defer cancel()
 	defer n.watch(env.Now, waiting("altering topic "+o.Topic))()
 	if err = c.alter(ctx, o, true); err == nil && !o.DryRun {
@@ -57,12 +57,12 @@ func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
 	}
-	least := o.Set[minInSync]
-	if least == "" && !o.DryRun {
+	minimum := o.Set[minInSync]
+	if minimum == "" && !o.DryRun {
 		configs, _ := c.admin.DescribeTopicConfigs(ctx, o.Topic) // only for a warning
-		least = special(configs, o.Topic)[minInSync]
+		minimum = nonDefaultConfigs(configs, o.Topic)[minInSync]
 	}
-	warnOfReplicas(n, detail.Partitions.NumReplicas(), least)
+	warnAboutReplication(n, detail.Partitions.NumReplicas(), minimum)
 	a := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}
 	if o.Partitions != BrokerDefault {
 		a.Partitions = &o.Partitions
@@ -88,27 +88,27 @@ func (c *connection) alter(ctx context.Context, o AlterTopicOptions, check bool)
 		alter, update = c.admin.ValidateAlterTopicConfigs, c.admin.ValidateUpdatePartitions
 	}
 	if len(configs) > 0 {
-		answers, err := alter(ctx, configs, o.Topic)
+		responses, err := alter(ctx, configs, o.Topic)
 		if err != nil {
 			return err
 		}
-		if answer, err := answers.On(o.Topic, nil); err != nil || answer.Err != nil {
-			return refusal(cmp.Or(err, answer.Err), answer.ErrMessage)
+		if response, err := responses.On(o.Topic, nil); err != nil || response.Err != nil {
+			return brokerError(cmp.Or(err, response.Err), response.ErrMessage)
 		}
 	}
 	if o.Partitions == BrokerDefault {
 		return nil
 	}
-	answers, err := update(ctx, int(o.Partitions), o.Topic)
+	responses, err := update(ctx, int(o.Partitions), o.Topic)
 	if err != nil {
 		return err
 	}
-	answer, err := answers.On(o.Topic, nil)
-	return refusal(cmp.Or(err, answer.Err), answer.ErrMessage)
+	response, err := responses.On(o.Topic, nil)
+	return brokerError(cmp.Or(err, response.Err), response.ErrMessage)
 }
 
 // refusal is what a broker says of an error, or else the error.
-func refusal(err error, text string) error {
+func brokerError(err error, text string) error {
 	if err == nil || text == "" {
 		return err
 	}
@@ -119,7 +119,7 @@ func refusal(err error, text string) error {
 func (a alteredTopic) String() string {
 	var changes []string
 	if a.Partitions != nil {
-		changes = append(changes, partitions(int(*a.Partitions)))
+		changes = append(changes, formatPartitions(int(*a.Partitions)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Set)) {
 		changes = append(changes, name+"="+a.Set[name])

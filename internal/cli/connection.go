@@ -20,10 +20,10 @@ import (
 )
 
 // patience bounds the wait for an answer that does not depend on anything but the broker.
-const patience = 10 * time.Second
+const requestTimeout = 10 * time.Second
 
 // pause is how long to wait before asking again what the broker could not answer yet.
-const pause = 100 * time.Millisecond
+const retryInterval = 100 * time.Millisecond
 
 // metadataMinAge is how soon the client asks again where the partitions are. It bounds how long a client stands still
 // after its broker is back.
@@ -31,17 +31,17 @@ const metadataMinAge = time.Second
 
 // backoffSpread is the part of a wait by which it is made longer or shorter, so that clients that lost a broker together
 // do not come back together. It is Kafka's.
-const backoffSpread = 0.2
+const backoffJitter = 0.2
 
 // backoff returns how long to wait before the n-th retry: doubling from first to most. random returns numbers from 0 on,
 // below 1.
-func backoff(first, most time.Duration, random func() float64) func(int) time.Duration {
+func backoff(first, limit time.Duration, random func() float64) func(int) time.Duration {
 	return func(failures int) time.Duration {
 		wait := first
-		for i := 1; i < failures && wait < most; i++ {
+		for i := 1; i < failures && wait < limit; i++ {
 			wait *= 2
 		}
-		return time.Duration(float64(min(wait, most)) * (1 - backoffSpread + 2*backoffSpread*random()))
+		return time.Duration(float64(min(wait, limit)) * (1 - backoffJitter + 2*backoffJitter*random()))
 	}
 }
 
@@ -78,15 +78,15 @@ type connection struct {
 
 // connect makes a client and waits until one of the brokers answers. From then on the client connects again by
 // itself, and what hinders it is said on n.
-func connect(ctx context.Context, brokers []string, n *notices, options ...kgo.Opt) (*connection, error) {
-	reach := &reachability{notices: n, lost: make(map[string]struct{})}
+func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
+	reach := &reachability{reporter: n, lost: make(map[string]struct{})}
 	// Who asks again where the partitions are shall not be told what was known before.
-	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.WithHooks(reach), kgo.MetadataMinAge(pause)}, options...)
+	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return nil, fmt.Errorf("set up the client: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := client.Ping(ctx); err != nil {
 		client.Close()
@@ -126,7 +126,7 @@ func networkCause(err error) string {
 
 // reachability tells a person when a broker cannot be reached and when it can again, once each.
 type reachability struct {
-	notices *notices
+	reporter *reporter
 
 	mu    sync.Mutex
 	armed bool
@@ -153,16 +153,16 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 	switch {
 	case err != nil && !wasLost:
 		r.lost[address] = struct{}{}
-		r.notices.say("the broker at %s cannot be reached (%s): trying again", address, networkCause(err))
+		r.reporter.printf("the broker at %s cannot be reached (%s): trying again", address, networkCause(err))
 	case err == nil && wasLost:
 		delete(r.lost, address)
-		r.notices.say("the broker at %s is back", address)
+		r.reporter.printf("the broker at %s is back", address)
 	}
 }
 
 // lookUp returns what the cluster says of a topic. It does not bring the topic into being.
-func (c *connection) lookUp(ctx context.Context, topic string) (kadm.TopicDetail, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *connection) lookupTopic(ctx context.Context, topic string) (kadm.TopicDetail, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	details, err := hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopics(ctx, topic) })
 	if errors.Is(err, context.Canceled) {
@@ -184,7 +184,7 @@ func (c *connection) lookUp(ctx context.Context, topic string) (kadm.TopicDetail
 }
 
 // choose returns the partition of a topic, or all of them in order when it is AnyPartition.
-func choose(topic kadm.TopicDetail, partition int32) ([]int32, error) {
+func selectPartitions(topic kadm.TopicDetail, partition int32) ([]int32, error) {
 	if partition == AnyPartition {
 		return slices.Sorted(maps.Keys(topic.Partitions)), nil
 	}
@@ -207,22 +207,22 @@ var errNoLeader = errors.New("no leader: too few of the brokers that keep the pa
 
 // patiently asks again until the answer is no error that passes, for patience at most: a partition whose leader is about
 // to be ready, as after a start, is waited for, and so is whoever takes the place of a broker that is gone.
-func patiently[Answer any](ctx context.Context, ask func(context.Context) (Answer, error)) (Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func withRetry[Result any](ctx context.Context, request func(context.Context) (Result, error)) (Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {
-		answer, err := ask(ctx)
-		if _, gone := errors.AsType[*net.OpError](err); !gone && !kerr.IsRetriable(err) {
-			return answer, err
+		response, err := request(ctx)
+		if _, unavailable := errors.AsType[*net.OpError](err); !unavailable && !kerr.IsRetriable(err) {
+			return response, err
 		}
 		if errors.Is(err, kerr.LeaderNotAvailable) {
 			err = errNoLeader
 		}
-		timer := time.NewTimer(pause)
+		timer := time.NewTimer(retryInterval)
 		select {
 		case <-ctx.Done():
 			timer.Stop()
-			return answer, err
+			return response, err
 		case <-timer.C:
 		}
 	}
@@ -234,7 +234,7 @@ const hedgeAfter = 500 * time.Millisecond
 // hedged repeats a read-only request every hedgeAfter, and returns the first result. The client sends
 // each attempt to the next broker, so one that is frozen or cut off does not use up the time limit
 // of ctx. ask must return when its context ends.
-func hedged[Result any](ctx context.Context, ask func(context.Context) (Result, error)) (Result, error) {
+func hedged[Result any](ctx context.Context, request func(context.Context) (Result, error)) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {
@@ -244,7 +244,7 @@ func hedged[Result any](ctx context.Context, ask func(context.Context) (Result, 
 	first := make(chan outcome, 1)
 	for {
 		go func() {
-			result, err := ask(ctx)
+			result, err := request(ctx)
 			select {
 			case first <- outcome{result, err}:
 			default:
@@ -260,11 +260,11 @@ func hedged[Result any](ctx context.Context, ask func(context.Context) (Result, 
 
 // since returns for each partition the offset of the first record that is not older than t, or of its end. For the zero
 // time it returns nil.
-func (c *connection) since(ctx context.Context, topic string, t time.Time) (map[int32]int64, error) {
+func (c *connection) offsetsAtTime(ctx context.Context, topic string, t time.Time) (map[int32]int64, error) {
 	if t.IsZero() {
 		return nil, nil
 	}
-	return patiently(ctx, func(ctx context.Context) (map[int32]int64, error) {
+	return withRetry(ctx, func(ctx context.Context) (map[int32]int64, error) {
 		listed, err := c.admin.ListOffsetsAfterMilli(ctx, t.UnixMilli(), topic)
 		if err == nil {
 			err = listed.Error()
@@ -280,10 +280,10 @@ func (c *connection) since(ctx context.Context, topic string, t time.Time) (map[
 
 // spans returns the range of every partition of the topics.
 func (c *connection) spans(ctx context.Context, topics ...string) (map[string]map[int32]span, error) {
-	return patiently(ctx, func(ctx context.Context) (map[string]map[int32]span, error) { return c.spansNow(ctx, topics) })
+	return withRetry(ctx, func(ctx context.Context) (map[string]map[int32]span, error) { return c.listSpans(ctx, topics) })
 }
 
-func (c *connection) spansNow(ctx context.Context, topics []string) (map[string]map[int32]span, error) {
+func (c *connection) listSpans(ctx context.Context, topics []string) (map[string]map[int32]span, error) {
 	begins, err := c.admin.ListStartOffsets(ctx, topics...)
 	if err == nil {
 		err = begins.Error()

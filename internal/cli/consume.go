@@ -17,7 +17,7 @@ import (
 )
 
 // silenceMax bounds the wait for a record that is known to be there.
-const silenceMax = 60 * time.Second
+const fetchStallTimeout = 60 * time.Second
 
 // ConsumeOptions says what to read.
 type ConsumeOptions struct {
@@ -35,9 +35,9 @@ type ConsumeOptions struct {
 // for, or until stop ends: which is an error, ErrInterrupted, only when an end had been asked for.
 func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	o.ToEnd = o.ToEnd || !o.Range.Until.IsZero()
-	n := env.notices()
-	run := newConsumption(env, o, n)
-	c, err := connect(stop, o.Brokers, n, append(run.membership(),
+	n := env.reporter()
+	run := newConsumer(env, o, n)
+	c, err := connect(stop, o.Brokers, n, append(run.groupOptions(),
 		kgo.ClientID("oncemq"),
 		kgo.MetadataMinAge(metadataMinAge),
 		kgo.RetryBackoffFn(backoff(100*time.Millisecond, time.Second, env.Random)),
@@ -48,21 +48,21 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 		return err
 	}
 	defer c.close()
-	detail, err := c.lookUp(stop, o.Topic)
+	detail, err := c.lookupTopic(stop, o.Topic)
 	if err != nil {
 		return err
 	}
 	for _, partition := range o.Partitions {
-		if _, err := choose(detail, partition); err != nil {
+		if _, err := selectPartitions(detail, partition); err != nil {
 			return err
 		}
 	}
 	run.cluster, run.client = c, c.client
-	defer n.clear()
+	defer n.clearStatus()
 	if o.Group != "" {
-		return run.inGroup(stop, env)
+		return run.runInGroup(stop, env)
 	}
-	starts, err := run.begin(stop, detail.Partitions.Numbers(), nil)
+	starts, err := run.startOffsets(stop, detail.Partitions.Numbers(), nil)
 	if err != nil {
 		return err
 	}
@@ -70,24 +70,24 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	if len(starts) > 0 {
 		c.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{o.Topic: starts})
 	}
-	run.settled = true
-	return run.follow(stop)
+	run.positioned = true
+	return run.run(stop)
 }
 
 // consumption is one run of Consume.
-type consumption struct {
-	o       ConsumeOptions
-	cluster *connection
-	client  *kgo.Client
-	out     *output
-	text    []byte // of a record, used again
-	notices *notices
-	now     func() time.Time
+type consumer struct {
+	o        ConsumeOptions
+	cluster  *connection
+	client   *kgo.Client
+	out      *output
+	text     []byte // of a record, used again
+	reporter *reporter
+	now      func() time.Time
 
-	showProgress bool
-	begun, shown time.Time
-	printed      counts
-	came         time.Time // when there was something last
+	showProgress   bool
+	started, shown time.Time
+	printed        counts
+	lastFetch      time.Time // when there was something last
 
 	// These are used only in a group.
 	progress   *progress
@@ -96,15 +96,15 @@ type consumption struct {
 	committed  atomic.Bool // the final commit was attempted
 
 	// The client's goroutine that shares partitions with the group changes these.
-	mu      sync.Mutex
-	settled bool               // it is known what to read
-	reading map[int32]*reading // partitions that are not at their end
-	passed  int64              // offsets, of whole
-	whole   int64              // 0: there is no end
+	mu           sync.Mutex
+	positioned   bool                      // it is known what to read
+	reading      map[int32]*partitionState // partitions that are not at their end
+	offsetsDone  int64                     // offsets, of whole
+	offsetsTotal int64                     // 0: there is no end
 }
 
-func newConsumption(env Env, o ConsumeOptions, n *notices) *consumption {
-	c := &consumption{o: o, notices: n, now: env.Now, begun: env.Now(), showProgress: env.OutFile, reading: make(map[int32]*reading)}
+func newConsumer(env Env, o ConsumeOptions, n *reporter) *consumer {
+	c := &consumer{o: o, reporter: n, now: env.Now, started: env.Now(), showProgress: env.OutFile, reading: make(map[int32]*partitionState)}
 	if o.Group == "" {
 		c.out = newOutput(env.Out, nil, env.Now)
 		return c
@@ -115,15 +115,15 @@ func newConsumption(env Env, o ConsumeOptions, n *notices) *consumption {
 }
 
 // reading is the state of one partition.
-type reading struct {
-	wanted int64 // records below are not asked for
-	next   int64
-	end    int64 // where it ended at the start, or ends by its time
+type partitionState struct {
+	from int64 // records below are not asked for
+	next int64
+	end  int64 // where it ended at the start, or ends by its time
 }
 
 // begin chooses for each of the partitions where to begin: at the offset that is committed for it, if there is one. Those that
 // have nothing to read do not come into c.reading.
-func (c *consumption) begin(ctx context.Context, partitions []int32, committed map[int32]kgo.EpochOffset) (map[int32]kgo.Offset, error) {
+func (c *consumer) startOffsets(ctx context.Context, partitions []int32, committed map[int32]kgo.EpochOffset) (map[int32]kgo.Offset, error) {
 	epochEnds, err := c.cluster.epochEnds(ctx, c.o.Topic, committed)
 	if err != nil {
 		return nil, err
@@ -132,11 +132,11 @@ func (c *consumption) begin(ctx context.Context, partitions []int32, committed m
 	if err != nil {
 		return nil, err
 	}
-	from, err := c.cluster.since(ctx, c.o.Topic, c.o.Range.From)
+	from, err := c.cluster.offsetsAtTime(ctx, c.o.Topic, c.o.Range.From)
 	if err != nil {
 		return nil, err
 	}
-	until, err := c.cluster.since(ctx, c.o.Topic, c.o.Range.Until)
+	until, err := c.cluster.offsetsAtTime(ctx, c.o.Topic, c.o.Range.Until)
 	if err != nil {
 		return nil, err
 	}
@@ -152,16 +152,16 @@ func (c *consumption) begin(ctx context.Context, partitions []int32, committed m
 		if end, ok := until[partition]; ok {
 			s.end = max(min(end, s.end), s.begin)
 		}
-		start := startAt(c.o.Range.Wanted(s.begin, s.end, from[partition]), log)
+		start := startAt(c.o.Range.FirstOffset(s.begin, s.end, from[partition]), log)
 		commit, resumed := committed[partition]
 		if resumed {
 			var reason string
 			if start, reason = resumeAt(commit, epochEnds[partition], log); reason != "" {
-				c.notices.say("%s/%d: committed offset %d of group %s %s; resuming at offset %d",
+				c.reporter.printf("%s/%d: committed offset %d of group %s %s; resuming at offset %d",
 					c.o.Topic, partition, commit.Offset, c.o.Group, reason, start.Offset)
 			}
 		} else if at, named := c.o.Range.Offset(); named && at < s.begin {
-			c.notices.say("%s/%d begins at offset %d", c.o.Topic, partition, s.begin)
+			c.reporter.printf("%s/%d begins at offset %d", c.o.Topic, partition, s.begin)
 		}
 		// Without a commit, the next run would evaluate --offset again and skip what arrived since.
 		// An offset past the log end is not committed, because it would be out of range.
@@ -173,17 +173,17 @@ func (c *consumption) begin(ctx context.Context, partitions []int32, committed m
 		if c.o.ToEnd && next == s.end {
 			continue
 		}
-		c.reading[partition] = &reading{wanted: start.Offset, next: next, end: s.end}
+		c.reading[partition] = &partitionState{from: start.Offset, next: next, end: s.end}
 		if c.o.ToEnd {
-			c.whole += s.end - next
+			c.offsetsTotal += s.end - next
 		}
 	}
 	return starts, nil
 }
 
 // follow reads until the end.
-func (c *consumption) follow(stop context.Context) error {
-	c.came = c.now()
+func (c *consumer) run(stop context.Context) error {
+	c.lastFetch = c.now()
 	for !c.done() {
 		if stop.Err() != nil {
 			if err := c.out.flush(); err != nil {
@@ -191,17 +191,17 @@ func (c *consumption) follow(stop context.Context) error {
 			}
 			return c.interrupted()
 		}
-		if c.abandoned() {
+		if c.readerClosed() {
 			return errReaderClosed
 		}
 		fetches, err := c.poll(stop)
 		if err != nil {
 			return errors.Join(err, c.out.flush())
 		}
-		if err := c.takeAll(stop, fetches); err != nil {
+		if err := c.handleFetches(stop, fetches); err != nil {
 			return err
 		}
-		c.look()
+		c.reportProgress()
 		// What waits in the buffer is due when nothing more is at hand: a person who follows sees it now. In a group it is due at
 		// once, so that the partitions can go to another member behind what is printed.
 		if c.o.Group != "" || c.client.BufferedFetchRecords() == 0 {
@@ -210,7 +210,7 @@ func (c *consumption) follow(stop context.Context) error {
 			}
 		}
 		if !fetches.Empty() {
-			c.came = c.now() // after printing, so that a slow reader does not count as a silent broker
+			c.lastFetch = c.now() // after printing, so that a slow reader does not count as a silent broker
 		}
 		c.client.AllowRebalance()
 	}
@@ -219,48 +219,48 @@ func (c *consumption) follow(stop context.Context) error {
 
 // abandoned reports whether the reader is gone. It stays false until the partitions are assigned,
 // so that the starting offsets are committed however early the reader exits.
-func (c *consumption) abandoned() bool {
+func (c *consumer) readerClosed() bool {
 	_, closed := c.out.taken()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return closed && c.settled
+	return closed && c.positioned
 }
 
 // interrupted returns the result of a run that a signal stopped: an error only if it had an end.
-func (c *consumption) interrupted() error {
+func (c *consumer) interrupted() error {
 	if !c.o.ToEnd && c.o.Count == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w after %s", ErrInterrupted, records(c.printed.records))
+	return fmt.Errorf("%w after %s", ErrInterrupted, formatRecords(c.printed.records))
 }
 
 // done tells whether an end that was asked for is reached.
-func (c *consumption) done() bool {
+func (c *consumer) done() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.o.ToEnd && c.settled && len(c.reading) == 0 || c.o.Count > 0 && c.printed.records == c.o.Count
+	return c.o.ToEnd && c.positioned && len(c.reading) == 0 || c.o.Count > 0 && c.printed.records == c.o.Count
 }
 
 // look shows a person who looks on, and does not see the records, how far it is.
-func (c *consumption) look() {
+func (c *consumer) reportProgress() {
 	now := c.now()
-	if !c.showProgress || now.Sub(c.shown) < attendEvery {
+	if !c.showProgress || now.Sub(c.shown) < progressInterval {
 		return
 	}
 	c.shown = now
-	took := now.Sub(c.begun)
+	took := now.Sub(c.started)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.notices.show(records(c.printed.records) + ", " + Flow(c.printed.bytes, took) + Share(c.passed, c.whole, took))
+	c.reporter.setStatus(formatRecords(c.printed.records) + ", " + FormatThroughput(c.printed.bytes, took) + FormatProgress(c.offsetsDone, c.offsetsTotal, took))
 }
 
 // poll waits for records. With ToEnd they are there, so that nothing for a long time is an error; it returns without any after
 // a moment, since the end can be where there are none, and the reader of a pipe can go away.
-func (c *consumption) poll(stop context.Context) (kgo.Fetches, error) {
+func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 	ctx := stop
 	if c.o.ToEnd || c.out.pipe != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(stop, pause)
+		ctx, cancel = context.WithTimeout(stop, retryInterval)
 		defer cancel()
 	}
 	fetches := c.client.PollFetches(ctx)
@@ -272,12 +272,12 @@ func (c *consumption) poll(stop context.Context) (kgo.Fetches, error) {
 		case truncated:
 			c.truncated(loss)
 		case outside:
-			if err := c.outside(session.Err); err != nil {
+			if err := c.handleSessionError(session.Err); err != nil {
 				return nil, err
 			}
 		case errors.Is(e.Err, context.DeadlineExceeded):
-			if c.o.ToEnd && c.now().Sub(c.came) >= silenceMax {
-				return nil, fmt.Errorf("nothing came for %v, with records missing from %s", silenceMax, c.missing())
+			if c.o.ToEnd && c.now().Sub(c.lastFetch) >= fetchStallTimeout {
+				return nil, fmt.Errorf("nothing came for %v, with records missing from %s", fetchStallTimeout, c.missing())
 			}
 		default:
 			return nil, fmt.Errorf("read %s/%d: %w", e.Topic, e.Partition, e.Err)
@@ -287,10 +287,10 @@ func (c *consumption) poll(stop context.Context) (kgo.Fetches, error) {
 }
 
 // missing names the partitions that are not at their end.
-func (c *consumption) missing() string {
+func (c *consumer) missing() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.settled {
+	if !c.positioned {
 		return "what group " + c.o.Group + " will give this member"
 	}
 	var text string
@@ -310,11 +310,11 @@ func (c *consumption) missing() string {
 }
 
 // takeAll prints the records that are asked for.
-func (c *consumption) takeAll(stop context.Context, fetches kgo.Fetches) error {
+func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for iter := fetches.RecordIter(); !iter.Done() && stop.Err() == nil; {
-		if err := c.take(stop, iter.Next()); err != nil {
+		if err := c.handleRecord(stop, iter.Next()); err != nil {
 			return err
 		}
 	}
@@ -322,18 +322,18 @@ func (c *consumption) takeAll(stop context.Context, fetches kgo.Fetches) error {
 }
 
 // take prints a record, if it is asked for.
-func (c *consumption) take(stop context.Context, r *kgo.Record) error {
+func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	at, ok := c.reading[r.Partition]
 	if !ok || c.o.Count > 0 && c.printed.records == c.o.Count {
 		return nil
 	}
-	c.passed += r.Offset + 1 - at.next
+	c.offsetsDone += r.Offset + 1 - at.next
 	at.next = r.Offset + 1
 	if c.o.ToEnd && at.next >= at.end {
 		c.finish(r.Partition)
 	}
 	// With ToEnd, a record past the end arrives when the last ones before it no longer exist.
-	if r.Offset < at.wanted || c.o.ToEnd && r.Offset >= at.end {
+	if r.Offset < at.from || c.o.ToEnd && r.Offset >= at.end {
 		return nil
 	}
 	if !r.Attrs.IsControl() {
@@ -348,13 +348,13 @@ func (c *consumption) take(stop context.Context, r *kgo.Record) error {
 }
 
 // finish stops reading a partition that has reached its end. mu must be held.
-func (c *consumption) finish(partition int32) {
+func (c *consumer) finish(partition int32) {
 	delete(c.reading, partition)
 	c.client.PauseFetchPartitions(map[string][]int32{c.o.Topic: {partition}})
 }
 
 // checkpoint has a group commit offset once the reader has taken all that is printed so far.
-func (c *consumption) checkpoint(partition int32, offset kgo.EpochOffset) {
+func (c *consumer) checkpoint(partition int32, offset kgo.EpochOffset) {
 	if c.progress != nil {
 		c.progress.add(partition, offset)
 	}

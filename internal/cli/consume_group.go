@@ -15,11 +15,11 @@ import (
 
 const (
 	// commitEvery is how often a member commits how far it is: what a killed one printed since then is printed again.
-	commitEvery = time.Second
+	commitInterval = time.Second
 	// sessionMax is for how long the partitions of a killed member stand still. Kafka's 45 s are meant for services.
-	sessionMax = 10 * time.Second
+	sessionTimeout = 10 * time.Second
 	// heartbeatEvery is how soon a member hears that another one has come or gone.
-	heartbeatEvery = time.Second
+	heartbeatInterval = time.Second
 	// drainMax limits how long a rebalance or a signal waits for the reader to empty the pipe.
 	drainMax = 2 * time.Second
 	// firstReadMax limits how long the command waits at its end for a reader that has read nothing.
@@ -36,15 +36,15 @@ var errNeverRead = errors.New("nothing was read from the pipe, so no record is c
 
 // membership returns the options of a member of a group, or none. The client calls the functions in it from goroutines of its
 // own, but between a poll and AllowRebalance it takes no partition away.
-func (c *consumption) membership() []kgo.Opt {
+func (c *consumer) groupOptions() []kgo.Opt {
 	if c.o.Group == "" {
 		return nil
 	}
 	return []kgo.Opt{
 		kgo.ConsumerGroup(c.o.Group),
 		kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()), // Kafka's defaults: all members must have one in common
-		kgo.SessionTimeout(sessionMax),
-		kgo.HeartbeatInterval(heartbeatEvery),
+		kgo.SessionTimeout(sessionTimeout),
+		kgo.HeartbeatInterval(heartbeatInterval),
 		kgo.BlockRebalanceOnPoll(),
 		kgo.DisableAutoCommit(), // it commits neither a starting offset nor a lower one
 		kgo.OnPartitionsAssigned(c.assigned),
@@ -55,20 +55,20 @@ func (c *consumption) membership() []kgo.Opt {
 }
 
 // inGroup reads what the group gives, commits, and leaves the group.
-func (c *consumption) inGroup(stop context.Context, env Env) error {
-	c.joined = sync.OnceFunc(c.notices.watch(c.now, waiting("joining group "+c.o.Group)))
+func (c *consumer) runInGroup(stop context.Context, env Env) error {
+	c.joined = sync.OnceFunc(c.reporter.watch(c.now, waiting("joining group "+c.o.Group)))
 	defer c.joined()
 	c.client.AddConsumeTopics(c.o.Topic)
 	ctx := context.WithoutCancel(stop)
 	running, cancelCommit := context.WithCancel(ctx)
 	// A commit that fails is retried by the next one.
-	stopCommits := every(commitEvery, func() { _ = c.commit(running) }, func() {})
+	stopCommits := every(commitInterval, func() { _ = c.commit(running) }, func() {})
 	// A reader that reads has no time limit until a signal arrives, and drainMax from then on.
-	reader, giveUp := context.WithCancel(ctx)
-	defer giveUp()
-	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, giveUp) })()
+	reader, cancelReader := context.WithCancel(ctx)
+	defer cancelReader()
+	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, cancelReader) })()
 	c.out.abandonWrites(reader, env.OutWritable)
-	err := c.follow(stop)
+	err := c.run(stop)
 	c.client.AllowRebalance()
 	if !c.out.awaitReader(reader) && err == nil {
 		err = errNeverRead
@@ -80,37 +80,37 @@ func (c *consumption) inGroup(stop context.Context, env Env) error {
 	c.release(nil)
 	err = c.outcome(stop, err)
 	if failure != nil {
-		err = errors.Join(err, fmt.Errorf("commit the offsets of group %s: %w\nthe last records will be printed again", c.o.Group, reason(failure)))
+		err = errors.Join(err, fmt.Errorf("commit the offsets of group %s: %w\nthe last records will be printed again", c.o.Group, simplifyError(failure)))
 	}
-	leaving, cancel := context.WithTimeout(ctx, glance)
+	leaving, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	_ = c.client.LeaveGroupContext(leaving) // else the group finds out by itself
 	return err
 }
 
 // outcome combines the result of follow with whether the reader took everything.
-func (c *consumption) outcome(stop context.Context, err error) error {
+func (c *consumer) outcome(stop context.Context, err error) error {
 	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errWriteAbandoned) ||
 		err == nil && c.progress.unread()
 	switch {
 	case !incomplete:
 		return err
 	case stop.Err() != nil: // Ctrl-C ends the reader too
-		c.notices.say("group %s: the records that the reader has not taken yet will be printed again", c.o.Group)
+		c.reporter.printf("group %s: the records that the reader has not taken yet will be printed again", c.o.Group)
 		return c.interrupted()
 	}
 	return errReaderClosed
 }
 
 // commit commits the offsets that are ready. Those that fail stay ready.
-func (c *consumption) commit(ctx context.Context) (err error) {
+func (c *consumer) commit(ctx context.Context) (err error) {
 	c.committing.Lock()
 	defer c.committing.Unlock()
 	offsets := c.progress.uncommitted()
 	if len(offsets) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	c.client.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{c.o.Topic: offsets},
 		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, failure error) {
@@ -131,19 +131,19 @@ func (c *consumption) commit(ctx context.Context) (err error) {
 }
 
 // assigned hears which partitions the group has given this member in addition. resume is called next, if there are some.
-func (c *consumption) assigned(_ context.Context, _ *kgo.Client, more map[string][]int32) {
+func (c *consumer) assigned(_ context.Context, _ *kgo.Client, more map[string][]int32) {
 	c.joined()
 	c.release(more[c.o.Topic])
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.settled = len(more[c.o.Topic]) == 0
-	if c.settled && len(c.reading) == 0 {
-		c.notices.say("the other members of group %s read all partitions of topic %s", c.o.Group, c.o.Topic)
+	c.positioned = len(more[c.o.Topic]) == 0
+	if c.positioned && len(c.reading) == 0 {
+		c.reporter.printf("the other members of group %s read all partitions of topic %s", c.o.Group, c.o.Topic)
 	}
 }
 
 // resume chooses where to begin, given what the group has committed.
-func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	committed := make(map[int32]kgo.EpochOffset)
 	var partitions []int32
 	for partition, offset := range offsets[c.o.Topic] {
@@ -152,7 +152,7 @@ func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]k
 			committed[partition] = at
 		}
 	}
-	starts, err := c.begin(ctx, partitions, committed)
+	starts, err := c.startOffsets(ctx, partitions, committed)
 	if err != nil {
 		return nil, err
 	}
@@ -160,54 +160,54 @@ func (c *consumption) resume(ctx context.Context, offsets map[string]map[int32]k
 	c.client.ResumeFetchPartitions(map[string][]int32{c.o.Topic: partitions})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.settled = true
+	c.positioned = true
 	return map[string]map[int32]kgo.Offset{c.o.Topic: starts}, nil
 }
 
 // revoked commits before partitions go to other members.
-func (c *consumption) revoked(ctx context.Context, client *kgo.Client, gone map[string][]int32) {
+func (c *consumer) revoked(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
 	if !c.committed.Load() {
 		draining, cancel := context.WithTimeout(ctx, drainMax)
 		defer cancel()
 		c.out.drain(draining)
 		if err := c.commit(ctx); err != nil {
-			c.notices.say("group %s: the last records may be printed again: %v", c.o.Group, reason(err))
+			c.reporter.printf("group %s: the last records may be printed again: %v", c.o.Group, simplifyError(err))
 		}
 	}
-	c.lost(ctx, client, gone)
+	c.lost(ctx, client, partitions)
 }
 
 // release gives up the revoked partitions that were not assigned again.
-func (c *consumption) release(assigned []int32) {
+func (c *consumer) release(assigned []int32) {
 	if c.progress.release(assigned) {
-		c.notices.say("group %s rebalanced before the last records were read and committed; they will be printed again", c.o.Group)
+		c.reporter.printf("group %s rebalanced before the last records were read and committed; they will be printed again", c.o.Group)
 	}
 }
 
 // lost stops reading and committing partitions that other members may have by now.
-func (c *consumption) lost(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
+func (c *consumer) lost(_ context.Context, _ *kgo.Client, unavailable map[string][]int32) {
 	// Waiting for a commit in flight keeps it from being sent in the next generation.
 	c.committing.Lock()
-	c.progress.suspend(gone[c.o.Topic])
+	c.progress.suspend(unavailable[c.o.Topic])
 	c.committing.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.settled = false
-	for _, partition := range gone[c.o.Topic] {
+	c.positioned = false
+	for _, partition := range unavailable[c.o.Topic] {
 		delete(c.reading, partition)
 	}
 }
 
 // outside is told why this member is not in its group. The client joins again by itself; it returns an error when that cannot help.
-func (c *consumption) outside(why error) error {
-	refusal, ok := errors.AsType[*kerr.Error](why)
+func (c *consumer) handleSessionError(why error) error {
+	kafkaErr, ok := errors.AsType[*kerr.Error](why)
 	switch {
-	case !ok || refusal.Retriable: // reachability tells when a broker is away
+	case !ok || kafkaErr.Retriable: // reachability tells when a broker is away
 		return nil
-	case refusal == kerr.UnknownMemberID || refusal == kerr.IllegalGeneration:
-		c.notices.say("group %s has missed this member: joining again; the last records may be printed again", c.o.Group)
+	case kafkaErr == kerr.UnknownMemberID || kafkaErr == kerr.IllegalGeneration:
+		c.reporter.printf("group %s has missed this member: joining again; the last records may be printed again", c.o.Group)
 		return nil
-	case refusal == kerr.InconsistentGroupProtocol:
+	case kafkaErr == kerr.InconsistentGroupProtocol:
 		return fmt.Errorf("join group %s: its members are no consumers, or share partitions neither by range nor by cooperative-sticky: take another group", c.o.Group)
 	}
 	return fmt.Errorf("join group %s: %w", c.o.Group, why)

@@ -15,36 +15,36 @@ import (
 )
 
 // A member that was put out joins again, and says so; one that is refused ends.
-func TestOutsideTheGroup(t *testing.T) {
+func TestSessionErrorRejoinsOrFails(t *testing.T) {
 	for _, c := range []struct {
-		why         error
-		said, ended bool
+		why           error
+		output, ended bool
 	}{
 		{kerr.UnknownMemberID, true, false}, {kerr.IllegalGeneration, true, false},
 		{kerr.NotCoordinator, false, false}, {errors.New("connection reset"), false, false},
 		{kerr.InconsistentGroupProtocol, false, true}, {kerr.GroupAuthorizationFailed, false, true},
 	} {
-		var said strings.Builder
-		run := &consumption{notices: &notices{w: &said}}
-		if err := run.outside(fmt.Errorf("join: %w", c.why)); err != nil != c.ended || said.Len() > 0 != c.said {
-			t.Errorf("%v: %v, and said %q", c.why, err, said.String())
+		var output strings.Builder
+		run := &consumer{reporter: &reporter{w: &output}}
+		if err := run.handleSessionError(fmt.Errorf("join: %w", c.why)); err != nil != c.ended || output.Len() > 0 != c.output {
+			t.Errorf("%v: %v, and said %q", c.why, err, output.String())
 		}
 	}
 }
 
 // What is committed is what was printed: not the first record behind the end, even when the last ones before it are gone.
-func TestTakenInGroup(t *testing.T) {
+func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	client, err := kgo.NewClient()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
 	var out strings.Builder
-	run := newConsumption(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordfmt.Values(nil, []byte(" "))}, nil)
-	run.client, run.settled, run.reading = client, true, map[int32]*reading{0: {end: 10}, 1: {end: 2}}
+	run := newConsumer(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordfmt.Values(nil, []byte(" "))}, nil)
+	run.client, run.positioned, run.reading = client, true, map[int32]*partitionState{0: {end: 10}, 1: {end: 2}}
 	for _, r := range []*kgo.Record{{Offset: 7}, {Offset: 12}, {Offset: 13}, {Partition: 1}, {Partition: 1, Offset: 1}, {Partition: 1, Offset: 2}, {Partition: 2}} {
 		r.Value = fmt.Append(nil, r.Partition, "/", r.Offset)
-		if err := run.take(t.Context(), r); err != nil {
+		if err := run.handleRecord(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
 	}

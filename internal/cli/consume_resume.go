@@ -26,7 +26,7 @@ func (c *connection) epochEnds(ctx context.Context, topic string, committed map[
 	if len(request) == 0 {
 		return nil, nil
 	}
-	return patiently(ctx, func(ctx context.Context) (map[int32]*kgo.EpochOffset, error) {
+	return withRetry(ctx, func(ctx context.Context) (map[int32]*kgo.EpochOffset, error) {
 		response, err := c.admin.OffsetForLeaderEpoch(ctx, request)
 		if err != nil {
 			return nil, fmt.Errorf("check topic %s for log truncation: %w", topic, err)
@@ -75,17 +75,17 @@ func startAt(offset int64, log span) kgo.EpochOffset {
 
 // truncated handles a log truncation that the client detected while reading. The client has already
 // moved back to the first offset that changed.
-func (c *consumption) truncated(loss *kgo.ErrDataLoss) {
+func (c *consumer) truncated(loss *kgo.ErrDataLoss) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at, ok := c.reading[loss.Partition]
 	if !ok {
 		return
 	}
-	c.notices.say("%s/%d was truncated: continuing at offset %d instead of %d", loss.Topic, loss.Partition, loss.ResetTo, loss.ConsumedTo)
+	c.reporter.printf("%s/%d was truncated: continuing at offset %d instead of %d", loss.Topic, loss.Partition, loss.ResetTo, loss.ConsumedTo)
 	at.next = loss.ResetTo
-	if at.wanted <= loss.ConsumedTo {
-		at.wanted = loss.ResetTo
+	if at.from <= loss.ConsumedTo {
+		at.from = loss.ResetTo
 		c.checkpoint(loss.Partition, kgo.EpochOffset{Epoch: loss.ResetToEpoch, Offset: loss.ResetTo})
 	}
 	if c.o.ToEnd { // the rest of what was there at the start is gone

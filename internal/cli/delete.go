@@ -44,29 +44,29 @@ func (d deletion) String() string {
 }
 
 // errNoAnswer stands in for the answer that is missing in a response.
-var errNoAnswer = errors.New("the broker did not say what became of it")
+var errMissingResult = errors.New("the broker did not say what became of it")
 
 // DeleteTopics deletes topics with all their records, and prints what became of each. One that cannot be deleted hinders
 // no other, and is an error at the end.
 func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
-	n := env.notices()
+	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
 	defer c.close()
 	if slices.Contains(o.Names, offsetsTopic) {
-		n.say("warning: with %s go all consumer groups and all their committed offsets", offsetsTopic)
+		n.printf("warning: with %s go all consumer groups and all their committed offsets", offsetsTopic)
 	}
 	if !o.Yes {
 		if err := env.confirm(ctx, "Delete "+strings.Join(o.Names, ", ")+" with all records, for ever?"); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*patience) // a broker may take its time for many partitions
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a broker may take its time for many partitions
 	defer cancel()
 	defer n.watch(env.Now, waiting("deleting "+strings.Join(o.Names, ", ")))()
-	answers, err := c.admin.DeleteTopics(ctx, o.Names...)
+	responses, err := c.admin.DeleteTopics(ctx, o.Names...)
 	if errors.Is(err, context.Canceled) {
 		return ErrInterrupted
 	}
@@ -75,13 +75,13 @@ func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 	}
 	list := make([]deletion, 0, len(o.Names))
 	for _, name := range o.Names {
-		answer, ok := answers[name]
+		response, ok := responses[name]
 		if !ok {
-			answer.Err = errNoAnswer
+			response.Err = errMissingResult
 		}
-		t := deletion{Topic: name, Deleted: answer.Err == nil}
-		if !t.Deleted && !(o.IfExists && errors.Is(answer.Err, kerr.UnknownTopicOrPartition)) {
-			t.Error = deletionFault(answer)
+		t := deletion{Topic: name, Deleted: response.Err == nil}
+		if !t.Deleted && !(o.IfExists && errors.Is(response.Err, kerr.UnknownTopicOrPartition)) {
+			t.Error = deletionErrorText(response)
 		}
 		list = append(list, t)
 	}
@@ -89,11 +89,11 @@ func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 }
 
 // deletionFault says for a person why a topic was not deleted.
-func deletionFault(answer kadm.DeleteTopicResponse) string {
-	if errors.Is(answer.Err, kerr.UnknownTopicOrPartition) {
+func deletionErrorText(response kadm.DeleteTopicResponse) string {
+	if errors.Is(response.Err, kerr.UnknownTopicOrPartition) {
 		return "it does not exist"
 	}
-	return cmp.Or(answer.ErrMessage, answer.Err.Error())
+	return cmp.Or(response.ErrMessage, response.Err.Error())
 }
 
 // printDeleted prints what was done, and returns what was not.

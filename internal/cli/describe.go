@@ -50,12 +50,12 @@ type describedPartition struct {
 
 // DescribeTopics prints topics with their partitions, as they are now: nothing is waited for, but a leader for a moment.
 func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	details, err := c.settled(ctx, o.UnderReplicated || o.Unavailable, o.Names...)
+	details, err := c.topicsAfterLeaderWait(ctx, o.UnderReplicated || o.Unavailable, o.Names...)
 	if err != nil || len(details) == 0 {
 		return err
 	}
@@ -84,11 +84,11 @@ func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error
 
 // settle is how long a partition may be without a leader before it is said to have none. An election takes no longer, and neither
 // does the news of one, as of a topic that was created just now through another broker.
-const settle = time.Second
+const leaderWait = time.Second
 
 // settled is topics, once all partitions have a leader or settle is over.
-func (c *connection) settled(ctx context.Context, internal bool, names ...string) ([]kadm.TopicDetail, error) {
-	over := time.NewTimer(settle)
+func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, names ...string) ([]kadm.TopicDetail, error) {
+	over := time.NewTimer(leaderWait)
 	defer over.Stop()
 	for {
 		details, err := c.topics(ctx, internal, names...)
@@ -100,7 +100,7 @@ func (c *connection) settled(ctx context.Context, internal bool, names ...string
 			return details, nil
 		case <-ctx.Done():
 			return nil, ErrInterrupted
-		case <-time.After(pause):
+		case <-time.After(retryInterval):
 		}
 	}
 }
@@ -114,7 +114,7 @@ func (c *connection) topics(ctx context.Context, internal bool, names ...string)
 	if len(names) > 0 {
 		var found []kadm.TopicDetail
 		for _, name := range names {
-			detail, err := c.lookUp(ctx, name)
+			detail, err := c.lookupTopic(ctx, name)
 			if err != nil {
 				return nil, err
 			}
@@ -122,7 +122,7 @@ func (c *connection) topics(ctx context.Context, internal bool, names ...string)
 		}
 		return found, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	details, err := hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopicsWithInternal(ctx) })
 	if errors.Is(err, context.Canceled) {
@@ -138,11 +138,11 @@ func (c *connection) topics(ctx context.Context, internal bool, names ...string)
 }
 
 // glance bounds the wait for what can stay unknown.
-const glance = 3 * time.Second
+const optionalTimeout = 3 * time.Second
 
 // describe finds out the rest. What a broker does not tell, since it is away or cannot, stays unknown.
 func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail) []describedTopic {
-	ctx, cancel := context.WithTimeout(ctx, glance)
+	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	var names []string
 	var set kadm.TopicsSet
@@ -153,17 +153,17 @@ func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail) [
 	var begins, ends kadm.ListedOffsets
 	var dirs kadm.DescribedAllLogDirs
 	var configs kadm.ResourceConfigs
-	var asking sync.WaitGroup
-	asking.Go(func() { begins, _ = c.admin.ListStartOffsets(ctx, names...) })
-	asking.Go(func() { ends, _ = c.admin.ListEndOffsets(ctx, names...) })
-	asking.Go(func() { dirs, _ = c.admin.DescribeAllLogDirs(ctx, set) })
-	asking.Go(func() { configs, _ = c.admin.DescribeTopicConfigs(ctx, names...) })
-	asking.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { begins, _ = c.admin.ListStartOffsets(ctx, names...) })
+	wg.Go(func() { ends, _ = c.admin.ListEndOffsets(ctx, names...) })
+	wg.Go(func() { dirs, _ = c.admin.DescribeAllLogDirs(ctx, set) })
+	wg.Go(func() { configs, _ = c.admin.DescribeTopicConfigs(ctx, names...) })
+	wg.Wait()
 	list := make([]describedTopic, 0, len(details))
 	for _, detail := range details {
 		t := describedTopic{
 			Topic: detail.Topic, ID: base64.RawURLEncoding.EncodeToString(detail.ID[:]), PartitionCount: len(detail.Partitions),
-			ReplicationFactor: detail.Partitions.NumReplicas(), Configs: special(configs, detail.Topic),
+			ReplicationFactor: detail.Partitions.NumReplicas(), Configs: nonDefaultConfigs(configs, detail.Topic),
 		}
 		for _, partition := range detail.Partitions.Sorted() {
 			p := describedPartition{Partition: partition.Partition, Replicas: partition.Replicas, InSync: inSync(partition)}
@@ -198,7 +198,7 @@ func offset(listed kadm.ListedOffsets, of kadm.PartitionDetail) *int64 {
 }
 
 // special returns the settings of a topic that somebody has set, for it or for all topics.
-func special(configs kadm.ResourceConfigs, topic string) map[string]string {
+func nonDefaultConfigs(configs kadm.ResourceConfigs, topic string) map[string]string {
 	all, err := configs.On(topic, nil)
 	if err != nil || all.Err != nil {
 		return nil
@@ -214,7 +214,7 @@ func special(configs kadm.ResourceConfigs, topic string) map[string]string {
 
 // print writes what a person reads.
 func (t *describedTopic) print(text *bytes.Buffer) {
-	fmt.Fprintf(text, "%s: %s, replication factor %d\n", t.Topic, partitions(t.PartitionCount), t.ReplicationFactor)
+	fmt.Fprintf(text, "%s: %s, replication factor %d\n", t.Topic, formatPartitions(t.PartitionCount), t.ReplicationFactor)
 	for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
 		fmt.Fprintf(text, "%s=%s\n", name, t.Configs[name])
 	}
@@ -222,10 +222,10 @@ func (t *describedTopic) print(text *bytes.Buffer) {
 	for _, p := range t.Partitions {
 		size := "?"
 		if p.Bytes != nil {
-			size = Volume(float64(*p.Bytes))
+			size = FormatBytes(float64(*p.Bytes))
 		}
 		rows = append(rows, fmt.Sprintf("%d\t%s\t%s\t%s\t%s\t%s\t%s",
-			p.Partition, numberOr(p.Leader, "none"), nodes(p.Replicas), cmp.Or(nodes(p.InSync), "?"), numberOr(p.Begin, "?"), numberOr(p.End, "?"), size))
+			p.Partition, numberOr(p.Leader, "none"), formatNodes(p.Replicas), cmp.Or(formatNodes(p.InSync), "?"), numberOr(p.Begin, "?"), numberOr(p.End, "?"), size))
 	}
 	_ = printTable(text, "PARTITION\tLEADER\tREPLICAS\tIN SYNC\tBEGIN\tEND\tSIZE", rows)
 }
@@ -239,6 +239,6 @@ func numberOr[Number int | int32 | int64](n *Number, none string) string {
 }
 
 // nodes lists node ids.
-func nodes(ids []int32) string {
+func formatNodes(ids []int32) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
 }

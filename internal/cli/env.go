@@ -30,12 +30,12 @@ type Env struct {
 	OutWritable func(timeout time.Duration) bool
 }
 
-func (e Env) notices() *notices { return &notices{w: e.Err, terminal: e.ErrTerminal} }
+func (e Env) reporter() *reporter { return &reporter{w: e.Err, terminal: e.ErrTerminal} }
 
 // Watch shows a line on stderr while something takes its time, when a person looks at it: what text returns, each time
 // anew. The function that it returns ends that, and leaves nothing of it. text is called from another goroutine.
 func (e Env) Watch(text func(took time.Duration) string) (end func()) {
-	return e.notices().watch(e.Now, text)
+	return e.reporter().watch(e.Now, text)
 }
 
 // waiting is a text for watch that says what takes its time.
@@ -54,23 +54,23 @@ func (e Env) confirm(ctx context.Context, question string) error {
 	if _, err := fmt.Fprintf(e.Prompt, "%s [y/N] ", question); err != nil {
 		return err
 	}
-	in := newSource(e.In) // which Ctrl-C ends, unlike a read
+	in := newBlockReader(e.In) // which Ctrl-C ends, unlike a read
 	defer in.close()
-	var answer []byte
+	var response []byte
 	err := in.each(ctx, func(block []byte) error {
-		answer = append(answer, block...)
-		if bytes.IndexByte(answer, '\n') >= 0 || len(answer) > blockBytes {
+		response = append(response, block...)
+		if bytes.IndexByte(response, '\n') >= 0 || len(response) > blockBytes {
 			return io.EOF
 		}
 		return nil
 	})
-	if !bytes.HasSuffix(answer, []byte("\n")) {
+	if !bytes.HasSuffix(response, []byte("\n")) {
 		_, _ = fmt.Fprintln(e.Prompt)
 	}
 	if errors.Is(err, context.Canceled) {
 		return ErrInterrupted
 	}
-	switch strings.ToLower(strings.TrimSpace(string(answer))) {
+	switch strings.ToLower(strings.TrimSpace(string(response))) {
 	case "y", "yes":
 		return nil
 	}

@@ -62,22 +62,22 @@ var errNoCoordinator = errors.New("no coordinator: too few of the brokers that k
 func (c *connection) groups(ctx context.Context, names ...string) map[string]group {
 	groups := make(map[string]group, len(names))
 	// The first question of all makes a broker begin to have coordinators.
-	classic, err := patiently(ctx, func(ctx context.Context) (kadm.DescribedGroups, error) { return c.admin.DescribeGroups(ctx, names...) })
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	classic, err := withRetry(ctx, func(ctx context.Context) (kadm.DescribedGroups, error) { return c.admin.DescribeGroups(ctx, names...) })
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var others []string
 	for _, name := range names {
 		g, ok := classic[name]
 		switch {
 		case !ok:
-			groups[name] = group{err: cmp.Or(reason(err), errNoAnswer)}
+			groups[name] = group{err: cmp.Or(simplifyError(err), errMissingResult)}
 		case g.Err == nil && g.State != "Dead":
 			groups[name] = classicGroup(g)
 		case g.Err == nil || errors.Is(g.Err, kerr.GroupIDNotFound):
 			groups[name] = group{err: errNoGroup}
 			others = append(others, name)
 		default:
-			groups[name] = group{err: reason(g.Err)}
+			groups[name] = group{err: simplifyError(g.Err)}
 		}
 	}
 	if len(others) > 0 {
@@ -85,7 +85,7 @@ func (c *connection) groups(ctx context.Context, names ...string) map[string]gro
 		newer, _ := c.admin.DescribeConsumerGroups(ctx, others...)
 		for name, g := range newer {
 			if g.Err == nil {
-				groups[name] = newerGroup(g)
+				groups[name] = consumerProtocolGroup(g)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func classicGroup(g kadm.DescribedGroup) group {
 	return group{g.State, g.ProtocolType, g.Protocol, g.Coordinator.NodeID, members, nil}
 }
 
-func newerGroup(g kadm.DescribedConsumerGroup) group {
+func consumerProtocolGroup(g kadm.DescribedConsumerGroup) group {
 	members := make([]member, len(g.Members))
 	for i, m := range g.Members {
 		members[i] = member{m.MemberID, m.InstanceID, m.ClientID, m.ClientHost, m.Assignment}
@@ -131,7 +131,7 @@ type listedGroup struct {
 // ListGroups prints the groups in the order of their names. Those of a broker that cannot be asked are missing, which is an
 // error at the end.
 func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
@@ -155,15 +155,15 @@ func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
 
 // listGroups asks all brokers for their groups. With an error it returns those of the others.
 func (c *connection) listGroups(ctx context.Context, states []string) (kadm.ListedGroups, error) {
-	listed, err := patiently(ctx, func(ctx context.Context) (kadm.ListedGroups, error) {
+	listed, err := withRetry(ctx, func(ctx context.Context) (kadm.ListedGroups, error) {
 		listed, err := c.admin.ListGroups(ctx, states...)
-		return listed, c.missing(ctx, err)
+		return listed, c.filterShardErrors(ctx, err)
 	})
 	if errors.Is(err, context.Canceled) {
 		return nil, ErrInterrupted
 	}
 	if err != nil {
-		err = fmt.Errorf("ask for the groups: %w", reason(err))
+		err = fmt.Errorf("ask for the groups: %w", simplifyError(err))
 	}
 	return listed, err
 }
@@ -172,13 +172,13 @@ func (c *connection) listGroups(ctx context.Context, states []string) (kadm.List
 const offsetsTopic = "__consumer_offsets"
 
 // missing returns an error of ListGroups unless it comes from brokers that have no groups: others have them when one is away.
-func (c *connection) missing(ctx context.Context, err error) error {
-	several, ok := errors.AsType[*kadm.ShardErrors](err)
+func (c *connection) filterShardErrors(ctx context.Context, err error) error {
+	shardErrs, ok := errors.AsType[*kadm.ShardErrors](err)
 	if !ok {
 		return err
 	}
-	topic, unknown := c.lookUp(ctx, offsetsTopic)
-	for _, e := range several.Errs {
+	topic, unknown := c.lookupTopic(ctx, offsetsTopic)
+	for _, e := range shardErrs.Errs {
 		if unknown != nil || slices.ContainsFunc(topic.Partitions.Sorted(), func(p kadm.PartitionDetail) bool { return p.Leader < 0 || p.Leader == e.Broker.NodeID }) {
 			return e.Err
 		}
@@ -187,9 +187,9 @@ func (c *connection) missing(ctx context.Context, err error) error {
 }
 
 // reason is the first error of a question that went to several brokers, in few words when none came to be asked.
-func reason(err error) error {
-	if several, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(several.Errs) > 0 {
-		err = several.Errs[0].Err
+func simplifyError(err error) error {
+	if shardErrs, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shardErrs.Errs) > 0 {
+		err = shardErrs.Errs[0].Err
 	}
 	if errors.Is(err, kerr.CoordinatorNotAvailable) {
 		return errNoCoordinator
@@ -197,14 +197,14 @@ func reason(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return errors.New("no answer in time")
 	}
-	if _, gone := errors.AsType[*net.OpError](err); gone {
+	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
 		return errors.New("a broker cannot be reached: " + networkCause(err))
 	}
 	return err
 }
 
 // plain is a name that somebody else has chosen, fit for a line of a terminal.
-func plain(name string) string {
+func printable(name string) string {
 	if strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return strconv.Quote(name)
 	}
@@ -217,7 +217,7 @@ func printGroups(env Env, list []listedGroup, asJSON bool) error {
 	}
 	var rows []string
 	for _, g := range list {
-		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s", plain(g.Group), g.State, cmp.Or(plain(g.ProtocolType), "-"), numberOr(g.Members, "?")))
+		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s", printable(g.Group), g.State, cmp.Or(printable(g.ProtocolType), "-"), numberOr(g.Members, "?")))
 	}
 	return printTable(env.Out, "GROUP\tSTATE\tPROTOCOL\tMEMBERS", rows)
 }

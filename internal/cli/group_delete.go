@@ -26,7 +26,7 @@ type DeleteGroupsOptions struct {
 // DeleteGroups deletes groups with their offsets, and prints what became of each. One that cannot be deleted hinders no
 // other, and is an error at the end.
 func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
 			return err
 		}
 	}
-	answers, failure := patiently(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
+	responses, failure := withRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
 		return c.admin.DeleteGroups(ctx, o.Names...)
 	})
 	if errors.Is(failure, context.Canceled) {
@@ -44,13 +44,13 @@ func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
 	}
 	list := make([]deletion, 0, len(o.Names))
 	for _, name := range o.Names {
-		answer, ok := answers[name]
+		response, ok := responses[name]
 		if !ok {
-			answer.Err = cmp.Or(reason(failure), errNoAnswer)
+			response.Err = cmp.Or(simplifyError(failure), errMissingResult)
 		}
-		g := deletion{Group: name, Deleted: answer.Err == nil}
-		if !g.Deleted && !(o.IfExists && errors.Is(answer.Err, kerr.GroupIDNotFound)) {
-			g.Error = groupFault(answer.Err, answer.ErrMessage).Error()
+		g := deletion{Group: name, Deleted: response.Err == nil}
+		if !g.Deleted && !(o.IfExists && errors.Is(response.Err, kerr.GroupIDNotFound)) {
+			g.Error = groupError(response.Err, response.ErrMessage).Error()
 		}
 		list = append(list, g)
 	}
@@ -58,7 +58,7 @@ func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
 }
 
 // groupFault says for a person why a group does not give up what it has. text is what the broker says of it.
-func groupFault(err error, text string) error {
+func groupError(err error, text string) error {
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return errNoGroup
@@ -67,7 +67,7 @@ func groupFault(err error, text string) error {
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
 		return errors.New("members of the group read the topic: stop them first")
 	}
-	return refusal(err, text)
+	return brokerError(err, text)
 }
 
 // DeleteOffsetsOptions says which committed offsets of a group to delete.
@@ -82,7 +82,7 @@ type DeleteOffsetsOptions struct {
 // DeleteOffsets deletes offsets that a group has committed, and prints what became of each. The group may have members, but
 // none that read the topic.
 func DeleteOffsets(ctx context.Context, env Env, o DeleteOffsetsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
@@ -106,24 +106,24 @@ func DeleteOffsets(ctx context.Context, env Env, o DeleteOffsetsOptions) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	answers, err := c.admin.DeleteOffsets(ctx, o.Group, set)
+	responses, err := c.admin.DeleteOffsets(ctx, o.Group, set)
 	if errors.Is(err, context.Canceled) {
 		return ErrInterrupted
 	}
 	if err != nil {
-		return fmt.Errorf("delete offsets of group %s: %w", o.Group, groupFault(err, ""))
+		return fmt.Errorf("delete offsets of group %s: %w", o.Group, groupError(err, ""))
 	}
 	var list []deletion
 	set.Sorted().Each(func(topic string, partition int32) {
-		err, ok := answers.Lookup(topic, partition)
+		err, ok := responses.Lookup(topic, partition)
 		if !ok {
-			err = errNoAnswer
+			err = errMissingResult
 		}
 		d := deletion{Group: o.Group, Topic: topic, Partition: &partition, Deleted: err == nil}
 		if err != nil {
-			d.Error = groupFault(err, "").Error()
+			d.Error = groupError(err, "").Error()
 		}
 		list = append(list, d)
 	})

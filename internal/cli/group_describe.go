@@ -46,7 +46,7 @@ type consumedRange struct {
 // DescribeGroups prints groups with their members, and how far they are in each partition. One that cannot be described
 // hinders no other, and is an error at the end.
 func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
@@ -61,11 +61,11 @@ func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error
 	}
 	groups := c.groups(ctx, o.Names...)
 	committed := c.admin.FetchManyOffsets(ctx, o.Names...)
-	ends := c.ends(ctx, committed, groups)
+	ends := c.endOffsets(ctx, committed, groups)
 	var list []describedGroup
 	for _, name := range o.Names {
 		if err := cmp.Or(groups[name].err, committed[name].Err); err != nil {
-			failures = append(failures, fmt.Errorf("describe group %s: %w", name, reason(err)))
+			failures = append(failures, fmt.Errorf("describe group %s: %w", name, simplifyError(err)))
 			continue
 		}
 		list = append(list, describeGroup(name, groups[name], committed[name].Fetched, ends))
@@ -77,7 +77,7 @@ func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error
 }
 
 // ends asks for the ends of all partitions that groups have to do with. One that is not told soon stays unknown.
-func (c *connection) ends(ctx context.Context, committed kadm.FetchOffsetsResponses, groups map[string]group) kadm.ListedOffsets {
+func (c *connection) endOffsets(ctx context.Context, committed kadm.FetchOffsetsResponses, groups map[string]group) kadm.ListedOffsets {
 	topics := committed.CommittedPartitions()
 	for _, g := range groups {
 		for _, m := range g.members {
@@ -87,7 +87,7 @@ func (c *connection) ends(ctx context.Context, committed kadm.FetchOffsetsRespon
 	if len(topics) == 0 {
 		return nil // to name none would ask for all
 	}
-	ctx, cancel := context.WithTimeout(ctx, glance)
+	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	ends, _ := c.admin.ListEndOffsets(ctx, topics.Topics()...)
 	return ends
@@ -156,15 +156,15 @@ func printDescribedGroups(env Env, list []describedGroup, asJSON bool) error {
 		if i > 0 {
 			text.WriteByte('\n')
 		}
-		about := []string{g.State, Count(int64(len(g.Members)), "member")}
+		about := []string{g.State, FormatCount(int64(len(g.Members)), "member")}
 		if g.ProtocolType != "" {
-			about = append(about, "protocol "+plain(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
+			about = append(about, "protocol "+printable(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
 		}
-		behind := "nothing committed"
+		lagText := "nothing committed"
 		if g.committed() {
-			behind = "lag " + numberOr(g.Lag, "?")
+			lagText = "lag " + numberOr(g.Lag, "?")
 		}
-		fmt.Fprintf(&text, "%s: %s, coordinator %d, %s\n", plain(g.Group), strings.Join(about, ", "), g.Coordinator, behind)
+		fmt.Fprintf(&text, "%s: %s, coordinator %d, %s\n", printable(g.Group), strings.Join(about, ", "), g.Coordinator, lagText)
 		if rows := g.rows(); len(rows) > 0 {
 			_ = printTable(&text, "TOPIC\tPARTITION\tCOMMITTED\tEND\tLAG\tCLIENT\tHOST\tMEMBER", rows)
 		}
@@ -177,14 +177,14 @@ func printDescribedGroups(env Env, list []describedGroup, asJSON bool) error {
 func (g *describedGroup) rows() []string {
 	var rows []string
 	for _, p := range g.Partitions {
-		behind, reader := "-", "-\t-\t-"
+		lagText, reader := "-", "-\t-\t-"
 		if p.Committed != nil {
-			behind = numberOr(p.Lag, "?")
+			lagText = numberOr(p.Lag, "?")
 		}
 		if p.reader != nil {
 			reader = p.reader.cells()
 		}
-		rows = append(rows, fmt.Sprintf("%s\t%d\t%s\t%s\t%s\t%s", p.Topic, p.Partition, numberOr(p.Committed, "-"), numberOr(p.End, "?"), behind, reader))
+		rows = append(rows, fmt.Sprintf("%s\t%d\t%s\t%s\t%s\t%s", p.Topic, p.Partition, numberOr(p.Committed, "-"), numberOr(p.End, "?"), lagText, reader))
 	}
 	for _, m := range g.Members {
 		if len(m.assigned) == 0 {
@@ -194,4 +194,6 @@ func (g *describedGroup) rows() []string {
 	return rows
 }
 
-func (m *member) cells() string { return plain(m.Client) + "\t" + plain(m.Host) + "\t" + plain(m.ID) }
+func (m *member) cells() string {
+	return printable(m.Client) + "\t" + printable(m.Host) + "\t" + printable(m.ID)
+}

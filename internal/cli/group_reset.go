@@ -72,7 +72,7 @@ type resetPartition struct {
 // ResetGroup commits other offsets for a group that has no members, and prints them beside the old ones. The group need not
 // exist. A partition whose offset is not taken is an error at the end.
 func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
-	n := env.notices()
+	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
@@ -81,13 +81,13 @@ func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 	g := c.groups(ctx, o.Group)[o.Group]
 	switch {
 	case errors.Is(g.err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
-		n.say("there is no group %s yet: consumers that join it begin there", o.Group)
+		n.printf("there is no group %s yet: consumers that join it begin there", o.Group)
 	case g.err != nil:
 		return fmt.Errorf("reset group %s: %w", o.Group, g.err)
 	case len(g.members) > 0:
-		return fmt.Errorf("group %s has members, which would go on from where they are; stop them first: %s", o.Group, names(g.members))
+		return fmt.Errorf("group %s has members, which would go on from where they are; stop them first: %s", o.Group, formatMembers(g.members))
 	}
-	list, err := c.plan(ctx, n, o)
+	list, err := c.planReset(ctx, n, o)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
@@ -102,7 +102,7 @@ func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 	}
 	err = errors.Join(printReset(env, list, o.JSON), err)
 	if !o.Execute && err == nil {
-		n.say("this was a dry run: with --execute it is done")
+		n.printf("this was a dry run: with --execute it is done")
 	}
 	return err
 }
@@ -111,20 +111,20 @@ func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 const namesMax = 5
 
 // names tells for a person who the members are.
-func names(members []member) string {
+func formatMembers(members []member) string {
 	var all []string
 	for i, m := range members {
 		if i == namesMax {
 			all = append(all, fmt.Sprintf("%d more", len(members)-i))
 			break
 		}
-		all = append(all, fmt.Sprintf("%s at %s (%s)", plain(m.Client), strings.TrimPrefix(plain(m.Host), "/"), plain(m.ID)))
+		all = append(all, fmt.Sprintf("%s at %s (%s)", printable(m.Client), strings.TrimPrefix(printable(m.Host), "/"), printable(m.ID)))
 	}
 	return strings.Join(all, ", ")
 }
 
 // plan finds the new offset of each partition.
-func (c *connection) plan(ctx context.Context, n *notices, o ResetGroupOptions) ([]resetPartition, error) {
+func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOptions) ([]resetPartition, error) {
 	committed, err := c.committed(ctx, o.Group)
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func (c *connection) plan(ctx context.Context, n *notices, o ResetGroupOptions) 
 	}
 	var list []resetPartition
 	for _, t := range o.Topics {
-		chosen, err := c.choose(ctx, t)
+		chosen, err := c.selectPartitions(ctx, t)
 		if err != nil {
 			return nil, err
 		}
@@ -144,7 +144,7 @@ func (c *connection) plan(ctx context.Context, n *notices, o ResetGroupOptions) 
 		if err != nil {
 			return nil, err
 		}
-		since, err := c.since(ctx, t.Topic, o.To.From)
+		since, err := c.offsetsAtTime(ctx, t.Topic, o.To.From)
 		if err != nil {
 			return nil, err
 		}
@@ -154,7 +154,7 @@ func (c *connection) plan(ctx context.Context, n *notices, o ResetGroupOptions) 
 				p.Committed = &at.At
 			}
 			if o.Shift != 0 && p.Committed == nil {
-				n.say("%s/%d has no committed offset that could be shifted", t.Topic, partition)
+				n.printf("%s/%d has no committed offset that could be shifted", t.Topic, partition)
 				continue
 			}
 			of, within := spans[t.Topic][partition], false
@@ -163,7 +163,7 @@ func (c *connection) plan(ctx context.Context, n *notices, o ResetGroupOptions) 
 				if p.New == of.end {
 					edge = "ends"
 				}
-				n.say("%s/%d %s at offset %d", t.Topic, partition, edge, p.New)
+				n.printf("%s/%d %s at offset %d", t.Topic, partition, edge, p.New)
 			}
 			list = append(list, p)
 		}
@@ -173,7 +173,7 @@ func (c *connection) plan(ctx context.Context, n *notices, o ResetGroupOptions) 
 
 // committed returns the offsets of a group.
 func (c *connection) committed(ctx context.Context, group string) (kadm.OffsetResponses, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	offsets, err := c.admin.FetchOffsets(ctx, group)
 	if err == nil {
@@ -186,16 +186,16 @@ func (c *connection) committed(ctx context.Context, group string) (kadm.OffsetRe
 }
 
 // choose returns partitions that there are, in order.
-func (c *connection) choose(ctx context.Context, of TopicPartitions) ([]int32, error) {
-	detail, err := c.lookUp(ctx, of.Topic)
+func (c *connection) selectPartitions(ctx context.Context, of TopicPartitions) ([]int32, error) {
+	detail, err := c.lookupTopic(ctx, of.Topic)
 	if err != nil {
 		return nil, err
 	}
 	if len(of.Partitions) == 0 {
-		return choose(detail, AnyPartition)
+		return selectPartitions(detail, AnyPartition)
 	}
 	for _, partition := range of.Partitions {
-		if _, err := choose(detail, partition); err != nil {
+		if _, err := selectPartitions(detail, partition); err != nil {
 			return nil, err
 		}
 	}
@@ -213,24 +213,24 @@ func (o *ResetGroupOptions) target(committed *int64, of span, since int64) (offs
 		offset = min(max(at, of.begin), of.end)
 		return offset, offset == at
 	default:
-		return min(o.To.Wanted(of.begin, of.end, since), of.end), true
+		return min(o.To.FirstOffset(of.begin, of.end, since), of.end), true
 	}
 }
 
 // commit has the group's coordinator take the new offsets.
 func (c *connection) commit(ctx context.Context, group string, list []resetPartition) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var offsets kadm.Offsets
 	for _, p := range list {
 		offsets.AddOffset(p.Topic, p.Partition, p.New, -1)
 	}
-	answers, err := c.admin.CommitOffsets(ctx, group, offsets)
+	responses, err := c.admin.CommitOffsets(ctx, group, offsets)
 	if errors.Is(err, context.Canceled) {
 		err = ErrInterrupted
 	}
 	if err != nil {
-		err = reason(err)
+		err = simplifyError(err)
 		for i := range list {
 			list[i].Error = err.Error()
 		}
@@ -239,15 +239,15 @@ func (c *connection) commit(ctx context.Context, group string, list []resetParti
 	var failures []error
 	for i := range list {
 		p := &list[i]
-		answer, ok := answers.Lookup(p.Topic, p.Partition)
+		response, ok := responses.Lookup(p.Topic, p.Partition)
 		switch {
 		case !ok:
-			answer.Err = errNoAnswer
-		case errors.Is(answer.Err, kerr.UnknownMemberID):
-			answer.Err = errors.New("the group has members again")
+			response.Err = errMissingResult
+		case errors.Is(response.Err, kerr.UnknownMemberID):
+			response.Err = errors.New("the group has members again")
 		}
-		if answer.Err != nil {
-			p.Error = answer.Err.Error()
+		if response.Err != nil {
+			p.Error = response.Err.Error()
 			failures = append(failures, fmt.Errorf("%s/%d was not reset: %s", p.Topic, p.Partition, p.Error))
 		}
 	}

@@ -40,7 +40,7 @@ func TestParseGroupStates(t *testing.T) {
 }
 
 // What is asked for becomes an offset that the partition has.
-func TestResetTarget(t *testing.T) {
+func TestResetTargetIsClampedToLog(t *testing.T) {
 	now := time.Now()
 	of, committed := span{begin: 10, end: 20}, int64(15)
 	for _, c := range []struct {
@@ -74,7 +74,7 @@ func TestResetTarget(t *testing.T) {
 }
 
 // Each partition that has a committed offset or a reader is there once, and each member without one.
-func TestDescribeGroup(t *testing.T) {
+func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	var committed kadm.OffsetResponses
 	ends := make(kadm.ListedOffsets)
 	commit := func(topic string, partition int32, at int64) {
@@ -124,21 +124,21 @@ b      0          -          ?    -    -          -     -
 	}
 }
 
-func TestNamesOfMembers(t *testing.T) {
+func TestFormatMembersTruncatesLongList(t *testing.T) {
 	members := make([]member, 7)
 	for i := range members {
 		members[i] = member{ID: fmt.Sprint("m", i), Client: "c", Host: "/10.0.0.1"}
 	}
-	if got, want := names(members[:2]), "c at 10.0.0.1 (m0), c at 10.0.0.1 (m1)"; got != want {
+	if got, want := formatMembers(members[:2]), "c at 10.0.0.1 (m0), c at 10.0.0.1 (m1)"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if got := names(members); !strings.HasSuffix(got, "(m4), 2 more") {
+	if got := formatMembers(members); !strings.HasSuffix(got, "(m4), 2 more") {
 		t.Errorf("%q", got)
 	}
 }
 
-func TestNoCoordinator(t *testing.T) {
-	if err := reason(&kadm.ShardErrors{Errs: []kadm.ShardError{{Err: kerr.CoordinatorNotAvailable}}}); !errors.Is(err, errNoCoordinator) {
+func TestCoordinatorNotAvailableIsExplained(t *testing.T) {
+	if err := simplifyError(&kadm.ShardErrors{Errs: []kadm.ShardError{{Err: kerr.CoordinatorNotAvailable}}}); !errors.Is(err, errNoCoordinator) {
 		t.Errorf("%v, want %v", err, errNoCoordinator)
 	}
 }

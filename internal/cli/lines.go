@@ -11,9 +11,9 @@ const blockBytes = 64 << 10
 
 // source reads input in blocks while the one before is worked on, and can be left while a read is stuck: a read of a
 // terminal or a pipe cannot be called back.
-type source struct {
-	ask    chan []byte // buffers to fill; at most one is out
-	answer chan block
+type blockReader struct {
+	buffers chan []byte // buffers to fill; at most one is out
+	blocks  chan block
 }
 
 type block struct {
@@ -22,31 +22,31 @@ type block struct {
 }
 
 // newSource begins to read. Its goroutine ends after close, when the read that it may be in does.
-func newSource(r io.Reader) *source {
-	s := &source{ask: make(chan []byte, 1), answer: make(chan block, 1)}
+func newBlockReader(r io.Reader) *blockReader {
+	s := &blockReader{buffers: make(chan []byte, 1), blocks: make(chan block, 1)}
 	go func() {
-		for buffer := range s.ask {
+		for buffer := range s.buffers {
 			n, err := r.Read(buffer)
-			s.answer <- block{buffer[:n], err}
+			s.blocks <- block{buffer[:n], err}
 		}
 	}()
 	return s
 }
 
-func (s *source) close() { close(s.ask) }
+func (s *blockReader) close() { close(s.buffers) }
 
 // each calls visit with every block of the input until its end, an error of either, or the end of ctx, when it returns
 // the cause of that. A block is lent for the call. What had been read when ctx ended is still visited.
-func (s *source) each(ctx context.Context, visit func([]byte) error) error {
-	s.ask <- make([]byte, blockBytes)
+func (s *blockReader) each(ctx context.Context, visit func([]byte) error) error {
+	s.buffers <- make([]byte, blockBytes)
 	next := make([]byte, blockBytes)
 	for {
 		var b block
 		select {
-		case b = <-s.answer:
+		case b = <-s.blocks:
 		case <-ctx.Done():
 			select {
-			case b = <-s.answer:
+			case b = <-s.blocks:
 			default:
 			}
 			if b.err == nil {
@@ -54,7 +54,7 @@ func (s *source) each(ctx context.Context, visit func([]byte) error) error {
 			}
 		}
 		if b.err == nil {
-			s.ask <- next // read on meanwhile
+			s.buffers <- next // read on meanwhile
 		}
 		if err := visit(b.data); err != nil {
 			return err

@@ -21,9 +21,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 var errTooLong = errors.New("too long")
 
 // gather reads a source to its end.
-func gather(ctx context.Context, r io.Reader) (string, error) {
+func readAll(ctx context.Context, r io.Reader) (string, error) {
 	var b strings.Builder
-	s := newSource(r)
+	s := newBlockReader(r)
 	defer s.close()
 	err := s.each(ctx, func(data []byte) error {
 		b.Write(data)
@@ -32,7 +32,7 @@ func gather(ctx context.Context, r io.Reader) (string, error) {
 	return b.String(), err
 }
 
-func TestSource(t *testing.T) {
+func TestBlockReaderReadsAllAndReturnsErrors(t *testing.T) {
 	text := strings.Repeat("0123456789", 3*blockBytes/10)
 	for name, r := range map[string]io.Reader{
 		"whole":          strings.NewReader(text),
@@ -43,14 +43,14 @@ func TestSource(t *testing.T) {
 		if name == "in small parts" {
 			want = text[:1000]
 		}
-		if got, err := gather(t.Context(), r); got != want || err != nil {
+		if got, err := readAll(t.Context(), r); got != want || err != nil {
 			t.Errorf("%s: %d bytes, %v, want %d", name, len(got), err, len(want))
 		}
 	}
-	if got, err := gather(t.Context(), io.MultiReader(strings.NewReader("begin"), iotest.ErrReader(errTooLong))); got != "begin" || !errors.Is(err, errTooLong) {
+	if got, err := readAll(t.Context(), io.MultiReader(strings.NewReader("begin"), iotest.ErrReader(errTooLong))); got != "begin" || !errors.Is(err, errTooLong) {
 		t.Errorf("a read that fails: %q, %v", got, err)
 	}
-	s := newSource(strings.NewReader(text))
+	s := newBlockReader(strings.NewReader(text))
 	defer s.close()
 	if err := s.each(t.Context(), func([]byte) error { return errDelivery }); !errors.Is(err, errDelivery) {
 		t.Errorf("a visit that fails: %v", err)
@@ -58,11 +58,11 @@ func TestSource(t *testing.T) {
 }
 
 // The end of the context ends a source whose read is stuck; what had been read by then is visited.
-func TestSourceStops(t *testing.T) {
+func TestBlockReaderStopsDuringBlockedRead(t *testing.T) {
 	r, w := io.Pipe()
 	defer w.Close() // ends the goroutine that reads
 	ctx, cancel := context.WithCancel(t.Context())
-	s := newSource(r)
+	s := newBlockReader(r)
 	defer s.close()
 	var got string
 	done := make(chan error, 1)
@@ -85,7 +85,7 @@ func TestSourceStops(t *testing.T) {
 }
 
 // The size of a record as a batch of its own is that of its encoding by another library.
-func TestBatchBytes(t *testing.T) {
+func TestBatchBytesMatchesEncodedSize(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		length := rapid.OneOf(rapid.IntRange(0, 300), rapid.IntRange(8000, 8400), rapid.IntRange(1<<20-100, 1<<20+100))
 		r := kmsg.NewRecord()
@@ -109,21 +109,21 @@ func TestBatchBytes(t *testing.T) {
 }
 
 // A person who looks on sees how far it is, and at the end nothing is left of that.
-func TestProgress(t *testing.T) {
+func TestProducerShowsAndClearsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b strings.Builder
-		p := &production{notices: &notices{w: &b, terminal: true}, now: time.Now, begun: time.Now(), showProgress: true}
+		p := &producer{reporter: &reporter{w: &b, terminal: true}, now: time.Now, started: time.Now(), showProgress: true}
 		p.o.Properties = &ProducerProperties{deliveryTimeout: time.Hour}
 		p.inBytes = 20
-		end := p.attend()
+		end := p.monitor()
 		p.tally.send(5)
-		<-time.After(attendEvery + 1)
+		<-time.After(progressInterval + 1)
 		p.tally.ack(5)
 		p.read.Store(5)
-		<-time.After(attendEvery)
+		<-time.After(progressInterval)
 		end()
-		want := overwrite + cut + "0 records, 0 bytes, 0 bytes/s, 1 waiting" + wrap +
-			overwrite + cut + "1 record, 5 bytes, 10 bytes/s, 0 waiting, 25 %, 2 s left" + wrap + overwrite
+		want := eraseLine + autowrapOff + "0 records, 0 bytes, 0 bytes/s, 1 waiting" + autowrapOn +
+			eraseLine + autowrapOff + "1 record, 5 bytes, 10 bytes/s, 0 waiting, 25 %, 2 s left" + autowrapOn + eraseLine
 		if b.String() != want {
 			t.Errorf("%q, want %q", b.String(), want)
 		}
@@ -131,13 +131,13 @@ func TestProgress(t *testing.T) {
 }
 
 // A run gives up when no answer came for delivery.timeout.ms while one was due, and not before.
-func TestSilence(t *testing.T) {
+func TestProducerAbortsAfterDeliveryTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &production{notices: &notices{w: io.Discard}, now: time.Now, begun: time.Now()}
+		p := &producer{reporter: &reporter{w: io.Discard}, now: time.Now, started: time.Now()}
 		p.o.Properties = &ProducerProperties{deliveryTimeout: 10 * time.Second}
-		p.giveUp, p.abandon = context.WithCancelCause(t.Context())
-		p.out = new(places)
-		defer p.attend()()
+		p.abort, p.cancelAbort = context.WithCancelCause(t.Context())
+		p.out = new(offsetPrinter)
+		defer p.monitor()()
 		<-time.After(time.Minute) // nothing is due
 		for range 5 {
 			p.tally.send(1)
@@ -149,12 +149,12 @@ func TestSilence(t *testing.T) {
 		<-time.After(time.Minute) // stdout is stuck
 		p.out.busy.Store(false)
 		<-time.After(9 * time.Second)
-		if p.giveUp.Err() != nil {
+		if p.abort.Err() != nil {
 			t.Fatal("given up though answers came")
 		}
-		<-time.After(time.Second + 2*attendEvery)
-		if !errors.Is(context.Cause(p.giveUp), kgo.ErrRecordTimeout) {
-			t.Errorf("not given up: %v", context.Cause(p.giveUp))
+		<-time.After(time.Second + 2*progressInterval)
+		if !errors.Is(context.Cause(p.abort), kgo.ErrRecordTimeout) {
+			t.Errorf("not given up: %v", context.Cause(p.abort))
 		}
 	})
 }

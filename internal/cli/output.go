@@ -158,7 +158,7 @@ type pipeWriter struct {
 // Write implements io.Writer.
 func (p pipeWriter) Write(text []byte) (written int, err error) {
 	for written < len(text) && err == nil {
-		if p.writable(pause) {
+		if p.writable(retryInterval) {
 			var n int
 			n, err = p.w.Write(text[written:min(written+pipeWriteBytes, len(text))])
 			written += n

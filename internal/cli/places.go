@@ -13,7 +13,7 @@ import (
 
 // places prints where records went, for the client's goroutine that calls done. In a run that was given up that one may
 // be stuck in it when the run comes to its end, hence the lock.
-type places struct {
+type offsetPrinter struct {
 	format  string      // of topic, partition and offset
 	unknown string      // in the place of the offset, where the broker does not tell it
 	busy    atomic.Bool // printing
@@ -22,8 +22,8 @@ type places struct {
 	w  *bufio.Writer // keeps the first error
 }
 
-func newPlaces(w io.Writer, asJSON, offsetsKnown bool) *places {
-	p := &places{format: "%s/%d @ %v\n", w: bufio.NewWriter(w)}
+func newOffsetPrinter(w io.Writer, asJSON, offsetsKnown bool) *offsetPrinter {
+	p := &offsetPrinter{format: "%s/%d @ %v\n", w: bufio.NewWriter(w)}
 	unknown := "?"
 	if asJSON {
 		p.format = `{"topic":%q,"partition":%d,"offset":%v}` + "\n"
@@ -36,7 +36,7 @@ func newPlaces(w io.Writer, asJSON, offsetsKnown bool) *places {
 }
 
 // print writes one line; through, and not only into the buffer, when it is the last one for now.
-func (p *places) print(r *kgo.Record, last bool) error {
+func (p *offsetPrinter) print(r *kgo.Record, last bool) error {
 	p.busy.Store(true)
 	defer p.busy.Store(false)
 	p.mu.Lock()
@@ -53,7 +53,7 @@ func (p *places) print(r *kgo.Record, last bool) error {
 }
 
 // flush writes what is in the buffer. It does not wait for a print that is stuck.
-func (p *places) flush() error {
+func (p *offsetPrinter) flush() error {
 	if !p.mu.TryLock() {
 		return errors.New("nobody reads them")
 	}

@@ -22,7 +22,7 @@ import (
 var ErrInterrupted = errors.New("interrupted")
 
 // attendEvery is how often a person who looks on sees new figures, and a run looks whether answers still come.
-const attendEvery = 250 * time.Millisecond
+const progressInterval = 250 * time.Millisecond
 
 // AnyPartition stands for all partitions: the client chooses one, or reads them all.
 const AnyPartition = -1
@@ -42,13 +42,13 @@ type ProduceOptions struct {
 // Produce sends each line of env.In, or whatever stands between two delimiters, as a record. When stop ends it reads no more and waits for what is on its way; when
 // giveUp ends it no longer waits. The error says what was not delivered; it is ErrInterrupted when stop ended it and
 // everything that was read is delivered.
-func Produce(stop, giveUp context.Context, env Env, o ProduceOptions) error {
-	n := env.notices()
+func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
+	n := env.reporter()
 	for _, note := range o.Properties.Notes {
-		n.say("%s", note)
+		n.printf("%s", note)
 	}
-	refused := &refusals{notices: n}
-	options := append(o.Properties.options(env.Random), kgo.WithLogger(refused))
+	rejections := &rejectionLogger{reporter: n}
+	options := append(o.Properties.options(env.Random), kgo.WithLogger(rejections))
 	if o.Partition != AnyPartition || o.Input.KeepPartition {
 		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
@@ -61,39 +61,39 @@ func Produce(stop, giveUp context.Context, env Env, o ProduceOptions) error {
 		return err
 	}
 	defer c.close()
-	p := &production{o: o, client: c.client, notices: n, refused: refused, now: env.Now}
+	p := &producer{o: o, client: c.client, reporter: n, rejections: rejections, now: env.Now}
 	if err := p.loadTopic(stop, c); err != nil {
 		return err
 	}
 	if env.InTerminal {
-		n.say("each line is a record; Ctrl-D ends")
+		n.printf("each line is a record; Ctrl-D ends")
 	}
-	p.begun = env.Now()
+	p.started = env.Now()
 	p.stop, p.cancel = context.WithCancel(stop)
 	defer p.cancel()
-	p.giveUp, p.abandon = context.WithCancelCause(giveUp)
-	defer p.abandon(nil)
-	defer context.AfterFunc(stop, p.sayWaiting)()
+	p.abort, p.cancelAbort = context.WithCancelCause(abort)
+	defer p.cancelAbort(nil)
+	defer context.AfterFunc(stop, p.reportWaiting)()
 	if o.Verbose {
-		p.out = newPlaces(env.Out, o.Input.JSON, o.Properties.acks != acksNone)
+		p.out = newOffsetPrinter(env.Out, o.Input.JSON, o.Properties.acks != acksNone)
 	}
 	p.showProgress, p.inBytes = !env.InTerminal && !(o.Verbose && env.OutTerminal), env.InBytes
-	defer p.attend()()
+	defer p.monitor()()
 	return p.run(env.In)
 }
 
 // production is one run of Produce.
-type production struct {
-	o       ProduceOptions
-	client  *kgo.Client
-	stop    context.Context // no more is read after it
-	cancel  context.CancelFunc
-	giveUp  context.Context // no more is waited for after it
-	abandon context.CancelCauseFunc
-	notices *notices
-	refused *refusals
-	now     func() time.Time
-	begun   time.Time
+type producer struct {
+	o           ProduceOptions
+	client      *kgo.Client
+	stop        context.Context // no more is read after it
+	cancel      context.CancelFunc
+	abort       context.Context // no more is waited for after it
+	cancelAbort context.CancelCauseFunc
+	reporter    *reporter
+	rejections  *rejectionLogger
+	now         func() time.Time
+	started     time.Time
 
 	partitions  int   // of the topic
 	retentionMs int64 // of the topic; 0 or less: unlimited or unknown
@@ -103,24 +103,24 @@ type production struct {
 	inBytes      int64 // of the whole input; 0: not known
 
 	tally  tally
-	read   atomic.Int64 // bytes of the input
-	line   int64        // the last line that was sent, from 1 on
-	out    *places      // for Verbose, else nil
-	failed atomic.Bool  // a record was not acknowledged, or where it went could not be printed
+	read   atomic.Int64   // bytes of the input
+	line   int64          // the last line that was sent, from 1 on
+	out    *offsetPrinter // for Verbose, else nil
+	failed atomic.Bool    // a record was not acknowledged, or where it went could not be printed
 }
 
 // errDelivery ends the reading after a failure, for which the summary has the reason.
 var errDelivery = errors.New("a record was not delivered")
 
-func (p *production) run(in io.Reader) error {
+func (p *producer) run(in io.Reader) error {
 	readErr := p.sendAll(in)
-	if p.client.Flush(p.giveUp) != nil {
+	if p.client.Flush(p.abort) != nil {
 		// The client fails what it holds, now that the context of each record has ended: wait for it to say so.
-		short, cancel := context.WithTimeout(context.WithoutCancel(p.giveUp), time.Second)
+		short, cancel := context.WithTimeout(context.WithoutCancel(p.abort), time.Second)
 		defer cancel()
 		_ = p.client.Flush(short)
 	}
-	p.notices.clear()
+	p.reporter.clearStatus()
 	err := p.summary()
 	if err != nil && errors.Is(readErr, ErrInterrupted) {
 		return err // which is more than an interruption
@@ -129,9 +129,9 @@ func (p *production) run(in io.Reader) error {
 }
 
 // sayWaiting tells the person who stopped the run why it does not end at once.
-func (p *production) sayWaiting() {
+func (p *producer) reportWaiting() {
 	if waiting := p.tally.waiting(); waiting > 0 {
-		p.notices.say("waiting for the answers to %s; Ctrl-C gives up", records(waiting))
+		p.reporter.printf("waiting for the answers to %s; Ctrl-C gives up", formatRecords(waiting))
 	}
 }
 
@@ -139,12 +139,12 @@ func (p *production) sayWaiting() {
 const jsonGrowth = 6
 
 // sendAll sends the lines of in.
-func (p *production) sendAll(in io.Reader) error {
+func (p *producer) sendAll(in io.Reader) error {
 	lines := &recordfmt.Splitter{Delimiter: p.o.Delimiter, Line: p.send, TooLong: p.tooLong, Max: p.o.Properties.recordBytesMax()}
 	if p.o.Input.JSON {
 		lines.Max *= jsonGrowth
 	}
-	source := newSource(in)
+	source := newBlockReader(in)
 	defer source.close()
 	err := source.each(p.stop, func(block []byte) error {
 		p.read.Add(int64(len(block)))
@@ -168,17 +168,17 @@ func (p *production) sendAll(in io.Reader) error {
 // errLine marks an error in the input.
 var errLine = errors.New("nothing from this line on was sent")
 
-func (p *production) lineError(line int64, format string, args ...any) error {
+func (p *producer) lineError(line int64, format string, args ...any) error {
 	return fmt.Errorf("line %d: %s; %w", line, fmt.Sprintf(format, args...), errLine)
 }
 
 // tooLong is the error of a line that is longer than any record, which is not read to its end.
-func (p *production) tooLong() error {
-	return p.lineError(p.line+1, "longer than the %d bytes of the largest record (%s)", p.o.Properties.recordBytesMax(), p.limit())
+func (p *producer) tooLong() error {
+	return p.lineError(p.line+1, "longer than the %d bytes of the largest record (%s)", p.o.Properties.recordBytesMax(), p.limitName())
 }
 
 // limit names what bounds a record.
-func (p *production) limit() string {
+func (p *producer) limitName() string {
 	switch bytes := p.o.Properties.recordBytesMax(); {
 	case bytes == p.o.Properties.bufferBytes:
 		return "buffer.memory"
@@ -192,7 +192,7 @@ func (p *production) limit() string {
 }
 
 // send hands one line to the client. It blocks while the client holds as much as it may.
-func (p *production) send(line []byte) error {
+func (p *producer) send(line []byte) error {
 	if p.failed.Load() {
 		return errDelivery
 	}
@@ -206,13 +206,13 @@ func (p *production) send(line []byte) error {
 	record.Headers = append(record.Headers, p.o.Headers...)
 	if size := batchBytes(record); size > p.o.Properties.recordBytesMax() {
 		return p.lineError(p.line+1, "%d bytes are too many for a record: a batch of it alone would have %d, and may have %d (%s)",
-			len(line), size, p.o.Properties.recordBytesMax(), p.limit())
+			len(line), size, p.o.Properties.recordBytesMax(), p.limitName())
 	}
 	p.line++
 	p.checkExpiry(record)
 	number, size := p.line, len(record.Key)+len(record.Value)
 	p.tally.send(size)
-	p.client.Produce(p.giveUp, record, func(r *kgo.Record, err error) { p.done(number, size, r, err) })
+	p.client.Produce(p.abort, record, func(r *kgo.Record, err error) { p.done(number, size, r, err) })
 	return nil
 }
 
@@ -228,7 +228,7 @@ func batchBytes(r *kgo.Record) int {
 }
 
 // done takes the answer to a record. The client calls it one at a time.
-func (p *production) done(line int64, size int, r *kgo.Record, err error) {
+func (p *producer) done(line int64, size int, r *kgo.Record, err error) {
 	if err != nil {
 		p.tally.fail(line, err, !certainlyNotStored(err))
 		p.failed.Store(true)
@@ -244,19 +244,19 @@ func (p *production) done(line int64, size int, r *kgo.Record, err error) {
 
 // certainlyNotStored tells whether the broker, or the client before it sent anything, refused a record for good.
 func certainlyNotStored(err error) bool {
-	refusal, ok := errors.AsType[*kerr.Error](err)
-	return ok && !refusal.Retriable
+	kafkaErr, ok := errors.AsType[*kerr.Error](err)
+	return ok && !kafkaErr.Retriable
 }
 
 // summary says what became of the records, and returns an error when not all are well.
-func (p *production) summary() error {
+func (p *producer) summary() error {
 	var outErr error
 	if p.out != nil {
 		if err := p.out.flush(); err != nil {
 			outErr = fmt.Errorf("print where the records went: %w", err)
 		}
 	}
-	took := p.now().Sub(p.begun)
+	took := p.now().Sub(p.started)
 	p.tally.mu.Lock()
 	defer p.tally.mu.Unlock()
 	t := &p.tally
@@ -264,19 +264,19 @@ func (p *production) summary() error {
 	if p.o.Properties.acks == acksNone {
 		outcome = "sent, with acks=0 not acknowledged"
 	}
-	p.notices.say("%s: %s %s, %s", p.o.Topic, records(t.acked.records), outcome, t.acked.amount(took))
+	p.reporter.printf("%s: %s %s, %s", p.o.Topic, formatRecords(t.acked.records), outcome, t.acked.summary(took))
 	if p.expired > 0 {
-		p.notices.say("warning: %s had already expired under retention.ms=%d", records(p.expired), p.retentionMs)
+		p.reporter.printf("warning: %s had already expired under retention.ms=%d", formatRecords(p.expired), p.retentionMs)
 	}
 	missing := t.sent.records - t.acked.records
 	if missing == 0 {
 		return outErr
 	}
-	err := fmt.Errorf("%s of %s not acknowledged", grouped(missing), records(t.sent.records))
+	err := fmt.Errorf("%s of %s not acknowledged", formatInt(missing), formatRecords(t.sent.records))
 	if t.firstErr != nil {
 		err = fmt.Errorf("%w; the first is line %d: %w", err, t.first, p.explain(t.firstErr))
 	}
-	err = p.refused.addTo(err)
+	err = p.rejections.addTo(err)
 	if t.unknown > 0 || t.waitingLocked() > 0 {
 		err = fmt.Errorf("%w\nthey may be stored all the same: to send them again can store them twice, because another run is another producer", err)
 	}
@@ -284,12 +284,12 @@ func (p *production) summary() error {
 }
 
 // explain puts the client's words into those of the command.
-func (p *production) explain(err error) error {
+func (p *producer) explain(err error) error {
 	network, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case network != nil:
 		return fmt.Errorf("the broker cannot be reached (%s)", networkCause(network))
-	case errors.Is(err, kgo.ErrRecordTimeout), errors.Is(context.Cause(p.giveUp), kgo.ErrRecordTimeout):
+	case errors.Is(err, kgo.ErrRecordTimeout), errors.Is(context.Cause(p.abort), kgo.ErrRecordTimeout):
 		return fmt.Errorf("no acknowledgement within delivery.timeout.ms=%d", p.o.Properties.deliveryTimeout.Milliseconds())
 	case errors.Is(err, kgo.ErrRecordRetries):
 		return fmt.Errorf("no acknowledgement after retries=%d", p.o.Properties.retries)
@@ -303,20 +303,20 @@ func (p *production) explain(err error) error {
 // attend looks after the run until the function that it returns is called: it shows how far it is, and gives up when no
 // answer comes for delivery.timeout.ms. The client keeps that time as well, but looks only between two tries, which can
 // take several times as long.
-func (p *production) attend() (end func()) {
+func (p *producer) monitor() (end func()) {
 	answered, since := int64(0), p.now()
-	return every(attendEvery, func() {
+	return every(progressInterval, func() {
 		now := p.now()
-		acked := p.tally.answered()
+		acked := p.tally.ackedRecords()
 		// While stdout takes no more, the answers that are there cannot be counted.
 		if acked != answered || p.tally.waiting() == 0 || p.out != nil && p.out.busy.Load() {
 			answered, since = acked, now
 		} else if now.Sub(since) >= p.o.Properties.deliveryTimeout {
-			p.abandon(kgo.ErrRecordTimeout)
+			p.cancelAbort(kgo.ErrRecordTimeout)
 		}
 		if p.showProgress {
-			took := now.Sub(p.begun)
-			p.notices.show(p.tally.progress(took) + Share(p.read.Load(), p.inBytes, took))
+			took := now.Sub(p.started)
+			p.reporter.setStatus(p.tally.progress(took) + FormatProgress(p.read.Load(), p.inBytes, took))
 		}
-	}, p.notices.clear)
+	}, p.reporter.clearStatus)
 }

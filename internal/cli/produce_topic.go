@@ -13,13 +13,13 @@ import (
 
 // loadTopic checks that the topic and the chosen partition exist. For JSON input, whose records may
 // come from another topic, it also reads the settings that can reject or delete them.
-func (p *production) loadTopic(ctx context.Context, c *connection) error {
-	detail, err := c.lookUp(ctx, p.o.Topic)
+func (p *producer) loadTopic(ctx context.Context, c *connection) error {
+	detail, err := c.lookupTopic(ctx, p.o.Topic)
 	if err != nil {
 		return err
 	}
 	p.partitions = len(detail.Partitions)
-	if _, err := choose(detail, p.o.Partition); err != nil || !p.o.Input.JSON {
+	if _, err := selectPartitions(detail, p.o.Partition); err != nil || !p.o.Input.JSON {
 		return err
 	}
 	configs, err := c.topicConfigs(ctx, p.o.Topic)
@@ -27,7 +27,7 @@ func (p *production) loadTopic(ctx context.Context, c *connection) error {
 		return err
 	}
 	if err != nil { // a broker may let a client write to a topic but not read its settings
-		p.notices.say("warning: cannot check for expired records: %v", err)
+		p.reporter.printf("warning: cannot check for expired records: %v", err)
 		return nil
 	}
 	value := func(name string) string {
@@ -47,13 +47,13 @@ func (p *production) loadTopic(ctx context.Context, c *connection) error {
 
 // checkExpiry counts a record that is already older than the topic's retention, and warns at the
 // first one, while there is still time to change the setting.
-func (p *production) checkExpiry(r *kgo.Record) {
+func (p *producer) checkExpiry(r *kgo.Record) {
 	// A negative timestamp means that the record has none, so it never expires.
 	if ms := r.Timestamp.UnixMilli(); p.retentionMs <= 0 || ms < 0 || p.now().UnixMilli()-ms <= p.retentionMs {
 		return
 	}
 	if p.expired++; p.expired == 1 {
-		p.notices.say("warning: line %d is older than retention.ms=%d of topic %s and can be deleted at the next retention check; "+
+		p.reporter.printf("warning: line %d is older than retention.ms=%d of topic %s and can be deleted at the next retention check; "+
 			"to keep such records, run `oncemq topic alter %[3]s --config retention.ms=-1`", p.line, p.retentionMs, p.o.Topic)
 	}
 }

@@ -48,16 +48,16 @@ type describedBatch struct {
 // Producers prints what the leaders of a topic's partitions remember of each producer. A partition that cannot be asked
 // hinders no other, and is an error at the end.
 func Producers(ctx context.Context, env Env, o ProducersOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	detail, err := c.lookUp(ctx, o.Topic)
+	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
 	}
-	chosen, err := choose(detail, o.Partition)
+	chosen, err := selectPartitions(detail, o.Partition)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 	var failures []error
 	for _, partition := range chosen {
 		// One partition at a time: there may be 100,000 producers in each.
-		producers, err := patiently(ctx, func(ctx context.Context) ([]describedProducer, error) {
+		producers, err := withRetry(ctx, func(ctx context.Context) ([]describedProducer, error) {
 			return c.producers(ctx, o.Topic, partition, env.Now())
 		})
 		if errors.Is(err, context.Canceled) {
@@ -87,7 +87,7 @@ func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 
 // producers asks the leader of a partition.
 func (c *connection) producers(ctx context.Context, topic string, partition int32, now time.Time) ([]describedProducer, error) {
-	detail, err := c.lookUp(ctx, topic)
+	detail, err := c.lookupTopic(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
@@ -98,14 +98,14 @@ func (c *connection) producers(ctx context.Context, topic string, partition int3
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{partition}}}
 	wire.RequestProducerWindows(req)
-	answer, err := req.RequestWith(ctx, c.client.Broker(int(leader)))
+	response, err := req.RequestWith(ctx, c.client.Broker(int(leader)))
 	if err != nil {
 		return nil, err
 	}
-	if len(answer.Topics) != 1 || len(answer.Topics[0].Partitions) != 1 {
-		return nil, errNoAnswer
+	if len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
+		return nil, errMissingResult
 	}
-	row := &answer.Topics[0].Partitions[0]
+	row := &response.Topics[0].Partitions[0]
 	if err := kerr.ErrorForCode(row.ErrorCode); err != nil {
 		return nil, err
 	}
@@ -120,14 +120,14 @@ func (c *connection) producers(ctx context.Context, topic string, partition int3
 			Idle: max(now.UnixMilli()-p.LastTimestamp, 0),
 		}
 		if windows != nil {
-			list[i].remember(windows[i])
+			list[i].setWindow(windows[i])
 		}
 	}
 	slices.SortFunc(list, func(a, b describedProducer) int { return cmp.Compare(a.ID, b.ID) })
 	return list, nil
 }
 
-func (p *describedProducer) remember(w wire.ProducerWindow) {
+func (p *describedProducer) setWindow(w wire.ProducerWindow) {
 	p.Idle, p.Batches = w.Idle.Milliseconds(), []describedBatch{}
 	for _, b := range w.Batches {
 		p.Batches = append(p.Batches, describedBatch{int32(b.First), int32(b.Last), int64(b.Base)})

@@ -116,7 +116,7 @@ func (p *progress) resume(partition int32, committed kgo.EpochOffset) kgo.EpochO
 	if printed, ok := p.printed(partition); ok && p.stored[partition] == committed.Offset {
 		return printed
 	}
-	p.forget(partition)
+	p.remove(partition)
 	p.stored[partition] = committed.Offset
 	return committed
 }
@@ -130,7 +130,7 @@ func (p *progress) release(keep []int32) (uncommitted bool) {
 		if !slices.Contains(keep, partition) {
 			_, ok := p.printed(partition)
 			uncommitted = uncommitted || ok
-			p.forget(partition)
+			p.remove(partition)
 		}
 	}
 	return uncommitted
@@ -149,7 +149,7 @@ func (p *progress) printed(partition int32) (kgo.EpochOffset, bool) {
 }
 
 // forget removes all state of a partition. mu must be held.
-func (p *progress) forget(partition int32) {
+func (p *progress) remove(partition int32) {
 	p.pending = slices.DeleteFunc(p.pending, func(c checkpoint) bool { return c.partition == partition })
 	delete(p.ready, partition)
 	delete(p.stored, partition)

@@ -129,7 +129,7 @@ var properties = []property{
 
 // refused are properties that a person may well try, each with the reason and, where there is one, the way that works.
 // A name that ends in a dot stands for all that begin with it.
-var refused = map[string]string{
+var unsupportedProperties = map[string]string{
 	"bootstrap.servers":                      "say it with -b HOST:PORT",
 	"client.dns.lookup":                      "this client tries one address after the other",
 	"compression.":                           "only compression.type can be set; the codecs work at their default levels",
@@ -202,7 +202,7 @@ func ParseProducerProperties(assignments []string) (*ProducerProperties, error) 
 		at, found := slices.BinarySearchFunc(properties, name, func(known property, name string) int { return strings.Compare(known.name, name) })
 		switch {
 		case !found:
-			return nil, notKnown(name)
+			return nil, unknownPropertyError(name)
 		case given[name]:
 			return nil, fmt.Errorf("%s is set twice", name)
 		}
@@ -212,18 +212,18 @@ func ParseProducerProperties(assignments []string) (*ProducerProperties, error) 
 		}
 	}
 	p.batchBytesGiven = given["batch.size"]
-	return p, p.settle(given)
+	return p, p.reconcile(given)
 }
 
 // notKnown says why a property cannot be set.
-func notKnown(name string) error {
-	for begin, reason := range refused {
+func unknownPropertyError(name string) error {
+	for begin, reason := range unsupportedProperties {
 		if name == begin || strings.HasSuffix(begin, ".") && strings.HasPrefix(name, begin) {
 			return fmt.Errorf("%s cannot be set: %s", name, reason)
 		}
 	}
 	names := ProducerPropertyNames("")
-	for known := range refused {
+	for known := range unsupportedProperties {
 		if !strings.HasSuffix(known, ".") {
 			names = append(names, known)
 		}

@@ -94,7 +94,7 @@ func TestDeliveryTimeout(t *testing.T) {
 }
 
 // A value that is out of range, or not of its kind, is refused with what would be right.
-func TestPropertyValues(t *testing.T) {
+func TestInvalidPropertyValuesAreRejected(t *testing.T) {
 	for setting, want := range map[string]string{
 		"acks=2": "all, 1 or 0 is wanted", "acks=ALL": "all, 1 or 0", "acks=": "all, 1 or 0",
 		"retries=-1": "a whole number from 0 to 2147483647", "retries=many": "a whole number", "retries=2147483648": "a whole number",
@@ -117,7 +117,7 @@ func TestPropertyValues(t *testing.T) {
 }
 
 // Each name that is not known is answered with the nearest one, and each that cannot be had with the reason.
-func TestUnknownProperties(t *testing.T) {
+func TestUnknownPropertyGetsSuggestionOrReason(t *testing.T) {
 	for name, want := range map[string]string{
 		"linger": "did you mean linger.ms?", "linger.msec": "did you mean linger.ms?", "ack": "did you mean acks?",
 		"enable.idempotency": "did you mean enable.idempotence?", "batch.bytes": "did you mean batch.size?",
@@ -133,7 +133,7 @@ func TestUnknownProperties(t *testing.T) {
 }
 
 // franz-go takes whatever the table takes: the bounds of the table are within its own.
-func TestPropertyBounds(t *testing.T) {
+func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 	if !slices.IsSortedFunc(properties, func(a, b property) int { return strings.Compare(a.name, b.name) }) {
 		t.Error("the properties are not in order of their names, which finding them relies on")
 	}

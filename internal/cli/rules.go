@@ -15,21 +15,21 @@ const bufferedRecordsMax = 50_000
 
 // answerOverhead is how much longer than request.timeout.ms an answer may take before its connection is given up: the
 // broker, which is told that time, shall be the first to say that it is over.
-const answerOverhead = 10 * time.Second
+const requestTimeoutOverhead = 10 * time.Second
 
 // settle applies the rules that join several properties, as Kafka 4 has them. given holds the names that were set: a
 // default gives way to what was set, but what was set is never changed.
-func (p *ProducerProperties) settle(given map[string]bool) error {
-	if err := p.settleIdempotence(given); err != nil {
+func (p *ProducerProperties) reconcile(given map[string]bool) error {
+	if err := p.reconcileIdempotence(given); err != nil {
 		return err
 	}
 	// The client could not tell that a request is lost before the record is.
-	if least := p.linger + p.requestTimeout; p.deliveryTimeout < least {
+	if minimum := p.linger + p.requestTimeout; p.deliveryTimeout < minimum {
 		if given["delivery.timeout.ms"] {
 			return fmt.Errorf("delivery.timeout.ms=%d is shorter than linger.ms=%d and request.timeout.ms=%d together",
 				p.deliveryTimeout.Milliseconds(), p.linger.Milliseconds(), p.requestTimeout.Milliseconds())
 		}
-		p.deliveryTimeout = min(least, math.MaxInt32*time.Millisecond)
+		p.deliveryTimeout = min(minimum, math.MaxInt32*time.Millisecond)
 		p.note("delivery.timeout.ms is raised to %d, the sum of linger.ms and request.timeout.ms", p.deliveryTimeout.Milliseconds())
 	}
 	if p.retryBackoff > p.retryBackoffMax {
@@ -40,7 +40,7 @@ func (p *ProducerProperties) settle(given map[string]bool) error {
 
 // settleIdempotence decides whether the producer is idempotent. Asked for, it must be possible; by default it gives way
 // to acks and retries with a note, but not to too many requests in flight, which is an error since Kafka 4 (KAFKA-17927).
-func (p *ProducerProperties) settleIdempotence(given map[string]bool) error {
+func (p *ProducerProperties) reconcileIdempotence(given map[string]bool) error {
 	if !p.idempotence {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
 		kgo.ProducerLinger(p.linger),
 		kgo.RecordDeliveryTimeout(p.deliveryTimeout),
 		kgo.RecordRetries(p.retries),
-		kgo.RequestTimeoutOverhead(min(p.requestTimeout, answerOverhead)),
+		kgo.RequestTimeoutOverhead(min(p.requestTimeout, requestTimeoutOverhead)),
 		kgo.RetryBackoffFn(p.backoff(random)),
 	}
 	switch p.acks {

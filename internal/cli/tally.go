@@ -63,7 +63,7 @@ func (t *tally) waiting() int64 {
 }
 
 // answered is how many records are acknowledged.
-func (t *tally) answered() int64 {
+func (t *tally) ackedRecords() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.acked.records
@@ -73,35 +73,35 @@ func (t *tally) answered() int64 {
 func (t *tally) progress(took time.Duration) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return fmt.Sprintf("%s, %s, %s waiting", records(t.acked.records), Flow(t.acked.bytes, took), grouped(t.waitingLocked()))
+	return fmt.Sprintf("%s, %s, %s waiting", formatRecords(t.acked.records), FormatThroughput(t.acked.bytes, took), formatInt(t.waitingLocked()))
 }
 
 // Flow describes an amount of bytes and how fast it went.
-func Flow(bytes int64, took time.Duration) string {
-	return fmt.Sprintf("%s, %s/s", Volume(float64(bytes)), Volume(float64(bytes)/max(took.Seconds(), 0.001)))
+func FormatThroughput(bytes int64, took time.Duration) string {
+	return fmt.Sprintf("%s, %s/s", FormatBytes(float64(bytes)), FormatBytes(float64(bytes)/max(took.Seconds(), 0.001)))
 }
 
 // Share goes on with how much of the whole is done, and how long the rest will take at this pace. It is empty when the
 // whole is not known.
-func Share(done, whole int64, took time.Duration) string {
-	if whole <= 0 || done <= 0 {
+func FormatProgress(done, total int64, took time.Duration) string {
+	if total <= 0 || done <= 0 {
 		return ""
 	}
-	part := min(float64(done)/float64(whole), 1)
+	part := min(float64(done)/float64(total), 1)
 	return fmt.Sprintf(", %.0f %%, %.0f s left", math.Floor(100*part), took.Seconds()*(1-part)/part)
 }
 
 // amount describes what went through, and how fast, if that took long enough to tell and was not only a few records.
-func (c counts) amount(took time.Duration) string {
+func (c counts) summary(took time.Duration) string {
 	if took < time.Second || float64(c.records) < took.Seconds() {
-		return Volume(float64(c.bytes))
+		return FormatBytes(float64(c.bytes))
 	}
-	return fmt.Sprintf("%s in %.1f s: %s records/s, %s/s", Volume(float64(c.bytes)), took.Seconds(),
-		grouped(int64(float64(c.records)/took.Seconds())), Volume(float64(c.bytes)/took.Seconds()))
+	return fmt.Sprintf("%s in %.1f s: %s records/s, %s/s", FormatBytes(float64(c.bytes)), took.Seconds(),
+		formatInt(int64(float64(c.records)/took.Seconds())), FormatBytes(float64(c.bytes)/took.Seconds()))
 }
 
 // Volume writes an amount of bytes in the largest unit of which there is one.
-func Volume(bytes float64) string {
+func FormatBytes(bytes float64) string {
 	unit := "bytes"
 	for _, larger := range []string{"kB", "MB", "GB", "TB"} {
 		if bytes < 1000 {
@@ -110,23 +110,23 @@ func Volume(bytes float64) string {
 		bytes, unit = bytes/1000, larger
 	}
 	if unit == "bytes" {
-		return Count(int64(math.Round(bytes)), "byte")
+		return FormatCount(int64(math.Round(bytes)), "byte")
 	}
 	return fmt.Sprintf("%.1f %s", bytes, unit)
 }
 
-func records(n int64) string { return Count(n, "record") }
+func formatRecords(n int64) string { return FormatCount(n, "record") }
 
 // Count writes a number of things, of which thing is one.
-func Count(n int64, thing string) string {
+func FormatCount(n int64, thing string) string {
 	if n == 1 {
 		return "1 " + thing
 	}
-	return grouped(n) + " " + thing + "s"
+	return formatInt(n) + " " + thing + "s"
 }
 
 // grouped writes a number with a comma before every three digits.
-func grouped(n int64) string {
+func formatInt(n int64) string {
 	digits := fmt.Sprint(n)
 	var b strings.Builder
 	for i := range len(digits) {

@@ -29,23 +29,23 @@ func TestParseBrokers(t *testing.T) {
 	}
 }
 
-func TestFigures(t *testing.T) {
+func TestNumberAndTallyFormatting(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567"} {
-		if got := grouped(n); got != want {
+		if got := formatInt(n); got != want {
 			t.Errorf("%d: %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[float64]string{0: "0 bytes", 1: "1 byte", 999: "999 bytes", 1000: "1.0 kB", 20_900_000: "20.9 MB", 3e9: "3.0 GB", 5e15: "5000.0 TB"} {
-		if got := Volume(n); got != want {
+		if got := FormatBytes(n); got != want {
 			t.Errorf("%f: %q, want %q", n, got, want)
 		}
 	}
 	c := counts{records: 3_000_000, bytes: 60_000_000}
-	if got, want := c.amount(999*time.Millisecond)+"; "+c.amount(2*time.Second), "60.0 MB; 60.0 MB in 2.0 s: 1,500,000 records/s, 30.0 MB/s"; got != want {
+	if got, want := c.summary(999*time.Millisecond)+"; "+c.summary(2*time.Second), "60.0 MB; 60.0 MB in 2.0 s: 1,500,000 records/s, 30.0 MB/s"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	c = counts{records: 1, bytes: 1}
-	if got, want := c.amount(2*time.Second), "1 byte"; got != want {
+	if got, want := c.summary(2*time.Second), "1 byte"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	var tally tally
@@ -63,17 +63,17 @@ func TestFigures(t *testing.T) {
 }
 
 // What is said appears on a line of its own, above the line that is written over.
-func TestNotices(t *testing.T) {
+func TestMessagesPrintAboveStatusLine(t *testing.T) {
 	var b strings.Builder
-	n := &notices{w: &b, terminal: true}
-	n.say("one")
-	n.show("10 %")
-	n.show("20 %")
-	n.say("two %d", 2)
-	n.clear()
-	n.show("30 %")
-	n.clear()
-	n.clear()
+	n := &reporter{w: &b, terminal: true}
+	n.printf("one")
+	n.setStatus("10 %")
+	n.setStatus("20 %")
+	n.printf("two %d", 2)
+	n.clearStatus()
+	n.setStatus("30 %")
+	n.clearStatus()
+	n.clearStatus()
 	line := func(text string) string { return "\r\x1b[K\x1b[?7l" + text + "\x1b[?7h" }
 	want := "oncemq: one\n" + line("10 %") + line("20 %") + "\r\x1b[Koncemq: two 2\n" + line("30 %") + "\r\x1b[K"
 	if b.String() != want {
@@ -82,14 +82,14 @@ func TestNotices(t *testing.T) {
 }
 
 // Where nobody looks on, nothing is shown, and what is said stays.
-func TestNoticesInAPipe(t *testing.T) {
+func TestStatusLineIsHiddenWithoutTerminal(t *testing.T) {
 	var b strings.Builder
 	e := Env{Err: &b, Now: time.Now}
 	e.Watch(func(time.Duration) string { return "10 %" })()
-	n := e.notices()
-	n.show("10 %")
-	n.say("one")
-	n.clear()
+	n := e.reporter()
+	n.setStatus("10 %")
+	n.printf("one")
+	n.clearStatus()
 	if b.String() != "oncemq: one\n" {
 		t.Errorf("%q", b.String())
 	}
@@ -99,32 +99,32 @@ func TestWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b strings.Builder
 		end := Env{Err: &b, ErrTerminal: true, Now: time.Now}.Watch(func(took time.Duration) string { return took.String() })
-		<-time.After(2*attendEvery + 1)
+		<-time.After(2*progressInterval + 1)
 		end()
-		if want := "\r\x1b[K" + cut + "250ms" + wrap + "\r\x1b[K" + cut + "500ms" + wrap + "\r\x1b[K"; b.String() != want {
+		if want := "\r\x1b[K" + autowrapOff + "250ms" + autowrapOn + "\r\x1b[K" + autowrapOff + "500ms" + autowrapOn + "\r\x1b[K"; b.String() != want {
 			t.Errorf("%q, want %q", b.String(), want)
 		}
 	})
 }
 
-func TestShare(t *testing.T) {
+func TestFormatProgress(t *testing.T) {
 	for _, c := range []struct {
-		done, whole int64
+		done, total int64
 		want        string
 	}{
 		{0, 0, ""}, {5, 0, ""}, {0, 5, ""}, {1, 4, ", 25 %, 30 s left"}, {999, 1000, ", 99 %, 0 s left"}, {4, 4, ", 100 %, 0 s left"}, {5, 4, ", 100 %, 0 s left"},
 	} {
-		if got := Share(c.done, c.whole, 10*time.Second); got != c.want {
-			t.Errorf("%d of %d: %q, want %q", c.done, c.whole, got, c.want)
+		if got := FormatProgress(c.done, c.total, 10*time.Second); got != c.want {
+			t.Errorf("%d of %d: %q, want %q", c.done, c.total, got, c.want)
 		}
 	}
 }
 
 // A partition without a leader is told in words that say what to look at, once waiting has not helped.
-func TestNoLeader(t *testing.T) {
+func TestLeaderNotAvailableIsExplained(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := patiently(ctx, func(context.Context) (int, error) {
+	_, err := withRetry(ctx, func(context.Context) (int, error) {
 		return 0, fmt.Errorf("ask for the offsets: %w", kerr.LeaderNotAvailable)
 	})
 	if !errors.Is(err, errNoLeader) {
@@ -132,18 +132,18 @@ func TestNoLeader(t *testing.T) {
 	}
 }
 
-func TestTwoReplicasAreWarnedOf(t *testing.T) {
+func TestReplicationFactorTwoIsWarnedAbout(t *testing.T) {
 	for factor := 1; factor <= 3; factor++ {
-		var said strings.Builder
-		if warnOfReplicas(&notices{w: &said}, factor, "1"); (said.Len() > 0) != (factor == 2) {
-			t.Errorf("%d replicas: %q", factor, &said)
+		var output strings.Builder
+		if warnAboutReplication(&reporter{w: &output}, factor, "1"); (output.Len() > 0) != (factor == 2) {
+			t.Errorf("%d replicas: %q", factor, &output)
 		}
 	}
 }
 
 func TestDeadNodesAreNotInSync(t *testing.T) {
 	for leader, want := range map[int32]string{1: "1,3", -1: ""} {
-		if got := nodes(inSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
+		if got := formatNodes(inSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
 			t.Errorf("with the leader %d: %q, want %q", leader, got, want)
 		}
 	}

@@ -46,61 +46,61 @@ type createdTopic struct {
 
 // CreateTopic makes a topic and prints what became of it.
 func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
-	n := env.notices()
+	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	ctx, cancel := context.WithTimeout(ctx, 3*patience) // a broker may take its time for many partitions
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a broker may take its time for many partitions
 	defer cancel()
 	if o.Like != "" {
 		if err := c.inherit(ctx, &o); err != nil {
 			return fmt.Errorf("--like: %w", err)
 		}
 	}
-	ask := c.admin.CreateTopics
+	request := c.admin.CreateTopics
 	if o.DryRun {
-		ask = c.admin.ValidateCreateTopics
+		request = c.admin.ValidateCreateTopics
 	}
 	configs := make(map[string]*string, len(o.Configs))
 	for name, value := range o.Configs {
 		configs[name] = &value
 	}
-	answers, err := ask(ctx, o.Partitions, o.Replication, configs, o.Name)
+	responses, err := request(ctx, o.Partitions, o.Replication, configs, o.Name)
 	if errors.Is(err, context.Canceled) {
 		err = ErrInterrupted
 	}
 	if err != nil {
 		return fmt.Errorf("create topic %s: %w", o.Name, err)
 	}
-	answer := answers[o.Name]
-	made := createdTopic{Topic: o.Name, Partitions: int(answer.NumPartitions), Created: !o.DryRun, DryRun: o.DryRun}
+	response := responses[o.Name]
+	made := createdTopic{Topic: o.Name, Partitions: int(response.NumPartitions), Created: !o.DryRun, DryRun: o.DryRun}
 	switch {
-	case errors.Is(answer.Err, kerr.TopicAlreadyExists) && o.IfNotExists:
-		detail, err := c.lookUp(ctx, o.Name)
+	case errors.Is(response.Err, kerr.TopicAlreadyExists) && o.IfNotExists:
+		detail, err := c.lookupTopic(ctx, o.Name)
 		if err != nil {
 			return err
 		}
 		made.Partitions, made.Created = len(detail.Partitions), false
 		if o.Partitions != BrokerDefault && int(o.Partitions) != made.Partitions {
-			n.say("topic %s exists with %s, not the %d asked for", o.Name, partitions(made.Partitions), o.Partitions)
+			n.printf("topic %s exists with %s, not the %d asked for", o.Name, formatPartitions(made.Partitions), o.Partitions)
 		}
-	case errors.Is(answer.Err, kerr.TopicAlreadyExists):
+	case errors.Is(response.Err, kerr.TopicAlreadyExists):
 		return fmt.Errorf("topic %s exists already; with --if-not-exists that is no error", o.Name)
-	case answer.Err != nil:
-		return fmt.Errorf("create topic %s: %s", o.Name, cmp.Or(answer.ErrMessage, answer.Err.Error()))
+	case response.Err != nil:
+		return fmt.Errorf("create topic %s: %s", o.Name, cmp.Or(response.ErrMessage, response.Err.Error()))
 	default:
-		least := answer.Configs[minInSync]
-		warnOfReplicas(n, int(answer.ReplicationFactor), least.MaybeValue())
+		minimum := response.Configs[minInSync]
+		warnAboutReplication(n, int(response.ReplicationFactor), minimum.MaybeValue())
 	}
-	return made.print(env.Out, o.JSON, answer.Err != nil)
+	return made.print(env.Out, o.JSON, response.Err != nil)
 }
 
 // inherit fills in what o leaves open from the topic o.Like. Broker defaults are not copied, so
 // both topics keep following them.
 func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
-	source, err := c.lookUp(ctx, o.Like)
+	source, err := c.lookupTopic(ctx, o.Like)
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
 
 // topicConfigs returns all settings in force for a topic, by name.
 func (c *connection) topicConfigs(ctx context.Context, topic string) (map[string]*kadm.Config, error) {
-	return patiently(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) {
+	return withRetry(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) {
 		var described kadm.ResourceConfig
 		all, err := c.admin.DescribeTopicConfigs(ctx, topic)
 		if err == nil {
@@ -150,12 +150,12 @@ func (c *connection) topicConfigs(ctx context.Context, topic string) (map[string
 const minInSync = "min.insync.replicas"
 
 // warnOfReplicas says what brokers allow of a topic, and hardly anybody wants. least is its min.insync.replicas; "": not known.
-func warnOfReplicas(n *notices, factor int, least string) {
-	if wanted, _ := strconv.Atoi(least); factor > 0 && wanted > factor {
-		n.say("warning: %s=%d is above the replication factor %d: every record with acks=all is refused", minInSync, wanted, factor)
+func warnAboutReplication(n *reporter, factor int, minimum string) {
+	if wanted, _ := strconv.Atoi(minimum); factor > 0 && wanted > factor {
+		n.printf("warning: %s=%d is above the replication factor %d: every record with acks=all is refused", minInSync, wanted, factor)
 	}
 	if factor == 2 {
-		n.say("warning: with replication factor 2 a partition of OnceMQ stops when either replica is away; with 3 it goes on without one")
+		n.printf("warning: with replication factor 2 a partition of OnceMQ stops when either replica is away; with 3 it goes on without one")
 	}
 }
 
@@ -170,11 +170,11 @@ func (t createdTopic) print(w io.Writer, asJSON, existed bool) error {
 	case t.DryRun:
 		text = "topic %s can be created, with %s\n"
 	}
-	_, err := fmt.Fprintf(w, text, t.Topic, partitions(t.Partitions))
+	_, err := fmt.Fprintf(w, text, t.Topic, formatPartitions(t.Partitions))
 	return err
 }
 
-func partitions(n int) string {
+func formatPartitions(n int) string {
 	if n == 1 {
 		return "1 partition"
 	}
@@ -203,7 +203,7 @@ type listedTopic struct {
 
 // ListTopics prints the names of the topics in their order.
 func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) error {
-	c, err := connect(ctx, brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
@@ -226,11 +226,11 @@ func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) err
 }
 
 // completionTime bounds how long somebody who types waits for names.
-const completionTime = time.Second
+const completionTimeout = time.Second
 
 // TopicNames returns the names of the topics, or none when no broker tells them soon.
 func TopicNames(ctx context.Context, brokers []string) []string {
-	return soon(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
+	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		details, _ := admin.ListTopics(ctx)
 		return details.Names()
 	})
@@ -238,19 +238,19 @@ func TopicNames(ctx context.Context, brokers []string) []string {
 
 // GroupNames is TopicNames for groups.
 func GroupNames(ctx context.Context, brokers []string) []string {
-	return soon(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
+	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		listed, _ := admin.ListGroups(ctx)
 		return listed.Groups()
 	})
 }
 
-func soon(ctx context.Context, brokers []string, ask func(context.Context, *kadm.Client) []string) []string {
+func fetchCompletions(ctx context.Context, brokers []string, request func(context.Context, *kadm.Client) []string) []string {
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
 	if err != nil {
 		return nil
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	return ask(ctx, kadm.NewClient(client))
+	return request(ctx, kadm.NewClient(client))
 }

@@ -47,16 +47,16 @@ type trimmedPartition struct {
 // TrimTopic deletes the records of partitions before an offset, and prints where each begins now. A partition that begins
 // at a later offset already stays as it is. One that cannot be trimmed hinders no other, and is an error at the end.
 func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
-	c, err := connect(ctx, o.Brokers, env.notices(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	detail, err := c.lookUp(ctx, o.Topic)
+	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
 	}
-	chosen, err := choose(detail, o.Partition)
+	chosen, err := selectPartitions(detail, o.Partition)
 	if err != nil {
 		return err
 	}
@@ -69,9 +69,9 @@ func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*patience)
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
 	defer cancel()
-	answers, err := c.admin.DeleteRecords(ctx, wanted)
+	responses, err := c.admin.DeleteRecords(ctx, wanted)
 	if errors.Is(err, context.Canceled) {
 		return ErrInterrupted
 	}
@@ -82,15 +82,15 @@ func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 	var failures []error
 	for _, partition := range chosen {
 		p := trimmedPartition{Topic: o.Topic, Partition: partition}
-		switch answer, ok := answers.Lookup(o.Topic, partition); {
+		switch response, ok := responses.Lookup(o.Topic, partition); {
 		case !ok:
-			p.Error = errNoAnswer.Error()
-		case errors.Is(answer.Err, kerr.OffsetOutOfRange):
+			p.Error = errMissingResult.Error()
+		case errors.Is(response.Err, kerr.OffsetOutOfRange):
 			p.Error = fmt.Sprintf("offset %d lies beyond its end", o.Before)
-		case answer.Err != nil:
-			p.Error = answer.Err.Error()
+		case response.Err != nil:
+			p.Error = response.Err.Error()
 		default:
-			p.Begin = &answer.LowWatermark
+			p.Begin = &response.LowWatermark
 		}
 		if p.Error != "" {
 			failures = append(failures, fmt.Errorf("%s/%d was not trimmed: %s", o.Topic, partition, p.Error))

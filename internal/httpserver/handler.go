@@ -19,10 +19,10 @@ import (
 func Handler(ready func() bool, metrics *Metrics, profiles bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, true)
+		writeHealth(w, true)
 	})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, ready())
+		writeHealth(w, ready())
 	})
 	mux.Handle("GET /metrics", metrics.handler())
 	if profiles {
@@ -35,7 +35,7 @@ func Handler(ready func() bool, metrics *Metrics, profiles bool) http.Handler {
 	return mux
 }
 
-func answer(w http.ResponseWriter, ok bool) {
+func writeHealth(w http.ResponseWriter, ok bool) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	if !ok {
 		w.WriteHeader(http.StatusServiceUnavailable)

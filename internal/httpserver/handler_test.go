@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestHealth(t *testing.T) {
+func TestHealthEndpoints(t *testing.T) {
 	ready := false
 	h := Handler(func() bool { return ready }, NewMetrics("1.2.3", "abc"), false)
 	status := func(method, path string) int {

@@ -55,29 +55,29 @@ func (m *Metrics) handler() http.Handler {
 }
 
 // figure is a gauge or a counter that is read when it is asked for.
-type figure struct {
+type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
 }
 
-func gauge(name, help string, labels ...string) figure {
-	return figure{prometheus.NewDesc(name, help, labels, nil), prometheus.GaugeValue}
+func gauge(name, help string, labels ...string) metric {
+	return metric{prometheus.NewDesc(name, help, labels, nil), prometheus.GaugeValue}
 }
 
-func count(name, help string, labels ...string) figure {
-	return figure{prometheus.NewDesc(name, help, labels, nil), prometheus.CounterValue}
+func counter(name, help string, labels ...string) metric {
+	return metric{prometheus.NewDesc(name, help, labels, nil), prometheus.CounterValue}
 }
 
 // What is told of a node. The names that begin with kafka_ are those of kafka_exporter, whose dashboards many have.
 var (
-	producers    = gauge("oncemq_producers", "Producers that the partitions on this node remember.")
-	producersMax = gauge("oncemq_producers_max", "What oncemq_producers may be at most (producer.id.max.per.node).")
-	forgotten    = count("oncemq_producers_forgotten_total", "Producers forgotten by partitions led here, as they were silent for long (expired) or for want of room (evicted).", "cause")
-	leaderships  = count("oncemq_leaderships_total", "How often a replica on this node has become its partition's leader.")
-	diskFree     = gauge("oncemq_disk_free_bytes", "Free space on the disk of the data directory.")
-	diskSize     = gauge("oncemq_disk_size_bytes", "Size of the disk of the data directory.")
-	diskFull     = gauge("oncemq_disk_full", "1 while new batches are refused for want of room on the disk, else 0.")
-	diskWaiting  = gauge("oncemq_disk_waiting_partitions", "Partitions that wait for room on the disk with batches that were accepted.")
+	producers        = gauge("oncemq_producers", "Producers that the partitions on this node remember.")
+	producersMax     = gauge("oncemq_producers_max", "What oncemq_producers may be at most (producer.id.max.per.node).")
+	producersRemoved = counter("oncemq_producers_forgotten_total", "Producers forgotten by partitions led here, as they were silent for long (expired) or for want of room (evicted).", "cause")
+	leaderships      = counter("oncemq_leaderships_total", "How often a replica on this node has become its partition's leader.")
+	diskFree         = gauge("oncemq_disk_free_bytes", "Free space on the disk of the data directory.")
+	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the disk of the data directory.")
+	diskFull         = gauge("oncemq_disk_full", "1 while new batches are refused for want of room on the disk, else 0.")
+	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions that wait for room on the disk with batches that were accepted.")
 
 	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node holds a metadata lease and accepts writes, else 0.")
 	clockSkew       = gauge("oncemq_node_clock_skew_seconds", "How far each node's wall clock is ahead of this node's.", "node")
@@ -91,19 +91,19 @@ var (
 	leaderless       = gauge("oncemq_partitions_without_leader", "Partitions of the whole cluster of which this node knows no leader: nobody can write or read them.")
 	unlisted         = gauge("oncemq_partitions_unlisted", "Partitions led here that are too many to have figures of their own.")
 
-	brokers        = gauge("kafka_brokers", "Nodes of the cluster.")
-	partitions     = gauge("kafka_topic_partitions", "Partitions of a topic; told by the node that leads the first of them.", "topic")
-	currentOffset  = gauge("kafka_topic_partition_current_offset", "Offset after the last record that consumers can read; told by the leader.", "topic", "partition")
-	oldestOffset   = gauge("kafka_topic_partition_oldest_offset", "Offset of the first record; told by the leader.", "topic", "partition")
-	inSync         = gauge("kafka_topic_partition_in_sync_replica", "Replicas in sync; told by the leader.", "topic", "partition")
-	lackingReplica = gauge("kafka_topic_partition_under_replicated_partition", "1 when a replica is not in sync, else 0; told by the leader.", "topic", "partition")
+	brokers                  = gauge("kafka_brokers", "Nodes of the cluster.")
+	partitions               = gauge("kafka_topic_partitions", "Partitions of a topic; told by the node that leads the first of them.", "topic")
+	currentOffset            = gauge("kafka_topic_partition_current_offset", "Offset after the last record that consumers can read; told by the leader.", "topic", "partition")
+	oldestOffset             = gauge("kafka_topic_partition_oldest_offset", "Offset of the first record; told by the leader.", "topic", "partition")
+	inSync                   = gauge("kafka_topic_partition_in_sync_replica", "Replicas in sync; told by the leader.", "topic", "partition")
+	partitionUnderReplicated = gauge("kafka_topic_partition_under_replicated_partition", "1 when a replica is not in sync, else 0; told by the leader.", "topic", "partition")
 )
 
-var nodeFigures = []figure{
-	producers, producersMax, forgotten, leaderships, diskFree, diskSize, diskFull, diskWaiting,
+var nodeMetrics = []metric{
+	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting,
 	metadataCurrent, clockSkew, settingsDiffer,
 	replicas, replicasOffline, replicasDiverged, leading, underReplicated, leaderless, unlisted,
-	brokers, partitions, currentOffset, oldestOffset, inSync, lackingReplica,
+	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
 
 // AddNode adds the figures of a node that is open.
@@ -113,7 +113,7 @@ type nodeCollector struct{ node *node.Node }
 
 // Describe implements prometheus.Collector.
 func (c nodeCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, f := range nodeFigures {
+	for _, f := range nodeMetrics {
 		to <- f.desc
 	}
 }
@@ -121,11 +121,11 @@ func (c nodeCollector) Describe(to chan<- *prometheus.Desc) {
 // sink takes the values.
 type sink chan<- prometheus.Metric
 
-func (s sink) put(f figure, value int64, labels ...string) {
+func (s sink) put(f metric, value int64, labels ...string) {
 	s <- prometheus.MustNewConstMetric(f.desc, f.kind, float64(value), labels...)
 }
 
-func one(is bool) int64 {
+func boolToInt(is bool) int64 {
 	if is {
 		return 1
 	}
@@ -137,14 +137,14 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s, v := sink(to), c.node.Stats()
 	s.put(producers, v.Producers)
 	s.put(producersMax, v.ProducersMax)
-	s.put(forgotten, v.Expired, "expired")
-	s.put(forgotten, v.Evicted, "evicted")
+	s.put(producersRemoved, v.Expired, "expired")
+	s.put(producersRemoved, v.Evicted, "evicted")
 	s.put(leaderships, v.ElectionsWon)
 	s.put(diskFree, v.DiskFree)
 	s.put(diskSize, v.DiskSize)
-	s.put(diskFull, one(v.DiskFull))
+	s.put(diskFull, boolToInt(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
-	s.put(metadataCurrent, one(v.MetadataCurrent))
+	s.put(metadataCurrent, boolToInt(v.MetadataCurrent))
 	for _, p := range v.Drift {
 		id := strconv.Itoa(int(p.Node))
 		to <- prometheus.MustNewConstMetric(clockSkew.desc, clockSkew.kind, p.ClockSkew.Seconds(), id)
@@ -153,7 +153,7 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(brokers, int64(len(c.node.Brokers())))
 	var t totals
 	for _, topic := range c.node.Topics().All() {
-		t.topic(c.node, topic, s)
+		t.addTopic(c.node, topic, s)
 	}
 	s.put(replicas, t.replicas)
 	s.put(replicasOffline, t.offline)
@@ -168,24 +168,24 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 type totals struct{ replicas, offline, diverged, led, underReplicated, leaderless int64 }
 
 // topic counts the partitions of a topic in, and tells what is told of those that are led here.
-func (t *totals) topic(n *node.Node, topic *metadata.Topic, s sink) {
+func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 	for i := range topic.Partitions {
 		known := n.Leadership(topic, int32(i))
-		t.leaderless += one(!known.Ready)
+		t.leaderless += boolToInt(!known.Ready)
 		p, here := n.Partition(topic.ID, int32(i))
 		if !here {
 			continue
 		}
 		status := p.Status()
 		t.replicas++
-		t.offline += one(status.Offline != nil)
-		t.diverged += one(status.Diverged)
+		t.offline += boolToInt(status.Offline != nil)
+		t.diverged += boolToInt(status.Diverged)
 		if !known.Ready || known.Leader != n.NodeID() {
 			continue
 		}
 		t.led++
-		lacking := slices.ContainsFunc(topic.Partitions[i].Replicas, func(r int32) bool { return !slices.Contains(known.InSync, r) })
-		t.underReplicated += one(lacking)
+		outOfSync := slices.ContainsFunc(topic.Partitions[i].Replicas, func(r int32) bool { return !slices.Contains(known.InSync, r) })
+		t.underReplicated += boolToInt(outOfSync)
 		if i == 0 {
 			s.put(partitions, int64(len(topic.Partitions)), topic.Name)
 		}
@@ -196,6 +196,6 @@ func (t *totals) topic(n *node.Node, topic *metadata.Topic, s sink) {
 		s.put(currentOffset, int64(status.HighWatermark), topic.Name, number)
 		s.put(oldestOffset, int64(status.LogStart), topic.Name, number)
 		s.put(inSync, int64(len(known.InSync)), topic.Name, number)
-		s.put(lackingReplica, one(lacking), topic.Name, number)
+		s.put(partitionUnderReplicated, boolToInt(outOfSync), topic.Name, number)
 	}
 }

@@ -14,9 +14,9 @@ const (
 	// further one is closed when it is accepted.
 	connectionsMax = 64
 	// requestWithin bounds how long a client may take to send a request, and then to read the answer.
-	requestWithin = 10 * time.Second
+	requestTimeout = 10 * time.Second
 	// idleMax is how long a connection may stay open between two requests.
-	idleMax = 30 * time.Second
+	idleTimeout = 30 * time.Second
 	// headerBytesMax bounds what a request makes us hold.
 	headerBytesMax = 16 << 10
 )
@@ -24,11 +24,11 @@ const (
 // Serve answers HTTP on l, within the bounds above, until the server that it returns is closed. It owns l.
 func Serve(l net.Listener, handler http.Handler, log *slog.Logger) *http.Server {
 	web := &http.Server{
-		Handler: handler, ReadTimeout: requestWithin, WriteTimeout: requestWithin, IdleTimeout: idleMax, MaxHeaderBytes: headerBytesMax,
+		Handler: handler, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	go func() {
-		if err := web.Serve(&bounded{Listener: l, slots: make(chan struct{}, connectionsMax)}); !errors.Is(err, http.ErrServerClosed) {
+		if err := web.Serve(&limitListener{Listener: l, slots: make(chan struct{}, connectionsMax)}); !errors.Is(err, http.ErrServerClosed) {
 			log.Error("HTTP stopped", "error", err)
 		}
 	}()
@@ -37,13 +37,13 @@ func Serve(l net.Listener, handler http.Handler, log *slog.Logger) *http.Server 
 
 // bounded is a listener with a bound on the open connections. It closes what is above it: if it let them wait instead, a
 // crowd of them would stand in the system's queue before every health check.
-type bounded struct {
+type limitListener struct {
 	net.Listener
 	slots chan struct{} // one element for each open connection
 }
 
 // Accept implements net.Listener.
-func (b *bounded) Accept() (net.Conn, error) {
+func (b *limitListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := b.Listener.Accept()
 		if err != nil {
@@ -51,7 +51,7 @@ func (b *bounded) Accept() (net.Conn, error) {
 		}
 		select {
 		case b.slots <- struct{}{}:
-			return &counted{Conn: conn, release: sync.OnceFunc(func() { <-b.slots })}, nil
+			return &limitConn{Conn: conn, release: sync.OnceFunc(func() { <-b.slots })}, nil
 		default:
 			_ = conn.Close()
 		}
@@ -59,13 +59,13 @@ func (b *bounded) Accept() (net.Conn, error) {
 }
 
 // counted is a connection that holds a slot until it is closed.
-type counted struct {
+type limitConn struct {
 	net.Conn
 	release func()
 }
 
 // Close implements net.Conn.
-func (c *counted) Close() error {
+func (c *limitConn) Close() error {
 	defer c.release()
 	return c.Conn.Close()
 }

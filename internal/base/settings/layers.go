@@ -8,7 +8,7 @@ import (
 )
 
 // followers are the settings of topics that each are one of the brokers', which a topic may have of its own.
-var followers = []struct{ name, broker string }{
+var topicOverrides = []struct{ name, broker string }{
 	{"cleanup.policy", "log.cleanup.policy"},
 	{"compression.gzip.level", "compression.gzip.level"},
 	{"compression.lz4.level", "compression.lz4.level"},
@@ -44,26 +44,26 @@ var followers = []struct{ name, broker string }{
 
 // brokers and topics are all settings that are known, in order of the names.
 var (
-	brokers = byName(slices.Concat(table, listed(fixed)))
-	topics  = byName(slices.Concat(following(brokers), listed(fixedOfTopics)))
+	brokers = sortByName(slices.Concat(table, flatten(fixedBrokerSettings)))
+	topics  = sortByName(slices.Concat(inheritFrom(brokers), flatten(fixedTopicSettings)))
 )
 
-func byName(list []Setting) []Setting {
+func sortByName(list []Setting) []Setting {
 	slices.SortFunc(list, func(a, b Setting) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
-func listed(reasons []reason) (list []Setting) {
+func flatten(reasons []fixedGroup) (list []Setting) {
 	for _, r := range reasons {
 		for _, p := range r.settings {
-			list = append(list, Setting{Name: p.name, Type: p.kind, Default: p.value, Help: r.text})
+			list = append(list, Setting{Name: p.name, Type: p.kind, Default: p.value, Help: r.reason})
 		}
 	}
 	return list
 }
 
-func following(brokers []Setting) (list []Setting) {
-	for _, f := range followers {
+func inheritFrom(brokers []Setting) (list []Setting) {
+	for _, f := range topicOverrides {
 		s, _ := find(brokers, f.broker)
 		s.Name, s.Fallback = f.name, f.broker
 		list = append(list, s)
@@ -78,12 +78,12 @@ func Brokers() []Setting { return slices.Clone(brokers) }
 func Topics() []Setting { return slices.Clone(topics) }
 
 // Broker finds a setting of brokers. The error names the one that may be meant.
-func Broker(name string) (Setting, error) { return known(brokers, name) }
+func Broker(name string) (Setting, error) { return lookup(brokers, name) }
 
 // Topic finds a setting of topics, as Broker does.
-func Topic(name string) (Setting, error) { return known(topics, name) }
+func Topic(name string) (Setting, error) { return lookup(topics, name) }
 
-func known(list []Setting, name string) (Setting, error) {
+func lookup(list []Setting, name string) (Setting, error) {
 	s, ok := find(list, name)
 	if ok {
 		return s, nil
@@ -163,7 +163,7 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 
 // In returns the text of a value in the unit of a setting that has it.
 func (v Value) TextFor(s Setting) string {
-	from, to := unit(v.Name), unit(s.Name)
+	from, to := unitMillis(v.Name), unitMillis(s.Name)
 	n, err := strconv.ParseInt(v.Text, 10, 64)
 	if from == to || err != nil || n < 0 {
 		return v.Text
@@ -172,7 +172,7 @@ func (v Value) TextFor(s Setting) string {
 }
 
 // unit is the unit of a setting in milliseconds, 1 where it is none of time.
-func unit(name string) int64 {
+func unitMillis(name string) int64 {
 	switch name[strings.LastIndexByte(name, '.')+1:] {
 	case "minutes":
 		return 60_000

@@ -104,7 +104,7 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w (`oncemq help serve` lists them)", err)
 		}
-		if _, twice := given[name]; twice {
+		if _, duplicate := given[name]; duplicate {
 			return nil, fmt.Errorf("%s is set twice", name)
 		}
 		if err := s.Validate(value); err != nil {
@@ -172,20 +172,20 @@ func ParseBool(value string) (bool, error) {
 // it, a name that goes on where it ends before all others, or with nothing when more than half would have to be changed.
 func Suggest(name string, names []string) string {
 	name = strings.ToLower(name)
-	begun := slices.DeleteFunc(slices.Clone(names), func(other string) bool { return !strings.HasPrefix(strings.ToLower(other), name) })
-	if len(begun) > 0 {
-		names = begun
+	prefixed := slices.DeleteFunc(slices.Clone(names), func(other string) bool { return !strings.HasPrefix(strings.ToLower(other), name) })
+	if len(prefixed) > 0 {
+		names = prefixed
 	}
-	changes := func(other string) int { return distance(name, strings.ToLower(other)) }
+	changes := func(other string) int { return editDistance(name, strings.ToLower(other)) }
 	nearest := slices.MinFunc(names, func(a, b string) int { return cmp.Compare(changes(a), changes(b)) })
-	if len(begun) == 0 && 2*changes(nearest) > max(len(name), len(nearest)) {
+	if len(prefixed) == 0 && 2*changes(nearest) > max(len(name), len(nearest)) {
 		return ""
 	}
 	return ": did you mean " + nearest + "?"
 }
 
 // distance is the number of letters to insert, remove or replace to make b of a.
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

@@ -31,7 +31,7 @@ func TestDefaults(t *testing.T) {
 }
 
 // Each setting fills a field of its own, but for those that say the same in another unit, and changes no other.
-func TestEachSettingHasItsField(t *testing.T) {
+func TestEachSettingChangesOnlyItsField(t *testing.T) {
 	filledBy := make(map[string]string)
 	for _, s := range table {
 		value := fmt.Sprint(max(s.Min, 1))
@@ -63,7 +63,7 @@ func TestEachSettingHasItsField(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
+func TestTablesAreSortedAndConsistent(t *testing.T) {
 	for _, all := range [][]Setting{table, brokers, topics} {
 		if !slices.IsSortedFunc(all, func(a, b Setting) int { return cmp.Or(strings.Compare(a.Name, b.Name), 1) }) {
 			t.Errorf("the names are not in order, or one is there twice")
@@ -90,7 +90,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func TestPrecedence(t *testing.T) {
+func TestFinestTimeUnitWins(t *testing.T) {
 	for _, c := range []struct {
 		given           string
 		retention, roll time.Duration
@@ -110,7 +110,7 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
-func TestMistakes(t *testing.T) {
+func TestParseRejectsInvalidSettings(t *testing.T) {
 	for given, want := range map[string]string{
 		"num.partitions":                       `"num.partitions" is not NAME=VALUE`,
 		"":                                     `"" is not NAME=VALUE`,
@@ -151,7 +151,7 @@ func TestMistakes(t *testing.T) {
 }
 
 // Whatever an operator writes, what is taken is within the bounds, and no duration can overflow in nanoseconds.
-func TestParseKeepsBounds(t *testing.T) {
+func TestParseEnforcesLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
 		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max)).Draw(t, "value")
@@ -166,26 +166,26 @@ func TestParseKeepsBounds(t *testing.T) {
 		fields := reflect.ValueOf(v)
 		for i := range fields.NumField() {
 			name, field := fields.Type().Field(i).Name, fields.Field(i)
-			if d, ok := field.Interface().(time.Duration); ok && (d < -1 || d > longest*time.Millisecond) {
+			if d, ok := field.Interface().(time.Duration); ok && (d < -1 || d > maxDurationMillis*time.Millisecond) {
 				t.Fatalf("%s=%d makes %s %v", s.Name, n, name, d)
 			}
 		}
 	})
 }
 
-func TestDistance(t *testing.T) {
+func TestEditDistance(t *testing.T) {
 	for _, d := range []struct {
 		a, b string
 		want int
 	}{{"", "", 0}, {"abc", "", 3}, {"", "ab", 2}, {"kitten", "sitting", 3}, {"acks", "acks", 0}, {"ab", "ba", 2}} {
-		if got := distance(d.a, d.b); got != d.want {
+		if got := editDistance(d.a, d.b); got != d.want {
 			t.Errorf("distance of %q and %q: %d, want %d", d.a, d.b, got, d.want)
 		}
 	}
 }
 
 // What clients are told that counts is what counts, wherever a setting is set and in whatever unit.
-func TestLayers(t *testing.T) {
+func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		layers, own := Layers{}, map[string]string{}
 		set := func(from []Setting, into map[string]string, label string) {
@@ -210,22 +210,22 @@ func TestLayers(t *testing.T) {
 		set(topics, own, "of the topic")
 		v := Defaults().With(layers[FromStatic]).With(layers[FromCluster]).With(layers[FromNode])
 		for _, s := range table {
-			if values := layers.Resolve(s); s.put != nil && unit(s.Name) == 1 {
-				if told := v.With(map[string]string{s.Name: values[0].TextFor(s)}); told != v {
+			if values := layers.Resolve(s); s.put != nil && unitMillis(s.Name) == 1 {
+				if reported := v.With(map[string]string{s.Name: values[0].TextFor(s)}); reported != v {
 					t.Fatalf("%s: told %+v, is %+v", s.Name, values, v)
 				}
 			}
 		}
 		v = v.ForTopic(own)
 		for _, s := range topics {
-			if told := v.ForTopic(map[string]string{s.Name: layers.ResolveTopic(s, own)[0].TextFor(s)}); told != v {
+			if reported := v.ForTopic(map[string]string{s.Name: layers.ResolveTopic(s, own)[0].TextFor(s)}); reported != v {
 				t.Fatalf("topic's %s: told %+v, is %+v", s.Name, layers.ResolveTopic(s, own), v)
 			}
 		}
 	})
 }
 
-func TestValuesInOrder(t *testing.T) {
+func TestResolveTopicOrdersByPrecedence(t *testing.T) {
 	layers := Layers{
 		FromNode: {"log.retention.ms": "7"}, FromCluster: {"log.retention.ms": "8"},
 		FromStatic: {"log.retention.hours": "2", "log.retention.minutes": "3"},
@@ -234,13 +234,13 @@ func TestValuesInOrder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var told []string
+	var reported []string
 	for _, v := range layers.ResolveTopic(s, map[string]string{"retention.ms": "6"}) {
-		told = append(told, fmt.Sprintf("%d:%s=%s=%s", v.Source, v.Name, v.Text, v.TextFor(s)))
+		reported = append(reported, fmt.Sprintf("%d:%s=%s=%s", v.Source, v.Name, v.Text, v.TextFor(s)))
 	}
 	want := "1:retention.ms=6=6 2:log.retention.ms=7=7 3:log.retention.ms=8=8 " +
 		"4:log.retention.minutes=3=180000 4:log.retention.hours=2=7200000 5:log.retention.hours=168=604800000"
-	if got := strings.Join(told, " "); got != want {
+	if got := strings.Join(reported, " "); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	if _, err := Topic("retention.m"); err == nil || !strings.Contains(err.Error(), "did you mean retention.ms?") {
@@ -249,7 +249,7 @@ func TestValuesInOrder(t *testing.T) {
 }
 
 // What somebody may have meant is told, and nothing that is merely the least different.
-func TestSuggest(t *testing.T) {
+func TestSuggestOffersOnlyCloseNames(t *testing.T) {
 	names := []string{"acks", "flush.ms", "linger.ms", "log.retention.ms", "max.in.flight.requests.per.connection", "max.request.size"}
 	for name, want := range map[string]string{
 		"ack": "acks", "linger": "linger.ms", "LINGER.MS": "linger.ms", "retention.ms": "log.retention.ms",

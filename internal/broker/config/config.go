@@ -33,24 +33,24 @@ const (
 )
 
 // settings is what the keys of settings begin with.
-const settingsTable = "broker."
+const settingsPrefix = "broker."
 
 // Configuration is what a broker is told, and where.
 type Config struct {
-	flags *pflag.FlagSet
-	told  layer
+	flags   *pflag.FlagSet
+	entries layer
 }
 
 // layer is what one place says, or several together, by key.
-type layer map[string]told
+type layer map[string]entry
 
 // told is a value, as a flag would take it, and what to call the place where it stands.
-type told struct{ value, place string }
+type entry struct{ value, source string }
 
 // Load sets the flags that the command line does not, by what the environment (NAME=VALUE each) and the file say. An error is
 // a mistake in what was told, or that of readFile.
 func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Config, error) {
-	c := &Config{flags: flags, told: layer{}}
+	c := &Config{flags: flags, entries: layer{}}
 	command, err := c.commandLine()
 	if err != nil {
 		return nil, err
@@ -66,12 +66,12 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	for _, l := range []layer{file, variables, command} {
 		c.overlay(l)
 	}
-	for _, key := range slices.Sorted(maps.Keys(c.told)) {
-		if _, set := command[key]; set || strings.HasPrefix(key, settingsTable) {
+	for _, key := range slices.Sorted(maps.Keys(c.entries)) {
+		if _, set := command[key]; set || strings.HasPrefix(key, settingsPrefix) {
 			continue
 		}
-		if err := flags.Set(key, c.told[key].value); err != nil {
-			return nil, fmt.Errorf("%s: %q is no %s", c.told[key].place, c.told[key].value, flags.Lookup(key).Value.Type())
+		if err := flags.Set(key, c.entries[key].value); err != nil {
+			return nil, fmt.Errorf("%s: %q is no %s", c.entries[key].source, c.entries[key].value, flags.Lookup(key).Value.Type())
 		}
 	}
 	return c, nil
@@ -79,8 +79,8 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 
 // Place is what to call the place that says the value of a flag, for an error about it.
 func (c *Config) Source(flag string) string {
-	if t, ok := c.told[flag]; ok {
-		return t.place
+	if t, ok := c.entries[flag]; ok {
+		return t.source
 	}
 	return "--" + flag
 }
@@ -88,8 +88,8 @@ func (c *Config) Source(flag string) string {
 // Settings are the broker's settings that are told, by name.
 func (c *Config) Settings() (map[string]string, error) {
 	var assignments []string
-	for key, t := range c.told {
-		if name, ok := strings.CutPrefix(key, settingsTable); ok {
+	for key, t := range c.entries {
+		if name, ok := strings.CutPrefix(key, settingsPrefix); ok {
 			assignments = append(assignments, name+"="+t.value)
 		}
 	}
@@ -101,7 +101,7 @@ func (c *Config) commandLine() (layer, error) {
 	l := layer{}
 	c.flags.Visit(func(f *pflag.Flag) {
 		if f.Name != SetFlag {
-			l[f.Name] = told{f.Value.String(), "--" + f.Name}
+			l[f.Name] = entry{f.Value.String(), "--" + f.Name}
 		}
 	})
 	assignments, err := c.flags.GetStringArray(SetFlag)
@@ -113,7 +113,7 @@ func (c *Config) commandLine() (layer, error) {
 	}
 	for _, a := range assignments {
 		name, value, _ := settings.Cut(a)
-		l[settingsTable+name] = told{value, "--" + SetFlag}
+		l[settingsPrefix+name] = entry{value, "--" + SetFlag}
 	}
 	return l, nil
 }
@@ -122,14 +122,14 @@ func (c *Config) commandLine() (layer, error) {
 func (c *Config) overlay(l layer) {
 	same := map[string]bool{}
 	for key := range l {
-		same[quantity(key)] = true
+		same[trimTimeUnit(key)] = true
 	}
-	maps.DeleteFunc(c.told, func(key string, _ told) bool { return same[quantity(key)] })
-	maps.Copy(c.told, l)
+	maps.DeleteFunc(c.entries, func(key string, _ entry) bool { return same[trimTimeUnit(key)] })
+	maps.Copy(c.entries, l)
 }
 
 // quantity is a key without the unit of time in which its value is: those that differ in nothing else say the same thing.
-func quantity(key string) string {
+func trimTimeUnit(key string) string {
 	for _, unit := range []string{".ms", ".seconds", ".minutes", ".hours"} {
 		if q, ok := strings.CutSuffix(key, unit); ok {
 			return q
@@ -139,13 +139,13 @@ func quantity(key string) string {
 }
 
 // check looks at a value of a key that is told in a place other than the command line.
-func (c *Config) check(key string, t told) error {
-	name, ok := strings.CutPrefix(key, settingsTable)
+func (c *Config) validate(key string, t entry) error {
+	name, ok := strings.CutPrefix(key, settingsPrefix)
 	if !ok {
 		return nil // Load sets the flag
 	}
 	if _, err := settings.Parse([]string{name + "=" + t.value}); err != nil {
-		return fmt.Errorf("%s: %w", t.place, err)
+		return fmt.Errorf("%s: %w", t.source, err)
 	}
 	return nil
 }
@@ -159,14 +159,14 @@ func (c *Config) keys() []string {
 		}
 	})
 	for _, s := range settings.Supported() {
-		keys = append(keys, settingsTable+s.Name)
+		keys = append(keys, settingsPrefix+s.Name)
 	}
 	return keys
 }
 
 // errUnknown says that a key is not known, and which one it is most like.
-func errUnknown(place, key string, known []string) error {
-	return fmt.Errorf("%s: %s is not known%s", place, key, settings.Suggest(key, known))
+func unknownKeyError(source, key string, known []string) error {
+	return fmt.Errorf("%s: %s is not known%s", source, key, settings.Suggest(key, known))
 }
 
-var errNoFile = errors.New("no name of a file")
+var errEmptyFileName = errors.New("no name of a file")

@@ -42,7 +42,7 @@ func load(t *testing.T, command, environment, file string) (*Config, *pflag.Flag
 	return c, flags, err
 }
 
-func TestPrecedence(t *testing.T) {
+func TestFlagsOverrideEnvironmentOverridesFile(t *testing.T) {
 	const file = `
 listen = "file:1"
 peer-listen = "file:2"
@@ -76,7 +76,7 @@ auto.create.topics.enable = false
 }
 
 // A time that one place says in hours counts before one that a later place says in milliseconds.
-func TestPrecedenceOfUnits(t *testing.T) {
+func TestSourceOutranksTimeUnit(t *testing.T) {
 	for _, c := range []struct {
 		command, environment string
 		want                 time.Duration
@@ -86,11 +86,11 @@ func TestPrecedenceOfUnits(t *testing.T) {
 		{"--config f.toml --set log.retention.minutes=2", "ONCEMQ_BROKER_LOG_RETENTION_MS=7", 2 * time.Minute},
 		{"--set log.retention.hours=2 --set log.retention.ms=5", "ONCEMQ_BROKER_LOG_RETENTION_MS=7", 5 * time.Millisecond},
 	} {
-		told, _, err := load(t, c.command, c.environment, "[broker.log]\nretention.ms = 1000\nretention.hours = 9")
+		cfg, _, err := load(t, c.command, c.environment, "[broker.log]\nretention.ms = 1000\nretention.hours = 9")
 		if err != nil {
 			t.Fatal(err)
 		}
-		resolved, err := told.Settings()
+		resolved, err := cfg.Settings()
 		if v := settings.Defaults().With(resolved); err != nil || v.Retention != c.want {
 			t.Errorf("%s, %s: %v, %v, want %v", c.command, c.environment, v.Retention, err, c.want)
 		}
@@ -98,7 +98,7 @@ func TestPrecedenceOfUnits(t *testing.T) {
 }
 
 // Settings that differ in the unit alone are those that fill the same field.
-func TestQuantity(t *testing.T) {
+func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 	fields := map[string]string{}
 	for _, s := range settings.Supported() {
 		if s.Max == 0 {
@@ -114,14 +114,14 @@ func TestQuantity(t *testing.T) {
 				changed = reflect.TypeOf(v).Field(i).Name
 			}
 		}
-		if before, ok := fields[changed]; ok && before != quantity(s.Name) {
+		if before, ok := fields[changed]; ok && before != trimTimeUnit(s.Name) {
 			t.Errorf("%s and %s fill %s", s.Name, before, changed)
 		}
-		fields[changed] = quantity(s.Name)
+		fields[changed] = trimTimeUnit(s.Name)
 	}
 }
 
-func TestMistakes(t *testing.T) {
+func TestLoadRejectsInvalidConfig(t *testing.T) {
 	for _, c := range []struct{ command, environment, file, want string }{
 		{"", "ONCEMQ_LISTENN=x", "", "environment: ONCEMQ_LISTENN is not known: did you mean ONCEMQ_LISTEN?"},
 		{"", "ONCEMQ_SET=a=b", "", "environment: ONCEMQ_SET is not known"},
@@ -156,7 +156,7 @@ func TestMistakes(t *testing.T) {
 
 // What Kubernetes makes up for services called oncemq and oncemq-broker is no mistake of anybody, and none of our variables
 // looks like it.
-func TestServiceLinks(t *testing.T) {
+func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	for _, service := range []string{"ONCEMQ", "ONCEMQ_BROKER"} {
 		for _, end := range []string{
 			"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=9092", "SERVICE_PORT_KAFKA=9092", "PORT=tcp://10.0.0.1:9092",
@@ -177,7 +177,7 @@ func TestServiceLinks(t *testing.T) {
 }
 
 // What is shown is a file that says the same.
-func TestShown(t *testing.T) {
+func TestPrintedConfigLoadsBackUnchanged(t *testing.T) {
 	first, _, err := load(t, "--config f.toml --set log.retention.hours=2", "ONCEMQ_LISTEN=\"quoted\"\\:1", "founders=['a:1','b:1']\nbroker.log.retention.ms=9")
 	if err != nil {
 		t.Fatal(err)

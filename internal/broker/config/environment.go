@@ -6,14 +6,14 @@ import (
 )
 
 // prefix is what the names of our environment variables begin with.
-const prefix = "ONCEMQ_"
+const envPrefix = "ONCEMQ_"
 
 // Bootstrap is the variable that takes the place of --bootstrap in the commands that are clients. A broker may have it, too.
-const BootstrapEnv = prefix + "BOOTSTRAP"
+const BootstrapEnv = envPrefix + "BOOTSTRAP"
 
 // Variable is the environment variable of a key.
 func EnvName(key string) string {
-	return prefix + strings.NewReplacer(".", "_", "-", "_").Replace(strings.ToUpper(key))
+	return envPrefix + strings.NewReplacer(".", "_", "-", "_").Replace(strings.ToUpper(key))
 }
 
 // serviceLink is a variable that Kubernetes makes up for each service whose name begins with oncemq, in every container of the
@@ -31,18 +31,18 @@ func (c *Config) environment(all []string) (layer, error) {
 	l := layer{}
 	for _, v := range all {
 		name, value, _ := strings.Cut(v, "=")
-		if !strings.HasPrefix(name, prefix) || name == BootstrapEnv || serviceLink.MatchString(name) {
+		if !strings.HasPrefix(name, envPrefix) || name == BootstrapEnv || serviceLink.MatchString(name) {
 			continue
 		}
 		key, ok := byVariable[name]
 		if !ok {
-			return nil, errUnknown("environment", name, known)
+			return nil, unknownKeyError("environment", name, known)
 		}
 		if value == "" {
 			continue // as it is left of a variable that is not set, in many a compose file
 		}
-		l[key] = told{value, name}
-		if err := c.check(key, l[key]); err != nil {
+		l[key] = entry{value, name}
+		if err := c.validate(key, l[key]); err != nil {
 			return nil, err
 		}
 	}

@@ -21,11 +21,11 @@ func (c *Config) file(command, variables layer, read func(string) ([]byte, error
 		return nil, nil
 	}
 	if named.value == "" {
-		return nil, fmt.Errorf("%s: %w", named.place, errNoFile)
+		return nil, fmt.Errorf("%s: %w", named.source, errEmptyFileName)
 	}
 	content, err := read(named.value)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", named.place, err)
+		return nil, fmt.Errorf("%s: %w", named.source, err)
 	}
 	var table map[string]any
 	if err := toml.Unmarshal(content, &table); err != nil {
@@ -36,33 +36,33 @@ func (c *Config) file(command, variables layer, read func(string) ([]byte, error
 		return nil, fmt.Errorf("%s: %w", named.value, err)
 	}
 	l := layer{}
-	return l, c.take(l, named.value, "", table)
+	return l, c.addTable(l, named.value, "", table)
 }
 
 // take adds what a table of the file says to l. Its keys begin with path. A setting may be written as one key in quotes, or
 // without: its dots make tables of tables then.
-func (c *Config) take(l layer, file, path string, table map[string]any) error {
+func (c *Config) addTable(l layer, file, path string, table map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		key := path + name
 		if inner, ok := table[name].(map[string]any); ok {
-			if err := c.take(l, file, key+".", inner); err != nil {
+			if err := c.addTable(l, file, key+".", inner); err != nil {
 				return err
 			}
 			continue
 		}
 		if known := c.keys(); !slices.Contains(known, key) {
-			return errUnknown(file, key, known)
+			return unknownKeyError(file, key, known)
 		}
-		place := file + ": " + key
-		if _, twice := l[key]; twice {
-			return fmt.Errorf("%s is there twice", place)
+		source := file + ": " + key
+		if _, duplicate := l[key]; duplicate {
+			return fmt.Errorf("%s is there twice", source)
 		}
-		value, wanted := c.text(key, table[name])
-		if wanted != "" {
-			return fmt.Errorf("%s: %s is wanted, %#v came", place, wanted, table[name])
+		value, wantType := c.flagText(key, table[name])
+		if wantType != "" {
+			return fmt.Errorf("%s: %s is wanted, %#v came", source, wantType, table[name])
 		}
-		l[key] = told{value, place}
-		if err := c.check(key, l[key]); err != nil {
+		l[key] = entry{value, source}
+		if err := c.validate(key, l[key]); err != nil {
 			return err
 		}
 	}
@@ -70,9 +70,9 @@ func (c *Config) take(l layer, file, path string, table map[string]any) error {
 }
 
 // text is a value of the file as a flag would take it, or says which type is wanted instead.
-func (c *Config) text(key string, value any) (text, wanted string) {
+func (c *Config) flagText(key string, value any) (text, wantType string) {
 	kind := "setting"
-	if !strings.HasPrefix(key, settingsTable) {
+	if !strings.HasPrefix(key, settingsPrefix) {
 		kind = c.flags.Lookup(key).Value.Type()
 	}
 	switch v := value.(type) {
@@ -89,7 +89,7 @@ func (c *Config) text(key string, value any) (text, wanted string) {
 			return strconv.FormatBool(v), ""
 		}
 	case []any:
-		if list, ok := texts(v); ok && kind == "stringSlice" {
+		if list, ok := stringList(v); ok && kind == "stringSlice" {
 			return strings.Join(list, ","), ""
 		}
 	}
@@ -100,7 +100,7 @@ func (c *Config) text(key string, value any) (text, wanted string) {
 }
 
 // texts are the elements of a list, if all of them are text.
-func texts(list []any) (all []string, ok bool) {
+func stringList(list []any) (all []string, ok bool) {
 	for _, v := range list {
 		text, ok := v.(string)
 		if !ok {

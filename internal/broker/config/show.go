@@ -23,24 +23,24 @@ func (c *Config) Values() []Value {
 	var values []Value
 	for _, key := range c.keys() {
 		if f := c.flags.Lookup(key); f != nil {
-			t, ok := c.told[key]
+			t, ok := c.entries[key]
 			if !ok {
-				t.place = "default"
+				t.source = "default"
 			}
 			if ok || f.DefValue != "" && f.DefValue != "[]" {
-				values = append(values, Value{key, flagValue(f), t.place})
+				values = append(values, Value{key, flagValue(f), t.source})
 			}
 		}
 	}
-	said := map[string]bool{}
-	for key := range c.told {
-		said[quantity(key)] = true
+	configured := map[string]bool{}
+	for key := range c.entries {
+		configured[trimTimeUnit(key)] = true
 	}
 	for _, s := range settings.Supported() {
-		key := settingsTable + s.Name
-		if t, ok := c.told[key]; ok {
-			values = append(values, Value{key, settingValue(t.value), t.place})
-		} else if s.Default != "" && !said[quantity(key)] {
+		key := settingsPrefix + s.Name
+		if t, ok := c.entries[key]; ok {
+			values = append(values, Value{key, settingValue(t.value), t.source})
+		} else if s.Default != "" && !configured[trimTimeUnit(key)] {
 			values = append(values, Value{key, settingValue(s.Default), "default"})
 		}
 	}
@@ -51,22 +51,22 @@ func (c *Config) Values() []Value {
 func (c *Config) String() string {
 	var flags, broker strings.Builder
 	for _, v := range c.Values() {
-		if name, ok := strings.CutPrefix(v.Key, settingsTable); ok {
-			line(&broker, name, v.Value, v.Source)
+		if name, ok := strings.CutPrefix(v.Key, settingsPrefix); ok {
+			writeLine(&broker, name, v.Value, v.Source)
 		} else {
-			line(&flags, v.Key, v.Value, v.Source)
+			writeLine(&flags, v.Key, v.Value, v.Source)
 		}
 	}
-	return flags.String() + "\n[" + strings.TrimSuffix(settingsTable, ".") + "]\n" + broker.String()
+	return flags.String() + "\n[" + strings.TrimSuffix(settingsPrefix, ".") + "]\n" + broker.String()
 }
 
-func line(b *strings.Builder, key string, value any, place string) {
+func writeLine(b *strings.Builder, key string, value any, source string) {
 	assignment, err := toml.Marshal(map[string]any{"": value})
 	if err != nil {
 		panic(fmt.Sprintf("configuration: %s = %v: %v", key, value, err)) // texts, numbers and lists of texts can be written
 	}
 	_, text, _ := strings.Cut(strings.TrimSpace(string(assignment)), "=")
-	fmt.Fprintf(b, "%-60s # %s\n", key+" ="+text, place)
+	fmt.Fprintf(b, "%-60s # %s\n", key+" ="+text, source)
 }
 
 // flagValue is the value of a flag in the type that the file has it in.

@@ -51,9 +51,9 @@ Exit codes: 0 done; 1 not confirmed, or failed; 2 wrong usage; 3 a broker uses t
 		},
 	}
 	cmd.Flags().StringVar(&confirm, "confirm", "", "the `WORDS` that the command asks for")
-	jsonFlag(cmd, &asJSON, printJSON)
+	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		endAtSignal()
+		resetSignals()
 		return failed(acceptLoss(environment(), args[0], args[1], confirm, asJSON))
 	}
 	return cmd
@@ -87,17 +87,17 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	if err := checkRepairable(found, topic, partition); err != nil {
 		return err
 	}
-	surroundings, err := storage()
+	nodeEnv, err := offlineEnv()
 	if err != nil {
 		return err
 	}
-	plan, err := node.DiscardCorrupt(surroundings, dir, topic, partition, func(plan node.DiscardPlan) error {
+	plan, err := node.DiscardCorrupt(nodeEnv, dir, topic, partition, func(plan node.DiscardPlan) error {
 		return confirmLoss(env, plan, confirm)
 	})
 	if err != nil {
 		return err
 	}
-	result := acceptedLossOf(plan)
+	result := newAcceptedLoss(plan)
 	if asJSON {
 		return cli.PrintJSON(out, result)
 	}
@@ -107,26 +107,26 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 
 // confirmLoss shows a plan and returns an error unless the operator confirms it.
 func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) (err error) {
-	p := checkedPartitionOf(plan.Partition, false)
-	if _, err := io.WriteString(env.Out, p.String()+acceptedLossOf(plan).preview()); err != nil {
+	p := newPartitionReport(plan.Partition, false)
+	if _, err := io.WriteString(env.Out, p.String()+newAcceptedLoss(plan).preview()); err != nil {
 		return err
 	}
-	words := fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From)
+	phrase := fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From)
 	if confirm == "" {
-		if confirm, err = ask(env, words); err != nil {
+		if confirm, err = promptForPhrase(env, phrase); err != nil {
 			return err
 		}
 	}
-	if confirm != words {
-		return fmt.Errorf("%w; the words are: %s", errNotConfirmed, words)
+	if confirm != phrase {
+		return fmt.Errorf("%w; the words are: %s", errNotConfirmed, phrase)
 	}
 	return nil
 }
 
 // checkRepairable explains why accept-loss does not apply to a partition, or returns nil.
-func checkRepairable(c checked, topic string, partition int32) error {
-	if len(c.Damage) > 0 {
-		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrCorrupt, c.Directory, c.Damage[0])
+func checkRepairable(c checkReport, topic string, partition int32) error {
+	if len(c.Corruption) > 0 {
+		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrCorrupt, c.Directory, c.Corruption[0])
 	}
 	for _, p := range c.Partitions {
 		switch {
@@ -143,11 +143,11 @@ func checkRepairable(c checked, topic string, partition int32) error {
 }
 
 // ask has a person type words.
-func ask(env cli.Env, words string) (string, error) {
+func promptForPhrase(env cli.Env, phrase string) (string, error) {
 	if !env.InTerminal {
-		return "", fmt.Errorf("%w; give the words with --confirm '%s'", errNotConfirmed, words)
+		return "", fmt.Errorf("%w; give the words with --confirm '%s'", errNotConfirmed, phrase)
 	}
-	if _, err := fmt.Fprintf(env.Prompt, "Type the words between the quotation marks to go on: %q\n> ", words); err != nil {
+	if _, err := fmt.Fprintf(env.Prompt, "Type the words between the quotation marks to go on: %q\n> ", phrase); err != nil {
 		return "", err
 	}
 	line, err := bufio.NewReader(env.In).ReadString('\n')

@@ -14,7 +14,7 @@ import (
 type acceptedLoss struct {
 	Topic          string          `json:"topic"`
 	Partition      int32           `json:"partition"`
-	Lost           lost            `json:"lost"`
+	Lost           lossReport      `json:"lost"`
 	Groups         []affectedGroup `json:"groups"`
 	GroupsComplete bool            `json:"groups_complete"`
 }
@@ -27,9 +27,9 @@ type affectedGroup struct {
 	Command   string `json:"command,omitempty"` // unless Clamped
 }
 
-func acceptedLossOf(plan node.DiscardPlan) acceptedLoss {
+func newAcceptedLoss(plan node.DiscardPlan) acceptedLoss {
 	p := plan.Partition
-	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: lostOf(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
+	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
 	for _, g := range plan.Groups {
 		affected := affectedGroup{Group: g.Name, Committed: int64(g.Committed), NewOffset: int64(g.Resume), Clamped: g.Clamped}
 		if !g.Clamped {

@@ -37,11 +37,11 @@ Exit codes: 0 sound; 1 failure; 2 wrong usage; 3 a broker uses the directory; 4 
 format; 5 something is damaged.`,
 		Example: `  oncemq check-data oncemq-data
   oncemq check-data oncemq-data --json | jq '.partitions[] | select(.sound | not)'`,
-		Args: one("data directory"),
+		Args: exactlyOne("data directory"),
 	}
-	jsonFlag(cmd, &asJSON, printJSON)
+	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		endAtSignal()
+		resetSignals()
 		return failed(checkData(environment(), args[0], asJSON))
 	}
 	return cmd
@@ -49,7 +49,7 @@ format; 5 something is damaged.`,
 
 // endAtSignal has the first signal end the process at once, instead of asking for an end that a command does not look for.
 // A crash may come at any moment as well.
-func endAtSignal() { signal.Reset(os.Interrupt, syscall.SIGTERM) }
+func resetSignals() { signal.Reset(os.Interrupt, syscall.SIGTERM) }
 
 func checkData(env cli.Env, dir string, asJSON bool) error {
 	c, err := inspect(env, dir)
@@ -61,68 +61,68 @@ func checkData(env cli.Env, dir string, asJSON bool) error {
 	} else {
 		_, err = io.WriteString(env.Out, c.String())
 	}
-	return errors.Join(err, c.verdict())
+	return errors.Join(err, c.err())
 }
 
 // inspect has the node look at a data directory, and shows how far it is.
-func inspect(env cli.Env, dir string) (checked, error) {
-	surroundings, err := storage()
+func inspect(env cli.Env, dir string) (checkReport, error) {
+	nodeEnv, err := offlineEnv()
 	if err != nil {
-		return checked{}, err
+		return checkReport{}, err
 	}
-	files := lookAt(surroundings.FS, dir)
-	surroundings.FS = files
+	files := newProgressFS(nodeEnv.FS, dir)
+	nodeEnv.FS = files
 	defer env.Watch(files.progress)()
-	found, err := node.Inspect(surroundings, dir)
+	found, err := node.Inspect(nodeEnv, dir)
 	if err != nil {
-		return checked{}, err
+		return checkReport{}, err
 	}
-	return checkedOf(dir, found), nil
+	return newCheckReport(dir, found), nil
 }
 
 // storage is as much of the node's surroundings as the offline commands need.
-func storage() (node.Env, error) {
+func offlineEnv() (node.Env, error) {
 	boot, err := broker.BootID()
 	return node.Env{FS: vfs.InheritingOwner(), Boot: boot}, err
 }
 
 // checked is what was found in a data directory, as JSON.
-type checked struct {
-	Directory  string             `json:"directory"`
-	Cluster    string             `json:"cluster"`
-	Sound      bool               `json:"sound"`
-	Damage     []string           `json:"damage"` // of what all partitions need: no broker starts
-	Notes      []string           `json:"notes"`
-	Partitions []checkedPartition `json:"partitions"`
+type checkReport struct {
+	Directory  string            `json:"directory"`
+	Cluster    string            `json:"cluster"`
+	Sound      bool              `json:"sound"`
+	Corruption []string          `json:"damage"` // of what all partitions need: no broker starts
+	Notes      []string          `json:"notes"`
+	Partitions []partitionReport `json:"partitions"`
 }
 
-type checkedPartition struct {
-	Topic      string   `json:"topic"`
-	Partition  int32    `json:"partition"`
-	Directory  string   `json:"directory"`
-	Sound      bool     `json:"sound"`
-	Opens      bool     `json:"opens"`
-	WhyNot     string   `json:"why_not,omitempty"`
-	Begin      int64    `json:"begin_offset"`
-	End        int64    `json:"end_offset"`
-	Segments   int      `json:"segments"`
-	Bytes      int64    `json:"bytes"`
-	Damage     []damage `json:"damage"`
-	Lost       *lost    `json:"would_be_lost"`
-	Advice     string   `json:"advice,omitempty"` // when it is damaged, and nothing can be given up
-	TornBytes  int64    `json:"torn_bytes"`
-	Unfinished []string `json:"unfinished"`
-	Notes      []string `json:"notes"`
+type partitionReport struct {
+	Topic      string       `json:"topic"`
+	Partition  int32        `json:"partition"`
+	Directory  string       `json:"directory"`
+	Sound      bool         `json:"sound"`
+	Opens      bool         `json:"opens"`
+	WhyNot     string       `json:"why_not,omitempty"`
+	Begin      int64        `json:"begin_offset"`
+	End        int64        `json:"end_offset"`
+	Segments   int          `json:"segments"`
+	Bytes      int64        `json:"bytes"`
+	Corruption []corruption `json:"damage"`
+	Lost       *lossReport  `json:"would_be_lost"`
+	Advice     string       `json:"advice,omitempty"` // when it is damaged, and nothing can be given up
+	TornBytes  int64        `json:"torn_bytes"`
+	Unfinished []string     `json:"unfinished"`
+	Notes      []string     `json:"notes"`
 }
 
-type damage struct {
+type corruption struct {
 	File   string `json:"file"`
 	Byte   int64  `json:"byte"`
 	Detail string `json:"detail"`
 }
 
 // lost is what accept-loss discards.
-type lost struct {
+type lossReport struct {
 	From    int64       `json:"first_offset"` // the log start if no record is lost
 	Records int64       `json:"records_at_least"`
 	Ranges  []lostRange `json:"ranges"`
@@ -136,9 +136,9 @@ type lostRange struct {
 	ToEnd   bool  `json:"to_end"` // unreadable entries at the end may hold more than Records
 }
 
-func lostOf(loss raftlog.Loss) lost {
+func newLossReport(loss raftlog.Loss) lossReport {
 	kept := loss.Kept()
-	l := lost{From: int64(loss.First()), Records: loss.Records(), Ranges: []lostRange{}, Begin: int64(kept.First), End: int64(kept.Next)}
+	l := lossReport{From: int64(loss.First()), Records: loss.Records(), Ranges: []lostRange{}, Begin: int64(kept.First), End: int64(kept.Next)}
 	if loss.Head.Len() > 0 {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Head.First), Records: loss.Head.Len()})
 	}
@@ -149,10 +149,10 @@ func lostOf(loss raftlog.Loss) lost {
 }
 
 // String lists the lost ranges.
-func (l lost) String() string {
+func (l lossReport) String() string {
 	var ranges []string
 	for _, r := range l.Ranges {
-		if records := cli.Count(r.Records, "record"); r.ToEnd {
+		if records := cli.FormatCount(r.Records, "record"); r.ToEnd {
 			ranges = append(ranges, fmt.Sprintf("offset %d to the end of the log (at least %s)", r.From, records))
 		} else if r.Records == 1 {
 			ranges = append(ranges, fmt.Sprintf("offset %d", r.From))
@@ -172,10 +172,10 @@ func describeOffsets(begin, end int64) string {
 }
 
 // checkedOf makes of what the node found what is printed.
-func checkedOf(dir string, found node.Inspection) checked {
-	c := checked{
-		Directory: dir, Cluster: found.Cluster, Damage: append([]string{}, found.Problems...), Notes: append([]string{}, found.Warnings...),
-		Partitions: []checkedPartition{},
+func newCheckReport(dir string, found node.Inspection) checkReport {
+	c := checkReport{
+		Directory: dir, Cluster: found.Cluster, Corruption: append([]string{}, found.Problems...), Notes: append([]string{}, found.Warnings...),
+		Partitions: []partitionReport{},
 	}
 	for _, g := range found.Groups {
 		switch {
@@ -188,53 +188,53 @@ func checkedOf(dir string, found node.Inspection) checked {
 			}
 			continue
 		}
-		c.Partitions = append(c.Partitions, checkedPartitionOf(g, found.MultiNode))
+		c.Partitions = append(c.Partitions, newPartitionReport(g, found.MultiNode))
 	}
-	c.Sound = c.verdict() == nil
+	c.Sound = c.err() == nil
 	if !c.Sound && found.MultiNode {
-		c.Notes = append(c.Notes, neverAlone)
+		c.Notes = append(c.Notes, restoreWarning)
 	}
 	return c
 }
 
-func checkedPartitionOf(g node.GroupInspection, severalNodes bool) checkedPartition {
-	p := checkedPartition{
+func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport {
+	p := partitionReport{
 		Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.OpenError,
-		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Damage: []damage{}, TornBytes: g.TornBytes,
+		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Corruption: []corruption{}, TornBytes: g.TornBytes,
 		Unfinished: append([]string{}, g.Unfinished...), Notes: append([]string{}, g.Warnings...),
 	}
 	for _, f := range g.Findings {
-		p.Damage = append(p.Damage, damage{f.File, f.Position, f.Detail})
+		p.Corruption = append(p.Corruption, corruption{f.File, f.Position, f.Detail})
 	}
 	if g.Salvageable {
-		p.Lost = new(lostOf(g.Loss))
+		p.Lost = new(newLossReport(g.Loss))
 	} else if !p.Sound {
-		p.Advice = advice(g.Replicas, severalNodes)
+		p.Advice = advice(g.Replicas, multiNode)
 	}
 	return p
 }
 
-const neverAlone = "never restore one node of a cluster from a backup: it would forget its votes and what it has acknowledged"
+const restoreWarning = "never restore one node of a cluster from a backup: it would forget its votes and what it has acknowledged"
 
 // advice is what is left to do for a damaged partition of which nothing can be given up.
-func advice(replicas int, severalNodes bool) string {
+func advice(replicas int, multiNode bool) string {
 	switch {
 	case replicas > 2:
 		return "leave it as it is and start the node: the other replicas go on while they are a majority; repair from them is not built yet"
 	case replicas == 2:
 		return "the other replica has the records, but is no majority without this one; repair from it is not built yet"
-	case severalNodes:
+	case multiNode:
 		return "it cannot go on without what is damaged: delete the topic, or restore all nodes together"
 	}
 	return "it cannot go on without what is damaged: restore a backup"
 }
 
-func (p checkedPartition) name() string { return fmt.Sprintf("%s/%d", p.Topic, p.Partition) }
+func (p partitionReport) name() string { return fmt.Sprintf("%s/%d", p.Topic, p.Partition) }
 
 // String is what a person reads.
-func (c checked) String() string {
+func (c checkReport) String() string {
 	var b strings.Builder
-	for _, d := range c.Damage {
+	for _, d := range c.Corruption {
 		fmt.Fprintf(&b, "DAMAGED, no broker can start: %s\n", d)
 	}
 	for _, n := range c.Notes {
@@ -247,11 +247,11 @@ func (c checked) String() string {
 }
 
 // String is what a person reads.
-func (p checkedPartition) String() string {
+func (p partitionReport) String() string {
 	var b strings.Builder
 	state := "sound"
 	switch {
-	case !p.Opens && len(p.Damage) > 0: // which says why
+	case !p.Opens && len(p.Corruption) > 0: // which says why
 		state = "DAMAGED, cannot be opened"
 	case !p.Opens:
 		state = "DAMAGED, cannot be opened: " + p.WhyNot
@@ -260,8 +260,8 @@ func (p checkedPartition) String() string {
 	}
 	fmt.Fprintf(&b, "%s: %s\n", p.name(), state)
 	offsets := describeOffsets(p.Begin, p.End)
-	fmt.Fprintf(&b, "    %s; %s in %s, %s\n", offsets, cli.Count(p.Bytes, "byte"), cli.Count(int64(p.Segments), "segment"), p.Directory)
-	for _, d := range p.Damage {
+	fmt.Fprintf(&b, "    %s; %s in %s, %s\n", offsets, cli.FormatCount(p.Bytes, "byte"), cli.FormatCount(int64(p.Segments), "segment"), p.Directory)
+	for _, d := range p.Corruption {
 		fmt.Fprintf(&b, "    damage: %s, byte %d: %s\n", d.File, d.Byte, d.Detail)
 	}
 	switch {
@@ -284,18 +284,18 @@ func (p checkedPartition) String() string {
 }
 
 // verdict is an error when something is damaged.
-func (c checked) verdict() error {
-	damaged := 0
+func (c checkReport) err() error {
+	corrupt := 0
 	for _, p := range c.Partitions {
 		if !p.Sound {
-			damaged++
+			corrupt++
 		}
 	}
 	switch {
-	case len(c.Damage) > 0:
+	case len(c.Corruption) > 0:
 		return fmt.Errorf("%w: no broker can start on %s", node.ErrCorrupt, c.Directory)
-	case damaged > 0:
-		return fmt.Errorf("%w: %d of %d partitions", node.ErrCorrupt, damaged, len(c.Partitions))
+	case corrupt > 0:
+		return fmt.Errorf("%w: %d of %d partitions", node.ErrCorrupt, corrupt, len(c.Partitions))
 	}
 	return nil
 }

@@ -12,26 +12,26 @@ import (
 
 // lookedAt is a file system that knows how much of the logs in it was read, for whoever watches a long check. Some of them are
 // read twice, which counts once.
-type lookedAt struct {
+type progressFS struct {
 	vfs.FS
-	whole int64 // bytes of all logs
+	total int64 // bytes of all logs
 
-	mu  sync.Mutex
-	far map[string]int64 // how far each log was read
-	sum int64            // of far
+	mu     sync.Mutex
+	readTo map[string]int64 // how far each log was read
+	read   int64            // of far
 }
 
 // isLog tells whether a file can be long.
 func isLog(name string) bool { return filepath.Ext(name) == ".log" }
 
-func lookAt(inner vfs.FS, dir string) *lookedAt {
-	l := &lookedAt{FS: inner, far: make(map[string]int64)}
+func newProgressFS(inner vfs.FS, dir string) *progressFS {
+	l := &progressFS{FS: inner, readTo: make(map[string]int64)}
 	_ = filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || !isLog(name) {
 			return nil // the check itself will say what is wrong
 		}
-		if about, err := entry.Info(); err == nil {
-			l.whole += about.Size()
+		if info, err := entry.Info(); err == nil {
+			l.total += info.Size()
 		}
 		return nil
 	})
@@ -39,33 +39,33 @@ func lookAt(inner vfs.FS, dir string) *lookedAt {
 }
 
 // progress is a text for cli.Env.Watch.
-func (l *lookedAt) progress(took time.Duration) string {
+func (l *progressFS) progress(took time.Duration) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return cli.Flow(l.sum, took) + cli.Share(l.sum, l.whole, took)
+	return cli.FormatThroughput(l.read, took) + cli.FormatProgress(l.read, l.total, took)
 }
 
-func (l *lookedAt) Open(name string) (vfs.File, error) {
+func (l *progressFS) Open(name string) (vfs.File, error) {
 	f, err := l.FS.Open(name)
 	if err != nil || !isLog(name) {
 		return f, err
 	}
-	return &lookedAtFile{f, l, name}, nil
+	return &progressFile{f, l, name}, nil
 }
 
-type lookedAtFile struct {
+type progressFile struct {
 	vfs.File
-	in   *lookedAt
-	name string
+	owner *progressFS
+	name  string
 }
 
-func (f *lookedAtFile) ReadAt(p []byte, off int64) (int, error) {
+func (f *progressFile) ReadAt(p []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(p, off)
-	f.in.mu.Lock()
-	defer f.in.mu.Unlock()
-	if further := off + int64(n) - f.in.far[f.name]; further > 0 {
-		f.in.far[f.name] += further
-		f.in.sum += further
+	f.owner.mu.Lock()
+	defer f.owner.mu.Unlock()
+	if added := off + int64(n) - f.owner.readTo[f.name]; added > 0 {
+		f.owner.readTo[f.name] += added
+		f.owner.read += added
 	}
 	return n, err
 }

@@ -29,7 +29,7 @@ import (
 const producerID = 77
 
 // store stores a batch of one record, and returns the answer.
-func store(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceResult {
+func produceOne(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceResult {
 	t.Helper()
 	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(id, 0, sequence, []byte(value)).Bytes())
 	if err != nil {
@@ -39,16 +39,16 @@ func store(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.Pr
 }
 
 // dataWith makes a data directory with a topic of two partitions, and four records in the first.
-func dataWith(t *testing.T) (dir string, topic rawclient.Topic) {
+func newDataDir(t *testing.T) (dir string, topic rawclient.Topic) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
-	serving(t, dir, func(c *rawclient.Client, _ string) {
+	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		var err error
 		if topic, err = c.CreateTopic("payments", 2); err != nil {
 			t.Fatal(err)
 		}
 		for i := range batch.Sequence(4) {
-			if a := store(t, c, topic, producerID, i, fmt.Sprintf("the record %d", i)); a.Code != 0 {
+			if a := produceOne(t, c, topic, producerID, i, fmt.Sprintf("the record %d", i)); a.Code != 0 {
 				t.Fatalf("error code %d", a.Code)
 			}
 		}
@@ -57,7 +57,7 @@ func dataWith(t *testing.T) (dir string, topic rawclient.Topic) {
 }
 
 // spoil changes a byte of a record that is stored somewhere below dir, and returns the file.
-func spoil(t *testing.T, dir, record string) (file string) {
+func corruptRecord(t *testing.T, dir, record string) (file string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -96,8 +96,8 @@ func fingerprint(t *testing.T, dir string) [sha256.Size]byte {
 	return [sha256.Size]byte(sum.Sum(nil))
 }
 
-func TestCheckData(t *testing.T) {
-	dir, _ := dataWith(t)
+func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
+	dir, _ := newDataDir(t)
 	before := fingerprint(t, dir)
 	var out bytes.Buffer
 	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
@@ -112,11 +112,11 @@ func TestCheckData(t *testing.T) {
 		t.Error("the check changed something")
 	}
 
-	file := spoil(t, dir, "the record 2")
+	file := corruptRecord(t, dir, "the record 2")
 	before = fingerprint(t, dir)
 	out.Reset()
 	err := checkData(cli.Env{Out: &out}, dir, false)
-	if code := exitCode(failed(err)); code != exitDamage || !strings.Contains(fmt.Sprint(err), "1 of 2 partitions") {
+	if code := exitCode(failed(err)); code != exitCorrupt || !strings.Contains(fmt.Sprint(err), "1 of 2 partitions") {
 		t.Errorf("damage ends with code %d, %v", code, err)
 	}
 	for _, want := range []string{
@@ -131,12 +131,12 @@ func TestCheckData(t *testing.T) {
 	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, node.ErrCorrupt) {
 		t.Errorf("damage as JSON: %v", err)
 	}
-	var c checked
+	var c checkReport
 	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
 		t.Fatal(err)
 	}
 	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound ||
-		!reflect.DeepEqual(c.Partitions[0].Lost, &lost{2, 2, []lostRange{{2, 2, true}}, 0, 2}) || c.Partitions[0].Damage[0].File != file {
+		!reflect.DeepEqual(c.Partitions[0].Lost, &lossReport{2, 2, []lostRange{{2, 2, true}}, 0, 2}) || c.Partitions[0].Corruption[0].File != file {
 		t.Errorf("printed is %s", out.String())
 	}
 	if fingerprint(t, dir) != before {
@@ -145,7 +145,7 @@ func TestCheckData(t *testing.T) {
 }
 
 // What cannot be checked is not touched.
-func TestCheckDataRefuses(t *testing.T) {
+func TestCheckDataRejectsMissingOrLockedDirectory(t *testing.T) {
 	nothing := t.TempDir()
 	for _, dir := range []string{nothing, filepath.Join(nothing, "missing")} {
 		if err := checkData(cli.Env{Out: io.Discard}, dir, false); err == nil || exitCode(failed(err)) != exitFailure {
@@ -156,7 +156,7 @@ func TestCheckDataRefuses(t *testing.T) {
 		t.Errorf("the check left %v, %v", list, err)
 	}
 	dir := filepath.Join(t.TempDir(), "data")
-	serving(t, dir, func(c *rawclient.Client, _ string) {
+	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		if _, err := c.CreateTopic("payments", 1); err != nil { // the broker is ready then
 			t.Fatal(err)
 		}
@@ -170,32 +170,32 @@ func TestCheckDataRefuses(t *testing.T) {
 }
 
 // Damage of what the whole node needs is told as such, and nothing else can be done about it.
-func TestCheckDataOfDamagedNode(t *testing.T) {
-	dir, _ := dataWith(t)
-	file := spoil(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
+func TestCorruptMetadataIsReportedAndNotRepairable(t *testing.T) {
+	dir, _ := newDataDir(t)
+	file := corruptRecord(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitDamage {
+	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitCorrupt {
 		t.Errorf("%v", err)
 	}
 	if !strings.Contains(out.String(), "DAMAGED, no broker can start: ") || !strings.Contains(out.String(), file) {
 		t.Errorf("printed is\n%s", out.String())
 	}
-	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", "lose payments/0 from 0", false); exitCode(failed(err)) != exitDamage {
+	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", "lose payments/0 from 0", false); exitCode(failed(err)) != exitCorrupt {
 		t.Errorf("accept-loss: %v", err)
 	}
 }
 
 // One node of several is never told to go back to a backup, and does not miss the partitions of the others.
-func TestCheckDataOfOneNodeOfThree(t *testing.T) {
-	members := three(t)
+func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
+	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	client, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
-	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	client, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
+	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	if _, err := admin.CreateTopic(ctx, 3, 1, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
-	await(ctx, t, admin, led)
+	awaitMetadata(ctx, t, admin, allPartitionsLed)
 	if _, err := admin.CreateTopic(ctx, 1, 3, map[string]*string{"min.insync.replicas": new("3")}, "payments"); err != nil {
 		t.Fatal(err)
 	}
@@ -205,12 +205,12 @@ func TestCheckDataOfOneNodeOfThree(t *testing.T) {
 		}
 	}
 	for _, m := range members {
-		m.end(t)
+		m.shutdown(t)
 	}
 	dir := members[0].o.data
-	spoil(t, dir, "the first record")
+	corruptRecord(t, dir, "the first record")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrCorrupt) || !strings.Contains(out.String(), neverAlone) {
+	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrCorrupt) || !strings.Contains(out.String(), restoreWarning) {
 		t.Errorf("%v, printed is\n%s", err, &out)
 	}
 	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
@@ -220,9 +220,9 @@ func TestCheckDataOfOneNodeOfThree(t *testing.T) {
 	}
 }
 
-func TestAcceptLoss(t *testing.T) {
-	dir, topic := dataWith(t)
-	spoil(t, dir, "the record 2")
+func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
+	dir, topic := newDataDir(t)
+	corruptRecord(t, dir, "the record 2")
 	before := fingerprint(t, dir)
 	const words = "lose payments/0 from 2"
 	for _, c := range []struct {
@@ -258,8 +258,8 @@ func TestAcceptLoss(t *testing.T) {
 	if err := checkData(cli.Env{Out: io.Discard}, dir, false); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
-	serving(t, dir, func(c *rawclient.Client, _ string) {
-		const stranger = 78
+	withBroker(t, dir, func(c *rawclient.Client, _ string) {
+		const unknownProducer = 78
 		for _, step := range []struct {
 			what     string
 			id       batch.ProducerID
@@ -269,10 +269,10 @@ func TestAcceptLoss(t *testing.T) {
 		}{
 			{"a batch that is left, again", producerID, 1, 0, 1},
 			{"a batch behind the lost ones", producerID, 4, 45, -1},
-			{"a producer of which nothing is known, anywhere", stranger, 100, 0, 2},
+			{"a producer of which nothing is known, anywhere", unknownProducer, 100, 0, 2},
 			{"a batch that is lost, again", producerID, 2, 0, 3},
 		} {
-			if a := store(t, c, topic, step.id, step.sequence, fmt.Sprintf("the record %d", step.sequence)); a.Code != step.code || a.Base != step.base {
+			if a := produceOne(t, c, topic, step.id, step.sequence, fmt.Sprintf("the record %d", step.sequence)); a.Code != step.code || a.Base != step.base {
 				t.Errorf("%s: code %d, offset %d, want %d, %d", step.what, a.Code, a.Base, step.code, step.base)
 			}
 		}
@@ -288,24 +288,24 @@ func TestAcceptLoss(t *testing.T) {
 }
 
 // Damage in an old segment is met by whoever reads it, not by a start. Giving it up costs the old records only.
-func TestOldDamage(t *testing.T) {
+func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	var topic rawclient.Topic
 	const records, segmentBytes = 20, "log.segment.bytes=65536"
-	serving(t, dir, func(c *rawclient.Client, _ string) {
+	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		var err error
 		if topic, err = c.CreateTopic("payments", 1); err != nil {
 			t.Fatal(err)
 		}
 		for i := range batch.Sequence(records) {
-			if a := store(t, c, topic, producerID, i, fmt.Sprintf("the record %d. ", i)+strings.Repeat("x", 20_000)); a.Code != 0 {
+			if a := produceOne(t, c, topic, producerID, i, fmt.Sprintf("the record %d. ", i)+strings.Repeat("x", 20_000)); a.Code != 0 {
 				t.Fatalf("error code %d", a.Code)
 			}
 		}
 	}, segmentBytes)
-	spoil(t, dir, "the record 1. ")
+	corruptRecord(t, dir, "the record 1. ")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitDamage {
+	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitCorrupt {
 		t.Errorf("%v", err)
 	}
 	c, err := inspect(cli.Env{}, dir)
@@ -322,7 +322,7 @@ func TestOldDamage(t *testing.T) {
 	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
 		t.Errorf("afterwards: %v\n%s", err, out.String())
 	}
-	serving(t, dir, func(c *rawclient.Client, _ string) {
+	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		begin, end, err := c.Offsets(topic, 0)
 		if err != nil || int64(begin) != p.Lost.From+p.Lost.Records || end != records {
 			t.Errorf("the partition has offsets %d to %d, %v; lost are %v", begin, end, err, p.Lost)
@@ -330,36 +330,36 @@ func TestOldDamage(t *testing.T) {
 		if log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0); err != nil || len(log) != int(end-begin) {
 			t.Errorf("%d batches can be read, %v", len(log), err)
 		}
-		if a := store(t, c, topic, producerID, records, "goes on"); a.Code != 0 || a.Base != records {
+		if a := produceOne(t, c, topic, producerID, records, "goes on"); a.Code != 0 || a.Base != records {
 			t.Errorf("the next batch: code %d, offset %d", a.Code, a.Base)
 		}
 	}, segmentBytes)
 }
 
 // Whoever watches a check sees how much of the logs was read, at the end all.
-func TestCheckProgress(t *testing.T) {
+func TestCheckDataProgressReachesTotal(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	serving(t, dir, func(c *rawclient.Client, _ string) {
+	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		topic, err := c.CreateTopic("payments", 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		store(t, c, topic, producerID, 0, strings.Repeat("x", 100_000))
+		produceOne(t, c, topic, producerID, 0, strings.Repeat("x", 100_000))
 	})
-	surroundings, err := storage()
+	nodeEnv, err := offlineEnv()
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := lookAt(surroundings.FS, dir)
-	surroundings.FS = files
+	files := newProgressFS(nodeEnv.FS, dir)
+	nodeEnv.FS = files
 	if got := files.progress(time.Second); got != "0 bytes, 0 bytes/s" {
 		t.Errorf("before: %s", got)
 	}
-	if _, err := node.Inspect(surroundings, dir); err != nil {
+	if _, err := node.Inspect(nodeEnv, dir); err != nil {
 		t.Fatal(err)
 	}
-	if got := files.progress(time.Second); files.sum != files.whole || files.whole < 100_000 || !strings.HasSuffix(got, ", 100 %, 0 s left") {
-		t.Errorf("afterwards: %s, %d of %d bytes", got, files.sum, files.whole)
+	if got := files.progress(time.Second); files.read != files.total || files.total < 100_000 || !strings.HasSuffix(got, ", 100 %, 0 s left") {
+		t.Errorf("afterwards: %s, %d of %d bytes", got, files.read, files.total)
 	}
 }
 

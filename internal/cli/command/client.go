@@ -52,11 +52,11 @@ func (promptWriter) Write(text []byte) (int, error) {
 
 // fileSize is the size of a regular file, as opposed to a terminal, a pipe or a device.
 func fileSize(f *os.File) (bytes int64, regular bool) {
-	about, err := f.Stat()
-	if err != nil || !about.Mode().IsRegular() {
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() {
 		return 0, false
 	}
-	return about.Size(), true
+	return info.Size(), true
 }
 
 // isTerminal tells whether a file is a terminal: of all files only a terminal has a window.
@@ -77,7 +77,7 @@ func jsonFlag(cmd *cobra.Command, to *bool, usage string) {
 }
 
 // printJSON is what --json means to a command that lists or describes.
-const printJSON = "print JSON, one object a line"
+const jsonUsage = "print JSON, one object a line"
 
 // delimiterFlag adds -D.
 func delimiterFlag(cmd *cobra.Command, to *string, usage string) {
@@ -91,14 +91,14 @@ func topicFlags(cmd *cobra.Command, partitionUsage string) (read func(args []str
 	number := cmd.Flags().Int32P("partition", "p", 0, partitionUsage)
 	return func(args []string) (brokers []string, topic string, partition int32, err error) {
 		if partition, err = partitionFlag(cmd, "partition", *number, 0, cli.AnyPartition); err == nil {
-			brokers, err = parsed("--bootstrap", *given, cli.ParseBrokers)
+			brokers, err = parseFlag("--bootstrap", *given, cli.ParseBrokers)
 		}
 		return brokers, args[0], partition, err
 	}
 }
 
 // parsed reads the value of a flag; a mistake in it names the flag.
-func parsed[From, To any](flag string, text From, parse func(From) (To, error)) (To, error) {
+func parseFlag[From, To any](flag string, text From, parse func(From) (To, error)) (To, error) {
 	v, err := parse(text)
 	if err != nil {
 		err = fmt.Errorf("%s: %w", flag, err)
@@ -119,7 +119,7 @@ func partitionFlag(cmd *cobra.Command, name string, value, lowest, none int32) (
 }
 
 // apart is an error when a flag was given together with one of others.
-func apart(cmd *cobra.Command, name string, others ...string) error {
+func exclusiveFlags(cmd *cobra.Command, name string, others ...string) error {
 	for _, other := range others {
 		if cmd.Flags().Changed(name) && cmd.Flags().Changed(other) {
 			return fmt.Errorf("--%s and --%s do not go together: leave out one", name, other)
@@ -129,7 +129,7 @@ func apart(cmd *cobra.Command, name string, others ...string) error {
 }
 
 // one accepts exactly one argument, which what names.
-func one(what string) cobra.PositionalArgs {
+func exactlyOne(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 1 && args[0] != "" {
 			return nil

@@ -35,7 +35,7 @@ func (m *member) start(t *testing.T) {
 	go func() { m.ended <- serve(ctx, m.o) }()
 }
 
-func (m *member) end(t *testing.T) {
+func (m *member) shutdown(t *testing.T) {
 	t.Helper()
 	m.stop()
 	if err := <-m.ended; err != nil {
@@ -44,7 +44,7 @@ func (m *member) end(t *testing.T) {
 }
 
 // three starts three brokers that found a cluster.
-func three(t *testing.T) []*member {
+func startCluster(t *testing.T) []*member {
 	t.Helper()
 	addresses := make([]string, 9)
 	for i := range addresses {
@@ -59,7 +59,7 @@ func three(t *testing.T) []*member {
 	}
 	var members []*member
 	for i := range 3 {
-		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.check((&config.Config{}).Source)
+		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.validate((&config.Config{}).Source)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,7 @@ func three(t *testing.T) []*member {
 	return members
 }
 
-func franz(t *testing.T, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
+func newClient(t *testing.T, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
 	t.Helper()
 	client, err := kgo.NewClient(append(opts, kgo.MetadataMinAge(50*time.Millisecond), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	if err != nil {
@@ -83,7 +83,7 @@ func franz(t *testing.T, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
 }
 
 // await asks for the metadata until it is as wanted: brokers hear of each other and of leaders a moment later.
-func await(ctx context.Context, t *testing.T, admin *kadm.Client, wanted func(kadm.Metadata) bool) kadm.Metadata {
+func awaitMetadata(ctx context.Context, t *testing.T, admin *kadm.Client, wanted func(kadm.Metadata) bool) kadm.Metadata {
 	t.Helper()
 	for {
 		m, err := admin.Metadata(ctx)
@@ -99,7 +99,7 @@ func await(ctx context.Context, t *testing.T, admin *kadm.Client, wanted func(ka
 }
 
 // led tells whether each partition of a topic of three has a leader.
-func led(m kadm.Metadata) bool {
+func allPartitionsLed(m kadm.Metadata) bool {
 	for _, p := range m.Topics["t"].Partitions {
 		if p.Err != nil {
 			return false
@@ -110,15 +110,15 @@ func led(m kadm.Metadata) bool {
 
 // Three brokers are one cluster to its clients: any of them tells of everything and takes every request, each record is
 // stored once, and a broker that stops is missed by nobody.
-func TestThreeBrokers(t *testing.T) {
-	members := three(t)
+func TestClusterServesThroughBrokerRestart(t *testing.T) {
+	members := startCluster(t)
 	seeds := []string{members[0].o.listen, members[1].o.listen, members[2].o.listen}
-	client, admin := franz(t, kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic("t"))
+	client, admin := newClient(t, kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic("t"))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, seed := range seeds {
-		_, one := franz(t, kgo.SeedBrokers(seed))
-		await(ctx, t, one, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+		_, one := newClient(t, kgo.SeedBrokers(seed))
+		awaitMetadata(ctx, t, one, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	}
 	value := "2"
 	created, err := admin.CreateTopics(ctx, 3, -1, map[string]*string{"min.insync.replicas": &value}, "t")
@@ -126,8 +126,8 @@ func TestThreeBrokers(t *testing.T) {
 		t.Fatalf("created %+v, %v", created, err)
 	}
 	for i, seed := range seeds {
-		_, one := franz(t, kgo.SeedBrokers(seed))
-		got := await(ctx, t, one, led)
+		_, one := newClient(t, kgo.SeedBrokers(seed))
+		got := awaitMetadata(ctx, t, one, allPartitionsLed)
 		if rack := got.Brokers[i].Rack; rack == nil || *rack != fmt.Sprint("r", i) {
 			t.Errorf("broker %d: %+v", i, got.Brokers)
 		}
@@ -146,7 +146,7 @@ func TestThreeBrokers(t *testing.T) {
 		}
 	}
 	produce(0)
-	members[1].end(t)
+	members[1].shutdown(t)
 	produce(30) // two of three are enough
 	members[1].start(t)
 	produce(60)
@@ -174,14 +174,14 @@ func TestThreeBrokers(t *testing.T) {
 	}
 	wantConsumed(t, ctx, seeds[1])
 	for _, m := range members {
-		m.end(t)
+		m.shutdown(t)
 	}
 }
 
 // wantConsumed wants the values from 0 to 119, each once and in order in its partition.
 func wantConsumed(t *testing.T, ctx context.Context, seed string) {
 	t.Helper()
-	consumer, _ := franz(t, kgo.SeedBrokers(seed), kgo.ConsumeTopics("t"))
+	consumer, _ := newClient(t, kgo.SeedBrokers(seed), kgo.ConsumeTopics("t"))
 	got := make([][]string, 3)
 	for n := 0; n < 120; {
 		fetches := consumer.PollFetches(ctx)
@@ -206,12 +206,12 @@ func wantConsumed(t *testing.T, ctx context.Context, seed string) {
 
 // The second half of five batches in flight meets a leader that hands over, and all five are sent again to the next one: each
 // is there once, at the offset that was answered.
-func TestRetriesAtTheNextLeader(t *testing.T) {
-	members := three(t)
+func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
+	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, admin := franz(t, kgo.SeedBrokers(members[0].o.listen, members[1].o.listen, members[2].o.listen))
-	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen, members[1].o.listen, members[2].o.listen))
+	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	if created, err := admin.CreateTopics(ctx, 1, 3, nil, "t"); err != nil || created["t"].Err != nil {
 		t.Fatalf("created %+v, %v", created, err)
 	}
@@ -221,7 +221,7 @@ func TestRetriesAtTheNextLeader(t *testing.T) {
 			return ok && p.Err == nil && p.Leader != other
 		}
 	}
-	old := await(ctx, t, admin, leads(-1)).Topics["t"].Partitions[0].Leader
+	old := awaitMetadata(ctx, t, admin, leads(-1)).Topics["t"].Partitions[0].Leader
 	c := dial(t, members[old-1].o.listen, members[old-1].ended)
 	id, _, err := c.InitProducerID()
 	if err != nil {
@@ -240,12 +240,12 @@ func TestRetriesAtTheNextLeader(t *testing.T) {
 	}
 	var codes []int16
 	for i := range batches {
-		answer, err := c.ReceiveProduce()
+		response, err := c.ReceiveProduce()
 		if err != nil {
 			break // closed: the outcome is not known
 		}
-		if codes = append(codes, answer.Code); answer.Code == 0 && answer.Base != batch.Offset(i) || !slices.Contains([]int16{0, 6, 7, 20}, answer.Code) {
-			t.Errorf("batch %d: code %d, offset %d", i, answer.Code, answer.Base)
+		if codes = append(codes, response.Code); response.Code == 0 && response.Base != batch.Offset(i) || !slices.Contains([]int16{0, 6, 7, 20}, response.Code) {
+			t.Errorf("batch %d: code %d, offset %d", i, response.Code, response.Base)
 		}
 		if i == 1 {
 			members[old-1].stop()
@@ -254,14 +254,14 @@ func TestRetriesAtTheNextLeader(t *testing.T) {
 	if len(codes) < 2 || codes[0] != 0 || codes[1] != 0 {
 		t.Fatalf("codes %v", codes)
 	}
-	members[old-1].end(t)
-	_, others := franz(t, kgo.SeedBrokers(members[old%3].o.listen))
-	next := await(ctx, t, others, leads(old)).Topics["t"].Partitions[0].Leader
+	members[old-1].shutdown(t)
+	_, others := newClient(t, kgo.SeedBrokers(members[old%3].o.listen))
+	next := awaitMetadata(ctx, t, others, leads(old)).Topics["t"].Partitions[0].Leader
 	c = dial(t, members[next-1].o.listen, members[next-1].ended)
 	for range 2 {
 		for i, b := range batches {
-			if answer, err := c.Produce(rawclient.ProduceVersion, topic, 0, b); err != nil || answer.Code != 0 || answer.Base != batch.Offset(i) {
-				t.Errorf("batch %d again: %+v, %v", i, answer, err)
+			if response, err := c.Produce(rawclient.ProduceVersion, topic, 0, b); err != nil || response.Code != 0 || response.Base != batch.Offset(i) {
+				t.Errorf("batch %d again: %+v, %v", i, response, err)
 			}
 		}
 	}
@@ -271,22 +271,22 @@ func TestRetriesAtTheNextLeader(t *testing.T) {
 	// A node that reaches no majority still gives producer ids, fresh ones, and says 6 or waits with the rest.
 	for _, m := range members {
 		if m != members[old-1] && m != members[next-1] {
-			m.end(t)
+			m.shutdown(t)
 		}
 	}
 	if fresh, _, err := c.InitProducerID(); err != nil || fresh == id {
 		t.Errorf("the id of a producer at a node alone: %d, %v", fresh, err)
 	}
-	members[next-1].end(t)
+	members[next-1].shutdown(t)
 }
 
 // A node is ready while it reaches a majority, and again when that is back.
-func TestReadyWithAMajority(t *testing.T) {
-	members := three(t)
+func TestReadinessFollowsQuorum(t *testing.T) {
+	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
-	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
+	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	becomes := func(want int) {
 		t.Helper()
 		for {
@@ -301,18 +301,18 @@ func TestReadyWithAMajority(t *testing.T) {
 			}
 		}
 	}
-	members[2].end(t)
+	members[2].shutdown(t)
 	becomes(http.StatusOK)
-	members[1].end(t)
+	members[1].shutdown(t)
 	becomes(http.StatusServiceUnavailable)
 	members[1].start(t)
 	becomes(http.StatusOK)
-	members[1].end(t)
-	members[0].end(t)
+	members[1].shutdown(t)
+	members[0].shutdown(t)
 }
 
 // One founder alone waits for the others, and can be stopped meanwhile; with another list it is refused.
-func TestFounderThatWaits(t *testing.T) {
+func TestWaitingFounderStopsAndRejectsOtherFounders(t *testing.T) {
 	address, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)

@@ -14,11 +14,11 @@ import (
 
 // completeTopic completes the one argument of a command: a topic. completeGroup does so for a group.
 var (
-	completeTopic = alone(completeTopics)
-	completeGroup = alone(completeGroups)
+	completeTopic = firstArgOnly(completeTopics)
+	completeGroup = firstArgOnly(completeGroups)
 )
 
-func alone(complete cobra.CompletionFunc) cobra.CompletionFunc {
+func firstArgOnly(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -29,16 +29,16 @@ func alone(complete cobra.CompletionFunc) cobra.CompletionFunc {
 
 // completeTopics completes any number of topics, each named once.
 func completeTopics(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return others(cmd, args, cli.TopicNames), cobra.ShellCompDirectiveNoFileComp
+	return fetchNames(cmd, args, cli.TopicNames), cobra.ShellCompDirectiveNoFileComp
 }
 
 // completeGroups completes any number of groups, each named once.
 func completeGroups(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return others(cmd, args, cli.GroupNames), cobra.ShellCompDirectiveNoFileComp
+	return fetchNames(cmd, args, cli.GroupNames), cobra.ShellCompDirectiveNoFileComp
 }
 
 // others asks the brokers for names, and leaves out those that were typed already.
-func others(cmd *cobra.Command, typed []string, ask func(context.Context, []string) []string) []string {
+func fetchNames(cmd *cobra.Command, typed []string, ask func(context.Context, []string) []string) []string {
 	brokers, err := cli.ParseBrokers(cmd.Flag("bootstrap").Value.String())
 	if err != nil {
 		return nil
@@ -53,11 +53,11 @@ func completeProperty(*cobra.Command, []string, string) ([]string, cobra.ShellCo
 
 // completeSetting has a flag complete the names of those settings that can have another value than their default, with end
 // behind them.
-func completeSetting(cmd *cobra.Command, flag string, settings []settings.Setting, end string) {
+func completeSetting(cmd *cobra.Command, flag string, settings []settings.Setting, suffix string) {
 	var names []string
 	for _, s := range settings {
 		if s.Effective() {
-			names = append(names, s.Name+end)
+			names = append(names, s.Name+suffix)
 		}
 	}
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveNoSpace))

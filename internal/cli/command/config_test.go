@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-func configurationDocument(t *testing.T) string {
+func readConfigDoc(t *testing.T) string {
 	t.Helper()
 	document, err := os.ReadFile("../../../docs/configuration.md")
 	if err != nil {
@@ -24,8 +24,8 @@ func configurationDocument(t *testing.T) string {
 }
 
 // TestConfigurationDocument: docs/configuration.md has each flag of serve with its default, and no other.
-func TestConfigurationDocument(t *testing.T) {
-	document := configurationDocument(t)
+func TestConfigDocListsServeFlags(t *testing.T) {
+	document := readConfigDoc(t)
 	flags := serveCommand().Flags()
 	written := map[string]bool{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)(?: [A-Z:=]+)?` \\| (.*?) \\|").FindAllStringSubmatch(document, -1) {
@@ -57,7 +57,7 @@ func TestConfigurationDocument(t *testing.T) {
 }
 
 // TestSettingsDocument: docs/configuration.md has the tables of settings, word for word.
-func TestSettingsDocument(t *testing.T) {
+func TestConfigDocMatchesSettingsTable(t *testing.T) {
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
 		ofTopic[s.Fallback] = s.Name
@@ -88,7 +88,7 @@ func TestSettingsDocument(t *testing.T) {
 		"| setting | default | allowed | while it runs | meaning |\n|---|---|---|---|---|\n": effective.String(),
 		"| why | settings |\n|---|---|\n": fixed.String(),
 	} {
-		_, table, _ := strings.Cut(configurationDocument(t), head)
+		_, table, _ := strings.Cut(readConfigDoc(t), head)
 		table, _, _ = strings.Cut(table, "\n\n")
 		if table+"\n" != want {
 			t.Errorf("docs/configuration.md has\n%s\nthe table of settings is\n%s", table, want)
@@ -100,7 +100,7 @@ func TestSettingsDocument(t *testing.T) {
 }
 
 // A bound that another package has as well is the same there.
-func TestSettingBounds(t *testing.T) {
+func TestNumPartitionsLimitMatchesMetadata(t *testing.T) {
 	for _, s := range settings.Supported() {
 		if s.Name == "num.partitions" && s.Max != metadata.PartitionsPerTopicMax {
 			t.Errorf("%s goes up to %d, a topic to %d partitions", s.Name, s.Max, metadata.PartitionsPerTopicMax)
@@ -109,7 +109,7 @@ func TestSettingBounds(t *testing.T) {
 }
 
 // The configuration is shown as it results from all places, and nothing is started.
-func TestConfigurationIsShown(t *testing.T) {
+func TestCheckConfigPrintsSourcesAndStartsNothing(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "oncemq.toml")
 	if err := os.WriteFile(file, []byte("data = '"+filepath.Join(dir, "data")+"'\nlog-level = 'debug'\n[broker]\nnum.partitions = 3\n"), 0o600); err != nil {

@@ -92,7 +92,7 @@ func consumeCommand() *cobra.Command {
   # copy a topic with its settings, partitions and timestamps
   oncemq topic create copy --like payments
   oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`,
-		Args:              one("topic"),
+		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
@@ -106,10 +106,10 @@ func consumeCommand() *cobra.Command {
 	flags.StringVarP(&format, "format", "f", "", "`FORMAT` of a record")
 	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; \\t and the like are understood")
 	delimiterFlag(cmd, &delimiter, "print `DELIMITER` behind each value")
-	jsonFlag(cmd, &asJSON, printJSON)
+	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Topic = args[0]
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		if err := checkGroup(); err != nil {
@@ -147,25 +147,25 @@ func groupFlag(cmd *cobra.Command, to *string) (check func() error) {
 		if cmd.Flags().Changed("group") && *to == "" {
 			return errors.New("--group: a group needs a name")
 		}
-		return apart(cmd, "group", "partition")
+		return exclusiveFlags(cmd, "group", "partition")
 	}
 }
 
 // consumeFormat is the format that the flags ask for together.
 func consumeFormat(cmd *cobra.Command, format, separator, delimiter string, asJSON bool) (*recordfmt.Format, error) {
-	if err := errors.Join(apart(cmd, "json", "format", "key-separator", "delimiter"), apart(cmd, "format", "key-separator", "delimiter")); err != nil {
+	if err := errors.Join(exclusiveFlags(cmd, "json", "format", "key-separator", "delimiter"), exclusiveFlags(cmd, "format", "key-separator", "delimiter")); err != nil {
 		return nil, err
 	}
 	switch {
 	case asJSON:
 		return recordfmt.JSON(), nil
 	case cmd.Flags().Changed("format"):
-		return parsed("--format", format, recordfmt.ParseFormat)
+		return parseFlag("--format", format, recordfmt.ParseFormat)
 	}
-	behind, err := parsed("--delimiter", delimiter, recordfmt.Unescape)
+	terminator, err := parseFlag("--delimiter", delimiter, recordfmt.Unescape)
 	if err != nil || !cmd.Flags().Changed("key-separator") {
-		return recordfmt.Values(nil, behind), err
+		return recordfmt.Values(nil, terminator), err
 	}
-	between, err := parsed("--key-separator", separator, recordfmt.ParseSeparator)
-	return recordfmt.Values(between, behind), err
+	between, err := parseFlag("--key-separator", separator, recordfmt.ParseSeparator)
+	return recordfmt.Values(between, terminator), err
 }

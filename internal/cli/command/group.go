@@ -20,7 +20,7 @@ of them. The group commits how far it is in each, and when a consumer stops, who
 partitions goes on from there. "oncemq consume TOPIC --group GROUP" is such a consumer.
 
 One that was killed counts as a member until its session timeout is over: 45 s with most clients.`,
-		Args: subcommand,
+		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(groupListCommand(), groupDescribeCommand(), groupResetCommand(), groupDeleteCommand())
@@ -49,12 +49,12 @@ func groupListCommand() *cobra.Command {
 	cmd.Flags().StringSliceVar(&states, "state", nil, "only groups in `STATE[,...]`")
 	cmd.Flag("state").DefValue = "" // it would be printed as []
 	completeWord(cmd, "state", cli.GroupStates...)
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if o.States, err = parsed("--state", states, cli.ParseGroupStates); err != nil {
+		if o.States, err = parseFlag("--state", states, cli.ParseGroupStates); err != nil {
 			return err
 		}
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.ListGroups(cmd.Context(), environment(), o))
@@ -81,15 +81,15 @@ null in JSON.
 		Example: `  oncemq group describe billing
   # how far each group is behind
   oncemq group describe --json | jq -r '"\(.group) \(.lag)"'`,
-		Args: func(_ *cobra.Command, args []string) error { return eachOnce("group", args) },
+		Args: func(_ *cobra.Command, args []string) error { return rejectDuplicates("group", args) },
 
 		ValidArgsFunction: completeGroups,
 	}
 	brokers := brokersFlag(cmd)
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.DescribeGroups(cmd.Context(), environment(), o))
@@ -128,7 +128,7 @@ consumers that join it later begin there.
   oncemq group reset billing --all-topics --to s@-1h --execute
   # skip one record of payments/0
   oncemq group reset billing --topic payments:0 --shift 1 --execute`,
-		Args:              one("group"),
+		Args:              exactlyOne("group"),
 		ValidArgsFunction: completeGroup,
 	}
 	flags := cmd.Flags()
@@ -138,16 +138,16 @@ consumers that join it later begin there.
 	flags.StringVar(&to, "to", "", "`OFFSET` to go on from: beginning, end, N, -N or s@TIME")
 	flags.Int64Var(&o.Shift, "shift", 0, "skip `N` records from the committed offset, or go back by -N")
 	flags.BoolVar(&o.Execute, "execute", false, "do it")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Group = args[0]
-		if err := errors.Join(apart(cmd, "topic", "all-topics"), apart(cmd, "to", "shift")); err != nil {
+		if err := errors.Join(exclusiveFlags(cmd, "topic", "all-topics"), exclusiveFlags(cmd, "to", "shift")); err != nil {
 			return err
 		}
 		if len(topics) == 0 && !allTopics {
 			return errors.New("say with --topic TOPIC what to reset, or --all-topics")
 		}
-		if o.Topics, err = parsed("--topic", topics, cli.ParseTopicPartitions); err != nil {
+		if o.Topics, err = parseFlag("--topic", topics, cli.ParseTopicPartitions); err != nil {
 			return err
 		}
 		switch {
@@ -158,7 +158,7 @@ consumers that join it later begin there.
 		case o.Shift == 0:
 			return errors.New("say with --to OFFSET where to go on, or with --shift N how far from there")
 		}
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.ResetGroup(cmd.Context(), environment(), o))
@@ -186,7 +186,7 @@ With --topic the group stays, and only its offsets in those topics are deleted.
   oncemq group delete billing --topic payments
   # in a script that may run again
   oncemq group delete billing --if-exists`,
-		Args:              names("group"),
+		Args:              atLeastOne("group"),
 		ValidArgsFunction: completeGroups,
 	}
 	flags := cmd.Flags()
@@ -194,20 +194,20 @@ With --topic the group stays, and only its offsets in those topics are deleted.
 	yesFlag(cmd, &o.Yes)
 	groupTopicFlag(cmd, &topics, "delete only offsets in `TOPIC[:PARTITION,...]`; may be repeated")
 	flags.BoolVar(&o.IfExists, "if-exists", false, "a group that does not exist is no error")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		if len(topics) == 0 {
 			return failed(cli.DeleteGroups(cmd.Context(), environment(), o))
 		}
-		if err := errors.Join(apart(cmd, "topic", "if-exists"), one("group")(cmd, args)); err != nil {
+		if err := errors.Join(exclusiveFlags(cmd, "topic", "if-exists"), exactlyOne("group")(cmd, args)); err != nil {
 			return err
 		}
 		offsets := cli.DeleteOffsetsOptions{Brokers: o.Brokers, Group: args[0], Yes: o.Yes, JSON: o.JSON}
-		if offsets.Topics, err = parsed("--topic", topics, cli.ParseTopicPartitions); err != nil {
+		if offsets.Topics, err = parseFlag("--topic", topics, cli.ParseTopicPartitions); err != nil {
 			return err
 		}
 		return failed(cli.DeleteOffsets(cmd.Context(), environment(), offsets))

@@ -14,13 +14,13 @@ type logOptions struct{ format, level string }
 var logFormats, logLevels = []string{"text", "json"}, []string{"debug", "info", "warn", "error"}
 
 // check finds mistakes. place is where the value of a flag was told.
-func (o logOptions) check(place func(flag string) string) error {
+func (o logOptions) validate(source func(flag string) string) error {
 	for _, f := range []struct {
 		flag, value string
 		allowed     []string
 	}{{"log-format", o.format, logFormats}, {"log-level", o.level, logLevels}} {
 		if !slices.Contains(f.allowed, f.value) {
-			return fmt.Errorf("%s: one of %s is wanted, %q came", place(f.flag), strings.Join(f.allowed, ", "), f.value)
+			return fmt.Errorf("%s: one of %s is wanted, %q came", source(f.flag), strings.Join(f.allowed, ", "), f.value)
 		}
 	}
 	return nil

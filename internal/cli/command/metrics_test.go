@@ -23,29 +23,29 @@ import (
 // get asks the console of a broker.
 func get(t *testing.T, url string) (status int, body string) {
 	t.Helper()
-	answer, err := http.Get(url)
+	response, err := http.Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	content, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	content, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer.StatusCode, string(content)
+	return response.StatusCode, string(content)
 }
 
 // TestMetrics: a broker that has stored, recognised and refused something tells so, and docs/metrics.md has each of its metrics
 // word for word, and no other.
-func TestMetrics(t *testing.T) {
-	console, err := brokerproc.FreeAddr()
+func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
+	httpAddr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	servingWith(t, serveOptions{data: t.TempDir(), http: console, profiles: true}, func(c *rawclient.Client, _ string) {
-		produceEachWay(t, c)
+	withBrokerOptions(t, serveOptions{data: t.TempDir(), http: httpAddr, pprof: true}, func(c *rawclient.Client, _ string) {
+		produceStoredDuplicateAndGap(t, c)
 		commitOffset(t, c)
-		_, text := get(t, "http://"+console+"/metrics")
+		_, text := get(t, "http://"+httpAddr+"/metrics")
 		for _, want := range []string{
 			`oncemq_batches_total{cause="first_contact",verdict="stored"} 1`,
 			`oncemq_batches_total{cause="next_in_sequence",verdict="stored"} 0`,
@@ -82,20 +82,20 @@ func TestMetrics(t *testing.T) {
 		if t.Failed() {
 			t.Log(text)
 		}
-		checkMetricsDocument(t, text)
-		if status, body := get(t, "http://"+console+"/debug/pprof/goroutine?debug=1"); status != http.StatusOK || !strings.Contains(body, "goroutine profile") {
+		checkMetricsDoc(t, text)
+		if status, body := get(t, "http://"+httpAddr+"/debug/pprof/goroutine?debug=1"); status != http.StatusOK || !strings.Contains(body, "goroutine profile") {
 			t.Errorf("profiles: %d, %s", status, body)
 		}
 	}, "offsets.topic.num.partitions=1")
 }
 
 // A coordinator tells the lag where it has a replica, be it a follower, and nowhere else.
-func TestLagInACluster(t *testing.T) {
-	members := three(t)
+func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
+	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	client, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
-	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	client, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
+	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	if _, err := admin.CreateTopic(ctx, 3, 2, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
@@ -106,8 +106,8 @@ func TestLagInACluster(t *testing.T) {
 		}
 		offsets.AddOffset("t", i%3, 1, -1)
 	}
-	await(ctx, t, admin, func(kadm.Metadata) bool { return admin.CommitAllOffsets(ctx, "g", offsets) == nil })
-	await(ctx, t, admin, func(kadm.Metadata) bool {
+	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool { return admin.CommitAllOffsets(ctx, "g", offsets) == nil })
+	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool {
 		var lags []string
 		for _, m := range members {
 			_, text := get(t, "http://"+m.o.http+"/metrics")
@@ -118,12 +118,12 @@ func TestLagInACluster(t *testing.T) {
 		return slices.Equal(lags, []string{"3", "3"}) // each node has two of the three partitions
 	})
 	for _, m := range members {
-		m.end(t)
+		m.shutdown(t)
 	}
 }
 
 // produceEachWay stores a batch in the second of the three partitions of a topic t, sends it again, leaves one out, and reads it.
-func produceEachWay(t *testing.T, c *rawclient.Client) {
+func produceStoredDuplicateAndGap(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	topic, err := c.CreateTopic("t", 3)
 	if err != nil {
@@ -171,7 +171,7 @@ func commitOffset(t *testing.T, c *rawclient.Client) {
 
 // checkMetricsDocument holds docs/metrics.md against what a broker says. The metrics of the Go client are described there as
 // a whole.
-func checkMetricsDocument(t *testing.T, text string) {
+func checkMetricsDoc(t *testing.T, text string) {
 	t.Helper()
 	kinds, labels := map[string]string{}, map[string][]string{}
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllStringSubmatch(text, -1) {

@@ -21,33 +21,33 @@ type peerOptions struct {
 
 // check finds mistakes that can be seen from here, and returns the options with advertise set: the entry of this node among
 // the founders. place is where the value of a flag was told.
-func (o peerOptions) check(place func(flag string) string) (peerOptions, error) {
+func (o peerOptions) validate(source func(flag string) string) (peerOptions, error) {
 	switch {
 	case o.listen == "" && o.advertise == "" && o.founders == nil: // an empty list is a mistake
 		return o, nil
 	case o.listen == "":
-		return o, fmt.Errorf("%s: say where the other nodes can connect, as HOST:PORT", place("peer-listen"))
+		return o, fmt.Errorf("%s: say where the other nodes can connect, as HOST:PORT", source("peer-listen"))
 	case len(o.founders) == 0:
-		return o, fmt.Errorf("%s: name the nodes that found the cluster, this one among them, as HOST:PORT,HOST:PORT,HOST:PORT", place("founders"))
+		return o, fmt.Errorf("%s: name the nodes that found the cluster, this one among them, as HOST:PORT,HOST:PORT,HOST:PORT", source("founders"))
 	}
 	if _, port, err := broker.SplitAddress(o.listen); err != nil {
-		return o, fmt.Errorf("%s: %w", place("peer-listen"), err)
+		return o, fmt.Errorf("%s: %w", source("peer-listen"), err)
 	} else if port == 0 {
-		return o, fmt.Errorf("%s: %q has port 0, and the other nodes could not know which one it is", place("peer-listen"), o.listen)
+		return o, fmt.Errorf("%s: %q has port 0, and the other nodes could not know which one it is", source("peer-listen"), o.listen)
 	}
 	o.founders = slices.Clone(o.founders)
 	for i, founder := range o.founders { // "a:1, b:1" is a list that people write
 		o.founders[i] = strings.TrimSpace(founder)
 	}
 	if len(o.founders) > foundersMax {
-		return o, fmt.Errorf("%s: %d nodes, at most %d can found a cluster", place("founders"), len(o.founders), foundersMax)
+		return o, fmt.Errorf("%s: %d nodes, at most %d can found a cluster", source("founders"), len(o.founders), foundersMax)
 	}
 	for i, founder := range o.founders {
-		if err := checkPeer(founder); err != nil {
-			return o, fmt.Errorf("%s: %w", place("founders"), err)
+		if err := validatePeerAddress(founder); err != nil {
+			return o, fmt.Errorf("%s: %w", source("founders"), err)
 		}
 		if slices.Contains(o.founders[:i], founder) {
-			return o, fmt.Errorf("%s: %s is named twice", place("founders"), founder)
+			return o, fmt.Errorf("%s: %s is named twice", source("founders"), founder)
 		}
 	}
 	flag := "peer-advertise"
@@ -56,13 +56,13 @@ func (o peerOptions) check(place func(flag string) string) (peerOptions, error) 
 	}
 	if !slices.Contains(o.founders, o.advertise) {
 		return o, fmt.Errorf("%s: %s, which %s says is this node, is not among %s (--peer-advertise says which one it is)",
-			place("founders"), o.advertise, place(flag), strings.Join(o.founders, ","))
+			source("founders"), o.advertise, source(flag), strings.Join(o.founders, ","))
 	}
 	return o, nil
 }
 
 // checkPeer says why other nodes could not connect to an address.
-func checkPeer(address string) error {
+func validatePeerAddress(address string) error {
 	host, port, err := broker.SplitAddress(address)
 	switch {
 	case err != nil:

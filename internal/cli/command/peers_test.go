@@ -10,8 +10,8 @@ import (
 )
 
 // A service manager learns from the exit code that another start does not help.
-func TestExitCodesOfFounders(t *testing.T) {
-	for err, want := range map[error]int{bootstrap.ErrFounders: exitUsage, bootstrap.ErrEmptied: exitDamage} {
+func TestBootstrapErrorsMapToExitCodes(t *testing.T) {
+	for err, want := range map[error]int{bootstrap.ErrFounders: exitUsage, bootstrap.ErrEmptied: exitCorrupt} {
 		if got := exitCode(failed(fmt.Errorf("open: %w", err))); got != want {
 			t.Errorf("%v: exit code %d, want %d", err, got, want)
 		}
@@ -19,7 +19,7 @@ func TestExitCodesOfFounders(t *testing.T) {
 }
 
 // What cannot become a cluster is a mistake in the flags, found before anything is made, with a word on what is right.
-func TestPeerFlags(t *testing.T) {
+func TestInvalidPeerFlagsAreUsageErrors(t *testing.T) {
 	const three = "--founders a:9192,b:9192,c:9192"
 	for flags, want := range map[string]string{
 		"--peer-listen a:9192":                                         "--founders: name the nodes",
@@ -56,7 +56,7 @@ func TestPeerFlags(t *testing.T) {
 	}
 }
 
-func TestOwnEntryAmongTheFounders(t *testing.T) {
+func TestPeerAdvertiseResolvesToFounderEntry(t *testing.T) {
 	three := []string{"a:9192", "[::1]:9192", "10.0.0.3:9192"}
 	for _, x := range []struct {
 		o    peerOptions
@@ -70,7 +70,7 @@ func TestOwnEntryAmongTheFounders(t *testing.T) {
 		{peerOptions{listen: "a:9192", founders: three[:1]}, "a:9192"},
 		{peerOptions{listen: "a:9192", founders: []string{"b:9192", " a:9192 "}}, "a:9192"},
 	} {
-		if o, err := x.o.check((&config.Config{}).Source); err != nil || o.advertise != x.want {
+		if o, err := x.o.validate((&config.Config{}).Source); err != nil || o.advertise != x.want {
 			t.Errorf("%+v: %q, %v", x.o, o.advertise, err)
 		}
 	}

@@ -73,7 +73,7 @@ func produceCommand() *cobra.Command {
   # a tombstone
   echo 'invoice-1:' | oncemq produce payments -K : -Z
   seq 100000 | oncemq produce payments -z zstd -X linger.ms=50`,
-		Args:              one("topic"),
+		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
@@ -99,18 +99,18 @@ func produceCommand() *cobra.Command {
 			return err
 		}
 		if cmd.Flags().Changed("key-separator") {
-			if o.Input.Separator, err = parsed("--key-separator", separator, recordfmt.ParseSeparator); err != nil {
+			if o.Input.Separator, err = parseFlag("--key-separator", separator, recordfmt.ParseSeparator); err != nil {
 				return err
 			}
 		}
 		if cmd.Flags().Changed("key") {
 			o.Input.Key = []byte(key)
 		}
-		if o.Delimiter, err = parsed("--delimiter", delimiter, recordfmt.Unescape); err != nil {
+		if o.Delimiter, err = parseFlag("--delimiter", delimiter, recordfmt.Unescape); err != nil {
 			return err
 		}
 		for _, text := range headers {
-			h, err := parsed("--header", text, recordfmt.ParseHeader)
+			h, err := parseFlag("--header", text, recordfmt.ParseHeader)
 			if err != nil {
 				return err
 			}
@@ -132,8 +132,8 @@ func checkInputFlags(cmd *cobra.Command, input recordfmt.Input) error {
 	if input.KeepPartition && !input.JSON {
 		return errors.New("--keep-partitions requires --json")
 	}
-	return cmp.Or(apart(cmd, "json", "key-separator", "key", "null", "delimiter"),
-		apart(cmd, "key", "key-separator"), apart(cmd, "keep-partitions", "partition"))
+	return cmp.Or(exclusiveFlags(cmd, "json", "key-separator", "key", "null", "delimiter"),
+		exclusiveFlags(cmd, "key", "key-separator"), exclusiveFlags(cmd, "keep-partitions", "partition"))
 }
 
 func produce(cmd *cobra.Command, file string, o cli.ProduceOptions) error {
@@ -150,7 +150,7 @@ func produce(cmd *cobra.Command, file string, o cli.ProduceOptions) error {
 	// When nobody reads what -v prints any more, the records that are on their way must still be delivered: the write
 	// then fails, instead of the signal ending the process.
 	signal.Ignore(syscall.SIGPIPE)
-	giveUp, cancel := secondSignal(cmd.Context())
+	abort, cancel := secondSignal(cmd.Context())
 	defer cancel()
-	return cli.Produce(cmd.Context(), giveUp, env, o)
+	return cli.Produce(cmd.Context(), abort, env, o)
 }

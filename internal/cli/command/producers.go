@@ -25,11 +25,11 @@ Another broker than OnceMQ does not tell the batches.
 ` + clientHelp,
 		Example: `  oncemq producers payments
   oncemq producers payments -p 0 --json | jq 'select(.idle_ms > 3600000) | .producer_id'`,
-		Args:              one("topic"),
+		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	topicOf := topicFlags(cmd, "of partition `N` (default: all)")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Brokers, o.Topic, o.Partition, err = topicOf(args); err != nil {
 			return err

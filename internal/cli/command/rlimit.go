@@ -14,7 +14,7 @@ const filesPerPartition = 2
 // divideFiles makes the shares, so that neither a crowd of connections nor of topics can use up what the other needs:
 // without a free descriptor a new partition or segment ends the process. A quarter is for connections, five eighths for the
 // data directory (four of them for what partitions have open at least), and the rest for everything else.
-func divideFiles() (broker.FileShares, error) {
+func fileShares() (broker.FileShares, error) {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return broker.FileShares{}, fmt.Errorf("ask how many files may be open: %w", err)

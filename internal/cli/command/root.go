@@ -28,7 +28,7 @@ const (
 	exitUsage   = 2
 	exitInUse   = 3
 	exitNewer   = 4
-	exitDamage  = 5
+	exitCorrupt = 5
 	// exitInterrupted is what a shell reports of a process that Ctrl-C ended.
 	exitInterrupted = 130
 )
@@ -36,13 +36,13 @@ const (
 // Main runs the command line args, which exclude the program name, and returns the exit code. It
 // installs handlers for SIGINT and SIGTERM.
 func Main(args []string) int {
-	signalled, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	signaled, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	// A second signal ends the process at once. Its default action is back before the command hears of the first: else the command
 	// says that it stops, somebody sends the second one, and that is still caught, and dropped.
-	context.AfterFunc(signalled, func() {
+	context.AfterFunc(signaled, func() {
 		restore()
-		cancel(context.Cause(signalled))
+		cancel(context.Cause(signaled))
 	})
 	return run(ctx, args)
 }
@@ -68,14 +68,14 @@ acknowledged record is never lost. Any Kafka client can use it.
   oncemq topic create payments   creates a topic
   oncemq produce payments        sends lines as records
   oncemq consume payments        prints them`,
-		Version:       binary(),
+		Version:       versionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		Args:          subcommand,
+		Args:          rejectUnknownCommand,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.SetFlagErrorFunc(flagFault)
+	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(serveCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
 		checkDataCommand(), acceptLossCommand(), versionCommand())
 	useDecimalFlags(root)
@@ -83,7 +83,7 @@ acknowledged record is never lost. Any Kafka client can use it.
 }
 
 // subcommand refuses what is no command of cmd, which does nothing by itself.
-func subcommand(cmd *cobra.Command, args []string) error {
+func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
@@ -103,7 +103,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 }
 
 // flagFault takes the Go out of what is said of a wrong flag.
-func flagFault(cmd *cobra.Command, err error) error {
+func flagError(cmd *cobra.Command, err error) error {
 	text, _, _ := strings.Cut(err.Error(), ": strconv.")
 	return fmt.Errorf("%s (`%s --help` tells more)", text, cmd.CommandPath())
 }
@@ -128,7 +128,7 @@ func exitCode(err error) int {
 	case errors.Is(err, node.ErrNewerFormat):
 		return exitNewer
 	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster):
-		return exitDamage
+		return exitCorrupt
 	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage
 	default:

@@ -25,7 +25,7 @@ type serveOptions struct {
 	clusterID                           string
 	peers                               peerOptions
 	log                                 logOptions
-	profiles                            bool
+	pprof                               bool
 	settings                            map[string]string // by name, checked
 }
 
@@ -90,20 +90,20 @@ func serveCommand() *cobra.Command {
   oncemq serve --set log.retention.hours=720 --set message.max.bytes=4194304`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			told, err := config.Load(cmd.Flags(), os.Environ(), readConfiguration)
+			cfg, err := config.Load(cmd.Flags(), os.Environ(), readConfigFile)
 			if err != nil {
 				return err
 			}
-			if err := o.take(told); err != nil {
+			if err := o.applyConfig(cfg); err != nil {
 				return err
 			}
 			switch {
 			case check && asJSON:
-				return failed(cli.PrintJSON(cmd.OutOrStdout(), told.Values()...))
+				return failed(cli.PrintJSON(cmd.OutOrStdout(), cfg.Values()...))
 			case asJSON:
 				return errors.New("--json goes with --check-config; for a log in JSON there is --log-format json")
 			case check:
-				_, err := fmt.Fprint(cmd.OutOrStdout(), told)
+				_, err := fmt.Fprint(cmd.OutOrStdout(), cfg)
 				return failed(err)
 			}
 			return failed(serve(cmd.Context(), o))
@@ -115,7 +115,7 @@ func serveCommand() *cobra.Command {
 	flags.StringVar(&o.listen, "listen", "127.0.0.1:9092", "address for Kafka clients to connect to")
 	flags.StringVar(&o.advertise, "advertise", "", "address that clients are told to connect to (default: --listen, with this machine's name in place of a wildcard)")
 	flags.StringVar(&o.http, "http", "127.0.0.1:9644", "address for /livez, /readyz and /metrics")
-	flags.BoolVar(&o.profiles, "pprof", false, "serve profiles of the process on --http, under /debug/pprof/")
+	flags.BoolVar(&o.pprof, "pprof", false, "serve profiles of the process on --http, under /debug/pprof/")
 	flags.StringVar(&o.peers.listen, "peer-listen", "", "address for the other nodes of the cluster to connect to")
 	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "this node's entry among the founders (default: --peer-listen)")
 	flags.StringSliceVar(&o.peers.founders, "founders", nil, "the nodes that found the cluster, this one among them, `HOST:PORT[,...]`; the same on all")
@@ -125,7 +125,7 @@ func serveCommand() *cobra.Command {
 	flags.StringArray(config.SetFlag, nil, "a broker setting, `NAME=VALUE`; may be repeated")
 	flags.String(config.FileFlag, "", "TOML `FILE` with what neither a flag nor an environment variable says")
 	flags.BoolVar(&check, config.CheckFlag, false, "print the whole configuration and where each value comes from, and start nothing")
-	jsonFlag(cmd, &asJSON, "with --check-config: "+printJSON)
+	jsonFlag(cmd, &asJSON, "with --check-config: "+jsonUsage)
 	completeSetting(cmd, config.SetFlag, settings.Brokers(), "=")
 	completeWord(cmd, "log-format", "text", "json")
 	completeWord(cmd, "log-level", "debug", "info", "warn", "error")
@@ -133,30 +133,30 @@ func serveCommand() *cobra.Command {
 }
 
 // configurationBytesMax bounds the file of --config.
-const configurationBytesMax = 1 << 20
+const configFileBytesMax = 1 << 20
 
-func readConfiguration(name string) ([]byte, error) {
+func readConfigFile(name string) ([]byte, error) {
 	file, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, configurationBytesMax+1))
-	if err == nil && len(content) > configurationBytesMax {
-		err = fmt.Errorf("%s has more than %d bytes", name, configurationBytesMax)
+	content, err := io.ReadAll(io.LimitReader(file, configFileBytesMax+1))
+	if err == nil && len(content) > configFileBytesMax {
+		err = fmt.Errorf("%s has more than %d bytes", name, configFileBytesMax)
 	}
 	return content, err
 }
 
 // take finds mistakes in what was told, before anything is touched, and takes over what the flags do not hold.
-func (o *serveOptions) take(told *config.Config) (err error) {
-	if err := o.check(told.Source); err != nil {
+func (o *serveOptions) applyConfig(told *config.Config) (err error) {
+	if err := o.validate(told.Source); err != nil {
 		return err
 	}
-	if o.peers, err = o.peers.check(told.Source); err != nil {
+	if o.peers, err = o.peers.validate(told.Source); err != nil {
 		return err
 	}
-	if err := o.log.check(told.Source); err != nil {
+	if err := o.log.validate(told.Source); err != nil {
 		return err
 	}
 	o.settings, err = told.Settings()
@@ -164,7 +164,7 @@ func (o *serveOptions) take(told *config.Config) (err error) {
 }
 
 // check finds mistakes in the flags. place is where the value of a flag was told.
-func (o *serveOptions) check(place func(flag string) string) error {
+func (o *serveOptions) validate(source func(flag string) string) error {
 	for _, f := range []struct{ flag, address string }{
 		{"listen", o.listen}, {"http", o.http}, {"advertise", o.advertise},
 	} {
@@ -176,38 +176,38 @@ func (o *serveOptions) check(place func(flag string) string) error {
 			err = metadata.CheckHost(host)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", place(f.flag), err)
+			return fmt.Errorf("%s: %w", source(f.flag), err)
 		}
 	}
 	if err := metadata.CheckRack(o.rack); err != nil {
-		return fmt.Errorf("%s: %w", place("rack"), err)
+		return fmt.Errorf("%s: %w", source("rack"), err)
 	}
 	if o.clusterID != "" {
 		if err := bootstrap.CheckClusterID(o.clusterID); err != nil {
-			return fmt.Errorf("%s: %w", place("cluster-id"), err)
+			return fmt.Errorf("%s: %w", source("cluster-id"), err)
 		}
 	}
 	if o.data == "" {
-		return fmt.Errorf("%s: no directory", place("data"))
+		return fmt.Errorf("%s: no directory", source("data"))
 	}
 	return nil
 }
 
 // serve runs a broker until ctx ends.
 func serve(ctx context.Context, o serveOptions) error {
-	defer keepHeapFloor()()
+	defer keepHeapBallast()()
 	logger := o.log.logger(os.Stderr)
-	files, err := divideFiles()
+	files, err := fileShares()
 	if err != nil {
 		return err
 	}
-	warnOfConnections(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
+	warnIfConnectionsCapped(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
 	b, err := broker.Start(ctx, broker.Config{
 		Dir: o.data, ClusterID: o.clusterID, Rack: o.rack,
-		Listen: o.listen, Advertise: o.advertise, HTTP: o.http, Pprof: o.profiles,
+		Listen: o.listen, Advertise: o.advertise, HTTP: o.http, Pprof: o.pprof,
 		Founders: o.peers.founders, PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
-		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: dieOf(logger),
+		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: exitOnFatal(logger),
 	})
 	if errors.Is(err, context.Canceled) {
 		logger.Info("stopped before it was ready", "reason", err)
@@ -240,16 +240,16 @@ func nameListenFlag(err error) error {
 }
 
 // warnOfConnections says when fewer connections are possible than somebody has asked for.
-func warnOfConnections(asked, possible int, logger *slog.Logger) {
-	if possible < asked && asked != settings.Defaults().Connections {
-		logger.Warn("max.connections is lowered: the process may open too few files (ulimit -n)", "max.connections", possible)
+func warnIfConnectionsCapped(configured, limit int, logger *slog.Logger) {
+	if limit < configured && configured != settings.Defaults().Connections {
+		logger.Warn("max.connections is lowered: the process may open too few files (ulimit -n)", "max.connections", limit)
 	}
 }
 
 // dieOf returns what ends the process when a write or sync has failed. What is on disk is unknown then, and only reading
 // it back at the next start can tell; anything that this process did or said from here on could be wrong. So it could when
 // another process runs as this node.
-func dieOf(logger *slog.Logger) func(error) {
+func exitOnFatal(logger *slog.Logger) func(error) {
 	return func(err error) {
 		if errors.Is(err, node.ErrSuperseded) {
 			logger.Error("the process ends, since another one runs as this node: start only one of them, with the data directory that is not the copy",

@@ -18,7 +18,7 @@ import (
 
 // A signal that comes before the broker is ready ends it with 0 as well: a service manager that changes its mind sees
 // no failure. A failure stays one.
-func TestStopBeforeReady(t *testing.T) {
+func TestStopBeforeReadySucceeds(t *testing.T) {
 	o := serveOptions{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -36,13 +36,13 @@ func TestStopBeforeReady(t *testing.T) {
 }
 
 // What clients could never be told is a mistake in the flags, found before anything is made.
-func TestAdvertisedAddressIsChecked(t *testing.T) {
+func TestAdvertisedAddressIsValidated(t *testing.T) {
 	for address, ok := range map[string]bool{
 		"broker1.example.com:9092": true, "[::1]:9092": true, ":9092": true, "0.0.0.0:0": true, "localhost:0": true,
 		"two words:9092": false, "münchen:9092": false, strings.Repeat("n", 256) + ":9092": false, "tab\t:1": false,
 	} {
 		o := serveOptions{data: "data", listen: "127.0.0.1:0", http: "127.0.0.1:0", advertise: address}
-		if err := o.check((&config.Config{}).Source); (err == nil) != ok {
+		if err := o.validate((&config.Config{}).Source); (err == nil) != ok {
 			t.Errorf("--advertise %q: %v", address, err)
 		}
 	}
@@ -56,13 +56,13 @@ func mustNotExist(t *testing.T, path string) {
 }
 
 // serving runs a broker on a directory while do runs.
-func serving(t *testing.T, dir string, do func(c *rawclient.Client, addr string), assignments ...string) {
+func withBroker(t *testing.T, dir string, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
-	servingWith(t, serveOptions{data: dir, http: "127.0.0.1:0"}, do, assignments...)
+	withBrokerOptions(t, serveOptions{data: dir, http: "127.0.0.1:0"}, do, assignments...)
 }
 
 // servingWith runs a broker with options while do runs; where it listens is not one of them.
-func servingWith(t *testing.T, o serveOptions, do func(c *rawclient.Client, addr string), assignments ...string) {
+func withBrokerOptions(t *testing.T, o serveOptions, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
 	settings, err := settings.ParseMap(append(assignments, "disk.reserve.bytes=4096")) // the directory is compared as a whole
 	if err != nil {
@@ -102,7 +102,7 @@ func dial(t *testing.T, addr string, ended <-chan error) *rawclient.Client {
 }
 
 // A port that is taken is told by the flag that names another.
-func TestPortIsTaken(t *testing.T) {
+func TestPortInUseErrorNamesFlag(t *testing.T) {
 	held, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -2,8 +2,8 @@ package command
 
 import "testing"
 
-func TestDivideFiles(t *testing.T) {
-	files, err := divideFiles()
+func TestFileSharesCoverPartitions(t *testing.T) {
+	files, err := fileShares()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -12,7 +12,7 @@ func TestDivideFiles(t *testing.T) {
 	}
 }
 
-func TestSetIsChecked(t *testing.T) {
+func TestInvalidSetFlagIsUsageError(t *testing.T) {
 	for _, args := range [][]string{
 		{"--set", "num.partitions"}, {"--set", "num.partitions=0"}, {"--set", "no.such.setting=1"}, {"--set", "num.partitions=1", "--set", "num.partitions=1"},
 	} {

@@ -10,7 +10,7 @@ import (
 
 // The second signal comes as soon as the first has done its work, as when somebody leans on Ctrl-C: it ends the second
 // context, and never the process. Around it stands what main does with the first.
-func TestSecondSignalAtOnce(t *testing.T) {
+func TestImmediateSecondSignalIsCaught(t *testing.T) {
 	for range 500 {
 		first, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 		context.AfterFunc(first, stop)

@@ -13,14 +13,14 @@ import (
 
 // A node whose cluster has no majority stops at once: there is nobody to hand over to, and a request that waits for a majority
 // is answered with a timeout first.
-func TestStopWithoutAMajority(t *testing.T) {
-	members := three(t)
+func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
+	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, admin := franz(t, kgo.SeedBrokers(members[0].o.listen))
-	await(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
-	members[1].end(t)
-	members[2].end(t)
+	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
+	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	members[1].shutdown(t)
+	members[2].shutdown(t)
 	waiting, other := dial(t, members[0].o.listen, members[0].ended), dial(t, members[0].o.listen, members[0].ended)
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.Version, create.TimeoutMillis = 5, 60_000
@@ -44,7 +44,7 @@ func TestStopWithoutAMajority(t *testing.T) {
 	if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {
 		t.Errorf("the request that waits is answered with %d", code)
 	}
-	members[0].end(t)
+	members[0].shutdown(t)
 	if took := time.Since(began); took > 3*time.Second {
 		t.Errorf("stopped after %v", took)
 	}

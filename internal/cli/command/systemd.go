@@ -14,7 +14,7 @@ func systemdNotifier(logger *slog.Logger) func(ready bool) {
 		if ready {
 			state = "READY=1"
 		}
-		if err := notifyManager(state); err != nil {
+		if err := notifySystemd(state); err != nil {
 			logger.Warn("failed to notify the service manager", "state", state, "error", err)
 		}
 	}
@@ -22,7 +22,7 @@ func systemdNotifier(logger *slog.Logger) func(ready bool) {
 
 // notifyManager tells the service manager a state, as systemd wants it of a unit with Type=notify. Without one that listens it
 // does nothing.
-func notifyManager(state string) error {
+func notifySystemd(state string) error {
 	address := os.Getenv("NOTIFY_SOCKET")
 	if address == "" {
 		return nil

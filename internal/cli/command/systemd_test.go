@@ -9,7 +9,7 @@ import (
 )
 
 // systemd hears when the broker is ready, and when it stops.
-func TestSystemdIsTold(t *testing.T) {
+func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	address := filepath.Join(t.TempDir(), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: address, Net: "unixgram"})
 	if err != nil {
@@ -25,6 +25,6 @@ func TestSystemdIsTold(t *testing.T) {
 			t.Errorf("%q, %v, want %q", message[:n], err, want)
 		}
 	}
-	serving(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })
+	withBroker(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })
 	hear("STOPPING=1")
 }

@@ -19,7 +19,7 @@ func topicCommand() *cobra.Command {
 		Long: `A topic is a named log in one or more partitions. Each partition is a log of its own, with
 offsets from 0 on: what must stay in order goes into one partition, which records with the
 same key do. Choose the number of partitions for the consumers that shall share the work.`,
-		Args: subcommand,
+		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(topicCreateCommand(), topicListCommand(), topicDescribeCommand(), topicAlterCommand(), topicTrimCommand(), topicDeleteCommand())
@@ -54,7 +54,7 @@ an existing topic, but no records. The other flags override them.
   oncemq topic create archive --like payments --config retention.ms=-1
   # would it work?
   oncemq topic create orders --replication-factor 1 --config min.insync.replicas=1 --dry-run`,
-		Args:              one("topic"),
+		Args:              exactlyOne("topic"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	flags := cmd.Flags()
@@ -69,7 +69,7 @@ an existing topic, but no records. The other flags override them.
 	})
 	flags.BoolVar(&o.IfNotExists, "if-not-exists", false, "a topic of that name that exists already is no error")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "let the broker check, and change nothing")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Name = args[0]
 		if flags.Changed("like") && o.Like == "" {
@@ -81,10 +81,10 @@ an existing topic, but no records. The other flags override them.
 		if o.Replication, err = replicationFlag(cmd, replication); err != nil {
 			return err
 		}
-		if o.Configs, err = parsed("--config", configs, topicConfigs); err != nil {
+		if o.Configs, err = parseFlag("--config", configs, topicConfigs); err != nil {
 			return err
 		}
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.CreateTopic(cmd.Context(), environment(), o))
@@ -109,7 +109,7 @@ func topicConfigs(assignments []string) (map[string]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if _, twice := configs[name]; twice {
+		if _, duplicate := configs[name]; duplicate {
 			return nil, fmt.Errorf("%s is set twice", name)
 		}
 		configs[name] = value
@@ -130,9 +130,9 @@ func topicListCommand() *cobra.Command {
 		Args: noArguments,
 	}
 	brokers := brokersFlag(cmd)
-	jsonFlag(cmd, &asJSON, printJSON)
+	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		list, err := parsed("--bootstrap", *brokers, cli.ParseBrokers)
+		list, err := parseFlag("--bootstrap", *brokers, cli.ParseBrokers)
 		if err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ What no broker tells at the moment is a question mark, and null in JSON.
   oncemq topic describe --under-replicated --unavailable
   # how many records there are
   oncemq topic describe payments --json | jq '[.partitions[] | .end_offset - .begin_offset] | add'`,
-		Args: func(_ *cobra.Command, args []string) error { return eachOnce("topic", args) },
+		Args: func(_ *cobra.Command, args []string) error { return rejectDuplicates("topic", args) },
 
 		ValidArgsFunction: completeTopics,
 	}
@@ -170,10 +170,10 @@ What no broker tells at the moment is a question mark, and null in JSON.
 	brokers := brokersFlag(cmd)
 	flags.BoolVar(&o.UnderReplicated, "under-replicated", false, "only partitions with replicas that are not in sync")
 	flags.BoolVar(&o.Unavailable, "unavailable", false, "only partitions without a leader")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.DescribeTopics(cmd.Context(), environment(), o))
@@ -199,7 +199,7 @@ key may go to another partition from then on: what must stay in order across tha
   oncemq topic alter payments --config retention.ms=3600000 --config min.insync.replicas=1
   # as the broker has it again
   oncemq topic alter payments --delete-config retention.ms`,
-		Args:              one("topic"),
+		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
@@ -210,13 +210,13 @@ key may go to another partition from then on: what must stay in order across tha
 	completeSetting(cmd, "config", settings.Topics(), "=")
 	completeSetting(cmd, "delete-config", settings.Topics(), "")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "let the broker check, and change nothing")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Topic = args[0]
 		if o.Partitions, err = partitionFlag(cmd, "partitions", partitions, 1, cli.BrokerDefault); err != nil {
 			return err
 		}
-		if o.Set, err = parsed("--config", configs, topicConfigs); err != nil {
+		if o.Set, err = parseFlag("--config", configs, topicConfigs); err != nil {
 			return err
 		}
 		for _, name := range o.Reset {
@@ -227,7 +227,7 @@ key may go to another partition from then on: what must stay in order across tha
 		if o.Partitions == cli.BrokerDefault && len(o.Set)+len(o.Reset) == 0 {
 			return errors.New("say what to change: --partitions, --config or --delete-config")
 		}
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.AlterTopic(cmd.Context(), environment(), o))
@@ -254,14 +254,14 @@ files, once all of a file is deleted and the next one is begun.
   oncemq topic trim payments --partition 0 --before 1
   # no record stays
   oncemq topic trim payments --before end`,
-		Args:              one("topic"),
+		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
 	topicOf := topicFlags(cmd, "trim partition `N` (default: all)")
 	yesFlag(cmd, &o.Yes)
 	flags.StringVar(&before, "before", "", "`OFFSET` of the first record that stays: N or end")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Brokers, o.Topic, o.Partition, err = topicOf(args); err != nil {
 			return err
@@ -269,7 +269,7 @@ files, once all of a file is deleted and the next one is begun.
 		if !cmd.Flags().Changed("before") {
 			return errors.New("say with --before OFFSET which record is the first to stay")
 		}
-		if o.Before, err = parsed("--before", before, cli.ParseTrimOffset); err != nil {
+		if o.Before, err = parseFlag("--before", before, cli.ParseTrimOffset); err != nil {
 			return err
 		}
 		return failed(cli.TrimTopic(cmd.Context(), environment(), o))
@@ -293,17 +293,17 @@ at offset 0. A topic that cannot be deleted does not hinder the others.
 		Example: `  oncemq topic delete payments
   # in a script that may run again
   oncemq topic delete payments copy --if-exists`,
-		Args:              names("topic"),
+		Args:              atLeastOne("topic"),
 		ValidArgsFunction: completeTopics,
 	}
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
 	yesFlag(cmd, &o.Yes)
 	flags.BoolVar(&o.IfExists, "if-exists", false, "a topic that does not exist is no error")
-	jsonFlag(cmd, &o.JSON, printJSON)
+	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parsed("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		return failed(cli.DeleteTopics(cmd.Context(), environment(), o))
@@ -312,16 +312,16 @@ at offset 0. A topic that cannot be deleted does not hinder the others.
 }
 
 // names accepts one or more names, each once. what says of which things.
-func names(what string) cobra.PositionalArgs {
+func atLeastOne(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 || slices.Contains(args, "") {
 			return fmt.Errorf("name the %ss: %s (--help tells more)", what, cmd.UseLine())
 		}
-		return eachOnce(what, args)
+		return rejectDuplicates(what, args)
 	}
 }
 
-func eachOnce(what string, names []string) error {
+func rejectDuplicates(what string, names []string) error {
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
 			return fmt.Errorf("%s %s is named twice", what, name)

@@ -25,16 +25,16 @@ func versionCommand() *cobra.Command {
 					"version": buildVersion(), "revision": revision(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 				}))
 			}
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), binary())
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), versionLine())
 			return err
 		},
 	}
-	jsonFlag(cmd, &asJSON, printJSON)
+	jsonFlag(cmd, &asJSON, jsonUsage)
 	return cmd
 }
 
 // binary says what this binary is, on one line.
-func binary() string {
+func versionLine() string {
 	return fmt.Sprintf("oncemq %s (%s), %s, %s/%s", buildVersion(), revision(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 

@@ -42,7 +42,7 @@ const startsHelp = "beginning, end, N for offset N, -N for the last N records of
 // error is a mistake in asking.
 func ParseRange(texts []string, now time.Time) (Range, error) {
 	var r Range
-	begun := false
+	hasStart := false
 	for _, text := range texts {
 		if moment, ok := strings.CutPrefix(text, "e@"); ok {
 			t, err := parseTime(moment, now)
@@ -55,11 +55,11 @@ func ParseRange(texts []string, now time.Time) (Range, error) {
 			r.Until = t
 			continue
 		}
-		if begun {
+		if hasStart {
 			return r, errors.New("there are two beginnings")
 		}
-		begun = true
-		if err := r.begin(text, now); err != nil {
+		hasStart = true
+		if err := r.parseStart(text, now); err != nil {
 			return r, err
 		}
 	}
@@ -68,10 +68,10 @@ func ParseRange(texts []string, now time.Time) (Range, error) {
 
 // ParseStart reads where to begin, as ParseRange does.
 func ParseStart(text string, now time.Time) (r Range, err error) {
-	return r, r.begin(text, now)
+	return r, r.parseStart(text, now)
 }
 
-func (r *Range) begin(text string, now time.Time) (err error) {
+func (r *Range) parseStart(text string, now time.Time) (err error) {
 	switch text {
 	case "beginning", "earliest":
 		return nil
@@ -123,7 +123,7 @@ func (r Range) Offset() (offset int64, named bool) { return r.n, r.start == from
 
 // Wanted returns the lowest offset that is asked for in a partition. The partition may not reach it yet. since is the
 // offset of the first record that is not older than From.
-func (r Range) Wanted(begin, end, since int64) int64 {
+func (r Range) FirstOffset(begin, end, since int64) int64 {
 	switch r.start {
 	case fromEnd:
 		return max(end-r.n, begin)

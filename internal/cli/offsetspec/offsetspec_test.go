@@ -13,8 +13,8 @@ func TestParseRange(t *testing.T) {
 		"-1": 19, "-10": 10, "-11": 10, "-9223372036854775807": 10, "-0": 10, "9223372036854775807": 9223372036854775807,
 		"s@0": 17, "s@-1h e@-10m": 17, "e@-10m -1": 19,
 	} {
-		if r, err := ParseRange(strings.Fields(text), time.Now()); err != nil || r.Wanted(begin, end, 17) != want {
-			t.Errorf("%s: %d, %v, want %d", text, r.Wanted(begin, end, 17), err, want)
+		if r, err := ParseRange(strings.Fields(text), time.Now()); err != nil || r.FirstOffset(begin, end, 17) != want {
+			t.Errorf("%s: %d, %v, want %d", text, r.FirstOffset(begin, end, 17), err, want)
 		}
 	}
 	for _, text := range []string{"middle", "1.5", "--1", "9223372036854775808", "-9223372036854775808", "stored", "s@", "e@", "s@1 1", "e@1 e@2", "@1"} {

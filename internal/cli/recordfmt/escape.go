@@ -15,7 +15,7 @@ func Unescape(text string) ([]byte, error) {
 			out = append(out, text[i])
 			continue
 		}
-		b, length, err := escaped(text[i:])
+		b, length, err := parseEscape(text[i:])
 		if err != nil {
 			return nil, err
 		}
@@ -26,7 +26,7 @@ func Unescape(text string) ([]byte, error) {
 }
 
 // escaped reads the escape that text begins with, and returns its byte and its length.
-func escaped(text string) (b byte, length int, err error) {
+func parseEscape(text string) (b byte, length int, err error) {
 	if len(text) < 2 {
 		return 0, 0, errors.New(`a \ at the end stands for nothing: write \\`)
 	}

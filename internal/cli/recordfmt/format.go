@@ -53,7 +53,7 @@ func ParseFormat(text string) (*Format, error) {
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == '\\':
-			b, length, err := escaped(text[i:])
+			b, length, err := parseEscape(text[i:])
 			if err != nil {
 				return nil, err
 			}

@@ -92,7 +92,7 @@ func appendJSON(dst []byte, r *kgo.Record) []byte {
 }
 
 // received is an envelope that is read. Of where the record was before, only Partition can be used.
-type received struct {
+type inputEnvelope struct {
 	Topic, Partition, Offset, TSType, Broker json.RawMessage
 
 	TS      *int64          `json:"ts"`
@@ -106,10 +106,10 @@ func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 	if !utf8.Valid(line) {
 		return errors.New(`JSON is UTF-8 text: other bytes are written {"base64": "..."}`)
 	}
-	if escape := unpaired(line); escape != "" {
+	if escape := unpairedSurrogate(line); escape != "" {
 		return fmt.Errorf("%s is half a character: it cannot be sent unchanged", escape)
 	}
-	var e received
+	var e inputEnvelope
 	decoder := json.NewDecoder(bytes.NewReader(line))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(&e)
@@ -119,7 +119,7 @@ func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%s (an object has payload, and if wanted key, headers and ts)", fault(err))
+		return fmt.Errorf("%s (an object has payload, and if wanted key, headers and ts)", describeDecodeError(err))
 	}
 	if len(e.Headers)%2 != 0 {
 		return errors.New("headers are names and values in turn: the last value is missing")
@@ -135,17 +135,17 @@ func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 }
 
 // fault puts the decoder's words into those of a person who knows no Go.
-func fault(err error) string {
-	switch wrong, _ := errors.AsType[*json.UnmarshalTypeError](err); {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), wrong != nil && wrong.Field == "":
+func describeDecodeError(err error) string {
+	switch typeErr, _ := errors.AsType[*json.UnmarshalTypeError](err); {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), typeErr != nil && typeErr.Field == "":
 		return "not a whole JSON object"
-	case wrong != nil:
-		return fmt.Sprintf("%s cannot be of type %s", wrong.Field, wrong.Value)
+	case typeErr != nil:
+		return fmt.Sprintf("%s cannot be of type %s", typeErr.Field, typeErr.Value)
 	}
 	return strings.TrimPrefix(err.Error(), "json: ")
 }
 
-func (e *received) record(r *kgo.Record) error {
+func (e *inputEnvelope) record(r *kgo.Record) error {
 	if e.Payload == nil {
 		return errors.New("no payload: null is written \"payload\": null")
 	}
@@ -167,7 +167,7 @@ func (e *received) record(r *kgo.Record) error {
 
 // unpaired returns the first \u escape that is one half of a surrogate pair without the other: a JSON decoder puts
 // another character in its place.
-func unpaired(line []byte) string {
+func unpairedSurrogate(line []byte) string {
 	for {
 		at := bytes.IndexByte(line, '\\')
 		if at < 0 || at+1 == len(line) {

@@ -8,14 +8,14 @@ type Splitter struct {
 	Line      func(line []byte) error // called with each, without its delimiter; lent for the call
 	TooLong   func() error            // called when a line is longer than Max
 	Max       int
-	begun     []byte // the part of a line that came with earlier blocks
+	partial   []byte // the part of a line that came with earlier blocks
 }
 
 // Write takes a block. It returns the first error of Line or TooLong, and is of no use after it.
 func (s *Splitter) Write(block []byte) error {
-	searched := max(0, len(s.begun)-len(s.Delimiter)+1) // a delimiter can lie in two blocks
-	s.begun = append(s.begun, block...)
-	rest := s.begun
+	searched := max(0, len(s.partial)-len(s.Delimiter)+1) // a delimiter can lie in two blocks
+	s.partial = append(s.partial, block...)
+	rest := s.partial
 	for len(s.Delimiter) > 0 {
 		at := bytes.Index(rest[searched:], s.Delimiter)
 		if at < 0 {
@@ -33,17 +33,17 @@ func (s *Splitter) Write(block []byte) error {
 	if len(rest) > s.Max+max(len(s.Delimiter)-1, 0) {
 		return s.TooLong()
 	}
-	s.begun = append(s.begun[:0], rest...)
+	s.partial = append(s.partial[:0], rest...)
 	return nil
 }
 
 // End takes the last line, when no delimiter ended it.
 func (s *Splitter) End() error {
 	switch {
-	case len(s.begun) == 0:
+	case len(s.partial) == 0:
 		return nil
-	case len(s.begun) > s.Max:
+	case len(s.partial) > s.Max:
 		return s.TooLong()
 	}
-	return s.Line(s.begun)
+	return s.Line(s.partial)
 }
