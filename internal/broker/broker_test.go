@@ -138,14 +138,14 @@ func TestFailedStartLeavesDirectoryUntouched(t *testing.T) {
 	defer held.Close()
 	taken := held.Addr().String()
 	for want, change := range map[string]func(*broker.Config){
-		"are required":          func(c *broker.Config) { c.OnFatal = nil },
-		"must be set together":  func(c *broker.Config) { c.Founders = []string{taken} },
-		"num.partitions=0":      func(c *broker.Config) { c.Settings = map[string]string{"num.partitions": "0"} },
-		"no.such.setting=1":     func(c *broker.Config) { c.Settings = map[string]string{"no.such.setting": "1"} },
-		"disk.reserve.bytes=-1": func(c *broker.Config) { c.DiskReserveBytes = -1 },
-		"kafka listener":        func(c *broker.Config) { c.Listen = taken },
-		"http listener":         func(c *broker.Config) { c.HTTP = taken },
-		"peer listener":         func(c *broker.Config) { c.PeerListen, c.Founders = taken, []string{taken} },
+		"are required":           func(c *broker.Config) { c.OnFatal = nil },
+		"must be set together":   func(c *broker.Config) { c.Founders = []string{taken} },
+		"for num.partitions":     func(c *broker.Config) { c.Settings = map[string]string{"num.partitions": "0"} },
+		"unknown setting":        func(c *broker.Config) { c.Settings = map[string]string{"no.such.setting": "1"} },
+		"for disk.reserve.bytes": func(c *broker.Config) { c.DiskReserveBytes = -1 },
+		"kafka listener":         func(c *broker.Config) { c.Listen = taken },
+		"http listener":          func(c *broker.Config) { c.HTTP = taken },
+		"peer listener":          func(c *broker.Config) { c.PeerListen, c.Founders = taken, []string{taken} },
 	} {
 		cfg := testConfig(t)
 		change(&cfg)

@@ -84,11 +84,11 @@ func (c Config) resolve() (Config, error) {
 	maps.Copy(static, c.Settings)
 	for name, value := range static {
 		s, err := settings.Broker(name)
-		if err == nil {
-			err = s.Validate(value)
-		}
 		if err != nil {
-			return c, fmt.Errorf("broker config: %s=%s: %w", name, value, err)
+			return c, fmt.Errorf("broker config: %w", err)
+		}
+		if err := s.Validate(value); err != nil {
+			return c, fmt.Errorf("broker config: invalid value %q for %s: %w", value, name, err)
 		}
 	}
 	c.Settings = static

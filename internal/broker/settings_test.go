@@ -44,7 +44,8 @@ func TestSettingsReachTheirOwners(t *testing.T) {
 	}
 }
 
-// leaves counts the values of all fields of a struct, with those of structs in it; numbers as int64.
+// leaves counts the values of all fields of a struct, with those of structs in it; numbers as
+// int64.
 func leaves(v any) map[any]int {
 	counts := make(map[any]int)
 	collect(reflect.ValueOf(v), counts)

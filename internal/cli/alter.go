@@ -13,18 +13,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// AlterTopicOptions says what to change of a topic.
+// AlterTopicOptions configures AlterTopic.
 type AlterTopicOptions struct {
 	Brokers    []string
 	Topic      string
-	Partitions int32             // how many there shall be, or BrokerDefault: as many as there are
-	Set        map[string]string // topic settings
-	Reset      []string          // topic settings that shall be as the broker has them
-	DryRun     bool              // let the broker check, and change nothing
+	Partitions int32             // new partition count, or BrokerDefault to keep it
+	Set        map[string]string // topic settings to set
+	Reset      []string          // topic settings to revert to the broker's value
+	DryRun     bool              // validate only
 	JSON       bool
 }
 
-// alteredTopic is the answer as JSON.
+// alteredTopic is the output of AlterTopic.
 type alteredTopic struct {
 	Topic      string            `json:"topic"`
 	Partitions *int32            `json:"partition_count,omitempty"`
@@ -33,7 +33,7 @@ type alteredTopic struct {
 	DryRun     bool              `json:"dry_run"`
 }
 
-// AlterTopic changes a topic, when the broker says of all that is asked for that it can be done, and prints what is new.
+// AlterTopic has the broker validate all changes, then applies and prints them.
 func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
@@ -45,7 +45,7 @@ func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a broker may take its time for many partitions
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // adding many partitions can be slow
 	defer cancel()
 	defer n.watch(env.Now, waiting("altering topic "+o.Topic))()
 	if err = c.alter(ctx, o, true); err == nil && !o.DryRun {
@@ -59,7 +59,7 @@ func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 	}
 	minimum := o.Set[minInSync]
 	if minimum == "" && !o.DryRun {
-		configs, _ := c.admin.DescribeTopicConfigs(ctx, o.Topic) // only for a warning
+		configs, _ := c.admin.DescribeTopicConfigs(ctx, o.Topic) // needed only for a warning
 		minimum = nonDefaultConfigs(configs, o.Topic)[minInSync]
 	}
 	warnAboutReplication(n, detail.Partitions.NumReplicas(), minimum)
@@ -74,7 +74,7 @@ func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 	return err
 }
 
-// alter has the broker check what is asked for, or do it.
+// alter sends the config and partition changes, as validate-only requests if check is set.
 func (c *connection) alter(ctx context.Context, o AlterTopicOptions, check bool) error {
 	var configs []kadm.AlterConfig
 	for _, name := range slices.Sorted(maps.Keys(o.Set)) {
@@ -107,7 +107,7 @@ func (c *connection) alter(ctx context.Context, o AlterTopicOptions, check bool)
 	return brokerError(cmp.Or(err, response.Err), response.ErrMessage)
 }
 
-// refusal is what a broker says of an error, or else the error.
+// brokerError returns the broker's error message text as an error, or err if there is no message.
 func brokerError(err error, text string) error {
 	if err == nil || text == "" {
 		return err
@@ -115,7 +115,7 @@ func brokerError(err error, text string) error {
 	return errors.New(text)
 }
 
-// String is what a person reads.
+// String formats the changes as text.
 func (a alteredTopic) String() string {
 	var changes []string
 	if a.Partitions != nil {
@@ -125,7 +125,7 @@ func (a alteredTopic) String() string {
 		changes = append(changes, name+"="+a.Set[name])
 	}
 	for _, name := range a.Reset {
-		changes = append(changes, name+" as the broker has it")
+		changes = append(changes, name+" reset to the broker's value")
 	}
 	begin := "altered topic %s: %s"
 	if a.DryRun {

@@ -19,22 +19,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// patience bounds the wait for an answer that does not depend on anything but the broker.
+// requestTimeout limits the wait for a response that depends only on the broker.
 const requestTimeout = 10 * time.Second
 
-// pause is how long to wait before asking again what the broker could not answer yet.
+// retryInterval is the wait before retrying a request that got a retriable error.
 const retryInterval = 100 * time.Millisecond
 
-// metadataMinAge is how soon the client asks again where the partitions are. It bounds how long a client stands still
+// metadataMinAge is the minimum time between metadata refreshes. It limits how long a client stalls
 // after its broker is back.
 const metadataMinAge = time.Second
 
-// backoffSpread is the part of a wait by which it is made longer or shorter, so that clients that lost a broker together
-// do not come back together. It is Kafka's.
+// backoffJitter is the fraction by which a backoff varies either way, so that clients that lost a
+// broker together do not reconnect together. The value is Kafka's.
 const backoffJitter = 0.2
 
-// backoff returns how long to wait before the n-th retry: doubling from first to most. random returns numbers from 0 on,
-// below 1.
+// backoff returns a function that gives the wait before the n-th retry, doubling from first up to
+// limit. random must return numbers in [0, 1).
 func backoff(first, limit time.Duration, random func() float64) func(int) time.Duration {
 	return func(failures int) time.Duration {
 		wait := first
@@ -45,20 +45,20 @@ func backoff(first, limit time.Duration, random func() float64) func(int) time.D
 	}
 }
 
-// DefaultBroker is where `oncemq serve` listens when it is told nothing.
+// DefaultBroker is the default listen address of `oncemq serve`.
 const DefaultBroker = "127.0.0.1:9092"
 
-// kafkaPort is the port of an address that names none, as in kcat.
+// kafkaPort is the default port of a broker address, as in kcat.
 const kafkaPort = "9092"
 
-// ParseBrokers reads HOST[:PORT][,...]. An error is a mistake in asking.
+// ParseBrokers parses HOST[:PORT][,...]. Its errors are usage errors.
 func ParseBrokers(text string) ([]string, error) {
 	var brokers []string
 	for address := range strings.SplitSeq(text, ",") {
 		address = strings.TrimSpace(address)
 		host, port, err := net.SplitHostPort(address)
 		if err != nil {
-			// No port, or an IPv6 address without brackets, to which none can be told apart.
+			// There is no port, or this is an IPv6 address without brackets, which cannot have one.
 			host, port = strings.TrimSuffix(strings.TrimPrefix(address, "["), "]"), kafkaPort
 		}
 		n, err := strconv.ParseUint(port, 10, 16)
@@ -70,21 +70,21 @@ func ParseBrokers(text string) ([]string, error) {
 	return brokers, nil
 }
 
-// connection is a client of a cluster that has answered.
+// connection is a client of a cluster that has responded at least once.
 type connection struct {
 	client *kgo.Client
 	admin  *kadm.Client
 }
 
-// connect makes a client and waits until one of the brokers answers. From then on the client connects again by
-// itself, and what hinders it is said on n.
+// connect creates a client and waits until a broker responds. The client then reconnects by itself
+// and reports connection problems to n.
 func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
 	reach := &reachability{reporter: n, lost: make(map[string]struct{})}
-	// Who asks again where the partitions are shall not be told what was known before.
+	// A retried metadata request must not be served from the client's cache.
 	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)
 	client, err := kgo.NewClient(options...)
 	if err != nil {
-		return nil, fmt.Errorf("set up the client: %w", err)
+		return nil, fmt.Errorf("create client: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -93,7 +93,7 @@ func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.
 		if errors.Is(err, context.Canceled) {
 			return nil, ErrInterrupted
 		}
-		return nil, fmt.Errorf("no broker answers at %s: %s\nstart one with `oncemq serve`, or name another with -b HOST:PORT",
+		return nil, fmt.Errorf("cannot reach a broker at %s: %s\nstart one with `oncemq serve`, or use -b HOST:PORT",
 			strings.Join(brokers, ", "), networkCause(err))
 	}
 	reach.arm()
@@ -102,35 +102,35 @@ func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.
 
 func (c *connection) close() { c.client.Close() }
 
-// networkCause says in few words why a connection failed.
+// networkCause returns a short explanation of a connection error.
 func networkCause(err error) string {
 	dns, _ := errors.AsType[*net.DNSError](err)
 	closed, _ := errors.AsType[*kgo.ErrFirstReadEOF](err)
 	switch {
 	case dns != nil:
-		return "the name " + dns.Name + " is not known"
+		return "cannot resolve " + dns.Name
 	case closed != nil:
-		return "the connection is closed at once, as by a port for TLS, which is not supported yet"
+		return "connection closed immediately; the port may require TLS, which is not supported yet"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	case errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded):
-		return "no answer in time; is it the port for Kafka clients?"
-	case strings.Contains(err.Error(), "HTTP response"): // the client has no type for it
-		return "that is a port for HTTP, not for Kafka clients"
+		return "timed out; is this a Kafka port?"
+	case strings.Contains(err.Error(), "HTTP response"): // franz-go has no error type for this
+		return "the port speaks HTTP, not the Kafka protocol"
 	case strings.Contains(err.Error(), "tls alert"):
-		return "that is a port for TLS, which is not supported yet"
+		return "the port requires TLS, which is not supported yet"
 	default:
 		return err.Error()
 	}
 }
 
-// reachability tells a person when a broker cannot be reached and when it can again, once each.
+// reachability reports once when a broker becomes unreachable, and once when it is back.
 type reachability struct {
 	reporter *reporter
 
 	mu    sync.Mutex
 	armed bool
-	lost  map[string]struct{} // addresses; no more than the cluster has brokers
+	lost  map[string]struct{} // unreachable addresses, at most one per broker
 }
 
 var _ kgo.HookBrokerConnect = (*reachability)(nil)
@@ -153,14 +153,14 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 	switch {
 	case err != nil && !wasLost:
 		r.lost[address] = struct{}{}
-		r.reporter.printf("the broker at %s cannot be reached (%s): trying again", address, networkCause(err))
+		r.reporter.printf("broker %s is unreachable (%s); retrying", address, networkCause(err))
 	case err == nil && wasLost:
 		delete(r.lost, address)
-		r.reporter.printf("the broker at %s is back", address)
+		r.reporter.printf("broker %s is reachable again", address)
 	}
 }
 
-// lookUp returns what the cluster says of a topic. It does not bring the topic into being.
+// lookupTopic returns a topic's metadata without auto-creating the topic.
 func (c *connection) lookupTopic(ctx context.Context, topic string) (kadm.TopicDetail, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -169,21 +169,22 @@ func (c *connection) lookupTopic(ctx context.Context, topic string) (kadm.TopicD
 		err = ErrInterrupted
 	}
 	if err != nil {
-		return kadm.TopicDetail{}, fmt.Errorf("ask for topic %s: %w", topic, err)
+		return kadm.TopicDetail{}, fmt.Errorf("get metadata of topic %s: %w", topic, err)
 	}
 	detail, ok := details[topic]
 	switch {
 	case !ok || errors.Is(detail.Err, kerr.UnknownTopicOrPartition):
-		return detail, fmt.Errorf("topic %s does not exist: make it with `oncemq topic create %s`, or see `oncemq topic list`", topic, topic)
+		return detail, fmt.Errorf("topic %s does not exist: create it with `oncemq topic create %s`, or see `oncemq topic list`", topic, topic)
 	case errors.Is(detail.Err, kerr.LeaderNotAvailable):
 		return detail, errNoLeader
 	case detail.Err != nil:
-		return detail, fmt.Errorf("ask for topic %s: %w", topic, detail.Err)
+		return detail, fmt.Errorf("get metadata of topic %s: %w", topic, detail.Err)
 	}
 	return detail, nil
 }
 
-// choose returns the partition of a topic, or all of them in order when it is AnyPartition.
+// selectPartitions returns partition if the topic has it, or all partitions in order for
+// AnyPartition.
 func selectPartitions(topic kadm.TopicDetail, partition int32) ([]int32, error) {
 	if partition == AnyPartition {
 		return slices.Sorted(maps.Keys(topic.Partitions)), nil
@@ -192,21 +193,21 @@ func selectPartitions(topic kadm.TopicDetail, partition int32) ([]int32, error) 
 		return []int32{partition}, nil
 	}
 	if len(topic.Partitions) == 1 {
-		return nil, fmt.Errorf("topic %s has no partition %d: its only one is 0", topic.Topic, partition)
+		return nil, fmt.Errorf("topic %s has no partition %d: its only partition is 0", topic.Topic, partition)
 	}
 	return nil, fmt.Errorf("topic %s has no partition %d: its partitions are 0 to %d", topic.Topic, partition, len(topic.Partitions)-1)
 }
 
-// span is the range of a partition: offsets from begin on, below end.
+// span is the offset range [begin, end) of a partition.
 type span struct {
 	begin, end int64
-	epoch      int32 // of the leader that reported end
+	epoch      int32 // epoch of the leader that reported end
 }
 
-var errNoLeader = errors.New("no leader: too few of the brokers that keep the partition are up; see `oncemq topic describe --unavailable`")
+var errNoLeader = errors.New("no leader: too few of the partition's replicas are up; see `oncemq topic describe --unavailable`")
 
-// patiently asks again until the answer is no error that passes, for patience at most: a partition whose leader is about
-// to be ready, as after a start, is waited for, and so is whoever takes the place of a broker that is gone.
+// withRetry repeats request after retriable and network errors, for at most requestTimeout. That
+// covers a leader that is still starting, and a failover.
 func withRetry[Result any](ctx context.Context, request func(context.Context) (Result, error)) (Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -228,12 +229,13 @@ func withRetry[Result any](ctx context.Context, request func(context.Context) (R
 	}
 }
 
-// hedgeAfter is how long a request that any broker can serve waits before it is sent to another one.
+// hedgeAfter is how long a request that any broker can serve waits before it is sent to another
+// one.
 const hedgeAfter = 500 * time.Millisecond
 
-// hedged repeats a read-only request every hedgeAfter, and returns the first result. The client sends
-// each attempt to the next broker, so one that is frozen or cut off does not use up the time limit
-// of ctx. ask must return when its context ends.
+// hedged repeats a read-only request every hedgeAfter and returns the first result. The client
+// sends each attempt to the next broker, so a frozen or partitioned broker does not use up the
+// deadline of ctx. request must return when its context ends.
 func hedged[Result any](ctx context.Context, request func(context.Context) (Result, error)) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -258,8 +260,8 @@ func hedged[Result any](ctx context.Context, request func(context.Context) (Resu
 	}
 }
 
-// since returns for each partition the offset of the first record that is not older than t, or of its end. For the zero
-// time it returns nil.
+// offsetsAtTime returns, for each partition, the first offset with a timestamp at or after t, or
+// else the log end offset. It returns nil if t is zero.
 func (c *connection) offsetsAtTime(ctx context.Context, topic string, t time.Time) (map[int32]int64, error) {
 	if t.IsZero() {
 		return nil, nil
@@ -270,7 +272,7 @@ func (c *connection) offsetsAtTime(ctx context.Context, topic string, t time.Tim
 			err = listed.Error()
 		}
 		if err != nil {
-			return nil, fmt.Errorf("ask for the offsets at %v: %w", t.Format(time.RFC3339), err)
+			return nil, fmt.Errorf("list offsets at %v: %w", t.Format(time.RFC3339), err)
 		}
 		offsets := make(map[int32]int64)
 		listed.Each(func(at kadm.ListedOffset) { offsets[at.Partition] = at.Offset })
@@ -278,7 +280,7 @@ func (c *connection) offsetsAtTime(ctx context.Context, topic string, t time.Tim
 	})
 }
 
-// spans returns the range of every partition of the topics.
+// spans returns the offset range of every partition of the topics.
 func (c *connection) spans(ctx context.Context, topics ...string) (map[string]map[int32]span, error) {
 	return withRetry(ctx, func(ctx context.Context) (map[string]map[int32]span, error) { return c.listSpans(ctx, topics) })
 }
@@ -289,20 +291,20 @@ func (c *connection) listSpans(ctx context.Context, topics []string) (map[string
 		err = begins.Error()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask for the first offsets: %w", err)
+		return nil, fmt.Errorf("list start offsets: %w", err)
 	}
 	ends, err := c.admin.ListEndOffsets(ctx, topics...)
 	if err == nil {
 		err = ends.Error()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask for the last offsets: %w", err)
+		return nil, fmt.Errorf("list end offsets: %w", err)
 	}
 	spans := make(map[string]map[int32]span)
 	ends.Each(func(end kadm.ListedOffset) {
 		begin, ok := begins.Lookup(end.Topic, end.Partition)
 		if !ok {
-			return // made between the two questions: it has nothing yet
+			return // created between the two requests, so still empty
 		}
 		if spans[end.Topic] == nil {
 			spans[end.Topic] = make(map[int32]span)

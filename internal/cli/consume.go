@@ -16,23 +16,23 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-// silenceMax bounds the wait for a record that is known to be there.
+// fetchStallTimeout limits the wait for a record that is known to exist.
 const fetchStallTimeout = 60 * time.Second
 
-// ConsumeOptions says what to read.
+// ConsumeOptions configures Consume.
 type ConsumeOptions struct {
 	Brokers    []string
 	Topic      string
-	Group      string  // share the partitions with its other members, and go on where it was; "": no group
-	Partitions []int32 // none: all, or those that the group gives
+	Group      string  // consumer group to join; empty: none
+	Partitions []int32 // empty: all, or those that the group assigns
 	Range      offsetspec.Range
-	Count      int64 // end after so many records; 0: no such end
-	ToEnd      bool  // end where the partitions ended at the start, as a range with an end does in any case
+	Count      int64 // stop after this many records; 0: no limit
+	ToEnd      bool  // stop at the end offsets seen at startup; implied by Range.Until
 	Format     *recordfmt.Format
 }
 
-// Consume prints records to env.Out, in the order of their offsets within each partition, until an end that was asked
-// for, or until stop ends: which is an error, ErrInterrupted, only when an end had been asked for.
+// Consume prints records to env.Out, in offset order within each partition, until the requested end
+// or until stop ends. The latter returns ErrInterrupted if an end was requested, and nil otherwise.
 func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	o.ToEnd = o.ToEnd || !o.Range.Until.IsZero()
 	n := env.reporter()
@@ -41,8 +41,10 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 		kgo.ClientID("oncemq"),
 		kgo.MetadataMinAge(metadataMinAge),
 		kgo.RetryBackoffFn(backoff(100*time.Millisecond, time.Second, env.Random)),
-		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // an offset that is not there is an error, and never another place
-		kgo.KeepControlRecords(),                    // they have offsets as well, which count when the end is at one
+		// an out-of-range offset is an error, never a silent jump
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		// a control record may hold the last offset before the end
+		kgo.KeepControlRecords(),
 	)...)
 	if err != nil {
 		return err
@@ -74,33 +76,33 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	return run.run(stop)
 }
 
-// consumption is one run of Consume.
+// consumer is the state of one Consume call.
 type consumer struct {
 	o        ConsumeOptions
 	cluster  *connection
 	client   *kgo.Client
 	out      *output
-	text     []byte // of a record, used again
+	text     []byte // reused buffer for one formatted record
 	reporter *reporter
 	now      func() time.Time
 
 	showProgress   bool
 	started, shown time.Time
 	printed        counts
-	lastFetch      time.Time // when there was something last
+	lastFetch      time.Time // time of the last non-empty fetch
 
 	// These are used only in a group.
 	progress   *progress
-	joined     func()      // called when the group has let this member in
+	joined     func()      // called when this member has joined the group
 	committing sync.Mutex  // held during a commit, so that commits stay in order
 	committed  atomic.Bool // the final commit was attempted
 
-	// The client's goroutine that shares partitions with the group changes these.
+	// mu guards the fields below, which the client's rebalance callbacks also change.
 	mu           sync.Mutex
-	positioned   bool                      // it is known what to read
-	reading      map[int32]*partitionState // partitions that are not at their end
-	offsetsDone  int64                     // offsets, of whole
-	offsetsTotal int64                     // 0: there is no end
+	positioned   bool                      // the partitions and their start offsets are known
+	reading      map[int32]*partitionState // partitions that have not reached their end
+	offsetsDone  int64                     // progress toward offsetsTotal
+	offsetsTotal int64                     // 0 if there is no end
 }
 
 func newConsumer(env Env, o ConsumeOptions, n *reporter) *consumer {
@@ -114,15 +116,15 @@ func newConsumer(env Env, o ConsumeOptions, n *reporter) *consumer {
 	return c
 }
 
-// reading is the state of one partition.
+// partitionState is the read position in one partition.
 type partitionState struct {
-	from int64 // records below are not asked for
+	from int64 // records below this offset are skipped
 	next int64
-	end  int64 // where it ended at the start, or ends by its time
+	end  int64 // end offset at startup, or the offset of Range.Until
 }
 
-// begin chooses for each of the partitions where to begin: at the offset that is committed for it, if there is one. Those that
-// have nothing to read do not come into c.reading.
+// startOffsets chooses where to start in each partition, preferring its committed offset.
+// Partitions with something to read are added to c.reading.
 func (c *consumer) startOffsets(ctx context.Context, partitions []int32, committed map[int32]kgo.EpochOffset) (map[int32]kgo.Offset, error) {
 	epochEnds, err := c.cluster.epochEnds(ctx, c.o.Topic, committed)
 	if err != nil {
@@ -168,7 +170,7 @@ func (c *consumer) startOffsets(ctx context.Context, partitions []int32, committ
 		if c.progress != nil && (!resumed || start != commit) && start.Offset <= log.end {
 			c.progress.start(partition, start)
 		}
-		next := min(start.Offset, s.end) // one that does not reach so far yet is read from its end on
+		next := min(start.Offset, s.end) // if the start is past the log end, wait at the log end
 		starts[partition] = kgo.NewOffset().At(next).WithEpoch(start.Epoch)
 		if c.o.ToEnd && next == s.end {
 			continue
@@ -181,7 +183,7 @@ func (c *consumer) startOffsets(ctx context.Context, partitions []int32, committ
 	return starts, nil
 }
 
-// follow reads until the end.
+// run polls and prints records until the requested end.
 func (c *consumer) run(stop context.Context) error {
 	c.lastFetch = c.now()
 	for !c.done() {
@@ -202,23 +204,25 @@ func (c *consumer) run(stop context.Context) error {
 			return err
 		}
 		c.reportProgress()
-		// What waits in the buffer is due when nothing more is at hand: a person who follows sees it now. In a group it is due at
-		// once, so that the partitions can go to another member behind what is printed.
+		// Flush when no more records are buffered, so that a user who follows the topic sees them
+		// now. In a group always flush, so that a rebalance can hand partitions over after the
+		// printed records.
 		if c.o.Group != "" || c.client.BufferedFetchRecords() == 0 {
 			if err := c.out.flush(); err != nil {
 				return err
 			}
 		}
 		if !fetches.Empty() {
-			c.lastFetch = c.now() // after printing, so that a slow reader does not count as a silent broker
+			// after printing, so that a slow reader does not look like a stalled broker
+			c.lastFetch = c.now()
 		}
 		c.client.AllowRebalance()
 	}
 	return c.out.flush()
 }
 
-// abandoned reports whether the reader is gone. It stays false until the partitions are assigned,
-// so that the starting offsets are committed however early the reader exits.
+// readerClosed reports whether the reader has closed the pipe. It stays false until the partitions
+// are assigned, so that the starting offsets are committed however early the reader exits.
 func (c *consumer) readerClosed() bool {
 	_, closed := c.out.taken()
 	c.mu.Lock()
@@ -234,14 +238,14 @@ func (c *consumer) interrupted() error {
 	return fmt.Errorf("%w after %s", ErrInterrupted, formatRecords(c.printed.records))
 }
 
-// done tells whether an end that was asked for is reached.
+// done reports whether the requested end has been reached.
 func (c *consumer) done() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.o.ToEnd && c.positioned && len(c.reading) == 0 || c.o.Count > 0 && c.printed.records == c.o.Count
 }
 
-// look shows a person who looks on, and does not see the records, how far it is.
+// reportProgress updates the status line if the records go to a file.
 func (c *consumer) reportProgress() {
 	now := c.now()
 	if !c.showProgress || now.Sub(c.shown) < progressInterval {
@@ -254,8 +258,9 @@ func (c *consumer) reportProgress() {
 	c.reporter.setStatus(formatRecords(c.printed.records) + ", " + FormatThroughput(c.printed.bytes, took) + FormatProgress(c.offsetsDone, c.offsetsTotal, took))
 }
 
-// poll waits for records. With ToEnd they are there, so that nothing for a long time is an error; it returns without any after
-// a moment, since the end can be where there are none, and the reader of a pipe can go away.
+// poll waits for records. With ToEnd the records are known to exist, so a long stall is an error.
+// With ToEnd or a pipe it returns empty after a moment, because there may be no record left before
+// the end, and the reader may exit.
 func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 	ctx := stop
 	if c.o.ToEnd || c.out.pipe != nil {
@@ -277,21 +282,21 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 			}
 		case errors.Is(e.Err, context.DeadlineExceeded):
 			if c.o.ToEnd && c.now().Sub(c.lastFetch) >= fetchStallTimeout {
-				return nil, fmt.Errorf("nothing came for %v, with records missing from %s", fetchStallTimeout, c.missing())
+				return nil, fmt.Errorf("no records received for %v; still waiting for %s", fetchStallTimeout, c.missing())
 			}
 		default:
-			return nil, fmt.Errorf("read %s/%d: %w", e.Topic, e.Partition, e.Err)
+			return nil, fmt.Errorf("fetch %s/%d: %w", e.Topic, e.Partition, e.Err)
 		}
 	}
 	return fetches, nil
 }
 
-// missing names the partitions that are not at their end.
+// missing describes the partitions that have not reached their end.
 func (c *consumer) missing() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.positioned {
-		return "what group " + c.o.Group + " will give this member"
+		return "an assignment from group " + c.o.Group
 	}
 	var text string
 	partitions := make([]int32, 0, len(c.reading))
@@ -309,7 +314,7 @@ func (c *consumer) missing() string {
 	return text
 }
 
-// takeAll prints the records that are asked for.
+// handleFetches calls handleRecord for each fetched record.
 func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -321,7 +326,7 @@ func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) erro
 	return nil
 }
 
-// take prints a record, if it is asked for.
+// handleRecord advances the read position and prints r if it is in the requested range.
 func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	at, ok := c.reading[r.Partition]
 	if !ok || c.o.Count > 0 && c.printed.records == c.o.Count {
@@ -353,7 +358,7 @@ func (c *consumer) finish(partition int32) {
 	c.client.PauseFetchPartitions(map[string][]int32{c.o.Topic: {partition}})
 }
 
-// checkpoint has a group commit offset once the reader has taken all that is printed so far.
+// checkpoint schedules a group commit of offset for when the reader has taken all output so far.
 func (c *consumer) checkpoint(partition int32, offset kgo.EpochOffset) {
 	if c.progress != nil {
 		c.progress.add(partition, offset)

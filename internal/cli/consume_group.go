@@ -14,39 +14,43 @@ import (
 )
 
 const (
-	// commitEvery is how often a member commits how far it is: what a killed one printed since then is printed again.
+	// commitInterval is the time between commits. Records that a killed member printed after its
+	// last commit are printed again.
 	commitInterval = time.Second
-	// sessionMax is for how long the partitions of a killed member stand still. Kafka's 45 s are meant for services.
+	// sessionTimeout is how long a killed member's partitions stall. Kafka's 45 s suit services.
 	sessionTimeout = 10 * time.Second
-	// heartbeatEvery is how soon a member hears that another one has come or gone.
+	// heartbeatInterval determines how soon a member learns of a rebalance.
 	heartbeatInterval = time.Second
 	// drainMax limits how long a rebalance or a signal waits for the reader to empty the pipe.
 	drainMax = 2 * time.Second
 	// firstReadMax limits how long the command waits at its end for a reader that has read nothing.
-	// A parent process that reads only after the command has exited would wait for ever.
+	// Otherwise a parent process that reads only after the command has exited would wait forever.
 	firstReadMax = 30 * time.Second
 )
 
-// errReaderClosed means that the reader of stdout went away before the end.
+// errReaderClosed means that the reader of stdout closed the pipe before the end.
 var errReaderClosed = errors.New("the reader closed the pipe; the group resumes at the first unread record")
 
 // errNeverRead means that the reader of stdout read nothing within firstReadMax.
 var errNeverRead = errors.New("nothing was read from the pipe, so no record is committed; " +
 	"to read only after this command exits, redirect its output to a file")
 
-// membership returns the options of a member of a group, or none. The client calls the functions in it from goroutines of its
-// own, but between a poll and AllowRebalance it takes no partition away.
+// groupOptions returns the client options for a group member, or nil without a group. The client
+// runs the callbacks on its own goroutines, but revokes no partition between a poll and
+// AllowRebalance.
 func (c *consumer) groupOptions() []kgo.Opt {
 	if c.o.Group == "" {
 		return nil
 	}
 	return []kgo.Opt{
 		kgo.ConsumerGroup(c.o.Group),
-		kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()), // Kafka's defaults: all members must have one in common
+		// Kafka's defaults; members must share one
+		kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()),
 		kgo.SessionTimeout(sessionTimeout),
 		kgo.HeartbeatInterval(heartbeatInterval),
 		kgo.BlockRebalanceOnPoll(),
-		kgo.DisableAutoCommit(), // it commits neither a starting offset nor a lower one
+		// autocommit would commit neither a starting offset nor a lower one
+		kgo.DisableAutoCommit(),
 		kgo.OnPartitionsAssigned(c.assigned),
 		kgo.AdjustFetchOffsetsFn(c.resume),
 		kgo.OnPartitionsRevoked(c.revoked),
@@ -54,7 +58,7 @@ func (c *consumer) groupOptions() []kgo.Opt {
 	}
 }
 
-// inGroup reads what the group gives, commits, and leaves the group.
+// runInGroup joins the group, reads the assigned partitions, commits and leaves.
 func (c *consumer) runInGroup(stop context.Context, env Env) error {
 	c.joined = sync.OnceFunc(c.reporter.watch(c.now, waiting("joining group "+c.o.Group)))
 	defer c.joined()
@@ -63,7 +67,7 @@ func (c *consumer) runInGroup(stop context.Context, env Env) error {
 	running, cancelCommit := context.WithCancel(ctx)
 	// A commit that fails is retried by the next one.
 	stopCommits := every(commitInterval, func() { _ = c.commit(running) }, func() {})
-	// A reader that reads has no time limit until a signal arrives, and drainMax from then on.
+	// An active reader has no time limit until a signal arrives, and drainMax from then on.
 	reader, cancelReader := context.WithCancel(ctx)
 	defer cancelReader()
 	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, cancelReader) })()
@@ -80,15 +84,15 @@ func (c *consumer) runInGroup(stop context.Context, env Env) error {
 	c.release(nil)
 	err = c.outcome(stop, err)
 	if failure != nil {
-		err = errors.Join(err, fmt.Errorf("commit the offsets of group %s: %w\nthe last records will be printed again", c.o.Group, simplifyError(failure)))
+		err = errors.Join(err, fmt.Errorf("commit offsets of group %s: %w\nthe last records will be printed again", c.o.Group, simplifyError(failure)))
 	}
 	leaving, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
-	_ = c.client.LeaveGroupContext(leaving) // else the group finds out by itself
+	_ = c.client.LeaveGroupContext(leaving) // on failure the session times out
 	return err
 }
 
-// outcome combines the result of follow with whether the reader took everything.
+// outcome combines the result of run with whether the reader took everything.
 func (c *consumer) outcome(stop context.Context, err error) error {
 	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errWriteAbandoned) ||
 		err == nil && c.progress.unread()
@@ -130,7 +134,7 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 	return err
 }
 
-// assigned hears which partitions the group has given this member in addition. resume is called next, if there are some.
+// assigned is the callback for newly assigned partitions. If there are any, resume is called next.
 func (c *consumer) assigned(_ context.Context, _ *kgo.Client, more map[string][]int32) {
 	c.joined()
 	c.release(more[c.o.Topic])
@@ -138,11 +142,11 @@ func (c *consumer) assigned(_ context.Context, _ *kgo.Client, more map[string][]
 	defer c.mu.Unlock()
 	c.positioned = len(more[c.o.Topic]) == 0
 	if c.positioned && len(c.reading) == 0 {
-		c.reporter.printf("the other members of group %s read all partitions of topic %s", c.o.Group, c.o.Topic)
+		c.reporter.printf("group %s assigned all partitions of topic %s to other members", c.o.Group, c.o.Topic)
 	}
 }
 
-// resume chooses where to begin, given what the group has committed.
+// resume chooses the start offsets, given the group's committed offsets.
 func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	committed := make(map[int32]kgo.EpochOffset)
 	var partitions []int32
@@ -177,7 +181,7 @@ func (c *consumer) revoked(ctx context.Context, client *kgo.Client, partitions m
 	c.lost(ctx, client, partitions)
 }
 
-// release gives up the revoked partitions that were not assigned again.
+// release drops the revoked partitions that were not assigned again.
 func (c *consumer) release(assigned []int32) {
 	if c.progress.release(assigned) {
 		c.reporter.printf("group %s rebalanced before the last records were read and committed; they will be printed again", c.o.Group)
@@ -198,17 +202,18 @@ func (c *consumer) lost(_ context.Context, _ *kgo.Client, unavailable map[string
 	}
 }
 
-// outside is told why this member is not in its group. The client joins again by itself; it returns an error when that cannot help.
+// handleSessionError handles the end of a group session. The client rejoins by itself, so it
+// returns an error only if rejoining cannot help.
 func (c *consumer) handleSessionError(why error) error {
 	kafkaErr, ok := errors.AsType[*kerr.Error](why)
 	switch {
-	case !ok || kafkaErr.Retriable: // reachability tells when a broker is away
+	case !ok || kafkaErr.Retriable: // reachability reports unreachable brokers
 		return nil
 	case kafkaErr == kerr.UnknownMemberID || kafkaErr == kerr.IllegalGeneration:
-		c.reporter.printf("group %s has missed this member: joining again; the last records may be printed again", c.o.Group)
+		c.reporter.printf("this member was removed from group %s; rejoining, and the last records may be printed again", c.o.Group)
 		return nil
 	case kafkaErr == kerr.InconsistentGroupProtocol:
-		return fmt.Errorf("join group %s: its members are no consumers, or share partitions neither by range nor by cooperative-sticky: take another group", c.o.Group)
+		return fmt.Errorf("join group %s: its members are not consumers, or support neither the range nor the cooperative-sticky assignor; use another group", c.o.Group)
 	}
 	return fmt.Errorf("join group %s: %w", c.o.Group, why)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-// A member that was put out joins again, and says so; one that is refused ends.
+// A member that was removed from its group rejoins with a warning. A fatal error ends the command.
 func TestSessionErrorRejoinsOrFails(t *testing.T) {
 	for _, c := range []struct {
 		why           error
@@ -27,12 +27,13 @@ func TestSessionErrorRejoinsOrFails(t *testing.T) {
 		var output strings.Builder
 		run := &consumer{reporter: &reporter{w: &output}}
 		if err := run.handleSessionError(fmt.Errorf("join: %w", c.why)); err != nil != c.ended || output.Len() > 0 != c.output {
-			t.Errorf("%v: %v, and said %q", c.why, err, output.String())
+			t.Errorf("%v: error = %v, stderr = %q", c.why, err, output.String())
 		}
 	}
 }
 
-// What is committed is what was printed: not the first record behind the end, even when the last ones before it are gone.
+// The first record after the end is not committed, even if the last records before the end are
+// missing.
 func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	client, err := kgo.NewClient()
 	if err != nil {
@@ -52,7 +53,7 @@ func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 		t.Errorf("before the flush: ready to commit %v, done = %v", ready, run.done())
 	}
 	if err := run.out.flush(); err != nil || out.String() != "0/7 1/0 1/1 " {
-		t.Errorf("printed %q, %v", out.String(), err)
+		t.Errorf("output = %q, %v", out.String(), err)
 	}
 	if ready, want := run.progress.uncommitted(), (map[int32]kgo.EpochOffset{0: {Offset: 8}, 1: {Offset: 2}}); !maps.Equal(ready, want) {
 		t.Errorf("ready to commit %v, want %v", ready, want)

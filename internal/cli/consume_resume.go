@@ -11,8 +11,8 @@ import (
 // noEpoch is the leader epoch of an offset that cannot be checked for log truncation.
 const noEpoch = -1
 
-// epochEnds returns, for each committed offset that has a leader epoch, where that epoch ends in the
-// leader's log. The offset of the end is negative if the leader does not know the epoch.
+// epochEnds returns, for each committed offset that has a leader epoch, where that epoch ends in
+// the leader's log. The offset of the end is negative if the leader does not know the epoch.
 //
 // The client runs the same check, but only when it fetches. --exit needs the result earlier to
 // decide whether there is anything to fetch.
@@ -65,7 +65,7 @@ func resumeAt(committed kgo.EpochOffset, epochEnd *kgo.EpochOffset, log span) (a
 
 // startAt returns an offset in the log with a leader epoch that is safe to commit. That is known
 // only at the log end: clients order positions by epoch first, so a commit with a newer epoch than
-// the records behind it would keep them from committing those records.
+// the records after it would keep them from committing those records.
 func startAt(offset int64, log span) kgo.EpochOffset {
 	if offset == log.end {
 		return kgo.EpochOffset{Epoch: log.epoch, Offset: offset}
@@ -88,7 +88,7 @@ func (c *consumer) truncated(loss *kgo.ErrDataLoss) {
 		at.from = loss.ResetTo
 		c.checkpoint(loss.Partition, kgo.EpochOffset{Epoch: loss.ResetToEpoch, Offset: loss.ResetTo})
 	}
-	if c.o.ToEnd { // the rest of what was there at the start is gone
+	if c.o.ToEnd { // the remaining records that existed at startup are gone
 		c.finish(loss.Partition)
 	}
 }

@@ -13,16 +13,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// DeleteTopicsOptions says which topics to delete.
+// DeleteTopicsOptions configures DeleteTopics.
 type DeleteTopicsOptions struct {
 	Brokers  []string
-	Names    []string // each once
-	IfExists bool     // a topic that is not there is no error
-	Yes      bool     // do not ask
+	Names    []string // without duplicates
+	IfExists bool     // a missing topic is not an error
+	Yes      bool     // skip the confirmation prompt
 	JSON     bool
 }
 
-// deletion is what became of a topic, of a group, or of the offset that a group has committed for a partition, as JSON.
+// deletion is the result of deleting a topic, a consumer group or a committed offset.
 type deletion struct {
 	Group     string `json:"group,omitempty"`
 	Topic     string `json:"topic,omitempty"`
@@ -31,7 +31,7 @@ type deletion struct {
 	Error     string `json:"error,omitempty"`
 }
 
-// String names what was to be deleted.
+// String names the object of the deletion.
 func (d deletion) String() string {
 	switch {
 	case d.Partition != nil:
@@ -43,11 +43,11 @@ func (d deletion) String() string {
 	}
 }
 
-// errNoAnswer stands in for the answer that is missing in a response.
-var errMissingResult = errors.New("the broker did not say what became of it")
+// errMissingResult means that a response lacks an entry for a requested item.
+var errMissingResult = errors.New("missing from the broker's response")
 
-// DeleteTopics deletes topics with all their records, and prints what became of each. One that cannot be deleted hinders
-// no other, and is an error at the end.
+// DeleteTopics deletes topics and prints the result for each. A failure does not stop the other
+// deletions and is returned at the end.
 func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
@@ -56,14 +56,15 @@ func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 	}
 	defer c.close()
 	if slices.Contains(o.Names, offsetsTopic) {
-		n.printf("warning: with %s go all consumer groups and all their committed offsets", offsetsTopic)
+		n.printf("warning: deleting %s deletes all consumer groups and all their committed offsets", offsetsTopic)
 	}
 	if !o.Yes {
-		if err := env.confirm(ctx, "Delete "+strings.Join(o.Names, ", ")+" with all records, for ever?"); err != nil {
+		if err := env.confirm(ctx, "Permanently delete "+strings.Join(o.Names, ", ")+" with all records?"); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a broker may take its time for many partitions
+	// deleting many partitions can be slow
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
 	defer cancel()
 	defer n.watch(env.Now, waiting("deleting "+strings.Join(o.Names, ", ")))()
 	responses, err := c.admin.DeleteTopics(ctx, o.Names...)
@@ -88,7 +89,7 @@ func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 	return printDeleted(env, list, o.JSON)
 }
 
-// deletionFault says for a person why a topic was not deleted.
+// deletionErrorText explains why a topic was not deleted.
 func deletionErrorText(response kadm.DeleteTopicResponse) string {
 	if errors.Is(response.Err, kerr.UnknownTopicOrPartition) {
 		return "it does not exist"
@@ -96,7 +97,7 @@ func deletionErrorText(response kadm.DeleteTopicResponse) string {
 	return cmp.Or(response.ErrMessage, response.Err.Error())
 }
 
-// printDeleted prints what was done, and returns what was not.
+// printDeleted prints the results and returns the failures as one error.
 func printDeleted(env Env, list []deletion, asJSON bool) error {
 	var failures []error
 	for _, d := range list {

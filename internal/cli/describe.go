@@ -18,26 +18,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// DescribeTopicsOptions says which topics to describe.
+// DescribeTopicsOptions configures DescribeTopics.
 type DescribeTopicsOptions struct {
 	Brokers []string
-	Names   []string // none: all
-	// Of the partitions only those with replicas out of sync, or without a leader; with both, either.
+	Names   []string // empty: all topics
+	// UnderReplicated selects partitions with a replica outside the ISR, and Unavailable those
+	// without a leader. If both are set, either condition selects a partition.
 	UnderReplicated, Unavailable bool
 	JSON                         bool
 }
 
-// describedTopic is a topic as JSON.
+// describedTopic is the output for one topic.
 type describedTopic struct {
-	Topic             string               `json:"topic"`
-	ID                string               `json:"topic_id"`
-	PartitionCount    int                  `json:"partition_count"`
-	ReplicationFactor int                  `json:"replication_factor"`
-	Configs           map[string]string    `json:"configs"` // those that are not Kafka's defaults; null: the broker does not tell
-	Partitions        []describedPartition `json:"partitions"`
+	Topic             string `json:"topic"`
+	ID                string `json:"topic_id"`
+	PartitionCount    int    `json:"partition_count"`
+	ReplicationFactor int    `json:"replication_factor"`
+	// non-default settings; null if unavailable
+	Configs    map[string]string    `json:"configs"`
+	Partitions []describedPartition `json:"partitions"`
 }
 
-// describedPartition has null for what is not known at the moment.
+// describedPartition is the output for one partition. Unknown values are null.
 type describedPartition struct {
 	Partition int32   `json:"partition"`
 	Leader    *int32  `json:"leader"`
@@ -45,10 +47,11 @@ type describedPartition struct {
 	InSync    []int32 `json:"in_sync_replicas"`
 	Begin     *int64  `json:"begin_offset"`
 	End       *int64  `json:"end_offset"`
-	Bytes     *int64  `json:"bytes"` // of the leader's log
+	Bytes     *int64  `json:"bytes"` // size of the leader's log
 }
 
-// DescribeTopics prints topics with their partitions, as they are now: nothing is waited for, but a leader for a moment.
+// DescribeTopics prints the current state of topics and their partitions. It waits only for missing
+// leaders, for at most leaderWait.
 func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -82,11 +85,11 @@ func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error
 	return err
 }
 
-// settle is how long a partition may be without a leader before it is said to have none. An election takes no longer, and neither
-// does the news of one, as of a topic that was created just now through another broker.
+// leaderWait is how long to wait before reporting a partition as leaderless. It covers an election
+// and the propagation of its result, as for a topic just created through another broker.
 const leaderWait = time.Second
 
-// settled is topics, once all partitions have a leader or settle is over.
+// topicsAfterLeaderWait calls topics until all partitions have a leader or leaderWait has passed.
 func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, names ...string) ([]kadm.TopicDetail, error) {
 	over := time.NewTimer(leaderWait)
 	defer over.Stop()
@@ -109,7 +112,8 @@ func leaderless(topic kadm.TopicDetail) bool {
 	return slices.ContainsFunc(topic.Partitions.Sorted(), func(p kadm.PartitionDetail) bool { return p.Leader < 0 })
 }
 
-// topics returns what the cluster says of topics, or of all of them, in the order of their names; of the brokers' own with internal.
+// topics returns the metadata of the named topics. Without names it returns all topics sorted by
+// name, including internal topics if internal is set.
 func (c *connection) topics(ctx context.Context, internal bool, names ...string) ([]kadm.TopicDetail, error) {
 	if len(names) > 0 {
 		var found []kadm.TopicDetail
@@ -129,7 +133,7 @@ func (c *connection) topics(ctx context.Context, internal bool, names ...string)
 		return nil, ErrInterrupted
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask for the topics: %w", err)
+		return nil, fmt.Errorf("list topics: %w", err)
 	}
 	if !internal {
 		details.FilterInternal()
@@ -137,10 +141,11 @@ func (c *connection) topics(ctx context.Context, internal bool, names ...string)
 	return details.Sorted(), nil
 }
 
-// glance bounds the wait for what can stay unknown.
+// optionalTimeout limits the wait for a response that the command can do without.
 const optionalTimeout = 3 * time.Second
 
-// describe finds out the rest. What a broker does not tell, since it is away or cannot, stays unknown.
+// describe adds offsets, sizes and settings to the metadata. Values that no broker returns stay
+// unknown.
 func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail) []describedTopic {
 	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
@@ -181,7 +186,8 @@ func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail) [
 	return list
 }
 
-// inSync are the replicas in sync that are up; nil without a leader, since nobody else knows.
+// inSync returns the ISR members that are up. It returns nil without a leader, because only the
+// leader knows the ISR.
 func inSync(p kadm.PartitionDetail) []int32 {
 	if p.Leader < 0 {
 		return nil
@@ -197,7 +203,7 @@ func offset(listed kadm.ListedOffsets, of kadm.PartitionDetail) *int64 {
 	return &at.Offset
 }
 
-// special returns the settings of a topic that somebody has set, for it or for all topics.
+// nonDefaultConfigs returns the settings of a topic that are set on it or on the brokers.
 func nonDefaultConfigs(configs kadm.ResourceConfigs, topic string) map[string]string {
 	all, err := configs.On(topic, nil)
 	if err != nil || all.Err != nil {
@@ -212,7 +218,7 @@ func nonDefaultConfigs(configs kadm.ResourceConfigs, topic string) map[string]st
 	return set
 }
 
-// print writes what a person reads.
+// print formats the topic as text.
 func (t *describedTopic) print(text *bytes.Buffer) {
 	fmt.Fprintf(text, "%s: %s, replication factor %d\n", t.Topic, formatPartitions(t.PartitionCount), t.ReplicationFactor)
 	for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
@@ -230,7 +236,7 @@ func (t *describedTopic) print(text *bytes.Buffer) {
 	_ = printTable(text, "PARTITION\tLEADER\tREPLICAS\tIN SYNC\tBEGIN\tEND\tSIZE", rows)
 }
 
-// numberOr is a number as text, or what stands for none.
+// numberOr formats *n, or returns none if n is nil.
 func numberOr[Number int | int32 | int64](n *Number, none string) string {
 	if n == nil {
 		return none
@@ -238,7 +244,7 @@ func numberOr[Number int | int32 | int64](n *Number, none string) string {
 	return fmt.Sprint(*n)
 }
 
-// nodes lists node ids.
+// formatNodes formats node IDs as a comma-separated list.
 func formatNodes(ids []int32) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
 }

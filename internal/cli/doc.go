@@ -1,24 +1,28 @@
-// Package cli is what the commands topic, produce, consume, group and producers do. It is a Kafka client like any other, on
-// franz-go: it knows nothing of the broker but the protocol, and works with other brokers too. Flags and help texts are in
-// cmd/oncemq.
+// Package cli implements the topic, produce, consume, group and producers commands. It is an
+// ordinary Kafka client built on franz-go, so it also works with other brokers. Flags and help
+// texts are in package command.
 //
 // Invariants:
 //
-//  1. What cannot be done as asked is refused before anything is sent: a property, a format or an offset that is not
-//     understood, or that the client cannot honour, is an error and never ignored.
-//  2. Every line that was read as a whole ends as acknowledged, as failed or as not acknowledged, and the counts of
-//     these are told at the end. Nothing is counted as acknowledged before the broker said so.
-//  3. Memory is bounded for endless input and output: two buffers of input, one line of at most the largest record,
-//     and what the client may buffer (buffer.memory, and bufferedRecordsMax records).
-//  4. Bytes are kept: see recordtext.
-//  5. A group commits a record only after it was written to stdout and, if that is a pipe, read from it.
-//  6. Waiting ends: a broker that cannot be reached is an error after patience, an acknowledgement that does not come
-//     one after delivery.timeout.ms, and whatever waits says on stderr for what. Only reading input, following a
-//     topic and waiting for the reader of stdout have no end of their own.
+//  1. Invalid input is rejected before anything is sent. A property, format or offset that is
+//     unknown, or that the client cannot honor, is an error and never ignored.
+//  2. Every complete input line ends up acknowledged, failed or unacknowledged, and the counts are
+//     reported at the end. A record counts as acknowledged only after the broker's response.
+//  3. Memory is limited even for endless input and output: two input buffers, one line up to the
+//     maximum record size, and the client's buffer (buffer.memory and bufferedRecordsMax).
+//  4. Keys and values pass through unchanged; see package recordfmt.
+//  5. A group commits a record only after it was written to stdout and, if that is a pipe, read
+//     from it.
+//  6. Waits are limited. An unreachable broker is an error after requestTimeout, a missing
+//     acknowledgment after delivery.timeout.ms, and stderr shows what the command is waiting for.
+//     Only reading input, following a topic and waiting for the reader of stdout have no limit.
 //
-// A line of produce takes this path: source reads a block (its own goroutine) -> recordtext.Splitter finds the lines ->
-// production.send copies one, has recordtext.Input make a record of it and hands that to franz-go, which blocks when its
-// buffers are full -> production.done counts the answer. A record of consume: franz-go -> consumption.take drops what was
-// not asked for -> recordtext.Format -> a buffer before stdout that is flushed whenever nothing more is at hand. In a group
-// the client calls consumption.resume when it was given partitions, and consumption.commit commits what progress has ready.
+// Produce: blockReader reads a block on its own goroutine, and recordfmt.Splitter finds the lines.
+// producer.send copies each line, parses it with recordfmt.Input and passes the record to franz-go,
+// which blocks while its buffer is full. producer.done counts the result.
+//
+// Consume: consumer.handleRecord drops records outside the requested range and formats the rest
+// with recordfmt.Format into a buffer, which is flushed whenever no more records are waiting. In a
+// group, the client calls consumer.resume for new partitions, and consumer.commit commits the
+// offsets that progress has ready.
 package cli

@@ -10,20 +10,22 @@ import (
 	"time"
 )
 
-// Env is the world of a command.
+// Env holds a command's standard streams, clock and source of randomness.
 type Env struct {
 	In  io.Reader
 	Out io.Writer // records and results
-	Err io.Writer // everything said to a person
+	Err io.Writer // warnings, progress and summaries
 	// Prompt shows questions on the terminal that In reads. It is used only if InTerminal is set.
 	Prompt io.Writer
-	// Which of them is a terminal: a person is there to type, or to look at a line that changes.
+	// These report which streams are terminals, where a user can type or watch a status line.
 	InTerminal, OutTerminal, ErrTerminal bool
-	InBytes                              int64     // how much there is to read, when In is a file; else 0
-	OutFile                              bool      // nobody sees what goes into Out, and no other command speaks of it
-	OutPipe                              PipeState // nil unless Out is a pipe
-	Now                                  func() time.Time
-	Random                               func() float64 // from 0 on, below 1; called by several goroutines
+	InBytes                              int64 // size of In if it is a regular file, else 0
+	// Out is a regular file, so progress can be shown on Err
+	OutFile bool
+	OutPipe PipeState // nil unless Out is a pipe
+	Now     func() time.Time
+	// returns numbers in [0, 1); must be safe for concurrent use
+	Random func() float64
 
 	// OutWritable waits up to a timeout until a write to Out would not block. It is used only if
 	// OutPipe is set.
@@ -32,18 +34,18 @@ type Env struct {
 
 func (e Env) reporter() *reporter { return &reporter{w: e.Err, terminal: e.ErrTerminal} }
 
-// Watch shows a line on stderr while something takes its time, when a person looks at it: what text returns, each time
-// anew. The function that it returns ends that, and leaves nothing of it. text is called from another goroutine.
+// Watch shows a status line on Err, if that is a terminal, and refreshes it periodically by calling
+// text from another goroutine. The returned function stops the updates and erases the line.
 func (e Env) Watch(text func(took time.Duration) string) (end func()) {
 	return e.reporter().watch(e.Now, text)
 }
 
-// waiting is a text for watch that says what takes its time.
+// waiting returns a status text for watch: the operation and the elapsed time.
 func waiting(what string) func(time.Duration) string {
 	return func(took time.Duration) string { return fmt.Sprintf("%s: %.0f s", what, took.Seconds()) }
 }
 
-// errNotConfirmed says that a person was asked and did not say yes.
+// errNotConfirmed means that the user declined a confirmation prompt.
 var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 
 // confirm asks a yes/no question if stdin is a terminal. Otherwise the answer is yes.
@@ -54,7 +56,7 @@ func (e Env) confirm(ctx context.Context, question string) error {
 	if _, err := fmt.Fprintf(e.Prompt, "%s [y/N] ", question); err != nil {
 		return err
 	}
-	in := newBlockReader(e.In) // which Ctrl-C ends, unlike a read
+	in := newBlockReader(e.In) // unlike a plain read, this can be interrupted by Ctrl-C
 	defer in.close()
 	var response []byte
 	err := in.each(ctx, func(block []byte) error {
@@ -77,7 +79,8 @@ func (e Env) confirm(ctx context.Context, question string) error {
 	return errNotConfirmed
 }
 
-// every calls a function again and again, until the function that it returns is called: which calls last.
+// every calls do at each interval on a new goroutine. The returned function stops that goroutine
+// and then calls last.
 func every(interval time.Duration, do, last func()) (end func()) {
 	quit, ended := make(chan struct{}), make(chan struct{})
 	go func() {

@@ -18,50 +18,52 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// GroupStates are the states that a group can be in. The last two are those of groups whose members use Kafka's newer protocol.
+// GroupStates are the states of a consumer group. The last two occur only with the KIP-848
+// protocol.
 var GroupStates = []string{"Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Dead", "Assigning", "Reconciling"}
 
-// ParseGroupStates reads names of states, in any case. An error is a mistake in asking.
+// ParseGroupStates parses state names, ignoring case. Its errors are usage errors.
 func ParseGroupStates(names []string) ([]string, error) {
 	states := make([]string, len(names))
 	for i, name := range names {
 		at := slices.IndexFunc(GroupStates, func(state string) bool { return strings.EqualFold(state, name) })
 		if at < 0 {
-			return nil, fmt.Errorf("%q is not a state: there are %s", name, strings.Join(GroupStates, ", "))
+			return nil, fmt.Errorf("unknown state %q: must be one of %s", name, strings.Join(GroupStates, ", "))
 		}
 		states[i] = GroupStates[at]
 	}
 	return states, nil
 }
 
-// group is what its coordinator says of a group, whichever of Kafka's two protocols the members use.
+// group is a coordinator's description of a consumer group, for the classic or the KIP-848
+// protocol.
 type group struct {
 	state        string
-	protocolType string // "consumer", "connect" and others; "" when nobody has ever been a member
-	protocol     string // how the members share the partitions
+	protocolType string // such as "consumer" or "connect"; empty if the group never had members
+	protocol     string // partition assignor
 	coordinator  int32
 	members      []member
 	err          error
 }
 
-// member is one of a group.
+// member is a member of a consumer group.
 type member struct {
 	ID       string         `json:"member_id"`
-	Instance *string        `json:"instance_id"` // null: not a static member
+	Instance *string        `json:"instance_id"` // null unless the member is static
 	Client   string         `json:"client_id"`
 	Host     string         `json:"host"`
-	assigned kadm.TopicsSet // nil for what is no consumer
+	assigned kadm.TopicsSet // nil if the member is not a consumer
 }
 
-// errNoGroup says that a group does not exist.
+// errNoGroup means that a consumer group does not exist.
 var errNoGroup = errors.New("it does not exist; see `oncemq group list`")
 
-var errNoCoordinator = errors.New("no coordinator: too few of the brokers that keep groups are up; see `oncemq topic describe " + offsetsTopic + "`")
+var errNoCoordinator = errors.New("no coordinator: too few replicas of the offsets topic are up; see `oncemq topic describe " + offsetsTopic + "`")
 
-// groups asks for groups. The answer has each of them; one that could not be asked for has an error.
+// groups describes consumer groups. The result has an entry for each name, with err set on failure.
 func (c *connection) groups(ctx context.Context, names ...string) map[string]group {
 	groups := make(map[string]group, len(names))
-	// The first question of all makes a broker begin to have coordinators.
+	// Retry, because the cluster's first group request creates the offsets topic.
 	classic, err := withRetry(ctx, func(ctx context.Context) (kadm.DescribedGroups, error) { return c.admin.DescribeGroups(ctx, names...) })
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -81,7 +83,7 @@ func (c *connection) groups(ctx context.Context, names ...string) map[string]gro
 		}
 	}
 	if len(others) > 0 {
-		// A broker that does not know the newer protocol has no such groups either.
+		// Ignore the error: a broker without KIP-848 support has no such groups.
 		newer, _ := c.admin.DescribeConsumerGroups(ctx, others...)
 		for name, g := range newer {
 			if g.Err == nil {
@@ -113,23 +115,23 @@ func consumerProtocolGroup(g kadm.DescribedConsumerGroup) group {
 	return group{g.State, "consumer", g.AssignorName, g.Coordinator.NodeID, members, nil}
 }
 
-// ListGroupsOptions says which groups to list.
+// ListGroupsOptions configures ListGroups.
 type ListGroupsOptions struct {
 	Brokers []string
-	States  []string // of GroupStates; none: all
+	States  []string // values from GroupStates; empty: all
 	JSON    bool
 }
 
-// listedGroup is a group as JSON.
+// listedGroup is the output for one consumer group.
 type listedGroup struct {
 	Group        string `json:"group"`
 	State        string `json:"state"`
 	ProtocolType string `json:"protocol_type"`
-	Members      *int   `json:"member_count"` // null: not known at the moment
+	Members      *int   `json:"member_count"` // null if unknown
 }
 
-// ListGroups prints the groups in the order of their names. Those of a broker that cannot be asked are missing, which is an
-// error at the end.
+// ListGroups prints the consumer groups sorted by name. If a coordinator is unreachable, it prints
+// the other groups and then returns an error.
 func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -153,7 +155,8 @@ func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
 	return errors.Join(printGroups(env, list, o.JSON), err)
 }
 
-// listGroups asks all brokers for their groups. With an error it returns those of the others.
+// listGroups lists the groups of all brokers. On error it still returns those of the brokers that
+// responded.
 func (c *connection) listGroups(ctx context.Context, states []string) (kadm.ListedGroups, error) {
 	listed, err := withRetry(ctx, func(ctx context.Context) (kadm.ListedGroups, error) {
 		listed, err := c.admin.ListGroups(ctx, states...)
@@ -163,15 +166,16 @@ func (c *connection) listGroups(ctx context.Context, states []string) (kadm.List
 		return nil, ErrInterrupted
 	}
 	if err != nil {
-		err = fmt.Errorf("ask for the groups: %w", simplifyError(err))
+		err = fmt.Errorf("list groups: %w", simplifyError(err))
 	}
 	return listed, err
 }
 
-// offsetsTopic is where brokers keep groups. The leader of a partition coordinates those that are in it.
+// offsetsTopic stores the consumer groups. A partition's leader coordinates the groups in it.
 const offsetsTopic = "__consumer_offsets"
 
-// missing returns an error of ListGroups unless it comes from brokers that have no groups: others have them when one is away.
+// filterShardErrors drops a ListGroups error if the failed brokers coordinate no groups, as after a
+// failover.
 func (c *connection) filterShardErrors(ctx context.Context, err error) error {
 	shardErrs, ok := errors.AsType[*kadm.ShardErrors](err)
 	if !ok {
@@ -186,7 +190,8 @@ func (c *connection) filterShardErrors(ctx context.Context, err error) error {
 	return nil
 }
 
-// reason is the first error of a question that went to several brokers, in few words when none came to be asked.
+// simplifyError returns the first error of a sharded request, with a short text for a missing
+// coordinator, a timeout or a network error.
 func simplifyError(err error) error {
 	if shardErrs, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shardErrs.Errs) > 0 {
 		err = shardErrs.Errs[0].Err
@@ -195,15 +200,15 @@ func simplifyError(err error) error {
 		return errNoCoordinator
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		return errors.New("no answer in time")
+		return errors.New("request timed out")
 	}
 	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
-		return errors.New("a broker cannot be reached: " + networkCause(err))
+		return errors.New("broker unreachable: " + networkCause(err))
 	}
 	return err
 }
 
-// plain is a name that somebody else has chosen, fit for a line of a terminal.
+// printable quotes a client-chosen name if it is unsafe to print to a terminal.
 func printable(name string) string {
 	if strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return strconv.Quote(name)
@@ -222,7 +227,7 @@ func printGroups(env Env, list []listedGroup, asJSON bool) error {
 	return printTable(env.Out, "GROUP\tSTATE\tPROTOCOL\tMEMBERS", rows)
 }
 
-// printTable prints rows below a head. Tabs separate their cells.
+// printTable prints a header and rows of tab-separated cells as aligned columns.
 func printTable(w io.Writer, head string, rows []string) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	_, _ = fmt.Fprintln(table, head)

@@ -14,17 +14,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// DeleteGroupsOptions says which groups to delete.
+// DeleteGroupsOptions configures DeleteGroups.
 type DeleteGroupsOptions struct {
 	Brokers  []string
-	Names    []string // each once
-	IfExists bool     // a group that is not there is no error
-	Yes      bool     // do not ask
+	Names    []string // without duplicates
+	IfExists bool     // a missing group is not an error
+	Yes      bool     // skip the confirmation prompt
 	JSON     bool
 }
 
-// DeleteGroups deletes groups with their offsets, and prints what became of each. One that cannot be deleted hinders no
-// other, and is an error at the end.
+// DeleteGroups deletes consumer groups with their offsets and prints the result for each. A failure
+// does not stop the other deletions and is returned at the end.
 func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -32,7 +32,7 @@ func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
 	}
 	defer c.close()
 	if !o.Yes {
-		if err := env.confirm(ctx, "Delete "+strings.Join(o.Names, ", ")+" with all committed offsets, for ever?"); err != nil {
+		if err := env.confirm(ctx, "Permanently delete "+strings.Join(o.Names, ", ")+" with all committed offsets?"); err != nil {
 			return err
 		}
 	}
@@ -57,30 +57,30 @@ func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
 	return printDeleted(env, list, o.JSON)
 }
 
-// groupFault says for a person why a group does not give up what it has. text is what the broker says of it.
+// groupError explains why a group or offset was not deleted. text is the broker's error message.
 func groupError(err error, text string) error {
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return errNoGroup
 	case errors.Is(err, kerr.NonEmptyGroup):
-		return errors.New("it has members, which `oncemq group describe` names: stop them first")
+		return errors.New("it has active members; stop them first (`oncemq group describe` lists them)")
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
-		return errors.New("members of the group read the topic: stop them first")
+		return errors.New("the group is subscribed to the topic; stop its members first")
 	}
 	return brokerError(err, text)
 }
 
-// DeleteOffsetsOptions says which committed offsets of a group to delete.
+// DeleteOffsetsOptions configures DeleteOffsets.
 type DeleteOffsetsOptions struct {
 	Brokers []string
 	Group   string
 	Topics  []TopicPartitions
-	Yes     bool // do not ask
+	Yes     bool // skip the confirmation prompt
 	JSON    bool
 }
 
-// DeleteOffsets deletes offsets that a group has committed, and prints what became of each. The group may have members, but
-// none that read the topic.
+// DeleteOffsets deletes committed offsets of a group and prints the result for each. The group may
+// have members, but none that subscribe to the topic.
 func DeleteOffsets(ctx context.Context, env Env, o DeleteOffsetsOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {

@@ -13,38 +13,38 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// DescribeGroupsOptions says which groups to describe.
+// DescribeGroupsOptions configures DescribeGroups.
 type DescribeGroupsOptions struct {
 	Brokers []string
-	Names   []string // none: all
+	Names   []string // empty: all groups
 	JSON    bool
 }
 
-// describedGroup is a group as JSON. Null is what is not known at the moment.
+// describedGroup is the output for one consumer group. Unknown values are null.
 type describedGroup struct {
 	Group        string          `json:"group"`
 	State        string          `json:"state"`
 	ProtocolType string          `json:"protocol_type"`
 	Protocol     string          `json:"protocol"`
 	Coordinator  int32           `json:"coordinator"`
-	Lag          *int64          `json:"lag"` // of all partitions that have a committed offset
+	Lag          *int64          `json:"lag"` // sum over the partitions with a committed offset
 	Members      []member        `json:"members"`
 	Partitions   []consumedRange `json:"partitions"`
 }
 
-// consumedRange is how far a group is in a partition.
+// consumedRange is a group's position in one partition.
 type consumedRange struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
-	Committed *int64  `json:"committed_offset"` // null: none
+	Committed *int64  `json:"committed_offset"` // null if there is none
 	End       *int64  `json:"end_offset"`
 	Lag       *int64  `json:"lag"`
-	Member    *string `json:"member_id"` // null: nobody reads it
+	Member    *string `json:"member_id"` // null if the partition is unassigned
 	reader    *member
 }
 
-// DescribeGroups prints groups with their members, and how far they are in each partition. One that cannot be described
-// hinders no other, and is an error at the end.
+// DescribeGroups prints consumer groups with their members, offsets and lag. A failure does not
+// stop the other groups and is returned at the end.
 func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -76,7 +76,8 @@ func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error
 	return errors.Join(printDescribedGroups(env, list, o.JSON), errors.Join(failures...))
 }
 
-// ends asks for the ends of all partitions that groups have to do with. One that is not told soon stays unknown.
+// endOffsets lists the end offsets of the topics that the groups have commits or assignments in.
+// Offsets that do not arrive within optionalTimeout are omitted.
 func (c *connection) endOffsets(ctx context.Context, committed kadm.FetchOffsetsResponses, groups map[string]group) kadm.ListedOffsets {
 	topics := committed.CommittedPartitions()
 	for _, g := range groups {
@@ -85,7 +86,7 @@ func (c *connection) endOffsets(ctx context.Context, committed kadm.FetchOffsets
 		}
 	}
 	if len(topics) == 0 {
-		return nil // to name none would ask for all
+		return nil // an empty list would request all topics
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
@@ -93,7 +94,8 @@ func (c *connection) endOffsets(ctx context.Context, committed kadm.FetchOffsets
 	return ends
 }
 
-// describeGroup puts together what is known of a group: its partitions are those with a committed offset, or with a member.
+// describeGroup builds the output for a group. It covers the partitions that have a committed
+// offset or an assigned member.
 func describeGroup(name string, g group, committed kadm.OffsetResponses, ends kadm.ListedOffsets) describedGroup {
 	d := describedGroup{Group: name, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Coordinator: g.coordinator,
 		Lag: new(int64), Members: g.members, Partitions: []consumedRange{}}
@@ -130,17 +132,17 @@ func describeGroup(name string, g group, committed kadm.OffsetResponses, ends ka
 	return d
 }
 
-// committed tells whether the group has committed any offset.
+// committed reports whether the group has committed any offset.
 func (g *describedGroup) committed() bool {
 	return slices.ContainsFunc(g.Partitions, func(r consumedRange) bool { return r.Committed != nil })
 }
 
-// lag returns how many offsets a group has before it in a partition, and that added to a sum; nil is what is not known.
+// lag returns the lag in one partition, and sum plus that lag. nil means unknown.
 func lag(of consumedRange, sum *int64) (partition, total *int64) {
 	if of.End == nil {
 		return nil, nil
 	}
-	n := max(*of.End-*of.Committed, 0) // it may have been committed after the end was asked for
+	n := max(*of.End-*of.Committed, 0) // the commit may be newer than the end offset
 	if sum != nil {
 		total = new(*sum + n)
 	}
@@ -173,7 +175,7 @@ func printDescribedGroups(env Env, list []describedGroup, asJSON bool) error {
 	return err
 }
 
-// rows are the partitions, and then the members without one.
+// rows returns a table row for each partition, then one for each member without partitions.
 func (g *describedGroup) rows() []string {
 	var rows []string
 	for _, p := range g.Partitions {

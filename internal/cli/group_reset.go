@@ -15,13 +15,14 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
-// TopicPartitions are partitions of a topic; no Partitions: all that there are.
+// TopicPartitions selects partitions of a topic. If Partitions is empty, it selects all.
 type TopicPartitions struct {
 	Topic      string
 	Partitions []int32
 }
 
-// ParseTopicPartitions reads TOPIC or TOPIC:N,..., each topic once. An error is a mistake in asking.
+// ParseTopicPartitions parses TOPIC or TOPIC:N,... and rejects duplicate topics. Its errors are
+// usage errors.
 func ParseTopicPartitions(texts []string) ([]TopicPartitions, error) {
 	var all []TopicPartitions
 	for _, text := range texts {
@@ -37,40 +38,40 @@ func ParseTopicPartitions(texts []string) ([]TopicPartitions, error) {
 			}
 		}
 		if topic == "" {
-			return nil, fmt.Errorf("%q names no topic", text)
+			return nil, fmt.Errorf("%q has no topic name", text)
 		}
 		if slices.ContainsFunc(all, func(other TopicPartitions) bool { return other.Topic == topic }) {
-			return nil, fmt.Errorf("topic %s is named twice", topic)
+			return nil, fmt.Errorf("topic %s is given more than once", topic)
 		}
 		all = append(all, t)
 	}
 	return all, nil
 }
 
-// ResetGroupOptions says where a group shall go on.
+// ResetGroupOptions configures ResetGroup.
 type ResetGroupOptions struct {
 	Brokers []string
 	Group   string
-	Topics  []TopicPartitions // none: all in which the group has a committed offset
+	Topics  []TopicPartitions // empty: all topics with a committed offset
 	To      offsetspec.Range
-	Shift   int64 // not 0: so far from the committed offset, and To is not looked at
-	Execute bool  // else only what would be done is printed
+	Shift   int64 // unless 0, move the committed offset by this much and ignore To
+	Execute bool  // commit the offsets; otherwise only print them
 	JSON    bool
 }
 
-// resetPartition is what becomes of a partition, as JSON.
+// resetPartition is the output for one partition.
 type resetPartition struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Committed *int64 `json:"committed_offset"` // null: none
+	Committed *int64 `json:"committed_offset"` // null if there is none
 	New       int64  `json:"new_offset"`
 	DryRun    bool   `json:"dry_run"`
 	Error     string `json:"error,omitempty"`
 }
 
-// ResetGroup commits other offsets for a group that has no members, and prints them beside the old ones. The group need not
-// exist. A partition whose offset is not taken is an error at the end.
+// ResetGroup commits new offsets for a group without members and prints them next to the old ones.
+// The group need not exist. Rejected commits are returned as an error at the end.
 func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
@@ -81,11 +82,11 @@ func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 	g := c.groups(ctx, o.Group)[o.Group]
 	switch {
 	case errors.Is(g.err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
-		n.printf("there is no group %s yet: consumers that join it begin there", o.Group)
+		n.printf("group %s does not exist yet; consumers that join it will start at these offsets", o.Group)
 	case g.err != nil:
 		return fmt.Errorf("reset group %s: %w", o.Group, g.err)
 	case len(g.members) > 0:
-		return fmt.Errorf("group %s has members, which would go on from where they are; stop them first: %s", o.Group, formatMembers(g.members))
+		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", o.Group, formatMembers(g.members))
 	}
 	list, err := c.planReset(ctx, n, o)
 	if ctx.Err() != nil {
@@ -95,22 +96,22 @@ func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 		return err
 	}
 	if len(list) == 0 {
-		return fmt.Errorf("group %s has committed no offsets there: name topics with --topic, and an offset with --to", o.Group)
+		return fmt.Errorf("group %s has no committed offsets in the selected topics; use --topic and --to", o.Group)
 	}
 	if o.Execute {
 		err = c.commit(ctx, o.Group, list)
 	}
 	err = errors.Join(printReset(env, list, o.JSON), err)
 	if !o.Execute && err == nil {
-		n.printf("this was a dry run: with --execute it is done")
+		n.printf("dry run: nothing was changed; use --execute to apply")
 	}
 	return err
 }
 
-// namesMax is how many members are named.
+// namesMax limits the members listed in an error.
 const namesMax = 5
 
-// names tells for a person who the members are.
+// formatMembers lists up to namesMax members.
 func formatMembers(members []member) string {
 	var all []string
 	for i, m := range members {
@@ -123,7 +124,7 @@ func formatMembers(members []member) string {
 	return strings.Join(all, ", ")
 }
 
-// plan finds the new offset of each partition.
+// planReset computes the new offset of each partition.
 func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOptions) ([]resetPartition, error) {
 	committed, err := c.committed(ctx, o.Group)
 	if err != nil {
@@ -154,7 +155,7 @@ func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOpt
 				p.Committed = &at.At
 			}
 			if o.Shift != 0 && p.Committed == nil {
-				n.printf("%s/%d has no committed offset that could be shifted", t.Topic, partition)
+				n.printf("%s/%d has no committed offset to shift", t.Topic, partition)
 				continue
 			}
 			of, within := spans[t.Topic][partition], false
@@ -171,7 +172,7 @@ func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOpt
 	return list, nil
 }
 
-// committed returns the offsets of a group.
+// committed returns a group's committed offsets.
 func (c *connection) committed(ctx context.Context, group string) (kadm.OffsetResponses, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -180,12 +181,12 @@ func (c *connection) committed(ctx context.Context, group string) (kadm.OffsetRe
 		err = offsets.Error()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask for the offsets of group %s: %w", group, err)
+		return nil, fmt.Errorf("fetch offsets of group %s: %w", group, err)
 	}
 	return offsets, nil
 }
 
-// choose returns partitions that there are, in order.
+// selectPartitions checks that the selected partitions exist and returns them sorted.
 func (c *connection) selectPartitions(ctx context.Context, of TopicPartitions) ([]int32, error) {
 	detail, err := c.lookupTopic(ctx, of.Topic)
 	if err != nil {
@@ -202,8 +203,8 @@ func (c *connection) selectPartitions(ctx context.Context, of TopicPartitions) (
 	return slices.Compact(slices.Sorted(slices.Values(of.Partitions))), nil
 }
 
-// target returns where the group shall go on in a partition: as near to what is asked for as there are offsets, and whether that
-// is it. since is the offset of the first record that is not older than To, when that is a time.
+// target returns a partition's new offset, clamped to its log, and whether the requested offset was
+// within the log. since is the offset at To.From if To is a time.
 func (o *ResetGroupOptions) target(committed *int64, of span, since int64) (offset int64, within bool) {
 	switch at, named := o.To.Offset(); {
 	case o.Shift != 0:
@@ -217,7 +218,7 @@ func (o *ResetGroupOptions) target(committed *int64, of span, since int64) (offs
 	}
 }
 
-// commit has the group's coordinator take the new offsets.
+// commit commits the new offsets and records failures in list.
 func (c *connection) commit(ctx context.Context, group string, list []resetPartition) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -234,7 +235,7 @@ func (c *connection) commit(ctx context.Context, group string, list []resetParti
 		for i := range list {
 			list[i].Error = err.Error()
 		}
-		return fmt.Errorf("commit the offsets of group %s: %w", group, err)
+		return fmt.Errorf("commit offsets of group %s: %w", group, err)
 	}
 	var failures []error
 	for i := range list {
@@ -244,7 +245,7 @@ func (c *connection) commit(ctx context.Context, group string, list []resetParti
 		case !ok:
 			response.Err = errMissingResult
 		case errors.Is(response.Err, kerr.UnknownMemberID):
-			response.Err = errors.New("the group has members again")
+			response.Err = errors.New("a member has joined the group")
 		}
 		if response.Err != nil {
 			p.Error = response.Err.Error()

@@ -25,7 +25,7 @@ func TestParseTopicPartitions(t *testing.T) {
 	}
 	for _, text := range []string{":", ":1", "a:", "a:,", "a:1,", "a:-1", "a:x", "a:1:2", "a:2147483648", "a a", "a:0 b a:1"} {
 		if got, err := ParseTopicPartitions(strings.Fields(text)); err == nil {
-			t.Errorf("%s was taken for %v", text, got)
+			t.Errorf("ParseTopicPartitions(%s) = %v, want an error", text, got)
 		}
 	}
 }
@@ -39,7 +39,6 @@ func TestParseGroupStates(t *testing.T) {
 	}
 }
 
-// What is asked for becomes an offset that the partition has.
 func TestResetTargetIsClampedToLog(t *testing.T) {
 	now := time.Now()
 	of, committed := span{begin: 10, end: 20}, int64(15)
@@ -63,17 +62,18 @@ func TestResetTargetIsClampedToLog(t *testing.T) {
 			}
 		}
 		if got, within := o.target(&committed, of, 17); got != c.want || within != c.within {
-			t.Errorf("--to %q --shift %d: %d, %v, want %d, %v", c.to, c.shift, got, within, c.want, c.within)
+			t.Errorf("--to %q --shift %d: target = %d, %v, want %d, %v", c.to, c.shift, got, within, c.want, c.within)
 		}
 	}
 	for _, text := range []string{"", "e@-1h", "middle", "+-1", "+1"} {
 		if r, err := offsetspec.ParseStart(text, now); err == nil {
-			t.Errorf("%q was taken for %+v", text, r)
+			t.Errorf("ParseStart(%q) = %+v, want an error", text, r)
 		}
 	}
 }
 
-// Each partition that has a committed offset or a reader is there once, and each member without one.
+// Each partition with a committed offset or a member is listed once, as is each member without
+// partitions.
 func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	var committed kadm.OffsetResponses
 	ends := make(kadm.ListedOffsets)
@@ -112,15 +112,15 @@ b      0          -          ?    -    -          -     -
 -      -          -          -    -    "\x1b[2J"  /h    m2
 `
 	if got := show(describeGroup("g", g, committed, ends)); got != want {
-		t.Errorf("printed was\n%swant\n%s", got, want)
+		t.Errorf("output:\n%swant:\n%s", got, want)
 	}
 	end("a", 1, 0, kerr.NotLeaderForPartition)
 	if d := describeGroup("g", g, committed, ends); d.Lag != nil || d.Partitions[1].Lag != nil || *d.Partitions[0].Lag != 3 {
-		t.Errorf("with an unknown end: %+v", d)
+		t.Errorf("with an unknown end offset: group = %+v", d)
 	}
 	empty := describeGroup("e", group{state: "Empty"}, nil, nil)
 	if got, want := show(empty, empty), "e: Empty, 0 members, coordinator 0, nothing committed\n"; got != want+"\n"+want || empty.Lag != nil {
-		t.Errorf("printed was\n%s", got)
+		t.Errorf("output:\n%s", got)
 	}
 }
 
@@ -130,7 +130,7 @@ func TestFormatMembersTruncatesLongList(t *testing.T) {
 		members[i] = member{ID: fmt.Sprint("m", i), Client: "c", Host: "/10.0.0.1"}
 	}
 	if got, want := formatMembers(members[:2]), "c at 10.0.0.1 (m0), c at 10.0.0.1 (m1)"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("formatMembers() = %q, want %q", got, want)
 	}
 	if got := formatMembers(members); !strings.HasSuffix(got, "(m4), 2 more") {
 		t.Errorf("%q", got)
@@ -139,6 +139,6 @@ func TestFormatMembersTruncatesLongList(t *testing.T) {
 
 func TestCoordinatorNotAvailableIsExplained(t *testing.T) {
 	if err := simplifyError(&kadm.ShardErrors{Errs: []kadm.ShardError{{Err: kerr.CoordinatorNotAvailable}}}); !errors.Is(err, errNoCoordinator) {
-		t.Errorf("%v, want %v", err, errNoCoordinator)
+		t.Errorf("error = %v, want %v", err, errNoCoordinator)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// outputBytes is the size of the buffer before stdout.
+	// outputBytes is the size of the stdout buffer.
 	outputBytes = 64 << 10
 	// pipeWriteBytes replaces outputBytes for a watched pipe. A blocked write counts as unread, so
 	// small writes keep the commits close to a slow reader. On Linux, a pipe that is writable
@@ -59,8 +59,8 @@ func newOutput(w io.Writer, pipe PipeState, now func() time.Time) *output {
 	return o
 }
 
-// abandonWrites makes a write to a full pipe fail with errWriteAbandoned once ctx has ended. It must
-// be called before print. writable is Env.OutWritable.
+// abandonWrites makes a write to a full pipe fail with errWriteAbandoned once ctx has ended. It
+// must be called before print. writable is Env.OutWritable.
 func (o *output) abandonWrites(ctx context.Context, writable func(time.Duration) bool) {
 	if o.pipe != nil {
 		o.buffer.Reset(pipeWriter{ctx, &o.written, writable})
@@ -92,7 +92,8 @@ func (o *output) print(ctx context.Context, text []byte) error {
 
 func (o *output) flush() error { return printError(o.buffer.Flush()) }
 
-// taken returns a lower limit for the bytes that the reader has taken, and whether it is gone.
+// taken returns a lower limit for the bytes that the reader has taken, and whether it has closed
+// the pipe.
 func (o *output) taken() (bytes int64, closed bool) {
 	// Loading the count first means that a concurrent write can only lower the result.
 	written := o.written.bytes.Load()
@@ -106,7 +107,7 @@ func (o *output) taken() (bytes int64, closed bool) {
 	return o.takenMax, closed
 }
 
-// drain waits until the reader has taken all that is written or is gone, or until ctx ends.
+// drain waits until the reader has taken all written bytes or closed the pipe, or until ctx ends.
 func (o *output) drain(ctx context.Context) {
 	written := o.written.bytes.Load()
 	for wait := pipePollMin; ; wait = min(2*wait, pipePollMax) {
@@ -121,7 +122,8 @@ func (o *output) drain(ctx context.Context) {
 	}
 }
 
-// awaitReader is drain, but gives up and returns false if the reader takes nothing within firstReadMax.
+// awaitReader is drain, but gives up and returns false if the reader takes nothing within
+// firstReadMax.
 func (o *output) awaitReader(ctx context.Context) bool {
 	first, cancel := context.WithTimeout(ctx, firstReadMax)
 	defer cancel()

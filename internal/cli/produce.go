@@ -17,31 +17,34 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-// ErrInterrupted says that a command was stopped before it had done what it was asked for. What it did until then is
-// whole: every line that was sent is acknowledged, every record that was read is printed.
+// ErrInterrupted means that a signal stopped a command early. The work up to that point is
+// complete: every record sent was acknowledged, and every record read was printed.
 var ErrInterrupted = errors.New("interrupted")
 
-// attendEvery is how often a person who looks on sees new figures, and a run looks whether answers still come.
+// progressInterval is the time between status line updates and between checks for a delivery
+// timeout.
 const progressInterval = 250 * time.Millisecond
 
-// AnyPartition stands for all partitions: the client chooses one, or reads them all.
+// AnyPartition selects no specific partition: a producer uses the partitioner, and other commands
+// use all partitions.
 const AnyPartition = -1
 
-// ProduceOptions says what to produce.
+// ProduceOptions configures Produce.
 type ProduceOptions struct {
 	Brokers    []string
 	Topic      string
 	Partition  int32 // or AnyPartition
 	Input      recordfmt.Input
-	Delimiter  []byte             // between two records
-	Headers    []kgo.RecordHeader // of every record, behind those that it brings
+	Delimiter  []byte             // separates records in the input
+	Headers    []kgo.RecordHeader // appended to every record's own headers
 	Properties *ProducerProperties
-	Verbose    bool // print where each record went, as JSON when the input is
+	Verbose    bool // print each record's partition and offset, as JSON if the input is JSON
 }
 
-// Produce sends each line of env.In, or whatever stands between two delimiters, as a record. When stop ends it reads no more and waits for what is on its way; when
-// giveUp ends it no longer waits. The error says what was not delivered; it is ErrInterrupted when stop ended it and
-// everything that was read is delivered.
+// Produce sends each delimited line of env.In as a record. When stop ends, it stops reading and
+// waits for the records in flight; when abort ends, it stops waiting. The error describes the
+// undelivered records, or is ErrInterrupted if stop ended the run and all records read were
+// delivered.
 func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	n := env.reporter()
 	for _, note := range o.Properties.Notes {
@@ -53,7 +56,8 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	if o.Input.JSON {
-		// The client counts delivery.timeout.ms from the record's time, which can be long ago here. attend keeps it alone.
+		// franz-go measures the delivery timeout from the record's timestamp, which may be old in
+		// JSON input. Only monitor enforces the timeout here.
 		options = append(options, kgo.RecordDeliveryTimeout(0))
 	}
 	c, err := connect(stop, o.Brokers, n, options...)
@@ -66,7 +70,7 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 		return err
 	}
 	if env.InTerminal {
-		n.printf("each line is a record; Ctrl-D ends")
+		n.printf("type one record per line; press Ctrl-D to finish")
 	}
 	p.started = env.Now()
 	p.stop, p.cancel = context.WithCancel(stop)
@@ -82,40 +86,40 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	return p.run(env.In)
 }
 
-// production is one run of Produce.
+// producer is the state of one Produce call.
 type producer struct {
 	o           ProduceOptions
 	client      *kgo.Client
-	stop        context.Context // no more is read after it
+	stop        context.Context // ends reading
 	cancel      context.CancelFunc
-	abort       context.Context // no more is waited for after it
+	abort       context.Context // ends the wait for acknowledgments
 	cancelAbort context.CancelCauseFunc
 	reporter    *reporter
 	rejections  *rejectionLogger
 	now         func() time.Time
 	started     time.Time
 
-	partitions  int   // of the topic
-	retentionMs int64 // of the topic; 0 or less: unlimited or unknown
+	partitions  int   // the topic's partition count
+	retentionMs int64 // the topic's retention.ms; 0 or less: unlimited or unknown
 	expired     int64 // records that were older than retentionMs when they were sent
 
 	showProgress bool
-	inBytes      int64 // of the whole input; 0: not known
+	inBytes      int64 // total input size; 0 if unknown
 
 	tally  tally
-	read   atomic.Int64   // bytes of the input
-	line   int64          // the last line that was sent, from 1 on
-	out    *offsetPrinter // for Verbose, else nil
-	failed atomic.Bool    // a record was not acknowledged, or where it went could not be printed
+	read   atomic.Int64   // input bytes read
+	line   int64          // number of the last line sent, starting at 1
+	out    *offsetPrinter // nil unless Verbose is set
+	failed atomic.Bool    // a record was not acknowledged, or its offset could not be printed
 }
 
-// errDelivery ends the reading after a failure, for which the summary has the reason.
+// errDelivery stops reading after a failure. The summary reports the cause.
 var errDelivery = errors.New("a record was not delivered")
 
 func (p *producer) run(in io.Reader) error {
 	readErr := p.sendAll(in)
 	if p.client.Flush(p.abort) != nil {
-		// The client fails what it holds, now that the context of each record has ended: wait for it to say so.
+		// The records' context has ended, so the client fails them. Wait for those callbacks.
 		short, cancel := context.WithTimeout(context.WithoutCancel(p.abort), time.Second)
 		defer cancel()
 		_ = p.client.Flush(short)
@@ -123,19 +127,19 @@ func (p *producer) run(in io.Reader) error {
 	p.reporter.clearStatus()
 	err := p.summary()
 	if err != nil && errors.Is(readErr, ErrInterrupted) {
-		return err // which is more than an interruption
+		return err // undelivered records outrank the interruption
 	}
 	return errors.Join(err, readErr)
 }
 
-// sayWaiting tells the person who stopped the run why it does not end at once.
+// reportWaiting explains why the command does not exit at once after a signal.
 func (p *producer) reportWaiting() {
 	if waiting := p.tally.waiting(); waiting > 0 {
-		p.reporter.printf("waiting for the answers to %s; Ctrl-C gives up", formatRecords(waiting))
+		p.reporter.printf("waiting for %s in flight; press Ctrl-C again to abort", formatRecords(waiting))
 	}
 }
 
-// jsonGrowth is how much longer a record can be as JSON: a byte can take as many.
+// jsonGrowth is the maximum factor by which JSON escaping expands a record.
 const jsonGrowth = 6
 
 // sendAll sends the lines of in.
@@ -155,7 +159,7 @@ func (p *producer) sendAll(in io.Reader) error {
 	}
 	switch {
 	case err == nil || p.failed.Load():
-		return nil // after a failure the summary tells
+		return nil // the summary reports a failure
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("%w after line %d", ErrInterrupted, p.line)
 	case errors.Is(err, errLine):
@@ -165,19 +169,19 @@ func (p *producer) sendAll(in io.Reader) error {
 	}
 }
 
-// errLine marks an error in the input.
-var errLine = errors.New("nothing from this line on was sent")
+// errLine marks an invalid input line.
+var errLine = errors.New("this line and the following ones were not sent")
 
 func (p *producer) lineError(line int64, format string, args ...any) error {
 	return fmt.Errorf("line %d: %s; %w", line, fmt.Sprintf(format, args...), errLine)
 }
 
-// tooLong is the error of a line that is longer than any record, which is not read to its end.
+// tooLong returns the error for a line that exceeds the record size limit before its end is read.
 func (p *producer) tooLong() error {
-	return p.lineError(p.line+1, "longer than the %d bytes of the largest record (%s)", p.o.Properties.recordBytesMax(), p.limitName())
+	return p.lineError(p.line+1, "exceeds the maximum record size of %d bytes (%s)", p.o.Properties.recordBytesMax(), p.limitName())
 }
 
-// limit names what bounds a record.
+// limitName names the property that limits the record size.
 func (p *producer) limitName() string {
 	switch bytes := p.o.Properties.recordBytesMax(); {
 	case bytes == p.o.Properties.bufferBytes:
@@ -185,13 +189,13 @@ func (p *producer) limitName() string {
 	case bytes == int(p.o.Properties.requestBytes):
 		return "max.request.size"
 	case bytes == maxMessageBytes: // the default
-		return "batch.size, which can be as large as the topic's max.message.bytes"
+		return "batch.size, which can be raised to the topic's max.message.bytes"
 	default:
 		return "batch.size"
 	}
 }
 
-// send hands one line to the client. It blocks while the client holds as much as it may.
+// send passes one line to the client. It blocks while the client's buffer is full.
 func (p *producer) send(line []byte) error {
 	if p.failed.Load() {
 		return errDelivery
@@ -205,7 +209,7 @@ func (p *producer) send(line []byte) error {
 	}
 	record.Headers = append(record.Headers, p.o.Headers...)
 	if size := batchBytes(record); size > p.o.Properties.recordBytesMax() {
-		return p.lineError(p.line+1, "%d bytes are too many for a record: a batch of it alone would have %d, and may have %d (%s)",
+		return p.lineError(p.line+1, "record too large: %d bytes make a batch of %d bytes, and the limit is %d (%s)",
 			len(line), size, p.o.Properties.recordBytesMax(), p.limitName())
 	}
 	p.line++
@@ -216,9 +220,10 @@ func (p *producer) send(line []byte) error {
 	return nil
 }
 
-// batchBytes is the size of a record batch of one record with a 4-byte length before it, as the client counts it.
+// batchBytes returns the size of a batch that holds only r, including the 4-byte length prefix that
+// the client counts.
 func batchBytes(r *kgo.Record) int {
-	const header, fixed = 4 + 61, 1 + 1 + 1 // attributes, time delta, offset delta
+	const header, fixed = 4 + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
 	field := func(length int) int { return kbin.VarintLen(int32(length)) + length }
 	bytes := fixed + field(len(r.Key)) + field(len(r.Value)) + kbin.VarintLen(int32(len(r.Headers)))
 	for _, h := range r.Headers {
@@ -227,7 +232,7 @@ func batchBytes(r *kgo.Record) int {
 	return header + field(bytes)
 }
 
-// done takes the answer to a record. The client calls it one at a time.
+// done is the delivery callback of a record. The client calls it serially.
 func (p *producer) done(line int64, size int, r *kgo.Record, err error) {
 	if err != nil {
 		p.tally.fail(line, err, !certainlyNotStored(err))
@@ -242,18 +247,20 @@ func (p *producer) done(line int64, size int, r *kgo.Record, err error) {
 	}
 }
 
-// certainlyNotStored tells whether the broker, or the client before it sent anything, refused a record for good.
+// certainlyNotStored reports whether err is a fatal Kafka error, with which the broker or the
+// client rejected the record.
 func certainlyNotStored(err error) bool {
 	kafkaErr, ok := errors.AsType[*kerr.Error](err)
 	return ok && !kafkaErr.Retriable
 }
 
-// summary says what became of the records, and returns an error when not all are well.
+// summary reports the totals. It returns an error if a record was not acknowledged or its offset
+// was not printed.
 func (p *producer) summary() error {
 	var outErr error
 	if p.out != nil {
 		if err := p.out.flush(); err != nil {
-			outErr = fmt.Errorf("print where the records went: %w", err)
+			outErr = fmt.Errorf("print offsets: %w", err)
 		}
 	}
 	took := p.now().Sub(p.started)
@@ -262,7 +269,7 @@ func (p *producer) summary() error {
 	t := &p.tally
 	outcome := "acknowledged"
 	if p.o.Properties.acks == acksNone {
-		outcome = "sent, with acks=0 not acknowledged"
+		outcome = "sent without acknowledgment (acks=0)"
 	}
 	p.reporter.printf("%s: %s %s, %s", p.o.Topic, formatRecords(t.acked.records), outcome, t.acked.summary(took))
 	if p.expired > 0 {
@@ -274,41 +281,41 @@ func (p *producer) summary() error {
 	}
 	err := fmt.Errorf("%s of %s not acknowledged", formatInt(missing), formatRecords(t.sent.records))
 	if t.firstErr != nil {
-		err = fmt.Errorf("%w; the first is line %d: %w", err, t.first, p.explain(t.firstErr))
+		err = fmt.Errorf("%w; first failure at line %d: %w", err, t.first, p.explain(t.firstErr))
 	}
 	err = p.rejections.addTo(err)
 	if t.unknown > 0 || t.waitingLocked() > 0 {
-		err = fmt.Errorf("%w\nthey may be stored all the same: to send them again can store them twice, because another run is another producer", err)
+		err = fmt.Errorf("%w\nthese records may have been stored: another run has a new producer ID, so resending them can create duplicates", err)
 	}
 	return errors.Join(err, outErr)
 }
 
-// explain puts the client's words into those of the command.
+// explain rewords a franz-go error in terms of the command's properties.
 func (p *producer) explain(err error) error {
 	network, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case network != nil:
-		return fmt.Errorf("the broker cannot be reached (%s)", networkCause(network))
+		return fmt.Errorf("broker unreachable (%s)", networkCause(network))
 	case errors.Is(err, kgo.ErrRecordTimeout), errors.Is(context.Cause(p.abort), kgo.ErrRecordTimeout):
-		return fmt.Errorf("no acknowledgement within delivery.timeout.ms=%d", p.o.Properties.deliveryTimeout.Milliseconds())
+		return fmt.Errorf("no acknowledgment within delivery.timeout.ms=%d", p.o.Properties.deliveryTimeout.Milliseconds())
 	case errors.Is(err, kgo.ErrRecordRetries):
-		return fmt.Errorf("no acknowledgement after retries=%d", p.o.Properties.retries)
+		return fmt.Errorf("no acknowledgment after retries=%d", p.o.Properties.retries)
 	case errors.Is(err, context.Canceled):
-		return errors.New("given up")
+		return errors.New("aborted")
 	default:
 		return err
 	}
 }
 
-// attend looks after the run until the function that it returns is called: it shows how far it is, and gives up when no
-// answer comes for delivery.timeout.ms. The client keeps that time as well, but looks only between two tries, which can
-// take several times as long.
+// monitor updates the status line and aborts the run if no acknowledgment arrives for
+// delivery.timeout.ms, until the returned function is called. The client enforces that timeout too,
+// but only between attempts, which can take several times as long.
 func (p *producer) monitor() (end func()) {
 	answered, since := int64(0), p.now()
 	return every(progressInterval, func() {
 		now := p.now()
 		acked := p.tally.ackedRecords()
-		// While stdout takes no more, the answers that are there cannot be counted.
+		// While stdout is blocked, acknowledgments that have arrived cannot be counted.
 		if acked != answered || p.tally.waiting() == 0 || p.out != nil && p.out.busy.Load() {
 			answered, since = acked, now
 		} else if now.Sub(since) >= p.o.Properties.deliveryTimeout {

@@ -19,15 +19,15 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// ProducersOptions says whose producers to describe.
+// ProducersOptions configures Producers.
 type ProducersOptions struct {
 	Brokers   []string
 	Topic     string
-	Partition int32 // or AnyPartition: of every one
+	Partition int32 // or AnyPartition for all
 	JSON      bool
 }
 
-// describedProducer is what a partition remembers of a producer, as JSON.
+// describedProducer is the output for one producer's state in one partition.
 type describedProducer struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -35,18 +35,18 @@ type describedProducer struct {
 	Epoch     int32  `json:"epoch"`
 	Next      int32  `json:"next_sequence"`
 	Idle      int64  `json:"idle_ms"`
-	// Batches are those by which a retry is recognised, the oldest first; null: the broker, which is not OnceMQ, does not tell.
+	// Batches is the deduplication window, oldest first. It is null unless the broker is OnceMQ.
 	Batches []describedBatch `json:"batches"`
 }
 
 type describedBatch struct {
 	First  int32 `json:"first_sequence"`
 	Last   int32 `json:"last_sequence"`
-	Offset int64 `json:"offset"` // of the first record
+	Offset int64 `json:"offset"` // base offset
 }
 
-// Producers prints what the leaders of a topic's partitions remember of each producer. A partition that cannot be asked
-// hinders no other, and is an error at the end.
+// Producers prints the producer state that each partition's leader holds. A failure does not stop
+// the other partitions and is returned at the end.
 func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -67,7 +67,7 @@ func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 	}
 	var failures []error
 	for _, partition := range chosen {
-		// One partition at a time: there may be 100,000 producers in each.
+		// Request one partition at a time, because each may have 100,000 producers.
 		producers, err := withRetry(ctx, func(ctx context.Context) ([]describedProducer, error) {
 			return c.producers(ctx, o.Topic, partition, env.Now())
 		})
@@ -75,7 +75,7 @@ func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 			return errors.Join(ErrInterrupted, out.Flush())
 		}
 		if err != nil {
-			failures = append(failures, fmt.Errorf("ask for the producers of %s/%d: %w", o.Topic, partition, err))
+			failures = append(failures, fmt.Errorf("describe producers of %s/%d: %w", o.Topic, partition, err))
 			continue
 		}
 		if err := printProducers(out, producers, o.JSON); err != nil {
@@ -85,7 +85,7 @@ func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 	return errors.Join(out.Flush(), errors.Join(failures...))
 }
 
-// producers asks the leader of a partition.
+// producers sends DescribeProducers to a partition's leader.
 func (c *connection) producers(ctx context.Context, topic string, partition int32, now time.Time) ([]describedProducer, error) {
 	detail, err := c.lookupTopic(ctx, topic)
 	if err != nil {
@@ -134,7 +134,8 @@ func (p *describedProducer) setWindow(w wire.ProducerWindow) {
 	}
 }
 
-// producerRow has room for the longest id, so that rows can be printed as they come.
+// producerRow has fixed widths that fit the longest producer ID, so rows can be printed as they
+// arrive.
 const producerRow = "%-9v  %-19v  %-5v  %-10v  %-9v  %s\n"
 
 func printProducers(out io.Writer, list []describedProducer, asJSON bool) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// progress decides which offsets a group member may commit: those behind records that the reader of
+// progress decides which offsets a group member may commit: those after records that the reader of
 // the output has taken. It is safe for concurrent use.
 type progress struct {
 	out *output
@@ -106,9 +106,9 @@ func (p *progress) suspend(partitions []int32) {
 	}
 }
 
-// resume returns where to continue in an assigned partition whose committed offset is given, or
-// negative if there is none. If this member had the partition before the rebalance and nobody has
-// moved the offset since, that is after the last record printed, which may still be in the pipe.
+// resume returns where to continue in an assigned partition, given its committed offset (negative
+// if there is none). If this member had the partition before the rebalance and the offset has not
+// changed since, that is after the last record printed, which may still be in the pipe.
 func (p *progress) resume(partition int32, committed kgo.EpochOffset) kgo.EpochOffset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -121,7 +121,7 @@ func (p *progress) resume(partition int32, committed kgo.EpochOffset) kgo.EpochO
 	return committed
 }
 
-// release forgets the suspended partitions except those in keep. It reports whether any of them had
+// release removes the suspended partitions except those in keep. It reports whether any of them had
 // printed records that were not committed.
 func (p *progress) release(keep []int32) (uncommitted bool) {
 	p.mu.Lock()
@@ -148,7 +148,7 @@ func (p *progress) printed(partition int32) (kgo.EpochOffset, bool) {
 	return offset, ok
 }
 
-// forget removes all state of a partition. mu must be held.
+// remove deletes all state of a partition. mu must be held.
 func (p *progress) remove(partition int32) {
 	p.pending = slices.DeleteFunc(p.pending, func(c checkpoint) bool { return c.partition == partition })
 	delete(p.ready, partition)

@@ -12,9 +12,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// In any order of printing, flushing, reading and revoking, the offsets that are ready to commit are
-// exactly those behind the records that the reader has taken in full. A partition that comes back
-// from a rebalance continues after the printed records, unless its committed offset has changed.
+// In any order of printing, flushing, reading and revoking, the offsets that are ready to commit
+// are exactly those after the records that the reader has taken in full. A partition that comes
+// back from a rebalance continues after the printed records, unless its committed offset has
+// changed.
 func TestProgressFollowsTheReader(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var pipe bytes.Buffer

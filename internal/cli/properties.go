@@ -13,23 +13,24 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// maxMessageBytes is the largest record batch that a topic with the default max.message.bytes takes.
+// maxMessageBytes is the default max.message.bytes of a topic.
 const maxMessageBytes = 1048588
 
-// inFlightMax is how many requests an idempotent producer may have in flight: a broker remembers as many batches.
+// inFlightMax limits an idempotent producer's requests in flight to the size of the broker's
+// deduplication window.
 const inFlightMax = 5
 
-// The acks property as it stands in a request.
+// Wire values of the acks property.
 const (
 	acksNone   = 0
 	acksLeader = 1
 	acksAll    = -1
 )
 
-// ProducerProperties is a producer's configuration under Kafka's names and rules.
+// ProducerProperties is a producer configuration that follows Kafka's property names and rules.
 type ProducerProperties struct {
 	acks            int16
-	batchBytes      int32 // of the largest batch, and so of the largest record
+	batchBytes      int32 // limits a batch, and so also a record
 	batchBytesGiven bool
 	bufferBytes     int
 	clientID        string
@@ -47,20 +48,21 @@ type ProducerProperties struct {
 	retryBackoff    time.Duration
 	retryBackoffMax time.Duration
 
-	// Notes is what a person should know: what was changed because of what was set.
+	// Notes are warnings for the user about defaults that other properties changed.
 	Notes []string
 }
 
-// property is one that can be set.
+// property is a supported producer property.
 type property struct {
 	name  string
 	value string // the default
 	help  string
-	// set reads a value without blanks around it. The error says what would be right.
+	// set parses a trimmed value. Its error states the valid input.
 	set func(p *ProducerProperties, value string) error
 }
 
-// milliseconds makes a property of a duration. The bounds are the client's where they are narrower than Kafka's.
+// milliseconds returns the set function of a duration property. The limits are franz-go's where
+// those are narrower than Kafka's.
 func milliseconds(field func(*ProducerProperties) *time.Duration, low, high int64) func(*ProducerProperties, string) error {
 	return func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, low, high)
@@ -69,92 +71,92 @@ func milliseconds(field func(*ProducerProperties) *time.Duration, low, high int6
 	}
 }
 
-// properties are those that can be set, in order of their names.
+// properties are the supported properties, sorted by name.
 var properties = []property{
-	{"acks", "all", "all: answered when it is safe; 1: when the leader has it; 0: not answered", setAcks},
-	{"batch.size", "1048588", "bytes of the largest batch; unlike in Kafka also of the largest record", func(p *ProducerProperties, value string) error {
+	{"acks", "all", "Acknowledgment to wait for: all (replicated), 1 (leader only) or 0 (none).", setAcks},
+	{"batch.size", "1048588", "Maximum batch size in bytes. Unlike in Kafka, it also limits a single record.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 512, 1<<30)
 		p.batchBytes = int32(n)
 		return err
 	}},
-	{"buffer.memory", "33554432", "bytes of records that wait for an answer; then reading waits", func(p *ProducerProperties, value string) error {
+	{"buffer.memory", "33554432", "Maximum bytes of unacknowledged records. At the limit, reading the input pauses.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 1, math.MaxInt)
 		p.bufferBytes = int(n)
 		return err
 	}},
-	{"client.id", "oncemq", "a name for the broker's logs", func(p *ProducerProperties, value string) error {
+	{"client.id", "oncemq", "Client name for the broker's logs.", func(p *ProducerProperties, value string) error {
 		if len(value) > 256 {
-			return errors.New("at most 256 bytes are wanted")
+			return errors.New("must be at most 256 bytes")
 		}
 		p.clientID = value
 		return nil
 	}},
-	{"compression.type", "none", "none, gzip, snappy, lz4 or zstd", setCompression},
-	{"connections.max.idle.ms", "540000", "an idle connection is closed after this", milliseconds(
+	{"compression.type", "none", "Compression codec: none, gzip, snappy, lz4 or zstd.", setCompression},
+	{"connections.max.idle.ms", "540000", "Time after which an idle connection is closed.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.connectionIdle }, 100, 900_000)},
-	{"delivery.timeout.ms", "120000", "a record without an answer has failed after this", milliseconds(
+	{"delivery.timeout.ms", "120000", "Time after which an unacknowledged record fails.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.deliveryTimeout }, 1000, math.MaxInt32)},
-	{"enable.idempotence", "true", "what the client sends again is not stored again", func(p *ProducerProperties, value string) (err error) {
+	{"enable.idempotence", "true", "Let the broker deduplicate retries.", func(p *ProducerProperties, value string) (err error) {
 		p.idempotence, err = settings.ParseBool(value)
 		return err
 	}},
-	{"linger.ms", "5", "how long a batch waits for more records", milliseconds(
+	{"linger.ms", "5", "Time a batch waits for more records.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.linger }, 0, 60_000)},
-	{"max.in.flight.requests.per.connection", "5", "requests without an answer; always 5 with idempotence", func(p *ProducerProperties, value string) error {
+	{"max.in.flight.requests.per.connection", "5", "Maximum requests in flight. Always 5 with idempotence.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 1, math.MaxInt32)
 		p.inFlight = int(n)
 		return err
 	}},
-	{"max.request.size", "104857600", "bytes of the largest request", func(p *ProducerProperties, value string) error {
+	{"max.request.size", "104857600", "Maximum request size in bytes.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 1024, 1<<30)
 		p.requestBytes = int32(n)
 		return err
 	}},
-	{"metadata.max.age.ms", "300000", "new partitions are found after this at the latest", milliseconds(
+	{"metadata.max.age.ms", "300000", "Maximum time between metadata refreshes, which discover new partitions.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.metadataAge }, 10, 3_600_000)},
-	{"request.timeout.ms", "30000", "how long the broker may take to answer", milliseconds(
+	{"request.timeout.ms", "30000", "Time the broker may take to respond.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.requestTimeout }, 100, math.MaxInt32)},
-	{"retries", "2147483647", "how often a record is sent again", func(p *ProducerProperties, value string) error {
+	{"retries", "2147483647", "Maximum number of retries per record.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 0, math.MaxInt32)
 		p.retries = int(n)
 		return err
 	}},
-	{"retry.backoff.max.ms", "1000", "the longest wait before sending again", milliseconds(
+	{"retry.backoff.max.ms", "1000", "Maximum wait before a retry.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.retryBackoffMax }, 0, math.MaxInt32)},
-	{"retry.backoff.ms", "100", "the first wait before sending again; it doubles each time", milliseconds(
+	{"retry.backoff.ms", "100", "Wait before the first retry. It doubles with each further retry.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.retryBackoff }, 0, math.MaxInt32)},
-	{"socket.connection.setup.timeout.ms", "10000", "how long connecting may take", milliseconds(
+	{"socket.connection.setup.timeout.ms", "10000", "Time limit for establishing a connection.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.connectionSetup }, 1, math.MaxInt32)},
 }
 
-// refused are properties that a person may well try, each with the reason and, where there is one, the way that works.
-// A name that ends in a dot stands for all that begin with it.
+// unsupportedProperties maps Kafka properties that users are likely to try to the reason, or to an
+// alternative. A name that ends in a dot is a prefix.
 var unsupportedProperties = map[string]string{
-	"bootstrap.servers":                      "say it with -b HOST:PORT",
-	"client.dns.lookup":                      "this client tries one address after the other",
-	"compression.":                           "only compression.type can be set; the codecs work at their default levels",
-	"enable.metrics.push":                    "this client pushes no metrics",
-	"interceptor.classes":                    "there is no JVM here",
-	"key.separator":                          "say it with -K SEPARATOR",
-	"key.serializer":                         "a key is sent as the bytes that it is",
-	"max.block.ms":                           "reading waits as long as records wait for their answer: see delivery.timeout.ms",
-	"metadata.":                              "of these only metadata.max.age.ms can be set",
-	"metric.reporters":                       "there is no JVM here",
-	"metrics.":                               "this client keeps no samples",
-	"parse.key":                              "say it with -K SEPARATOR",
-	"partitioner.":                           "records with a key go where Kafka's own client puts them; -p names one partition",
-	"receive.buffer.bytes":                   "the system sizes its buffers itself",
-	"reconnect.backoff.max.ms":               "retry.backoff.max.ms covers connecting as well",
-	"reconnect.backoff.ms":                   "retry.backoff.ms covers connecting as well",
+	"bootstrap.servers":                      "use -b HOST:PORT",
+	"client.dns.lookup":                      "this client tries all addresses in turn",
+	"compression.":                           "only compression.type is supported; codecs use their default levels",
+	"enable.metrics.push":                    "this client does not push metrics",
+	"interceptor.classes":                    "Java classes are not supported",
+	"key.separator":                          "use -K SEPARATOR",
+	"key.serializer":                         "keys are sent as raw bytes",
+	"max.block.ms":                           "reading blocks until buffered records are acknowledged; see delivery.timeout.ms",
+	"metadata.":                              "only metadata.max.age.ms is supported",
+	"metric.reporters":                       "Java classes are not supported",
+	"metrics.":                               "this client does not sample metrics",
+	"parse.key":                              "use -K SEPARATOR",
+	"partitioner.":                           "keyed records are partitioned as by the Java client; -p selects one partition",
+	"receive.buffer.bytes":                   "the operating system sizes socket buffers",
+	"reconnect.backoff.max.ms":               "retry.backoff.max.ms also applies to reconnects",
+	"reconnect.backoff.ms":                   "retry.backoff.ms also applies to reconnects",
 	"sasl.":                                  "authentication is not supported yet",
 	"security.protocol":                      "TLS and authentication are not supported yet: connections are PLAINTEXT",
-	"send.buffer.bytes":                      "the system sizes its buffers itself",
-	"socket.connection.setup.timeout.max.ms": "socket.connection.setup.timeout.ms holds for every try",
+	"send.buffer.bytes":                      "the operating system sizes socket buffers",
+	"socket.connection.setup.timeout.max.ms": "socket.connection.setup.timeout.ms applies to every attempt",
 	"ssl.":                                   "TLS is not supported yet",
-	"transaction.timeout.ms":                 "OnceMQ has no transactions",
-	"transaction.two.phase.commit.enable":    "OnceMQ has no transactions",
-	"transactional.id":                       "OnceMQ has no transactions: what it has instead is the idempotent producer, which is on by default",
-	"value.serializer":                       "a value is sent as the bytes that it is",
+	"transaction.timeout.ms":                 "transactions are not supported",
+	"transaction.two.phase.commit.enable":    "transactions are not supported",
+	"transactional.id":                       "transactions are not supported; this command is an idempotent producer by default",
+	"value.serializer":                       "values are sent as raw bytes",
 }
 
 func setAcks(p *ProducerProperties, value string) error {
@@ -166,7 +168,7 @@ func setAcks(p *ProducerProperties, value string) error {
 	case "0":
 		p.acks = acksNone
 	default:
-		return errors.New("all, 1 or 0 is wanted")
+		return errors.New("must be all, 1 or 0")
 	}
 	return nil
 }
@@ -178,19 +180,19 @@ func setCompression(p *ProducerProperties, value string) error {
 	}
 	codec, ok := codecs[value]
 	if !ok {
-		return errors.New("none, gzip, snappy, lz4 or zstd is wanted")
+		return errors.New("must be none, gzip, snappy, lz4 or zstd")
 	}
 	p.codec = codec
 	return nil
 }
 
-// ParseProducerProperties reads properties of the form NAME=VALUE. An error is a mistake in asking, and says what would
-// be right.
+// ParseProducerProperties parses NAME=VALUE assignments. Its errors are usage errors that state the
+// valid input.
 func ParseProducerProperties(assignments []string) (*ProducerProperties, error) {
 	p := new(ProducerProperties)
 	for _, known := range properties {
 		if err := known.set(p, known.value); err != nil {
-			return nil, fmt.Errorf("default of %s: %w", known.name, err)
+			return nil, fmt.Errorf("invalid default for %s: %w", known.name, err)
 		}
 	}
 	given := make(map[string]bool)
@@ -204,18 +206,18 @@ func ParseProducerProperties(assignments []string) (*ProducerProperties, error) 
 		case !found:
 			return nil, unknownPropertyError(name)
 		case given[name]:
-			return nil, fmt.Errorf("%s is set twice", name)
+			return nil, fmt.Errorf("%s is set more than once", name)
 		}
 		given[name] = true
 		if err := properties[at].set(p, value); err != nil {
-			return nil, fmt.Errorf("%s=%s: %w", name, value, err)
+			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
 	}
 	p.batchBytesGiven = given["batch.size"]
 	return p, p.reconcile(given)
 }
 
-// notKnown says why a property cannot be set.
+// unknownPropertyError explains why a property is unsupported, or suggests a similar name.
 func unknownPropertyError(name string) error {
 	for begin, reason := range unsupportedProperties {
 		if name == begin || strings.HasSuffix(begin, ".") && strings.HasPrefix(name, begin) {
@@ -229,10 +231,10 @@ func unknownPropertyError(name string) error {
 		}
 	}
 	slices.Sort(names)
-	return fmt.Errorf("%s is not a producer property%s (`oncemq help produce` lists them)", name, settings.Suggest(name, names))
+	return fmt.Errorf("unknown producer property %s%s (`oncemq help produce` lists them)", name, settings.Suggest(name, names))
 }
 
-// ProducerPropertyNames returns the names of all that can be set, each with end behind it.
+// ProducerPropertyNames returns the names of the supported properties, each followed by suffix.
 func ProducerPropertyNames(end string) []string {
 	names := make([]string, 0, len(properties))
 	for _, known := range properties {
@@ -241,7 +243,7 @@ func ProducerPropertyNames(end string) []string {
 	return names
 }
 
-// ProducerPropertiesHelp is the table of all that can be set, for a help text.
+// ProducerPropertiesHelp returns the supported properties with their defaults, for a help text.
 func ProducerPropertiesHelp() string {
 	var b strings.Builder
 	for _, p := range properties {

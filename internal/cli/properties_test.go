@@ -10,14 +10,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Kafka's matrix of enable.idempotence, acks, retries and max.in.flight.requests.per.connection, as of Kafka 4.
+// Kafka's matrix of enable.idempotence, acks, retries and max.in.flight.requests.per.connection, as
+// of Kafka 4.
 func TestIdempotenceRules(t *testing.T) {
 	const inFlight = "max.in.flight.requests.per.connection="
 	for _, c := range []struct {
 		given string
 		on    bool
-		note  string // what the note says, or
-		err   string // the error
+		note  string // expected in the note
+		err   string // expected in the error
 	}{
 		{given: "", on: true},
 		{given: "enable.idempotence=true", on: true},
@@ -31,35 +32,35 @@ func TestIdempotenceRules(t *testing.T) {
 		{given: "retries=0", note: "retries=0"},
 		{given: "acks=1 retries=0", note: "retries=0 and acks=1"},
 		{given: "acks=1 " + inFlight + "1", note: "acks=1"},
-		{given: inFlight + "6", err: "is too many for an idempotent producer, which may have 5: set it to 5, or enable.idempotence=false"},
-		{given: "acks=1 " + inFlight + "6", err: "is too many"},
-		{given: "enable.idempotence=true acks=1", err: "does not go with acks=1:"},
-		{given: "enable.idempotence=true acks=0", err: "does not go with acks=0:"},
-		{given: "enable.idempotence=true retries=0", err: "does not go with retries=0:"},
-		{given: "enable.idempotence=true " + inFlight + "6", err: "does not go with " + inFlight + "6:"},
-		{given: "enable.idempotence=True acks=1 retries=0 " + inFlight + "6", err: "does not go with retries=0 and acks=1 and " + inFlight + "6:"},
-		// What franz-go cannot do is refused as well.
-		{given: inFlight + "1", err: "cannot be had with idempotence"},
-		{given: "enable.idempotence=true " + inFlight + "4", err: "cannot be had with idempotence"},
+		{given: inFlight + "6", err: "exceeds the idempotent producer's limit of 5: set it to 5, or also set enable.idempotence=false"},
+		{given: "acks=1 " + inFlight + "6", err: "exceeds the idempotent producer's limit"},
+		{given: "enable.idempotence=true acks=1", err: "conflicts with acks=1:"},
+		{given: "enable.idempotence=true acks=0", err: "conflicts with acks=0:"},
+		{given: "enable.idempotence=true retries=0", err: "conflicts with retries=0:"},
+		{given: "enable.idempotence=true " + inFlight + "6", err: "conflicts with " + inFlight + "6:"},
+		{given: "enable.idempotence=True acks=1 retries=0 " + inFlight + "6", err: "conflicts with retries=0 and acks=1 and " + inFlight + "6:"},
+		// Combinations that franz-go does not support are rejected too.
+		{given: inFlight + "1", err: "is not supported with idempotence"},
+		{given: "enable.idempotence=true " + inFlight + "4", err: "is not supported with idempotence"},
 		{given: "enable.idempotence=false " + inFlight + "4"},
 	} {
 		p, err := ParseProducerProperties(strings.Fields(c.given))
 		if c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) {
-				t.Errorf("%q: error %v, want %q", c.given, err, c.err)
+				t.Errorf("%q: error = %v, want %q", c.given, err, c.err)
 			}
 			continue
 		}
 		if err != nil || p.idempotence != c.on {
-			t.Errorf("%q: idempotence %v, %v, want %v", c.given, p.idempotence, err, c.on)
+			t.Errorf("%q: idempotence = %v, %v, want %v", c.given, p.idempotence, err, c.on)
 			continue
 		}
 		notes := strings.Join(p.Notes, "\n")
 		if (notes != "") != (c.note != "") || c.note != "" && !strings.Contains(notes, "idempotence is off because of "+c.note+":") {
-			t.Errorf("%q: notes %q, want one of %q", c.given, notes, c.note)
+			t.Errorf("%q: notes = %q, want one about %q", c.given, notes, c.note)
 		}
 		if err := kgo.ValidateOpts(p.options(half)...); err != nil {
-			t.Errorf("%q: franz-go refuses it: %v", c.given, err)
+			t.Errorf("%q: franz-go rejects the options: %v", c.given, err)
 		}
 	}
 }
@@ -93,49 +94,48 @@ func TestDeliveryTimeout(t *testing.T) {
 	}
 }
 
-// A value that is out of range, or not of its kind, is refused with what would be right.
+// The error for a value that is out of range or of the wrong type states the valid input.
 func TestInvalidPropertyValuesAreRejected(t *testing.T) {
 	for setting, want := range map[string]string{
-		"acks=2": "all, 1 or 0 is wanted", "acks=ALL": "all, 1 or 0", "acks=": "all, 1 or 0",
-		"retries=-1": "a whole number from 0 to 2147483647", "retries=many": "a whole number", "retries=2147483648": "a whole number",
+		"acks=2": `invalid value "2" for acks: must be all, 1 or 0`, "acks=ALL": "all, 1 or 0", "acks=": "all, 1 or 0",
+		"retries=-1": "must be an integer from 0 to 2147483647", "retries=many": "must be an integer", "retries=2147483648": "must be an integer",
 		"enable.idempotence=yes": "true or false", "compression.type=brotli": "zstd", "linger.ms=-1": "from 0 to 60000",
-		"linger.ms=60001": "from 0 to 60000", "linger.ms=1.5": "a whole number", "max.in.flight.requests.per.connection=0": "from 1",
+		"linger.ms=60001": "from 0 to 60000", "linger.ms=1.5": "must be an integer", "max.in.flight.requests.per.connection=0": "from 1",
 		"batch.size=0": "from 512", "delivery.timeout.ms=999": "from 1000", "request.timeout.ms=99": "from 100",
 		"buffer.memory=0": "from 1", "client.id=" + strings.Repeat("x", 257): "256 bytes", "linger.ms": "NAME=VALUE", "=5": "did you mean",
 	} {
 		if _, err := ParseProducerProperties([]string{setting}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.40s: %v, want %q", setting, err, want)
+			t.Errorf("%.40s: error = %v, want %q", setting, err, want)
 		}
 	}
 	p, err := ParseProducerProperties([]string{" acks = all ", "client.id=a=b", "linger.ms= 7"})
 	if err != nil || p.clientID != "a=b" || p.linger != 7*time.Millisecond {
-		t.Errorf("blanks and a second =: %+v, %v", p, err)
+		t.Errorf("with spaces and a second =: properties = %+v, %v", p, err)
 	}
-	if _, err := ParseProducerProperties([]string{"linger.ms=1", "linger.ms=1"}); err == nil || !strings.Contains(err.Error(), "linger.ms is set twice") {
-		t.Errorf("set twice: %v", err)
+	if _, err := ParseProducerProperties([]string{"linger.ms=1", "linger.ms=1"}); err == nil || !strings.Contains(err.Error(), "linger.ms is set more than once") {
+		t.Errorf("duplicate property: error = %v", err)
 	}
 }
 
-// Each name that is not known is answered with the nearest one, and each that cannot be had with the reason.
 func TestUnknownPropertyGetsSuggestionOrReason(t *testing.T) {
 	for name, want := range map[string]string{
 		"linger": "did you mean linger.ms?", "linger.msec": "did you mean linger.ms?", "ack": "did you mean acks?",
 		"enable.idempotency": "did you mean enable.idempotence?", "batch.bytes": "did you mean batch.size?",
 		"compression.codec": "compression.codec cannot be set", "max.in.flight": "did you mean", "LINGER.MS": "did you mean",
 		"delivery.timeout": "did you mean delivery.timeout.ms?", "transactional.ID": "did you mean transactional.id?",
-		"transactional.id": "OnceMQ has no transactions", "ssl.truststore.location": "TLS is not supported yet", "max.block.ms": "delivery.timeout.ms",
-		"bootstrap.servers": "-b HOST:PORT", "parse.key": "-K SEPARATOR", "partitioner.class": "-p names one partition",
+		"transactional.id": "transactions are not supported", "ssl.truststore.location": "TLS is not supported yet", "max.block.ms": "delivery.timeout.ms",
+		"bootstrap.servers": "-b HOST:PORT", "parse.key": "-K SEPARATOR", "partitioner.class": "-p selects one partition",
 	} {
 		if _, err := ParseProducerProperties([]string{name + "=1"}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", name, err, want)
+			t.Errorf("%s: error = %v, want %q", name, err, want)
 		}
 	}
 }
 
-// franz-go takes whatever the table takes: the bounds of the table are within its own.
+// franz-go accepts every value that the properties table accepts.
 func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 	if !slices.IsSortedFunc(properties, func(a, b property) int { return strings.Compare(a.name, b.name) }) {
-		t.Error("the properties are not in order of their names, which finding them relies on")
+		t.Error("properties are not sorted by name, which the lookup requires")
 	}
 	for _, p := range properties {
 		for _, value := range []string{"0", "1", "10", "100", "512", "1000", "1024", "60000", "900000", "3600000", "1073741824", "2147483647"} {
@@ -148,11 +148,11 @@ func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 				continue
 			}
 			if err := kgo.ValidateOpts(parsed.options(half)...); err != nil {
-				t.Errorf("%s=%s: franz-go refuses it: %v", p.name, value, err)
+				t.Errorf("%s=%s: franz-go rejects the options: %v", p.name, value, err)
 			}
 		}
 		if !strings.Contains(ProducerPropertiesHelp(), fmt.Sprintf("  %s=%s\n", p.name, p.value)) {
-			t.Errorf("the help does not have %s", p.name)
+			t.Errorf("%s is missing from the help text", p.name)
 		}
 	}
 }
@@ -168,11 +168,11 @@ func TestBackoff(t *testing.T) {
 	}
 	ms := time.Millisecond
 	if want := []time.Duration{100 * ms, 100 * ms, 200 * ms, 400 * ms, 800 * ms, 1000 * ms, 1000 * ms, 1000 * ms}; !slices.Equal(waits, want) {
-		t.Errorf("waits %v, want %v", waits, want)
+		t.Errorf("waits = %v, want %v", waits, want)
 	}
 	low, high := p.backoff(func() float64 { return 0 })(1), p.backoff(func() float64 { return 1 })(1)
 	if low != 80*ms || high != 120*ms {
-		t.Errorf("a wait of 100 ms is spread from %v to %v, want 80 to 120 ms", low, high)
+		t.Errorf("jitter of a 100 ms wait = %v to %v, want 80 to 120 ms", low, high)
 	}
 	for given, want := range map[string]time.Duration{
 		"retry.backoff.ms=5000": 1000 * ms, "retry.backoff.max.ms=10": 10 * ms, "retry.backoff.ms=0": 0, "retry.backoff.max.ms=0": 0,

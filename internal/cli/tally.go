@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// tally counts what becomes of the records. The client's goroutine counts answers while another sends.
+// tally counts produce results. It is safe for concurrent use.
 type tally struct {
 	mu       sync.Mutex
 	sent     counts
 	acked    counts
 	failed   int64
-	unknown  int64 // of the failed, those that may be stored all the same
-	first    int64 // the lowest line that failed
+	unknown  int64 // failed records that may have been stored
+	first    int64 // lowest line number that failed
 	firstErr error
 }
 
@@ -32,7 +32,7 @@ func (t *tally) send(bytes int) {
 	t.sent.add(bytes)
 }
 
-// ack counts an answer and returns whether it was the last one expected.
+// ack counts an acknowledgment and reports whether no records remain in flight.
 func (t *tally) ack(bytes int) (last bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -40,7 +40,7 @@ func (t *tally) ack(bytes int) (last bool) {
 	return t.waitingLocked() == 0
 }
 
-// fail counts a record that will get no acknowledgement.
+// fail counts a failed record.
 func (t *tally) fail(line int64, err error, unknown bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,34 +55,34 @@ func (t *tally) fail(line int64, err error, unknown bool) {
 
 func (t *tally) waitingLocked() int64 { return t.sent.records - t.acked.records - t.failed }
 
-// waiting is how many records are neither acknowledged nor failed.
+// waiting returns the number of records in flight.
 func (t *tally) waiting() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.waitingLocked()
 }
 
-// answered is how many records are acknowledged.
+// ackedRecords returns the number of acknowledged records.
 func (t *tally) ackedRecords() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.acked.records
 }
 
-// progress is a line for a person who looks on.
+// progress returns the status line.
 func (t *tally) progress(took time.Duration) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return fmt.Sprintf("%s, %s, %s waiting", formatRecords(t.acked.records), FormatThroughput(t.acked.bytes, took), formatInt(t.waitingLocked()))
 }
 
-// Flow describes an amount of bytes and how fast it went.
+// FormatThroughput formats a byte count and its rate, as in "1.5 MB, 750.0 kB/s".
 func FormatThroughput(bytes int64, took time.Duration) string {
 	return fmt.Sprintf("%s, %s/s", FormatBytes(float64(bytes)), FormatBytes(float64(bytes)/max(took.Seconds(), 0.001)))
 }
 
-// Share goes on with how much of the whole is done, and how long the rest will take at this pace. It is empty when the
-// whole is not known.
+// FormatProgress returns a status line suffix with the percentage done and the estimated time left.
+// It returns "" if total is unknown or nothing is done yet.
 func FormatProgress(done, total int64, took time.Duration) string {
 	if total <= 0 || done <= 0 {
 		return ""
@@ -91,7 +91,8 @@ func FormatProgress(done, total int64, took time.Duration) string {
 	return fmt.Sprintf(", %.0f %%, %.0f s left", math.Floor(100*part), took.Seconds()*(1-part)/part)
 }
 
-// amount describes what went through, and how fast, if that took long enough to tell and was not only a few records.
+// summary formats the volume. It adds rates if the run lasted at least a second and averaged at
+// least one record per second.
 func (c counts) summary(took time.Duration) string {
 	if took < time.Second || float64(c.records) < took.Seconds() {
 		return FormatBytes(float64(c.bytes))
@@ -100,7 +101,7 @@ func (c counts) summary(took time.Duration) string {
 		formatInt(int64(float64(c.records)/took.Seconds())), FormatBytes(float64(c.bytes)/took.Seconds()))
 }
 
-// Volume writes an amount of bytes in the largest unit of which there is one.
+// FormatBytes formats a byte count in decimal units, as in "20.9 MB".
 func FormatBytes(bytes float64) string {
 	unit := "bytes"
 	for _, larger := range []string{"kB", "MB", "GB", "TB"} {
@@ -117,7 +118,7 @@ func FormatBytes(bytes float64) string {
 
 func formatRecords(n int64) string { return FormatCount(n, "record") }
 
-// Count writes a number of things, of which thing is one.
+// FormatCount formats n with a singular noun, adding "s" unless n is 1.
 func FormatCount(n int64, thing string) string {
 	if n == 1 {
 		return "1 " + thing
@@ -125,7 +126,7 @@ func FormatCount(n int64, thing string) string {
 	return formatInt(n) + " " + thing + "s"
 }
 
-// grouped writes a number with a comma before every three digits.
+// formatInt formats n with thousands separators.
 func formatInt(n int64) string {
 	digits := fmt.Sprint(n)
 	var b strings.Builder

@@ -19,12 +19,12 @@ func TestParseBrokers(t *testing.T) {
 		"[::1]:9093": "[::1]:9093", "::1": "[::1]:9092", "[::1]": "[::1]:9092",
 	} {
 		if got, err := ParseBrokers(text); err != nil || strings.Join(got, " ") != want {
-			t.Errorf("%q: %q, %v, want %q", text, got, err, want)
+			t.Errorf("ParseBrokers(%q) = %q, %v, want %q", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", ",", "a,", "a:", ":9092", "a:0", "a:65536", "a:b", "a:1:2", "http://a:1", "a b"} {
 		if got, err := ParseBrokers(text); err == nil {
-			t.Errorf("%q was taken for %q", text, got)
+			t.Errorf("ParseBrokers(%q) = %q, want an error", text, got)
 		}
 	}
 }
@@ -32,21 +32,21 @@ func TestParseBrokers(t *testing.T) {
 func TestNumberAndTallyFormatting(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567"} {
 		if got := formatInt(n); got != want {
-			t.Errorf("%d: %q, want %q", n, got, want)
+			t.Errorf("formatInt(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[float64]string{0: "0 bytes", 1: "1 byte", 999: "999 bytes", 1000: "1.0 kB", 20_900_000: "20.9 MB", 3e9: "3.0 GB", 5e15: "5000.0 TB"} {
 		if got := FormatBytes(n); got != want {
-			t.Errorf("%f: %q, want %q", n, got, want)
+			t.Errorf("FormatBytes(%f) = %q, want %q", n, got, want)
 		}
 	}
 	c := counts{records: 3_000_000, bytes: 60_000_000}
 	if got, want := c.summary(999*time.Millisecond)+"; "+c.summary(2*time.Second), "60.0 MB; 60.0 MB in 2.0 s: 1,500,000 records/s, 30.0 MB/s"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 	c = counts{records: 1, bytes: 1}
 	if got, want := c.summary(2*time.Second), "1 byte"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 	var tally tally
 	for range 3 {
@@ -55,14 +55,13 @@ func TestNumberAndTallyFormatting(t *testing.T) {
 	tally.fail(9, errLine, true)
 	tally.fail(7, errDelivery, false)
 	if last := tally.ack(10); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
-		t.Errorf("after two failures and an answer: %+v", &tally)
+		t.Errorf("after two failures and an acknowledgment: tally = %+v", &tally)
 	}
 	if got, want := tally.progress(2*time.Second), "1 record, 10 bytes, 5 bytes/s, 0 waiting"; got != want {
-		t.Errorf("progress %q, want %q", got, want)
+		t.Errorf("progress() = %q, want %q", got, want)
 	}
 }
 
-// What is said appears on a line of its own, above the line that is written over.
 func TestMessagesPrintAboveStatusLine(t *testing.T) {
 	var b strings.Builder
 	n := &reporter{w: &b, terminal: true}
@@ -77,11 +76,10 @@ func TestMessagesPrintAboveStatusLine(t *testing.T) {
 	line := func(text string) string { return "\r\x1b[K\x1b[?7l" + text + "\x1b[?7h" }
 	want := "oncemq: one\n" + line("10 %") + line("20 %") + "\r\x1b[Koncemq: two 2\n" + line("30 %") + "\r\x1b[K"
 	if b.String() != want {
-		t.Errorf("%q, want %q", b.String(), want)
+		t.Errorf("got %q, want %q", b.String(), want)
 	}
 }
 
-// Where nobody looks on, nothing is shown, and what is said stays.
 func TestStatusLineIsHiddenWithoutTerminal(t *testing.T) {
 	var b strings.Builder
 	e := Env{Err: &b, Now: time.Now}
@@ -102,7 +100,7 @@ func TestWatch(t *testing.T) {
 		<-time.After(2*progressInterval + 1)
 		end()
 		if want := "\r\x1b[K" + autowrapOff + "250ms" + autowrapOn + "\r\x1b[K" + autowrapOff + "500ms" + autowrapOn + "\r\x1b[K"; b.String() != want {
-			t.Errorf("%q, want %q", b.String(), want)
+			t.Errorf("got %q, want %q", b.String(), want)
 		}
 	})
 }
@@ -115,20 +113,20 @@ func TestFormatProgress(t *testing.T) {
 		{0, 0, ""}, {5, 0, ""}, {0, 5, ""}, {1, 4, ", 25 %, 30 s left"}, {999, 1000, ", 99 %, 0 s left"}, {4, 4, ", 100 %, 0 s left"}, {5, 4, ", 100 %, 0 s left"},
 	} {
 		if got := FormatProgress(c.done, c.total, 10*time.Second); got != c.want {
-			t.Errorf("%d of %d: %q, want %q", c.done, c.total, got, c.want)
+			t.Errorf("FormatProgress(%d, %d) = %q, want %q", c.done, c.total, got, c.want)
 		}
 	}
 }
 
-// A partition without a leader is told in words that say what to look at, once waiting has not helped.
+// When retries run out, LEADER_NOT_AVAILABLE becomes an error that says what to check.
 func TestLeaderNotAvailableIsExplained(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := withRetry(ctx, func(context.Context) (int, error) {
-		return 0, fmt.Errorf("ask for the offsets: %w", kerr.LeaderNotAvailable)
+		return 0, fmt.Errorf("list offsets: %w", kerr.LeaderNotAvailable)
 	})
 	if !errors.Is(err, errNoLeader) {
-		t.Errorf("%v, want %v", err, errNoLeader)
+		t.Errorf("error = %v, want %v", err, errNoLeader)
 	}
 }
 
@@ -136,7 +134,7 @@ func TestReplicationFactorTwoIsWarnedAbout(t *testing.T) {
 	for factor := 1; factor <= 3; factor++ {
 		var output strings.Builder
 		if warnAboutReplication(&reporter{w: &output}, factor, "1"); (output.Len() > 0) != (factor == 2) {
-			t.Errorf("%d replicas: %q", factor, &output)
+			t.Errorf("replication factor %d: stderr = %q", factor, &output)
 		}
 	}
 }
@@ -144,7 +142,7 @@ func TestReplicationFactorTwoIsWarnedAbout(t *testing.T) {
 func TestDeadNodesAreNotInSync(t *testing.T) {
 	for leader, want := range map[int32]string{1: "1,3", -1: ""} {
 		if got := formatNodes(inSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
-			t.Errorf("with the leader %d: %q, want %q", leader, got, want)
+			t.Errorf("leader %d: ISR = %q, want %q", leader, got, want)
 		}
 	}
 }

@@ -20,23 +20,24 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-// BrokerDefault leaves the number of partitions, or of replicas, to the broker.
+// BrokerDefault leaves the partition count or replication factor to the broker.
 const BrokerDefault = -1
 
-// CreateTopicOptions says which topic to make.
+// CreateTopicOptions configures CreateTopic.
 type CreateTopicOptions struct {
 	Brokers     []string
 	Name        string
 	Partitions  int32             // or BrokerDefault
-	Replication int16             // replicas of each partition, or BrokerDefault
+	Replication int16             // replication factor, or BrokerDefault
 	Configs     map[string]string // topic settings
-	Like        string            // if set, the topic that supplies whatever the three fields above leave open
-	IfNotExists bool              // a topic that is there already is no error
-	DryRun      bool              // let the broker check, and change nothing
+	// if set, a topic that supplies defaults for the three fields above
+	Like        string
+	IfNotExists bool // an existing topic is not an error
+	DryRun      bool // validate only
 	JSON        bool
 }
 
-// createdTopic is the answer as JSON.
+// createdTopic is the output of CreateTopic.
 type createdTopic struct {
 	Topic      string `json:"topic"`
 	Partitions int    `json:"partition_count"`
@@ -44,7 +45,7 @@ type createdTopic struct {
 	DryRun     bool   `json:"dry_run"`
 }
 
-// CreateTopic makes a topic and prints what became of it.
+// CreateTopic creates a topic and prints the result.
 func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 	n := env.reporter()
 	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
@@ -52,7 +53,8 @@ func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 		return err
 	}
 	defer c.close()
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a broker may take its time for many partitions
+	// creating many partitions can be slow
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
 	defer cancel()
 	if o.Like != "" {
 		if err := c.inherit(ctx, &o); err != nil {
@@ -84,10 +86,10 @@ func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 		}
 		made.Partitions, made.Created = len(detail.Partitions), false
 		if o.Partitions != BrokerDefault && int(o.Partitions) != made.Partitions {
-			n.printf("topic %s exists with %s, not the %d asked for", o.Name, formatPartitions(made.Partitions), o.Partitions)
+			n.printf("topic %s exists with %s, not the requested %d", o.Name, formatPartitions(made.Partitions), o.Partitions)
 		}
 	case errors.Is(response.Err, kerr.TopicAlreadyExists):
-		return fmt.Errorf("topic %s exists already; with --if-not-exists that is no error", o.Name)
+		return fmt.Errorf("topic %s already exists; use --if-not-exists to ignore this", o.Name)
 	case response.Err != nil:
 		return fmt.Errorf("create topic %s: %s", o.Name, cmp.Or(response.ErrMessage, response.Err.Error()))
 	default:
@@ -125,7 +127,7 @@ func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
 	return nil
 }
 
-// topicConfigs returns all settings in force for a topic, by name.
+// topicConfigs returns all effective settings of a topic, by name.
 func (c *connection) topicConfigs(ctx context.Context, topic string) (map[string]*kadm.Config, error) {
 	return withRetry(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) {
 		var described kadm.ResourceConfig
@@ -149,13 +151,14 @@ func (c *connection) topicConfigs(ctx context.Context, topic string) (map[string
 
 const minInSync = "min.insync.replicas"
 
-// warnOfReplicas says what brokers allow of a topic, and hardly anybody wants. least is its min.insync.replicas; "": not known.
+// warnAboutReplication warns about replication settings that are valid but rarely intended. minimum
+// is the topic's min.insync.replicas, or empty if unknown.
 func warnAboutReplication(n *reporter, factor int, minimum string) {
 	if wanted, _ := strconv.Atoi(minimum); factor > 0 && wanted > factor {
-		n.printf("warning: %s=%d is above the replication factor %d: every record with acks=all is refused", minInSync, wanted, factor)
+		n.printf("warning: %s=%d exceeds the replication factor %d: every record with acks=all will be rejected", minInSync, wanted, factor)
 	}
 	if factor == 2 {
-		n.printf("warning: with replication factor 2 a partition of OnceMQ stops when either replica is away; with 3 it goes on without one")
+		n.printf("warning: with replication factor 2, a OnceMQ partition is unavailable if either replica is down; 3 tolerates one failure")
 	}
 }
 
@@ -181,7 +184,8 @@ func formatPartitions(n int) string {
 	return fmt.Sprintf("%d partitions", n)
 }
 
-// PrintJSON prints one object a line for each thing: no list around them, so that a stream looks as a short answer does.
+// PrintJSON prints one JSON object per line, without an enclosing array, so that streamed and short
+// output have the same format.
 func PrintJSON[T any](w io.Writer, things ...T) error {
 	for _, thing := range things {
 		text, err := recordfmt.MarshalLine(thing)
@@ -195,13 +199,13 @@ func PrintJSON[T any](w io.Writer, things ...T) error {
 	return nil
 }
 
-// listedTopic is a topic as JSON.
+// listedTopic is the JSON output for one topic.
 type listedTopic struct {
 	Topic          string `json:"topic"`
 	PartitionCount int    `json:"partition_count"`
 }
 
-// ListTopics prints the names of the topics in their order.
+// ListTopics prints the topic names in sorted order.
 func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) error {
 	c, err := connect(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -219,16 +223,17 @@ func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) err
 		} else {
 			_, err = fmt.Fprintln(&text, detail.Topic)
 		}
-		invariant.Check(err == nil, "write into a buffer: %v", err)
+		invariant.Check(err == nil, "write to buffer: %v", err)
 	}
 	_, err = env.Out.Write(text.Bytes())
 	return err
 }
 
-// completionTime bounds how long somebody who types waits for names.
+// completionTimeout limits how long shell completion waits for a broker.
 const completionTimeout = time.Second
 
-// TopicNames returns the names of the topics, or none when no broker tells them soon.
+// TopicNames returns the topic names for shell completion, or none if no broker responds within a
+// second.
 func TopicNames(ctx context.Context, brokers []string) []string {
 	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		details, _ := admin.ListTopics(ctx)
@@ -236,7 +241,7 @@ func TopicNames(ctx context.Context, brokers []string) []string {
 	})
 }
 
-// GroupNames is TopicNames for groups.
+// GroupNames is like TopicNames, for consumer groups.
 func GroupNames(ctx context.Context, brokers []string) []string {
 	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		listed, _ := admin.ListGroups(ctx)

@@ -11,41 +11,42 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TrimEnd is the offset that stands for the end of each partition: no record stays. It is the protocol's.
+// TrimEnd is the DeleteRecords offset that stands for the end of a partition, deleting all records.
 const TrimEnd = -1
 
-// TrimTopicOptions says which records of a topic to delete.
+// TrimTopicOptions configures TrimTopic.
 type TrimTopicOptions struct {
 	Brokers   []string
 	Topic     string
-	Partition int32 // or AnyPartition: every one
-	Before    int64 // the first offset that stays, or TrimEnd
-	Yes       bool  // do not ask
+	Partition int32 // or AnyPartition for all
+	Before    int64 // first offset to keep, or TrimEnd
+	Yes       bool  // skip the confirmation prompt
 	JSON      bool
 }
 
-// ParseTrimOffset reads an offset or end. An error is a mistake in asking.
+// ParseTrimOffset parses an offset or "end". Its errors are usage errors.
 func ParseTrimOffset(text string) (int64, error) {
 	if text == "end" {
 		return TrimEnd, nil
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 {
-		return 0, fmt.Errorf("%q is not an offset: N, so that the record at N is the first to stay, or end", text)
+		return 0, fmt.Errorf("invalid offset %q: must be the first offset to keep, or end", text)
 	}
 	return n, nil
 }
 
-// trimmedPartition is what became of a partition, as JSON.
+// trimmedPartition is the output for one partition.
 type trimmedPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Begin     *int64 `json:"begin_offset"` // null: see Error
+	Begin     *int64 `json:"begin_offset"` // null if Error is set
 	Error     string `json:"error,omitempty"`
 }
 
-// TrimTopic deletes the records of partitions before an offset, and prints where each begins now. A partition that begins
-// at a later offset already stays as it is. One that cannot be trimmed hinders no other, and is an error at the end.
+// TrimTopic deletes the records before an offset and prints each partition's log start offset. A
+// partition that already starts later is unchanged. A failure does not stop the other partitions
+// and is returned at the end.
 func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
@@ -86,7 +87,7 @@ func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 		case !ok:
 			p.Error = errMissingResult.Error()
 		case errors.Is(response.Err, kerr.OffsetOutOfRange):
-			p.Error = fmt.Sprintf("offset %d lies beyond its end", o.Before)
+			p.Error = fmt.Sprintf("offset %d is past the log end", o.Before)
 		case response.Err != nil:
 			p.Error = response.Err.Error()
 		default:
@@ -108,7 +109,7 @@ func (o *TrimTopicOptions) question() string {
 	if o.Partition != AnyPartition {
 		where = fmt.Sprintf("%s/%d", o.Topic, o.Partition)
 	}
-	return fmt.Sprintf("Delete %s of %s, for ever?", what, where)
+	return fmt.Sprintf("Permanently delete %s of %s?", what, where)
 }
 
 func printTrimmed(env Env, list []trimmedPartition, asJSON bool) error {

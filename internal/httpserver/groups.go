@@ -11,21 +11,21 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
-// What is told of consumer groups, by the node that coordinates them.
+// Consumer group metrics, reported by each group's coordinator.
 var (
-	groups         = gauge("oncemq_groups", "Consumer groups that this node coordinates, by Kafka's name of their state.", "state")
-	groupLoads     = counter("oncemq_group_loads_total", "How often the groups of a partition of __consumer_offsets were read from the log.")
-	groupSkipped   = counter("oncemq_group_records_skipped_total", "Records of __consumer_offsets that were damaged or of an unknown kind, and skipped.")
-	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets that are too many to have figures of their own, or whose group has a name that is no text.")
-	groupOffset    = gauge("kafka_consumergroup_current_offset", "Offset that a group has committed; told by its coordinator.", "consumergroup", "topic", "partition")
-	groupLag       = gauge("kafka_consumergroup_lag", "Records that a group has before it; told by its coordinator, when that has a replica in sync.", "consumergroup", "topic", "partition")
-	groupMembers   = gauge("kafka_consumergroup_members", "Members of a group; told by its coordinator.", "consumergroup")
+	groups         = gauge("oncemq_groups", "Consumer groups that this node coordinates, by Kafka group state.", "state")
+	groupLoads     = counter("oncemq_group_loads_total", "Times that a __consumer_offsets partition was loaded from its log.")
+	groupSkipped   = counter("oncemq_group_records_skipped_total", "Records in __consumer_offsets that were skipped as corrupt or of an unknown type.")
+	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets without their own series, because of the series limit or a group name that is not valid text.")
+	groupOffset    = gauge("kafka_consumergroup_current_offset", "Committed offset of a consumer group. Reported by the coordinator.", "consumergroup", "topic", "partition")
+	groupLag       = gauge("kafka_consumergroup_lag", "Lag of a consumer group in records. Reported by the coordinator if it has an in-sync replica.", "consumergroup", "topic", "partition")
+	groupMembers   = gauge("kafka_consumergroup_members", "Members of a consumer group. Reported by the coordinator.", "consumergroup")
 )
 
-// surveyMax bounds how long one look at all groups takes: one that takes longer leaves some out.
+// groupScanTimeout limits one scan of all consumer groups. Groups not reached by then are omitted.
 const groupScanTimeout = time.Second
 
-// AddGroups adds the figures of consumer groups.
+// AddGroups registers the consumer group metrics.
 func (m *Metrics) AddGroups(c *coordinator.Coordinator, n *node.Node) { m.Add(groupCollector{c, n}) }
 
 type groupCollector struct {
@@ -62,7 +62,8 @@ func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// end is the high watermark of a partition, by the replica here. One that is not in sync would make a lag look small.
+// highWatermark returns a partition's high watermark from the local replica. known is false unless
+// that replica is in sync, because a lagging replica would understate consumer lag.
 func (c groupCollector) highWatermark(name string, index int32) (offset int64, known bool) {
 	topic, ok := c.node.Topics().ByName(name)
 	if !ok || index < 0 || int(index) >= len(topic.Partitions) {

@@ -1,11 +1,11 @@
-// Package httpserver is the HTTP side of a node: whether it lives, whether it is ready, its figures, and profiles of the process.
+// Package httpserver serves a node's health checks, Prometheus metrics and pprof profiles.
 //
 // Invariants:
 //
-//  1. What it says of the node is read from it when it is asked. There is no global registry.
-//  2. Connections, the time that each may take and the bytes that a request makes it hold are bounded.
+//  1. Node metrics are read from the node at scrape time. There is no global registry.
+//  2. The number of connections, the time per request and the memory per request are limited.
 //
-// A request: bounded.Accept -> net/http -> Handler -> a function of the node.
+// A request passes through limitListener.Accept, net/http and Handler, which calls into the node.
 package httpserver
 
 import (
@@ -14,8 +14,9 @@ import (
 	"net/http/pprof"
 )
 
-// Handler answers GET /livez with 200 as long as the process serves HTTP, and GET /readyz with 200 while ready reports
-// true, else with 503; GET /metrics with the metrics; and, with profiles, /debug/pprof/ as net/http/pprof does.
+// Handler returns the HTTP routes. GET /livez always responds with 200. GET /readyz responds with
+// 200 while ready returns true, and with 503 otherwise. GET /metrics serves metrics. If profiles is
+// set, /debug/pprof/ serves net/http/pprof.
 func Handler(ready func() bool, metrics *Metrics, profiles bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {

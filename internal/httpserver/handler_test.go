@@ -28,7 +28,7 @@ func TestHealthEndpoints(t *testing.T) {
 	} {
 		ready = step.ready
 		if got := status(step.method, step.path); got != step.want {
-			t.Errorf("%s %s with ready=%v: %d, want %d", step.method, step.path, step.ready, got, step.want)
+			t.Errorf("%s %s with ready=%v: status = %d, want %d", step.method, step.path, step.ready, got, step.want)
 		}
 	}
 }

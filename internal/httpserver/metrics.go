@@ -16,45 +16,46 @@ import (
 )
 
 const (
-	// scrapesMax bounds the answers to /metrics that are made at the same time: each takes memory for every partition.
+	// scrapesMax limits concurrent scrapes, each of which needs memory for every partition.
 	scrapesMax = 2
-	// listedMax is how many partitions led here have figures of their own, the topics in the order of their names.
+	// listedMax limits the locally led partitions that get their own series, in topic name order.
 	listedMax = 5000
 )
 
-// Metrics are what GET /metrics answers with.
+// Metrics is the registry that GET /metrics serves.
 type Metrics struct {
 	registry *prometheus.Registry
 	syncs    prometheus.Histogram
 }
 
-// NewMetrics makes those of the process. version and revision are what it was built from.
+// NewMetrics returns a registry with the process metrics. version and revision label
+// oncemq_build_info.
 func NewMetrics(version, revision string) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
 		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "oncemq_fsync_duration_seconds",
-			Help:    "Time that a sync of a file of the data directory took. No batch is acknowledged before one.",
+			Help:    "Duration of fsync calls in the data directory. Every acknowledgment waits for one.",
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}),
 	}
-	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "oncemq_build_info", Help: "1, with what this binary is.",
+	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "oncemq_build_info", Help: "Always 1. The labels identify the build.",
 		ConstLabels: prometheus.Labels{"version": version, "revision": revision, "goversion": runtime.Version()}})
 	build.Set(1)
 	m.Add(build, m.syncs, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
 
-// Synced takes note of how long a sync took.
+// ObserveFsync records the duration of one fsync.
 func (m *Metrics) ObserveFsync(took time.Duration) { m.syncs.Observe(took.Seconds()) }
 
-// Add adds figures.
+// Add registers collectors. It panics if a metric is already registered.
 func (m *Metrics) Add(c ...prometheus.Collector) { m.registry.MustRegister(c...) }
 
-// handler answers with all figures in one of Prometheus' formats.
+// handler serves all metrics in a Prometheus exposition format.
 func (m *Metrics) handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{MaxRequestsInFlight: scrapesMax})
 }
 
-// figure is a gauge or a counter that is read when it is asked for.
+// metric describes a gauge or counter that is read at scrape time.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
@@ -68,35 +69,35 @@ func counter(name, help string, labels ...string) metric {
 	return metric{prometheus.NewDesc(name, help, labels, nil), prometheus.CounterValue}
 }
 
-// What is told of a node. The names that begin with kafka_ are those of kafka_exporter, whose dashboards many have.
+// Node metrics. The kafka_ names are those of kafka_exporter, so that its dashboards can be reused.
 var (
-	producers        = gauge("oncemq_producers", "Producers that the partitions on this node remember.")
-	producersMax     = gauge("oncemq_producers_max", "What oncemq_producers may be at most (producer.id.max.per.node).")
-	producersRemoved = counter("oncemq_producers_forgotten_total", "Producers forgotten by partitions led here, as they were silent for long (expired) or for want of room (evicted).", "cause")
-	leaderships      = counter("oncemq_leaderships_total", "How often a replica on this node has become its partition's leader.")
-	diskFree         = gauge("oncemq_disk_free_bytes", "Free space on the disk of the data directory.")
-	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the disk of the data directory.")
-	diskFull         = gauge("oncemq_disk_full", "1 while new batches are refused for want of room on the disk, else 0.")
-	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions that wait for room on the disk with batches that were accepted.")
+	producers        = gauge("oncemq_producers", "Producer states held by the partitions on this node.")
+	producersMax     = gauge("oncemq_producers_max", "Limit of oncemq_producers (producer.id.max.per.node).")
+	producersRemoved = counter("oncemq_producers_forgotten_total", "Producer states removed by partitions that this node leads, after being idle (expired) or at a producer limit (evicted).", "cause")
+	leaderships      = counter("oncemq_leaderships_total", "Times that a replica on this node became its partition's leader.")
+	diskFree         = gauge("oncemq_disk_free_bytes", "Free space on the data directory's disk.")
+	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the data directory's disk.")
+	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
+	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
 
 	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node holds a metadata lease and accepts writes, else 0.")
 	clockSkew       = gauge("oncemq_node_clock_skew_seconds", "How far each node's wall clock is ahead of this node's.", "node")
-	settingsDiffer  = gauge("oncemq_node_settings_differing", "Retention and expiration settings that each node was started with and that differ from this node's.", "node")
+	settingsDiffer  = gauge("oncemq_node_settings_differing", "Static retention and expiration settings of each node that differ from this node's.", "node")
 
-	replicas         = gauge("oncemq_replicas", "Replicas of partitions on this node.")
-	replicasOffline  = gauge("oncemq_replicas_offline", "Replicas on this node that are out of use, because they are damaged or find no room.")
-	replicasDiverged = gauge("oncemq_replicas_diverged", "Replicas on this node that remember their producers otherwise than their leader.")
+	replicas         = gauge("oncemq_replicas", "Partition replicas on this node.")
+	replicasOffline  = gauge("oncemq_replicas_offline", "Replicas on this node that are offline because of corruption or a lack of space.")
+	replicasDiverged = gauge("oncemq_replicas_diverged", "Replicas on this node whose producer state differs from the leader's.")
 	leading          = gauge("oncemq_partitions_led", "Partitions that this node leads.")
-	underReplicated  = gauge("oncemq_partitions_under_replicated", "Partitions led here of which a replica is not in sync.")
-	leaderless       = gauge("oncemq_partitions_without_leader", "Partitions of the whole cluster of which this node knows no leader: nobody can write or read them.")
-	unlisted         = gauge("oncemq_partitions_unlisted", "Partitions led here that are too many to have figures of their own.")
+	underReplicated  = gauge("oncemq_partitions_under_replicated", "Partitions that this node leads and that have a replica outside the ISR.")
+	leaderless       = gauge("oncemq_partitions_without_leader", "Partitions in the cluster with no leader known to this node. They cannot be written or read.")
+	unlisted         = gauge("oncemq_partitions_unlisted", "Partitions that this node leads but that have no series of their own because of the series limit.")
 
-	brokers                  = gauge("kafka_brokers", "Nodes of the cluster.")
-	partitions               = gauge("kafka_topic_partitions", "Partitions of a topic; told by the node that leads the first of them.", "topic")
-	currentOffset            = gauge("kafka_topic_partition_current_offset", "Offset after the last record that consumers can read; told by the leader.", "topic", "partition")
-	oldestOffset             = gauge("kafka_topic_partition_oldest_offset", "Offset of the first record; told by the leader.", "topic", "partition")
-	inSync                   = gauge("kafka_topic_partition_in_sync_replica", "Replicas in sync; told by the leader.", "topic", "partition")
-	partitionUnderReplicated = gauge("kafka_topic_partition_under_replicated_partition", "1 when a replica is not in sync, else 0; told by the leader.", "topic", "partition")
+	brokers                  = gauge("kafka_brokers", "Nodes in the cluster.")
+	partitions               = gauge("kafka_topic_partitions", "Partition count of a topic. Reported by the leader of partition 0.", "topic")
+	currentOffset            = gauge("kafka_topic_partition_current_offset", "High watermark of a partition. Reported by the leader.", "topic", "partition")
+	oldestOffset             = gauge("kafka_topic_partition_oldest_offset", "Log start offset of a partition. Reported by the leader.", "topic", "partition")
+	inSync                   = gauge("kafka_topic_partition_in_sync_replica", "Size of a partition's ISR. Reported by the leader.", "topic", "partition")
+	partitionUnderReplicated = gauge("kafka_topic_partition_under_replicated_partition", "1 if a partition has a replica outside the ISR, else 0. Reported by the leader.", "topic", "partition")
 )
 
 var nodeMetrics = []metric{
@@ -106,7 +107,7 @@ var nodeMetrics = []metric{
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
 
-// AddNode adds the figures of a node that is open.
+// AddNode registers the metrics of an open node.
 func (m *Metrics) AddNode(n *node.Node) { m.Add(nodeCollector{n}) }
 
 type nodeCollector struct{ node *node.Node }
@@ -118,7 +119,7 @@ func (c nodeCollector) Describe(to chan<- *prometheus.Desc) {
 	}
 }
 
-// sink takes the values.
+// sink receives the samples of one scrape.
 type sink chan<- prometheus.Metric
 
 func (s sink) put(f metric, value int64, labels ...string) {
@@ -164,10 +165,10 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(unlisted, max(t.led-listedMax, 0))
 }
 
-// totals are over all partitions.
+// totals holds counts over all partitions.
 type totals struct{ replicas, offline, diverged, led, underReplicated, leaderless int64 }
 
-// topic counts the partitions of a topic in, and tells what is told of those that are led here.
+// addTopic adds a topic's partitions to the totals and emits the series of those that n leads.
 func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 	for i := range topic.Partitions {
 		known := n.Leadership(topic, int32(i))

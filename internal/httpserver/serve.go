@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// connectionsMax bounds the open connections of the HTTP side, which health checks and people with a browser use: a
-	// further one is closed when it is accepted.
+	// connectionsMax limits open HTTP connections. Further connections are closed on accept.
 	connectionsMax = 64
-	// requestWithin bounds how long a client may take to send a request, and then to read the answer.
+	// requestTimeout limits the time to send a request and, separately, to read the response.
 	requestTimeout = 10 * time.Second
-	// idleMax is how long a connection may stay open between two requests.
+	// idleTimeout limits the time between two requests on a connection.
 	idleTimeout = 30 * time.Second
-	// headerBytesMax bounds what a request makes us hold.
+	// headerBytesMax limits the memory that a request can hold.
 	headerBytesMax = 16 << 10
 )
 
-// Serve answers HTTP on l, within the bounds above, until the server that it returns is closed. It owns l.
+// Serve serves HTTP on l in the background, with limits on connections, time and header size, until
+// the returned server is closed. It takes ownership of l.
 func Serve(l net.Listener, handler http.Handler, log *slog.Logger) *http.Server {
 	web := &http.Server{
 		Handler: handler, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
@@ -29,17 +29,17 @@ func Serve(l net.Listener, handler http.Handler, log *slog.Logger) *http.Server 
 	}
 	go func() {
 		if err := web.Serve(&limitListener{Listener: l, slots: make(chan struct{}, connectionsMax)}); !errors.Is(err, http.ErrServerClosed) {
-			log.Error("HTTP stopped", "error", err)
+			log.Error("HTTP server failed", "error", err)
 		}
 	}()
 	return web
 }
 
-// bounded is a listener with a bound on the open connections. It closes what is above it: if it let them wait instead, a
-// crowd of them would stand in the system's queue before every health check.
+// limitListener limits the number of open connections. It closes excess connections instead of
+// leaving them in the accept queue, where they would delay health checks.
 type limitListener struct {
 	net.Listener
-	slots chan struct{} // one element for each open connection
+	slots chan struct{} // one element per open connection
 }
 
 // Accept implements net.Listener.
@@ -58,7 +58,7 @@ func (b *limitListener) Accept() (net.Conn, error) {
 	}
 }
 
-// counted is a connection that holds a slot until it is closed.
+// limitConn holds a limitListener slot until it is closed.
 type limitConn struct {
 	net.Conn
 	release func()

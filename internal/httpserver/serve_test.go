@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// pipes is a listener whose connections are made in memory, so that they live in virtual time.
+// pipeListener accepts in-memory connections, which work in virtual time.
 type pipeListener struct {
 	arrived chan net.Conn
 	closed  chan struct{}
@@ -51,7 +51,7 @@ func withServer(t *testing.T, check func(p *pipeListener)) {
 	})
 }
 
-// ask sends a request on a connection that stays open, and returns the status.
+// getReadyz requests /readyz on c, leaves c open and returns the status.
 func getReadyz(t *testing.T, c net.Conn) int {
 	t.Helper()
 	if _, err := io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: h\r\n\r\n"); err != nil {
@@ -64,13 +64,13 @@ func getReadyz(t *testing.T, c net.Conn) int {
 	return response.StatusCode
 }
 
-// mustEnd waits until the server closes a connection, and checks how long that takes.
+// mustCloseWithin waits until the server closes c and checks the elapsed virtual time.
 func mustCloseWithin(t *testing.T, c net.Conn, within time.Duration) {
 	t.Helper()
 	start := time.Now()
 	_, _ = io.Copy(io.Discard, c)
 	if took := time.Since(start); took > within {
-		t.Errorf("closed after %v, want %v at most", took, within)
+		t.Errorf("closed after %v, want at most %v", took, within)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestConnectionsOverLimitAreClosed(t *testing.T) {
 		for range connectionsMax {
 			c := p.dial()
 			if status := getReadyz(t, c); status != http.StatusOK {
-				t.Fatalf("status %d", status)
+				t.Fatalf("status = %d, want 200", status)
 			}
 			open = append(open, c)
 		}
@@ -89,7 +89,7 @@ func TestConnectionsOverLimitAreClosed(t *testing.T) {
 		synctest.Wait()
 		c := p.dial()
 		if status := getReadyz(t, c); status != http.StatusOK {
-			t.Errorf("after one was closed: status %d", status)
+			t.Errorf("after closing a connection: status = %d, want 200", status)
 		}
 		mustCloseWithin(t, p.dial(), 0)
 		for _, c := range append(open, c) {
@@ -105,7 +105,7 @@ func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {
 		mustCloseWithin(t, idle, idleTimeout)
 		mustCloseWithin(t, p.dial(), requestTimeout)
 		slow := p.dial()
-		for range 3 { // a byte now and then is no excuse
+		for range 3 { // trickling bytes does not extend the timeout
 			<-time.After(requestTimeout / 4)
 			if _, err := io.WriteString(slow, "G"); err != nil {
 				t.Fatal(err)
@@ -119,7 +119,7 @@ func TestOversizedHeaderIsRejected(t *testing.T) {
 	withServer(t, func(p *pipeListener) {
 		c := p.dial()
 		go func() {
-			// The server stops reading somewhere, and closes.
+			// The server stops reading partway and closes the connection.
 			_, _ = io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: h\r\nX: "+strings.Repeat("x", 2*headerBytesMax)+"\r\n\r\n")
 		}()
 		response, err := http.ReadResponse(bufio.NewReader(c), nil)

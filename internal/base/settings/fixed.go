@@ -1,35 +1,35 @@
 package settings
 
-// reason is why some settings have no effect here: what they would change is not there, or is done in another way.
+// fixedGroup is a set of settings that have no effect in OnceMQ for the same reason.
 type fixedGroup struct {
 	reason   string
 	settings []fixedSetting
 }
 
-// plain is a setting that has its default and nothing else.
+// fixedSetting is a setting that accepts only its default value.
 type fixedSetting struct {
 	name  string
 	kind  Type
 	value string
 }
 
-// fixedOfTopics are the settings of topics without an effect that follow none of the brokers'.
+// fixedTopicSettings are the topic settings that have no effect and no broker equivalent.
 var fixedTopicSettings = []fixedGroup{
-	{"there are no share groups", []fixedSetting{{"errors.deadletterqueue.group.enable", boolean, "false"}}},
-	{"replicas are not moved between nodes yet", []fixedSetting{
+	{"share groups are not supported", []fixedSetting{{"errors.deadletterqueue.group.enable", boolean, "false"}}},
+	{"partition reassignment is not supported yet", []fixedSetting{
 		{"follower.replication.throttled.replicas", list, ""},
 		{"leader.replication.throttled.replicas", list, ""},
 	}},
-	{"there is no remote storage", []fixedSetting{
+	{"remote storage is not supported", []fixedSetting{
 		{"remote.log.copy.disable", boolean, "false"},
 		{"remote.log.delete.on.disable", boolean, "false"},
 		{"remote.storage.enable", boolean, "false"},
 	}},
 }
 
-// fixed are the settings of Kafka's brokers without an effect here, with Kafka's defaults.
+// fixedBrokerSettings are Kafka's broker settings that have no effect, with Kafka's defaults.
 var fixedBrokerSettings = []fixedGroup{
-	{"a flag of `oncemq serve` says this", []fixedSetting{
+	{"set by a flag of `oncemq serve`", []fixedSetting{
 		{"advertised.listeners", list, ""},
 		{"broker.id", integer, ""},
 		{"broker.rack", text, ""},
@@ -38,7 +38,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"log.dirs", list, ""},
 		{"node.id", integer, ""},
 	}},
-	{"there is no TLS yet", []fixedSetting{
+	{"TLS is not supported yet", []fixedSetting{
 		{"listener.security.protocol.map", text, "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"},
 		{"security.inter.broker.protocol", text, "PLAINTEXT"},
 		{"security.providers", text, ""},
@@ -66,7 +66,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"ssl.truststore.password", password, ""},
 		{"ssl.truststore.type", text, "JKS"},
 	}},
-	{"there is no authentication yet", []fixedSetting{
+	{"authentication is not supported yet", []fixedSetting{
 		{"authorizer.class.name", text, ""},
 		{"connection.failed.authentication.delay.ms", integer, "100"},
 		{"connections.max.reauth.ms", long, "0"},
@@ -127,7 +127,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"sasl.server.callback.handler.class", class, ""},
 		{"sasl.server.max.receive.size", integer, "524288"},
 	}},
-	{"there are no transactions", []fixedSetting{
+	{"transactions are not supported", []fixedSetting{
 		{"add.partitions.to.txn.retry.backoff.max.ms", integer, "100"},
 		{"add.partitions.to.txn.retry.backoff.ms", integer, "20"},
 		{"transaction.abort.timed.out.transaction.cleanup.interval.ms", integer, "10000"},
@@ -142,7 +142,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"transaction.two.phase.commit.enable", boolean, "false"},
 		{"transactional.id.expiration.ms", integer, "604800000"},
 	}},
-	{"there are no share groups", []fixedSetting{
+	{"share groups are not supported", []fixedSetting{
 		{"errors.deadletterqueue.auto.create.topics.enable", boolean, "false"},
 		{"errors.deadletterqueue.topic.name.prefix", text, "dlq."},
 		{"group.share.assignment.interval.ms", integer, "1000"},
@@ -179,7 +179,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"share.coordinator.write.timeout.ms", integer, "5000"},
 		{"share.fetch.purgatory.purge.interval.requests", integer, "1000"},
 	}},
-	{"there are no groups of Kafka Streams' own kind", []fixedSetting{
+	{"the Kafka Streams group protocol is not supported", []fixedSetting{
 		{"group.streams.assignment.interval.ms", integer, "1000"},
 		{"group.streams.assignors", list, "sticky"},
 		{"group.streams.heartbeat.interval.ms", integer, "5000"},
@@ -197,7 +197,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"group.streams.session.timeout.ms", integer, "45000"},
 		{"group.streams.topology.description.plugin.class", class, ""},
 	}},
-	{"consumer groups have the classic protocol only", []fixedSetting{
+	{"only the classic consumer group protocol is supported", []fixedSetting{
 		{"group.consumer.assignment.interval.ms", integer, "1000"},
 		{"group.consumer.assignors", list, "uniform,range"},
 		{"group.consumer.heartbeat.interval.ms", integer, "5000"},
@@ -212,7 +212,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"group.consumer.session.timeout.ms", integer, "45000"},
 		{"group.coordinator.rebalance.protocols", list, "classic,consumer,streams"},
 	}},
-	{"each partition of __consumer_offsets has one coordinator, which appends what has come meanwhile", []fixedSetting{
+	{"each __consumer_offsets partition has one coordinator, which batches the pending appends", []fixedSetting{
 		{"group.coordinator.append.linger.ms", integer, "-1"},
 		{"group.coordinator.background.threads", integer, "2"},
 		{"group.coordinator.cached.buffer.max.bytes", integer, "1048588"},
@@ -221,7 +221,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"offsets.load.buffer.size", integer, "5242880"},
 		{"offsets.topic.compression.codec", integer, "0"},
 	}},
-	{"there is no compaction yet", []fixedSetting{
+	{"log compaction is not supported yet", []fixedSetting{
 		{"log.cleaner.backoff.ms", long, "15000"},
 		{"log.cleaner.dedupe.buffer.size", long, "134217728"},
 		{"log.cleaner.delete.retention.ms", long, "86400000"},
@@ -235,7 +235,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"log.cleaner.threads", integer, "1"},
 		{"log.cleanup.policy", list, "delete"},
 	}},
-	{"batches are stored as they come", []fixedSetting{
+	{"batches are stored as received", []fixedSetting{
 		{"compression.gzip.level", integer, "-1"},
 		{"compression.lz4.level", integer, "9"},
 		{"compression.type", text, "producer"},
@@ -243,7 +243,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"log.message.timestamp.type", text, "CreateTime"},
 		{"max.decompressed.message.bytes", integer, "2147483639"},
 	}},
-	{"there is no remote storage", []fixedSetting{
+	{"remote storage is not supported", []fixedSetting{
 		{"follower.fetch.last.tiered.offset.enable", boolean, "false"},
 		{"log.local.retention.bytes", long, "-2"},
 		{"log.local.retention.ms", long, "-2"},
@@ -275,7 +275,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"remote.log.storage.manager.impl.prefix", text, "rsm.config."},
 		{"remote.log.storage.system.enable", boolean, "false"},
 	}},
-	{"there are no quotas yet", []fixedSetting{
+	{"quotas are not supported yet", []fixedSetting{
 		{"alter.log.dirs.replication.quota.window.num", integer, "11"},
 		{"alter.log.dirs.replication.quota.window.size.seconds", integer, "1"},
 		{"client.quota.callback.class", class, ""},
@@ -289,14 +289,14 @@ var fixedBrokerSettings = []fixedGroup{
 		{"replication.quota.window.num", integer, "11"},
 		{"replication.quota.window.size.seconds", integer, "1"},
 	}},
-	{"every batch is on disk before it is answered", []fixedSetting{
+	{"every batch is fsynced before it is acknowledged", []fixedSetting{
 		{"log.flush.interval.messages", long, "9223372036854775807"},
 		{"log.flush.interval.ms", long, "9223372036854775807"},
 		{"log.flush.offset.checkpoint.interval.ms", integer, "60000"},
 		{"log.flush.scheduler.interval.ms", long, "9223372036854775807"},
 		{"log.flush.start.offset.checkpoint.interval.ms", integer, "60000"},
 	}},
-	{"log files are made and checked in a way of our own", []fixedSetting{
+	{"OnceMQ has its own log storage and recovery", []fixedSetting{
 		{"cordoned.log.dirs", list, ""},
 		{"log.dir.failure.timeout.ms", long, "30000"},
 		{"log.index.interval.bytes", integer, "4096"},
@@ -308,7 +308,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"num.recovery.threads.per.data.dir", integer, "2"},
 		{"num.replica.alter.log.dirs.threads", integer, ""},
 	}},
-	{"partitions and metadata are replicated by Raft, which is tuned by nothing but replica.lag.time.max.ms", []fixedSetting{
+	{"partitions and metadata are replicated by Raft, whose only setting is replica.lag.time.max.ms", []fixedSetting{
 		{"broker.heartbeat.interval.ms", integer, "2000"},
 		{"broker.session.timeout.ms", integer, "9000"},
 		{"controlled.shutdown.enable", boolean, "true"},
@@ -349,7 +349,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"socket.connection.setup.timeout.max.ms", long, "30000"},
 		{"socket.connection.setup.timeout.ms", long, "10000"},
 	}},
-	{"there are no fixed numbers of threads", []fixedSetting{
+	{"there are no fixed thread pools", []fixedSetting{
 		{"background.threads", integer, "10"},
 		{"delete.records.purgatory.purge.interval.requests", integer, "1"},
 		{"fetch.purgatory.purge.interval.requests", integer, "1000"},
@@ -358,7 +358,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"producer.purgatory.purge.interval.requests", integer, "1000"},
 		{"queued.max.requests", integer, "500"},
 	}},
-	{"there are no Java classes to load, and none of their metrics", []fixedSetting{
+	{"Java plugins and their metrics are not supported", []fixedSetting{
 		{"alter.config.policy.class.name", class, ""},
 		{"config.providers", list, ""},
 		{"create.topic.policy.class.name", class, ""},
@@ -370,7 +370,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"metrics.sample.window.ms", long, "30000"},
 		{"telemetry.max.bytes", integer, "1048576"},
 	}},
-	{"the operating system's buffers are used, and bounds of our own", []fixedSetting{
+	{"the operating system's socket buffers and built-in limits apply", []fixedSetting{
 		{"early.start.listeners", list, ""},
 		{"max.request.partition.size.limit", integer, "2000"},
 		{"request.timeout.ms", integer, "30000"},
@@ -378,7 +378,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"socket.receive.buffer.bytes", integer, "102400"},
 		{"socket.send.buffer.bytes", integer, "102400"},
 	}},
-	{"a topic can always be deleted", []fixedSetting{
+	{"topic deletion is always enabled", []fixedSetting{
 		{"delete.topic.enable", boolean, "true"},
 	}},
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// followers are the settings of topics that each are one of the brokers', which a topic may have of its own.
+// topicOverrides maps each topic setting to the broker setting that it overrides.
 var topicOverrides = []struct{ name, broker string }{
 	{"cleanup.policy", "log.cleanup.policy"},
 	{"compression.gzip.level", "compression.gzip.level"},
@@ -42,7 +42,7 @@ var topicOverrides = []struct{ name, broker string }{
 	{"unclean.leader.election.enable", "unclean.leader.election.enable"},
 }
 
-// brokers and topics are all settings that are known, in order of the names.
+// brokers and topics hold all known settings, sorted by name.
 var (
 	brokers = sortByName(slices.Concat(table, flatten(fixedBrokerSettings)))
 	topics  = sortByName(slices.Concat(inheritFrom(brokers), flatten(fixedTopicSettings)))
@@ -71,16 +71,16 @@ func inheritFrom(brokers []Setting) (list []Setting) {
 	return list
 }
 
-// Brokers are all settings of brokers that are known, and Topics those of topics, in order of their names.
+// Brokers returns all known broker settings, sorted by name.
 func Brokers() []Setting { return slices.Clone(brokers) }
 
-// Topics are all settings of topics that are known, in order of their names.
+// Topics returns all known topic settings, sorted by name.
 func Topics() []Setting { return slices.Clone(topics) }
 
-// Broker finds a setting of brokers. The error names the one that may be meant.
+// Broker looks up a broker setting. For an unknown name, the error suggests a similar one.
 func Broker(name string) (Setting, error) { return lookup(brokers, name) }
 
-// Topic finds a setting of topics, as Broker does.
+// Topic looks up a topic setting. For an unknown name, the error suggests a similar one.
 func Topic(name string) (Setting, error) { return lookup(topics, name) }
 
 func lookup(list []Setting, name string) (Setting, error) {
@@ -92,7 +92,7 @@ func lookup(list []Setting, name string) (Setting, error) {
 	for _, s := range list {
 		names = append(names, s.Name)
 	}
-	return Setting{}, fmt.Errorf("%.100s is not a setting%s", name, Suggest(name, names))
+	return Setting{}, fmt.Errorf("unknown setting %.100s%s", name, Suggest(name, names))
 }
 
 func find(list []Setting, name string) (Setting, bool) {
@@ -103,32 +103,33 @@ func find(list []Setting, name string) (Setting, bool) {
 	return list[at], true
 }
 
-// Source is a place where a value can come from, by Kafka's number. Of two values the one with the lower Source counts.
+// Source is where a value was set, numbered as in DescribeConfigs. A lower Source takes precedence.
 type Source int8
 
-// The sources.
+// The sources, in order of precedence.
 const (
-	FromTopic   Source = 1 + iota // set for the topic
-	FromNode                      // set for the node while it ran
-	FromCluster                   // set for all nodes while they ran
-	FromStatic                    // told to the node at its start
+	FromTopic   Source = 1 + iota // topic config
+	FromNode                      // dynamic config of one broker
+	FromCluster                   // dynamic default for all brokers
+	FromStatic                    // static config, given at startup
 	FromDefault
 )
 
-// Layers are what is set for brokers at each place, by name.
+// Layers holds the broker settings of each source, by name.
 type Layers map[Source]map[string]string
 
-// Value is one that a setting has, or would have without those before it.
+// Value is one candidate value of a setting: a synonym, in the terms of DescribeConfigs.
 type Value struct {
-	// Name is that of the setting which has the value: a topic follows its broker, and milliseconds follow hours.
+	// Name is the setting that supplies the value. A topic setting falls back to a broker setting,
+	// and milliseconds fall back to minutes and hours.
 	Name string
-	// Text is the value in the unit of the name.
+	// Text is the value in the unit of Name.
 	Text   string
 	Source Source
 }
 
-// Of returns the values of a setting of brokers in the order in which they count, the default last. There is none when nobody
-// has set it and it has no default.
+// Resolve returns the values of a broker setting in order of precedence, with the default last. The
+// result is empty if the setting is unset and has no default.
 func (l Layers) Resolve(s Setting) []Value {
 	chain := []Setting{s}
 	for s.Fallback != "" {
@@ -149,7 +150,7 @@ func (l Layers) Resolve(s Setting) []Value {
 	return values
 }
 
-// OfTopic is Of for a setting of topics; own are those that the topic has of its own.
+// ResolveTopic is Resolve for a topic setting. own holds the topic's overrides.
 func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	var values []Value
 	if text, set := own[s.Name]; set {
@@ -161,7 +162,7 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	return append(values, Value{s.Name, s.Default, FromDefault})
 }
 
-// In returns the text of a value in the unit of a setting that has it.
+// TextFor returns the value converted to the time unit of s.
 func (v Value) TextFor(s Setting) string {
 	from, to := unitMillis(v.Name), unitMillis(s.Name)
 	n, err := strconv.ParseInt(v.Text, 10, 64)
@@ -171,7 +172,7 @@ func (v Value) TextFor(s Setting) string {
 	return strconv.FormatInt(n*from/to, 10)
 }
 
-// unit is the unit of a setting in milliseconds, 1 where it is none of time.
+// unitMillis returns the unit of a setting in milliseconds, or 1 unless it is minutes or hours.
 func unitMillis(name string) int64 {
 	switch name[strings.LastIndexByte(name, '.')+1:] {
 	case "minutes":

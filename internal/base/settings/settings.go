@@ -1,17 +1,17 @@
-// Package settings is the table of the settings of brokers and topics: their names, types, defaults, bounds and meaning, and
-// how values are read and give way to each other. The names and defaults are Kafka's where Kafka has the setting. Every setting
-// of Kafka 4.4 is there; of those that have no effect here only the default is possible.
+// Package settings defines the broker and topic settings: names, types, defaults, limits,
+// descriptions and precedence. Names and defaults are Kafka's where Kafka has the setting. Every
+// setting of Kafka 4.4 is known; those without an effect in OnceMQ accept only their default.
 //
 // Invariants:
 //
-//  1. There is one table. What is parsed, what clients are told, the help text and the documentation come from it, or are held
-//     against it.
-//  2. A name that is not in the table, a name that is given twice and a value out of its bounds are errors; nothing is
-//     ignored and nothing is corrected.
-//  3. No duration is longer than 100 years, so that one can be added to a time in any unit without overflow.
+//  1. There is one table. Parsing, DescribeConfigs, the help text and the docs are generated from
+//     it or tested against it.
+//  2. An unknown name, a duplicate name or a value out of range is an error. Nothing is ignored or
+//     corrected.
+//  3. No duration exceeds 100 years, so adding one to a time in any unit cannot overflow.
 //
-// The path of a setting: an operator's NAME=VALUE -> Parse -> a field of Values. What is changed later stands in the cluster's
-// metadata, and each node lays it over: With, and OfTopic for each topic.
+// Parse turns an operator's NAME=VALUE into a field of Values. Dynamic changes are stored in the
+// cluster metadata, and each node applies them with Values.With and, per topic, Values.ForTopic.
 package settings
 
 import (
@@ -24,29 +24,31 @@ import (
 	"time"
 )
 
-// Values are the settings of a broker, all within their bounds.
+// Values holds the effective settings of a broker, all within their limits.
 type Values struct {
-	AutoCreateTopics       bool          // auto.create.topics.enable
-	ConnectionIdleMax      time.Duration // connections.max.idle.ms; negative: for ever
-	CompressedCheck        bool          // log.message.compressed.check.enable
-	Connections            int           // max.connections
-	DiskLowWaterBytes      int64         // disk.low.water.bytes; 0: chosen by the size of the disk
-	DiskReserveBytes       int64         // disk.reserve.bytes; 0: chosen by the size of the disk
-	FetchBytes             int           // fetch.max.bytes
-	FetchSessions          int           // max.incremental.fetch.session.cache.slots; negative: none
-	GroupInitialDelay      time.Duration // group.initial.rebalance.delay.ms
-	GroupSessionMax        time.Duration // group.max.session.timeout.ms
-	GroupSessionMin        time.Duration // group.min.session.timeout.ms
-	GroupSize              int           // group.max.size
-	LeaderBalance          bool          // auto.leader.rebalance.enable
-	LeaderBalanceInterval  time.Duration // leader.imbalance.check.interval.seconds
-	MessageBytes           int           // message.max.bytes
-	MinInSync              int           // min.insync.replicas
-	NumPartitions          int32         // num.partitions
-	OffsetMetadataBytes    int           // offset.metadata.max.bytes
-	OffsetsInterval        time.Duration // offsets.retention.check.interval.ms
-	OffsetsPartitions      int32         // offsets.topic.num.partitions
-	OffsetsReplication     int16         // offsets.topic.replication.factor; negative: min(3, nodes)
+	AutoCreateTopics  bool          // auto.create.topics.enable
+	ConnectionIdleMax time.Duration // connections.max.idle.ms; negative: no limit
+	CompressedCheck   bool          // log.message.compressed.check.enable
+	Connections       int           // max.connections
+	DiskLowWaterBytes int64         // disk.low.water.bytes; 0: derived from the disk size
+	DiskReserveBytes  int64         // disk.reserve.bytes; 0: derived from the disk size
+	FetchBytes        int           // fetch.max.bytes
+	// max.incremental.fetch.session.cache.slots; negative: none
+	FetchSessions         int
+	GroupInitialDelay     time.Duration // group.initial.rebalance.delay.ms
+	GroupSessionMax       time.Duration // group.max.session.timeout.ms
+	GroupSessionMin       time.Duration // group.min.session.timeout.ms
+	GroupSize             int           // group.max.size
+	LeaderBalance         bool          // auto.leader.rebalance.enable
+	LeaderBalanceInterval time.Duration // leader.imbalance.check.interval.seconds
+	MessageBytes          int           // message.max.bytes
+	MinInSync             int           // min.insync.replicas
+	NumPartitions         int32         // num.partitions
+	OffsetMetadataBytes   int           // offset.metadata.max.bytes
+	OffsetsInterval       time.Duration // offsets.retention.check.interval.ms
+	OffsetsPartitions     int32         // offsets.topic.num.partitions
+	// offsets.topic.replication.factor; negative: min(3, nodes)
+	OffsetsReplication     int16
 	OffsetsRetention       time.Duration // offsets.retention.minutes
 	OffsetsSegmentBytes    int64         // offsets.topic.segment.bytes
 	ProducerEvictionMinAge time.Duration // producer.id.eviction.min.age.ms
@@ -54,12 +56,12 @@ type Values struct {
 	ProducerExpiryInterval time.Duration // producer.id.expiration.check.interval.ms
 	ProducersPerNode       int           // producer.id.max.per.node
 	ProducersPerPartition  int           // producer.id.max.per.partition
-	QueuedRequestBytes     int64         // queued.max.request.bytes; negative: no bound
+	QueuedRequestBytes     int64         // queued.max.request.bytes; negative: no limit
 	ReplicaLagMax          time.Duration // replica.lag.time.max.ms
 	Replication            int16         // default.replication.factor; negative: min(3, nodes)
 	RequestBytes           int           // socket.request.max.bytes
-	Retention              time.Duration // log.retention.ms, .minutes or .hours; negative: for ever
-	RetentionBytes         int64         // log.retention.bytes; negative: no bound
+	Retention              time.Duration // log.retention.ms, .minutes or .hours; negative: no limit
+	RetentionBytes         int64         // log.retention.bytes; negative: no limit
 	RetentionInterval      time.Duration // log.retention.check.interval.ms
 	SegmentAge             time.Duration // log.roll.ms or log.roll.hours
 	SegmentBytes           int64         // log.segment.bytes
@@ -68,7 +70,7 @@ type Values struct {
 	TimestampBeforeMax     int64         // log.message.timestamp.before.max.ms, in milliseconds
 }
 
-// Defaults are the values of a broker that is told nothing.
+// Defaults returns the default values of all settings.
 func Defaults() Values {
 	var v Values
 	for _, s := range table {
@@ -81,18 +83,19 @@ func Defaults() Values {
 
 func mustSet(s Setting, v *Values) {
 	if err := s.set(v, s.Default); err != nil {
-		panic(fmt.Sprintf("setting: default of %s: %v", s.Name, err)) // the table itself is wrong
+		// a bug in the table
+		panic(fmt.Sprintf("settings: invalid default for %s: %v", s.Name, err))
 	}
 }
 
-// Parse reads assignments of the form NAME=VALUE; what none of them names has its default. An error is a mistake in
-// asking, and says what would be right.
+// Parse parses NAME=VALUE assignments and applies them to the defaults. Its errors are usage errors
+// that state the valid input.
 func Parse(assignments []string) (Values, error) {
 	given, err := ParseMap(assignments)
 	return Defaults().With(given), err
 }
 
-// Read is Parse for who wants the texts, by name.
+// ParseMap validates assignments like Parse and returns the values as text, by name.
 func ParseMap(assignments []string) (map[string]string, error) {
 	given := make(map[string]string)
 	for _, a := range assignments {
@@ -105,21 +108,21 @@ func ParseMap(assignments []string) (map[string]string, error) {
 			return nil, fmt.Errorf("%w (`oncemq help serve` lists them)", err)
 		}
 		if _, duplicate := given[name]; duplicate {
-			return nil, fmt.Errorf("%s is set twice", name)
+			return nil, fmt.Errorf("%s is set more than once", name)
 		}
 		if err := s.Validate(value); err != nil {
-			return nil, fmt.Errorf("%s=%s: %w", name, value, err)
+			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
 		given[name] = value
 	}
 	return given, nil
 }
 
-// With returns the values of a broker for which something else is set, by the names of its settings. What is not known, or
-// not within its bounds, as what a newer version has set, changes nothing.
+// With returns v with the given broker settings applied. It ignores unknown names and invalid
+// values, which a newer version may have stored.
 func (v Values) With(set map[string]string) Values { return v.with(table, set) }
 
-// OfTopic returns the values that a topic has which has settings of its own.
+// ForTopic returns v with a topic's overrides applied.
 func (v Values) ForTopic(set map[string]string) Values {
 	if len(set) == 0 {
 		return v
@@ -127,18 +130,18 @@ func (v Values) ForTopic(set map[string]string) Values {
 	return v.with(topics, set)
 }
 
-// with goes in the order of the table: of log.retention.hours, .minutes and .ms the one with the finest unit comes last, and
-// counts.
+// with applies settings in table order, so among log.retention.hours, .minutes and .ms the finest
+// unit comes last and wins.
 func (v Values) with(table []Setting, set map[string]string) Values {
 	for _, s := range table {
 		if value, ok := set[s.Name]; ok {
-			_ = s.set(&v, value) // an error changes nothing
+			_ = s.set(&v, value) // an invalid value leaves v unchanged
 		}
 	}
 	return v
 }
 
-// Cut divides NAME=VALUE; blanks around the two are dropped.
+// Cut splits NAME=VALUE and trims white space around both parts.
 func Cut(assignment string) (name, value string, err error) {
 	name, value, ok := strings.Cut(assignment, "=")
 	if !ok {
@@ -147,16 +150,16 @@ func Cut(assignment string) (name, value string, err error) {
 	return strings.TrimSpace(name), strings.TrimSpace(value), nil
 }
 
-// Integer reads a whole number from low to high. The error says that this is wanted.
+// ParseInt parses a decimal integer from low to high, inclusive. The error states the range.
 func ParseInt(value string, low, high int64) (int64, error) {
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || n < low || n > high {
-		return 0, fmt.Errorf("a whole number from %d to %d is wanted", low, high)
+		return 0, fmt.Errorf("must be an integer from %d to %d", low, high)
 	}
 	return n, nil
 }
 
-// Boolean reads true or false, in letters of any case.
+// ParseBool parses true or false, ignoring case.
 func ParseBool(value string) (bool, error) {
 	switch {
 	case strings.EqualFold(value, "true"):
@@ -164,12 +167,13 @@ func ParseBool(value string) (bool, error) {
 	case strings.EqualFold(value, "false"):
 		return false, nil
 	default:
-		return false, errors.New("true or false is wanted")
+		return false, errors.New("must be true or false")
 	}
 }
 
-// Suggest ends a sentence that says that name is none of names, of which there must be some: with the one that is most like
-// it, a name that goes on where it ends before all others, or with nothing when more than half would have to be changed.
+// Suggest returns a ": did you mean X?" suffix for an error about an unknown name. X is the closest
+// of names, which must not be empty; names that have name as a prefix are preferred. It returns ""
+// if more than half of the characters would have to change.
 func Suggest(name string, names []string) string {
 	name = strings.ToLower(name)
 	prefixed := slices.DeleteFunc(slices.Clone(names), func(other string) bool { return !strings.HasPrefix(strings.ToLower(other), name) })
@@ -184,7 +188,7 @@ func Suggest(name string, names []string) string {
 	return ": did you mean " + nearest + "?"
 }
 
-// distance is the number of letters to insert, remove or replace to make b of a.
+// editDistance returns the Levenshtein distance between a and b, in bytes.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

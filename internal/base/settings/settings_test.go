@@ -26,11 +26,12 @@ func TestDefaults(t *testing.T) {
 		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
 	}
 	if got, err := Parse(nil); err != nil || got != want {
-		t.Errorf("defaults are %+v, %v,\nwant         %+v", got, err, want)
+		t.Errorf("Parse(nil) = %+v, %v,\nwant %+v", got, err, want)
 	}
 }
 
-// Each setting fills a field of its own, but for those that say the same in another unit, and changes no other.
+// Each setting changes exactly one field, which it shares only with the same setting in another
+// unit.
 func TestEachSettingChangesOnlyItsField(t *testing.T) {
 	filledBy := make(map[string]string)
 	for _, s := range table {
@@ -53,11 +54,11 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 			continue // num.partitions
 		}
 		if len(changed) != 1 {
-			t.Fatalf("%s=%s changes %v", s.Name, value, changed)
+			t.Fatalf("%s=%s changes %v, want one field", s.Name, value, changed)
 		}
 		begin := s.Name[:strings.LastIndexByte(s.Name, '.')]
 		if before, ok := filledBy[changed[0]]; ok && before != begin {
-			t.Errorf("%s changes %s, as %s does", s.Name, changed[0], before)
+			t.Errorf("%s changes %s, which belongs to %s", s.Name, changed[0], before)
 		}
 		filledBy[changed[0]] = begin
 	}
@@ -66,26 +67,27 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 func TestTablesAreSortedAndConsistent(t *testing.T) {
 	for _, all := range [][]Setting{table, brokers, topics} {
 		if !slices.IsSortedFunc(all, func(a, b Setting) int { return cmp.Or(strings.Compare(a.Name, b.Name), 1) }) {
-			t.Errorf("the names are not in order, or one is there twice")
+			t.Errorf("names are unsorted or duplicated")
 		}
 	}
 	for _, s := range slices.Concat(brokers, topics) {
 		if s.Help == "" || strings.Contains(s.Help, "|") {
-			t.Errorf("%s: the help text %q cannot stand in a table", s.Name, s.Help)
+			t.Errorf("%s: help text %q is empty or would break a Markdown table", s.Name, s.Help)
 		}
 		if _, known := find(brokers, s.Fallback); !known && s.Fallback != "" {
-			t.Errorf("%s: there is no %s", s.Name, s.Fallback)
+			t.Errorf("%s: fallback %s does not exist", s.Name, s.Fallback)
 		}
 		if s.put == nil && s.Validate(s.Default) != nil {
-			t.Errorf("%s: the default %q is not possible", s.Name, s.Default)
+			t.Errorf("%s: default %q is rejected", s.Name, s.Default)
 		}
 	}
 	for _, s := range table {
 		if s.Type != boolean && (s.Min < -1 || s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
-			t.Errorf("%s: the bounds %d to %d", s.Name, s.Min, s.Max)
+			t.Errorf("%s: invalid limits %d to %d", s.Name, s.Min, s.Max)
 		}
-		if !strings.Contains(Help(), "  "+s.Name+"="+s.Default+"\n      "+s.Help+"\n") {
-			t.Errorf("%s is not in the help text", s.Name)
+		unwrapped := strings.ReplaceAll(Help(), "\n      ", " ")
+		if !strings.Contains(unwrapped, "  "+s.Name+"="+s.Default+" "+s.Help+"\n") {
+			t.Errorf("%s is missing from the help text", s.Name)
 		}
 	}
 }
@@ -115,42 +117,42 @@ func TestParseRejectsInvalidSettings(t *testing.T) {
 		"num.partitions":                       `"num.partitions" is not NAME=VALUE`,
 		"":                                     `"" is not NAME=VALUE`,
 		"=1":                                   "did you mean",
-		"num.partition=1":                      "num.partition is not a setting: did you mean num.partitions?",
+		"num.partition=1":                      "unknown setting num.partition: did you mean num.partitions?",
 		"retention.ms=1":                       "did you mean log.retention.ms?",
-		"num.partitions=0":                     "num.partitions=0: a whole number from 1 to 10000 is wanted",
-		"num.partitions=10001":                 "from 1 to 10000 is wanted",
-		"num.partitions=":                      "num.partitions=: a whole number",
-		"num.partitions=one":                   "num.partitions=one: a whole number",
-		"num.partitions=1.0":                   "a whole number",
-		"num.partitions=99999999999999999999":  "a whole number",
-		"log.retention.ms=0":                   "log.retention.ms=0: a whole number from 1 to 3153600000000 is wanted, or -1",
-		"log.retention.ms=-2":                  "to 3153600000000 is wanted, or -1",
-		"log.retention.ms=9223372036854775807": "to 3153600000000 is wanted, or -1",
+		"num.partitions=0":                     `invalid value "0" for num.partitions: must be an integer from 1 to 10000`,
+		"num.partitions=10001":                 "must be an integer from 1 to 10000",
+		"num.partitions=":                      `invalid value "" for num.partitions: must be an integer`,
+		"num.partitions=one":                   `invalid value "one" for num.partitions: must be an integer`,
+		"num.partitions=1.0":                   "must be an integer",
+		"num.partitions=99999999999999999999":  "must be an integer",
+		"log.retention.ms=0":                   `invalid value "0" for log.retention.ms: must be an integer from 1 to 3153600000000, or -1`,
+		"log.retention.ms=-2":                  "to 3153600000000, or -1",
+		"log.retention.ms=9223372036854775807": "to 3153600000000, or -1",
 		"log.retention.bytes=0":                "or -1",
-		"auto.create.topics.enable=yes":        "auto.create.topics.enable=yes: true or false is wanted",
-		"unclean.leader.election.enable=true":  `only "false" is possible: a replica that lacks`,
-		"unclean.leader.election.enable=x":     `only "false" is possible`,
-		"ssl.protocol=SSLv3":                   `ssl.protocol=SSLv3: only "TLSv1.3" is possible: there is no TLS yet`,
-		"num.io.threads=9":                     `only "8" is possible`,
+		"auto.create.topics.enable=yes":        `invalid value "yes" for auto.create.topics.enable: must be true or false`,
+		"unclean.leader.election.enable=true":  `must be "false": A replica that lacks`,
+		"unclean.leader.election.enable=x":     `must be "false"`,
+		"ssl.protocol=SSLv3":                   `invalid value "SSLv3" for ssl.protocol: must be "TLSv1.3": TLS is not supported yet`,
+		"num.io.threads=9":                     `must be "8"`,
 		"default.replication.factor=0":         "or -1",
-		"default.replication.factor=32768":     "from 1 to 32767 is wanted, or -1",
-		"min.insync.replicas=0":                "from 1 to 32767 is wanted",
-		"max.connections=1 max.connections=1":  "max.connections is set twice",
+		"default.replication.factor=32768":     "from 1 to 32767, or -1",
+		"min.insync.replicas=0":                "must be an integer from 1 to 32767",
+		"max.connections=1 max.connections=1":  "max.connections is set more than once",
 	} {
 		list := strings.Fields(given)
 		if given == "" {
 			list = []string{""}
 		}
 		if v, err := Parse(list); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %+v, %v, want an error with %q", given, v, err, want)
+			t.Errorf("Parse(%q) = %+v, %v, want an error containing %q", given, v, err, want)
 		}
 	}
 	if v, err := Parse([]string{" num.partitions = 7 ", "auto.create.topics.enable=FALSE", "unclean.leader.election.enable=false"}); err != nil || v.NumPartitions != 7 || v.AutoCreateTopics {
-		t.Errorf("blanks and capitals: %+v, %v", v, err)
+		t.Errorf("with spaces and upper case: Parse() = %+v, %v", v, err)
 	}
 }
 
-// Whatever an operator writes, what is taken is within the bounds, and no duration can overflow in nanoseconds.
+// Only values within the limits are accepted, and no duration overflows in nanoseconds.
 func TestParseEnforcesLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
@@ -167,7 +169,7 @@ func TestParseEnforcesLimits(t *testing.T) {
 		for i := range fields.NumField() {
 			name, field := fields.Type().Field(i).Name, fields.Field(i)
 			if d, ok := field.Interface().(time.Duration); ok && (d < -1 || d > maxDurationMillis*time.Millisecond) {
-				t.Fatalf("%s=%d makes %s %v", s.Name, n, name, d)
+				t.Fatalf("%s=%d sets %s to %v, which is out of range", s.Name, n, name, d)
 			}
 		}
 	})
@@ -179,12 +181,12 @@ func TestEditDistance(t *testing.T) {
 		want int
 	}{{"", "", 0}, {"abc", "", 3}, {"", "ab", 2}, {"kitten", "sitting", 3}, {"acks", "acks", 0}, {"ab", "ba", 2}} {
 		if got := editDistance(d.a, d.b); got != d.want {
-			t.Errorf("distance of %q and %q: %d, want %d", d.a, d.b, got, d.want)
+			t.Errorf("editDistance(%q, %q) = %d, want %d", d.a, d.b, got, d.want)
 		}
 	}
 }
 
-// What clients are told that counts is what counts, wherever a setting is set and in whatever unit.
+// The value reported to clients is the one in effect, for any source and unit.
 func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		layers, own := Layers{}, map[string]string{}
@@ -202,24 +204,24 @@ func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 		for source := FromNode; source < FromDefault; source++ {
 			layers[source] = map[string]string{}
 			if from := table; source == FromStatic {
-				set(from, layers[source], "at the start")
+				set(from, layers[source], "static")
 			} else {
 				set(changeable, layers[source], "later")
 			}
 		}
-		set(topics, own, "of the topic")
+		set(topics, own, "topic")
 		v := Defaults().With(layers[FromStatic]).With(layers[FromCluster]).With(layers[FromNode])
 		for _, s := range table {
 			if values := layers.Resolve(s); s.put != nil && unitMillis(s.Name) == 1 {
 				if reported := v.With(map[string]string{s.Name: values[0].TextFor(s)}); reported != v {
-					t.Fatalf("%s: told %+v, is %+v", s.Name, values, v)
+					t.Fatalf("%s: reported %+v, effective %+v", s.Name, values, v)
 				}
 			}
 		}
 		v = v.ForTopic(own)
 		for _, s := range topics {
 			if reported := v.ForTopic(map[string]string{s.Name: layers.ResolveTopic(s, own)[0].TextFor(s)}); reported != v {
-				t.Fatalf("topic's %s: told %+v, is %+v", s.Name, layers.ResolveTopic(s, own), v)
+				t.Fatalf("topic setting %s: reported %+v, effective %+v", s.Name, layers.ResolveTopic(s, own), v)
 			}
 		}
 	})
@@ -248,7 +250,6 @@ func TestResolveTopicOrdersByPrecedence(t *testing.T) {
 	}
 }
 
-// What somebody may have meant is told, and nothing that is merely the least different.
 func TestSuggestOffersOnlyCloseNames(t *testing.T) {
 	names := []string{"acks", "flush.ms", "linger.ms", "log.retention.ms", "max.in.flight.requests.per.connection", "max.request.size"}
 	for name, want := range map[string]string{
@@ -260,7 +261,7 @@ func TestSuggestOffersOnlyCloseNames(t *testing.T) {
 			want = ": did you mean " + want + "?"
 		}
 		if got := Suggest(name, names); got != want {
-			t.Errorf("%s: %q, want %q", name, got, want)
+			t.Errorf("Suggest(%q) = %q, want %q", name, got, want)
 		}
 	}
 }

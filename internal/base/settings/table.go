@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Type is the type of a value, by Kafka's number.
+// Type is the type of a setting, numbered as in DescribeConfigs.
 type Type int8
 
 const (
@@ -25,149 +25,152 @@ const (
 	password
 )
 
-// Sensitive: nobody is told the value.
+// Sensitive reports whether the value must be hidden from clients.
 func (t Type) Sensitive() bool { return t == password }
 
-// List: the value is words with commas between them.
+// List reports whether the value is a comma-separated list.
 func (t Type) List() bool { return t == list }
 
-// What can be changed while brokers run, and what cannot.
+// Values of Setting.Dynamic, named for use in the table.
 const (
 	dynamic = true
 	static  = false
 )
 
-// Setting is a row of the table: a setting of brokers, or of topics.
+// Setting describes one broker or topic setting.
 type Setting struct {
 	Name string
 	Type Type
-	// Default is the value as an operator would write it; "": there is none, and Instead may have one.
+	// Default is the default as an operator would write it. If it is empty, Fallback may have one.
 	Default string
-	// Min and Max are the bounds of a number. A Min of -1 stands for no bound at all, and is the only number below 1 then.
+	// Min and Max are the inclusive limits of a number. If Min is -1, the value -1 means unlimited
+	// and is the only valid value below 1.
 	Min, Max int64
-	// Dynamic: it can be changed while brokers run. What topics have always can.
+	// Dynamic reports whether a broker setting can change at run time. Topic settings always can.
 	Dynamic bool
-	// Instead is the setting of brokers that counts where this one is not set; "": none.
+	// Fallback names the broker setting that applies when this one is unset, if any.
 	Fallback string
-	// Help is one line that says what the setting does, or why it does nothing.
+	// Help is a one-line description, or the reason why the setting has no effect.
 	Help string
 
-	// put stores a number within the bounds, or 0 and 1 for false and true. It is nil when nothing but Default is possible.
+	// put stores a validated number, or 0 and 1 for false and true. It is nil if only Default is
+	// accepted.
 	put func(*Values, int64)
 }
 
-// longest is the longest duration in milliseconds: 100 years.
+// maxDurationMillis is the longest duration: 100 years.
 const maxDurationMillis = 100 * 365 * 24 * 3600 * 1000
 
-// lasting makes put of a duration in a unit. Every negative number means for ever, and becomes -1 ns.
+// putDuration returns a put function for a duration given in unit. A negative number means
+// unlimited and is stored as -1 ns.
 func putDuration(field func(*Values) *time.Duration, unit time.Duration) func(*Values, int64) {
 	return func(v *Values, n int64) { *field(v) = max(time.Duration(n)*unit, -1) }
 }
 
-// number makes put of a number.
+// putNumber returns a put function for an integer field.
 func putNumber[N int | int16 | int32 | int64](field func(*Values) *N) func(*Values, int64) {
 	return func(v *Values, n int64) { *field(v) = N(n) }
 }
 
-// table holds the settings of brokers that have an effect, in order of the names. Where several settings fill one field, that
-// order is also the order in which they give way: the last one that is given counts.
+// table holds the broker settings that have an effect, sorted by name. If several settings fill one
+// field, the last one that is set wins.
 var table = []Setting{
-	{"auto.create.topics.enable", boolean, "true", 0, 0, static, "", "a topic is created when a client that allows it first asks for it",
+	{"auto.create.topics.enable", boolean, "true", 0, 0, static, "", "Create a missing topic when a client that allows auto-creation requests it.",
 		func(v *Values, n int64) { v.AutoCreateTopics = n == 1 }},
-	{"auto.leader.rebalance.enable", boolean, "true", 0, 0, static, "", "the first replica of a partition leads it whenever it can",
+	{"auto.leader.rebalance.enable", boolean, "true", 0, 0, static, "", "Move leadership to each partition's preferred (first) replica whenever it can lead.",
 		func(v *Values, n int64) { v.LeaderBalance = n == 1 }},
-	{"connections.max.idle.ms", long, "600000", -1, maxDurationMillis, static, "", "a connection on which nothing happens for so long is closed; -1: never",
+	{"connections.max.idle.ms", long, "600000", -1, maxDurationMillis, static, "", "Time after which an idle connection is closed. -1: never.",
 		putDuration(func(v *Values) *time.Duration { return &v.ConnectionIdleMax }, time.Millisecond)},
-	{"default.replication.factor", integer, "-1", -1, math.MaxInt16, static, "", "replicas of a topic's partitions when the client names no number; -1: 3, or as many as there are nodes",
+	{"default.replication.factor", integer, "-1", -1, math.MaxInt16, static, "", "Replication factor of a topic created without one. -1: 3, or the number of nodes if lower.",
 		putNumber(func(v *Values) *int16 { return &v.Replication })},
-	{"disk.low.water.bytes", long, "0", 0, 1 << 50, static, "", "below so much free space no new batch is taken (56); 0: 256 MiB, at most a twentieth of the disk",
+	{"disk.low.water.bytes", long, "0", 0, 1 << 50, static, "", "Free disk space below which new batches are rejected with KAFKA_STORAGE_ERROR (56). 0: 256 MiB, at most 5% of the disk.",
 		putNumber(func(v *Values) *int64 { return &v.DiskLowWaterBytes })},
-	{"disk.reserve.bytes", long, "0", 0, 1 << 50, static, "", "space held back for what is accepted when the disk is full; 0: 64 MiB, at most a fiftieth of the disk",
+	{"disk.reserve.bytes", long, "0", 0, 1 << 50, static, "", "Disk space reserved for batches already accepted when the disk fills up. 0: 64 MiB, at most 2% of the disk.",
 		putNumber(func(v *Values) *int64 { return &v.DiskReserveBytes })},
-	{"fetch.max.bytes", integer, "57671680", 1024, 1 << 30, static, "", "the most that one fetch returns, but for a single batch that is larger",
+	{"fetch.max.bytes", integer, "57671680", 1024, 1 << 30, static, "", "Maximum size of a fetch response. A single larger batch is still returned.",
 		putNumber(func(v *Values) *int { return &v.FetchBytes })},
-	{"group.initial.rebalance.delay.ms", integer, "3000", 0, math.MaxInt32, static, "", "how long a new consumer group waits for further members before it divides the partitions",
+	{"group.initial.rebalance.delay.ms", integer, "3000", 0, math.MaxInt32, static, "", "Time a new consumer group waits for more members before its first rebalance.",
 		putDuration(func(v *Values) *time.Duration { return &v.GroupInitialDelay }, time.Millisecond)},
-	{"group.max.session.timeout.ms", integer, "1800000", 1, math.MaxInt32, static, "", "the longest session.timeout.ms that a consumer may have",
+	{"group.max.session.timeout.ms", integer, "1800000", 1, math.MaxInt32, static, "", "Maximum session.timeout.ms that a consumer may request.",
 		putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMax }, time.Millisecond)},
-	{"group.max.size", integer, "2147483647", 1, math.MaxInt32, static, "", "the most members that a consumer group has",
+	{"group.max.size", integer, "2147483647", 1, math.MaxInt32, static, "", "Maximum number of members in a consumer group.",
 		putNumber(func(v *Values) *int { return &v.GroupSize })},
-	{"group.min.session.timeout.ms", integer, "6000", 1, math.MaxInt32, static, "", "the shortest session.timeout.ms that a consumer may have",
+	{"group.min.session.timeout.ms", integer, "6000", 1, math.MaxInt32, static, "", "Minimum session.timeout.ms that a consumer may request.",
 		putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMin }, time.Millisecond)},
-	{"leader.imbalance.check.interval.seconds", long, "300", 1, maxDurationMillis / 1000, static, "", "how often it is looked whether the first replicas lead",
+	{"leader.imbalance.check.interval.seconds", long, "300", 1, maxDurationMillis / 1000, static, "", "Interval between checks for preferred leader election.",
 		putDuration(func(v *Values) *time.Duration { return &v.LeaderBalanceInterval }, time.Second)},
-	{"log.message.compressed.check.enable", boolean, "true", 0, 0, static, "", "compressed batches are inflated and their records checked; false: producers are trusted with them",
+	{"log.message.compressed.check.enable", boolean, "true", 0, 0, static, "", "Decompress produced batches to validate their records. false: trust the producer.",
 		func(v *Values, n int64) { v.CompressedCheck = n == 1 }},
-	{"log.message.timestamp.after.max.ms", long, "3600000", 0, math.MaxInt64, dynamic, "", "a record whose timestamp lies further ahead of the broker's clock is refused",
+	{"log.message.timestamp.after.max.ms", long, "3600000", 0, math.MaxInt64, dynamic, "", "Maximum time by which a record's timestamp may be ahead of the broker's clock.",
 		putNumber(func(v *Values) *int64 { return &v.TimestampAfterMax })},
-	{"log.message.timestamp.before.max.ms", long, "9223372036854775807", 0, math.MaxInt64, dynamic, "", "a record whose timestamp lies further behind the broker's clock is refused",
+	{"log.message.timestamp.before.max.ms", long, "9223372036854775807", 0, math.MaxInt64, dynamic, "", "Maximum time by which a record's timestamp may be behind the broker's clock.",
 		putNumber(func(v *Values) *int64 { return &v.TimestampBeforeMax })},
-	{"log.retention.bytes", long, "-1", -1, math.MaxInt64, dynamic, "", "a partition's oldest segment is deleted when at least this much stays without it; -1: no bound",
+	{"log.retention.bytes", long, "-1", -1, math.MaxInt64, dynamic, "", "Retention size per partition. The oldest segment is deleted if at least this much remains. -1: no limit.",
 		putNumber(func(v *Values) *int64 { return &v.RetentionBytes })},
-	{"log.retention.check.interval.ms", long, "300000", 1, maxDurationMillis, static, "", "how often segments are looked for that are to be deleted or rolled",
+	{"log.retention.check.interval.ms", long, "300000", 1, maxDurationMillis, static, "", "Interval between checks for segments to delete or roll.",
 		putDuration(func(v *Values) *time.Duration { return &v.RetentionInterval }, time.Millisecond)},
-	{"log.retention.hours", integer, "168", -1, maxDurationMillis / 3600_000, static, "", "a segment is deleted when its newest record is older than this; -1: never",
+	{"log.retention.hours", integer, "168", -1, maxDurationMillis / 3600_000, static, "", "Retention time. A segment is deleted when its newest record is older than this. -1: no limit.",
 		putDuration(func(v *Values) *time.Duration { return &v.Retention }, time.Hour)},
-	{"log.retention.minutes", integer, "", -1, maxDurationMillis / 60_000, static, "log.retention.hours", "the same in minutes; counts instead of the hours",
+	{"log.retention.minutes", integer, "", -1, maxDurationMillis / 60_000, static, "log.retention.hours", "Retention time in minutes. Overrides log.retention.hours.",
 		putDuration(func(v *Values) *time.Duration { return &v.Retention }, time.Minute)},
-	{"log.retention.ms", long, "", -1, maxDurationMillis, dynamic, "log.retention.minutes", "the same in milliseconds; counts instead of the minutes and the hours",
+	{"log.retention.ms", long, "", -1, maxDurationMillis, dynamic, "log.retention.minutes", "Retention time in milliseconds. Overrides log.retention.minutes and log.retention.hours.",
 		putDuration(func(v *Values) *time.Duration { return &v.Retention }, time.Millisecond)},
-	{"log.roll.hours", integer, "168", 1, maxDurationMillis / 3600_000, static, "", "a segment that is older than this is rolled: the next record begins a new one",
+	{"log.roll.hours", integer, "168", 1, maxDurationMillis / 3600_000, static, "", "Age after which a segment is rolled, so that the next record starts a new one.",
 		putDuration(func(v *Values) *time.Duration { return &v.SegmentAge }, time.Hour)},
-	{"log.roll.ms", long, "", 1, maxDurationMillis, dynamic, "log.roll.hours", "the same in milliseconds; counts instead of the hours",
+	{"log.roll.ms", long, "", 1, maxDurationMillis, dynamic, "log.roll.hours", "Segment roll age in milliseconds. Overrides log.roll.hours.",
 		putDuration(func(v *Values) *time.Duration { return &v.SegmentAge }, time.Millisecond)},
-	{"log.segment.bytes", integer, "1073741824", 64 << 10, math.MaxInt32, dynamic, "", "the size of a segment, which only a single larger batch exceeds",
+	{"log.segment.bytes", integer, "1073741824", 64 << 10, math.MaxInt32, dynamic, "", "Maximum size of a segment. Only a single larger batch can exceed it.",
 		putNumber(func(v *Values) *int64 { return &v.SegmentBytes })},
-	{"log.segment.entries", integer, "262144", 16, 1 << 20, static, "", "the most batches that a segment has: what a restart must read of each partition",
+	{"log.segment.entries", integer, "262144", 16, 1 << 20, static, "", "Maximum number of batches in a segment. Limits how much of each partition a restart reads.",
 		putNumber(func(v *Values) *int { return &v.SegmentEntries })},
-	{"max.connections", integer, "10000", 1, 1 << 30, static, "", "a further connection is closed when it is accepted",
+	{"max.connections", integer, "10000", 1, 1 << 30, static, "", "Maximum number of client connections. Further connections are closed on accept.",
 		putNumber(func(v *Values) *int { return &v.Connections })},
-	{"max.incremental.fetch.session.cache.slots", integer, "1000", 0, 100_000, static, "", "consumers whose partitions are remembered between their fetches; others name all of them each time",
+	{"max.incremental.fetch.session.cache.slots", integer, "1000", 0, 100_000, static, "", "Maximum number of fetch sessions. A consumer without one lists all its partitions in every fetch.",
 		func(v *Values, n int64) { v.FetchSessions = cmp.Or(int(n), -1) }},
-	{"message.max.bytes", integer, "1048588", 1024, 64 << 20, dynamic, "", "the largest batch that is stored, compressed as it comes",
+	{"message.max.bytes", integer, "1048588", 1024, 64 << 20, dynamic, "", "Maximum size of a record batch, after compression.",
 		putNumber(func(v *Values) *int { return &v.MessageBytes })},
-	{"min.insync.replicas", integer, "1", 1, math.MaxInt16, dynamic, "", "on so many disks a batch must be, and on those of a majority, before acks=all is answered",
+	{"min.insync.replicas", integer, "1", 1, math.MaxInt16, dynamic, "", "Minimum number of replicas that must fsync a batch before an acks=all request succeeds. A majority is always required.",
 		putNumber(func(v *Values) *int { return &v.MinInSync })},
-	{"num.partitions", integer, "1", 1, 10_000, static, "", "partitions of a topic when the client names no number",
+	{"num.partitions", integer, "1", 1, 10_000, static, "", "Partition count of a topic created without one.",
 		putNumber(func(v *Values) *int32 { return &v.NumPartitions })},
-	{"offset.metadata.max.bytes", integer, "4096", 0, math.MaxInt32, static, "", "the longest text that a consumer can commit with an offset",
+	{"offset.metadata.max.bytes", integer, "4096", 0, math.MaxInt32, static, "", "Maximum size of the metadata committed with an offset.",
 		putNumber(func(v *Values) *int { return &v.OffsetMetadataBytes })},
-	{"offsets.retention.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "how often committed offsets are looked for that are to be forgotten, or whose topic was deleted",
+	{"offsets.retention.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "Interval between checks for committed offsets that have expired or whose topic was deleted.",
 		putDuration(func(v *Values) *time.Duration { return &v.OffsetsInterval }, time.Millisecond)},
-	{"offsets.retention.minutes", integer, "10080", 1, maxDurationMillis / 60_000, static, "", "a committed offset is forgotten when its group has had no members for so long",
+	{"offsets.retention.minutes", integer, "10080", 1, maxDurationMillis / 60_000, static, "", "Time after which the committed offsets of a consumer group without members expire.",
 		putDuration(func(v *Values) *time.Duration { return &v.OffsetsRetention }, time.Minute)},
-	{"offsets.topic.num.partitions", integer, "50", 1, 10_000, static, "", "partitions of __consumer_offsets, when it is created",
+	{"offsets.topic.num.partitions", integer, "50", 1, 10_000, static, "", "Partition count of __consumer_offsets, applied when the topic is created.",
 		putNumber(func(v *Values) *int32 { return &v.OffsetsPartitions })},
-	{"offsets.topic.replication.factor", short, "-1", -1, math.MaxInt16, static, "", "replicas of the partitions of __consumer_offsets, when it is created; -1: 3, or as many as there are nodes",
+	{"offsets.topic.replication.factor", short, "-1", -1, math.MaxInt16, static, "", "Replication factor of __consumer_offsets, applied when the topic is created. -1: 3, or the number of nodes if lower.",
 		putNumber(func(v *Values) *int16 { return &v.OffsetsReplication })},
-	{"offsets.topic.segment.bytes", integer, "104857600", 64 << 10, math.MaxInt32, static, "", "the size of a segment of __consumer_offsets, when that is created",
+	{"offsets.topic.segment.bytes", integer, "104857600", 64 << 10, math.MaxInt32, static, "", "Segment size of __consumer_offsets, applied when the topic is created.",
 		putNumber(func(v *Values) *int64 { return &v.OffsetsSegmentBytes })},
-	{"producer.id.eviction.min.age.ms", long, "900000", 0, maxDurationMillis, dynamic, "", "a producer that sent something less long ago is not forgotten for want of room",
+	{"producer.id.eviction.min.age.ms", long, "900000", 0, maxDurationMillis, dynamic, "", "Minimum idle time before a producer can be evicted at a producer limit.",
 		putDuration(func(v *Values) *time.Duration { return &v.ProducerEvictionMinAge }, time.Millisecond)},
-	{"producer.id.expiration.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "how often producers are looked for that are to be forgotten",
+	{"producer.id.expiration.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "Interval between checks for expired producers.",
 		putDuration(func(v *Values) *time.Duration { return &v.ProducerExpiryInterval }, time.Millisecond)},
-	{"producer.id.expiration.ms", long, "86400000", 1, maxDurationMillis, dynamic, "", "a partition forgets a producer that sent it nothing for so long",
+	{"producer.id.expiration.ms", long, "86400000", 1, maxDurationMillis, dynamic, "", "Idle time after which a partition expires a producer's state.",
 		putDuration(func(v *Values) *time.Duration { return &v.ProducerExpiration }, time.Millisecond)},
-	{"producer.id.max.per.node", integer, "2000000", 1, 100_000_000, static, "", "the most producers that all partitions remember together",
+	{"producer.id.max.per.node", integer, "2000000", 1, 100_000_000, static, "", "Maximum number of producer states across all partitions on a node.",
 		putNumber(func(v *Values) *int { return &v.ProducersPerNode })},
-	{"producer.id.max.per.partition", integer, "100000", 1, 5_000_000, dynamic, "", "the most producers that a partition remembers",
+	{"producer.id.max.per.partition", integer, "100000", 1, 5_000_000, dynamic, "", "Maximum number of producer states per partition.",
 		putNumber(func(v *Values) *int { return &v.ProducersPerPartition })},
-	{"queued.max.request.bytes", long, "268435456", -1, 1 << 40, static, "", "produces that are not answered yet, of all connections; beyond it connections are not read; -1: no bound",
+	{"queued.max.request.bytes", long, "268435456", -1, 1 << 40, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. -1: no limit.",
 		putNumber(func(v *Values) *int64 { return &v.QueuedRequestBytes })},
-	{"replica.lag.time.max.ms", long, "30000", 1, maxDurationMillis, static, "", "a replica that did not have all of the leader's log for so long is not in sync",
+	{"replica.lag.time.max.ms", long, "30000", 1, maxDurationMillis, static, "", "Time after which a follower that has not caught up with the leader leaves the ISR.",
 		putDuration(func(v *Values) *time.Duration { return &v.ReplicaLagMax }, time.Millisecond)},
-	{"socket.request.max.bytes", integer, "104857600", 1024, 1 << 30, static, "", "the largest produce request, and the most that one connection has unanswered; other requests have lower bounds",
+	{"socket.request.max.bytes", integer, "104857600", 1024, 1 << 30, static, "", "Maximum size of a produce request, and of the requests in flight on one connection. Other request types have lower limits.",
 		putNumber(func(v *Values) *int { return &v.RequestBytes })},
-	{"unclean.leader.election.enable", boolean, "false", 0, 0, static, "", "a replica that lacks what was acknowledged never becomes the leader", nil},
+	{"unclean.leader.election.enable", boolean, "false", 0, 0, static, "", "A replica that lacks acknowledged records never becomes the leader.", nil},
 }
 
-// All are the settings of brokers that have an effect, in order of their names.
+// Supported returns the broker settings that OnceMQ implements, sorted by name.
 func Supported() []Setting { return slices.Clone(table) }
 
-// Effective says whether the setting has an effect here, and so other values than its default.
+// Effective reports whether the setting has an effect and so accepts values other than its default.
 func (s Setting) Effective() bool { return s.put != nil }
 
-// Allowed says in words which values there are.
+// Allowed describes the valid values, for the docs.
 func (s Setting) Allowed() string {
 	switch {
 	case s.put == nil:
@@ -181,13 +184,13 @@ func (s Setting) Allowed() string {
 	}
 }
 
-// Check says what is wrong with a value.
+// Validate returns an error that states the valid input if value is invalid.
 func (s Setting) Validate(value string) error { return s.set(&Values{}, value) }
 
 func (s Setting) set(v *Values, value string) error {
 	if s.put == nil {
 		if !s.isDefault(value) {
-			return fmt.Errorf("only %q is possible: %s", s.Default, s.Help)
+			return fmt.Errorf("must be %q: %s", s.Default, s.Help)
 		}
 		return nil
 	}
@@ -204,15 +207,15 @@ func (s Setting) set(v *Values, value string) error {
 	}
 	n, err := ParseInt(value, s.Min, s.Max)
 	switch {
-	case n == 0 && s.Min == -1: // or err, which would speak of 0 as well
-		return fmt.Errorf("a whole number from 1 to %d is wanted, or -1", s.Max)
+	case n == 0 && s.Min == -1: // also after an error, whose range would include 0
+		return fmt.Errorf("must be an integer from 1 to %d, or -1", s.Max)
 	case err == nil:
 		s.put(v, n)
 	}
 	return err
 }
 
-// isDefault says whether a value means the same as the default.
+// isDefault reports whether value is equivalent to the default.
 func (s Setting) isDefault(value string) bool {
 	if s.Type == boolean {
 		return strings.EqualFold(value, s.Default)
@@ -224,11 +227,24 @@ func (s Setting) isDefault(value string) bool {
 	return value == s.Default
 }
 
-// Help is the table for a help text.
+// Help returns the supported settings with their defaults and descriptions, for a help text.
 func Help() string {
 	var b strings.Builder
 	for _, s := range table {
-		fmt.Fprintf(&b, "  %s=%s\n      %s\n", s.Name, s.Default, s.Help)
+		fmt.Fprintf(&b, "  %s=%s\n%s", s.Name, s.Default, wrapHelp(s.Help))
 	}
 	return b.String()
+}
+
+// wrapHelp indents a description and wraps it at 100 columns.
+func wrapHelp(help string) string {
+	const indent, width = "     ", 100 // every word adds one more space
+	wrapped, line := "", indent
+	for word := range strings.FieldsSeq(help) {
+		if len(line)+1+len(word) > width {
+			wrapped, line = wrapped+line+"\n", indent
+		}
+		line += " " + word
+	}
+	return wrapped + line + "\n"
 }

@@ -1,15 +1,16 @@
-// Package config finds out what a broker is told: by flags, by environment variables and by a file, in this order,
-// else its defaults count.
+// Package config loads a broker's configuration from flags, environment variables and a TOML file,
+// in that order of precedence.
 //
 // Invariants:
 //
-//  1. All places know the same keys: the flags by their names, and the settings of package setting as broker.NAME. The
-//     environment variable of a key is the key in capitals behind ONCEMQ_, with _ for each dot and hyphen.
-//  2. A key that nobody knows, and a value of a wrong type, is an error that names the place and the key, and for an unknown
-//     key the nearest known one. Nothing is ignored.
-//  3. What one place says counts instead of what places after it say of the same thing, be it in another unit.
+//  1. All sources have the same keys: the flag names, and broker.NAME for the settings of package
+//     settings. A key's environment variable is ONCEMQ_ plus the key in upper case, with _ for each
+//     dot and hyphen.
+//  2. An unknown key or a value of the wrong type is an error that names the source and the key,
+//     and suggests the closest known key. Nothing is ignored.
+//  3. A source overrides lower sources for the same setting, even if they use another time unit.
 //
-// The path of a value: command line, environment, file -> Load -> the flags' variables, and Settings.
+// Load writes flag values to the flags' variables. Config.Settings returns the broker settings.
 package config
 
 import (
@@ -24,31 +25,31 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// The flags that are no keys: File says where the file is, and is a variable as well; Set takes settings; Check shows the
-// result.
+// Flags that are not configuration keys. FileFlag names the file and has an environment variable,
+// SetFlag takes broker settings, and CheckFlag prints the result.
 const (
 	FileFlag  = "config"
 	SetFlag   = "set"
 	CheckFlag = "check-config"
 )
 
-// settings is what the keys of settings begin with.
+// settingsPrefix starts the key of every broker setting.
 const settingsPrefix = "broker."
 
-// Configuration is what a broker is told, and where.
+// Config is a broker's merged configuration, with the source of each value.
 type Config struct {
 	flags   *pflag.FlagSet
 	entries layer
 }
 
-// layer is what one place says, or several together, by key.
+// layer holds the values of one source, or of several merged sources, by key.
 type layer map[string]entry
 
-// told is a value, as a flag would take it, and what to call the place where it stands.
+// entry is a value in flag syntax, with the name of its source for messages.
 type entry struct{ value, source string }
 
-// Load sets the flags that the command line does not, by what the environment (NAME=VALUE each) and the file say. An error is
-// a mistake in what was told, or that of readFile.
+// Load sets the flags that are absent from the command line from environment (NAME=VALUE entries)
+// and the configuration file. An error is a usage error or comes from readFile.
 func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Config, error) {
 	c := &Config{flags: flags, entries: layer{}}
 	command, err := c.commandLine()
@@ -71,13 +72,13 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 			continue
 		}
 		if err := flags.Set(key, c.entries[key].value); err != nil {
-			return nil, fmt.Errorf("%s: %q is no %s", c.entries[key].source, c.entries[key].value, flags.Lookup(key).Value.Type())
+			return nil, fmt.Errorf("%s: %q is not a valid %s", c.entries[key].source, c.entries[key].value, flags.Lookup(key).Value.Type())
 		}
 	}
 	return c, nil
 }
 
-// Place is what to call the place that says the value of a flag, for an error about it.
+// Source names the flag, variable or file that set a flag's value, for use in an error.
 func (c *Config) Source(flag string) string {
 	if t, ok := c.entries[flag]; ok {
 		return t.source
@@ -85,7 +86,7 @@ func (c *Config) Source(flag string) string {
 	return "--" + flag
 }
 
-// Settings are the broker's settings that are told, by name.
+// Settings returns the configured broker settings by name.
 func (c *Config) Settings() (map[string]string, error) {
 	var assignments []string
 	for key, t := range c.entries {
@@ -96,7 +97,7 @@ func (c *Config) Settings() (map[string]string, error) {
 	return settings.ParseMap(assignments)
 }
 
-// commandLine is what the command line says.
+// commandLine returns the values set on the command line.
 func (c *Config) commandLine() (layer, error) {
 	l := layer{}
 	c.flags.Visit(func(f *pflag.Flag) {
@@ -118,7 +119,7 @@ func (c *Config) commandLine() (layer, error) {
 	return l, nil
 }
 
-// overlay adds a layer that counts before all that are there.
+// overlay merges in a layer that takes precedence over all earlier ones.
 func (c *Config) overlay(l layer) {
 	same := map[string]bool{}
 	for key := range l {
@@ -128,7 +129,7 @@ func (c *Config) overlay(l layer) {
 	maps.Copy(c.entries, l)
 }
 
-// quantity is a key without the unit of time in which its value is: those that differ in nothing else say the same thing.
+// trimTimeUnit removes the time unit from a key. Keys with the same result are the same setting.
 func trimTimeUnit(key string) string {
 	for _, unit := range []string{".ms", ".seconds", ".minutes", ".hours"} {
 		if q, ok := strings.CutSuffix(key, unit); ok {
@@ -138,11 +139,11 @@ func trimTimeUnit(key string) string {
 	return key
 }
 
-// check looks at a value of a key that is told in a place other than the command line.
+// validate checks a value from the environment or the file.
 func (c *Config) validate(key string, t entry) error {
 	name, ok := strings.CutPrefix(key, settingsPrefix)
 	if !ok {
-		return nil // Load sets the flag
+		return nil // Load validates it by setting the flag
 	}
 	if _, err := settings.Parse([]string{name + "=" + t.value}); err != nil {
 		return fmt.Errorf("%s: %w", t.source, err)
@@ -150,7 +151,7 @@ func (c *Config) validate(key string, t entry) error {
 	return nil
 }
 
-// keys are all keys, those of the flags first.
+// keys returns all configuration keys, flags first.
 func (c *Config) keys() []string {
 	var keys []string
 	c.flags.VisitAll(func(f *pflag.Flag) {
@@ -164,9 +165,9 @@ func (c *Config) keys() []string {
 	return keys
 }
 
-// errUnknown says that a key is not known, and which one it is most like.
+// unknownKeyError reports an unknown key and suggests the closest known one.
 func unknownKeyError(source, key string, known []string) error {
-	return fmt.Errorf("%s: %s is not known%s", source, key, settings.Suggest(key, known))
+	return fmt.Errorf("%s: unknown key %s%s", source, key, settings.Suggest(key, known))
 }
 
-var errEmptyFileName = errors.New("no name of a file")
+var errEmptyFileName = errors.New("empty file name")

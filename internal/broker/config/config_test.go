@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// flagSet has a flag of each type that a broker's flags have.
+// flagSet returns one flag of each type that the serve command uses.
 func flagSet() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.String("listen", "here:1", "")
@@ -26,7 +26,8 @@ func flagSet() *pflag.FlagSet {
 	return flags
 }
 
-// load has a configuration of a command line, an environment and a file, the words of the first two divided by blanks.
+// load loads a configuration. command and environment are space-separated; file is the content of
+// f.toml.
 func load(t *testing.T, command, environment, file string) (*Config, *pflag.FlagSet, error) {
 	t.Helper()
 	flags := flagSet()
@@ -61,12 +62,12 @@ auto.create.topics.enable = false
 	}
 	for flag, want := range map[string]string{"listen": "flag:1", "peer-listen": "variable:2", "founders": "[a:1,b:1]", "pprof": "true"} {
 		if got := flags.Lookup(flag).Value.String(); got != want {
-			t.Errorf("%s is %s, want %s", flag, got, want)
+			t.Errorf("%s = %s, want %s", flag, got, want)
 		}
 	}
 	for flag, want := range map[string]string{"listen": "--listen", "peer-listen": "ONCEMQ_PEER_LISTEN", "founders": "f.toml: founders", "http": "--http"} {
 		if got := c.Source(flag); got != want {
-			t.Errorf("%s comes from %s, want %s", flag, got, want)
+			t.Errorf("Source(%s) = %s, want %s", flag, got, want)
 		}
 	}
 	static, err := c.Settings()
@@ -75,7 +76,7 @@ auto.create.topics.enable = false
 	}
 }
 
-// A time that one place says in hours counts before one that a later place says in milliseconds.
+// Hours from a higher source override milliseconds from a lower one.
 func TestSourceOutranksTimeUnit(t *testing.T) {
 	for _, c := range []struct {
 		command, environment string
@@ -92,12 +93,11 @@ func TestSourceOutranksTimeUnit(t *testing.T) {
 		}
 		resolved, err := cfg.Settings()
 		if v := settings.Defaults().With(resolved); err != nil || v.Retention != c.want {
-			t.Errorf("%s, %s: %v, %v, want %v", c.command, c.environment, v.Retention, err, c.want)
+			t.Errorf("%s, %s: retention = %v, %v, want %v", c.command, c.environment, v.Retention, err, c.want)
 		}
 	}
 }
 
-// Settings that differ in the unit alone are those that fill the same field.
 func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 	fields := map[string]string{}
 	for _, s := range settings.Supported() {
@@ -115,7 +115,7 @@ func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 			}
 		}
 		if before, ok := fields[changed]; ok && before != trimTimeUnit(s.Name) {
-			t.Errorf("%s and %s fill %s", s.Name, before, changed)
+			t.Errorf("%s and %s both set %s", s.Name, before, changed)
 		}
 		fields[changed] = trimTimeUnit(s.Name)
 	}
@@ -123,39 +123,39 @@ func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 
 func TestLoadRejectsInvalidConfig(t *testing.T) {
 	for _, c := range []struct{ command, environment, file, want string }{
-		{"", "ONCEMQ_LISTENN=x", "", "environment: ONCEMQ_LISTENN is not known: did you mean ONCEMQ_LISTEN?"},
-		{"", "ONCEMQ_SET=a=b", "", "environment: ONCEMQ_SET is not known"},
-		{"", "ONCEMQ_PPROF=perhaps", "", `ONCEMQ_PPROF: "perhaps" is no bool`},
+		{"", "ONCEMQ_LISTENN=x", "", "environment: unknown key ONCEMQ_LISTENN: did you mean ONCEMQ_LISTEN?"},
+		{"", "ONCEMQ_SET=a=b", "", "environment: unknown key ONCEMQ_SET"},
+		{"", "ONCEMQ_PPROF=perhaps", "", `ONCEMQ_PPROF: "perhaps" is not a valid bool`},
 		{"", "ONCEMQ_BROKER_NUM_PARTITION=1", "", "did you mean ONCEMQ_BROKER_NUM_PARTITIONS?"},
-		{"", "ONCEMQ_BROKER_NUM_PARTITIONS=x", "", "ONCEMQ_BROKER_NUM_PARTITIONS: num.partitions=x: a whole number"},
-		{"--set num.partitions=0", "", "", "--set: num.partitions=0: a whole number"},
-		{"--set num.partitions=1 --set num.partitions=1", "", "", "--set: num.partitions is set twice"},
+		{"", "ONCEMQ_BROKER_NUM_PARTITIONS=x", "", `ONCEMQ_BROKER_NUM_PARTITIONS: invalid value "x" for num.partitions: must be an integer`},
+		{"--set num.partitions=0", "", "", `--set: invalid value "0" for num.partitions: must be an integer`},
+		{"--set num.partitions=1 --set num.partitions=1", "", "", "--set: num.partitions is set more than once"},
 		{"--config else.toml", "", "", "--config: file does not exist"},
 		{"", "ONCEMQ_CONFIG=else.toml", "", "ONCEMQ_CONFIG: file does not exist"},
-		{"--config=", "", "", "--config: no name of a file"},
+		{"--config=", "", "", "--config: empty file name"},
 		{"--config f.toml", "", "a = 1\nb =", "f.toml:2:"},
-		{"--config f.toml", "", "peer_listen = ''", "f.toml: peer_listen is not known: did you mean peer-listen?"},
-		{"--config f.toml", "", "config = 'f.toml'", "f.toml: config is not known"},
-		{"--config f.toml", "", "set = ['num.partitions=1']", "f.toml: set is not known"},
-		{"--config f.toml", "", "num.partitions = 1", "f.toml: num.partitions is not known: did you mean broker.num.partitions?"},
-		{"--config f.toml", "", "[broker]\nnum.partition = 1", "f.toml: broker.num.partition is not known: did you mean broker.num.partitions?"},
-		{"--config f.toml", "", "[broker]\nnum.partitions = 0", "f.toml: broker.num.partitions: num.partitions=0: a whole number"},
-		{"--config f.toml", "", "[broker]\nnum.partitions = 1.5", "broker.num.partitions: a whole number, true, false or a text in quotes is wanted, 1.5 came"},
-		{"--config f.toml", "", "[broker]\nnum.partitions = 1\n'num.partitions' = 1", "f.toml: broker.num.partitions is there twice"},
-		{"--config f.toml", "", "listen = 9092", "f.toml: listen: a text in quotes is wanted, 9092 came"},
-		{"--config f.toml", "", "pprof = 'true'", "f.toml: pprof: true or false is wanted, \"true\" came"},
-		{"--config f.toml", "", "founders = 'a:1'", "f.toml: founders: a list of texts in quotes is wanted, \"a:1\" came"},
-		{"--config f.toml", "", "founders = ['a:1', 2]", "f.toml: founders: a list of texts in quotes is wanted"},
-		{"--config f.toml", "", "broker = 1", "f.toml: broker is not known"},
+		{"--config f.toml", "", "peer_listen = ''", "f.toml: unknown key peer_listen: did you mean peer-listen?"},
+		{"--config f.toml", "", "config = 'f.toml'", "f.toml: unknown key config"},
+		{"--config f.toml", "", "set = ['num.partitions=1']", "f.toml: unknown key set"},
+		{"--config f.toml", "", "num.partitions = 1", "f.toml: unknown key num.partitions: did you mean broker.num.partitions?"},
+		{"--config f.toml", "", "[broker]\nnum.partition = 1", "f.toml: unknown key broker.num.partition: did you mean broker.num.partitions?"},
+		{"--config f.toml", "", "[broker]\nnum.partitions = 0", `f.toml: broker.num.partitions: invalid value "0" for num.partitions: must be an integer`},
+		{"--config f.toml", "", "[broker]\nnum.partitions = 1.5", "broker.num.partitions: must be an integer, a boolean or a string, got 1.5"},
+		{"--config f.toml", "", "[broker]\nnum.partitions = 1\n'num.partitions' = 1", "f.toml: broker.num.partitions is set more than once"},
+		{"--config f.toml", "", "listen = 9092", "f.toml: listen: must be a string, got 9092"},
+		{"--config f.toml", "", "pprof = 'true'", "f.toml: pprof: must be true or false, got \"true\""},
+		{"--config f.toml", "", "founders = 'a:1'", "f.toml: founders: must be an array of strings, got \"a:1\""},
+		{"--config f.toml", "", "founders = ['a:1', 2]", "f.toml: founders: must be an array of strings"},
+		{"--config f.toml", "", "broker = 1", "f.toml: unknown key broker"},
 	} {
 		if _, _, err := load(t, c.command, c.environment, c.file); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s, %s, %q: %v, want an error with %q", c.command, c.environment, c.file, err, c.want)
+			t.Errorf("%s, %s, %q: error = %v, want one containing %q", c.command, c.environment, c.file, err, c.want)
 		}
 	}
 }
 
-// What Kubernetes makes up for services called oncemq and oncemq-broker is no mistake of anybody, and none of our variables
-// looks like it.
+// The variables that Kubernetes injects for services named oncemq and oncemq-broker are ignored,
+// and no configuration variable collides with them.
 func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	for _, service := range []string{"ONCEMQ", "ONCEMQ_BROKER"} {
 		for _, end := range []string{
@@ -170,13 +170,12 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	seen := map[string]bool{}
 	for _, key := range (&Config{flags: flagSet()}).keys() {
 		if v := EnvName(key); seen[v] || serviceLink.MatchString(v) || v == BootstrapEnv {
-			t.Errorf("%s: the variable %s means something else, too", key, v)
+			t.Errorf("%s: variable %s collides with another use", key, v)
 		}
 		seen[EnvName(key)] = true
 	}
 }
 
-// What is shown is a file that says the same.
 func TestPrintedConfigLoadsBackUnchanged(t *testing.T) {
 	first, _, err := load(t, "--config f.toml --set log.retention.hours=2", "ONCEMQ_LISTEN=\"quoted\"\\:1", "founders=['a:1','b:1']\nbroker.log.retention.ms=9")
 	if err != nil {
@@ -185,12 +184,12 @@ func TestPrintedConfigLoadsBackUnchanged(t *testing.T) {
 	shown := first.String()
 	for _, want := range []string{"# ONCEMQ_LISTEN\n", "founders = ['a:1', 'b:1']", "# f.toml: founders\n", "pprof = false", "# default\n", "log.retention.hours = 2 ", "# --set\n"} {
 		if !strings.Contains(shown, want) {
-			t.Errorf("%q is not in\n%s", want, shown)
+			t.Errorf("output lacks %q:\n%s", want, shown)
 		}
 	}
 	second, _, err := load(t, "--config f.toml", "", shown)
 	if err != nil {
-		t.Fatalf("%v in\n%s", err, shown)
+		t.Fatalf("load the printed config: %v\n%s", err, shown)
 	}
 	values := func(shown string) (all []string) {
 		for line := range strings.Lines(shown) {
@@ -200,6 +199,6 @@ func TestPrintedConfigLoadsBackUnchanged(t *testing.T) {
 		return all
 	}
 	if again := second.String(); !reflect.DeepEqual(values(again), values(shown)) {
-		t.Errorf("read back it is\n%s\nwas\n%s", again, shown)
+		t.Errorf("reloaded config:\n%s\nwant:\n%s", again, shown)
 	}
 }

@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// prefix is what the names of our environment variables begin with.
+// envPrefix starts the name of every OnceMQ environment variable.
 const envPrefix = "ONCEMQ_"
 
-// Bootstrap is the variable that takes the place of --bootstrap in the commands that are clients. A broker may have it, too.
+// BootstrapEnv sets the default of --bootstrap in the client commands. A broker ignores it.
 const BootstrapEnv = envPrefix + "BOOTSTRAP"
 
-// Variable is the environment variable of a key.
+// EnvName returns the environment variable for a key.
 func EnvName(key string) string {
 	return envPrefix + strings.NewReplacer(".", "_", "-", "_").Replace(strings.ToUpper(key))
 }
 
-// serviceLink is a variable that Kubernetes makes up for each service whose name begins with oncemq, in every container of the
-// namespace. It says nothing to the broker. No key has a variable like it.
+// serviceLink matches the variables that Kubernetes injects into every container of a namespace for
+// each service whose name starts with oncemq. They are ignored, and no key's variable matches.
 var serviceLink = regexp.MustCompile(`^ONCEMQ_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)?)$`)
 
-// environment is what the environment says.
+// environment returns the values set by environment variables.
 func (c *Config) environment(all []string) (layer, error) {
 	byVariable := map[string]string{EnvName(FileFlag): FileFlag}
 	known := []string{EnvName(FileFlag)}
@@ -39,7 +39,7 @@ func (c *Config) environment(all []string) (layer, error) {
 			return nil, unknownKeyError("environment", name, known)
 		}
 		if value == "" {
-			continue // as it is left of a variable that is not set, in many a compose file
+			continue // compose files often pass an unset variable as empty
 		}
 		l[key] = entry{value, name}
 		if err := c.validate(key, l[key]); err != nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// file is what the file says; nothing without one. The file is named by the flag, or else by the variable.
+// file returns the values in the configuration file, or nil if there is none. The flag names the
+// file, or else the environment variable does.
 func (c *Config) file(command, variables layer, read func(string) ([]byte, error)) (layer, error) {
 	named, ok := command[FileFlag]
 	if !ok {
@@ -39,8 +40,8 @@ func (c *Config) file(command, variables layer, read func(string) ([]byte, error
 	return l, c.addTable(l, named.value, "", table)
 }
 
-// take adds what a table of the file says to l. Its keys begin with path. A setting may be written as one key in quotes, or
-// without: its dots make tables of tables then.
+// addTable adds a TOML table to l, prefixing its keys with path. A setting may be one quoted key or
+// a dotted key, which TOML turns into nested tables.
 func (c *Config) addTable(l layer, file, path string, table map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		key := path + name
@@ -55,11 +56,11 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 		}
 		source := file + ": " + key
 		if _, duplicate := l[key]; duplicate {
-			return fmt.Errorf("%s is there twice", source)
+			return fmt.Errorf("%s is set more than once", source)
 		}
 		value, wantType := c.flagText(key, table[name])
 		if wantType != "" {
-			return fmt.Errorf("%s: %s is wanted, %#v came", source, wantType, table[name])
+			return fmt.Errorf("%s: must be %s, got %#v", source, wantType, table[name])
 		}
 		l[key] = entry{value, source}
 		if err := c.validate(key, l[key]); err != nil {
@@ -69,7 +70,8 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 	return nil
 }
 
-// text is a value of the file as a flag would take it, or says which type is wanted instead.
+// flagText converts a TOML value to flag syntax. If the value has the wrong type, wantType
+// describes the right one.
 func (c *Config) flagText(key string, value any) (text, wantType string) {
 	kind := "setting"
 	if !strings.HasPrefix(key, settingsPrefix) {
@@ -94,12 +96,12 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 		}
 	}
 	return "", map[string]string{
-		"string": "a text in quotes", "bool": "true or false", "stringSlice": "a list of texts in quotes",
-		"setting": "a whole number, true, false or a text in quotes",
+		"string": "a string", "bool": "true or false", "stringSlice": "an array of strings",
+		"setting": "an integer, a boolean or a string",
 	}[kind]
 }
 
-// texts are the elements of a list, if all of them are text.
+// stringList converts a TOML array, and reports whether all its elements are strings.
 func stringList(list []any) (all []string, ok bool) {
 	for _, v := range list {
 		text, ok := v.(string)

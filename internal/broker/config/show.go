@@ -11,14 +11,15 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// Value is what holds for a key, and the place that says so.
+// Value is the effective value of a key, with its source.
 type Value struct {
 	Key    string `json:"key"`
 	Value  any    `json:"value"`
 	Source string `json:"source"`
 }
 
-// Values are the whole configuration, the flags first. What has neither a value nor a default is left out.
+// Values returns the whole configuration, flags first. Keys with no value and no default are
+// omitted.
 func (c *Config) Values() []Value {
 	var values []Value
 	for _, key := range c.keys() {
@@ -47,7 +48,7 @@ func (c *Config) Values() []Value {
 	return values
 }
 
-// String is Values as a file that says the same, with the place of each value behind it.
+// String formats Values as an equivalent TOML file, with each value's source in a comment.
 func (c *Config) String() string {
 	var flags, broker strings.Builder
 	for _, v := range c.Values() {
@@ -63,13 +64,14 @@ func (c *Config) String() string {
 func writeLine(b *strings.Builder, key string, value any, source string) {
 	assignment, err := toml.Marshal(map[string]any{"": value})
 	if err != nil {
-		panic(fmt.Sprintf("configuration: %s = %v: %v", key, value, err)) // texts, numbers and lists of texts can be written
+		// every value has"config: encode %s = %v: %v"intf("configuration: %s = %v: %v", key, value,
+		// err))
 	}
 	_, text, _ := strings.Cut(strings.TrimSpace(string(assignment)), "=")
 	fmt.Fprintf(b, "%-60s # %s\n", key+" ="+text, source)
 }
 
-// flagValue is the value of a flag in the type that the file has it in.
+// flagValue returns a flag's value in its TOML type.
 func flagValue(f *pflag.Flag) any {
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		return list.GetSlice()
@@ -80,7 +82,7 @@ func flagValue(f *pflag.Flag) any {
 	return f.Value.String()
 }
 
-// settingValue is the value of a setting in the plainest type that the file can have it in.
+// settingValue returns a setting's value in the simplest TOML type that can hold it.
 func settingValue(text string) any {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return n

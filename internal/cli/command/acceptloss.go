@@ -20,37 +20,44 @@ func acceptLossCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "accept-loss DIR TOPIC/PARTITION",
 		Short: "Discard the corrupt part of a partition",
-		Long: `Bring a corrupt partition back into service by discarding the corrupt records together with the
-records before or after them. Those records were acknowledged and stay lost. Corruption below the
-log start costs no record, and deleted records stay deleted. The partition must have one replica,
-and no broker may use the directory. On a single node, prefer restoring a backup.
+		Long: `Bring a corrupt partition back online by discarding the corrupt records, together with the records
+before or after them. Those records were acknowledged and are lost permanently. Corruption below
+the log start offset loses no records, and deleted records stay deleted. The partition must have
+one replica, and no broker may be using the directory. On a single node, prefer restoring a backup.
 
-The command prints every range of offsets that would be lost and asks for a confirmation that names
-the first one; a script passes it with --confirm. The discarded data stays next to the log in .cut
-and .bad files, which no broker reads. New files get the owner of their directory.
+The command prints every offset range that would be lost and asks for a confirmation phrase that
+names the first offset; scripts pass it with --confirm. The discarded data stays next to the log in
+quarantine files (.cut and .bad), which no broker reads. New files get their directory's owner.
 
-Consumer groups: if the end of the log is lost, new records reuse its offsets, and a group that has
-committed a later offset would skip them. The command names the groups whose offset is outside the
-kept records and moves it to the nearest kept one. If __consumer_offsets is replicated it cannot;
-it prints the "oncemq group reset" commands to run instead. Stop the consumers of the partition
-first, and start them again when their offsets are right.
+Consumer groups
+  If the end of the log is lost, new records reuse its offsets, and a group that has committed a
+  later offset would skip them. The command lists the groups whose offset is outside the kept
+  records and moves it to the nearest kept offset. If __consumer_offsets is replicated, it prints
+  the "oncemq group reset" commands to run instead. Stop the partition's consumers first, and
+  restart them once their offsets are correct.
 
-Producers: one whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next
-batch. One that the partition no longer knows continues, but its retries are not deduplicated.
+Producers
+  A producer whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next batch.
+  A producer whose state is lost entirely continues, but its retries are not deduplicated.
 
-Exit codes: 0 done; 1 not confirmed, or failed; 2 wrong usage; 3 a broker uses the directory;
-4 it is of a newer format; 5 the state file or the metadata is corrupt, which this cannot repair.`,
+Exit codes
+  0  success
+  1  not confirmed, or failed
+  2  usage error
+  3  a broker is using the directory
+  4  the directory has a newer format
+  5  the state file or the metadata is corrupt, which this command cannot repair`,
 		Example: `  oncemq accept-loss /var/lib/oncemq payments/0
   oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 2 || args[0] == "" {
-				return fmt.Errorf("name a data directory and a partition: %s (--help tells more)", cmd.UseLine())
+				return fmt.Errorf("expected a data directory and a partition: %s (see --help)", cmd.UseLine())
 			}
 			_, _, err := parsePartition(args[1])
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&confirm, "confirm", "", "the `WORDS` that the command asks for")
+	cmd.Flags().StringVar(&confirm, "confirm", "", "confirmation `PHRASE`, instead of the prompt")
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		resetSignals()
@@ -59,7 +66,7 @@ Exit codes: 0 done; 1 not confirmed, or failed; 2 wrong usage; 3 a broker uses t
 	return cmd
 }
 
-// parsePartition reads TOPIC/PARTITION.
+// parsePartition parses TOPIC/PARTITION.
 func parsePartition(text string) (topic string, partition int32, err error) {
 	topic, number, ok := strings.Cut(text, "/")
 	n, err := strconv.ParseInt(number, 10, 32)
@@ -74,7 +81,7 @@ var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	out := env.Out
 	if asJSON {
-		env.Out = env.Err // what a person is shown and asked
+		env.Out = env.Err // keep the plan out of the JSON output
 	}
 	topic, partition, err := parsePartition(name)
 	if err != nil {
@@ -118,7 +125,7 @@ func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) (err error)
 		}
 	}
 	if confirm != phrase {
-		return fmt.Errorf("%w; the words are: %s", errNotConfirmed, phrase)
+		return fmt.Errorf("%w; the confirmation phrase is: %s", errNotConfirmed, phrase)
 	}
 	return nil
 }
@@ -132,27 +139,27 @@ func checkRepairable(c checkReport, topic string, partition int32) error {
 		switch {
 		case p.Topic != topic || p.Partition != partition:
 		case p.Sound:
-			return fmt.Errorf("%s is sound: there is nothing to give up", p.name())
+			return fmt.Errorf("%s is not corrupt: nothing to discard", p.name())
 		case p.Lost == nil:
 			return fmt.Errorf("%s cannot be repaired (`oncemq check-data` shows the corruption): %s", p.name(), p.Advice)
 		default:
 			return nil
 		}
 	}
-	return fmt.Errorf("there is no partition %s/%d in %s", topic, partition, c.Directory)
+	return fmt.Errorf("partition %s/%d not found in %s", topic, partition, c.Directory)
 }
 
-// ask has a person type words.
+// promptForPhrase asks the operator to type phrase and returns the typed line.
 func promptForPhrase(env cli.Env, phrase string) (string, error) {
 	if !env.InTerminal {
-		return "", fmt.Errorf("%w; give the words with --confirm '%s'", errNotConfirmed, phrase)
+		return "", fmt.Errorf("%w; confirm with --confirm '%s'", errNotConfirmed, phrase)
 	}
-	if _, err := fmt.Fprintf(env.Prompt, "Type the words between the quotation marks to go on: %q\n> ", phrase); err != nil {
+	if _, err := fmt.Fprintf(env.Prompt, "To continue, type %q without the quotes\n> ", phrase); err != nil {
 		return "", err
 	}
 	line, err := bufio.NewReader(env.In).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return "", fmt.Errorf("read the answer: %w", err)
+		return "", fmt.Errorf("read confirmation: %w", err)
 	}
 	return strings.TrimSpace(line), nil
 }

@@ -24,7 +24,7 @@ type affectedGroup struct {
 	Committed int64  `json:"committed"`
 	NewOffset int64  `json:"new_offset"`
 	Clamped   bool   `json:"clamped"`
-	Command   string `json:"command,omitempty"` // unless Clamped
+	Command   string `json:"command,omitempty"` // empty if Clamped
 }
 
 func newAcceptedLoss(plan node.DiscardPlan) acceptedLoss {

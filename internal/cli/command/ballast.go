@@ -2,13 +2,14 @@ package command
 
 import "runtime"
 
-// heapFloor is a heap that is never touched, so that it costs address space and no memory. It makes the garbage
-// collector, which runs when the heap has doubled, wait for this much garbage at least. What a produce allocates is
-// Raft's own copy of its payload; without the floor the few live megabytes of an ordinary broker were collected every
-// sixty batches of 64 KiB, for a seventh of all its processor time.
+// heapBallastBytes is the size of an allocation that is never touched, so it costs address space
+// but no memory. The garbage collector runs when the heap has doubled, so it waits for at least
+// this much garbage. Each produce request allocates Raft's copy of its payload; without the
+// ballast, a broker with a few live megabytes collected every 60 batches of 64 KiB, at a seventh of
+// its CPU time.
 const heapBallastBytes = 64 << 20
 
-// keepHeapFloor has the floor stand until the function that it returns is called.
+// keepHeapBallast allocates the ballast and keeps it alive until the returned function is called.
 func keepHeapBallast() (release func()) {
 	ballast := make([]byte, heapBallastBytes)
 	return func() { runtime.KeepAlive(ballast) }

@@ -23,18 +23,24 @@ func checkDataCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "check-data DIR",
-		Short: "Look for damage in a data directory",
-		Long: `Read a data directory that no broker uses, check everything in it, and print for each partition
-whether it would open, what is damaged (file and byte), and what would be lost if the partition
-went on without that. Nothing is changed. All of the log is read: a start reads less.
+		Short: "Check a data directory for corruption",
+		Long: `Check a data directory that no broker is using. For each partition, print whether it would open,
+where it is corrupt (file and byte), and which records "oncemq accept-loss" would discard. The
+command changes nothing. Unlike broker startup, it reads every log in full.
 
-Damage in one partition stops no broker: that partition answers KAFKA_STORAGE_ERROR (56), and
-the others work. A partition with replicas on other nodes goes on there, while they are a majority.
-Without a second copy, give up what is damaged with "oncemq accept-loss", or restore a backup of
-the whole directory: but never on one node of several, which would forget what it has promised.
+A corrupt partition does not stop the broker: it returns KAFKA_STORAGE_ERROR (56) while the other
+partitions work. A replicated partition stays available as long as its other replicas form a
+majority. Without another replica, discard the corrupt records with "oncemq accept-loss", or restore
+the whole directory from a backup. Never restore only one node of a cluster: it would lose its votes
+and records that it has acknowledged.
 
-Exit codes: 0 sound; 1 failure; 2 wrong usage; 3 a broker uses the directory; 4 it is of a newer
-format; 5 something is damaged.`,
+Exit codes
+  0  no corruption
+  1  failure
+  2  usage error
+  3  a broker is using the directory
+  4  the directory has a newer format
+  5  corruption found`,
 		Example: `  oncemq check-data oncemq-data
   oncemq check-data oncemq-data --json | jq '.partitions[] | select(.sound | not)'`,
 		Args: exactlyOne("data directory"),
@@ -47,8 +53,8 @@ format; 5 something is damaged.`,
 	return cmd
 }
 
-// endAtSignal has the first signal end the process at once, instead of asking for an end that a command does not look for.
-// A crash may come at any moment as well.
+// resetSignals makes SIGINT and SIGTERM kill the process, for commands that do not watch their
+// context. That is safe, because they must tolerate a crash at any point.
 func resetSignals() { signal.Reset(os.Interrupt, syscall.SIGTERM) }
 
 func checkData(env cli.Env, dir string, asJSON bool) error {
@@ -64,7 +70,7 @@ func checkData(env cli.Env, dir string, asJSON bool) error {
 	return errors.Join(err, c.err())
 }
 
-// inspect has the node look at a data directory, and shows how far it is.
+// inspect checks a data directory while showing progress.
 func inspect(env cli.Env, dir string) (checkReport, error) {
 	nodeEnv, err := offlineEnv()
 	if err != nil {
@@ -80,18 +86,18 @@ func inspect(env cli.Env, dir string) (checkReport, error) {
 	return newCheckReport(dir, found), nil
 }
 
-// storage is as much of the node's surroundings as the offline commands need.
+// offlineEnv returns the part of node.Env that check-data and accept-loss need.
 func offlineEnv() (node.Env, error) {
 	boot, err := broker.BootID()
 	return node.Env{FS: vfs.InheritingOwner(), Boot: boot}, err
 }
 
-// checked is what was found in a data directory, as JSON.
+// checkReport is the output of check-data.
 type checkReport struct {
 	Directory  string            `json:"directory"`
 	Cluster    string            `json:"cluster"`
 	Sound      bool              `json:"sound"`
-	Corruption []string          `json:"damage"` // of what all partitions need: no broker starts
+	Corruption []string          `json:"damage"` // node-wide corruption, which prevents startup
 	Notes      []string          `json:"notes"`
 	Partitions []partitionReport `json:"partitions"`
 }
@@ -109,10 +115,11 @@ type partitionReport struct {
 	Bytes      int64        `json:"bytes"`
 	Corruption []corruption `json:"damage"`
 	Lost       *lossReport  `json:"would_be_lost"`
-	Advice     string       `json:"advice,omitempty"` // when it is damaged, and nothing can be given up
-	TornBytes  int64        `json:"torn_bytes"`
-	Unfinished []string     `json:"unfinished"`
-	Notes      []string     `json:"notes"`
+	// set if it is corrupt and accept-loss does not apply
+	Advice     string   `json:"advice,omitempty"`
+	TornBytes  int64    `json:"torn_bytes"`
+	Unfinished []string `json:"unfinished"`
+	Notes      []string `json:"notes"`
 }
 
 type corruption struct {
@@ -121,9 +128,9 @@ type corruption struct {
 	Detail string `json:"detail"`
 }
 
-// lost is what accept-loss discards.
+// lossReport describes the records that accept-loss discards.
 type lossReport struct {
-	From    int64       `json:"first_offset"` // the log start if no record is lost
+	From    int64       `json:"first_offset"` // the log start offset if no record is lost
 	Records int64       `json:"records_at_least"`
 	Ranges  []lostRange `json:"ranges"`
 	Begin   int64       `json:"new_begin_offset"`
@@ -171,7 +178,7 @@ func describeOffsets(begin, end int64) string {
 	return fmt.Sprintf("offsets %d to %d", begin, end-1)
 }
 
-// checkedOf makes of what the node found what is printed.
+// newCheckReport converts an inspection to the command's output.
 func newCheckReport(dir string, found node.Inspection) checkReport {
 	c := checkReport{
 		Directory: dir, Cluster: found.Cluster, Corruption: append([]string{}, found.Problems...), Notes: append([]string{}, found.Warnings...),
@@ -180,11 +187,11 @@ func newCheckReport(dir string, found node.Inspection) checkReport {
 	for _, g := range found.Groups {
 		switch {
 		case g.Deleted:
-			c.Notes = append(c.Notes, g.Dir+" is of a deleted topic: a start removes it")
+			c.Notes = append(c.Notes, g.Dir+" belongs to a deleted topic; startup removes it")
 			continue
-		case g.Topic == "": // raft0: what is wrong with it is damage of the whole node
+		case g.Topic == "": // the metadata group, whose corruption is reported as node-wide
 			for _, w := range g.Warnings {
-				c.Notes = append(c.Notes, "raft0: "+w)
+				c.Notes = append(c.Notes, "metadata group: "+w)
 			}
 			continue
 		}
@@ -214,28 +221,28 @@ func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport 
 	return p
 }
 
-const restoreWarning = "never restore one node of a cluster from a backup: it would forget its votes and what it has acknowledged"
+const restoreWarning = "never restore only one node of a cluster from a backup: it would lose its votes and records that it has acknowledged"
 
-// advice is what is left to do for a damaged partition of which nothing can be given up.
+// advice returns the operator's options for a corrupt partition that accept-loss cannot repair.
 func advice(replicas int, multiNode bool) string {
 	switch {
 	case replicas > 2:
-		return "leave it as it is and start the node: the other replicas go on while they are a majority; repair from them is not built yet"
+		return "leave it unchanged and start the node: the other replicas keep serving while they form a majority; repair from them is not supported yet"
 	case replicas == 2:
-		return "the other replica has the records, but is no majority without this one; repair from it is not built yet"
+		return "the other replica has the records, but is not a majority on its own; repair from it is not supported yet"
 	case multiNode:
-		return "it cannot go on without what is damaged: delete the topic, or restore all nodes together"
+		return "the partition cannot recover without the corrupt data: delete the topic, or restore all nodes together"
 	}
-	return "it cannot go on without what is damaged: restore a backup"
+	return "the partition cannot recover without the corrupt data: restore a backup"
 }
 
 func (p partitionReport) name() string { return fmt.Sprintf("%s/%d", p.Topic, p.Partition) }
 
-// String is what a person reads.
+// String formats the report as text.
 func (c checkReport) String() string {
 	var b strings.Builder
 	for _, d := range c.Corruption {
-		fmt.Fprintf(&b, "DAMAGED, no broker can start: %s\n", d)
+		fmt.Fprintf(&b, "CORRUPT, no broker can start: %s\n", d)
 	}
 	for _, n := range c.Notes {
 		fmt.Fprintf(&b, "note: %s\n", n)
@@ -246,23 +253,23 @@ func (c checkReport) String() string {
 	return b.String()
 }
 
-// String is what a person reads.
+// String formats the report as text.
 func (p partitionReport) String() string {
 	var b strings.Builder
 	state := "sound"
 	switch {
-	case !p.Opens && len(p.Corruption) > 0: // which says why
-		state = "DAMAGED, cannot be opened"
+	case !p.Opens && len(p.Corruption) > 0: // the corruption lines below give the reason
+		state = "CORRUPT, cannot be opened"
 	case !p.Opens:
-		state = "DAMAGED, cannot be opened: " + p.WhyNot
+		state = "CORRUPT, cannot be opened: " + p.WhyNot
 	case !p.Sound:
-		state = "DAMAGED, can be opened, but what is damaged cannot be read"
+		state = "CORRUPT, can be opened, but the corrupt records cannot be read"
 	}
 	fmt.Fprintf(&b, "%s: %s\n", p.name(), state)
 	offsets := describeOffsets(p.Begin, p.End)
 	fmt.Fprintf(&b, "    %s; %s in %s, %s\n", offsets, cli.FormatCount(p.Bytes, "byte"), cli.FormatCount(int64(p.Segments), "segment"), p.Directory)
 	for _, d := range p.Corruption {
-		fmt.Fprintf(&b, "    damage: %s, byte %d: %s\n", d.File, d.Byte, d.Detail)
+		fmt.Fprintf(&b, "    corruption: %s, byte %d: %s\n", d.File, d.Byte, d.Detail)
 	}
 	switch {
 	case p.Lost != nil:
@@ -272,10 +279,10 @@ func (p partitionReport) String() string {
 		fmt.Fprintf(&b, "    %s\n", p.Advice)
 	}
 	if p.TornBytes > 0 {
-		fmt.Fprintf(&b, "    a start cuts off %d bytes that were never acknowledged\n", p.TornBytes)
+		fmt.Fprintf(&b, "    startup truncates %d bytes that were never acknowledged\n", p.TornBytes)
 	}
 	for _, u := range p.Unfinished {
-		fmt.Fprintf(&b, "    a start finishes: %s\n", u)
+		fmt.Fprintf(&b, "    startup completes: %s\n", u)
 	}
 	for _, n := range p.Notes {
 		fmt.Fprintf(&b, "    note: %s\n", n)
@@ -283,7 +290,7 @@ func (p partitionReport) String() string {
 	return b.String()
 }
 
-// verdict is an error when something is damaged.
+// err returns an error if the report contains corruption.
 func (c checkReport) err() error {
 	corrupt := 0
 	for _, p := range c.Partitions {

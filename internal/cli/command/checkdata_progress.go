@@ -10,25 +10,25 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// lookedAt is a file system that knows how much of the logs in it was read, for whoever watches a long check. Some of them are
-// read twice, which counts once.
+// progressFS tracks how much of the segment files has been read, for check-data's status line.
+// Bytes that are read twice count once.
 type progressFS struct {
 	vfs.FS
-	total int64 // bytes of all logs
+	total int64 // size of all segment files
 
 	mu     sync.Mutex
-	readTo map[string]int64 // how far each log was read
-	read   int64            // of far
+	readTo map[string]int64 // highest position read, by file
+	read   int64            // sum of readTo
 }
 
-// isLog tells whether a file can be long.
+// isLog reports whether name is a segment file, the only kind that can be large.
 func isLog(name string) bool { return filepath.Ext(name) == ".log" }
 
 func newProgressFS(inner vfs.FS, dir string) *progressFS {
 	l := &progressFS{FS: inner, readTo: make(map[string]int64)}
 	_ = filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || !isLog(name) {
-			return nil // the check itself will say what is wrong
+			return nil // the check itself reports errors
 		}
 		if info, err := entry.Info(); err == nil {
 			l.total += info.Size()
@@ -38,7 +38,7 @@ func newProgressFS(inner vfs.FS, dir string) *progressFS {
 	return l
 }
 
-// progress is a text for cli.Env.Watch.
+// progress returns the status line for cli.Env.Watch.
 func (l *progressFS) progress(took time.Duration) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

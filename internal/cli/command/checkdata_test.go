@@ -28,7 +28,7 @@ import (
 
 const producerID = 77
 
-// store stores a batch of one record, and returns the answer.
+// produceOne produces a single-record batch to partition 0 and returns the response.
 func produceOne(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id batch.ProducerID, sequence batch.Sequence, value string) rawclient.ProduceResult {
 	t.Helper()
 	a, err := c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(id, 0, sequence, []byte(value)).Bytes())
@@ -38,7 +38,7 @@ func produceOne(t *testing.T, c *rawclient.Client, topic rawclient.Topic, id bat
 	return a
 }
 
-// dataWith makes a data directory with a topic of two partitions, and four records in the first.
+// newDataDir creates a data directory with a two-partition topic and four records in partition 0.
 func newDataDir(t *testing.T) (dir string, topic rawclient.Topic) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
@@ -49,14 +49,14 @@ func newDataDir(t *testing.T) (dir string, topic rawclient.Topic) {
 		}
 		for i := range batch.Sequence(4) {
 			if a := produceOne(t, c, topic, producerID, i, fmt.Sprintf("the record %d", i)); a.Code != 0 {
-				t.Fatalf("error code %d", a.Code)
+				t.Fatalf("error code = %d, want 0", a.Code)
 			}
 		}
 	})
 	return dir, topic
 }
 
-// spoil changes a byte of a record that is stored somewhere below dir, and returns the file.
+// corruptRecord flips a bit of a record stored under dir and returns the file's path.
 func corruptRecord(t *testing.T, dir, record string) (file string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -72,12 +72,12 @@ func corruptRecord(t *testing.T, dir, record string) (file string) {
 		return err
 	})
 	if err != nil || file == "" {
-		t.Fatalf("%q was not found: %v", record, err)
+		t.Fatalf("record %q not found: %v", record, err)
 	}
 	return file
 }
 
-// fingerprint is a hash over all files below dir.
+// fingerprint hashes all files under dir.
 func fingerprint(t *testing.T, dir string) [sha256.Size]byte {
 	t.Helper()
 	sum := sha256.New()
@@ -105,11 +105,11 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 	}
 	for _, want := range []string{"payments/0: sound\n    offsets 0 to 3; ", "payments/1: sound\n    no records, the next offset is 0; "} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("printed is\n%s\nwant in it %q", out.String(), want)
+			t.Errorf("output:\n%s\nwant it to contain %q", out.String(), want)
 		}
 	}
 	if fingerprint(t, dir) != before {
-		t.Error("the check changed something")
+		t.Error("check-data modified the directory")
 	}
 
 	file := corruptRecord(t, dir, "the record 2")
@@ -117,19 +117,19 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 	out.Reset()
 	err := checkData(cli.Env{Out: &out}, dir, false)
 	if code := exitCode(failed(err)); code != exitCorrupt || !strings.Contains(fmt.Sprint(err), "1 of 2 partitions") {
-		t.Errorf("damage ends with code %d, %v", code, err)
+		t.Errorf("with corruption: exit code = %d, error = %v", code, err)
 	}
 	for _, want := range []string{
-		"payments/0: DAMAGED, cannot be opened\n", "    damage: " + file + ", byte ", "payments/1: sound\n",
+		"payments/0: CORRUPT, cannot be opened\n", "    corruption: " + file + ", byte ", "payments/1: sound\n",
 		"    accept-loss would lose: offset 2 to the end of the log (at least 2 records)\n    accept-loss would keep: offsets 0 to 1\n",
 	} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("printed is\n%s\nwant in it %q", out.String(), want)
+			t.Errorf("output:\n%s\nwant it to contain %q", out.String(), want)
 		}
 	}
 	out.Reset()
 	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, node.ErrCorrupt) {
-		t.Errorf("damage as JSON: %v", err)
+		t.Errorf("with corruption and --json: error = %v", err)
 	}
 	var c checkReport
 	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
@@ -137,14 +137,13 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 	}
 	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound ||
 		!reflect.DeepEqual(c.Partitions[0].Lost, &lossReport{2, 2, []lostRange{{2, 2, true}}, 0, 2}) || c.Partitions[0].Corruption[0].File != file {
-		t.Errorf("printed is %s", out.String())
+		t.Errorf("output = %s", out.String())
 	}
 	if fingerprint(t, dir) != before {
-		t.Error("the check changed something")
+		t.Error("check-data modified the directory")
 	}
 }
 
-// What cannot be checked is not touched.
 func TestCheckDataRejectsMissingOrLockedDirectory(t *testing.T) {
 	nothing := t.TempDir()
 	for _, dir := range []string{nothing, filepath.Join(nothing, "missing")} {
@@ -153,23 +152,22 @@ func TestCheckDataRejectsMissingOrLockedDirectory(t *testing.T) {
 		}
 	}
 	if list, err := os.ReadDir(nothing); err != nil || len(list) != 0 {
-		t.Errorf("the check left %v, %v", list, err)
+		t.Errorf("check-data left files behind: %v, %v", list, err)
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
-		if _, err := c.CreateTopic("payments", 1); err != nil { // the broker is ready then
+		if _, err := c.CreateTopic("payments", 1); err != nil { // waits until the broker is ready
 			t.Fatal(err)
 		}
 		if err := checkData(cli.Env{Out: io.Discard}, dir, false); exitCode(failed(err)) != exitInUse {
-			t.Errorf("in use: %v", err)
+			t.Errorf("directory in use: error = %v", err)
 		}
 		if err := acceptLoss(cli.Env{}, dir, "payments/0", "lose", false); exitCode(failed(err)) != exitInUse {
-			t.Errorf("in use: %v", err)
+			t.Errorf("directory in use: error = %v", err)
 		}
 	})
 }
 
-// Damage of what the whole node needs is told as such, and nothing else can be done about it.
 func TestCorruptMetadataIsReportedAndNotRepairable(t *testing.T) {
 	dir, _ := newDataDir(t)
 	file := corruptRecord(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
@@ -177,15 +175,16 @@ func TestCorruptMetadataIsReportedAndNotRepairable(t *testing.T) {
 	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitCorrupt {
 		t.Errorf("%v", err)
 	}
-	if !strings.Contains(out.String(), "DAMAGED, no broker can start: ") || !strings.Contains(out.String(), file) {
-		t.Errorf("printed is\n%s", out.String())
+	if !strings.Contains(out.String(), "CORRUPT, no broker can start: ") || !strings.Contains(out.String(), file) {
+		t.Errorf("output:\n%s", out.String())
 	}
 	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", "lose payments/0 from 0", false); exitCode(failed(err)) != exitCorrupt {
 		t.Errorf("accept-loss: %v", err)
 	}
 }
 
-// One node of several is never told to go back to a backup, and does not miss the partitions of the others.
+// On one node of a cluster, check-data never advises restoring a backup, and does not report the
+// other nodes' partitions as missing.
 func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -211,11 +210,11 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 	corruptRecord(t, dir, "the first record")
 	var out bytes.Buffer
 	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrCorrupt) || !strings.Contains(out.String(), restoreWarning) {
-		t.Errorf("%v, printed is\n%s", err, &out)
+		t.Errorf("error = %v, output:\n%s", err, &out)
 	}
 	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
-		if !strings.Contains(text, "the other replicas go on") || strings.Contains(text, "restore a backup") || strings.Contains(text, "has not been created yet") {
-			t.Errorf("said is\n%s", text)
+		if !strings.Contains(text, "the other replicas keep serving") || strings.Contains(text, "restore a backup") || strings.Contains(text, "has not been created yet") {
+			t.Errorf("output:\n%s", text)
 		}
 	}
 }
@@ -230,21 +229,21 @@ func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
 		terminal                   bool
 		want                       string
 	}{
-		{"a script without words", "payments/0", "", words + "\n", false, "--confirm '" + words + "'"},
-		{"wrong words", "payments/0", "lose payments/0 from 1", "", false, "the words are: " + words},
-		{"wrong words typed", "payments/0", "", "yes\n", true, "the words are: " + words},
+		{"script without --confirm", "payments/0", "", words + "\n", false, "--confirm '" + words + "'"},
+		{"wrong --confirm phrase", "payments/0", "lose payments/0 from 1", "", false, "the confirmation phrase is: " + words},
+		{"wrong phrase typed", "payments/0", "", "yes\n", true, "the confirmation phrase is: " + words},
 		{"nothing typed", "payments/0", "", "", true, "not confirmed"},
-		{"a sound partition", "payments/1", "lose payments/1 from 0", "", false, "payments/1 is sound"},
-		{"no such partition", "payments/2", "lose payments/2 from 0", "", false, "there is no partition payments/2"},
-		{"no such topic", "orders/0", "lose orders/0 from 0", "", false, "there is no partition orders/0"},
+		{"intact partition", "payments/1", "lose payments/1 from 0", "", false, "payments/1 is not corrupt"},
+		{"no such partition", "payments/2", "lose payments/2 from 0", "", false, "partition payments/2 not found"},
+		{"no such topic", "orders/0", "lose orders/0 from 0", "", false, "partition orders/0 not found"},
 	} {
 		var out bytes.Buffer
 		err := acceptLoss(cli.Env{In: strings.NewReader(c.typed), InTerminal: c.terminal, Out: &out, Prompt: &out}, dir, c.name, c.confirm, false)
 		if code := exitCode(failed(err)); code != exitFailure || !strings.Contains(fmt.Sprint(err), c.want) {
-			t.Errorf("%s: code %d, %v, want %q", c.what, code, err, c.want)
+			t.Errorf("%s: exit code = %d, error = %v, want %q", c.what, code, err, c.want)
 		}
 		if fingerprint(t, dir) != before {
-			t.Fatalf("%s: something was changed", c.what)
+			t.Fatalf("%s: the directory was modified", c.what)
 		}
 	}
 	var out bytes.Buffer
@@ -253,10 +252,10 @@ func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
 	}
 	if !strings.Contains(out.String(), "would lose: offset 2 to the end of the log (at least 2 records)\n") ||
 		!strings.HasSuffix(out.String(), "payments/0 is repaired; lost: offset 2 to the end of the log (at least 2 records)\n") {
-		t.Errorf("printed is\n%s", out.String())
+		t.Errorf("output:\n%s", out.String())
 	}
 	if err := checkData(cli.Env{Out: io.Discard}, dir, false); err != nil {
-		t.Errorf("afterwards: %v", err)
+		t.Errorf("check-data after accept-loss: %v", err)
 	}
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		const unknownProducer = 78
@@ -267,13 +266,13 @@ func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
 			code     int16
 			base     batch.Offset
 		}{
-			{"a batch that is left, again", producerID, 1, 0, 1},
-			{"a batch behind the lost ones", producerID, 4, 45, -1},
-			{"a producer of which nothing is known, anywhere", unknownProducer, 100, 0, 2},
-			{"a batch that is lost, again", producerID, 2, 0, 3},
+			{"retry of a kept batch", producerID, 1, 0, 1},
+			{"batch after the lost ones", producerID, 4, 45, -1},
+			{"unknown producer at any sequence", unknownProducer, 100, 0, 2},
+			{"retry of a lost batch", producerID, 2, 0, 3},
 		} {
 			if a := produceOne(t, c, topic, step.id, step.sequence, fmt.Sprintf("the record %d", step.sequence)); a.Code != step.code || a.Base != step.base {
-				t.Errorf("%s: code %d, offset %d, want %d, %d", step.what, a.Code, a.Base, step.code, step.base)
+				t.Errorf("%s: code, offset = %d, %d, want %d, %d", step.what, a.Code, a.Base, step.code, step.base)
 			}
 		}
 		var stored []string
@@ -282,12 +281,13 @@ func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
 			stored = append(stored, string(b.Records[0]))
 		}
 		if want := []string{"the record 0", "the record 1", "the record 100", "the record 2"}; err != nil || !slices.Equal(stored, want) {
-			t.Errorf("the log is %q, %v, want %q", stored, err, want)
+			t.Errorf("log = %q, %v, want %q", stored, err, want)
 		}
 	})
 }
 
-// Damage in an old segment is met by whoever reads it, not by a start. Giving it up costs the old records only.
+// Corruption in an old segment is found on read, not at startup. Discarding it loses only old
+// records.
 func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	var topic rawclient.Topic
@@ -299,7 +299,7 @@ func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 		}
 		for i := range batch.Sequence(records) {
 			if a := produceOne(t, c, topic, producerID, i, fmt.Sprintf("the record %d. ", i)+strings.Repeat("x", 20_000)); a.Code != 0 {
-				t.Fatalf("error code %d", a.Code)
+				t.Fatalf("error code = %d, want 0", a.Code)
 			}
 		}
 	}, segmentBytes)
@@ -314,29 +314,28 @@ func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 	}
 	p := c.Partitions[0]
 	if !p.Opens || p.Sound || p.End != records || p.Lost == nil || p.Lost.Records >= records/2 || !strings.Contains(out.String(), "can be opened, but") {
-		t.Fatalf("printed is\n%s", out.String())
+		t.Fatalf("output:\n%s", out.String())
 	}
 	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", fmt.Sprintf("lose payments/0 from %d", p.Lost.From), false); err != nil {
 		t.Fatal(err)
 	}
 	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
-		t.Errorf("afterwards: %v\n%s", err, out.String())
+		t.Errorf("check-data after accept-loss: %v\n%s", err, out.String())
 	}
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		begin, end, err := c.Offsets(topic, 0)
 		if err != nil || int64(begin) != p.Lost.From+p.Lost.Records || end != records {
-			t.Errorf("the partition has offsets %d to %d, %v; lost are %v", begin, end, err, p.Lost)
+			t.Errorf("offsets = %d to %d, %v; lost: %v", begin, end, err, p.Lost)
 		}
 		if log, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0); err != nil || len(log) != int(end-begin) {
-			t.Errorf("%d batches can be read, %v", len(log), err)
+			t.Errorf("readable batches = %d, %v", len(log), err)
 		}
-		if a := produceOne(t, c, topic, producerID, records, "goes on"); a.Code != 0 || a.Base != records {
-			t.Errorf("the next batch: code %d, offset %d", a.Code, a.Base)
+		if a := produceOne(t, c, topic, producerID, records, "next record"); a.Code != 0 || a.Base != records {
+			t.Errorf("next batch: code = %d, offset = %d", a.Code, a.Base)
 		}
 	}, segmentBytes)
 }
 
-// Whoever watches a check sees how much of the logs was read, at the end all.
 func TestCheckDataProgressReachesTotal(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
@@ -353,13 +352,13 @@ func TestCheckDataProgressReachesTotal(t *testing.T) {
 	files := newProgressFS(nodeEnv.FS, dir)
 	nodeEnv.FS = files
 	if got := files.progress(time.Second); got != "0 bytes, 0 bytes/s" {
-		t.Errorf("before: %s", got)
+		t.Errorf("progress before the check = %s", got)
 	}
 	if _, err := node.Inspect(nodeEnv, dir); err != nil {
 		t.Fatal(err)
 	}
 	if got := files.progress(time.Second); files.read != files.total || files.total < 100_000 || !strings.HasSuffix(got, ", 100 %, 0 s left") {
-		t.Errorf("afterwards: %s, %d of %d bytes", got, files.read, files.total)
+		t.Errorf("progress after the check = %s, %d of %d bytes", got, files.read, files.total)
 	}
 }
 
@@ -369,7 +368,7 @@ func TestParsePartition(t *testing.T) {
 	}
 	for _, text := range []string{"", "a", "a/", "/0", "a/-1", "a/x", "a/0/0", "a/2147483648"} {
 		if topic, partition, err := parsePartition(text); err == nil {
-			t.Errorf("%q was taken for %s/%d", text, topic, partition)
+			t.Errorf("parsePartition(%q) = %s/%d, want an error", text, topic, partition)
 		}
 	}
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 )
 
-// clientHelp ends the help text of every command that is a client.
-const clientHelp = `Exit codes: 0 done; 1 not everything was done, and the text says what; 2 wrong usage;
-130 interrupted before the end.`
+// clientHelp ends the help text of every client command.
+const clientHelp = `Exit codes: 0 success; 1 full or partial failure, described on stderr; 2 usage error;
+130 interrupted.`
 
-// environment is this process as the commands see it.
+// environment returns the cli.Env of this process.
 func environment() cli.Env {
 	inBytes, _ := fileSize(os.Stdin)
 	_, outFile := fileSize(os.Stdout)
@@ -50,7 +50,7 @@ func (promptWriter) Write(text []byte) (int, error) {
 	return tty.Write(text)
 }
 
-// fileSize is the size of a regular file, as opposed to a terminal, a pipe or a device.
+// fileSize returns the size of f and whether it is a regular file.
 func fileSize(f *os.File) (bytes int64, regular bool) {
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() {
@@ -59,7 +59,7 @@ func fileSize(f *os.File) (bytes int64, regular bool) {
 	return info.Size(), true
 }
 
-// isTerminal tells whether a file is a terminal: of all files only a terminal has a window.
+// isTerminal reports whether f is a terminal, the only kind of file with a window size.
 func isTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	return err == nil
@@ -68,7 +68,7 @@ func isTerminal(f *os.File) bool {
 // brokersFlag adds -b.
 func brokersFlag(cmd *cobra.Command) *string {
 	return cmd.Flags().StringP("bootstrap", "b", cmp.Or(os.Getenv(config.BootstrapEnv), cli.DefaultBroker),
-		"brokers to begin with, `HOST:PORT[,...]`; "+config.BootstrapEnv+" changes the default")
+		"bootstrap brokers, `HOST:PORT[,...]`; "+config.BootstrapEnv+" changes the default")
 }
 
 // jsonFlag adds --json.
@@ -76,16 +76,17 @@ func jsonFlag(cmd *cobra.Command, to *bool, usage string) {
 	cmd.Flags().BoolVarP(to, "json", "J", false, usage)
 }
 
-// printJSON is what --json means to a command that lists or describes.
-const jsonUsage = "print JSON, one object a line"
+// jsonUsage describes --json for commands that print results.
+const jsonUsage = "print JSON, one object per line"
 
 // delimiterFlag adds -D.
 func delimiterFlag(cmd *cobra.Command, to *string, usage string) {
-	cmd.Flags().StringVarP(to, "delimiter", "D", `\n`, usage+" (default: a line feed)")
-	cmd.Flag("delimiter").DefValue = "" // it would be printed with another backslash
+	cmd.Flags().StringVarP(to, "delimiter", "D", `\n`, usage+" (default: newline)")
+	cmd.Flag("delimiter").DefValue = "" // pflag would print it with the backslash doubled
 }
 
-// topicFlags adds -b and -p to a command about one topic, its argument. read reads the three when they are given.
+// topicFlags adds -b and -p to a command whose argument is a topic. The returned function validates
+// and returns all three after the flags are parsed.
 func topicFlags(cmd *cobra.Command, partitionUsage string) (read func(args []string) (brokers []string, topic string, partition int32, err error)) {
 	given := brokersFlag(cmd)
 	number := cmd.Flags().Int32P("partition", "p", 0, partitionUsage)
@@ -97,7 +98,7 @@ func topicFlags(cmd *cobra.Command, partitionUsage string) (read func(args []str
 	}
 }
 
-// parsed reads the value of a flag; a mistake in it names the flag.
+// parseFlag parses a flag's value and prefixes any error with the flag's name.
 func parseFlag[From, To any](flag string, text From, parse func(From) (To, error)) (To, error) {
 	v, err := parse(text)
 	if err != nil {
@@ -106,39 +107,40 @@ func parseFlag[From, To any](flag string, text From, parse func(From) (To, error
 	return v, err
 }
 
-// partitionFlag is a partition when the flag was given, else none.
+// partitionFlag returns value, which must be at least lowest, if the flag was given, and none
+// otherwise.
 func partitionFlag(cmd *cobra.Command, name string, value, lowest, none int32) (int32, error) {
 	switch {
 	case !cmd.Flags().Changed(name):
 		return none, nil
 	case value < lowest:
-		return 0, fmt.Errorf("--%s: %d is below %d", name, value, lowest)
+		return 0, fmt.Errorf("--%s: invalid value %d: must be at least %d", name, value, lowest)
 	default:
 		return value, nil
 	}
 }
 
-// apart is an error when a flag was given together with one of others.
+// exclusiveFlags returns an error if the flag name was given together with any of others.
 func exclusiveFlags(cmd *cobra.Command, name string, others ...string) error {
 	for _, other := range others {
 		if cmd.Flags().Changed(name) && cmd.Flags().Changed(other) {
-			return fmt.Errorf("--%s and --%s do not go together: leave out one", name, other)
+			return fmt.Errorf("--%s and --%s are mutually exclusive", name, other)
 		}
 	}
 	return nil
 }
 
-// one accepts exactly one argument, which what names.
+// exactlyOne accepts exactly one non-empty argument. what names it in the error.
 func exactlyOne(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 1 && args[0] != "" {
 			return nil
 		}
-		return fmt.Errorf("name one %s: %s (--help tells more)", what, cmd.UseLine())
+		return fmt.Errorf("expected one %s: %s (see --help)", what, cmd.UseLine())
 	}
 }
 
-// failed marks the error of a command that was understood.
+// failed marks err as a runtime failure, as opposed to a usage error. It returns nil for nil.
 func failed(err error) error {
 	if err == nil {
 		return nil
@@ -146,12 +148,11 @@ func failed(err error) error {
 	return failure{err}
 }
 
-// secondSignal returns a context that ends with the second signal from now on: the first ends ctx and asks a command to
-// come to its end, the second asks it to leave at once.
+// secondSignal returns a context that ends at the second signal from now. The first signal ends ctx
+// and starts a graceful stop; the second aborts it.
 //
-// It listens from the start. Were it to begin when ctx ends, then main, which puts the default action back just before,
-// would come first, and a second signal in between would end the process without a word of what was not
-// delivered.
+// It subscribes immediately. Main restores the default action just before ctx ends, so with a later
+// subscription a quick second signal would kill the process before it reports undelivered records.
 func secondSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	second, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	signals := make(chan os.Signal, 2)

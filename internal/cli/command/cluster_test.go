@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// member is one of several brokers that run in this process.
+// member is one broker of an in-process cluster.
 type member struct {
 	o     serveOptions
 	stop  context.CancelFunc
@@ -43,7 +43,7 @@ func (m *member) shutdown(t *testing.T) {
 	}
 }
 
-// three starts three brokers that found a cluster.
+// startCluster starts three brokers that bootstrap a cluster.
 func startCluster(t *testing.T) []*member {
 	t.Helper()
 	addresses := make([]string, 9)
@@ -82,7 +82,8 @@ func newClient(t *testing.T, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
 	return client, kadm.NewClient(client)
 }
 
-// await asks for the metadata until it is as wanted: brokers hear of each other and of leaders a moment later.
+// awaitMetadata polls the metadata until wanted accepts it. Brokers learn of peers and leaders with
+// a delay.
 func awaitMetadata(ctx context.Context, t *testing.T, admin *kadm.Client, wanted func(kadm.Metadata) bool) kadm.Metadata {
 	t.Helper()
 	for {
@@ -92,13 +93,13 @@ func awaitMetadata(ctx context.Context, t *testing.T, admin *kadm.Client, wanted
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("metadata %+v, %v", m, err)
+			t.Fatalf("timed out: metadata = %+v, %v", m, err)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }
 
-// led tells whether each partition of a topic of three has a leader.
+// allPartitionsLed reports whether all three partitions of topic "t" have a leader.
 func allPartitionsLed(m kadm.Metadata) bool {
 	for _, p := range m.Topics["t"].Partitions {
 		if p.Err != nil {
@@ -108,8 +109,8 @@ func allPartitionsLed(m kadm.Metadata) bool {
 	return len(m.Topics["t"].Partitions) == 3
 }
 
-// Three brokers are one cluster to its clients: any of them tells of everything and takes every request, each record is
-// stored once, and a broker that stops is missed by nobody.
+// Every broker reports the whole cluster and accepts every request. Each record is stored once, and
+// clients keep working while a broker is stopped.
 func TestClusterServesThroughBrokerRestart(t *testing.T) {
 	members := startCluster(t)
 	seeds := []string{members[0].o.listen, members[1].o.listen, members[2].o.listen}
@@ -123,7 +124,7 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 	value := "2"
 	created, err := admin.CreateTopics(ctx, 3, -1, map[string]*string{"min.insync.replicas": &value}, "t")
 	if err != nil || created["t"].Err != nil || created["t"].ReplicationFactor != 3 || created["t"].NumPartitions != 3 {
-		t.Fatalf("created %+v, %v", created, err)
+		t.Fatalf("CreateTopics() = %+v, %v", created, err)
 	}
 	for i, seed := range seeds {
 		_, one := newClient(t, kgo.SeedBrokers(seed))
@@ -147,12 +148,12 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 	}
 	produce(0)
 	members[1].shutdown(t)
-	produce(30) // two of three are enough
+	produce(30) // two of three are a majority
 	members[1].start(t)
 	produce(60)
 	set := kadm.TopicsSet{}
 	set.Add("t", 0, 1, 2)
-	for elected := false; !elected; { // until it is in sync again, the preferred leader cannot lead
+	for elected := false; !elected; { // the preferred leader must rejoin the ISR first
 		results, err := admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, set)
 		if err != nil {
 			t.Fatal(err)
@@ -169,7 +170,7 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 	}
 	for i := range int32(3) {
 		if end, ok := ends.Lookup("t", i); !ok || end.Err != nil || end.Offset != 40 {
-			t.Errorf("partition %d: %+v", i, end)
+			t.Errorf("partition %d: end offset = %+v, want 40", i, end)
 		}
 	}
 	wantConsumed(t, ctx, seeds[1])
@@ -178,7 +179,8 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 	}
 }
 
-// wantConsumed wants the values from 0 to 119, each once and in order in its partition.
+// wantConsumed checks that the topic has the values 0 to 119, each once and in order within its
+// partition.
 func wantConsumed(t *testing.T, ctx context.Context, seed string) {
 	t.Helper()
 	consumer, _ := newClient(t, kgo.SeedBrokers(seed), kgo.ConsumeTopics("t"))
@@ -199,13 +201,13 @@ func wantConsumed(t *testing.T, ctx context.Context, seed string) {
 			want = append(want, fmt.Sprint(i))
 		}
 		if strings.Join(got[p], " ") != strings.Join(want, " ") {
-			t.Errorf("partition %d has %v", p, got[p])
+			t.Errorf("partition %d: values = %v", p, got[p])
 		}
 	}
 }
 
-// The second half of five batches in flight meets a leader that hands over, and all five are sent again to the next one: each
-// is there once, at the offset that was answered.
+// The leader stops with five batches in flight, and all five are retried at the next leader. Each
+// is stored once, at the acknowledged offset.
 func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -213,7 +215,7 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen, members[1].o.listen, members[2].o.listen))
 	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	if created, err := admin.CreateTopics(ctx, 1, 3, nil, "t"); err != nil || created["t"].Err != nil {
-		t.Fatalf("created %+v, %v", created, err)
+		t.Fatalf("CreateTopics() = %+v, %v", created, err)
 	}
 	leads := func(other int32) func(m kadm.Metadata) bool {
 		return func(m kadm.Metadata) bool {
@@ -242,17 +244,17 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 	for i := range batches {
 		response, err := c.ReceiveProduce()
 		if err != nil {
-			break // closed: the outcome is not known
+			break // connection closed: the outcome is unknown
 		}
 		if codes = append(codes, response.Code); response.Code == 0 && response.Base != batch.Offset(i) || !slices.Contains([]int16{0, 6, 7, 20}, response.Code) {
-			t.Errorf("batch %d: code %d, offset %d", i, response.Code, response.Base)
+			t.Errorf("batch %d: code = %d, offset = %d", i, response.Code, response.Base)
 		}
 		if i == 1 {
 			members[old-1].stop()
 		}
 	}
 	if len(codes) < 2 || codes[0] != 0 || codes[1] != 0 {
-		t.Fatalf("codes %v", codes)
+		t.Fatalf("codes = %v, want two successes first", codes)
 	}
 	members[old-1].shutdown(t)
 	_, others := newClient(t, kgo.SeedBrokers(members[old%3].o.listen))
@@ -261,26 +263,26 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 	for range 2 {
 		for i, b := range batches {
 			if response, err := c.Produce(rawclient.ProduceVersion, topic, 0, b); err != nil || response.Code != 0 || response.Base != batch.Offset(i) {
-				t.Errorf("batch %d again: %+v, %v", i, response, err)
+				t.Errorf("retry of batch %d = %+v, %v", i, response, err)
 			}
 		}
 	}
 	if _, end, err := c.Offsets(topic, 0); err != nil || end != 5 {
-		t.Errorf("the partition ends at %d, %v", end, err)
+		t.Errorf("end offset = %d, %v, want 5", end, err)
 	}
-	// A node that reaches no majority still gives producer ids, fresh ones, and says 6 or waits with the rest.
+	// A node without a quorum still allocates unique producer IDs.
 	for _, m := range members {
 		if m != members[old-1] && m != members[next-1] {
 			m.shutdown(t)
 		}
 	}
 	if fresh, _, err := c.InitProducerID(); err != nil || fresh == id {
-		t.Errorf("the id of a producer at a node alone: %d, %v", fresh, err)
+		t.Errorf("InitProducerID without a quorum = %d, %v, want a new ID", fresh, err)
 	}
 	members[next-1].shutdown(t)
 }
 
-// A node is ready while it reaches a majority, and again when that is back.
+// A node is ready only while it is connected to a majority.
 func TestReadinessFollowsQuorum(t *testing.T) {
 	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -296,7 +298,7 @@ func TestReadinessFollowsQuorum(t *testing.T) {
 			}
 			select {
 			case <-ctx.Done():
-				t.Fatalf("/readyz answers %d, want %d", got, want)
+				t.Fatalf("/readyz = %d, want %d", got, want)
 			case <-time.After(10 * time.Millisecond):
 			}
 		}
@@ -311,7 +313,8 @@ func TestReadinessFollowsQuorum(t *testing.T) {
 	members[0].shutdown(t)
 }
 
-// One founder alone waits for the others, and can be stopped meanwhile; with another list it is refused.
+// A founding voter that waits for the others can be stopped. A restart with other founders is
+// rejected.
 func TestWaitingFounderStopsAndRejectsOtherFounders(t *testing.T) {
 	address, err := brokerproc.FreeAddr()
 	if err != nil {
@@ -326,10 +329,10 @@ func TestWaitingFounderStopsAndRejectsOtherFounders(t *testing.T) {
 	}
 	o.peers.founders = []string{address, "127.0.0.1:2"}
 	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
-		t.Errorf("another list: %v", err)
+		t.Errorf("with other founders: error = %v, want a usage error", err)
 	}
 	o.peers = peerOptions{}
 	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
-		t.Errorf("no list: %v", err)
+		t.Errorf("without founders: error = %v, want a usage error", err)
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 )
 
-// A shell asks for these while somebody types. What they cannot find out they leave out, without a word.
+// Shell completion. Errors are silent and yield no suggestions.
 
-// completeTopic completes the one argument of a command: a topic. completeGroup does so for a group.
+// completeTopic and completeGroup complete a command's only argument.
 var (
 	completeTopic = firstArgOnly(completeTopics)
 	completeGroup = firstArgOnly(completeGroups)
@@ -27,17 +27,17 @@ func firstArgOnly(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	}
 }
 
-// completeTopics completes any number of topics, each named once.
+// completeTopics completes a list of distinct topics.
 func completeTopics(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return fetchNames(cmd, args, cli.TopicNames), cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeGroups completes any number of groups, each named once.
+// completeGroups completes a list of distinct consumer groups.
 func completeGroups(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return fetchNames(cmd, args, cli.GroupNames), cobra.ShellCompDirectiveNoFileComp
 }
 
-// others asks the brokers for names, and leaves out those that were typed already.
+// fetchNames gets names from the brokers and omits those already typed.
 func fetchNames(cmd *cobra.Command, typed []string, ask func(context.Context, []string) []string) []string {
 	brokers, err := cli.ParseBrokers(cmd.Flag("bootstrap").Value.String())
 	if err != nil {
@@ -51,8 +51,8 @@ func completeProperty(*cobra.Command, []string, string) ([]string, cobra.ShellCo
 	return cli.ProducerPropertyNames("="), cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
 }
 
-// completeSetting has a flag complete the names of those settings that can have another value than their default, with end
-// behind them.
+// completeSetting makes a flag complete the names of the settings that have an effect, each
+// followed by suffix.
 func completeSetting(cmd *cobra.Command, flag string, settings []settings.Setting, suffix string) {
 	var names []string
 	for _, s := range settings {
@@ -63,7 +63,7 @@ func completeSetting(cmd *cobra.Command, flag string, settings []settings.Settin
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveNoSpace))
 }
 
-// completeWord has a flag complete one of a few words.
+// completeWord makes a flag complete one of words.
 func completeWord(cmd *cobra.Command, flag string, words ...string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 }

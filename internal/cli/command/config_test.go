@@ -23,7 +23,7 @@ func readConfigDoc(t *testing.T) string {
 	return string(document)
 }
 
-// TestConfigurationDocument: docs/configuration.md has each flag of serve with its default, and no other.
+// docs/configuration.md lists exactly the flags of serve, with their defaults.
 func TestConfigDocListsServeFlags(t *testing.T) {
 	document := readConfigDoc(t)
 	flags := serveCommand().Flags()
@@ -33,30 +33,30 @@ func TestConfigDocListsServeFlags(t *testing.T) {
 		written[name] = true
 		f := flags.Lookup(name)
 		if f == nil {
-			t.Errorf("docs/configuration.md has a flag --%s that serve does not have", name)
+			t.Errorf("docs/configuration.md lists --%s, which serve does not have", name)
 			continue
 		}
 		want := "`" + f.DefValue + "`"
 		switch name {
 		case "advertise":
-			want = "as `--listen`"
+			want = "same as `--listen`"
 		case "peer-advertise":
-			want = "as `--peer-listen`"
+			want = "same as `--peer-listen`"
 		case "set", "peer-listen", "founders", "rack", "config", "cluster-id":
 			want = "none"
 		}
 		if value != want {
-			t.Errorf("docs/configuration.md has %s as the default of --%s, the command %s", value, name, want)
+			t.Errorf("docs/configuration.md gives %s as the default of --%s, want %s", value, name, want)
 		}
 	}
 	for _, usage := range regexp.MustCompile(`(?m)^ +--([a-z-]+)`).FindAllStringSubmatch(flags.FlagUsages(), -1) {
 		if !written[usage[1]] {
-			t.Errorf("docs/configuration.md does not have the flag --%s", usage[1])
+			t.Errorf("docs/configuration.md does not list --%s", usage[1])
 		}
 	}
 }
 
-// TestSettingsDocument: docs/configuration.md has the tables of settings, word for word.
+// docs/configuration.md contains the settings tables verbatim.
 func TestConfigDocMatchesSettingsTable(t *testing.T) {
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
@@ -85,30 +85,28 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 		fmt.Fprintf(&fixed, "| %s | %s |\n", reason, strings.Join(names[reason], ", "))
 	}
 	for head, want := range map[string]string{
-		"| setting | default | allowed | while it runs | meaning |\n|---|---|---|---|---|\n": effective.String(),
-		"| why | settings |\n|---|---|\n": fixed.String(),
+		"| Setting | Default | Valid values | Dynamic | Description |\n|---|---|---|---|---|\n": effective.String(),
+		"| Reason | Settings |\n|---|---|\n":                                                    fixed.String(),
 	} {
 		_, table, _ := strings.Cut(readConfigDoc(t), head)
 		table, _, _ = strings.Cut(table, "\n\n")
 		if table+"\n" != want {
-			t.Errorf("docs/configuration.md has\n%s\nthe table of settings is\n%s", table, want)
+			t.Errorf("docs/configuration.md has\n%s\nwant\n%s", table, want)
 		}
 	}
 	if help := serveCommand().Long; !strings.HasSuffix(help, settings.Help()) {
-		t.Error("the help text of serve does not have the settings")
+		t.Error("serve --help does not list the settings")
 	}
 }
 
-// A bound that another package has as well is the same there.
 func TestNumPartitionsLimitMatchesMetadata(t *testing.T) {
 	for _, s := range settings.Supported() {
 		if s.Name == "num.partitions" && s.Max != metadata.PartitionsPerTopicMax {
-			t.Errorf("%s goes up to %d, a topic to %d partitions", s.Name, s.Max, metadata.PartitionsPerTopicMax)
+			t.Errorf("%s: limit = %d, want %d", s.Name, s.Max, metadata.PartitionsPerTopicMax)
 		}
 	}
 }
 
-// The configuration is shown as it results from all places, and nothing is started.
 func TestCheckConfigPrintsSourcesAndStartsNothing(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "oncemq.toml")
@@ -132,12 +130,12 @@ func TestCheckConfigPrintsSourcesAndStartsNothing(t *testing.T) {
 	}
 	for _, want := range []string{`data = .*data' +# .*toml: data`, `log-level = 'warn' +# ONCEMQ_LOG_LEVEL`, `rack = 'r1' +# --rack`, `num.partitions = 3 +# .*toml: broker.num.partitions`} {
 		if !regexp.MustCompile("(?m)^" + want + "$").MatchString(shown) {
-			t.Errorf("%q is not in\n%s", want, shown)
+			t.Errorf("output lacks %q:\n%s", want, shown)
 		}
 	}
 	mustNotExist(t, filepath.Join(dir, "data"))
 	t.Setenv("ONCEMQ_HTTP", "nowhere")
 	if _, err := show(); exitCode(err) != exitUsage || !strings.HasPrefix(err.Error(), `ONCEMQ_HTTP: "nowhere" is not HOST:PORT`) {
-		t.Errorf("a wrong address in the environment: %v", err)
+		t.Errorf("invalid address in the environment: error = %v", err)
 	}
 }

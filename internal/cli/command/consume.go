@@ -14,57 +14,58 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-const consumeHelp = `Print the records of a topic, and follow it: records that come later are printed as they
-come, until Ctrl-C.
+const consumeHelp = `Print the records of a topic, and follow it for new records until Ctrl-C. Records are in offset
+order within a partition; there is no order across partitions. -p selects partitions.
 
-Where to begin, -o
-  beginning    the first record that is there (this is the default, as in kcat; Kafka's
-               console consumer begins at the end)
-  end          records that come from now on
-  N            records from offset N on; there may be none yet
-  -N           the last N records of each partition
-  s@TIME       the first record that is not older than TIME
+Start position (-o)
+  beginning   The oldest record. This is the default, as in kcat; Kafka's console consumer starts
+              at the end.
+  end         New records only.
+  N           Offset N, which need not exist yet.
+  -N          The last N records of each partition.
+  s@TIME      The first record at or after TIME.
 
-Where to end: -c after so many records; -e where the partitions ended when the command
-started; -o e@TIME before the first record that is not older than TIME. Whichever comes first.
+End position (whichever comes first)
+  -c N        After N records.
+  -e          At the offsets where the partitions ended when the command started.
+  -o e@TIME   Before the first record at or after TIME.
 
-A TIME is in milliseconds since 1970, or a date like 2026-01-31 or 2026-01-31T15:04 (this
-machine's zone, unless one follows: 2026-01-31T15:04:00Z), or -15m for 15 minutes ago.
+TIME is Unix milliseconds, a local date such as 2026-01-31 or 2026-01-31T15:04, a date with a zone
+such as 2026-01-31T15:04:00Z, or -15m for 15 minutes ago.
 
-The order is that of the offsets within each partition. Between partitions there is none:
--p reads some of them.
-
-What is printed
-  Without -f each value is printed as it is, and a line feed; -D puts something else behind it.
-  -K prints the key and a separator before it. A format, -f, can have
-    %t topic   %p partition   %o offset   %T time in milliseconds since 1970 (UTC)
+Output
+  By default each value is printed unchanged, followed by a newline or the -D delimiter. -K prints
+  the key and a separator first. A format (-f) adds no newline of its own and can contain:
+    %t topic   %p partition   %o offset   %T timestamp in Unix milliseconds
     %k key     %s value       %h headers as NAME=VALUE,...
-    %K and %S  length of key and value in bytes, -1 for null, which prints as nothing
-    %R         length of the value as a 32-bit big-endian number
+    %K and %S  key and value length in bytes; -1 for null, which prints as nothing
+    %R         value length as a 32-bit big-endian integer
     %%         a percent sign, and the escapes \n \r \t \\ \xHH
-  A format prints no line feed of its own.
 
-  --json prints one object a line, with the field names of kcat -J: topic, partition, offset,
-  tstype, ts, headers (name, value, name, value, ...), key, payload. What is text is a string;
-  null is null; bytes that are not UTF-8 are {"base64": "..."}. So nothing is lost, and
-  "oncemq produce --json" makes the same records of it.
+  --json prints one object per line, with the field names of kcat -J: topic, partition, offset,
+  tstype, ts, headers (name, value, name, value, ...), key, payload. Text is a string, null is
+  null, and invalid UTF-8 is {"base64": "..."}, so "oncemq produce --json" recreates the records.
 
 Consumer groups
-  Without --group the command remembers nothing. Consumers with the same --group share the
-  partitions and resume at the group's committed offsets. -o applies only to partitions without
-  one, and that starting offset is committed at once. If records were deleted or the log was
-  truncated, the group resumes at the first record that it has not read, with a warning.
-  "oncemq group" shows and changes the offsets.
+  Without --group no offsets are committed. Consumers with the same --group share the partitions
+  and resume at the group's committed offsets. -o applies only to partitions without one, and that
+  starting offset is committed at once. If records were deleted or the log was truncated, the group
+  resumes at the first record that it has not read, with a warning. "oncemq group" shows and
+  changes the offsets.
 
-  Printed records are committed within a second and at the end, so a killed command skips
-  nothing, but may print its last records again. If stdout is a pipe, a record is committed
-  only once the reader has read it, and the command waits for that before it exits. A reader
-  that exits early causes exit code 1. The first 100 records are handed over one at a time
-  (for up to 3 s), so "| head" takes only what it prints; after that, records that a reader has
-  buffered count as read. Use -c to take an exact number. A signal or a rebalance waits 2 s for
-  the reader; records that are still in the pipe then are printed again, with a warning, unless
-  this command keeps their partition. A program that reads only after the command has exited
-  must redirect the output to a file; if nothing is read for 30 s, the exit code is 1.
+  Printed records are committed within a second and at exit, so a killed command skips nothing, but
+  may print its last records again.
+
+Consumer groups with a pipe on stdout
+  - A record is committed only once the reader has read it, and the command waits for that before
+    it exits. A reader that exits early causes exit code 1.
+  - The first 100 records are written one at a time (for up to 3 s), so "| head" takes only what it
+    prints. After that, records that the reader has buffered count as read. Use -c to take an exact
+    number.
+  - A signal or a rebalance waits 2 s for the reader. Records still in the pipe are then printed
+    again, with a warning, unless this command keeps their partition.
+  - A program that reads only after the command has exited must redirect the output to a file. If
+    nothing is read for 30 s, the exit code is 1.
 
 `
 
@@ -77,9 +78,9 @@ func consumeCommand() *cobra.Command {
 		Use:   "consume TOPIC",
 		Short: "Print the records of a topic",
 		Long:  consumeHelp + clientHelp,
-		Example: `  # everything there is
+		Example: `  # all existing records
   oncemq consume payments -e
-  # what comes from now on, until Ctrl-C
+  # new records, until Ctrl-C
   oncemq consume payments -o end
   # one record: payments/0 @ 0
   oncemq consume payments -p 0 -o 0 -c 1
@@ -87,7 +88,7 @@ func consumeCommand() *cobra.Command {
   oncemq consume payments -o s@-1h -e
   oncemq consume payments -o -10 -e -f '%p/%o %k: %s\n'
   oncemq consume payments -e --json | jq -r .payload
-  # what came since the last time
+  # records since the previous run
   oncemq consume payments --group billing -e
   # copy a topic with its settings, partitions and timestamps
   oncemq topic create copy --like payments
@@ -98,14 +99,14 @@ func consumeCommand() *cobra.Command {
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
 	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
-	cmd.Flag("partition").DefValue = "" // it would be printed as []
+	cmd.Flag("partition").DefValue = "" // pflag would print it as []
 	checkGroup := groupFlag(cmd, &o.Group)
-	flags.StringArrayVarP(&offsets, "offset", "o", nil, "`OFFSET` to begin at: beginning, end, N, -N or s@TIME; or e@TIME to end at (default: beginning)")
-	flags.Int64VarP(&o.Count, "count", "c", 0, "end after `N` records")
-	flags.BoolVarP(&o.ToEnd, "exit", "e", false, "end where the topic ended when the command started")
-	flags.StringVarP(&format, "format", "f", "", "`FORMAT` of a record")
-	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; \\t and the like are understood")
-	delimiterFlag(cmd, &delimiter, "print `DELIMITER` behind each value")
+	flags.StringArrayVarP(&offsets, "offset", "o", nil, "start `OFFSET`: beginning, end, N, -N or s@TIME; or e@TIME to stop at (default: beginning)")
+	flags.Int64VarP(&o.Count, "count", "c", 0, "exit after `N` records")
+	flags.BoolVarP(&o.ToEnd, "exit", "e", false, "exit at the offsets where the topic ended when the command started")
+	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
+	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; accepts escapes such as \\t")
+	delimiterFlag(cmd, &delimiter, "print `DELIMITER` after each value")
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Topic = args[0]
@@ -119,14 +120,14 @@ func consumeCommand() *cobra.Command {
 			return fmt.Errorf("--offset: %w", err)
 		}
 		if cmd.Flags().Changed("count") && o.Count < 1 {
-			return fmt.Errorf("--count: %d is below 1", o.Count)
+			return fmt.Errorf("--count: invalid value %d: must be at least 1", o.Count)
 		}
 		if o.Format, err = consumeFormat(cmd, format, separator, delimiter, asJSON); err != nil {
 			return err
 		}
 		if o.Group != "" {
-			// Leaving the group takes a moment in which another signal shall not end the process: timeout(1) sends two at once. A third
-			// one does.
+			// Survive a second signal while leaving the group, because timeout(1) sends two at
+			// once. A third signal kills the process.
 			_, release := secondSignal(cmd.Context())
 			defer release()
 			// When the reader exits, the command still has to commit and leave the group.
@@ -137,21 +138,21 @@ func consumeCommand() *cobra.Command {
 	return cmd
 }
 
-// groupFlag adds --group. check finds mistakes in it when the flags are given.
+// groupFlag adds --group. The returned function validates it after the flags are parsed.
 func groupFlag(cmd *cobra.Command, to *string) (check func() error) {
-	cmd.Flags().StringVarP(to, "group", "G", "", "share the partitions with other members of `GROUP`, and go on where it was")
+	cmd.Flags().StringVarP(to, "group", "G", "", "join consumer `GROUP` and resume at its committed offsets")
 	_ = cmd.RegisterFlagCompletionFunc("group", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return completeGroups(cmd, nil, typed)
 	})
 	return func() error {
 		if cmd.Flags().Changed("group") && *to == "" {
-			return errors.New("--group: a group needs a name")
+			return errors.New("--group: a group name is required")
 		}
 		return exclusiveFlags(cmd, "group", "partition")
 	}
 }
 
-// consumeFormat is the format that the flags ask for together.
+// consumeFormat returns the output format that the flags select.
 func consumeFormat(cmd *cobra.Command, format, separator, delimiter string, asJSON bool) (*recordfmt.Format, error) {
 	if err := errors.Join(exclusiveFlags(cmd, "json", "format", "key-separator", "delimiter"), exclusiveFlags(cmd, "format", "key-separator", "delimiter")); err != nil {
 		return nil, err

@@ -20,7 +20,8 @@ func TestEveryIntegerFlagIsDecimal(t *testing.T) {
 			checked++
 			for text, want := range map[string]string{"010": "10", "+0010": "10", "0_10": "10", "09": "9", "00": "0", "100": "100", "0x10": "16"} {
 				err := f.Value.Set(text)
-				values := strings.Split(strings.Trim(f.Value.String(), "[]"), ",") // a list grows
+				// a list flag appends
+				values := strings.Split(strings.Trim(f.Value.String(), "[]"), ",")
 				if err != nil || values[len(values)-1] != want {
 					t.Errorf("%s --%s %s = %s (%v), want %s", cmd.CommandPath(), f.Name, text, f.Value, err, want)
 				}

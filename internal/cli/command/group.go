@@ -15,11 +15,11 @@ func groupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "group",
 		Short: "List, describe, reset and delete consumer groups",
-		Long: `Consumers that name the same group share the partitions of a topic: each partition is read by one
-of them. The group commits how far it is in each, and when a consumer stops, whoever gets its
-partitions goes on from there. "oncemq consume TOPIC --group GROUP" is such a consumer.
+		Long: `Manage consumer groups. The members of a group share a topic's partitions, with one member reading
+each. The group commits its offset in each partition, so when a member stops, another resumes from
+there. "oncemq consume TOPIC --group GROUP" joins a group.
 
-One that was killed counts as a member until its session timeout is over: 45 s with most clients.`,
+A killed consumer remains a member until its session times out, after 45 s with most clients.`,
 		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -32,22 +32,23 @@ func groupListCommand() *cobra.Command {
 	var states []string
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the groups",
-		Long: `List the groups in alphabetical order, with
-  STATE      Stable: its members read; Empty: it has none; PreparingRebalance and
-             CompletingRebalance: partitions are being shared out
-  PROTOCOL   consumer; or what else the members use groups for, such as connect
-  MEMBERS    how many there are
+		Short: "List consumer groups",
+		Long: `List consumer groups in alphabetical order.
+
+  STATE      Stable (members are consuming), Empty (no members), or PreparingRebalance and
+             CompletingRebalance (partitions are being reassigned).
+  PROTOCOL   Protocol type: consumer, or another use of groups such as connect.
+  MEMBERS    Number of members.
 
 ` + clientHelp,
 		Example: `  oncemq group list
-  # groups that nobody reads for
+  # groups without members
   oncemq group list --state Empty --json | jq -r .group`,
 		Args: noArguments,
 	}
 	brokers := brokersFlag(cmd)
-	cmd.Flags().StringSliceVar(&states, "state", nil, "only groups in `STATE[,...]`")
-	cmd.Flag("state").DefValue = "" // it would be printed as []
+	cmd.Flags().StringSliceVar(&states, "state", nil, "list only groups in `STATE[,...]`")
+	cmd.Flag("state").DefValue = "" // pflag would print it as []
 	completeWord(cmd, "state", cli.GroupStates...)
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
@@ -66,20 +67,19 @@ func groupDescribeCommand() *cobra.Command {
 	var o cli.DescribeGroupsOptions
 	cmd := &cobra.Command{
 		Use:   "describe [GROUP...]",
-		Short: "Show how far groups are, and who reads",
-		Long: `Show groups, or all of them, as they are now: the broker that coordinates them, how far they are
-behind, and of each partition
-  COMMITTED   the offset at which the group would go on; a hyphen: it has committed none
-  END         the offset that the next record will get
-  LAG         END minus COMMITTED: the records that the group has before it
-  CLIENT, HOST, MEMBER
-              who reads it; hyphens: nobody does
-Members without a partition come last. What no broker tells at the moment is a question mark, and
-null in JSON.
+		Short: "Show the offsets, lag and members of consumer groups",
+		Long: `Show the coordinator, total lag and partitions of the given consumer groups, or of all groups.
+
+  COMMITTED              Offset at which the group resumes; "-" if it has none.
+  END                    Offset of the next record.
+  LAG                    END minus COMMITTED.
+  CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
+
+Members without partitions are listed last. Unavailable values are "?", or null in JSON.
 
 ` + clientHelp,
 		Example: `  oncemq group describe billing
-  # how far each group is behind
+  # total lag of each group
   oncemq group describe --json | jq -r '"\(.group) \(.lag)"'`,
 		Args: func(_ *cobra.Command, args []string) error { return rejectDuplicates("group", args) },
 
@@ -104,25 +104,25 @@ func groupResetCommand() *cobra.Command {
 	var to string
 	cmd := &cobra.Command{
 		Use:   "reset GROUP (--topic TOPIC | --all-topics) (--to OFFSET | --shift N)",
-		Short: "Have a group go on from other offsets",
-		Long: `Have a group go on from other offsets. The command prints the committed offsets and the new ones,
-and changes nothing unless --execute is given. The old ones are not kept anywhere else.
+		Short: "Reset the committed offsets of a consumer group",
+		Long: `Reset the committed offsets of a consumer group. The command prints the old and new offsets, and
+changes nothing without --execute. The old offsets are not saved anywhere else.
 
-Where to go on, --to
-  beginning    the first record that is there
-  end          records that come from now on
-  N            offset N
-  -N           the last N records of each partition
-  s@TIME       the first record that is not older than TIME, which is written as for
-               "oncemq consume"
---shift N skips N records from the committed offset, and --shift -N goes back by N. What lies
-outside of a partition becomes its nearest offset, which is said.
+New offset (--to)
+  beginning   The oldest record.
+  end         New records only.
+  N           Offset N.
+  -N          The last N records of each partition.
+  s@TIME      The first record at or after TIME; see "oncemq consume --help".
 
-The group must have no members, since they would go on from where they are. It need not exist:
-consumers that join it later begin there.
+--shift N moves the committed offset forward by N records, and --shift -N moves it back. An offset
+outside a partition's log is clamped to the nearest valid one, with a warning.
+
+The group must have no members, which would ignore the reset. It need not exist: consumers that
+join it later start at the new offsets.
 
 ` + clientHelp,
-		Example: `  # what would change?
+		Example: `  # preview the change
   oncemq group reset billing --topic payments --to beginning
   # read the last hour again
   oncemq group reset billing --all-topics --to s@-1h --execute
@@ -135,9 +135,9 @@ consumers that join it later begin there.
 	brokers := brokersFlag(cmd)
 	groupTopicFlag(cmd, &topics, "reset `TOPIC[:PARTITION,...]`; may be repeated")
 	flags.BoolVar(&allTopics, "all-topics", false, "reset all topics in which the group has committed offsets")
-	flags.StringVar(&to, "to", "", "`OFFSET` to go on from: beginning, end, N, -N or s@TIME")
-	flags.Int64Var(&o.Shift, "shift", 0, "skip `N` records from the committed offset, or go back by -N")
-	flags.BoolVar(&o.Execute, "execute", false, "do it")
+	flags.StringVar(&to, "to", "", "new `OFFSET`: beginning, end, N, -N or s@TIME")
+	flags.Int64Var(&o.Shift, "shift", 0, "move the committed offset forward by `N` records, or back by -N")
+	flags.BoolVar(&o.Execute, "execute", false, "commit the new offsets instead of only printing them")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Group = args[0]
@@ -145,7 +145,7 @@ consumers that join it later begin there.
 			return err
 		}
 		if len(topics) == 0 && !allTopics {
-			return errors.New("say with --topic TOPIC what to reset, or --all-topics")
+			return errors.New("either --topic or --all-topics is required")
 		}
 		if o.Topics, err = parseFlag("--topic", topics, cli.ParseTopicPartitions); err != nil {
 			return err
@@ -156,7 +156,7 @@ consumers that join it later begin there.
 				return fmt.Errorf("--to: %w", err)
 			}
 		case o.Shift == 0:
-			return errors.New("say with --to OFFSET where to go on, or with --shift N how far from there")
+			return errors.New("either --to or a non-zero --shift is required")
 		}
 		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
@@ -171,18 +171,17 @@ func groupDeleteCommand() *cobra.Command {
 	var topics []string
 	cmd := &cobra.Command{
 		Use:   "delete GROUP...",
-		Short: "Delete groups, or some of their offsets",
-		Long: `Delete groups with all offsets that they have committed. There is no way back: if stdin is a
-terminal, the command asks first, unless --yes is given. Consumers that join such a group later
-begin as in a new one.
+		Short: "Delete consumer groups or some of their offsets",
+		Long: `Delete consumer groups with all their committed offsets. This cannot be undone: if stdin is a
+terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
+as a new group.
 
-A group with members cannot be deleted: stop them first. One that cannot be deleted does not
-hinder the others.
+A group with members cannot be deleted; stop them first. A failure does not affect the other groups.
 
-With --topic the group stays, and only its offsets in those topics are deleted.
+With --topic, only the group's offsets in those topics are deleted.
 
 ` + clientHelp,
-		Example: `  # it does not read the topic any more
+		Example: `  # the group no longer reads this topic
   oncemq group delete billing --topic payments
   # in a script that may run again
   oncemq group delete billing --if-exists`,
@@ -193,7 +192,7 @@ With --topic the group stays, and only its offsets in those topics are deleted.
 	brokers := brokersFlag(cmd)
 	yesFlag(cmd, &o.Yes)
 	groupTopicFlag(cmd, &topics, "delete only offsets in `TOPIC[:PARTITION,...]`; may be repeated")
-	flags.BoolVar(&o.IfExists, "if-exists", false, "a group that does not exist is no error")
+	flags.BoolVar(&o.IfExists, "if-exists", false, "succeed if a group does not exist")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args

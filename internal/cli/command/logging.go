@@ -8,27 +8,27 @@ import (
 	"strings"
 )
 
-// logOptions are the flags that say how the log is written.
+// logOptions holds the logging flags.
 type logOptions struct{ format, level string }
 
 var logFormats, logLevels = []string{"text", "json"}, []string{"debug", "info", "warn", "error"}
 
-// check finds mistakes. place is where the value of a flag was told.
+// validate checks the flags. source names where a flag's value was set.
 func (o logOptions) validate(source func(flag string) string) error {
 	for _, f := range []struct {
 		flag, value string
 		allowed     []string
 	}{{"log-format", o.format, logFormats}, {"log-level", o.level, logLevels}} {
 		if !slices.Contains(f.allowed, f.value) {
-			return fmt.Errorf("%s: one of %s is wanted, %q came", source(f.flag), strings.Join(f.allowed, ", "), f.value)
+			return fmt.Errorf("%s: must be one of %s, got %q", source(f.flag), strings.Join(f.allowed, ", "), f.value)
 		}
 	}
 	return nil
 }
 
-// logger writes to out, as the options say. The zero value stands for the defaults.
+// logger returns a logger that writes to out. Empty options select the defaults.
 func (o logOptions) logger(out io.Writer) *slog.Logger {
-	var level slog.Level // info
+	var level slog.Level // defaults to info
 	_ = level.UnmarshalText([]byte(o.level))
 	options := &slog.HandlerOptions{Level: level}
 	if o.format == "json" {

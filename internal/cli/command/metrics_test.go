@@ -20,7 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// get asks the console of a broker.
+// get sends an HTTP GET request and returns the response.
 func get(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	response, err := http.Get(url)
@@ -35,8 +35,8 @@ func get(t *testing.T, url string) (status int, body string) {
 	return response.StatusCode, string(content)
 }
 
-// TestMetrics: a broker that has stored, recognised and refused something tells so, and docs/metrics.md has each of its metrics
-// word for word, and no other.
+// After a stored, a duplicate and a rejected batch, the metrics show each of them. docs/metrics.md
+// lists exactly the exported metrics, verbatim.
 func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
 	httpAddr, err := brokerproc.FreeAddr()
 	if err != nil {
@@ -76,7 +76,7 @@ func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
 			`kafka_consumergroup_members{consumergroup="g"} 0`,
 		} {
 			if !strings.Contains(text, "\n"+want+"\n") {
-				t.Errorf("/metrics does not have %s", want)
+				t.Errorf("/metrics lacks %s", want)
 			}
 		}
 		if t.Failed() {
@@ -84,12 +84,12 @@ func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
 		}
 		checkMetricsDoc(t, text)
 		if status, body := get(t, "http://"+httpAddr+"/debug/pprof/goroutine?debug=1"); status != http.StatusOK || !strings.Contains(body, "goroutine profile") {
-			t.Errorf("profiles: %d, %s", status, body)
+			t.Errorf("pprof: status = %d, body = %s", status, body)
 		}
 	}, "offsets.topic.num.partitions=1")
 }
 
-// A coordinator tells the lag where it has a replica, be it a follower, and nowhere else.
+// A coordinator reports lag only for partitions of which it has a replica, leader or follower.
 func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -122,7 +122,8 @@ func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 	}
 }
 
-// produceEachWay stores a batch in the second of the three partitions of a topic t, sends it again, leaves one out, and reads it.
+// produceStoredDuplicateAndGap creates topic "t" with three partitions. It sends partition 1 a
+// batch, a retry and a batch after a sequence gap, then fetches the log.
 func produceStoredDuplicateAndGap(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	topic, err := c.CreateTopic("t", 3)
@@ -130,7 +131,7 @@ func produceStoredDuplicateAndGap(t *testing.T, c *rawclient.Client) {
 		t.Fatal(err)
 	}
 	if _, err := c.CreateTopic("t", 3); err == nil {
-		t.Fatal("a topic is made twice")
+		t.Fatal("creating the topic twice succeeded")
 	}
 	id, epoch, err := c.InitProducerID()
 	if err != nil {
@@ -147,7 +148,7 @@ func produceStoredDuplicateAndGap(t *testing.T, c *rawclient.Client) {
 	}
 }
 
-// commitOffset commits the offset 2 for a group g.
+// commitOffset commits offset 2 of t/1 for group "g".
 func commitOffset(t *testing.T, c *rawclient.Client) {
 	t.Helper()
 	find := kmsg.NewPtrFindCoordinatorRequest()
@@ -158,19 +159,19 @@ func commitOffset(t *testing.T, c *rawclient.Client) {
 	commit := kmsg.NewPtrOffsetCommitRequest()
 	commit.Version, commit.Group, commit.Generation = 7, "g", -1
 	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 2}}}}
-	for code := int16(14); code == 14; { // the groups are being loaded
+	for code := int16(14); code == 14; { // COORDINATOR_LOAD_IN_PROGRESS
 		a, err := rawclient.Roundtrip[*kmsg.OffsetCommitResponse](c, commit)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if code = a.Topics[0].Partitions[0].ErrorCode; code != 0 && code != 14 {
-			t.Fatalf("commit: code %d", code)
+			t.Fatalf("commit: code = %d, want 0", code)
 		}
 	}
 }
 
-// checkMetricsDocument holds docs/metrics.md against what a broker says. The metrics of the Go client are described there as
-// a whole.
+// checkMetricsDoc compares docs/metrics.md with a scrape. It skips the go_ and process_ metrics,
+// which the page only summarizes.
 func checkMetricsDoc(t *testing.T, text string) {
 	t.Helper()
 	kinds, labels := map[string]string{}, map[string][]string{}
@@ -195,9 +196,9 @@ func checkMetricsDoc(t *testing.T, text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(document), "| metric | type | labels | meaning |\n|---|---|---|---|\n")
+	_, table, _ := strings.Cut(string(document), "| Metric | Type | Labels | Description |\n|---|---|---|---|\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	if strings.TrimSpace(table) != strings.TrimSpace(want.String()) {
-		t.Errorf("docs/metrics.md has\n%s\nthe broker has\n%s", table, want.String())
+		t.Errorf("docs/metrics.md has\n%s\nwant\n%s", table, want.String())
 	}
 }

@@ -10,44 +10,45 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// foundersMax bounds the founders: all of them keep the cluster's metadata, and each change of it goes to all.
+// foundersMax limits the founding voters, because every metadata change is replicated to all of
+// them.
 const foundersMax = 7
 
-// peerOptions are the flags that make a node one of several. None of them is set of a node that is a cluster of its own.
+// peerOptions holds the cluster flags. All are empty for a single-node cluster.
 type peerOptions struct {
 	listen, advertise string
 	founders          []string
 }
 
-// check finds mistakes that can be seen from here, and returns the options with advertise set: the entry of this node among
-// the founders. place is where the value of a flag was told.
+// validate checks the flags without contacting other nodes. It returns the options with advertise
+// set to this node's entry in founders. source names where a flag's value was set.
 func (o peerOptions) validate(source func(flag string) string) (peerOptions, error) {
 	switch {
-	case o.listen == "" && o.advertise == "" && o.founders == nil: // an empty list is a mistake
+	case o.listen == "" && o.advertise == "" && o.founders == nil: // an empty list is an error
 		return o, nil
 	case o.listen == "":
-		return o, fmt.Errorf("%s: say where the other nodes can connect, as HOST:PORT", source("peer-listen"))
+		return o, fmt.Errorf("%s: HOST:PORT is required for a node of a cluster", source("peer-listen"))
 	case len(o.founders) == 0:
-		return o, fmt.Errorf("%s: name the nodes that found the cluster, this one among them, as HOST:PORT,HOST:PORT,HOST:PORT", source("founders"))
+		return o, fmt.Errorf("%s: a list of the founding voters, including this node, is required: HOST:PORT,HOST:PORT,HOST:PORT", source("founders"))
 	}
 	if _, port, err := broker.SplitAddress(o.listen); err != nil {
 		return o, fmt.Errorf("%s: %w", source("peer-listen"), err)
 	} else if port == 0 {
-		return o, fmt.Errorf("%s: %q has port 0, and the other nodes could not know which one it is", source("peer-listen"), o.listen)
+		return o, fmt.Errorf("%s: %q has port 0, but the other nodes need a fixed port", source("peer-listen"), o.listen)
 	}
 	o.founders = slices.Clone(o.founders)
-	for i, founder := range o.founders { // "a:1, b:1" is a list that people write
+	for i, founder := range o.founders { // accept "a:1, b:1"
 		o.founders[i] = strings.TrimSpace(founder)
 	}
 	if len(o.founders) > foundersMax {
-		return o, fmt.Errorf("%s: %d nodes, at most %d can found a cluster", source("founders"), len(o.founders), foundersMax)
+		return o, fmt.Errorf("%s: %d nodes, at most %d are allowed", source("founders"), len(o.founders), foundersMax)
 	}
 	for i, founder := range o.founders {
 		if err := validatePeerAddress(founder); err != nil {
 			return o, fmt.Errorf("%s: %w", source("founders"), err)
 		}
 		if slices.Contains(o.founders[:i], founder) {
-			return o, fmt.Errorf("%s: %s is named twice", source("founders"), founder)
+			return o, fmt.Errorf("%s: %s is given more than once", source("founders"), founder)
 		}
 	}
 	flag := "peer-advertise"
@@ -55,13 +56,13 @@ func (o peerOptions) validate(source func(flag string) string) (peerOptions, err
 		flag, o.advertise = "peer-listen", o.listen
 	}
 	if !slices.Contains(o.founders, o.advertise) {
-		return o, fmt.Errorf("%s: %s, which %s says is this node, is not among %s (--peer-advertise says which one it is)",
+		return o, fmt.Errorf("%s: this node's address %s (from %s) is not among %s; set --peer-advertise to its entry",
 			source("founders"), o.advertise, source(flag), strings.Join(o.founders, ","))
 	}
 	return o, nil
 }
 
-// checkPeer says why other nodes could not connect to an address.
+// validatePeerAddress returns an error if other nodes could not dial address.
 func validatePeerAddress(address string) error {
 	host, port, err := broker.SplitAddress(address)
 	switch {
@@ -74,7 +75,7 @@ func validatePeerAddress(address string) error {
 		return fmt.Errorf("%q: %w", address, err)
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		return fmt.Errorf("%q is no address that others can connect to", address)
+		return fmt.Errorf("%q is a wildcard address, which other nodes cannot dial", address)
 	}
 	return nil
 }

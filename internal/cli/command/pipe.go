@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 )
 
-// unknownUnread is the number of unread bytes of a cli.PipeState that cannot tell.
+// unknownUnread is what a cli.PipeState returns if the number of unread bytes is unknown.
 const unknownUnread = math.MaxInt64
 
 // watchPipe returns the state of the pipe that f writes to, or nil if f is not a pipe.

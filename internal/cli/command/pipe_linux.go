@@ -4,7 +4,8 @@ import "golang.org/x/sys/unix"
 
 // pipeState implements cli.PipeState. Linux keeps the unread bytes after the reader has closed.
 func pipeState(fd int) (unread int64, closed bool) {
-	closed = readerClosed(fd)                       // first, so that the count of a closed pipe is final
+	// first, so that the count of a closed pipe is final
+	closed = readerClosed(fd)
 	n, err := unix.IoctlGetUint32(fd, unix.TIOCINQ) // FIONREAD
 	if err != nil {
 		return unknownUnread, closed

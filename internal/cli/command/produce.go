@@ -14,49 +14,49 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-const produceHelp = `Send lines as records to a topic: each line of stdin, or of a file, is the value of a record.
-A line ends at a line feed, or at what -D says; all other bytes are sent as they are, and an
-empty line is a record with an empty value. With -D '' all of the input is one record. The topic
-must exist.
+const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic. A line ends at a newline
+or at the -D delimiter. All other bytes are sent unchanged, and an empty line is an empty value.
+With -D '' the whole input is one record.
 
-The command ends with 0 when every record is acknowledged: stored, and flushed to disk. A
-line that cannot be sent ends the reading; what came before it is still delivered. Ctrl-C
-ends the reading as well, waits for the answers that are out, and says what was not
-delivered; a second Ctrl-C does not wait.
+The exit code is 0 once every record is acknowledged, which means stored and fsynced. An invalid
+line stops the reading; earlier lines are still delivered. Ctrl-C also stops the reading, waits for
+the records in flight and reports any that were not delivered. A second Ctrl-C aborts the wait.
 
-What idempotence gives here, and what not
-  This command is an idempotent producer unless it is told otherwise. When an answer is lost,
-  because a connection breaks or the broker is killed and started again, the client sends the
-  records again under the same sequence numbers, and the broker stores them once and in
-  order. That covers whatever happens while the command runs.
-  It does not cover two runs of the command. Each run is another producer with another id,
-  and the broker does not compare contents. When a run ended with an error, look with
-  "oncemq consume" at what is stored before you send the same lines again.
+Idempotence
+  This command is an idempotent producer by default. If a response is lost, because a connection
+  breaks or the broker is killed and restarted, the client resends the records with the same
+  sequence numbers, and the broker stores them once and in order.
+
+  That covers one run only. Each run has a new producer ID, and the broker does not compare
+  contents. After a failed run, check with "oncemq consume" what was stored before you resend.
 
 Keys and partitions
-  With -K each line is KEY SEPARATOR VALUE, divided at the first separator; a line without
-  one is an error. Records with the same key go to the same partition, the one where
-  Kafka's own client puts them, and stay in order. Records without a key go to one partition
-  after the other, many at a time. -p sends everything to one partition. -k gives all records
-  the same key. With -Z an empty key or value is null: a key without a value is a tombstone,
-  which says that the key is gone.
+  -K   Split each line into key and value at the first separator. A line without one is an error.
+  -k   Use the same key for all records.
+  -p   Send all records to one partition.
+  -Z   Send an empty key or value as null. A key with a null value is a tombstone, which marks the
+       key as deleted.
+
+  Records with the same key go to the same partition, the one that the Java client would choose,
+  and stay in order. Records without a key fill batches for one partition at a time.
 
 JSON
-  With --json each line is an object: payload, and if wanted key, headers and ts, as
-  "oncemq consume --json" and kcat -J print them. Key, payload, headers and time of the records
-  become those of the originals; topic and offset are ignored, and so is partition unless
+  With --json each line is an object with payload and optional key, headers and ts, as printed by
+  "oncemq consume --json" and kcat -J. Topic and offset are ignored, and so is partition unless
   --keep-partitions is given.
+
     {"key": "invoice-1", "payload": "40.00", "headers": ["source", "till 3"], "ts": 1769817600000}
-  A payload of null is a tombstone, bytes that are not UTF-8 are {"base64": "..."}, and without
-  ts the time is now. -v then prints objects too: topic, partition, offset.
-  Retention counts from ts: the command warns about records that are already older than the
-  topic's retention.ms. batch.size defaults to the topic's max.message.bytes here.
+
+  A null payload is a tombstone, invalid UTF-8 is {"base64": "..."}, and ts defaults to now. -v
+  prints objects too: topic, partition, offset. Retention counts from ts, so the command warns
+  about records that are already older than the topic's retention.ms. batch.size defaults to the
+  topic's max.message.bytes.
 
 Properties
-  --property NAME=VALUE takes the producer properties of Kafka, with Kafka's rules: acks=1,
-  acks=0 or retries=0 turn idempotence off, with a warning; with enable.idempotence=true they
-  are errors. A property that is not known, or that this client cannot honour, is an error.
-  The defaults, which are Kafka's except for client.id and two of the sizes:
+  --property NAME=VALUE takes Kafka's producer properties, with Kafka's rules: acks=1, acks=0 or
+  retries=0 turn idempotence off with a warning, and are errors with enable.idempotence=true. An
+  unknown or unsupported property is an error. The defaults are Kafka's, except for client.id,
+  batch.size and max.request.size:
 
 `
 
@@ -68,7 +68,7 @@ func produceCommand() *cobra.Command {
 		Use:   "produce TOPIC",
 		Short: "Send lines as records to a topic",
 		Long:  produceHelp + cli.ProducerPropertiesHelp() + "\n" + clientHelp,
-		Example: `  # lines of a key and a value; -v prints where each record went
+		Example: `  # keys and values; -v prints each record's partition and offset
   printf 'invoice-1:40.00\ninvoice-2:12.50\n' | oncemq produce payments -K : -v
   # a tombstone
   echo 'invoice-1:' | oncemq produce payments -K : -Z
@@ -77,18 +77,18 @@ func produceCommand() *cobra.Command {
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
-	topicOf := topicFlags(cmd, "send everything to partition `N`")
+	topicOf := topicFlags(cmd, "send all records to partition `N`")
 	flags.StringVarP(&file, "file", "f", "-", "read lines from `FILE` (-: stdin)")
-	flags.StringVarP(&separator, "key-separator", "K", "", "a line is key, `SEPARATOR`, value; \\t and the like are understood")
-	flags.StringVarP(&key, "key", "k", "", "the `KEY` of all records")
-	delimiterFlag(cmd, &delimiter, "`DELIMITER` between two records")
+	flags.StringVarP(&separator, "key-separator", "K", "", "split each line into key and value at `SEPARATOR`; accepts escapes such as \\t")
+	flags.StringVarP(&key, "key", "k", "", "`KEY` for all records")
+	delimiterFlag(cmd, &delimiter, "`DELIMITER` between records")
 	flags.BoolVarP(&o.Input.EmptyIsNull, "null", "Z", false, "send an empty key or value as null")
-	flags.StringArrayVarP(&headers, "header", "H", nil, "a header for all records, `NAME=VALUE`; may be repeated")
-	flags.StringVarP(&codec, "compression", "z", "", "compress with `CODEC`: gzip, snappy, lz4 or zstd; as -X compression.type=CODEC")
-	flags.StringArrayVarP(&properties, "property", "X", nil, "a producer property of Kafka, `NAME=VALUE`; may be repeated")
-	flags.BoolVarP(&o.Verbose, "verbose", "v", false, "print where each record went, when it is acknowledged: TOPIC/PARTITION @ OFFSET")
-	jsonFlag(cmd, &o.Input.JSON, "read objects as consume --json prints them")
-	flags.BoolVar(&o.Input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition that its object names")
+	flags.StringArrayVarP(&headers, "header", "H", nil, "header for all records, `NAME=VALUE`; may be repeated")
+	flags.StringVarP(&codec, "compression", "z", "", "compress with `CODEC`: gzip, snappy, lz4 or zstd; same as -X compression.type=CODEC")
+	flags.StringArrayVarP(&properties, "property", "X", nil, "Kafka producer property, `NAME=VALUE`; may be repeated")
+	flags.BoolVarP(&o.Verbose, "verbose", "v", false, "print TOPIC/PARTITION @ OFFSET for each acknowledged record")
+	jsonFlag(cmd, &o.Input.JSON, "read JSON objects in the format of consume --json")
+	flags.BoolVar(&o.Input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition in its object")
 	_ = cmd.RegisterFlagCompletionFunc("property", completeProperty)
 	completeWord(cmd, "compression", "none", "gzip", "snappy", "lz4", "zstd")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -147,8 +147,8 @@ func produce(cmd *cobra.Command, file string, o cli.ProduceOptions) error {
 		env.In, env.InTerminal = f, isTerminal(f)
 		env.InBytes, _ = fileSize(f)
 	}
-	// When nobody reads what -v prints any more, the records that are on their way must still be delivered: the write
-	// then fails, instead of the signal ending the process.
+	// If the reader of -v's output exits, the records in flight must still be delivered. Let the
+	// write fail instead of dying of SIGPIPE.
 	signal.Ignore(syscall.SIGPIPE)
 	abort, cancel := secondSignal(cmd.Context())
 	defer cancel()

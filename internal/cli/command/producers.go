@@ -10,17 +10,16 @@ func producersCommand() *cobra.Command {
 	var o cli.ProducersOptions
 	cmd := &cobra.Command{
 		Use:   "producers TOPIC",
-		Short: "Show what a topic remembers of its producers",
-		Long: `Show what the partitions of a topic remember of each idempotent producer, and decide by
-  PRODUCER ID, EPOCH   who it is; each run of a client has an id of its own
-  NEXT                 the sequence number that its next batch must begin with: after a gap it gets
-                       OUT_OF_ORDER_SEQUENCE_NUMBER (45)
-  IDLE                 how long it has sent nothing; after producer.id.expiration.ms it is forgotten
-  BATCHES              the last five, with the sequence numbers of their records and where they are
-                       stored: when one of them is sent again it gets that answer again, and is not
-                       stored again
+		Short: "Show the idempotent producer state of a topic",
+		Long: `Show the idempotent producer state of each partition of a topic.
 
-Another broker than OnceMQ does not tell the batches.
+  PRODUCER ID, EPOCH  Producer identity. Each client instance has its own ID.
+  NEXT                Next expected sequence number. A gap is rejected with
+                      OUT_OF_ORDER_SEQUENCE_NUMBER (45).
+  IDLE                Time since the last batch. The state expires after
+                      producer.id.expiration.ms.
+  BATCHES             Sequences and offsets of the last five batches, used to
+                      deduplicate retries. OnceMQ brokers only.
 
 ` + clientHelp,
 		Example: `  oncemq producers payments
@@ -28,7 +27,7 @@ Another broker than OnceMQ does not tell the batches.
 		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
-	topicOf := topicFlags(cmd, "of partition `N` (default: all)")
+	topicOf := topicFlags(cmd, "show only partition `N` (default: all)")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Brokers, o.Topic, o.Partition, err = topicOf(args); err != nil {

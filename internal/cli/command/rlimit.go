@@ -8,17 +8,18 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 )
 
-// filesPerPartition is what a partition has open at least: its active segment and the index of that.
+// filesPerPartition is the minimum number of files a partition keeps open: its active segment and
+// that segment's index.
 const filesPerPartition = 2
 
-// divideFiles makes the shares, so that neither a crowd of connections nor of topics can use up what the other needs:
-// without a free descriptor a new partition or segment ends the process. A quarter is for connections, five eighths for the
-// data directory (four of them for what partitions have open at least), and the rest for everything else.
+// fileShares divides RLIMIT_NOFILE so that neither connections nor partitions can starve the other:
+// failing to open a new partition or segment is fatal. Connections get 2/8 and the data directory
+// 5/8, of which 4/8 cover active segments. The rest is for everything else.
 func fileShares() (broker.FileShares, error) {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
-		return broker.FileShares{}, fmt.Errorf("ask how many files may be open: %w", err)
+		return broker.FileShares{}, fmt.Errorf("get open file limit: %w", err)
 	}
-	files := int(min(limit.Cur, 1<<30)) // the runtime has raised it as far as it may
+	files := int(min(limit.Cur, 1<<30)) // the Go runtime has already raised the soft limit
 	return broker.FileShares{Connections: files / 4, Data: files / 8 * 5, Partitions: files / 2 / filesPerPartition}, nil
 }

@@ -22,14 +22,15 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
-// Exit codes. They are part of the interface: scripts and service managers decide by them whether a restart can help.
+// Exit codes. They are a stable interface: scripts and service managers use them to decide whether
+// a restart can help.
 const (
 	exitFailure = 1
 	exitUsage   = 2
 	exitInUse   = 3
 	exitNewer   = 4
 	exitCorrupt = 5
-	// exitInterrupted is what a shell reports of a process that Ctrl-C ended.
+	// exitInterrupted is what a shell reports for a process that was killed by Ctrl-C.
 	exitInterrupted = 130
 )
 
@@ -38,8 +39,9 @@ const (
 func Main(args []string) int {
 	signaled, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancelCause(context.Background())
-	// A second signal ends the process at once. Its default action is back before the command hears of the first: else the command
-	// says that it stops, somebody sends the second one, and that is still caught, and dropped.
+	// A second signal kills the process. Restore the default action before the command sees the
+	// first signal: otherwise a second one, sent after the command logs that it is stopping, could
+	// still be caught and dropped.
 	context.AfterFunc(signaled, func() {
 		restore()
 		cancel(context.Cause(signaled))
@@ -60,14 +62,14 @@ func run(ctx context.Context, args []string) int {
 func rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "oncemq",
-		Short: "A Kafka-compatible broker that writes a retry once and loses nothing it acknowledged",
-		Long: `OnceMQ is a Kafka-compatible broker in which a retry is never written twice and an
-acknowledged record is never lost. Any Kafka client can use it.
+		Short: "A Kafka-compatible message broker that deduplicates retries",
+		Long: `OnceMQ is a Kafka-compatible message broker. It deduplicates the retries of idempotent producers,
+fsyncs before it acknowledges, and replicates with Raft.
 
-  oncemq serve                   starts a broker on 127.0.0.1:9092, with its data in ./oncemq-data
-  oncemq topic create payments   creates a topic
-  oncemq produce payments        sends lines as records
-  oncemq consume payments        prints them`,
+  oncemq serve                   start a broker on 127.0.0.1:9092, with its data in ./oncemq-data
+  oncemq topic create payments   create a topic
+  oncemq produce payments        send lines from stdin as records
+  oncemq consume payments        print the records`,
 		Version:       versionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -82,7 +84,7 @@ acknowledged record is never lost. Any Kafka client can use it.
 	return root
 }
 
-// subcommand refuses what is no command of cmd, which does nothing by itself.
+// rejectUnknownCommand rejects any argument to a command that only groups subcommands.
 func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -94,21 +96,21 @@ func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q%s (`%s --help` lists them)", args[0], settings.Suggest(args[0], names), cmd.CommandPath())
 }
 
-// noArguments refuses whatever is no flag.
+// noArguments rejects positional arguments.
 func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%q is one word too many: %s takes flags only (--help tells more)", args[0], cmd.CommandPath())
+	return fmt.Errorf("unexpected argument %q: %s takes only flags (see --help)", args[0], cmd.CommandPath())
 }
 
-// flagFault takes the Go out of what is said of a wrong flag.
+// flagError removes the strconv details from a flag parsing error and points to the help.
 func flagError(cmd *cobra.Command, err error) error {
 	text, _, _ := strings.Cut(err.Error(), ": strconv.")
-	return fmt.Errorf("%s (`%s --help` tells more)", text, cmd.CommandPath())
+	return fmt.Errorf("%s (see `%s --help`)", text, cmd.CommandPath())
 }
 
-// failure marks an error that comes from doing what was asked, as opposed to a mistake in asking.
+// failure marks a runtime error. Any unmarked error is a usage error.
 type failure struct{ error }
 
 func (f failure) Unwrap() error { return f.error }

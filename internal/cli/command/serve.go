@@ -26,55 +26,55 @@ type serveOptions struct {
 	peers                               peerOptions
 	log                                 logOptions
 	pprof                               bool
-	settings                            map[string]string // by name, checked
+	settings                            map[string]string // validated broker settings, by name
 }
 
-const serveHelp = `Run a broker. Kafka clients reach it on --listen; GET /livez and GET /readyz on --http say
-whether it lives and whether it is ready, GET /metrics has figures for Prometheus. SIGTERM or
-Ctrl-C stops it: what it leads is handed over to other nodes, requests in flight are answered,
-everything is on disk, and the exit code is 0.
+const serveHelp = `Run a broker. It serves Kafka clients on --listen, and /livez, /readyz and Prometheus /metrics on
+--http. On SIGTERM or Ctrl-C it transfers its leaderships to other nodes, completes the requests in
+flight and exits with code 0, with all data on disk.
 
-Without --founders the broker is a cluster of its own.
+The first start creates a cluster and logs its ID. Pass that ID as --cluster-id from then on, so
+that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
 
-The first start creates a cluster and logs its id. Pass that id as --cluster-id from then on,
-so that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
-
-Several nodes
-  Three nodes keep each record on three disks and go on when one of them is away; five go on
-  without two. Start each with the same list of founders, in the same order:
+Clusters
+  Without --founders the broker is a single-node cluster. Three nodes store each record three times
+  and tolerate one failure; five nodes tolerate two. Start every node with the same founding
+  voters, in the same order:
 
     host a:  oncemq serve --listen a:9092 --peer-listen a:9192 --founders a:9192,b:9192,c:9192
     host b:  oncemq serve --listen b:9092 --peer-listen b:9192 --founders a:9192,b:9192,c:9192
     host c:  oncemq serve --listen c:9092 --peer-listen c:9192 --founders a:9192,b:9192,c:9192
 
-  The first time they wait for each other, and when all are there they are one cluster, once
-  and for ever. Later a node starts with the same flags and data directory and is itself again;
-  one whose directory was emptied is refused. A node is the founder that --peer-listen names;
-  where it listens on another address than the others use, --peer-advertise says which one it
-  is. There is no TLS and no authentication between nodes: keep --peer-listen inside a trusted
-  network.
+  The first start waits for all of them and bootstraps the cluster, which happens only once. After
+  that, restart a node with the same flags and data directory; a node whose directory was emptied
+  is rejected. --peer-listen identifies the node in --founders. If it listens on another address
+  than its peers dial, set --peer-advertise to its entry. Peer connections have no TLS or
+  authentication, so keep --peer-listen on a trusted network.
 
-Exit codes: 1 failure, 2 usage, or founders or a cluster id that are not those of the data directory,
-3 data directory, or a copy of it, in use by another process, 4 data directory of a newer format,
-5 data directory corrupt in a place that all partitions need, or emptied; with --cluster-id
-also missing or empty.
+Exit codes
+  1  failure
+  2  usage error, or --founders or --cluster-id does not match the data directory
+  3  another process is using the data directory or a copy of it
+  4  the data directory has a newer format
+  5  the data directory has node-wide corruption or was emptied; with --cluster-id, also if it is
+     missing or empty
 
 Configuration
-  What a flag does not say, an environment variable can: ONCEMQ_ and the flag in capitals, such
-  as ONCEMQ_PEER_LISTEN; and then a TOML file, named by --config or ONCEMQ_CONFIG:
+  A flag can also be set by an environment variable (ONCEMQ_ and the flag in upper case, such as
+  ONCEMQ_PEER_LISTEN), or in a TOML file named by --config or ONCEMQ_CONFIG:
 
     listen = "0.0.0.0:9092"
     founders = ["a:9192", "b:9192", "c:9192"]
     [broker]
     log.retention.hours = 720
 
-  A flag counts before a variable, that before the file, and that before the default. What is
-  not known is an error in all three places. --check-config shows what results, and from where.
+  Precedence is flag, environment, file, default. An unknown key is an error in every source.
+  --check-config prints the result and the source of each value.
 
 Settings
-  --set NAME=VALUE takes the broker settings of Kafka that there are, and a few of our own; so do
-  variables such as ONCEMQ_BROKER_LOG_RETENTION_HOURS, and [broker] in the file. A setting that is
-  not known, or not within its bounds, is an error. The defaults:
+  Set Kafka's broker settings, and a few specific to OnceMQ, with --set NAME=VALUE, with variables
+  such as ONCEMQ_BROKER_LOG_RETENTION_HOURS, or under [broker] in the file. An unknown setting or
+  a value out of range is an error. The defaults:
 
 `
 
@@ -101,7 +101,7 @@ func serveCommand() *cobra.Command {
 			case check && asJSON:
 				return failed(cli.PrintJSON(cmd.OutOrStdout(), cfg.Values()...))
 			case asJSON:
-				return errors.New("--json goes with --check-config; for a log in JSON there is --log-format json")
+				return errors.New("--json requires --check-config; for JSON logs, use --log-format json")
 			case check:
 				_, err := fmt.Fprint(cmd.OutOrStdout(), cfg)
 				return failed(err)
@@ -110,21 +110,21 @@ func serveCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; made when it does not exist")
+	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
 	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a missing, empty or foreign data directory is then an error")
-	flags.StringVar(&o.listen, "listen", "127.0.0.1:9092", "address for Kafka clients to connect to")
-	flags.StringVar(&o.advertise, "advertise", "", "address that clients are told to connect to (default: --listen, with this machine's name in place of a wildcard)")
-	flags.StringVar(&o.http, "http", "127.0.0.1:9644", "address for /livez, /readyz and /metrics")
-	flags.BoolVar(&o.pprof, "pprof", false, "serve profiles of the process on --http, under /debug/pprof/")
-	flags.StringVar(&o.peers.listen, "peer-listen", "", "address for the other nodes of the cluster to connect to")
-	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "this node's entry among the founders (default: --peer-listen)")
-	flags.StringSliceVar(&o.peers.founders, "founders", nil, "the nodes that found the cluster, this one among them, `HOST:PORT[,...]`; the same on all")
-	flags.StringVar(&o.rack, "rack", "", "`NAME` of the place where this node stands; the replicas of a partition are spread over the places")
-	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on standard error: text or json")
-	flags.StringVar(&o.log.level, "log-level", "info", "lowest `LEVEL` that is logged: debug, info, warn or error")
-	flags.StringArray(config.SetFlag, nil, "a broker setting, `NAME=VALUE`; may be repeated")
-	flags.String(config.FileFlag, "", "TOML `FILE` with what neither a flag nor an environment variable says")
-	flags.BoolVar(&check, config.CheckFlag, false, "print the whole configuration and where each value comes from, and start nothing")
+	flags.StringVar(&o.listen, "listen", "127.0.0.1:9092", "address to listen on for Kafka clients")
+	flags.StringVar(&o.advertise, "advertise", "", "address that clients are given to connect to (default: --listen, with the hostname in place of a wildcard)")
+	flags.StringVar(&o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics")
+	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
+	flags.StringVar(&o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster")
+	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "this node's entry in --founders (default: --peer-listen)")
+	flags.StringSliceVar(&o.peers.founders, "founders", nil, "peer addresses of the founding voters, including this node, `HOST:PORT[,...]`; the same on all nodes")
+	flags.StringVar(&o.rack, "rack", "", "`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
+	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")
+	flags.StringVar(&o.log.level, "log-level", "info", "minimum log `LEVEL`: debug, info, warn or error")
+	flags.StringArray(config.SetFlag, nil, "broker setting, `NAME=VALUE`; may be repeated")
+	flags.String(config.FileFlag, "", "TOML configuration `FILE`; flags and environment variables override it")
+	flags.BoolVar(&check, config.CheckFlag, false, "print the configuration with the source of each value, and exit")
 	jsonFlag(cmd, &asJSON, "with --check-config: "+jsonUsage)
 	completeSetting(cmd, config.SetFlag, settings.Brokers(), "=")
 	completeWord(cmd, "log-format", "text", "json")
@@ -132,7 +132,7 @@ func serveCommand() *cobra.Command {
 	return cmd
 }
 
-// configurationBytesMax bounds the file of --config.
+// configFileBytesMax limits the size of the --config file.
 const configFileBytesMax = 1 << 20
 
 func readConfigFile(name string) ([]byte, error) {
@@ -143,12 +143,13 @@ func readConfigFile(name string) ([]byte, error) {
 	defer file.Close()
 	content, err := io.ReadAll(io.LimitReader(file, configFileBytesMax+1))
 	if err == nil && len(content) > configFileBytesMax {
-		err = fmt.Errorf("%s has more than %d bytes", name, configFileBytesMax)
+		err = fmt.Errorf("%s is larger than %d bytes", name, configFileBytesMax)
 	}
 	return content, err
 }
 
-// take finds mistakes in what was told, before anything is touched, and takes over what the flags do not hold.
+// applyConfig validates the merged configuration before anything is touched, and stores its broker
+// settings in o.
 func (o *serveOptions) applyConfig(told *config.Config) (err error) {
 	if err := o.validate(told.Source); err != nil {
 		return err
@@ -163,7 +164,8 @@ func (o *serveOptions) applyConfig(told *config.Config) (err error) {
 	return err
 }
 
-// check finds mistakes in the flags. place is where the value of a flag was told.
+// validate checks the addresses, rack, cluster ID and data directory. source names where a flag's
+// value was set.
 func (o *serveOptions) validate(source func(flag string) string) error {
 	for _, f := range []struct{ flag, address string }{
 		{"listen", o.listen}, {"http", o.http}, {"advertise", o.advertise},
@@ -188,7 +190,7 @@ func (o *serveOptions) validate(source func(flag string) string) error {
 		}
 	}
 	if o.data == "" {
-		return fmt.Errorf("%s: no directory", source("data"))
+		return fmt.Errorf("%s: a directory is required", source("data"))
 	}
 	return nil
 }
@@ -210,7 +212,7 @@ func serve(ctx context.Context, o serveOptions) error {
 		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: exitOnFatal(logger),
 	})
 	if errors.Is(err, context.Canceled) {
-		logger.Info("stopped before it was ready", "reason", err)
+		logger.Info("stopped during startup", "reason", err)
 		return nil
 	}
 	if err != nil {
@@ -239,24 +241,24 @@ func nameListenFlag(err error) error {
 	return fmt.Errorf("--%s: %w", flag, listenErr.Err)
 }
 
-// warnOfConnections says when fewer connections are possible than somebody has asked for.
+// warnIfConnectionsCapped warns if the open file limit lowers a non-default max.connections.
 func warnIfConnectionsCapped(configured, limit int, logger *slog.Logger) {
 	if limit < configured && configured != settings.Defaults().Connections {
-		logger.Warn("max.connections is lowered: the process may open too few files (ulimit -n)", "max.connections", limit)
+		logger.Warn("max.connections capped by the open file limit (ulimit -n)", "max.connections", limit)
 	}
 }
 
-// dieOf returns what ends the process when a write or sync has failed. What is on disk is unknown then, and only reading
-// it back at the next start can tell; anything that this process did or said from here on could be wrong. So it could when
-// another process runs as this node.
+// exitOnFatal returns a broker.Config.OnFatal that exits the process. After a failed write or fsync
+// the disk state is unknown until the next start reads it back, so any further response could be
+// wrong. The same holds if another process runs as this node.
 func exitOnFatal(logger *slog.Logger) func(error) {
 	return func(err error) {
 		if errors.Is(err, node.ErrSuperseded) {
-			logger.Error("the process ends, since another one runs as this node: start only one of them, with the data directory that is not the copy",
+			logger.Error("another process is running as this node; exiting: run only the one with the original data directory",
 				"error", err)
 			os.Exit(exitInUse)
 		}
-		logger.Error("storage failed; the process ends so that nothing is answered that may not be on disk", "error", err)
+		logger.Error("storage failure; exiting to avoid acknowledging data that may not be on disk", "error", err)
 		os.Exit(exitFailure)
 	}
 }

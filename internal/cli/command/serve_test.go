@@ -16,13 +16,13 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// A signal that comes before the broker is ready ends it with 0 as well: a service manager that changes its mind sees
-// no failure. A failure stays one.
+// A signal during startup exits with 0, so a service manager that cancels a start sees no failure.
+// A startup error is still reported.
 func TestStopBeforeReadySucceeds(t *testing.T) {
 	o := serveOptions{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	for range 2 { // the cluster is founded, or it is there already
+	for range 2 { // a new cluster, then an existing one
 		if err := serve(ctx, o); err != nil {
 			t.Error(err)
 		}
@@ -31,11 +31,11 @@ func TestStopBeforeReadySucceeds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := serve(ctx, o); err == nil {
-		t.Error("a lost group is not reported")
+		t.Error("serve succeeded although the metadata group is missing")
 	}
 }
 
-// What clients could never be told is a mistake in the flags, found before anything is made.
+// An address that cannot be advertised is rejected before anything is created.
 func TestAdvertisedAddressIsValidated(t *testing.T) {
 	for address, ok := range map[string]bool{
 		"broker1.example.com:9092": true, "[::1]:9092": true, ":9092": true, "0.0.0.0:0": true, "localhost:0": true,
@@ -51,20 +51,21 @@ func TestAdvertisedAddressIsValidated(t *testing.T) {
 func mustNotExist(t *testing.T, path string) {
 	t.Helper()
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s: %v, want that it does not exist", path, err)
+		t.Errorf("Lstat(%s) = %v, want ErrNotExist", path, err)
 	}
 }
 
-// serving runs a broker on a directory while do runs.
+// withBroker runs a broker on dir while do runs.
 func withBroker(t *testing.T, dir string, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
 	withBrokerOptions(t, serveOptions{data: dir, http: "127.0.0.1:0"}, do, assignments...)
 }
 
-// servingWith runs a broker with options while do runs; where it listens is not one of them.
+// withBrokerOptions runs a broker with o, on a free port instead of o.listen, while do runs.
 func withBrokerOptions(t *testing.T, o serveOptions, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
-	settings, err := settings.ParseMap(append(assignments, "disk.reserve.bytes=4096")) // the directory is compared as a whole
+	// small, because tests hash the whole directory
+	settings, err := settings.ParseMap(append(assignments, "disk.reserve.bytes=4096"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +86,7 @@ func withBrokerOptions(t *testing.T, o serveOptions, do func(c *rawclient.Client
 	}
 }
 
-// dial connects to a broker that is about to be ready.
+// dial connects to a starting broker, and fails the test if the broker exits first.
 func dial(t *testing.T, addr string, ended <-chan error) *rawclient.Client {
 	t.Helper()
 	for {
@@ -95,13 +96,12 @@ func dial(t *testing.T, addr string, ended <-chan error) *rawclient.Client {
 		}
 		select {
 		case err := <-ended:
-			t.Fatalf("serve ended: %v", err)
+			t.Fatalf("serve returned early: %v", err)
 		case <-time.After(time.Millisecond):
 		}
 	}
 }
 
-// A port that is taken is told by the flag that names another.
 func TestPortInUseErrorNamesFlag(t *testing.T) {
 	held, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -116,7 +116,7 @@ func TestPortInUseErrorNamesFlag(t *testing.T) {
 	} {
 		want := "--" + flag + ": " + taken + " is already in use"
 		if err := serve(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("error = %v, want %q", err, want)
 		}
 	}
 	mustNotExist(t, data)

@@ -8,7 +8,7 @@ func TestFileSharesCoverPartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if files.Connections < 1 || files.Partitions < 1 || files.Partitions*filesPerPartition > files.Data {
-		t.Errorf("shares %+v", files)
+		t.Errorf("fileShares() = %+v", files)
 	}
 }
 

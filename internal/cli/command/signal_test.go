@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// The second signal comes as soon as the first has done its work, as when somebody leans on Ctrl-C: it ends the second
-// context, and never the process. Around it stands what main does with the first.
+// A second signal right after the first ends the second context and never kills the process. The
+// test handles the first signal as Main does.
 func TestImmediateSecondSignalIsCaught(t *testing.T) {
 	for range 500 {
 		first, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
@@ -18,7 +18,7 @@ func TestImmediateSecondSignalIsCaught(t *testing.T) {
 		interrupt(t)
 		<-first.Done()
 		if second.Err() != nil {
-			t.Fatal("the first signal counts as the second")
+			t.Fatal("the first signal ended the second context")
 		}
 		interrupt(t)
 		<-second.Done()

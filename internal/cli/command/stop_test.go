@@ -11,8 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A node whose cluster has no majority stops at once: there is nobody to hand over to, and a request that waits for a majority
-// is answered with a timeout first.
+// A node without a quorum fails a pending request with REQUEST_TIMED_OUT when it stops.
 func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
 	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -30,7 +29,7 @@ func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
 	if err := waiting.Send(create); err != nil {
 		t.Fatal(err)
 	}
-	for range 20 { // until it is read
+	for range 20 { // give the broker time to read the request
 		if _, err := other.Metadata(); err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +41,7 @@ func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {
-		t.Errorf("the request that waits is answered with %d", code)
+		t.Errorf("pending request: code = %d, want REQUEST_TIMED_OUT", code)
 	}
 	members[0].shutdown(t)
 	if took := time.Since(began); took > 3*time.Second {

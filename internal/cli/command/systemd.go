@@ -20,8 +20,8 @@ func systemdNotifier(logger *slog.Logger) func(ready bool) {
 	}
 }
 
-// notifyManager tells the service manager a state, as systemd wants it of a unit with Type=notify. Without one that listens it
-// does nothing.
+// notifySystemd sends state to the service manager by the sd_notify protocol (Type=notify). It does
+// nothing if NOTIFY_SOCKET is unset.
 func notifySystemd(state string) error {
 	address := os.Getenv("NOTIFY_SOCKET")
 	if address == "" {
@@ -29,11 +29,11 @@ func notifySystemd(state string) error {
 	}
 	c, err := net.Dial("unixgram", address)
 	if err != nil {
-		return fmt.Errorf("reach the service manager: %w", err)
+		return fmt.Errorf("connect to NOTIFY_SOCKET: %w", err)
 	}
 	defer c.Close()
 	if _, err := c.Write([]byte(state)); err != nil {
-		return fmt.Errorf("tell the service manager: %w", err)
+		return fmt.Errorf("write to NOTIFY_SOCKET: %w", err)
 	}
 	return nil
 }

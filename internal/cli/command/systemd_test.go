@@ -8,7 +8,6 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// systemd hears when the broker is ready, and when it stops.
 func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	address := filepath.Join(t.TempDir(), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: address, Net: "unixgram"})
@@ -22,7 +21,7 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 		message := make([]byte, 64)
 		n, err := manager.Read(message)
 		if err != nil || string(message[:n]) != want {
-			t.Errorf("%q, %v, want %q", message[:n], err, want)
+			t.Errorf("notification = %q, %v, want %q", message[:n], err, want)
 		}
 	}
 	withBroker(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })

@@ -16,9 +16,9 @@ func topicCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "topic",
 		Short: "Create, list, describe, alter, trim and delete topics",
-		Long: `A topic is a named log in one or more partitions. Each partition is a log of its own, with
-offsets from 0 on: what must stay in order goes into one partition, which records with the
-same key do. Choose the number of partitions for the consumers that shall share the work.`,
+		Long: `Manage topics. A topic is a named log with one or more partitions, each with its own offsets from
+0. Order is guaranteed only within a partition, and records with the same key go to the same
+partition. Choose the partition count by the number of consumers that should share the work.`,
 		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -33,42 +33,41 @@ func topicCreateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a topic",
-		Long: `Create a topic. When the command ends with 0, every partition has a leader and can be used.
+		Long: `Create a topic. On success, every partition has a leader and is ready for use.
 
-A name has 1 to 249 letters, digits, dots, underscores and hyphens. Partitions can be added
-later, but then keys move between them. Each partition has as many replicas as
---replication-factor says, on different brokers: with three, one broker may be away and nothing
-is lost or stops.
+A name has 1 to 249 letters, digits, dots, underscores and hyphens. Partitions can be added later,
+but that changes which partition a key maps to. Each partition has --replication-factor replicas on
+different brokers; with three, one broker can fail without data loss or an outage.
 
---config min.insync.replicas=N has a producer with acks=all answered when its records are on N
-disks, and on those of a majority in any case.
+With --config min.insync.replicas=N, an acks=all request succeeds once N replicas have fsynced its
+records. A majority is always required.
 
---like TOPIC takes the partition count, the replication factor and the settings that are set on
-an existing topic, but no records. The other flags override them.
+--like TOPIC copies the partition count, replication factor and topic-level settings of an existing
+topic, but no records. The other flags override them.
 
 ` + clientHelp,
 		Example: `  oncemq topic create payments --partitions 6
   # in a script that may run again
   oncemq topic create payments --if-not-exists
-  # the same partition count and settings, but no time limit for records
+  # the same partition count and settings, but unlimited retention time
   oncemq topic create archive --like payments --config retention.ms=-1
-  # would it work?
+  # validate only
   oncemq topic create orders --replication-factor 1 --config min.insync.replicas=1 --dry-run`,
 		Args:              exactlyOne("topic"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
-	flags.Int32VarP(&partitions, "partitions", "p", 0, "make `N` partitions (default: num.partitions of the broker, 1)")
-	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition (default: default.replication.factor of the broker, 3 or one on each)")
-	flags.StringArrayVar(&configs, "config", nil, "a topic setting, `NAME=VALUE`; may be repeated")
+	flags.Int32VarP(&partitions, "partitions", "p", 0, "create `N` partitions (default: the broker's num.partitions, normally 1)")
+	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition (default: the broker's default.replication.factor, normally 3 or the number of nodes if lower)")
+	flags.StringArrayVar(&configs, "config", nil, "topic setting, `NAME=VALUE`; may be repeated")
 	completeSetting(cmd, "config", settings.Topics(), "=")
-	flags.StringVar(&o.Like, "like", "", "take the partition count, replication factor and settings of `TOPIC`")
+	flags.StringVar(&o.Like, "like", "", "copy the partition count, replication factor and settings of `TOPIC`")
 	_ = cmd.RegisterFlagCompletionFunc("like", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return completeTopic(cmd, nil, typed)
 	})
-	flags.BoolVar(&o.IfNotExists, "if-not-exists", false, "a topic of that name that exists already is no error")
-	flags.BoolVar(&o.DryRun, "dry-run", false, "let the broker check, and change nothing")
+	flags.BoolVar(&o.IfNotExists, "if-not-exists", false, "succeed if the topic already exists")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "validate on the broker without changing anything")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Name = args[0]
@@ -92,16 +91,17 @@ an existing topic, but no records. The other flags override them.
 	return cmd
 }
 
-// replicationFlag is --replication-factor when it was given, else the broker's default.
+// replicationFlag returns --replication-factor if it was given, and cli.BrokerDefault otherwise.
 func replicationFlag(cmd *cobra.Command, value int32) (int16, error) {
 	n, err := partitionFlag(cmd, "replication-factor", value, 1, cli.BrokerDefault)
 	if n > math.MaxInt16 {
-		return 0, fmt.Errorf("--replication-factor: %d is above %d", n, math.MaxInt16)
+		return 0, fmt.Errorf("--replication-factor: invalid value %d: must be at most %d", n, math.MaxInt16)
 	}
 	return int16(n), err
 }
 
-// topicConfigs reads topic settings, each given once. Which there are the broker says.
+// topicConfigs parses NAME=VALUE assignments and rejects duplicates. The broker validates the names
+// and values.
 func topicConfigs(assignments []string) (map[string]string, error) {
 	configs := make(map[string]string, len(assignments))
 	for _, a := range assignments {
@@ -110,7 +110,7 @@ func topicConfigs(assignments []string) (map[string]string, error) {
 			return nil, err
 		}
 		if _, duplicate := configs[name]; duplicate {
-			return nil, fmt.Errorf("%s is set twice", name)
+			return nil, fmt.Errorf("%s is set more than once", name)
 		}
 		configs[name] = value
 	}
@@ -121,8 +121,8 @@ func topicListCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the topics",
-		Long: `List the topics, one name a line in alphabetical order. "oncemq topic describe" tells more of them.
+		Short: "List topics",
+		Long: `List topic names in alphabetical order, one per line. "oncemq topic describe" shows details.
 
 ` + clientHelp,
 		Example: `  oncemq topic list
@@ -145,22 +145,24 @@ func topicDescribeCommand() *cobra.Command {
 	var o cli.DescribeTopicsOptions
 	cmd := &cobra.Command{
 		Use:   "describe [NAME...]",
-		Short: "Show topics with their partitions",
-		Long: `Show topics, or all of them, as they are now: the settings that are not Kafka's defaults, and of
-each partition
-  LEADER     the broker that takes and serves its records
-  REPLICAS   the brokers that keep it, the preferred leader first
-  IN SYNC    those of them that are up and have all that is acknowledged; not known without a leader
-  BEGIN      the offset of the first record that is still there
-  END        the offset that the next record will get; END minus BEGIN is the number of records
-  SIZE       of the leader's log on disk
-What no broker tells at the moment is a question mark, and null in JSON.
+		Short: "Show the settings and partitions of topics",
+		Long: `Show the non-default settings and the partitions of the given topics, or of all topics.
+
+  LEADER     Broker that accepts and serves the partition's records.
+  REPLICAS   Brokers that store the partition, preferred leader first.
+  IN SYNC    Replicas that are up and have all acknowledged records (the ISR). Unknown without a
+             leader.
+  BEGIN      Log start offset: the oldest record that is still stored.
+  END        Offset of the next record. END minus BEGIN is the number of records.
+  SIZE       Size of the leader's log on disk.
+
+Unavailable values are "?", or null in JSON.
 
 ` + clientHelp,
 		Example: `  oncemq topic describe payments
-  # nothing, when all is well
+  # prints nothing if all partitions are healthy
   oncemq topic describe --under-replicated --unavailable
-  # how many records there are
+  # count the records
   oncemq topic describe payments --json | jq '[.partitions[] | .end_offset - .begin_offset] | add'`,
 		Args: func(_ *cobra.Command, args []string) error { return rejectDuplicates("topic", args) },
 
@@ -168,8 +170,8 @@ What no broker tells at the moment is a question mark, and null in JSON.
 	}
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
-	flags.BoolVar(&o.UnderReplicated, "under-replicated", false, "only partitions with replicas that are not in sync")
-	flags.BoolVar(&o.Unavailable, "unavailable", false, "only partitions without a leader")
+	flags.BoolVar(&o.UnderReplicated, "under-replicated", false, "show only partitions with a replica that is not in sync")
+	flags.BoolVar(&o.Unavailable, "unavailable", false, "show only partitions without a leader")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
@@ -188,28 +190,28 @@ func topicAlterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "alter NAME",
 		Short: "Change the settings of a topic, or add partitions",
-		Long: `Change a topic. The broker checks all that is asked for first: when one thing cannot be done,
-nothing is changed.
+		Long: `Change the settings of a topic, or add partitions. The broker validates all changes first; if one is
+invalid, nothing is changed.
 
-Partitions can be added, never taken away. Records stay where they are, and records with the same
-key may go to another partition from then on: what must stay in order across that moment does not.
+Partitions can be added but not removed. Existing records stay in place, and a key may map to another
+partition afterward, so its records are not ordered across the change.
 
 ` + clientHelp,
 		Example: `  oncemq topic alter payments --partitions 12
   oncemq topic alter payments --config retention.ms=3600000 --config min.insync.replicas=1
-  # as the broker has it again
+  # revert to the broker's value
   oncemq topic alter payments --delete-config retention.ms`,
 		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
-	flags.Int32VarP(&partitions, "partitions", "p", 0, "have `N` partitions from now on")
+	flags.Int32VarP(&partitions, "partitions", "p", 0, "increase the partition count to `N`")
 	flags.StringArrayVar(&configs, "config", nil, "set a topic setting, `NAME=VALUE`; may be repeated")
-	flags.StringArrayVar(&o.Reset, "delete-config", nil, "have the setting `NAME` as the broker has it; may be repeated")
+	flags.StringArrayVar(&o.Reset, "delete-config", nil, "revert the setting `NAME` to the broker's value; may be repeated")
 	completeSetting(cmd, "config", settings.Topics(), "=")
 	completeSetting(cmd, "delete-config", settings.Topics(), "")
-	flags.BoolVar(&o.DryRun, "dry-run", false, "let the broker check, and change nothing")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "validate on the broker without changing anything")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Topic = args[0]
@@ -221,11 +223,11 @@ key may go to another partition from then on: what must stay in order across tha
 		}
 		for _, name := range o.Reset {
 			if _, both := o.Set[name]; both {
-				return fmt.Errorf("--delete-config: %s is set as well", name)
+				return fmt.Errorf("--delete-config: %s is also set by --config", name)
 			}
 		}
 		if o.Partitions == cli.BrokerDefault && len(o.Set)+len(o.Reset) == 0 {
-			return errors.New("say what to change: --partitions, --config or --delete-config")
+			return errors.New("one of --partitions, --config or --delete-config is required")
 		}
 		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
@@ -241,18 +243,17 @@ func topicTrimCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "trim NAME --before OFFSET",
 		Short: "Delete the oldest records of a topic",
-		Long: `Delete the records of a topic, or of one of its partitions, before an offset. What is deleted is
-gone: if stdin is a terminal, the command asks first, unless --yes is given.
+		Long: `Delete the records before an offset, in all partitions of a topic or in one. This cannot be undone:
+if stdin is a terminal, the command asks for confirmation unless --yes is given.
 
-The record at OFFSET is the first that stays; "end" lets none stay. Offsets do not change, and
-what the broker remembers of producers does not either: a batch that was deleted and is sent
-again is still answered as before, and not stored again. The space is given back by whole log
-files, once all of a file is deleted and the next one is begun.
+The record at OFFSET is the first one kept; "end" deletes all records. Offsets and producer state do
+not change, so a retry of a deleted batch is still deduplicated. Disk space is freed by whole
+segments, once all records in a segment are deleted and a newer segment exists.
 
 ` + clientHelp,
-		Example: `  # payments/0 begins at offset 1 then
+		Example: `  # move the log start offset of payments/0 to 1
   oncemq topic trim payments --partition 0 --before 1
-  # no record stays
+  # delete all records
   oncemq topic trim payments --before end`,
 		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
@@ -260,14 +261,14 @@ files, once all of a file is deleted and the next one is begun.
 	flags := cmd.Flags()
 	topicOf := topicFlags(cmd, "trim partition `N` (default: all)")
 	yesFlag(cmd, &o.Yes)
-	flags.StringVar(&before, "before", "", "`OFFSET` of the first record that stays: N or end")
+	flags.StringVar(&before, "before", "", "first `OFFSET` to keep: N or end")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Brokers, o.Topic, o.Partition, err = topicOf(args); err != nil {
 			return err
 		}
 		if !cmd.Flags().Changed("before") {
-			return errors.New("say with --before OFFSET which record is the first to stay")
+			return errors.New("--before is required: the first offset to keep")
 		}
 		if o.Before, err = parseFlag("--before", before, cli.ParseTrimOffset); err != nil {
 			return err
@@ -282,12 +283,12 @@ func topicDeleteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "Delete topics",
-		Long: `Delete topics with all their records. There is no way back: if stdin is a terminal, the command
-asks first, unless --yes is given.
+		Long: `Delete topics with all their records. This cannot be undone: if stdin is a terminal, the command
+asks for confirmation unless --yes is given.
 
-When it ends with 0, no broker takes or serves anything of them any more; their files are
-removed soon after. A topic that is created again under the same name is a new one: it begins
-at offset 0. A topic that cannot be deleted does not hinder the others.
+On success, no broker accepts or serves their records any more, and their files are removed soon
+after. A topic that is recreated under the same name is a new topic and starts at offset 0. A
+failure does not affect the other topics.
 
 ` + clientHelp,
 		Example: `  oncemq topic delete payments
@@ -299,7 +300,7 @@ at offset 0. A topic that cannot be deleted does not hinder the others.
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
 	yesFlag(cmd, &o.Yes)
-	flags.BoolVar(&o.IfExists, "if-exists", false, "a topic that does not exist is no error")
+	flags.BoolVar(&o.IfExists, "if-exists", false, "succeed if a topic does not exist")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
@@ -311,11 +312,11 @@ at offset 0. A topic that cannot be deleted does not hinder the others.
 	return cmd
 }
 
-// names accepts one or more names, each once. what says of which things.
+// atLeastOne accepts one or more distinct, non-empty arguments. what names them in the error.
 func atLeastOne(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 || slices.Contains(args, "") {
-			return fmt.Errorf("name the %ss: %s (--help tells more)", what, cmd.UseLine())
+			return fmt.Errorf("expected one or more %ss: %s (see --help)", what, cmd.UseLine())
 		}
 		return rejectDuplicates(what, args)
 	}
@@ -324,7 +325,7 @@ func atLeastOne(what string) cobra.PositionalArgs {
 func rejectDuplicates(what string, names []string) error {
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
-			return fmt.Errorf("%s %s is named twice", what, name)
+			return fmt.Errorf("%s %s is given more than once", what, name)
 		}
 	}
 	return nil
@@ -332,5 +333,5 @@ func rejectDuplicates(what string, names []string) error {
 
 // yesFlag adds --yes.
 func yesFlag(cmd *cobra.Command, to *bool) {
-	cmd.Flags().BoolVarP(to, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(to, "yes", "y", false, "do not ask for confirmation")
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// said is what a command printed, and how it ended.
+// result holds a command's output, error text and exit code.
 type result struct {
 	out, err string
 	code     int
@@ -24,7 +24,7 @@ type result struct {
 func (got result) check(t *testing.T, what string, want result) {
 	t.Helper()
 	if got.out != want.out || got.code != want.code || !strings.Contains(got.err, want.err) || want.err == "" && got.err != "" {
-		t.Errorf("%s: code %d, %q, printed %q;\nwant code %d, %q, printed %q", what, got.code, got.err, got.out, want.code, want.err, want.out)
+		t.Errorf("%s: code %d, error %q, output %q;\nwant code %d, error %q, output %q", what, got.code, got.err, got.out, want.code, want.err, want.out)
 	}
 }
 
@@ -49,14 +49,14 @@ func TestTopicDelete(t *testing.T) {
 			return newResult(&out, cli.DeleteTopics(t.Context(), cli.Env{Out: &out, Err: &out}, o))
 		}
 		deleted(cli.DeleteTopicsOptions{Names: []string{"b", "a"}}).check(t, "two", result{out: "deleted topic b\ndeleted topic a\n"})
-		deleted(cli.DeleteTopicsOptions{Names: []string{"a"}}).check(t, "once more", result{err: "topic a was not deleted: it does not exist", code: exitFailure})
+		deleted(cli.DeleteTopicsOptions{Names: []string{"a"}}).check(t, "already deleted", result{err: "topic a was not deleted: it does not exist", code: exitFailure})
 		deleted(cli.DeleteTopicsOptions{Names: []string{"a"}, IfExists: true}).check(t, "if exists", result{out: "topic a does not exist\n"})
 		deleted(cli.DeleteTopicsOptions{Names: []string{"a", "c"}}).check(t, "one of two",
 			result{out: "deleted topic c\n", err: "topic a was not deleted: it does not exist", code: exitFailure})
 		deleted(cli.DeleteTopicsOptions{Names: []string{"d", "c"}, JSON: true}).check(t, "as JSON",
 			result{out: `{"topic":"d","deleted":true}` + "\n" + `{"topic":"c","deleted":false,"error":"it does not exist"}` + "\n", err: "topic c", code: exitFailure})
 		if s := deleted(cli.DeleteTopicsOptions{Names: []string{"__consumer_offsets"}}); !strings.Contains(s.out, "all their committed offsets") {
-			t.Errorf("the topic of groups: %+v", s)
+			t.Errorf("deleting __consumer_offsets: result = %+v, want a warning", s)
 		}
 		if _, err := c.CreateTopic("a", 1); err != nil {
 			t.Errorf("create again: %v", err)
@@ -64,7 +64,8 @@ func TestTopicDelete(t *testing.T) {
 	})
 }
 
-// At a terminal nothing is deleted unless somebody says yes. Ctrl-C is an answer as well, also while nothing is typed.
+// At a terminal, only an explicit yes deletes the topic. Ctrl-C interrupts the prompt even if
+// nothing was typed.
 func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		if _, err := c.CreateTopic("a", 1); err != nil {
@@ -79,8 +80,8 @@ func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 		for _, typed := range []string{"n\n", "\n", "yess\n", ""} {
 			s, question := asked(t.Context(), strings.NewReader(typed), false)
 			s.check(t, typed, result{err: "not confirmed: nothing was changed", code: exitFailure})
-			if !strings.HasPrefix(question, "Delete a with all records, for ever? [y/N] ") {
-				t.Errorf("asked was %q", question)
+			if !strings.HasPrefix(question, "Permanently delete a with all records? [y/N] ") {
+				t.Errorf("prompt = %q", question)
 			}
 		}
 		ctx, interrupt := context.WithCancel(t.Context())
@@ -97,7 +98,7 @@ func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 		s, question := asked(t.Context(), silent, true)
 		s.check(t, "--yes", result{out: "deleted topic a\n"})
 		if strings.Contains(question, "?") {
-			t.Errorf("asked though --yes was given: %q", question)
+			t.Errorf("prompt with --yes = %q, want none", question)
 		}
 	})
 }
@@ -114,9 +115,9 @@ func TestTopicCreate(t *testing.T) {
 			check(t, "a setting", result{out: "created topic b with 1 partition\n"})
 		created(cli.CreateTopicOptions{Name: "c", Partitions: 1, Replication: 3}).check(t, "too many replicas", result{err: "replication factor", code: exitFailure})
 		created(cli.CreateTopicOptions{Name: "c", Partitions: 1, Replication: 1, Configs: map[string]string{"retention.m": "1"}}).
-			check(t, "a setting that there is not", result{err: "did you mean retention.ms?", code: exitFailure})
+			check(t, "unknown setting", result{err: "did you mean retention.ms?", code: exitFailure})
 		created(cli.CreateTopicOptions{Name: "c", Partitions: 1, Replication: 1, Configs: map[string]string{"min.insync.replicas": "0"}}).
-			check(t, "a bad value", result{err: "min.insync.replicas", code: exitFailure})
+			check(t, "invalid value", result{err: "min.insync.replicas", code: exitFailure})
 	})
 }
 
@@ -128,7 +129,7 @@ func TestTopicTrim(t *testing.T) {
 		}
 		for i := range batch.Sequence(5) {
 			if a := produceOne(t, c, topic, producerID, i, fmt.Sprint(i)); a.Code != 0 {
-				t.Fatalf("error code %d", a.Code)
+				t.Fatalf("error code = %d, want 0", a.Code)
 			}
 		}
 		trimmed := func(o cli.TrimTopicOptions) result {
@@ -137,26 +138,26 @@ func TestTopicTrim(t *testing.T) {
 			return newResult(&out, cli.TrimTopic(t.Context(), cli.Env{Out: &out, Err: &out}, o))
 		}
 		trimmed(cli.TrimTopicOptions{Partition: cli.AnyPartition, Before: 2}).check(t, "one partition has records",
-			result{out: "a/0 begins at offset 2\n", err: "a/1 was not trimmed: offset 2 lies beyond its end\na/2 was not trimmed", code: exitFailure})
+			result{out: "a/0 begins at offset 2\n", err: "a/1 was not trimmed: offset 2 is past the log end\na/2 was not trimmed", code: exitFailure})
 		trimmed(cli.TrimTopicOptions{Before: 1}).check(t, "back", result{out: "a/0 begins at offset 2\n"})
 		trimmed(cli.TrimTopicOptions{Partition: 3, Before: 0}).check(t, "no such partition", result{err: "topic a has no partition 3", code: exitFailure})
-		trimmed(cli.TrimTopicOptions{Before: 6, JSON: true}).check(t, "beyond the end", result{
-			out: `{"topic":"a","partition":0,"begin_offset":null,"error":"offset 6 lies beyond its end"}` + "\n", err: "beyond", code: exitFailure})
+		trimmed(cli.TrimTopicOptions{Before: 6, JSON: true}).check(t, "past the end", result{
+			out: `{"topic":"a","partition":0,"begin_offset":null,"error":"offset 6 is past the log end"}` + "\n", err: "past the log end", code: exitFailure})
 		trimmed(cli.TrimTopicOptions{Partition: cli.AnyPartition, Before: cli.TrimEnd, JSON: true}).check(t, "all", result{
 			out: `{"topic":"a","partition":0,"begin_offset":5}
 {"topic":"a","partition":1,"begin_offset":0}
 {"topic":"a","partition":2,"begin_offset":0}
 `})
 		if begin, end, err := c.Offsets(topic, 0); err != nil || begin != 5 || end != 5 {
-			t.Errorf("the partition has offsets %d to %d, %v", begin, end, err)
+			t.Errorf("offsets = %d to %d, %v, want 5 to 5", begin, end, err)
 		}
 		if a := produceOne(t, c, topic, producerID, 4, "4"); a.Code != 0 || a.Base != 4 {
-			t.Errorf("the retry of a deleted batch: code %d, offset %d", a.Code, a.Base)
+			t.Errorf("retry of a deleted batch: code = %d, offset = %d, want 0, 4", a.Code, a.Base)
 		}
 	})
 }
 
-// Mistakes in asking end with code 2, before anybody is asked for anything.
+// Usage errors exit with code 2 before any request is sent.
 func TestInvalidTopicArgumentsAreUsageErrors(t *testing.T) {
 	for _, args := range []string{
 		"delete", "delete a a", "trim a", "trim", "trim a b --before 1", "trim a --before", "trim a --before x", "trim a --before -1", "trim a -p -1 --before 1",
@@ -172,22 +173,23 @@ func TestInvalidTopicArgumentsAreUsageErrors(t *testing.T) {
 	}
 	cmd := topicDeleteCommand()
 	if err := atLeastOne("topic")(cmd, []string{"a", ""}); err == nil {
-		t.Error("an empty name was taken")
+		t.Error("an empty topic name was accepted")
 	}
 	if err := atLeastOne("topic")(cmd, []string{"b", "a"}); err != nil {
 		t.Error(err)
 	}
 }
 
-// A min.insync.replicas that cannot be met is warned of, be it the topic's own or the broker's.
+// A min.insync.replicas above the replication factor causes a warning, whether it is set on the
+// topic or the broker.
 func TestUnreachableMinISRIsWarnedAbout(t *testing.T) {
 	withBroker(t, t.TempDir(), func(_ *rawclient.Client, addr string) {
 		var stderr bytes.Buffer
 		env, brokers := cli.Env{Out: io.Discard, Err: &stderr}, []string{addr}
 		warned := func(want bool, err error) {
 			t.Helper()
-			if err != nil || strings.Contains(stderr.String(), "is above the replication factor 1") != want {
-				t.Errorf("%v, said was %q", err, &stderr)
+			if err != nil || strings.Contains(stderr.String(), "exceeds the replication factor 1") != want {
+				t.Errorf("error = %v, stderr = %q", err, &stderr)
 			}
 			stderr.Reset()
 		}

@@ -33,7 +33,7 @@ func versionCommand() *cobra.Command {
 	return cmd
 }
 
-// binary says what this binary is, on one line.
+// versionLine describes this binary in one line.
 func versionLine() string {
 	return fmt.Sprintf("oncemq %s (%s), %s, %s/%s", buildVersion(), revision(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
@@ -56,7 +56,8 @@ func chooseVersion(linked string, info *debug.BuildInfo) string {
 	return "dev"
 }
 
-// revision is the commit that the binary was built from, with a plus when there were changes beside it.
+// revision returns the commit that the binary was built from, with "+" appended if the work tree
+// was modified.
 func revision() string {
 	if commit != "" {
 		return commit

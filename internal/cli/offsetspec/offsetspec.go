@@ -1,11 +1,12 @@
-// Package offsetspec reads where in a partition a person wants to begin and to end, as kcat writes it.
+// Package offsetspec parses start and end positions in a partition, in kcat's syntax.
 //
 // Invariants:
 //
-//  1. What is not understood is an error, and never taken for something else.
-//  2. No offset that is wanted lies before the begin of its partition.
+//  1. Unrecognized input is an error, never a guess.
+//  2. No resolved offset is below the partition's log start offset.
 //
-// The path of a flag: ParseRange or ParseStart -> Range -> Wanted, with what a broker says of a partition.
+// ParseRange or ParseStart turns a flag into a Range. Range.FirstOffset resolves it against the
+// offsets that a broker reports.
 package offsetspec
 
 import (
@@ -16,13 +17,13 @@ import (
 	"time"
 )
 
-// Range says which records of a partition to read.
+// Range selects the records to read from a partition. The zero value selects all.
 type Range struct {
 	start startKind
 	n     int64
-	// From is the time of the first record that is read; zero: the begin is not told by time.
+	// From is the timestamp to start at, or zero if the start is not a time.
 	From time.Time
-	// Until is the time of the first record that is not read any more; zero: no such end.
+	// Until is the timestamp to stop before, or zero if there is none.
 	Until time.Time
 }
 
@@ -32,14 +33,14 @@ const (
 	fromBegin  startKind = iota
 	fromEnd              // n records before the end
 	fromOffset           // at offset n
-	fromTime             // at the first record that is not older
+	fromTime             // at the first record at or after From
 )
 
-// startsHelp says what can be begun at.
+// startsHelp lists the valid start positions.
 const startsHelp = "beginning, end, N for offset N, -N for the last N records of each partition, or s@TIME"
 
-// ParseRange reads where to begin (beginning, end, N, -N or s@TIME) and where to end (e@TIME), each at most once. An
-// error is a mistake in asking.
+// ParseRange parses a start (beginning, end, N, -N or s@TIME) and an end (e@TIME), each at most
+// once. Its errors are usage errors.
 func ParseRange(texts []string, now time.Time) (Range, error) {
 	var r Range
 	hasStart := false
@@ -47,7 +48,7 @@ func ParseRange(texts []string, now time.Time) (Range, error) {
 		if moment, ok := strings.CutPrefix(text, "e@"); ok {
 			t, err := parseTime(moment, now)
 			if err == nil && !r.Until.IsZero() {
-				err = errors.New("there are two ends")
+				err = errors.New("end time given more than once")
 			}
 			if err != nil {
 				return r, err
@@ -56,7 +57,7 @@ func ParseRange(texts []string, now time.Time) (Range, error) {
 			continue
 		}
 		if hasStart {
-			return r, errors.New("there are two beginnings")
+			return r, errors.New("start offset given more than once")
 		}
 		hasStart = true
 		if err := r.parseStart(text, now); err != nil {
@@ -66,7 +67,7 @@ func ParseRange(texts []string, now time.Time) (Range, error) {
 	return r, nil
 }
 
-// ParseStart reads where to begin, as ParseRange does.
+// ParseStart parses a start position as ParseRange does.
 func ParseStart(text string, now time.Time) (r Range, err error) {
 	return r, r.parseStart(text, now)
 }
@@ -87,9 +88,9 @@ func (r *Range) parseStart(text string, now time.Time) (err error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
 	case err != nil || n == -n && n != 0:
-		return fmt.Errorf("%q is not an offset: %s", text, startsHelp)
+		return fmt.Errorf("invalid offset %q: must be %s", text, startsHelp)
 	case text[0] == '+':
-		return fmt.Errorf("%q looks like a distance: offset %d is written without a sign, and `group reset` moves on by --shift", text, n)
+		return fmt.Errorf("invalid offset %q: write offset %d without a sign, or use `group reset --shift` for a relative move", text, n)
 	case n < 0:
 		r.start, r.n = fromEnd, -n
 	default:
@@ -98,10 +99,11 @@ func (r *Range) parseStart(text string, now time.Time) (err error) {
 	return nil
 }
 
-// timeLayouts are what a person types; without a zone it is this machine's.
+// timeLayouts are the accepted date formats. The default time zone is the local one.
 var timeLayouts = []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
 
-// parseTime reads milliseconds since 1970, a date with or without a time, or how long ago.
+// parseTime parses Unix milliseconds, a date with an optional time, or a negative duration relative
+// to now.
 func parseTime(text string, now time.Time) (time.Time, error) {
 	if ago, ok := strings.CutPrefix(text, "-"); ok {
 		if d, err := time.ParseDuration(ago); err == nil && d >= 0 {
@@ -115,14 +117,14 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is not a time: milliseconds since 1970, 2026-01-31, 2026-01-31T15:04, or -15m for 15 minutes ago", text)
+	return time.Time{}, fmt.Errorf("invalid time %q: must be Unix milliseconds, 2026-01-31, 2026-01-31T15:04, or -15m for 15 minutes ago", text)
 }
 
-// Offset is the offset to begin at, when one was named.
+// Offset returns the start offset and whether the range starts at an absolute offset.
 func (r Range) Offset() (offset int64, named bool) { return r.n, r.start == fromOffset }
 
-// Wanted returns the lowest offset that is asked for in a partition. The partition may not reach it yet. since is the
-// offset of the first record that is not older than From.
+// FirstOffset returns the lowest selected offset in a partition that holds [begin, end). It may be
+// past end. since is the first offset with a timestamp at or after From.
 func (r Range) FirstOffset(begin, end, since int64) int64 {
 	switch r.start {
 	case fromEnd:

@@ -14,12 +14,12 @@ func TestParseRange(t *testing.T) {
 		"s@0": 17, "s@-1h e@-10m": 17, "e@-10m -1": 19,
 	} {
 		if r, err := ParseRange(strings.Fields(text), time.Now()); err != nil || r.FirstOffset(begin, end, 17) != want {
-			t.Errorf("%s: %d, %v, want %d", text, r.FirstOffset(begin, end, 17), err, want)
+			t.Errorf("%s: FirstOffset() = %d, %v, want %d", text, r.FirstOffset(begin, end, 17), err, want)
 		}
 	}
 	for _, text := range []string{"middle", "1.5", "--1", "9223372036854775808", "-9223372036854775808", "stored", "s@", "e@", "s@1 1", "e@1 e@2", "@1"} {
 		if r, err := ParseRange(strings.Fields(text), time.Now()); err == nil {
-			t.Errorf("%q was taken for %+v", text, r)
+			t.Errorf("ParseRange(%q) = %+v, want an error", text, r)
 		}
 	}
 }
@@ -34,12 +34,12 @@ func TestParseTime(t *testing.T) {
 		"2026-02-28T23:59:58+01:00": time.Date(2026, 2, 28, 22, 59, 58, 0, time.UTC),
 	} {
 		if got, err := parseTime(text, now); err != nil || !got.Equal(want) {
-			t.Errorf("%s: %v, %v, want %v", text, got, err, want)
+			t.Errorf("parseTime(%s) = %v, %v, want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "-", "-5", "15m", "--5m", "yesterday", "2026-02-30", "12:00", "1.5"} {
 		if got, err := parseTime(text, now); err == nil {
-			t.Errorf("%q was taken for %v", text, got)
+			t.Errorf("parseTime(%q) = %v, want an error", text, got)
 		}
 	}
 }

@@ -1,11 +1,13 @@
-// Package recordfmt is records as text: Format prints them, Splitter and Input make records of text again.
+// Package recordfmt converts between records and text. Format prints records; Splitter and Input
+// parse them.
 //
 // Invariants:
 //
-//  1. Bytes are kept: a key and a value go out and come in as they are. What stands between two records, or between a
-//     key and its value, belongs to neither; nothing else is trimmed.
-//  2. What JSON prints, Input reads: key, value, headers and time are the same again. Bytes that are no UTF-8 text have a
-//     form of their own; null is not the same as empty; text that JSON could not give back unchanged is refused.
-//  3. What is not understood is an error that says what would be right, and never a guess.
+//  1. Keys and values pass through byte for byte. Delimiters and separators are removed; nothing
+//     else is trimmed.
+//  2. JSON output round-trips through Input with the same key, value, headers and timestamp.
+//     Invalid UTF-8 is base64-encoded, null differs from empty, and input that JSON decoding would
+//     alter is rejected.
+//  3. Unrecognized input is an error that states the valid form, never a guess.
 //  4. A Splitter holds at most one record and one block.
 package recordfmt

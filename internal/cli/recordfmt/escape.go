@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// Unescape replaces \n, \r, \t, \\ and \xHH by the bytes they stand for, as kcat does for separators and formats. An
-// error is a mistake in asking.
+// Unescape replaces \n, \r, \t, \\ and \xHH with their bytes, as kcat does in separators and
+// formats. Its errors are usage errors.
 func Unescape(text string) ([]byte, error) {
 	out := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i++ {
@@ -25,10 +25,10 @@ func Unescape(text string) ([]byte, error) {
 	return out, nil
 }
 
-// escaped reads the escape that text begins with, and returns its byte and its length.
+// parseEscape parses the escape sequence at the start of text and returns its byte and its length.
 func parseEscape(text string) (b byte, length int, err error) {
 	if len(text) < 2 {
-		return 0, 0, errors.New(`a \ at the end stands for nothing: write \\`)
+		return 0, 0, errors.New(`trailing \: write \\ for a backslash`)
 	}
 	switch text[1] {
 	case 'n':
@@ -47,18 +47,18 @@ func parseEscape(text string) (b byte, length int, err error) {
 		}
 		return 0, 0, errors.New(`\x needs two hexadecimal digits`)
 	default:
-		return 0, 0, fmt.Errorf(`\%c stands for nothing: there are \n \r \t \\ and \xHH`, text[1])
+		return 0, 0, fmt.Errorf(`unknown escape \%c: must be \n, \r, \t, \\ or \xHH`, text[1])
 	}
 }
 
-// ParseSeparator reads what stands between key and value. An error is a mistake in asking.
+// ParseSeparator parses a key separator, which must not be empty. Its errors are usage errors.
 func ParseSeparator(text string) ([]byte, error) {
 	separator, err := Unescape(text)
 	if err != nil {
 		return nil, err
 	}
 	if len(separator) == 0 {
-		return nil, errors.New("a separator has at least one byte")
+		return nil, errors.New("separator must not be empty")
 	}
 	return separator, nil
 }

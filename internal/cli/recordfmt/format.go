@@ -12,22 +12,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Format says how a record is printed.
+// Format is an output format for records.
 type Format struct {
 	json  bool
 	parts []part
 }
 
-// part is literal bytes, or when verb is not 0 a piece of the record.
+// part is a field of the record if verb is set, and literal bytes otherwise.
 type part struct {
 	verb    byte
 	literal []byte
 }
 
-// verbs are the letters that may follow a % besides % itself. They are kcat's.
+// verbs are the letters that may follow %, as in kcat.
 const verbs = "tpokKsSRTh"
 
-// Values prints each value and the delimiter, and before them, unless separator is nil, the key and the separator.
+// Values returns a format that prints each value and the delimiter, preceded by the key and the
+// separator unless separator is nil.
 func Values(separator, delimiter []byte) *Format {
 	f := new(Format)
 	if separator != nil {
@@ -37,10 +38,10 @@ func Values(separator, delimiter []byte) *Format {
 	return f
 }
 
-// JSON prints one object a line.
+// JSON returns a format that prints one JSON object per line.
 func JSON() *Format { return &Format{json: true} }
 
-// ParseFormat reads a text with verbs and escapes. An error is a mistake in asking.
+// ParseFormat parses a format string with verbs and escapes. Its errors are usage errors.
 func ParseFormat(text string) (*Format, error) {
 	f := new(Format)
 	var literal []byte
@@ -62,7 +63,7 @@ func ParseFormat(text string) (*Format, error) {
 		case c != '%':
 			literal = append(literal, c)
 		case i+1 == len(text):
-			return nil, errors.New("a % at the end stands for nothing: write %%")
+			return nil, errors.New("trailing %: write %% for a percent sign")
 		case text[i+1] == '%':
 			literal = append(literal, '%')
 			i++
@@ -72,17 +73,17 @@ func ParseFormat(text string) (*Format, error) {
 			i++
 		default:
 			r, _ := utf8.DecodeRuneInString(text[i+1:])
-			return nil, fmt.Errorf("%%%c stands for nothing: there are %%t %%p %%o %%k %%s %%T %%h %%K %%S %%R and %%%%", r)
+			return nil, fmt.Errorf("unknown verb %%%c: must be one of %%t %%p %%o %%k %%s %%T %%h %%K %%S %%R %%%%", r)
 		}
 	}
 	end()
 	if !slices.ContainsFunc(f.parts, func(p part) bool { return p.verb != 0 }) {
-		return nil, fmt.Errorf("%q prints nothing of a record: %%s is its value, %%k its key (--json prints all of it)", text)
+		return nil, fmt.Errorf("%q has no record fields: use %%s for the value, %%k for the key, or --json for all fields", text)
 	}
 	return f, nil
 }
 
-// Append appends a record as it is printed.
+// Append appends the formatted record to dst.
 func (f *Format) Append(dst []byte, r *kgo.Record) []byte {
 	if f.json {
 		return appendJSON(dst, r)
@@ -126,7 +127,7 @@ func (p *part) append(dst []byte, r *kgo.Record) []byte {
 	}
 }
 
-// length is -1 for null, which is not the same as empty.
+// length returns len(b), or -1 for null.
 func length(b []byte) int64 {
 	if b == nil {
 		return -1

@@ -7,17 +7,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Input says what a line, or whatever stands between two delimiters, has of a record.
+// Input describes how an input line maps to a record.
 type Input struct {
-	JSON          bool   // a line is an object as Format prints it; the fields below do not count then
-	KeepPartition bool   // with JSON: the object's partition is required, and becomes the record's
-	Separator     []byte // between key and value; nil: a line has no key
-	Key           []byte // of records whose line has none
-	// EmptyIsNull has an empty key or value mean that there is none. A record with a key and no value is a tombstone.
+	// lines are objects as printed by JSON; Separator, Key and EmptyIsNull are ignored
+	JSON          bool
+	KeepPartition bool   // with JSON: require the object's partition and use it for the record
+	Separator     []byte // between key and value; nil if lines have no key
+	Key           []byte // key of all records if Separator is nil
+	// EmptyIsNull turns an empty key or value into null. A key with a null value is a tombstone.
 	EmptyIsNull bool
 }
 
-// Parse fills in key, value, and for JSON headers and time. The record keeps parts of line.
+// Parse sets the key and value of r, and for JSON its headers and timestamp. r may alias line.
 func (in *Input) Parse(line []byte, r *kgo.Record) error {
 	if in.JSON {
 		return parseJSON(line, r, in.KeepPartition)
@@ -26,7 +27,7 @@ func (in *Input) Parse(line []byte, r *kgo.Record) error {
 	if in.Separator != nil {
 		key, value, ok := bytes.Cut(line, in.Separator)
 		if !ok {
-			return fmt.Errorf("no %q ends its key", in.Separator)
+			return fmt.Errorf("missing key separator %q", in.Separator)
 		}
 		r.Key, r.Value = key[:len(key):len(key)], value
 	}
@@ -43,7 +44,7 @@ func nullWhenEmpty(b []byte) []byte {
 	return b
 }
 
-// ParseHeader reads NAME=VALUE. An error is a mistake in asking.
+// ParseHeader parses NAME=VALUE. Its errors are usage errors.
 func ParseHeader(text string) (kgo.RecordHeader, error) {
 	name, value, ok := bytes.Cut([]byte(text), []byte("="))
 	if !ok || len(name) == 0 {

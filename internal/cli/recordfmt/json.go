@@ -18,20 +18,20 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// envelope is a record as JSON, with the field names that kcat -J has.
+// envelope is the JSON form of a record, with the field names of kcat -J.
 type envelope struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 	// TimestampType is "create" for the producer's time and "logappend" for the broker's.
 	TimestampType string `json:"tstype"`
-	Timestamp     int64  `json:"ts"`                // milliseconds since 1970
+	Timestamp     int64  `json:"ts"`                // Unix milliseconds
 	Headers       []data `json:"headers,omitempty"` // name, value, name, value, ...
 	Key           data   `json:"key"`
 	Payload       data   `json:"payload"`
 }
 
-// data is null, a string, or for bytes that are no UTF-8 text {"base64": "..."}: so nothing is lost.
+// data is a lossless JSON form of bytes: null, a string, or {"base64": "..."} for invalid UTF-8.
 type data []byte
 
 // MarshalJSON implements json.Marshaler.
@@ -60,13 +60,13 @@ func (d *data) UnmarshalJSON(text []byte) error {
 	}
 	var encoded map[string][]byte
 	if err := json.Unmarshal(text, &encoded); err != nil || len(encoded) != 1 || encoded["base64"] == nil {
-		return errors.New(`a key, a payload and a header are strings, null or {"base64": "..."}`)
+		return errors.New(`key, payload and headers must be strings, null or {"base64": "..."}`)
 	}
 	*d = encoded["base64"]
 	return nil
 }
 
-// MarshalLine is json.Marshal without the escapes that are for HTML, and with a line feed at the end.
+// MarshalLine is like json.Marshal, but does not escape HTML and appends a newline.
 func MarshalLine(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -87,27 +87,27 @@ func appendJSON(dst []byte, r *kgo.Record) []byte {
 		e.Headers = append(e.Headers, data(h.Key), h.Value)
 	}
 	text, err := MarshalLine(e)
-	invariant.Check(err == nil, "encode a record, which is text and numbers, as JSON: %v", err)
+	invariant.Check(err == nil, "encode record as JSON: %v", err)
 	return append(dst, text...)
 }
 
-// received is an envelope that is read. Of where the record was before, only Partition can be used.
+// inputEnvelope is a parsed envelope. Of the record's original position, only Partition is used.
 type inputEnvelope struct {
 	Topic, Partition, Offset, TSType, Broker json.RawMessage
 
 	TS      *int64          `json:"ts"`
 	Headers []data          `json:"headers"`
 	Key     data            `json:"key"`
-	Payload json.RawMessage `json:"payload"` // nil: missing, which is not the same as null
+	Payload json.RawMessage `json:"payload"` // nil if missing, as opposed to null
 }
 
-// parseJSON reads what appendJSON writes. Without a time the record is of now.
+// parseJSON parses the output of appendJSON. Without ts, the client sets the current time.
 func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 	if !utf8.Valid(line) {
-		return errors.New(`JSON is UTF-8 text: other bytes are written {"base64": "..."}`)
+		return errors.New(`invalid UTF-8: write binary data as {"base64": "..."}`)
 	}
 	if escape := unpairedSurrogate(line); escape != "" {
-		return fmt.Errorf("%s is half a character: it cannot be sent unchanged", escape)
+		return fmt.Errorf("unpaired surrogate %s cannot be sent unchanged", escape)
 	}
 	var e inputEnvelope
 	decoder := json.NewDecoder(bytes.NewReader(line))
@@ -115,14 +115,14 @@ func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 	err := decoder.Decode(&e)
 	if err == nil {
 		if _, end := decoder.Token(); !errors.Is(end, io.EOF) {
-			err = errors.New("something follows the object")
+			err = errors.New("unexpected data after the object")
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%s (an object has payload, and if wanted key, headers and ts)", describeDecodeError(err))
+		return fmt.Errorf("%s (expected an object with payload and optional key, headers and ts)", describeDecodeError(err))
 	}
 	if len(e.Headers)%2 != 0 {
-		return errors.New("headers are names and values in turn: the last value is missing")
+		return errors.New("headers must alternate names and values: the last value is missing")
 	}
 	if keepPartition {
 		n, err := strconv.ParseUint(string(e.Partition), 10, 31)
@@ -134,11 +134,11 @@ func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 	return e.record(r)
 }
 
-// fault puts the decoder's words into those of a person who knows no Go.
+// describeDecodeError rewords a JSON decoding error without Go terms.
 func describeDecodeError(err error) string {
 	switch typeErr, _ := errors.AsType[*json.UnmarshalTypeError](err); {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), typeErr != nil && typeErr.Field == "":
-		return "not a whole JSON object"
+		return "not a complete JSON object"
 	case typeErr != nil:
 		return fmt.Sprintf("%s cannot be of type %s", typeErr.Field, typeErr.Value)
 	}
@@ -147,7 +147,7 @@ func describeDecodeError(err error) string {
 
 func (e *inputEnvelope) record(r *kgo.Record) error {
 	if e.Payload == nil {
-		return errors.New("no payload: null is written \"payload\": null")
+		return errors.New("missing payload: write \"payload\": null for a tombstone")
 	}
 	if err := json.Unmarshal(e.Payload, (*data)(&r.Value)); err != nil {
 		return err
@@ -158,15 +158,15 @@ func (e *inputEnvelope) record(r *kgo.Record) error {
 	}
 	for i := 0; i < len(e.Headers); i += 2 {
 		if e.Headers[i] == nil {
-			return errors.New("a header without a name")
+			return errors.New("header name must not be null")
 		}
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(e.Headers[i]), Value: e.Headers[i+1]})
 	}
 	return nil
 }
 
-// unpaired returns the first \u escape that is one half of a surrogate pair without the other: a JSON decoder puts
-// another character in its place.
+// unpairedSurrogate returns the first \u escape that is half of a surrogate pair, or "". A JSON
+// decoder would replace it with U+FFFD.
 func unpairedSurrogate(line []byte) string {
 	for {
 		at := bytes.IndexByte(line, '\\')
@@ -190,7 +190,7 @@ func unpairedSurrogate(line []byte) string {
 	}
 }
 
-// escapedUnit reads \uXXXX.
+// escapedUnit parses \uXXXX.
 func escapedUnit(text []byte) (rune, bool) {
 	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
 		return 0, false

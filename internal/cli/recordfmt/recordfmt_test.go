@@ -16,8 +16,8 @@ import (
 
 var errTooLong = errors.New("too long")
 
-// TestVectors runs testdata. print shows what formats, one a line, make of a record that is written as JSON; parse shows
-// as JSON what becomes of a line, which may be written as a Go string.
+// TestVectors runs the files in testdata. "print" applies formats, one per line, to a record given
+// as JSON. "parse" parses a line, optionally quoted as a Go string, and prints the record as JSON.
 func TestVectors(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -57,7 +57,7 @@ func TestVectors(t *testing.T) {
 	})
 }
 
-// input reads the arguments of parse.
+// input builds an Input from the arguments of "parse".
 func input(d *datadriven.TestData) (in Input) {
 	for _, arg := range d.CmdArgs {
 		switch arg.Key {
@@ -78,7 +78,7 @@ func anyBytes(name string, t *rapid.T) []byte {
 	return rapid.OneOf(rapid.Just([]byte(nil)), rapid.SliceOf(rapid.Byte()), rapid.Custom(func(t *rapid.T) []byte { return []byte(rapid.String().Draw(t, "text")) })).Draw(t, name)
 }
 
-// Whatever a record has, its JSON is one line, and of that line comes the same record.
+// Any record encodes to one line of JSON that parses back to the same record.
 func TestJSONIsLossless(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := &kgo.Record{Key: anyBytes("key", t), Value: anyBytes("value", t), Timestamp: time.UnixMilli(rapid.Int64Range(-1, 1<<53).Draw(t, "time"))}
@@ -87,7 +87,7 @@ func TestJSONIsLossless(t *testing.T) {
 		}
 		line := JSON().Append(nil, want)
 		if strings.IndexByte(string(line), '\n') != len(line)-1 {
-			t.Fatalf("not one line: %q", line)
+			t.Fatalf("JSON = %q, want one line", line)
 		}
 		got := new(kgo.Record)
 		if err := (&Input{JSON: true}).Parse(line, got); err != nil {
@@ -96,12 +96,12 @@ func TestJSONIsLossless(t *testing.T) {
 		same := func(a, b []byte) bool { return (a == nil) == (b == nil) && string(a) == string(b) }
 		if !same(got.Key, want.Key) || !same(got.Value, want.Value) || !got.Timestamp.Equal(want.Timestamp) ||
 			!slices.EqualFunc(got.Headers, want.Headers, func(a, b kgo.RecordHeader) bool { return a.Key == b.Key && same(a.Value, b.Value) }) {
-			t.Fatalf("%s came back as %s", line, JSON().Append(nil, got))
+			t.Fatalf("round trip of %s = %s", line, JSON().Append(nil, got))
 		}
 	})
 }
 
-// What is no JSON, or no record, is an error and no panic. (The fuzz engine goes on from here.)
+// Invalid input causes an error, never a panic, and valid input round-trips.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"payload":"a","key":{"base64":"AP8="},"headers":["a",null],"ts":1}`))
 	f.Add([]byte(`{"payload":"\ud83d\ude00 \ud83d"}`))
@@ -113,7 +113,7 @@ func FuzzParse(f *testing.F) {
 		again := new(kgo.Record)
 		text := JSON().Append(nil, r)
 		if err := (&Input{JSON: true}).Parse(text, again); err != nil || string(JSON().Append(nil, again)) != string(text) {
-			t.Errorf("%q became %s, and that %v", line, text, err)
+			t.Errorf("%q encodes to %s, which does not round-trip: %v", line, text, err)
 		}
 	})
 }
@@ -123,16 +123,16 @@ func TestUnescape(t *testing.T) {
 		"": "", ":": ":", `\t`: "\t", `\n\r\\`: "\n\r\\", `\x00\xfF.`: "\x00\xff.", "é": "é", `a\tb`: "a\tb",
 	} {
 		if got, err := Unescape(text); err != nil || string(got) != want {
-			t.Errorf("%s: %q, %v, want %q", text, got, err, want)
+			t.Errorf("Unescape(%s) = %q, %v, want %q", text, got, err, want)
 		}
 	}
 	for _, text := range []string{`\`, `a\`, `\q`, `\x`, `\x1`, `\xg0`, `\x+1`, `\N`} {
 		if got, err := Unescape(text); err == nil {
-			t.Errorf("%s was taken for %q", text, got)
+			t.Errorf("Unescape(%s) = %q, want an error", text, got)
 		}
 	}
 	if _, err := ParseSeparator(""); err == nil {
-		t.Error("an empty separator was taken")
+		t.Error("ParseSeparator accepts an empty separator")
 	}
 }
 
@@ -153,8 +153,8 @@ func split(delimiter string, limit int, blocks ...string) (lines []string, err e
 
 func TestSplitter(t *testing.T) {
 	for _, c := range []struct {
-		blocks string // divided by |
-		want   string // divided by |; empty: no line
+		blocks string // separated by |
+		want   string // separated by |; empty for no lines
 		err    error
 	}{
 		{"", "", nil},
@@ -171,15 +171,15 @@ func TestSplitter(t *testing.T) {
 	} {
 		lines, err := split("\n", 5, strings.Split(c.blocks, "|")...)
 		if strings.Join(lines, "|") != c.want || !errors.Is(err, c.err) {
-			t.Errorf("%q: %q, %v, want %q, %v", c.blocks, lines, err, c.want, c.err)
+			t.Errorf("split(%q) = %q, %v, want %q, %v", c.blocks, lines, err, c.want, c.err)
 		}
 	}
 	if lines, err := split("\n", 5, "\n"); err != nil || !slices.Equal(lines, []string{""}) {
-		t.Errorf("an empty line: %q, %v", lines, err)
+		t.Errorf("empty line: split() = %q, %v", lines, err)
 	}
 }
 
-// However the input comes in blocks, the lines are the same.
+// The lines do not depend on the block boundaries.
 func TestSplitterBlocks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[a\n]{0,40}`).Draw(t, "text")
@@ -193,12 +193,12 @@ func TestSplitterBlocks(t *testing.T) {
 			want = want[:len(want)-1]
 		}
 		if lines, err := split("\n", 40, blocks...); err != nil || !slices.Equal(lines, want) {
-			t.Fatalf("%q: %q, %v, want %q", blocks, lines, err, want)
+			t.Fatalf("split(%q) = %q, %v, want %q", blocks, lines, err, want)
 		}
 	})
 }
 
-// A delimiter of several bytes may lie in two blocks, and an empty one ends nothing.
+// A multi-byte delimiter may span two blocks, and an empty delimiter never splits.
 func TestSplitterDelimiters(t *testing.T) {
 	for _, c := range []struct{ delimiter, blocks, want string }{
 		{"=>", "a=>b=|>c>=|=>=", "a|b|c>=|="}, {"aab", "aaa|b", "a"}, {"\x00", "a\n\x00|b\x00", "a\n|b"}, {"", "a\n|b\n", "a\nb\n"}, {"", "", ""},
@@ -213,6 +213,6 @@ func TestSplitterDelimiters(t *testing.T) {
 		}
 	}
 	if lines, err := split("", 5, "123", "456"); !errors.Is(err, errTooLong) {
-		t.Errorf("all in one: %q, %v", lines, err)
+		t.Errorf("empty delimiter: split() = %q, %v", lines, err)
 	}
 }

@@ -2,18 +2,20 @@ package recordfmt
 
 import "bytes"
 
-// Splitter finds in blocks of input what stands between delimiters, here called lines.
+// Splitter splits blocks of input at a delimiter. The parts are called lines.
 type Splitter struct {
-	Delimiter []byte                  // empty: all of the input is one line
-	Line      func(line []byte) error // called with each, without its delimiter; lent for the call
-	TooLong   func() error            // called when a line is longer than Max
-	Max       int
-	partial   []byte // the part of a line that came with earlier blocks
+	Delimiter []byte // if empty, the whole input is one line
+	// receives each line without its delimiter, valid only during the call
+	Line    func(line []byte) error
+	TooLong func() error // called when a line exceeds Max bytes
+	Max     int
+	partial []byte // incomplete line from earlier blocks
 }
 
-// Write takes a block. It returns the first error of Line or TooLong, and is of no use after it.
+// Write processes a block. It returns the first error from Line or TooLong, after which the
+// Splitter must not be used.
 func (s *Splitter) Write(block []byte) error {
-	searched := max(0, len(s.partial)-len(s.Delimiter)+1) // a delimiter can lie in two blocks
+	searched := max(0, len(s.partial)-len(s.Delimiter)+1) // a delimiter can span two blocks
 	s.partial = append(s.partial, block...)
 	rest := s.partial
 	for len(s.Delimiter) > 0 {
@@ -37,7 +39,7 @@ func (s *Splitter) Write(block []byte) error {
 	return nil
 }
 
-// End takes the last line, when no delimiter ended it.
+// End emits the last line if the input did not end with a delimiter.
 func (s *Splitter) End() error {
 	switch {
 	case len(s.partial) == 0:

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var errTooLong = errors.New("too long")
 
-// gather reads a source to its end.
+// readAll reads r to its end through a blockReader.
 func readAll(ctx context.Context, r io.Reader) (string, error) {
 	var b strings.Builder
 	s := newBlockReader(r)
@@ -48,19 +48,19 @@ func TestBlockReaderReadsAllAndReturnsErrors(t *testing.T) {
 		}
 	}
 	if got, err := readAll(t.Context(), io.MultiReader(strings.NewReader("begin"), iotest.ErrReader(errTooLong))); got != "begin" || !errors.Is(err, errTooLong) {
-		t.Errorf("a read that fails: %q, %v", got, err)
+		t.Errorf("after a read error: readAll() = %q, %v", got, err)
 	}
 	s := newBlockReader(strings.NewReader(text))
 	defer s.close()
 	if err := s.each(t.Context(), func([]byte) error { return errDelivery }); !errors.Is(err, errDelivery) {
-		t.Errorf("a visit that fails: %v", err)
+		t.Errorf("after a visit error: each() = %v", err)
 	}
 }
 
-// The end of the context ends a source whose read is stuck; what had been read by then is visited.
+// Canceling the context ends each during a blocked read. Data read before then is visited.
 func TestBlockReaderStopsDuringBlockedRead(t *testing.T) {
 	r, w := io.Pipe()
-	defer w.Close() // ends the goroutine that reads
+	defer w.Close() // ends the reading goroutine
 	ctx, cancel := context.WithCancel(t.Context())
 	s := newBlockReader(r)
 	defer s.close()
@@ -84,7 +84,7 @@ func TestBlockReaderStopsDuringBlockedRead(t *testing.T) {
 	}
 }
 
-// The size of a record as a batch of its own is that of its encoding by another library.
+// batchBytes agrees with kmsg's encoding of a single-record batch.
 func TestBatchBytesMatchesEncodedSize(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		length := rapid.OneOf(rapid.IntRange(0, 300), rapid.IntRange(8000, 8400), rapid.IntRange(1<<20-100, 1<<20+100))
@@ -97,18 +97,18 @@ func TestBatchBytesMatchesEncodedSize(t *testing.T) {
 			r.Headers = append(r.Headers, kmsg.Header{Key: "name", Value: make([]byte, rapid.IntRange(0, 200).Draw(t, "header"))})
 		}
 		sent := &kgo.Record{Key: r.Key, Value: r.Value}
-		r.Length = int32(len(r.AppendTo(nil)) - 1) // without the length itself, which is 0 and has one byte yet
+		// minus the length field, which is still 0 and takes one byte
+		r.Length = int32(len(r.AppendTo(nil)) - 1)
 		const header, lengthBefore = 61, 4
 		for i := range r.Headers {
 			sent.Headers = append(sent.Headers, kgo.RecordHeader{Key: r.Headers[i].Key, Value: r.Headers[i].Value})
 		}
 		if got, want := batchBytes(sent), lengthBefore+header+len(r.AppendTo(nil)); got != want {
-			t.Fatalf("%d bytes, want %d", got, want)
+			t.Fatalf("batchBytes() = %d, want %d", got, want)
 		}
 	})
 }
 
-// A person who looks on sees how far it is, and at the end nothing is left of that.
 func TestProducerShowsAndClearsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b strings.Builder
@@ -125,12 +125,13 @@ func TestProducerShowsAndClearsProgress(t *testing.T) {
 		want := eraseLine + autowrapOff + "0 records, 0 bytes, 0 bytes/s, 1 waiting" + autowrapOn +
 			eraseLine + autowrapOff + "1 record, 5 bytes, 10 bytes/s, 0 waiting, 25 %, 2 s left" + autowrapOn + eraseLine
 		if b.String() != want {
-			t.Errorf("%q, want %q", b.String(), want)
+			t.Errorf("stderr = %q, want %q", b.String(), want)
 		}
 	})
 }
 
-// A run gives up when no answer came for delivery.timeout.ms while one was due, and not before.
+// A run aborts only after delivery.timeout.ms without an acknowledgment while records are in
+// flight.
 func TestProducerAbortsAfterDeliveryTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &producer{reporter: &reporter{w: io.Discard}, now: time.Now, started: time.Now()}
@@ -138,7 +139,7 @@ func TestProducerAbortsAfterDeliveryTimeout(t *testing.T) {
 		p.abort, p.cancelAbort = context.WithCancelCause(t.Context())
 		p.out = new(offsetPrinter)
 		defer p.monitor()()
-		<-time.After(time.Minute) // nothing is due
+		<-time.After(time.Minute) // nothing is in flight
 		for range 5 {
 			p.tally.send(1)
 			p.tally.send(1)
@@ -146,15 +147,15 @@ func TestProducerAbortsAfterDeliveryTimeout(t *testing.T) {
 			p.tally.ack(1)
 		}
 		p.out.busy.Store(true)
-		<-time.After(time.Minute) // stdout is stuck
+		<-time.After(time.Minute) // stdout is blocked
 		p.out.busy.Store(false)
 		<-time.After(9 * time.Second)
 		if p.abort.Err() != nil {
-			t.Fatal("given up though answers came")
+			t.Fatal("aborted although acknowledgments arrived")
 		}
 		<-time.After(time.Second + 2*progressInterval)
 		if !errors.Is(context.Cause(p.abort), kgo.ErrRecordTimeout) {
-			t.Errorf("not given up: %v", context.Cause(p.abort))
+			t.Errorf("abort cause = %v, want a record timeout", context.Cause(p.abort))
 		}
 	})
 }

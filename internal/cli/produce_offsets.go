@@ -11,12 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// places prints where records went, for the client's goroutine that calls done. In a run that was given up that one may
-// be stuck in it when the run comes to its end, hence the lock.
+// offsetPrinter prints the partition and offset of each acknowledged record. It needs a lock
+// because the client's goroutine may still be blocked in print when an aborted run calls flush.
 type offsetPrinter struct {
-	format  string      // of topic, partition and offset
-	unknown string      // in the place of the offset, where the broker does not tell it
-	busy    atomic.Bool // printing
+	format  string      // takes topic, partition and offset
+	unknown string      // printed instead of the offset with acks=0
+	busy    atomic.Bool // a print call is in progress
 
 	mu sync.Mutex
 	w  *bufio.Writer // keeps the first error
@@ -35,7 +35,7 @@ func newOffsetPrinter(w io.Writer, asJSON, offsetsKnown bool) *offsetPrinter {
 	return p
 }
 
-// print writes one line; through, and not only into the buffer, when it is the last one for now.
+// print writes one line, and flushes it if last is set.
 func (p *offsetPrinter) print(r *kgo.Record, last bool) error {
 	p.busy.Store(true)
 	defer p.busy.Store(false)
@@ -52,10 +52,10 @@ func (p *offsetPrinter) print(r *kgo.Record, last bool) error {
 	return err
 }
 
-// flush writes what is in the buffer. It does not wait for a print that is stuck.
+// flush writes the buffered lines. It fails instead of waiting for a blocked print.
 func (p *offsetPrinter) flush() error {
 	if !p.mu.TryLock() {
-		return errors.New("nobody reads them")
+		return errors.New("stdout is blocked")
 	}
 	defer p.mu.Unlock()
 	return p.w.Flush()

@@ -9,37 +9,38 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// bufferedRecordsMax bounds the records that wait for an answer where buffer.memory, which counts their bytes alone,
-// would let small ones pile up. It is several times what is ever in flight at full speed.
+// bufferedRecordsMax limits unacknowledged records, because buffer.memory counts only their bytes
+// and would let small ones pile up. It is several times the number in flight at full speed.
 const bufferedRecordsMax = 50_000
 
-// answerOverhead is how much longer than request.timeout.ms an answer may take before its connection is given up: the
-// broker, which is told that time, shall be the first to say that it is over.
+// requestTimeoutOverhead is how much longer than request.timeout.ms the client waits before it
+// closes the connection, so that the broker, which receives that timeout, reports it first.
 const requestTimeoutOverhead = 10 * time.Second
 
-// settle applies the rules that join several properties, as Kafka 4 has them. given holds the names that were set: a
-// default gives way to what was set, but what was set is never changed.
+// reconcile applies Kafka 4's rules across properties. given holds the names that the user set: a
+// default may be adjusted, but an explicit value never is.
 func (p *ProducerProperties) reconcile(given map[string]bool) error {
 	if err := p.reconcileIdempotence(given); err != nil {
 		return err
 	}
-	// The client could not tell that a request is lost before the record is.
+	// Otherwise a record could time out before its first request does.
 	if minimum := p.linger + p.requestTimeout; p.deliveryTimeout < minimum {
 		if given["delivery.timeout.ms"] {
-			return fmt.Errorf("delivery.timeout.ms=%d is shorter than linger.ms=%d and request.timeout.ms=%d together",
+			return fmt.Errorf("delivery.timeout.ms=%d must be at least the sum of linger.ms=%d and request.timeout.ms=%d",
 				p.deliveryTimeout.Milliseconds(), p.linger.Milliseconds(), p.requestTimeout.Milliseconds())
 		}
 		p.deliveryTimeout = min(minimum, math.MaxInt32*time.Millisecond)
-		p.note("delivery.timeout.ms is raised to %d, the sum of linger.ms and request.timeout.ms", p.deliveryTimeout.Milliseconds())
+		p.note("delivery.timeout.ms raised to %d, the sum of linger.ms and request.timeout.ms", p.deliveryTimeout.Milliseconds())
 	}
 	if p.retryBackoff > p.retryBackoffMax {
-		p.note("retry.backoff.ms is above retry.backoff.max.ms=%d, which is every wait then", p.retryBackoffMax.Milliseconds())
+		p.note("retry.backoff.ms exceeds retry.backoff.max.ms=%d, which is used for every retry", p.retryBackoffMax.Milliseconds())
 	}
 	return nil
 }
 
-// settleIdempotence decides whether the producer is idempotent. Asked for, it must be possible; by default it gives way
-// to acks and retries with a note, but not to too many requests in flight, which is an error since Kafka 4 (KAFKA-17927).
+// reconcileIdempotence decides whether the producer is idempotent. If idempotence is explicit, any
+// conflict is an error. If it is the default, conflicting acks or retries turn it off with a note,
+// but too many requests in flight are an error, as in Kafka 4 (KAFKA-17927).
 func (p *ProducerProperties) reconcileIdempotence(given map[string]bool) error {
 	if !p.idempotence {
 		return nil
@@ -54,20 +55,20 @@ func (p *ProducerProperties) reconcileIdempotence(given map[string]bool) error {
 	asked := given["enable.idempotence"]
 	if p.inFlight > inFlightMax {
 		if !asked {
-			return fmt.Errorf("max.in.flight.requests.per.connection=%d is too many for an idempotent producer, which may have %d: "+
-				"set it to %[2]d, or enable.idempotence=false as well", p.inFlight, inFlightMax)
+			return fmt.Errorf("max.in.flight.requests.per.connection=%d exceeds the idempotent producer's limit of %d: "+
+				"set it to %[2]d, or also set enable.idempotence=false", p.inFlight, inFlightMax)
 		}
 		conflicts = append(conflicts, fmt.Sprintf("max.in.flight.requests.per.connection=%d", p.inFlight))
 	}
 	switch list := strings.Join(conflicts, " and "); {
 	case len(conflicts) > 0 && asked:
-		return fmt.Errorf("enable.idempotence=true does not go with %s: it needs acks=all, retries above 0 and at most %d requests in flight", list, inFlightMax)
+		return fmt.Errorf("enable.idempotence=true conflicts with %s: it requires acks=all, retries above 0 and at most %d requests in flight", list, inFlightMax)
 	case len(conflicts) > 0:
 		p.idempotence = false
-		p.note("idempotence is off because of %s: what the client sends again can be stored twice", list)
+		p.note("idempotence is off because of %s: retries can create duplicates", list)
 	case p.inFlight < inFlightMax:
-		return fmt.Errorf("max.in.flight.requests.per.connection=%d cannot be had with idempotence: this client then has %d in flight, "+
-			"and keeps the order all the same; leave it out, or set enable.idempotence=false as well", p.inFlight, inFlightMax)
+		return fmt.Errorf("max.in.flight.requests.per.connection=%d is not supported with idempotence: this client then uses %d "+
+			"and still preserves order; omit it, or also set enable.idempotence=false", p.inFlight, inFlightMax)
 	}
 	return nil
 }
@@ -76,20 +77,21 @@ func (p *ProducerProperties) note(format string, args ...any) {
 	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
 }
 
-// recordBytesMax is the largest record, counted as a batch of its own, as in Kafka also against buffer.memory.
+// recordBytesMax returns the size limit of a single-record batch. As in Kafka, buffer.memory also
+// limits it.
 func (p *ProducerProperties) recordBytesMax() int {
 	return min(int(min(p.batchBytes, p.requestBytes)), p.bufferBytes)
 }
 
-// fitBatches makes the topic's max.message.bytes the default of batch.size. That limit applies after
-// compression, so it only raises the default for a producer that compresses.
+// fitBatches makes the topic's max.message.bytes the default of batch.size. That limit applies
+// after compression, so it only raises the default for a producer that compresses.
 func (p *ProducerProperties) fitBatches(topicMax int32) {
 	if !p.batchBytesGiven && (topicMax > p.batchBytes || p.codec == kgo.NoCompression()) {
 		p.batchBytes = topicMax
 	}
 }
 
-// options are the properties as franz-go takes them. random returns numbers from 0 on below 1.
+// options converts the properties to franz-go options. random must return numbers in [0, 1).
 func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
 	options := []kgo.Opt{
 		kgo.BrokerMaxWriteBytes(p.requestBytes),
@@ -122,9 +124,9 @@ func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
 	if !p.idempotence {
 		return append(options, kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(p.inFlight))
 	}
-	// Without this the client would wait for ever for the answer to a request that is out: neither delivery.timeout.ms
-	// nor retries nor giving up would hold. The danger that it names, sending a record of unknown fate again as a new
-	// one, is not there: nothing here sends a record again that has failed.
+	// Without this option the client waits forever for a request in flight, ignoring
+	// delivery.timeout.ms, retries and an abort. Its documented risk, resending a record with an
+	// unknown outcome as a new record, does not apply: this package never resends a failed record.
 	return append(options, kgo.AllowIdempotentProduceCancellation())
 }
 

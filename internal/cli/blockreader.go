@@ -6,13 +6,13 @@ import (
 	"io"
 )
 
-// blockBytes is how much of the input is read at once.
+// blockBytes is the size of one read from the input.
 const blockBytes = 64 << 10
 
-// source reads input in blocks while the one before is worked on, and can be left while a read is stuck: a read of a
-// terminal or a pipe cannot be called back.
+// blockReader reads one block ahead on its own goroutine. A read from a terminal or pipe cannot be
+// canceled, so this lets the caller return while one is blocked.
 type blockReader struct {
-	buffers chan []byte // buffers to fill; at most one is out
+	buffers chan []byte // buffers to fill; at most one is outstanding
 	blocks  chan block
 }
 
@@ -21,7 +21,7 @@ type block struct {
 	err  error
 }
 
-// newSource begins to read. Its goroutine ends after close, when the read that it may be in does.
+// newBlockReader starts the reading goroutine. It exits after close, once any pending read returns.
 func newBlockReader(r io.Reader) *blockReader {
 	s := &blockReader{buffers: make(chan []byte, 1), blocks: make(chan block, 1)}
 	go func() {
@@ -35,8 +35,9 @@ func newBlockReader(r io.Reader) *blockReader {
 
 func (s *blockReader) close() { close(s.buffers) }
 
-// each calls visit with every block of the input until its end, an error of either, or the end of ctx, when it returns
-// the cause of that. A block is lent for the call. What had been read when ctx ended is still visited.
+// each calls visit for every block until EOF, a read or visit error, or the end of ctx, whose cause
+// it then returns. A block is valid only during the call. Data that was read before ctx ended is
+// still visited.
 func (s *blockReader) each(ctx context.Context, visit func([]byte) error) error {
 	s.buffers <- make([]byte, blockBytes)
 	next := make([]byte, blockBytes)
@@ -54,7 +55,7 @@ func (s *blockReader) each(ctx context.Context, visit func([]byte) error) error 
 			}
 		}
 		if b.err == nil {
-			s.buffers <- next // read on meanwhile
+			s.buffers <- next // read ahead during the visit
 		}
 		if err := visit(b.data); err != nil {
 			return err

@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// notices is everything that is said on stderr: lines, and on a terminal one more below them that is written over.
-// Goroutines of the client speak as well, hence the lock.
+// reporter writes messages to stderr and, on a terminal, a status line below them. It is safe for
+// concurrent use, because the client's goroutines also report.
 type reporter struct {
 	mu       sync.Mutex
 	w        io.Writer
 	terminal bool
-	shown    bool // a line that is to be written over
+	shown    bool // a status line is on the screen
 }
 
-// overwrite returns to the begin of the line and clears it. In between cut and wrap a line that is longer than the
-// terminal is wide does not go on in the next one, where nothing would write over it.
+// Terminal escape sequences. Autowrap is turned off around the status line, because eraseLine would
+// not erase a part that wrapped onto the next row.
 const (
 	eraseLine   = "\r\x1b[K"
 	autowrapOff = "\x1b[?7l"
 	autowrapOn  = "\x1b[?7h"
 )
 
-// say writes one line. An error is of no use: there is nowhere left to report it.
+// printf writes one message line. Write errors are ignored, as there is nowhere to report them.
 func (n *reporter) printf(format string, args ...any) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -36,7 +36,7 @@ func (n *reporter) printf(format string, args ...any) {
 	_, _ = fmt.Fprintf(n.w, prefix+format+"\n", args...)
 }
 
-// show puts a line in the place of the one shown before. It is for terminals only: elsewhere it does nothing.
+// setStatus replaces the status line. It does nothing unless the output is a terminal.
 func (n *reporter) setStatus(line string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -46,7 +46,7 @@ func (n *reporter) setStatus(line string) {
 	}
 }
 
-// clear removes the line that is shown.
+// clearStatus erases the status line.
 func (n *reporter) clearStatus() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -56,7 +56,7 @@ func (n *reporter) clearStatus() {
 	}
 }
 
-// watch shows what text returns, again and again, until the function that it returns is called.
+// watch refreshes the status line with text until the returned function is called.
 func (n *reporter) watch(now func() time.Time, text func(took time.Duration) string) (end func()) {
 	if !n.terminal {
 		return func() {}
