@@ -46,7 +46,7 @@ type output struct {
 	written        countingWriter
 
 	mu       sync.Mutex
-	takenMax int64 // the highest result of taken, for a pipe that can no longer tell
+	takenMax int64 // highest result of taken, for when the unread count is unknown
 }
 
 func newOutput(w io.Writer, pipe PipeState, now func() time.Time) *output {

@@ -311,13 +311,13 @@ func (p *producer) explain(err error) error {
 // delivery.timeout.ms, until the returned function is called. The client enforces that timeout too,
 // but only between attempts, which can take several times as long.
 func (p *producer) monitor() (end func()) {
-	answered, since := int64(0), p.now()
+	lastAcked, since := int64(0), p.now()
 	return every(progressInterval, func() {
 		now := p.now()
 		acked := p.tally.ackedRecords()
 		// While stdout is blocked, acknowledgments that have arrived cannot be counted.
-		if acked != answered || p.tally.waiting() == 0 || p.out != nil && p.out.busy.Load() {
-			answered, since = acked, now
+		if acked != lastAcked || p.tally.waiting() == 0 || p.out != nil && p.out.busy.Load() {
+			lastAcked, since = acked, now
 		} else if now.Sub(since) >= p.o.Properties.deliveryTimeout {
 			p.cancelAbort(kgo.ErrRecordTimeout)
 		}

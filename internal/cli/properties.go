@@ -235,10 +235,10 @@ func unknownPropertyError(name string) error {
 }
 
 // ProducerPropertyNames returns the names of the supported properties, each followed by suffix.
-func ProducerPropertyNames(end string) []string {
+func ProducerPropertyNames(suffix string) []string {
 	names := make([]string, 0, len(properties))
 	for _, known := range properties {
-		names = append(names, known.name+end)
+		names = append(names, known.name+suffix)
 	}
 	return names
 }

@@ -154,8 +154,8 @@ const minInSync = "min.insync.replicas"
 // warnAboutReplication warns about replication settings that are valid but rarely intended. minimum
 // is the topic's min.insync.replicas, or empty if unknown.
 func warnAboutReplication(n *reporter, factor int, minimum string) {
-	if wanted, _ := strconv.Atoi(minimum); factor > 0 && wanted > factor {
-		n.printf("warning: %s=%d exceeds the replication factor %d: every record with acks=all will be rejected", minInSync, wanted, factor)
+	if required, _ := strconv.Atoi(minimum); factor > 0 && required > factor {
+		n.printf("warning: %s=%d exceeds the replication factor %d: every record with acks=all will be rejected", minInSync, required, factor)
 	}
 	if factor == 2 {
 		n.printf("warning: with replication factor 2, a OnceMQ partition is unavailable if either replica is down; 3 tolerates one failure")

@@ -61,9 +61,9 @@ func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 	if err != nil {
 		return err
 	}
-	var wanted kadm.Offsets
+	var offsets kadm.Offsets
 	for _, partition := range chosen {
-		wanted.Add(kadm.Offset{Topic: o.Topic, Partition: partition, At: o.Before})
+		offsets.Add(kadm.Offset{Topic: o.Topic, Partition: partition, At: o.Before})
 	}
 	if !o.Yes {
 		if err := env.confirm(ctx, o.question()); err != nil {
@@ -72,7 +72,7 @@ func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
 	defer cancel()
-	responses, err := c.admin.DeleteRecords(ctx, wanted)
+	responses, err := c.admin.DeleteRecords(ctx, offsets)
 	if errors.Is(err, context.Canceled) {
 		return ErrInterrupted
 	}

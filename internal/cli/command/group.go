@@ -15,9 +15,9 @@ func groupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "group",
 		Short: "List, describe, reset and delete consumer groups",
-		Long: `Manage consumer groups. The members of a group share a topic's partitions, with one member reading
-each. The group commits its offset in each partition, so when a member stops, another resumes from
-there. "oncemq consume TOPIC --group GROUP" joins a group.
+		Long: `Manage consumer groups. The members of a group share a topic's partitions: each partition is read by
+one member. The group commits its offset in each partition, so when a member stops, another resumes
+from there. "oncemq consume TOPIC --group GROUP" joins a group.
 
 A killed consumer remains a member until its session times out, after 45 s with most clients.`,
 		Args: rejectUnknownCommand,
@@ -48,7 +48,6 @@ func groupListCommand() *cobra.Command {
 	}
 	brokers := brokersFlag(cmd)
 	cmd.Flags().StringSliceVar(&states, "state", nil, "list only groups in `STATE[,...]`")
-	cmd.Flag("state").DefValue = "" // pflag would print it as []
 	completeWord(cmd, "state", cli.GroupStates...)
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {

@@ -150,17 +150,17 @@ func readConfigFile(name string) ([]byte, error) {
 
 // applyConfig validates the merged configuration before anything is touched, and stores its broker
 // settings in o.
-func (o *serveOptions) applyConfig(told *config.Config) (err error) {
-	if err := o.validate(told.Source); err != nil {
+func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
+	if err := o.validate(cfg.Source); err != nil {
 		return err
 	}
-	if o.peers, err = o.peers.validate(told.Source); err != nil {
+	if o.peers, err = o.peers.validate(cfg.Source); err != nil {
 		return err
 	}
-	if err := o.log.validate(told.Source); err != nil {
+	if err := o.log.validate(cfg.Source); err != nil {
 		return err
 	}
-	o.settings, err = told.Settings()
+	o.settings, err = cfg.Settings()
 	return err
 }
 

@@ -16,9 +16,9 @@ func topicCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "topic",
 		Short: "Create, list, describe, alter, trim and delete topics",
-		Long: `Manage topics. A topic is a named log with one or more partitions, each with its own offsets from
-0. Order is guaranteed only within a partition, and records with the same key go to the same
-partition. Choose the partition count by the number of consumers that should share the work.`,
+		Long: `Manage topics. A topic is a named log with one or more partitions, each with its own offsets,
+starting at 0. Order is guaranteed only within a partition, and records with the same key go to the
+same partition. Choose the partition count by the number of consumers that should share the work.`,
 		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

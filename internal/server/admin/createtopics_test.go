@@ -175,7 +175,7 @@ func TestCreateTopicsValidation(t *testing.T) {
 			{4, config("preallocate", "FALSE"), 0, "", 2},
 			{4, config("preallocate", "true"), 40, "preallocate", 0},
 			{4, config("unclean.leader.election.enable", "true"), 40, "unclean", 0},
-			{4, config("no.such.setting", "x"), 40, "no.such.setting is not a setting", 0},
+			{4, config("no.such.setting", "x"), 40, "unknown setting no.such.setting", 0},
 			{4, func(r *kmsg.CreateTopicsRequestTopic) {
 				r.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms"}}
 			}, 40, "no value", 0},

@@ -1,0 +1,142 @@
+package broker_test
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// pipeListener accepts in-memory connections, which work in virtual time.
+type pipeListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func newPipeListener() *pipeListener {
+	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (l *pipeListener) dial(ctx context.Context) (net.Conn, error) {
+	client, server := net.Pipe()
+	select {
+	case l.conns <- server:
+		return client, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+type bubbleClock struct{}
+
+func (bubbleClock) Now() time.Time { return time.Now() }
+
+// runCores runs a three-node cluster in memory. It returns each node's Kafka listener and a
+// function that stops the node and waits until it is closed.
+func runCores(t *testing.T) (kafka []*pipeListener, stop []func()) {
+	founders := []string{"a:9192", "b:9192", "c:9192"}
+	peers := make(map[string]*pipeListener)
+	for _, address := range founders {
+		peers[address] = newPipeListener()
+	}
+	dial := func(ctx context.Context, address string) (net.Conn, error) { return peers[address].dial(ctx) }
+	var opened sync.WaitGroup
+	for _, address := range founders {
+		env := node.Env{
+			FS: memfs.New(), Clock: bubbleClock{}, Random: rand.Reader, Dial: dial, Boot: [16]byte{1},
+			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Error(err) },
+		}
+		cfg := broker.CoreConfig{Settings: map[string]string{"disk.reserve.bytes": "4096"}, Node: node.Config{
+			Dir: "/data", Host: "localhost", Port: 9092,
+			Founders: founders, PeerAddress: address, PeerListener: peers[address],
+		}}
+		ctx, cancel := context.WithCancel(t.Context())
+		l, done := newPipeListener(), make(chan struct{})
+		kafka, stop = append(kafka, l), append(stop, func() { cancel(); <-done })
+		opened.Add(1)
+		go func() {
+			defer close(done)
+			core, err := broker.OpenCore(ctx, env, cfg)
+			opened.Done()
+			if err != nil {
+				t.Errorf("OpenCore() = %v", err)
+				return
+			}
+			if err := core.Serve(ctx, l, func() {}); err != nil {
+				t.Errorf("Serve() = %v", err)
+			}
+			if err := core.Close(); err != nil {
+				t.Errorf("Close() = %v", err)
+			}
+		}()
+	}
+	opened.Wait()
+	return kafka, stop
+}
+
+// Without a quorum there is no transferee and no pending request can succeed, so shutdown waits for
+// neither the drain timeout nor the stop timeout.
+func TestStopWithoutQuorumDoesNotWaitForTimeouts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kafka, stop := runCores(t)
+		stop[1]()
+		stop[2]()
+		conn, err := kafka[0].dial(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		client := rawclient.New(conn, rawclient.Options{})
+		defer client.Close()
+		if err := client.Send(&kmsg.CreateTopicsRequest{
+			Version: 5, TimeoutMillis: 60_000,
+			Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 1, ReplicationFactor: 3}},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+
+		start := time.Now()
+		var stopped sync.WaitGroup
+		stopped.Go(stop[0])
+		if response, err := client.Receive(); err != nil {
+			t.Error(err)
+		} else if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {
+			t.Errorf("pending request: code = %d, want REQUEST_TIMED_OUT", code)
+		}
+		stopped.Wait()
+		if took := time.Since(start); took > 3*time.Second {
+			t.Errorf("shutdown took %v, want at most 3s", took)
+		}
+	})
+}
