@@ -90,7 +90,7 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 	} {
 		_, table, _ := strings.Cut(readConfigDoc(t), head)
 		table, _, _ = strings.Cut(table, "\n\n")
-		if table+"\n" != want {
+		if strings.TrimSuffix(table, "\n")+"\n" != want {
 			t.Errorf("docs/configuration.md has\n%s\nwant\n%s", table, want)
 		}
 	}
