@@ -93,11 +93,11 @@ func writeExample(t *testing.T) *memfs.FS {
 	if !ok {
 		t.Fatal("no partition 0")
 	}
-	ack := make(done, 1)
-	if err := replica.Submit(&partition.Submission{Batch: raw, Header: header, Done: ack}); err != nil {
+	acks := make(done, 1)
+	if err := replica.Submit(&partition.Submission{Batch: raw, Header: header, Done: acks}); err != nil {
 		t.Fatal(err)
 	}
-	if ack := <-ack; ack.Err != nil || ack.Base != 0 {
+	if ack := <-acks; ack.Err != nil || ack.Base != 0 {
 		t.Fatalf("ack = %+v, want offset 0 and no error", ack)
 	}
 	closeNode(t, n)

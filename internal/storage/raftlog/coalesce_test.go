@@ -110,13 +110,13 @@ func checkPending(t *testing.T, pending, changing, given []*pb.Message, rolls in
 			at++
 			continue
 		}
-		says := func(other *pb.Message) bool {
+		subsumes := func(other *pb.Message) bool {
 			higher := other.GetTerm() > r.GetTerm() || r.GetType() != pb.MsgAppResp || r.GetReject() || other.GetIndex() >= r.GetIndex()
 			return other.GetType() == r.GetType() && other.GetTo() == r.GetTo() && other.GetReject() == r.GetReject() &&
 				other.GetTerm() >= r.GetTerm() && higher
 		}
-		later := slices.IndexFunc(left[at:], says)
-		if before := r.GetType() == pb.MsgAppResp && slices.ContainsFunc(left, says); later < 0 && !before {
+		later := slices.IndexFunc(left[at:], subsumes)
+		if before := r.GetType() == pb.MsgAppResp && slices.ContainsFunc(left, subsumes); later < 0 && !before {
 			t.Fatalf("response %d (%v) was dropped, and none subsumes it", n, r)
 		}
 		if r.GetSnapshot() != nil {

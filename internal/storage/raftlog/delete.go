@@ -109,7 +109,7 @@ func removeFiles(cfg Config) error {
 }
 
 // HasReplica reports whether a group has a replica here that was fully created and whose deletion
-// has not begun.
+// has not started.
 func (s *StateFile) HasReplica(g seglog.GroupID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

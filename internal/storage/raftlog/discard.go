@@ -135,14 +135,14 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 // log start in its otherwise unused term field, because the entry that set it may be among them.
 func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
 	group := cfg.Identity.Group
-	begin := stateRecord{recordType: recordIntent, group: group, intent: intentDiscard, index: from, term: uint64(logStart)}
-	if active, pending := cfg.State.pendingIntent(group); pending && active != begin {
+	intentRecord := stateRecord{recordType: recordIntent, group: group, intent: intentDiscard, index: from, term: uint64(logStart)}
+	if active, pending := cfg.State.pendingIntent(group); pending && active != intentRecord {
 		// The log was corrupted further since an interrupted attempt.
 		if err := cfg.State.finishIntent(group, seglog.RecoveryPoint{}); err != nil {
 			return err
 		}
 	}
-	return cfg.State.record(begin)
+	return cfg.State.record(intentRecord)
 }
 
 // logStartOfIntent returns the log start that beginDiscard recorded.

@@ -165,7 +165,7 @@ func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 		disk := mem.KillClone() // before the next recovery point
 		corruptByte(t, disk, c.path(last, ".log"), at)
 		p := &closedGroup{groupScript: c, disk: disk, firsts: firsts}
-		discardAndOpen(t, p.on(t, disk, boot1), "mark")
+		discardAndOpen(t, p.on(t, disk, boot1), "recovery point")
 		must(t, c.close())
 	}
 }

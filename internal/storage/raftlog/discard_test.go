@@ -253,10 +253,10 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 func TestDiscardRepairsLogShorterThanStateFile(t *testing.T) {
 	p := newClosedGroup(t)
 	const beyond = 5
-	for _, what := range []string{"mark", "commit"} {
+	for _, what := range []string{"recovery point", "commit"} {
 		disk := p.disk.KillClone()
 		state, _ := openState(t, disk, boot1)
-		if what == "mark" {
+		if what == "recovery point" {
 			_, err := state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: p.last() + beyond, Segment: p.firsts[2], Position: 1 << 20})
 			must(t, err)
 		} else {
@@ -438,9 +438,9 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 			t.Errorf("%s: files changed", name)
 		}
 	}
-	raft0 := p.on(t, corrupt.KillClone(), boot1)
-	raft0.Identity.Group = 0
-	if i := Inspect(raft0); i.Err == nil || i.Salvageable {
+	metadataCfg := p.on(t, corrupt.KillClone(), boot1)
+	metadataCfg.Identity.Group = 0
+	if i := Inspect(metadataCfg); i.Err == nil || i.Salvageable {
 		t.Errorf("metadata group: Inspect = %+v, want an error and not salvageable", i)
 	}
 }

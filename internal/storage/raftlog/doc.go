@@ -34,8 +34,8 @@
 //     Nothing else is written for the group until the intent is recorded as done.
 //  9. Entries that are applied, recorded as committed or covered by a snapshot are never
 //     overwritten.
-//  10. A received snapshot is durable under a name that startup ignores before its install intent is
-//     written, and the old log is untouched until then.
+//  10. A received snapshot is durable under a name that startup ignores before its install intent
+//     is written, and the old log is untouched until then.
 //
 // # Data path
 //

@@ -24,11 +24,11 @@ import (
 
 // sink implements Sink with functions.
 type sink struct {
-	carried func([]*pb.Message)
+	flushed func([]*pb.Message)
 	failed  func(error)
 }
 
-func (s sink) Flushed(responses []*pb.Message, _ []seglog.Index) { s.carried(responses) }
+func (s sink) Flushed(responses []*pb.Message, _ []seglog.Index) { s.flushed(responses) }
 func (s sink) Failed(err error)                                  { s.failed(err) }
 
 func fatalIn(t testing.TB) Events {

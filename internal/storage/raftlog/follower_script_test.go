@@ -74,7 +74,7 @@ func newFollowerScript(t testing.TB, seed uint64, mem *memfs.FS, fsys vfs.FS) *f
 	t.Helper()
 	c := &followerScript{
 		rng: rand.New(rand.NewPCG(seed, 15)), crashRNG: rand.New(rand.NewPCG(seed, 16)), fs: fsys,
-		now: branch{1, []modelState{{body: []byte("birth"), term: 1}}}, term: 1, applied: 1, onFull: func() {},
+		now: branch{1, []modelState{{body: []byte("first"), term: 1}}}, term: 1, applied: 1, onFull: func() {},
 	}
 	must(t, mem.MkdirAll("groups"))
 	must(t, mem.SyncDir("/"))

@@ -221,7 +221,7 @@ func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 }
 
 // A writer that is parked when it is closed, or hits a full disk while closing, tries once more and
-// then fails its sink for good.
+// then fails its sink permanently.
 func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
 	for _, how := range []string{"writer", "begin first", "flushers", "with space"} {
 		t.Run(how, func(t *testing.T) {

@@ -45,7 +45,7 @@ func TestGroupSurvivesEveryCrash(t *testing.T) {
 			must(t, c.close())
 			c.checkDisk(t, mem.CrashClone(0, nil), boot2)
 			seen["dropped"] = seen["dropped"] || c.dropped > 2
-			seen["based"] = seen["based"] || len(c.snapshotted) > 2
+			seen["snapshotted"] = seen["snapshotted"] || len(c.snapshotted) > 2
 		})
 	}
 	if len(seen) != 2 {

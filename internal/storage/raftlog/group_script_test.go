@@ -56,7 +56,7 @@ func newGroupScript(t testing.TB, seed uint64, mem *memfs.FS, fs vfs.FS) *groupS
 	t.Helper()
 	c := &groupScript{
 		rng: rand.New(rand.NewPCG(seed, 5)), crashRNG: rand.New(rand.NewPCG(seed, 6)), fs: fs,
-		states: []modelState{{body: []byte("birth"), term: 1}}, term: 1, acked: 1, first: 2, dropped: 2,
+		states: []modelState{{body: []byte("first"), term: 1}}, term: 1, acked: 1, first: 2, dropped: 2,
 		onFull: func() {},
 	}
 	must(t, mem.MkdirAll("groups"))

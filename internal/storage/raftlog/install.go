@@ -31,11 +31,11 @@ func (l *Log) install(b Snapshot) error {
 		return err
 	}
 	defer l.snapshots.filesMu.Unlock()
-	begin := stateRecord{
+	intentRecord := stateRecord{
 		recordType: recordIntent, group: l.group, intent: intentInstall, index: b.Index, term: uint64(b.Term),
 	}
 	active, pending := l.cfg.State.pendingIntent(l.group)
-	resuming := pending && active == begin
+	resuming := pending && active == intentRecord
 	if resuming {
 		_, err := readReceived(l.cfg, b.Index)
 		resuming = err == nil
@@ -49,7 +49,7 @@ func (l *Log) install(b Snapshot) error {
 			return fmt.Errorf("write received snapshot: %w", err)
 		}
 	}
-	if err := l.cfg.State.record(begin); err != nil {
+	if err := l.cfg.State.record(intentRecord); err != nil {
 		return err
 	}
 	l.snapshots.reset(b.Index)

@@ -142,7 +142,7 @@ func TestParkedInstallSurvivesBackgroundSnapshots(t *testing.T) {
 func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
 	for name, corruptByte := range map[string]func(*testing.T, *parkedInstall, string){
 		"lost": func(t *testing.T, p *parkedInstall, path string) { must(t, p.mem.Remove(path)) },
-		"damaged": func(t *testing.T, p *parkedInstall, path string) {
+		"corrupt": func(t *testing.T, p *parkedInstall, path string) {
 			file, err := p.mem.Open(path)
 			must(t, err)
 			must(t, file.WriteVAt([][]byte{{0xff, 0xff}}, 20))

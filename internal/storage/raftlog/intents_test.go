@@ -61,11 +61,11 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 		known, _ := state.Group(1)
 		switch pending := state.deleting(); {
 		case !known.Live:
-			seen["gone"] = true
+			seen["deleted"] = true
 		case ended:
 			t.Fatalf("before %v: completed deletion was lost", op)
 		case len(pending) == 0:
-			seen["whole"] = true
+			seen["intact"] = true
 			l, _, err := OpenGroup(cfg)
 			must(t, err)
 			c.checkLog(t, l)
@@ -256,9 +256,9 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
 		t.Fatalf("pending deletions = %v, want [2 3]", got)
 	}
-	gone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
-	must(t, s.record(gone))
-	must(t, s.record(gone)) // again
+	tombstone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
+	must(t, s.record(tombstone))
+	must(t, s.record(tombstone)) // again
 	s.rewrite()
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)

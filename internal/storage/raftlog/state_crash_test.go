@@ -417,7 +417,7 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 				writeStateFile(t, clone, flipped)
 				s, report, err := OpenState(clone, stateDir, boot)
 				if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt {
-					outcomes["damage"]++
+					outcomes["corrupt"]++
 					continue
 				}
 				must(t, err) // never a newer format: the CRC is checked first

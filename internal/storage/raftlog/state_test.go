@@ -381,7 +381,7 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 	vote := func(term, vote uint64) stateRecord {
 		return stateRecord{recordType: recordVote, group: 1, term: term, vote: vote}
 	}
-	gone := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaDeleted}
+	tombstone := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaDeleted}
 	next := stateRecord{recordType: recordReplica, group: 1, replica: 71, life: replicaLive}
 	point := func(index seglog.Index) stateRecord {
 		return stateRecord{recordType: recordRecoveryPoint, group: 1, index: index}
@@ -394,7 +394,7 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		records []stateRecord
 		good    bool
 	}{
-		{"next replica of a group", []stateRecord{node, replica, vote(4, 1), gone, next, vote(1, 0)}, true},
+		{"next replica of a group", []stateRecord{node, replica, vote(4, 1), tombstone, next, vote(1, 0)}, true},
 		{"two nodes", []stateRecord{node, node}, false},
 		{"no node", []stateRecord{replica}, false},
 		{"node 0", []stateRecord{{recordType: recordNode, format: 1, oldestReader: 1}}, false},
@@ -405,8 +405,8 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		{"vote without replica", []stateRecord{node, vote(2, 1)}, false},
 		{"recovery point decreases", []stateRecord{node, replica, vote(1, 0), point(5), point(4)}, false},
 		{"commit decreases", []stateRecord{node, replica, vote(1, 0), commit(5), commit(4)}, false},
-		{"vote of a deleted replica", []stateRecord{node, replica, vote(1, 0), gone, vote(2, 0)}, false},
-		{"deleted replica returns", []stateRecord{node, replica, vote(1, 0), gone, replica}, false},
+		{"vote of a deleted replica", []stateRecord{node, replica, vote(1, 0), tombstone, vote(2, 0)}, false},
+		{"deleted replica returns", []stateRecord{node, replica, vote(1, 0), tombstone, replica}, false},
 		{"second replica", []stateRecord{node, replica, vote(1, 0), next}, false},
 		{"unknown replica state", []stateRecord{node, {recordType: recordReplica, group: 1, replica: 70, life: 3}}, false},
 		{"done without an intent", []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, false},

@@ -300,33 +300,33 @@ func TestFlushSyncsVoteThenEntriesThenResponds(t *testing.T) {
 	f := NewFlushers(1, state, fatalIn(t))
 	defer f.Close()
 	done := make(chan struct{})
-	w := f.NewWriter(l, sink{func([]*pb.Message) { o.add("answer"); done <- struct{}{} }, func(err error) { t.Error(err) }})
+	w := f.NewWriter(l, sink{func([]*pb.Message) { o.add("respond"); done <- struct{}{} }, func(err error) { t.Error(err) }})
 	o.take()
 
 	w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 	<-done
-	if got := o.take(); !slices.Equal(got, []string{"write state", "sync state", "write segment", "sync segment", "answer"}) {
+	if got := o.take(); !slices.Equal(got, []string{"write state", "sync state", "write segment", "sync segment", "respond"}) {
 		t.Errorf("steps for a new term and an entry = %v", got)
 	}
 	w.Submit(storageAppend(2, uint64(logReplica), 3, entry(3, 2, storedBatch(0, 2, "x"))))
 	<-done
-	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "answer"}) {
+	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "respond"}) {
 		t.Errorf("steps for an entry of the same term = %v", got)
 	}
 	w.bytesSinceCheckpoint = checkpointBytes
 	w.Submit(storageAppend(2, uint64(logReplica), 4, entry(4, 2, storedBatch(1, 2, "x"))))
 	<-done
-	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "write state", "answer"}) {
+	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "write state", "respond"}) {
 		t.Errorf("steps for an entry and a recovery point = %v", got)
 	}
 	w.Submit(storageAppend(2, uint64(logReplica), 5, entry(5, 2, storedBatch(2, 2, "x"))))
 	<-done
-	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "answer"}) {
+	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "respond"}) {
 		t.Errorf("steps for an entry with an unsynced recovery point = %v", got)
 	}
 	w.Submit(storageAppend(2, uint64(logReplica), 5))
 	<-done
-	if got := o.take(); !slices.Equal(got, []string{"answer"}) {
+	if got := o.take(); !slices.Equal(got, []string{"respond"}) {
 		t.Errorf("steps for a new commit index = %v", got)
 	}
 }

@@ -35,12 +35,12 @@ func (w *window) at(pos, n int64) ([]byte, error) {
 		w.pos, w.part = pos, w.part[:0]
 	}
 	if have := w.part[pos-w.pos:]; int64(len(have)) < n {
-		room := w.part[:cap(w.part)]
-		if int64(len(room)) < n {
-			room = make([]byte, n)
+		buf := w.part[:cap(w.part)]
+		if int64(len(buf)) < n {
+			buf = make([]byte, n)
 		}
-		old := copy(room, have)
-		w.pos, w.part = pos, room[:old]
+		old := copy(buf, have)
+		w.pos, w.part = pos, buf[:old]
 		w.part = w.part[:min(int64(cap(w.part)), w.size-pos)]
 		if err := readFull(w.file, w.part[old:], pos+int64(old)); err != nil {
 			w.part = w.part[:old]
