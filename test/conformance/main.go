@@ -53,13 +53,14 @@ import (
 
 // config is what the flags say.
 type config struct {
-	clients   []string
-	tools     bool
-	kgo       bool
-	bootstrap string
-	kafka     bool
-	binary    string
-	write     string
+	clients     []string
+	tools       bool
+	kgo         bool
+	bootstrap   string
+	kafka       bool
+	binary      string
+	write       string
+	checkTiming bool
 }
 
 func parseFlags(args []string) (cfg config, err error) {
@@ -72,6 +73,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
 	flags.StringVar(&cfg.write, "write", "", "write the table of what passed into this file, between its marks")
+	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "run one client at a time and fail if rejecting a transaction takes over 1 s")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
 	}

@@ -10,9 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // result is what one client has shown.
@@ -41,6 +43,11 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 			return err
 		}
 	}
+	if cfg.startsOnceMQ() {
+		if cfg.binary, err = runner.Binary(ctx, cfg.binary, dir); err != nil {
+			return err
+		}
+	}
 	t, err := startTarget(ctx, cfg, dir, lib)
 	if err != nil {
 		return err
@@ -59,7 +66,11 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return err
 }
 
-// runClients makes all programs, so that what is missing is known at once, and runs one after the other. It says what went wrong.
+// maxParallel limits the scripts that run at once. They spend most of their time waiting.
+const maxParallel = 6
+
+// runClients builds all client programs first, so that a missing tool fails the run early. It then
+// runs the script with each client, and the mixed consumer group.
 func runClients(ctx context.Context, cfg config, t *target, root, dir string, out io.Writer) error {
 	commands := make(map[string][]string)
 	for _, name := range cfg.clients {
@@ -68,41 +79,91 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 			return err
 		}
 	}
-	var results []result
-	failed := 0
-	for _, name := range cfg.clients {
-		begin := time.Now()
-		r, err := runClient(ctx, t, name, commands[name], dir)
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		fmt.Fprintf(out, "%s %s, %.1f s\n", name, r.version, time.Since(begin).Seconds())
-		before := failed
-		for i, err := range r.steps {
-			status := "ok"
-			if err != nil {
-				status = err.Error()
+	// Latencies are only meaningful without competing clients.
+	slots := make(chan struct{}, 1)
+	if cfg.startsOnceMQ() && !cfg.checkTiming && cfg.write == "" {
+		slots = make(chan struct{}, maxParallel)
+	}
+	results := make([]result, len(cfg.clients))
+	errs := make([]error, len(cfg.clients))
+	var running sync.WaitGroup
+	for i, name := range cfg.clients {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			var err error
+			if results[i], err = runIsolated(ctx, cfg, t, name, commands[name], dir); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", name, err)
+				return
 			}
-			if err != nil && !errors.Is(err, errUnsupported) {
-				status = "FAILED: " + status
-				failed++
-			}
-			fmt.Fprintf(out, "  %s: %s, %.1f s\n", script[i].name, status, r.took[i].Seconds())
-		}
-		if failed > before {
-			fmt.Fprint(out, r.logs)
-		}
-		results = append(results, r)
+			fmt.Fprint(out, results[i]) // one write, so that reports do not interleave
+		})
+	}
+	slots <- struct{}{}
+	mixedErr := runMixed(ctx, t, commands, dir, out)
+	running.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return errors.Join(err, mixedErr)
 	}
 	if cfg.write != "" {
 		if err := writeTables(cfg.write, results); err != nil {
-			return err
+			return errors.Join(err, mixedErr)
 		}
 	}
-	if failed > 0 {
-		return fmt.Errorf("%d steps failed against %s", failed, t.name)
+	failed := 0
+	for _, r := range results {
+		failed += r.failures()
 	}
-	return runMixed(ctx, t, commands, dir, out)
+	if failed > 0 {
+		return errors.Join(fmt.Errorf("%d steps failed against %s", failed, t.name), mixedErr)
+	}
+	return mixedErr
+}
+
+// runIsolated runs the script with one client. With OnceMQ the client gets a broker and proxy of its
+// own, so that no other client sees its network faults or adds to its count of duplicates.
+func runIsolated(ctx context.Context, cfg config, t *target, name string, command []string, dir string) (r result, err error) {
+	if dir, err = os.MkdirTemp(dir, "run-"); err != nil {
+		return r, fmt.Errorf("create working directory: %w", err)
+	}
+	if cfg.startsOnceMQ() {
+		if t, err = startOnceMQ(ctx, cfg.binary, dir); err != nil {
+			return r, err
+		}
+		defer func() { err = errors.Join(err, t.stop()) }()
+	}
+	return runClient(ctx, cfg, t, name, command, dir)
+}
+
+func isFailure(err error) bool { return err != nil && !errors.Is(err, errUnsupported) }
+
+func (r result) failures() (n int) {
+	for _, err := range r.steps {
+		if isFailure(err) {
+			n++
+		}
+	}
+	return n
+}
+
+// String formats the client's report, with its stderr if a step failed.
+func (r result) String() string {
+	var steps strings.Builder
+	var total time.Duration
+	for i, err := range r.steps {
+		status := "ok"
+		if isFailure(err) {
+			status = "FAILED: " + err.Error()
+		} else if err != nil {
+			status = err.Error()
+		}
+		fmt.Fprintf(&steps, "  %s: %s, %.1f s\n", script[i].name, status, r.took[i].Seconds())
+		total += r.took[i]
+	}
+	if r.failures() > 0 {
+		steps.WriteString(r.logs)
+	}
+	return fmt.Sprintf("%s %s, %.1f s\n%s", r.client, r.version, total.Seconds(), steps.String())
 }
 
 // runMixed has the usual clients, as far as they are among the commands, share one group. They are as many as a topic has partitions.
@@ -150,12 +211,15 @@ func (s *session) close() (logs string) {
 }
 
 // runClient does the script with one client, whose program is a command.
-func runClient(ctx context.Context, t *target, name string, command []string, dir string) (r result, err error) {
+func runClient(ctx context.Context, cfg config, t *target, name string, command []string, dir string) (r result, err error) {
 	s, err := newSession(t, name, t.starter(ctx, command), dir)
 	if err != nil {
 		return r, err
 	}
-	s.values = valuesOf(name)
+	s.values, s.txnLimit = valuesOf(name), txnTimeout
+	if cfg.checkTiming {
+		s.txnLimit = maxTxnRejection
+	}
 	defer func() {
 		if r.logs = s.close(); err != nil {
 			err = fmt.Errorf("%w\n%s", err, r.logs)

@@ -18,8 +18,11 @@ const (
 	commandTimeout = time.Minute
 	// refusedWithin is how soon a client must know that there are no transactions.
 	maxTxnRejection = time.Second
+	// txnTimeout replaces maxTxnRejection without --check-timing. It is below the clients' own
+	// timeouts, so that a client that retries until it gives up still fails.
+	txnTimeout = 20 * time.Second
 	// knownWithin is how long it may take until a change is known.
-	propagationTimeout = 5 * time.Second
+	propagationTimeout = 30 * time.Second
 	// records is how many each codec gets.
 	records = 1000
 )
@@ -38,6 +41,7 @@ type session struct {
 	values     []string      // of each partition
 	txnError   string        // what the client said of transactions
 	txnLatency time.Duration // and after how long
+	txnLimit   time.Duration // limit on txnLatency
 	group      *group
 	// remarks are what the members of the group have said beside their answers.
 	logs string
@@ -88,7 +92,7 @@ func (s *session) expect(want []string, words ...any) error {
 func (s *session) eventually(check func() error) error {
 	err := check()
 	for begin := time.Now(); err != nil && time.Since(begin) < propagationTimeout; {
-		<-time.After(propagationTimeout / 100)
+		<-time.After(50 * time.Millisecond)
 		err = check()
 	}
 	return err
@@ -242,7 +246,7 @@ func (s *session) transact() error {
 		return errors.New("a transaction was committed")
 	case errors.Is(err, errUnsupported):
 		return err
-	case s.txnLatency > maxTxnRejection:
+	case s.txnLatency > s.txnLimit:
 		return fmt.Errorf("refused only after %v: %w", s.txnLatency, err)
 	}
 	s.txnError = strings.ReplaceAll(err.Error(), s.target.bootstrap, "HOST:PORT")

@@ -38,6 +38,9 @@ type target struct {
 	stop      func() error
 }
 
+// startsOnceMQ reports whether the run starts its own OnceMQ brokers.
+func (cfg config) startsOnceMQ() bool { return cfg.bootstrap == "" && !cfg.kafka }
+
 // startTarget starts the broker that the flags ask for. lib has the jars of Apache Kafka, if it is that one.
 func startTarget(ctx context.Context, cfg config, dir, lib string) (*target, error) {
 	switch {
@@ -64,12 +67,6 @@ func startKafka(ctx context.Context, dir, lib string) (*target, error) {
 }
 
 func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
-	if binary == "" {
-		var err error
-		if binary, err = brokerproc.Build(ctx, dir); err != nil {
-			return nil, err
-		}
-	}
 	kafka, err := brokerproc.FreeAddr()
 	if err != nil {
 		return nil, err

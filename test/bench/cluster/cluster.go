@@ -19,7 +19,7 @@ import (
 
 const (
 	nodes     = 3
-	topicName = "pace"
+	topicName = "bench"
 	// settleWithin bounds a start, and how long all may take to be as a measure wants it.
 	settleTimeout = 2 * time.Minute
 	// settleEvery is how often that is looked at.
@@ -50,7 +50,7 @@ type benchmark struct {
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp(cfg.dir, "oncemq-pace-")
+	dir, err := os.MkdirTemp(cfg.dir, "oncemq-bench-cluster-")
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}

@@ -65,7 +65,7 @@ type config struct {
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
-	flags := flag.NewFlagSet("pace", flag.ContinueOnError)
+	flags := flag.NewFlagSet("bench/cluster", flag.ContinueOnError)
 	flags.DurationVar(&cfg.duration, "duration", 5*time.Second, "of each single measure, at least 100ms")
 	flags.IntVar(&cfg.rounds, "rounds", 3, "rounds, 1 to 100")
 	flags.IntVar(&cfg.partitions, "partitions", 8, "partitions, each with three replicas, 1 to 1000")
@@ -111,5 +111,5 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	runner.Main("pace", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error { return run(ctx, cfg, out) })
+	runner.Main("bench/cluster", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error { return run(ctx, cfg, out) })
 }

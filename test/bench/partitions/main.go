@@ -42,7 +42,7 @@ type config struct {
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
-	flags := flag.NewFlagSet("spread", flag.ContinueOnError)
+	flags := flag.NewFlagSet("bench/partitions", flag.ContinueOnError)
 	flags.IntVar(&cfg.partitions, "partitions", 1000, "partitions, at least as many as connections")
 	flags.IntVar(&cfg.batches, "batches", 50_000, "batches of one record, over all partitions, at least 1")
 	flags.IntVar(&cfg.payload, "payload", 100, "bytes of a record's value")
@@ -63,7 +63,7 @@ func parseFlags(args []string) (config, error) {
 	return cfg, nil
 }
 
-func main() { runner.Main("spread", parseFlags, run) }
+func main() { runner.Main("bench/partitions", parseFlags, run) }
 
 // cost is what a number of batches took.
 type cost struct {
@@ -71,7 +71,7 @@ type cost struct {
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp(cfg.dir, "oncemq-spread-")
+	dir, err := os.MkdirTemp(cfg.dir, "oncemq-bench-partitions-")
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
@@ -112,7 +112,7 @@ func measure(ctx context.Context, cfg config, data string) (cost, error) {
 			return err
 		}
 		defer func() { _ = c.Close() }()
-		topic, err = c.CreateTopic("spread", int32(cfg.partitions))
+		topic, err = c.CreateTopic("bench", int32(cfg.partitions))
 		return err
 	})
 	if err != nil {

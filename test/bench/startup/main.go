@@ -50,7 +50,7 @@ type config struct {
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
-	flags := flag.NewFlagSet("restart", flag.ContinueOnError)
+	flags := flag.NewFlagSet("bench/startup", flag.ContinueOnError)
 	flags.IntVar(&cfg.producers, "producers", 1_000_000, "producers that are to be remembered; 0: leave this part out")
 	flags.IntVar(&cfg.producerPartitions, "producer-partitions", 16, "partitions over which they are spread, 1 to 1000")
 	flags.IntVar(&cfg.batches, "batches", 5, "batches that each producer sends, 1 to 5")
@@ -77,10 +77,10 @@ func parseFlags(args []string) (config, error) {
 	return cfg, nil
 }
 
-func main() { runner.Main("restart", parseFlags, run) }
+func main() { runner.Main("bench/startup", parseFlags, run) }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp(cfg.dir, "oncemq-restart-")
+	dir, err := os.MkdirTemp(cfg.dir, "oncemq-bench-startup-")
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}

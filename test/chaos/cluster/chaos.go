@@ -11,13 +11,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -52,7 +51,8 @@ type chaosTest struct {
 	faults        *schedule
 	rng           *rand.Rand
 	kcat          string // path, or ""
-	producers     []*producer
+	producers     []producer
+	pool          *rawproducer.Pool
 	franz         []*franz
 	externals     []*externalClient
 	probes        []*probe
@@ -61,34 +61,10 @@ type chaosTest struct {
 	shutdownTimes []time.Duration // how long each end after SIGTERM took
 	phases        phases
 
-	// generation counts the faults that are over: each producer sends its last batches again for each.
-	generation    atomic.Int64
-	caughtUp      chan int64 // generation; one message of each producer and generation
-	stats         stats
 	settleTimeout time.Duration // as the constant, or longer
 
 	mu         sync.Mutex
-	ids        map[batch.ProducerID]struct{} // all ids ever given
 	rejections rejections
-}
-
-// stats count over all producers.
-type stats struct {
-	acknowledged, records, resent, retriable, refused, pipelines atomic.Int64
-}
-
-// newID notes an id that a node gave.
-func (c *chaosTest) newID(id batch.ProducerID, epoch batch.Epoch) {
-	c.mu.Lock()
-	_, again := c.ids[id]
-	c.ids[id] = struct{}{}
-	c.mu.Unlock()
-	if again {
-		c.Violate("producer id %d was given twice", id)
-	}
-	if id < 0 || epoch != 0 {
-		c.Violate("producer id %d was given with epoch %d", id, epoch)
-	}
 }
 
 func newChaosTest(cfg config, out io.Writer) *chaosTest {
@@ -100,10 +76,9 @@ func newChaosTest(cfg config, out io.Writer) *chaosTest {
 		rng:           rand.New(rand.NewPCG(cfg.seed, 1)),
 		outages:       newOutages(),
 		injected:      make(map[kind]int),
-		caughtUp:      make(chan int64, 1024),
-		ids:           make(map[batch.ProducerID]struct{}),
 		rejections:    make(rejections),
 	}
+	c.pool = newPool(c)
 	if cfg.kafka {
 		c.Tolerate()
 		c.settleTimeout = kafkaSettleTimeout
@@ -274,7 +249,7 @@ func (c *chaosTest) load(ctx context.Context) error {
 		senders.Go(func() { c.probes[i].run(ctx, stop) })
 	}
 	for _, p := range c.producers {
-		senders.Go(func() { p.run(ctx, stop) })
+		senders.Go(func() { p.Run(ctx, stop, func() int { return c.routes.leader(p.partition) }) })
 	}
 	for _, f := range c.externals {
 		senders.Go(func() { f.run(ctx, stop) })
@@ -391,7 +366,7 @@ func (c *chaosTest) runFault(ctx context.Context, round int) error {
 	}
 	worst := c.measure(f, leaders, start, over)
 	fmt.Fprintf(c.Out, "%d %s %v: settled %v later, longest away %s; %d batches acknowledged, %d sent again\n",
-		round, start.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.stats.acknowledged.Load(), c.stats.resent.Load())
+		round, start.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.pool.Batches.Load(), c.pool.Resent.Load())
 	return nil
 }
 
@@ -411,7 +386,7 @@ func (c *chaosTest) pickNode(rng *rand.Rand) int {
 // settle waits until all nodes are ready and agree, all replicas are in sync, and all producers have had their last batches
 // confirmed.
 func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
-	generation := c.generation.Add(1)
+	generation := c.pool.Generation.Add(1)
 	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	if _, err := c.nodes.AwaitReady(within); err != nil {
@@ -427,7 +402,7 @@ func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 		}
 	}
 	for waiting := c.cfg.producers; waiting > 0; {
-		reached, err := await(ctx, c, c.caughtUp, c.settleTimeout)
+		reached, err := await(ctx, c, c.pool.CaughtUp, c.settleTimeout)
 		if err != nil {
 			return fmt.Errorf("wait for %d producers whose last batches are to be confirmed: %w", waiting, err)
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 // newTestCampaign has one partition and the addresses of three nodes, of which none runs.
@@ -40,7 +41,7 @@ func newFixture(t *testing.T) *chaosTest {
 	c.nodes = oncemq{cluster}
 	t.Cleanup(func() { _ = c.nodes.Close() })
 	c.routes = newRoutes(c)
-	c.producers = []*producer{newProducer(c, 0)}
+	c.producers = []producer{newProducer(c, 0)}
 	return c
 }
 
@@ -323,81 +324,39 @@ func TestInvalidMetadataIsViolation(t *testing.T) {
 	wantViolation(t, c, "")
 }
 
-// A producer that has two batches in its window, the first answered with offset 0, the second unknown, meets each kind of
-// answer to its retries.
-func TestConfirm(t *testing.T) {
+// The window holds two batches: the first acknowledged at offset 0, the second unacknowledged.
+func TestConfirmChecksRetryResponses(t *testing.T) {
+	produced, invalid := fakebroker.Produced, rawproducer.ErrInvalidResponse
 	for _, test := range []struct {
 		name      string
 		responses []kmsg.Response
-		problem   string // part of the violation; empty when there is none
+		violation string
 		err       error
 	}{
-		{"as before", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "", nil},
-		{"another offset", []kmsg.Response{fakebroker.Produced(0, 1), fakebroker.Produced(0, 7)}, "was answered 1", errWrong},
-		{"not the leader", []kmsg.Response{fakebroker.Produced(6, -1), fakebroker.Produced(6, -1)}, "", errRefused},
-		{"not the leader, and then it is", []kmsg.Response{fakebroker.Produced(6, -1), fakebroker.Produced(45, -1)}, "", errAgain},
-		{"cut off, and the next is there", []kmsg.Response{fakebroker.Produced(20, -1), fakebroker.Produced(0, 7)}, "", errAgain},
-		{"out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, "error code 45", errWrong},
-		{"out of order behind one that is there", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, "error code 45", errWrong},
-		{"fenced behind one that is not", []kmsg.Response{fakebroker.Produced(7, -1), fakebroker.Produced(47, -1)}, "error code 47", errWrong},
-		{"no such topic", []kmsg.Response{fakebroker.Produced(3, -1)}, "error code 3", errWrong},
-		{"storage", []kmsg.Response{fakebroker.Produced(56, -1)}, "error code 56", errWrong},
+		{"same offsets twice", []kmsg.Response{produced(0, 0), produced(0, 7), produced(0, 0), produced(0, 7)}, "", nil},
+		{"different offset", []kmsg.Response{produced(0, 1), produced(0, 7)}, "retry got offset 1", invalid},
+		{"not leader", []kmsg.Response{produced(6, -1), produced(6, -1)}, "", rawproducer.ErrRejected},
+		{"elected between the batches", []kmsg.Response{produced(6, -1), produced(45, -1)}, "", rawproducer.ErrRetry},
+		{"stored after an unknown outcome", []kmsg.Response{produced(20, -1), produced(0, 7)}, "", rawproducer.ErrRetry},
+		{"out of order", []kmsg.Response{produced(45, -1)}, "error code 45", invalid},
+		{"out of order after a success", []kmsg.Response{produced(0, 0), produced(45, -1)}, "error code 45", invalid},
+		{"fenced after a timeout", []kmsg.Response{produced(7, -1), produced(47, -1)}, "error code 47", invalid},
+		{"unknown topic", []kmsg.Response{produced(3, -1)}, "error code 3", invalid},
+		{"storage error", []kmsg.Response{produced(56, -1)}, "error code 56", invalid},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newFixture(t)
 			p := c.producers[0]
-			p.begin(4, 0)
-			if err := p.stored(p.newBatch(), 0); err != nil {
+			p.Begin(4, 0)
+			if err := p.Ack(p.Next(0), 0); err != nil {
 				t.Fatal(err)
 			}
-			p.newBatch()
+			p.Next(0)
 			conn, _ := fakebroker.Client(t, test.responses...)
-			if err := p.confirm(conn); !errors.Is(err, test.err) {
-				t.Errorf("error %v, want %v", err, test.err)
+			if err := p.Confirm(conn); !errors.Is(err, test.err) {
+				t.Errorf("Confirm = %v, want %v", err, test.err)
 			}
-			wantViolation(t, c, test.problem)
-		})
-	}
-}
-
-// A batch that was refused before it was accepted may be given up, and must not be there; one that may have been accepted,
-// by another try as well, is not given up.
-func TestGiveUp(t *testing.T) {
-	for _, test := range []struct {
-		name  string
-		code  int16
-		tries int
-		may   bool
-	}{
-		{"refused", harness.CodeNotLeader, 1, true},
-		{"refused for too few replicas", harness.CodeNotEnoughReplicas, 1, true},
-		{"refused, and sent before", harness.CodeNotLeader, 2, false},
-		{"cut off", harness.CodeNotEnoughReplicasAfterAppend, 1, false},
-		{"timed out", harness.CodeTimedOut, 1, false},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			gaveUp := false
-			for seed := range uint64(20) {
-				c := newFixture(t)
-				p := c.producers[0]
-				p.rng = rand.New(rand.NewPCG(seed, 0))
-				p.begin(4, 0)
-				s := p.newBatch()
-				s.tries = test.tries
-				conn, _ := fakebroker.Client(t, fakebroker.Produced(test.code, -1))
-				if err := conn.Send(p.request(s)); err != nil {
-					t.Fatal(err)
-				}
-				err := p.broken(conn, []*sent{s}, p.receive(conn, s, false))
-				gaveUp = gaveUp || errors.Is(err, errGivenUp)
-				p.at.History.Read(history.Read{End: 1, Records: []history.Record{{Value: history.Value{}}}})
-				if errors.Is(err, errGivenUp) == (p.at.History.Check().Phantom == 0) {
-					t.Errorf("%v, and then it is there: %v", err, p.at.History.Check())
-				}
-			}
-			if gaveUp != test.may {
-				t.Errorf("given up %v, want %v", gaveUp, test.may)
-			}
+			wantViolation(t, c, test.violation)
 		})
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/test/internal/kcat"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -113,7 +114,7 @@ func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
 func (f *franz) produceOne(ctx context.Context) {
 	i := f.rng.IntN(len(f.c.Partitions))
 	p := f.c.Partitions[i]
-	value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.numbers[i]}, f.rng.IntN(payloadMax))
+	value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.numbers[i]}, f.rng.IntN(maxPayload))
 	id := p.History.Invoke(f.name, f.numbers[i], 1)
 	f.numbers[i]++
 	f.client.Produce(ctx, &kgo.Record{Topic: p.Topic.Name, Partition: p.Index, Value: value}, func(r *kgo.Record, err error) {
@@ -168,7 +169,7 @@ func (c *chaosTest) runKcat(ctx context.Context, stop <-chan struct{}) {
 		if !c.cfg.kafka {
 			return
 		}
-		k.name += nameStep
+		k.name += rawproducer.NameStep
 		select {
 		case <-stop:
 			return

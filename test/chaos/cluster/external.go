@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -66,7 +67,7 @@ func (f *externalClient) run(ctx context.Context, stop <-chan struct{}) {
 		if !f.c.cfg.kafka {
 			return
 		}
-		f.name += nameStep
+		f.name += rawproducer.NameStep
 	}
 }
 

@@ -16,14 +16,12 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
 	// kafkaPatience takes the place of patience: a JVM starts slowly on a machine that has much to do.
 	kafkaSettleTimeout = 3 * time.Minute
-	// anotherName is added to a producer's name in the history when it begins anew: what it has left in doubt may be stored
-	// late, and that would be no wrong order of what it sends from then on.
-	nameStep = 10_000
 )
 
 // errKcatGaveUp ends a run of kcat that does not say any more which record is meant.
@@ -128,27 +126,17 @@ func (c *chaosTest) countRejection(code int16, known string) (again bool) {
 	return kerr.IsRetriable(kerr.ErrorForCode(code))
 }
 
-// refusedByKafka counts an answer that OnceMQ may not give. After one that a client cannot retry the producer goes on as
-// another one.
-func (p *producer) rejectedByKafka(s *sent, code int16) error {
+// rejectedByKafka counts an error code that would be a violation for OnceMQ, and reports whether a
+// client would retry the batch.
+func (c *chaosTest) rejectedByKafka(b *rawproducer.Batch, code int16) (retry bool) {
 	known := knownNothing
 	switch {
-	case s.base != -1:
+	case b.Acked():
 		known = knownStored
-	case s.tries > 1:
+	case b.Attempts > 1:
 		known = knownSent
 	}
-	if p.c.countRejection(code, known) {
-		return errAgain
-	}
-	p.reset()
-	return errWrong
-}
-
-// beginAnew makes a producer another one, with an id of its own: what is in doubt stays so.
-func (p *producer) reset() {
-	p.id, p.recent = -1, nil
-	p.name += nameStep
+	return c.countRejection(code, known)
 }
 
 // refusedByKafka counts an answer to a probe, as that of a producer.
@@ -161,7 +149,7 @@ func (p *probe) rejectedByKafka(code int16) {
 // beginAnew makes a probe another producer.
 func (p *probe) reset(ctx context.Context) {
 	p.id, p.next = -1, 0
-	p.name += nameStep
+	p.name += rawproducer.NameStep
 	p.initProducerID(ctx)
 }
 
@@ -175,7 +163,7 @@ func (f *franz) reset() bool {
 	f.client.Close()
 	f.client = client
 	f.gaveUp.Store(false)
-	f.name += nameStep
+	f.name += rawproducer.NameStep
 	clear(f.numbers)
 	return true
 }

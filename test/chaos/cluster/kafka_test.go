@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 func newKafkaFixture(t *testing.T) *chaosTest {
@@ -16,6 +17,8 @@ func newKafkaFixture(t *testing.T) *chaosTest {
 	c := newFixture(t)
 	c.cfg.kafka = true
 	c.Tolerate()
+	c.pool = newPool(c)
+	c.producers[0] = newProducer(c, 0)
 	return c
 }
 
@@ -43,35 +46,35 @@ func TestKafkaNeedsJavaAndMaven(t *testing.T) {
 // the same batches, or as another producer. Nothing is a violation, and the refusals are counted.
 func TestKafkaRejectionsAreCounted(t *testing.T) {
 	for _, test := range []struct {
-		name      string
-		responses []kmsg.Response
-		counted   rejection
-		err       error
-		anew      bool
+		name       string
+		responses  []kmsg.Response
+		counted    rejection
+		err        error
+		startsOver bool
 	}{
-		{"a stored batch is out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, knownStored}, errWrong, true},
-		{"one in doubt is", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, knownSent}, errWrong, true},
-		{"the id is unknown", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, knownStored}, errWrong, true},
-		{"no such topic now", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, knownStored}, errAgain, false},
-		{"its disk", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, knownStored}, errAgain, false},
+		{"a stored batch is out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, knownStored}, rawproducer.ErrInvalidResponse, true},
+		{"one in doubt is", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, knownSent}, rawproducer.ErrInvalidResponse, true},
+		{"the id is unknown", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, knownStored}, rawproducer.ErrInvalidResponse, true},
+		{"no such topic now", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, knownStored}, rawproducer.ErrRetry, false},
+		{"its disk", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, knownStored}, rawproducer.ErrRetry, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newKafkaFixture(t)
 			p := c.producers[0]
-			p.begin(4, 0)
-			if err := p.stored(p.newBatch(), 0); err != nil {
+			p.Begin(4, 0)
+			if err := p.Ack(p.Next(0), 0); err != nil {
 				t.Fatal(err)
 			}
-			p.newBatch().tries = 1
+			p.Next(0).Attempts = 1
 			conn, _ := fakebroker.Client(t, test.responses...)
-			if err := p.confirm(conn); !errors.Is(err, test.err) {
+			if err := p.Confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("error %v, want %v", err, test.err)
 			}
 			if len(c.rejections) != 1 || c.rejections[test.counted] != 1 {
 				t.Errorf("counted %v, want %v", c.rejections, test.counted)
 			}
-			if anew := p.id == -1 && len(p.recent) == 0 && p.name == nameStep; anew != test.anew {
-				t.Errorf("begins anew: %v, want %v", anew, test.anew)
+			if startsOver := !p.HasID() && len(p.Unacked()) == 0 && p.Name() == rawproducer.NameStep; startsOver != test.startsOver {
+				t.Errorf("begins anew: %v, want %v", startsOver, test.startsOver)
 			}
 			wantViolation(t, c, "")
 		})
@@ -82,17 +85,17 @@ func TestKafkaRejectionsAreCounted(t *testing.T) {
 func TestKafkaOffsetMismatchIsCounted(t *testing.T) {
 	c := newKafkaFixture(t)
 	p := c.producers[0]
-	p.begin(4, 0)
-	s := p.newBatch()
-	if err := p.stored(s, 0); err != nil {
+	p.Begin(4, 0)
+	s := p.Next(0)
+	if err := p.Ack(s, 0); err != nil {
 		t.Error(err)
 	}
-	if err := p.stored(s, 9); !errors.Is(err, errWrong) || p.id != -1 {
-		t.Errorf("%v, id %d", err, p.id)
+	if err := p.Ack(s, 9); !errors.Is(err, rawproducer.ErrInvalidResponse) || p.HasID() {
+		t.Errorf("second Ack = %v with HasID %v, want an invalid response and no ID", err, p.HasID())
 	}
-	p.at.History.Read(history.Read{})
-	if p.at.History.Check().Contradicted == 0 || len(c.Findings()) != 1 {
-		t.Errorf("%v, %v", p.at.History.Check(), c.Findings())
+	c.Partitions[0].History.Read(history.Read{})
+	if c.Partitions[0].History.Check().Contradicted == 0 || len(c.Findings()) != 1 {
+		t.Errorf("%v, %v", c.Partitions[0].History.Check(), c.Findings())
 	}
 	wantViolation(t, c, "")
 }

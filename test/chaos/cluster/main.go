@@ -64,18 +64,19 @@ import (
 
 // config is what the flags say.
 type config struct {
-	duration   time.Duration
-	faults     []kind
-	nodes      int
-	partitions int
-	producers  int
-	rate       int
-	p99, worst time.Duration
-	seed       uint64
-	data       string
-	binary     string
-	kafka      bool
-	clients    []string
+	duration    time.Duration
+	faults      []kind
+	nodes       int
+	partitions  int
+	producers   int
+	rate        int
+	checkTiming bool
+	p99, worst  time.Duration
+	seed        uint64
+	data        string
+	binary      string
+	kafka       bool
+	clients     []string
 }
 
 // clients are those that are programs of their own. Producers that speak to the sockets themselves and franz-go run always.
@@ -90,6 +91,7 @@ func parseFlags(args []string) (config, error) {
 	flags.IntVar(&cfg.partitions, "partitions", 3, "partitions of each of the two topics, 1 to 64")
 	flags.IntVar(&cfg.producers, "producers", 6, "producers of our own at the same time, 1 to 64")
 	flags.IntVar(&cfg.rate, "rate", 400, "batches a second of all producers of our own together; 0: no limit")
+	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if an outage exceeds --p99 or --worst (default: only report outages)")
 	flags.DurationVar(&cfg.p99, "p99", 3*time.Second, "how long a partition may be away at the 99th percentile while a majority is up, when at least 100 were; 0: not judged")
 	flags.DurationVar(&cfg.worst, "worst", 6*time.Second, "how long a partition may be away at most while a majority is up; 0: not judged")
 	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")

@@ -123,7 +123,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 		}
 		p.conns[node] = conn
 	}
-	a, err := conn.Produce(produceVersion, p.at.Topic, p.at.Index, raw)
+	a, err := conn.Produce(rawclient.ProduceVersion, p.at.Topic, p.at.Index, raw)
 	if err != nil {
 		_ = conn.Close()
 		p.conns[node] = nil

@@ -13,7 +13,7 @@ import (
 
 // written is how many records were acknowledged to the producers of our own and to franz-go.
 func (c *chaosTest) written() int64 {
-	n := c.stats.records.Load()
+	n := c.pool.Records.Load()
 	for _, f := range c.franz {
 		n += f.stored.Load()
 	}
@@ -89,6 +89,9 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	if !sum.OK() {
 		return errors.New("the log is not what was sent")
 	}
+	if !c.cfg.checkTiming {
+		return nil
+	}
 	if c.cfg.nodes < 3 { // without one of them there is no majority
 		return nil
 	}
@@ -112,6 +115,6 @@ func (c *chaosTest) report(replicas string) {
 	fmt.Fprintf(c.Out, "records stored: %d; a second while all was whole: %v, while a node was down, frozen or cut off: %v\n",
 		c.written(), c.phases.healthy, c.phases.degraded)
 	fmt.Fprintf(c.Out, "seed %d%s; batches %d, sent again %d, retriable answers %d, refused and given up %d, out of order behind one %d, "+
-		"producer ids %d; %s\n", c.cfg.seed, times, c.stats.acknowledged.Load(), c.stats.resent.Load(),
-		c.stats.retriable.Load(), c.stats.refused.Load(), c.stats.pipelines.Load(), len(c.ids), replicas)
+		"producer ids %d; %s\n", c.cfg.seed, times, c.pool.Batches.Load(), c.pool.Resent.Load(),
+		c.pool.Retriable.Load(), c.pool.Abandoned.Load(), c.pool.Gaps.Load(), c.pool.IDs(), replicas)
 }

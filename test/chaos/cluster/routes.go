@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -234,7 +235,7 @@ func (r *routes) why() string {
 func (c *chaosTest) dialLeader(ctx context.Context, partition int) (conn *rawclient.Client, closeConn func(), err error) {
 	node := c.routes.leader(partition)
 	if node == noNode {
-		return nil, nil, errAgain
+		return nil, nil, rawproducer.ErrRetry
 	}
 	return c.dial(ctx, node)
 }

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -34,47 +34,25 @@ type chaosTest struct {
 	cfg          config
 	rng          *rand.Rand
 	disk         *disk // on which the data is; nil: whichever
-	producers    []*producer
+	producers    []*rawproducer.Producer
+	pool         *rawproducer.Pool
 	floods       []*flood
 	churns       []*churn
 	startupTimes []time.Duration // of each restart that was not killed while it started
 	killed       int             // kills so far
 	early        int             // of these, not long after a start
 
-	// generation counts the starts of the broker. It is raised after the old process has ended and before the new
-	// one starts, so a connection that was opened after reading n and still works when it is read as n again leads
-	// to the process of generation n.
-	generation atomic.Int64
-	caughtUp   chan int64 // generation; one message of each producer and generation
 	// answered and retryAnswered are offered a message at every answer to a new batch, and to a retry that came while
 	// the original was on its way; trimmed and deleted at every answer that records, a topic, are deleted. Nobody waits
 	// for the controller to take it.
 	acked, duplicateAcked, trimmed, deleted chan struct{}
 
 	stats stats
-
-	mu  sync.Mutex
-	ids map[batch.ProducerID]struct{} // all ids ever given
 }
 
 // stats count over all producers.
 type stats struct {
-	acknowledged, records, resent, retriable, late atomic.Int64
-	oneShots, trims, topics, outOfSpace            atomic.Int64
-}
-
-// newID notes an id that the broker gave.
-func (c *chaosTest) newID(id batch.ProducerID, epoch batch.Epoch) {
-	c.mu.Lock()
-	_, again := c.ids[id]
-	c.ids[id] = struct{}{}
-	c.mu.Unlock()
-	if again {
-		c.Violate("producer id %d was given twice", id)
-	}
-	if id < 0 || epoch != 0 {
-		c.Violate("producer id %d was given with epoch %d", id, epoch)
-	}
+	oneShots, trims, topics, outOfSpace atomic.Int64
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
@@ -83,7 +61,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 			return fmt.Errorf("data directory %s exists", cfg.data)
 		}
 	}
-	dir, err := os.MkdirTemp("", "oncemq-kill-")
+	dir, err := os.MkdirTemp("", "oncemq-crash-")
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
@@ -112,17 +90,16 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 
 func newChaosTest(cfg config, out io.Writer) *chaosTest {
 	c := &chaosTest{
-		Harness:        harness.New(out, answerWithin, retryEvery),
+		Harness:        harness.New(out, responseTimeout, retryBackoff),
 		cfg:            cfg,
 		rng:            rand.New(rand.NewPCG(cfg.seed, 0)),
-		caughtUp:       make(chan int64, 1024),
 		acked:          make(chan struct{}),
 		duplicateAcked: make(chan struct{}),
 		trimmed:        make(chan struct{}),
 		deleted:        make(chan struct{}),
-		ids:            make(map[batch.ProducerID]struct{}),
 	}
 	c.Data = cfg.data
+	c.pool = newPool(c)
 	return c
 }
 
@@ -145,7 +122,7 @@ func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	}
 	defer closeConn()
 	for i := range c.cfg.topics {
-		if err := c.CreateTopic(admin, fmt.Sprintf("kill-%d", i), c.cfg.partitions); err != nil {
+		if err := c.CreateTopic(admin, fmt.Sprintf("crash-%d", i), c.cfg.partitions); err != nil {
 			return err
 		}
 	}
@@ -162,8 +139,11 @@ func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	return nil
 }
 
+// start starts the broker. The generation is incremented between the exit of the old process and
+// the start of the new one, so a connection that is opened and used within generation n leads to
+// the process of generation n.
 func (c *chaosTest) start() error {
-	c.generation.Add(1)
+	c.pool.Generation.Add(1)
 	return c.Start(c.settings())
 }
 
@@ -203,7 +183,7 @@ func (c *chaosTest) load(ctx context.Context) error {
 	stop := make(chan struct{}) // closed when no new batches are wanted
 	var senders, readers sync.WaitGroup
 	for _, p := range c.producers {
-		senders.Go(func() { p.run(ctx, stop) })
+		senders.Go(func() { p.Run(ctx, stop, func() int { return 0 }) })
 	}
 	for _, f := range c.floods {
 		senders.Go(func() { c.reconnect(ctx, stop, f.connection) })
@@ -358,11 +338,11 @@ func (c *chaosTest) awaitCaughtUp(ctx context.Context) error {
 		return err
 	}
 	for waiting := c.cfg.producers; waiting > 0; {
-		generation, err := await(ctx, c, c.caughtUp, catchUpTimeout)
+		generation, err := await(ctx, c, c.pool.CaughtUp, catchUpTimeout)
 		if err != nil {
 			return fmt.Errorf("wait for %d producers whose last batches are to be confirmed: %w", waiting, err)
 		}
-		if generation == c.generation.Load() {
+		if generation == c.pool.Generation.Load() {
 			waiting--
 		}
 	}

@@ -1,28 +1,30 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 func newFixture() *chaosTest {
 	c := newChaosTest(config{producers: 1, seed: 1}, io.Discard)
 	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
-	c.producers = []*producer{newProducer(c, 0)}
+	c.producers = []*rawproducer.Producer{newProducer(c, 0)}
 	return c
 }
 
 // answering returns a client whose requests are answered, in order, with these messages.
-func fakeClient(t *testing.T, events ...kmsg.Response) *rawclient.Client {
-	c, _ := fakebroker.Client(t, events...)
+func fakeClient(t *testing.T, responses ...kmsg.Response) *rawclient.Client {
+	c, _ := fakebroker.Client(t, responses...)
 	return c
 }
 
@@ -32,62 +34,41 @@ func producerID(id int64) kmsg.Response {
 	return a
 }
 
-// A producer that has two batches in its window, the first answered with offset 0, the second unknown, meets each
-// kind of answer to its retries. The campaign must see through all that are wrong, and take none that is right amiss.
-func TestConfirm(t *testing.T) {
-	tests := []struct {
+// The window holds two batches: the first acknowledged at offset 0, the second unacknowledged.
+func TestConfirmChecksRetryResponses(t *testing.T) {
+	produced := fakebroker.Produced
+	for _, test := range []struct {
 		name      string
-		events    []kmsg.Response
-		violation string // part of the violation; empty when there is none
-		err       bool
+		responses []kmsg.Response
+		violation string
+		err       error
 	}{
-		{"as before, twice", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "", false},
-		{"another offset", []kmsg.Response{producerID(9), fakebroker.Produced(0, 8), fakebroker.Produced(0, 9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 9)}, "was answered 8", false},
-		{"another offset in the second pass", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 9)}, "was answered 9", false},
-		{"out of order", []kmsg.Response{producerID(9), fakebroker.Produced(45, -1)}, "error code 45", true},
-		{"second out of order", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, "error code 45", true},
-		{"fenced", []kmsg.Response{producerID(9), fakebroker.Produced(47, -1)}, "error code 47", true},
-		{"topic forgotten", []kmsg.Response{producerID(9), fakebroker.Produced(3, -1)}, "error code 3", true},
-		{"not ready", []kmsg.Response{producerID(9), fakebroker.Produced(6, -1), fakebroker.Produced(45, -1)}, "", true},
-		{"timed out", []kmsg.Response{producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(7, -1)}, "", true},
-		{"id given before", []kmsg.Response{producerID(4), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7), fakebroker.Produced(0, 0), fakebroker.Produced(0, 7)}, "id 4 was given twice", false},
-		{"ids not ready", []kmsg.Response{&kmsg.InitProducerIDResponse{ErrorCode: harness.CodeCoordinatorLoading}}, "", true},
-		{"ids refused", []kmsg.Response{&kmsg.InitProducerIDResponse{ErrorCode: 31}}, "error code 31", true},
-	}
-	for _, test := range tests {
+		{"same offsets twice", []kmsg.Response{produced(0, 0), produced(0, 7), produced(0, 0), produced(0, 7)}, "", nil},
+		{"different offset", []kmsg.Response{produced(0, 8)}, "retry got offset 8", rawproducer.ErrInvalidResponse},
+		{"different offset in the second pass", []kmsg.Response{produced(0, 0), produced(0, 7), produced(0, 0), produced(0, 9)},
+			"retry got offset 9", rawproducer.ErrInvalidResponse},
+		{"out of order", []kmsg.Response{produced(45, -1)}, "error code 45", rawproducer.ErrInvalidResponse},
+		{"second out of order", []kmsg.Response{produced(0, 0), produced(45, -1)}, "error code 45", rawproducer.ErrInvalidResponse},
+		{"fenced", []kmsg.Response{produced(47, -1)}, "error code 47", rawproducer.ErrInvalidResponse},
+		{"unknown topic", []kmsg.Response{produced(3, -1)}, "error code 3", rawproducer.ErrInvalidResponse},
+		{"not ready", []kmsg.Response{produced(6, -1), produced(45, -1)}, "", rawproducer.ErrRetry},
+		{"timed out", []kmsg.Response{produced(0, 0), produced(7, -1)}, "", rawproducer.ErrRetry},
+	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newFixture()
-			c.newID(4, 0)
-			p := c.producers[0]
-			p.begin(4, 0)
-			first, _ := p.next(p.lanes[0]), p.next(p.lanes[0])
-			first.base = 0
-			c.Partitions[0].History.Stored(first.id, 0)
-			err := p.confirm(fakeClient(t, test.events...))
-			if (err != nil) != test.err {
-				t.Errorf("error %v, want one: %v", err, test.err)
-			}
-			wantViolation(t, c, test.violation)
+			synctest.Test(t, func(t *testing.T) { // in virtual time the producer cannot expire
+				c := newFixture()
+				p := c.producers[0]
+				p.Begin(4, 0)
+				if err := p.Ack(p.Next(0), 0); err != nil {
+					t.Fatal(err)
+				}
+				p.Next(0)
+				if err := p.Confirm(fakeClient(t, test.responses...)); !errors.Is(err, test.err) {
+					t.Errorf("Confirm = %v, want %v", err, test.err)
+				}
+				wantViolation(t, c, test.violation)
+			})
 		})
-	}
-}
-
-func TestWindowKeepsTheLastFive(t *testing.T) {
-	c := newFixture()
-	p := c.producers[0]
-	p.begin(1, 0)
-	p.lanes[0].next = 2147483647 // the next batch wraps
-	var all []*sent
-	for range 8 {
-		all = append(all, p.next(p.lanes[0]))
-	}
-	got := p.lanes[0].recent
-	if len(got) != window || got[0] != all[3] || got[4] != all[7] {
-		t.Errorf("%d batches are kept, want the last %d", len(got), window)
-	}
-	batches, err := rawclient.ReadBatches(all[1].bytes)
-	if err != nil || batches[0].Sequence != batch.Sequence(all[0].count-1) {
-		t.Errorf("after 2147483647 and %d records came sequence %d, %v", all[0].count, batches[0].Sequence, err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -125,7 +126,7 @@ func (t *churn) create(conn *rawclient.Client) error {
 		if err != nil {
 			return err // created is found out once more
 		}
-		t.c.newID(id, epoch)
+		t.c.pool.CheckID(id, epoch)
 		t.producer, t.next = id, 0
 	}
 	t.ids[topic.ID] = struct{}{}
@@ -137,10 +138,10 @@ func (t *churn) create(conn *rawclient.Client) error {
 func (t *churn) write(conn *rawclient.Client) error {
 	retry := t.unacked != nil
 	if !retry {
-		payload := history.AppendPayload(nil, history.Value{Number: t.stored}, t.rng.IntN(payloadMax))
+		payload := history.AppendPayload(nil, history.Value{Number: t.stored}, t.rng.IntN(maxPayload))
 		t.unacked, t.firstSent = rawclient.Idempotent(t.producer, 0, t.next, payload).Bytes(), time.Now()
 	}
-	a, err := conn.Produce(produceVersion, t.topic, 0, t.unacked)
+	a, err := conn.Produce(rawclient.ProduceVersion, t.topic, 0, t.unacked)
 	switch {
 	case retry && time.Since(t.firstSent) >= producerExpiry:
 		t.abandon()
@@ -148,7 +149,7 @@ func (t *churn) write(conn *rawclient.Client) error {
 	case err != nil:
 		return err
 	case retriable(a.Code):
-		return errAgain
+		return rawproducer.ErrRetry
 	case a.Code != 0 || a.Base != batch.Offset(t.stored):
 		t.c.Violate("topic %s, producer %d: error code %d %s, offset %d to a batch that is right, want %d",
 			t.topic.Name, t.producer, a.Code, a.Text, a.Base, t.stored)
@@ -162,7 +163,7 @@ func (t *churn) write(conn *rawclient.Client) error {
 
 // giveUp ends a life in which a retry came so late that the topic may have forgotten its producer, and hold it twice.
 func (t *churn) abandon() {
-	t.c.stats.late.Add(1)
+	t.c.pool.Late.Add(1)
 	t.unacked, t.producer = nil, -1
 	t.state, t.deletedAt = deleting, time.Now()
 }

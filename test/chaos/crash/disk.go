@@ -16,7 +16,7 @@ import (
 const (
 	// diskVariable is the environment variable that tells a campaign where its disk is to be. The broker gets it, too, and would
 	// refuse one that begins with ONCEMQ_.
-	diskVariable = "CAMPAIGN_KILL_DISK"
+	diskVariable = "CHAOS_CRASH_DISK"
 	// fullMax bounds how long the disk is full at a time, roomMax the time between.
 	maxFullTime, maxFreeTime = 300 * time.Millisecond, 700 * time.Millisecond
 )

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -33,9 +34,11 @@ type flood struct {
 
 // oneShot is a producer and its last batch.
 type oneShot struct {
-	id   batch.ProducerID
-	next batch.Sequence
-	sent
+	id    batch.ProducerID
+	next  batch.Sequence
+	bytes []byte
+	send  history.SendID
+	first time.Time // just before the first attempt that may have been appended
 }
 
 func newFlood(c *chaosTest, name int32) *flood {
@@ -79,12 +82,12 @@ func (f *flood) nextBatch(conn *rawclient.Client) error {
 		if err != nil {
 			return err
 		}
-		f.c.newID(id, epoch)
+		f.c.pool.CheckID(id, epoch)
 		s.id = id
 	}
-	payload := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, history.MinPayloadSize+f.rng.IntN(payloadMax))
+	payload := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, history.MinPayloadSize+f.rng.IntN(maxPayload))
 	s.bytes = rawclient.Idempotent(s.id, 0, s.next, payload).Bytes()
-	s.sent.id = f.p.History.Invoke(f.name, f.number, 1)
+	s.send = f.p.History.Invoke(f.name, f.number, 1)
 	s.next++
 	f.number++
 	f.unacked = &s
@@ -98,26 +101,26 @@ func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 	if !retry {
 		s.first = time.Now()
 	}
-	a, err := conn.Produce(produceVersion, f.p.Topic, f.p.Index, s.bytes)
+	a, err := conn.Produce(rawclient.ProduceVersion, f.p.Topic, f.p.Index, s.bytes)
 	if retry && time.Since(s.first) >= producerExpiry {
-		f.p.History.MayRepeat(s.sent.id) // the partition may have forgotten it meanwhile
+		f.p.History.MayRepeat(s.send) // the partition may have forgotten it meanwhile
 	}
 	switch {
 	case err != nil:
 		return false, err
 	case a.Code == 0:
-		f.p.History.Stored(s.sent.id, a.Base)
+		f.p.History.Stored(s.send, a.Base)
 		f.c.stats.oneShots.Add(1)
 		f.unacked = nil
 		if f.earlier = append(f.earlier, *s); len(f.earlier) > maxReusable {
 			f.earlier = f.earlier[1:]
 		}
 		return true, nil
-	case a.Code == codeNotEnoughReplicas:
+	case a.Code == harness.CodeNotEnoughReplicas:
 		s.first = time.Time{} // it is certain that it was not stored
 		return false, nil
 	case retriable(a.Code):
-		return false, errAgain
+		return false, rawproducer.ErrRetry
 	}
 	f.c.Violate("flood (id %d), %v: error code %d %s to a batch that is right", s.id, f.p, a.Code, a.Text)
 	return false, fmt.Errorf("error code %d", a.Code)

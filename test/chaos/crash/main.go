@@ -53,7 +53,7 @@ type config struct {
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
-	flags := flag.NewFlagSet("kill", flag.ContinueOnError)
+	flags := flag.NewFlagSet("crash", flag.ContinueOnError)
 	flags.IntVar(&cfg.kills, "kills", 20, "how often the broker is killed, at least 1")
 	flags.DurationVar(&cfg.duration, "duration", 0, "spread the kills over this time (default: one after the other)")
 	flags.IntVar(&cfg.producers, "producers", 4, "producers at the same time, 1 to 64")
@@ -89,7 +89,7 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	runner.Main("kill", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("crash", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.disk > 0 {
 			if inner, err := mountPrivateDisk(ctx, cfg); !inner {
 				return err

@@ -14,7 +14,7 @@ import (
 func (c *chaosTest) progress(when killPoint, after time.Duration) {
 	last := c.startupTimes[len(c.startupTimes)-1]
 	fmt.Fprintf(c.Out, "kill %d/%d %s, after %v: %d batches acknowledged, %d sent again, last start ready in %v\n",
-		c.killed, c.cfg.kills, when, after.Round(time.Millisecond/10), c.stats.acknowledged.Load(), c.stats.resent.Load(),
+		c.killed, c.cfg.kills, when, after.Round(time.Millisecond/10), c.pool.Batches.Load(), c.pool.Resent.Load(),
 		last.Round(time.Millisecond/10))
 }
 
@@ -25,8 +25,14 @@ func (c *chaosTest) verify(ctx context.Context) error {
 		return err
 	}
 	for _, p := range c.producers {
-		if err := c.withRetries(ctx, p.confirm); err != nil {
-			return fmt.Errorf("confirm the last batches of producer %d: %w", p.name, err)
+		confirm := func(conn *rawclient.Client) error {
+			if _, _, err := c.pool.InitProducerID(conn); err != nil {
+				return err
+			}
+			return p.Confirm(conn)
+		}
+		if err := c.withRetries(ctx, confirm); err != nil {
+			return fmt.Errorf("confirm the last batches of producer %d: %w", p.Name(), err)
 		}
 	}
 	for _, t := range c.churns {
@@ -42,8 +48,8 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	fmt.Fprintf(c.Out, "kills %d (%d while it started), restart to ready p50 %v max %v, batches %d, records %d, sent again %d, "+
 		"retriable answers %d, too late to judge %d, producer ids %d, producers of one batch %d, deletions of records %d, of topics %d, "+
 		"seed %d\n", c.killed, c.early, times.median.Round(time.Millisecond/10), times.max.Round(time.Millisecond/10),
-		c.stats.acknowledged.Load(), c.stats.records.Load(), c.stats.resent.Load(), c.stats.retriable.Load(), c.stats.late.Load(),
-		len(c.ids), c.stats.oneShots.Load(), c.stats.trims.Load(), c.stats.topics.Load(), c.cfg.seed)
+		c.pool.Batches.Load(), c.pool.Records.Load(), c.pool.Resent.Load(), c.pool.Retriable.Load(), c.pool.Late.Load(),
+		c.pool.IDs(), c.stats.oneShots.Load(), c.stats.trims.Load(), c.stats.topics.Load(), c.cfg.seed)
 	fmt.Fprintln(c.Out, sum)
 	if c.disk != nil {
 		fmt.Fprintf(c.Out, "the disk was full %d times, %d batches were refused for that\n", c.disk.filled, c.stats.outOfSpace.Load())

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -45,67 +44,11 @@ func wantViolation(t *testing.T, c *chaosTest, violation string) {
 	}
 }
 
-// A retry that is answered when the partition may have forgotten its producer is not judged; one before is.
-func TestLateAnswers(t *testing.T) {
-	for _, late := range []bool{false, true} {
-		c := newFixture()
-		p := c.producers[0]
-		p.begin(4, 0)
-		l := p.lanes[0]
-		s := p.next(l)
-		s.base, s.retrying = 0, true
-		l.History.Stored(s.id, 0)
-		if late {
-			l.touched = time.Now().Add(-producerExpiry)
-		}
-		conn := fakeClient(t, fakebroker.Produced(0, 7))
-		if err := conn.Send(rawclient.ProduceRequest(produceVersion, l.Topic, 0, s.bytes)); err != nil {
-			t.Fatal(err)
-		}
-		err := p.receive(conn, l, s, true)
-		if errors.Is(err, errLate) != late {
-			t.Errorf("late %v: %v", late, err)
-		}
-		if late {
-			wantViolation(t, c, "")
-		} else {
-			wantViolation(t, c, "was answered 7")
-		}
-	}
-}
-
-// Where the producer may be forgotten nothing is sent again, and one with something in doubt goes on with a new id.
-func TestConfirmOfTheForgotten(t *testing.T) {
-	for _, doubt := range []bool{false, true} {
-		c := newFixture()
-		p := c.producers[0]
-		p.begin(4, 0)
-		l := p.lanes[0]
-		s := p.next(l)
-		if !doubt {
-			s.base = 0
-		}
-		l.touched = time.Now().Add(-producerExpiry)
-		other := &lane{Partition: c.Partitions[0]}
-		p.lanes = append(p.lanes, other)
-		p.next(other)
-		if err := p.confirm(fakeClient(t, producerID(8), fakebroker.Produced(harness.CodeStorage, -1))); !errors.Is(err, errAgain) {
-			t.Fatal(err)
-		}
-		if err := p.confirm(fakeClient(t, producerID(9), fakebroker.Produced(0, 0), fakebroker.Produced(0, 0))); err != nil {
-			t.Fatal(err)
-		}
-		if len(l.recent) > 0 || doubt && p.id != 9 {
-			t.Errorf("in doubt %v: %d batches are kept, the id is %d", doubt, len(l.recent), p.id)
-		}
-	}
-}
-
 func TestTrimChecksLogStartOffset(t *testing.T) {
 	for _, test := range []struct {
 		name      string
 		before    batch.Offset
-		event     kmsg.Response
+		resp      kmsg.Response
 		kept      int64
 		violation string
 	}{
@@ -120,7 +63,7 @@ func TestTrimChecksLogStartOffset(t *testing.T) {
 			c := newFixture()
 			p := c.Partitions[0]
 			p.RequestedStart.Store(5)
-			_ = newTrimmer(c).delete(fakeClient(t, test.event), p, test.before)
+			_ = newTrimmer(c).delete(fakeClient(t, test.resp), p, test.before)
 			if p.ConfirmedStart.Load() != test.kept {
 				t.Errorf("kept %d, want %d", p.ConfirmedStart.Load(), test.kept)
 			}
@@ -138,7 +81,7 @@ func TestChurnDetectsViolations(t *testing.T) {
 	for _, test := range []struct {
 		name      string
 		life      topicState
-		events    []kmsg.Response
+		responses []kmsg.Response
 		violation string
 	}{
 		{"gone", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(codeUnknownTopicID, -1)}, ""},
@@ -154,7 +97,7 @@ func TestChurnDetectsViolations(t *testing.T) {
 			churn := newChurn(c, 0)
 			churn.state, churn.topic.ID, churn.stored = test.life, [16]byte{1}, 1
 			churn.ids[churn.topic.ID] = struct{}{}
-			_ = churn.check(fakeClient(t, test.events...))
+			_ = churn.check(fakeClient(t, test.responses...))
 			wantViolation(t, c, test.violation)
 		})
 	}
@@ -163,19 +106,19 @@ func TestChurnDetectsViolations(t *testing.T) {
 func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 	for _, test := range []struct {
 		name      string
-		event     kmsg.Response
+		resp      kmsg.Response
 		doubt     bool
 		violation string
 	}{
 		{"stored", fakebroker.Produced(0, 3), false, ""},
-		{"no room", fakebroker.Produced(codeNotEnoughReplicas, -1), true, ""},
+		{"no room", fakebroker.Produced(harness.CodeNotEnoughReplicas, -1), true, ""},
 		{"not ready", fakebroker.Produced(harness.CodeNotLeader, -1), true, ""},
 		{"out of order", fakebroker.Produced(45, -1), true, "error code 45"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newFixture()
 			f := newFlood(c, 1)
-			conn := fakeClient(t, producerID(9), test.event)
+			conn := fakeClient(t, producerID(9), test.resp)
 			if err := f.nextBatch(conn); err != nil {
 				t.Fatal(err)
 			}

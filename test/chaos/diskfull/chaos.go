@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -35,6 +36,7 @@ type chaosTest struct {
 	*harness.Harness
 	cfg       config
 	disk      disk
+	pool      *rawproducer.Pool
 	producers []*producer
 	franz     *franz
 	reader    *harness.Consumer
@@ -43,7 +45,7 @@ type chaosTest struct {
 var errTimeout = errors.New("it did not happen in time")
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	work, err := os.MkdirTemp("", "oncemq-full-")
+	work, err := os.MkdirTemp("", "oncemq-diskfull-")
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
@@ -67,7 +69,8 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 }
 
 func newChaosTest(cfg config, out io.Writer) *chaosTest {
-	return &chaosTest{Harness: harness.New(out, answerWithin, retryEvery), cfg: cfg}
+	h := harness.New(out, responseTimeout, retryBackoff)
+	return &chaosTest{Harness: h, cfg: cfg, pool: rawproducer.NewPool(h, producerConfig)}
 }
 
 // prepare starts the broker and creates the topic.

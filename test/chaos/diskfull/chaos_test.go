@@ -14,71 +14,79 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 func newTestProducer() *producer {
 	c := newChaosTest(config{producers: 1, seed: 1}, io.Discard)
 	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
 	p := newProducer(c, 0)
-	p.id, p.epoch = 9, 0
+	p.raw.Begin(9, 0)
 	return p
 }
 
-// answer is what a scripted broker says to one batch.
-type answer struct {
+// response is the fake broker's response to one batch.
+type response struct {
 	code int16
 	base int64
 }
 
-// answering returns a client whose produces are answered with these, in order. requests gets the number of requests that
-// came, when the client has hung up.
-func answering(t *testing.T, answers ...answer) (c *rawclient.Client, requests <-chan int) {
-	var responses []kmsg.Response
-	for _, a := range answers {
-		responses = append(responses, fakebroker.Produced(a.code, a.base))
+// fakeClient returns a client that gets these produce responses in order. requests receives the
+// number of requests once the client is closed.
+func fakeClient(t *testing.T, responses ...response) (c *rawclient.Client, requests <-chan int) {
+	var all []kmsg.Response
+	for _, r := range responses {
+		all = append(all, fakebroker.Produced(r.code, r.base))
 	}
-	return fakebroker.Client(t, responses...)
+	return fakebroker.Client(t, all...)
 }
 
-// A producer sends two batches together and meets each kind of answer. It must see through all that are wrong, take none
-// that is right amiss, and keep exactly what is not stored.
-func TestBurst(t *testing.T) {
+// Two batches are pipelined. Invalid responses are violations, and unstored batches stay pending.
+func TestPipelinedResponsesAreChecked(t *testing.T) {
+	storage, timedOut := response{harness.CodeStorage, -1}, response{harness.CodeTimedOut, -1}
+	notLeader, outOfOrder := response{harness.CodeNotLeader, -1}, response{harness.CodeOutOfOrder, -1}
 	for _, c := range []struct {
 		name        string
-		answers     []answer
-		pending     []int // of the two, by number
+		responses   []response
+		pending     []int // indexes of the batches
 		consecutive int64
-		violation   string // part of the violation; empty when there is none
+		violation   string
 	}{
-		{"stored", []answer{{0, 0}, {0, 7}}, nil, 0, ""},
-		{"refused", []answer{{harness.CodeStorage, -1}, {harness.CodeStorage, -1}}, []int{0, 1}, 2, ""},
-		{"refused, and the next one follows nothing", []answer{{harness.CodeStorage, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, 1, ""},
-		{"room for the first only", []answer{{0, 0}, {harness.CodeStorage, -1}}, []int{1}, 1, ""},
-		{"time over, and then stored", []answer{{harness.CodeTimedOut, -1}, {0, 7}}, []int{0}, 0, ""},
-		{"time over twice", []answer{{harness.CodeTimedOut, -1}, {harness.CodeTimedOut, -1}}, []int{0, 1}, 2 * fullAfter, ""},
-		{"not ready", []answer{{harness.CodeNotLeader, -1}, {harness.CodeNotLeader, -1}}, []int{0, 1}, 2, ""},
-		{"out of order", []answer{{codeOutOfOrder, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, 0, "answer 45"},
-		{"the second out of order", []answer{{0, 0}, {codeOutOfOrder, -1}}, []int{1}, 0, "answer 45"},
-		{"out of order after time over", []answer{{harness.CodeTimedOut, -1}, {codeOutOfOrder, -1}}, []int{0, 1}, fullAfter, "answer 45"},
-		{"stored behind a refusal", []answer{{harness.CodeStorage, -1}, {0, 7}}, []int{0, 1}, 1, "although the batch before it was refused"},
-		{"fenced", []answer{{47, -1}, {0, 7}}, []int{0}, 0, "answer 47"},
+		{"stored", []response{{0, 0}, {0, 7}}, nil, 0, ""},
+		{"rejected", []response{storage, storage}, []int{0, 1}, 2, ""},
+		{"gap after a rejection", []response{storage, outOfOrder}, []int{0, 1}, 1, ""},
+		{"space for the first only", []response{{0, 0}, storage}, []int{1}, 1, ""},
+		{"stored after a timeout", []response{timedOut, {0, 7}}, []int{0}, 0, ""},
+		{"two timeouts", []response{timedOut, timedOut}, []int{0, 1}, 2 * fullAfter, ""},
+		{"not ready", []response{notLeader, notLeader}, []int{0, 1}, 2, ""},
+		{"out of order", []response{outOfOrder}, []int{0, 1}, 0, "error code 45"},
+		{"second out of order", []response{{0, 0}, outOfOrder}, []int{1}, 0, "error code 45"},
+		{"gap after a timeout", []response{timedOut, outOfOrder}, []int{0, 1}, fullAfter, "error code 45"},
+		{"stored after a rejection", []response{storage, {0, 7}}, []int{0, 1}, 1, "previous batch was rejected"},
+		{"fenced", []response{{47, -1}}, []int{0, 1}, 0, "error code 47"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newTestProducer()
-			batches := []*sent{p.make(), p.make()}
-			p.pending = slices.Clone(batches)
-			conn, _ := answering(t, c.answers...)
-			err := p.burst(conn)
-			if again := len(c.pending) > 0; errors.Is(err, errAgain) != again || !again && err != nil {
-				t.Errorf("error %v", err)
+			batches := []*rawproducer.Batch{p.raw.Next(0), p.raw.Next(0)}
+			var wantErr error
+			if c.violation != "" {
+				wantErr = rawproducer.ErrInvalidResponse
+			} else if len(c.pending) > 0 {
+				wantErr = rawproducer.ErrRetry
 			}
-			var want []*sent
+			conn, _ := fakeClient(t, c.responses...)
+			if err := p.raw.SendUnacked(conn); !errors.Is(err, wantErr) {
+				t.Errorf("SendUnacked = %v, want %v", err, wantErr)
+			}
+			var want []*rawproducer.Batch
 			for _, i := range c.pending {
 				want = append(want, batches[i])
 			}
-			if !slices.Equal(p.pending, want) || p.consecutive.Load() != c.consecutive || len(p.last) != 2-len(want) {
-				t.Errorf("%d are pending, want %d; %d refusals in a row, want %d; %d are known as stored",
-					len(p.pending), len(want), p.consecutive.Load(), c.consecutive, len(p.last))
+			if got := p.raw.Unacked(); !slices.Equal(got, want) || p.stored.Load() != int64(2-len(want)) {
+				t.Errorf("%d batches pending and %d stored, want batches %v pending", len(got), p.stored.Load(), c.pending)
+			}
+			if got := p.consecutive.Load(); got != c.consecutive {
+				t.Errorf("consecutive rejections = %d, want %d", got, c.consecutive)
 			}
 			wantViolation(t, p.c, c.violation)
 		})
@@ -92,37 +100,37 @@ func wantViolation(t *testing.T, c *chaosTest, want string) {
 	}
 }
 
-// What is stored is sent again, but no more of it than the broker must remember beside what is pending.
-func TestConfirm(t *testing.T) {
+// Only the acknowledged batches that share the deduplication window with pending ones are resent.
+func TestAckedBatchesAreVerified(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		pending   int
-		answers   []answer
+		responses []response
 		violation string
 	}{
-		{"as before", 0, []answer{{0, 0}, {0, 1}, {0, 2}, {0, 3}, {0, 4}}, ""},
-		{"beside two that are pending", 2, []answer{{0, 2}, {0, 3}, {0, 4}}, ""},
-		{"refused", 4, []answer{{harness.CodeStorage, -1}}, "answer 56"},
-		{"another offset", 4, []answer{{0, 5}}, "offset 5"},
-		{"forgotten", 4, []answer{{codeOutOfOrder, -1}}, "answer 45"},
+		{"same offsets", 0, []response{{0, 0}, {0, 1}, {0, 2}, {0, 3}, {0, 4}}, ""},
+		{"two pending", 2, []response{{0, 2}, {0, 3}, {0, 4}}, ""},
+		{"rejected", 4, []response{{harness.CodeStorage, -1}}, "error code 56"},
+		{"different offset", 4, []response{{0, 5}}, "offset 5"},
+		{"producer state lost", 4, []response{{harness.CodeOutOfOrder, -1}}, "error code 45"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newTestProducer()
-			for i := range window {
-				s := p.make()
-				s.base = batch.Offset(i)
-				p.last = append(p.last, s)
+			for i := range rawproducer.Window {
+				if err := p.raw.Ack(p.raw.Next(0), batch.Offset(i)); err != nil {
+					t.Fatal(err)
+				}
 			}
 			for range c.pending {
-				p.pending = append(p.pending, p.make())
+				p.raw.Next(0)
 			}
-			conn, requests := answering(t, c.answers...)
-			if err := p.confirmOver(conn); err != nil {
+			conn, requests := fakeClient(t, c.responses...)
+			if err := p.raw.VerifyAcked(conn); err != nil {
 				t.Fatal(err)
 			}
 			_ = conn.Close()
-			if n := <-requests; n != len(c.answers) {
-				t.Errorf("%d batches were sent again, want %d", n, len(c.answers))
+			if n := <-requests; n != len(c.responses) {
+				t.Errorf("resent %d batches, want %d", n, len(c.responses))
 			}
 			wantViolation(t, p.c, c.violation)
 		})

@@ -30,13 +30,13 @@ func runMounted(ctx context.Context, cfg config) error {
 
 func openDisk(cfg config, work string) (disk, error) {
 	if cfg.dir != "" {
-		return disk{dir: cfg.dir, ballast: filepath.Join(cfg.dir, "stranger")}, checkSmall(cfg.dir)
+		return disk{dir: cfg.dir, ballast: filepath.Join(cfg.dir, "ballast")}, checkSmall(cfg.dir)
 	}
 	dir := filepath.Join(work, "small")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return disk{}, fmt.Errorf("make a place for the file system: %w", err)
 	}
-	return disk{dir: dir, mounted: true, ballast: filepath.Join(dir, "stranger")}, smalldisk.Mount(dir, cfg.sizeMiB)
+	return disk{dir: dir, mounted: true, ballast: filepath.Join(dir, "ballast")}, smalldisk.Mount(dir, cfg.sizeMiB)
 }
 
 // checkSmall keeps the campaign from filling a disk that others need.

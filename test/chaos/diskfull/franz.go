@@ -43,13 +43,13 @@ func newFranz(c *chaosTest, name int32) (*franz, error) {
 		kgo.MaxBufferedRecords(franzBuffered),
 		kgo.StopProducerOnDataLossDetected(),
 		kgo.AlwaysRetryEOF(),
-		kgo.ProduceRequestTimeout(timeout),
-		kgo.RequestTimeoutOverhead(answerWithin-timeout),
+		kgo.ProduceRequestTimeout(produceTimeout),
+		kgo.RequestTimeoutOverhead(responseTimeout-produceTimeout),
 		kgo.RetryTimeout(time.Hour),
 		kgo.RequestRetries(1_000_000),
 		kgo.UnknownTopicRetries(-1),
-		kgo.RetryBackoffFn(func(int) time.Duration { return retryEvery }),
-		kgo.MetadataMinAge(retryEvery),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+		kgo.MetadataMinAge(retryBackoff),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("make a franz-go client: %w", err)
@@ -66,7 +66,7 @@ func (f *franz) run(ctx context.Context) {
 			continue
 		}
 		p := f.c.Partitions[f.rng.IntN(len(f.c.Partitions))]
-		value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, f.rng.IntN(payloadMax))
+		value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, f.rng.IntN(maxPayload))
 		id := p.History.Invoke(f.name, f.number, 1)
 		f.number++
 		// It waits while franzBuffered records have no answer.

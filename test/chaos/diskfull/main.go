@@ -46,7 +46,7 @@ type config struct {
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
-	flags := flag.NewFlagSet("full", flag.ContinueOnError)
+	flags := flag.NewFlagSet("diskfull", flag.ContinueOnError)
 	flags.IntVar(&cfg.sizeMiB, "size", 64, "size of the file system in MiB, 32 to 4096")
 	flags.StringVar(&cfg.dir, "dir", "", "use this directory, which must lie on a small file system of its own (default: mount one in memory)")
 	flags.IntVar(&cfg.rounds, "rounds", 6, "how often it becomes full, at least 1")
@@ -71,7 +71,7 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	runner.Main("full", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("diskfull", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.dir == "" && !cfg.mounted {
 			return runMounted(ctx, cfg)
 		}

@@ -18,7 +18,7 @@ type fillMode string
 const (
 	byRecords fillMode = "records"
 	byTopic   fillMode = "topic"
-	byBallast fillMode = "stranger"
+	byBallast fillMode = "ballast"
 )
 
 // filler is the topic that takes space in rounds of byTopic.
@@ -129,7 +129,7 @@ func (c *chaosTest) prepareRound(ctx context.Context, mode fillMode) error {
 	}
 	record := make([]byte, 256<<10)
 	for first, enough := true, c.hasFree(total/2); first || enough(); first = false {
-		a, err := conn.Produce(produceVersion, topic, 0, rawclient.Plain(record).Bytes())
+		a, err := conn.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Plain(record).Bytes())
 		if err != nil {
 			return err
 		}
@@ -229,6 +229,9 @@ func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, er
 		waiting = bounded
 	}
 	_, err = c.AwaitReady(waiting)
+	if err != nil && waiting.Err() != nil && c.hasFree(startupSpace+1)() {
+		_, err = c.AwaitReady(ctx) // there is enough space, so the start may just be slow
+	}
 	if err == nil {
 		return ", killed and started again", c.awaitFull(ctx)
 	}

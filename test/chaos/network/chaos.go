@@ -80,7 +80,7 @@ func (c *chaosTest) violated() error {
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp("", "oncemq-lossy-")
+	dir, err := os.MkdirTemp("", "oncemq-network-")
 	if err != nil {
 		return fmt.Errorf("make a working directory: %w", err)
 	}
@@ -171,7 +171,7 @@ func (c *chaosTest) round(ctx context.Context) error {
 	}
 	defer func() { _ = conn.Close() }()
 	r := &round{}
-	if r.topic, err = conn.CreateTopic(fmt.Sprintf("lossy-%d", c.rounds), partitions); err != nil {
+	if r.topic, err = conn.CreateTopic(fmt.Sprintf("network-%d", c.rounds), partitions); err != nil {
 		return err
 	}
 	c.tap.addTopic(r.topic)

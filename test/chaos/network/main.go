@@ -44,7 +44,7 @@ const maxFaults = 5
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
-	flags := flag.NewFlagSet("lossy", flag.ContinueOnError)
+	flags := flag.NewFlagSet("network", flag.ContinueOnError)
 	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")
 	flags.Int64Var(&cfg.records, "records", 20_000, "records of each client in a round")
 	flags.DurationVar(&cfg.duration, "duration", 0, "begin new rounds for this long (default: one round)")
@@ -73,7 +73,7 @@ func parseFlags(args []string) (config, error) {
 }
 
 func main() {
-	runner.Main("lossy", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+	runner.Main("network", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		return runner.Failed(cfg.seed, run(ctx, cfg, out))
 	})
 }

@@ -40,6 +40,7 @@ const (
 	CodeCoordinatorLoading           = 14
 	CodeNotEnoughReplicas            = 19
 	CodeNotEnoughReplicasAfterAppend = 20 // NOT_ENOUGH_REPLICAS_AFTER_APPEND: it may be stored or not
+	CodeOutOfOrder                   = 45
 	CodeStorage                      = 56
 )
 
