@@ -9,17 +9,18 @@ import (
 	"slices"
 )
 
-// client is a row of the table.
+// client is a client library under test, and a row of the compatibility table.
 type client struct {
 	name string
-	// usual says that a run has it without --all.
+	// byDefault is set for the clients that run without --all.
 	byDefault bool
-	// needs are the programs that must be installed.
+	// needs lists the programs that must be installed.
 	needs []string
 	build builder
 }
 
-// builder makes the program of a client from its sources below root, in a directory below dir, and returns the command to run.
+// builder builds a client program from its sources below root into dir, and returns the command to
+// run.
 type builder func(ctx context.Context, root, dir string) (command []string, err error)
 
 var clients = []client{
@@ -36,7 +37,7 @@ var clients = []client{
 	{"java-3.9", false, []string{"java", "javac", "mvn"}, javaProgram("3.9.2")},
 }
 
-// clientNames are those of all, or of the usual ones.
+// clientNames returns the names of all clients, or of the default ones.
 func clientNames(all bool) (names []string) {
 	for _, c := range clients {
 		if all || c.byDefault {
@@ -55,21 +56,21 @@ func find(name string) *client {
 	return &clients[i]
 }
 
-// prepare makes the program, and says what is missing for it.
+// prepare checks for the required tools and builds the client program.
 func (c client) prepare(ctx context.Context, root, dir string) ([]string, error) {
 	for _, name := range c.needs {
 		if _, err := exec.LookPath(name); err != nil {
-			return nil, fmt.Errorf("the client %s needs %s: %w", c.name, name, err)
+			return nil, fmt.Errorf("client %s needs %s: %w", c.name, name, err)
 		}
 	}
 	command, err := c.build(ctx, filepath.Join(root, "test", "conformance"), dir)
 	if err != nil {
-		return nil, fmt.Errorf("make the program of the client %s: %w", c.name, err)
+		return nil, fmt.Errorf("build client %s: %w", c.name, err)
 	}
 	return command, nil
 }
 
-// do runs a program that builds something.
+// do runs a build command in dir.
 func do(ctx context.Context, dir, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
@@ -86,7 +87,7 @@ func goProgram(name string) builder {
 	}
 }
 
-// javaProgram takes the version of Kafka's client.
+// javaProgram builds the Java program with the given version of kafka-clients.
 func javaProgram(version string) builder {
 	return func(ctx context.Context, root, dir string) ([]string, error) {
 		source, lib := filepath.Join(root, "java"), filepath.Join(dir, "java-"+version)
@@ -95,13 +96,13 @@ func javaProgram(version string) builder {
 			return nil, err
 		}
 		path := filepath.Join(lib, "*")
-		// A member of a group is a JVM of its own: these begin sooner than others.
+		// Each consumer group member is its own JVM, and these options speed up its start.
 		command := []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path + ":" + lib, "Client"}
 		return command, do(ctx, source, "javac", "-cp", path, "-d", lib, "Client.java")
 	}
 }
 
-// pythonProgram installs what requirements.txt has, once for all programs.
+// pythonProgram installs requirements.txt once for all Python programs.
 func pythonProgram(name string) builder {
 	return func(ctx context.Context, root, dir string) ([]string, error) {
 		source, environment := filepath.Join(root, "python"), filepath.Join(dir, "python")
@@ -117,7 +118,7 @@ func pythonProgram(name string) builder {
 	}
 }
 
-// nodeProgram installs what package-lock.json has, once for all programs. zstd came with version 22.15 of Node.js.
+// nodeProgram installs package-lock.json once for all Node.js programs. zstd needs Node.js 22.15.
 func nodeProgram(name string) builder {
 	return func(ctx context.Context, root, dir string) ([]string, error) {
 		copied := filepath.Join(dir, "node")
@@ -135,7 +136,7 @@ func nodeProgram(name string) builder {
 	}
 }
 
-// rustProgram takes a minute or two: it compiles librdkafka, too.
+// rustProgram takes a minute or two, because it also compiles librdkafka.
 func rustProgram(ctx context.Context, root, dir string) ([]string, error) {
 	target := filepath.Join(dir, "rust")
 	return []string{filepath.Join(target, "debug", "conformance")},

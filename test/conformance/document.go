@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// The marks between which a document has what a run has written.
+// The markers around the generated part of a document.
 const (
 	documentBegin = "<!-- written by go run ./test/conformance --all --write docs/compatibility.md -->\n"
 	documentEnd   = "<!-- end -->\n"
 )
 
-// writeTables puts what the clients have shown into a document.
+// writeTables replaces the generated part of a document with the results.
 func writeTables(path string, results []result) error {
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -22,7 +22,7 @@ func writeTables(path string, results []result) error {
 	before, rest, begins := strings.Cut(string(content), documentBegin)
 	_, after, ends := strings.Cut(rest, documentEnd)
 	if !begins || !ends {
-		return fmt.Errorf("%s has no place between %q and %q", path, documentBegin, documentEnd)
+		return fmt.Errorf("%s lacks the markers %q and %q", path, documentBegin, documentEnd)
 	}
 	text := before + documentBegin + tables(results) + documentEnd + after
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -54,12 +54,12 @@ func tables(results []result) string {
 	t.WriteString("\n")
 	for _, r := range results {
 		for i, err := range r.steps {
-			if err != nil && err != errUnsupported { // there is more to say
+			if err != nil && err != errUnsupported { // the error has details
 				fmt.Fprintf(&t, "- %s, %s: %v\n", r.client, script[i].name, err)
 			}
 		}
 	}
-	t.WriteString("\nWhat a producer with a `transactional.id` says, and how soon:\n\n| client | after | text |\n|---|---|---|\n")
+	t.WriteString("\nThe error that a producer with a `transactional.id` gets, and its latency:\n\n| client | latency | error |\n|---|---|---|\n")
 	for _, r := range results {
 		if r.txnError != "" {
 			fmt.Fprintf(&t, "| %s | %d ms | %s |\n", r.client, r.txnLatency.Milliseconds(), r.txnError)

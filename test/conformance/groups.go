@@ -12,27 +12,28 @@ import (
 )
 
 const (
-	// movedWithin bounds how long members need to share a topic anew. The session of one that died lasts 6 s of it.
+	// rebalanceTimeout limits a rebalance, including the 6 s session timeout of a crashed member.
 	rebalanceTimeout = 45 * time.Second
-	// roundRecords is how many records come to each partition while members share them.
+	// roundRecords is the number of records produced to each partition per round.
 	roundRecords = 10
 )
 
-// place is where a record is.
+// position identifies a record.
 type position struct{ partition, offset int }
 
-// group is a consumer group at work. Each member is a program of its own.
+// group is a running consumer group. Each member is a separate process.
 type group struct {
 	*session
 	name      string
 	members   []*program
 	got       map[position]bool
 	committed map[position]bool
-	// untold says that the client does not tell what is committed: that is only known after it has left.
+	// commitUnknown is set if the client does not report its commits. They are only known after it
+	// has left.
 	commitUnknown bool
 }
 
-// alone makes a group of one that reads all there is.
+// singleMember starts a consumer group with one member, which reads all records.
 func (s *session) singleMember() error {
 	s.group = &group{session: s, name: s.topic + "-readers", got: make(map[position]bool), committed: make(map[position]bool)}
 	if _, err := s.group.join(); err != nil {
@@ -42,7 +43,8 @@ func (s *session) singleMember() error {
 	return err
 }
 
-// mix has one member of each further client join a group of one. Each must get its part; then the one dies that came second.
+// mix adds one member of each other client to a single-member consumer group. Each must get
+// records. Then the second member crashes.
 func (s *session) mix(others []func() (*program, error)) error {
 	if err := s.create(); err != nil {
 		return err
@@ -61,10 +63,10 @@ func (s *session) mix(others []func() (*program, error)) error {
 	return s.group.crash(s.group.members[1])
 }
 
-// change has members come, die and go.
+// rebalance has members join, crash and leave.
 func (s *session) rebalance() error {
 	if s.group == nil || len(s.group.members) != 1 {
-		return errors.New("there is no group")
+		return errors.New("no consumer group from an earlier step")
 	}
 	first := s.group.members[0]
 	second, err := s.group.join()
@@ -72,30 +74,30 @@ func (s *session) rebalance() error {
 		return err
 	}
 	if err := s.group.share(); err != nil {
-		return fmt.Errorf("a member has come: %w", err)
+		return fmt.Errorf("after a join: %w", err)
 	}
 	if err := s.group.crash(second); err != nil {
-		return fmt.Errorf("a member has died: %w", err)
+		return fmt.Errorf("after a crash: %w", err)
 	}
 	if _, err := s.group.join(); err != nil {
 		return err
 	}
 	if err := s.group.share(); err != nil {
-		return fmt.Errorf("a member has come after one that died: %w", err)
+		return fmt.Errorf("after a join following a crash: %w", err)
 	}
 	if err := s.group.leave(first); err != nil {
 		return err
 	}
 	if err := s.group.share(); err != nil {
-		return fmt.Errorf("a member has left: %w", err)
+		return fmt.Errorf("after a leave: %w", err)
 	}
 	return nil
 }
 
-// resume has all members leave, and a new one go on after what they have committed.
+// resume has all members leave, and a new member continue from their committed offsets.
 func (s *session) resume() error {
 	if s.group == nil || len(s.group.members) == 0 {
-		return errors.New("there is no group")
+		return errors.New("no consumer group from an earlier step")
 	}
 	for _, member := range slices.Clone(s.group.members) {
 		if err := s.group.leave(member); err != nil {
@@ -118,10 +120,11 @@ func (s *session) resume() error {
 	return s.group.leave(member)
 }
 
-// forget demands what the group has committed, which is everything, and that nothing of it is left when it is deleted.
+// deleteGroup checks that the consumer group has committed everything, deletes it, and checks that
+// its offsets are gone.
 func (s *session) deleteGroup() error {
 	if s.group == nil {
-		return errors.New("there is no group")
+		return errors.New("no consumer group from an earlier step")
 	}
 	want := []string{"Empty"}
 	for partition := range codecs {
@@ -134,12 +137,12 @@ func (s *session) deleteGroup() error {
 		return err
 	}
 	if rows, err := s.call(commandTimeout, "group", s.group.name); err == nil && len(rows) > 1 {
-		return fmt.Errorf("the deleted group is described as %q", rows)
+		return fmt.Errorf("deleted consumer group is described as %q", rows)
 	}
 	return nil
 }
 
-// more puts some more records into each partition.
+// produceMore adds roundRecords records to each partition.
 func (s *session) produceMore() error {
 	some := valuesOf(s.client)[:roundRecords]
 	file := filepath.Join(s.dir, s.client+"-more.txt")
@@ -166,7 +169,7 @@ func (g *group) join() (*program, error) {
 	return member, err
 }
 
-// leave has a member say goodbye.
+// leave has a member leave gracefully.
 func (g *group) leave(member *program) error {
 	lines, err := member.call(commandTimeout, "leave")
 	if err == nil {
@@ -179,20 +182,20 @@ func (g *group) leave(member *program) error {
 	return nil
 }
 
-// end kills a member.
+// kill kills a member.
 func (g *group) kill(member *program) {
 	g.members = slices.DeleteFunc(g.members, func(m *program) bool { return m == member })
 	g.logs += member.stop()
 }
 
-// disband kills all members.
+// killAll kills all members.
 func (g *group) killAll() {
 	for len(g.members) > 0 {
 		g.kill(g.members[0])
 	}
 }
 
-// die kills a member that has got records and has not committed them: others must get them.
+// crash kills a member that has uncommitted records. The other members must then receive them.
 func (g *group) crash(member *program) error {
 	if err := g.produceMore(); err != nil {
 		return err
@@ -204,11 +207,11 @@ func (g *group) crash(member *program) error {
 			return err
 		}
 		if time.Since(begin) > rebalanceTimeout {
-			return errors.New("it got nothing before")
+			return errors.New("member received no records before its crash")
 		}
 	}
 	g.kill(member)
-	if g.commitUnknown { // they may be committed
+	if g.commitUnknown { // the records may have been committed
 		if err := g.check(lines, errUnsupported); err != nil {
 			return err
 		}
@@ -217,7 +220,7 @@ func (g *group) crash(member *program) error {
 	return err
 }
 
-// share sends records until each member has got some of the same round.
+// share produces records until every member receives some in the same round.
 func (g *group) share() error {
 	for begin := time.Now(); time.Since(begin) < rebalanceTimeout; {
 		if err := g.produceMore(); err != nil {
@@ -227,10 +230,11 @@ func (g *group) share() error {
 			return err
 		}
 	}
-	return fmt.Errorf("in %v not each of %d members got a part", rebalanceTimeout, len(g.members))
+	return fmt.Errorf("within %v, not all %d members received records", rebalanceTimeout, len(g.members))
 }
 
-// consume has all members poll and commit until they have got every record, and returns how many of them got some.
+// consume has all members poll and commit until every record is received. It returns the number of
+// members that received any.
 func (g *group) consume() (busy int, err error) {
 	type resp struct {
 		lines          []string
@@ -264,8 +268,8 @@ func (g *group) consume() (busy int, err error) {
 	return len(some), nil
 }
 
-// take checks what a member has got. None of it may have been committed before. When it was not sure that it could commit, as
-// when the members changed meanwhile, the same may come again.
+// check verifies the records that a member received. None may have been committed earlier. If the
+// commit failed or its outcome is unknown, as during a rebalance, they may be delivered again.
 func (g *group) check(lines []string, commitErr error) error {
 	g.commitUnknown = g.commitUnknown || errors.Is(commitErr, errUnsupported)
 	last := make(map[int]int)
@@ -276,13 +280,13 @@ func (g *group) check(lines []string, commitErr error) error {
 			return fmt.Errorf("got %q, want PARTITION OFFSET VALUE: %w", line, err)
 		}
 		if at.offset >= len(g.values) || value != g.values[at.offset] {
-			return fmt.Errorf("got %q, which was not sent there", line)
+			return fmt.Errorf("got %q, which was not produced at that position", line)
 		}
 		if before, ok := last[at.partition]; ok && at.offset > before+1 {
 			return fmt.Errorf("partition %d: offset %d came after %d", at.partition, at.offset, before)
 		}
 		if g.committed[at] {
-			return fmt.Errorf("partition %d: offset %d was committed, and came again", at.partition, at.offset)
+			return fmt.Errorf("partition %d: offset %d was redelivered after its commit", at.partition, at.offset)
 		}
 		last[at.partition], g.got[at] = at.offset, true
 		if commitErr == nil {

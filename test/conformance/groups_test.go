@@ -6,22 +6,21 @@ import (
 	"testing"
 )
 
-// What a member has got is refused when it cannot be right.
 func TestCheckDetectsInvalidRecords(t *testing.T) {
-	commitErr := errors.New("the members have changed")
+	commitErr := errors.New("rebalance in progress")
 	for _, x := range []struct {
-		first  string // what was taken before, without faults
-		err    error  // of its commit
+		first  string // valid records received earlier
+		err    error  // result of committing first
 		second string
 		want   string // the error, "" for none
 	}{
 		{"0 0 a,0 1 b", nil, "0 2 c,1 0 a", ""},
-		{"0 0 a,0 1 b", nil, "0 1 b", "was committed, and came again"},
+		{"0 0 a,0 1 b", nil, "0 1 b", "redelivered after its commit"},
 		{"0 0 a,0 1 b", commitErr, "0 0 a,0 1 b,0 2 c", ""},
 		{"0 0 a,0 1 b", errUnsupported, "0 0 a", ""},
 		{"", nil, "0 0 a,0 2 c", "offset 2 came after 0"},
-		{"", nil, "0 1 a", "was not sent there"},
-		{"", nil, "0 3 d", "was not sent there"},
+		{"", nil, "0 1 a", "not produced at that position"},
+		{"", nil, "0 3 d", "not produced at that position"},
 		{"", nil, "0 0", "want PARTITION OFFSET VALUE"},
 	} {
 		g := &group{session: &session{values: []string{"a", "b", "c"}}, got: make(map[position]bool), committed: make(map[position]bool)}
@@ -33,7 +32,7 @@ func TestCheckDetectsInvalidRecords(t *testing.T) {
 			t.Errorf("%q after %q: got %v, want %q", x.second, x.first, err, x.want)
 		}
 		if g.commitUnknown != (x.err == errUnsupported) {
-			t.Errorf("%v: untold %t", x.err, g.commitUnknown)
+			t.Errorf("%v: commitUnknown = %t", x.err, g.commitUnknown)
 		}
 	}
 }

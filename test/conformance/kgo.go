@@ -14,19 +14,20 @@ import (
 	"time"
 )
 
-// kgoTests are franz-go's own, in the version that test/conformance/go pins.
+// kgoTests is franz-go's own test package, at the version that test/conformance/go pins.
 const kgoTests = "github.com/twmb/franz-go/pkg/kgo"
 
-// leftOut are tests of kgo that are not run, by their names, and why. Any other that skips itself fails the run.
+// skippedTests lists the kgo tests that are not run, with reasons. Any other skipped test fails the
+// run.
 var skippedTests = []struct{ names, why string }{
-	{"TestTxnEtl", "there are no transactions"},
-	{"TestShareGroup.*|TestConsumeRegexShareSkipsInternal", "there are no share groups (KIP-932)"},
-	{"Test848.*|.*/848(/.*)?", "there are no groups of the newer protocol (KIP-848)"},
-	{"TestSCRAMAuth.*|TestOAuthAuth", "there is no authentication"},
-	{"TestIssueProduceBrokerTooOldFailsRecords", "it is for brokers that do not advertise version 2 of Produce"},
+	{"TestTxnEtl", "transactions are not supported"},
+	{"TestShareGroup.*|TestConsumeRegexShareSkipsInternal", "share groups (KIP-932) are not supported"},
+	{"Test848.*|.*/848(/.*)?", "the KIP-848 consumer group protocol is not supported"},
+	{"TestSCRAMAuth.*|TestOAuthAuth", "authentication is not supported"},
+	{"TestIssueProduceBrokerTooOldFailsRecords", "it needs a broker that does not advertise Produce v2"},
 }
 
-// runKgo runs these tests against the target.
+// runKgo runs franz-go's tests against the target.
 func runKgo(ctx context.Context, t *target, root string, out io.Writer) error {
 	var names []string
 	for _, left := range skippedTests {
@@ -44,25 +45,25 @@ func runKgo(ctx context.Context, t *target, root string, out io.Writer) error {
 		err = cmd.Start()
 	}
 	if err != nil {
-		return fmt.Errorf("start the tests of kgo: %w", err)
+		return fmt.Errorf("start kgo tests: %w", err)
 	}
 	begin := time.Now()
 	passed, wrong := readTests(events, regexp.MustCompile(not))
 	err = cmd.Wait()
 	fmt.Fprintf(out, "kgo: %d tests passed, %.1f s\n%s", passed, time.Since(begin).Seconds(), wrong)
 	if err != nil || wrong != "" || passed == 0 {
-		return errors.Join(fmt.Errorf("the tests of kgo failed against %s\n%s", t.name, stderr.String()), err)
+		return errors.Join(fmt.Errorf("kgo tests failed against %s\n%s", t.name, stderr.String()), err)
 	}
 	return nil
 }
 
-// readTests reads what go test -json prints. It counts the tests that passed, and returns what others have printed that
-// failed, or that skipped themselves and may not.
+// readTests parses the output of go test -json. It returns the number of passed tests, and the
+// output of those that failed or were skipped unexpectedly.
 func readTests(events io.Reader, maySkip *regexp.Regexp) (passed int, wrong string) {
 	printed := make(map[string]string)
 	for lines := json.NewDecoder(events); ; {
 		var event struct{ Action, Test, Output string }
-		if err := lines.Decode(&event); err != nil { // the end, or what go test says in its own words
+		if err := lines.Decode(&event); err != nil { // EOF, or output that is not JSON
 			return passed, wrong
 		}
 		switch {

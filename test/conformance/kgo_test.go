@@ -20,6 +20,6 @@ func TestReadTests(t *testing.T) {
 {"Action":"pass"}
 `
 	if passed, wrong := readTests(strings.NewReader(events), regexp.MustCompile("^D$")); passed != 1 || wrong != "b\nc\n" {
-		t.Errorf("%d passed, wrong %q", passed, wrong)
+		t.Errorf("readTests = %d, %q, want 1 and the output of B and C", passed, wrong)
 	}
 }

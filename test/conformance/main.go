@@ -1,43 +1,51 @@
-// Command conformance proves with other people's clients and tools that OnceMQ is what they expect of Kafka.
+// Command conformance tests OnceMQ with third-party Kafka clients and Apache Kafka's tools.
 //
-//	go run ./conformance                                   # the clients that most others are built on
-//	go run ./test/conformance --all                             # all clients, and the next two
-//	go run ./test/conformance --tools                           # the command-line tools of Apache Kafka 4.4
-//	go run ./test/conformance --kgo                             # the tests that franz-go has of its own, but for those in kgo.go
+//	go run ./test/conformance                        # the clients that most others build on
+//	go run ./test/conformance --all                  # all clients, plus --tools and --kgo
+//	go run ./test/conformance --tools                # Apache Kafka 4.4's command-line tools
+//	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --clients java,kcat
-//	go run ./test/conformance --bootstrap HOST:PORT             # the same of another broker
-//	go run ./test/conformance --kafka                           # of Apache Kafka 4.4, which it starts
+//	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
+//	go run ./test/conformance --kafka                # against Apache Kafka 4.4, which it starts
 //
-// It starts the real binary behind the proxy of internal/verify/faultproxy, and runs a small program for each client, in its own
-// language, with the client's usual settings. All do the same, which is in script.go: create a topic; produce with each codec
-// while the proxy loses answers and cuts connections; read back, by offset, by time, and in a group whose members come, die and
-// go; the admin calls; and a transaction, which must be refused at once. Then different clients share one group. The tools and
-// what they must print are in tools.txt. Another broker has no proxy before it. A program that is missing, Java's included, fails the run.
+// Each client gets its own broker behind internal/verify/faultproxy, and a small program in the
+// client's language drives it with default settings. All run the script in script.go: create a
+// topic; produce with each codec while the proxy drops responses and closes connections; consume by
+// offset, by timestamp, and in a consumer group whose members join, crash and leave; make admin
+// requests; and start a transaction, which must be rejected. Different clients also share one
+// consumer group. tools.txt has the tool commands and their expected output. Other brokers run
+// without the proxy. A missing program, including Java, fails the run.
 //
-// A client's program is given the broker's HOST:PORT. It reads commands, one a line, with one space between words, and answers
-// each with lines of its own and then one that is `ok`, `error TEXT`, or `unsupported` when its client cannot do that:
+// Against OnceMQ the clients run concurrently, except with --write or --check-timing. The latter
+// also requires the transaction to be rejected within 1 s.
 //
-//	version                               the client's version
-//	repeats                               why the client may store a record twice; only a client that may knows this command
+// A client program gets the broker's HOST:PORT as its argument. It reads one command per line, with
+// words separated by single spaces. It responds with any result lines, followed by `ok`, `error
+// TEXT`, or `unsupported` if the client lacks the feature:
+//
+//	version                             the client's version
+//	repeats                             why the client may store duplicates; otherwise unsupported
 //	create TOPIC PARTITIONS
-//	produce TOPIC PARTITION CODEC FILE    an idempotent producer sends each line of the file, and waits after each 100
-//	read TOPIC PARTITION OFFSET COUNT     OFFSET TIMESTAMP VALUE of each record
-//	offset TOPIC PARTITION AT             the offset; AT is `earliest`, `latest`, or a time in milliseconds
-//	join GROUP TOPIC                      become a member of a group, which begins at the earliest record
-//	poll                                  PARTITION OFFSET VALUE of records that come to it within a second
-//	commit                                these records; an error when they may not be, `unsupported` when the client never tells
-//	leave                                 the group; answered like poll, when the client had more
-//	group GROUP                           its state, and then PARTITION OFFSET of all that it has committed, in order
-//	forget GROUP                          delete a group
-//	describe TOPIC                        PARTITION LEADER of each partition, in order
-//	setting TOPIC NAME                    the value
+//	produce TOPIC PARTITION CODEC FILE  produce each line idempotently, flushing every 100
+//	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
+//	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
+//	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
+//	poll                                PARTITION OFFSET VALUE of the records received within 1 s
+//	commit                              commit the polled records; an error if that may have
+//	                                    failed, `unsupported` if the client does not report it
+//	leave                               leave the group; lists any remaining records like poll
+//	group GROUP                         the state, then PARTITION OFFSET of each commit, sorted
+//	forget GROUP                        delete a consumer group
+//	describe TOPIC                      PARTITION LEADER of each partition, sorted
+//	setting TOPIC NAME                  the value of a topic config
 //	set TOPIC NAME VALUE
 //	grow TOPIC PARTITIONS
-//	trim TOPIC PARTITION OFFSET           delete the records before an offset
+//	trim TOPIC PARTITION OFFSET         delete the records before an offset
 //	delete TOPIC
-//	transact TOPIC ID                     begin a transaction with this transactional.id, send a record, and commit
+//	transact TOPIC ID                   begin, produce and commit with this transactional.id
 //
-// A new client is such a program in a folder of its own, with pinned versions, and a row in clients.go.
+// To add a client, put such a program with pinned versions in its own directory and add it to
+// clients.go.
 package main
 
 import (
@@ -51,7 +59,7 @@ import (
 	"syscall"
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	clients     []string
 	tools       bool
@@ -65,14 +73,14 @@ type config struct {
 
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("conformance", flag.ContinueOnError)
-	names := flags.String("clients", "", "these clients, separated by commas: "+strings.Join(clientNames(true), ", "))
-	all := flags.Bool("all", false, "all clients, the tools and kgo; without it "+strings.Join(clientNames(false), ", "))
+	names := flags.String("clients", "", "comma-separated clients to run: "+strings.Join(clientNames(true), ", "))
+	all := flags.Bool("all", false, "run all clients, the tools and kgo; the default clients are "+strings.Join(clientNames(false), ", "))
 	flags.BoolVar(&cfg.kgo, "kgo", false, "run franz-go's own tests")
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	flags.StringVar(&cfg.write, "write", "", "write the table of what passed into this file, between its marks")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
+	flags.StringVar(&cfg.write, "write", "", "write the results table between the markers in this file")
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "run one client at a time and fail if rejecting a transaction takes over 1 s")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
@@ -89,7 +97,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	cfg.tools, cfg.kgo = cfg.tools || *all, cfg.kgo || *all
 	for _, name := range cfg.clients {
 		if find(name) == nil {
-			return cfg, fmt.Errorf("--clients: unknown client %q, known are %s", name, strings.Join(clientNames(true), ", "))
+			return cfg, fmt.Errorf("--clients: unknown client %q, must be one of %s", name, strings.Join(clientNames(true), ", "))
 		}
 	}
 	return cfg, nil

@@ -12,27 +12,27 @@ import (
 	"time"
 )
 
-// lineBytesMax bounds a line that a program prints.
+// maxLineBytes limits a line of a program's output.
 const maxLineBytes = 1 << 20
 
-// errUnsupported is what a client cannot do.
+// errUnsupported means that the client lacks a feature.
 var errUnsupported = errors.New("unsupported")
 
-// program is a running client.
+// program is a running client program.
 type program struct {
 	cmd    *exec.Cmd
 	in     io.WriteCloser
 	out    *bufio.Scanner
-	stderr strings.Builder // beside its answers
+	stderr strings.Builder
 	cancel context.CancelFunc
 }
 
-// startProgram runs a client's program until stop, or the end of ctx.
+// startProgram runs a client program until stop is called or ctx is done.
 func startProgram(ctx context.Context, command []string, broker string) (*program, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &program{cmd: exec.CommandContext(ctx, command[0], append(command[1:], broker)...), cancel: cancel}
 	p.cmd.Stderr = &p.stderr
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // what it has started ends with it
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that its children are killed too
 	p.cmd.Cancel = func() error { return syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) }
 	out, err := p.cmd.StdoutPipe()
 	if err == nil {
@@ -50,7 +50,7 @@ func startProgram(ctx context.Context, command []string, broker string) (*progra
 	return p, nil
 }
 
-// ask gives a command and returns the lines of its answer. A program that needs longer than within is ended.
+// call sends a command and returns its result lines. It kills the program after timeout.
 func (p *program) call(timeout time.Duration, words ...any) ([]string, error) {
 	timer := time.AfterFunc(timeout, p.cancel)
 	defer timer.Stop()
@@ -70,13 +70,13 @@ func (p *program) call(timeout time.Duration, words ...any) ([]string, error) {
 			resp = append(resp, line)
 		}
 	}
-	return nil, fmt.Errorf("%v: the program ended, or was ended after %v", words[0], timeout)
+	return nil, fmt.Errorf("%v: program exited or was killed after %v", words[0], timeout)
 }
 
-// stop ends the program. What it said beside its answers is returned.
+// stop kills the program and returns its stderr.
 func (p *program) stop() string {
 	_ = p.in.Close()
 	p.cancel()
-	_ = p.cmd.Wait() // how it ends is not its client's doing
+	_ = p.cmd.Wait() // the exit status says nothing about the client
 	return p.stderr.String()
 }

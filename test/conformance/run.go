@@ -17,14 +17,14 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// result is what one client has shown.
+// result is the outcome of the script for one client.
 type result struct {
 	client, version string
-	steps           []error // as in script
+	steps           []error // indexed like script
 	took            []time.Duration
-	txnError        string // of transactions
+	txnError        string // the error for a transaction
 	txnLatency      time.Duration
-	logs            string // what its programs have said beside their answers
+	logs            string // stderr of the client's programs
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
@@ -34,7 +34,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	}
 	dir, err := os.MkdirTemp("", "oncemq-conformance-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	lib := ""
@@ -120,8 +120,8 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 	return mixedErr
 }
 
-// runIsolated runs the script with one client. With OnceMQ the client gets a broker and proxy of its
-// own, so that no other client sees its network faults or adds to its count of duplicates.
+// runIsolated runs the script with one client. With OnceMQ the client gets a broker and proxy of
+// its own, so that no other client sees its network faults or adds to its count of duplicates.
 func runIsolated(ctx context.Context, cfg config, t *target, name string, command []string, dir string) (r result, err error) {
 	if dir, err = os.MkdirTemp(dir, "run-"); err != nil {
 		return r, fmt.Errorf("create working directory: %w", err)
@@ -166,7 +166,8 @@ func (r result) String() string {
 	return fmt.Sprintf("%s %s, %.1f s\n%s", r.client, r.version, total.Seconds(), steps.String())
 }
 
-// runMixed has the usual clients, as far as they are among the commands, share one group. They are as many as a topic has partitions.
+// runMixed has the selected default clients share one consumer group. The topic has one partition
+// per default client.
 func runMixed(ctx context.Context, t *target, commands map[string][]string, dir string, out io.Writer) error {
 	names := slices.DeleteFunc(clientNames(false), func(name string) bool { return commands[name] == nil })
 	if len(names) < 2 {
@@ -183,13 +184,13 @@ func runMixed(ctx context.Context, t *target, commands map[string][]string, dir 
 	}
 	err = s.mix(others)
 	if logs := s.close(); err != nil {
-		return fmt.Errorf("%s in one group: %w\n%s", strings.Join(names, ", "), err, logs)
+		return fmt.Errorf("%s in one consumer group: %w\n%s", strings.Join(names, ", "), err, logs)
 	}
-	fmt.Fprintf(out, "%s in one group: ok, %.1f s\n", strings.Join(names, ", "), time.Since(begin).Seconds())
+	fmt.Fprintf(out, "%s in one consumer group: ok, %.1f s\n", strings.Join(names, ", "), time.Since(begin).Seconds())
 	return nil
 }
 
-// starter returns what starts a client's program against the target.
+// starter returns a function that starts a client program against the target.
 func (t *target) starter(ctx context.Context, command []string) func() (*program, error) {
 	return func() (*program, error) { return startProgram(ctx, command, t.bootstrap) }
 }
@@ -202,7 +203,7 @@ func newSession(t *target, name string, start func() (*program, error), dir stri
 	return &session{program: p, start: start, target: t, client: name, topic: fmt.Sprintf("%s-%d", name, time.Now().Unix()), dir: dir}, nil
 }
 
-// close ends all programs, and returns what they have said beside their answers.
+// close kills all programs and returns their stderr.
 func (s *session) close() (logs string) {
 	if s.group != nil {
 		s.group.killAll()
@@ -210,7 +211,7 @@ func (s *session) close() (logs string) {
 	return s.logs + s.stop()
 }
 
-// runClient does the script with one client, whose program is a command.
+// runClient runs the script with one client.
 func runClient(ctx context.Context, cfg config, t *target, name string, command []string, dir string) (r result, err error) {
 	s, err := newSession(t, name, t.starter(ctx, command), dir)
 	if err != nil {

@@ -14,63 +14,63 @@ import (
 )
 
 const (
-	// answerWithin bounds each command: a client that takes longer is stuck.
+	// commandTimeout limits each command. A slower client is stuck.
 	commandTimeout = time.Minute
-	// refusedWithin is how soon a client must know that there are no transactions.
+	// maxTxnRejection limits the time to reject a transaction, with --check-timing.
 	maxTxnRejection = time.Second
 	// txnTimeout replaces maxTxnRejection without --check-timing. It is below the clients' own
 	// timeouts, so that a client that retries until it gives up still fails.
 	txnTimeout = 20 * time.Second
-	// knownWithin is how long it may take until a change is known.
+	// propagationTimeout limits the wait for a change to become visible.
 	propagationTimeout = 30 * time.Second
-	// records is how many each codec gets.
+	// records is the number of records per codec.
 	records = 1000
 )
 
-// codecs are Kafka's; each gets a partition.
+// codecs lists Kafka's compression codecs. Each gets its own partition.
 var codecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 
-// session is one client at work.
+// session is one client's run of the script.
 type session struct {
 	*program
-	start      func() (*program, error) // one more of the same client
+	start      func() (*program, error) // starts another instance of the client
 	target     *target
 	client     string
 	topic      string
 	dir        string
-	values     []string      // of each partition
-	txnError   string        // what the client said of transactions
-	txnLatency time.Duration // and after how long
+	values     []string      // the records of each partition
+	txnError   string        // the client's error for a transaction
+	txnLatency time.Duration // time until that error
 	txnLimit   time.Duration // limit on txnLatency
 	group      *group
-	// remarks are what the members of the group have said beside their answers.
+	// logs holds the stderr of the consumer group's members.
 	logs string
 }
 
-// step is a part of the script, and a column of the table.
+// step is one step of the script, and a column of the compatibility table.
 type step struct {
 	name string
 	do   func(*session) error
 }
 
-// script is what each client does, in order.
+// script lists the steps that each client runs, in order.
 var script = []step{
-	{"every codec, through lost answers", (*session).produce},
-	{"by offset", (*session).read},
-	{"by time", (*session).readByTime},
-	{"alone in a group", (*session).singleMember},
-	{"as members come, die and go", (*session).rebalance},
-	{"goes on after a commit", (*session).resume},
-	{"groups described and deleted", (*session).deleteGroup},
-	{"topics described", (*session).describe},
-	{"settings", (*session).settings},
-	{"partitions added", (*session).grow},
-	{"records deleted", (*session).trim},
-	{"transactions refused", (*session).transact},
-	{"topics deleted", (*session).remove},
+	{"every codec, with lost responses", (*session).produce},
+	{"consume by offset", (*session).read},
+	{"consume by timestamp", (*session).readByTime},
+	{"single group member", (*session).singleMember},
+	{"members join, crash and leave", (*session).rebalance},
+	{"resume from committed offsets", (*session).resume},
+	{"describe and delete groups", (*session).deleteGroup},
+	{"describe topics", (*session).describe},
+	{"topic configs", (*session).settings},
+	{"add partitions", (*session).grow},
+	{"delete records", (*session).trim},
+	{"transactions rejected", (*session).transact},
+	{"delete topics", (*session).remove},
 }
 
-// valuesOf are the records that a client gets to send to each partition.
+// valuesOf returns the records that a client produces to each partition.
 func valuesOf(client string) []string {
 	values := make([]string, records)
 	for i := range values {
@@ -79,7 +79,7 @@ func valuesOf(client string) []string {
 	return values
 }
 
-// expect asks and compares the answer.
+// expect sends a command and compares its result with want.
 func (s *session) expect(want []string, words ...any) error {
 	got, err := s.call(commandTimeout, words...)
 	if err == nil && !slices.Equal(got, want) {
@@ -88,7 +88,8 @@ func (s *session) expect(want []string, words ...any) error {
 	return err
 }
 
-// soon lets a client that remembers what it was told, or a broker that is not OnceMQ, have a moment until it knows of a change.
+// eventually retries check, because a client's cache or another broker may take a moment to reflect
+// a change.
 func (s *session) eventually(check func() error) error {
 	err := check()
 	for begin := time.Now(); err != nil && time.Since(begin) < propagationTimeout; {
@@ -98,7 +99,7 @@ func (s *session) eventually(check func() error) error {
 	return err
 }
 
-// create makes the topic; for a client that cannot, the run does.
+// create creates the topic with the client, or directly if the client cannot.
 func (s *session) create() error {
 	err := s.expect(nil, "create", s.topic, len(codecs))
 	if !errors.Is(err, errUnsupported) {
@@ -136,14 +137,15 @@ func (s *session) produce() error {
 	if err = errors.Join(err, send()); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w, every codec on a good network only: %s", errUnsupported, strings.Join(repeats, " "))
+	return fmt.Errorf("%w, every codec tested without network faults: %s", errUnsupported, strings.Join(repeats, " "))
 }
 
-// read demands every record of every partition once and in order, and some from the middle of a batch.
+// read requires every record of every partition once and in order, from the start and from the
+// middle of a batch.
 func (s *session) read() error {
 	for partition, codec := range codecs {
 		if err := s.expect([]string{strconv.Itoa(records)}, "offset", s.topic, partition, "latest"); err != nil {
-			return fmt.Errorf("%s: the end: %w", codec, err)
+			return fmt.Errorf("%s: end offset: %w", codec, err)
 		}
 		for _, from := range []int{0, records/2 + 7} {
 			got, err := s.call(commandTimeout, "read", s.topic, partition, from, records-from)
@@ -151,7 +153,7 @@ func (s *session) read() error {
 				return fmt.Errorf("%s: %w", codec, err)
 			}
 			if len(got) != records-from {
-				return fmt.Errorf("%s: got %d records from offset %d on, want %d", codec, len(got), from, records-from)
+				return fmt.Errorf("%s: got %d records from offset %d, want %d", codec, len(got), from, records-from)
 			}
 			for i, record := range got {
 				offset, rest, _ := strings.Cut(record, " ")
@@ -165,7 +167,8 @@ func (s *session) read() error {
 	return nil
 }
 
-// readByTime asks for the time of some records, and demands the first record that is not older.
+// readByTime looks up the timestamps of some records, and requires the first offset with at least
+// that timestamp.
 func (s *session) readByTime() error {
 	if err := s.expect([]string{"0"}, "offset", s.topic, 0, "earliest"); err != nil {
 		return err
@@ -191,7 +194,7 @@ func (s *session) readByTime() error {
 
 func (s *session) describe() error { return s.partitions(len(codecs)) }
 
-// partitions demands as many partitions, each with a leader.
+// partitions requires want partitions, each with a leader.
 func (s *session) partitions(want int) error {
 	got, err := s.call(commandTimeout, "describe", s.topic)
 	if err != nil {
@@ -234,33 +237,33 @@ func (s *session) trim() error {
 	return s.expect([]string{strconv.Itoa(before)}, "offset", s.topic, 0, "earliest")
 }
 
-// transact demands an error, and soon.
+// transact requires a transaction to fail within txnLimit.
 func (s *session) transact() error {
 	begin := time.Now()
 	_, err := s.call(commandTimeout, "transact", s.topic, "conformance")
 	s.txnLatency = time.Since(begin)
 	switch {
-	case err == nil && s.target.proxy == nil: // another broker may have them
+	case err == nil && s.target.proxy == nil: // another broker may support transactions
 		return nil
 	case err == nil:
 		return errors.New("a transaction was committed")
 	case errors.Is(err, errUnsupported):
 		return err
 	case s.txnLatency > s.txnLimit:
-		return fmt.Errorf("refused only after %v: %w", s.txnLatency, err)
+		return fmt.Errorf("rejected only after %v: %w", s.txnLatency, err)
 	}
 	s.txnError = strings.ReplaceAll(err.Error(), s.target.bootstrap, "HOST:PORT")
 	return nil
 }
 
-// remove demands that the topic is gone.
+// remove deletes the topic and checks that it is gone.
 func (s *session) remove() error {
 	if err := s.expect(nil, "delete", s.topic); err != nil {
 		return err
 	}
 	return s.eventually(func() error {
 		if rows, err := s.call(commandTimeout, "describe", s.topic); err == nil && len(rows) > 0 {
-			return fmt.Errorf("the deleted topic is described as %q", rows)
+			return fmt.Errorf("deleted topic is described as %q", rows)
 		}
 		return nil
 	})

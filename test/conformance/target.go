@@ -15,33 +15,34 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/faultproxy"
 )
 
-// readyWithin bounds the start of a broker.
+// readyTimeout limits a broker's startup.
 const readyTimeout = 30 * time.Second
 
-// noDelay has a new group begin at once. Usually a broker waits 3 s for further members.
+// noDelay makes a new consumer group start immediately instead of waiting 3 s for more members.
 const noDelay = "group.initial.rebalance.delay.ms=0"
 
-// rates are the faults while clients produce, for each request and each answer. None holds a connection: with their usual
-// settings clients wait for half a minute then. None cuts an answer in two: kafkajs takes the rest of it for the beginning of the
-// next one, and crashes. test/chaos/network does both, to clients that bear it.
+// rates are the fault probabilities per request or response while clients produce. There are no
+// hung connections, which cost 30 s with default client settings. There are no truncated responses
+// either: kafkajs prepends the fragment to the next response and crashes. test/chaos/network tests
+// both with clients that tolerate them.
 var rates = faultproxy.Rates{
 	faultproxy.DropAndClose: 0.15, faultproxy.TruncateRequest: 0.05,
 	faultproxy.DelayRequest: 0.05, faultproxy.DelayResponse: 0.05, faultproxy.FragmentRequest: 0.05, faultproxy.FragmentResponse: 0.05,
 }
 
-// target is the broker that clients are run against.
+// target is the broker under test.
 type target struct {
 	name      string
 	bootstrap string            // HOST:PORT
-	proxy     *faultproxy.Proxy // before the broker, nil when there is none
-	metrics   string            // their URL, when there is a proxy
+	proxy     *faultproxy.Proxy // nil if there is none
+	metrics   string            // URL; set if there is a proxy
 	stop      func() error
 }
 
 // startsOnceMQ reports whether the run starts its own OnceMQ brokers.
 func (cfg config) startsOnceMQ() bool { return cfg.bootstrap == "" && !cfg.kafka }
 
-// startTarget starts the broker that the flags ask for. lib has the jars of Apache Kafka, if it is that one.
+// startTarget starts the broker that the flags select. lib holds Apache Kafka's jars, for --kafka.
 func startTarget(ctx context.Context, cfg config, dir, lib string) (*target, error) {
 	switch {
 	case cfg.bootstrap != "":
@@ -85,7 +86,7 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 	t.stop = func() error {
 		var ended error
 		if broker.Exited() {
-			ended = fmt.Errorf("the broker ended by itself:\n%s", broker.Output())
+			ended = fmt.Errorf("broker exited unexpectedly:\n%s", broker.Output())
 		}
 		return errors.Join(ended, broker.Kill(), proxy.Close())
 	}
@@ -97,7 +98,8 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 	return t, nil
 }
 
-// disturbed does something while the network is bad, and demands that retries came of what was stored: else nothing is proved.
+// withFaults calls do with network faults enabled. It fails as inconclusive if the broker saw no
+// duplicate batch.
 func (t *target) withFaults(do func() error) error {
 	if t.proxy == nil {
 		return do()
@@ -114,16 +116,16 @@ func (t *target) withFaults(do func() error) error {
 	}
 	after, err := t.duplicates()
 	if err == nil && after == before {
-		return errors.New("nothing was proved: no batch was sent again that was stored")
+		return errors.New("inconclusive: no stored batch was resent")
 	}
 	return err
 }
 
-// duplicates is the line of the broker's metrics that counts the batches that it has recognised as stored.
+// duplicates returns the metrics line that counts duplicate batches.
 func (t *target) duplicates() (string, error) {
 	resp, err := http.Get(t.metrics)
 	if err != nil {
-		return "", fmt.Errorf("ask for the metrics: %w", err)
+		return "", fmt.Errorf("get metrics: %w", err)
 	}
 	defer resp.Body.Close()
 	lines := bufio.NewScanner(resp.Body)
@@ -132,5 +134,5 @@ func (t *target) duplicates() (string, error) {
 			return lines.Text(), nil
 		}
 	}
-	return "", errors.Join(errors.New("the metrics do not count duplicates"), lines.Err())
+	return "", errors.Join(errors.New("metrics have no duplicate count"), lines.Err())
 }

@@ -17,7 +17,7 @@ import (
 //go:embed tools.txt
 var toolsScript string
 
-// toolClasses are what Kafka's own shell scripts start, below org.apache.kafka.tools.
+// toolClasses maps Kafka's shell scripts to their classes in org.apache.kafka.tools.
 var toolClasses = map[string]string{
 	"kafka-broker-api-versions": "BrokerApiVersionsCommand",
 	"kafka-cluster":             "ClusterTool",
@@ -37,7 +37,7 @@ var toolClasses = map[string]string{
 	"kafka-verifiable-producer": "VerifiableProducer",
 }
 
-// stackTrace is what Java tells a programmer.
+// stackTrace matches the lines of a Java stack trace.
 var stackTrace = regexp.MustCompile(`^(\tat |Caused by: )`)
 
 // toolCall is one command of tools.txt.
@@ -47,7 +47,7 @@ type toolCall struct {
 	output  strings.Builder // a regular expression
 }
 
-// parseTools reads tools.txt.
+// parseTools parses tools.txt.
 func parseTools(text string) (calls []*toolCall) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(line, "\n")
@@ -70,18 +70,18 @@ func parseTools(text string) (calls []*toolCall) {
 	return calls
 }
 
-// toolbox runs the tools: all in one JVM, whose start would cost more than they do.
+// toolbox runs the tools in one JVM, because starting a JVM takes longer than running a tool.
 type toolbox struct {
 	*program
-	java   []string // with what all need
+	java   []string // the java command with the common options
 	broker string   // HOST:PORT
 	input  string   // path
 }
 
-// alone are the tools that do their last work when their JVM ends, and so need one of their own.
+// standaloneTools finish their work in JVM shutdown hooks, and so need their own JVM.
 var standaloneTools = []string{"kafka-console-producer", "kafka-verifiable-consumer", "kafka-verifiable-producer"}
 
-// runTools does all that tools.txt says.
+// runTools runs every command in tools.txt.
 func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writer) error {
 	b := toolbox{broker: t.bootstrap, input: filepath.Join(dir, "input"),
 		java: []string{"java", "-Dorg.apache.logging.log4j.level=OFF", "-cp", filepath.Join(lib, "*")}}
@@ -105,7 +105,7 @@ func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writ
 	return nil
 }
 
-// check runs a command and demands the output that the script has.
+// check runs a command and compares its output with tools.txt.
 func (b toolbox) check(ctx context.Context, call *toolCall) error {
 	if err := os.WriteFile(b.input, []byte(strings.Join(call.input, "\n")), 0o644); err != nil {
 		return fmt.Errorf("write the input: %w", err)
@@ -129,7 +129,7 @@ func (b toolbox) check(ctx context.Context, call *toolCall) error {
 		fmt.Fprintln(&got, err)
 	}
 	if !regexp.MustCompile(`^(?:` + call.output.String() + `)$`).MatchString(got.String()) {
-		return fmt.Errorf("it printed\n%swhere this was expected:\n%s", got.String(), call.output.String())
+		return fmt.Errorf("got output\n%swant:\n%s", got.String(), call.output.String())
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 func TestToolsScript(t *testing.T) {
 	calls := parseTools(toolsScript)
 	if len(calls) < 30 {
-		t.Errorf("%d commands", len(calls))
+		t.Errorf("parsed %d commands, want at least 30", len(calls))
 	}
 	for _, call := range calls {
 		if tool, _, _ := strings.Cut(call.command, " "); toolClasses[tool] == "" {

@@ -1,14 +1,14 @@
-// Command fuzz runs every fuzz target of the repository for a while.
+// Command fuzz runs every fuzz target in the repository for a fixed time.
 //
 //	go run ./test/fuzz --time 60s
 //
-// It finds the targets by parsing the test files, and runs some at a time through go test -fuzz. Each gets one line:
-// how many inputs were executed, how many of them reached code that none before had reached, and the time. When a
-// target fails, its output follows, with the command that runs the failing input again: go test writes the input
-// into testdata/fuzz, from where it is a test case for ever. The status is 1 when one failed, 2 when they could not
-// be run.
+// It finds the targets by parsing the test files and runs a few at a time with go test -fuzz. It
+// prints one line per target: executions, new interesting inputs and elapsed time. A failing
+// target's output follows, with the command to reproduce it. go test saves the input in
+// testdata/fuzz, where it becomes a regression test. The status is 1 if a target failed and 2 if
+// the targets could not be run.
 //
-// Inputs that reached something new are kept in Go's build cache, so that a later run goes on from there.
+// Interesting inputs stay in Go's build cache, so a later run continues from them.
 package main
 
 import (
@@ -27,7 +27,7 @@ import (
 
 var errFailed = errors.New("a fuzz target failed")
 
-// config is what the command line says.
+// config holds the flags.
 type config struct {
 	time     time.Duration
 	only     *regexp.Regexp // nil: all
@@ -38,10 +38,10 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("fuzz", flag.ContinueOnError)
-	flags.DurationVar(&cfg.time, "time", time.Minute, "how long each target runs, at least 1s")
-	only := flags.String("only", "", "run only the targets that match this expression, as --list prints them")
-	flags.IntVar(&cfg.parallel, "parallel", min(2, runtime.NumCPU()), "targets at the same time, at least 1; they share the processors")
-	flags.BoolVar(&cfg.list, "list", false, "print the targets and run none")
+	flags.DurationVar(&cfg.time, "time", time.Minute, "time per target, at least 1s")
+	only := flags.String("only", "", "run only the targets whose --list line matches this regular expression")
+	flags.IntVar(&cfg.parallel, "parallel", min(2, runtime.NumCPU()), "concurrent targets, at least 1; they share the CPUs")
+	flags.BoolVar(&cfg.list, "list", false, "list the targets without running them")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
 	}
@@ -54,7 +54,7 @@ func parseFlags(args []string) (config, error) {
 	if *only != "" {
 		var err error
 		if cfg.only, err = regexp.Compile(*only); err != nil {
-			return cfg, fmt.Errorf("read --only: %w", err)
+			return cfg, fmt.Errorf("invalid --only: %w", err)
 		}
 	}
 	return cfg, nil
@@ -83,7 +83,7 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		return err
 	}
 	if targets = filter(targets, cfg.only); len(targets) == 0 {
-		return errors.New("no fuzz target is left to run")
+		return errors.New("no fuzz targets selected")
 	}
 	if cfg.list {
 		for _, t := range targets {
@@ -92,7 +92,7 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		return nil
 	}
 	queue := make(chan target)
-	var mu sync.Mutex // out, failed
+	var mu sync.Mutex // guards out and failed
 	failed := 0
 	var workers sync.WaitGroup
 	for range cfg.parallel {

@@ -22,7 +22,7 @@ import (
 
 // target is one fuzz function.
 type target struct {
-	dir  string // of the package, from the root of the module
+	dir  string // package directory, relative to the module root
 	name string
 }
 
@@ -38,7 +38,7 @@ func moduleRoot(ctx context.Context) (string, error) {
 	return string(bytes.TrimSpace(out)), nil
 }
 
-// find returns every fuzz target below a directory, in the order of the files.
+// find returns every fuzz target below root, in file order.
 func find(root string) ([]target, error) {
 	var targets []target
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -68,12 +68,12 @@ func find(root string) ([]target, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("look for fuzz targets: %w", err)
+		return nil, fmt.Errorf("find fuzz targets: %w", err)
 	}
 	return targets, nil
 }
 
-// fuzzFunctions returns the names of the functions in a file that go test takes for fuzz targets.
+// fuzzFunctions returns the names of the fuzz targets in a file.
 func fuzzFunctions(path string) ([]string, error) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 	if err != nil {
@@ -90,7 +90,7 @@ func fuzzFunctions(path string) ([]string, error) {
 	return names, nil
 }
 
-// result is what became of a target.
+// result is the outcome of fuzzing one target.
 type result struct {
 	target
 	executions, interesting int
@@ -99,7 +99,7 @@ type result struct {
 	output                  []byte
 }
 
-// String is the line about the target, and behind it, when the target failed, all that go test has printed.
+// String returns the target's summary line, followed by the output of go test if it failed.
 func (r result) String() string {
 	line := fmt.Sprintf("%-45s %10d executions  %5d new interesting  %3.0f s", r.target, r.executions, r.interesting, r.took.Seconds())
 	if r.err != nil {
@@ -108,10 +108,10 @@ func (r result) String() string {
 	return line
 }
 
-// run lets go test fuzz the target, with some inputs at the same time. Making each new input small, for which go test
-// takes a minute by default, would leave no time for finding any.
+// run fuzzes the target with the given number of worker processes. It shortens the minimization of
+// new inputs, whose default of one minute would leave no time for fuzzing.
 func (t target) run(ctx context.Context, root string, d time.Duration, processes int) result {
-	// Beside the fuzzing: compiling, the seeds, and making a failing input small.
+	// Allow extra time for compiling, the seed corpus and minimizing a failing input.
 	ctx, cancel := context.WithTimeout(ctx, d+5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "go", "test", "-run=^$", "-fuzz=^"+t.name+"$", "-fuzztime="+d.String(),
@@ -128,35 +128,35 @@ func (t target) run(ctx context.Context, root string, d time.Duration, processes
 	case p.executions == 0:
 		r.err = errors.New("nothing was executed")
 	case p.idle > maxIdle:
-		r.err = fmt.Errorf("one input took the last %v, or does not end", p.idle)
+		r.err = fmt.Errorf("one input has been running for %v", p.idle)
 	}
 	return r
 }
 
-// idleMax is how long a target may go without finishing an input. go test has no bound of its own for it.
+// maxIdle limits the time without a completed execution. go test has no such limit.
 const maxIdle = 20 * time.Second
 
-// endedLate says that a run ended with its time and without a finding. Before Go 1.27 go test may fail then, when the end
-// meets it at the wrong moment (https://go.dev/issue/75804): the message has nothing but a deadline.
+// spuriousDeadline reports whether a run failed only because its time was up. Before Go 1.27, go
+// test can then fail with a bare deadline error (https://go.dev/issue/75804).
 func spuriousDeadline(output []byte) bool {
 	_, message, found := bytes.Cut(output, []byte("--- FAIL: Fuzz"))
 	lines := bytes.Split(message, []byte("\n"))
 	return found && len(lines) > 2 && string(bytes.TrimSpace(lines[1])) == "context deadline exceeded" && string(lines[2]) == "FAIL"
 }
 
-// progress is what the lines of a run add up to.
+// progress summarizes a run's progress lines.
 type progress struct {
 	executions, interesting int
-	idle                    time.Duration // since an input was finished
+	idle                    time.Duration // since the last completed execution
 }
 
 var progressLine = regexp.MustCompile(`elapsed: (\S+), execs: (\d+) \(\d+/sec\), new interesting: (\d+)`)
 
 func progressOf(output []byte) (p progress) {
-	var finished time.Duration // when the number of executions was first seen
+	var finished time.Duration // when the execution count last changed
 	for _, m := range progressLine.FindAllSubmatch(output, -1) {
-		elapsed, _ := time.ParseDuration(string(m[1])) // as time.Duration prints it
-		executions, _ := strconv.Atoi(string(m[2]))    // digits, as the expression says
+		elapsed, _ := time.ParseDuration(string(m[1])) // formatted by time.Duration
+		executions, _ := strconv.Atoi(string(m[2]))    // the pattern matches only digits
 		if executions != p.executions {
 			finished = elapsed
 		}

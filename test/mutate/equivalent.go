@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// equivalent is one entry of the file of equivalent mutants:
+// equivalent is one entry in the file of equivalent mutants:
 //
 //	PACKAGE FUNCTION: EXPRESSION => MUTATION
 //		the reason, on lines that begin with a tab
 //
-// The first line is what --list prints of the mutant after file and line, so that it stays right when code moves.
-// A second mutant of the function with the same text has " #2" behind it. Lines that begin with # are comments.
+// The first line is the mutant's --list line without file and line number, so it stays valid when
+// code moves. A second identical mutant in the same function ends in " #2". Lines that begin with #
+// are comments.
 type equivalent struct {
 	key    string
 	reason string
@@ -44,7 +45,7 @@ func parseEquivalents(content string) ([]*equivalent, error) {
 			last := entries[len(entries)-1]
 			last.reason = strings.TrimSpace(last.reason + " " + text)
 		case strings.HasPrefix(line, "\t") || seen[text]:
-			return nil, fmt.Errorf("line %d: a reason without a mutant, or a mutant twice", number)
+			return nil, fmt.Errorf("line %d: reason without a mutant, or duplicate mutant", number)
 		default:
 			seen[text] = true
 			entries = append(entries, &equivalent{key: text, line: number})
@@ -52,19 +53,20 @@ func parseEquivalents(content string) ([]*equivalent, error) {
 	}
 	for _, e := range entries {
 		if e.reason == "" {
-			return nil, fmt.Errorf("line %d: no reason is given for %s", e.line, e.key)
+			return nil, fmt.Errorf("line %d: no reason given for %s", e.line, e.key)
 		}
 	}
 	return entries, nil
 }
 
-// packageName is the package that the entry is about.
+// packageName returns the entry's package.
 func (e *equivalent) packageName() string {
 	name, _, _ := strings.Cut(e.key, " ")
 	return name
 }
 
-// match gives the mutants of a package the reasons of their entries, and returns the entries that fit none.
+// match copies the entries' reasons to the mutants of a package, and returns the package's entries
+// that match no mutant.
 func match(entries []*equivalent, packageName string, mutants []*mutant) (unmatched []*equivalent) {
 	byKey := map[string]*mutant{}
 	for _, m := range mutants {

@@ -16,19 +16,19 @@ import (
 
 // mutant is one change to one file.
 type mutant struct {
-	path string // of the file, absolute
-	file string // the same from the root of the module
+	path string // absolute
+	file string // relative to the module root
 	line int
-	key  string // names the change without saying where in the file it is (equivalent.go)
+	key  string // identifies the change independently of its position (equivalent.go)
 
-	source      []byte // of the file, as it was read once: it may be edited while mutants are tried
-	start, end  int    // the bytes that are replaced
+	source      []byte // file contents, read once because the file may be edited during a run
+	start, end  int    // byte range to replace
 	replacement string
 
-	reason string // why it is equivalent; empty: it is not
+	reason string // why the mutant is equivalent, or ""
 }
 
-// String is the mutant as it is printed.
+// String returns the mutant's --list line.
 func (m *mutant) String() string { return fmt.Sprintf("%s:%d: %s", m.file, m.line, m.key) }
 
 // apply returns the mutated file.
@@ -36,7 +36,7 @@ func (m *mutant) apply() []byte {
 	return slices.Concat(m.source[:m.start], []byte(m.replacement), m.source[m.end:])
 }
 
-// mutants returns every mutant of the package, in the order of the source.
+// mutants returns every mutant of the package, in source order.
 func (p *goPackage) mutants() ([]*mutant, error) {
 	var all []*mutant
 	for _, name := range p.files {
@@ -75,7 +75,7 @@ func mutantsOf(packageName, path string, source []byte) ([]*mutant, error) {
 	return all, nil
 }
 
-// number tells mutants apart whose keys are the same: the second one of a declaration ends in #2, and so on.
+// number makes the keys of one declaration unique by appending #2, #3 and so on.
 func number(mutants []*mutant) {
 	seen := map[string]int{}
 	for _, m := range mutants {
@@ -86,7 +86,8 @@ func number(mutants []*mutant) {
 	}
 }
 
-// nameOf names a declaration as a person would: a function, a method with its receiver, or the first of its variables.
+// nameOf returns a declaration's name: the function, the method with its receiver, or the first
+// variable.
 func nameOf(decl ast.Decl) string {
 	switch d := decl.(type) {
 	case *ast.FuncDecl:
@@ -109,7 +110,7 @@ func nameOf(decl ast.Decl) string {
 	return "?"
 }
 
-// finder gathers the mutants of one declaration.
+// finder collects the mutants of one declaration.
 type finder struct {
 	source  []byte
 	file    *token.File
@@ -117,7 +118,7 @@ type finder struct {
 	mutants []*mutant
 }
 
-// others are the operators that each comparison is changed to.
+// others maps each comparison operator to its mutations.
 var others = map[token.Token][]string{
 	token.EQL: {"!="}, token.NEQ: {"=="},
 	token.LSS: {"<=", ">="}, token.LEQ: {"<", ">"},
@@ -125,7 +126,7 @@ var others = map[token.Token][]string{
 }
 
 func (f *finder) walk(decl ast.Decl) {
-	steps := map[ast.Stmt]bool{} // the steps of loops: i++
+	steps := map[ast.Stmt]bool{} // post statements of loops, such as i++
 	ast.Inspect(decl, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.BinaryExpr:
@@ -164,7 +165,7 @@ func (f *finder) binary(n *ast.BinaryExpr) {
 		f.negate(n.X)
 		f.negate(n.Y)
 		other := map[token.Token]string{token.LAND: "||", token.LOR: "&&"}[n.Op]
-		// In parentheses, all three: && binds tighter than ||.
+		// Parenthesize everything, because && binds tighter than ||.
 		f.replace(n, "(("+f.text(n.X)+") "+other+" ("+f.text(n.Y)+"))")
 	case token.ADD, token.SUB:
 		other := map[token.Token]string{token.ADD: "-", token.SUB: "+"}[n.Op]
@@ -196,8 +197,8 @@ func (f *finder) minmax(n *ast.CallExpr) {
 	f.replace(n, other+string(f.source[f.at(name.End()):f.at(n.End())]))
 }
 
-// negate negates a condition. Comparisons, && and || have mutants of their own, and so has a condition that is negated
-// already.
+// negate adds a mutant that negates a condition. It skips comparisons, &&, || and negations, which
+// have their own mutants.
 func (f *finder) negate(condition ast.Expr) {
 	switch e := condition.(type) {
 	case nil, *ast.BinaryExpr, *ast.ParenExpr:

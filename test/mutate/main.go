@@ -1,30 +1,32 @@
-// Command mutate is the mutation check: it changes one comparison of a package at a time and demands that a test of
-// that package fails. A change that no test notices is a survivor: either a test is missing, or the code says less
-// than it seems to.
+// Command mutate runs mutation testing: it changes one expression of a package at a time and
+// requires a test of that package to fail. A surviving mutant means a missing test or redundant
+// code.
 //
-//	go run ./test/mutate [packages]           (default: ./internal/replication/dedupe ./internal/kafka/batch)
+//	go run ./test/mutate [packages]  # default: ./internal/replication/dedupe ./internal/kafka/batch
 //	go run ./test/mutate --sample 60 --only '/(open|repair|scan)\.go:' ./internal/storage/seglog
 //
-// The changes, each one alone (find.go):
+// The mutations (find.go):
 //
-//	==, !=          each to the other
-//	<, <=, >, >=    to the one that differs when both sides are equal, and to the opposite direction
-//	&&, ||, !x      each && and || to the other, !x to x
-//	a condition that is neither: negated
-//	min, max        each to the other
-//	x + 1, x - 1    to x + 0, and to the other sign; x++ and x--, except as a loop's step, to the other
+//	==, !=            swapped
+//	<, <=, >, >=      boundary changed, and direction reversed
+//	&&, ||, !x        && and || swapped, !x to x
+//	other conditions  negated
+//	min, max          swapped
+//	x + 1, x - 1      to x + 0, and sign flipped
+//	x++, x--          swapped, except in a loop's post statement
 //
-// A mutant is compiled with go test -overlay, so the tree is never touched. The quick tests run first. It is killed when a test fails or panics,
-// or when the tests take more than twice their usual processor time, which is how a loop without end shows; it is limited
-// in memory too. A mutant that does not compile proves nothing and is only counted.
+// Mutants are compiled with go test -overlay, so the source tree is never modified. Tests run with
+// -short, the quick ones first. A mutant is killed if a test fails or panics, or if the tests use
+// more than twice their usual CPU time, which indicates an endless loop. Memory is limited too.
+// Mutants that do not compile are only counted.
 //
-// A mutant that no test can kill, because it behaves as the original does, is named in equivalent.txt with the
-// reason (equivalent.go). An entry that fits no mutant, or one that a test kills, is an error.
+// Mutants that behave like the original are listed with a reason in equivalent.txt (equivalent.go).
+// An entry that matches no mutant, or whose mutant is killed, is an error.
 //
-// The two default packages have some 300 mutants, which take 60 processor seconds on each of two processors. A package
-// with slower tests takes some seconds for each mutant: --only picks files, functions or kinds of change, and --sample
-// so many at random out of what was picked, of all packages together. Tests run with -short. Survivors are printed with
-// file and line. The status is 1 when there are any, 2 when the check could not be made.
+// The default packages have about 300 mutants and take 60 CPU seconds on each of two CPUs. Packages
+// with slower tests take seconds per mutant: --only selects files, functions or mutations, and
+// --sample takes a random subset of the selection across all packages. Survivors are printed with
+// file and line. The status is 1 if there are any, and 2 if the check could not run.
 package main
 
 import (
@@ -42,18 +44,18 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// errSurvived: the check was made, and not passed.
+// errSurvived means that the check ran and failed.
 var errSurvived = errors.New("not every mutant is killed or equivalent")
 
-// equivalentFile is where the equivalent mutants are, from the root of the module.
+// equivalentFile lists the equivalent mutants. The path is relative to the module root.
 const equivalentFile = "test/mutate/equivalent.txt"
 
-// config is what the command line says.
+// config holds the flags.
 type config struct {
 	packages []string
-	run      string         // of go test; empty: every test
-	only     *regexp.Regexp // mutants; nil: all
-	sample   int            // of the mutants; 0: all
+	run      string         // as in go test; empty: all tests
+	only     *regexp.Regexp // selects mutants; nil: all
+	sample   int            // number of mutants; 0: all
 	seed     uint64
 	parallel int
 	list     bool
@@ -62,12 +64,12 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("mutate", flag.ContinueOnError)
-	flags.StringVar(&cfg.run, "run", "", "run only the tests that match this expression, as go test does (default: all)")
-	only := flags.String("only", "", "try only the mutants whose line, as --list prints it, matches this expression")
-	flags.IntVar(&cfg.sample, "sample", 0, "try only so many of the mutants, drawn at random (default: all)")
-	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of the sample (default: a random one, printed)")
-	flags.IntVar(&cfg.parallel, "parallel", runtime.NumCPU(), "mutants at the same time, at least 1")
-	flags.BoolVar(&cfg.list, "list", false, "print the mutants and try none")
+	flags.StringVar(&cfg.run, "run", "", "run only the tests that match this regular expression, as in go test (default: all)")
+	only := flags.String("only", "", "test only the mutants whose --list line matches this regular expression")
+	flags.IntVar(&cfg.sample, "sample", 0, "test only this many randomly chosen mutants (default: all)")
+	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed for --sample (default: generated and printed)")
+	flags.IntVar(&cfg.parallel, "parallel", runtime.NumCPU(), "concurrent mutants, at least 1")
+	flags.BoolVar(&cfg.list, "list", false, "list the mutants without testing them")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
 	}
@@ -83,7 +85,7 @@ func parseFlags(args []string) (config, error) {
 	if *only != "" {
 		var err error
 		if cfg.only, err = regexp.Compile(*only); err != nil {
-			return cfg, fmt.Errorf("read --only: %w", err)
+			return cfg, fmt.Errorf("invalid --only: %w", err)
 		}
 	}
 	if cfg.packages = flags.Args(); len(cfg.packages) == 0 {
@@ -123,13 +125,13 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		}
 		for _, e := range match(equivalents, p.name, mutants) {
 			passed = false
-			fmt.Fprintf(out, "%s:%d: fits no mutant: %s\n", equivalentFile, e.line, e.key)
+			fmt.Fprintf(out, "%s:%d: matches no mutant: %s\n", equivalentFile, e.line, e.key)
 		}
 		byPackage[i] = filter(mutants, cfg.only)
 	}
 	total := len(slices.Concat(byPackage...))
 	if total == 0 {
-		return errors.New("no mutant was picked")
+		return errors.New("no mutants selected")
 	}
 	if cfg.sample > 0 {
 		sampleMutants(byPackage, cfg.sample, cfg.seed)
@@ -152,7 +154,7 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		}
 		passed = passed && counts[survived]+counts[wronglyEquivalent] == 0
 		fmt.Fprintf(out, "%s: %d mutants: %d killed by a test, %d by the time limit, %d equivalent, %d do not compile, "+
-			"%d survived, %d wrongly called equivalent; %.0f s\n", p.name, len(byPackage[i]), counts[killed], counts[timedOut],
+			"%d survived, %d wrongly listed as equivalent; %.0f s\n", p.name, len(byPackage[i]), counts[killed], counts[timedOut],
 			counts[equal], counts[uncompiled], counts[survived], counts[wronglyEquivalent], time.Since(start).Seconds())
 	}
 	if !passed {
@@ -161,12 +163,12 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 	return nil
 }
 
-// filter returns the mutants whose line matches; all when only is nil.
+// filter returns the mutants whose line matches only, or all if only is nil.
 func filter(mutants []*mutant, only *regexp.Regexp) []*mutant {
 	return slices.DeleteFunc(mutants, func(m *mutant) bool { return only != nil && !only.MatchString(m.String()) })
 }
 
-// draw keeps n mutants of all packages together, in the order in which they were.
+// sampleMutants keeps n random mutants across all packages, in their original order.
 func sampleMutants(byPackage [][]*mutant, n int, seed uint64) {
 	all := slices.Concat(byPackage...)
 	rng := rand.New(rand.NewPCG(seed, 0))

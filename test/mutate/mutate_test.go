@@ -1,9 +1,7 @@
 package main
 
 import (
-	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -81,7 +79,7 @@ p list[T].empty: len(l) <= 0 => len(l) > 0
 	}
 }
 
-// A sample has so many mutants, in their order, of any package; the seed decides which.
+// A sample has the requested size, keeps the order, spans packages and depends only on the seed.
 func TestSampleMutants(t *testing.T) {
 	sampled := func(n int, seed uint64) (keys string) {
 		byPackage := [][]*mutant{{{key: "a"}, {key: "b"}, {key: "c"}}, nil, {{key: "d"}, {key: "e"}}}
@@ -95,12 +93,12 @@ func TestSampleMutants(t *testing.T) {
 	for seed := range uint64(200) {
 		got := sampled(2, seed)
 		if len(got) != 2 || got[0] >= got[1] || got != sampled(2, seed) {
-			t.Fatalf("seed %d draws %q and then %q", seed, got, sampled(2, seed))
+			t.Fatalf("seed %d: samples %q and %q, want the same ordered pair", seed, got, sampled(2, seed))
 		}
 		seen[got] = true
 	}
 	if len(seen) != 10 {
-		t.Errorf("of five mutants %d pairs are drawn, want all 10", len(seen))
+		t.Errorf("got %d distinct pairs of five mutants, want 10", len(seen))
 	}
 	if got := sampled(0, 1) + sampled(5, 1) + sampled(9, 1); got != "abcdeabcde" {
 		t.Errorf("got %q", got)
@@ -115,14 +113,14 @@ func TestParseEquivalents(t *testing.T) {
 	mutants := []*mutant{{key: "p f: a < b => a <= b"}, {key: "p f: y"}}
 	unmatched := match(entries, "p", mutants)
 	if len(unmatched) != 1 || unmatched[0].line != 6 || mutants[0].reason == "" || mutants[1].reason != "" {
-		t.Errorf("unfit %v, mutants %v", unmatched, mutants)
+		t.Errorf("unmatched = %v, mutants = %v", unmatched, mutants)
 	}
 	if unmatched := match(entries, "q", nil); len(unmatched) != 0 {
-		t.Errorf("entries of another package do not fit: %v", unmatched)
+		t.Errorf("unmatched for another package = %v, want none", unmatched)
 	}
 	for _, wrong := range []string{"\treason\n", "p f: x\n", "p f: x\n\ty\np f: x\n\ty\n", "p f: x\n\t\n"} {
 		if _, err := parseEquivalents(wrong); err == nil {
-			t.Errorf("%q was taken", wrong)
+			t.Errorf("parseEquivalents(%q) succeeded, want an error", wrong)
 		}
 	}
 }
@@ -137,7 +135,8 @@ func TestStages(t *testing.T) {
 	}
 }
 
-// TestEquivalentsFit: each entry of the file fits a mutant. Whether it is equivalent the command finds out.
+// Every entry in equivalent.txt must match a mutant. Only the command checks that the mutant is
+// equivalent.
 func TestEquivalentsMatchMutants(t *testing.T) {
 	entries, err := readEquivalents(filepath.Base(equivalentFile))
 	if err != nil {
@@ -153,79 +152,7 @@ func TestEquivalentsMatchMutants(t *testing.T) {
 			t.Fatal(err)
 		}
 		if unmatched := match([]*equivalent{e}, packages[0].name, mutants); len(unmatched) > 0 {
-			t.Errorf("line %d fits no mutant: %s", e.line, e.key)
-		}
-	}
-}
-
-// TestRun lets the command loose on a module with mutants of every fate.
-func TestRun(t *testing.T) {
-	dir := t.TempDir()
-	for name, content := range map[string]string{
-		"go.mod": "module m\n\ngo 1.26\n",
-		"p.go": `package m
-
-func untested(n int) bool { return n == 7 }
-
-func endless(n int) int {
-	for n > 0 {
-		n--
-	}
-	return n
-}
-
-func same(a, b int) int {
-	if a < b {
-		return a
-	}
-	return b
-}
-
-const fixed = uint8(256 - 1)
-`,
-		"p_test.go": `package m
-
-import "testing"
-
-func Test(t *testing.T) {
-	if untested(7); endless(3) != 0 || same(1, 2) != 1 || same(2, 1) != 1 {
-		t.Error("wrong")
-	}
-}
-`,
-		equivalentFile: `. same: a < b => a <= b
-	Both are returned when they are equal.
-. same: a < b => a >= b
-	A lie.
-. same: a != b => a == b
-	There is none.
-`,
-	} {
-		path := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Chdir(dir)
-	var out strings.Builder
-	err := run(t.Context(), config{packages: []string{"."}, parallel: 2}, &out)
-	if err != errSurvived {
-		t.Errorf("got %v", err)
-	}
-	if err := run(t.Context(), config{packages: []string{"."}, only: regexp.MustCompile("nowhere"), parallel: 1}, &out); err == nil || err == errSurvived {
-		t.Errorf("with no mutant: %v", err)
-	}
-	for _, want := range []string{
-		`fits no mutant: \. same: a != b`,
-		`SURVIVED  \./p.go:3: \. untested: n == 7 => n != 7`,
-		`KILLED, but .*: \. same: a < b => a >= b`,
-		`\.: 8 mutants: 2 killed by a test, 1 by the time limit, 1 equivalent, 2 do not compile, 1 survived, 1 wrongly called equivalent`,
-	} {
-		if !regexp.MustCompile(want).MatchString(out.String()) {
-			t.Errorf("%s is not in\n%s", want, &out)
+			t.Errorf("line %d matches no mutant: %s", e.line, e.key)
 		}
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"time"
 )
 
-// goPackage is one package whose tests are to be put to the test.
+// goPackage is a package to mutate.
 type goPackage struct {
 	importPath string
-	name       string // the directory, from the root of the module
+	name       string // directory, relative to the module root
 	dir        string
 	files      []string
-	rapid      bool // its tests have flags of their own
+	rapid      bool // its tests use rapid, which has its own flags
 }
 
-// load finds packages, and the root of the module.
+// load resolves package patterns and finds the module root.
 func load(ctx context.Context, patterns []string) (root string, packages []*goPackage, err error) {
 	args := append([]string{"list", "-json=ImportPath,Dir,GoFiles,TestImports,XTestImports,Module"}, patterns...)
 	cmd := exec.CommandContext(ctx, "go", args...)
@@ -59,38 +59,39 @@ func load(ctx context.Context, patterns []string) (root string, packages []*goPa
 	}
 }
 
-// fate is what became of a mutant.
+// outcome is the result of testing a mutant.
 type outcome int
 
 const (
 	killed            outcome = iota // a test failed or panicked
-	timedOut                         // out of processor time
-	equal                            // no test failed, as equivalent.txt says
-	uncompiled                       // it is no program
+	timedOut                         // exceeded the CPU time limit
+	equal                            // no test failed, and equivalent.txt lists it
+	uncompiled                       // does not compile
 	survived                         // no test failed
-	wronglyEquivalent                // a test failed, and equivalent.txt says that none can
+	wronglyEquivalent                // a test failed although equivalent.txt lists it
 	numOutcomes
 )
 
-// limits are what a mutant may use. Processor time is the same on a busy machine, real time is not, and only ends
-// tests that wait for what never comes.
+// limits restricts a mutant's test run. CPU time does not depend on machine load; the wall-clock
+// limit only ends deadlocked tests.
 type limits struct {
 	cpuSeconds int
 	real       time.Duration
 }
 
-// measure is what is known of the tests of a package on the package as it is.
+// testPlan is derived from a test run of the unmodified package.
 type testPlan struct {
 	limits
-	// stages are the flags of test runs that together are all tests: the quick ones come first, since most mutants are
-	// killed by one of them.
+	// stages holds the flags of test runs that together cover all tests. The quick tests come
+	// first, since they kill most mutants.
 	stages [][]string
 }
 
-// memoryKiB is the address space that a mutant may use.
+// memoryKiB limits a mutant's address space.
 const memoryKiB = 4 << 20
 
-// try lets the tests of a package run against each of its mutants, and prints those that end badly.
+// try runs a package's tests against each mutant, and prints survivors and wrongly listed
+// equivalents.
 func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out io.Writer) (counts [numOutcomes]int, err error) {
 	tmp, err := os.MkdirTemp("", "mutate")
 	if err != nil {
@@ -102,7 +103,7 @@ func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out i
 		return counts, err
 	}
 	queue := make(chan *mutant)
-	var mu sync.Mutex // counts, firstErr, out
+	var mu sync.Mutex // guards counts, firstErr and out
 	var firstErr error
 	var workers sync.WaitGroup
 	for i := range cfg.parallel {
@@ -119,7 +120,7 @@ func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out i
 				case survived:
 					fmt.Fprintf(out, "SURVIVED  %s\n", m)
 				case wronglyEquivalent:
-					fmt.Fprintf(out, "KILLED, but %s says that it cannot be  %s\n", equivalentFile, m)
+					fmt.Fprintf(out, "KILLED, but listed in %s: %s\n", equivalentFile, m)
 				}
 				mu.Unlock()
 			}
@@ -133,7 +134,7 @@ func try(ctx context.Context, cfg config, p *goPackage, mutants []*mutant, out i
 	return counts, firstErr
 }
 
-// baseline runs the tests on the package as it is. They must pass, and give the measure for the mutants.
+// baseline runs the tests of the unmodified package, which must pass, and derives the test plan.
 func baseline(ctx context.Context, cfg config, p *goPackage, tmp string) (testPlan, error) {
 	binary := filepath.Join(tmp, "baseline.test")
 	if text, err := compile(ctx, p, binary); err != nil {
@@ -143,7 +144,7 @@ func baseline(ctx context.Context, cfg config, p *goPackage, tmp string) (testPl
 	cmd := tests(ctx, p, binary, limits{cpuSeconds: 600, real: 10 * time.Minute}, "-test.run", cfg.run, "-test.v")
 	text, err := cmd.CombinedOutput()
 	if err != nil {
-		return testPlan{}, fmt.Errorf("run the tests of %s without a change: %w\n%s", p.name, err, text)
+		return testPlan{}, fmt.Errorf("run the tests of unmodified %s: %w\n%s", p.name, err, text)
 	}
 	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	return testPlan{
@@ -152,10 +153,10 @@ func baseline(ctx context.Context, cfg config, p *goPackage, tmp string) (testPl
 	}, nil
 }
 
-// quick is how long a test of the first stage takes at most.
+// quick is the maximum duration of a test in the first stage.
 const quick = 100 * time.Millisecond
 
-// stages divides the tests that match run, of which -test.v has told this.
+// stages splits the tests that match run into stages, given their -test.v output.
 func stages(text, run string) [][]string {
 	var first []string
 	for _, m := range regexp.MustCompile(`(?m)^--- PASS: (\w+) \(([0-9.]+s)\)$`).FindAllStringSubmatch(text, -1) {
@@ -170,7 +171,7 @@ func stages(text, run string) [][]string {
 	return [][]string{{"-test.run", pattern}, {"-test.run", run, "-test.skip", pattern}}
 }
 
-// try compiles a mutant in a directory of its own and runs the tests.
+// try compiles a mutant in dir and runs the tests.
 func (m *mutant) try(ctx context.Context, p *goPackage, plan testPlan, dir string) (outcome, error) {
 	changed, overlay, binary := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "mutant.test")
 	text, err := json.Marshal(map[string]any{"Replace": map[string]string{m.path: changed}})
@@ -211,16 +212,17 @@ func compile(ctx context.Context, p *goPackage, binary string, args ...string) (
 	args = slices.Concat([]string{"test", "-c", "-vet=off", "-p=1", "-ldflags=-s -w", "-o", binary}, args, []string{p.importPath})
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = p.dir
-	cmd.Env = append(os.Environ(), "GOGC=off", "GOMEMLIMIT=1GiB") // of the compiler: a third of its time is collecting
+	// garbage collection takes a third of the compiler's time
+	cmd.Env = append(os.Environ(), "GOGC=off", "GOMEMLIMIT=1GiB")
 	return cmd.CombinedOutput()
 }
 
-// tests is the command that runs a test binary within limits. It is started by a shell, which sets them for the
-// process that it becomes.
+// tests returns the command that runs a test binary within limits. A shell sets the limits and then
+// execs the binary.
 func tests(ctx context.Context, p *goPackage, binary string, plan limits, flags ...string) *exec.Cmd {
 	script := fmt.Sprintf(`ulimit -t %d; ulimit -v %d 2>/dev/null; exec "$0" "$@"`, plan.cpuSeconds, memoryKiB)
 	args := append([]string{"-c", script, binary, "-test.short", "-test.failfast", "-test.timeout", plan.real.String()}, flags...)
-	if p.rapid { // the same draws for each mutant, and no time spent on a nice failure
+	if p.rapid { // use the same inputs for every mutant, and skip shrinking
 		args = append(args, strings.Fields("-rapid.seed=1 -rapid.nofailfile -rapid.shrinktime=0s")...)
 	}
 	cmd := exec.CommandContext(ctx, "sh", args...)

@@ -1,9 +1,9 @@
-// Package apachekafka runs Apache Kafka 4.4.0 beside OnceMQ, so that a campaign can do to it what it does to OnceMQ: a
-// figure means something only beside another one of the same run.
+// Package apachekafka runs Apache Kafka 4.4.0, so that chaos and conformance tests can compare
+// OnceMQ with it under the same conditions.
 //
-// Its nodes are brokers and controllers at once (KRaft), as many as are wanted, on loopback addresses. Each has three
-// listeners: one for clients, one for the other brokers and one for controllers. With links a proxy stands in front of the
-// last two, so that all that the nodes say to each other can be cut and slowed.
+// Each node is a combined KRaft broker and controller on loopback addresses, with three listeners:
+// for clients, for other brokers and for controllers. With Config.Links, proxies in front of the
+// last two can partition or slow all traffic between nodes.
 package apachekafka
 
 import (
@@ -27,27 +27,27 @@ import (
 var pom []byte
 
 const (
-	// clusterID is what the nodes of a cluster are formatted with: any 16 bytes will do.
+	// clusterID is an arbitrary 16-byte ID for formatting the nodes.
 	clusterID = "b25jZW1xLWNvbXBhcmUhIQ"
-	// askEvery is how often a node is asked whether it is ready, askWithin bounds the wait for its answer.
+	// pollInterval is the time between readiness checks, and pollTimeout limits each check.
 	pollInterval, pollTimeout = 100 * time.Millisecond, 2 * time.Second
 )
 
-// Collect has Maven put the jars of Apache Kafka into a directory below dir, whose path it returns.
+// Download fetches Apache Kafka's jars with Maven and returns their directory, which is below dir.
 func Download(ctx context.Context, dir string) (lib string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", fmt.Errorf("make directory for jars: %w", err)
+		return "", fmt.Errorf("create directory for jars: %w", err)
 	}
 	file := filepath.Join(dir, "pom.xml")
 	if err := os.WriteFile(file, pom, 0o644); err != nil {
-		return "", fmt.Errorf("write what Maven is to collect: %w", err)
+		return "", fmt.Errorf("write pom.xml: %w", err)
 	}
 	lib = filepath.Join(dir, "lib")
 	return lib, DownloadJars(ctx, file, lib)
 }
 
-// CollectJars has Maven put what a pom.xml depends on into lib. It needs mvn, and demands that there is a java as well, which
-// the jars will need.
+// DownloadJars fetches the dependencies of a pom.xml into lib. It fails unless both mvn and java
+// are installed.
 func DownloadJars(ctx context.Context, pom, lib string) error {
 	for _, name := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(name); err != nil {
@@ -56,42 +56,42 @@ func DownloadJars(ctx context.Context, pom, lib string) error {
 	}
 	cmd := exec.CommandContext(ctx, "mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory="+lib)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("collect the jars of Apache Kafka: %w\n%s", err, out)
+		return fmt.Errorf("download Apache Kafka jars: %w\n%s", err, out)
 	}
 	return nil
 }
 
-// Config says what to run.
+// Config describes the cluster to run.
 type Config struct {
-	Lib   string   // the directory of the jars
+	Lib   string   // directory of the jars
 	Dir   string   // for the nodes' data and logs
-	Nodes int      // from 1 upwards
+	Nodes int      // at least 1
 	Links bool     // put proxies between the nodes; Linux only
 	Set   []string // broker settings, NAME=VALUE
-	Heap  string   // of each node, as java takes it; "": 512m
+	Heap  string   // per node, in java's syntax; "" means 512m
 }
 
-// node is where one node is reached.
+// node holds a node's directory and addresses.
 type node struct {
 	dir                            string
 	kafka, replication, controller string // HOST:PORT
-	// told is what the others are told of the last two: those of the proxies, if there are any.
+	// The advertised addresses are those of the proxies, if there are any.
 	advertisedReplication, advertisedController string
 }
 
-// Cluster is a number of nodes, counted from 0. A node that is started again has the directory and the addresses that it had
-// before. All methods may be called from any goroutine.
+// Cluster is a set of nodes, numbered from 0. A restarted node keeps its directory and addresses.
+// It is safe for concurrent use.
 type Cluster struct {
-	// Links is nil when none were asked for.
+	// Links is nil unless Config.Links is set.
 	Links *Links
 	cfg   Config
 	nodes []node
 
 	mu        sync.Mutex
-	processes []*Process // the last run of each
+	processes []*Process // the latest process of each node
 }
 
-// Start formats the nodes' directories, and starts them. It does not wait until they serve.
+// Start formats and starts the nodes. It does not wait until they are ready.
 func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.Heap == "" {
 		cfg.Heap = "512m"
@@ -113,7 +113,7 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// place finds addresses for all nodes, and listens in front of them when links are wanted.
+// assignAddrs picks addresses for all nodes and, with Config.Links, starts the proxies.
 func (c *Cluster) assignAddrs() error {
 	var replication, controllers, taken []string
 	for i := range c.cfg.Nodes {
@@ -145,7 +145,7 @@ func (c *Cluster) assignAddrs() error {
 	return nil
 }
 
-// pids are the process ids of the nodes, -1 for one that was not started yet.
+// pids returns the nodes' process IDs, with -1 for a node that has not been started.
 func (c *Cluster) pids() []int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -160,13 +160,13 @@ func (c *Cluster) pids() []int {
 	return all
 }
 
-// Nodes is how many there are.
+// Nodes returns the number of nodes.
 func (c *Cluster) Nodes() int { return c.cfg.Nodes }
 
-// Addr is the HOST:PORT of a node for Kafka clients.
+// Addr returns a node's HOST:PORT for Kafka clients.
 func (c *Cluster) Addr(i int) string { return c.nodes[i].kafka }
 
-// Addrs are those of all nodes.
+// Addrs returns the client addresses of all nodes.
 func (c *Cluster) Addrs() []string {
 	var addrs []string
 	for _, n := range c.nodes {
@@ -175,13 +175,13 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// Data is the directory of a node.
+// Data returns a node's directory.
 func (c *Cluster) Data(i int) string { return c.nodes[i].dir }
 
-// NodeID is the broker id of a node.
+// NodeID returns a node's broker ID.
 func (c *Cluster) NodeID(i int) int32 { return int32(i + 1) }
 
-// properties are the settings of a node, one a line.
+// properties returns the contents of a node's server.properties.
 func (c *Cluster) properties(i int) []byte {
 	n := c.nodes[i]
 	var voters []string
@@ -207,11 +207,11 @@ func (c *Cluster) properties(i int) []byte {
 
 func (n node) propertiesFile() string { return filepath.Join(n.dir, "server.properties") }
 
-// format writes the properties of a node, and has its directory formatted.
+// format writes a node's properties and formats its storage.
 func (c *Cluster) format(ctx context.Context, i int) error {
 	n := c.nodes[i]
 	if err := os.MkdirAll(n.dir, 0o755); err != nil {
-		return fmt.Errorf("make directory of node %d: %w", i+1, err)
+		return fmt.Errorf("create directory of node %d: %w", i+1, err)
 	}
 	if err := os.WriteFile(n.propertiesFile(), c.properties(i), 0o644); err != nil {
 		return fmt.Errorf("write properties of node %d: %w", i+1, err)
@@ -224,15 +224,15 @@ func (c *Cluster) format(ctx context.Context, i int) error {
 	return nil
 }
 
-// arguments are those of java: what Kafka's own start script gives, and IPv4 alone, by which the links tell who has opened a
-// connection.
+// arguments returns the JVM arguments of Kafka's start script, restricted to IPv4, which the links
+// need to identify the node that opened a connection.
 func (c *Cluster) arguments(i int) []string {
 	return []string{"-Xmx" + c.cfg.Heap, "-Xms" + c.cfg.Heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
 		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
 		"-Djava.net.preferIPv4Stack=true", "-cp", filepath.Join(c.cfg.Lib, "*"), "kafka.Kafka", c.nodes[i].propertiesFile()}
 }
 
-// Start starts a node that has ended, and does not wait until it serves.
+// Start starts a stopped node. It does not wait until the node is ready.
 func (c *Cluster) Start(i int) error {
 	p, err := startProcess(filepath.Join(c.nodes[i].dir, "output"), "java", c.arguments(i)...)
 	if err != nil {
@@ -244,15 +244,15 @@ func (c *Cluster) Start(i int) error {
 	return nil
 }
 
-// Node returns the last run of a node.
+// Node returns a node's latest process.
 func (c *Cluster) Node(i int) *Process {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.processes[i]
 }
 
-// AwaitReady waits until each node answers and knows all others as brokers that serve, and returns how long after its start
-// the last one was so far. One that has ended is an error.
+// AwaitReady waits until every node lists all nodes as brokers, and returns the longest time from a
+// node's start until then. It fails if a node has exited.
 func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 	var longest time.Duration
 	for i := range c.nodes {
@@ -260,7 +260,7 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 		for !c.seesAllBrokers(i) {
 			select {
 			case <-p.done:
-				return 0, fmt.Errorf("node %d has ended:\n%s", i+1, p.Output())
+				return 0, fmt.Errorf("node %d exited:\n%s", i+1, p.Output())
 			case <-ctx.Done():
 				return 0, fmt.Errorf("wait for node %d: %w\n%s", i+1, context.Cause(ctx), p.Output())
 			case <-time.After(pollInterval):
@@ -271,7 +271,7 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 	return longest, nil
 }
 
-// knowsAll reports whether a node knows as many brokers as there are nodes.
+// seesAllBrokers reports whether a node's metadata lists as many brokers as there are nodes.
 func (c *Cluster) seesAllBrokers(i int) bool {
 	conn, err := rawclient.Dial(c.Addr(i), rawclient.Options{Timeout: pollTimeout})
 	if err != nil {
@@ -282,7 +282,7 @@ func (c *Cluster) seesAllBrokers(i int) bool {
 	return err == nil && len(resp.Brokers) == c.cfg.Nodes
 }
 
-// Close kills all nodes that run, and ends the links.
+// Close kills all running nodes and closes the links.
 func (c *Cluster) Close() error {
 	var errs []error
 	for i := range c.nodes {

@@ -12,14 +12,14 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// settings reads properties.
+// settings parses a node's properties.
 func settings(t *testing.T, c *Cluster, i int) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
 	for line := range strings.Lines(string(c.properties(i))) {
 		name, value, ok := strings.Cut(strings.TrimSpace(line), "=")
 		if !ok {
-			t.Fatalf("no setting: %q", line)
+			t.Fatalf("invalid property: %q", line)
 		}
 		all[name] = value
 	}
@@ -67,14 +67,15 @@ func TestProperties(t *testing.T) {
 		}
 	}
 	if one := settings(t, newUnstarted(t, Config{Nodes: 1}), 0); one["default.replication.factor"] != "1" {
-		t.Errorf("one node is to keep %s replicas", one["default.replication.factor"])
+		t.Errorf("replication factor with one node = %s, want 1", one["default.replication.factor"])
 	}
 	if addrs := slices.Compact(slices.Sorted(slices.Values(c.Addrs()))); len(addrs) != 3 || c.Addr(1) != n.kafka {
 		t.Errorf("addresses %v", addrs)
 	}
 }
 
-// With links the nodes are told the proxies' addresses of each other, of the controllers' too, and clients the node's own.
+// With links, nodes use the proxies' addresses for brokers and controllers, and clients connect
+// directly.
 func TestPropertiesWithLinks(t *testing.T) {
 	c := newUnstarted(t, Config{Nodes: 2, Links: true})
 	got := settings(t, c, 0)
@@ -111,10 +112,10 @@ func TestProcess(t *testing.T) {
 		t.Errorf("printed %q", p.Output())
 	}
 	if err := p.Signal(syscall.SIGTERM); err == nil {
-		t.Error("a process that has ended took a signal")
+		t.Error("Signal after exit = nil, want an error")
 	}
 	if err := p.Kill(); err != nil {
-		t.Errorf("killed after its end: %v", err)
+		t.Errorf("Kill after exit = %v, want nil", err)
 	}
 
 	p = start("exec sleep 60")
@@ -123,14 +124,14 @@ func TestProcess(t *testing.T) {
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := p.Terminate(ended); err == nil { // it is frozen
-		t.Error("a frozen process has ended")
+	if _, err := p.Terminate(ended); err == nil { // the process is stopped
+		t.Error("Terminate of a stopped process = nil, want an error")
 	}
 	if err := p.Resume(); err != nil {
 		t.Error(err)
 	}
 	<-p.done
 	if got := p.cmd.ProcessState.ExitCode(); got != -1 {
-		t.Errorf("ended with %d", got)
+		t.Errorf("exit code = %d, want -1", got)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// Links are all ways between the nodes: of the replicas and what brokers ask each other, and of the controllers, which the
-// brokers' heartbeats take as well. What is done to the way between two nodes is done to both. What a node says to itself is
-// never touched.
+// Links controls all traffic between nodes: replication and other inter-broker requests, and the
+// controller connections, which also carry broker heartbeats. Each operation applies to both. A
+// node's connections to itself are never affected.
 type Links struct {
 	replication, controllers *brokerproc.Links
 }
@@ -30,24 +30,24 @@ func (l *Links) both(do func(*brokerproc.Links)) {
 	do(l.controllers)
 }
 
-// Set puts the ways from one node to another into a condition.
+// Set applies a condition to the links from one node to another.
 func (l *Links) Set(from, to int, c brokerproc.Condition) {
 	l.both(func(one *brokerproc.Links) { one.Set(from, to, c) })
 }
 
-// Isolate cuts a node off from all others, in both directions.
+// Isolate partitions a node from all others, in both directions.
 func (l *Links) Isolate(node int) { l.both(func(one *brokerproc.Links) { one.Isolate(node) }) }
 
-// Slow puts all ways to a node into a condition.
+// Slow applies a condition to all links to a node.
 func (l *Links) Slow(node int, c brokerproc.Condition) {
 	l.both(func(one *brokerproc.Links) { one.Slow(node, c) })
 }
 
-// Heal makes all ways from and to a node good ones.
+// Heal restores all links from and to a node.
 func (l *Links) Heal(node int) { l.both(func(one *brokerproc.Links) { one.Heal(node) }) }
 
-// Reset ends all connections from and to a node. What is under way is lost.
+// Reset closes all connections from and to a node. Data in flight is lost.
 func (l *Links) Reset(node int) { l.both(func(one *brokerproc.Links) { one.Reset(node) }) }
 
-// Close ends all connections and stops listening.
+// Close closes all connections and stops listening.
 func (l *Links) Close() error { return errors.Join(l.replication.Close(), l.controllers.Close()) }

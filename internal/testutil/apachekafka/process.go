@@ -12,27 +12,27 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// TerminatedStatus is the exit status of a node that SIGTERM has ended in good order: that of a JVM.
+// TerminatedStatus is the JVM's exit status after a graceful shutdown on SIGTERM.
 const TerminatedStatus = 128 + int(syscall.SIGTERM)
 
-// outputMax bounds what Output returns.
+// maxOutput limits the result of Output, in bytes.
 const maxOutput = 4 << 10
 
 // Process is one run of a node.
 type Process struct {
 	cmd     *exec.Cmd
-	log     string // path of what it prints
+	log     string // path of the output file
 	started time.Time
-	done    chan struct{} // closed when it has ended
+	done    chan struct{} // closed on exit
 }
 
 // startProcess starts a program whose output is appended to a file.
 func startProcess(log, name string, args ...string) (*Process, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
-		return nil, fmt.Errorf("open a log: %w", err)
+		return nil, fmt.Errorf("open log: %w", err)
 	}
-	defer out.Close() // the process has its own
+	defer out.Close() // the child has its own descriptor
 	cmd := exec.Command(name, args...)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
@@ -40,13 +40,13 @@ func startProcess(log, name string, args ...string) (*Process, error) {
 	}
 	p := &Process{cmd: cmd, log: log, started: time.Now(), done: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // how it ended is read from its state
+		_ = cmd.Wait() // the exit status is read from ProcessState
 		close(p.done)
 	}()
 	return p, nil
 }
 
-// Signal sends a signal. To a process that has ended it is an error.
+// Signal sends a signal. It fails if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil {
 		return fmt.Errorf("send signal %v: %w", s, err)
@@ -54,7 +54,7 @@ func (p *Process) Signal(s syscall.Signal) error {
 	return nil
 }
 
-// Pause stops it with SIGSTOP. It stands still when Pause returns.
+// Pause sends SIGSTOP and waits until the process has stopped.
 func (p *Process) Pause() error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -62,10 +62,10 @@ func (p *Process) Pause() error {
 	return brokerproc.AwaitStopped(p.cmd.Process.Pid)
 }
 
-// Resume lets it go on.
+// Resume sends SIGCONT.
 func (p *Process) Resume() error { return p.Signal(syscall.SIGCONT) }
 
-// Kill ends it with SIGKILL, when it still runs, and waits for its end.
+// Kill sends SIGKILL if the process is running, and waits for it to exit.
 func (p *Process) Kill() error {
 	err := p.cmd.Process.Signal(syscall.SIGKILL)
 	if err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -75,8 +75,8 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Terminate sends SIGTERM, waits for the end, and returns the exit status: TerminatedStatus after an end in good order, -1 when
-// a signal has ended it.
+// Terminate sends SIGTERM and returns the exit status: TerminatedStatus after a graceful shutdown,
+// or -1 if a signal killed the process.
 func (p *Process) Terminate(ctx context.Context) (status int, err error) {
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		return 0, err
@@ -85,11 +85,11 @@ func (p *Process) Terminate(ctx context.Context) (status int, err error) {
 	case <-p.done:
 		return p.cmd.ProcessState.ExitCode(), nil
 	case <-ctx.Done():
-		return 0, fmt.Errorf("wait for the end: %w", context.Cause(ctx))
+		return 0, fmt.Errorf("wait for exit: %w", context.Cause(ctx))
 	}
 }
 
-// Output is the end of what this node has printed, in all its runs.
+// Output returns the tail of the node's output across all its runs.
 func (p *Process) Output() string {
 	out, err := os.ReadFile(p.log)
 	if err != nil {

@@ -6,29 +6,29 @@ import (
 	"strings"
 )
 
-// Fault is a kind of fault.
+// Fault is a kind of network fault.
 type Fault uint8
 
-// The kinds of fault. A cut ends both connections, the client's and the broker's, half of the time in good order and
-// half of the time with a reset.
+// The kinds of fault. A close affects both the client's and the broker's connection, and is a TCP
+// reset half of the time.
 const (
-	DropAndClose     Fault = iota // an answer does not arrive, then a cut
-	DropAndHang                   // an answer does not arrive, nor any after it, until the client hangs up
-	TruncateRequest               // a request arrives in part, then a cut
-	TruncateResponse              // an answer arrives in part, then a cut
-	DelayRequest                  // a request, and so all after it, comes later
-	DelayResponse                 // an answer, and so all after it, comes later
-	FragmentRequest               // a request comes in pieces
-	FragmentResponse              // an answer comes in pieces
+	DropAndClose     Fault = iota // drop a response, then close
+	DropAndHang                   // drop a response and all later ones until the client disconnects
+	TruncateRequest               // deliver part of a request, then close
+	TruncateResponse              // deliver part of a response, then close
+	DelayRequest                  // delay a request, and so all later ones
+	DelayResponse                 // delay a response, and so all later ones
+	FragmentRequest               // deliver a request in small writes
+	FragmentResponse              // deliver a response in small writes
 	numFaults
 )
 
 var faultNames = [numFaults]string{
-	"answers swallowed and cut", "answers swallowed and held", "requests cut", "answers cut",
-	"requests delayed", "answers delayed", "requests in pieces", "answers in pieces",
+	"responses dropped with close", "responses dropped with hang", "requests truncated", "responses truncated",
+	"requests delayed", "responses delayed", "requests fragmented", "responses fragmented",
 }
 
-// String says what happened, in the plural, for a line of counts.
+// String returns the fault's label in a list of counts.
 func (f Fault) String() string {
 	if f >= numFaults {
 		return fmt.Sprintf("fault %d", uint8(f))
@@ -36,7 +36,7 @@ func (f Fault) String() string {
 	return faultNames[f]
 }
 
-// Faults returns every kind.
+// Faults returns every kind of fault.
 func Faults() []Fault {
 	all := make([]Fault, numFaults)
 	for i := range all {
@@ -45,18 +45,19 @@ func Faults() []Fault {
 	return all
 }
 
-// Rates holds the chance of each Fault to meet a request or an answer, 0 to 1. SwallowCut, SwallowHold and CutAnswer
-// exclude each other: their sum is at most 1. Whatever is neither swallowed nor cut can be delayed and in pieces.
+// Rates holds the probability of each Fault per request or response, 0 to 1. DropAndClose,
+// DropAndHang and TruncateResponse are mutually exclusive, so their sum is at most 1. Any other
+// frame can be both delayed and fragmented.
 type Rates [numFaults]float64
 
 func (r Rates) check() error {
 	for f, rate := range r {
-		if !(rate >= 0 && rate <= 1) { // NaN is neither
+		if !(rate >= 0 && rate <= 1) { // also rejects NaN
 			return fmt.Errorf("rate of %v: %v is outside 0 to 1", Fault(f), rate)
 		}
 	}
 	if r[DropAndClose]+r[DropAndHang]+r[TruncateResponse] > 1 {
-		return errors.New("the rates of what ends an answer sum up to more than 1")
+		return errors.New("the rates of dropped and truncated responses add up to more than 1")
 	}
 	return nil
 }
@@ -72,7 +73,7 @@ func (c Counts) Plus(d Counts) Counts {
 	return c
 }
 
-// String names every kind with its count, in one line.
+// String lists every fault with its count on one line.
 func (c Counts) String() string {
 	var parts []string
 	for f, n := range c {

@@ -13,14 +13,14 @@ import (
 // lengthSize is the size in bytes of a frame's length field.
 const lengthSize = 4
 
-// link is one client's connection and the one to the broker that belongs to it. A goroutine for each direction
-// draws from a generator of its own, so what it draws does not depend on the other's speed.
+// link is a client connection and its connection to the broker. Each direction has its own
+// goroutine and random generator, so its faults do not depend on the other's timing.
 type link struct {
 	proxy          *Proxy
 	number         uint64
 	client, broker net.Conn
 	once           sync.Once
-	ended          chan struct{} // closed when both connections are
+	ended          chan struct{} // closed with the connections
 }
 
 func (l *link) run() {
@@ -34,7 +34,7 @@ func (l *link) rng(direction uint64) *rand.Rand {
 	return rand.New(rand.NewPCG(l.proxy.opt.Seed, l.number<<1|direction))
 }
 
-// hangUp closes both connections. What was written before still arrives.
+// closeBoth closes both connections. Data already written is still delivered.
 func (l *link) closeBoth() {
 	l.once.Do(func() {
 		close(l.ended)
@@ -43,7 +43,7 @@ func (l *link) closeBoth() {
 	})
 }
 
-// cut closes both connections; a reset throws away also what was written and has not arrived.
+// abort closes both connections. A reset also discards undelivered data.
 func (l *link) abort(reset bool) {
 	if reset {
 		for _, conn := range []net.Conn{l.client, l.broker} {
@@ -57,7 +57,7 @@ func (l *link) abort(reset bool) {
 
 func (l *link) count(f Fault) { l.proxy.counts[f].Add(1) }
 
-// draw returns the first fault that the dice give, and false when they give none.
+// draw picks at most one of the faults, according to their rates.
 func (l *link) draw(rng *rand.Rand, among ...Fault) (Fault, bool) {
 	if l.proxy.paused.Load() {
 		return 0, false
@@ -72,7 +72,7 @@ func (l *link) draw(rng *rand.Rand, among ...Fault) (Fault, bool) {
 	return 0, false
 }
 
-// requests relays from the client to the broker until either is gone.
+// relayRequests forwards from the client to the broker until either disconnects.
 func (l *link) relayRequests(rng *rand.Rand) {
 	defer l.closeBoth()
 	for {
@@ -93,7 +93,7 @@ func (l *link) relayRequests(rng *rand.Rand) {
 	}
 }
 
-// answers relays from the broker to the client until either is gone.
+// relayResponses forwards from the broker to the client until either disconnects.
 func (l *link) relayResponses(rng *rand.Rand) {
 	defer l.closeBoth()
 	for held := false; ; {
@@ -126,7 +126,7 @@ func (l *link) relayResponses(rng *rand.Rand) {
 	}
 }
 
-// read reads one frame, length field included.
+// read reads one frame, including its length field.
 func (l *link) read(from net.Conn, name string) ([]byte, error) {
 	var length [lengthSize]byte
 	if _, err := io.ReadFull(from, length[:]); err != nil {
@@ -144,7 +144,7 @@ func (l *link) read(from net.Conn, name string) ([]byte, error) {
 	return frame, err
 }
 
-// cutWithin writes at least one byte of the frame, and not all, and cuts.
+// truncate writes a nonempty proper prefix of the frame and closes the link.
 func (l *link) truncate(rng *rand.Rand, to net.Conn, frame []byte, f Fault) {
 	size, reset := 1+rng.IntN(len(frame)-1), rng.IntN(2) == 0
 	if _, err := to.Write(frame[:size]); err == nil {
@@ -153,7 +153,7 @@ func (l *link) truncate(rng *rand.Rand, to net.Conn, frame []byte, f Fault) {
 	l.abort(reset)
 }
 
-// deliver writes the frame, late or in pieces when the dice say so.
+// deliver writes the frame, possibly delayed or fragmented.
 func (l *link) deliver(rng *rand.Rand, to net.Conn, frame []byte, delay, piece Fault) error {
 	_, late := l.draw(rng, delay)
 	_, pieces := l.draw(rng, piece)

@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// Options say what the proxy does. Broker is required; a zero rate means that the fault does not happen.
+// Options configure a Proxy. Broker is required. A zero rate disables the fault.
 type Options struct {
-	Broker string // HOST:PORT that the broker listens on; it need not be up before the first client comes
+	Broker string // HOST:PORT; the broker need not be up until the first client connects
 	Seed   uint64
 	Rates  Rates
-	// DelayMax bounds a delay. Default 20 ms.
+	// MaxDelay limits a delay. Default 20 ms.
 	MaxDelay time.Duration
-	// PieceMax is the size of the largest piece in bytes. Default 16.
+	// MaxFragmentBytes limits the size of a fragment. Default 16.
 	MaxFragmentBytes int
-	// FrameBytesMax is the largest frame in bytes after the length field. Default 128 MiB.
+	// MaxFrameBytes limits a frame, in bytes after the length field. Default 128 MiB.
 	MaxFrameBytes int
-	// OnRequest is told of each request that goes to the broker whole, before the first byte of it leaves; OnAnswer
-	// of each answer that came from the broker, delivered or not. conn is the number of the connection; frame begins
-	// with the length field and is borrowed for the call. Calls for one connection and direction come one at a time
-	// and in order, all others at the same time. Both may be nil.
+	// OnRequest is called before a complete request is forwarded, and OnResponse for every response
+	// from the broker, delivered or not. conn is the connection number. frame includes the length
+	// field and is only valid during the call. Calls are serialized per connection and direction,
+	// and otherwise concurrent. Both may be nil.
 	OnRequest, OnResponse func(conn uint64, frame []byte)
 }
 
@@ -40,10 +40,10 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// dialWithin bounds the connection to a broker on the same machine.
+// dialTimeout limits connecting to the broker, which runs on the same machine.
 const dialTimeout = 5 * time.Second
 
-// Proxy listens until Close.
+// Proxy relays connections until Close is called.
 type Proxy struct {
 	opt      Options
 	listener net.Listener
@@ -55,10 +55,10 @@ type Proxy struct {
 	closed bool
 	opened uint64 // connections so far
 	links  map[*link]struct{}
-	err    error // the first of Err
+	err    error // returned by Err
 }
 
-// Start listens on a loopback port of its own.
+// Start starts a proxy on a free loopback port.
 func Start(opt Options) (*Proxy, error) {
 	p, err := newProxy(opt)
 	if err != nil {
@@ -78,7 +78,7 @@ func newProxy(opt Options) (*Proxy, error) {
 	return &Proxy{opt: opt.withDefaults(), links: make(map[*link]struct{})}, nil
 }
 
-// Addr is the HOST:PORT for clients.
+// Addr returns the HOST:PORT for clients.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
 // Counts returns how often each fault has happened so far.
@@ -90,7 +90,8 @@ func (p *Proxy) Counts() Counts {
 	return c
 }
 
-// Calm stops the faults, or lets them begin again, as they do at the start. An answer that is held stays so.
+// PauseFaults pauses or resumes fault injection, which is initially on. A hung connection stays
+// hung.
 func (p *Proxy) PauseFaults(paused bool) { p.paused.Store(paused) }
 
 // Connections returns how many connections clients have opened so far.
@@ -100,14 +101,14 @@ func (p *Proxy) Connections() uint64 {
 	return p.opened
 }
 
-// Err returns the first thing that went wrong and was no fault of the proxy's making, nil when there was none.
+// Err returns the first error that was not an injected fault, or nil.
 func (p *Proxy) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err
 }
 
-// Close cuts everything and waits until nothing runs any more.
+// Close closes all connections and waits for the proxy's goroutines.
 func (p *Proxy) Close() error {
 	p.mu.Lock()
 	p.closed = true
@@ -123,7 +124,7 @@ func (p *Proxy) Close() error {
 	return nil
 }
 
-// fail keeps the first error that came while the proxy was open.
+// fail records the first error that occurs before Close.
 func (p *Proxy) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,14 +154,14 @@ func (p *Proxy) accept() {
 	}
 }
 
-// serve relays between two connections, which it closes, until one of them ends.
+// serve relays between two connections until one ends, and closes both.
 func (p *Proxy) serve(client, broker net.Conn) {
 	l := &link{proxy: p, client: client, broker: broker, ended: make(chan struct{})}
 	p.mu.Lock()
 	p.opened++
 	l.number = p.opened
 	p.links[l] = struct{}{}
-	if p.closed { // Close has gone through the links before this one was among them
+	if p.closed { // Close ran before this link was registered
 		l.closeBoth()
 	}
 	p.mu.Unlock()

@@ -29,8 +29,8 @@ func framed(rng *rand.Rand, n int) []byte {
 	return frame
 }
 
-// serving runs a proxy between two pipes, in which every write is a read of its own, and returns the two far ends.
-// It is for use in a bubble of synctest.
+// startPiped runs a proxy between two pipes, on which each write is a separate read, and returns
+// their far ends. Use it in a synctest bubble.
 func startPiped(t *testing.T, opt Options) (p *Proxy, client, broker net.Conn) {
 	t.Helper()
 	p, err := newProxy(opt)
@@ -44,7 +44,7 @@ func startPiped(t *testing.T, opt Options) (p *Proxy, client, broker net.Conn) {
 	return p, client, broker
 }
 
-// send writes in the background; the write of a connection that is cut may fail.
+// send writes in the background and ignores errors, since the proxy may close the connection.
 func send(to net.Conn, frames ...[]byte) {
 	go func() {
 		for _, frame := range frames {
@@ -53,8 +53,8 @@ func send(to net.Conn, frames ...[]byte) {
 	}()
 }
 
-// reads returns what arrives, one element for each read, until the connection ends or says nothing for a minute of
-// the bubble's time.
+// reads returns one element per read until the connection closes or is silent for a minute of
+// virtual time.
 func reads(from net.Conn) (pieces [][]byte, silent bool) {
 	for {
 		buf := make([]byte, 64<<10)
@@ -69,7 +69,7 @@ func reads(from net.Conn) (pieces [][]byte, silent bool) {
 	}
 }
 
-// expect demands that exactly these bytes arrive, and that the connection is silent or cut afterwards.
+// expect requires exactly these bytes, followed by silence or a close.
 func expect(t *testing.T, what string, from net.Conn, want []byte, silent bool) [][]byte {
 	t.Helper()
 	pieces, gotSilent := reads(from)
@@ -77,7 +77,7 @@ func expect(t *testing.T, what string, from net.Conn, want []byte, silent bool) 
 		t.Errorf("%s: %d bytes arrived, want %d: %x, want %x", what, len(got), len(want), got, want)
 	}
 	if gotSilent != silent {
-		t.Errorf("%s: silent and not cut %v, want %v", what, gotSilent, silent)
+		t.Errorf("%s: still open = %v, want %v", what, gotSilent, silent)
 	}
 	return pieces
 }
@@ -116,18 +116,17 @@ func TestWithoutFaultsRelaysUnchanged(t *testing.T) {
 		send(broker, responses)
 		done := make(chan struct{})
 		go func() { expect(t, "requests", broker, requests, true); close(done) }()
-		expect(t, "answers", client, responses, true)
+		expect(t, "responses", client, responses, true)
 		<-done
-		if took := time.Since(start); took != time.Minute { // of silence
+		if took := time.Since(start); took != time.Minute { // the silence in reads
 			t.Errorf("took %v", took)
 		}
 		wantCounts(t, p, Counts{})
 		_ = client.Close()
-		expect(t, "after the client has gone", broker, nil, false)
+		expect(t, "after the client disconnected", broker, nil, false)
 	})
 }
 
-// An answer is swallowed whole; the ones before it have arrived.
 func TestDropAndCloseLosesResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
@@ -138,7 +137,7 @@ func TestDropAndCloseLosesResponse(t *testing.T) {
 			t.Error("the request did not arrive")
 		}
 		send(broker, response)
-		expect(t, "answers", client, nil, false)
+		expect(t, "responses", client, nil, false)
 		expect(t, "requests", broker, nil, false)
 		wantCounts(t, p, only(DropAndClose, 1))
 	})
@@ -150,10 +149,10 @@ func TestPauseFaultsSuspendsInjection(t *testing.T) {
 		p, client, broker := startPiped(t, Options{Rates: always(DropAndClose)})
 		p.PauseFaults(true)
 		send(broker, response)
-		expect(t, "an answer when all is calm", client, response, true)
+		expect(t, "response while faults are paused", client, response, true)
 		p.PauseFaults(false)
 		send(broker, response)
-		expect(t, "an answer afterwards", client, nil, false)
+		expect(t, "response after faults resume", client, nil, false)
 		wantCounts(t, p, only(DropAndClose, 1))
 	})
 }
@@ -163,28 +162,28 @@ func arrives(from net.Conn, b []byte) bool {
 	return err == nil
 }
 
-// Requests go on reaching the broker, whose answers the client never gets.
 func TestDropAndHangKeepsRelayingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
 		calls := 0
 		p, client, broker := startPiped(t, Options{Rates: always(DropAndHang), OnResponse: func(uint64, []byte) { calls++ }})
 		send(broker, framed(rng, 40), framed(rng, 50), framed(rng, 60))
-		expect(t, "answers", client, nil, true)
+		expect(t, "responses", client, nil, true)
 		request := framed(rng, 30)
 		send(client, request)
 		expect(t, "requests", broker, request, true)
 		wantCounts(t, p, only(DropAndHang, 1))
 		synctest.Wait()
 		if calls != 3 {
-			t.Errorf("told of %d answers, want 3", calls)
+			t.Errorf("OnResponse called %d times, want 3", calls)
 		}
 		_ = client.Close()
-		expect(t, "after the client has gone", broker, nil, false)
+		expect(t, "after the client disconnected", broker, nil, false)
 	})
 }
 
-// Over the seeds the cut meets every byte, also inside the length field, but never none or all of the frame.
+// Across seeds, frames are truncated at every position, including inside the length field, but
+// never at 0 or at the end.
 func TestTruncationHitsEveryInnerByte(t *testing.T) {
 	for _, f := range []Fault{TruncateRequest, TruncateResponse} {
 		t.Run(f.String(), func(t *testing.T) {
@@ -193,7 +192,7 @@ func TestTruncationHitsEveryInnerByte(t *testing.T) {
 			for seed := range uint64(400) {
 				synctest.Test(t, func(t *testing.T) {
 					p, client, broker := startPiped(t, Options{Rates: always(f), Seed: seed,
-						OnRequest: func(uint64, []byte) { t.Error("told of a request that was cut") }})
+						OnRequest: func(uint64, []byte) { t.Error("OnRequest called for a truncated request") }})
 					from, to := client, broker
 					if f == TruncateResponse {
 						from, to = broker, client
@@ -212,7 +211,7 @@ func TestTruncationHitsEveryInnerByte(t *testing.T) {
 			}
 			for n := range size + 1 {
 				if inside := n > 0 && n < size; inside != (met[n] > 0) {
-					t.Errorf("%d times cut after byte %d of %d", met[n], n, size)
+					t.Errorf("%d truncations after byte %d of %d", met[n], n, size)
 				}
 			}
 		})
@@ -252,7 +251,6 @@ func TestDelays(t *testing.T) {
 	}
 }
 
-// A delay ends when the client hangs up.
 func TestDisconnectEndsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, client, broker := startPiped(t, Options{Rates: always(DelayResponse), MaxDelay: 1000 * time.Hour})
@@ -286,7 +284,7 @@ func TestFragmentsRespectSizeLimit(t *testing.T) {
 				}
 				for n := range 2 * pieceMax {
 					if allowed := n > 0 && n <= pieceMax; allowed != (sizes[n] > 0) {
-						t.Errorf("%d pieces of %d bytes", sizes[n], n)
+						t.Errorf("%d fragments of %d bytes", sizes[n], n)
 					}
 				}
 				wantCounts(t, p, only(f, 1))
@@ -295,7 +293,7 @@ func TestFragmentsRespectSizeLimit(t *testing.T) {
 	}
 }
 
-// A length that cannot be right ends the connection before memory is taken for it, and is no fault of the network.
+// An invalid length closes the connection before any allocation and is reported by Err.
 func TestInvalidFrameLengthIsReported(t *testing.T) {
 	for _, size := range []int32{-1, math.MinInt32, 101, math.MaxInt32} {
 		for _, fromClient := range []bool{true, false} {
@@ -320,12 +318,12 @@ func TestInvalidRatesAreRejected(t *testing.T) {
 		{TruncateRequest: -0.1}, {DelayResponse: 1.1}, {FragmentResponse: math.NaN()}, {DropAndClose: 0.5, TruncateResponse: 0.6},
 	} {
 		if _, err := Start(Options{Rates: rates}); err == nil {
-			t.Errorf("%v was accepted", rates)
+			t.Errorf("Start with rates %v succeeded, want an error", rates)
 		}
 	}
 }
 
-// echo is a broker that answers every frame with itself.
+// echo starts a server that responds to every frame with the same frame.
 func echo(t *testing.T) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -353,12 +351,12 @@ func echo(t *testing.T) (addr string) {
 	return l.Addr().String()
 }
 
-// mixed has every fault, as often as a campaign would.
+// mixed has every fault, at rates typical of a chaos test.
 var mixed = Rates{DropAndClose: 0.02, DropAndHang: 0.01, TruncateRequest: 0.02, TruncateResponse: 0.02,
 	DelayRequest: 0.05, DelayResponse: 0.05, FragmentRequest: 0.1, FragmentResponse: 0.1}
 
-// talk sends frames over TCP, one after the other, over as many connections as it takes, and returns what the proxy
-// has counted.
+// exchangeFrames sends frames one at a time over TCP, reconnecting as needed, and returns the
+// proxy's counts.
 func exchangeFrames(t *testing.T, seed uint64, frames int) (Counts, uint64) {
 	t.Helper()
 	p, err := Start(Options{Broker: echo(t), Seed: seed, Rates: mixed, MaxDelay: time.Microsecond})
@@ -400,19 +398,19 @@ func exchangeFrames(t *testing.T, seed uint64, frames int) (Counts, uint64) {
 	return p.Counts(), p.Connections()
 }
 
-// Every kind of fault happens on real connections, about as often as its rate says.
+// Every fault occurs on real connections at about its configured rate.
 func TestEveryFaultHappens(t *testing.T) {
 	const seed, frames = 7, 2000
 	counts, connections := exchangeFrames(t, seed, frames)
 	t.Logf("seed %d, %d frames over %d connections: %v", seed, frames, connections, counts)
 	for f, rate := range mixed {
-		want := rate * frames // a little less: what is cut on the way there has no answer
+		want := rate * frames // slightly fewer: a truncated request has no response
 		if got := float64(counts[f]); got < 0.5*want || got > 1.5*want {
 			t.Errorf("%v: %v times, want about %v", Fault(f), got, want)
 		}
 	}
 	if ends := counts[DropAndClose] + counts[DropAndHang] + counts[TruncateRequest] + counts[TruncateResponse]; connections < uint64(ends) {
-		t.Errorf("%d connections for %d faults that end one", connections, ends)
+		t.Errorf("%d connections, want at least one for each of %d closing faults", connections, ends)
 	}
 }
 
@@ -447,7 +445,7 @@ func TestUnreachableBrokerIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect(t, "answers", conn, nil, false)
+	expect(t, "responses", conn, nil, false)
 	_ = conn.Close()
 	if err := p.Err(); err == nil || !strings.Contains(err.Error(), "connect to the broker") {
 		t.Errorf("error %v", err)
@@ -457,7 +455,7 @@ func TestUnreachableBrokerIsReported(t *testing.T) {
 	}
 }
 
-// Close ends what is held, and the connections of clients that do nothing.
+// Close ends hung and idle connections.
 func TestCloseEndsHungConnections(t *testing.T) {
 	p, err := Start(Options{Broker: echo(t), Rates: always(DropAndHang)})
 	if err != nil {
@@ -478,7 +476,7 @@ func TestCloseEndsHungConnections(t *testing.T) {
 		t.Error(err)
 	}
 	for _, conn := range conns {
-		expect(t, "answers", conn, nil, false)
+		expect(t, "responses", conn, nil, false)
 		_ = conn.Close()
 	}
 	if err := p.Err(); err != nil {

@@ -10,28 +10,28 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// examplesMax bounds the texts that a Verdict keeps of each kind of fault.
+// maxExamples limits the examples that a Result keeps per kind of violation.
 const maxExamples = 3
 
-// Verdict says how much of what was read contradicts what was sent. The package comment tells what each count
-// means; all of them are values, except Torn, Contradicted and Stale, which are batches, and Gap, which is offsets.
+// Result counts the violations described in the package comment. Torn, Contradicted and Stale count
+// batches, Gap counts offsets, and the others count values.
 type Result struct {
-	Sends   int // batches that were sent
-	Records int // records that were read, each offset once
-	Unknown int // batches whose outcome is unknown and that were not found: no fault
+	Sends   int // batches sent
+	Records int // distinct offsets read
+	Unknown int // batches with an unknown outcome that were not found; not a violation
 
 	Lost, Duplicate, Phantom, WrongOffset, Reordered int
 	Divergent, Gap, Torn, Contradicted, Stale        int
 
-	Examples []string // the first few faults of each kind
+	Examples []string // the first few violations of each kind
 }
 
-// OK reports whether nothing is wrong.
+// OK reports whether there are no violations.
 func (v Result) OK() bool {
 	return v.Lost+v.Duplicate+v.Phantom+v.WrongOffset+v.Reordered+v.Divergent+v.Gap+v.Torn+v.Contradicted+v.Stale == 0
 }
 
-// Plus returns the sum of two verdicts, of different partitions.
+// Plus returns the sum of the results of two partitions.
 func (v Result) Plus(w Result) Result {
 	v.Sends += w.Sends
 	v.Records += w.Records
@@ -50,7 +50,7 @@ func (v Result) Plus(w Result) Result {
 	return v
 }
 
-// In returns the verdict with a place, such as a partition, before each example.
+// WithPrefix returns a copy with place, such as a partition name, before each example.
 func (v Result) WithPrefix(place string) Result {
 	v.Examples = slices.Clone(v.Examples)
 	for i, example := range v.Examples {
@@ -59,7 +59,7 @@ func (v Result) WithPrefix(place string) Result {
 	return v
 }
 
-// String gives the counts in one line, and each example in a line of its own.
+// String returns the counts on one line, followed by one line per example.
 func (v Result) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d batches sent, %d records read: %d lost, %d duplicate, %d phantom, %d reordered, %d at a wrong offset, "+
@@ -78,7 +78,7 @@ func (v *Result) add(count *int, kind, format string, args ...any) {
 	}
 }
 
-// judge is one judgement on its way. Its steps run in the order of newJudge.
+// checker is the state of one check. Its steps depend on the order in runChecks.
 type checker struct {
 	sends   []send
 	seen    []Record
@@ -86,7 +86,7 @@ type checker struct {
 	result  Result
 }
 
-// readOrder checks that a reader got each offset of its range once and in rising order.
+// checkReadOrder checks that a read has each offset of its range once, in ascending order.
 func (j *checker) checkReadOrder(r Read) {
 	next := r.Start
 	for _, rec := range r.Records {
@@ -95,7 +95,7 @@ func (j *checker) checkReadOrder(r Read) {
 			j.result.add(&j.result.Gap, "gap", "offset %d is missing before %d (%v)", next, rec.Offset, rec.Value)
 			j.result.Gap += int(rec.Offset-next) - 1
 		case rec.Offset < next:
-			j.result.add(&j.result.Gap, "gap", "offset %d (%v) came when %d was due", rec.Offset, rec.Value, next)
+			j.result.add(&j.result.Gap, "gap", "got offset %d (%v), want %d", rec.Offset, rec.Value, next)
 		}
 		next = max(next, rec.Offset+1)
 	}
@@ -105,8 +105,8 @@ func (j *checker) checkReadOrder(r Read) {
 	}
 }
 
-// divergence sorts what was read by offset, drops what several reads saw alike, and finds offsets at which they
-// saw different values.
+// checkDivergence sorts the records by offset, merges identical ones, and reports offsets at which
+// reads differ.
 func (j *checker) checkDivergence() {
 	slices.SortFunc(j.seen, func(a, b Record) int {
 		return cmp.Or(cmp.Compare(a.Offset, b.Offset), a.Value.compare(b.Value))
@@ -121,8 +121,8 @@ func (j *checker) checkDivergence() {
 	}
 }
 
-// places walks the sends and what was read side by side, both sorted by value, and judges each send by the places
-// at which its values were found.
+// checkOffsets sorts sends and records by value and checks each send against the offsets of its
+// values.
 func (j *checker) checkOffsets() {
 	slices.SortFunc(j.seen, func(a, b Record) int {
 		return cmp.Or(a.Value.compare(b.Value), cmp.Compare(a.Offset, b.Offset))
@@ -141,7 +141,7 @@ func (j *checker) checkOffsets() {
 	j.reportUnsent(seen, Value{Producer: math.MaxInt32, Number: math.MaxInt64})
 }
 
-// strangers takes the records below the value off seen: nobody sent them.
+// reportUnsent reports the records with values less than below as phantoms, and returns the rest.
 func (j *checker) reportUnsent(seen []Record, below Value) []Record {
 	for len(seen) > 0 && seen[0].Value.compare(below) < 0 {
 		j.result.add(&j.result.Phantom, "phantom", "%v at offset %d was never sent", seen[0].Value, seen[0].Offset)
@@ -150,11 +150,11 @@ func (j *checker) reportUnsent(seen []Record, below Value) []Record {
 	return seen
 }
 
-// sent takes the records of one send off seen and judges them. For a send of which no answer has said where it is it
-// remembers where its batch was found.
+// checkSend checks the records of one send and returns the rest of seen. If no response gave the
+// send's offset, it sets the offset at which the batch was found.
 func (j *checker) checkSend(s *send, seen []Record) []Record {
-	found, missing, whole := int32(0), int32(-1), true // missing: the last one that is
-	base := batch.Offset(-1)                           // as the first value that was found tells it
+	found, missing, whole := int32(0), int32(-1), true // missing: index of the last missing value
+	base := batch.Offset(-1)                           // implied by the first value found
 	for i := range s.count {
 		value := s.value(i)
 		n := 0
@@ -183,9 +183,9 @@ func (j *checker) checkSend(s *send, seen []Record) []Record {
 	switch {
 	case found == 0 && s.outcome == unknown:
 		j.result.Unknown++
-	case found == 0: // whether it was trimmed nobody knows
+	case found == 0: // it may have been trimmed
 	case base < 0 || !whole || !trimmed:
-		j.result.add(&j.result.Torn, "torn", "%v: of a batch of %d, %d were found, not as one batch", s.value(0), s.count, found)
+		j.result.add(&j.result.Torn, "torn", "%v: batch of %d records is incomplete or not contiguous, %d found", s.value(0), s.count, found)
 	default:
 		s.base = base
 	}
@@ -198,38 +198,38 @@ func (v *Result) duplicate(at []Record) {
 	}
 }
 
-// place judges the value number i of a send whose outcome is known by the places at which it was found.
+// checkValue checks the offsets at which value i of a send with a known outcome was found.
 func (j *checker) checkValue(s *send, i int32, at []Record) {
 	want := s.base + batch.Offset(i)
 	switch {
 	case s.outcome == rejected && len(at) > 0:
-		j.result.add(&j.result.Phantom, "phantom", "%v was refused and stands at offset %d", s.value(i), at[0].Offset)
+		j.result.add(&j.result.Phantom, "phantom", "%v was rejected but is at offset %d", s.value(i), at[0].Offset)
 	case s.outcome == stored && s.base < 0:
 		if len(at) == 0 && j.trimmed == 0 {
-			j.result.add(&j.result.Lost, "lost", "%v was answered as stored", s.value(i))
+			j.result.add(&j.result.Lost, "lost", "%v was acknowledged", s.value(i))
 		}
 	case s.outcome == stored && len(at) == 0:
 		if want >= j.trimmed {
-			j.result.add(&j.result.Lost, "lost", "%v was answered with offset %d", s.value(i), want)
+			j.result.add(&j.result.Lost, "lost", "%v was acknowledged at offset %d", s.value(i), want)
 		}
 	case s.outcome == stored:
 		if !slices.ContainsFunc(at, func(r Record) bool { return r.Offset == want }) {
-			j.result.add(&j.result.WrongOffset, "wrong offset", "%v stands at offset %d, answered was %d", s.value(i), at[0].Offset, want)
+			j.result.add(&j.result.WrongOffset, "wrong offset", "%v is at offset %d but was acknowledged at %d", s.value(i), at[0].Offset, want)
 		}
 	}
 }
 
-// reordered walks the log in the order of its offsets and compares each value with the highest number of its
-// producer so far. Of a value that stands at several offsets only the first counts: the others are duplicates.
+// checkOrder walks the log in offset order and compares each value with its producer's highest
+// number so far. Only the first copy of a duplicated value counts.
 func (j *checker) checkOrder() {
-	// places left seen sorted by value and offset, so the first copy of a value comes first.
+	// checkOffsets left seen sorted by value and offset, so the first copy of a value comes first.
 	firsts := slices.CompactFunc(j.seen, func(a, b Record) bool { return a.Value == b.Value })
 	slices.SortFunc(firsts, func(a, b Record) int { return cmp.Compare(a.Offset, b.Offset) })
 	highest := make(map[int32]Record)
 	for _, r := range firsts {
 		top, known := highest[r.Value.Producer]
 		if known && r.Value.Number < top.Value.Number {
-			j.result.add(&j.result.Reordered, "reordered", "%v at offset %d stands after number %d at %d",
+			j.result.add(&j.result.Reordered, "reordered", "%v at offset %d follows number %d at %d",
 				r.Value, r.Offset, top.Value.Number, top.Offset)
 			continue
 		}
@@ -237,8 +237,8 @@ func (j *checker) checkOrder() {
 	}
 }
 
-// realTime sweeps over all beginnings and ends in the order in which they happened: a send must stand behind
-// everything that had been answered when it began.
+// checkRealTime sweeps over invocations and acknowledgements in time order. A send must follow
+// every batch that was acknowledged before it began.
 func (j *checker) checkRealTime() {
 	placed := slices.DeleteFunc(slices.Clone(j.sends), func(s send) bool { return s.base < 0 })
 	acked := slices.DeleteFunc(slices.Clone(placed), func(s send) bool { return s.outcome != stored })
@@ -253,7 +253,7 @@ func (j *checker) checkRealTime() {
 			acked = acked[1:]
 		}
 		if s.base <= last {
-			j.result.add(&j.result.Stale, "stale", "%v at offset %d began after the answer to %v, which ends at %d",
+			j.result.add(&j.result.Stale, "stale", "%v at offset %d was sent after the acknowledgement of %v, which ends at %d",
 				s.value(0), s.base, lastOf.value(0), last)
 		}
 	}

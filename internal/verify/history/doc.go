@@ -1,24 +1,28 @@
-// Package history records what was sent to one partition and what was answered, and judges what was read back:
-// the exactly-once checker of the campaigns and end-to-end tests. It is test support; the broker does not import it.
+// Package history is the exactly-once checker of the chaos and end-to-end tests. It records the
+// batches sent to one partition and their acknowledgements, and compares them with what was read
+// back.
 //
-// Every record carries a value that is never sent twice: a producer and a number that this producer counts up
-// (Value, AppendPayload, ParsePayload). With unique values and answered offsets no search is needed: sorting
-// decides everything, in O(n log n) of the records.
+// Every record carries a unique value: a producer and an increasing number (Value, AppendPayload,
+// ParsePayload). With unique values and acknowledged offsets the check needs only sorting, and
+// takes O(n log n) for n records.
 //
-// A caller opens one History per partition, calls Invoke before the first byte of a batch leaves, Stored, Acknowledged or
-// Refused after its answer arrived (neither when the outcome stays unknown), Read for every pass over the log,
-// and Judge at the end. A retry of the same bytes is the same send: it is not invoked again. Where records may be deleted
-// or producers forgotten while the load runs, Trim and MayRepeat say what is no fault for that reason.
+// Use one History per partition. Call Invoke before sending a batch; Stored, Acknowledged or
+// Rejected after its response (none if the outcome stays unknown); Read for each pass over the log;
+// and Check at the end. A retry of the same bytes is the same send and is not invoked again. Trim
+// and MayRepeat allow for record deletion and producer expiry during the test.
 //
-// What a faultless partition fulfils, and the count in Verdict that says otherwise:
+// A correct partition satisfies the following. Result counts the violations of each.
 //
-//  1. Every value answered as stored, and not trimmed, is there (Lost), at the offset that was answered (WrongOffset).
-//  2. No value stands at two offsets (Duplicate), unless it may repeat.
-//  3. No value is there that was refused for good, or that nobody sent (Phantom).
-//  4. A batch is there as a whole, at consecutive offsets, or not at all (Torn); its beginning may be trimmed.
-//  5. The values of one producer stand in the order in which they were numbered (Reordered).
-//  6. All reads agree on what an offset holds (Divergent), and each gets every offset of its range once, in
-//     rising order (Gap).
-//  7. All answers to one batch and its retries are the same (Contradicted).
-//  8. JudgeRealTime only: what was answered before another send began stands before it (Stale).
+//  1. Every acknowledged value that was not trimmed is present (Lost), at the acknowledged offset
+//     (WrongOffset).
+//  2. No value appears at two offsets (Duplicate), unless it may repeat.
+//  3. No value appears that was definitely rejected or never sent (Phantom).
+//  4. A batch is stored whole, at consecutive offsets, or not at all (Torn). Its start may be
+//     trimmed.
+//  5. The values of one producer appear in the order of their numbers (Reordered).
+//  6. All reads agree on the value at each offset (Divergent), and each read gets every offset of
+//     its range once, in ascending order (Gap).
+//  7. All responses to a batch and its retries agree (Contradicted).
+//  8. CheckRealTime only: a batch acknowledged before another send began precedes it in the log
+//     (Stale).
 package history

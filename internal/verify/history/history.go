@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// SendID names one send of a History, as Invoke returned it.
+// SendID identifies a send in a History. Invoke returns it.
 type SendID int
 
 type outcome uint8
@@ -19,49 +19,48 @@ const (
 	rejected
 )
 
-// send is one batch: count values of one producer, numbered from first on.
+// send is one batch: count values of one producer, numbered from first.
 type send struct {
 	producer       int32
 	first          int64
 	count          int32
 	outcome        outcome
 	mayRepeat      bool
-	base           batch.Offset // of the first value; only when stored, -1 as long as no answer has said it
+	base           batch.Offset // of the first value; -1 until a response gives it
 	invoked, ended uint64       // event numbers; ended is 0 while the outcome is unknown
 }
 
 func (s send) value(i int32) Value { return Value{Producer: s.producer, Number: s.first + int64(i)} }
 
-// Record is one record as a reader got it.
+// Record is one record that a reader received.
 type Record struct {
 	Offset batch.Offset
 	Value  Value
 }
 
-// Read is one pass of one reader over the log: the records of all offsets from Start to before End, in the order
-// in which they arrived.
+// Read is one pass over the log: the records of the offsets [Start, End), in order of arrival.
 type Read struct {
 	Start, End batch.Offset
 	Records    []Record
 }
 
-// History is what happened on one partition. Its methods may be called from several goroutines; the order in
-// which Invoke and Stored are called is the real-time order that JudgeRealTime checks.
+// History is the record of one partition. It is safe for concurrent use. The order of the calls to
+// Invoke and Stored is the real-time order that CheckRealTime uses.
 type History struct {
 	mu           sync.Mutex
 	events       uint64
 	sends        []send
 	reads        []Read
-	trimmed      batch.Offset // everything below may be gone
-	contradicted []string     // one text for each answer that contradicts an earlier one
+	trimmed      batch.Offset // lower offsets may have been deleted
+	contradicted []string     // one message per response that contradicts an earlier one
 }
 
 // New returns an empty History.
 func New() *History { return &History{} }
 
-// Invoke notes that a batch is about to be sent: count values (at least 1) of the producer, numbered from first on
-// in the order of the batch's records. It must return before the first byte leaves. The outcome is unknown until
-// Stored or Refused is called.
+// Invoke records that a batch is about to be sent: count values (at least 1) of the producer,
+// numbered from first in record order. It must return before the first byte is sent. The outcome is
+// unknown until Stored or Rejected is called.
 func (h *History) Invoke(producer int32, first int64, count int32) SendID {
 	if count < 1 {
 		panic(fmt.Sprintf("history: send of %d values", count))
@@ -73,8 +72,8 @@ func (h *History) Invoke(producer int32, first int64, count int32) SendID {
 	return SendID(len(h.sends) - 1)
 }
 
-// Stored notes the answer that the send's first record is at base. It is called for the answer to each retry as
-// well: a different offset is a fault.
+// Stored records an acknowledgement with base as the offset of the first record. Call it for
+// retries too: a different offset is a violation.
 func (h *History) Stored(id SendID, base batch.Offset) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -87,15 +86,15 @@ func (h *History) Stored(id SendID, base batch.Offset) {
 		if s.base < 0 {
 			s.base = base
 		} else if s.base != base {
-			h.contradict("%v: answered offset %d, to a retry %d", s.value(0), s.base, base)
+			h.contradict("%v: acknowledged at offset %d, its retry at %d", s.value(0), s.base, base)
 		}
 	case rejected:
-		h.contradict("%v: refused for good, later answered offset %d", s.value(0), base)
+		h.contradict("%v: rejected, then acknowledged at offset %d", s.value(0), base)
 	}
 }
 
-// Acknowledged notes an answer that the send is stored which does not say where. librdkafka gives such a one for a batch
-// whose answer it has lost when the batch behind it is answered, since that one could not have been stored before it.
+// Acknowledged records an acknowledgement without an offset. librdkafka reports one for a batch
+// whose response was lost, once the next batch is acknowledged.
 func (h *History) Acknowledged(id SendID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -105,18 +104,18 @@ func (h *History) Acknowledged(id SendID) {
 		h.events++
 		s.outcome, s.ended = stored, h.events
 	case rejected:
-		h.contradict("%v: refused for good, later answered as stored", s.value(0))
+		h.contradict("%v: rejected, then acknowledged", s.value(0))
 	}
 }
 
-// Refused notes the answer that the send is not stored and never will be. An answer that leaves room for doubt is
-// not noted at all.
+// Rejected records that the send is not stored and never will be. Do not call it for a response
+// that leaves the outcome unknown.
 func (h *History) Rejected(id SendID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := &h.sends[id]
 	if s.outcome == stored {
-		h.contradict("%v: answered offset %d, later refused", s.value(0), s.base)
+		h.contradict("%v: acknowledged at offset %d, then rejected", s.value(0), s.base)
 		return
 	}
 	if s.outcome == unknown {
@@ -125,15 +124,15 @@ func (h *History) Rejected(id SendID) {
 	}
 }
 
-// MayRepeat notes that a retry of the send may have come when the partition had forgotten its producer: a second copy is
-// no fault then.
+// MayRepeat records that a retry of the send may have arrived after its producer expired, so that a
+// second copy is allowed.
 func (h *History) MayRepeat(id SendID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.sends[id].mayRepeat = true
 }
 
-// Trim notes that everything below an offset is about to be deleted: from now on it is no fault that it is gone.
+// Trim records that all offsets below start are about to be deleted and may be missing from now on.
 func (h *History) Trim(start batch.Offset) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -144,24 +143,25 @@ func (h *History) contradict(format string, args ...any) {
 	h.contradicted = append(h.contradicted, fmt.Sprintf(format, args...))
 }
 
-// Read adds what one reader got. A value answered as stored counts as lost when no read has it and it was not trimmed, so
-// at least one read must have begun after the last answer and reach from the log start to the end of the log. The records
-// belong to the History from then on.
+// Read adds one reader's records, which the History then owns. An acknowledged value that is in no
+// read and was not trimmed counts as lost, so at least one read must start after the last response
+// and cover the whole log.
 func (h *History) Read(r Read) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.reads = append(h.reads, r)
 }
 
-// Judge compares all that was sent with all that was read. It panics when a value was invoked twice: then the
-// caller is wrong, not the log.
+// Check compares all sends with all reads. It panics if a value was invoked twice, which is a bug
+// in the caller.
 func (h *History) Check() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.runChecks().result
 }
 
-// JudgeRealTime is Judge, and checks also that what was answered before another send began stands before it.
+// CheckRealTime is like Check, and also requires that a batch acknowledged before another send
+// began precedes it in the log.
 func (h *History) CheckRealTime() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// faultless builds a history of random batches of several producers, all stored and read back once, in a real-time
-// order that the log respects. It returns the records so that a test can plant a fault before it calls Read.
+// validHistory builds a history of random batches from several producers, all stored in real-time
+// order. It returns the records so that a test can plant a fault before calling Read.
 func validHistory(rng *rand.Rand, sends int) (*History, []SendID, []Record) {
 	h := New()
 	var ids []SendID
@@ -34,7 +34,7 @@ func (h *History) readAll(records []Record) {
 	h.Read(Read{Start: 0, End: batch.Offset(len(records)), Records: records})
 }
 
-// renumber gives the records the offsets of their places, as a reader of a log without holes gets them.
+// renumber gives the records consecutive offsets from 0.
 func renumber(records []Record) []Record {
 	for i := range records {
 		records[i].Offset = batch.Offset(i)
@@ -46,10 +46,10 @@ func TestValidHistoryPasses(t *testing.T) {
 	for seed := range uint64(50) {
 		h, _, records := validHistory(rand.New(rand.NewPCG(seed, 1)), 200)
 		h.readAll(records)
-		h.readAll(slices.Clone(records[:len(records)/2])) // a second reader, shorter
+		h.readAll(slices.Clone(records[:len(records)/2])) // a second, shorter read
 		v := h.CheckRealTime()
 		if !v.OK() || len(v.Examples) != 0 {
-			t.Fatalf("seed %d: a faultless history was judged %v", seed, v)
+			t.Fatalf("seed %d: result = %v, want no violations", seed, v)
 		}
 		if v.Sends != 200 || v.Records != len(records) {
 			t.Fatalf("seed %d: counted %d sends and %d records, want 200 and %d", seed, v.Sends, v.Records, len(records))
@@ -64,29 +64,28 @@ func TestUnknownOutcomeMayBeStoredOrNot(t *testing.T) {
 	h.Read(Read{End: 2, Records: []Record{{0, Value{1, 2}}, {1, Value{1, 3}}}})
 	v := h.CheckRealTime()
 	if !v.OK() || v.Unknown != 1 {
-		t.Fatalf("judged %v with %d unknown, want no fault and 1", v, v.Unknown)
+		t.Fatalf("result = %v with %d unknown, want no violations and 1 unknown", v, v.Unknown)
 	}
 }
 
-// An answer that does not say where is no fault, and counts as one in real time.
 func TestAckWithoutOffsetCountsInRealTimeOrder(t *testing.T) {
 	h := New()
 	h.Acknowledged(h.Invoke(1, 0, 2))
 	h.Stored(h.Invoke(1, 2, 1), 2)
 	h.Read(Read{End: 3, Records: []Record{{0, Value{1, 0}}, {1, Value{1, 1}}, {2, Value{1, 2}}}})
 	if v := h.CheckRealTime(); !v.OK() || v.Unknown != 0 {
-		t.Errorf("judged %v with %d unknown, want no fault and none", v, v.Unknown)
+		t.Errorf("result = %v with %d unknown, want no violations and 0 unknown", v, v.Unknown)
 	}
 	h = New()
 	h.Acknowledged(h.Invoke(1, 0, 1))
 	h.Stored(h.Invoke(2, 0, 1), 0)
 	h.Read(Read{End: 2, Records: []Record{{0, Value{2, 0}}, {1, Value{1, 0}}}})
 	if v := h.CheckRealTime(); v.Stale != 1 {
-		t.Errorf("judged %v, want what was answered first to be before what began later", v)
+		t.Errorf("result = %v, want 1 stale", v)
 	}
 }
 
-// Each planted fault must raise exactly the counts that it names, by exactly as much.
+// Each planted fault must produce exactly the expected counts.
 func TestPlantedFaultsAreCounted(t *testing.T) {
 	var b batch.Offset = 6 // producer 1 has 0-2 at 0, 3-5 at 3; producer 2 has 0-2 at 6
 	three := func() (*History, []Record) {
@@ -109,10 +108,10 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 		{"lost at the end", func(h *History, r []Record) {
 			h.readAll(r[:8])
 		}, Result{Lost: 1}},
-		{"lost inside, the rest moved up", func(h *History, r []Record) {
+		{"lost in the middle, later records shifted", func(h *History, r []Record) {
 			h.readAll(renumber(slices.Delete(r, 2, 3)))
 		}, Result{Lost: 1, WrongOffset: 6}},
-		{"lost inside, a hole left", func(h *History, r []Record) {
+		{"lost in the middle, leaving a gap", func(h *History, r []Record) {
 			h.Read(Read{End: 9, Records: slices.Delete(r, 2, 3)})
 		}, Result{Lost: 1, Gap: 1}},
 		{"everything lost", func(h *History, r []Record) {
@@ -122,46 +121,46 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 		{"stored twice", func(h *History, r []Record) {
 			h.readAll(renumber(append(r, r[6:9]...)))
 		}, Result{Duplicate: 3}},
-		{"an older batch stored again is a duplicate, not a change of order", func(h *History, r []Record) {
+		{"an older batch stored again is a duplicate, not reordered", func(h *History, r []Record) {
 			h.readAll(renumber(append(r, r[0:3]...)))
 		}, Result{Duplicate: 3}},
 		{"unknown and stored twice", func(h *History, r []Record) {
 			h.Invoke(3, 0, 1)
 			h.readAll(renumber(append(r, Record{9, Value{3, 0}}, Record{10, Value{3, 0}})))
 		}, Result{Duplicate: 1}},
-		{"refused and there", func(h *History, r []Record) {
+		{"rejected but present", func(h *History, r []Record) {
 			h.Rejected(h.Invoke(3, 0, 2))
 			h.readAll(append(r, Record{9, Value{3, 0}}))
 		}, Result{Phantom: 1}},
 		{"never sent", func(h *History, r []Record) {
 			h.readAll(append(r, Record{9, Value{0, 0}}, Record{10, Value{1, 6}}, Record{11, Value{7, 7}}))
 		}, Result{Phantom: 3}},
-		{"at another offset than answered", func(h *History, r []Record) {
+		{"not at the acknowledged offset", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Stored(id, 12)
 			h.readAll(append(r, Record{9, Value{3, 0}}))
 		}, Result{WrongOffset: 1}},
-		{"stored somewhere and not there", func(h *History, r []Record) {
+		{"acknowledged without an offset and missing", func(h *History, r []Record) {
 			h.Acknowledged(h.Invoke(3, 0, 2))
 			h.readAll(r)
 		}, Result{Lost: 2}},
-		{"stored somewhere in part", func(h *History, r []Record) {
+		{"acknowledged without an offset and partly missing", func(h *History, r []Record) {
 			h.Acknowledged(h.Invoke(3, 0, 2))
 			h.readAll(append(r, Record{9, Value{3, 0}}))
 		}, Result{Lost: 1, Torn: 1}},
-		{"stored somewhere, and a retry says where", func(h *History, r []Record) {
+		{"acknowledged without an offset, retry with a wrong one", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Acknowledged(id)
 			h.Stored(id, 10)
 			h.readAll(append(r, Record{9, Value{3, 0}}))
 		}, Result{WrongOffset: 1}},
-		{"stored somewhere after a refusal", func(h *History, r []Record) {
+		{"acknowledged without an offset after a rejection", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Rejected(id)
 			h.Acknowledged(id)
 			h.readAll(r)
 		}, Result{Contradicted: 1}},
-		{"refused after stored somewhere", func(h *History, r []Record) {
+		{"rejected after an acknowledgement without an offset", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Acknowledged(id)
 			h.Rejected(id)
@@ -170,7 +169,7 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 		{"two batches in the wrong order", func(h *History, r []Record) {
 			h.readAll(renumber(slices.Concat(r[3:6], r[0:3], r[6:9])))
 		}, Result{Reordered: 3, WrongOffset: 6}},
-		{"unknown batch stands behind its successor", func(h *History, r []Record) {
+		{"unknown batch after its successor", func(h *History, r []Record) {
 			h.Invoke(4, 0, 1)
 			h.Stored(h.Invoke(4, 1, 1), 9)
 			h.readAll(append(r, Record{9, Value{4, 1}}, Record{10, Value{4, 0}}))
@@ -213,29 +212,29 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 			h.Stored(id, 9)
 			h.readAll(append(r, Record{9, Value{3, 0}}))
 		}, Result{Contradicted: 1}},
-		{"stored after a refusal", func(h *History, r []Record) {
+		{"stored after a rejection", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Rejected(id)
 			h.Stored(id, 9)
 			h.readAll(r)
 		}, Result{Contradicted: 1}},
-		{"refused after stored", func(h *History, r []Record) {
+		{"rejected after being stored", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Stored(id, 9)
 			h.Rejected(id)
 			h.readAll(append(r, Record{9, Value{3, 0}}))
 		}, Result{Contradicted: 1}},
-		{"stored before something answered earlier", func(h *History, r []Record) {
+		{"stored before a batch acknowledged earlier", func(h *History, r []Record) {
 			h.Stored(h.Invoke(3, 0, 1), 10)
 			h.Stored(h.Invoke(4, 0, 1), 9)
 			h.readAll(append(r, Record{9, Value{4, 0}}, Record{10, Value{3, 0}}))
 		}, Result{Stale: 1}},
-		{"unknown and stored before something answered earlier", func(h *History, r []Record) {
+		{"unknown and stored before a batch acknowledged earlier", func(h *History, r []Record) {
 			h.Stored(h.Invoke(3, 0, 1), 10)
 			h.Invoke(4, 0, 1)
 			h.readAll(append(r, Record{9, Value{4, 0}}, Record{10, Value{3, 0}}))
 		}, Result{Stale: 1}},
-		{"gone, and only a part of it was to be deleted", func(h *History, r []Record) {
+		{"more missing than was trimmed", func(h *History, r []Record) {
 			h.Trim(3)
 			h.Trim(2)
 			h.Read(Read{Start: 5, End: 9, Records: r[5:]})
@@ -245,7 +244,7 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 			h.Invoke(3, 0, 2)
 			h.Read(Read{Start: 10, End: 11, Records: []Record{{10, Value{3, 1}}}})
 		}, Result{Torn: 1}},
-		{"an unknown batch with a hole, its beginning deleted", func(h *History, r []Record) {
+		{"an unknown batch with a gap, its start deleted", func(h *History, r []Record) {
 			h.Trim(10)
 			h.Invoke(3, 0, 4)
 			h.Read(Read{Start: 10, End: 12, Records: []Record{{10, Value{3, 1}}, {11, Value{3, 3}}}})
@@ -255,11 +254,11 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 			h.Invoke(0, 0, 2)
 			h.readAll([]Record{{0, Value{0, 1}}})
 		}, Result{Torn: 1}},
-		{"may repeat, and its neighbour stands twice", func(h *History, r []Record) {
+		{"duplicate next to a batch that may repeat", func(h *History, r []Record) {
 			h.MayRepeat(h.Invoke(3, 0, 1))
 			h.readAll(renumber(append(r, r[8])))
 		}, Result{Duplicate: 1}},
-		{"two answers with the same offset", func(h *History, r []Record) {
+		{"two acknowledgements with the same offset", func(h *History, r []Record) {
 			h.Stored(h.Invoke(3, 0, 1), b)
 			h.readAll(r)
 		}, Result{Lost: 1, Stale: 1}},
@@ -270,27 +269,27 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 			test.plant(h, records)
 			got := h.CheckRealTime()
 			if got.OK() {
-				t.Fatal("the fault was not found")
+				t.Fatal("fault not detected")
 			}
 			if len(got.Examples) == 0 {
-				t.Error("no example tells what is wrong")
+				t.Error("result has no examples")
 			}
 			text := got.String()
 			got.Sends, got.Records, got.Unknown, got.Examples = 0, 0, 0, nil
 			if fmt.Sprint(got) != fmt.Sprint(test.want) {
-				t.Errorf("judged %s\nwant %v", text, test.want)
+				t.Errorf("result = %s\nwant %v", text, test.want)
 			}
 		})
 	}
 }
 
-// What was deleted on request may be missing, or be known from a reader that was quicker; and a producer that was forgotten
-// may have stored its retry.
+// Trimmed records may be missing or appear only in an earlier read, and the retry of an expired
+// producer may be stored twice.
 func TestTrimmedAndRepeatedRecordsAreAllowed(t *testing.T) {
 	h := New()
 	h.Stored(h.Invoke(1, 0, 3), 0)
-	h.Stored(h.Invoke(1, 3, 3), 3) // deleted in part
-	h.Invoke(2, 0, 3)              // unknown, deleted in part
+	h.Stored(h.Invoke(1, 3, 3), 3) // partly deleted
+	h.Invoke(2, 0, 3)              // unknown, partly deleted
 	twice := h.Invoke(3, 0, 1)
 	h.Stored(twice, 9)
 	h.MayRepeat(twice)
@@ -305,7 +304,7 @@ func TestTrimmedAndRepeatedRecordsAreAllowed(t *testing.T) {
 	}
 }
 
-// Sends that overlap in time may stand in any order.
+// Sends that overlap in time may be stored in any order.
 func TestConcurrentSendsHaveNoOrder(t *testing.T) {
 	h := New()
 	first, second := h.Invoke(1, 0, 1), h.Invoke(2, 0, 1)
@@ -317,8 +316,8 @@ func TestConcurrentSendsHaveNoOrder(t *testing.T) {
 	}
 }
 
-// A large random history, with one fault at a random place: each must be found. A checker that finds a fault only
-// where the small cases above put it would pass those.
+// A large random history guards against a checker that only finds faults at the positions of the
+// small cases above.
 func TestFaultAtRandomPositionIsDetected(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 2))
@@ -350,7 +349,7 @@ func TestFaultAtRandomPositionIsDetected(t *testing.T) {
 		}
 		h.readAll(renumber(records))
 		if v := h.Check(); count(v) == 0 {
-			t.Fatalf("seed %d: the fault of kind %d was not found: %v", seed, seed%6, v)
+			t.Fatalf("seed %d: fault of kind %d not detected: %v", seed, seed%6, v)
 		}
 	}
 }
@@ -363,7 +362,7 @@ func TestInvokedTwicePanics(t *testing.T) {
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("value %d was invoked twice and nothing said so", second)
+					t.Errorf("no panic although value %d was invoked twice", second)
 				}
 			}()
 			h.Check()
@@ -375,10 +374,10 @@ func TestWithPrefixCopiesExamples(t *testing.T) {
 	v := Result{Lost: 2, Examples: []string{"lost: a", "lost: b"}}
 	got := v.WithPrefix("t/0")
 	if want := (Result{Lost: 2, Examples: []string{"t/0: lost: a", "t/0: lost: b"}}); fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("WithPrefix = %+v, want %+v", got, want)
 	}
 	if v.Examples[0] != "lost: a" {
-		t.Errorf("the verdict itself changed: %+v", v)
+		t.Errorf("WithPrefix modified its receiver: %+v", v)
 	}
 }
 
@@ -399,7 +398,7 @@ func TestExamplesAreLimited(t *testing.T) {
 	}
 	v := h.Check()
 	if v.Lost != 100 || len(v.Examples) != maxExamples || !strings.Contains(v.String(), "producer 1 number 0") {
-		t.Errorf("judged %v", v)
+		t.Errorf("result = %v, want 100 lost and a limited number of examples", v)
 	}
 }
 
@@ -417,13 +416,13 @@ func TestPayloadRoundTripDetectsCorruption(t *testing.T) {
 		for i := range b {
 			b[i] ^= 0x10
 			if got, err := ParsePayload(b); err == nil && got == v {
-				t.Fatalf("size %d: a change of byte %d was not noticed", size, i)
+				t.Fatalf("size %d: corruption of byte %d not detected", size, i)
 			}
 			b[i] ^= 0x10
 		}
 	}
 	if _, err := ParsePayload(make([]byte, MinPayloadSize-1)); err == nil {
-		t.Error("a short payload was taken")
+		t.Error("ParsePayload accepted a short payload")
 	}
 }
 

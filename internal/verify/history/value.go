@@ -6,24 +6,24 @@ import (
 	"fmt"
 )
 
-// PayloadSizeMin is the size in bytes of the smallest payload that AppendPayload makes.
+// MinPayloadSize is the size in bytes of the smallest payload that AppendPayload creates.
 const MinPayloadSize = 12
 
-// Value names one record. No value is sent twice, except by a retry of the same batch.
+// Value identifies one record. No value is sent twice, except in a retry of the same batch.
 type Value struct {
 	Producer int32
-	Number   int64 // counts up in the order in which the producer sends, >= 0
+	Number   int64 // >= 0, increasing in send order
 }
 
-// String names both parts, for a person.
+// String formats the value for messages.
 func (v Value) String() string { return fmt.Sprintf("producer %d number %d", v.Producer, v.Number) }
 
 func (v Value) compare(w Value) int {
 	return cmp.Or(cmp.Compare(v.Producer, w.Producer), cmp.Compare(v.Number, w.Number))
 }
 
-// AppendPayload appends size bytes that carry the value; the bytes behind the value follow from it, so that
-// ParsePayload notices a change anywhere. A size below PayloadSizeMin counts as PayloadSizeMin.
+// AppendPayload appends a payload of size bytes, at least MinPayloadSize, that encodes v. The
+// padding is derived from v, so ParsePayload detects a change in any byte.
 func AppendPayload(dst []byte, v Value, size int) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(v.Producer))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(v.Number))
@@ -34,22 +34,22 @@ func AppendPayload(dst []byte, v Value, size int) []byte {
 	return dst
 }
 
-// ParsePayload returns the value in a payload that AppendPayload made, and an error when a byte of it changed.
+// ParsePayload returns the value in a payload from AppendPayload, or an error if it is corrupt.
 func ParsePayload(b []byte) (Value, error) {
 	if len(b) < MinPayloadSize {
-		return Value{}, fmt.Errorf("read payload of %d bytes: a payload has at least %d", len(b), MinPayloadSize)
+		return Value{}, fmt.Errorf("payload has %d bytes, want at least %d", len(b), MinPayloadSize)
 	}
 	v := Value{Producer: int32(binary.BigEndian.Uint32(b)), Number: int64(binary.BigEndian.Uint64(b[4:]))}
 	f := newFiller(v)
 	for i, c := range b[MinPayloadSize:] {
 		if want := f.next(); c != want {
-			return v, fmt.Errorf("read payload of %v: byte %d is %#02x, sent was %#02x", v, MinPayloadSize+i, c, want)
+			return v, fmt.Errorf("corrupt payload of %v: byte %d is %#02x, want %#02x", v, MinPayloadSize+i, c, want)
 		}
 	}
 	return v, nil
 }
 
-// filler makes the bytes behind a value: a linear congruential sequence, seeded with the value.
+// filler generates padding with a linear congruential sequence seeded by the value.
 type filler struct{ state uint64 }
 
 func newFiller(v Value) filler {

@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Where the fields of a record batch v2 begin, in bytes. Everything from FieldAttributes on is covered by the
-// checksum.
+// Byte offsets of the fields of a v2 record batch. The checksum covers everything from
+// FieldAttributes on.
 const (
 	FieldBaseOffset      = 0  // 8 bytes
 	FieldBatchLength     = 8  // 4, bytes after this field
@@ -38,8 +38,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Batch is a record batch to build, or one that was read. Records hold the values only: built records have a null
-// key and no headers.
+// Batch is a record batch to encode, or a decoded one. Records holds only the values: encoded
+// records have a null key and no headers.
 type Batch struct {
 	BaseOffset batch.Offset     // 0 in a batch that a client sends
 	Term       int32            // partitionLeaderEpoch: -1 in a batch that a client sends
@@ -47,25 +47,25 @@ type Batch struct {
 	Epoch      batch.Epoch
 	Sequence   batch.Sequence
 	Timestamp  int64   // ms, of every record
-	Times      []int64 // ms, of each record, instead of Timestamp; not read back
+	Times      []int64 // ms, per record, overrides Timestamp; not decoded
 	Records    [][]byte
-	Raw        []byte // the bytes as read; not used for building
+	Raw        []byte // the bytes as read; ignored by Bytes
 }
 
-// Plain returns a batch without a producer.
+// Plain returns a non-idempotent batch.
 func Plain(records ...[]byte) Batch {
 	return Batch{Term: -1, ProducerID: -1, Epoch: -1, Sequence: -1, Records: records}
 }
 
-// Idempotent returns a batch of one producer; its first record has the given sequence.
+// Idempotent returns an idempotent batch whose first record has the given sequence number.
 func Idempotent(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence, records ...[]byte) Batch {
 	return Batch{Term: -1, ProducerID: id, Epoch: epoch, Sequence: sequence, Records: records}
 }
 
-// NextOffset is the offset after the last record.
+// NextOffset returns the offset after the last record.
 func (b Batch) NextOffset() batch.Offset { return b.BaseOffset + batch.Offset(len(b.Records)) }
 
-// Bytes returns the batch in wire form, with its length and checksum right.
+// Bytes encodes the batch with a valid length and checksum.
 func (b Batch) Bytes() []byte {
 	times := b.Times
 	if times == nil {
@@ -99,15 +99,15 @@ func (b Batch) Bytes() []byte {
 	return raw
 }
 
-// Seal writes the right checksum into a batch whose covered fields were changed. It covers all bytes given, so a
-// batch with a wrong length field keeps it.
+// Seal recomputes the checksum of a modified batch. It covers all of raw and leaves the length
+// field as it is, even if that is wrong.
 func Seal(raw []byte) {
 	binary.BigEndian.PutUint32(raw[FieldCRC:], crc32.Checksum(raw[FieldAttributes:], castagnoli))
 }
 
-// ReadBatches reads the whole batches at the front of what a fetch answered; a cut one at the end, which the
-// protocol allows, is left out. The result borrows from records. A batch that is not whole in any other way, or is
-// compressed, is an error that says where.
+// ReadBatches decodes the batches of a fetch response. It ignores a truncated last batch, which the
+// protocol allows. The result borrows from records. A malformed or compressed batch is an error
+// that gives its position.
 func ReadBatches(records []byte) ([]Batch, error) {
 	var batches []Batch
 	for at := 0; ; {
@@ -154,7 +154,7 @@ func readBatch(raw []byte) (Batch, error) {
 		return b, fmt.Errorf("offset %d: %d records with a last offset delta of %d", b.BaseOffset, count, delta)
 	}
 	rest := raw[BatchHeaderSize:]
-	for i := range int64(count) { // ends at the latest with the bytes: a record takes at least one
+	for i := range int64(count) { // limited by the input: a record takes at least one byte
 		value, tail, err := readRecord(rest, i)
 		if err != nil {
 			return b, fmt.Errorf("offset %d record %d: %w", b.BaseOffset, i, err)
@@ -170,7 +170,7 @@ func readBatch(raw []byte) (Batch, error) {
 
 var errRecord = errors.New("malformed record")
 
-// readRecord returns the value of the first record in b and what follows that record.
+// readRecord returns the value of the first record in b and the bytes after that record.
 func readRecord(b []byte, offsetDelta int64) (value, rest []byte, err error) {
 	body, rest, ok := cutBytes(b)
 	if !ok || len(body) < 1 {
@@ -198,7 +198,7 @@ func cutVarint(b []byte) (v int64, rest []byte, ok bool) {
 	return v, b[n:], true
 }
 
-// cutBytes reads a length and as many bytes; a length of -1 is null.
+// cutBytes reads a length-prefixed byte string. A length of -1 is null.
 func cutBytes(b []byte) (v, rest []byte, ok bool) {
 	n, b, ok := cutVarint(b)
 	if !ok || n < -1 || n > int64(len(b)) {

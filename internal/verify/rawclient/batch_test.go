@@ -26,7 +26,6 @@ func TestBatchBytes(t *testing.T) {
 	}
 }
 
-// What Bytes builds, an independent reader understands.
 func TestKmsgDecodesBatchBytes(t *testing.T) {
 	in := Idempotent(11, 2, 5, []byte("a"), bytes.Repeat([]byte("b"), 300))
 	raw := in.Bytes()
@@ -60,7 +59,8 @@ func TestReadBatches(t *testing.T) {
 	two := Idempotent(3, 0, 9, []byte("c"))
 	two.BaseOffset, two.Term = 2, 4
 	records := slices.Concat(one.Bytes(), two.Bytes())
-	cut := append(slices.Clone(records), two.Bytes()[:65]...) // a fetch may end with a part of a batch
+	// a fetch response may end with a partial batch
+	cut := append(slices.Clone(records), two.Bytes()[:65]...)
 	for _, in := range [][]byte{records, cut, append(slices.Clone(records), 0, 0, 0)} {
 		got, err := ReadBatches(in)
 		if err != nil || len(got) != 2 {
@@ -110,7 +110,7 @@ func TestReadBatchesRejectsMalformedBatches(t *testing.T) {
 		}
 		plant(raw)
 		if got, err := ReadBatches(raw); err == nil {
-			t.Errorf("%s: read as %+v", name, got)
+			t.Errorf("%s: ReadBatches = %+v, want an error", name, got)
 		}
 	}
 }
@@ -133,6 +133,6 @@ func TestReadBatchesNeverPanics(t *testing.T) {
 func TestSequenceAndOffsetTypes(t *testing.T) {
 	b := Plain([]byte("x"))
 	if b.ProducerID != -1 || b.Epoch != -1 || b.Sequence != -1 || b.NextOffset() != batch.Offset(1) {
-		t.Errorf("a plain batch carries %+v", b)
+		t.Errorf("Plain = %+v, want -1 in the producer fields and next offset 1", b)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// The versions that the calls of this file use unless the caller says otherwise.
+// Default API versions.
 const (
 	ProduceVersion        = 9
 	FetchVersion          = 12
@@ -24,17 +24,17 @@ const (
 	electLeadersVersion   = 2
 )
 
-// Topic names a topic in both ways that the protocol knows: older versions use the name, newer ones the id.
+// Topic holds a topic's name, used by older API versions, and its ID, used by newer ones.
 type Topic struct {
 	Name string
 	ID   [16]byte
 }
 
-// CodeError is an error code of the Kafka protocol that a call did not expect.
+// CodeError is an unexpected Kafka error code.
 type CodeError struct {
 	Call string
 	Code int16
-	Text string // what the broker said to it, possibly empty
+	Text string // the broker's error message, possibly empty
 }
 
 func (e *CodeError) Error() string {
@@ -48,13 +48,13 @@ func text(s *string) string {
 	return *s
 }
 
-// CreateTopic creates a topic with one replica per partition and returns its id.
+// CreateTopic creates a topic with one replica per partition.
 func (c *Client) CreateTopic(name string, partitions int32) (Topic, error) {
 	return c.CreateReplicatedTopic(name, partitions, 1, nil)
 }
 
-// CreateReplicatedTopic creates a topic with a number of replicas per partition, -1 for the broker's default, and with these
-// settings, and returns its id.
+// CreateReplicatedTopic creates a topic with the given replication factor (-1: the broker's
+// default) and configs.
 func (c *Client) CreateReplicatedTopic(name string, partitions int32, replication int16, settings map[string]string) (Topic, error) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version = createTopicsVersion
@@ -72,7 +72,7 @@ func (c *Client) CreateReplicatedTopic(name string, partitions int32, replicatio
 		return Topic{}, fmt.Errorf("create topic %s: %w", name, err)
 	}
 	if len(resp.Topics) != 1 || resp.Topics[0].Topic != name {
-		return Topic{}, fmt.Errorf("create topic %s: the answer has %d topics, want this one", name, len(resp.Topics))
+		return Topic{}, fmt.Errorf("create topic %s: response has %d topics, want only this one", name, len(resp.Topics))
 	}
 	if t := resp.Topics[0]; t.ErrorCode != 0 {
 		return Topic{}, &CodeError{Call: "create topic " + name, Code: t.ErrorCode, Text: text(t.ErrorMessage)}
@@ -80,12 +80,13 @@ func (c *Client) CreateReplicatedTopic(name string, partitions int32, replicatio
 	return Topic{Name: name, ID: resp.Topics[0].TopicID}, nil
 }
 
-// Metadata asks for the brokers, and for these topics. A topic that is not known has an error code in the answer.
+// Metadata requests the brokers and the given topics. An unknown topic has an error code in the
+// response.
 func (c *Client) Metadata(topics ...string) (*kmsg.MetadataResponse, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = metadataVersion
 	req.AllowAutoTopicCreation = false
-	req.Topics = []kmsg.MetadataRequestTopic{} // nil means all of them
+	req.Topics = []kmsg.MetadataRequestTopic{} // nil means all topics
 	for _, name := range topics {
 		topic := kmsg.NewMetadataRequestTopic()
 		topic.Topic = &name
@@ -98,7 +99,8 @@ func (c *Client) Metadata(topics ...string) (*kmsg.MetadataResponse, error) {
 	return resp, nil
 }
 
-// ElectPreferredLeader asks that the first replica of a partition lead it. An error code is a CodeError.
+// ElectPreferredLeader requests a preferred leader election. An error code is returned as a
+// CodeError.
 func (c *Client) ElectPreferredLeader(topic Topic, partition int32) error {
 	call := fmt.Sprintf("elect the preferred leader of %s/%d", topic.Name, partition)
 	req := kmsg.NewPtrElectLeadersRequest()
@@ -114,7 +116,7 @@ func (c *Client) ElectPreferredLeader(topic Topic, partition int32) error {
 	case resp.ErrorCode != 0:
 		return &CodeError{Call: call, Code: resp.ErrorCode}
 	case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
-		return fmt.Errorf("%s: the answer is not for one partition: %+v", call, resp)
+		return fmt.Errorf("%s: response does not have exactly one partition: %+v", call, resp)
 	}
 	if p := resp.Topics[0].Partitions[0]; p.ErrorCode != 0 {
 		return &CodeError{Call: call, Code: p.ErrorCode, Text: text(p.ErrorMessage)}
@@ -122,7 +124,7 @@ func (c *Client) ElectPreferredLeader(topic Topic, partition int32) error {
 	return nil
 }
 
-// FindTopic asks for a topic by its name and returns it with its id.
+// FindTopic looks up a topic's ID by name.
 func (c *Client) FindTopic(name string) (Topic, error) {
 	call := "find topic " + name
 	req := kmsg.NewPtrMetadataRequest()
@@ -136,7 +138,7 @@ func (c *Client) FindTopic(name string) (Topic, error) {
 		return Topic{}, fmt.Errorf("%s: %w", call, err)
 	}
 	if len(resp.Topics) != 1 || text(resp.Topics[0].Topic) != name {
-		return Topic{}, fmt.Errorf("%s: the answer has %d topics, want this one", call, len(resp.Topics))
+		return Topic{}, fmt.Errorf("%s: response has %d topics, want only this one", call, len(resp.Topics))
 	}
 	if code := resp.Topics[0].ErrorCode; code != 0 {
 		return Topic{}, &CodeError{Call: call, Code: code}
@@ -144,7 +146,7 @@ func (c *Client) FindTopic(name string) (Topic, error) {
 	return Topic{Name: name, ID: resp.Topics[0].TopicID}, nil
 }
 
-// DeleteTopic deletes a topic by its name.
+// DeleteTopic deletes a topic by name.
 func (c *Client) DeleteTopic(name string) error {
 	call := "delete topic " + name
 	req := kmsg.NewPtrDeleteTopicsRequest()
@@ -156,7 +158,7 @@ func (c *Client) DeleteTopic(name string) error {
 		return fmt.Errorf("%s: %w", call, err)
 	}
 	if len(resp.Topics) != 1 || text(resp.Topics[0].Topic) != name {
-		return fmt.Errorf("%s: the answer has %d topics, want this one", call, len(resp.Topics))
+		return fmt.Errorf("%s: response has %d topics, want only this one", call, len(resp.Topics))
 	}
 	if t := resp.Topics[0]; t.ErrorCode != 0 {
 		return &CodeError{Call: call, Code: t.ErrorCode, Text: text(t.ErrorMessage)}
@@ -164,7 +166,8 @@ func (c *Client) DeleteTopic(name string) error {
 	return nil
 }
 
-// DeleteRecords moves a partition's log start up to an offset, -1 for the high watermark, and returns where it is then.
+// DeleteRecords advances the log start offset to before (-1: the high watermark) and returns the
+// new log start offset.
 func (c *Client) DeleteRecords(topic Topic, partition int32, before batch.Offset) (logStart batch.Offset, err error) {
 	call := fmt.Sprintf("delete records of %s/%d before %d", topic.Name, partition, before)
 	req := kmsg.NewPtrDeleteRecordsRequest()
@@ -185,22 +188,22 @@ func (c *Client) DeleteRecords(topic Topic, partition int32, before batch.Offset
 	})
 }
 
-// InitProducerID asks for a producer id and returns it with its epoch.
+// InitProducerID requests a producer ID and returns it with its epoch.
 func (c *Client) InitProducerID() (batch.ProducerID, batch.Epoch, error) {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = initProducerIDVersion
 	req.ProducerID, req.ProducerEpoch = -1, -1
 	resp, err := Roundtrip[*kmsg.InitProducerIDResponse](c, req)
 	if err != nil {
-		return -1, -1, fmt.Errorf("init producer id: %w", err)
+		return -1, -1, fmt.Errorf("init producer ID: %w", err)
 	}
 	if resp.ErrorCode != 0 {
-		return -1, -1, &CodeError{Call: "init producer id", Code: resp.ErrorCode}
+		return -1, -1, &CodeError{Call: "init producer ID", Code: resp.ErrorCode}
 	}
 	return batch.ProducerID(resp.ProducerID), batch.Epoch(resp.ProducerEpoch), nil
 }
 
-// ProduceRequest builds a produce of the records to one partition. Acks is all.
+// ProduceRequest builds a produce request for one partition with acks=all.
 func ProduceRequest(version int16, topic Topic, partition int32, records []byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Version = version
@@ -215,7 +218,7 @@ func ProduceRequest(version int16, topic Topic, partition int32, records []byte)
 	return req
 }
 
-// ProduceAnswer is what the broker said about one partition of a produce.
+// ProduceResult is one partition of a produce response.
 type ProduceResult struct {
 	Code       int16
 	Base       batch.Offset // -1 with an error
@@ -224,11 +227,11 @@ type ProduceResult struct {
 	Text       string
 }
 
-// ProduceAnswerOf takes the only partition out of a produce's answer.
+// ProduceResultOf extracts the only partition of a produce response.
 func ProduceResultOf(resp kmsg.Response) (ProduceResult, error) {
 	a, ok := resp.(*kmsg.ProduceResponse)
 	if !ok || len(a.Topics) != 1 || len(a.Topics[0].Partitions) != 1 {
-		return ProduceResult{}, fmt.Errorf("produce: the answer is no produce answer for one partition: %+v", resp)
+		return ProduceResult{}, fmt.Errorf("produce: not a produce response for exactly one partition: %+v", resp)
 	}
 	p := a.Topics[0].Partitions[0]
 	return ProduceResult{
@@ -240,7 +243,8 @@ func ProduceResultOf(resp kmsg.Response) (ProduceResult, error) {
 	}, nil
 }
 
-// ReceiveProduce reads the answer to the oldest request, which is a produce to one partition. An error code is no error here.
+// ReceiveProduce reads the response to the oldest request, which must be a produce request for one
+// partition. An error code is returned in the result, not as an error.
 func (c *Client) ReceiveProduce() (ProduceResult, error) {
 	resp, err := c.Receive()
 	if err != nil {
@@ -249,7 +253,7 @@ func (c *Client) ReceiveProduce() (ProduceResult, error) {
 	return ProduceResultOf(resp)
 }
 
-// ReceiveStored is ReceiveProduce, and an error code is a CodeError.
+// ReceiveStored is like ReceiveProduce, but returns an error code as a CodeError.
 func (c *Client) ReceiveStored() error {
 	a, err := c.ReceiveProduce()
 	if err == nil && a.Code != 0 {
@@ -258,7 +262,8 @@ func (c *Client) ReceiveStored() error {
 	return err
 }
 
-// Produce sends records to one partition, acks=all, and waits for the answer. An error code is no error here.
+// Produce sends records to one partition with acks=all and waits for the response. An error code is
+// returned in the result, not as an error.
 func (c *Client) Produce(version int16, topic Topic, partition int32, records []byte) (ProduceResult, error) {
 	resp, err := Roundtrip[*kmsg.ProduceResponse](c, ProduceRequest(version, topic, partition, records))
 	if err != nil {
@@ -267,7 +272,7 @@ func (c *Client) Produce(version int16, topic Topic, partition int32, records []
 	return ProduceResultOf(resp)
 }
 
-// FetchRequest builds a fetch from one partition that waits up to maxWait for one byte.
+// FetchRequest builds a fetch request for one partition that waits up to maxWait for one byte.
 func FetchRequest(version int16, topic Topic, partition int32, from batch.Offset, maxWait time.Duration) *kmsg.FetchRequest {
 	const maxBytes = 8 << 20
 	req := kmsg.NewPtrFetchRequest()
@@ -285,18 +290,19 @@ func FetchRequest(version int16, topic Topic, partition int32, from batch.Offset
 	return req
 }
 
-// FetchAnswer is what the broker said about one partition of a fetch.
+// FetchResult is one partition of a fetch response.
 type FetchResult struct {
 	Code                    int16
 	HighWatermark, LogStart batch.Offset
-	Batches                 []Batch // whole; the first may begin before the offset that was asked for
+	// complete batches; the first may start before the requested offset
+	Batches []Batch
 }
 
-// FetchAnswerOf takes the only partition out of a fetch's answer and reads its batches.
+// FetchResultOf extracts the only partition of a fetch response and decodes its batches.
 func FetchResultOf(resp kmsg.Response) (FetchResult, error) {
 	a, ok := resp.(*kmsg.FetchResponse)
 	if !ok || a.ErrorCode != 0 || len(a.Topics) != 1 || len(a.Topics[0].Partitions) != 1 {
-		return FetchResult{}, fmt.Errorf("fetch: the answer is no fetch answer for one partition: %+v", resp)
+		return FetchResult{}, fmt.Errorf("fetch: not a successful fetch response for exactly one partition: %+v", resp)
 	}
 	p := a.Topics[0].Partitions[0]
 	batches, err := ReadBatches(p.RecordBatches)
@@ -311,7 +317,8 @@ func FetchResultOf(resp kmsg.Response) (FetchResult, error) {
 	}, nil
 }
 
-// Fetch reads from one partition and waits up to maxWait for data. An error code is no error here.
+// Fetch reads from one partition, waiting up to maxWait for data. An error code is returned in the
+// result, not as an error.
 func (c *Client) Fetch(version int16, topic Topic, partition int32, from batch.Offset, maxWait time.Duration) (FetchResult, error) {
 	resp, err := Roundtrip[*kmsg.FetchResponse](c, FetchRequest(version, topic, partition, from, maxWait))
 	if err != nil {
@@ -320,8 +327,8 @@ func (c *Client) Fetch(version int16, topic Topic, partition int32, from batch.O
 	return FetchResultOf(resp)
 }
 
-// ReadLog reads a whole partition, from its log start up to its high watermark, which it returns as well. The first batch
-// may begin before the log start.
+// ReadLog reads a partition from the log start offset to the high watermark, which it also returns.
+// The first batch may start before the log start offset.
 func (c *Client) ReadLog(version int16, topic Topic, partition int32) ([]Batch, batch.Offset, error) {
 	next, end, err := c.Offsets(topic, partition)
 	if err != nil {
@@ -348,7 +355,7 @@ func (c *Client) ReadLog(version int16, topic Topic, partition int32) ([]Batch, 
 	return log, end, nil
 }
 
-// Offsets returns the log start and the high watermark of a partition.
+// Offsets returns the log start offset and the high watermark of a partition.
 func (c *Client) Offsets(topic Topic, partition int32) (logStart, highWatermark batch.Offset, err error) {
 	if logStart, err = c.listOffset(topic, partition, -2); err != nil {
 		return 0, 0, err
@@ -357,7 +364,8 @@ func (c *Client) Offsets(topic Topic, partition int32) (logStart, highWatermark 
 	return logStart, highWatermark, err
 }
 
-// ListOffsetsRequest builds a request for the offset at a timestamp, or at a place that a negative one stands for.
+// ListOffsetsRequest builds a request for the offset at a timestamp. Negative timestamps are
+// Kafka's special values.
 func ListOffsetsRequest(version int16, topic Topic, partition int32, timestamp int64) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Version = version
@@ -383,8 +391,8 @@ func (c *Client) listOffset(topic Topic, partition int32, timestamp int64) (batc
 	})
 }
 
-// roundtripOffset makes a call that is answered with one offset. read takes the only partition out of the answer; it is not
-// ok when that is not the only one.
+// roundtripOffset sends a request whose response holds one offset. read extracts the partition, and
+// returns !ok unless there is exactly one.
 func roundtripOffset[A kmsg.Response](c *Client, call string, req kmsg.Request, read func(A) (code int16, offset int64, ok bool)) (batch.Offset, error) {
 	resp, err := Roundtrip[A](c, req)
 	if err != nil {
@@ -393,7 +401,7 @@ func roundtripOffset[A kmsg.Response](c *Client, call string, req kmsg.Request, 
 	code, offset, ok := read(resp)
 	switch {
 	case !ok:
-		return 0, fmt.Errorf("%s: the answer is not for one partition: %+v", call, resp)
+		return 0, fmt.Errorf("%s: response does not have exactly one partition: %+v", call, resp)
 	case code != 0:
 		return 0, &CodeError{Call: call, Code: code}
 	}

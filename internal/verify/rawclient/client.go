@@ -14,11 +14,11 @@ import (
 
 const apiVersionsKey = 18
 
-// Options are the bounds of a Client. Zero values mean the defaults.
+// Options are the limits of a Client. Zero values select the defaults.
 type Options struct {
-	// Timeout bounds the wait for the connection and for each single write and read. Default 10 s.
+	// Timeout limits the dial and each write and read. Default 10 s.
 	Timeout time.Duration
-	// FrameBytesMax is the largest answer that is read, in bytes after the length field. Default 128 MiB.
+	// MaxFrameBytes limits a response, in bytes after the length field. Default 128 MiB.
 	MaxFrameBytes int
 }
 
@@ -32,8 +32,8 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Client is one connection. Send and its relatives may be used by one goroutine, Receive by another; each of the
-// two sides by one goroutine at a time. The answers come in the order of the requests.
+// Client is one connection. One goroutine at a time may use the Send methods, and another the
+// Receive methods. Responses arrive in request order.
 type Client struct {
 	conn        net.Conn
 	reader      *bufio.Reader
@@ -43,7 +43,7 @@ type Client struct {
 	pending     chan pending
 }
 
-// pendingMax is how many requests may be sent before the first answer is received.
+// maxPending limits the requests in flight.
 const maxPending = 1024
 
 type pending struct {
@@ -51,8 +51,8 @@ type pending struct {
 	resp        kmsg.Response
 }
 
-// ErrTooManyPending is returned by Send when too many requests wait for an answer.
-var ErrTooManyPending = errors.New("too many requests are waiting for an answer")
+// ErrTooManyPending is returned by Send when too many requests are in flight.
+var ErrTooManyPending = errors.New("too many requests in flight")
 
 // Dial connects to a broker at HOST:PORT.
 func Dial(addr string, opt Options) (*Client, error) {
@@ -64,7 +64,7 @@ func Dial(addr string, opt Options) (*Client, error) {
 	return New(conn, opt), nil
 }
 
-// New makes a Client of a connection, which it owns from then on.
+// New returns a Client that takes ownership of conn.
 func New(conn net.Conn, opt Options) *Client {
 	return &Client{
 		conn:      conn,
@@ -75,13 +75,13 @@ func New(conn net.Conn, opt Options) *Client {
 	}
 }
 
-// Close closes the connection at once; what is on its way is lost.
+// Close closes the connection immediately. Requests and responses in flight are lost.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Send writes one request at the version that is set in it, and does not wait for the answer.
+// Send writes one request at the version set in it, without waiting for the response.
 func (c *Client) Send(req kmsg.Request) error { return c.SendAll(req) }
 
-// SendAll writes several requests with one write, so that the broker may find all of them in one read.
+// SendAll sends several requests in one write, so that the broker may get them in one read.
 func (c *Client) SendAll(reqs ...kmsg.Request) error {
 	var frames []byte
 	for _, req := range reqs {
@@ -98,19 +98,19 @@ func (c *Client) SendAll(reqs ...kmsg.Request) error {
 	return c.SendRaw(frames)
 }
 
-// SendUnanswered writes one request to which no answer will come (produce with acks=0).
+// SendOneWay writes a request that gets no response (produce with acks=0).
 func (c *Client) SendOneWay(req kmsg.Request) error {
 	frame, _ := c.Frame(req)
 	return c.SendRaw(frame)
 }
 
-// Frame returns the bytes of one request, length field included, with the next correlation id.
+// Frame encodes a request with its length field and the next correlation ID.
 func (c *Client) Frame(req kmsg.Request) (frame []byte, correlation int32) {
 	c.correlation++
 	return c.formatter.AppendRequest(nil, req, c.correlation), c.correlation
 }
 
-// SendRaw writes bytes as they are.
+// SendRaw writes b unchanged.
 func (c *Client) SendRaw(b []byte) error {
 	if err := c.conn.SetWriteDeadline(time.Now().Add(c.opt.Timeout)); err != nil {
 		return fmt.Errorf("set write deadline: %w", err)
@@ -121,49 +121,50 @@ func (c *Client) SendRaw(b []byte) error {
 	return nil
 }
 
-// Receive reads the answer to the oldest request that was sent and not answered yet.
+// Receive reads the response to the oldest request in flight.
 func (c *Client) Receive() (kmsg.Response, error) {
 	var p pending
 	select {
 	case p = <-c.pending:
 	default:
-		return nil, errors.New("receive: no request is waiting for an answer")
+		return nil, errors.New("receive: no request in flight")
 	}
 	frame, err := c.ReceiveFrame()
 	if err != nil {
-		return nil, fmt.Errorf("receive answer to api key %d version %d: %w", p.resp.Key(), p.resp.GetVersion(), err)
+		return nil, fmt.Errorf("receive response for API key %d version %d: %w", p.resp.Key(), p.resp.GetVersion(), err)
 	}
 	body, err := c.body(frame, p)
 	if err != nil {
 		return nil, err
 	}
 	if err := p.resp.ReadFrom(body); err != nil {
-		return nil, fmt.Errorf("read answer to api key %d version %d (%d bytes): %w",
+		return nil, fmt.Errorf("decode response for API key %d version %d (%d bytes): %w",
 			p.resp.Key(), p.resp.GetVersion(), len(frame), err)
 	}
 	return p.resp, nil
 }
 
-// body takes the response header off. Flexible answers have tagged fields in it, except ApiVersions (KIP-511).
+// body strips the response header. Flexible responses have tagged fields in it, except for
+// ApiVersions (KIP-511).
 func (c *Client) body(frame []byte, p pending) ([]byte, error) {
 	if len(frame) < 4 {
-		return nil, fmt.Errorf("read answer to api key %d: %d bytes hold no correlation id", p.resp.Key(), len(frame))
+		return nil, fmt.Errorf("decode response for API key %d: no correlation id in %d bytes", p.resp.Key(), len(frame))
 	}
 	if got := int32(binary.BigEndian.Uint32(frame)); got != p.correlation {
-		return nil, fmt.Errorf("read answer to api key %d: correlation id %d, want %d", p.resp.Key(), got, p.correlation)
+		return nil, fmt.Errorf("decode response for API key %d: correlation id %d, want %d", p.resp.Key(), got, p.correlation)
 	}
 	body := frame[4:]
 	if !p.resp.IsFlexible() || p.resp.Key() == apiVersionsKey {
 		return body, nil
 	}
 	if len(body) < 1 || body[0] != 0 {
-		return nil, fmt.Errorf("read answer to api key %d: the header has tagged fields that nobody defined", p.resp.Key())
+		return nil, fmt.Errorf("decode response for API key %d: unexpected tagged fields in the header", p.resp.Key())
 	}
 	return body[1:], nil
 }
 
-// ReceiveFrame reads one frame and returns what follows its length field. It is for answers to raw bytes; it does
-// not touch the list of requests that wait for an answer.
+// ReceiveFrame reads one frame and returns the bytes after its length field. It is for responses to
+// SendRaw and does not affect the queue of requests in flight.
 func (c *Client) ReceiveFrame() ([]byte, error) {
 	if err := c.conn.SetReadDeadline(time.Now().Add(c.opt.Timeout)); err != nil {
 		return nil, fmt.Errorf("set read deadline: %w", err)
@@ -183,8 +184,7 @@ func (c *Client) ReceiveFrame() ([]byte, error) {
 	return frame, nil
 }
 
-// AwaitClose waits until the broker closes the connection. It returns an error when that does not happen in time,
-// or when bytes arrive instead.
+// AwaitClose waits for the broker to close the connection. It fails on timeout or if data arrives.
 func (c *Client) AwaitClose() error {
 	if err := c.conn.SetReadDeadline(time.Now().Add(c.opt.Timeout)); err != nil {
 		return fmt.Errorf("set read deadline: %w", err)
@@ -193,7 +193,7 @@ func (c *Client) AwaitClose() error {
 	var timeout net.Error
 	switch {
 	case err == nil:
-		return fmt.Errorf("wait for the broker to close: it sent an answer that begins with %#02x and %d more bytes",
+		return fmt.Errorf("wait for the broker to close: received byte %#02x and %d more",
 			b, c.reader.Buffered())
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return fmt.Errorf("wait for the broker to close: still open after %v", c.opt.Timeout)
@@ -201,7 +201,8 @@ func (c *Client) AwaitClose() error {
 	return nil // end of stream, or reset
 }
 
-// Roundtrip sends a request at the version that is set in it and waits for its answer, which must be the next one.
+// Roundtrip sends a request at the version set in it and waits for the response. No other request
+// may be in flight.
 func Roundtrip[A kmsg.Response](c *Client, req kmsg.Request) (A, error) {
 	var none A
 	if err := c.Send(req); err != nil {

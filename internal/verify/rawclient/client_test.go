@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// peer is the broker's end of a connection, driven by hand.
+// peer is the broker's end of a connection, driven by the test.
 type peer struct {
 	t    *testing.T
 	conn net.Conn
@@ -24,7 +24,7 @@ func connect(t *testing.T, opt Options) (*Client, *peer) {
 	return c, &peer{t, theirs}
 }
 
-// request reads one frame and returns its api key, version, correlation id and all that follows.
+// request reads one frame and returns its API key, version, correlation ID and remaining bytes.
 func (p *peer) request() (key, version int16, correlation int32, rest []byte) {
 	var size [4]byte
 	if _, err := io.ReadFull(p.conn, size[:]); err != nil {
@@ -50,7 +50,7 @@ func (p *peer) respond(correlation int32, tags bool, body []byte) {
 	}
 }
 
-// Each of the three forms of an answer's header is told by key and version.
+// Key and version determine which of the three response header formats applies.
 func TestResponseHeaders(t *testing.T) {
 	tests := []struct {
 		name    string
@@ -71,11 +71,11 @@ func TestResponseHeaders(t *testing.T) {
 				defer close(done)
 				key, version, correlation, rest := p.request()
 				if key != test.req.Key() || version != test.version {
-					t.Errorf("the request says key %d version %d", key, version)
+					t.Errorf("unexpected key %d or version %d in the request", key, version)
 				}
 				const client = "\x00\x08rawkafka"
 				if !strings.HasPrefix(string(rest), client) || test.req.IsFlexible() && rest[len(client)] != 0 {
-					t.Errorf("the request header goes on with %q", rest)
+					t.Errorf("unexpected rest of the request header: %q", rest)
 				}
 				resp := test.req.ResponseKind()
 				p.respond(correlation, test.tags, resp.AppendTo(nil))
@@ -117,11 +117,11 @@ func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	for i := range int64(5) {
 		got, err := c.Receive()
 		if err != nil || got.(*kmsg.InitProducerIDResponse).ProducerID != i {
-			t.Fatalf("answer %d: %+v, %v", i, got, err)
+			t.Fatalf("response %d = %+v, %v", i, got, err)
 		}
 	}
 	if _, err := c.Receive(); err == nil {
-		t.Error("received an answer that nobody waits for")
+		t.Error("Receive succeeded without a request in flight")
 	}
 	<-done
 }
@@ -132,11 +132,11 @@ func TestReceiveRejectsMalformedResponses(t *testing.T) {
 		bytes string
 		text  string
 	}{
-		{"another correlation id", "\x00\x00\x00\x0a\x00\x00\x00\x63\x00\x00\x00\x00\x00\x00", "correlation id 99, want 1"},
+		{"wrong correlation id", "\x00\x00\x00\x0a\x00\x00\x00\x63\x00\x00\x00\x00\x00\x00", "correlation id 99, want 1"},
 		{"no correlation id", "\x00\x00\x00\x02\x00\x00", "no correlation id"},
 		{"tagged fields in the header", "\x00\x00\x00\x05\x00\x00\x00\x01\x01", "tagged fields"},
 		{"no header", "\x00\x00\x00\x04\x00\x00\x00\x01", "tagged fields"},
-		{"a body cut off", "\x00\x00\x00\x06\x00\x00\x00\x01\x00\x00", "read answer"},
+		{"truncated body", "\x00\x00\x00\x06\x00\x00\x00\x01\x00\x00", "decode response"},
 		{"too long", "\x00\x00\x10\x01", "length 4097"},
 		{"negative", "\xff\xff\xff\xff", "length -1"},
 	}
@@ -150,7 +150,7 @@ func TestReceiveRejectsMalformedResponses(t *testing.T) {
 			req := kmsg.NewPtrInitProducerIDRequest()
 			req.Version = 4
 			if _, err := Roundtrip[kmsg.Response](c, req); err == nil || !strings.Contains(err.Error(), test.text) {
-				t.Errorf("error %v, want one with %q", err, test.text)
+				t.Errorf("error = %v, want it to contain %q", err, test.text)
 			}
 		})
 	}
@@ -165,21 +165,21 @@ func TestAwaitClose(t *testing.T) {
 	c, p = connect(t, Options{})
 	go func() { _, _ = p.conn.Write([]byte("x")) }()
 	if err := c.AwaitClose(); err == nil {
-		t.Error("bytes counted as a closed connection")
+		t.Error("AwaitClose = nil after data arrived, want an error")
 	}
 	c, _ = connect(t, Options{Timeout: time.Millisecond})
 	if err := c.AwaitClose(); err == nil || !strings.Contains(err.Error(), "still open") {
-		t.Errorf("an open connection counted as closed: %v", err)
+		t.Errorf("AwaitClose on an open connection = %v, want a timeout", err)
 	}
 }
 
 func TestDeadlines(t *testing.T) {
 	c, _ := connect(t, Options{Timeout: time.Millisecond})
-	if err := c.SendRaw([]byte("nobody reads")); err == nil {
-		t.Error("a write to a peer that does not read came back without an error")
+	if err := c.SendRaw([]byte("unread")); err == nil {
+		t.Error("write to a peer that does not read succeeded, want a timeout")
 	}
 	if _, err := c.ReceiveFrame(); err == nil {
-		t.Error("a read from a peer that does not write came back without an error")
+		t.Error("read from a silent peer succeeded, want a timeout")
 	}
 }
 

@@ -11,15 +11,15 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// Codec is a way to compress the records of a batch.
+// Codec is a compression codec for record batches.
 type Codec struct {
 	Name       string
 	Attributes uint16
 	Pack       func(plain []byte) []byte
 }
 
-// Codecs are all ways in which clients send records. Snappy has two: librdkafka and the Go clients send one block, the Java
-// client sends several in the framing of its library.
+// Codecs lists every encoding that clients use. Snappy has two: librdkafka and the Go clients send
+// one block, and the Java client uses xerial framing.
 var Codecs = []Codec{
 	{"none", 0, func(plain []byte) []byte { return plain }},
 	{"gzip", 1, func(plain []byte) []byte {
@@ -34,14 +34,14 @@ var Codecs = []Codec{
 		return compressWith(plain, func(w io.Writer) io.WriteCloser {
 			encoder, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 			if err != nil {
-				panic(err) // the option is wrong
+				panic(err) // invalid option
 			}
 			return encoder
 		})
 	}},
 }
 
-// Compress returns a batch with its records compressed.
+// Compress returns a copy of the batch with compressed records.
 func (c Codec) Compress(raw []byte) []byte {
 	packed := append(bytes.Clone(raw[:BatchHeaderSize]), c.Pack(raw[BatchHeaderSize:])...)
 	binary.BigEndian.PutUint16(packed[FieldAttributes:], c.Attributes)
@@ -58,12 +58,12 @@ func compressWith(plain []byte, to func(io.Writer) io.WriteCloser) []byte {
 		err = w.Close()
 	}
 	if err != nil {
-		panic(err) // a buffer takes everything
+		panic(err) // writes to a buffer cannot fail
 	}
 	return b.Bytes()
 }
 
-// xerial is the framing of the Java library for snappy: blocks of 32 KiB.
+// xerial encodes with snappy-java's framing, in blocks of 32 KiB.
 func xerial(plain []byte) []byte {
 	packed := []byte("\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01")
 	for len(plain) > 0 {

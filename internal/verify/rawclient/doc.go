@@ -1,17 +1,17 @@
-// Package rawclient is a Kafka client with nothing between the caller and the wire: one connection, requests as the
-// caller wrote them, answers as they came. It is test support; the broker does not import it.
+// Package rawclient is a minimal Kafka client for tests: one connection, with requests and
+// responses passed through unchanged.
 //
-// A retry that repeats the same bytes, five requests in flight, a batch with one wrong field, half a frame: a real
-// client library hides or forbids all of these. Client sends kmsg types at exactly the version that the caller set,
-// pipelined when wanted, and raw bytes. Batch builds record batches (format v2, uncompressed), right ones by
-// default; the tests break one field of the finished bytes and, where it lies under the checksum, call Seal.
+// It allows what client libraries hide or forbid: a byte-identical retry, five requests in flight,
+// a batch with one invalid field, half a frame. Client sends raw bytes, or kmsg types at exactly
+// the version that the caller set, optionally pipelined. Batch builds valid uncompressed v2 record
+// batches; a test can corrupt a field of the result and call Seal to fix the checksum.
 //
-//  1. Nothing is retried, reconnected, split, reordered or decompressed here.
-//  2. Every wait ends: each read and write has the deadline of Options.Timeout.
-//  3. Every answer is bounded by Options.FrameBytesMax before memory is taken for it.
-//  4. Batches are read with this package's own code, not with the broker's, so that an error in the broker's parser
-//     cannot hide itself.
+//  1. Nothing is retried, reconnected, split, reordered or decompressed.
+//  2. Every read and write has the deadline Options.Timeout.
+//  3. Every response is checked against Options.MaxFrameBytes before it is allocated.
+//  4. Batches are decoded by this package's own code, so that a bug in the broker's parser cannot
+//     mask itself.
 //
-// Bytes take this path: Batch.Bytes -> ProduceRequest.Records -> Send -> connection; connection -> Receive ->
+// Data flow: Batch.Bytes -> ProduceRequest.Records -> Send -> connection -> Receive ->
 // FetchResponse -> ReadBatches.
 package rawclient

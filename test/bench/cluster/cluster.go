@@ -20,15 +20,15 @@ import (
 const (
 	nodes     = 3
 	topicName = "bench"
-	// settleWithin bounds a start, and how long all may take to be as a measure wants it.
+	// settleTimeout limits startup and each wait for the cluster to reach the state to be measured.
 	settleTimeout = 2 * time.Minute
-	// settleEvery is how often that is looked at.
+	// pollInterval is the time between checks of that state.
 	pollInterval = 20 * time.Millisecond
-	// nobody is the node that is away when all are there.
+	// noNode means that no node is down.
 	noNode = -1
 )
 
-// state is in what condition the cluster is.
+// state is the condition of the cluster during a measurement.
 type state string
 
 const (
@@ -37,7 +37,7 @@ const (
 	frozen  state = "one frozen"
 )
 
-// pace is one run.
+// benchmark is one run.
 type benchmark struct {
 	cfg   config
 	out   io.Writer
@@ -52,7 +52,7 @@ type benchmark struct {
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp(cfg.dir, "oncemq-bench-cluster-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	p := &benchmark{cfg: cfg, out: out, dir: dir, block: make([]byte, cfg.batch)}
 	defer func() {
@@ -81,9 +81,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return p.found.checkLimits(cfg.limits)
 }
 
-// prepare builds and starts the nodes, and makes topic and producers.
+// prepare builds and starts the nodes, and creates the topic and the producers.
 func (p *benchmark) prepare(ctx context.Context) error {
-	_, _ = rand.Read(p.block) // it never fails
+	_, _ = rand.Read(p.block) // never fails
 	binary, err := runner.Binary(ctx, p.cfg.binary, p.dir)
 	if err != nil {
 		return err
@@ -91,7 +91,8 @@ func (p *benchmark) prepare(ctx context.Context) error {
 	fmt.Fprintf(p.out, "%d rounds; %d partitions of %d replicas, %d producers, batches of up to %d bytes, records of %d bytes; in %s\n",
 		p.cfg.rounds, p.cfg.partitions, nodes, p.cfg.producers, p.cfg.batch, p.cfg.record, p.dir)
 	cluster := brokerproc.ClusterConfig{Binary: binary, Dir: filepath.Join(p.dir, "data"), Nodes: nodes}
-	if p.cfg.follower.on { // leadership moves only when that is asked for, and "in sync" means level within the last second
+	if p.cfg.follower.on {
+		// move leadership only on request, and drop a replica from the ISR after one second of lag
 		cluster.Set = []string{"auto.leader.rebalance.enable=false", "replica.lag.time.max.ms=1000"}
 	}
 	p.nodes, err = brokerproc.StartCluster(cluster)
@@ -115,13 +116,14 @@ func (p *benchmark) prepare(ctx context.Context) error {
 	return err
 }
 
-// pair measures the bare disk, the whole cluster, and the cluster without a node, which then comes back.
+// pair measures the raw disk, the healthy cluster, and the cluster with one node down. It then
+// restores the node.
 func (p *benchmark) pair(ctx context.Context, s state, victim int) (err error) {
 	found := pair{state: s}
 	if found.independent, found.quorum, err = rawRates(ctx, p.dir, p.block, p.cfg.duration); err != nil {
-		return fmt.Errorf("the bare disk: %w", err)
+		return fmt.Errorf("raw disk: %w", err)
 	}
-	fmt.Fprintf(p.out, "bare: alone %s, together %s\n", mib(found.independent), mib(found.quorum))
+	fmt.Fprintf(p.out, "raw disk: independent %s, quorum %s\n", mib(found.independent), mib(found.quorum))
 	if found.whole, err = p.measure(ctx, healthy, noNode); err != nil {
 		return err
 	}
@@ -141,7 +143,7 @@ func (p *benchmark) pair(ctx context.Context, s state, victim int) (err error) {
 	return restore()
 }
 
-// measure takes throughput and latency of one state, once it is steady.
+// measure waits for a steady state and measures its throughput and latency.
 func (p *benchmark) measure(ctx context.Context, s state, down int) (m measured, err error) {
 	if err := p.settle(ctx, down); err != nil {
 		return m, err
@@ -150,7 +152,7 @@ func (p *benchmark) measure(ctx context.Context, s state, down int) (m measured,
 	if err := p.load.measureThroughput(ctx, warmUp, p.cfg.duration, func() (usage, error) { return p.usage(down) }, &m); err != nil {
 		return m, err
 	}
-	if err := p.settle(ctx, down); err != nil { // followers that fell behind have caught up
+	if err := p.settle(ctx, down); err != nil { // let lagging followers catch up
 		return m, err
 	}
 	latencies, lateness, err := p.load.measureLatency(ctx, p.cfg.rate, warmUp, p.cfg.duration)
@@ -160,8 +162,9 @@ func (p *benchmark) measure(ctx context.Context, s state, down int) (m measured,
 	return m, err
 }
 
-// settle waits until all nodes but the one that is away say that one of them leads each partition and that their replicas are
-// in sync, and until each producer has written to each partition. When nobody is away, the preferred replicas are to lead.
+// settle waits until all live nodes report a live leader and all live replicas in sync for each
+// partition, and until each producer has written to each partition. If no node is down, the
+// preferred replicas must lead.
 func (p *benchmark) settle(ctx context.Context, down int) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -185,7 +188,7 @@ func (p *benchmark) settle(ctx context.Context, down int) error {
 	return p.load.prime(ctx)
 }
 
-// unsettled says what a node says that is not as settle wants it; "": nothing.
+// unsettled returns why a node's metadata does not satisfy settle, or "".
 func (p *benchmark) unsettled(ctx context.Context, node, down int) (string, error) {
 	conn, closeConn, err := harness.DialTo(ctx, p.nodes.Addr(node), requestTimeout)
 	if err != nil {
@@ -196,7 +199,7 @@ func (p *benchmark) unsettled(ctx context.Context, node, down int) (string, erro
 	if err != nil {
 		return "", err
 	}
-	there := make(map[int32]bool) // one that is away is named until the others miss it
+	there := make(map[int32]bool) // a down node stays listed until the others notice
 	for _, b := range resp.Brokers {
 		there[b.NodeID] = down == noNode || fmt.Sprintf("%s:%d", b.Host, b.Port) != p.nodes.Addr(down)
 	}
@@ -207,7 +210,7 @@ func (p *benchmark) unsettled(ctx context.Context, node, down int) (string, erro
 			case !slices.Contains(live, part.Leader):
 				return fmt.Sprintf("partition %d is led by %d", part.Partition, part.Leader), nil
 			case slices.ContainsFunc(live, func(id int32) bool { return !slices.Contains(part.ISR, id) }):
-				return fmt.Sprintf("of partition %d only %v are in sync", part.Partition, part.ISR), nil
+				return fmt.Sprintf("partition %d has ISR %v", part.Partition, part.ISR), nil
 			case down == noNode && part.Leader != part.Replicas[0]:
 				err := conn.ElectPreferredLeader(p.topic, part.Partition)
 				return fmt.Sprintf("partition %d is led by %d, not by %d: %v", part.Partition, part.Leader, part.Replicas[0], err), nil

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// usage is processor time: that of all nodes, and that of this process, which is the producers'.
+// usage is the CPU time of all nodes and of this process, which runs the producers.
 type usage struct{ brokers, producers time.Duration }
 
-// usage returns what has been used up to now; a node that is away does not count.
+// usage returns the CPU time used so far, excluding the node that is down.
 func (p *benchmark) usage(down int) (u usage, err error) {
 	for node := range nodes {
 		if node == down {
@@ -26,22 +26,24 @@ func (p *benchmark) usage(down int) (u usage, err error) {
 	}
 	var own syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &own); err != nil {
-		return u, fmt.Errorf("ask for the processor time: %w", err)
+		return u, fmt.Errorf("get CPU time: %w", err)
 	}
 	u.producers = time.Duration(own.Utime.Nano() + own.Stime.Nano())
 	return u, nil
 }
 
-// clockTick is the unit of the times in /proc: Linux has 100 of them a second on all machines that Go runs on.
+// clockTick is the unit of the times in /proc. USER_HZ is 100 on every Linux platform that Go
+// supports.
 const clockTick = 10 * time.Millisecond
 
-// processTime is the processor time of a running process, in user and kernel mode.
+// processTime returns the user and system CPU time of a running process.
 func processTime(pid int) (time.Duration, error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return 0, fmt.Errorf("ask for the processor time of a node: %w", err)
+		return 0, fmt.Errorf("get CPU time of a node: %w", err)
 	}
-	const user, system = 11, 12 // counted from behind the name, which may hold anything
+	// field indexes after the process name, which may contain any character
+	const user, system = 11, 12
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= system {
 		return 0, fmt.Errorf("/proc/%d/stat has %d fields", pid, len(fields))

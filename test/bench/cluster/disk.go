@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// rawFiles is how many files the bare disk gets, as many as there are replicas.
+	// rawFiles is the number of files in the raw disk measurement, one per replica.
 	rawFiles = nodes
-	// rawFileMax is where a file is begun anew, as a segment is.
+	// maxRawFileSize is the size at which a file starts over, like a segment roll.
 	maxRawFileSize = 1 << 30
 )
 
-// rawFile appends blocks to one file, each with an fdatasync of its own.
+// rawFile appends blocks to a file, with one fdatasync each.
 type rawFile struct {
 	file vfs.File
 	at   int64
@@ -39,8 +39,8 @@ func (f *rawFile) append(block []byte) error {
 	return f.file.SyncData()
 }
 
-// rawRates writes three files for a while in each of the two ways. alone is the sum of the three files, together what each of
-// them got, both in bytes a second.
+// rawRates measures both raw disk modes for duration each. independent is the sum over the three
+// files and quorum the rate per file, both in bytes per second.
 func rawRates(ctx context.Context, dir string, block []byte, duration time.Duration) (independent, quorum float64, err error) {
 	fs := vfs.OS()
 	dir = filepath.Join(dir, "raw")
@@ -68,7 +68,7 @@ func rawRates(ctx context.Context, dir string, block []byte, duration time.Durat
 	return independent, quorum, err
 }
 
-// writeAlone writes all files at once, each by itself.
+// writeIndependent writes all files concurrently and independently.
 func writeIndependent(ctx context.Context, files []*rawFile, block []byte, duration time.Duration) (float64, error) {
 	var running sync.WaitGroup
 	failed := make([]error, len(files))
@@ -91,13 +91,14 @@ func writeIndependent(ctx context.Context, files []*rawFile, block []byte, durat
 	return float64(total) / took.Seconds(), errors.Join(append(failed, ctx.Err())...)
 }
 
-// writeTogether has all files write the same blocks, a block as soon as most of them have the one before. The last may
-// fall behind, as a slow replica does, but not by more than queued blocks.
+// writeQuorum writes the same blocks to all files, starting each block once a majority has synced
+// the previous one. Like a slow replica, the last file may lag, by at most queued blocks.
 func writeQuorum(ctx context.Context, files []*rawFile, block []byte, duration time.Duration) (float64, error) {
 	const queued = 1024
 	var running sync.WaitGroup
-	blocks := make([]chan int, len(files))            // the numbers of the blocks that a file is to write
-	synced := make(chan int, 2*len(files)*(queued+2)) // of each block that a file has; it never fills
+	blocks := make([]chan int, len(files)) // block numbers to write, per file
+	// one block number per synced block and file; never fills up
+	synced := make(chan int, 2*len(files)*(queued+2))
 	failed := make([]error, len(files))
 	for i, f := range files {
 		blocks[i] = make(chan int, queued)

@@ -17,25 +17,28 @@ import (
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-// A slow or returning follower dragged its partition down, and a leadership that was handed to it left the partition unwritable
-// (redpanda-data/redpanda issues 9718, 30815 and 2592). Here that is tried at full size; docs/proof.md has what must hold.
+// This file tests at full size that a slow or returning follower does not slow its partition down,
+// and that transferring leadership to it does not make the partition unwritable
+// (redpanda-data/redpanda issues 9718, 30815 and 2592). docs/benchmarks.md lists the limits.
 
 const (
-	// unwritableMax bounds a hand-over of leadership, and any time without an acknowledgement.
+	// maxUnavailable limits a leadership transfer and any gap between acknowledgements.
 	maxUnavailable = 5 * time.Second
-	// stretchMeasures is how many times --duration the healthy cluster is measured, and that with a slow disk.
+	// The healthy and slow-disk measurements last durationsPerInterval times --duration.
 	durationsPerInterval = 4
 )
 
-// troubles are what is done to the follower.
+// followerConfig holds the flags for --follower.
 type followerConfig struct {
 	on           bool
 	frozen, sync time.Duration
-	behind       int     // MiB
-	least        float64 // throughput of the worst second by the healthy one; 0: not judged
+	behind       int // MiB
+	// minimum throughput of the worst second, relative to the healthy one; 0: no limit
+	least float64
 }
 
-// trial is a run with --follower. The follower is the partition's first replica, so that it can be asked to lead.
+// followerRun is a run with --follower. The follower is the partition's preferred replica, so that
+// ElectLeaders can make it the leader.
 type followerRun struct {
 	*benchmark
 	follower int
@@ -46,7 +49,7 @@ type followerRun struct {
 
 func (p *benchmark) runFollower(ctx context.Context) error {
 	if _, err := exec.LookPath("strace"); err != nil {
-		return fmt.Errorf("a disk is slowed down by strace: %w", err)
+		return fmt.Errorf("strace is needed to slow the disk down: %w", err)
 	}
 	t := &followerRun{benchmark: p}
 	if err := t.baseline(ctx); err != nil {
@@ -60,7 +63,8 @@ func (p *benchmark) runFollower(ctx context.Context) error {
 	return errors.Join(t.missed...)
 }
 
-// baseline makes a follower of the first replica, finds the peak, and measures the healthy cluster at half of it.
+// baseline turns the preferred replica into a follower, finds the peak throughput, and measures the
+// healthy cluster at half of it.
 func (t *followerRun) baseline(ctx context.Context) error {
 	if err := t.settle(ctx, noNode); err != nil {
 		return err
@@ -86,7 +90,7 @@ func (t *followerRun) baseline(ctx context.Context) error {
 	return err
 }
 
-// through goes through one trouble, looks at the term, and counts the records.
+// runScenario runs one scenario and then checks the term and the record count.
 func (t *followerRun) runScenario(ctx context.Context, scenario func(context.Context) error) error {
 	before, err := t.partition(ctx)
 	if err != nil {
@@ -103,12 +107,13 @@ func (t *followerRun) runScenario(ctx context.Context, scenario func(context.Con
 	return t.withConn(ctx, int(after.Leader)-1, func(conn *rawclient.Client) error {
 		_, end, err := conn.Offsets(t.topic, 0)
 		fmt.Fprintf(t.out, "  term %d, before %d; %d records\n", after.LeaderEpoch, before.LeaderEpoch, end)
-		t.require(err != nil || int64(end) == t.load.made.Load(), "%d records are stored, and %d were sent", end, t.load.made.Load())
+		t.require(err != nil || int64(end) == t.load.made.Load(), "%d records stored, want %d", end, t.load.made.Load())
 		return err
 	})
 }
 
-// empty gives the disk back, and waits: the removal of gigabytes slows it down for seconds, which is no part of the next measure.
+// deleteRecords frees the disk and waits, because removing gigabytes slows the disk for seconds and
+// would distort the next measurement.
 func (t *followerRun) deleteRecords(ctx context.Context) error {
 	part, err := t.partition(ctx)
 	if err != nil {
@@ -131,11 +136,12 @@ func (t *followerRun) frozen(ctx context.Context) error {
 	return t.catchUp(ctx, "resumed", node.Resume)
 }
 
-// slowDisk delays the syncs of the follower's newest segment. A leader sends 8 MiB ahead, so the follower writes no more in each.
+// slowDisk delays each fsync of the follower's active segment. The leader sends at most 8 MiB
+// ahead, which limits the bytes per fsync.
 func (t *followerRun) slowDisk(ctx context.Context) error {
 	segments, err := filepath.Glob(filepath.Join(t.nodes.Config(t.follower).Data, "groups", "*1", "*.log"))
 	if err != nil || len(segments) == 0 {
-		return errors.Join(errors.New("the follower's segments are not found"), err)
+		return errors.Join(errors.New("follower's segments not found"), err)
 	}
 	err = t.restart(ctx, "strace", "-D", "-f", "--seccomp-bpf", "-o", os.DevNull, "-e", "trace=fdatasync", "-e", "signal=none",
 		"-e", fmt.Sprintf("inject=fdatasync:delay_exit=%d", t.cfg.follower.sync.Microseconds()), "-P", slices.Max(segments))
@@ -143,12 +149,13 @@ func (t *followerRun) slowDisk(ctx context.Context) error {
 		return err
 	}
 	err = t.watch(ctx, "slow disk", t.cfg.limits.p99, func() error {
-		return errors.Join(sleep(ctx, durationsPerInterval*t.cfg.duration), t.awaitInSync(ctx, false)) // or it is not slow
+		// otherwise the delay had no effect
+		return errors.Join(sleep(ctx, durationsPerInterval*t.cfg.duration), t.awaitInSync(ctx, false))
 	})
 	if err := errors.Join(err, t.nodes.Node(t.follower).Kill(), t.awaitInSync(ctx, false)); err != nil {
 		return err
 	}
-	return t.catchUp(ctx, "good disk again", func() error { return t.restart(ctx) })
+	return t.catchUp(ctx, "disk restored", func() error { return t.restart(ctx) })
 }
 
 func (t *followerRun) farBehind(ctx context.Context) error {
@@ -174,9 +181,9 @@ func (t *followerRun) leads(ctx context.Context) error {
 	return t.watch(ctx, "leads", 0, func() error { return errors.Join(t.elect(ctx, kerr.ElectionNotNeeded), sleep(ctx, t.cfg.duration)) })
 }
 
-// catchUp measures from when the follower is brought back until it is level.
+// catchUp measures from restoring the follower until it is in sync.
 func (t *followerRun) catchUp(ctx context.Context, name string, restore func() error) error {
-	return t.watch(ctx, name+", until level", 0, func() error {
+	return t.watch(ctx, name+", until in sync", 0, func() error {
 		if err := restore(); err != nil {
 			return err
 		}
@@ -184,7 +191,7 @@ func (t *followerRun) catchUp(ctx context.Context, name string, restore func() e
 	})
 }
 
-// watch measures the steady load while something goes on.
+// watch measures a steady load while during runs.
 func (t *followerRun) watch(ctx context.Context, name string, p99Max float64, during func() error) error {
 	s, err := t.load.steady(ctx, t.rate, during)
 	t.checkLimits(name, s, p99Max)
@@ -194,12 +201,13 @@ func (t *followerRun) watch(ctx context.Context, name string, p99Max float64, du
 	return nil
 }
 
-// judge holds a stretch against the healthy one; its latency only when p99Max is not 0.
+// checkLimits compares an interval with the healthy one. Latency is checked only if p99Max is not
+// 0.
 func (t *followerRun) checkLimits(name string, s interval, p99Max float64) {
 	least, p99 := ratio(s.least, t.healthy.rate), ratio(s.p99, t.healthy.p99)
 	fmt.Fprintf(t.out, "%s: %v; worst second x%.2f, p99 x%.2f\n", name, s, least, p99)
-	t.require(least >= t.cfg.follower.least, "%s: a second has %.2f of the healthy throughput, at least %.2f are wanted", name, least, t.cfg.follower.least)
-	t.require(p99Max == 0 || p99 > 0 && p99 <= p99Max, "%s: p99 is %.2f of the healthy one, at most %.2f are wanted", name, p99, p99Max)
+	t.require(least >= t.cfg.follower.least, "%s: worst second has %.2f of the healthy throughput, want at least %.2f", name, least, t.cfg.follower.least)
+	t.require(p99Max == 0 || p99 > 0 && p99 <= p99Max, "%s: p99 is %.2f of the healthy p99, want at most %.2f", name, p99, p99Max)
 	t.require(s.gap <= maxUnavailable, "%s: nothing was acknowledged for %v", name, rounded(s.gap))
 }
 
@@ -209,7 +217,8 @@ func (t *followerRun) require(holds bool, format string, args ...any) {
 	}
 }
 
-// elect asks that the follower lead. That must be done, or refused in this one way, soon.
+// elect requests a leadership transfer to the follower. It must succeed, or fail with rejection,
+// within maxUnavailable.
 func (t *followerRun) elect(ctx context.Context, rejection *kerr.Error) error {
 	return t.withConn(ctx, (t.follower+1)%nodes, func(conn *rawclient.Client) error {
 		startedAt, resp := time.Now(), "done"
@@ -220,13 +229,14 @@ func (t *followerRun) elect(ctx context.Context, rejection *kerr.Error) error {
 		} else if err != nil {
 			return err
 		}
-		fmt.Fprintf(t.out, "asked to lead: %s after %v\n", resp, took)
-		t.require(took <= maxUnavailable, "asked to lead: %s after %v, at most %v are wanted", resp, took, maxUnavailable)
+		fmt.Fprintf(t.out, "leader election: %s after %v\n", resp, took)
+		t.require(took <= maxUnavailable, "leader election: %s after %v, want at most %v", resp, took, maxUnavailable)
 		return nil
 	})
 }
 
-// restart kills the follower if it runs, starts it through a command, and waits until it is ready.
+// restart kills the follower if it is running, starts it under the wrapper command and waits until
+// it is ready.
 func (t *followerRun) restart(ctx context.Context, wrapper ...string) error {
 	if err := errors.Join(t.nodes.Node(t.follower).Kill(), t.nodes.StartWithWrapper(t.follower, wrapper)); err != nil {
 		return err
@@ -237,7 +247,7 @@ func (t *followerRun) restart(ctx context.Context, wrapper ...string) error {
 	return err
 }
 
-// awaitLevel waits until the follower is in sync, or is not.
+// awaitInSync waits until the follower's ISR membership equals inSync.
 func (t *followerRun) awaitInSync(ctx context.Context, inSync bool) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -247,12 +257,13 @@ func (t *followerRun) awaitInSync(ctx context.Context, inSync bool) error {
 			return nil
 		}
 		if ended := sleep(ctx, 5*pollInterval); ended != nil {
-			return fmt.Errorf("in sync are still %v: %w", part.ISR, errors.Join(ended, err))
+			return fmt.Errorf("ISR is still %v: %w", part.ISR, errors.Join(ended, err))
 		}
 	}
 }
 
-// partition is what another node than the follower says of it. It has a leader.
+// partition returns the partition's metadata from a node other than the follower. It fails if there
+// is no leader.
 func (t *followerRun) partition(ctx context.Context) (part kmsg.MetadataResponseTopicPartition, err error) {
 	err = t.withConn(ctx, (t.follower+1)%nodes, func(conn *rawclient.Client) error {
 		resp, err := conn.Metadata(topicName)
@@ -268,7 +279,7 @@ func (t *followerRun) partition(ctx context.Context) (part kmsg.MetadataResponse
 	return part, err
 }
 
-// at asks a node.
+// withConn calls ask with a connection to a node.
 func (t *followerRun) withConn(ctx context.Context, node int, ask func(*rawclient.Client) error) error {
 	conn, closeConn, err := harness.DialTo(ctx, t.nodes.Addr(node), settleTimeout)
 	if err != nil {

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	// buffered is how many batches a producer holds that have no answer, for each partition.
+	// buffered is the number of unacknowledged batches per producer and partition.
 	buffered = 4
-	// answerWithin is how long a producer waits for an answer before it gives a connection up.
+	// requestTimeout is how long a producer waits for a response before it reconnects.
 	requestTimeout = 2 * time.Second
-	// retryEvery is the pause before a node that does not lead is asked again.
+	// retryBackoff is the producers' retry backoff.
 	retryBackoff = 10 * time.Millisecond
 )
 
-// load is the clients that write.
+// load is the set of producers.
 type load struct {
 	topic      string
 	partitions int
 	batch      int
 	value      []byte
-	producers  []*kgo.Client // at full speed
-	single     *kgo.Client   // at a rate
+	producers  []*kgo.Client // for throughput
+	single     *kgo.Client   // for latency, at a fixed rate
 	written    written
 	made       atomic.Int64 // records
 }
 
-// written counts the produced batches. It is a hook of franz-go.
+// written is a franz-go hook that counts produced batches.
 type written struct {
 	batches, bytes atomic.Int64
 }
@@ -51,7 +51,7 @@ func newLoad(cfg config, addrs []string, value []byte) (*load, error) {
 	l := &load{topic: topicName, partitions: cfg.partitions, batch: cfg.batch, value: value}
 	for i := range cfg.producers + 1 {
 		capacity := buffered * cfg.partitions * max(cfg.batch/cfg.record, 1)
-		if i == 0 { // the single one waits for no answers
+		if i == 0 { // the latency producer must never block on its buffer
 			capacity = int(requestTimeout.Seconds())*cfg.rate + capacity
 		}
 		client, err := kgo.NewClient(
@@ -73,7 +73,7 @@ func newLoad(cfg config, addrs []string, value []byte) (*load, error) {
 		)
 		if err != nil {
 			l.close()
-			return nil, fmt.Errorf("make a franz-go client: %w", err)
+			return nil, fmt.Errorf("create franz-go client: %w", err)
 		}
 		l.producers = append(l.producers, client)
 	}
@@ -94,7 +94,8 @@ func (l *load) record(partition int) *kgo.Record {
 	return &kgo.Record{Partition: int32(partition), Value: l.value}
 }
 
-// prime has each client write to each partition, so that it knows who leads and its connections are open.
+// prime has each client write to each partition, so that it knows the leaders and has open
+// connections.
 func (l *load) prime(ctx context.Context) error {
 	for _, client := range append(slices.Clone(l.producers), l.single) {
 		var records []*kgo.Record
@@ -108,7 +109,7 @@ func (l *load) prime(ctx context.Context) error {
 	return nil
 }
 
-// firstError keeps one of the errors that several goroutines meet.
+// firstError keeps the first error from several goroutines.
 type firstError struct{ atomic.Pointer[error] }
 
 func (f *firstError) note(err error) {
@@ -124,8 +125,8 @@ func (f *firstError) get() error {
 	return nil
 }
 
-// flood writes with all producers as fast as they can, first for warmUp, then for duration, and notes what happened in the
-// latter.
+// measureThroughput produces at full speed for warmUp and then for duration, and stores the results
+// of the latter in into.
 func (l *load) measureThroughput(ctx context.Context, warmUp, duration time.Duration, used func() (usage, error), into *measured) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -167,9 +168,10 @@ func (l *load) measureThroughput(ctx context.Context, warmUp, duration time.Dura
 	return err
 }
 
-// pour writes to all partitions in turn until stop is closed; it waits while the client has no room.
+// produceUntil writes to the partitions in turn until stop is closed. It blocks while the client's
+// buffer is full.
 func (l *load) produceUntil(ctx context.Context, client *kgo.Client, stop <-chan struct{}, done func(error)) {
-	// As many records in a row as fill a batch: a partition then has whole batches ready when its turn comes.
+	// Write a batch's worth of records at a time, so that each partition has full batches ready.
 	row := max(l.batch/len(l.value), 1)
 	for turn := 0; ; turn++ {
 		select {
@@ -183,12 +185,12 @@ func (l *load) produceUntil(ctx context.Context, client *kgo.Client, stop <-chan
 	}
 }
 
-// trickle writes rate records a second, one by one, first for warmUp, then for duration, and returns of the latter how long
-// each took, from when it was sent to its acknowledgement, and how much later than due it was sent. Both ascend. No record
-// waits for another one's answer.
+// measureLatency produces rate single records per second for warmUp and then for duration, without
+// waiting for responses. For the latter it returns, sorted, each record's time from send to
+// acknowledgement and its delay behind schedule.
 func (l *load) measureLatency(ctx context.Context, rate int, warmUp, duration time.Duration) (latencies, lateness []time.Duration, err error) {
 	var failed firstError
-	var mu sync.Mutex // of latencies
+	var mu sync.Mutex // guards latencies
 	startedAt := time.Now()
 	every := time.Second / time.Duration(rate)
 	for i := 0; time.Since(startedAt) < warmUp+duration; i++ {
@@ -217,7 +219,7 @@ func (l *load) measureLatency(ctx context.Context, rate int, warmUp, duration ti
 	return latencies, lateness, failed.get()
 }
 
-// sleep waits, or until ctx ends.
+// sleep waits for d, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()

@@ -1,41 +1,42 @@
-// Command pace measures how fast three nodes on this machine are: against the bare disk, and with one of them dead or frozen
-// against all three.
+// Command cluster benchmarks three nodes on this machine. It compares the cluster with the raw
+// disk, and the cluster with one dead or frozen node with the healthy one.
 //
 //	go run ./test/bench/cluster
 //	go run ./test/bench/cluster --duration 10s --rounds 5 --partitions 64 --batch 65536
 //	go run ./test/bench/cluster --follower
 //
-// It starts three nodes on loopback ports, and several franz-go producers (acks=all, idempotent, without compression) write to
-// partitions with three replicas, in batches of 16 KiB. Each round measures twice: the bare disk, then the cluster when it is
-// whole, then with one node killed (the first time) or frozen with SIGSTOP (the second time); the node is another one in each
-// round. Before each measure all partitions are led by nodes that live, and the producers know by whom; before those of the whole
-// cluster all replicas have caught up and the preferred ones lead. So what is measured is the steady state; how long a change of
-// leader takes is what test/chaos/cluster measures.
+// The nodes run on loopback ports. Several franz-go producers (acks=all, idempotent, uncompressed)
+// write batches of 16 KiB to partitions with three replicas. Each round measures the raw disk, the
+// healthy cluster and the degraded cluster twice: first with one node killed, then with it frozen
+// by SIGSTOP. The node changes with each round. Before each measurement all leaders are live and
+// known to the producers; for the healthy cluster, all replicas are also in sync and the preferred
+// ones lead. This is the steady state; test/chaos/cluster measures failover time.
 //
-// The bare disk is measured in two ways, in three files of the same file system, by blocks of a batch's size, each appended by
-// write and synced by fdatasync before the next one of its file:
+// The raw disk is measured with three files on the same file system. Each append has the size of a
+// batch and is followed by fdatasync. There are two modes:
 //
-//	alone     each file is written by a goroutine of its own, which waits for nobody
-//	together  all three get the same block, and the next one begins when two of them have it: one quorum write at a time
+//	independent  each file has its own goroutine, which never waits for the others
+//	quorum       all files get the same block, and the next starts when two have synced it
 //
-// The producers' throughput is that of the records' values that were acknowledged. Each is written by three replicas, so the
-// cluster writes three times as much, and that "total" is what is held against the sum of the three files. The cluster syncs
-// many batches at once, those of all producers that are on their way; the bare files sync each block: that is the point of
-// the comparison, and the reason why the number of partitions and producers stands beside it. The producers run on the same
-// processors as the three nodes, and what they use is printed too.
+// Producer throughput counts acknowledged record values. Three replicas write each value, so the
+// "total" is three times as much, and that is compared with the sum of the three files. The cluster
+// syncs all batches in flight together, whereas the raw files sync every block. That is the point
+// of the comparison, and why the report shows the numbers of partitions and producers. The
+// producers share the CPUs with the nodes, and their CPU usage is reported too.
 //
-// Then, in each state, records are produced at a fixed rate, whatever is answered, and the time from the sending of each to its
-// acknowledgement is taken. "sent late" is how much later than due they were sent: about 1 ms is the timers' own, and where it
-// is more, the machine was too busy with other work for the figures to mean anything.
+// Latency, from send to acknowledgement, is then measured in each state at a fixed rate that does
+// not depend on responses. "sent late" is the delay behind schedule. About 1 ms is timer overhead;
+// more means that the machine was too busy for the results to be meaningful.
 //
-// All figures are medians of the rounds, and each ratio is the median of those of figures that were measured one after the
-// other. The status is 0 only when the bounds hold: total against the files alone (--raw), the throughput without a node
-// against the whole cluster (--without), and the 99th percentile of the latency without a node against that of the whole
-// cluster (--p99). On a machine that does other work meanwhile they mean little. It needs Linux,
-// about a minute for each round, and 2 GiB of disk for each 10 s of load, which it gives back.
+// Results are medians over the rounds, and each ratio is the median of the ratios of adjacent
+// measurements. The status is 0 only if the limits hold: total versus independent raw throughput
+// (--raw), degraded versus healthy throughput (--without), and degraded versus healthy p99 latency
+// (--p99). Run it on an idle machine. It needs Linux, about a minute per round, and temporarily 2
+// GiB of disk per 10 s of load.
 //
-// With --follower it measures something else: what one follower in trouble costs the producers of one partition, at half of their
-// peak. See follower.go. That needs strace too, and takes about five minutes.
+// With --follower it instead measures how one struggling follower affects the producers of one
+// partition at half their peak throughput (follower.go). That also needs strace and takes about
+// five minutes.
 package main
 
 import (
@@ -48,7 +49,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	duration   time.Duration
 	rounds     int
@@ -66,23 +67,23 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("bench/cluster", flag.ContinueOnError)
-	flags.DurationVar(&cfg.duration, "duration", 5*time.Second, "of each single measure, at least 100ms")
+	flags.DurationVar(&cfg.duration, "duration", 5*time.Second, "length of each measurement, at least 100ms")
 	flags.IntVar(&cfg.rounds, "rounds", 3, "rounds, 1 to 100")
 	flags.IntVar(&cfg.partitions, "partitions", 8, "partitions, each with three replicas, 1 to 1000")
-	flags.IntVar(&cfg.producers, "producers", 4, "producers at the same time, 1 to 64")
-	flags.IntVar(&cfg.batch, "batch", 16<<10, "the largest batch, and the block of the bare files, in bytes, 1024 to 1048576")
-	flags.IntVar(&cfg.record, "record", 1000, "bytes of a record's value, at most half of a batch")
-	flags.IntVar(&cfg.rate, "rate", 1000, "records a second for the latency, 1 to 100000")
-	flags.Float64Var(&cfg.limits.raw, "raw", 0.6, "the least total throughput, as a part of that of the bare files; 0: not judged")
-	flags.Float64Var(&cfg.limits.without, "without", 0.9, "the least throughput without a node, as a part of that of the whole cluster; 0: not judged")
-	flags.Float64Var(&cfg.limits.p99, "p99", 2, "the largest p99 of the latency without a node, as a multiple of that of the whole cluster; 0: not judged")
-	flags.BoolVar(&cfg.follower.on, "follower", false, "measure one partition, once, while a follower is frozen, slow, and far behind")
-	flags.DurationVar(&cfg.follower.frozen, "frozen", time.Minute, "with --follower: how long it is frozen")
-	flags.DurationVar(&cfg.follower.sync, "sync", 8*time.Second, "with --follower: how long each fdatasync of its slow disk takes, for 8 MiB at most")
-	flags.IntVar(&cfg.follower.behind, "behind", 2048, "with --follower: how many MiB it is behind when it comes back, 1 to 1048576")
-	flags.Float64Var(&cfg.follower.least, "catch-up", 0.5, "with --follower: the least throughput of a second, as a part of the healthy one; 0: not judged")
-	flags.StringVar(&cfg.dir, "dir", "", "write into a new directory in this one (default: that for temporary files)")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
+	flags.IntVar(&cfg.producers, "producers", 4, "concurrent producers, 1 to 64")
+	flags.IntVar(&cfg.batch, "batch", 16<<10, "maximum batch size and raw block size in bytes, 1024 to 1048576")
+	flags.IntVar(&cfg.record, "record", 1000, "record value size in bytes, at most half of --batch")
+	flags.IntVar(&cfg.rate, "rate", 1000, "records per second for the latency measurement, 1 to 100000")
+	flags.Float64Var(&cfg.limits.raw, "raw", 0.6, "minimum ratio of total to raw disk throughput; 0: no limit")
+	flags.Float64Var(&cfg.limits.without, "without", 0.9, "minimum ratio of degraded to healthy throughput; 0: no limit")
+	flags.Float64Var(&cfg.limits.p99, "p99", 2, "maximum ratio of degraded to healthy p99 latency; 0: no limit")
+	flags.BoolVar(&cfg.follower.on, "follower", false, "measure one partition while a follower is frozen, slow, and far behind")
+	flags.DurationVar(&cfg.follower.frozen, "frozen", time.Minute, "with --follower: time that the follower is frozen")
+	flags.DurationVar(&cfg.follower.sync, "sync", 8*time.Second, "with --follower: duration of each fdatasync (of at most 8 MiB) on the slow disk")
+	flags.IntVar(&cfg.follower.behind, "behind", 2048, "with --follower: lag in MiB when the follower returns, 1 to 1048576")
+	flags.Float64Var(&cfg.follower.least, "catch-up", 0.5, "with --follower: minimum ratio of the worst second's throughput to the healthy one; 0: no limit")
+	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory (default: the temporary directory)")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}

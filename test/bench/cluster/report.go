@@ -9,28 +9,29 @@ import (
 	"time"
 )
 
-// bounds are what the ratios are held against; 0: not judged.
+// limits holds the limits on the ratios. 0 disables a limit.
 type limits struct {
-	raw     float64 // at least: total throughput by that of the bare files
-	without float64 // at least: throughput without a node by that of the whole cluster
-	p99     float64 // at most: latency without a node by that of the whole cluster
+	raw     float64 // minimum total throughput relative to the raw disk
+	without float64 // minimum degraded throughput relative to healthy
+	p99     float64 // maximum degraded latency relative to healthy
 }
 
-// measured is what one measure found.
+// measured is the result of one measurement.
 type measured struct {
-	rate               float64 // bytes of values a second
-	mean               float64 // bytes of a batch
-	brokers, producers float64 // processors in use
+	rate               float64 // value bytes per second
+	mean               float64 // batch size in bytes
+	brokers, producers float64 // CPUs in use
 	p50, p99, worst    time.Duration
-	late               time.Duration // p99 of how late the records were sent: that is the machine's, not the cluster's
+	// p99 of the delay behind schedule, which reflects the machine and not the cluster
+	late time.Duration
 }
 
-// perGiB is the processor time that the nodes took for a GiB of values, in seconds.
+// perGiB returns the nodes' CPU time per GiB of values, in seconds.
 func (m measured) perGiB() float64 { return m.brokers / max(m.rate, 1) * (1 << 30) }
 
 func (m measured) String() string {
-	return fmt.Sprintf("%s in batches of %.1f KiB, %.1f s of the nodes' processor time a GiB; nodes %.2f and producers %.2f processors; "+
-		"p50 %v, p99 %v, longest %v, sent late p99 %v",
+	return fmt.Sprintf("%s in batches of %.1f KiB, %.1f s of node CPU time per GiB; CPUs: nodes %.2f, producers %.2f; "+
+		"p50 %v, p99 %v, max %v, sent late p99 %v",
 		mib(m.rate), m.mean/1024, m.perGiB(), m.brokers, m.producers, rounded(m.p50), rounded(m.p99), rounded(m.worst), rounded(m.late))
 }
 
@@ -38,7 +39,7 @@ func mib(rate float64) string { return fmt.Sprintf("%.1f MiB/s", rate/(1<<20)) }
 
 func rounded(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
 
-// percentile returns the value in ascending ones that so many of a hundred are not above; 0 when there is none.
+// percentile returns the nearest-rank percentile, or 0 if there are no values.
 func percentile(ascending []time.Duration, percent int) time.Duration {
 	if len(ascending) == 0 {
 		return 0
@@ -46,7 +47,7 @@ func percentile(ascending []time.Duration, percent int) time.Duration {
 	return ascending[max((len(ascending)*percent+99)/100, 1)-1]
 }
 
-// median is the middle value, or the mean of the two in the middle.
+// median returns the middle value, or the mean of the two middle values.
 func median[T float64 | time.Duration](values []T) T {
 	if len(values) == 0 {
 		return 0
@@ -55,23 +56,23 @@ func median[T float64 | time.Duration](values []T) T {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// pair is what was measured one after the other, so that what else the machine did meanwhile was about the same.
+// pair holds measurements taken back to back, under about the same background load.
 type pair struct {
-	independent, quorum float64 // the bare disk, bytes a second
+	independent, quorum float64 // raw disk, bytes per second
 	whole               measured
 	state               state
-	degraded            measured // in that state
+	degraded            measured // in state
 }
 
-// pairs are all that was measured.
+// pairs holds all measurements.
 type pairs []pair
 
-// of returns the pairs of one state; "": all.
+// of returns the pairs of one state, or all for "".
 func (ps pairs) of(s state) pairs {
 	return slices.DeleteFunc(slices.Clone(ps), func(p pair) bool { return s != "" && p.state != s })
 }
 
-// middle is the median of something of each pair.
+// medianOf returns the median of a value over the pairs.
 func medianOf[T float64 | time.Duration](ps pairs, of func(pair) T) T {
 	var values []T
 	for _, p := range ps {
@@ -80,7 +81,7 @@ func medianOf[T float64 | time.Duration](ps pairs, of func(pair) T) T {
 	return median(values)
 }
 
-// ratio is 0 when there is nothing to compare with.
+// ratio returns a/b, or 0 if b is 0.
 func ratio[T float64 | time.Duration](a, b T) float64 {
 	if b == 0 {
 		return 0
@@ -88,7 +89,7 @@ func ratio[T float64 | time.Duration](a, b T) float64 {
 	return float64(a) / float64(b)
 }
 
-// The ratios that are judged; each is the median of those of the pairs.
+// total, rate and p99 return the ratios that have limits, each as the median over the pairs.
 func (ps pairs) total() float64 {
 	return medianOf(ps, func(p pair) float64 { return ratio(nodes*p.whole.rate, p.independent) })
 }
@@ -101,17 +102,17 @@ func (ps pairs) p99() float64 {
 	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.p99, p.whole.p99) })
 }
 
-// table is the report.
+// table formats the report.
 func (ps pairs) table(cfg config) string {
 	var out strings.Builder
 	whole := func(p pair) measured { return p.whole }
 	mean := medianOf(ps, func(p pair) float64 { return p.whole.mean })
-	fmt.Fprintf(&out, "\nmedians; %d partitions, %d producers on the same %d processors as the three nodes, batches of %.1f KiB in the mean\n",
+	fmt.Fprintf(&out, "\nmedians; %d partitions, %d producers sharing %d CPUs with the three nodes, mean batch size %.1f KiB\n",
 		cfg.partitions, cfg.producers, runtime.NumCPU(), mean/1024)
-	fmt.Fprintf(&out, "  three bare files, an fdatasync for each block of %d bytes: alone %s in sum, together %s each\n", cfg.batch,
+	fmt.Fprintf(&out, "  three raw files, one fdatasync per block of %d bytes: independent %s in total, quorum %s each\n", cfg.batch,
 		mib(medianOf(ps, func(p pair) float64 { return p.independent })), mib(medianOf(ps, func(p pair) float64 { return p.quorum })))
 	rate := medianOf(ps, func(p pair) float64 { return p.whole.rate })
-	fmt.Fprintf(&out, "  the cluster: %s produced, %s total: x%.2f of the files alone; produced x%.2f of the files together\n",
+	fmt.Fprintf(&out, "  cluster: %s produced, %s total: x%.2f of independent; produced x%.2f of quorum\n",
 		mib(rate), mib(nodes*rate), ps.total(), medianOf(ps, func(p pair) float64 { return ratio(p.whole.rate, p.quorum) }))
 	fmt.Fprintf(&out, "  %s%s\n", column(healthy, ps, whole), fmt.Sprintf("; at %d records/s %s", cfg.rate, latency(ps, whole)))
 	for _, s := range []state{dead, frozen} {
@@ -122,7 +123,7 @@ func (ps pairs) table(cfg config) string {
 }
 
 func column(s state, ps pairs, of func(pair) measured) string {
-	return fmt.Sprintf("%-10s  %s, %.1f s a GiB by the nodes, %.2f processors by the producers", s,
+	return fmt.Sprintf("%-10s %s, node CPU time %.1f s per GiB, producer CPUs %.2f", s,
 		mib(medianOf(ps, func(p pair) float64 { return of(p).rate })), medianOf(ps, func(p pair) float64 { return of(p).perGiB() }),
 		medianOf(ps, func(p pair) float64 { return of(p).producers }))
 }
@@ -130,22 +131,22 @@ func column(s state, ps pairs, of func(pair) measured) string {
 func latency(ps pairs, of func(pair) measured) string {
 	of50, of99 := func(p pair) time.Duration { return of(p).p50 }, func(p pair) time.Duration { return of(p).p99 }
 	longest, late := func(p pair) time.Duration { return of(p).worst }, func(p pair) time.Duration { return of(p).late }
-	return fmt.Sprintf("p50 %v, p99 %v, longest %v, sent late p99 %v",
+	return fmt.Sprintf("p50 %v, p99 %v, max %v, sent late p99 %v",
 		rounded(medianOf(ps, of50)), rounded(medianOf(ps, of99)), rounded(medianOf(ps, longest)), rounded(medianOf(ps, late)))
 }
 
-// judge holds the ratios against the bounds.
+// checkLimits checks the ratios against the limits.
 func (ps pairs) checkLimits(b limits) error {
 	var missed []error
 	if got := ps.total(); b.raw > 0 && got < b.raw {
-		missed = append(missed, fmt.Errorf("the total throughput is %.2f of that of the bare files, at least %.2f are wanted", got, b.raw))
+		missed = append(missed, fmt.Errorf("total throughput is %.2f of the raw disk's, want at least %.2f", got, b.raw))
 	}
 	for _, s := range []state{dead, frozen} {
 		if got := ps.of(s).rate(); b.without > 0 && got < b.without {
-			missed = append(missed, fmt.Errorf("%s: the throughput is %.2f of that of the whole cluster, at least %.2f are wanted", s, got, b.without))
+			missed = append(missed, fmt.Errorf("%s: throughput is %.2f of the healthy cluster's, want at least %.2f", s, got, b.without))
 		}
 		if got := ps.of(s).p99(); b.p99 > 0 && (got > b.p99 || got == 0) {
-			missed = append(missed, fmt.Errorf("%s: p99 is %.2f of that of the whole cluster, at most %.2f are wanted", s, got, b.p99))
+			missed = append(missed, fmt.Errorf("%s: p99 is %.2f of the healthy cluster's, want at most %.2f", s, got, b.p99))
 		}
 	}
 	return errors.Join(missed...)

@@ -16,7 +16,7 @@ func TestFlags(t *testing.T) {
 		{"--rate", "0"}, {"--duration", "99ms"}, {"--raw", "-1"}, {"surplus"},
 	} {
 		if _, err := parseFlags(args); err == nil {
-			t.Errorf("%v was accepted", args)
+			t.Errorf("parseFlags(%v) succeeded, want an error", args)
 		}
 	}
 }
@@ -28,18 +28,17 @@ func TestPercentileAndMedian(t *testing.T) {
 	}
 	for percent, want := range map[int]time.Duration{1: 2, 50: 100, 99: 198, 100: 200} {
 		if got := percentile(values, percent); got != want {
-			t.Errorf("percentile %d is %d, want %d", percent, got, want)
+			t.Errorf("percentile(%d) = %d, want %d", percent, got, want)
 		}
 	}
 	if got := percentile(nil, 99); got != 0 {
-		t.Errorf("percentile of nothing is %d", got)
+		t.Errorf("percentile of no values = %d, want 0", got)
 	}
 	if median([]float64{9, 1, 2}) != 2 || median([]float64{4, 1, 2, 9}) != 3 || median[float64](nil) != 0 {
-		t.Error("a wrong median")
+		t.Error("wrong median")
 	}
 }
 
-// Each bound is judged by the median of the ratios of what was measured together.
 func TestLimitsApplyToMedianRatios(t *testing.T) {
 	good := pair{independent: 100, whole: measured{rate: 20, p99: 10}, degraded: measured{rate: 18, p99: 20}}
 	both := func(p pair) pairs {
@@ -55,25 +54,25 @@ func TestLimitsApplyToMedianRatios(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		pairs   pairs
-		bounds  limits
+		limits  limits
 		problem []string
 	}{
-		{"at the bounds", both(good), limits{0.6, 0.9, 2}, nil},
-		{"slower than the bare files", both(slowDisk), limits{0.6, 0.9, 2}, []string{"0.59 of that of the bare files"}},
-		{"slower without a node", both(slowHurt), limits{0.6, 0.9, 2}, []string{"dead: the throughput is 0.85", "frozen: the throughput is 0.85"}},
-		{"later without a node", both(lateHurt), limits{0.6, 0.9, 2}, []string{"dead: p99 is 2.10", "frozen: p99 is 2.10"}},
+		{"at the limits", both(good), limits{0.6, 0.9, 2}, nil},
+		{"slower than the raw disk", both(slowDisk), limits{0.6, 0.9, 2}, []string{"0.59 of the raw disk's"}},
+		{"low degraded throughput", both(slowHurt), limits{0.6, 0.9, 2}, []string{"dead: throughput is 0.85", "frozen: throughput is 0.85"}},
+		{"high degraded latency", both(lateHurt), limits{0.6, 0.9, 2}, []string{"dead: p99 is 2.10", "frozen: p99 is 2.10"}},
 		{"nothing was measured", both(noLatency), limits{0.6, 0.9, 2}, []string{"p99 is 0.00"}},
-		{"nothing is judged", both(lateHurt), limits{}, nil},
+		{"no limits", both(lateHurt), limits{}, nil},
 		{"one of three rounds is bad", append(both(good), append(both(good), both(slowHurt)...)...), limits{0.6, 0.9, 2}, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			err := test.pairs.checkLimits(test.bounds)
+			err := test.pairs.checkLimits(test.limits)
 			if (err == nil) != (test.problem == nil) {
 				t.Fatalf("error %v", err)
 			}
 			for _, problem := range test.problem {
 				if !strings.Contains(err.Error(), problem) {
-					t.Errorf("error %v, want one of %q", err, problem)
+					t.Errorf("checkLimits = %v, want it to contain %q", err, problem)
 				}
 			}
 		})

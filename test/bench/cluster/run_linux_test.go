@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -9,7 +11,7 @@ import (
 	"time"
 )
 
-// The whole command, with next to nothing to measure, and what it leaves behind.
+// A minimal run prints a report and leaves no files behind.
 func TestRun(t *testing.T) {
 	dir := t.TempDir()
 	cfg, err := parseFlags([]string{"--rounds", "1", "--duration", "100ms", "--partitions", "3", "--producers", "1", "--raw", "0",
@@ -23,7 +25,7 @@ func TestRun(t *testing.T) {
 	if err := run(ctx, cfg, &out); err != nil {
 		t.Fatalf("%v; printed:\n%s", err, out.String())
 	}
-	const pattern = `(?s)^1 rounds; 3 partitions.*\nmedians; .* alone .* together .* produced, .* total: x.*\n  all three .*\n  one dead .*: x.*\n  one frozen .*: x.*\n$`
+	const pattern = `(?s)^1 rounds; 3 partitions.*\nmedians; .* independent .* quorum .* produced, .* total: x.*\n  all three .*\n  one dead .*: x.*\n  one frozen .*: x.*\n$`
 	if !regexp.MustCompile(pattern).MatchString(out.String()) {
 		t.Errorf("printed:\n%s", out.String())
 	}

@@ -11,22 +11,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// stretch is what producers at a fixed rate have seen for a while.
+// interval summarizes a period of producing at a fixed rate.
 type interval struct {
 	took        time.Duration
-	rate, least float64       // bytes of values a second: in the mean, and in the worst second
-	p99         time.Duration // from when a batch was due, so that a producer that is held up counts as waiting
-	gap         time.Duration // the longest without an acknowledgement
+	rate, least float64 // value bytes per second: mean and worst second
+	// measured from a batch's due time, so that time blocked in the producer counts
+	p99 time.Duration
+	gap time.Duration // longest time without an acknowledgement
 }
 
 func (s interval) String() string {
 	return fmt.Sprintf("%.1f s, %s, worst second %s, p99 %v, longest gap %v", s.took.Seconds(), mib(s.rate), mib(s.least), rounded(s.p99), rounded(s.gap))
 }
 
-// stretchOf sums up acknowledgements of so many bytes each: when they came, ascending, and how long they took.
+// summarize builds an interval from the ascending times and the latencies of acknowledgements of
+// bytes each.
 func summarize(took time.Duration, bytes float64, ackTimes, latencies []time.Duration) interval {
 	s := interval{took: took, rate: bytes * float64(len(ackTimes)) / took.Seconds(), p99: percentile(slices.Sorted(slices.Values(latencies)), 99)}
-	seconds := make([]float64, took/time.Second) // the whole ones
+	seconds := make([]float64, took/time.Second) // whole seconds only
 	var last time.Duration
 	for _, at := range ackTimes {
 		s.gap, last = max(s.gap, at-last), at
@@ -38,7 +40,8 @@ func summarize(took time.Duration, bytes float64, ackTimes, latencies []time.Dur
 	return s
 }
 
-// steady writes rate bytes a second to partition 0, a batch at a time by each producer in turn, until meanwhile returns.
+// steady writes rate bytes per second to partition 0, one batch per producer in turn, until during
+// returns.
 func (l *load) steady(ctx context.Context, rate float64, during func() error) (interval, error) {
 	row := max(l.batch/len(l.value), 1)
 	bytes := float64(row * len(l.value))
@@ -48,7 +51,7 @@ func (l *load) steady(ctx context.Context, rate float64, during func() error) (i
 	going, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	var failed firstError
-	var mu sync.Mutex // of the next two
+	var mu sync.Mutex // guards ackTimes and latencies
 	var ackTimes, latencies []time.Duration
 	startedAt := time.Now()
 	for i, client := range l.producers {

@@ -1,12 +1,11 @@
-// Command spread measures what it costs to keep many partitions on disk: small batches, each of one record, one after
-// the other to each of 1,000 partitions, so that hardly any two of them can share a write or a sync.
+// Command partitions measures the cost of writing to many partitions. It sends single-record
+// batches round-robin to 1,000 partitions, so that few of them can share a write or an fsync.
 //
 //	go run ./test/bench/partitions
 //
-// It prints batches a second and processor time a record, of the broker's process alone, and beside it the same of the bare
-// technique, measured in the same run: as many appends of as many bytes to as many files, each followed by an fdatasync,
-// from one thread and from sixteen. A broker that is faster than one thread has its fdatasyncs run in parallel. The figures
-// mean something only on a machine that does nothing else.
+// It prints batches per second and the broker's CPU time per record. For comparison, the same run
+// makes the same appends to as many raw files, each followed by fdatasync, from 1 and from 16
+// threads. A broker that beats one thread runs its fsyncs in parallel. Run it on an idle machine.
 package main
 
 import (
@@ -28,7 +27,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	partitions  int
 	batches     int
@@ -43,14 +42,14 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("bench/partitions", flag.ContinueOnError)
-	flags.IntVar(&cfg.partitions, "partitions", 1000, "partitions, at least as many as connections")
-	flags.IntVar(&cfg.batches, "batches", 50_000, "batches of one record, over all partitions, at least 1")
-	flags.IntVar(&cfg.payload, "payload", 100, "bytes of a record's value")
-	flags.IntVar(&cfg.connections, "connections", 16, "connections, each with partitions of its own, at least 1")
-	flags.IntVar(&cfg.inFlight, "in-flight", 32, "batches that a connection has on their way, 1 to 1000")
-	flags.IntVar(&cfg.rate, "rate", 0, "batches a second (default: as fast as they are answered)")
-	flags.StringVar(&cfg.dir, "dir", "", "write into a new directory in this one (default: that for temporary files)")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
+	flags.IntVar(&cfg.partitions, "partitions", 1000, "partitions, at least --connections")
+	flags.IntVar(&cfg.batches, "batches", 50_000, "total single-record batches, at least 1")
+	flags.IntVar(&cfg.payload, "payload", 100, "record value size in bytes")
+	flags.IntVar(&cfg.connections, "connections", 16, "connections, each with its own partitions, at least 1")
+	flags.IntVar(&cfg.inFlight, "in-flight", 32, "batches in flight per connection, 1 to 1000")
+	flags.IntVar(&cfg.rate, "rate", 0, "batches per second (default: no limit)")
+	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory (default: the temporary directory)")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -65,7 +64,7 @@ func parseFlags(args []string) (config, error) {
 
 func main() { runner.Main("bench/partitions", parseFlags, run) }
 
-// cost is what a number of batches took.
+// cost is the wall-clock and CPU time of a run.
 type cost struct {
 	wall, cpu time.Duration
 }
@@ -73,7 +72,7 @@ type cost struct {
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp(cfg.dir, "oncemq-bench-partitions-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if cfg.binary, err = runner.Binary(ctx, cfg.binary, dir); err != nil {
@@ -85,25 +84,25 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return err
 	}
 	report := func(name string, c cost) {
-		fmt.Fprintf(out, "%-42s %7.0f a second, %6.1f µs of processor time each", name,
+		fmt.Fprintf(out, "%-42s %7.0f per second, %6.1f µs of CPU time each", name,
 			float64(cfg.batches)/c.wall.Seconds(), float64(c.cpu.Microseconds())/float64(cfg.batches))
 	}
 	report(fmt.Sprintf("broker, %d connections, %d in flight each:", cfg.connections, cfg.inFlight), ours)
 	fmt.Fprintln(out)
 	for _, threads := range []int{1, 16} {
-		raw, err := rawAppends(ctx, cfg, filepath.Join(dir, fmt.Sprint("bare-", threads)), threads)
+		raw, err := rawAppends(ctx, cfg, filepath.Join(dir, fmt.Sprint("raw-", threads)), threads)
 		if err != nil {
 			return err
 		}
 		report(fmt.Sprintf("append and fdatasync, threads %d:", threads), raw)
-		fmt.Fprintf(out, "; the broker: %.2f of the speed, %.2f of the processor time\n",
+		fmt.Fprintf(out, "; broker: %.2f of the speed, %.2f of the CPU time\n",
 			raw.wall.Seconds()/ours.wall.Seconds(), ours.cpu.Seconds()/raw.cpu.Seconds())
 	}
 	return nil
 }
 
-// measure loads a broker. Its processor time is that of a process that starts, is loaded and stops, less that of one that
-// starts on the same directory and stops.
+// measure runs the load against a broker. It subtracts the CPU time of an idle start and stop on
+// the same directory.
 func measure(ctx context.Context, cfg config, data string) (cost, error) {
 	var topic rawclient.Topic
 	_, err := session(ctx, cfg, data, func(b *brokerproc.Broker) (err error) {
@@ -130,7 +129,7 @@ func measure(ctx context.Context, cfg config, data string) (cost, error) {
 	return cost{wall: took, cpu: loaded - idle}, err
 }
 
-// session starts a broker, works with it and stops it. It returns the processor time of the process.
+// session starts a broker, calls work and stops the broker. It returns the process's CPU time.
 func session(ctx context.Context, cfg config, data string, work func(*brokerproc.Broker) error) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
@@ -145,12 +144,12 @@ func session(ctx context.Context, cfg config, data string, work func(*brokerproc
 		return 0, errors.Join(err, b.Kill())
 	}
 	if code, err := b.Terminate(ctx); err != nil || code != 0 {
-		return 0, errors.Join(fmt.Errorf("the broker stopped with code %d, %w", code, err), b.Kill())
+		return 0, errors.Join(fmt.Errorf("broker exited with code %d, %w", code, err), b.Kill())
 	}
 	return b.CPU(), nil
 }
 
-// load sends all batches and returns how long that took.
+// load sends all batches and returns the elapsed time.
 func load(ctx context.Context, cfg config, addr string, topic rawclient.Topic) (time.Duration, error) {
 	var senders []*sender
 	for i := range cfg.connections {
@@ -175,8 +174,8 @@ func load(ctx context.Context, cfg config, addr string, topic rawclient.Topic) (
 	return time.Since(start), errors.Join(failed...)
 }
 
-// sender is one connection; batch number i of all goes to partition i modulo their number, and is sent by connection i
-// modulo theirs.
+// sender is one connection. Batch i goes to partition i mod partitions over connection i mod
+// connections.
 type sender struct {
 	cfg   config
 	c     *rawclient.Client
@@ -214,7 +213,7 @@ func (s *sender) run(ctx context.Context, start time.Time) error {
 	return nil
 }
 
-// pace waits until batch number i is due.
+// pace waits until batch i is due.
 func (s *sender) pace(ctx context.Context, start time.Time, i int) error {
 	if s.cfg.rate == 0 {
 		return ctx.Err()
@@ -228,7 +227,7 @@ func (s *sender) pace(ctx context.Context, start time.Time, i int) error {
 	}
 }
 
-// bareAppends appends as many bytes, as often, to as many files, with an fdatasync behind each.
+// rawAppends makes the same appends as the load to plain files, with an fdatasync after each.
 func rawAppends(ctx context.Context, cfg config, dir string, threads int) (c cost, err error) {
 	fs := vfs.OS()
 	if err := fs.MkdirAll(dir); err != nil {
@@ -275,11 +274,11 @@ func writeAt(f vfs.File, p []byte, at int64) error {
 	return err
 }
 
-// processorTime is what this process has used.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime() (time.Duration, error) {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0, fmt.Errorf("ask for the processor time: %w", err)
+		return 0, fmt.Errorf("get CPU time: %w", err)
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()), nil
 }

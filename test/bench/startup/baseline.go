@@ -11,8 +11,8 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// toBeRead returns the files that a start cannot do without: of each group the newest base snapshot, and the segments that
-// begin there or later. Both are named by the first index.
+// startupFiles returns the files that startup must read: each Raft group's newest snapshot and the
+// segments from there on. Both are named after their first index.
 func startupFiles(data string) (files []string, err error) {
 	groups, err := filepath.Glob(filepath.Join(data, "groups", "*"))
 	if err != nil {
@@ -21,7 +21,7 @@ func startupFiles(data string) (files []string, err error) {
 	for _, group := range groups {
 		snapshots, err := filepath.Glob(filepath.Join(group, "*.base"))
 		if err != nil || len(snapshots) == 0 {
-			return nil, fmt.Errorf("find the base snapshots of %s: there are %d, %w", group, len(snapshots), err)
+			return nil, fmt.Errorf("find snapshots in %s: %d found, %w", group, len(snapshots), err)
 		}
 		newest := snapshots[len(snapshots)-1] // Glob sorts
 		files = append(files, newest)
@@ -39,7 +39,7 @@ func startupFiles(data string) (files []string, err error) {
 	return files, nil
 }
 
-// readBare reads files from beginning to end, with the checksum of what is in them, and returns how much that was.
+// readFiles reads and checksums the files, and returns their total size in bytes.
 func readFiles(files []string) (size int64, err error) {
 	buf := make([]byte, 1<<20)
 	for _, name := range files {
@@ -72,7 +72,7 @@ func checksum(name string, buf []byte) (size int64, err error) {
 	}
 }
 
-// chill throws the directory's files out of the page cache, if that is wanted.
+// evictCache evicts the data directory from the page cache if --cold is set.
 func (n *node) evictCache() error {
 	if !n.cfg.cold {
 		return nil
@@ -86,7 +86,7 @@ func (n *node) evictCache() error {
 			return err
 		}
 		defer func() { _ = f.Close() }()
-		if err := f.Sync(); err != nil { // what is not written back stays
+		if err := f.Sync(); err != nil { // dirty pages are not evicted
 			return err
 		}
 		return dropCache(f)

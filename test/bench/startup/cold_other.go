@@ -7,5 +7,5 @@ import (
 	"os"
 )
 
-// dropCache says that this system has no way to do it.
+// dropCache always fails on this system.
 func dropCache(*os.File) error { return errors.New("--cold needs Linux") }

@@ -16,13 +16,16 @@ import (
 )
 
 const (
-	// patience bounds a start, a stop and each answer.
+	// waitTimeout limits a start, a stop and each response.
 	waitTimeout = 5 * time.Minute
-	// together is how many small requests are sent with one write; a connection has at most pipeline of them on their way.
+	// Small requests are sent requestsPerWrite at a time, with at most pipeline in flight per
+	// connection.
 	requestsPerWrite, pipeline = 100, 1000
-	// payloadBytes is the size of a record of the log, one to a batch; logPipeline as pipeline.
+	// payloadBytes is the size of the single record in each log batch, and logPipeline limits those
+	// batches in flight.
 	payloadBytes, logPipeline = 1_000_000, 8
-	// killAfter is how many batches are answered on each partition before the broker is killed under load.
+	// killAfter is the number of acknowledged batches per partition before the broker is killed
+	// under load.
 	killAfter = 8
 )
 
@@ -41,7 +44,7 @@ func (n *node) start(ctx context.Context) error {
 	return nil
 }
 
-// stop stops the broker in good order.
+// stop shuts the broker down gracefully.
 func (n *node) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -52,7 +55,7 @@ func (n *node) stop(ctx context.Context) error {
 	return errors.Join(err, n.broker.Kill())
 }
 
-// load creates a topic and calls send for each of its partitions, with a connection of its own.
+// load creates a topic and calls send for each partition, concurrently and on separate connections.
 func (n *node) load(ctx context.Context, name string, partitions int, send func(context.Context, *rawclient.Client, rawclient.Topic, int32) error) error {
 	admin, err := n.dial()
 	if err != nil {
@@ -83,7 +86,8 @@ func (n *node) dial() (*rawclient.Client, error) {
 	return rawclient.Dial(n.broker.Addr(), rawclient.Options{Timeout: waitTimeout})
 }
 
-// sendProducers sends the batches of all producers of a partition, the first ones first. The ids are made up.
+// sendProducers sends the batches of a partition's producers in sequence order, with made-up
+// producer IDs.
 func (cfg config) sendProducers(ctx context.Context, c *rawclient.Client, topic rawclient.Topic, partition int32) error {
 	value := []byte("one record")
 	var reqs []kmsg.Request
@@ -141,7 +145,7 @@ func sendRecords(ctx context.Context, c *rawclient.Client, topic rawclient.Topic
 	return take(0)
 }
 
-// killUnderLoad writes to all partitions of the log, and kills the broker when some of it is answered.
+// killUnderLoad writes to all partitions and kills the broker after some batches are acknowledged.
 func (n *node) killUnderLoad(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -155,7 +159,8 @@ func (n *node) killUnderLoad(ctx context.Context) error {
 		}
 		defer func() { _ = c.Close() }()
 		running.Go(func() {
-			// It ends with the broker; only an end before that is of interest, and it shows as a lack of answers.
+			// The kill ends this with an error. An earlier failure shows up as missing
+			// acknowledgements.
 			_ = sendRecords(ctx, c, n.topic, int32(i), 1000*killAfter, func() {
 				if acks.Add(1) == int64(killAfter*n.cfg.logPartitions) {
 					close(enough)
@@ -167,7 +172,7 @@ func (n *node) killUnderLoad(ctx context.Context) error {
 	select {
 	case <-enough:
 	case <-ctx.Done():
-		err = fmt.Errorf("load before the kill: %d answers: %w", acks.Load(), ctx.Err())
+		err = fmt.Errorf("load before the kill: %d acknowledgements: %w", acks.Load(), ctx.Err())
 	}
 	err = errors.Join(err, n.broker.Kill())
 	running.Wait()

@@ -1,15 +1,16 @@
-// Command restart measures how long a broker takes from its start until it is ready, with many producers to remember and
-// with a long log.
+// Command startup measures the time from a broker's start until it is ready, with a lot of producer
+// state and with a long log.
 //
 //	go run ./test/bench/startup
 //	go run ./test/bench/startup --producers 100000 --log-mib 1024
 //
-// It fills a directory through a broker, first with producers, then another one with records, and starts a broker on it
-// again and again: after a stop with SIGTERM, and after SIGKILL under load. Each figure is the median of the starts, with
-// the longest in brackets, and stands beside the target and beside what it takes to read the same bytes bare: to read from
-// the first to the last byte, by one goroutine, with their CRC-32C, what a start must read of each group, which is its newest
-// base snapshot and the segments from there on. What was just written is in the page cache; --cold has it thrown out
-// before each start and each bare reading. With the defaults it takes some minutes and 11 GiB of disk, which it gives back.
+// It fills one data directory with producers and another with records, and repeatedly starts a
+// broker on each: after SIGTERM, and after SIGKILL under load. Each result is the median startup
+// time, with the maximum in parentheses. It is compared with the target and with a raw read, in
+// which one goroutine reads and checksums (CRC-32C) what startup needs: each Raft group's newest
+// snapshot and the segments from there on. Recently written data is in the page cache; --cold
+// evicts it before each start and each raw read. With the defaults a run takes several minutes and
+// temporarily needs 11 GiB of disk.
 package main
 
 import (
@@ -28,14 +29,15 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// The targets: one million producers; 10 GiB of log after a clean stop, and after SIGKILL.
+// Startup targets: for one million producers, and for 10 GiB of log after a clean stop and after
+// SIGKILL.
 const (
 	producersTarget = 3 * time.Second
 	cleanTarget     = time.Second
 	killedTarget    = 2 * time.Second
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	producers          int
 	producerPartitions int
@@ -51,15 +53,15 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("bench/startup", flag.ContinueOnError)
-	flags.IntVar(&cfg.producers, "producers", 1_000_000, "producers that are to be remembered; 0: leave this part out")
-	flags.IntVar(&cfg.producerPartitions, "producer-partitions", 16, "partitions over which they are spread, 1 to 1000")
-	flags.IntVar(&cfg.batches, "batches", 5, "batches that each producer sends, 1 to 5")
-	flags.IntVar(&cfg.logMiB, "log-mib", 10*1024, "MiB of log; 0: leave this part out")
-	flags.IntVar(&cfg.logPartitions, "log-partitions", 4, "partitions over which they are spread, 1 to 1000")
-	flags.IntVar(&cfg.repeat, "repeat", 5, "starts for each figure, at least 1")
-	flags.BoolVar(&cfg.cold, "cold", false, "throw the files out of the page cache before they are read")
-	flags.StringVar(&cfg.dir, "dir", "", "write into a new directory in this one (default: that for temporary files)")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
+	flags.IntVar(&cfg.producers, "producers", 1_000_000, "producers in the broker's state; 0: skip this part")
+	flags.IntVar(&cfg.producerPartitions, "producer-partitions", 16, "partitions to spread them over, 1 to 1000")
+	flags.IntVar(&cfg.batches, "batches", 5, "batches per producer, 1 to 5")
+	flags.IntVar(&cfg.logMiB, "log-mib", 10*1024, "log size in MiB; 0: skip this part")
+	flags.IntVar(&cfg.logPartitions, "log-partitions", 4, "partitions to spread them over, 1 to 1000")
+	flags.IntVar(&cfg.repeat, "repeat", 5, "starts per result, at least 1")
+	flags.BoolVar(&cfg.cold, "cold", false, "evict the files from the page cache before they are read")
+	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory (default: the temporary directory)")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -82,7 +84,7 @@ func main() { runner.Main("bench/startup", parseFlags, run) }
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp(cfg.dir, "oncemq-bench-startup-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if cfg.binary, err = runner.Binary(ctx, cfg.binary, dir); err != nil {
@@ -106,7 +108,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return nil
 }
 
-// node is one data directory and the broker on it.
+// node is a data directory and its broker.
 type node struct {
 	cfg    config
 	out    io.Writer
@@ -114,10 +116,10 @@ type node struct {
 	set    []string
 	topic  rawclient.Topic
 	broker *brokerproc.Broker
-	took   time.Duration // the last start, until it was ready
+	took   time.Duration // the latest startup time
 }
 
-// producers fills the directory with producers and measures.
+// producers fills the directory with producer state and measures startup.
 func (n *node) producers(ctx context.Context) error {
 	start := time.Now()
 	if err := n.start(ctx); err != nil {
@@ -132,7 +134,7 @@ func (n *node) producers(ctx context.Context) error {
 	return n.measure(ctx, "after a clean stop", producersTarget, n.stop)
 }
 
-// log fills the directory with records and measures.
+// log fills the directory with records and measures startup.
 func (n *node) log(ctx context.Context) error {
 	start := time.Now()
 	if err := n.start(ctx); err != nil {
@@ -149,12 +151,12 @@ func (n *node) log(ctx context.Context) error {
 	return n.measure(ctx, "after SIGKILL under load", killedTarget, n.killUnderLoad)
 }
 
-// measure starts the broker as often as was asked for, ends it in the given way before each start, and prints.
+// measure starts the broker --repeat times, calling end before each start, and prints the result.
 func (n *node) measure(ctx context.Context, name string, target time.Duration, end func(context.Context) error) error {
 	var starts, reads []time.Duration
 	var bytes int64
 	for i := range n.cfg.repeat + 1 {
-		if i > 0 { // before the first one it was stopped by whoever filled it
+		if i > 0 { // the caller stopped the broker before the first start
 			if err := end(ctx); err != nil {
 				return err
 			}
@@ -179,7 +181,7 @@ func (n *node) measure(ctx context.Context, name string, target time.Duration, e
 	if err := n.stop(ctx); err != nil {
 		return err
 	}
-	// The first start follows on another end.
+	// Discard the first start, which did not follow end.
 	starts, reads = starts[1:], reads[1:]
 	slices.Sort(starts)
 	slices.Sort(reads)
@@ -188,7 +190,7 @@ func (n *node) measure(ctx context.Context, name string, target time.Duration, e
 	if median > target {
 		status = "ABOVE"
 	}
-	fmt.Fprintf(n.out, "  %s: ready after %.2f s (%.2f), %s the target of %.0f s; bare reading of %.1f MiB: %.2f s, ratio %.1f\n",
+	fmt.Fprintf(n.out, "  %s: ready after %.2f s (%.2f), %s the target of %.0f s; raw read of %.1f MiB: %.2f s, ratio %.1f\n",
 		name, median.Seconds(), starts[len(starts)-1].Seconds(), status, target.Seconds(), float64(bytes)/(1<<20), raw.Seconds(),
 		median.Seconds()/raw.Seconds())
 	return nil

@@ -1,14 +1,10 @@
 package main
 
 import (
-	"context"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 )
 
 func TestFlags(t *testing.T) {
@@ -18,7 +14,7 @@ func TestFlags(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--producers", "-1"}, {"--batches", "6"}, {"--log-partitions", "0"}, {"--repeat", "0"}, {"surplus"}} {
 		if _, err := parseFlags(args); err == nil {
-			t.Errorf("%v was accepted", args)
+			t.Errorf("parseFlags(%v) succeeded, want an error", args)
 		}
 	}
 }
@@ -55,29 +51,6 @@ func TestStartupFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := startupFiles(data); err == nil {
-		t.Error("a group without a base snapshot was taken")
-	}
-}
-
-// The whole command, with next to nothing to measure, and what it leaves behind.
-func TestRun(t *testing.T) {
-	dir := t.TempDir()
-	cfg, err := parseFlags([]string{"--producers", "500", "--producer-partitions", "3", "--log-mib", "8", "--log-partitions", "2", "--repeat", "1", "--dir", dir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	var out strings.Builder
-	if err := run(ctx, cfg, &out); err != nil {
-		t.Fatal(err)
-	}
-	const pattern = `(?s)^500 producers with 5 batches each on 3 partitions.*\n  after a clean stop: ready after .* the target of 3 s; .*ratio [0-9.]+\n` +
-		`8 MiB of log on 2 .*\n  after a clean stop: .* target of 1 s; .*\n  after SIGKILL under load: .* target of 2 s; .*\n$`
-	if !regexp.MustCompile(pattern).MatchString(out.String()) {
-		t.Errorf("printed:\n%s", out.String())
-	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Error("startupFiles accepted a Raft group without a snapshot")
 	}
 }

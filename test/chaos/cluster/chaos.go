@@ -21,32 +21,33 @@ import (
 )
 
 const (
-	// answerWithin bounds the wait for one answer, answerAsked is what the producers of our own ask the broker for.
+	// responseTimeout limits the wait for a response. produceTimeout is the timeout in the raw
+	// producers' requests.
 	responseTimeout, produceTimeout = 3 * time.Second, 2 * time.Second
-	// retryEvery is the pause before a node that is down, or does not lead, is asked again.
+	// retryBackoff is the wait before retrying when a node is down or is not the leader.
 	retryBackoff = 10 * time.Millisecond
-	// patience bounds a start, the time until all replicas are in sync again, and the time until all producers have sent
-	// their last batches again.
+	// defaultSettleTimeout limits the waits for startup, for full ISRs, and for all producers to
+	// confirm their recent batches.
 	defaultSettleTimeout = 60 * time.Second
-	// pauseMax bounds the pause after a fault.
+	// maxPause limits the time between faults.
 	maxPause = 1500 * time.Millisecond
-	// quiet is how long no new batch comes before the nodes are stopped and compared.
+	// quietPeriod is the time without writes before the nodes are stopped and compared.
 	quietPeriod = 2 * time.Second
 )
 
-// Names of the producers in the history: those of our own from 0 on.
+// Producer names in the history. The raw producers are numbered from 0.
 const (
 	franzName, kcatName, probeName, externalName = 1000, 2000, 3000, 4000
 	franzClients                                 = 2
 )
 
-// campaign is one run. The controller (run and what it calls) owns all fields without a note; producers, probes and
-// consumers are goroutines of their own.
+// chaosTest is one run. The controller goroutine (run and its callees) owns all fields unless
+// noted. Producers, probes and consumers have their own goroutines.
 type chaosTest struct {
 	*harness.Harness
 	cfg           config
 	nodes         system
-	links         links // nil when there are none
+	links         links // nil with one node
 	routes        *routes
 	faults        *schedule
 	rng           *rand.Rand
@@ -58,10 +59,10 @@ type chaosTest struct {
 	probes        []*probe
 	outages       *outages
 	injected      map[kind]int
-	shutdownTimes []time.Duration // how long each end after SIGTERM took
+	shutdownTimes []time.Duration // from SIGTERM to exit
 	phases        phases
 
-	settleTimeout time.Duration // as the constant, or longer
+	settleTimeout time.Duration // longer with --kafka
 
 	mu         sync.Mutex
 	rejections rejections
@@ -89,12 +90,12 @@ func newChaosTest(cfg config, out io.Writer) *chaosTest {
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.data != "" {
 		if _, err := os.Lstat(cfg.data); err == nil {
-			return fmt.Errorf("directory %s exists", cfg.data)
+			return fmt.Errorf("directory %s already exists", cfg.data)
 		}
 	}
 	dir, err := os.MkdirTemp("", "oncemq-cluster-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	c := newChaosTest(cfg, out)
 	if c.Data = cfg.data; c.Data == "" {
@@ -117,9 +118,10 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return c.Run(ctx, c.load, c.verify)
 }
 
-// prepare builds and starts the nodes and creates the topics: one with the broker's min.insync.replicas, one with 2.
+// prepare builds and starts the nodes and creates two topics: one with the default
+// min.insync.replicas and one with 2.
 func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
-	fmt.Fprintf(c.Out, "cluster campaign: seed %d, %d nodes, 2 topics of %d partitions, %d producers, faults %v for %v, data in %s\n",
+	fmt.Fprintf(c.Out, "cluster test: seed %d, %d nodes, 2 topics of %d partitions, %d producers, faults %v for %v, data in %s\n",
 		c.cfg.seed, c.cfg.nodes, c.cfg.partitions, c.cfg.producers, c.cfg.faults, c.cfg.duration, c.Data)
 	if err := c.prepareClients(ctx, dir); err != nil {
 		return err
@@ -138,15 +140,15 @@ func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.Out, "the cluster was founded and ready after %v, at %v\n", rounded(took), c.nodes.Addrs())
+	fmt.Fprintf(c.Out, "cluster bootstrapped and ready after %v, at %v\n", rounded(took), c.nodes.Addrs())
 	return c.createTopics(within)
 }
 
-// prepareClients finds or builds the clients that are programs of their own.
+// prepareClients finds or builds the clients that run as child processes.
 func (c *chaosTest) prepareClients(ctx context.Context, dir string) (err error) {
 	if slices.Contains(c.cfg.clients, "kcat") {
 		if c.kcat, err = exec.LookPath("kcat"); err != nil {
-			return fmt.Errorf("%w: install it, or leave it out with --clients", err)
+			return fmt.Errorf("%w: install it or exclude it with --clients", err)
 		}
 	}
 	for i, title := range []string{"sarama", "java"} {
@@ -155,7 +157,7 @@ func (c *chaosTest) prepareClients(ctx context.Context, dir string) (err error) 
 		}
 		f := &externalClient{c: c, title: title, name: int32(externalName + i)}
 		if f.command, err = programs[title](ctx, dir); err != nil {
-			return fmt.Errorf("%w; --clients can leave it out", err)
+			return fmt.Errorf("%w; exclude the client with --clients", err)
 		}
 		c.externals = append(c.externals, f)
 	}
@@ -185,7 +187,7 @@ func (c *chaosTest) createTopics(ctx context.Context) error {
 		if c.cfg.nodes == 1 {
 			settings = nil
 		}
-		if c.cfg.kafka { // its own default is 1, with which it may lose what it has acknowledged
+		if c.cfg.kafka { // with Kafka's default of 1, acknowledged records may be lost
 			settings = map[string]string{"min.insync.replicas": fmt.Sprint(min(2, c.cfg.nodes))}
 		}
 		conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(i%c.cfg.nodes), c.settleTimeout)
@@ -210,7 +212,7 @@ func (c *chaosTest) createTopics(ctx context.Context) error {
 	return nil
 }
 
-// topicNames are those of all partitions.
+// topicNames returns the names of the topics under test.
 func (c *chaosTest) topicNames() []string {
 	var all []string
 	for _, p := range c.Partitions {
@@ -226,7 +228,7 @@ func (c *chaosTest) dial(ctx context.Context, node int) (conn *rawclient.Client,
 	return harness.DialTo(ctx, c.nodes.Addr(node), responseTimeout)
 }
 
-// sleep waits, or until ctx ends.
+// sleep waits for d, or until ctx is done.
 func (c *chaosTest) sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -236,11 +238,11 @@ func (c *chaosTest) sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// load runs all that write and read, and lets the faults happen under them.
+// load runs all producers and consumers while faults are injected.
 func (c *chaosTest) load(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := make(chan struct{}) // closed when no new batches are wanted
+	stop := make(chan struct{}) // closed to stop new batches
 	var senders, others sync.WaitGroup
 	others.Go(func() { c.routes.run(ctx) })
 	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader)
@@ -278,7 +280,7 @@ func (c *chaosTest) load(ctx context.Context) error {
 	return err
 }
 
-// consume reads one partition along, from its leader.
+// consume tails one partition from its leader.
 func (c *chaosTest) consume(ctx context.Context, reader *harness.Consumer, partition int) {
 	for ctx.Err() == nil {
 		conn, closeConn, err := c.dialLeader(ctx, partition)
@@ -290,7 +292,7 @@ func (c *chaosTest) consume(ctx context.Context, reader *harness.Consumer, parti
 	}
 }
 
-// drain waits until each producer has got an answer to all that it sent.
+// drain waits until every batch that was sent has a response.
 func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
 	done := make(chan struct{})
 	go func() {
@@ -298,16 +300,17 @@ func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
 		close(done)
 	}()
 	if _, err := await(ctx, c, done, c.settleTimeout); err != nil {
-		if errors.Is(err, errTimeout) && !c.cfg.kafka { // as a violation, so that the logs are judged all the same
-			c.Violate("wait for the last answers: %v", err)
+		if errors.Is(err, errTimeout) && !c.cfg.kafka {
+			// a violation, so that the logs are still checked
+			c.Violate("wait for the last responses: %v", err)
 			return harness.ErrViolated
 		}
-		return fmt.Errorf("wait for the last answers: %w", err)
+		return fmt.Errorf("wait for the last responses: %w", err)
 	}
 	return nil
 }
 
-// allFaults lets faults happen for as long as was asked for, and until each kind has happened.
+// runFaults injects faults for --duration, and until each kind has occurred.
 func (c *chaosTest) runFaults(ctx context.Context) error {
 	start := time.Now()
 	if err := c.settle(ctx, start); err != nil {
@@ -327,12 +330,12 @@ func (c *chaosTest) runFaults(ctx context.Context) error {
 		}
 	}
 	if missing := c.missing(); missing != "" {
-		return fmt.Errorf("nothing was proved for %s: it did not happen", missing)
+		return fmt.Errorf("inconclusive: fault %s never occurred", missing)
 	}
 	return nil
 }
 
-// missing is a kind that was chosen and has not happened, or "".
+// missing returns a selected kind of fault that has not occurred yet, or "".
 func (c *chaosTest) missing() kind {
 	for _, k := range c.cfg.faults {
 		if c.injected[k] == 0 {
@@ -342,7 +345,8 @@ func (c *chaosTest) missing() kind {
 	return ""
 }
 
-// oneFault lets one fault happen, waits until it is over for everybody, and measures how long each partition was away.
+// runFault injects one fault, waits for the cluster to recover, and measures each partition's
+// outage.
 func (c *chaosTest) runFault(ctx context.Context, round int) error {
 	f := c.faults.next(c.pickNode)
 	leaders := c.routes.leaders()
@@ -365,12 +369,12 @@ func (c *chaosTest) runFault(ctx context.Context, round int) error {
 		client.checkProgress(over)
 	}
 	worst := c.measure(f, leaders, start, over)
-	fmt.Fprintf(c.Out, "%d %s %v: settled %v later, longest away %s; %d batches acknowledged, %d sent again\n",
+	fmt.Fprintf(c.Out, "%d %s %v: recovered %v later, longest outage %s; %d batches acknowledged, %d resent\n",
 		round, start.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.pool.Batches.Load(), c.pool.Resent.Load())
 	return nil
 }
 
-// drawNode draws the node for a fault: one that leads a partition, or the controller.
+// pickNode picks the target of a fault: the leader of a random partition, or the controller.
 func (c *chaosTest) pickNode(rng *rand.Rand) int {
 	partition, controller := rng.IntN(len(c.Partitions)), rng.IntN(controllerOneIn) == 0
 	any := rng.IntN(c.nodes.Nodes())
@@ -383,8 +387,8 @@ func (c *chaosTest) pickNode(rng *rand.Rand) int {
 	return any
 }
 
-// settle waits until all nodes are ready and agree, all replicas are in sync, and all producers have had their last batches
-// confirmed.
+// settle waits until all nodes are ready and agree on the leaders, all replicas are in sync, and
+// all producers have confirmed their recent batches.
 func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	generation := c.pool.Generation.Add(1)
 	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
@@ -394,7 +398,7 @@ func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	}
 	for !c.routes.settled(since) {
 		if within.Err() != nil {
-			c.Violate("%v after a fault was over the cluster is not whole: %s", c.settleTimeout, c.routes.why())
+			c.Violate("cluster has not recovered %v after the fault: %s", c.settleTimeout, c.routes.why())
 			return harness.ErrViolated
 		}
 		if err := c.wait(ctx, pollInterval); err != nil {
@@ -404,7 +408,7 @@ func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	for waiting := c.cfg.producers; waiting > 0; {
 		reached, err := await(ctx, c, c.pool.CaughtUp, c.settleTimeout)
 		if err != nil {
-			return fmt.Errorf("wait for %d producers whose last batches are to be confirmed: %w", waiting, err)
+			return fmt.Errorf("wait for %d producers to confirm their recent batches: %w", waiting, err)
 		}
 		if reached == generation {
 			waiting--
@@ -413,7 +417,7 @@ func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	return nil
 }
 
-// hold lets time pass.
+// wait sleeps for d. It fails early on a violation or cancellation.
 func (c *chaosTest) wait(ctx context.Context, d time.Duration) error {
 	if _, err := await(ctx, c, (chan struct{})(nil), d); !errors.Is(err, errTimeout) {
 		return err
@@ -421,10 +425,9 @@ func (c *chaosTest) wait(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-var errTimeout = errors.New("it did not happen in time")
+var errTimeout = errors.New("timed out")
 
-// await waits for a value. It fails when that takes too long and when the campaign cannot go on: after a violation, and
-// when the user interrupts.
+// await waits for a value. It fails on timeout, a violation or cancellation.
 func await[T any](ctx context.Context, c *chaosTest, values <-chan T, within time.Duration) (T, error) {
 	timer := time.NewTimer(within)
 	defer timer.Stop()

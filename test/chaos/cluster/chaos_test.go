@@ -25,7 +25,8 @@ import (
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
-// newTestCampaign has one partition and the addresses of three nodes, of which none runs.
+// newFixture returns a test with one partition and the addresses of three nodes, none of which
+// runs.
 func newFixture(t *testing.T) *chaosTest {
 	t.Helper()
 	c := newChaosTest(config{producers: 1, nodes: 3, seed: 1}, io.Discard)
@@ -45,15 +46,15 @@ func newFixture(t *testing.T) *chaosTest {
 	return c
 }
 
-// noted demands that the campaign noted a violation with this text, or none when it is empty.
+// wantViolation requires a violation that contains the text, or none if the text is empty.
 func wantViolation(t *testing.T, c *chaosTest, problem string) {
 	t.Helper()
 	broken := c.Err()
 	if problem == "" && broken != nil {
-		t.Errorf("noted as a violation: %v", broken)
+		t.Errorf("unexpected violation: %v", broken)
 	}
 	if problem != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), problem)) {
-		t.Errorf("noted %v, want %q", broken, problem)
+		t.Errorf("violations = %v, want %q", broken, problem)
 	}
 }
 
@@ -61,7 +62,7 @@ func TestParseFlags(t *testing.T) {
 	for _, args := range []string{"x", "--partitions 0", "--producers 65", "--nodes 0", "--rate -1", "--duration -1s", "--p99 -1s",
 		"--faults flood", "--faults kill,", "--nodes 1 --faults isolate"} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {
-			t.Errorf("%q was accepted", args)
+			t.Errorf("parseFlags(%q) succeeded, want an error", args)
 		}
 	}
 	cfg, err := parseFlags([]string{"--faults", "pause,kill,pause"})
@@ -75,7 +76,8 @@ func TestParseFlags(t *testing.T) {
 	}
 }
 
-// Each kind comes once in each round, at the node that was drawn, within the bounds; a seed draws the same again.
+// Each round has every kind once, with the chosen node and a duration within the limits. The same
+// seed gives the same faults.
 func TestSchedule(t *testing.T) {
 	leader := func(rng *rand.Rand) int { return rng.IntN(3) }
 	one, other := newSchedule(9, kinds), newSchedule(9, kinds)
@@ -85,7 +87,7 @@ func TestSchedule(t *testing.T) {
 		for range kinds {
 			f := one.next(leader)
 			if again := other.next(leader); f != again {
-				t.Fatalf("round %d: %v, and the same seed draws %v", round, f, again)
+				t.Fatalf("round %d: the same seed gave %v and %v", round, f, again)
 			}
 			seen[f.kind] = true
 			switch {
@@ -101,7 +103,7 @@ func TestSchedule(t *testing.T) {
 				t.Errorf("%v is not slow", f)
 			}
 			if f.String() == "" {
-				t.Error("a fault without a text")
+				t.Error("fault has an empty description")
 			}
 		}
 		if len(seen) != len(kinds) {
@@ -109,7 +111,7 @@ func TestSchedule(t *testing.T) {
 		}
 	}
 	if slices.Min(nodes[:]) < 40 {
-		t.Errorf("the faults fall on the nodes %v times", nodes)
+		t.Errorf("faults per node = %v, want at least 40 each", nodes)
 	}
 }
 
@@ -121,23 +123,23 @@ func TestProbeMeasuresLongestOutage(t *testing.T) {
 		floor, from, to int
 		want            int
 	}{
-		{"nothing happens", []int{0, 20, 40, 60, 80}, 0, 30, 70, 20},
-		{"a gap in the fault", []int{0, 20, 900, 920}, 0, 30, 1000, 880},
-		{"a gap that begins before it and ends in it", []int{0, 500, 520}, 0, 400, 520, 500},
-		{"a gap that begins in it and ends behind it", []int{0, 20, 40, 900}, 0, 30, 100, 860},
-		{"a gap before it", []int{0, 500, 520, 540}, 0, 510, 540, 20},
-		{"a gap behind it", []int{0, 20, 40, 900}, 0, 10, 30, 20},
-		{"all were down", []int{0, 20, 900, 920}, 700, 30, 1000, 200},
-		{"nothing was ever stored", nil, 0, 30, 70, 0},
+		{"no gap", []int{0, 20, 40, 60, 80}, 0, 30, 70, 20},
+		{"gap within the fault", []int{0, 20, 900, 920}, 0, 30, 1000, 880},
+		{"gap overlaps the start", []int{0, 500, 520}, 0, 400, 520, 500},
+		{"gap overlaps the end", []int{0, 20, 40, 900}, 0, 30, 100, 860},
+		{"gap before the fault", []int{0, 500, 520, 540}, 0, 510, 540, 20},
+		{"gap after the fault", []int{0, 20, 40, 900}, 0, 10, 30, 20},
+		{"all nodes were down", []int{0, 20, 900, 920}, 700, 30, 1000, 200},
+		{"no successes", nil, 0, 30, 70, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			p := &probe{}
 			for _, ms := range test.successes {
 				p.success(at(ms))
 			}
-			for range 2 { // what is forgotten is not needed
+			for range 2 { // discarding old successes must not change the result
 				if got, _ := p.outage(at(test.floor), at(test.from), at(test.to)); got != time.Duration(test.want)*time.Millisecond {
-					t.Errorf("away for %v, want %d ms", got, test.want)
+					t.Errorf("outage = %v, want %d ms", got, test.want)
 				}
 			}
 		})
@@ -147,7 +149,7 @@ func TestProbeMeasuresLongestOutage(t *testing.T) {
 func TestOutageLimits(t *testing.T) {
 	o := newOutages()
 	if err := o.checkLimits(time.Nanosecond, time.Nanosecond); err != nil {
-		t.Errorf("with nothing measured: %v", err)
+		t.Errorf("checkLimits without samples = %v, want nil", err)
 	}
 	for i := range 100 {
 		o.add(kill, ofLeader, time.Duration(i+1)*time.Millisecond)
@@ -161,12 +163,12 @@ func TestOutageLimits(t *testing.T) {
 	}{
 		{99 * time.Millisecond, 200 * time.Millisecond, ""},
 		{0, 0, ""},
-		{98 * time.Millisecond, 0, "99ms at the 99th percentile"},
-		{0, 199 * time.Millisecond, "a partition was away for 200ms"},
+		{98 * time.Millisecond, 0, "p99 outage is 99ms"},
+		{0, 199 * time.Millisecond, "longest outage is 200ms"},
 	} {
 		err := o.checkLimits(test.p99, test.worst)
 		if (err == nil) != (test.problem == "") || err != nil && !strings.Contains(err.Error(), test.problem) {
-			t.Errorf("%v and %v: %v, want %q", test.p99, test.worst, err, test.problem)
+			t.Errorf("checkLimits(%v, %v) = %v, want %q", test.p99, test.worst, err, test.problem)
 		}
 	}
 	table := strings.Fields(o.String())
@@ -177,7 +179,7 @@ func TestOutageLimits(t *testing.T) {
 	}
 }
 
-// zeroWidth is an entry without an offset.
+// zeroWidth returns a frame, an entry that takes up no offsets.
 func zeroWidth(size int) []byte {
 	b := make([]byte, size)
 	binary.BigEndian.PutUint64(b, 1<<63|5)
@@ -212,13 +214,13 @@ func TestReadReplica(t *testing.T) {
 	other[1].sum++
 	for _, problem := range []string{difference(log, other), difference(log, log[:2]), difference(log[:1], log)} {
 		if problem == "" {
-			t.Error("a difference was not noticed")
+			t.Error("difference not detected")
 		}
 	}
 	for name, bad := range map[string][]byte{"cut": stored(3, "d")[:65], "noise": []byte("this is no entry, and it goes on for a while")} {
 		write("00000000000000000006.log", zeroWidth(136), bad)
 		if _, err := readReplica(dir); err == nil {
-			t.Errorf("%s was read", name)
+			t.Errorf("%s: readReplica succeeded, want an error", name)
 		}
 	}
 }
@@ -228,15 +230,15 @@ func TestParseValue(t *testing.T) {
 	raw := history.AppendPayload(nil, want, kcatPayload)
 	for _, record := range [][]byte{raw, []byte(hex.EncodeToString(raw))} {
 		if got, err := parseValue(record); got != want || err != nil {
-			t.Errorf("read %v, %v", got, err)
+			t.Errorf("parseValue = %v, %v", got, err)
 		}
 	}
 	if _, err := parseValue([]byte("abcd")); err == nil {
-		t.Error("noise was read")
+		t.Error("parseValue accepted garbage")
 	}
 }
 
-// metadata is the answer of a node, in which the broker of node i has the id i+1.
+// metadata returns a metadata response in which node i has broker ID i+1.
 func metadata(c *chaosTest, leader, epoch int32, replicas, inSync []int32) *kmsg.MetadataResponse {
 	a := kmsg.NewPtrMetadataResponse()
 	a.ControllerID = 2
@@ -264,57 +266,57 @@ func TestRoutes(t *testing.T) {
 	c := newFixture(t)
 	r := c.routes
 	now := time.Now()
-	tell := func(node int, leader, epoch int32, inSync []int32) {
+	report := func(node int, leader, epoch int32, inSync []int32) {
 		r.update(node, now, metadata(c, leader, epoch, three, inSync))
 	}
 	if r.leader(0) != noNode || r.settled(now) || r.controller() != noNode {
-		t.Error("something is known before anybody was asked")
+		t.Error("routes knows a leader or controller before any response")
 	}
-	tell(0, 1, 4, three)
-	tell(1, 2, 5, three)
-	tell(2, -1, 6, three) // it knows of an election, and not who has won
+	report(0, 1, 4, three)
+	report(1, 2, 5, three)
+	report(2, -1, 6, three) // this node knows of the election but not the winner
 	if r.leader(0) != 1 || r.controller() != 1 {
 		t.Errorf("leader %d, controller %d, want 1 and 1", r.leader(0), r.controller())
 	}
 	if r.notPreferred() != 0 {
-		t.Error("node 3 is preferred and does not lead, and that was not noticed")
+		t.Error("notPreferred missed that the preferred node 3 does not lead")
 	}
 	if r.settled(now) || r.why() == "" {
-		t.Error("settled, and the nodes do not agree")
+		t.Error("settled although the nodes disagree")
 	}
-	tell(0, 3, 6, three)
-	tell(1, 3, 6, three)
-	tell(2, 3, 6, three[:2])
+	report(0, 3, 6, three)
+	report(1, 3, 6, three)
+	report(2, 3, 6, three[:2])
 	if r.settled(now) {
-		t.Error("settled, and a replica is not in sync")
+		t.Error("settled although a replica is out of sync")
 	}
-	tell(2, 3, 6, three)
+	report(2, 3, 6, three)
 	if !r.settled(now) || r.leader(0) != 2 {
 		t.Errorf("not settled: %s; leader %d", r.why(), r.leader(0))
 	}
 	if r.settled(now.Add(1)) {
-		t.Error("settled by what was said before")
+		t.Error("settled on stale responses")
 	}
 	if r.notPreferred() != noNode {
-		t.Error("the preferred leader leads, and that was not noticed")
+		t.Error("notPreferred returned a partition that its preferred replica leads")
 	}
 	wantViolation(t, c, "")
-	tell(1, 2, 6, three)
+	report(1, 2, 6, three)
 	wantViolation(t, c, "two leaders in epoch 6")
 }
 
 func TestInvalidMetadataIsViolation(t *testing.T) {
 	for name, change := range map[string]func(*kmsg.MetadataResponse){
-		"unknown":    func(a *kmsg.MetadataResponse) { a.Topics[0].ErrorCode = 3 },
-		"missing":    func(a *kmsg.MetadataResponse) { a.Topics = nil },
-		"another id": func(a *kmsg.MetadataResponse) { a.Topics[0].TopicID = [16]byte{8} },
+		"unknown":        func(a *kmsg.MetadataResponse) { a.Topics[0].ErrorCode = 3 },
+		"missing":        func(a *kmsg.MetadataResponse) { a.Topics = nil },
+		"wrong topic ID": func(a *kmsg.MetadataResponse) { a.Topics[0].TopicID = [16]byte{8} },
 	} {
 		c := newFixture(t)
 		a := metadata(c, 1, 1, three, three)
 		change(a)
 		c.routes.update(0, time.Now(), a)
 		if c.Err() == nil {
-			t.Errorf("%s: not noticed", name)
+			t.Errorf("%s: no violation", name)
 		}
 	}
 	c := newFixture(t)
@@ -364,7 +366,7 @@ func TestConfirmChecksRetryResponses(t *testing.T) {
 func TestKcatSequenceGapIsViolation(t *testing.T) {
 	k := &librdkafka{c: newFixture(t)}
 	if err := k.read(strings.NewReader("%7|1.5|ERRSEQ|kcat#producer-1| skipped sequence numbers\n")); err != nil || k.c.Err() == nil {
-		t.Errorf("it is no violation: %v", err)
+		t.Errorf("read = %v, want nil and a violation", err)
 	}
 }
 
@@ -375,14 +377,14 @@ func TestKcatReports(t *testing.T) {
 	k.invoke(0)
 	const out = "% Auto-selecting\n% Message delivered to partition 0 (offset 4)\n% Message delivered to partition 0 (offset 5)\n"
 	if err := k.read(strings.NewReader(out)); err != nil || len(k.sent[0]) != 0 {
-		t.Errorf("%v, %d without an answer", err, len(k.sent[0]))
+		t.Errorf("read = %v with %d unmatched records, want nil and 0", err, len(k.sent[0]))
 	}
 	if err := k.read(strings.NewReader("% Message delivered to partition 0 (offset 6)\n")); err == nil {
-		t.Error("a report of a record that was not sent was taken")
+		t.Error("accepted a report for a record that was not sent")
 	}
 	wantViolation(t, c, "")
 	_ = k.read(strings.NewReader("% Delivery failed for message: Broker: Message sequence out of order\n"))
-	wantViolation(t, c, "gave up a record")
+	wantViolation(t, c, "failed a record")
 }
 
 func TestExternalClientReports(t *testing.T) {
@@ -395,30 +397,31 @@ func TestExternalClientReports(t *testing.T) {
 	f.invoke(0)
 	for _, step := range []struct{ line, problem string }{
 		{"stored 1 7", ""},
-		{"stored 1 7", "no answer that is waited for"},
-		{"stored 3 8", "no answer that is waited for"},
-		{"hello", "no answer that is waited for"},
+		{"stored 1 7", "unexpected report"},
+		{"stored 3 8", "unexpected report"},
+		{"hello", "unexpected report"},
 		{"stored 0 -1", ""},
-		{"failed 2 late", "gave up a record: late"},
+		{"failed 2 late", "failed a record: late"},
 	} {
 		if err := f.handleReport(step.line); (err == nil) != (step.problem == "") || err != nil && !strings.Contains(err.Error(), step.problem) {
 			t.Errorf("%q: %v, want %q", step.line, err, step.problem)
 		}
 	}
 	if f.unacked != 1 {
-		t.Errorf("%d are open, want 1", f.unacked)
+		t.Errorf("unacked = %d, want 1", f.unacked)
 	}
-	f.sent[2].at = f.sent[2].at.Add(time.Hour) // those that are answered are older, and do not count
+	// the acknowledged records are older and must not count
+	f.sent[2].at = f.sent[2].at.Add(time.Hour)
 	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout))
 	wantViolation(t, c, "")
 	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout + 1))
-	wantViolation(t, c, "no answer to a record")
+	wantViolation(t, c, "no acknowledgement for a record")
 	if v := c.Partitions[1].History.Check(); v.Lost != 2 {
-		t.Errorf("the history has %v, want 2 that are acknowledged, and lost since nothing was read", v)
+		t.Errorf("result = %v, want 2 acknowledged records, lost because nothing was read", v)
 	}
 }
 
-// Answers that come in another order are right, and a wrong offset among them is still wrong.
+// Reports may arrive in any order, but a wrong offset is still detected.
 func TestKcatReportsInAnyOrder(t *testing.T) {
 	for offsets, right := range map[[2]int]bool{{0, 1}: true, {1, 0}: true, {1, -1001}: true, {1, 1}: false, {2, 0}: false} {
 		c := newFixture(t)
@@ -433,7 +436,7 @@ func TestKcatReportsInAnyOrder(t *testing.T) {
 		h := c.Partitions[0].History
 		h.Read(history.Read{Records: []history.Record{{Offset: 0}, {Offset: 1, Value: history.Value{Number: 1}}}})
 		if v := h.Check(); v.OK() != right {
-			t.Errorf("answered %v: %v", offsets, v)
+			t.Errorf("reported offsets %v: result = %v", offsets, v)
 		}
 	}
 }

@@ -27,17 +27,18 @@ import (
 const (
 	franzBuffered = 64
 	franzBatch    = 16 << 10
-	// clientBurst records are written at once every clientEvery, by each client.
+	// Each client writes clientBurst records every clientInterval.
 	clientBurst    = 4
 	clientInterval = 20 * time.Millisecond
-	// clientWithin is how long the clients wait for an answer before they give a connection up.
+	// clientTimeout is how long a client waits for a response before it reconnects.
 	clientTimeout = 2 * time.Second
 	kcatPayload   = 40
-	// metadataEvery is so short that kcat and the Java client hear of a new leader while batches still lie with the old one.
+	// metadataInterval is short enough that kcat and the Java client learn of a new leader while
+	// batches are still in flight to the old one.
 	metadataInterval = 250 * time.Millisecond
 )
 
-// parseValue finds the value in a record: kcat's stand in hexadecimal digits, because it sends lines.
+// parseValue extracts a record's value. Line-based clients such as kcat send it in hexadecimal.
 func parseValue(record []byte) (history.Value, error) {
 	if plain, err := hex.DecodeString(string(record)); err == nil {
 		record = plain
@@ -45,20 +46,20 @@ func parseValue(record []byte) (history.Value, error) {
 	return history.ParsePayload(record)
 }
 
-// franz produces with franz-go to all partitions. A fault must be nothing to it but a pause.
+// franz produces to all partitions with franz-go. A fault must only delay it.
 type franz struct {
 	c       *chaosTest
 	name    int32 // in the history
 	rng     *rand.Rand
 	client  *kgo.Client
-	numbers []int64      // of the next value of each partition
+	numbers []int64      // next value per partition
 	stored  atomic.Int64 // records
-	gaveUp  atomic.Bool  // of a record; nothing comes behind it
+	gaveUp  atomic.Bool  // a record failed, so no later one can succeed
 }
 
-// newFranzClient makes one. StopProducerOnDataLossDetected makes a wrong refusal by a broker an error; by default
-// franz-go would number its batches anew and send them again. AlwaysRetryEOF: by default it takes a connection that ends
-// before its first answer for one that needs TLS, and gives up.
+// newFranzClient creates a client. StopProducerOnDataLossDetected turns a wrong rejection into an
+// error; by default franz-go would reset its sequence numbers and resend. Without AlwaysRetryEOF,
+// franz-go takes a close before the first response to mean that TLS is required, and fails.
 func newFranzClient(c *chaosTest) (*kgo.Client, error) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(c.nodes.Addrs()...),
@@ -78,7 +79,7 @@ func newFranzClient(c *chaosTest) (*kgo.Client, error) {
 		kgo.MetadataMinAge(retryBackoff),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("make a franz-go client: %w", err)
+		return nil, fmt.Errorf("create franz-go client: %w", err)
 	}
 	return client, nil
 }
@@ -93,7 +94,7 @@ func newFranz(c *chaosTest, name int32) (*franz, error) {
 	}, nil
 }
 
-// run produces until stop is closed, and returns when everything is answered or ctx ends.
+// run produces until stop is closed. It returns when every record is acknowledged or ctx is done.
 func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
 	defer func() { f.client.Close() }()
 	f.c.bursts(ctx, stop, func() bool {
@@ -110,7 +111,7 @@ func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-// produceOne sends a record; it waits while franzBuffered have no answer.
+// produceOne sends a record. It blocks while franzBuffered records are unacknowledged.
 func (f *franz) produceOne(ctx context.Context) {
 	i := f.rng.IntN(len(f.c.Partitions))
 	p := f.c.Partitions[i]
@@ -123,13 +124,13 @@ func (f *franz) produceOne(ctx context.Context) {
 			p.History.Stored(id, batch.Offset(r.Offset))
 			f.stored.Add(1)
 		case ctx.Err() == nil && !errors.Is(err, kgo.ErrClientClosed):
-			f.c.Violate("franz-go gave up a record for %v: %v", p, err)
+			f.c.Violate("franz-go failed a record for %v: %v", p, err)
 			f.gaveUp.Store(true)
 		}
 	})
 }
 
-// bursts calls write every clientEvery until stop is closed, ctx ends or write says no.
+// bursts calls write every clientInterval until stop is closed, ctx is done or write returns false.
 func (c *chaosTest) bursts(ctx context.Context, stop <-chan struct{}, write func() bool) {
 	ticker := time.NewTicker(clientInterval)
 	defer ticker.Stop()
@@ -144,19 +145,20 @@ func (c *chaosTest) bursts(ctx context.Context, stop <-chan struct{}, write func
 	}
 }
 
-// librdkafka is one run of kcat. It says to which partition and offset a record went, but not which record, and at a change
-// of leaders not always in order. So answers are matched whenever all records of a partition have one: ascending, in their order.
+// librdkafka is one kcat process. Its delivery reports give partition and offset but not the
+// record, and may be out of order after a leader change. Reports are therefore matched once every
+// outstanding record of a partition has one, by ascending offset.
 type librdkafka struct {
 	c       *chaosTest
 	name    int32 // in the history
 	mu      sync.Mutex
-	sent    [][]history.SendID // of each partition, those without an answer
-	offsets [][]batch.Offset   // of sent, in any order
+	sent    [][]history.SendID // unmatched records per partition
+	offsets [][]batch.Offset   // reported for sent, in any order
 	number  []int64
 	stderr  tail
 }
 
-// runKcat produces with kcat to the first topic until stop is closed, and returns when everything is answered.
+// runKcat produces to the first topic with kcat until stop is closed and every record is reported.
 func (c *chaosTest) runKcat(ctx context.Context, stop <-chan struct{}) {
 	k := &librdkafka{c: c, name: kcatName, number: make([]int64, c.cfg.partitions)}
 	for {
@@ -185,11 +187,11 @@ func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	})...)
 	in, err := cmd.StdinPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	out, err := cmd.StderrPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start: %w", err)
@@ -198,15 +200,15 @@ func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	writing.Go(func() { k.write(ctx, stop, in) })
 	problem := k.read(out)
 	if problem != nil {
-		_ = cmd.Process.Kill() // nobody reads what it says, and it would wait for that
+		_ = cmd.Process.Kill() // otherwise it would block on its unread output
 	}
 	writing.Wait()
 	if err := cmd.Wait(); err != nil {
-		return fmt.Errorf("ended: %w", err)
+		return fmt.Errorf("exited: %w", err)
 	}
 	for i, left := range k.sent {
 		if len(left) > 0 && problem == nil {
-			problem = fmt.Errorf("%d records for partition %d were never answered", len(left)-len(k.offsets[i]), i)
+			problem = fmt.Errorf("%d records for partition %d were never acknowledged", len(left)-len(k.offsets[i]), i)
 		}
 	}
 	return problem
@@ -236,19 +238,20 @@ func (k *librdkafka) invoke(partition int) []byte {
 	return history.AppendPayload(nil, v, kcatPayload)
 }
 
-// read takes up what kcat says until it ends.
+// read processes kcat's stderr until EOF.
 func (k *librdkafka) read(out io.Reader) error {
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		line := lines.Text()
 		switch {
 		case strings.HasPrefix(line, "% Delivery failed"):
-			k.c.Violate("kcat gave up a record: %s", line)
+			k.c.Violate("kcat failed a record: %s", line)
 			if k.c.cfg.kafka {
 				return errKcatGaveUp
 			}
-		case strings.Contains(line, "|ERRSEQ|"): // whether records are then stored twice is a matter of luck
-			k.c.Violate("kcat was told of a gap, and numbers its batches anew: %s, after\n%s", line, k.stderr)
+		case strings.Contains(line, "|ERRSEQ|"):
+			// this can cause duplicates, even if it does not in this run
+			k.c.Violate("kcat got a sequence error and reset its sequence numbers: %s, after\n%s", line, k.stderr)
 		case strings.HasPrefix(line, "% Message delivered"):
 			if err := k.delivered(line); err != nil {
 				return err
@@ -268,7 +271,7 @@ func (k *librdkafka) delivered(line string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if partition < 0 || int(partition) >= len(k.sent) || len(k.sent[partition]) == 0 {
-		return fmt.Errorf("%q: no record was sent there", line)
+		return fmt.Errorf("%q: no record is outstanding for that partition", line)
 	}
 	offsets := append(k.offsets[partition], batch.Offset(offset))
 	if len(offsets) < len(k.sent[partition]) {
@@ -280,7 +283,8 @@ func (k *librdkafka) delivered(line string) error {
 	for i, id := range k.sent[partition] {
 		if offsets[0] >= 0 {
 			h.Stored(id, offsets[i])
-		} else { // one was taken as stored because a later one is, and which one is not said
+		} else {
+			// some record was acknowledged implicitly by a later one, and kcat does not say which
 			h.Acknowledged(id)
 		}
 	}

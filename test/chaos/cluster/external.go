@@ -20,14 +20,14 @@ import (
 
 const (
 	programBatchRecords, programBatchBytes = 20, 4096
-	// saidMax is how many characters are kept of what a program says beside its answers.
+	// maxStderr limits the bytes kept of a client's stderr.
 	maxStderr = 16 << 10
 )
 
-// programs are how they are made, by the names that --clients knows.
+// programs maps the names in --clients to their builders.
 var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
-// foreigner is a client that is a program of its own. It produces to the second topic.
+// externalClient is a client that runs as a child process. It produces to the second topic.
 type externalClient struct {
 	c       *chaosTest
 	title   string
@@ -36,19 +36,19 @@ type externalClient struct {
 
 	mu      sync.Mutex
 	sent    []externalRecord // by number
-	number  []int64          // of the next value of each partition
-	unacked int              // of sent, without an answer
-	oldest  int              // the first of sent without an answer; len(sent) when there is none
+	number  []int64          // next value per partition
+	unacked int              // number of unacknowledged records in sent
+	oldest  int              // index of the first unacknowledged record, or len(sent)
 }
 
 type externalRecord struct {
-	partition int // of the campaign
+	partition int // index in Harness.Partitions
 	id        history.SendID
 	at        time.Time
 	acked     bool
 }
 
-// run produces until stop is closed, and returns when everything is answered.
+// run produces until stop is closed and every record is reported.
 func (f *externalClient) run(ctx context.Context, stop <-chan struct{}) {
 	for {
 		f.mu.Lock()
@@ -81,11 +81,11 @@ func (f *externalClient) runOnce(ctx context.Context, stop <-chan struct{}) erro
 	cmd.Stderr = stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start: %w", err)
@@ -94,14 +94,14 @@ func (f *externalClient) runOnce(ctx context.Context, stop <-chan struct{}) erro
 	writing.Go(func() { f.write(ctx, stop, in) })
 	problem := f.read(out)
 	if problem != nil {
-		_ = cmd.Process.Kill() // nobody reads what it says, and it would wait for that
+		_ = cmd.Process.Kill() // otherwise it would block on its unread output
 	}
 	writing.Wait()
 	if err := cmd.Wait(); err != nil && problem == nil {
-		problem = fmt.Errorf("ended: %w: %s", err, stderr)
+		problem = fmt.Errorf("exited: %w: %s", err, stderr)
 	}
 	if f.unacked > 0 && problem == nil {
-		problem = fmt.Errorf("%d records were never answered", f.unacked)
+		problem = fmt.Errorf("%d records were never acknowledged", f.unacked)
 	}
 	return problem
 }
@@ -120,7 +120,7 @@ func (f *externalClient) write(ctx context.Context, stop <-chan struct{}, in io.
 	_ = in.Close()
 }
 
-// invoke notes the next record for a partition of the topic, and returns its value.
+// invoke records the next record for a partition in the history and returns its payload.
 func (f *externalClient) invoke(partition int) []byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -142,15 +142,15 @@ func (f *externalClient) read(out io.Reader) error {
 	return lines.Err()
 }
 
-var errGaveUp = errors.New("gave up a record")
+var errGaveUp = errors.New("failed a record")
 
-// answered notes what a line says of a record.
+// handleReport records one line of the client's output.
 func (f *externalClient) handleReport(line string) error {
 	number, offset, failure, ok := extproducer.ParseReport(line)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !ok || number < 0 || number >= int64(len(f.sent)) || f.sent[number].acked {
-		return fmt.Errorf("%q: that is no answer that is waited for", line)
+		return fmt.Errorf("%q: unexpected report", line)
 	}
 	if failure != "" {
 		return fmt.Errorf("%w: %s", errGaveUp, failure)
@@ -169,7 +169,8 @@ func (f *externalClient) handleReport(line string) error {
 	return nil
 }
 
-// mustGoOn notes a violation when a record has waited too long: these clients try for ever, and say nothing of what they are told.
+// checkProgress reports a violation if a record has been unacknowledged for too long. These clients
+// retry forever and do not report the errors that they get.
 func (f *externalClient) checkProgress(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -177,11 +178,11 @@ func (f *externalClient) checkProgress(now time.Time) {
 		return
 	}
 	if s := f.sent[f.oldest]; now.Sub(s.at) > f.c.settleTimeout {
-		f.c.Violate("%s, %v: no answer to a record of %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
+		f.c.Violate("%s, %v: no acknowledgement for a record sent at %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
 	}
 }
 
-// beginning keeps the first saidMax bytes of what is written to it.
+// headBuffer keeps the first maxStderr bytes written to it.
 type headBuffer struct{ text strings.Builder }
 
 func (b *headBuffer) Write(p []byte) (int, error) {

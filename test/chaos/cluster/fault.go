@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// kind is what happens to a node, as --faults calls it.
+// kind is a kind of fault, as named in --faults.
 type kind string
 
 const (
@@ -38,28 +38,28 @@ func names(of []kind) []string {
 }
 
 const (
-	// downMax is how long a killed node stays down at most, trouble between the bounds of how long a node is frozen, cut off
-	// or slow.
+	// maxDowntime limits how long a killed node stays down. A node stays frozen, partitioned or
+	// slow for minFaultTime to maxFaultTime.
 	maxDowntime                = 4 * time.Second
 	minFaultTime, maxFaultTime = time.Second, 8 * time.Second
-	// againIn: one killed node in so many is killed once more while it comes back, within againMax after its start.
+	// One killed node in rekillOneIn is killed again within maxRekillDelay of its restart.
 	rekillOneIn, maxRekillDelay = 4, 300 * time.Millisecond
-	// controllerIn: one fault in so many is one of the controller's node.
+	// One fault in controllerOneIn targets the controller.
 	controllerOneIn = 4
-	// endWithin bounds the end after SIGTERM.
+	// shutdownTimeout limits the wait for exit after SIGTERM.
 	shutdownTimeout = 30 * time.Second
 )
 
-// fault is one that is drawn.
+// fault is one scheduled fault.
 type fault struct {
 	kind     kind
-	node     int // -1: all of them
+	node     int // -1 for kill-all and transfer
 	duration time.Duration
-	rekill   time.Duration        // kill: how long after the start it is killed once more; 0: it is not
-	reset    bool                 // isolate, one-way: the connections do not outlive it
-	inbound  bool                 // one-way: what is sent to the node is lost; else what it sends
+	rekill   time.Duration        // kill: time from the restart to a second kill; 0: none
+	reset    bool                 // isolate, one-way: reset the connections afterwards
+	inbound  bool                 // one-way: drop traffic to the node instead of from it
 	slowed   brokerproc.Condition // slow
-	// partition is the one whose leader it happens to alone, -1: all that the node leads.
+	// partition is the only partition affected, or -1 for all that the node leads.
 	partition int
 }
 
@@ -71,9 +71,9 @@ func (f fault) String() string {
 		return fmt.Sprintf("kill all nodes but %d for %v", f.node+1, rounded(f.duration))
 	case oneWay:
 		if f.inbound {
-			return fmt.Sprintf("nothing reaches node %d for %v", f.node+1, rounded(f.duration))
+			return fmt.Sprintf("drop traffic to node %d for %v", f.node+1, rounded(f.duration))
 		}
-		return fmt.Sprintf("nothing leaves node %d for %v", f.node+1, rounded(f.duration))
+		return fmt.Sprintf("drop traffic from node %d for %v", f.node+1, rounded(f.duration))
 	case transfer:
 		return "transfer leadership to the preferred leader"
 	case slow:
@@ -88,7 +88,7 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s node %d for %v", f.kind, f.node+1, rounded(f.duration))
 }
 
-// schedule draws the faults: all kinds once, in any order, and then again.
+// schedule generates faults in rounds. Each round has every kind once, in random order.
 type schedule struct {
 	rng   *rand.Rand
 	kinds []kind
@@ -99,7 +99,7 @@ func newSchedule(seed uint64, kinds []kind) *schedule {
 	return &schedule{rng: rand.New(rand.NewPCG(seed, 0)), kinds: kinds}
 }
 
-// next draws a fault. leader draws the node that it is to happen to.
+// next returns the next fault. leader picks its target node.
 func (s *schedule) next(leader func(*rand.Rand) int) fault {
 	if len(s.bag) == 0 {
 		for _, i := range s.rng.Perm(len(s.kinds)) {
@@ -139,8 +139,8 @@ func (s *schedule) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(s.rng.Int64N(int64(most-least)))
 }
 
-// inject lets a fault happen and repairs what it has broken, as far as that is not the cluster's own task. It reports
-// whether it happened.
+// inject causes a fault and then undoes it, leaving recovery to the cluster. It reports whether the
+// fault occurred.
 func (c *chaosTest) inject(ctx context.Context, f *fault) (injected bool, err error) {
 	switch f.kind {
 	case kill:
@@ -186,7 +186,7 @@ func (c *chaosTest) killOne(ctx context.Context, f fault) error {
 	return errors.Join(c.nodes.Node(f.node).Kill(), c.nodes.Start(f.node))
 }
 
-// cut cuts a node off, in one direction or in both.
+// partitionNode partitions a node from the others, in one or both directions.
 func (c *chaosTest) partitionNode(f fault) {
 	if f.kind == isolate {
 		c.links.Isolate(f.node)
@@ -203,7 +203,7 @@ func (c *chaosTest) partitionNode(f fault) {
 	}
 }
 
-// killSeveral kills all processes, or all but one, as nearly at once as one process can.
+// killSeveral kills all nodes, or all but one, as close to simultaneously as possible.
 func (c *chaosTest) killSeveral(ctx context.Context, f fault) error {
 	var victims []int
 	for i := range c.nodes.Nodes() {
@@ -232,7 +232,7 @@ func (c *chaosTest) killSeveral(ctx context.Context, f fault) error {
 	return nil
 }
 
-// restartOne stops a node in good order and starts it again. Another status than 0 is a violation.
+// restartOne restarts a node gracefully. An unclean exit status is a violation.
 func (c *chaosTest) restartOne(ctx context.Context, node int) error {
 	within, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
@@ -242,20 +242,20 @@ func (c *chaosTest) restartOne(ctx context.Context, node int) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		c.Violate("node %d has not ended %v after SIGTERM: %v", node+1, shutdownTimeout, err)
+		c.Violate("node %d has not exited %v after SIGTERM: %v", node+1, shutdownTimeout, err)
 		return errors.Join(c.nodes.Node(node).Kill(), c.nodes.Start(node))
 	case code != c.nodes.CleanExitStatus():
-		c.Violate("SIGTERM ended node %d with status %d:\n%s", node+1, code, c.nodes.Node(node).Output())
+		c.Violate("node %d exited with status %d after SIGTERM:\n%s", node+1, code, c.nodes.Node(node).Output())
 	}
 	c.shutdownTimes = append(c.shutdownTimes, time.Since(start))
 	return c.nodes.Start(node)
 }
 
-// codeElectionNotNeeded says that the preferred leader leads.
+// codeElectionNotNeeded means that the preferred replica already leads.
 const codeElectionNotNeeded = 84
 
-// transferOne asks for the preferred leader of a partition that another replica leads, at a node that is drawn. Without
-// such a partition nothing happens.
+// transferOne asks a random node for a preferred leader election. It does nothing if every
+// partition is led by its preferred replica.
 func (c *chaosTest) transferOne(ctx context.Context, f *fault) (injected bool, err error) {
 	f.partition = c.routes.notPreferred()
 	if f.partition == noNode {
@@ -274,7 +274,7 @@ func (c *chaosTest) transferOne(ctx context.Context, f *fault) (injected bool, e
 		}
 		return false, nil
 	}
-	if err != nil && c.cfg.kafka && ctx.Err() == nil { // it did not answer in time
+	if err != nil && c.cfg.kafka && ctx.Err() == nil { // no response in time
 		c.Violate("%v", err)
 		return false, nil
 	}

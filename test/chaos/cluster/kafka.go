@@ -20,16 +20,17 @@ import (
 )
 
 const (
-	// kafkaPatience takes the place of patience: a JVM starts slowly on a machine that has much to do.
+	// kafkaSettleTimeout replaces defaultSettleTimeout, because a JVM starts slowly on a busy
+	// machine.
 	kafkaSettleTimeout = 3 * time.Minute
 )
 
-// errKcatGaveUp ends a run of kcat that does not say any more which record is meant.
-var errKcatGaveUp = errors.New("kcat gave up a record")
+// errKcatGaveUp ends a kcat process whose reports can no longer be matched to records.
+var errKcatGaveUp = errors.New("kcat failed a record")
 
-// startKafka collects and starts nodes of Apache Kafka. Their settings are its defaults, but for the replication factors, for
-// min.insync.replicas, without which it would promise nothing, and for log.retention.ms: the batches of the producers of our
-// own say that they are of 1970.
+// startKafka downloads and starts Apache Kafka. It uses the defaults except for the replication
+// factors, min.insync.replicas (needed for any durability guarantee) and log.retention.ms (the raw
+// producers' timestamps are 0).
 func (c *chaosTest) startKafka(ctx context.Context, dir string) error {
 	lib, err := apachekafka.Download(ctx, filepath.Join(dir, "jars"))
 	if err != nil {
@@ -48,8 +49,8 @@ func (c *chaosTest) startKafka(ctx context.Context, dir string) error {
 	return nil
 }
 
-// controller is the node that leads the controllers, or nobody. Apache Kafka names any node in its metadata, so that it is
-// asked for the leader of its quorum.
+// controller returns the active controller, or noNode. Apache Kafka's metadata names an arbitrary
+// node, so it is asked for its quorum leader instead.
 func (c *chaosTest) controller() int {
 	if !c.cfg.kafka {
 		return c.routes.controller()
@@ -62,7 +63,7 @@ func (c *chaosTest) controller() int {
 	return noNode
 }
 
-// quorumLeader asks one node of Apache Kafka which node leads the controllers.
+// quorumLeader asks an Apache Kafka node for the leader of the controller quorum.
 func (c *chaosTest) quorumLeader(node int) (int, error) {
 	conn, err := rawclient.Dial(c.nodes.Addr(node), rawclient.Options{Timeout: pollTimeout})
 	if err != nil {
@@ -82,43 +83,43 @@ func (c *chaosTest) quorumLeader(node int) (int, error) {
 		return noNode, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return noNode, errors.New("the answer has no leader")
+		return noNode, errors.New("response has no leader")
 	}
-	return int(resp.Topics[0].Partitions[0].LeaderID) - 1, nil // ids count from 1
+	return int(resp.Topics[0].Partitions[0].LeaderID) - 1, nil // broker IDs start at 1
 }
 
-// refusal is a batch that was right and was refused: with which code, and what was known of it.
+// rejection classifies a rejected valid batch by its error code and what was known about it.
 type rejection struct {
 	code  int16
 	known string
 }
 
-// What was known of a batch that was refused.
+// What was known about a rejected batch.
 const (
-	knownStored  = "valid retries of batches whose success had been answered"
-	knownSent    = "valid retries of batches with an unknown outcome"
-	knownNothing = "batches that were sent for the first time"
-	knownProbe   = "batches of probes"
+	knownStored  = "retries of acknowledged batches"
+	knownSent    = "retries of batches with an unknown outcome"
+	knownNothing = "first attempts"
+	knownProbe   = "probe batches"
 )
 
-// refusals counts them.
+// rejections counts rejections by class.
 type rejections map[rejection]int
 
-// String is one line for each code and kind.
+// String returns one line per class.
 func (r rejections) String() string {
 	var lines []string
 	for what, times := range r {
-		name := "an unknown code"
+		name := "unknown code"
 		if e, ok := kerr.ErrorForCode(what.code).(*kerr.Error); ok {
 			name = e.Message
 		}
-		lines = append(lines, fmt.Sprintf("%s answered %d (%s): %d\n", what.known, what.code, name, times))
+		lines = append(lines, fmt.Sprintf("%s rejected with %d (%s): %d\n", what.known, what.code, name, times))
 	}
 	slices.SortFunc(lines, func(a, b string) int { return cmp.Compare(a, b) })
 	return strings.Join(lines, "")
 }
 
-// refuse counts one. It reports whether the same batch may be sent again, as a client would.
+// countRejection counts a rejection and reports whether a client would retry the batch.
 func (c *chaosTest) countRejection(code int16, known string) (again bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,21 +140,21 @@ func (c *chaosTest) rejectedByKafka(b *rawproducer.Batch, code int16) (retry boo
 	return c.countRejection(code, known)
 }
 
-// refusedByKafka counts an answer to a probe, as that of a producer.
+// rejectedByKafka counts the rejection of a probe batch.
 func (p *probe) rejectedByKafka(code int16) {
 	if !p.c.countRejection(code, knownProbe) {
 		p.fatal.Store(true)
 	}
 }
 
-// beginAnew makes a probe another producer.
+// reset continues the probe under a new name and producer ID.
 func (p *probe) reset(ctx context.Context) {
 	p.id, p.next = -1, 0
 	p.name += rawproducer.NameStep
 	p.initProducerID(ctx)
 }
 
-// beginAnew replaces a client that has given up, and reports whether it could.
+// reset replaces a failed client and reports whether that succeeded.
 func (f *franz) reset() bool {
 	client, err := newFranzClient(f.c)
 	if err != nil {
@@ -168,19 +169,20 @@ func (f *franz) reset() bool {
 	return true
 }
 
-// playKafka runs load and report. What could not be measured is an error, and what was measured until then is printed.
+// runKafka runs the load and prints the report. If the run ends early, it prints the results so far
+// and returns an error.
 func (c *chaosTest) runKafka(ctx context.Context) error {
 	err := c.load(ctx)
 	if ctx.Err() != nil {
 		return err
 	}
-	if errors.Is(err, harness.ErrViolated) { // of settle
-		err = fmt.Errorf("the cluster did not become whole in %v: %s", c.settleTimeout, c.routes.why())
+	if errors.Is(err, harness.ErrViolated) { // from settle
+		err = fmt.Errorf("cluster did not recover within %v: %s", c.settleTimeout, c.routes.why())
 	}
 	return errors.Join(err, c.verify(ctx))
 }
 
-// kafkaReport prints what was measured of Apache Kafka. Nothing of it is an error: what could not be measured was one before.
+// kafkaReport prints the results for Apache Kafka. No result is an error.
 func (c *chaosTest) kafkaReport() error {
 	c.report("the replicas on disk were not compared")
 	fmt.Fprintln(c.Out, c.Check())
@@ -188,9 +190,9 @@ func (c *chaosTest) kafkaReport() error {
 	defer c.mu.Unlock()
 	fmt.Fprint(c.Out, c.rejections)
 	for _, f := range c.Findings() {
-		fmt.Fprintf(c.Out, "%d times what would be a violation of OnceMQ, first: %s\n", f.Count, f.First)
+		fmt.Fprintf(c.Out, "%d occurrences of what would be a violation for OnceMQ, first: %s\n", f.Count, f.First)
 	}
-	fmt.Fprintln(c.Out, "measured, not judged: left out are the check of the data directories, the comparison of the replicas byte for byte, "+
-		"and the bounds on how long a partition is away")
+	fmt.Fprintln(c.Out, "measurement only; skipped: the data directory check, the byte-for-byte replica comparison "+
+		"and the outage limits")
 	return nil
 }

@@ -27,11 +27,10 @@ func TestKafkaFlags(t *testing.T) {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	if _, err := parseFlags([]string{"--kafka", "--binary", "oncemq"}); err == nil {
-		t.Error("--binary was accepted beside --kafka")
+		t.Error("parseFlags accepted --binary with --kafka")
 	}
 }
 
-// Without the programs that it needs the campaign says so.
 func TestKafkaNeedsJavaAndMaven(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	t.Setenv("TMPDIR", t.TempDir())
@@ -42,8 +41,8 @@ func TestKafkaNeedsJavaAndMaven(t *testing.T) {
 	}
 }
 
-// A producer of which the first batch was answered and the second was not goes on after each answer as a client would: with
-// the same batches, or as another producer. Nothing is a violation, and the refusals are counted.
+// With one acknowledged and one unacknowledged batch, the producer reacts to each error as a client
+// would: it retries or starts over. Rejections are counted and are not violations.
 func TestKafkaRejectionsAreCounted(t *testing.T) {
 	for _, test := range []struct {
 		name       string
@@ -52,11 +51,11 @@ func TestKafkaRejectionsAreCounted(t *testing.T) {
 		err        error
 		startsOver bool
 	}{
-		{"a stored batch is out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, knownStored}, rawproducer.ErrInvalidResponse, true},
-		{"one in doubt is", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, knownSent}, rawproducer.ErrInvalidResponse, true},
-		{"the id is unknown", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, knownStored}, rawproducer.ErrInvalidResponse, true},
-		{"no such topic now", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, knownStored}, rawproducer.ErrRetry, false},
-		{"its disk", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, knownStored}, rawproducer.ErrRetry, false},
+		{"acknowledged batch out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, knownStored}, rawproducer.ErrInvalidResponse, true},
+		{"unacknowledged batch out of order", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, knownSent}, rawproducer.ErrInvalidResponse, true},
+		{"unknown producer ID", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, knownStored}, rawproducer.ErrInvalidResponse, true},
+		{"unknown topic", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, knownStored}, rawproducer.ErrRetry, false},
+		{"storage error", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, knownStored}, rawproducer.ErrRetry, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newKafkaFixture(t)
@@ -68,20 +67,20 @@ func TestKafkaRejectionsAreCounted(t *testing.T) {
 			p.Next(0).Attempts = 1
 			conn, _ := fakebroker.Client(t, test.responses...)
 			if err := p.Confirm(conn); !errors.Is(err, test.err) {
-				t.Errorf("error %v, want %v", err, test.err)
+				t.Errorf("Confirm = %v, want %v", err, test.err)
 			}
 			if len(c.rejections) != 1 || c.rejections[test.counted] != 1 {
-				t.Errorf("counted %v, want %v", c.rejections, test.counted)
+				t.Errorf("rejections = %v, want one %v", c.rejections, test.counted)
 			}
 			if startsOver := !p.HasID() && len(p.Unacked()) == 0 && p.Name() == rawproducer.NameStep; startsOver != test.startsOver {
-				t.Errorf("begins anew: %v, want %v", startsOver, test.startsOver)
+				t.Errorf("started over = %v, want %v", startsOver, test.startsOver)
 			}
 			wantViolation(t, c, "")
 		})
 	}
 }
 
-// Another offset for a retry is counted by the checker, and the run goes on.
+// The history check counts a retry with a different offset, and the run continues.
 func TestKafkaOffsetMismatchIsCounted(t *testing.T) {
 	c := newKafkaFixture(t)
 	p := c.producers[0]
@@ -102,9 +101,9 @@ func TestKafkaOffsetMismatchIsCounted(t *testing.T) {
 
 func TestRejectionsString(t *testing.T) {
 	r := rejections{{45, knownStored}: 14, {45, knownNothing}: 1, {-77, knownProbe}: 2}
-	const want = "batches of probes answered -77 (UNKNOWN_SERVER_ERROR): 2\n" +
-		"batches that were sent for the first time answered 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 1\n" +
-		"valid retries of batches whose success had been answered answered 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 14\n"
+	const want = "first attempts rejected with 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 1\n" +
+		"probe batches rejected with -77 (UNKNOWN_SERVER_ERROR): 2\n" +
+		"retries of acknowledged batches rejected with 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 14\n"
 	if got := r.String(); got != want {
 		t.Errorf("printed\n%swant\n%s", got, want)
 	}

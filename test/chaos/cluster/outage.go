@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// role is whose partitions an outage is of.
+// role says how a partition relates to the faulty node.
 type role string
 
 const (
-	ofLeader role = "its leader's partitions"
+	ofLeader role = "led by the node"
 	ofOthers role = "other partitions"
-	ofAll    role = "all partitions, from the start on"
+	ofAll    role = "all partitions, from the restart"
 )
 
 // row is one line of the table.
@@ -23,33 +23,32 @@ type row struct {
 	role role
 }
 
-// outages are how long partitions were away, by what had happened to whom.
+// outages holds outage durations by fault and role.
 type outages struct {
 	of map[row][]time.Duration
 }
 
 func newOutages() *outages { return &outages{of: make(map[row][]time.Duration)} }
 
-// add notes one.
 func (o *outages) add(k kind, r role, outage time.Duration) {
 	o.of[row{k, r}] = append(o.of[row{k, r}], outage)
 }
 
-// judged reports whether a majority was up all the time.
+// limited reports whether the outage limits apply, which needs a majority to be up throughout.
 func (r row) limited() bool { return r.kind.majority() }
 
-// majority reports whether most nodes work through a fault of a kind.
+// majority reports whether a majority of the nodes stays up during the fault.
 func (k kind) majority() bool { return k != killAll && k != killMost }
 
-// percentile returns the smallest duration that is not shorter than so many of a hundred. There is at least one.
+// percentile returns the nearest-rank percentile of sorted, which must not be empty.
 func percentile(sorted []time.Duration, of int) time.Duration {
 	return sorted[max((len(sorted)*of+99)/100, 1)-1]
 }
 
-// String is the table.
+// String formats the outages as a table.
 func (o *outages) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%-10s %-36s %6s %9s %9s %9s\n", "fault", "away", "count", "p50", "p99", "worst")
+	fmt.Fprintf(&b, "%-10s %-36s %6s %9s %9s %9s\n", "fault", "outage of", "count", "p50", "p99", "worst")
 	for _, k := range kinds {
 		for _, r := range []role{ofLeader, ofOthers, ofAll} {
 			if all := o.of[row{k, r}]; len(all) > 0 {
@@ -58,7 +57,7 @@ func (o *outages) String() string {
 		}
 	}
 	if all := o.withMajority(ofLeader); len(all) > 0 {
-		o.line(&b, "all", "partitions whose leader it was", all)
+		o.line(&b, "all", "led by the node", all)
 	}
 	return b.String()
 }
@@ -69,7 +68,7 @@ func (o *outages) line(b *strings.Builder, fault, role string, all []time.Durati
 		rounded(percentile(sorted, 99)), rounded(sorted[len(sorted)-1]))
 }
 
-// judged are the outages of these roles while a majority was up.
+// withMajority returns the outages of the given roles during which a majority was up.
 func (o *outages) withMajority(roles ...role) []time.Duration {
 	var all []time.Duration
 	for r, outage := range o.of {
@@ -80,25 +79,25 @@ func (o *outages) withMajority(roles ...role) []time.Duration {
 	return all
 }
 
-// percentileOf is how many outages there must be for a percentile: of fewer, the 99th is the worst.
+// minPercentileSamples is the minimum sample size for p99. With fewer samples p99 is the maximum.
 const minPercentileSamples = 100
 
-// judge holds the outages against bounds; 0 is none. The percentile is that of the partitions whose leader it happened to,
-// if those are percentileOf at least, the worst that of all.
+// checkLimits checks the outages against the limits; 0 disables a limit. p99 applies to leader
+// faults, given minPercentileSamples of them, and worst applies to all partitions.
 func (o *outages) checkLimits(p99, worst time.Duration) error {
 	var errs []error
 	if led := slices.Sorted(slices.Values(o.withMajority(ofLeader))); p99 > 0 && len(led) >= minPercentileSamples && percentile(led, 99) > p99 {
-		errs = append(errs, fmt.Errorf("partitions were away for %v at the 99th percentile, at most %v is promised", rounded(percentile(led, 99)), p99))
+		errs = append(errs, fmt.Errorf("p99 outage is %v, limit %v", rounded(percentile(led, 99)), p99))
 	}
 	if all := o.withMajority(ofLeader, ofOthers); worst > 0 && len(all) > 0 && slices.Max(all) > worst {
-		errs = append(errs, fmt.Errorf("a partition was away for %v, at most %v is promised", rounded(slices.Max(all)), worst))
+		errs = append(errs, fmt.Errorf("longest outage is %v, limit %v", rounded(slices.Max(all)), worst))
 	}
 	return errors.Join(errs...)
 }
 
-// measure notes how long each partition was away by a fault that began and was over at these times, and says which was away
-// for the longest time, and since when. leaders are those before it. Everything up to now counts: what comes late of a fault
-// is its doing as well.
+// measure records each partition's outage for a fault that lasted from start to over, and describes
+// the longest one. leaders are the leaders before the fault. It counts gaps up to now, because late
+// effects also belong to the fault.
 func (c *chaosTest) measure(f fault, leaders []int, start, over time.Time) string {
 	now := time.Now()
 	longest, which := time.Duration(0), "none"
@@ -113,7 +112,7 @@ func (c *chaosTest) measure(f fault, leaders []int, start, over time.Time) strin
 		outage, since := p.outage(floor, start, now)
 		c.outages.add(f.kind, r, outage)
 		if outage > longest {
-			longest, which = outage, fmt.Sprintf("%v (%s) for %v from %v on", p.at, r, rounded(outage), rounded(since.Sub(start)))
+			longest, which = outage, fmt.Sprintf("%v (%s) for %v, starting at %v", p.at, r, rounded(outage), rounded(since.Sub(start)))
 		}
 	}
 	return which
@@ -126,7 +125,8 @@ func rounded(d time.Duration) time.Duration {
 	return d.Round(time.Millisecond)
 }
 
-// phases measure how many records are stored in a second: all of the time, and while one node is down, frozen or cut off.
+// phases measures throughput separately for a healthy cluster and while one node is down, frozen or
+// partitioned.
 type phases struct {
 	last              time.Time
 	written           int64
@@ -134,7 +134,7 @@ type phases struct {
 	healthy, degraded throughput
 }
 
-// throughput is how many records were stored in how much time.
+// throughput is a number of records stored over a duration.
 type throughput struct {
 	records int64
 	took    time.Duration
@@ -149,13 +149,13 @@ func (t throughput) String() string {
 
 func (p *phases) begin(written int64) { p.last, p.written = time.Now(), written }
 
-// fault ends a time in which all was whole.
+// fault ends a healthy phase.
 func (p *phases) fault(f fault, written int64) {
 	p.enter(&p.healthy, written)
 	p.inFault = f.kind == kill || f.kind == pause || f.kind == isolate
 }
 
-// over ends the time of a fault.
+// over ends a fault phase.
 func (p *phases) over(written int64) {
 	if p.inFault {
 		p.enter(&p.degraded, written)

@@ -14,28 +14,29 @@ import (
 )
 
 const (
-	// probeEvery is the pace of a probe.
+	// probeInterval is the time between probe records.
 	probeInterval = 20 * time.Millisecond
-	// probeWithin bounds the wait for one answer: a node that is frozen costs the probe so much each time.
+	// probeTimeout limits the wait for a response, and so the cost of each attempt at a frozen
+	// node.
 	probeTimeout = 200 * time.Millisecond
 )
 
-// probe stores one record after the other in a partition and notes when each was stored: how long the partition is away is
-// how long nothing was. A record is sent again, to all nodes at once, until it is stored: as the same batch of one producer,
-// so that it is there once.
+// probe measures a partition's outages by storing one record at a time and recording the time of
+// each success. It retries a record at all nodes at once, as the same idempotent batch, until it is
+// stored.
 type probe struct {
 	c        *chaosTest
 	at       *harness.Partition
 	name     int32
 	id       batch.ProducerID
 	next     int64
-	lastNode int                 // the node that stored the last one, or nobody
-	conns    []*rawclient.Client // one to each node, or nil
-	// refused: by Apache Kafka, for good; it is gone on with another id.
+	lastNode int                 // the node that stored the last record, or noNode
+	conns    []*rawclient.Client // by node; nil if not connected
+	// fatal is set when Apache Kafka returns a fatal error. The probe then takes a new producer ID.
 	fatal atomic.Bool
 
 	mu        sync.Mutex
-	successes []time.Time // in their order
+	successes []time.Time // ascending
 }
 
 func newProbe(c *chaosTest, partition int) *probe {
@@ -45,7 +46,7 @@ func newProbe(c *chaosTest, partition int) *probe {
 	}
 }
 
-// run probes until stop is closed or ctx ends. What was sent last is stored before that, unless ctx ends.
+// run probes until stop is closed and the last record is stored, or until ctx is done.
 func (p *probe) run(ctx context.Context, stop <-chan struct{}) {
 	defer p.closeConn()
 	p.initProducerID(ctx)
@@ -63,7 +64,7 @@ func (p *probe) run(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-// identify sees to a producer id.
+// initProducerID retries until the probe has a producer ID.
 func (p *probe) initProducerID(ctx context.Context) {
 	for p.id == -1 && ctx.Err() == nil {
 		for node := range p.conns {
@@ -81,7 +82,7 @@ func (p *probe) storeOne(ctx context.Context) {
 	raw := rawclient.Idempotent(p.id, 0, batch.Sequence(p.next), value).Bytes()
 	id := p.at.History.Invoke(p.name, p.next, 1)
 	p.next++
-	p.fatal.Store(false) // by one node while another one stored it
+	p.fatal.Store(false) // one node may have failed the previous record while another stored it
 	for ctx.Err() == nil {
 		if p.lastNode != noNode && p.attempt(p.lastNode, raw, id) {
 			return
@@ -102,7 +103,7 @@ func (p *probe) storeOne(ctx context.Context) {
 	}
 }
 
-// everywhere sends a batch to all nodes at once and returns one that has stored it, or nobody.
+// broadcast sends a batch to all nodes at once and returns a node that stored it, or noNode.
 func (p *probe) broadcast(raw []byte, id history.SendID) int {
 	stored := make([]bool, len(p.conns))
 	var attempts sync.WaitGroup
@@ -140,7 +141,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 			p.rejectedByKafka(a.Code)
 			return false
 		}
-		p.c.Violate("probe, node %d, %v: error code %d %s to a batch that is right", node+1, p.at, a.Code, a.Text)
+		p.c.Violate("probe, node %d, %v: error code %d %s for a valid batch", node+1, p.at, a.Code, a.Text)
 	}
 	return false
 }
@@ -159,9 +160,9 @@ func (p *probe) success(at time.Time) {
 	p.successes = append(p.successes, at)
 }
 
-// away returns the longest time between two successes, of which the first is before to and the second after from. What is
-// before from counts only when the partition could have been there then: away counts from floor on, when that is later. It
-// forgets the successes that no later call needs. begun is when it was stored last before.
+// outage returns the longest gap between two successes that overlaps (from, to), and its start.
+// Time before floor, when the partition could not have been available, does not count. It discards
+// the successes that later calls do not need.
 func (p *probe) outage(floor, from, to time.Time) (longest time.Duration, start time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

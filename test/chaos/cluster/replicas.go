@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// checkedData is as much of what `oncemq check-data --json` prints as is needed.
+// checkedData is the needed part of the output of `oncemq check-data --json`.
 type checkedData struct {
 	OK         bool     `json:"sound"`
 	Corruption []string `json:"damage"`
@@ -30,8 +30,9 @@ type checkedData struct {
 	} `json:"partitions"`
 }
 
-// compareReplicas demands that each data directory is sound, and that all replicas of a partition hold the same batches. The
-// nodes must have ended. It returns how many batches each replica holds, of all partitions together.
+// compareReplicas checks that no data directory is corrupt and that all replicas of a partition
+// hold the same batches. The nodes must be stopped. It returns the total number of batches,
+// counting one replica per partition.
 func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error) {
 	type held struct {
 		node int
@@ -45,7 +46,7 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error
 			return 0, err
 		}
 		if !found.OK {
-			c.Violate("node %d: the data directory is damaged: %+v", node+1, found)
+			c.Violate("node %d: data directory is corrupt: %+v", node+1, found)
 			continue
 		}
 		for _, p := range found.Partitions {
@@ -74,7 +75,7 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error
 	return batches, nil
 }
 
-// checkData runs the broker's own check of a data directory. That it finds damage is no error here.
+// checkData runs `oncemq check-data`. Corruption is reported in the result, not as an error.
 func checkData(ctx context.Context, binary, dir string) (checkedData, error) {
 	var found checkedData
 	out, err := exec.CommandContext(ctx, binary, "check-data", "--json", dir).Output()
@@ -88,30 +89,31 @@ func checkData(ctx context.Context, binary, dir string) (checkedData, error) {
 type storedBatch struct {
 	base batch.Offset
 	size int
-	sum  uint32 // over all of its bytes
+	sum  uint32 // CRC of the whole batch
 }
 
-// difference says where two logs differ, "" when they do not.
+// difference describes the first difference between two logs, or returns "".
 func difference(a, b []storedBatch) string {
 	for i := range min(len(a), len(b)) {
 		if a[i] != b[i] {
-			return fmt.Sprintf("batch %d of the log is %+v here and %+v there", i, a[i], b[i])
+			return fmt.Sprintf("batch %d is %+v versus %+v", i, a[i], b[i])
 		}
 	}
 	if len(a) != len(b) {
-		return fmt.Sprintf("%d batches here and %d there", len(a), len(b))
+		return fmt.Sprintf("%d batches versus %d", len(a), len(b))
 	}
 	return ""
 }
 
-// Where the fields of an entry lie, be it a batch or a frame.
+// Layout of a log entry, which is a batch or a frame.
 const (
-	entryLength = 8  // 4 bytes: how many follow
-	entryBody   = 12 // where what follows begins
-	entryHead   = 61 // of a batch
+	entryLength = 8  // offset of the 4-byte length of the body
+	entryBody   = 12 // offset of the body
+	entryHead   = 61 // size of a batch header
 )
 
-// readReplica reads the batches of all segments of a group's directory with this package's own code, not with the broker's.
+// readReplica reads the batches in all segments of a Raft group's directory, independently of the
+// broker's code.
 func readReplica(dir string) ([]storedBatch, error) {
 	names, err := fs.Glob(os.DirFS(dir), "*.log")
 	if err != nil {
@@ -122,7 +124,7 @@ func readReplica(dir string) ([]storedBatch, error) {
 	for _, name := range names {
 		segment, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
-			return nil, fmt.Errorf("read a segment: %w", err)
+			return nil, fmt.Errorf("read segment: %w", err)
 		}
 		batches, err := readSegment(segment)
 		if err != nil {
@@ -144,11 +146,12 @@ func readSegment(segment []byte) ([]storedBatch, error) {
 			return log, nil
 		}
 		if size > len(rest) || size < 40 {
-			return nil, fmt.Errorf("byte %d: an entry of %d bytes, and %d are left", at, size, len(rest))
+			return nil, fmt.Errorf("byte %d: entry of %d bytes with %d remaining", at, size, len(rest))
 		}
-		if base := int64(binary.BigEndian.Uint64(rest)); base >= 0 { // a frame begins with a negative number
+		if base := int64(binary.BigEndian.Uint64(rest)); base >= 0 {
+			// a frame starts with a negative number
 			if size < entryHead {
-				return nil, fmt.Errorf("byte %d: a batch of %d bytes", at, size)
+				return nil, fmt.Errorf("byte %d: batch of only %d bytes", at, size)
 			}
 			log = append(log, storedBatch{base: batch.Offset(base), size: size, sum: crc32.Checksum(rest[:size], castagnoli)})
 		}

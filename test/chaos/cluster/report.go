@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// written is how many records were acknowledged to the producers of our own and to franz-go.
+// written returns the number of records acknowledged to the raw producers and franz-go.
 func (c *chaosTest) written() int64 {
 	n := c.pool.Records.Load()
 	for _, f := range c.franz {
@@ -20,8 +20,8 @@ func (c *chaosTest) written() int64 {
 	return n
 }
 
-// finish demands, when nobody writes any more, that the cluster is whole and that each node serves, and reads everything
-// back.
+// finish runs after the load has stopped. It checks that the cluster has recovered and every node
+// serves requests, and reads all partitions back.
 func (c *chaosTest) finish(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup
@@ -32,25 +32,26 @@ func (c *chaosTest) finish(ctx context.Context) error {
 	since := time.Now()
 	for !c.routes.settled(since) && ctx.Err() == nil {
 		if time.Since(since) > c.settleTimeout {
-			c.Violate("at the end the cluster is not whole: %s", c.routes.why())
+			c.Violate("cluster has not recovered at the end: %s", c.routes.why())
 			break
 		}
 		c.sleep(ctx, pollInterval)
 	}
 	for node := range c.nodes.Nodes() {
 		if _, _, err := c.requestID(ctx, node); err != nil {
-			c.Violate("at the end node %d gives no producer id: %v", node+1, err)
+			c.Violate("node %d issues no producer ID at the end: %v", node+1, err)
 		}
 	}
 	for i, p := range c.Partitions {
 		if err := c.withRetries(ctx, i, func(conn *rawclient.Client) error { return c.ReadBackOne(conn, p) }); err != nil {
-			return fmt.Errorf("read %v back: %w", p, err)
+			return fmt.Errorf("read back %v: %w", p, err)
 		}
 	}
 	return nil
 }
 
-// patiently gives work as many connections to the leader of a partition as it needs.
+// withRetries calls work with new connections to a partition's leader until it succeeds or
+// settleTimeout passes.
 func (c *chaosTest) withRetries(ctx context.Context, partition int, work func(*rawclient.Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
@@ -67,7 +68,8 @@ func (c *chaosTest) withRetries(ctx context.Context, partition int, work func(*r
 	}
 }
 
-// verdict reads everything back, stops all nodes in good order, compares their logs and judges what was read.
+// verify reads everything back, stops all nodes gracefully, compares their logs and checks the
+// histories.
 func (c *chaosTest) verify(ctx context.Context) error {
 	if err := c.finish(ctx); err != nil {
 		return err
@@ -87,34 +89,34 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	sum := c.Check()
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {
-		return errors.New("the log is not what was sent")
+		return errors.New("history check failed")
 	}
 	if !c.cfg.checkTiming {
 		return nil
 	}
-	if c.cfg.nodes < 3 { // without one of them there is no majority
+	if c.cfg.nodes < 3 { // losing one node loses the majority
 		return nil
 	}
 	return c.outages.checkLimits(c.cfg.p99, c.cfg.worst)
 }
 
-// report prints what was measured, and at its end what is known of the replicas.
+// report prints the measurements, ending with the result of the replica comparison.
 func (c *chaosTest) report(replicas string) {
 	fmt.Fprint(c.Out, c.outages)
 	shutdownTimes := slices.Sorted(slices.Values(c.shutdownTimes))
 	if len(shutdownTimes) > 0 {
-		fmt.Fprintf(c.Out, "SIGTERM to the end: median %v, longest %v\n", rounded(percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))
+		fmt.Fprintf(c.Out, "SIGTERM to exit: median %v, max %v\n", rounded(percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))
 	}
 	for _, f := range c.externals {
-		fmt.Fprintf(c.Out, "%s was answered %d records\n", f.title, len(f.sent)-f.unacked)
+		fmt.Fprintf(c.Out, "%s: %d records acknowledged\n", f.title, len(f.sent)-f.unacked)
 	}
 	var times string
 	for _, k := range c.cfg.faults {
 		times += fmt.Sprintf(", %s %d", k, c.injected[k])
 	}
-	fmt.Fprintf(c.Out, "records stored: %d; a second while all was whole: %v, while a node was down, frozen or cut off: %v\n",
+	fmt.Fprintf(c.Out, "records stored: %d; while healthy: %v, while a node was down, frozen or partitioned: %v\n",
 		c.written(), c.phases.healthy, c.phases.degraded)
-	fmt.Fprintf(c.Out, "seed %d%s; batches %d, sent again %d, retriable answers %d, refused and given up %d, out of order behind one %d, "+
-		"producer ids %d; %s\n", c.cfg.seed, times, c.pool.Batches.Load(), c.pool.Resent.Load(),
+	fmt.Fprintf(c.Out, "seed %d%s; batches %d, resent %d, retriable errors %d, rejected and abandoned %d, gaps after a failed batch %d, "+
+		"producer IDs %d; %s\n", c.cfg.seed, times, c.pool.Batches.Load(), c.pool.Resent.Load(),
 		c.pool.Retriable.Load(), c.pool.Abandoned.Load(), c.pool.Gaps.Load(), c.pool.IDs(), replicas)
 }

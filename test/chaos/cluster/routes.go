@@ -17,39 +17,38 @@ import (
 )
 
 const (
-	// askEvery is how often each node is asked who leads.
+	// pollInterval is the time between metadata requests to each node.
 	pollInterval = 50 * time.Millisecond
-	// askWithin bounds the wait for such an answer.
-	pollTimeout = time.Second
-	// codeLeaderNotAvailable says that a partition has no leader now.
+	// pollTimeout limits the wait for a metadata response.
+	pollTimeout            = time.Second
 	codeLeaderNotAvailable = 5
 	noNode                 = -1
 )
 
-// said is what a node said of one partition.
+// partitionView is one node's metadata for one partition.
 type partitionView struct {
-	leader    int // node, or nobody
+	leader    int // a node, or noNode
 	epoch     int32
-	preferred int // node, or nobody
+	preferred int // a node, or noNode
 	replicas  int
 	inSync    int
 }
 
-// view is what a node said of all partitions at once.
+// view is one metadata response.
 type view struct {
-	at         time.Time // before it was asked
-	controller int       // node, or nobody
+	at         time.Time // just before the request
+	controller int       // a node, or noNode
 	partitions []partitionView
 }
 
-// routes knows who leads each partition, as the nodes say it. Any goroutine may ask.
+// routes tracks each partition's leader as reported by the nodes. It is safe for concurrent use.
 type routes struct {
 	c *chaosTest
 
 	mu      sync.Mutex
-	views   []view          // the last one of each node
-	newest  []partitionView // of each partition: what was said of the highest epoch
-	problem string          // why settled said no last
+	views   []view          // the latest of each node
+	newest  []partitionView // per partition, the view with the highest leader epoch
+	problem string          // why settled last returned false
 }
 
 func newRoutes(c *chaosTest) *routes {
@@ -60,7 +59,7 @@ func newRoutes(c *chaosTest) *routes {
 	return r
 }
 
-// run asks all nodes again and again until ctx ends.
+// run polls all nodes until ctx is done.
 func (r *routes) run(ctx context.Context) {
 	var polling sync.WaitGroup
 	for node := range r.views {
@@ -74,7 +73,7 @@ func (r *routes) run(ctx context.Context) {
 	polling.Wait()
 }
 
-// follow asks one node until the connection breaks.
+// follow polls one node until the connection fails.
 func (r *routes) follow(ctx context.Context, node int) {
 	conn, closeConn, err := harness.DialTo(ctx, r.c.nodes.Addr(node), pollTimeout)
 	if err != nil {
@@ -92,7 +91,7 @@ func (r *routes) follow(ctx context.Context, node int) {
 	}
 }
 
-// nodesOf returns the node of each broker id in an answer.
+// nodesOf returns a mapping from the broker IDs in a response to nodes.
 func (r *routes) nodesOf(resp *kmsg.MetadataResponse) func(int32) int {
 	nodes := make(map[int32]int)
 	for _, b := range resp.Brokers {
@@ -109,7 +108,8 @@ func (r *routes) nodesOf(resp *kmsg.MetadataResponse) func(int32) int {
 	}
 }
 
-// note takes up what a node said. A topic that it does not know, and two leaders of one epoch, are violations.
+// update records a node's metadata response. An unknown topic and two leaders in one epoch are
+// violations.
 func (r *routes) update(node int, at time.Time, resp *kmsg.MetadataResponse) {
 	nodeOf := r.nodesOf(resp)
 	v := view{at: at, controller: nodeOf(resp.ControllerID), partitions: make([]partitionView, len(r.c.Partitions))}
@@ -123,7 +123,7 @@ func (r *routes) update(node int, at time.Time, resp *kmsg.MetadataResponse) {
 		v.partitions[i] = partitionView{leader: noNode, epoch: -1, preferred: noNode}
 		t := known[p.Topic.Name]
 		if t.ErrorCode != 0 && t.ErrorCode != codeLeaderNotAvailable || t.ErrorCode == 0 && t.TopicID != p.Topic.ID {
-			r.c.Violate("node %d, metadata of %v: error code %d, topic id %x, want %x", node+1, p, t.ErrorCode, t.TopicID, p.Topic.ID)
+			r.c.Violate("node %d, metadata of %v: error code %d, topic ID %x, want %x", node+1, p, t.ErrorCode, t.TopicID, p.Topic.ID)
 			continue
 		}
 		for _, reported := range t.Partitions {
@@ -148,11 +148,11 @@ func viewOf(reported kmsg.MetadataResponseTopicPartition, nodeOf func(int32) int
 	return s
 }
 
-// merge takes up what was said of a partition. r.mu is held.
+// merge records a view of one partition. r.mu must be held.
 func (r *routes) merge(partition int, s partitionView) {
 	old := &r.newest[partition]
 	switch {
-	case s.leader == noNode: // it does not know who is next
+	case s.leader == noNode: // the node does not know the next leader
 	case s.epoch == old.epoch && s.leader != old.leader:
 		r.c.Violate("%v has two leaders in epoch %d: nodes %d and %d", r.c.Partitions[partition], s.epoch, old.leader+1, s.leader+1)
 	case s.epoch >= old.epoch:
@@ -160,14 +160,14 @@ func (r *routes) merge(partition int, s partitionView) {
 	}
 }
 
-// leader is the node that leads a partition as far as is known, or nobody.
+// leader returns the last known leader of a partition, or noNode.
 func (r *routes) leader(partition int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.newest[partition].leader
 }
 
-// leaders are those of all partitions.
+// leaders returns the leader of each partition.
 func (r *routes) leaders() []int {
 	var all []int
 	for i := range r.newest {
@@ -176,7 +176,7 @@ func (r *routes) leaders() []int {
 	return all
 }
 
-// controller is the node that was said to be it last.
+// controller returns the most recently reported controller, or noNode.
 func (r *routes) controller() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -189,7 +189,7 @@ func (r *routes) controller() int {
 	return newest.controller
 }
 
-// notPreferred returns a partition that another replica leads than the preferred one, or nobody when there is none.
+// notPreferred returns a partition that is not led by its preferred replica, or noNode.
 func (r *routes) notPreferred() (partition int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -201,21 +201,21 @@ func (r *routes) notPreferred() (partition int) {
 	return noNode
 }
 
-// settled reports whether all nodes, asked after a time, said the same leader of each partition, and that all its replicas
-// are in sync.
+// settled reports whether all nodes, polled after since, agree on each partition's leader and
+// report a full ISR.
 func (r *routes) settled(since time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.problem = ""
 	for node, v := range r.views {
 		if v.at.Before(since) {
-			r.problem = fmt.Sprintf("node %d does not answer", node+1)
+			r.problem = fmt.Sprintf("node %d does not respond", node+1)
 			return false
 		}
 		for i, s := range v.partitions {
 			first := r.views[0].partitions[i]
 			if s.leader == noNode || s.leader != first.leader || s.epoch != first.epoch || s.inSync != s.replicas || s.replicas == 0 {
-				r.problem = fmt.Sprintf("node %d says of %v: leader %d, epoch %d, %d of %d replicas in sync; node 1: leader %d, epoch %d",
+				r.problem = fmt.Sprintf("node %d reports for %v: leader %d, epoch %d, %d of %d replicas in sync; node 1: leader %d, epoch %d",
 					node+1, r.c.Partitions[i], s.leader+1, s.epoch, s.inSync, s.replicas, first.leader+1, first.epoch)
 				return false
 			}
@@ -224,14 +224,14 @@ func (r *routes) settled(since time.Time) bool {
 	return true
 }
 
-// why says why settled said no last.
+// why returns the reason that settled last returned false.
 func (r *routes) why() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.problem
 }
 
-// dialLeader opens a connection to the leader of a partition.
+// dialLeader connects to a partition's leader.
 func (c *chaosTest) dialLeader(ctx context.Context, partition int) (conn *rawclient.Client, closeConn func(), err error) {
 	node := c.routes.leader(partition)
 	if node == noNode {

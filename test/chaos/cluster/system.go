@@ -9,20 +9,20 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// system is what the faults happen to: several nodes, counted from 0.
+// system is the cluster under test. Nodes are numbered from 0.
 type system interface {
 	Nodes() int
 	Addr(node int) string // HOST:PORT for clients
 	Addrs() []string
 	Data(node int) string // directory
 	Node(node int) process
-	// Start starts a node that has ended.
+	// Start starts a stopped node.
 	Start(node int) error
-	// AwaitReady waits until all nodes serve and returns how long after its start the last one did.
+	// AwaitReady waits until all nodes are ready and returns the longest startup time.
 	AwaitReady(ctx context.Context) (time.Duration, error)
-	// GoodEnd is the exit status after SIGTERM.
+	// CleanExitStatus returns the exit status after a graceful shutdown.
 	CleanExitStatus() int
-	// Close kills all nodes that still run.
+	// Close kills all running nodes.
 	Close() error
 }
 
@@ -36,7 +36,7 @@ type process interface {
 	Output() string
 }
 
-// links are the ways between the nodes.
+// links controls the network between the nodes.
 type links interface {
 	Set(from, to int, c brokerproc.Condition)
 	Isolate(node int)
@@ -45,7 +45,7 @@ type links interface {
 	Reset(node int)
 }
 
-// oncemq are nodes of the binary.
+// oncemq is an OnceMQ cluster.
 type oncemq struct{ *brokerproc.Cluster }
 
 // Node implements system.
@@ -54,14 +54,14 @@ func (o oncemq) Node(i int) process { return o.Cluster.Node(i) }
 // Data implements system.
 func (o oncemq) Data(i int) string { return o.Config(i).Data }
 
-// GoodEnd implements system.
+// CleanExitStatus implements system.
 func (o oncemq) CleanExitStatus() int { return 0 }
 
-// kafkaNodes are nodes of Apache Kafka.
+// kafkaNodes is an Apache Kafka cluster.
 type kafkaNodes struct{ *apachekafka.Cluster }
 
 // Node implements system.
 func (k kafkaNodes) Node(i int) process { return k.Cluster.Node(i) }
 
-// GoodEnd implements system.
+// CleanExitStatus implements system.
 func (k kafkaNodes) CleanExitStatus() int { return apachekafka.TerminatedStatus }

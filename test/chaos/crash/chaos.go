@@ -20,37 +20,36 @@ import (
 )
 
 const (
-	// catchUpWithin bounds the time until all producers have sent their last batches again.
+	// catchUpTimeout limits the wait for all producers to confirm their recent batches.
 	catchUpTimeout = 60 * time.Second
-	// loadMax bounds the load before a kill when no duration is given. Before the first it is longer by firstLoad, so
-	// that producers are forgotten.
+	// maxLoad limits the time under load before a kill, unless --duration is set. firstLoad is
+	// added before the first kill, so that producers expire.
 	maxLoad, firstLoad = 500 * time.Millisecond, 2 * producerExpiry
 )
 
-// campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the
-// consumer are goroutines of their own.
+// chaosTest is one run. The controller goroutine (run and its callees) owns all fields unless
+// noted. The producers and the consumer have their own goroutines.
 type chaosTest struct {
 	*harness.Harness
 	cfg          config
 	rng          *rand.Rand
-	disk         *disk // on which the data is; nil: whichever
+	disk         *disk // nil without --disk
 	producers    []*rawproducer.Producer
 	pool         *rawproducer.Pool
 	floods       []*flood
 	churns       []*churn
-	startupTimes []time.Duration // of each restart that was not killed while it started
+	startupTimes []time.Duration // of each start that was not killed during startup
 	killed       int             // kills so far
-	early        int             // of these, not long after a start
+	early        int             // kills during startup
 
-	// answered and retryAnswered are offered a message at every answer to a new batch, and to a retry that came while
-	// the original was on its way; trimmed and deleted at every answer that records, a topic, are deleted. Nobody waits
-	// for the controller to take it.
+	// These channels signal kill points, without blocking: the acknowledgement of a new batch or of
+	// its concurrent duplicate, and the response to DeleteRecords or DeleteTopics.
 	acked, duplicateAcked, trimmed, deleted chan struct{}
 
 	stats stats
 }
 
-// stats count over all producers.
+// stats holds the counters that the producer pool does not have.
 type stats struct {
 	oneShots, trims, topics, outOfSpace atomic.Int64
 }
@@ -58,12 +57,12 @@ type stats struct {
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.data != "" {
 		if _, err := os.Lstat(cfg.data); err == nil {
-			return fmt.Errorf("data directory %s exists", cfg.data)
+			return fmt.Errorf("data directory %s already exists", cfg.data)
 		}
 	}
 	dir, err := os.MkdirTemp("", "oncemq-crash-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	c := newChaosTest(cfg, out)
 	if cfg.disk > 0 {
@@ -75,7 +74,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	}
 	defer func() {
 		keepIn := ""
-		if c.disk != nil { // which ends with this process
+		if c.disk != nil { // the file system disappears with this process
 			keepIn = dir
 		}
 		if err = c.Finish(err, keepIn); err == nil {
@@ -105,7 +104,7 @@ func newChaosTest(cfg config, out io.Writer) *chaosTest {
 
 // prepare builds and starts the broker and creates the topics.
 func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
-	fmt.Fprintf(c.Out, "kill campaign: seed %d, %d kills, %d producers, %d topics of %d partitions, %d topics that come and go, data in %s\n",
+	fmt.Fprintf(c.Out, "crash test: seed %d, %d kills, %d producers, %d topics of %d partitions, %d churn topics, data in %s\n",
 		c.cfg.seed, c.cfg.kills, c.cfg.producers, c.cfg.topics, c.cfg.partitions, c.cfg.churn, c.Data)
 	if c.Binary, err = runner.Binary(ctx, c.cfg.binary, dir); err != nil {
 		return err
@@ -147,13 +146,13 @@ func (c *chaosTest) start() error {
 	return c.Start(c.settings())
 }
 
-// memory is how long a partition remembers a producer at least. It does not go on while the broker is down, and after a
-// start it takes a minute until the age of what was found there is sure: until the first kill, and in a campaign with
-// long pauses between the kills, those that fall silent are forgotten.
+// producerExpiry is the minimum time for which a partition keeps producer state. Expiry pauses
+// while the broker is down, and the age of recovered state is only trusted a minute after a start.
+// Idle producers therefore expire before the first kill, and later only if kills are far apart.
 const producerExpiry = time.Second
 
-// settings are those of one start: short segments, of another length each time, so that there are many bases to start
-// from; records go only when they are told to, and producers soon.
+// settings returns the settings for one start: small segments of a random size, so that there are
+// many snapshots to recover from, no retention, and fast producer expiry.
 func (c *chaosTest) settings() []string {
 	smallest := 128 << 10
 	if c.disk != nil {
@@ -176,11 +175,11 @@ func (c *chaosTest) awaitReady(ctx context.Context) error {
 	return err
 }
 
-// load runs the producers and the consumer, and kills the broker under them as often as was asked for.
+// load runs the producers and the consumer while the broker is killed repeatedly.
 func (c *chaosTest) load(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := make(chan struct{}) // closed when no new batches are wanted
+	stop := make(chan struct{}) // closed to stop new batches
 	var senders, readers sync.WaitGroup
 	for _, p := range c.producers {
 		senders.Go(func() { p.Run(ctx, stop, func() int { return 0 }) })
@@ -210,12 +209,13 @@ func (c *chaosTest) load(ctx context.Context) error {
 	return err
 }
 
-// reconnect gives a worker one connection after the other, until one comes back without an error, or ctx ends.
+// reconnect calls work with a new connection until work returns nil or ctx is done.
 func (c *chaosTest) reconnect(ctx context.Context, stop <-chan struct{}, work func(context.Context, *rawclient.Client, <-chan struct{}) error) {
 	c.Reconnect(ctx, func(ctx context.Context, conn *rawclient.Client) error { return work(ctx, conn, stop) })
 }
 
-// pause waits for a time that is drawn, and reports false when stop was closed or ctx ended before.
+// pause waits for a random time below limit. It returns false if stop is closed or ctx is done
+// first.
 func pause(ctx context.Context, stop <-chan struct{}, rng *rand.Rand, limit time.Duration) bool {
 	select {
 	case <-time.After(time.Duration(rng.Int64N(int64(limit)))):
@@ -226,7 +226,7 @@ func pause(ctx context.Context, stop <-chan struct{}, rng *rand.Rand, limit time
 	return false
 }
 
-// drain waits until each producer has got an answer to all that it sent.
+// drain waits until every batch that was sent has a response.
 func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
 	done := make(chan struct{})
 	go func() {
@@ -234,27 +234,31 @@ func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
 		close(done)
 	}()
 	if _, err := await(ctx, c, done, catchUpTimeout); err != nil {
-		return fmt.Errorf("wait for the last answers: %w", err)
+		return fmt.Errorf("wait for the last responses: %w", err)
 	}
 	return nil
 }
 
-// moment is when a broker is killed.
+// killPoint is the point at which the broker is killed.
 type killPoint string
 
 const (
-	anyTime          killPoint = "under load"
-	afterAck         killPoint = "right after an answer"        // what was answered must be kept
-	afterRetry       killPoint = "right after a retry's answer" // of a retry that came while the original was on its way
-	afterTrim        killPoint = "right after records were deleted"
-	afterDelete      killPoint = "right after a topic was deleted" // its files go in the background
-	duringShutdown   killPoint = "while it ended in good order"
-	duringStartup    killPoint = "while it started"     // and recovers
-	killPointTimeout           = 100 * time.Millisecond // how long the moment of an answer is waited for
-	maxShutdownDelay           = 20 * time.Millisecond  // how long after SIGTERM a broker is killed at most
+	anyTime  killPoint = "under load"
+	afterAck killPoint = "right after an ack" // acknowledged data must survive
+	// of a retry sent while the original was in flight
+	afterRetry killPoint = "right after a duplicate's ack"
+	afterTrim  killPoint = "right after records were deleted"
+	// its files are removed in the background
+	afterDelete      killPoint = "right after a topic was deleted"
+	duringShutdown   killPoint = "during graceful shutdown"
+	duringStartup    killPoint = "during startup"       // including recovery
+	killPointTimeout           = 100 * time.Millisecond // limit on the wait for a kill point
+	// limit on the time between SIGTERM and SIGKILL
+	maxShutdownDelay = 20 * time.Millisecond
 )
 
-// draw returns when to kill next. There is something to recover from the second kill on.
+// nextKillPoint picks the next kill point. The first kill is always under load, so that later
+// starts have something to recover.
 func (c *chaosTest) nextKillPoint() killPoint {
 	moments := []killPoint{anyTime, anyTime, afterAck, afterRetry, afterTrim, afterDelete, duringShutdown, duringStartup, duringStartup}
 	if c.killed == 0 {
@@ -263,7 +267,7 @@ func (c *chaosTest) nextKillPoint() killPoint {
 	return moments[c.rng.IntN(len(moments))]
 }
 
-// killAll kills and starts the broker as often as was asked for.
+// killAll kills and restarts the broker --kills times.
 func (c *chaosTest) killAll(ctx context.Context) error {
 	start := time.Now()
 	for c.killed < c.cfg.kills {
@@ -300,7 +304,7 @@ func (c *chaosTest) killAll(ctx context.Context) error {
 	return c.awaitCaughtUp(ctx)
 }
 
-// awaitMoment lets the load run on for a while, and then until the moment comes.
+// awaitKillPoint lets the load run for pause and then waits for the kill point.
 func (c *chaosTest) awaitKillPoint(ctx context.Context, when killPoint, pause time.Duration) error {
 	_, err := await(ctx, c, (chan struct{})(nil), pause)
 	if !errors.Is(err, errTimeout) {
@@ -318,7 +322,7 @@ func (c *chaosTest) awaitKillPoint(ctx context.Context, when killPoint, pause ti
 	return err
 }
 
-// kill ends the broker with SIGKILL, and some time before with SIGTERM when that is the moment.
+// kill sends SIGKILL, preceded by SIGTERM for duringShutdown.
 func (c *chaosTest) kill(when killPoint) error {
 	if when == duringShutdown {
 		if err := c.Broker.Signal(syscall.SIGTERM); err != nil {
@@ -332,7 +336,7 @@ func (c *chaosTest) kill(when killPoint) error {
 	return c.Broker.Kill()
 }
 
-// awaitLoad waits until the broker is ready and all producers have had their last batches confirmed by it.
+// awaitCaughtUp waits until the broker is ready and has confirmed every producer's recent batches.
 func (c *chaosTest) awaitCaughtUp(ctx context.Context) error {
 	if err := c.awaitReady(ctx); err != nil {
 		return err
@@ -340,7 +344,7 @@ func (c *chaosTest) awaitCaughtUp(ctx context.Context) error {
 	for waiting := c.cfg.producers; waiting > 0; {
 		generation, err := await(ctx, c, c.pool.CaughtUp, catchUpTimeout)
 		if err != nil {
-			return fmt.Errorf("wait for %d producers whose last batches are to be confirmed: %w", waiting, err)
+			return fmt.Errorf("wait for %d producers to confirm their recent batches: %w", waiting, err)
 		}
 		if generation == c.pool.Generation.Load() {
 			waiting--
@@ -349,10 +353,10 @@ func (c *chaosTest) awaitCaughtUp(ctx context.Context) error {
 	return nil
 }
 
-var errTimeout = errors.New("it did not happen in time")
+var errTimeout = errors.New("timed out")
 
-// await waits for a value. It fails when that takes too long and when the campaign cannot go on: after a violation,
-// when the broker ends by itself, when the user interrupts.
+// await waits for a value. It fails on timeout, a violation, an unexpected broker exit or
+// cancellation.
 func await[T any](ctx context.Context, c *chaosTest, values <-chan T, timeout time.Duration) (T, error) {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -365,7 +369,7 @@ func await[T any](ctx context.Context, c *chaosTest, values <-chan T, timeout ti
 	case <-c.Violated():
 		return none, harness.ErrViolated
 	case <-c.Broker.Done():
-		return none, fmt.Errorf("the broker ended by itself:\n%s", c.Broker.Output())
+		return none, fmt.Errorf("broker exited unexpectedly:\n%s", c.Broker.Output())
 	case <-ctx.Done():
 		return none, ctx.Err()
 	}

@@ -22,7 +22,7 @@ func newFixture() *chaosTest {
 	return c
 }
 
-// answering returns a client whose requests are answered, in order, with these messages.
+// fakeClient returns a client that gets these responses in order.
 func fakeClient(t *testing.T, responses ...kmsg.Response) *rawclient.Client {
 	c, _ := fakebroker.Client(t, responses...)
 	return c
@@ -79,7 +79,7 @@ func TestFlags(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--kills", "0"}, {"--producers", "0"}, {"--topics", "65"}, {"--rate", "-1"}, {"surplus"}} {
 		if _, err := parseFlags(args); err == nil {
-			t.Errorf("%v was accepted", args)
+			t.Errorf("parseFlags(%v) succeeded, want an error", args)
 		}
 	}
 	if cfg, err := parseFlags(nil); err != nil || cfg.seed == 0 || cfg.kills != 20 {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// churnEvery bounds the pause between two lives of a topic.
+	// maxChurnPause limits the wait between deleting a topic and recreating it.
 	maxChurnPause   = 30 * time.Millisecond
 	maxChurnBatches = 6
 
@@ -23,32 +23,32 @@ const (
 	codeUnknownTopicID = 100
 )
 
-// life is where a topic stands.
+// topicState is the known state of a churn topic.
 type topicState int
 
 const (
-	absent   topicState = iota // a deletion was answered, or it never was
-	creating                   // asked for, not answered
-	alive                      // a creation was answered
-	deleting                   // asked for, not answered
+	absent   topicState = iota // deletion acknowledged, or never created
+	creating                   // requested, no response yet
+	alive                      // creation acknowledged
+	deleting                   // requested, no response yet
 )
 
-// churn creates a topic, writes some batches to it, deletes it, and begins anew under the same name. Nobody else knows
-// the topic, so all that is in it is known: record n has the value n.
+// churn repeatedly creates a topic, writes a few batches and deletes it, always under the same
+// name. It is the only writer, so record n must have value n.
 type churn struct {
 	c         *chaosTest
 	rng       *rand.Rand
 	topic     rawclient.Topic
 	state     topicState
-	left      int // batches that are still to be written in this life
+	left      int // batches to write before the next deletion
 	ids       map[[16]byte]struct{}
-	deletedAt time.Time // just before the last life was first asked to end
+	deletedAt time.Time // just before the first attempt of the last deletion
 
-	producer  batch.ProducerID // -1: none yet
+	producer  batch.ProducerID // -1 if there is none
 	next      batch.Sequence
 	stored    int64     // records in the topic
-	unacked   []byte    // a batch that is sent and not answered
-	firstSent time.Time // just before it was sent first
+	unacked   []byte    // a batch without a response
+	firstSent time.Time // just before the first attempt of unacked
 }
 
 func newChurn(c *chaosTest, i int) *churn {
@@ -58,7 +58,7 @@ func newChurn(c *chaosTest, i int) *churn {
 	}
 }
 
-// connection checks what is known of the topic, and goes on from there until stop is closed.
+// connection verifies the topic's known state and continues from it until stop is closed.
 func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-chan struct{}) error {
 	if err := t.check(conn); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 	}
 }
 
-// unexpected notes an error code that is neither one of these nor "not now".
+// unexpected reports a violation if err is a non-retriable error code, and returns err.
 func (t *churn) unexpected(err error) error {
 	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !retriable(code.Code) {
 		t.c.Violate("%v", err)
@@ -106,8 +106,8 @@ func codeOf(err error) int16 {
 	return 0
 }
 
-// create begins a life. Its producer is a new one, or the one of the life before, which goes on as a client does that has
-// not noticed, and may do so as long as a producer is remembered.
+// create creates the topic. It uses a new producer ID or, like a client that missed the deletion,
+// continues with the previous one as long as that cannot have expired.
 func (t *churn) create(conn *rawclient.Client) error {
 	retrying := t.state == creating
 	t.state = creating
@@ -119,12 +119,12 @@ func (t *churn) create(conn *rawclient.Client) error {
 		return t.unexpected(err)
 	}
 	if _, known := t.ids[topic.ID]; known {
-		t.c.Violate("topic %s has an id that it had before", topic.Name)
+		t.c.Violate("topic %s reuses an earlier topic ID", topic.Name)
 	}
 	if t.producer == -1 || t.rng.IntN(2) == 0 || time.Since(t.deletedAt) >= producerExpiry {
 		id, epoch, err := conn.InitProducerID()
 		if err != nil {
-			return err // created is found out once more
+			return err // the next attempt finds the topic again
 		}
 		t.c.pool.CheckID(id, epoch)
 		t.producer, t.next = id, 0
@@ -134,7 +134,7 @@ func (t *churn) create(conn *rawclient.Client) error {
 	return nil
 }
 
-// write sends the batch that is not answered yet, or a new one.
+// write retries the unacknowledged batch or sends a new one.
 func (t *churn) write(conn *rawclient.Client) error {
 	retry := t.unacked != nil
 	if !retry {
@@ -151,7 +151,7 @@ func (t *churn) write(conn *rawclient.Client) error {
 	case retriable(a.Code):
 		return rawproducer.ErrRetry
 	case a.Code != 0 || a.Base != batch.Offset(t.stored):
-		t.c.Violate("topic %s, producer %d: error code %d %s, offset %d to a batch that is right, want %d",
+		t.c.Violate("topic %s, producer %d: error code %d %s and offset %d for a valid batch, want offset %d",
 			t.topic.Name, t.producer, a.Code, a.Text, a.Base, t.stored)
 	}
 	t.unacked = nil
@@ -161,7 +161,8 @@ func (t *churn) write(conn *rawclient.Client) error {
 	return nil
 }
 
-// giveUp ends a life in which a retry came so late that the topic may have forgotten its producer, and hold it twice.
+// abandon moves on to deleting the topic after a retry came so late that the producer may have
+// expired and the batch may be stored twice.
 func (t *churn) abandon() {
 	t.c.pool.Late.Add(1)
 	t.unacked, t.producer = nil, -1
@@ -182,8 +183,8 @@ func (t *churn) delete(conn *rawclient.Client) error {
 	return t.check(conn)
 }
 
-// check holds the topic against what is known: one that was deleted is not there, under its name or its id, and one that
-// was created is, with all that was stored in it. A batch in doubt is sent again first.
+// check verifies the topic's known state. A deleted topic must be absent by name and by ID. A
+// created one must hold every acknowledged record; an unacknowledged batch is retried first.
 func (t *churn) check(conn *rawclient.Client) error {
 	switch t.state {
 	case absent:
@@ -197,22 +198,22 @@ func (t *churn) check(conn *rawclient.Client) error {
 func (t *churn) checkAbsent(conn *rawclient.Client) error {
 	if _, err := conn.FindTopic(t.topic.Name); codeOf(err) != codeUnknownTopic {
 		if err == nil {
-			t.c.Violate("topic %s was deleted, and is there", t.topic.Name)
+			t.c.Violate("deleted topic %s still exists", t.topic.Name)
 		}
 		return t.unexpected(err)
 	}
 	if len(t.ids) == 0 {
-		return nil // it never was
+		return nil // never created
 	}
 	raw := rawclient.Plain([]byte("too late")).Bytes()
 	a, err := conn.Produce(topicIDVersion, t.topic, 0, raw)
 	if err == nil && a.Code != codeUnknownTopicID && !retriable(a.Code) {
-		t.c.Violate("topic %s was deleted, and a produce to its id is answered with code %d", t.topic.Name, a.Code)
+		t.c.Violate("deleted topic %s: produce by topic ID got code %d", t.topic.Name, a.Code)
 	}
 	return err
 }
 
-// topicIDVersion is a version of Produce that names topics by their ids.
+// topicIDVersion is a Produce version that identifies topics by ID.
 const topicIDVersion = 13
 
 func (t *churn) checkAlive(conn *rawclient.Client) error {
@@ -230,12 +231,12 @@ func (t *churn) checkAlive(conn *rawclient.Client) error {
 		return t.unexpected(err)
 	}
 	if found.ID != t.topic.ID {
-		t.c.Violate("topic %s has another id than it was created with", t.topic.Name)
+		t.c.Violate("topic %s changed its topic ID", t.topic.Name)
 	}
 	return t.read(conn)
 }
 
-// read demands that the topic holds what was stored.
+// read checks that the topic holds exactly the acknowledged records.
 func (t *churn) read(conn *rawclient.Client) error {
 	log, end, err := conn.ReadLog(rawclient.FetchVersion, t.topic, 0)
 	if err != nil {
@@ -251,7 +252,7 @@ func (t *churn) read(conn *rawclient.Client) error {
 		}
 	}
 	if n != t.stored || int64(end) != t.stored {
-		t.c.Violate("topic %s holds %d records and ends at %d, stored are %d", t.topic.Name, n, end, t.stored)
+		t.c.Violate("topic %s holds %d records and ends at %d, want %d", t.topic.Name, n, end, t.stored)
 	}
 	return nil
 }

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	// diskVariable is the environment variable that tells a campaign where its disk is to be. The broker gets it, too, and would
-	// refuse one that begins with ONCEMQ_.
+	// diskVariable passes the mount point to the re-executed test. The broker inherits it and would
+	// reject a name that starts with ONCEMQ_.
 	diskVariable = "CHAOS_CRASH_DISK"
-	// fullMax bounds how long the disk is full at a time, roomMax the time between.
+	// maxFullTime limits how long the disk stays full, and maxFreeTime the time in between.
 	maxFullTime, maxFreeTime = 300 * time.Millisecond, 700 * time.Millisecond
 )
 
-// disk is a small file system that is there for this campaign alone.
+// disk is a small file system private to this test.
 type disk struct {
 	c      *chaosTest
 	dir    string
 	rng    *rand.Rand
-	filled int // how often it was full
+	filled int // times that the disk was filled
 }
 
 func newDisk(c *chaosTest) *disk {
@@ -35,7 +35,7 @@ func newDisk(c *chaosTest) *disk {
 
 func (d *disk) data() string { return filepath.Join(d.dir, "data") }
 
-// fillUp takes all room that there is, and gives it back, again and again until stop is closed.
+// fillRepeatedly fills the disk and frees it again until stop is closed.
 func (d *disk) fillRepeatedly(ctx context.Context, stop <-chan struct{}) {
 	name := filepath.Join(d.dir, "ballast")
 	for pause(ctx, stop, d.rng, maxFreeTime) {
@@ -46,14 +46,14 @@ func (d *disk) fillRepeatedly(ctx context.Context, stop <-chan struct{}) {
 		d.filled++
 		pause(ctx, stop, d.rng, maxFullTime)
 		if err := os.Remove(name); err != nil {
-			d.c.Violate("make room on the disk: %v", err)
+			d.c.Violate("free disk space: %v", err)
 			return
 		}
 	}
 }
 
-// ownDisk gives the campaign a disk. It runs this program again where it may mount what nobody else sees, and returns how
-// that ended; in that inner run it mounts the disk.
+// mountPrivateDisk re-executes this program in a private mount namespace and returns its outcome.
+// In the child it mounts the disk and returns inner = true.
 func mountPrivateDisk(ctx context.Context, cfg config) (inner bool, err error) {
 	unable := func(err error) error { return runner.Exit(2, fmt.Errorf("--disk: %w", err)) }
 	if dir := os.Getenv(diskVariable); dir != "" {
@@ -64,7 +64,7 @@ func mountPrivateDisk(ctx context.Context, cfg config) (inner bool, err error) {
 	}
 	dir, err := os.MkdirTemp("", "oncemq-disk-")
 	if err != nil {
-		return false, unable(fmt.Errorf("make a directory: %w", err))
+		return false, unable(fmt.Errorf("create mount point: %w", err))
 	}
 	status, err := smalldisk.Reexec(ctx, os.Args[1:], diskVariable+"="+dir)
 	if err = errors.Join(err, os.Remove(dir)); err != nil {

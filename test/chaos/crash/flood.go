@@ -14,22 +14,23 @@ import (
 )
 
 const (
-	// roomWait bounds the pause before a producer that found no room is sent again.
+	// limitBackoff limits the wait before a retry when the broker is at its producer limit.
 	limitBackoff = 5 * time.Millisecond
-	// comebackIn: one batch in so many is of a producer that has sent before.
+	// One batch in reuseOneIn comes from one of the last maxReusable producers.
 	reuseOneIn, maxReusable = 4, 1000
 )
 
-// flood makes a producer for nearly each batch, on a partition where nobody else writes, so that there are many to be
-// forgotten. Now and then an earlier one goes on where it was, forgotten or not.
+// flood uses a new producer ID for almost every batch, on a partition of its own, so that many
+// producers expire. Sometimes an earlier producer continues its sequence, whether or not it has
+// expired.
 type flood struct {
 	c       *chaosTest
 	p       *harness.Partition
 	name    int32 // in the history
 	rng     *rand.Rand
 	number  int64
-	earlier []oneShot // the last ones, at most comebacksMax
-	unacked *oneShot  // sent, and not answered yet
+	earlier []oneShot // at most maxReusable
+	unacked *oneShot  // sent, no response yet
 }
 
 // oneShot is a producer and its last batch.
@@ -45,7 +46,7 @@ func newFlood(c *chaosTest, name int32) *flood {
 	return &flood{c: c, p: c.Partitions[len(c.Partitions)-1], name: name, rng: rand.New(rand.NewPCG(c.cfg.seed, 3))}
 }
 
-// connection sends one batch after the other until stop is closed and the last one is answered.
+// connection sends one batch at a time until stop is closed and the last batch is acknowledged.
 func (f *flood) connection(ctx context.Context, conn *rawclient.Client, stop <-chan struct{}) error {
 	for {
 		if f.unacked != nil {
@@ -69,7 +70,7 @@ func (f *flood) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 	}
 }
 
-// begin draws who sends the next batch, and makes it.
+// nextBatch picks a producer and creates its next batch.
 func (f *flood) nextBatch(conn *rawclient.Client) error {
 	var s oneShot
 	if n := len(f.earlier); n > 0 && f.rng.IntN(reuseOneIn) == 0 {
@@ -94,7 +95,8 @@ func (f *flood) nextBatch(conn *rawclient.Client) error {
 	return nil
 }
 
-// send sends the batch that is not answered yet. It reports false when there is no room now.
+// send sends the unacknowledged batch. It returns false, nil if the broker is at its producer
+// limit.
 func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 	s := f.unacked
 	retry := !s.first.IsZero()
@@ -103,7 +105,7 @@ func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 	}
 	a, err := conn.Produce(rawclient.ProduceVersion, f.p.Topic, f.p.Index, s.bytes)
 	if retry && time.Since(s.first) >= producerExpiry {
-		f.p.History.MayRepeat(s.send) // the partition may have forgotten it meanwhile
+		f.p.History.MayRepeat(s.send) // the producer may have expired
 	}
 	switch {
 	case err != nil:
@@ -117,11 +119,11 @@ func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 		}
 		return true, nil
 	case a.Code == harness.CodeNotEnoughReplicas:
-		s.first = time.Time{} // it is certain that it was not stored
+		s.first = time.Time{} // the batch was definitely not stored
 		return false, nil
 	case retriable(a.Code):
 		return false, rawproducer.ErrRetry
 	}
-	f.c.Violate("flood (id %d), %v: error code %d %s to a batch that is right", s.id, f.p, a.Code, a.Text)
+	f.c.Violate("flood (ID %d), %v: error code %d %s for a valid batch", s.id, f.p, a.Code, a.Text)
 	return false, fmt.Errorf("error code %d", a.Code)
 }

@@ -1,28 +1,28 @@
-// Command kill is the kill -9 campaign: it proves on the real binary that nothing acknowledged is lost, nothing is
-// stored twice, nothing changes its order and every answered offset is true, whenever the process is killed.
+// Command crash kills the broker with SIGKILL under load. It checks that no acknowledged record is
+// lost, duplicated or reordered, and that every acknowledged offset is correct.
 //
 //	go run ./test/chaos/crash --kills 20
 //
-// It builds and starts a broker, loads it with idempotent producers of its own (up to five batches in flight, a
-// batch with an unknown outcome is sent again byte for byte) and with a consumer that reads along, and kills the
-// broker with SIGKILL at random points: under load, right after an answer, while producers are sending their last
-// batches again, while it starts and while it ends in good order. Segments are short, so that there are many base
-// snapshots to start from. Records are deleted meanwhile, topics are created and deleted, and on one partition nearly
-// each batch has a producer of its own, so that there are producers to forget.
+// Raw idempotent producers keep up to five batches in flight and resend those with an unknown
+// outcome byte for byte, while a consumer tails the log. The broker is killed at random points:
+// under load, right after a response, while producers resend, during startup and during graceful
+// shutdown. Segments are small, so that there are many snapshots to recover from. Meanwhile records
+// are deleted, topics are created and deleted, and one partition gets a new producer for almost
+// every batch, so that producers expire.
 //
-// After each restart every producer sends its last five batches of each partition again, twice, and demands the
-// original offsets, as long as the partition must remember them, and asks for a producer id, which must never have
-// been given before. What was deleted must not come back, nor more be gone than was asked for. At the end the
-// broker is stopped with SIGTERM, started once more, and all of the log is read back and judged by the checker of
-// internal/verify/history. The last lines have the figures. Any violation ends the campaign with status 1, keeps the data
-// directory and prints the seed.
+// After each restart every producer resends its last five batches per partition twice and requires
+// the original offsets, unless it may have expired. It also requests a producer ID, which must be
+// new. Deleted data must not reappear, and no more may be deleted than was requested. At the end
+// the broker is restarted with SIGTERM, and the whole log is read back and checked with
+// internal/verify/history. The last lines show the results. On a violation the command prints the
+// seed, keeps the data directory and exits with status 1.
 //
-// With --disk the data lies on a small disk of its own, in memory, which is filled up to the last byte from time to time,
-// for a moment: nothing may be lost, nothing may end, and it goes on by itself. That needs Linux, and root or leave to
-// make user namespaces.
+// With --disk the data is on a small in-memory file system that is repeatedly filled for a moment.
+// The broker must lose nothing, keep running and resume by itself. This needs Linux, and root or
+// unprivileged user namespaces.
 //
-// The seed fixes what the campaign draws (batches, pauses, when to kill), not how the processes are scheduled: it
-// makes a violation likely to come again, not certain.
+// The seed fixes batches, pauses and kill points, but not process scheduling, so it makes a
+// violation likely to recur, not certain.
 package main
 
 import (
@@ -36,7 +36,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	kills      int
 	duration   time.Duration
@@ -54,17 +54,17 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("crash", flag.ContinueOnError)
-	flags.IntVar(&cfg.kills, "kills", 20, "how often the broker is killed, at least 1")
-	flags.DurationVar(&cfg.duration, "duration", 0, "spread the kills over this time (default: one after the other)")
-	flags.IntVar(&cfg.producers, "producers", 4, "producers at the same time, 1 to 64")
+	flags.IntVar(&cfg.kills, "kills", 20, "number of kills, at least 1")
+	flags.DurationVar(&cfg.duration, "duration", 0, "spread the kills over this time (default: back to back)")
+	flags.IntVar(&cfg.producers, "producers", 4, "concurrent producers, 1 to 64")
 	flags.IntVar(&cfg.topics, "topics", 2, "topics, 1 to 64")
-	flags.IntVar(&cfg.partitions, "partitions", 3, "partitions of each topic, 1 to 64")
-	flags.IntVar(&cfg.churn, "churn", 2, "further topics that are created, written and deleted all the time, 0 to 64")
-	flags.IntVar(&cfg.rate, "rate", 4000, "batches a second of all producers together, in bursts; 0: no limit")
-	flags.IntVar(&cfg.disk, "disk", 0, "put the data on a disk of so many MiB, at least 32, that fills up again and again (default: whichever it lies on)")
-	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")
-	flags.StringVar(&cfg.data, "data", "", "data directory; it must not exist (default: a temporary one, removed after success)")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
+	flags.IntVar(&cfg.partitions, "partitions", 3, "partitions per topic, 1 to 64")
+	flags.IntVar(&cfg.churn, "churn", 2, "additional topics that are repeatedly created, written and deleted, 0 to 64")
+	flags.IntVar(&cfg.rate, "rate", 4000, "total batches per second, sent in bursts; 0: no limit")
+	flags.IntVar(&cfg.disk, "disk", 0, "put the data on an in-memory disk of this many MiB, at least 32, and fill it repeatedly")
+	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed (default: generated and printed)")
+	flags.StringVar(&cfg.data, "data", "", "data directory, which must not exist (default: temporary, removed on success)")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -77,7 +77,7 @@ func parseFlags(args []string) (config, error) {
 		return cfg, fmt.Errorf("--churn %d is outside 0 to 64", cfg.churn)
 	}
 	if cfg.disk != 0 && (cfg.disk < 32 || cfg.data != "") {
-		return cfg, errors.New("--disk is at least 32, and goes without --data")
+		return cfg, errors.New("--disk must be at least 32 and cannot be combined with --data")
 	}
 	if cfg.kills < 1 || cfg.rate < 0 || cfg.duration < 0 {
 		return cfg, fmt.Errorf("--kills must be at least 1, --rate and --duration at least 0")

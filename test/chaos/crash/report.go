@@ -10,16 +10,16 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// progress prints the line of one kill.
+// progress prints one line per kill.
 func (c *chaosTest) progress(when killPoint, after time.Duration) {
 	last := c.startupTimes[len(c.startupTimes)-1]
-	fmt.Fprintf(c.Out, "kill %d/%d %s, after %v: %d batches acknowledged, %d sent again, last start ready in %v\n",
+	fmt.Fprintf(c.Out, "kill %d/%d %s, after %v: %d batches acknowledged, %d resent, last startup %v\n",
 		c.killed, c.cfg.kills, when, after.Round(time.Millisecond/10), c.pool.Batches.Load(), c.pool.Resent.Load(),
 		last.Round(time.Millisecond/10))
 }
 
-// verdict stops the broker in good order, starts it once more, has every producer confirm its last batches a last
-// time, reads everything back and judges it.
+// verify restarts the broker gracefully, has every producer confirm its recent batches once more,
+// and reads back and checks the log.
 func (c *chaosTest) verify(ctx context.Context) error {
 	if err := c.restart(ctx); err != nil {
 		return err
@@ -32,7 +32,7 @@ func (c *chaosTest) verify(ctx context.Context) error {
 			return p.Confirm(conn)
 		}
 		if err := c.withRetries(ctx, confirm); err != nil {
-			return fmt.Errorf("confirm the last batches of producer %d: %w", p.Name(), err)
+			return fmt.Errorf("confirm recent batches of producer %d: %w", p.Name(), err)
 		}
 	}
 	for _, t := range c.churns {
@@ -45,20 +45,20 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	}
 	sum := c.Check()
 	times := c.readyTimes()
-	fmt.Fprintf(c.Out, "kills %d (%d while it started), restart to ready p50 %v max %v, batches %d, records %d, sent again %d, "+
-		"retriable answers %d, too late to judge %d, producer ids %d, producers of one batch %d, deletions of records %d, of topics %d, "+
+	fmt.Fprintf(c.Out, "kills %d (%d during startup), startup time p50 %v max %v, batches %d, records %d, resent %d, "+
+		"retriable errors %d, retries after expiry %d, producer IDs %d, flood batches %d, record deletions %d, topic deletions %d, "+
 		"seed %d\n", c.killed, c.early, times.median.Round(time.Millisecond/10), times.max.Round(time.Millisecond/10),
 		c.pool.Batches.Load(), c.pool.Records.Load(), c.pool.Resent.Load(), c.pool.Retriable.Load(), c.pool.Late.Load(),
 		c.pool.IDs(), c.stats.oneShots.Load(), c.stats.trims.Load(), c.stats.topics.Load(), c.cfg.seed)
 	fmt.Fprintln(c.Out, sum)
 	if c.disk != nil {
-		fmt.Fprintf(c.Out, "the disk was full %d times, %d batches were refused for that\n", c.disk.filled, c.stats.outOfSpace.Load())
+		fmt.Fprintf(c.Out, "disk filled %d times, %d batches rejected as out of space\n", c.disk.filled, c.stats.outOfSpace.Load())
 		if c.disk.filled == 0 || c.stats.outOfSpace.Load() == 0 {
-			return errors.New("nothing was proved: no batch came when the disk was full")
+			return errors.New("inconclusive: no batch arrived while the disk was full")
 		}
 	}
 	if !sum.OK() {
-		return errors.New("the log is not what was sent")
+		return errors.New("history check failed")
 	}
 	return nil
 }
@@ -73,14 +73,14 @@ func (c *chaosTest) restart(ctx context.Context) error {
 	return c.awaitReady(ctx)
 }
 
-// patiently gives work as many connections as it needs.
+// withRetries calls work with new connections until it succeeds or catchUpTimeout passes.
 func (c *chaosTest) withRetries(ctx context.Context, work func(*rawclient.Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	last := errors.New("the broker cannot be reached")
+	last := errors.New("broker unreachable")
 	c.reconnect(ctx, nil, func(_ context.Context, conn *rawclient.Client, _ <-chan struct{}) error {
 		if last = work(conn); c.Err() != nil {
-			last = nil // broken tells the rest
+			last = nil // Harness.Run reports the violation
 		}
 		return last
 	})
@@ -89,7 +89,7 @@ func (c *chaosTest) withRetries(ctx context.Context, work func(*rawclient.Client
 
 type readyTimes struct{ min, median, max time.Duration }
 
-// readyTimes sums up how long the restarts took.
+// readyTimes summarizes the startup times.
 func (c *chaosTest) readyTimes() readyTimes {
 	if len(c.startupTimes) == 0 {
 		return readyTimes{}

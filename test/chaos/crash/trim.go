@@ -11,10 +11,10 @@ import (
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-// trimEvery bounds the pause between two deletions of records.
+// maxTrimPause limits the wait between DeleteRecords requests.
 const maxTrimPause = 100 * time.Millisecond
 
-// trimmer deletes records: the oldest ones of a partition, up to an offset that is drawn.
+// trimmer deletes records up to random offsets.
 type trimmer struct {
 	c   *chaosTest
 	rng *rand.Rand
@@ -24,7 +24,7 @@ func newTrimmer(c *chaosTest) *trimmer {
 	return &trimmer{c: c, rng: rand.New(rand.NewPCG(c.cfg.seed, 2))}
 }
 
-// connection deletes until the connection breaks or stop is closed.
+// connection deletes records until the connection fails or stop is closed.
 func (t *trimmer) connection(ctx context.Context, conn *rawclient.Client, stop <-chan struct{}) error {
 	for pause(ctx, stop, t.rng, maxTrimPause) {
 		if err := t.trim(conn, t.c.Partitions[t.rng.IntN(len(t.c.Partitions))]); err != nil {
@@ -34,7 +34,7 @@ func (t *trimmer) connection(ctx context.Context, conn *rawclient.Client, stop <
 	return nil
 }
 
-// trim deletes from one partition, up to an offset that is drawn: all of it, or up to half.
+// trim deletes either all records of a partition or up to half of them.
 func (t *trimmer) trim(conn *rawclient.Client, p *harness.Partition) error {
 	start, end, err := conn.Offsets(p.Topic, p.Index)
 	if err != nil || start == end {
@@ -47,8 +47,8 @@ func (t *trimmer) trim(conn *rawclient.Client, p *harness.Partition) error {
 	return t.delete(conn, p, before)
 }
 
-// delete deletes all before an offset. Nobody else deletes, so the log starts there then, or where an earlier request said
-// that was not answered.
+// delete deletes all records below before. There is no other deleter, so the log start offset must
+// then be before, or the offset of an earlier request that got no response.
 func (t *trimmer) delete(conn *rawclient.Client, p *harness.Partition, before batch.Offset) error {
 	p.History.Trim(before)
 	asked := max(batch.Offset(p.RequestedStart.Load()), before)
@@ -61,7 +61,7 @@ func (t *trimmer) delete(conn *rawclient.Client, p *harness.Partition, before ba
 		return err
 	}
 	if got < before || got > asked {
-		t.c.Violate("%v: after all before offset %d was deleted the log starts at %d", p, before, got)
+		t.c.Violate("%v: after deleting before offset %d the log start offset is %d", p, before, got)
 	}
 	p.ConfirmedStart.Store(int64(got))
 	t.c.stats.trims.Add(1)

@@ -32,15 +32,15 @@ func described(code int16, id byte) kmsg.Response {
 	return a
 }
 
-// noted demands that the campaign noted a violation with this text, or none when it is empty.
+// wantViolation requires a violation that contains the text, or none if the text is empty.
 func wantViolation(t *testing.T, c *chaosTest, violation string) {
 	t.Helper()
 	broken := c.Err()
 	if violation == "" && broken != nil {
-		t.Errorf("noted as a violation: %v", broken)
+		t.Errorf("unexpected violation: %v", broken)
 	}
 	if violation != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), violation)) {
-		t.Errorf("noted %v, want %q", broken, violation)
+		t.Errorf("violations = %v, want %q", broken, violation)
 	}
 }
 
@@ -52,12 +52,12 @@ func TestTrimChecksLogStartOffset(t *testing.T) {
 		kept      int64
 		violation string
 	}{
-		{"as asked", 7, recordsDeleted(0, 7), 7, ""},
-		{"as asked before", 3, recordsDeleted(0, 5), 5, ""}, // without an answer
-		{"not now", 7, recordsDeleted(harness.CodeStorage, -1), 0, ""},
-		{"too little", 7, recordsDeleted(0, 6), 6, "the log starts at 6"},
-		{"too much", 7, recordsDeleted(0, 8), 8, "the log starts at 8"},
-		{"refused", 7, recordsDeleted(harness.CodeOffsetOutOfRange, -1), 0, "error code 1"},
+		{"as requested", 7, recordsDeleted(0, 7), 7, ""},
+		{"as requested earlier", 3, recordsDeleted(0, 5), 5, ""}, // that request got no response
+		{"retriable error", 7, recordsDeleted(harness.CodeStorage, -1), 0, ""},
+		{"too little", 7, recordsDeleted(0, 6), 6, "log start offset is 6"},
+		{"too much", 7, recordsDeleted(0, 8), 8, "log start offset is 8"},
+		{"rejected", 7, recordsDeleted(harness.CodeOffsetOutOfRange, -1), 0, "error code 1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newFixture()
@@ -65,14 +65,14 @@ func TestTrimChecksLogStartOffset(t *testing.T) {
 			p.RequestedStart.Store(5)
 			_ = newTrimmer(c).delete(fakeClient(t, test.resp), p, test.before)
 			if p.ConfirmedStart.Load() != test.kept {
-				t.Errorf("kept %d, want %d", p.ConfirmedStart.Load(), test.kept)
+				t.Errorf("ConfirmedStart = %d, want %d", p.ConfirmedStart.Load(), test.kept)
 			}
 			wantViolation(t, c, test.violation)
 		})
 	}
 	c := newFixture()
 	if err := newTrimmer(c).trim(fakeClient(t, fakebroker.Listed(3), fakebroker.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
-		t.Errorf("with nothing there: %v, asked for %d", err, c.Partitions[0].RequestedStart.Load())
+		t.Errorf("trim of an empty partition = %v with RequestedStart %d, want nil and 0", err, c.Partitions[0].RequestedStart.Load())
 	}
 }
 
@@ -84,12 +84,12 @@ func TestChurnDetectsViolations(t *testing.T) {
 		responses []kmsg.Response
 		violation string
 	}{
-		{"gone", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(codeUnknownTopicID, -1)}, ""},
-		{"a deleted topic is there", absent, []kmsg.Response{described(0, 1)}, "is there"},
-		{"a deleted topic takes a batch", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(0, 1)}, "answered with code 0"},
-		{"as it was", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(1), fakebroker.Fetched(0, 0, 1, record)}, ""},
-		{"gone though it was created", alive, []kmsg.Response{described(codeUnknownTopic, 0)}, "error code 3"},
-		{"another one", alive, []kmsg.Response{described(0, 2), fakebroker.Listed(0), fakebroker.Listed(1), fakebroker.Fetched(0, 0, 1, record)}, "has another id"},
+		{"deleted", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(codeUnknownTopicID, -1)}, ""},
+		{"deleted topic exists", absent, []kmsg.Response{described(0, 1)}, "still exists"},
+		{"deleted topic accepts a batch", absent, []kmsg.Response{described(codeUnknownTopic, 0), fakebroker.Produced(0, 1)}, "got code 0"},
+		{"unchanged", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(1), fakebroker.Fetched(0, 0, 1, record)}, ""},
+		{"created topic is missing", alive, []kmsg.Response{described(codeUnknownTopic, 0)}, "error code 3"},
+		{"different topic ID", alive, []kmsg.Response{described(0, 2), fakebroker.Listed(0), fakebroker.Listed(1), fakebroker.Fetched(0, 0, 1, record)}, "changed its topic ID"},
 		{"empty", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(0)}, "holds 0 records"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -107,11 +107,11 @@ func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 	for _, test := range []struct {
 		name      string
 		resp      kmsg.Response
-		doubt     bool
+		unacked   bool
 		violation string
 	}{
 		{"stored", fakebroker.Produced(0, 3), false, ""},
-		{"no room", fakebroker.Produced(harness.CodeNotEnoughReplicas, -1), true, ""},
+		{"producer limit", fakebroker.Produced(harness.CodeNotEnoughReplicas, -1), true, ""},
 		{"not ready", fakebroker.Produced(harness.CodeNotLeader, -1), true, ""},
 		{"out of order", fakebroker.Produced(45, -1), true, "error code 45"},
 	} {
@@ -123,8 +123,8 @@ func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, _ = f.send(conn)
-			if (f.unacked != nil) != test.doubt {
-				t.Errorf("in doubt: %v, want %v", f.unacked != nil, test.doubt)
+			if (f.unacked != nil) != test.unacked {
+				t.Errorf("batch unacknowledged = %v, want %v", f.unacked != nil, test.unacked)
 			}
 			wantViolation(t, c, test.violation)
 		})

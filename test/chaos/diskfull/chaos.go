@@ -16,22 +16,21 @@ import (
 )
 
 const (
-	// fullWithin bounds the time until the disk is full and everybody is refused, goOnWithin the time until everybody
-	// writes again after there is space.
+	// fillTimeout limits the wait until the disk is full and every producer is rejected.
+	// resumeTimeout limits the wait until every producer writes again after space is freed.
 	fillTimeout   = 60 * time.Second
 	resumeTimeout = 20 * time.Second
-	// pollEvery is how often the controller looks whether what it waits for is true.
-	pollInterval = 2 * time.Millisecond
-	// topicPartitions is how many partitions the topic under load has.
+	// pollInterval is the time between checks of a condition in await.
+	pollInterval    = 2 * time.Millisecond
 	topicPartitions = 3
 )
 
-// settings are the broker's: small segments, so that what is deleted gives space back soon, and none that is deleted for
-// its age, since the records of raw producers are of 1970.
+// settings are the broker's settings: small segments, so that deletion frees space quickly, and no
+// time-based retention, because the raw producers' timestamps are 0.
 var settings = []string{"log.segment.bytes=1048576", "log.retention.ms=-1", "log.retention.check.interval.ms=500"}
 
-// campaign is one run. The controller (run and what it calls) owns all fields without a note; producers and the consumer
-// are goroutines of their own.
+// chaosTest is one run. The controller goroutine (run and its callees) owns all fields unless
+// noted. The producers and the consumer have their own goroutines.
 type chaosTest struct {
 	*harness.Harness
 	cfg       config
@@ -42,12 +41,12 @@ type chaosTest struct {
 	reader    *harness.Consumer
 }
 
-var errTimeout = errors.New("it did not happen in time")
+var errTimeout = errors.New("timed out")
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	work, err := os.MkdirTemp("", "oncemq-diskfull-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	c := newChaosTest(cfg, out)
 	if c.Binary, err = runner.Binary(ctx, cfg.binary, work); err != nil {
@@ -57,7 +56,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return err
 	}
 	c.Data = filepath.Join(c.disk.dir, "data")
-	defer func() { // the file system in memory ends with this process
+	defer func() { // the in-memory file system disappears with this process
 		if err = c.Finish(err, work); err == nil {
 			err = errors.Join(c.disk.close(), os.RemoveAll(work))
 		}
@@ -79,7 +78,7 @@ func (c *chaosTest) prepare(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.Out, "full-disk campaign: seed %d, %d rounds on %s, %d producers and franz-go\n", c.cfg.seed, c.cfg.rounds, mebibytes(total), c.cfg.producers)
+	fmt.Fprintf(c.Out, "full disk test: seed %d, %d rounds on %s, %d raw producers and franz-go\n", c.cfg.seed, c.cfg.rounds, mebibytes(total), c.cfg.producers)
 	if err := c.startReady(ctx); err != nil {
 		return err
 	}
@@ -94,7 +93,8 @@ func (c *chaosTest) prepare(ctx context.Context) (err error) {
 	for i := range c.cfg.producers {
 		c.producers = append(c.producers, newProducer(c, int32(i)))
 	}
-	c.reader = harness.NewConsumer(c.Harness, harness.CodeNotLeader) // a full disk is no reason to refuse a fetch
+	// a full disk must not fail fetches
+	c.reader = harness.NewConsumer(c.Harness, harness.CodeNotLeader)
 	c.franz, err = newFranz(c, int32(c.cfg.producers))
 	return err
 }
@@ -108,7 +108,7 @@ func (c *chaosTest) startReady(ctx context.Context) error {
 	return err
 }
 
-// underLoad runs the producers and the consumer, and the rounds beside them.
+// load runs the rounds while the producers and the consumer run.
 func (c *chaosTest) load(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -130,8 +130,8 @@ func (c *chaosTest) load(ctx context.Context) error {
 	return err
 }
 
-// await waits until a condition holds. It fails when that takes too long and when the campaign cannot go on: after a
-// violation, when the broker ends by itself, when the user interrupts.
+// await waits until holds returns true. It fails on timeout, a violation, an unexpected broker exit
+// or cancellation.
 func (c *chaosTest) await(ctx context.Context, timeout time.Duration, what string, holds func() bool) error {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -141,11 +141,11 @@ func (c *chaosTest) await(ctx context.Context, timeout time.Duration, what strin
 		select {
 		case <-ticker.C:
 		case <-timer.C:
-			return fmt.Errorf("wait for %s: %w within %v:\n%s\n%s", what, errTimeout, timeout, c.state(), c.Broker.Output())
+			return fmt.Errorf("wait for %s: %w after %v:\n%s\n%s", what, errTimeout, timeout, c.state(), c.Broker.Output())
 		case <-c.Violated():
 			return harness.ErrViolated
 		case <-c.Broker.Done():
-			return fmt.Errorf("wait for %s: the broker ended by itself:\n%s", what, c.Broker.Output())
+			return fmt.Errorf("wait for %s: broker exited unexpectedly:\n%s", what, c.Broker.Output())
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -153,30 +153,30 @@ func (c *chaosTest) await(ctx context.Context, timeout time.Duration, what strin
 	return nil
 }
 
-// state says how far everybody is.
+// state describes the free space and each producer's progress.
 func (c *chaosTest) state() string {
 	free, total, err := c.disk.space()
 	text := fmt.Sprintf("%s of %s free (%v)", mebibytes(free), mebibytes(total), err)
 	for _, p := range c.producers {
-		text += fmt.Sprintf("\nproducer %d to %v: %d of %v stored, %d refusals in a row", p.name, p.partition, p.stored.Load(), &p.quota, p.consecutive.Load())
+		text += fmt.Sprintf("\nproducer %d to %v: %d stored (%v), %d consecutive rejections", p.name, p.partition, p.stored.Load(), &p.quota, p.consecutive.Load())
 	}
-	return text + fmt.Sprintf("\nfranz-go: %d of %v stored", c.franz.stored.Load(), &c.franz.quota)
+	return text + fmt.Sprintf("\nfranz-go: %d stored (%v)", c.franz.stored.Load(), &c.franz.quota)
 }
 
-// quota bounds what a producer makes.
+// quota limits the batches or records that a producer creates.
 type quota struct {
 	mu         sync.Mutex
 	made, upTo int64
 }
 
-// allow lets n more be made from now on.
+// allow sets the remaining quota to n.
 func (q *quota) allow(n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.upTo = q.made + n
 }
 
-// take takes up to n, and says how many.
+// take consumes up to n of the quota and returns the amount taken.
 func (q *quota) take(n int64) int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -185,7 +185,7 @@ func (q *quota) take(n int64) int64 {
 	return n
 }
 
-// used says whether all that may be made was made and is stored.
+// used reports whether the quota is exhausted and everything created is stored.
 func (q *quota) used(stored int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -195,5 +195,5 @@ func (q *quota) used(stored int64) bool {
 func (q *quota) String() string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return fmt.Sprintf("%d made and %d allowed", q.made, q.upTo)
+	return fmt.Sprintf("%d created, %d allowed", q.made, q.upTo)
 }

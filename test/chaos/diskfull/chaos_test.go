@@ -96,7 +96,7 @@ func TestPipelinedResponsesAreChecked(t *testing.T) {
 func wantViolation(t *testing.T, c *chaosTest, want string) {
 	t.Helper()
 	if err := c.Err(); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
-		t.Errorf("violations %v, want %q", err, want)
+		t.Errorf("violations = %v, want %q", err, want)
 	}
 }
 

@@ -16,14 +16,14 @@ import (
 type disk struct {
 	dir     string
 	mounted bool
-	ballast string // a file that is not the broker's
+	ballast string // path of a file that does not belong to the broker
 }
 
-// runMounted runs this command again where it may mount a small file system that nobody else sees.
+// runMounted re-executes this command in a private mount namespace.
 func runMounted(ctx context.Context, cfg config) error {
 	status, err := smalldisk.Reexec(ctx, append(os.Args[1:], "--in-namespace", fmt.Sprintf("--seed=%d", cfg.seed)))
 	if err != nil {
-		return fmt.Errorf("FAILED: there is no small file system; make one and name a directory on it with --dir: %w", err)
+		return fmt.Errorf("FAILED: cannot mount a small file system; create one and pass a directory on it with --dir: %w", err)
 	}
 	return runner.Exit(status, nil)
 }
@@ -34,17 +34,17 @@ func openDisk(cfg config, work string) (disk, error) {
 	}
 	dir := filepath.Join(work, "small")
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return disk{}, fmt.Errorf("make a place for the file system: %w", err)
+		return disk{}, fmt.Errorf("create mount point: %w", err)
 	}
 	return disk{dir: dir, mounted: true, ballast: filepath.Join(dir, "ballast")}, smalldisk.Mount(dir, cfg.sizeMiB)
 }
 
-// checkSmall keeps the campaign from filling a disk that others need.
+// checkSmall keeps the test from filling a large disk that others may need.
 func checkSmall(dir string) error {
 	const most = 4 << 30
 	_, total, err := vfs.OS().Space(dir)
 	if err == nil && total > most {
-		err = fmt.Errorf("the file system of %s has %s: only one of up to %s is filled", dir, mebibytes(total), mebibytes(most))
+		err = fmt.Errorf("the file system of %s has %s; the limit is %s", dir, mebibytes(total), mebibytes(most))
 	}
 	return err
 }
@@ -58,16 +58,14 @@ func (d disk) close() error {
 	return smalldisk.Unmount(d.dir)
 }
 
-// take fills the file system with a file of the stranger's, to the last byte, and goes on taking what becomes free for a
-// while.
+// fillWithBallast fills the file system completely and keeps taking any freed space for keepFull.
 func (d disk) fillWithBallast(keepFull time.Duration) error {
 	return smalldisk.Fill(d.ballast, keepFull)
 }
 
-// giveBack removes the stranger's file.
 func (d disk) removeBallast() error {
 	if err := os.Remove(d.ballast); err != nil {
-		return fmt.Errorf("remove the stranger's file: %w", err)
+		return fmt.Errorf("remove ballast file: %w", err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ const (
 	franzBatch    = 64 << 10
 )
 
-// franz produces with franz-go, as it is, to all partitions. A full disk must be nothing to it but a pause.
+// franz produces to all partitions with franz-go. A full disk must only delay it.
 type franz struct {
 	c      *chaosTest
 	name   int32 // in the history
@@ -29,9 +29,9 @@ type franz struct {
 	quota  quota
 }
 
-// newFranz makes the client. StopProducerOnDataLossDetected makes a wrong refusal by the broker an error; by default
-// franz-go would number its batches anew and send them again. AlwaysRetryEOF: by default it takes a connection that ends
-// before its first answer for one that needs TLS, and gives up.
+// newFranz creates the client. StopProducerOnDataLossDetected turns a wrong rejection into an
+// error; by default franz-go would reset its sequence numbers and resend. Without AlwaysRetryEOF,
+// franz-go takes a close before the first response to mean that TLS is required, and fails.
 func newFranz(c *chaosTest, name int32) (*franz, error) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(c.Addr()),
@@ -52,12 +52,12 @@ func newFranz(c *chaosTest, name int32) (*franz, error) {
 		kgo.MetadataMinAge(retryBackoff),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("make a franz-go client: %w", err)
+		return nil, fmt.Errorf("create franz-go client: %w", err)
 	}
 	return &franz{c: c, name: name, rng: rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name))), client: client}, nil
 }
 
-// run produces until ctx ends.
+// run produces until ctx is done.
 func (f *franz) run(ctx context.Context) {
 	defer f.client.Close()
 	for ctx.Err() == nil {
@@ -69,14 +69,14 @@ func (f *franz) run(ctx context.Context) {
 		value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, f.rng.IntN(maxPayload))
 		id := p.History.Invoke(f.name, f.number, 1)
 		f.number++
-		// It waits while franzBuffered records have no answer.
+		// Produce blocks while franzBuffered records are unacknowledged.
 		f.client.Produce(ctx, &kgo.Record{Value: value, Partition: p.Index}, func(r *kgo.Record, err error) {
 			switch {
 			case err == nil:
 				p.History.Stored(id, batch.Offset(r.Offset))
 				f.stored.Add(1)
 			case ctx.Err() == nil:
-				f.c.Violate("franz-go gave up a record for %v: %v", p, err)
+				f.c.Violate("franz-go failed a record for %v: %v", p, err)
 			}
 		})
 	}

@@ -1,25 +1,25 @@
-// Command full is the full-disk campaign: it proves on the real binary that a full disk loses nothing, stores nothing
-// twice, stops no reader, and that writing goes on without a restart once there is space again.
+// Command diskfull checks that a full disk causes no loss, no duplicates and no failed fetches, and
+// that writes resume without a restart once space is freed.
 //
 //	go run ./test/chaos/diskfull
 //
-// It mounts a small file system in memory (in a user and mount namespace of its own: no privilege is needed, Linux must
-// allow it), runs a broker on it, and loads it with idempotent producers: raw ones, which send what was refused or is
-// unknown again byte for byte, and franz-go as it is. In each round the file system becomes full in one of three ways,
-// and gets space again:
+// It mounts a small tmpfs in new user and mount namespaces, which needs Linux with unprivileged
+// namespaces allowed, and runs a broker on it. The load comes from franz-go and from raw idempotent
+// producers, which resend rejected and unacknowledged batches byte for byte. Each round fills and
+// frees the file system in one of three ways:
 //
-//	records   the producers fill it; the records that were read are deleted (DeleteRecords)
-//	topic     a second topic takes up to half of it and the producers fill the rest; the second topic is deleted
-//	stranger  under load, a file that is not the broker's takes what is left, to the last byte; it is removed
+//	records  the producers fill it; consumed records are deleted (DeleteRecords)
+//	topic    a second topic takes up to half and the producers the rest; that topic is deleted
+//	ballast  an unrelated file takes all remaining space under load; the file is removed
 //
-// While it is full: a new batch is answered KAFKA_STORAGE_ERROR (56), or 7 if it was accepted just before; what is
-// stored is answered with its offset when it is sent again; everything that is stored can be read; in every second round
-// the broker is killed with SIGKILL and started again. With space again every producer goes on with the batch that was
-// refused. At the end all that a consumer read along, and all that is there after one more restart, is judged by the
-// checker of internal/verify/history. A run in which nothing was ever refused fails, as does one on a machine that does not
-// allow the small file system.
+// While the disk is full, a new batch must get KAFKA_STORAGE_ERROR (56), or REQUEST_TIMED_OUT (7)
+// if it was accepted just before. A retry of a stored batch must get its offset, and all stored
+// data must be readable. In every second round the broker is killed with SIGKILL and restarted.
+// Once there is space, each producer continues with its rejected batch. At the end
+// internal/verify/history checks what a tailing consumer saw and what remains after one more
+// restart. The test also fails if no batch was rejected or the file system cannot be mounted.
 //
-// The file system has no disk: what a lost cache does is not tried here.
+// A tmpfs has no disk, so loss of the page cache is not tested.
 package main
 
 import (
@@ -32,7 +32,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	sizeMiB   int
 	dir       string
@@ -48,13 +48,13 @@ func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("diskfull", flag.ContinueOnError)
 	flags.IntVar(&cfg.sizeMiB, "size", 64, "size of the file system in MiB, 32 to 4096")
-	flags.StringVar(&cfg.dir, "dir", "", "use this directory, which must lie on a small file system of its own (default: mount one in memory)")
-	flags.IntVar(&cfg.rounds, "rounds", 6, "how often it becomes full, at least 1")
-	flags.IntVar(&cfg.producers, "producers", 4, "raw producers, 1 to 64; franz-go comes on top")
-	flags.DurationVar(&cfg.hold, "hold", 1500*time.Millisecond, "how long it stays full each time")
-	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
-	flags.BoolVar(&cfg.mounted, "in-namespace", false, "set by the command itself when it runs itself again")
+	flags.StringVar(&cfg.dir, "dir", "", "use this directory, which must be on its own small file system (default: mount a tmpfs)")
+	flags.IntVar(&cfg.rounds, "rounds", 6, "number of times to fill the disk, at least 1")
+	flags.IntVar(&cfg.producers, "producers", 4, "raw producers in addition to franz-go, 1 to 64")
+	flags.DurationVar(&cfg.hold, "hold", 1500*time.Millisecond, "time that the disk stays full in each round")
+	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed (default: generated and printed)")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
+	flags.BoolVar(&cfg.mounted, "in-namespace", false, "internal: set when the command re-executes itself")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-// way is how the file system becomes full, and gets space again.
+// fillMode is how a round fills and frees the file system.
 type fillMode string
 
 const (
@@ -21,27 +21,28 @@ const (
 	byBallast fillMode = "ballast"
 )
 
-// filler is the topic that takes space in rounds of byTopic.
+// filler is the topic that takes up space in byTopic rounds.
 const filler = "filler"
 
 const (
-	// fullAfter is how often in a row each producer is refused before the disk counts as full.
+	// The disk counts as full once each producer has been rejected fullAfter times in a row.
 	fullAfter = 3
-	// goOnBatches is how many new batches each producer must have stored before writing counts as going on. They are all
-	// that it sends then, so that the disk does not become full again in between.
+	// resumeBatches is the number of new batches that each producer must store after space is
+	// freed. It sends no more, so that the disk does not fill up again.
 	resumeBatches = 5
-	// nothingFree is what a start needs at most: a page for each of the files that it writes to, and some for new ones.
+	// startupSpace is the most that a start needs, in bytes: a page for each file that it writes,
+	// and some for new files.
 	startupSpace = 256 << 10
-	// enoughFree is more than the low-water mark and what everybody writes then.
+	// enoughFree exceeds the broker's low-water mark plus the resumed writes.
 	enoughFree = 8 << 20
-	// loadFor is how long the load runs before the stranger comes.
+	// ballastDelay is the time under load before the ballast file is written.
 	ballastDelay = 300 * time.Millisecond
-	// greedFor is how long the stranger takes what becomes free, in every second of its rounds: nothing of the reserve
-	// is left then.
+	// keepFull is how long the ballast keeps taking freed space in every second ballast round, so
+	// that it also takes the broker's reserve.
 	keepFull = 300 * time.Millisecond
 )
 
-// round has the file system become full once and get space again.
+// round fills the file system once and frees it again.
 func (c *chaosTest) round(ctx context.Context, number int) error {
 	mode := []fillMode{byRecords, byTopic, byBallast}[number%3]
 	killed := number%2 == 1
@@ -77,15 +78,15 @@ func (c *chaosTest) round(ctx context.Context, number int) error {
 		return err
 	}
 	start = time.Now()
-	if err := c.await(ctx, resumeTimeout, "everybody to write again", c.allStored); err != nil {
+	if err := c.await(ctx, resumeTimeout, "writes to resume", c.allStored); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.Out, "round %d/%d %s: full after %v with %s free%s, everybody writes again %v after there is space\n",
+	fmt.Fprintf(c.Out, "round %d/%d %s: full after %v with %s free%s, writes resumed %v after space was freed\n",
 		number+1, c.cfg.rounds, mode, took.Round(time.Millisecond), mebibytes(free), started, time.Since(start).Round(time.Millisecond))
 	return nil
 }
 
-// allow lets each producer make so many new batches from now on, and franz-go as many records.
+// allow sets each raw producer's quota in batches, and franz-go's in records.
 func (c *chaosTest) allow(batches int64) {
 	for _, p := range c.producers {
 		p.quota.allow(batches)
@@ -93,7 +94,7 @@ func (c *chaosTest) allow(batches int64) {
 	c.franz.quota.allow(batches)
 }
 
-// allStored says whether everybody has made what it may make, and all of it is stored.
+// allStored reports whether every producer has used its quota and all of it is stored.
 func (c *chaosTest) allStored() bool {
 	for _, p := range c.producers {
 		if !p.quota.used(p.stored.Load()) {
@@ -103,7 +104,8 @@ func (c *chaosTest) allStored() bool {
 	return c.franz.quota.used(c.franz.stored.Load())
 }
 
-// makeRoom deletes what was read in earlier rounds, so that there is something to fill. Nobody produces.
+// prepareRound deletes the records of earlier rounds and, for byTopic, fills the second topic. The
+// producers are idle meanwhile.
 func (c *chaosTest) prepareRound(ctx context.Context, mode fillMode) error {
 	conn, closeConn, err := c.Dial(ctx)
 	if err != nil {
@@ -117,7 +119,7 @@ func (c *chaosTest) prepareRound(ctx context.Context, mode fillMode) error {
 	if err != nil {
 		return err
 	}
-	if err := c.await(ctx, resumeTimeout, "the space of what was deleted", c.hasFree(total*3/4)); err != nil {
+	if err := c.await(ctx, resumeTimeout, "deleted segments to be freed", c.hasFree(total*3/4)); err != nil {
 		return err
 	}
 	if mode != byTopic {
@@ -140,18 +142,18 @@ func (c *chaosTest) prepareRound(ctx context.Context, mode fillMode) error {
 	return nil
 }
 
-// hasFree returns whether there are so many bytes of free space.
+// hasFree returns a condition that holds if at least bytes are free.
 func (c *chaosTest) hasFree(bytes int64) func() bool {
 	return func() bool {
 		free, _, err := c.disk.space()
 		if err != nil {
-			c.Violate("%v", err) // it ends the wait
+			c.Violate("%v", err) // ends the wait
 		}
 		return free >= bytes
 	}
 }
 
-// stranger takes all free space while the producers run.
+// addBallast takes all free space while the producers run.
 func (c *chaosTest) addBallast(ctx context.Context, greedy bool) error {
 	if err := c.await(ctx, ballastDelay+resumeTimeout, "load", c.deadline(ballastDelay)); err != nil {
 		return err
@@ -167,9 +169,9 @@ func (c *chaosTest) deadline(wait time.Duration) func() bool {
 	return func() bool { return time.Now().After(end) }
 }
 
-// awaitFull waits until each raw producer is refused.
+// awaitFull waits until every raw producer is being rejected.
 func (c *chaosTest) awaitFull(ctx context.Context) error {
-	return c.await(ctx, fillTimeout, "a disk that is full for everybody", func() bool {
+	return c.await(ctx, fillTimeout, "the disk to fill up", func() bool {
 		for _, p := range c.producers {
 			if p.consecutive.Load() < fullAfter {
 				return false
@@ -179,24 +181,24 @@ func (c *chaosTest) awaitFull(ctx context.Context) error {
 	})
 }
 
-// whileFull checks what must hold as long as the disk is full.
+// whileFull checks the guarantees that hold on a full disk.
 func (c *chaosTest) whileFull(ctx context.Context) error {
 	over := c.deadline(c.cfg.hold)
 	for first := true; first || !over(); first = false {
 		if status, err := c.Broker.Probe(ctx, "/readyz"); err != nil || status != http.StatusOK {
-			c.Violate("a full disk makes /readyz answer %d, %v", status, err)
+			c.Violate("/readyz on a full disk = %d, %v", status, err)
 		}
 		if err := c.ReadBack(ctx); err != nil {
 			c.Violate("read while the disk is full: %v", err)
 		}
 		for _, p := range c.producers {
 			if err := p.confirm(ctx); err != nil {
-				c.Violate("send again what is stored while the disk is full: %v", err)
+				c.Violate("retry of stored batches on a full disk: %v", err)
 			}
 		}
 		select {
 		case <-c.Broker.Done():
-			return fmt.Errorf("the broker ended by itself on a full disk:\n%s", c.Broker.Output())
+			return fmt.Errorf("broker exited unexpectedly on a full disk:\n%s", c.Broker.Output())
 		case <-c.Violated():
 			return harness.ErrViolated
 		case <-ctx.Done():
@@ -207,11 +209,13 @@ func (c *chaosTest) whileFull(ctx context.Context) error {
 	return nil
 }
 
-// startedWithin is how long a start may take where a stranger has taken everything, before it counts as one that waits.
+// startTimeout is the time after which a start on a disk full of ballast counts as waiting for
+// space.
 const startTimeout = 5 * time.Second
 
-// kill ends the broker with SIGKILL and starts it on the full disk. Where a stranger has taken everything to the last byte, a
-// start cannot write what it must: it may wait for room, or say so and end, and it must work once there is space.
+// kill sends SIGKILL and restarts the broker on the full disk. If ballast has taken every byte,
+// startup cannot write. The broker may then wait for space or exit with an error, and must work
+// once there is space.
 func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, err error) {
 	if err := c.Broker.Kill(); err != nil {
 		return "", err
@@ -233,7 +237,7 @@ func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, er
 		_, err = c.AwaitReady(ctx) // there is enough space, so the start may just be slow
 	}
 	if err == nil {
-		return ", killed and started again", c.awaitFull(ctx)
+		return ", killed and restarted", c.awaitFull(ctx)
 	}
 	select {
 	case <-c.Broker.Done():
@@ -242,16 +246,16 @@ func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, er
 		if mode != byBallast || free > startupSpace || spaceErr != nil {
 			return "", fmt.Errorf("start on a full disk with %d bytes free: %w", free, errors.Join(err, spaceErr))
 		}
-		return ", killed, and the start waits for space", nil
+		return ", killed, startup waited for space", nil
 	}
 	code, waitErr := c.Broker.Wait(ctx)
 	if mode != byBallast || code != 1 || waitErr != nil {
 		return "", fmt.Errorf("start on a full disk: exit code %d: %w", code, err)
 	}
-	return ", killed, and no start possible before there was space", nil
+	return ", killed, startup failed until space was freed", nil
 }
 
-// free makes space.
+// free frees space according to the fill mode.
 func (c *chaosTest) free(ctx context.Context, mode fillMode) error {
 	if mode == byBallast {
 		if err := c.disk.removeBallast(); err != nil {
@@ -267,7 +271,7 @@ func (c *chaosTest) free(ctx context.Context, mode fillMode) error {
 		if c.hasFree(enoughFree)() {
 			return nil
 		}
-		// The load was quicker than the stranger, who found little to take.
+		// The producers took most of the space before the ballast did, so delete records too.
 	}
 	conn, closeConn, err := c.Dial(ctx)
 	if err != nil {
@@ -280,7 +284,7 @@ func (c *chaosTest) free(ctx context.Context, mode fillMode) error {
 	return c.trim(ctx, conn)
 }
 
-// trim deletes everything that the consumer has read, after it has read everything.
+// trim waits for the consumer to catch up and then deletes all records.
 func (c *chaosTest) trim(ctx context.Context, conn *rawclient.Client) error {
 	for i, p := range c.Partitions {
 		_, end, err := conn.Offsets(p.Topic, p.Index)
@@ -296,15 +300,15 @@ func (c *chaosTest) trim(ctx context.Context, conn *rawclient.Client) error {
 			return err
 		}
 		if logStart != end {
-			c.Violate("%v: DeleteRecords before %d was answered with log start %d", p, end, logStart)
+			c.Violate("%v: DeleteRecords before %d returned log start offset %d", p, end, logStart)
 		}
 		p.ConfirmedStart.Store(int64(logStart))
 	}
 	return nil
 }
 
-// verdict stops the broker in good order, starts it once more, has what was stored last confirmed, reads everything back
-// and judges it.
+// verify restarts the broker gracefully, confirms the recent batches, and reads back and checks the
+// log.
 func (c *chaosTest) verify(ctx context.Context) error {
 	if err := c.Stop(ctx); err != nil {
 		return err
@@ -323,13 +327,13 @@ func (c *chaosTest) verify(ctx context.Context) error {
 		return err
 	}
 	sum := c.Check()
-	fmt.Fprintf(c.Out, "rounds %d, batches of raw producers %d, refusals %d, records of franz-go %d, seed %d\n%v\n",
+	fmt.Fprintf(c.Out, "rounds %d, raw batches %d, rejections %d, franz-go records %d, seed %d\n%v\n",
 		c.cfg.rounds, batches, rejections, c.franz.stored.Load(), c.cfg.seed, sum)
 	switch {
 	case !sum.OK():
-		return errors.New("the log is not what was sent")
+		return errors.New("history check failed")
 	case rejections == 0 && c.Err() == nil:
-		return errors.New("nothing was ever refused: this run proves nothing")
+		return errors.New("inconclusive: no batch was rejected")
 	}
 	return nil
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// offset is what is known of the committed offset of one partition. Commits count up from 0.
+// offset tracks the committed offset of one partition. Committed offsets count up from 0.
 type offset struct {
-	// committer is held from the read before a commit until its answer: so commits are in order, and what was acknowledged is
-	// read before it is overwritten.
+	// committer is held from the read before a commit until the commit's response. This orders the
+	// commits, and ensures that each acknowledged offset is read before it is overwritten.
 	committer sync.Mutex
 
 	mu        sync.Mutex
-	confirmed int64 // the highest that was acknowledged or read; -1: none
-	sent      int64 // the highest that was sent
+	confirmed int64 // highest offset acknowledged or read, or -1
+	sent      int64 // highest offset sent
 }
 
 func (o *offset) floor() int64 {
@@ -38,18 +38,20 @@ func (o *offset) next() int64 {
 	return o.sent
 }
 
-// learn takes note of an offset that the broker has said is committed, in answer to a request before which floor was sure.
+// observe checks and records an offset that the broker reported as committed. floor is the
+// confirmed offset from before the request.
 func (o *offset) observe(floor, reported int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if reported < floor || reported > o.sent {
-		return fmt.Errorf("the committed offset is %d, after %d was committed; the last one sent is %d", reported, floor, o.sent)
+		return fmt.Errorf("committed offset is %d, want %d (confirmed) to %d (last sent)", reported, floor, o.sent)
 	}
 	o.confirmed = max(o.confirmed, reported)
 	return nil
 }
 
-// noteOf is the metadata of a commit. It is long, so that the log is written anew often while it is killed.
+// commitMetadata returns the metadata of a commit. It is long, so that kills often hit a rewrite of
+// the offsets log.
 func commitMetadata(offset int64) string {
 	if offset < 0 {
 		return ""
@@ -57,7 +59,8 @@ func commitMetadata(offset int64) string {
 	return fmt.Sprintf("%4000d", offset)
 }
 
-// client speaks for any member, over one connection to each node. It belongs to one goroutine.
+// client sends requests for any member, over one connection per node. It is not safe for concurrent
+// use.
 type client struct {
 	nodes        []string
 	random       *rand.Rand
@@ -85,7 +88,8 @@ func (c *client) to(addr string) (conn *rawclient.Client, err error) {
 	return c.conns[addr], nil
 }
 
-// askNode returns the answer of a node when it has no error code. A node that is there and says nothing has broken a promise.
+// callNode sends a request to a node and turns an error code into an error. A timeout on an open
+// connection is not retriable.
 func callNode[A kmsg.Response](c *client, addr string, req kmsg.Request, code func(A) int16) (resp A, err error) {
 	conn, err := c.to(addr)
 	if err != nil {
@@ -104,7 +108,8 @@ func callNode[A kmsg.Response](c *client, addr string, req kmsg.Request, code fu
 	return resp, err
 }
 
-// ask is askNode of a group's coordinator, which any node must be able to name.
+// callCoordinator is callNode for a consumer group's coordinator, which any node must be able to
+// find.
 func callCoordinator[A kmsg.Response](c *client, g *group, req kmsg.Request, code func(A) int16) (resp A, err error) {
 	if c.coordinators[g] == "" {
 		found, err := callNode(c, c.nodes[c.random.IntN(len(c.nodes))], &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: g.name},
@@ -121,7 +126,7 @@ func callCoordinator[A kmsg.Response](c *client, g *group, req kmsg.Request, cod
 	return resp, nil
 }
 
-// read holds the committed offsets of a group against what is known of them.
+// read fetches a consumer group's committed offsets and checks them.
 func (c *client) read(g *group) error {
 	asked := kmsg.OffsetFetchRequestTopic{Topic: topic}
 	var floors [partitions]int64
@@ -134,20 +139,21 @@ func (c *client) read(g *group) error {
 		return err
 	}
 	if len(a.Topics) != 1 || len(a.Topics[0].Partitions) != partitions {
-		return fmt.Errorf("the offsets of %s are %+v", g.name, a.Topics)
+		return fmt.Errorf("unexpected offsets for %s: %+v", g.name, a.Topics)
 	}
 	for p, row := range a.Topics[0].Partitions {
 		if err := errors.Join(kerr.ErrorForCode(row.ErrorCode), g.offsets[p].observe(floors[p], row.Offset)); err != nil {
 			return fmt.Errorf("%s, partition %d: %w", g.name, p, err)
 		}
 		if row.Metadata == nil || *row.Metadata != commitMetadata(row.Offset) {
-			return fmt.Errorf("%s, partition %d: offset %d has other metadata than were committed with it", g.name, p, row.Offset)
+			return fmt.Errorf("%s, partition %d: offset %d has the wrong metadata", g.name, p, row.Offset)
 		}
 	}
 	return nil
 }
 
-// commit has the member that has a partition commit its next offset, in the generation that it was told before all kills.
+// commit commits a partition's next offset as its assigned member, with the generation from before
+// all kills.
 func (c *client) commit(g *group, p int) error {
 	next := g.offsets[p].next()
 	row := kmsg.OffsetCommitRequestTopicPartition{Partition: int32(p), Offset: next, LeaderEpoch: -1, Metadata: new(commitMetadata(next))}
@@ -161,7 +167,7 @@ func (c *client) commit(g *group, p int) error {
 	return g.offsets[p].observe(next, next)
 }
 
-// intact demands that a group has its offsets, and all its members in their generation.
+// checkGroup checks that a consumer group still has its offsets, members and generation.
 func (c *client) checkGroup(g *group) error {
 	for _, m := range g.members {
 		if _, err := callCoordinator(c, g, g.heartbeat(m), func(a *kmsg.HeartbeatResponse) int16 { return a.ErrorCode }); err != nil {

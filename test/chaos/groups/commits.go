@@ -11,19 +11,21 @@ import (
 )
 
 const (
-	// workers is how many requests are on their way at a time.
+	// workers is the number of concurrent requests.
 	workers = 12
-	// betweenKillsMax bounds the commits between two kills. About half of them are of the first group, whose coordinator is killed.
+	// maxCommitsPerKill limits the commits between two kills. About half are for the first consumer
+	// group, whose coordinator is killed.
 	maxCommitsPerKill = 1000
 )
 
-// tally counts what the workers were answered.
+// counters counts the workers' results.
 type counters struct {
 	reads, commits atomic.Int64
-	unknown        atomic.Int64 // commits that met no coordinator, or lost it: they may hold or not
+	// commits that found no coordinator or lost it, with an unknown outcome
+	unknown atomic.Int64
 }
 
-// commitThroughKills is the second half of the campaign.
+// commitThroughKills is the second phase of the test.
 func (c *chaosTest) commitThroughKills(parent context.Context) error {
 	ctx, end := context.WithCancelCause(parent)
 	failed := make([]error, workers)
@@ -31,7 +33,7 @@ func (c *chaosTest) commitThroughKills(parent context.Context) error {
 	for i := range workers {
 		running.Go(func() {
 			failed[i] = c.work(ctx, c.newClient(1+i))
-			end(errors.New("a member has given up"))
+			end(errors.New("a worker failed"))
 		})
 	}
 	admin := c.newClient(0)
@@ -48,16 +50,16 @@ func (c *chaosTest) commitThroughKills(parent context.Context) error {
 		}
 	}
 	if c.counters.unknown.Load() == 0 {
-		return errors.New("nothing was proved: no kill has met a commit")
+		return errors.New("inconclusive: no kill interrupted a commit")
 	}
 	slices.Sort(failover)
-	fmt.Fprintf(c.out, "%d kills: %d commits acknowledged, %d cut off, %d reads; no offset went back or was missing, no member lost its place\n",
+	fmt.Fprintf(c.out, "%d kills: %d commits acknowledged, %d interrupted, %d reads; no offset regressed or was lost, no member was evicted\n",
 		c.kills, c.counters.commits.Load(), c.counters.unknown.Load(), c.counters.reads.Load())
-	fmt.Fprintf(c.out, "from a kill to the next answer: median %d ms, worst %d ms\n", failover[len(failover)/2].Milliseconds(), failover[len(failover)-1].Milliseconds())
+	fmt.Fprintf(c.out, "coordinator failover: median %d ms, max %d ms\n", failover[len(failover)/2].Milliseconds(), failover[len(failover)-1].Milliseconds())
 	return nil
 }
 
-// work reads and commits until ctx ends, or a promise is broken.
+// work reads and commits until ctx is done or a guarantee is violated.
 func (c *chaosTest) work(ctx context.Context, worker *client) error {
 	defer worker.close()
 	for ctx.Err() == nil {
@@ -70,7 +72,8 @@ func (c *chaosTest) work(ctx context.Context, worker *client) error {
 	return nil
 }
 
-// turn reads the offsets of a group, and commits one unless another worker does: then it reads while that commit is on its way.
+// readAndCommit reads a consumer group's offsets and commits one. If another worker is committing
+// that partition, it only reads, concurrently with that commit.
 func (c *chaosTest) readAndCommit(worker *client, g *group, p int) error {
 	commits := g.offsets[p].committer.TryLock()
 	if commits {
@@ -90,7 +93,7 @@ func (c *chaosTest) readAndCommit(worker *client, g *group, p int) error {
 	return nil
 }
 
-// killAgainAndAgain returns how long the first group was without a coordinator after each kill.
+// killRepeatedly returns the failover time of the first consumer group's coordinator for each kill.
 func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client) (failover []time.Duration, err error) {
 	random := c.random(-1)
 	for range c.kills {
@@ -113,13 +116,13 @@ func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client) (failover
 	return failover, nil
 }
 
-// kill kills a node and starts it again. In a cluster another one must have taken its place before that.
+// kill kills and restarts a node. In a cluster, another node must take over before the restart.
 func (c *chaosTest) kill(ctx context.Context, admin *client, node int) (failover time.Duration, err error) {
-	begun := time.Now()
+	startedAt := time.Now()
 	start := func() error { return c.brokers.Start(node) }
 	awaitResponse := func() error {
 		err := retry(ctx, func() error { return admin.read(c.all[0]) })
-		failover = time.Since(begun)
+		failover = time.Since(startedAt)
 		return err
 	}
 	steps := []func() error{c.brokers.Node(node).Kill, awaitResponse, start}

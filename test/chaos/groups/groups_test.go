@@ -8,12 +8,12 @@ func TestFlags(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--nodes", "2"}, {"--groups", "0"}, {"--members", "2"}, {"--kills", "0"}, {"surplus"}} {
 		if _, err := parseFlags(args); err == nil {
-			t.Errorf("%v was accepted", args)
+			t.Errorf("parseFlags(%v) succeeded, want an error", args)
 		}
 	}
 }
 
-// The checker can fail: 0 and 1 were acknowledged, and 2 was sent.
+// Offsets 0 and 1 were acknowledged, and 2 was sent.
 func TestWrongOffsetsAreDetected(t *testing.T) {
 	o := &offset{confirmed: 1, sent: 2}
 	for _, step := range []struct {
@@ -21,8 +21,8 @@ func TestWrongOffsetsAreDetected(t *testing.T) {
 		reported int64
 		right    bool
 	}{
-		{"missing", -1, false}, {"gone back", 0, false}, {"never sent", 3, false},
-		{"acknowledged", 1, true}, {"on its way", 2, true}, {"below what was read", 1, false},
+		{"missing", -1, false}, {"regressed", 0, false}, {"never sent", 3, false},
+		{"acknowledged", 1, true}, {"in flight", 2, true}, {"below what was read", 1, false},
 	} {
 		if err := o.observe(o.floor(), step.reported); (err == nil) != step.right {
 			t.Errorf("%s: %v", step.what, err)

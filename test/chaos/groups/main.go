@@ -1,13 +1,15 @@
-// Command groups proves that consumer groups rebalance in numbers, and that what they commit outlives their coordinator.
+// Command groups checks that many consumer groups can rebalance at once, and that committed offsets
+// survive the loss of their coordinator.
 //
-//	go run ./test/chaos/groups                                      # 1,000 groups of 3 members, 100 kills of one node
-//	go run ./test/chaos/groups --nodes 3                            # 100 kills of a coordinator
+//	go run ./test/chaos/groups            # 1,000 groups of 3 members, 100 kills of one node
+//	go run ./test/chaos/groups --nodes 3  # 100 kills of a coordinator
 //	go run ./test/chaos/groups --groups 1 --members 4000 --kills 3
 //
-// First all groups rebalance at once, each member on a connection of its own: they form, lose their leader, and get a new member
-// (rebalance.go). Each answer must be the one that the protocol demands; nothing is tried again. Then members commit and read
-// their offsets while the coordinator is killed with SIGKILL again and again (commits.go). An offset must never be below one
-// that was acknowledged or read before, nor missing, and no member may lose its place or its generation.
+// First all consumer groups rebalance at once, with one connection per member: they form, lose
+// their leader and gain a member (rebalance.go). Every response must be the one that the protocol
+// requires, without retries. Then members commit and read offsets while the coordinator is
+// repeatedly killed with SIGKILL (commits.go). An offset must never be missing or lower than one
+// acknowledged or read earlier, and no member may lose its membership or generation.
 package main
 
 import (
@@ -25,16 +27,16 @@ import (
 )
 
 const (
-	// patience bounds each wait for the brokers.
+	// waitTimeout limits each wait for the brokers.
 	waitTimeout = time.Minute
-	// retryEvery is the pause before somebody asks again who found no coordinator.
+	// retryBackoff is the wait before a retry when no coordinator is available.
 	retryBackoff = 5 * time.Millisecond
-	// topic is what all groups read. Of its partitions each of the first members has one.
+	// All consumer groups subscribe to topic. The first members get one partition each.
 	topic      = "read"
 	partitions = 3
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	nodes, groups, members, kills int
 	seed                          uint64
@@ -46,10 +48,10 @@ func parseFlags(args []string) (config, error) {
 	flags := flag.NewFlagSet("groups", flag.ContinueOnError)
 	flags.IntVar(&cfg.nodes, "nodes", 1, "nodes: 1, or at least 3")
 	flags.IntVar(&cfg.groups, "groups", 1000, "consumer groups, at least 1")
-	flags.IntVar(&cfg.members, "members", 3, "members of each group, at least 3; a broker takes a quarter of ulimit -n as connections")
-	flags.IntVar(&cfg.kills, "kills", 100, "how often the coordinator is killed, at least 1")
-	flags.Uint64Var(&cfg.seed, "seed", uint64(time.Now().UnixNano()), "draws who commits, and after how many commits a kill comes")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
+	flags.IntVar(&cfg.members, "members", 3, "members per consumer group, at least 3; a broker accepts a quarter of ulimit -n as connections")
+	flags.IntVar(&cfg.kills, "kills", 100, "number of coordinator kills, at least 1")
+	flags.Uint64Var(&cfg.seed, "seed", uint64(time.Now().UnixNano()), "random seed for the committing members and the commits between kills")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -61,7 +63,7 @@ func parseFlags(args []string) (config, error) {
 
 func main() { runner.Main("groups", parseFlags, run) }
 
-// campaign is one run.
+// chaosTest is one run.
 type chaosTest struct {
 	config
 	out      io.Writer
@@ -73,9 +75,9 @@ type chaosTest struct {
 func run(ctx context.Context, cfg config, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "oncemq-groups-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
-	fmt.Fprintf(out, "seed %d, nodes: %d, groups: %d, members of each: %d\n", cfg.seed, cfg.nodes, cfg.groups, cfg.members)
+	fmt.Fprintf(out, "seed %d, nodes: %d, consumer groups: %d, members per group: %d\n", cfg.seed, cfg.nodes, cfg.groups, cfg.members)
 	c := chaosTest{config: cfg, out: out}
 	if err := c.runIn(ctx, dir); err != nil {
 		return runner.Failed(cfg.seed, fmt.Errorf("%w\ndata and logs are kept in %s", err, dir))
@@ -90,7 +92,8 @@ func (c *chaosTest) runIn(ctx context.Context, dir string) (err error) {
 	}
 	c.brokers, err = brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: c.nodes, Set: []string{
 		"group.initial.rebalance.delay.ms=0", fmt.Sprint("max.connections=", c.groups*c.members+1000),
-		"auto.leader.rebalance.enable=false", // a coordinator moves only when it is killed: members that rebalance try nothing again
+		// a coordinator must move only when killed, because rebalancing members do not retry
+		"auto.leader.rebalance.enable=false",
 	}})
 	if err != nil {
 		return err
@@ -105,7 +108,7 @@ func (c *chaosTest) runIn(ctx context.Context, dir string) (err error) {
 	return c.commitThroughKills(ctx)
 }
 
-// prepare makes the topic, and waits until each group has a coordinator that has read its log.
+// prepare creates the topic and waits until every consumer group's coordinator has loaded its log.
 func (c *chaosTest) prepare(ctx context.Context) error {
 	if err := c.awaitReady(ctx); err != nil {
 		return err
@@ -137,20 +140,20 @@ func (c *chaosTest) awaitReady(ctx context.Context) error {
 	return err
 }
 
-// random is one of the streams of the seed.
+// random returns one of the seed's independent streams.
 func (c *chaosTest) random(stream int) *rand.Rand {
 	return rand.New(rand.NewPCG(c.seed, uint64(stream)))
 }
 
-// errNotNow is what may come of a request while a coordinator is away. Any other error is a broken promise.
-var errRetriable = errors.New("not now")
+// errRetriable marks errors caused by an unavailable coordinator. Any other error is a violation.
+var errRetriable = errors.New("temporarily unavailable")
 
-// persist tries something until it ends otherwise than with errNotNow.
+// retry calls try until it returns something other than errRetriable, for at most waitTimeout.
 func retry(ctx context.Context, try func() error) error {
-	for begun := time.Now(); ; {
+	for startedAt := time.Now(); ; {
 		if err := try(); !errors.Is(err, errRetriable) {
 			return err
-		} else if time.Since(begun) > waitTimeout {
+		} else if time.Since(startedAt) > waitTimeout {
 			return fmt.Errorf("after %v still %w", waitTimeout, err)
 		}
 		select {

@@ -15,15 +15,16 @@ import (
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-// session is the longest that a broker allows by default: members say that they live only by what they commit.
+// sessionTimeout is the broker's default maximum, because only commits keep the members alive.
 const sessionTimeout = 30 * time.Minute
 
-// group is a consumer group. While it rebalances one goroutine speaks for all its members; after that only offsets change.
+// group is a consumer group. During the rebalances one goroutine acts for all members. Afterwards
+// only offsets changes.
 type group struct {
 	name       string
 	formedAt   string // HOST:PORT of its first coordinator
 	generation int32
-	members    []*member // the leader first
+	members    []*member // leader first
 	offsets    [partitions]offset
 }
 
@@ -40,7 +41,8 @@ func newGroup(name string) *group {
 	return g
 }
 
-// rebalance takes all groups through three generations. Each step is taken by all of them at once.
+// rebalance takes all consumer groups through three generations, all of them concurrently in each
+// step.
 func (c *chaosTest) rebalance(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil) // closes the connections
@@ -52,7 +54,7 @@ func (c *chaosTest) rebalance(ctx context.Context) error {
 		{"the leader has left", func(g *group) error { return g.loseLeader(ctx) }},
 		{"a new member has joined", func(g *group) error { return g.grow(ctx, 1) }},
 	} {
-		begun := time.Now()
+		startedAt := time.Now()
 		var groups sync.WaitGroup
 		for _, g := range c.all {
 			groups.Go(func() {
@@ -64,12 +66,13 @@ func (c *chaosTest) rebalance(ctx context.Context) error {
 		if groups.Wait(); ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		fmt.Fprintf(c.out, "%s: all groups are stable after %.2f s, without an error\n", step.name, time.Since(begun).Seconds())
+		fmt.Fprintf(c.out, "%s: all consumer groups stable after %.2f s, without errors\n", step.name, time.Since(startedAt).Seconds())
 	}
 	return nil
 }
 
-// grow adds members. All get their ids before the first one joins, so that the group waits for them: it is one rebalance.
+// grow adds members in one rebalance. All get their member IDs before the first joins, so that the
+// coordinator waits for them.
 func (g *group) grow(ctx context.Context, by int) error {
 	old := g.members
 	for range by {
@@ -82,7 +85,7 @@ func (g *group) grow(ctx context.Context, by int) error {
 			return err
 		}
 		if a.ErrorCode != kerr.MemberIDRequired.Code {
-			return fmt.Errorf("a member without an id is answered with code %d", a.ErrorCode)
+			return fmt.Errorf("join without a member ID got code %d", a.ErrorCode)
 		}
 		g.members = append(g.members, &member{conn, a.MemberID})
 	}
@@ -107,7 +110,7 @@ func (g *group) loseLeader(ctx context.Context) error {
 	return g.rejoin(ctx, g.members)
 }
 
-// rejoin has members join again when a heartbeat tells them to, and completes the rebalance.
+// rejoin has members rejoin once a heartbeat reports the rebalance, and completes it.
 func (g *group) rejoin(ctx context.Context, members []*member) error {
 	for _, m := range members {
 		err := retry(ctx, func() error {
@@ -115,7 +118,8 @@ func (g *group) rejoin(ctx context.Context, members []*member) error {
 			switch {
 			case err != nil:
 				return err
-			case a.ErrorCode == 0: // who joins has another connection, and may come later
+			case a.ErrorCode == 0:
+				// the new member's join uses another connection and may arrive later
 				return fmt.Errorf("%w: no rebalance", errRetriable)
 			case a.ErrorCode != kerr.RebalanceInProgress.Code:
 				return fmt.Errorf("heartbeat: %w", kerr.ErrorForCode(a.ErrorCode))
@@ -132,7 +136,8 @@ func (g *group) rejoin(ctx context.Context, members []*member) error {
 	return g.assign()
 }
 
-// awaitGeneration takes the answers to JoinGroup: all name the next generation and one leader, who alone is told of all members.
+// awaitGeneration reads the JoinGroup responses. All must have the next generation and the same
+// leader, and only the leader gets the member list.
 func (g *group) awaitGeneration() error {
 	g.generation++
 	leader := ""
@@ -154,12 +159,13 @@ func (g *group) awaitGeneration() error {
 		}
 	}
 	if g.members[0].id != leader {
-		return fmt.Errorf("join: the leader %s is no member", leader)
+		return fmt.Errorf("join: leader %s is not a member", leader)
 	}
 	return nil
 }
 
-// assign has the leader give each member something of its own, which that one must get.
+// assign has the leader send a distinct assignment for each member, and checks that each receives
+// its own.
 func (g *group) assign() error {
 	assignments := make([]kmsg.SyncGroupRequestGroupAssignment, len(g.members))
 	for i, m := range g.members {

@@ -23,27 +23,29 @@ import (
 
 const (
 	readyTimeout = 30 * time.Second
-	// roundWithin and recordWithin bound a round: a client that takes longer is stuck.
+	// A round may take roundTimeout plus timeoutPerRecord for each record. A slower client is
+	// stuck.
 	roundTimeout, timeoutPerRecord = 2 * time.Minute, 5 * time.Millisecond
-	// clientWithin is for limits of clients that are not to be met.
+	// retryForever is a client timeout that is never reached.
 	retryForever = 24 * time.Hour
-	// delayMax bounds a delay by the proxy, pieceMax a piece in bytes.
+	// maxDelay limits the proxy's delays, and maxFragment its fragments, in bytes.
 	maxDelay, maxFragment = 20 * time.Millisecond, 16
 )
 
-// rates are the faults at --faults 1, for each request and each answer. A held connection costs its client a timeout.
+// rates are the fault probabilities per request or response at --faults 1. A hung connection costs
+// its client a timeout.
 var rates = faultproxy.Rates{
 	faultproxy.DropAndClose: 0.03, faultproxy.DropAndHang: 0.008, faultproxy.TruncateRequest: 0.02, faultproxy.TruncateResponse: 0.02,
 	faultproxy.DelayRequest: 0.05, faultproxy.DelayResponse: 0.05, faultproxy.FragmentRequest: 0.05, faultproxy.FragmentResponse: 0.05,
 }
 
-// campaign is one run.
+// chaosTest is one run.
 type chaosTest struct {
 	cfg      config
 	out      io.Writer
-	dir      string                         // of all that is written; kept after a violation
-	kcat     string                         // path, when it is wanted
-	programs map[string]extproducer.Command // those that are wanted
+	dir      string                         // working directory, kept after a violation
+	kcat     string                         // path, if kcat is selected
+	programs map[string]extproducer.Command // the selected external clients
 	broker   *brokerproc.Broker
 	proxy    *faultproxy.Proxy
 	tap      *wiretap
@@ -55,12 +57,12 @@ type chaosTest struct {
 
 	mu             sync.Mutex
 	violations     []string
-	violationCount int // violations, also those that are not kept
+	violationCount int // including those not kept in violations
 }
 
-var errViolated = errors.New("a promise was broken, or nothing was proved")
+var errViolated = errors.New("guarantee violated or run inconclusive")
 
-// violate notes that something is not as promised.
+// violate records a violation.
 func (c *chaosTest) violate(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -69,20 +71,20 @@ func (c *chaosTest) violate(format string, args ...any) {
 	}
 }
 
-// violated returns the violations as an error, nil when there are none.
+// violated returns the violations as an error, or nil if there are none.
 func (c *chaosTest) violated() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.violationCount == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: %d violations, the first:\n  %s", errViolated, c.violationCount, strings.Join(c.violations, "\n  "))
+	return fmt.Errorf("%w: %d violations, starting with:\n  %s", errViolated, c.violationCount, strings.Join(c.violations, "\n  "))
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp("", "oncemq-network-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	c := &chaosTest{cfg: cfg, out: out, dir: dir, tap: newWiretap(), programs: make(map[string]extproducer.Command), traffic: make(map[string]traffic)}
 	defer func() {
@@ -116,9 +118,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return err
 }
 
-// prepare finds or builds all programs and starts the broker behind the proxy.
+// prepare finds or builds the clients and starts the broker behind the proxy.
 func (c *chaosTest) prepare(ctx context.Context) (err error) {
-	fmt.Fprintf(c.out, "lossy campaign: seed %d, %d records each of %s, files in %s\n",
+	fmt.Fprintf(c.out, "network test: seed %d, %d records each from %s, files in %s\n",
 		c.cfg.seed, c.cfg.records, strings.Join(c.cfg.clients, ", "), c.dir)
 	if slices.Contains(c.cfg.clients, "kcat") {
 		if c.kcat, err = exec.LookPath("kcat"); err != nil {
@@ -163,7 +165,7 @@ func (c *chaosTest) prepare(ctx context.Context) (err error) {
 	return err
 }
 
-// round runs all clients on a topic of their own and judges what is in it.
+// round runs all clients on a new topic and checks its contents.
 func (c *chaosTest) round(ctx context.Context) error {
 	conn, err := rawclient.Dial(c.broker.Addr(), rawclient.Options{})
 	if err != nil {
@@ -199,7 +201,7 @@ func (c *chaosTest) round(ctx context.Context) error {
 	return nil
 }
 
-// load runs the clients until all of them have got their last answer.
+// load runs the clients until all have finished.
 func (c *chaosTest) load(ctx context.Context, r *round) error {
 	timeout := roundTimeout + timeoutPerRecord*time.Duration(c.cfg.records)
 	limited, cancel := context.WithTimeout(ctx, timeout)
@@ -218,17 +220,17 @@ func (c *chaosTest) load(ctx context.Context, r *round) error {
 	case <-c.broker.Done():
 		cancel()
 		<-done
-		return fmt.Errorf("the broker ended by itself:\n%s", c.broker.Output())
+		return fmt.Errorf("broker exited unexpectedly:\n%s", c.broker.Output())
 	}
 	if limited.Err() != nil && ctx.Err() == nil {
-		c.violate("the clients were not done after %v", timeout) // the log may tell why
+		c.violate("clients did not finish within %v", timeout) // checking the log may show why
 	}
 	return ctx.Err()
 }
 
-// judge adds up what a round has shown.
+// checkRound adds a round's results to the totals and reports its violations.
 func (c *chaosTest) checkRound(r *round, result history.Result) {
-	c.tap.mu.Lock() // connections that end may still have something to say
+	c.tap.mu.Lock() // closing connections may still call the wiretap
 	defer c.tap.mu.Unlock()
 	want := 0
 	for _, p := range r.producers {
@@ -245,10 +247,10 @@ func (c *chaosTest) checkRound(r *round, result history.Result) {
 	}
 	c.result = c.result.Plus(result)
 	if !result.OK() {
-		c.violate("the log is not what was sent: %v", result)
+		c.violate("history check failed: %v", result)
 	}
 	if result.Records != want {
-		c.violate("%d records were read, %d sent", result.Records, want)
+		c.violate("read %d records, want %d", result.Records, want)
 	}
 	for _, text := range c.tap.problems {
 		c.violate("%s", text)
@@ -261,38 +263,38 @@ func (c *chaosTest) checkRound(r *round, result history.Result) {
 	}
 }
 
-// proved demands that every kind of fault has happened, and that each client had to send batches again that the
-// broker had already stored: otherwise a run without violations says nothing.
+// checkCoverage requires that every kind of fault occurred and that each client resent a batch that
+// was already stored. Otherwise a run without violations shows nothing.
 func (c *chaosTest) checkCoverage() {
 	counts := c.proxy.Counts()
 	for _, f := range faultproxy.Faults() {
 		if counts[f] == 0 {
-			c.violate("nothing was proved: %v 0 (more --records, or more --faults)", f)
+			c.violate("inconclusive: %v 0 (raise --records or --faults)", f)
 		}
 	}
 	for _, name := range c.cfg.clients {
 		if c.traffic[name].deduplicated == 0 {
-			c.violate("nothing was proved: %s sent no batch again that was stored (more --records, or more --faults)", name)
+			c.violate("inconclusive: %s resent no stored batch (raise --records or --faults)", name)
 		}
 	}
 }
 
-// report prints the figures and the verdict.
+// report prints the results.
 func (c *chaosTest) report(took time.Duration, ok bool) {
 	fmt.Fprintf(c.out, "faults: %v\n", c.proxy.Counts())
 	deduplicated := 0
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.cfg.clients))) {
 		t := c.traffic[name]
 		deduplicated += t.deduplicated
-		fmt.Fprintf(c.out, "%s: %d batches, sent again %d times, of these answered as duplicates %d, "+
-			"sent ahead of a lost one %d, retriable answers %d\n", name, t.batches, t.resent, t.deduplicated, t.early, t.retriable)
+		fmt.Fprintf(c.out, "%s: %d batches, %d resends, of which deduplicated %d, "+
+			"sent ahead of a lost batch %d, retriable errors %d\n", name, t.batches, t.resent, t.deduplicated, t.early, t.retriable)
 	}
 	fmt.Fprintln(c.out, c.result)
 	word := "OK, every record once, in order, at the acknowledged offset"
 	if !ok {
 		word = "FAILED"
 	}
-	fmt.Fprintf(c.out, "lossy: %s: rounds %d, connections %d, records %d (without an offset %d), "+
-		"duplicates recognised %d, %.1f s, seed %d\n",
+	fmt.Fprintf(c.out, "network: %s: rounds %d, connections %d, records %d (without an offset %d), "+
+		"duplicates detected %d, %.1f s, seed %d\n",
 		word, c.rounds, c.proxy.Connections(), c.result.Records, c.withoutOffset, deduplicated, took.Seconds(), c.cfg.seed)
 }

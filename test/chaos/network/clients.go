@@ -15,24 +15,26 @@ import (
 )
 
 const (
-	// answerWithin is how long the clients wait for an answer before they give a connection up.
+	// requestTimeout is how long a client waits for a response before it reconnects.
 	requestTimeout = 500 * time.Millisecond
-	// backoff is their pause before they try again.
+	// backoff is the clients' retry backoff.
 	backoff = 10 * time.Millisecond
 	// batchRecords and batchBytes keep batches small, so that there are many for the proxy to lose.
 	batchRecords = 20
 	batchBytes   = 2048
 )
 
-// client sends all that feed gives, and tells p what became of it. It returns after the last answer.
+// client produces the records of p.all and reports each outcome to p. It returns after the last
+// one.
 type client func(ctx context.Context, c *chaosTest, p *producer) error
 
-// clients has all clients by the names that --clients knows.
+// clients maps the names in --clients to their implementations.
 var clients = map[string]client{"franz-go": runFranz, "sarama": runProgram, "java": runProgram, "kcat": runKcat}
 
-// runFranz produces with franz-go in this process. StopProducerOnDataLossDetected makes a wrong refusal by the broker
-// an error; by default franz-go would number its batches anew and send them again. AlwaysRetryEOF: by default it takes
-// a connection that ends before its first answer for one that needs TLS, and gives up.
+// runFranz produces with franz-go in this process. StopProducerOnDataLossDetected turns a wrong
+// rejection into an error; by default franz-go would reset its sequence numbers and resend. Without
+// AlwaysRetryEOF, franz-go takes a close before the first response to mean that TLS is required,
+// and fails.
 func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
 	client, err := kgo.NewClient(
 		kgo.ClientID(p.String()),
@@ -53,7 +55,7 @@ func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
 		kgo.MetadataMinAge(backoff),
 	)
 	if err != nil {
-		return fmt.Errorf("make a client: %w", err)
+		return fmt.Errorf("create client: %w", err)
 	}
 	defer client.Close()
 	for r := range p.all() {
@@ -72,10 +74,10 @@ func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
 	return nil
 }
 
-// programs are the clients that are programs of their own.
+// programs holds the builders of the external clients.
 var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
-// runProgram runs the program of a client.
+// runProgram runs an external client.
 func runProgram(ctx context.Context, c *chaosTest, p *producer) error {
 	args := c.programs[p.client](extproducer.Options{
 		Brokers: c.proxy.Addr(), Topic: p.round.topic.Name, ClientID: p.String(),
@@ -86,7 +88,7 @@ func runProgram(ctx context.Context, c *chaosTest, p *producer) error {
 	cmd.Stderr = &stderr
 	reports, err := cmd.StdoutPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	err = runChild(cmd, p, reports,
 		func(line string) error { return readProgram(p, line) },
@@ -97,12 +99,12 @@ func runProgram(ctx context.Context, c *chaosTest, p *producer) error {
 	return nil
 }
 
-// readProgram reads one line that the program has printed.
+// readProgram handles one line of an external client's output.
 func readProgram(p *producer, line string) error {
 	number, offset, failure, ok := extproducer.ParseReport(line)
 	switch {
 	case !ok:
-		return fmt.Errorf("%q is no answer", line)
+		return fmt.Errorf("%q is not a report", line)
 	case failure != "":
 		p.failed(number, failure)
 	default:
@@ -111,11 +113,11 @@ func readProgram(p *producer, line string) error {
 	return nil
 }
 
-// converse runs a child process: it writes the records of p to it and reads its answers line by line.
+// runChild runs cmd, writes the records of p to its stdin and passes each line of reports to read.
 func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) error, write func(record) []byte) error {
 	in, err := cmd.StdinPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", cmd.Path, err)
@@ -125,7 +127,7 @@ func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) e
 		buffered := bufio.NewWriter(in)
 		for r := range p.all() {
 			if _, err := buffered.Write(write(r)); err != nil {
-				break // the child has ended, which tells more
+				break // the child has exited, and its status says more
 			}
 		}
 		_ = buffered.Flush()
@@ -142,9 +144,9 @@ func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) e
 	<-fed
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s ended: %w", cmd.Path, err)
+		return fmt.Errorf("%s exited: %w", cmd.Path, err)
 	case wrong != nil:
-		return fmt.Errorf("read what %s says: %w", cmd.Path, wrong)
+		return fmt.Errorf("read output of %s: %w", cmd.Path, wrong)
 	}
 	return lines.Err()
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/test/internal/kcat"
 )
 
-// kcatOptions are those of one producer.
 func kcatOptions(broker, topic, clientID string) kcat.Options {
 	return kcat.Options{
 		Brokers: broker, Topic: topic, ClientID: clientID,
@@ -18,12 +17,12 @@ func kcatOptions(broker, topic, clientID string) kcat.Options {
 	}
 }
 
-// kcatReports reads what kcat prints. It tells the partition and the offset of each record, but not which record it
-// means: the reports of a partition come in the order of its records.
+// kcatReports parses kcat's delivery reports. They give partition and offset but not the record, so
+// it relies on a partition's reports being in record order.
 type kcatReports struct {
 	p      *producer
 	seen   [partitions]int64
-	stderr []string // the last lines that are no reports
+	stderr []string // the last lines that are not reports
 }
 
 func (k *kcatReports) read(line string) error {
@@ -42,7 +41,7 @@ func (k *kcatReports) read(line string) error {
 		return err
 	}
 	if partition < 0 || partition >= partitions {
-		return fmt.Errorf("%q: there is no such partition", line)
+		return fmt.Errorf("%q: no such partition", line)
 	}
 	number, err := k.p.sentTo(partition, k.seen[partition])
 	if err != nil {
@@ -56,13 +55,13 @@ func (k *kcatReports) read(line string) error {
 // runKcat runs kcat, which picks the partition by the record's key.
 func runKcat(ctx context.Context, c *chaosTest, p *producer) error {
 	cmd := exec.CommandContext(ctx, c.kcat, kcat.Args(kcatOptions(c.proxy.Addr(), p.round.topic.Name, p.String()))...)
-	answers, err := cmd.StderrPipe()
+	output, err := cmd.StderrPipe()
 	if err != nil {
-		return fmt.Errorf("open a pipe: %w", err)
+		return fmt.Errorf("open pipe: %w", err)
 	}
 	keys := kcat.Keys(partitions)
 	reports := kcatReports{p: p}
-	err = runChild(cmd, p, answers, reports.read,
+	err = runChild(cmd, p, output, reports.read,
 		func(r record) []byte { return fmt.Appendf(nil, "%s\t%s\n", keys[r.partition], r.line) })
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, strings.Join(reports.stderr, "\n"))

@@ -1,21 +1,23 @@
-// Command lossy is the campaign on a bad network: it proves on the real binary, with client libraries as they are,
-// that every record is stored once, in order and at the acknowledged offset, however many answers are lost.
+// Command network runs unmodified client libraries over a faulty network. It checks that every
+// record is stored once, in order and at the acknowledged offset, however many responses are lost.
 //
 //	go run ./test/chaos/network
 //
-// It builds and starts a broker behind the proxy of internal/verify/faultproxy, which swallows answers, cuts connections in the
-// middle of requests and answers, delays, and delivers in pieces. Through it franz-go, sarama (conformance/go/saramaproducer),
-// kcat (librdkafka) and, when --clients names it, Apache Kafka's Java client produce to the same three partitions, idempotent and with acks=all, in small batches. Then the
-// log is read from the broker itself and judged twice: by the checker of internal/verify/history, which knows what each client
-// was told, and by a tap in the proxy, which knows every answer of the broker, those included that no client got. With
-// --duration this is repeated, on a new topic each time.
+// The broker runs behind internal/verify/faultproxy, which drops responses, closes connections in
+// the middle of a frame, and delays and fragments traffic. franz-go, sarama, kcat (librdkafka) and,
+// if listed in --clients, Apache Kafka's Java client produce small idempotent batches with acks=all
+// to the same three partitions. The log is then read directly from the broker and checked twice: by
+// internal/verify/history against what the clients reported, and by a wiretap in the proxy against
+// every response, including the dropped ones. With --duration this repeats, each time on a new
+// topic.
 //
-// It ends with status 1 on any violation, keeps the data directory then, and prints the seed; a record that a client
-// gives up is a violation as well, because all of them are told to try for ever. So is a run that proves nothing: one
-// in which a kind of fault never happened, or a client never had to send again what was stored. `--faults 0` shows it.
+// On a violation the command prints the seed, keeps the data directory and exits with status 1. A
+// failed record is a violation, because all clients retry forever. So is an inconclusive run, in
+// which a kind of fault never occurred or a client never resent a stored batch; `--faults 0`
+// demonstrates that.
 //
-// The seed fixes what the campaign draws (records, partitions, the faults of the n-th connection), not how processes
-// are scheduled: it makes a violation likely to come again, not certain.
+// The seed fixes records, partitions and the faults of the n-th connection, but not process
+// scheduling, so it makes a violation likely to recur, not certain.
 package main
 
 import (
@@ -29,7 +31,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// config is what the flags say.
+// config holds the flags.
 type config struct {
 	seed     uint64
 	records  int64
@@ -39,18 +41,18 @@ type config struct {
 	binary   string
 }
 
-// faultsMax keeps the sum of the rates well below 1.
+// maxFaults keeps the sum of the rates well below 1.
 const maxFaults = 5
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("network", flag.ContinueOnError)
-	flags.Uint64Var(&cfg.seed, "seed", 0, "seed of everything that is drawn (default: a random one, printed)")
-	flags.Int64Var(&cfg.records, "records", 20_000, "records of each client in a round")
-	flags.DurationVar(&cfg.duration, "duration", 0, "begin new rounds for this long (default: one round)")
-	names := flags.String("clients", "franz-go,sarama,kcat", "who produces, also java; a name that comes twice is two producers")
-	flags.Float64Var(&cfg.faults, "faults", 1, "multiple of the usual rates of faults, 0 to 5")
-	flags.StringVar(&cfg.binary, "binary", "", "run this binary (default: build ./cmd/oncemq)")
+	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed (default: generated and printed)")
+	flags.Int64Var(&cfg.records, "records", 20_000, "records per client and round")
+	flags.DurationVar(&cfg.duration, "duration", 0, "start new rounds for this long (default: one round)")
+	names := flags.String("clients", "franz-go,sarama,kcat", "comma-separated clients, optionally including java; repeat a name for a second producer")
+	flags.Float64Var(&cfg.faults, "faults", 1, "multiplier for the default fault rates, 0 to 5")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}

@@ -16,13 +16,13 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// partitions is how many each topic has; all clients write to all of them.
+// partitions is the number of partitions per topic. Every client writes to all of them.
 const partitions = 3
 
-// payloadMax is the size in bytes of the largest payload, before it is written as base64 to be one line of text.
+// maxPayload limits a payload, in bytes before base64 encoding.
 const maxPayload = 150
 
-// round is one topic, and a producer of each client that writes to it.
+// round is one topic and one producer per client.
 type round struct {
 	topic     rawclient.Topic
 	histories [partitions]*history.History
@@ -32,35 +32,35 @@ type round struct {
 
 // record is one line to send.
 type record struct {
-	number    int64 // counts up from 0 for each producer
+	number    int64 // from 0, per producer
 	partition int32
 	line      []byte
 }
 
-// producer is the records of one client in one round, and what it said about them.
+// producer tracks the records of one client in one round and their reported outcomes.
 type producer struct {
 	c      *chaosTest
 	round  *round
 	client string
-	name   int32 // in the history; different in every round
+	name   int32 // in the history; unique across rounds
 	count  int64
 
 	mu            sync.Mutex
 	sends         []sent              // by number
-	lanes         [partitions][]int64 // the numbers sent to a partition, in order
+	lanes         [partitions][]int64 // record numbers per partition, in send order
 	acknowledged  int64
-	withoutOffset int64 // of these
+	withoutOffset int64 // acknowledged without an offset
 }
 
 type sent struct {
 	id        history.SendID
 	partition int32
-	known     bool // the client said what became of it
+	known     bool // the client reported its outcome
 }
 
 func (p *producer) String() string { return fmt.Sprintf("%s-%d", p.client, p.name) }
 
-// all yields every record once, in order, and notes in the history that it is about to be sent.
+// all yields each record in order, after invoking it in the history.
 func (p *producer) all() iter.Seq[record] {
 	return func(yield func(record) bool) {
 		rng := rand.New(rand.NewPCG(p.c.cfg.seed, 1+uint64(p.name)))
@@ -84,7 +84,7 @@ func (p *producer) all() iter.Seq[record] {
 	}
 }
 
-// sentTo returns the number of the i-th record that was sent to a partition.
+// sentTo returns the number of the i-th record sent to a partition.
 func (p *producer) sentTo(partition, i int64) (int64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,12 +94,12 @@ func (p *producer) sentTo(partition, i int64) (int64, error) {
 	return p.lanes[partition][i], nil
 }
 
-// stored notes that the client reported a record as stored; an offset of -1 means that it did not say where.
+// stored records that the client reported a record as stored. offset is -1 if it is unknown.
 func (p *producer) stored(number, offset int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if number < 0 || number >= int64(len(p.sends)) || p.sends[number].known {
-		p.c.violate("%v reported record %d as stored, which it was not waiting for", p, number)
+		p.c.violate("%v reported record %d as stored, but it was not outstanding", p, number)
 		return
 	}
 	s := &p.sends[number]
@@ -113,13 +113,13 @@ func (p *producer) stored(number, offset int64) {
 	p.round.histories[s.partition].Stored(s.id, batch.Offset(offset))
 }
 
-// failed notes that the client gave a record up, -1 when it does not say which. None has a reason to: all of them are
-// told to try for ever.
+// failed reports a failed record as a violation, because all clients retry forever. number is -1 if
+// the record is unknown.
 func (p *producer) failed(number int64, text string) {
 	p.c.violate("%v reported record %d as failed: %s", p, number, text)
 }
 
-// produce runs the client and demands that it reported everything as stored.
+// produce runs the client and requires every record to be acknowledged.
 func (p *producer) produce(ctx context.Context) {
 	if err := clients[p.client](ctx, p.c, p); err != nil {
 		p.c.violate("%v: %v", p, err)
@@ -131,7 +131,8 @@ func (p *producer) produce(ctx context.Context) {
 	}
 }
 
-// readBack reads the log from the broker itself, around the proxy, and gives it to the judges.
+// readBack reads the log directly from the broker and checks it against the histories and the
+// wiretap.
 func (r *round) readBack(c *chaosTest, conn *rawclient.Client) (history.Result, error) {
 	var sum history.Result
 	for i, h := range r.histories {
@@ -147,7 +148,7 @@ func (r *round) readBack(c *chaosTest, conn *rawclient.Client) (history.Result, 
 	return sum, nil
 }
 
-// records returns what the batches hold. A value that is not what was sent is a violation.
+// records decodes the values in a log. A corrupt payload is a violation.
 func (c *chaosTest) records(r *round, partition int, log []rawclient.Batch) (all []history.Record) {
 	for _, b := range log {
 		for i, line := range b.Records {
@@ -167,17 +168,17 @@ func (c *chaosTest) records(r *round, partition int, log []rawclient.Batch) (all
 	return all
 }
 
-// dump writes what each batch of the log is, for the search of whose fault a violation is, and says where.
+// dump writes the header of each batch to a file and prints its path, to help diagnose a violation.
 func (r *round) dump(c *chaosTest) error {
 	for i, log := range r.logs {
 		var text strings.Builder
 		for _, b := range log {
-			fmt.Fprintf(&text, "offset %d count %d producer id %d epoch %d sequence %d term %d\n",
+			fmt.Fprintf(&text, "offset %d count %d producer ID %d epoch %d sequence %d term %d\n",
 				b.BaseOffset, len(b.Records), b.ProducerID, b.Epoch, b.Sequence, b.Term)
 		}
 		path := filepath.Join(c.dir, fmt.Sprintf("%s-%d.txt", r.topic.Name, i))
 		if err := os.WriteFile(path, []byte(text.String()), 0o600); err != nil {
-			return fmt.Errorf("write down the log: %w", err)
+			return fmt.Errorf("dump log: %w", err)
 		}
 		fmt.Fprintf(c.out, "log of %s/%d: %s\n", r.topic.Name, i, path)
 	}

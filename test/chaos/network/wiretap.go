@@ -15,10 +15,10 @@ import (
 
 const produceKey = 0
 
-// problemsMax bounds the problems that are kept as text.
+// maxProblems limits the problem messages that are kept.
 const maxProblems = 10
 
-// batchKey names a batch as the broker's decision does.
+// batchKey identifies a batch the way the broker's deduplication does.
 type batchKey struct {
 	topic     string
 	partition int32
@@ -29,13 +29,13 @@ type batchKey struct {
 }
 
 func (k batchKey) String() string {
-	return fmt.Sprintf("%s/%d producer id %d epoch %d sequence %d count %d", k.topic, k.partition, k.id, k.epoch, k.first, k.count)
+	return fmt.Sprintf("%s/%d producer ID %d epoch %d sequence %d count %d", k.topic, k.partition, k.id, k.epoch, k.first, k.count)
 }
 
-// keyOf reads the header of a batch in wire form.
+// keyOf parses the header of an encoded batch.
 func keyOf(topic string, partition int32, raw []byte) (k batchKey, crc uint32, err error) {
 	if len(raw) < rawclient.BatchHeaderSize {
-		return k, 0, fmt.Errorf("a batch of %d bytes", len(raw))
+		return k, 0, fmt.Errorf("batch of only %d bytes", len(raw))
 	}
 	return batchKey{
 		topic:     topic,
@@ -47,7 +47,7 @@ func keyOf(topic string, partition int32, raw []byte) (k batchKey, crc uint32, e
 	}, binary.BigEndian.Uint32(raw[rawclient.FieldCRC:]), nil
 }
 
-// start names the place in the sequence where the batch begins, end the one where the next batch does.
+// start returns the key of the batch's first sequence number, and end that of the next batch's.
 func (k batchKey) start() batchKey {
 	k.count = 0
 	return k
@@ -58,53 +58,55 @@ func (k batchKey) end() batchKey {
 	return k
 }
 
-// wired is what the proxy saw of one batch.
+// seenBatch is what the wiretap saw of one batch.
 type seenBatch struct {
 	crc      uint32
-	acks     int          // how often the broker answered that it is stored, whether the client got to know it or not
-	firstAck uint64       // event of the first of these answers
-	conn     uint64       // over which that came
-	base     batch.Offset // as answered; -1 before
+	acks     int          // success responses, whether or not they reached the client
+	firstAck uint64       // event number of the first success
+	conn     uint64       // connection of the first success
+	base     batch.Offset // acknowledged offset, or -1
 }
 
-// traffic counts the produces of one client.
+// traffic counts one client's batches.
 type traffic struct {
-	batches      int // different ones
-	resent       int // sent again, whole
-	deduplicated int // answered again: the broker knew them
-	early        int // refused with right: the batch before was lost on the way
-	retriable    int // answered with an error that asks to try again
+	batches      int // distinct
+	resent       int // complete resends
+	deduplicated int // resends that were acknowledged again
+	early        int // rightly rejected, because the previous batch was lost
+	retriable    int // responses with a retriable error
 }
 
-// partitionKey names a partition in a request and its answer: by the topic's name or, in newer versions, its id.
+// partitionKey identifies a partition in a request and its response, by topic name or, in newer
+// versions, by topic ID.
 type partitionKey struct {
 	topic     string
 	topicID   [16]byte
 	partition int32
 }
 
-// exchange is a request whose answer has not come yet.
+// exchange is a request in flight.
 type exchange struct {
 	client      string
 	key         int16
 	version     int16
 	correlation int32
-	sent        uint64                    // event
-	batches     map[partitionKey]batchKey // of a produce
+	sent        uint64                    // event number
+	batches     map[partitionKey]batchKey // for produce requests
 }
 
-// wiretap sees all that the proxy sees, also the answers that it swallows, and holds the broker to them: every
-// answer to a batch is the same, no right batch is refused, and what is in the log at the end is what was answered.
+// wiretap sees all traffic through the proxy, including dropped responses. It checks that all
+// responses to a batch agree, that no valid batch is rejected, and that the final log matches the
+// responses.
 type wiretap struct {
 	mu             sync.Mutex
-	events         uint64                // requests and answers so far
+	events         uint64                // requests and responses so far
 	pending        map[uint64][]exchange // by connection, oldest first
-	topics         map[[16]byte]string   // names by id
+	topics         map[[16]byte]string   // names by topic ID
 	batches        map[batchKey]*seenBatch
-	ends           map[batchKey]*seenBatch // the same, by the key's end
+	ends           map[batchKey]*seenBatch // batches, by batchKey.end
 	clients        map[string]*traffic
 	problems       []string
-	violationCount int // problems, also those that are not kept
+	violationCount int // including those not kept in problems
 }
 
 func newWiretap() *wiretap {
@@ -123,7 +125,7 @@ func (w *wiretap) problem(format string, args ...any) {
 	}
 }
 
-// request is called with every request that goes to the broker.
+// request is called for every request to the broker.
 func (w *wiretap) request(conn uint64, frame []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -134,14 +136,14 @@ func (w *wiretap) request(conn uint64, frame []byte) {
 		err = w.produce(&x, body)
 	}
 	if err != nil {
-		w.problem("connection %d: a request that cannot be read: %v", conn, err)
+		w.problem("connection %d: malformed request: %v", conn, err)
 	}
 	w.pending[conn] = append(w.pending[conn], x)
 }
 
-var errTruncated = errors.New("it ends too early")
+var errTruncated = errors.New("truncated")
 
-// readHead reads the request header and returns what follows it.
+// readHeader parses the request header and returns the body.
 func readHeader(b []byte) (x exchange, body []byte, err error) {
 	if len(b) < 10 {
 		return x, nil, errTruncated
@@ -155,7 +157,7 @@ func readHeader(b []byte) (x exchange, body []byte, err error) {
 	x.client, body = string(b[:size]), b[size:]
 	req := kmsg.RequestForKey(x.key)
 	if req == nil {
-		return x, nil, fmt.Errorf("unknown api key %d", x.key)
+		return x, nil, fmt.Errorf("unknown API key %d", x.key)
 	}
 	req.SetVersion(x.version)
 	if !req.IsFlexible() {
@@ -171,10 +173,10 @@ func (w *wiretap) produce(x *exchange, body []byte) error {
 	req := kmsg.NewPtrProduceRequest()
 	req.SetVersion(x.version)
 	if err := req.ReadFrom(body); err != nil {
-		return fmt.Errorf("read produce: %w", err)
+		return fmt.Errorf("decode produce request: %w", err)
 	}
 	if req.Acks != -1 {
-		return fmt.Errorf("a produce with acks %d", req.Acks)
+		return fmt.Errorf("produce request with acks %d", req.Acks)
 	}
 	count := w.traffic(x.client)
 	x.batches = make(map[partitionKey]batchKey)
@@ -185,7 +187,7 @@ func (w *wiretap) produce(x *exchange, body []byte) error {
 				return err
 			}
 			if k.id < 0 {
-				return fmt.Errorf("a batch without a producer: %v", k)
+				return fmt.Errorf("batch without a producer ID: %v", k)
 			}
 			b := w.batches[k]
 			switch {
@@ -194,7 +196,7 @@ func (w *wiretap) produce(x *exchange, body []byte) error {
 				w.batches[k], w.ends[k.end()] = b, b
 				count.batches++
 			case b.crc != crc:
-				w.problem("%s: %v was sent again with other content", x.client, k)
+				w.problem("%s: %v was resent with different content", x.client, k)
 			default:
 				count.resent++
 			}
@@ -213,13 +215,13 @@ func (w *wiretap) traffic(client string) *traffic {
 	return t
 }
 
-// answer is called with every answer of the broker.
+// response is called for every response from the broker.
 func (w *wiretap) response(conn uint64, frame []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	waiting := w.pending[conn]
 	if len(waiting) == 0 || len(frame) < 8 {
-		w.problem("connection %d: an answer of %d bytes to no request", conn, len(frame))
+		w.problem("connection %d: response of %d bytes without a request", conn, len(frame))
 		return
 	}
 	w.events++
@@ -228,17 +230,17 @@ func (w *wiretap) response(conn uint64, frame []byte) {
 		delete(w.pending, conn)
 	}
 	if got := int32(binary.BigEndian.Uint32(frame[4:])); got != x.correlation {
-		w.problem("connection %d: the answer has correlation id %d, want %d", conn, got, x.correlation)
+		w.problem("connection %d: response has correlation id %d, want %d", conn, got, x.correlation)
 		return
 	}
 	if x.key == produceKey {
 		if err := w.produced(conn, x, frame[8:]); err != nil {
-			w.problem("%s: an answer that cannot be read: %v", x.client, err)
+			w.problem("%s: malformed response: %v", x.client, err)
 		}
 	}
 }
 
-// Error codes that may be answered to a right batch.
+// Error codes that a valid batch may get.
 const (
 	codeNotLeader  = 6
 	codeTimedOut   = 7
@@ -262,21 +264,21 @@ func (w *wiretap) produced(conn uint64, x exchange, body []byte) error {
 			key := partitionKey{t.Topic, t.TopicID, p.Partition}
 			k, asked := x.batches[key]
 			if !asked {
-				return fmt.Errorf("partition %d was not asked for", p.Partition)
+				return fmt.Errorf("partition %d was not requested", p.Partition)
 			}
 			delete(x.batches, key)
-			if b := w.batches[k]; b != nil { // else the round was judged meanwhile
+			if b := w.batches[k]; b != nil { // nil if the round was already checked
 				w.checkResult(conn, x, k, b, p)
 			}
 		}
 	}
 	if len(x.batches) != 0 {
-		return fmt.Errorf("%d partitions have no answer", len(x.batches))
+		return fmt.Errorf("%d partitions have no response", len(x.batches))
 	}
 	return nil
 }
 
-// fate notes what the broker answered to one batch.
+// checkResult checks and records the broker's response to one batch.
 func (w *wiretap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
 	count := w.traffic(x.client)
 	switch {
@@ -285,21 +287,21 @@ func (w *wiretap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch,
 	case p.ErrorCode == codeOutOfOrder && w.predecessorMissing(conn, x, k, b):
 		count.early++
 	case p.ErrorCode != 0:
-		w.problem("%s: a batch was refused with code %d, earlier answered with success %d times: %v", x.client, p.ErrorCode, b.acks, k)
+		w.problem("%s: batch rejected with code %d after %d acknowledgements: %v", x.client, p.ErrorCode, b.acks, k)
 	case b.acks == 0:
 		b.acks, b.firstAck, b.conn, b.base = 1, w.events, conn, batch.Offset(p.BaseOffset)
 	case b.base != batch.Offset(p.BaseOffset):
-		w.problem("%s: a batch is at %d, its retry was answered %d: %v", x.client, b.base, p.BaseOffset, k)
+		w.problem("%s: batch stored at %d, but its retry got %d: %v", x.client, b.base, p.BaseOffset, k)
 	default:
 		b.acks++
 		count.deduplicated++
 	}
 }
 
-// missing reports whether the batch before this one may have been missing when this one came to the broker. It was
-// not when it had been answered as stored before this one was sent, or on the same connection before the answer to
-// this one. franz-go does send a batch whose predecessor is lost: when a connection is cut it goes on, over the next
-// one, with the requests that it has prepared, before it repeats the lost ones. It takes no notice of the refusal.
+// predecessorMissing reports whether the previous batch may have been missing when this one reached
+// the broker. It was not missing if it was acknowledged before this one was sent, or earlier on the
+// same connection. franz-go does send a batch whose predecessor was lost: after a reconnect it
+// sends its prepared requests before it retries the lost ones, and ignores the rejection.
 func (w *wiretap) predecessorMissing(conn uint64, x exchange, k batchKey, b *seenBatch) bool {
 	if b.acks > 0 || k.first == 0 {
 		return false
@@ -308,15 +310,15 @@ func (w *wiretap) predecessorMissing(conn uint64, x exchange, k batchKey, b *see
 	return before == nil || before.acks == 0 || before.firstAck > x.sent && before.conn != conn
 }
 
-// name tells the name of a topic, before anything is sent to it.
+// addTopic registers a topic's name. Call it before anything is produced to the topic.
 func (w *wiretap) addTopic(topic rawclient.Topic) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.topics[topic.ID] = topic.Name
 }
 
-// judge holds the log of one partition, read from the broker itself, against what was sent and answered, and forgets
-// that.
+// checkLog compares a partition's log with the requests and responses seen, and then discards
+// those.
 func (w *wiretap) checkLog(topic string, partition int32, log []rawclient.Batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -338,18 +340,18 @@ func (w *wiretap) checkLog(topic string, partition int32, log []rawclient.Batch)
 		stored[k] = true
 		switch b := w.batches[k]; {
 		case b == nil:
-			w.problem("offset %d: nobody sent %v", l.BaseOffset, k)
+			w.problem("offset %d: never sent: %v", l.BaseOffset, k)
 		case b.crc != crc:
-			w.problem("offset %d: other content than was sent: %v", l.BaseOffset, k)
+			w.problem("offset %d: content differs from the request: %v", l.BaseOffset, k)
 		case b.acks > 0 && b.base != l.BaseOffset:
-			w.problem("offset %d: answered was %d: %v", l.BaseOffset, b.base, k)
+			w.problem("offset %d: acknowledged at %d: %v", l.BaseOffset, b.base, k)
 		}
 		last, known := producers[k.id]
 		if next := last.next & (1<<31 - 1); known && k.epoch == last.epoch && int64(k.first) != next {
-			w.problem("offset %d: sequence %d comes next: %v", l.BaseOffset, next, k)
+			w.problem("offset %d: want sequence %d: %v", l.BaseOffset, next, k)
 		}
 		if (!known || k.epoch != last.epoch) && k.first != 0 || known && k.epoch < last.epoch {
-			w.problem("offset %d: no epoch begins like this: %v", l.BaseOffset, k)
+			w.problem("offset %d: invalid start of an epoch: %v", l.BaseOffset, k)
 		}
 		producers[k.id] = producer{epoch: k.epoch, next: int64(k.first) + int64(k.count)}
 	}
@@ -358,7 +360,7 @@ func (w *wiretap) checkLog(topic string, partition int32, log []rawclient.Batch)
 			continue
 		}
 		if b.acks > 0 && !stored[k] {
-			w.problem("answered with offset %d and not in the log: %v", b.base, k)
+			w.problem("acknowledged at offset %d but not in the log: %v", b.base, k)
 		}
 		delete(w.batches, k)
 		delete(w.ends, k.end())

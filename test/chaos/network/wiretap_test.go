@@ -11,13 +11,14 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// wire stands in for the proxy: it shows a wiretap produces to partition 0 of one topic, and their answers.
+// wire replaces the proxy. It feeds a wiretap produce requests and responses for partition 0 of one
+// topic.
 type wire struct {
 	t         *testing.T
 	tap       *wiretap
 	version   int16
 	formatter *kmsg.RequestFormatter
-	sent      map[uint64][]int32 // correlation ids that wait for an answer, by connection
+	sent      map[uint64][]int32 // correlation IDs in flight, by connection
 	next      int32
 }
 
@@ -30,7 +31,7 @@ func newWire(t *testing.T, version int16) *wire {
 	return w
 }
 
-// records is one batch of producer 9 in epoch 0: sequences 10 n to 10 n + 9.
+// records returns a batch of producer 9, epoch 0, with sequence numbers 10n to 10n+9.
 func records(n int, content string) []byte {
 	values := make([][]byte, 10)
 	for i := range values {
@@ -49,7 +50,7 @@ func (w *wire) send(conn uint64, raw []byte) {
 	w.request(conn, rawclient.ProduceRequest(w.version, wireTopic, 0, raw))
 }
 
-// answer answers the oldest request of the connection.
+// respond responds to the oldest request on the connection.
 func (w *wire) respond(conn uint64, code int16, base int64) {
 	w.respondWith(conn, w.produced(0, code, base))
 }
@@ -77,7 +78,7 @@ func (w *wire) respondWith(conn uint64, a kmsg.Response) {
 	w.tap.response(conn, frame)
 }
 
-// logged is what a fetch would give for these batches, one after the other from offset 0.
+// logged returns the batches as a fetch would, with consecutive offsets from 0.
 func logged(t *testing.T, raws ...[]byte) []rawclient.Batch {
 	t.Helper()
 	var all []byte
@@ -98,14 +99,14 @@ func epoch1(sequence batch.Sequence) []byte {
 	return rawclient.Idempotent(9, 1, sequence, []byte("x")).Bytes()
 }
 
-// tapped is something that the wiretap sees, and part of what it says to that: nothing when all is right.
+// tapCase is traffic for the wiretap and part of the expected problem, or "" for none.
 type tapCase struct {
 	name string
 	play func(w *wire)
 	want string
 }
 
-// playAll plays each at a version before flexible headers, one with them, and one with topic ids.
+// runTapCases runs each case with a non-flexible version, a flexible one and one with topic IDs.
 func runTapCases(t *testing.T, tests []tapCase) {
 	t.Helper()
 	for _, test := range tests {
@@ -129,98 +130,98 @@ func TestWiretapChecksProduceResponses(t *testing.T) {
 			w.respond(1, 0, 10)
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), records(1, "a")))
 		}, ""},
-		{"a retry answered as the original", func(w *wire) {
+		{"retry gets the original offset", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 5)
 			w.send(2, records(0, "a"))
 			w.respond(2, 0, 5)
 		}, ""},
-		{"a retry answered with another offset", func(w *wire) {
+		{"retry gets a different offset", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 5)
 			w.send(2, records(0, "a"))
 			w.respond(2, 0, 15)
-		}, "a batch is at 5, its retry was answered 15"},
-		{"a retry with other content", func(w *wire) {
+		}, "batch stored at 5, but its retry got 15"},
+		{"retry with different content", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(2, records(0, "b"))
-		}, "sent again with other content"},
-		{"try again", func(w *wire) {
+		}, "resent with different content"},
+		{"retriable error", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, codeTimedOut, -1)
 		}, ""},
-		{"out of order, the batch before never came", func(w *wire) {
+		{"out of order, previous batch never arrived", func(w *wire) {
 			w.send(1, records(1, "a"))
 			w.respond(1, codeOutOfOrder, -1)
 		}, ""},
-		{"out of order, the batch before came over another connection and was answered later", func(w *wire) {
+		{"out of order, previous batch acknowledged later on another connection", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(2, records(1, "a"))
 			w.respond(1, 0, 0)
 			w.respond(2, codeOutOfOrder, -1)
 		}, ""},
-		{"out of order, the batch before is stored", func(w *wire) {
+		{"out of order, previous batch stored", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 0)
 			w.send(2, records(1, "a"))
 			w.respond(2, codeOutOfOrder, -1)
-		}, "refused with code 45"},
-		{"out of order, the batch before went ahead on the same connection", func(w *wire) {
+		}, "rejected with code 45"},
+		{"out of order, previous batch sent earlier on the same connection", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, records(1, "a"))
 			w.respond(1, 0, 0)
 			w.respond(1, codeOutOfOrder, -1)
-		}, "refused with code 45"},
+		}, "rejected with code 45"},
 		{"out of order, the first batch", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, codeOutOfOrder, -1)
-		}, "refused with code 45"},
+		}, "rejected with code 45"},
 		{"out of order, the batch itself is stored", func(w *wire) {
 			w.send(1, records(1, "a"))
 			w.respond(1, 0, 10)
 			w.send(1, records(1, "a"))
 			w.respond(1, codeOutOfOrder, -1)
-		}, "refused with code 45, earlier answered with success 1 times"},
+		}, "rejected with code 45 after 1 acknowledgements"},
 		{"fenced", func(w *wire) {
 			w.send(1, records(1, "a"))
 			w.respond(1, 47, -1)
-		}, "refused with code 47"},
+		}, "rejected with code 47"},
 	})
 }
 
 func TestWiretapChecksFrames(t *testing.T) {
 	runTapCases(t, []tapCase{
-		{"an answer to no request", func(w *wire) {
+		{"response without a request", func(w *wire) {
 			w.sent[1] = []int32{1}
 			w.respond(1, 0, 0)
-		}, "to no request"},
-		{"answers change places", func(w *wire) {
+		}, "without a request"},
+		{"responses swapped", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, records(1, "a"))
 			w.sent[1][0]++
 			w.respond(1, 0, 0)
 		}, "correlation id 2, want 1"},
-		{"another partition answered", func(w *wire) {
+		{"response for another partition", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respondWith(1, w.produced(1, 0, 0))
-		}, "partition 1 was not asked for"},
-		{"no partition answered", func(w *wire) {
+		}, "partition 1 was not requested"},
+		{"response without partitions", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respondWith(1, kmsg.NewPtrProduceResponse())
-		}, "1 partitions have no answer"},
+		}, "1 partitions have no response"},
 		{"acks", func(w *wire) {
 			req := rawclient.ProduceRequest(w.version, wireTopic, 0, records(0, "a"))
 			req.Acks = 1
 			w.request(1, req)
-		}, "a produce with acks 1"},
+		}, "produce request with acks 1"},
 		{"without idempotence", func(w *wire) {
 			w.send(1, rawclient.Plain([]byte("a")).Bytes())
-		}, "a batch without a producer"},
-		{"a request cut short", func(w *wire) { w.tap.request(1, make([]byte, 13)) }, "a request that cannot be read"},
-		{"an answer cut short", func(w *wire) {
+		}, "batch without a producer ID"},
+		{"truncated request", func(w *wire) { w.tap.request(1, make([]byte, 13)) }, "malformed request"},
+		{"truncated response", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.tap.response(1, make([]byte, 7))
-		}, "an answer of 7 bytes"},
+		}, "response of 7 bytes"},
 	})
 }
 
@@ -230,8 +231,8 @@ func TestWiretapChecksLog(t *testing.T) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 0)
 			w.tap.checkLog("t", 0, nil)
-		}, "answered with offset 0 and not in the log"},
-		{"not answered and not stored", func(w *wire) {
+		}, "acknowledged at offset 0 but not in the log"},
+		{"unacknowledged and not stored", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.tap.checkLog("t", 0, nil)
 		}, ""},
@@ -243,24 +244,24 @@ func TestWiretapChecksLog(t *testing.T) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 10)
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "a")))
-		}, "offset 0: answered was 10"},
-		{"other content stored", func(w *wire) {
+		}, "offset 0: acknowledged at 10"},
+		{"different content stored", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "b")))
-		}, "other content than was sent"},
-		{"nobody's batch", func(w *wire) {
+		}, "content differs from the request"},
+		{"batch that was never sent", func(w *wire) {
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "a")))
-		}, "nobody sent"},
+		}, "never sent"},
 		{"a gap", func(w *wire) {
 			for n := range 3 {
 				w.send(1, records(n, "a"))
 			}
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), records(2, "a")))
-		}, "sequence 10 comes next"},
-		{"the beginning is missing", func(w *wire) {
+		}, "want sequence 10"},
+		{"first batch missing", func(w *wire) {
 			w.send(1, records(1, "a"))
 			w.tap.checkLog("t", 0, logged(w.t, records(1, "a")))
-		}, "no epoch begins like this"},
+		}, "invalid start of an epoch"},
 		{"a new epoch", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(0))
@@ -270,13 +271,13 @@ func TestWiretapChecksLog(t *testing.T) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(10))
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), epoch1(10)))
-		}, "no epoch begins like this"},
-		{"an epoch comes back", func(w *wire) {
+		}, "invalid start of an epoch"},
+		{"epoch goes back", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(0))
 			w.tap.checkLog("t", 0, logged(w.t, epoch1(0), records(0, "a")))
-		}, "no epoch begins like this"},
-		{"an answer after the judgement", func(w *wire) {
+		}, "invalid start of an epoch"},
+		{"response after the check", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.tap.checkLog("t", 0, logged(w.t, records(0, "a")))
 			w.respond(1, 0, 99)
@@ -297,6 +298,6 @@ func TestWiretapCountsTraffic(t *testing.T) {
 	w.respond(3, codeOutOfOrder, -1)
 	want := traffic{batches: 3, resent: 2, deduplicated: 1, early: 1, retriable: 1}
 	if got := *w.tap.traffic("client"); got != want {
-		t.Errorf("counted %+v, want %+v", got, want)
+		t.Errorf("traffic = %+v, want %+v", got, want)
 	}
 }

@@ -1,22 +1,26 @@
-// Command groups proves that consumer groups behave as those of Apache Kafka: the same requests get the same answers.
+// Command groups checks that OnceMQ responds to consumer group requests exactly as Apache Kafka
+// does.
 //
-//	go run ./test/conformance/groups                            # OnceMQ, which it starts
-//	go run ./test/conformance/groups --kafka                    # Apache Kafka 4.4, which it starts
-//	go run ./test/conformance/groups --bootstrap HOST:PORT      # another broker, with the settings below
-//	go run ./test/conformance/groups --kafka --write            # what Kafka answers becomes what is expected
+//	go run ./test/conformance/groups                        # OnceMQ, which it starts
+//	go run ./test/conformance/groups --kafka                # Apache Kafka 4.4, which it starts
+//	go run ./test/conformance/groups --bootstrap HOST:PORT  # another broker, configured as below
+//	go run ./test/conformance/groups --kafka --write        # record Kafka's responses as expected
 //
-// The requests and their answers are in stories.txt: a command begins a line, the answers that come before the next one are
-// indented. Members have names; each remembers the member id and the generation that it was told last, and uses them until
-// generation= says another one. The commands are:
+// scenarios.txt has one command per line, followed by the responses that arrive before the next
+// command, indented. Members have names. Each uses the member ID and generation that it last
+// received, unless generation= overrides it. The commands are:
 //
-//	new                                       from here on other groups, and other members
+//	new                                    start over with new consumer groups and members
 //	join MEMBER [vN] [instance=I] [protocols=a,b] [topics=t,u] [type=T] [session=6s] [rebalance=60s]
-//	sync MEMBER [OTHER=ASSIGNMENT…]           with assignments it is the leader
-//	heartbeat MEMBER                          restart MEMBER: it forgets its member id
-//	leave MEMBER…                             evict INSTANCE…
-//	commit MEMBER TOPIC/PARTITION=OFFSET…     "nobody" has no membership
-//	committed, describe, delete               delete-offsets TOPIC/PARTITION
-//	pass 5s                                   time goes by
+//	sync MEMBER [OTHER=ASSIGNMENT…]        the leader passes the assignments
+//	heartbeat MEMBER
+//	restart MEMBER                         discard the member ID
+//	leave MEMBER…
+//	evict INSTANCE…
+//	commit MEMBER TOPIC/PARTITION=OFFSET…  "nobody" commits without membership
+//	committed, describe, delete
+//	delete-offsets TOPIC/PARTITION
+//	pass 5s                                wait
 package main
 
 import (
@@ -39,7 +43,7 @@ import (
 //go:embed scenarios.txt
 var scenarios string
 
-// settings are those of the broker: a group does not wait for others before its first generation.
+// settings are the broker's settings: a new consumer group does not wait for more members.
 var settings = []string{"group.initial.rebalance.delay.ms=0"}
 
 const readyTimeout = time.Minute
@@ -47,8 +51,8 @@ const readyTimeout = time.Minute
 func main() {
 	kafka := flag.Bool("kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	bootstrap := flag.String("bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
-	binary := flag.String("binary", "", "run this binary (default: build ./cmd/oncemq)")
-	write := flag.Bool("write", false, "write the answers into test/conformance/groups/stories.txt instead of comparing them")
+	binary := flag.String("binary", "", "broker binary to run (default: build ./cmd/oncemq)")
+	write := flag.Bool("write", false, "write the responses to test/conformance/groups/scenarios.txt instead of comparing them")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := run(ctx, *kafka, *bootstrap, *binary, *write)
@@ -62,7 +66,7 @@ func main() {
 func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) (err error) {
 	dir, err := os.MkdirTemp("", "oncemq-groups-")
 	if err != nil {
-		return fmt.Errorf("make a working directory: %w", err)
+		return fmt.Errorf("create working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if bootstrap == "" {
@@ -78,7 +82,7 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 		return err
 	case write:
 		if err := os.WriteFile(filepath.Join("test", "conformance", "groups", "scenarios.txt"), []byte(actual), 0o644); err != nil {
-			return fmt.Errorf("write the answers: %w", err)
+			return fmt.Errorf("write responses: %w", err)
 		}
 	default:
 		return compare(os.Stdout, scenarios, actual)
@@ -86,7 +90,7 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 	return nil
 }
 
-// start starts a broker, and returns its HOST:PORT and what ends it.
+// start starts a broker and returns its HOST:PORT and a function that stops it.
 func start(ctx context.Context, kafka bool, binary, dir string) (addr string, stop func() error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*readyTimeout)
 	defer cancel()
@@ -119,23 +123,23 @@ func start(ctx context.Context, kafka bool, binary, dir string) (addr string, st
 	return broker.Addr(), broker.Kill, nil
 }
 
-// compare prints each command that was answered in another way.
+// compare prints each command whose responses differ.
 func compare(out io.Writer, want, got string) error {
-	wanted, actual, failed := commands(want), commands(got), 0
-	for i, w := range wanted {
+	expected, actual, failed := commands(want), commands(got), 0
+	for i, w := range expected {
 		if w != actual[i] {
 			failed++
-			fmt.Fprintf(out, "%sexpected was\n%s\n", actual[i], w)
+			fmt.Fprintf(out, "%swant\n%s\n", actual[i], w)
 		}
 	}
 	if failed > 0 {
-		return fmt.Errorf("%d of %d commands were answered in another way", failed, len(wanted))
+		return fmt.Errorf("%d of %d commands got different responses", failed, len(expected))
 	}
-	fmt.Fprintf(out, "%d commands, all answered as by Apache Kafka\n", len(wanted))
+	fmt.Fprintf(out, "%d commands, all responses match Apache Kafka\n", len(expected))
 	return nil
 }
 
-// commands takes a text apart into commands, each with its answers.
+// commands splits text into commands, each with its responses.
 func commands(text string) (all []string) {
 	for line := range strings.Lines(text) {
 		switch {

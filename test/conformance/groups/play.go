@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// quiet is how long nothing comes when all answers to a command are there.
+	// A command's responses are complete after quietPeriod without another one.
 	quietPeriod = 400 * time.Millisecond
-	// waitMax is how long a member may wait for the others.
+	// responseTimeout limits how long a member may wait for the others.
 	responseTimeout = 2 * time.Minute
 )
 
-// player plays one story after the other.
+// player runs the scenarios in order.
 type player struct {
 	broker    string // HOST:PORT
-	run       string // begins the names of groups, so that a broker can be asked twice
+	run       string // prefix of group names, so that a broker can be tested repeatedly
 	scenario  int
 	members   map[string]*member
 	responses chan response
 }
 
-// member is what a member of a group knows of itself.
+// member is the client-side state of a consumer group member.
 type member struct {
 	name, id   string
 	instance   *string
@@ -40,12 +40,12 @@ type member struct {
 }
 
 type response struct {
-	to   string // a member
+	to   string // member name
 	read func() string
 	err  error
 }
 
-// play gives all commands of the stories to a broker, and returns the stories with the answers that came.
+// play runs all commands against a broker and returns the scenarios with the actual responses.
 func play(ctx context.Context, broker, scenarios string) (string, error) {
 	p := &player{broker: broker, run: strconv.FormatInt(time.Now().UnixNano(), 36), responses: make(chan response, 100)}
 	if err := p.prepare(ctx); err != nil {
@@ -74,7 +74,7 @@ func play(ctx context.Context, broker, scenarios string) (string, error) {
 	return out.String(), nil
 }
 
-// prepare makes the topics, and waits until groups are coordinated.
+// prepare creates the topics and waits until the group coordinator is available.
 func (p *player) prepare(ctx context.Context) error {
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.Version, create.TimeoutMillis = 5, 30_000
@@ -96,7 +96,8 @@ func (p *player) prepare(ctx context.Context) error {
 			return err
 		}
 		heartbeat := kmsg.NewPtrHeartbeatRequest()
-		heartbeat.Version, heartbeat.Group = 4, fmt.Sprint("g", ready) // several partitions of __consumer_offsets
+		// several partitions of __consumer_offsets
+		heartbeat.Version, heartbeat.Group = 4, fmt.Sprint("g", ready)
 		r, err := p.roundTrip(heartbeat)
 		if err != nil {
 			return err
@@ -117,7 +118,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// ask sends a request over a connection of its own, and waits for the answer.
+// roundTrip sends a request on a new connection and waits for the response.
 func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) {
 	c, err := rawclient.Dial(p.broker, rawclient.Options{Timeout: responseTimeout})
 	if err != nil {
@@ -130,7 +131,7 @@ func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) {
 	return c.Receive()
 }
 
-// send sends a request, and does not wait. read makes a line of the answer, and is called when the command is over.
+// send sends a request without waiting. collect calls read to format the response.
 func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string) {
 	go func() {
 		a, err := p.roundTrip(r)
@@ -138,7 +139,7 @@ func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string
 	}()
 }
 
-// collect returns what comes until nothing comes any more, by the names of those who are answered.
+// collect gathers responses until quietPeriod passes without one, and sorts them by member name.
 func (p *player) collect(ctx context.Context) (actual []string, err error) {
 	for {
 		select {
@@ -156,7 +157,7 @@ func (p *player) collect(ctx context.Context) (actual []string, err error) {
 	}
 }
 
-// command is one line of a story.
+// command is one line of a scenario.
 type command struct {
 	name  string
 	words []string
@@ -197,7 +198,7 @@ func (p *player) member(name string) *member {
 	return p.members[name]
 }
 
-// command has a member, or an operator, do something.
+// command runs one command as a member or an operator.
 func (p *player) command(ctx context.Context, c command) error {
 	group := fmt.Sprintf("%s-%d-%s", p.run, p.scenario, c.text("group", "g"))
 	switch c.name {
@@ -208,7 +209,7 @@ func (p *player) command(ctx context.Context, c command) error {
 	case "pass":
 		d, err := time.ParseDuration(c.words[0])
 		if err != nil {
-			return fmt.Errorf("how long? %w", err)
+			return fmt.Errorf("invalid duration: %w", err)
 		}
 		return pause(ctx, d)
 	case "leave", "evict":
@@ -219,7 +220,7 @@ func (p *player) command(ctx context.Context, c command) error {
 		return nil
 	}
 	if len(c.words) == 0 {
-		return errors.New("whose command is it?")
+		return errors.New("missing member name")
 	}
 	m := *p.member(c.words[0])
 	if generation, err := strconv.Atoi(c.text("generation", "")); err == nil {
@@ -244,7 +245,7 @@ func (p *player) command(ctx context.Context, c command) error {
 	return nil
 }
 
-// code names an error as Kafka does.
+// code returns Kafka's name for an error code.
 func code(n int16) string {
 	if err := kerr.ErrorForCode(n); err != nil {
 		return err.(*kerr.Error).Message
@@ -252,12 +253,12 @@ func code(n int16) string {
 	return "ok"
 }
 
-// subscription is the metadata of a consumer.
+// subscription encodes a consumer's protocol metadata.
 func subscription(topics string) []byte {
 	names := strings.Split(topics, ",")
 	b := binary.BigEndian.AppendUint32([]byte{0, 1}, uint32(len(names)))
 	for _, name := range names {
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(name))), name...)
 	}
-	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data, and nothing owned
+	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data and no owned partitions
 }

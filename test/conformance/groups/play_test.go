@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// Each command of the stories is one that a player knows, and an answer that is another one is noticed.
 func TestScenariosParseAndMismatchIsDetected(t *testing.T) {
-	p := &player{broker: "127.0.0.1:0", responses: make(chan response, 1000)} // nobody listens there
+	// nothing listens here
+	p := &player{broker: "127.0.0.1:0", responses: make(chan response, 1000)}
 	all := commands(scenarios)
 	if len(all) < 100 {
-		t.Errorf("%d commands", len(all))
+		t.Errorf("parsed %d commands, want at least 100", len(all))
 	}
 	for _, text := range all {
 		line, _, _ := strings.Cut(text, "\n")
@@ -24,6 +24,6 @@ func TestScenariosParseAndMismatchIsDetected(t *testing.T) {
 		}
 	}
 	if err := compare(io.Discard, scenarios, strings.Replace(scenarios, "FENCED", "KNOWN", 1)); err == nil {
-		t.Error("another answer is not noticed")
+		t.Error("compare did not detect a different response")
 	}
 }

@@ -122,7 +122,7 @@ func (p *player) leave(c command, group string) {
 	})
 }
 
-// administer does what the tools do.
+// administer sends the admin request for a command.
 func (p *player) administer(c command, group string) {
 	switch c.name {
 	case "committed":

@@ -18,14 +18,14 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Apache Kafka's own client for `go run ./test/conformance`, whose documentation says what is asked and answered. */
+/** Drives Apache Kafka's Java client for test/conformance, which defines the commands. */
 class Client {
   static final int FLUSH_EVERY = 100;
 
   final String broker;
   final Admin admin;
   final KafkaConsumer<String, String> consumer;
-  KafkaConsumer<String, String> member; // of a group
+  KafkaConsumer<String, String> member; // of a consumer group
 
   Client(String broker) {
     this.broker = broker;
@@ -39,7 +39,7 @@ class Client {
     while (lines.hasNextLine()) {
       String last = "ok";
       try {
-        client.answer(lines.nextLine().split(" ")).forEach(System.out::println);
+        client.handle(lines.nextLine().split(" ")).forEach(System.out::println);
       } catch (UnsupportedOperationException e) {
         last = "unsupported";
       } catch (Exception e) {
@@ -50,7 +50,7 @@ class Client {
     }
   }
 
-  List<String> answer(String[] line) throws Exception {
+  List<String> handle(String[] line) throws Exception {
     String topic = line.length > 1 ? line[1] : null;
     switch (line[0]) {
       case "version" -> {
@@ -73,19 +73,19 @@ class Client {
         member.subscribe(List.of(line[2]));
       }
       case "poll" -> {
-        List<String> answer = new ArrayList<>();
-        member.poll(Duration.ofSeconds(1)).forEach(r -> answer.add(r.partition() + " " + r.offset() + " " + r.value()));
-        return answer;
+        List<String> result = new ArrayList<>();
+        member.poll(Duration.ofSeconds(1)).forEach(r -> result.add(r.partition() + " " + r.offset() + " " + r.value()));
+        return result;
       }
       case "commit" -> member.commitSync();
       case "leave" -> member.close();
       case "group" -> {
-        List<String> answer = new ArrayList<>();
+        List<String> result = new ArrayList<>();
         admin.listConsumerGroupOffsets(line[1]).partitionsToOffsetAndMetadata().get()
-            .forEach((partition, committed) -> answer.add(partition.partition() + " " + committed.offset()));
-        answer.sort(null);
-        answer.add(0, admin.describeConsumerGroups(List.of(line[1])).all().get().get(line[1]).state().toString());
-        return answer;
+            .forEach((partition, committed) -> result.add(partition.partition() + " " + committed.offset()));
+        result.sort(null);
+        result.add(0, admin.describeConsumerGroups(List.of(line[1])).all().get().get(line[1]).state().toString());
+        return result;
       }
       case "forget" -> admin.deleteConsumerGroups(List.of(line[1])).all().get();
       case "describe" -> {
@@ -111,7 +111,7 @@ class Client {
     return List.of();
   }
 
-  /** All other settings are the library's: its producer is idempotent by default. */
+  /** All other settings are defaults. The producer is idempotent by default. */
   Properties properties(String... more) {
     Properties p = new Properties();
     p.put("bootstrap.servers", broker);
@@ -128,25 +128,25 @@ class Client {
   void produce(String topic, int partition, String codec, List<String> values) throws Exception {
     try (KafkaProducer<String, String> producer = producer("compression.type", codec)) {
       for (int from = 0; from < values.size(); from += FLUSH_EVERY) {
-        List<Future<RecordMetadata>> answers = new ArrayList<>();
+        List<Future<RecordMetadata>> acks = new ArrayList<>();
         for (String value : values.subList(from, Math.min(from + FLUSH_EVERY, values.size()))) {
-          answers.add(producer.send(new ProducerRecord<>(topic, partition, null, value)));
+          acks.add(producer.send(new ProducerRecord<>(topic, partition, null, value)));
         }
-        for (Future<RecordMetadata> answer : answers) {
-          answer.get();
+        for (Future<RecordMetadata> ack : acks) {
+          ack.get();
         }
       }
     }
   }
 
   List<String> read(TopicPartition partition, long from, int count) {
-    List<String> answer = new ArrayList<>();
+    List<String> result = new ArrayList<>();
     consumer.assign(List.of(partition));
     consumer.seek(partition, from);
-    while (answer.size() < count) {
-      consumer.poll(Duration.ofSeconds(1)).forEach(r -> answer.add(r.offset() + " " + r.timestamp() + " " + r.value()));
+    while (result.size() < count) {
+      consumer.poll(Duration.ofSeconds(1)).forEach(r -> result.add(r.offset() + " " + r.timestamp() + " " + r.value()));
     }
-    return answer.subList(0, count);
+    return result.subList(0, count);
   }
 
   long offset(TopicPartition partition, String at) throws Exception {

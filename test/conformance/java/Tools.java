@@ -9,12 +9,12 @@ import java.util.Scanner;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
- * Runs command-line tools of Apache Kafka one after the other, all in this JVM: its start would cost more than they do.
- * A line of input is a class, the file that is its standard input, and its arguments, separated by tabs. What it prints comes back,
- * indented by a space, and then `ok`, or `error` with its exit status.
+ * Runs Apache Kafka's command-line tools in one JVM, because a JVM start takes longer than a tool.
+ * Each input line has a class, a file for its stdin, and its arguments, separated by tabs. The
+ * response is the tool's output, indented by one space, then `ok` or `error` with the exit status.
  */
 class Tools {
-  /** What a tool cannot run on from. Some catch it and want to exit once more: only the first time counts. */
+  /** Thrown instead of exiting. Some tools catch it and exit again; the first status counts. */
   static class Exited extends RuntimeException {}
 
   static final ByteArrayOutputStream printed = new ByteArrayOutputStream();
@@ -32,7 +32,7 @@ class Tools {
   public static void main(String[] unused) throws Exception {
     Exit.setExitProcedure(Tools::exit);
     Exit.setHaltProcedure(Tools::exit);
-    PrintStream answers = System.out;
+    PrintStream responses = System.out;
     Scanner lines = new Scanner(System.in);
     while (lines.hasNextLine()) {
       String[] words = lines.nextLine().split("\t", -1);
@@ -42,8 +42,8 @@ class Tools {
       System.setErr(System.out);
       System.setIn(new FileInputStream(words[1]));
       run(words[0], Arrays.copyOfRange(words, 2, words.length));
-      printed.toString(StandardCharsets.UTF_8).lines().forEach(line -> answers.println(" " + line));
-      answers.println(status == null || status == 0 ? "ok" : "error status " + status);
+      printed.toString(StandardCharsets.UTF_8).lines().forEach(line -> responses.println(" " + line));
+      responses.println(status == null || status == 0 ? "ok" : "error status " + status);
     }
   }
 

@@ -1,11 +1,11 @@
-// How a client program in JavaScript talks with `go run ./test/conformance`, whose documentation says what is asked and answered.
+// The line protocol between a JavaScript client and test/conformance, which defines the commands.
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 
 export const broker = process.argv[2]
 const flushEvery = 100
 
-// serve answers the lines of the input until it ends. The first word of a line is the name of a command.
+// serve handles commands from stdin until EOF. The first word of a line selects the command.
 export async function serve(commands) {
   for await (const line of createInterface({ input: process.stdin })) {
     const [name, ...args] = line.split(' ')
@@ -24,19 +24,19 @@ export async function serve(commands) {
   process.exit()
 }
 
-// values reads the records of a file, one a line, as many at a time as a program sends before it waits for the answers.
+// values reads a file with one record per line, in chunks to send between flushes.
 export function values(path) {
   const lines = readFileSync(path, 'utf8').trimEnd().split('\n')
   return Array.from({ length: Math.ceil(lines.length / flushEvery) }, (_, i) => lines.slice(i * flushEvery, (i + 1) * flushEvery))
 }
 
-// Handover is between a client that delivers by itself and a member that polls. Each delivery waits until it was committed.
+// Handover adapts a client that pushes records to polling. Each delivery blocks until its commit.
 export class Handover {
   #waiting = []
   #wake = () => {}
   #polled
 
-  // deliver is called by the client; commit does what the client needs for that.
+  // deliver is called by the client. commit is the client's way to commit these records.
   deliver(records, commit) {
     return new Promise((handled) => {
       this.#waiting.push({ records, commit, handled })
@@ -63,7 +63,7 @@ export class Handover {
     }
   }
 
-  // end lets go of what nobody has polled.
+  // end releases the deliveries that were never polled.
   end() {
     for (const delivery of this.#waiting) delivery.handled()
   }

@@ -1,4 +1,4 @@
-// kafkajs for `go run ./test/conformance`.
+// Drives kafkajs for test/conformance.
 import { createRequire } from 'node:module'
 import zlib from 'node:zlib'
 import { promisify } from 'node:util'
@@ -6,7 +6,7 @@ import { lz4Compress, lz4Decompress, snappyCompress, snappyDecompress } from '@p
 import kafkajs from 'kafkajs'
 import { broker, Handover, serve, values } from './dialogue.js'
 
-// kafkajs leaves all codecs but gzip to others.
+// kafkajs includes only gzip. The other codecs come from other packages.
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
 const codec = (compress, decompress) => () => ({ compress: async ({ buffer }) => compress(buffer), decompress: async (buffer) => decompress(buffer) })
 CompressionCodecs[CompressionTypes.Snappy] = codec(snappyCompress, snappyDecompress)
@@ -17,11 +17,11 @@ const codecs = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snapp
 const kafka = new kafkajs.Kafka({ brokers: [broker], logLevel: kafkajs.logLevel.WARN })
 const admin = kafka.admin()
 await admin.connect()
-let member // of a group
+let member // of a consumer group
 let handover
 
-// connect tries more than once: kafkajs asks for its producer id only once, whatever the settings for retries say, and that answer
-// may be lost.
+// connect retries, because kafkajs sends InitProducerID only once, regardless of its retry
+// settings, and the response may be lost.
 async function connect(producer, attempts = 20) {
   try {
     await producer.connect()
@@ -31,7 +31,7 @@ async function connect(producer, attempts = 20) {
   }
 }
 
-// produce needs more retries than the usual five.
+// produce needs more retries than the default of five.
 async function produce(topic, partition, codec, path) {
   const producer = kafka.producer({ idempotent: true, maxInFlightRequests: 1, retry: { retries: 100, maxRetryTime: 500 } })
   await connect(producer)
@@ -42,7 +42,7 @@ async function produce(topic, partition, codec, path) {
   await producer.disconnect()
 }
 
-// read needs a group, too: kafkajs has no other consumers.
+// read uses a consumer group, because kafkajs has no standalone consumer.
 async function read(topic, partition, offset, count) {
   const consumer = kafka.consumer({ groupId: `${topic}-${partition}-${offset}` })
   await consumer.connect()

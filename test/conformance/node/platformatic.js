@@ -1,4 +1,4 @@
-// @platformatic/kafka for `go run ./test/conformance`.
+// Drives @platformatic/kafka for test/conformance.
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes, Producer } from '@platformatic/kafka'
@@ -6,11 +6,11 @@ import { broker, serve, values } from './dialogue.js'
 
 const base = { clientId: 'conformance', bootstrapBrokers: [broker] }
 const admin = new Admin(base)
-let member // of a group
+let member // of a consumer group
 let stream
 let polled = []
 
-// produce has the library's settings, but for the number of retries: by default it gives up after three.
+// produce uses the library's defaults, but with more retries than the default of three.
 async function produce(topic, partition, compression, path) {
   const producer = new Producer({ ...base, idempotent: true, retries: 100, retryDelay: 50 })
   for (const some of values(path)) {
@@ -20,7 +20,7 @@ async function produce(topic, partition, compression, path) {
   await producer.close()
 }
 
-// read needs a group, too, although it commits nothing.
+// read needs a consumer group, although it commits nothing.
 async function read(topic, partition, offset, count) {
   const consumer = new Consumer({ ...base, groupId: `${topic}-${partition}-${offset}` })
   const offsets = [{ topic, partition: Number(partition), offset: BigInt(offset) }]

@@ -1,4 +1,4 @@
-"""confluent-kafka, which is librdkafka, for `go run ./test/conformance`."""
+"""Drives confluent-kafka (librdkafka) for test/conformance."""
 
 import sys
 
@@ -11,7 +11,7 @@ from dialogue import serve, values
 broker = {"bootstrap.servers": sys.argv[1]}
 admin = AdminClient(broker)
 consumer = Consumer({**broker, "group.id": "unused"})
-member = None  # of a group
+member = None  # of a consumer group
 
 
 def create(topic, partitions):
@@ -19,7 +19,7 @@ def create(topic, partitions):
 
 
 def produce(topic, partition, codec, path):
-    # By default librdkafka waits for up to 10 s before it connects again.
+    # By default librdkafka waits up to 10 s before it reconnects.
     producer = Producer({**broker, "enable.idempotence": True, "compression.type": codec, "reconnect.backoff.max.ms": 500})
     errors = []
     for some in values(path):
@@ -57,7 +57,7 @@ def join(group, topic):
     global member
     member = Consumer({**broker, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
                        "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000})
-    # With on_revoke the members change only while one polls, and not between that and the commit.
+    # With on_revoke, rebalances happen only inside poll, not between a poll and its commit.
     member.subscribe([topic], on_revoke=lambda *_: None)
 
 
@@ -93,8 +93,8 @@ def change(topic, name, value):
 
 
 def trim(topic, partition, before):
-    for answer in admin.delete_records([TopicPartition(topic, int(partition), int(before))]).values():
-        answer.result()
+    for future in admin.delete_records([TopicPartition(topic, int(partition), int(before))]).values():
+        future.result()
 
 
 def transact(topic, id):

@@ -1,4 +1,4 @@
-"""How a client program in Python talks with `go run ./test/conformance`, whose documentation says what is asked and answered."""
+"""The line protocol between a Python client and test/conformance, which defines the commands."""
 
 import sys
 
@@ -6,7 +6,7 @@ FLUSH_EVERY = 100
 
 
 def serve(commands):
-    """Answers the lines of the input until it ends. The first word of a line is the name of a command."""
+    """Handles commands from stdin until EOF. The first word of a line selects the command."""
     for line in sys.stdin:
         name, *args = line.split()
         if name not in commands:
@@ -21,7 +21,7 @@ def serve(commands):
 
 
 def values(path):
-    """Reads the records of a file, one a line, as many at a time as a program sends before it waits for the answers."""
+    """Reads a file with one record per line, in chunks to send between flushes."""
     with open(path) as file:
         lines = file.read().splitlines()
     return [lines[i : i + FLUSH_EVERY] for i in range(0, len(lines), FLUSH_EVERY)]

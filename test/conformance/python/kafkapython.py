@@ -1,4 +1,4 @@
-"""kafka-python for `go run ./test/conformance`."""
+"""Drives kafka-python for test/conformance."""
 
 import sys
 
@@ -10,7 +10,7 @@ from kafka.admin import ConfigResource
 broker = sys.argv[1]
 admin = KafkaAdminClient(bootstrap_servers=broker)
 consumer = KafkaConsumer(bootstrap_servers=broker)
-member = None  # of a group
+member = None  # of a consumer group
 
 
 def create(topic, partitions):
@@ -20,8 +20,8 @@ def create(topic, partitions):
 def produce(topic, partition, codec, path):
     with KafkaProducer(bootstrap_servers=broker, compression_type=None if codec == "none" else codec) as producer:
         for some in values(path):
-            for answer in [producer.send(topic, value.encode(), partition=int(partition)) for value in some]:
-                answer.get()
+            for future in [producer.send(topic, value.encode(), partition=int(partition)) for value in some]:
+                future.get()
 
 
 def read(topic, partition, start, count):

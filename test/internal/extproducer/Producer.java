@@ -8,9 +8,9 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * An idempotent producer on Apache Kafka's own Java client. Its arguments are a topic and then settings, NAME=VALUE. Input and output are
- * those of test/conformance/go/saramaproducer: each line is a partition, a space and a value; "stored LINE OFFSET" or "failed LINE ERROR" is printed
- * for each. With no other setting it is as patient as the client can be.
+ * An idempotent producer using Apache Kafka's Java client. The arguments are a topic and NAME=VALUE
+ * settings. Each input line is "PARTITION VALUE", and for each it prints "stored LINE OFFSET" or
+ * "failed LINE ERROR". By default it retries for as long as the client allows.
  */
 public final class Producer {
     public static void main(String[] args) throws Exception {
@@ -24,7 +24,7 @@ public final class Producer {
             settings.put(args[i].substring(0, at), args[i].substring(at + 1));
         }
         PrintStream out = new PrintStream(System.out, true, StandardCharsets.UTF_8);
-        System.setOut(System.err); // for what the client logs
+        System.setOut(System.err); // keep the client's log out of the reports
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         try (KafkaProducer<String, String> producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             long number = 0;

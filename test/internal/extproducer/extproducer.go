@@ -1,9 +1,9 @@
-// Package program makes idempotent producers that are programs of their own, so that a campaign can run other people's clients: sarama
-// and Apache Kafka's Java client. It is test support; the broker does not import it.
+// Package extproducer builds idempotent producers that run as child processes, so that chaos tests
+// can use sarama and Apache Kafka's Java client.
 //
-// Each takes a record from each line of its input, a partition, a space and a value, and prints a line about each, in any
-// order: "stored LINE OFFSET" or "failed LINE ERROR", where LINE counts the input from 0. It ends with status 0 when all its input
-// is read and answered.
+// Each program reads one "PARTITION VALUE" line per record. For each record it prints "stored LINE
+// OFFSET" or "failed LINE ERROR", in any order, where LINE counts input lines from 0. It exits with
+// status 0 once every record is reported.
 package extproducer
 
 import (
@@ -23,23 +23,23 @@ import (
 //go:embed Producer.java
 var producerJava []byte
 
-// Options are how a program produces.
+// Options configure a producer program.
 type Options struct {
 	Brokers  string // HOST:PORT, separated by commas
 	Topic    string
 	ClientID string
-	// AnswerWithin bounds the wait for one answer.
+	// RequestTimeout limits the wait for a response.
 	RequestTimeout time.Duration
-	// MetadataEvery is how often the Java client asks who leads although nothing has failed; 0: as by default.
+	// MetadataInterval is the Java client's metadata.max.age.ms. 0 keeps the default.
 	MetadataInterval time.Duration
-	// BatchRecords and BatchBytes bound a batch, each in the client that knows such a bound.
+	// BatchRecords limits sarama's batches, and BatchBytes the Java client's.
 	BatchRecords, BatchBytes int
 }
 
-// Command returns the command line that produces as the options say.
+// Command returns the command line for the options.
 type Command func(Options) []string
 
-// Sarama compiles the program of test/conformance/go/saramaproducer into dir.
+// Sarama builds test/conformance/go/saramaproducer into dir.
 func Sarama(ctx context.Context, dir string) (Command, error) {
 	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
@@ -57,7 +57,7 @@ func Sarama(ctx context.Context, dir string) (Command, error) {
 	}, nil
 }
 
-// Java collects Apache Kafka's Java client into dir. It needs java, 17 or later, and mvn.
+// Java downloads Apache Kafka's Java client into dir. It needs Java 17 or later, and mvn.
 func Java(ctx context.Context, dir string) (Command, error) {
 	lib, err := apachekafka.Download(ctx, filepath.Join(dir, "jars"))
 	if err != nil {
@@ -79,8 +79,8 @@ func Java(ctx context.Context, dir string) (Command, error) {
 	}, nil
 }
 
-// Answer reads a line that a program has printed about a record. An offset of -1 stands for one that is not said. The text is
-// the error of a record that was given up; ok is false for a line that is about none.
+// ParseReport parses a program's report on one record. offset is -1 if it is unknown, and text is
+// the error of a failed record. ok is false if the line is not a report.
 func ParseReport(line string) (number, offset int64, text string, ok bool) {
 	status, rest, _ := strings.Cut(line, " ")
 	first, rest, _ := strings.Cut(rest, " ")

@@ -1,5 +1,4 @@
-// Package scripted is a broker for tests of the campaigns that says what it was told to say: all that a campaign must see
-// through. It is test support; the broker does not import it.
+// Package fakebroker replays scripted responses, to test that the chaos tests detect invalid ones.
 package fakebroker
 
 import (
@@ -13,16 +12,16 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// requestsMax is how many requests may come before the first is answered.
+// maxPending limits the requests that wait for a response.
 const maxPending = 64
 
-// Answering returns a client whose requests are answered, in order, with these messages. It gets the number of requests
-// that came, when the client has hung up.
+// Client returns a client that gets the given responses in order. requests receives the number of
+// requests once the client is closed.
 func Client(t *testing.T, responses ...kmsg.Response) (c *rawclient.Client, requests <-chan int) {
 	ours, theirs := net.Pipe()
 	t.Cleanup(func() { _ = ours.Close(); _ = theirs.Close() })
 	frames, count := make(chan []byte, maxPending), make(chan int, 1)
-	go func() { // requests are read as they come; answers wait for their request
+	go func() { // read ahead, so that pipelined writes do not block
 		defer close(frames)
 		n := 0
 		defer func() { count <- n }()
@@ -63,7 +62,7 @@ func encodeResponse(request []byte, resp kmsg.Response) []byte {
 	return frame
 }
 
-// Produced answers a produce to one partition.
+// Produced returns a produce response for one partition.
 func Produced(code int16, base int64) kmsg.Response {
 	a := kmsg.NewPtrProduceResponse()
 	topic, p := kmsg.NewProduceResponseTopic(), kmsg.NewProduceResponseTopicPartition()
@@ -73,7 +72,7 @@ func Produced(code int16, base int64) kmsg.Response {
 	return a
 }
 
-// Fetched answers a fetch from one partition.
+// Fetched returns a fetch response for one partition.
 func Fetched(logStart int64, code int16, highWatermark int64, records []byte) kmsg.Response {
 	a := kmsg.NewPtrFetchResponse()
 	topic, p := kmsg.NewFetchResponseTopic(), kmsg.NewFetchResponseTopicPartition()
@@ -83,7 +82,7 @@ func Fetched(logStart int64, code int16, highWatermark int64, records []byte) km
 	return a
 }
 
-// Listed answers a ListOffsets of one partition.
+// Listed returns a ListOffsets response for one partition.
 func Listed(offset int64) kmsg.Response {
 	a := kmsg.NewPtrListOffsetsResponse()
 	topic, p := kmsg.NewListOffsetsResponseTopic(), kmsg.NewListOffsetsResponseTopicPartition()

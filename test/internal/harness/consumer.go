@@ -12,40 +12,41 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// followWait is how long a fetch waits for data before the consumer turns to the next partition.
+// fetchMaxWait is how long a fetch waits for data before the consumer moves to the next partition.
 const fetchMaxWait = 5 * time.Millisecond
 
-// Consumer reads all partitions while they are written, across all restarts: what it has seen once must still be there,
-// at the same offset, when the log is read at the end, unless it was deleted.
+// Consumer tails all partitions during a test, across restarts. Every record that it sees must
+// still be at the same offset at the end, unless it was deleted.
 type Consumer struct {
 	s         *Harness
 	retriable []int16
-	cursor    []cursor // one for each partition of the stage
+	cursor    []cursor // per partition
 }
 
 type cursor struct {
 	read          history.Read
 	highWatermark batch.Offset
-	done          []history.Read // up to where records were deleted before they were read
-	end           atomic.Int64   // of read, for other goroutines
+	done          []history.Read // earlier reads, ended by the deletion of unread records
+	end           atomic.Int64   // read.End, for other goroutines
 }
 
-// NewConsumer returns a consumer of all partitions of the stage. The error codes notNow may be answered to a fetch.
+// NewConsumer returns a consumer of all partitions. retriable lists the error codes that a fetch
+// may get.
 func NewConsumer(s *Harness, retriable ...int16) *Consumer {
 	return &Consumer{s: s, retriable: retriable, cursor: make([]cursor, len(s.Partitions))}
 }
 
-// Position is the offset up to which a partition was read. Any goroutine may ask.
+// Position returns the next offset to read from a partition. It is safe for concurrent use.
 func (r *Consumer) Position(partition int) batch.Offset {
 	return batch.Offset(r.cursor[partition].end.Load())
 }
 
-// Run reads until ctx ends.
+// Run consumes until ctx is done.
 func (r *Consumer) Run(ctx context.Context) { r.s.Reconnect(ctx, r.follow) }
 
-var errReconnect = errors.New("the connection broke, or nothing can be read now")
+var errReconnect = errors.New("connection failed or partition unavailable")
 
-// follow reads until the connection breaks.
+// follow consumes until the connection fails.
 func (r *Consumer) follow(_ context.Context, conn *rawclient.Client) error {
 	for {
 		for i, p := range r.s.Partitions {
@@ -56,14 +57,14 @@ func (r *Consumer) follow(_ context.Context, conn *rawclient.Client) error {
 	}
 }
 
-// FollowOne reads one partition over this connection until it breaks, or nothing can be read over it now. Others may read
-// other partitions at the same time.
+// FollowOne consumes one partition until the connection fails or a fetch gets an error. Different
+// partitions may be followed concurrently.
 func (r *Consumer) FollowOne(conn *rawclient.Client, partition int) {
 	for r.poll(conn, r.s.Partitions[partition], &r.cursor[partition]) {
 	}
 }
 
-// poll fetches once. It reports whether the connection is still good.
+// poll fetches once and reports whether to keep using the connection.
 func (r *Consumer) poll(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	confirmed := batch.Offset(p.ConfirmedStart.Load())
 	resp, err := conn.Fetch(rawclient.FetchVersion, p.Topic, p.Index, at.read.End, fetchMaxWait)
@@ -77,12 +78,12 @@ func (r *Consumer) poll(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	case resp.Code == CodeOffsetOutOfRange && at.read.End < requested:
 		return r.skip(conn, p, at)
 	case resp.Code != 0:
-		r.s.Violate("consumer, %v: error code %d to a fetch at offset %d", p, resp.Code, at.read.End)
+		r.s.Violate("consumer, %v: error code %d for a fetch at offset %d", p, resp.Code, at.read.End)
 		return false
 	case resp.HighWatermark < at.highWatermark:
 		r.s.Violate("consumer, %v: the high watermark fell from %d to %d", p, at.highWatermark, resp.HighWatermark)
 	case resp.LogStart < confirmed || resp.LogStart > requested:
-		r.s.Violate("consumer, %v: the log starts at %d; deleted is all before %d, asked was for %d", p, resp.LogStart, confirmed, requested)
+		r.s.Violate("consumer, %v: log start offset is %d, want %d to %d", p, resp.LogStart, confirmed, requested)
 	}
 	at.highWatermark = max(at.highWatermark, resp.HighWatermark)
 	at.read.Records = r.s.records(p, at.read.Records, at.read.End, resp.Batches)
@@ -96,14 +97,14 @@ func (r *Consumer) poll(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	return true
 }
 
-// skip goes on at the log start: what was to be read next is deleted.
+// skip continues at the log start offset after the next records to read were deleted.
 func (r *Consumer) skip(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	start, _, err := conn.Offsets(p.Topic, p.Index)
 	if err != nil {
 		return false
 	}
 	if requested := batch.Offset(p.RequestedStart.Load()); start <= at.read.End || start > requested {
-		r.s.Violate("consumer, %v: offset %d is out of range, but the log starts at %d, asked was to delete what is before %d",
+		r.s.Violate("consumer, %v: offset %d is out of range, but the log start offset is %d and deletion was requested before %d",
 			p, at.read.End, start, requested)
 		return false
 	}
@@ -113,7 +114,7 @@ func (r *Consumer) skip(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	return true
 }
 
-// Report gives what was read to the checker. It is called after Run has returned.
+// Report adds the consumed records to the histories. Call it after Run has returned.
 func (r *Consumer) Report() {
 	for i, p := range r.s.Partitions {
 		for _, read := range append(r.cursor[i].done, r.cursor[i].read) {
@@ -122,7 +123,8 @@ func (r *Consumer) Report() {
 	}
 }
 
-// ReadBack reads every partition from its log start to its end, for the checker. No records are deleted meanwhile.
+// ReadBack adds the full contents of every partition to its history. No records may be deleted
+// meanwhile.
 func (s *Harness) ReadBack(ctx context.Context) error {
 	conn, closeConn, err := s.Dial(ctx)
 	if err != nil {
@@ -137,14 +139,15 @@ func (s *Harness) ReadBack(ctx context.Context) error {
 	return nil
 }
 
-// ReadBackOne reads one partition from its log start to its end, for the checker. No records are deleted meanwhile.
+// ReadBackOne adds the full contents of one partition to its history. No records may be deleted
+// meanwhile.
 func (s *Harness) ReadBackOne(conn *rawclient.Client, p *Partition) error {
 	start, _, err := conn.Offsets(p.Topic, p.Index)
 	if err != nil {
 		return err
 	}
 	if kept, requested := batch.Offset(p.ConfirmedStart.Load()), batch.Offset(p.RequestedStart.Load()); start < kept || start > requested {
-		s.Violate("%v: the log starts at %d; deleted is all before %d, asked was for %d", p, start, kept, requested)
+		s.Violate("%v: log start offset is %d, want %d to %d", p, start, kept, requested)
 	}
 	log, end, err := conn.ReadLog(rawclient.FetchVersion, p.Topic, p.Index)
 	if err != nil {
@@ -154,7 +157,7 @@ func (s *Harness) ReadBackOne(conn *rawclient.Client, p *Partition) error {
 	return nil
 }
 
-// records appends the records of the batches from an offset on. A payload that is not what was sent is a violation.
+// records appends the records at or after from to dst. A corrupt payload is a violation.
 func (s *Harness) records(p *Partition, dst []history.Record, from batch.Offset, batches []rawclient.Batch) []history.Record {
 	parse := p.Parse
 	if parse == nil {
@@ -177,7 +180,7 @@ func (s *Harness) records(p *Partition, dst []history.Record, from batch.Offset,
 	return dst
 }
 
-// Judge holds what was read of all partitions against what was sent to them.
+// Check checks the histories of all partitions.
 func (s *Harness) Check() history.Result {
 	var sum history.Result
 	for _, p := range s.Partitions {

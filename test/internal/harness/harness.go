@@ -1,11 +1,12 @@
-// Package stage is what the campaigns share that end, start and fill one broker under load: the broker itself, what it
-// broke, the consumer that reads along, and the judgement at the end. It is test support; the broker does not import it.
+// Package harness is the shared core of the chaos tests: the broker process, the list of
+// violations, a tailing consumer and the final history check.
 //
-//  1. A broker that is started again has the data directory and the addresses of the one before.
-//  2. After a violation the log is still read and judged: that tells more than the first symptom.
-//  3. Whenever a run fails, its data directory is kept.
+//  1. A restarted broker keeps its data directory and addresses.
+//  2. After a violation the log is still read back and checked, which says more than the first
+//     symptom.
+//  3. A failed run keeps its data directory.
 //
-// Records take this path: Consumer (while they are written) and ReadBack (at the end) -> Partition.History -> Judge.
+// Data flow: Consumer (during the test) and ReadBack (at the end) -> Partition.History -> Check.
 package harness
 
 import (
@@ -26,68 +27,70 @@ import (
 )
 
 const (
-	// readyWithin bounds a start, and a stop in good order.
+	// readyTimeout limits a start and a graceful shutdown.
 	readyTimeout = 60 * time.Second
-	// violationsMax bounds the violations that are kept as text.
+	// maxViolations limits the violation messages that are kept.
 	maxViolations = 10
 )
 
-// Error codes that may be answered to a right request.
+// Error codes that a valid request may get.
 const (
 	CodeOffsetOutOfRange             = 1
 	CodeNotLeader                    = 6
 	CodeTimedOut                     = 7
 	CodeCoordinatorLoading           = 14
 	CodeNotEnoughReplicas            = 19
-	CodeNotEnoughReplicasAfterAppend = 20 // NOT_ENOUGH_REPLICAS_AFTER_APPEND: it may be stored or not
+	CodeNotEnoughReplicasAfterAppend = 20 // the batch may or may not be stored
 	CodeOutOfOrder                   = 45
 	CodeStorage                      = 56
 )
 
-// ErrViolated is what Broken wraps.
-var ErrViolated = errors.New("a promise was broken")
+// ErrViolated is wrapped by the error of Harness.Err.
+var ErrViolated = errors.New("guarantee violated")
 
-// Partition is one partition under load, and what is known of it.
+// Partition is a partition under test.
 type Partition struct {
 	Topic   rawclient.Topic
 	Index   int32
 	History *history.History
-	// Parse finds the value in a record, nil for history.ParsePayload.
+	// Parse extracts a record's value. nil means history.ParsePayload.
 	Parse func(record []byte) (history.Value, error)
-	// Asked is the offset up to which records were asked to be deleted last, before the request left; Kept the one of
-	// the last answer. The log starts between the two.
+	// RequestedStart is the highest offset passed to DeleteRecords, set before the request is sent.
+	// ConfirmedStart is the log start offset in the last response. The log start offset is between
+	// the two.
 	RequestedStart, ConfirmedStart atomic.Int64
 }
 
-// String is TOPIC/INDEX.
+// String returns TOPIC/INDEX.
 func (p *Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic.Name, p.Index) }
 
-// Stage is a broker under load. Its fields belong to one goroutine, the controller, but for Partitions, which all may read
-// when it has filled it. All may call Violate, Broken, Violated, Dial and Reconnect.
+// Harness is a broker under test. Its fields belong to the controller goroutine, except that any
+// goroutine may read Partitions once it is filled. Violate, Err, Violated, Dial and Reconnect are
+// safe for concurrent use.
 type Harness struct {
 	Out        io.Writer
 	Binary     string
 	Data       string             // directory
-	Broker     *brokerproc.Broker // of the last start
+	Broker     *brokerproc.Broker // the latest process
 	Partitions []*Partition
 
 	responseTimeout, retryBackoff time.Duration
-	addr, http                    string // the same in every generation
+	addr, http                    string // unchanged across restarts
 
 	violated   chan struct{} // closed at the first violation
 	mu         sync.Mutex
 	violations []string
 	tolerant   bool
-	findings   map[string]Finding // by the format of their text
+	findings   map[string]Finding // by format string
 }
 
-// New returns a stage without a broker. answerWithin bounds the wait for one answer, retryEvery is the pause before a
-// broker that cannot be reached is tried again.
+// New returns a harness without a broker. responseTimeout limits the wait for a response, and
+// retryBackoff is the wait before reconnecting.
 func New(out io.Writer, responseTimeout, retryBackoff time.Duration) *Harness {
 	return &Harness{Out: out, responseTimeout: responseTimeout, retryBackoff: retryBackoff, violated: make(chan struct{})}
 }
 
-// Violate notes that the broker broke a promise. After Tolerate it only counts it.
+// Violate records a violated guarantee. After Tolerate it only counts it.
 func (s *Harness) Violate(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,10 +106,10 @@ func (s *Harness) Violate(format string, args ...any) {
 	}
 }
 
-// Violated is closed at the first violation.
+// Violated returns a channel that is closed at the first violation.
 func (s *Harness) Violated() <-chan struct{} { return s.violated }
 
-// Broken returns the violations as an error, nil when there are none.
+// Err returns the violations as an error, or nil if there are none.
 func (s *Harness) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,7 +119,8 @@ func (s *Harness) Err() error {
 	return fmt.Errorf("%w:\n  %s", ErrViolated, strings.Join(s.violations, "\n  "))
 }
 
-// Play runs the load and, unless it could not go on for another reason than a violation, the verdict.
+// Run calls load and then verify. It skips verify if load failed for a reason other than a
+// violation.
 func (s *Harness) Run(ctx context.Context, load, verify func(context.Context) error) error {
 	if err := load(ctx); err != nil && !errors.Is(err, ErrViolated) {
 		return errors.Join(err, s.Err())
@@ -127,8 +131,9 @@ func (s *Harness) Run(ctx context.Context, load, verify func(context.Context) er
 	return s.Err()
 }
 
-// End ends the broker and removes the data directory, or keeps it when err is not nil. One on a file system that ends with
-// this process is copied into the directory keepIn; "" leaves it where it is.
+// Finish kills the broker. It removes the data directory if err is nil and keeps it otherwise. If
+// keepIn is not empty, a kept directory is copied there, for file systems that disappear with this
+// process.
 func (s *Harness) Finish(err error, keepIn string) error {
 	if s.Broker != nil {
 		err = errors.Join(err, s.Broker.Kill())
@@ -147,27 +152,27 @@ func (s *Harness) Finish(err error, keepIn string) error {
 	return err
 }
 
-// Start starts the broker with these settings, and does not wait until it is ready.
+// Start starts the broker with the given settings. It does not wait until the broker is ready.
 func (s *Harness) Start(settings []string) error {
 	b, err := brokerproc.Start(brokerproc.Config{Binary: s.Binary, Data: s.Data, Kafka: s.addr, HTTP: s.http, Set: settings})
 	if err != nil {
 		return err
 	}
 	s.Broker = b
-	if s.addr == "" { // the first start: nobody else knows the stage yet
+	if s.addr == "" { // first start: no other goroutine uses the harness yet
 		s.addr, s.http = b.Addr(), b.Config().HTTP
 	}
 	return nil
 }
 
-// AwaitReady waits until the broker is ready and returns how long after its start that was.
+// AwaitReady waits until the broker is ready and returns its startup time.
 func (s *Harness) AwaitReady(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	return s.Broker.AwaitReady(ctx)
 }
 
-// Stop ends the broker with SIGTERM. Another status than 0 is a violation.
+// Stop sends SIGTERM and waits for the broker to exit. A nonzero status is a violation.
 func (s *Harness) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -176,20 +181,21 @@ func (s *Harness) Stop(ctx context.Context) error {
 		return err
 	}
 	if code != 0 {
-		s.Violate("SIGTERM ended the broker with status %d:\n%s", code, s.Broker.Output())
+		s.Violate("broker exited with status %d after SIGTERM:\n%s", code, s.Broker.Output())
 	}
 	return nil
 }
 
-// Addr is the HOST:PORT for Kafka clients, of every generation; "" before the first.
+// Addr returns the broker's HOST:PORT for Kafka clients, or "" before the first start.
 func (s *Harness) Addr() string { return s.addr }
 
-// Dial opens a connection that ends with hangUp, or with ctx.
+// Dial connects to the broker. The connection is closed by closeConn or when ctx is done.
 func (s *Harness) Dial(ctx context.Context) (conn *rawclient.Client, closeConn func(), err error) {
 	return DialTo(ctx, s.addr, s.responseTimeout)
 }
 
-// DialTo opens a connection to a broker that ends with hangUp, or with ctx. within bounds the wait for it and for each answer.
+// DialTo connects to addr. The connection is closed by closeConn or when ctx is done. timeout
+// limits the dial and each response.
 func DialTo(ctx context.Context, addr string, timeout time.Duration) (conn *rawclient.Client, closeConn func(), err error) {
 	conn, err = rawclient.Dial(addr, rawclient.Options{Timeout: timeout})
 	if err != nil {
@@ -202,7 +208,7 @@ func DialTo(ctx context.Context, addr string, timeout time.Duration) (conn *rawc
 	}, nil
 }
 
-// CreateTopic creates a topic and takes its partitions up.
+// CreateTopic creates a topic and adds its partitions.
 func (s *Harness) CreateTopic(admin *rawclient.Client, name string, partitions int) error {
 	topic, err := admin.CreateTopic(name, int32(partitions))
 	if err == nil {
@@ -211,15 +217,15 @@ func (s *Harness) CreateTopic(admin *rawclient.Client, name string, partitions i
 	return err
 }
 
-// TakeUp adds the partitions of a topic that was created.
+// AddTopic adds the partitions of an existing topic.
 func (s *Harness) AddTopic(topic rawclient.Topic, partitions int) {
 	for index := range int32(partitions) {
 		s.Partitions = append(s.Partitions, &Partition{Topic: topic, Index: index, History: history.New()})
 	}
 }
 
-// Reconnect gives work one connection after the other, until one comes back without an error, or ctx ends. The error says
-// only why the connection ended.
+// Reconnect calls work with a new connection until work returns nil or ctx is done. Errors from
+// work are discarded.
 func (s *Harness) Reconnect(ctx context.Context, work func(context.Context, *rawclient.Client) error) {
 	for ctx.Err() == nil {
 		conn, closeConn, err := s.Dial(ctx)
@@ -230,11 +236,11 @@ func (s *Harness) Reconnect(ctx context.Context, work func(context.Context, *raw
 		if err == nil {
 			return
 		}
-		s.Backoff(ctx) // the broker is down or not ready; a connection that broke while it ran costs this as well
+		s.Backoff(ctx) // also after a connection failed on a running broker
 	}
 }
 
-// Pause waits before the broker is asked again, or until ctx ends.
+// Backoff waits for the retry backoff, or until ctx is done.
 func (s *Harness) Backoff(ctx context.Context) {
 	select {
 	case <-time.After(s.retryBackoff):

@@ -23,15 +23,15 @@ func newTestHarness(out io.Writer) *Harness {
 	return s
 }
 
-// noted demands that the stage noted a violation with this text, or none when it is empty.
+// wantViolation requires a violation that contains the text, or none if the text is empty.
 func wantViolation(t *testing.T, s *Harness, violation string) {
 	t.Helper()
 	broken := s.Err()
 	if violation == "" && broken != nil {
-		t.Errorf("noted as a violation: %v", broken)
+		t.Errorf("unexpected violation: %v", broken)
 	}
 	if violation != "" && (!errors.Is(broken, ErrViolated) || !strings.Contains(broken.Error(), violation)) {
-		t.Errorf("noted %v, want %q", broken, violation)
+		t.Errorf("violations = %v, want %q", broken, violation)
 	}
 }
 
@@ -49,13 +49,13 @@ func TestConsumerDetectsViolations(t *testing.T) {
 		polls     []kmsg.Response
 		violation string
 	}{
-		{"nothing wrong", []kmsg.Response{fetched(0, 0, nil), fetched(0, 1, good), fetched(0, 1, nil)}, ""},
+		{"no violation", []kmsg.Response{fetched(0, 0, nil), fetched(0, 1, good), fetched(0, 1, nil)}, ""},
 		{"not ready", []kmsg.Response{fetched(CodeNotLeader, -1, nil)}, ""},
-		{"refused with a code that says not now elsewhere", []kmsg.Response{fetched(CodeStorage, -1, nil)}, "error code 56"},
+		{"error code not listed as retriable", []kmsg.Response{fetched(CodeStorage, -1, nil)}, "error code 56"},
 		{"the high watermark falls", []kmsg.Response{fetched(0, 1, good), fetched(0, 0, nil)}, "fell from 1 to 0"},
-		{"what was read is no more there", []kmsg.Response{fetched(0, 1, good), fetched(1, 0, nil)}, "error code 1"},
+		{"consumed records disappear", []kmsg.Response{fetched(0, 1, good), fetched(1, 0, nil)}, "error code 1"},
 		{"above the high watermark", []kmsg.Response{fetched(0, 0, good)}, "above the high watermark"},
-		{"another payload", []kmsg.Response{fetched(0, 1, bad)}, "sent was"},
+		{"corrupt payload", []kmsg.Response{fetched(0, 1, bad)}, "corrupt payload"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -78,10 +78,10 @@ func TestConsumerChecksLogStartOffset(t *testing.T) {
 		violation       string
 	}{
 		{"deleted before it was read", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(5), fakebroker.Listed(5), fakebroker.Fetched(5, 0, 5, nil)}, ""},
-		{"not so much was to be deleted", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(6), fakebroker.Listed(6)}, "asked was to delete what is before 5"},
-		{"nothing was to be deleted", 0, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil)}, "error code 1"},
-		{"what was deleted comes back", 5, 5, []kmsg.Response{fakebroker.Fetched(4, 0, 5, nil)}, "the log starts at 4"},
-		{"more is gone", 5, 5, []kmsg.Response{fakebroker.Fetched(6, 0, 6, nil)}, "the log starts at 6"},
+		{"more deleted than requested", 5, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil), fakebroker.Listed(6), fakebroker.Listed(6)}, "deletion was requested before 5"},
+		{"no deletion requested", 0, 0, []kmsg.Response{fakebroker.Fetched(-1, 1, -1, nil)}, "error code 1"},
+		{"deleted records reappear", 5, 5, []kmsg.Response{fakebroker.Fetched(4, 0, 5, nil)}, "log start offset is 4"},
+		{"log start offset too high", 5, 5, []kmsg.Response{fakebroker.Fetched(6, 0, 6, nil)}, "log start offset is 6"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestHarness(io.Discard)
@@ -96,16 +96,16 @@ func TestConsumerChecksLogStartOffset(t *testing.T) {
 	}
 }
 
-// After a violation the verdict is still given; after another end of the load it is not.
+// verify still runs after a violation, but not after another error from load.
 func TestRunVerifiesAfterViolation(t *testing.T) {
-	ended := errors.New("the user interrupts")
+	ended := errors.New("interrupted")
 	for _, test := range []struct {
 		name           string
 		load           error
 		broken         bool
 		verified, fine bool
 	}{
-		{"nothing wrong", nil, false, true, true},
+		{"no violation", nil, false, true, true},
 		{"interrupted", ended, false, false, false},
 		{"violated", ErrViolated, true, true, false},
 		{"violated at the end", nil, true, true, false},
@@ -123,13 +123,14 @@ func TestRunVerifiesAfterViolation(t *testing.T) {
 				return nil
 			})
 			if verified != test.verified || (err == nil) != test.fine {
-				t.Errorf("judged %v, error %v", verified, err)
+				t.Errorf("verified = %v, error = %v", verified, err)
 			}
 		})
 	}
 }
 
-// The data directory goes when all was right, stays when not, and is copied where it would not stay.
+// The data directory is removed on success, kept on failure, and copied if its file system is
+// temporary.
 func TestFinishKeepsDataOnFailure(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -139,7 +140,7 @@ func TestFinishKeepsDataOnFailure(t *testing.T) {
 	}{
 		{"right", nil, "keep", ""},
 		{"wrong", errTest, "", "data"},
-		{"wrong, and the file system will be gone", errTest, "keep", "keep/kept"},
+		{"failure on a temporary file system", errTest, "keep", "keep/kept"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -170,4 +171,4 @@ func TestFinishKeepsDataOnFailure(t *testing.T) {
 	}
 }
 
-var errTest = errors.New("the log is not what was sent")
+var errTest = errors.New("history check failed")

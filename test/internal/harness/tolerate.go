@@ -7,21 +7,21 @@ import (
 	"slices"
 )
 
-// Finding is what would have been violations of one kind.
+// Finding counts the tolerated violations of one kind.
 type Finding struct {
-	First string // the text of the first one
+	First string // message of the first one
 	Count int
 }
 
-// Tolerate makes all that would be a violation a finding, for a broker that is measured and not judged: the run goes on. It is
-// called before anything else.
+// Tolerate turns violations into findings, so that a broker can be measured without failing the
+// run. Call it before any other method.
 func (s *Harness) Tolerate() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tolerant, s.findings = true, make(map[string]Finding)
 }
 
-// find counts one. There are as many kinds as there are formats. s.mu is held.
+// addFinding counts a finding. Each format string is one kind. s.mu must be held.
 func (s *Harness) addFinding(format string, args []any) {
 	f := s.findings[format]
 	if f.Count++; f.Count == 1 {
@@ -30,7 +30,7 @@ func (s *Harness) addFinding(format string, args []any) {
 	s.findings[format] = f
 }
 
-// Findings are all of them, the most frequent first.
+// Findings returns all findings, most frequent first.
 func (s *Harness) Findings() []Finding {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package kcat is what the campaigns know of kcat, a command-line client made with librdkafka: how it is made an idempotent
-// producer, and what it prints. It is test support; the broker does not import it.
+// Package kcat configures kcat, the librdkafka command-line client, as an idempotent producer and
+// parses its output.
 package kcat
 
 import (
@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// Options are how kcat produces.
+// Options configure kcat as a producer.
 type Options struct {
 	Brokers  string // HOST:PORT, separated by commas
 	Topic    string
 	ClientID string
-	// AnswerWithin bounds the wait for one answer, Backoff is the pause before a retry.
+	// RequestTimeout limits the wait for a response, and Backoff is the wait before a retry.
 	RequestTimeout, Backoff time.Duration
-	// BatchRecords and BatchBytes bound a batch.
+	// BatchRecords and BatchBytes limit a batch.
 	BatchRecords, BatchBytes int
-	// Debug are the parts of librdkafka that say what they do, separated by commas; "" for none.
+	// Debug lists librdkafka debug contexts, separated by commas.
 	Debug string
-	// MetadataEvery is how often it asks who leads; 0: as librdkafka does by itself.
+	// MetadataInterval is the metadata refresh interval. 0 keeps librdkafka's default.
 	MetadataInterval time.Duration
 }
 
-// Args makes kcat an idempotent producer of lines with a key and a value, separated by a tab. It reports where each record
-// went, and does not end when all brokers are away for a moment.
+// Args returns the arguments of an idempotent producer that reads KEY<TAB>VALUE lines. kcat reports
+// each record's partition and offset, and keeps running while all brokers are down.
 func Args(o Options) []string {
 	ms := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 	args := []string{"-P", "-E", "-v", "-v", "-b", o.Brokers, "-t", o.Topic, "-K", "\t"}
@@ -46,7 +46,7 @@ func Args(o Options) []string {
 	} {
 		args = append(args, "-X", key+"="+value)
 	}
-	if o.MetadataInterval > 0 { // what is known would expire after three times that
+	if o.MetadataInterval > 0 { // by default, metadata would expire after three intervals
 		args = append(args, "-X", "topic.metadata.refresh.interval.ms="+ms(o.MetadataInterval), "-X", "metadata.max.age.ms=900000")
 	}
 	if o.Debug != "" {
@@ -55,8 +55,8 @@ func Args(o Options) []string {
 	return args
 }
 
-// Delivered reads the line with which kcat says where a record went. It does not say which record: the lines of a partition
-// come in the order of its records only as long as one node leads it.
+// ParseDelivery parses a delivery report. The report does not identify its record, and a
+// partition's reports are only in record order as long as its leader does not change.
 func ParseDelivery(line string) (partition, offset int64, err error) {
 	if _, err := fmt.Sscanf(line, "%% Message delivered to partition %d (offset %d)", &partition, &offset); err != nil {
 		return 0, 0, fmt.Errorf("%q: %w", line, err)
@@ -64,7 +64,7 @@ func ParseDelivery(line string) (partition, offset int64, err error) {
 	return partition, offset, nil
 }
 
-// Keys returns a key for each partition that librdkafka's consistent partitioner sends there.
+// Keys returns, for each partition, a key that librdkafka's consistent partitioner maps to it.
 func Keys(partitions uint32) []string {
 	keys := make([]string, partitions)
 	for i, missing := 0, partitions; missing > 0; i++ {

@@ -1,8 +1,9 @@
-// Package frame is what stands around every campaign: flags, signals, the binary, and the exit status. It is test support;
-// the broker does not import it.
+// Package runner is the shared main function of the test programs: flags, signals, the broker
+// binary and the exit status.
 //
-// Main reads the flags, runs the campaign with a context that ends with SIGINT or SIGTERM, prints its error and exits: with
-// 2 when the flags are wrong, with 1 when the campaign failed, and as it says itself with Exit.
+// Main parses the flags and runs the program with a context that SIGINT and SIGTERM cancel. It
+// prints any error and exits with 2 for invalid flags, 1 for a failure, or the status given to
+// Exit.
 package runner
 
 import (
@@ -18,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// Main is the main function of the campaign of this name. It returns after a success and exits otherwise.
+// Main runs the program with the given name. It returns on success and exits otherwise.
 func Main[C any](name string, parse func([]string) (C, error), run func(context.Context, C, io.Writer) error) {
 	cfg, err := parse(os.Args[1:])
 	if err != nil {
@@ -33,7 +34,7 @@ func Main[C any](name string, parse func([]string) (C, error), run func(context.
 	}
 }
 
-// report prints an error, if there is something to say, and returns the exit status that it stands for.
+// report prints err, unless it only carries a status, and returns the exit status.
 func report(out io.Writer, name string, err error) (status int) {
 	if err == nil {
 		return 0
@@ -62,7 +63,8 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-// Exit returns an error that ends Main with a status. With a nil error nothing is printed, and status 0 is a success.
+// Exit returns an error that makes Main exit with status. If err is nil nothing is printed, and
+// status 0 is a success.
 func Exit(status int, err error) error {
 	if status == 0 && err == nil {
 		return nil
@@ -70,7 +72,7 @@ func Exit(status int, err error) error {
 	return &exitError{status: status, err: err}
 }
 
-// Failed says that a campaign failed, and with which seed. It returns nil for nil.
+// Failed wraps a test failure with its seed. It returns nil for a nil error.
 func Failed(seed uint64, err error) error {
 	if err == nil {
 		return nil
@@ -78,7 +80,7 @@ func Failed(seed uint64, err error) error {
 	return fmt.Errorf("FAILED, seed %d: %w", seed, err)
 }
 
-// Parse reads flags, and refuses arguments behind them.
+// Parse parses flags and rejects positional arguments.
 func Parse(flags *flag.FlagSet, args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -89,7 +91,8 @@ func Parse(flags *flag.FlagSet, args []string) error {
 	return nil
 }
 
-// Binary returns the path of the broker to run: the one that was given, or else one that it builds into dir.
+// Binary returns given if it is not empty. Otherwise it builds the broker into dir and returns its
+// path.
 func Binary(ctx context.Context, given, dir string) (string, error) {
 	if given != "" {
 		return given, nil

@@ -27,7 +27,7 @@ func TestReport(t *testing.T) {
 	} {
 		var out strings.Builder
 		if status := report(&out, "name", c.err); status != c.status || out.String() != c.text {
-			t.Errorf("%v: status %d, printed %q, want %d and %q", c.err, status, out.String(), c.status, c.text)
+			t.Errorf("%v: status %d, output %q, want %d and %q", c.err, status, out.String(), c.status, c.text)
 		}
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// stopWithin bounds how long the inner run may take to end after ctx.
+// stopTimeout limits the time that the child may take to exit after ctx is done.
 const stopTimeout = 30 * time.Second
 
-// Again runs this program again in a user and a mount namespace of its own, with these arguments and with env (NAME=VALUE)
-// on top of the environment, and returns its exit status. When ctx ends it is sent SIGTERM. An error means that it did not
-// run.
+// Reexec runs this program again in new user and mount namespaces, with args and the additional
+// environment env (NAME=VALUE), and returns its exit status. The child gets SIGTERM when ctx is
+// done. An error means that it did not start.
 func Reexec(ctx context.Context, args []string, env ...string) (status int, err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -33,30 +33,30 @@ func Reexec(ctx context.Context, args []string, env ...string) (status int, err 
 	}
 	err = cmd.Run()
 	if cmd.ProcessState == nil {
-		return 0, fmt.Errorf("make namespaces, for which this process may need leave (sysctl kernel.unprivileged_userns_clone, user.max_user_namespaces, or root): %w", err)
+		return 0, fmt.Errorf("create namespaces (needs root, or sysctl kernel.unprivileged_userns_clone and user.max_user_namespaces): %w", err)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return max(exit.ExitCode(), 1), nil // -1 of one that a signal ended
+		return max(exit.ExitCode(), 1), nil // ExitCode is -1 after a signal
 	}
-	if err != nil { // it was told to end, and did
+	if err != nil { // the child exited cleanly after cancellation
 		return 1, nil
 	}
 	return 0, nil
 }
 
-// Mount mounts a file system in memory over dir, in this namespace only.
+// Mount mounts a tmpfs on dir, visible only in this namespace.
 func Mount(dir string, sizeMiB int) error {
-	// Without this the mount would be seen outside where / is shared.
+	// Without this the mount would propagate to other namespaces if / is shared.
 	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
-		return fmt.Errorf("keep mounts to this namespace: %w", err)
+		return fmt.Errorf("make mounts private: %w", err)
 	}
 	if err := syscall.Mount("oncemq", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", sizeMiB)); err != nil {
-		return fmt.Errorf("mount a file system of %d MiB in memory over %s: %w", sizeMiB, dir, err)
+		return fmt.Errorf("mount tmpfs of %d MiB on %s: %w", sizeMiB, dir, err)
 	}
 	return nil
 }
 
-// Unmount takes a file system off that Mount mounted, so that its directory can be removed.
+// Unmount undoes Mount, so that dir can be removed.
 func Unmount(dir string) error {
 	if err := syscall.Unmount(dir, 0); err != nil {
 		return fmt.Errorf("unmount %s: %w", dir, err)

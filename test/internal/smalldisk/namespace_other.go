@@ -9,11 +9,11 @@ import (
 
 var errNoNamespaces = errors.New("only Linux has mount namespaces")
 
-// Reexec says that this system has no namespaces.
+// Reexec always fails on this system.
 func Reexec(context.Context, []string, ...string) (status int, err error) { return 0, errNoNamespaces }
 
-// Mount says that this system has no namespaces.
+// Mount always fails on this system.
 func Mount(string, int) error { return errNoNamespaces }
 
-// Unmount says that this system has no namespaces.
+// Unmount always fails on this system.
 func Unmount(string) error { return errNoNamespaces }

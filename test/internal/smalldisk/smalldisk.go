@@ -1,8 +1,7 @@
-// Package smalldisk gives a campaign a small file system in memory, which nobody else sees, and fills it. It is test
-// support; the broker does not import it.
+// Package smalldisk gives a chaos test a small private in-memory file system, and fills it.
 //
-// A process that may not mount runs itself again in a user and a mount namespace of its own (Again), and mounts there. What
-// it mounted ends with it. Only Linux has such namespaces; Fill works everywhere.
+// An unprivileged process runs itself again in new user and mount namespaces (Reexec) and mounts
+// there. The mount disappears when the process exits. Namespaces need Linux; Fill works everywhere.
 package smalldisk
 
 import (
@@ -13,11 +12,12 @@ import (
 	"time"
 )
 
-// Fill writes to a file until its file system is full to the last byte, and goes on taking what becomes free for a while.
+// Fill appends to a file until its file system is completely full, and keeps taking any freed space
+// until keepFull has passed.
 func Fill(name string, keepFull time.Duration) (err error) {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
-		return fmt.Errorf("open a file to fill the disk: %w", err)
+		return fmt.Errorf("open ballast file: %w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	end := time.Now().Add(keepFull)

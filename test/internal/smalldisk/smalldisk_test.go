@@ -8,6 +8,6 @@ import (
 
 func TestFillReportsOpenError(t *testing.T) {
 	if err := Fill(t.TempDir()+"/nowhere/file", 0); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("error %v", err)
+		t.Errorf("Fill = %v, want os.ErrNotExist", err)
 	}
 }

@@ -1,5 +1,5 @@
-// Package dialogue is how a client program in Go talks with `go run ./test/conformance`, whose documentation says what is asked
-// and answered.
+// Package dialogue implements the line protocol between a Go client program and test/conformance,
+// whose package comment defines the commands.
 package dialogue
 
 import (
@@ -13,21 +13,22 @@ import (
 	"time"
 )
 
-// Command does what one line asks for. What it returns is printed, a line each; a line break in an error becomes a space.
-type Command func(args []string) (answer []string, err error)
+// Command handles one command. Each returned string is printed as a line. Line breaks in an error
+// become spaces.
+type Command func(args []string) (result []string, err error)
 
-// ErrUnsupported is what a client cannot do, or cannot tell.
+// ErrUnsupported means that the client lacks a feature or cannot report an outcome.
 var ErrUnsupported = errors.New("unsupported")
 
-// Serve answers the lines of the input until it ends. The first word of a line is the name of a command.
+// Serve handles commands from stdin until EOF. The first word of a line selects the command.
 func Serve(commands map[string]Command) {
 	lines, out := bufio.NewScanner(os.Stdin), bufio.NewWriter(os.Stdout)
 	for lines.Scan() {
 		words := strings.Split(lines.Text(), " ")
 		last := "unsupported"
 		if command := commands[words[0]]; command != nil {
-			answer, err := command(words[1:])
-			for _, line := range answer {
+			result, err := command(words[1:])
+			for _, line := range result {
 				fmt.Fprintln(out, line)
 			}
 			if last = "ok"; errors.Is(err, ErrUnsupported) {
@@ -38,12 +39,12 @@ func Serve(commands map[string]Command) {
 		}
 		fmt.Fprintln(out, last)
 		if err := out.Flush(); err != nil {
-			return // nobody listens any more
+			return // the test has closed the pipe
 		}
 	}
 }
 
-// Version answers with the version of a module that the program was built with.
+// Version returns a Command that reports the version of a module in this program's build.
 func Version(module string) Command {
 	return func([]string) ([]string, error) {
 		info, _ := debug.ReadBuildInfo()
@@ -56,16 +57,16 @@ func Version(module string) Command {
 	}
 }
 
-// Number reads a number that the run has written.
+// Number parses a numeric command argument.
 func Number(word string) int64 {
 	n, err := strconv.ParseInt(word, 10, 64)
 	if err != nil {
-		panic(err) // the run is wrong, which its own text cannot say better
+		panic(err) // a bug in test/conformance
 	}
 	return n
 }
 
-// Values reads the records of a file, one a line.
+// Values reads a file with one record per line.
 func Values(path string) ([]string, error) {
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -75,19 +76,21 @@ func Values(path string) ([]string, error) {
 }
 
 const (
-	// FlushEvery is after how many records a program waits for the answers.
+	// FlushEvery is the number of records after which a producer waits for acknowledgements.
 	FlushEvery = 100
-	// PollWithin is how long a member of a group waits for records.
-	PollWithin = time.Second
-	// PollMax is how many records Poll returns at most.
-	PollMax = 500
-	// SessionTimeout and HeartbeatInterval are those of a member. Usually they are longer, and so is the wait for one that died.
+	// PollTimeout is how long a poll waits for records.
+	PollTimeout = time.Second
+	// MaxPollRecords limits the records that Poll returns.
+	MaxPollRecords = 500
+	// SessionTimeout and HeartbeatInterval are shorter than the defaults, so that a crashed member
+	// is detected sooner.
 	SessionTimeout, HeartbeatInterval = 6 * time.Second, time.Second
 )
 
-// Poll takes what comes from a client that delivers by itself: it waits for the first record, and then only for those at hand.
+// Poll reads from a client that pushes records. It waits for the first record and then takes only
+// those that follow immediately.
 func Poll[R any](records <-chan R) (some []R) {
-	wait := time.After(PollWithin)
+	wait := time.After(PollTimeout)
 	for {
 		select {
 		case r, ok := <-records:
@@ -95,10 +98,10 @@ func Poll[R any](records <-chan R) (some []R) {
 				return some
 			}
 			some = append(some, r)
-			if len(some) == PollMax {
+			if len(some) == MaxPollRecords {
 				return some
 			}
-			wait = time.After(PollWithin / 20)
+			wait = time.After(PollTimeout / 20)
 		case <-wait:
 			return some
 		}

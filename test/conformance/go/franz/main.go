@@ -1,4 +1,4 @@
-// Command franz is github.com/twmb/franz-go for `go run ./test/conformance`.
+// Command franz drives github.com/twmb/franz-go for test/conformance.
 package main
 
 import (
@@ -19,8 +19,8 @@ var codecs = map[string]kgo.CompressionCodec{
 	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
 }
 
-// client has the library's settings as they are, but for AlwaysRetryEOF: by default it takes a connection that ends before
-// its first answer for one that needs TLS, and gives up.
+// client uses the library's defaults except for AlwaysRetryEOF. Without it, franz-go takes a close
+// before the first response to mean that TLS is required, and fails.
 func client(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append(opts, kgo.SeedBrokers(os.Args[1]), kgo.AlwaysRetryEOF())...)
 }
@@ -34,7 +34,7 @@ func main() {
 	}
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
-	var member *kgo.Client // of a group
+	var member *kgo.Client // of a consumer group
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": dialogue.Version("github.com/twmb/franz-go"),
 		"create": func(args []string) ([]string, error) {
@@ -117,22 +117,22 @@ func produce(ctx context.Context, topic string, partition int32, codec kgo.Compr
 	return nil
 }
 
-func read(ctx context.Context, topic string, partition int32, from int64, count int) (answer []string, err error) {
+func read(ctx context.Context, topic string, partition int32, from int64, count int) (result []string, err error) {
 	cl, err := client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}}))
 	if err != nil {
 		return nil, err
 	}
 	defer cl.Close()
-	for len(answer) < count {
+	for len(result) < count {
 		fetches := cl.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			return answer, err
+			return result, err
 		}
 		for _, r := range fetches.Records() {
-			answer = append(answer, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
+			result = append(result, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
 		}
 	}
-	return answer[:count], nil
+	return result[:count], nil
 }
 
 func offset(ctx context.Context, admin *kadm.Client, topic string, partition int32, at string) ([]string, error) {
@@ -150,48 +150,48 @@ func offset(ctx context.Context, admin *kadm.Client, topic string, partition int
 	return []string{fmt.Sprint(row.Offset)}, errors.Join(err, row.Err)
 }
 
-// join lets no other member have the partitions between a poll and the commit. Among its like it rebalances cooperatively, as
-// by default; range is what it has in common with other clients.
+// join blocks rebalances between a poll and its commit. With other franz-go members it uses the
+// default cooperative balancer; range is the one that it shares with other clients.
 func join(group, topic string) (*kgo.Client, error) {
 	return client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(dialogue.SessionTimeout), kgo.HeartbeatInterval(dialogue.HeartbeatInterval),
 		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 }
 
-func poll(ctx context.Context, member *kgo.Client) (answer []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, dialogue.PollWithin)
+func poll(ctx context.Context, member *kgo.Client) (result []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, dialogue.PollTimeout)
 	defer cancel()
 	fetches := member.PollFetches(ctx)
 	for _, r := range fetches.Records() {
-		answer = append(answer, fmt.Sprintf("%d %d %s", r.Partition, r.Offset, r.Value))
+		result = append(result, fmt.Sprintf("%d %d %s", r.Partition, r.Offset, r.Value))
 	}
 	if err := fetches.Err(); err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		return answer, err
+		return result, err
 	}
-	return answer, nil
+	return result, nil
 }
 
-func group(ctx context.Context, admin *kadm.Client, name string) (answer []string, err error) {
+func group(ctx context.Context, admin *kadm.Client, name string) (result []string, err error) {
 	groups, err := admin.DescribeGroups(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	offsets, err := admin.FetchOffsets(ctx, name)
 	for _, row := range offsets.Sorted() {
-		answer = append(answer, fmt.Sprintf("%d %d", row.Partition, row.At))
+		result = append(result, fmt.Sprintf("%d %d", row.Partition, row.At))
 	}
-	return append([]string{groups[name].State}, answer...), errors.Join(err, groups[name].Err)
+	return append([]string{groups[name].State}, result...), errors.Join(err, groups[name].Err)
 }
 
-func describe(ctx context.Context, admin *kadm.Client, topic string) (answer []string, err error) {
+func describe(ctx context.Context, admin *kadm.Client, topic string) (result []string, err error) {
 	topics, err := admin.ListTopics(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range topics[topic].Partitions.Sorted() {
-		answer = append(answer, fmt.Sprintf("%d %d", p.Partition, p.Leader))
+		result = append(result, fmt.Sprintf("%d %d", p.Partition, p.Leader))
 	}
-	return answer, topics[topic].Err
+	return result, topics[topic].Err
 }
 
 func setting(ctx context.Context, admin *kadm.Client, topic, name string) ([]string, error) {

@@ -1,4 +1,4 @@
-// Command kafkago is github.com/segmentio/kafka-go for `go run ./test/conformance`.
+// Command kafkago drives github.com/segmentio/kafka-go for test/conformance.
 package main
 
 import (
@@ -15,24 +15,24 @@ import (
 	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
 )
 
-// fetchWait is how long a fetch may wait for records: usually 10 s, and when a reader is closed it waits for its last one.
+// fetchWait replaces the default of 10 s, because closing a reader waits for its last fetch.
 const fetchWait = 100 * time.Millisecond
 
 var codecs = map[string]kafka.Compression{"gzip": kafka.Gzip, "snappy": kafka.Snappy, "lz4": kafka.Lz4, "zstd": kafka.Zstd}
 
 func main() {
 	ctx := context.Background()
-	// What the client knows of topics is usually up to 6 s old.
+	// By default the client caches metadata for 6 s.
 	cl := &kafka.Client{Addr: kafka.TCP(os.Args[1]), Transport: &kafka.Transport{MetadataTTL: 10 * time.Millisecond}}
-	var member *kafka.Reader // of a group
+	var member *kafka.Reader // of a consumer group
 	var polled []kafka.Message
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": dialogue.Version("github.com/segmentio/kafka-go"),
 		"repeats": func([]string) ([]string, error) { return []string{"its producer is not idempotent"}, nil },
 		"create": func(args []string) ([]string, error) {
 			topic := kafka.TopicConfig{Topic: args[0], NumPartitions: int(dialogue.Number(args[1])), ReplicationFactor: 1}
-			answer, err := cl.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{topic}})
-			return nil, failed(err, func() error { return answer.Errors[args[0]] })
+			resp, err := cl.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{topic}})
+			return nil, failed(err, func() error { return resp.Errors[args[0]] })
 		},
 		"produce": func(args []string) ([]string, error) {
 			return nil, produce(ctx, args[0], int(dialogue.Number(args[1])), codecs[args[2]], args[3])
@@ -43,55 +43,56 @@ func main() {
 		"offset": func(args []string) ([]string, error) {
 			return offset(ctx, cl, args[0], int(dialogue.Number(args[1])), args[2])
 		},
-		// After each change of the members the client usually waits for 5 s.
+		// By default the client backs off for 5 s after each rebalance.
 		"join": func(args []string) ([]string, error) {
 			member = kafka.NewReader(kafka.ReaderConfig{Brokers: os.Args[1:2], GroupID: args[0], Topic: args[1], StartOffset: kafka.FirstOffset,
 				SessionTimeout: dialogue.SessionTimeout, HeartbeatInterval: dialogue.HeartbeatInterval,
 				JoinGroupBackoff: dialogue.HeartbeatInterval / 2, MaxWait: fetchWait})
 			return nil, nil
 		},
-		"poll": func([]string) (answer []string, err error) {
+		"poll": func([]string) (result []string, err error) {
 			polled, err = poll(ctx, member)
 			for _, r := range polled {
-				answer = append(answer, fmt.Sprintf("%d %d %s", r.Partition, r.Offset, r.Value))
+				result = append(result, fmt.Sprintf("%d %d %s", r.Partition, r.Offset, r.Value))
 			}
-			return answer, err
+			return result, err
 		},
-		// When the members have changed meanwhile, this waits for the next assignment, and then commits what may be another's.
+		// During a rebalance this waits for the next assignment and may then commit another
+		// member's partitions.
 		"commit": func([]string) ([]string, error) {
 			return nil, errors.Join(member.CommitMessages(ctx, polled...), dialogue.ErrUnsupported)
 		},
 		"leave": func([]string) ([]string, error) { return nil, member.Close() },
 		"group": func(args []string) ([]string, error) { return group(ctx, cl, args[0]) },
 		"forget": func(args []string) ([]string, error) {
-			answer, err := cl.DeleteGroups(ctx, &kafka.DeleteGroupsRequest{GroupIDs: args})
-			return nil, failed(err, func() error { return answer.Errors[args[0]] })
+			resp, err := cl.DeleteGroups(ctx, &kafka.DeleteGroupsRequest{GroupIDs: args})
+			return nil, failed(err, func() error { return resp.Errors[args[0]] })
 		},
 		"describe": func(args []string) ([]string, error) { return describe(ctx, cl, args[0]) },
 		"setting":  func(args []string) ([]string, error) { return setting(ctx, cl, args[0], args[1]) },
 		"set": func(args []string) ([]string, error) {
-			answer, err := cl.IncrementalAlterConfigs(ctx, &kafka.IncrementalAlterConfigsRequest{
+			resp, err := cl.IncrementalAlterConfigs(ctx, &kafka.IncrementalAlterConfigsRequest{
 				Resources: []kafka.IncrementalAlterConfigsRequestResource{{ResourceType: kafka.ResourceTypeTopic, ResourceName: args[0],
 					Configs: []kafka.IncrementalAlterConfigsRequestConfig{{Name: args[1], Value: args[2]}}}}})
-			return nil, failed(err, func() error { return answer.Resources[0].Error })
+			return nil, failed(err, func() error { return resp.Resources[0].Error })
 		},
 		"grow": func(args []string) ([]string, error) {
-			answer, err := cl.CreatePartitions(ctx, &kafka.CreatePartitionsRequest{
+			resp, err := cl.CreatePartitions(ctx, &kafka.CreatePartitionsRequest{
 				Topics: []kafka.TopicPartitionsConfig{{Name: args[0], Count: int32(dialogue.Number(args[1]))}}})
-			return nil, failed(err, func() error { return answer.Errors[args[0]] })
+			return nil, failed(err, func() error { return resp.Errors[args[0]] })
 		},
 		"delete": func(args []string) ([]string, error) {
-			answer, err := cl.DeleteTopics(ctx, &kafka.DeleteTopicsRequest{Topics: args})
-			return nil, failed(err, func() error { return answer.Errors[args[0]] })
+			resp, err := cl.DeleteTopics(ctx, &kafka.DeleteTopicsRequest{Topics: args})
+			return nil, failed(err, func() error { return resp.Errors[args[0]] })
 		},
 		"transact": func(args []string) ([]string, error) {
-			answer, err := cl.InitProducerID(ctx, &kafka.InitProducerIDRequest{TransactionalID: args[1], TransactionTimeoutMs: 60000})
-			return nil, failed(err, func() error { return answer.Error })
+			resp, err := cl.InitProducerID(ctx, &kafka.InitProducerIDRequest{TransactionalID: args[1], TransactionTimeoutMs: 60000})
+			return nil, failed(err, func() error { return resp.Error })
 		},
 	})
 }
 
-// failed is the error of a call, or else the one in its answer.
+// failed returns err, or else the error inside the response.
 func failed(err error, inside func() error) error {
 	if err != nil {
 		return err
@@ -118,20 +119,20 @@ func produce(ctx context.Context, topic string, partition int, codec kafka.Compr
 	return w.Close()
 }
 
-func read(ctx context.Context, topic string, partition int, from int64, count int) (answer []string, err error) {
+func read(ctx context.Context, topic string, partition int, from int64, count int) (result []string, err error) {
 	r := kafka.NewReader(kafka.ReaderConfig{Brokers: os.Args[1:2], Topic: topic, Partition: partition, MaxWait: fetchWait})
 	defer r.Close()
 	if err := r.SetOffset(from); err != nil {
 		return nil, err
 	}
-	for len(answer) < count {
+	for len(result) < count {
 		m, err := r.ReadMessage(ctx)
 		if err != nil {
-			return answer, err
+			return result, err
 		}
-		answer = append(answer, fmt.Sprintf("%d %d %s", m.Offset, m.Time.UnixMilli(), m.Value))
+		result = append(result, fmt.Sprintf("%d %d %s", m.Offset, m.Time.UnixMilli(), m.Value))
 	}
-	return answer, nil
+	return result, nil
 }
 
 func offset(ctx context.Context, cl *kafka.Client, topic string, partition int, at string) ([]string, error) {
@@ -144,11 +145,11 @@ func offset(ctx context.Context, cl *kafka.Client, topic string, partition int, 
 	default:
 		request = kafka.TimeOffsetOf(partition, time.UnixMilli(dialogue.Number(at)))
 	}
-	answer, err := cl.ListOffsets(ctx, &kafka.ListOffsetsRequest{Topics: map[string][]kafka.OffsetRequest{topic: {request}}})
+	resp, err := cl.ListOffsets(ctx, &kafka.ListOffsetsRequest{Topics: map[string][]kafka.OffsetRequest{topic: {request}}})
 	if err != nil {
 		return nil, err
 	}
-	row := answer.Topics[topic][0]
+	row := resp.Topics[topic][0]
 	offset := max(row.FirstOffset, row.LastOffset) // the other one is -1
 	for found := range maps.Keys(row.Offsets) {
 		offset = found
@@ -156,9 +157,9 @@ func offset(ctx context.Context, cl *kafka.Client, topic string, partition int, 
 	return []string{fmt.Sprint(offset)}, row.Error
 }
 
-// poll waits for the first record, and then only for those at hand.
+// poll waits for the first record and then takes only those that follow immediately.
 func poll(ctx context.Context, member *kafka.Reader) (some []kafka.Message, err error) {
-	for within := dialogue.PollWithin; len(some) < dialogue.PollMax; within = dialogue.PollWithin / 20 {
+	for within := dialogue.PollTimeout; len(some) < dialogue.MaxPollRecords; within = dialogue.PollTimeout / 20 {
 		ctx, cancel := context.WithTimeout(ctx, within)
 		m, err := member.FetchMessage(ctx)
 		cancel()
@@ -173,7 +174,7 @@ func poll(ctx context.Context, member *kafka.Reader) (some []kafka.Message, err 
 	return some, nil
 }
 
-func group(ctx context.Context, cl *kafka.Client, name string) (answer []string, err error) {
+func group(ctx context.Context, cl *kafka.Client, name string) (result []string, err error) {
 	groups, err := cl.DescribeGroups(ctx, &kafka.DescribeGroupsRequest{GroupIDs: []string{name}})
 	if err != nil {
 		return nil, err
@@ -184,14 +185,14 @@ func group(ctx context.Context, cl *kafka.Client, name string) (answer []string,
 	}
 	for _, partitions := range offsets.Topics {
 		for _, row := range partitions {
-			answer = append(answer, fmt.Sprintf("%d %d", row.Partition, row.CommittedOffset))
+			result = append(result, fmt.Sprintf("%d %d", row.Partition, row.CommittedOffset))
 		}
 	}
-	slices.Sort(answer)
-	return append([]string{groups.Groups[0].GroupState}, answer...), errors.Join(groups.Groups[0].Error, offsets.Error)
+	slices.Sort(result)
+	return append([]string{groups.Groups[0].GroupState}, result...), errors.Join(groups.Groups[0].Error, offsets.Error)
 }
 
-func describe(ctx context.Context, cl *kafka.Client, topic string) (answer []string, err error) {
+func describe(ctx context.Context, cl *kafka.Client, topic string) (result []string, err error) {
 	found, err := cl.Metadata(ctx, &kafka.MetadataRequest{Topics: []string{topic}})
 	if err != nil {
 		return nil, err
@@ -199,9 +200,9 @@ func describe(ctx context.Context, cl *kafka.Client, topic string) (answer []str
 	partitions := found.Topics[0].Partitions
 	slices.SortFunc(partitions, func(a, b kafka.Partition) int { return a.ID - b.ID })
 	for _, p := range partitions {
-		answer = append(answer, fmt.Sprintf("%d %d", p.ID, p.Leader.ID))
+		result = append(result, fmt.Sprintf("%d %d", p.ID, p.Leader.ID))
 	}
-	return answer, found.Topics[0].Error
+	return result, found.Topics[0].Error
 }
 
 func setting(ctx context.Context, cl *kafka.Client, topic, name string) ([]string, error) {
@@ -211,7 +212,7 @@ func setting(ctx context.Context, cl *kafka.Client, topic, name string) ([]strin
 		return nil, err
 	}
 	if row := found.Resources[0]; row.Error != nil || len(row.ConfigEntries) != 1 {
-		return nil, fmt.Errorf("not one setting %s: %+v", name, row)
+		return nil, fmt.Errorf("want exactly one config %s: %+v", name, row)
 	}
 	return []string{found.Resources[0].ConfigEntries[0].ConfigValue}, nil
 }

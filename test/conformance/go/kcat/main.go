@@ -1,4 +1,5 @@
-// Command kcat is the kcat that is installed, and the librdkafka in it, for `go run ./test/conformance`. It has no admin calls.
+// Command kcat drives the installed kcat (librdkafka) for test/conformance. kcat has no admin
+// requests.
 package main
 
 import (
@@ -18,8 +19,8 @@ func main() {
 	var m *member
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": func([]string) ([]string, error) { return version() },
-		// What a service does by waiting for answers, the size of the batches does here: all records come at once. By default
-		// librdkafka waits for up to 10 s before it connects again.
+		// kcat reads all records at once and cannot flush, so the batch size stands in for that. By
+		// default librdkafka waits up to 10 s before it reconnects.
 		"produce": func(args []string) ([]string, error) {
 			return kcat("-P", "-E", "-t", args[0], "-p", args[1], "-z", args[2], "-X", "enable.idempotence=true",
 				"-X", "batch.num.messages="+strconv.Itoa(dialogue.FlushEvery), "-X", "reconnect.backoff.max.ms=500", "-l", args[3])
@@ -28,7 +29,7 @@ func main() {
 			return kcat("-C", "-t", args[0], "-p", args[1], "-o", args[2], "-c", args[3], "-f", `%o %T %s\n`)
 		},
 		"offset": func(args []string) ([]string, error) { return offset(args[0], args[1], args[2]) },
-		// kcat commits by itself, every 5 s and when it ends.
+		// kcat commits automatically, every 5 s and on exit.
 		"join": func(args []string) (_ []string, err error) {
 			m, err = join(args[0], args[1])
 			return nil, err
@@ -41,20 +42,21 @@ func main() {
 	})
 }
 
-// kcat runs it and returns the lines that it prints. What it says beside them is the error, also when its status is 0.
+// kcat runs kcat and returns its output lines. If it fails, the error includes its message from
+// stderr.
 func kcat(args ...string) ([]string, error) {
 	cmd := exec.Command("kcat", append([]string{"-q", "-b", os.Args[1]}, args...)...)
-	var said strings.Builder
-	cmd.Stderr = &said
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		_, text, _ := strings.Cut(said.String(), "% ERROR: ") // before it is what librdkafka logs
+		_, text, _ := strings.Cut(stderr.String(), "% ERROR: ") // skip librdkafka's log lines
 		err = fmt.Errorf("%w: %s", err, text)
 	}
 	return strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")[:strings.Count(string(out), "\n")], err
 }
 
-// offset asks with -Q, whose answer is "TOPIC [PARTITION] offset OFFSET".
+// offset runs kcat -Q, which prints "TOPIC [PARTITION] offset OFFSET".
 func offset(topic, partition, at string) ([]string, error) {
 	if special := map[string]string{"earliest": "-2", "latest": "-1"}[at]; special != "" {
 		at = special
@@ -70,7 +72,7 @@ func offset(topic, partition, at string) ([]string, error) {
 	return []string{offset}, nil
 }
 
-// version reads "Version 1.7.1 (JSON, ..., librdkafka 2.0.2 builtin.features=...)".
+// version parses "Version 1.7.1 (JSON, ..., librdkafka 2.0.2 builtin.features=...)".
 func version() ([]string, error) {
 	out, err := exec.Command("kcat", "-V").Output()
 	if err != nil {
@@ -89,7 +91,7 @@ func version() ([]string, error) {
 	return []string{kcat + " with librdkafka " + librdkafka}, nil
 }
 
-// member is a kcat that is one of a group.
+// member is a kcat process in a consumer group.
 type member struct {
 	cmd   *exec.Cmd
 	lines chan string
@@ -115,7 +117,7 @@ func join(group, topic string) (*member, error) {
 	return m, m.cmd.Start()
 }
 
-// leave returns what came since the last poll.
+// leave stops the member and returns the records received since the last poll.
 func (m *member) leave() (last []string, err error) {
 	if err := m.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		return nil, err

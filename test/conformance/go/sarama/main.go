@@ -1,4 +1,4 @@
-// Command sarama is github.com/IBM/sarama for `go run ./test/conformance`.
+// Command sarama drives github.com/IBM/sarama for test/conformance.
 package main
 
 import (
@@ -18,8 +18,8 @@ var codecs = map[string]sarama.CompressionCodec{
 	"lz4": sarama.CompressionLZ4, "zstd": sarama.CompressionZSTD,
 }
 
-// idempotent has the library's settings as they are, but for what it demands of an idempotent producer, and for the number of
-// retries: by default it gives up after three.
+// idempotent returns the library's defaults plus the settings that idempotence requires, and more
+// retries than the default of three.
 func idempotent() *sarama.Config {
 	cfg := sarama.NewConfig()
 	cfg.Version = sarama.MaxVersion
@@ -83,7 +83,7 @@ func main() {
 				return nil, err
 			}
 			if len(results) != 1 || len(results[0].Configs) != 1 {
-				return nil, fmt.Errorf("not one setting %s: %+v", args[1], results)
+				return nil, fmt.Errorf("want exactly one config %s: %+v", args[1], results)
 			}
 			return []string{results[0].Configs[0].Value}, nil
 		},
@@ -102,9 +102,9 @@ func main() {
 	})
 }
 
-// makerAttempts is how often a producer is tried to be made: sarama asks for its producer id once, whatever the settings for
-// retries say, and that answer may be lost.
-const makerAttempts = 20
+// maxCreateAttempts limits the attempts to create a producer. sarama sends InitProducerID only
+// once, regardless of its retry settings, and the response may be lost.
+const maxCreateAttempts = 20
 
 func produce(topic string, partition int32, codec sarama.CompressionCodec, path string) error {
 	values, err := dialogue.Values(path)
@@ -114,11 +114,11 @@ func produce(topic string, partition int32, codec sarama.CompressionCodec, path 
 	cfg := idempotent()
 	cfg.Producer.Compression = codec
 	producer, err := sarama.NewSyncProducer(os.Args[1:2], cfg)
-	for attempt := 1; err != nil && attempt < makerAttempts; attempt++ {
+	for attempt := 1; err != nil && attempt < maxCreateAttempts; attempt++ {
 		producer, err = sarama.NewSyncProducer(os.Args[1:2], cfg)
 	}
 	if err != nil {
-		return fmt.Errorf("make a producer: %w", err)
+		return fmt.Errorf("create producer: %w", err)
 	}
 	defer producer.Close()
 	for some := range slices.Chunk(values, dialogue.FlushEvery) {
@@ -133,7 +133,7 @@ func produce(topic string, partition int32, codec sarama.CompressionCodec, path 
 	return nil
 }
 
-func read(cl sarama.Client, topic string, partition int32, from int64, count int) (answer []string, err error) {
+func read(cl sarama.Client, topic string, partition int32, from int64, count int) (result []string, err error) {
 	consumer, err := sarama.NewConsumerFromClient(cl)
 	if err != nil {
 		return nil, err
@@ -143,15 +143,15 @@ func read(cl sarama.Client, topic string, partition int32, from int64, count int
 		return nil, err
 	}
 	defer records.AsyncClose()
-	for len(answer) < count {
+	for len(result) < count {
 		r := <-records.Messages()
-		answer = append(answer, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
+		result = append(result, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
 	}
-	return answer, nil
+	return result, nil
 }
 
-// member is one of a group. sarama hands its records to a goroutine for each partition, in sessions: one ends when other members
-// come or go.
+// member is a consumer group member. sarama delivers records to one goroutine per partition, in
+// sessions that end at each rebalance.
 type member struct {
 	group   sarama.ConsumerGroup
 	records chan delivery
@@ -198,12 +198,12 @@ func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 	return nil
 }
 
-func (m *member) poll() (answer []string) {
+func (m *member) poll() (result []string) {
 	m.polled = dialogue.Poll(m.records)
 	for _, d := range m.polled {
-		answer = append(answer, fmt.Sprintf("%d %d %s", d.record.Partition, d.record.Offset, d.record.Value))
+		result = append(result, fmt.Sprintf("%d %d %s", d.record.Partition, d.record.Offset, d.record.Value))
 	}
-	return answer
+	return result
 }
 
 func (m *member) commit() error {
@@ -212,12 +212,12 @@ func (m *member) commit() error {
 	}
 	for _, d := range m.polled[max(0, len(m.polled)-1):] {
 		d.session.Commit()
-		return d.session.Context().Err() // it does not say more
+		return d.session.Context().Err() // sarama does not return commit errors
 	}
 	return nil
 }
 
-func group(admin sarama.ClusterAdmin, name string) (answer []string, err error) {
+func group(admin sarama.ClusterAdmin, name string) (result []string, err error) {
 	groups, err := admin.DescribeConsumerGroups([]string{name})
 	if err != nil {
 		return nil, err
@@ -228,14 +228,14 @@ func group(admin sarama.ClusterAdmin, name string) (answer []string, err error) 
 	}
 	for _, partitions := range offsets.Blocks {
 		for partition, row := range partitions {
-			answer = append(answer, fmt.Sprintf("%d %d", partition, row.Offset))
+			result = append(result, fmt.Sprintf("%d %d", partition, row.Offset))
 		}
 	}
-	slices.Sort(answer)
-	return append([]string{groups[0].State}, answer...), nil
+	slices.Sort(result)
+	return append([]string{groups[0].State}, result...), nil
 }
 
-func describe(admin sarama.ClusterAdmin, topic string) (answer []string, err error) {
+func describe(admin sarama.ClusterAdmin, topic string) (result []string, err error) {
 	topics, err := admin.DescribeTopics([]string{topic})
 	if err != nil {
 		return nil, err
@@ -246,10 +246,10 @@ func describe(admin sarama.ClusterAdmin, topic string) (answer []string, err err
 		}
 		slices.SortFunc(t.Partitions, func(a, b *sarama.PartitionMetadata) int { return int(a.ID - b.ID) })
 		for _, p := range t.Partitions {
-			answer = append(answer, fmt.Sprintf("%d %d", p.ID, p.Leader))
+			result = append(result, fmt.Sprintf("%d %d", p.ID, p.Leader))
 		}
 	}
-	return answer, nil
+	return result, nil
 }
 
 func transact(topic, id string) error {
@@ -257,7 +257,7 @@ func transact(topic, id string) error {
 	cfg.Producer.Transaction.ID = id
 	producer, err := sarama.NewSyncProducer(os.Args[1:2], cfg)
 	if err != nil {
-		return fmt.Errorf("make a producer: %w", err)
+		return fmt.Errorf("create producer: %w", err)
 	}
 	defer producer.Close()
 	if err := producer.BeginTxn(); err != nil {

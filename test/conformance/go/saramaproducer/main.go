@@ -1,11 +1,11 @@
-// Command saramaproducer is an idempotent producer on github.com/IBM/sarama, for campaigns that run it as a child process. Its
-// module is another one than the broker's, which so does not depend on sarama.
+// Command saramaproducer is an idempotent github.com/IBM/sarama producer that the chaos tests run
+// as a child process. It is in a separate module, so that the broker does not depend on sarama.
 //
 //	go run -C test/conformance/go ./saramaproducer --broker HOST:PORT,... --topic NAME < lines
 //
-// Each line of the input is one record: the partition, a space and the value. For each record one line is printed once
-// its fate is known: "stored LINE OFFSET" or "failed LINE ERROR", where LINE counts the input from 0. The status is 0
-// when all of the input has been read and each record has got its line, whatever that says.
+// Each input line is one record: "PARTITION VALUE". For each record it prints "stored LINE OFFSET"
+// or "failed LINE ERROR", where LINE counts input lines from 0. The status is 0 once every record
+// is reported, even if some failed.
 package main
 
 import (
@@ -23,15 +23,15 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// lineBytesMax is the largest line of input in bytes.
-const lineBytesMax = 1 << 20
+// maxLineBytes limits an input line.
+const maxLineBytes = 1 << 20
 
 func main() {
-	broker := flag.String("broker", "127.0.0.1:9092", "HOST:PORT of the brokers, separated by commas")
+	broker := flag.String("broker", "127.0.0.1:9092", "comma-separated HOST:PORT of the brokers")
 	topic := flag.String("topic", "", "topic, which must exist")
-	clientID := flag.String("client-id", "sarama", "client id in every request")
-	timeout := flag.Duration("timeout", time.Second, "how long an answer is waited for")
-	batch := flag.Int("batch", 100, "records in a request at most")
+	clientID := flag.String("client-id", "sarama", "client ID")
+	timeout := flag.Duration("timeout", time.Second, "response timeout")
+	batch := flag.Int("batch", 100, "maximum records per request")
 	verbose := flag.Bool("v", false, "print sarama's own log to stderr")
 	flag.Parse()
 	if *verbose {
@@ -43,8 +43,8 @@ func main() {
 	}
 }
 
-// config has everything that sarama asks for idempotence, and patience without end: a record is reported as failed
-// only when no retry can help.
+// config enables idempotence and practically unlimited retries, so that a record only fails on a
+// fatal error.
 func config(clientID string, timeout time.Duration, batch int) *sarama.Config {
 	const retries, backoff = 1_000_000, 10 * time.Millisecond
 	cfg := sarama.NewConfig()
@@ -63,7 +63,7 @@ func config(clientID string, timeout time.Duration, batch int) *sarama.Config {
 }
 
 func run(broker, topic string, cfg *sarama.Config, in io.Reader, out io.Writer) error {
-	producer, err := makeProducer(broker, cfg)
+	producer, err := newProducer(broker, cfg)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func run(broker, topic string, cfg *sarama.Config, in io.Reader, out io.Writer) 
 		sent <- n
 	}()
 	buffered := bufio.NewWriter(out)
-	known, total := 0, -1 // total: -1 until the input has ended
+	known, total := 0, -1 // total is -1 until the input ends
 	for known != total {
 		var line string
 		select {
@@ -90,7 +90,7 @@ func run(broker, topic string, cfg *sarama.Config, in io.Reader, out io.Writer) 
 		if _, err := buffered.WriteString(line); err != nil {
 			return fmt.Errorf("print: %w", err)
 		}
-		if len(producer.Successes()) == 0 { // nothing more at this moment
+		if len(producer.Successes()) == 0 { // no more results are ready
 			if err := buffered.Flush(); err != nil {
 				return fmt.Errorf("print: %w", err)
 			}
@@ -99,27 +99,27 @@ func run(broker, topic string, cfg *sarama.Config, in io.Reader, out io.Writer) 
 	return errors.Join(<-fed, producer.Close())
 }
 
-// makerAttempts is how often a producer is tried to be made: sarama asks for its producer id once, whatever the settings
-// for retries say, and on a network of the kind that this program is made for that answer may be lost.
-const makerAttempts = 100
+// maxCreateAttempts limits the attempts to create a producer. sarama sends InitProducerID only
+// once, regardless of its retry settings, and the response may be lost.
+const maxCreateAttempts = 100
 
-func makeProducer(broker string, cfg *sarama.Config) (sarama.AsyncProducer, error) {
+func newProducer(broker string, cfg *sarama.Config) (sarama.AsyncProducer, error) {
 	for attempt := 1; ; attempt++ {
 		producer, err := sarama.NewAsyncProducer(strings.Split(broker, ","), cfg)
 		if err == nil {
 			return producer, nil
 		}
-		if err = fmt.Errorf("make a producer, attempt %d: %w", attempt, err); attempt == makerAttempts {
+		if err = fmt.Errorf("create producer, attempt %d: %w", attempt, err); attempt == maxCreateAttempts {
 			return nil, err
 		}
 		fmt.Fprintln(os.Stderr, "sarama:", err)
 	}
 }
 
-// feed sends every line and returns how many records that were.
+// feed produces every input line and returns the number of records.
 func feed(producer sarama.AsyncProducer, topic string, in io.Reader) (int, error) {
 	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, lineBytesMax)
+	lines.Buffer(nil, maxLineBytes)
 	n := 0
 	for ; lines.Scan(); n++ {
 		number, value, _ := strings.Cut(lines.Text(), " ")

@@ -1,4 +1,4 @@
-//! rdkafka, which is librdkafka, for `go run ./test/conformance`, whose documentation says what is asked and answered.
+//! Drives rdkafka (librdkafka) for test/conformance, which defines the commands.
 
 use std::error::Error;
 use std::fs;
@@ -15,16 +15,16 @@ use rdkafka::message::{DeliveryResult, Message};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-type Answer = Result<Vec<String>, Box<dyn Error>>;
+type Response = Result<Vec<String>, Box<dyn Error>>;
 
 const FLUSH_EVERY: usize = 100;
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Client {
     broker: String,
     admin: AdminClient<DefaultClientContext>,
     consumer: BaseConsumer,
-    member: Option<BaseConsumer>, // of a group
+    member: Option<BaseConsumer>, // of a consumer group
 }
 
 fn main() {
@@ -34,7 +34,7 @@ fn main() {
     let mut client = Client { broker, admin, consumer, member: None };
     for line in io::stdin().lock().lines().map_while(Result::ok) {
         let words: Vec<&str> = line.split(' ').collect();
-        match client.answer(&words) {
+        match client.handle(&words) {
             None => println!("unsupported"),
             Some(Ok(lines)) => {
                 lines.iter().for_each(|line| println!("{line}"));
@@ -45,7 +45,7 @@ fn main() {
     }
 }
 
-fn version() -> Answer {
+fn version() -> Response {
     let (_, locked) = include_str!("../Cargo.lock").split_once("name = \"rdkafka\"\nversion = \"").ok_or("rdkafka is not locked")?;
     let (version, _) = locked.split_once('"').ok_or("the lock file ends too soon")?;
     Ok(vec![format!("{version} with librdkafka {}", rdkafka::util::get_rdkafka_version().1)])
@@ -81,13 +81,13 @@ fn partition(topic: &str, partition: &str, offset: Offset) -> Result<TopicPartit
     Ok(list)
 }
 
-/// checked is the error of the only thing that an admin call was about.
-fn checked<T, E: std::fmt::Debug>(results: Vec<Result<T, E>>) -> Answer {
+/// checked returns the error of an admin request for a single resource.
+fn checked<T, E: std::fmt::Debug>(results: Vec<Result<T, E>>) -> Response {
     results.into_iter().find_map(Result::err).map_or(Ok(vec![]), |error| Err(format!("{error:?}").into()))
 }
 
 impl Client {
-    fn answer(&mut self, words: &[&str]) -> Option<Answer> {
+    fn handle(&mut self, words: &[&str]) -> Option<Response> {
         let options = AdminOptions::new();
         Some(match *words {
             ["version"] => version(),
@@ -117,13 +117,13 @@ impl Client {
         })
     }
 
-    fn create(&self, topic: &str, partitions: &str) -> Answer {
+    fn create(&self, topic: &str, partitions: &str) -> Response {
         let topic = NewTopic::new(topic, partitions.parse()?, TopicReplication::Fixed(-1));
         checked(block_on(self.admin.create_topics(&[topic], &AdminOptions::new()))?)
     }
 
-    /// By default librdkafka waits for up to 10 s before it connects again.
-    fn produce(&self, topic: &str, partition: &str, codec: &str, path: &str) -> Answer {
+    /// By default librdkafka waits up to 10 s before it reconnects.
+    fn produce(&self, topic: &str, partition: &str, codec: &str, path: &str) -> Response {
         let settings = [("enable.idempotence", "true"), ("compression.type", codec), ("reconnect.backoff.max.ms", "500")];
         let producer: BaseProducer<Deliveries> = config(&self.broker, &settings).create_with_context(Deliveries::default())?;
         for some in fs::read_to_string(path)?.lines().collect::<Vec<_>>().chunks(FLUSH_EVERY) {
@@ -131,37 +131,37 @@ impl Client {
                 let record = BaseRecord::<(), str>::to(topic).partition(partition.parse()?).payload(value);
                 producer.send(record).map_err(|(error, _)| error)?;
             }
-            producer.flush(ANSWER_WITHIN)?;
+            producer.flush(TIMEOUT)?;
         }
         producer.context().0.lock().unwrap().take().map_or(Ok(vec![]), |error| Err(error.into()))
     }
 
-    fn read(&self, topic: &str, at: &str, from: &str, count: &str) -> Answer {
+    fn read(&self, topic: &str, at: &str, from: &str, count: &str) -> Response {
         self.consumer.assign(&partition(topic, at, Offset::Offset(from.parse()?))?)?;
         let mut records = vec![];
         while records.len() < count.parse()? {
-            // A poll also ends after an event of the client's own. The run bounds the wait.
-            let Some(record) = self.consumer.poll(ANSWER_WITHIN).transpose()? else { continue };
+            // A poll also returns on internal client events. test/conformance enforces the timeout.
+            let Some(record) = self.consumer.poll(TIMEOUT).transpose()? else { continue };
             let value = String::from_utf8_lossy(record.payload().unwrap_or_default());
             records.push(format!("{} {} {value}", record.offset(), record.timestamp().to_millis().unwrap_or(-1)));
         }
         Ok(records)
     }
 
-    fn offset(&self, topic: &str, at: &str, when: &str) -> Answer {
-        let (low, high) = self.consumer.fetch_watermarks(topic, at.parse()?, ANSWER_WITHIN)?;
+    fn offset(&self, topic: &str, at: &str, when: &str) -> Response {
+        let (low, high) = self.consumer.fetch_watermarks(topic, at.parse()?, TIMEOUT)?;
         Ok(vec![match when {
             "earliest" => low.to_string(),
             "latest" => high.to_string(),
             _ => {
                 let times = partition(topic, at, Offset::Offset(when.parse()?))?;
-                let found = self.consumer.offsets_for_times(times, ANSWER_WITHIN)?;
+                let found = self.consumer.offsets_for_times(times, TIMEOUT)?;
                 found.elements()[0].offset().to_raw().unwrap_or(-1).to_string()
             }
         }])
     }
 
-    fn join(&mut self, group: &str, topic: &str) -> Answer {
+    fn join(&mut self, group: &str, topic: &str) -> Response {
         let settings = [("group.id", group), ("auto.offset.reset", "earliest"), ("enable.auto.commit", "false"),
             ("session.timeout.ms", "6000"), ("heartbeat.interval.ms", "1000")];
         let member: BaseConsumer = config(&self.broker, &settings).create()?;
@@ -170,8 +170,8 @@ impl Client {
         Ok(vec![])
     }
 
-    /// poll waits for the first record, and then only for those at hand.
-    fn poll(&self) -> Answer {
+    /// poll waits for the first record and then takes only those that follow immediately.
+    fn poll(&self) -> Response {
         let member = self.member.as_ref().ok_or("no member")?;
         let mut records = vec![];
         let mut until = Instant::now() + Duration::from_secs(1);
@@ -186,7 +186,7 @@ impl Client {
         Ok(records)
     }
 
-    fn commit(&self) -> Answer {
+    fn commit(&self) -> Response {
         let member = self.member.as_ref().ok_or("no member")?;
         if member.position()?.elements().iter().any(|p| matches!(p.offset(), Offset::Offset(_))) {
             member.commit_consumer_state(CommitMode::Sync)?;
@@ -194,8 +194,8 @@ impl Client {
         Ok(vec![])
     }
 
-    fn describe(&self, topic: &str) -> Answer {
-        let found = self.consumer.fetch_metadata(Some(topic), ANSWER_WITHIN)?;
+    fn describe(&self, topic: &str) -> Response {
+        let found = self.consumer.fetch_metadata(Some(topic), TIMEOUT)?;
         let topic = &found.topics()[0];
         if let Some(error) = topic.error() {
             return Err(format!("{error:?}").into());
@@ -205,29 +205,29 @@ impl Client {
         Ok(rows.iter().map(|(id, leader)| format!("{id} {leader}")).collect())
     }
 
-    fn setting(&self, topic: &str, name: &str) -> Answer {
+    fn setting(&self, topic: &str, name: &str) -> Response {
         let found = block_on(self.admin.describe_configs(&[ResourceSpecifier::Topic(topic)], &AdminOptions::new()))?;
-        let resource = found.into_iter().next().ok_or("no answer")??;
+        let resource = found.into_iter().next().ok_or("empty response")??;
         Ok(vec![resource.get(name).and_then(|entry| entry.value.clone()).ok_or("no such setting")?])
     }
 
-    fn grow(&self, topic: &str, partitions: &str) -> Answer {
+    fn grow(&self, topic: &str, partitions: &str) -> Response {
         let change = NewPartitions::new(topic, partitions.parse()?);
         checked(block_on(self.admin.create_partitions(&[change], &AdminOptions::new()))?)
     }
 
-    fn trim(&self, topic: &str, at: &str, before: &str) -> Answer {
+    fn trim(&self, topic: &str, at: &str, before: &str) -> Response {
         let before = partition(topic, at, Offset::Offset(before.parse()?))?;
         block_on(self.admin.delete_records(&before, &AdminOptions::new()))?.elements()[0].error()?;
         Ok(vec![])
     }
 
-    fn transact(&self, topic: &str, id: &str) -> Answer {
+    fn transact(&self, topic: &str, id: &str) -> Response {
         let producer: BaseProducer = config(&self.broker, &[("transactional.id", id)]).create()?;
-        producer.init_transactions(ANSWER_WITHIN)?;
+        producer.init_transactions(TIMEOUT)?;
         producer.begin_transaction()?;
         producer.send(BaseRecord::<(), str>::to(topic).payload("never")).map_err(|(error, _)| error)?;
-        producer.commit_transaction(ANSWER_WITHIN)?;
+        producer.commit_transaction(TIMEOUT)?;
         Ok(vec![])
     }
 }

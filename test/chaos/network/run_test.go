@@ -1,0 +1,37 @@
+//go:build integration
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/verify/faultproxy"
+)
+
+// A run over a perfect network has no violations but must still fail, because it tests nothing.
+func TestRunWithoutFaultsIsInconclusive(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // a failed run keeps its files
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	var out strings.Builder
+	err := run(ctx, config{seed: 1, records: 500, clients: []string{"franz-go"}}, &out)
+	if !errors.Is(err, errViolated) {
+		t.Fatalf("run = %v, want %v\n%s", err, errViolated, out.String())
+	}
+	for _, f := range faultproxy.Faults() {
+		if want := fmt.Sprintf("inconclusive: %v 0", f); !strings.Contains(err.Error(), want) {
+			t.Errorf("run = %v, want it to contain %q", err, want)
+		}
+	}
+	if !strings.Contains(err.Error(), "franz-go resent no stored batch") || strings.Count(err.Error(), "\n") != 9 {
+		t.Errorf("run = %v, want one violation per fault and one for the client", err)
+	}
+	if !strings.Contains(out.String(), "500 records read: 0 lost, 0 duplicate, 0 phantom, 0 reordered, 0 at a wrong offset") {
+		t.Errorf("printed:\n%s", out.String())
+	}
+}
