@@ -2,4 +2,5 @@
 
 package nodesim
 
-const defaultFirstSeed, defaultSeeds = 1, 10
+// These seeds have every kind of fault, and take about 1.5 s of CPU time each.
+const defaultFirstSeed, defaultSeeds = 3, 3

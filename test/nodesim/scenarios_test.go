@@ -131,6 +131,7 @@ var staleness = []struct {
 
 // A partition leader that has missed a change of retention.ms to -1 does not apply the old value.
 func TestStaleRetentionDeletesNothing(t *testing.T) {
+	t.Parallel()
 	for _, stale := range staleness {
 		runScenario(t, stale.name, func(s *scenario) {
 			created := s.create(8*time.Second, stale.replicas)
@@ -147,6 +148,7 @@ func TestStaleRetentionDeletesNothing(t *testing.T) {
 
 // Once a deletion is acknowledged, no node acknowledges a record into the deleted topic.
 func TestNoRecordGoesToADeletedTopic(t *testing.T) {
+	t.Parallel()
 	for _, stale := range staleness {
 		runScenario(t, stale.name, func(s *scenario) {
 			// with more replicas, those that know of the deletion block the write
@@ -173,6 +175,7 @@ func TestNoRecordGoesToADeletedTopic(t *testing.T) {
 
 // A coordinator that lags behind the metadata does not confuse two topics of the same name.
 func TestOffsetsFollowARecreatedTopic(t *testing.T) {
+	t.Parallel()
 	for name, fault := range map[string]linkFault{"link cut": {cut: true}, "link delayed": {delay: 400 * time.Millisecond}} {
 		runScenario(t, name, func(s *scenario) {
 			s.create(forever, 3)
@@ -197,6 +200,7 @@ func TestOffsetsFollowARecreatedTopic(t *testing.T) {
 
 // A forwarded config change whose response is lost does not undo a later change when it is retried.
 func TestForwardedChangeTakesEffectOnce(t *testing.T) {
+	t.Parallel()
 	for name, resource := range map[string]string{"topic": "orders", "cluster-wide": allBrokers} {
 		runScenario(t, name, func(s *scenario) {
 			s.create(forever, 3)
@@ -234,6 +238,7 @@ func (s *scenario) restart(id nodeID, settings staticSettings) {
 
 // One node's settings or clock delete no record, even on the leader. Those of a majority do.
 func TestRetentionNeedsAMajority(t *testing.T) {
+	t.Parallel()
 	for name, misconfigure := range map[string]func(*scenario, nodeID){
 		"static setting": func(s *scenario, id nodeID) {
 			s.restart(id, staticSettings{records: 7 * day, offsets: keepAll.offsets})
@@ -262,6 +267,7 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 
 // The coordinator's settings or clock alone expire no committed offset. A majority's settings do.
 func TestOffsetExpiryNeedsAMajority(t *testing.T) {
+	t.Parallel()
 	short := staticSettings{records: forever, offsets: time.Minute}
 	commit := func(s *scenario) *op {
 		return s.retry(func() *op { return s.commitOffset(s.victim, s.group, s.topic) })

@@ -37,6 +37,7 @@ func succeeded(k kind) string { return "succeeded: " + string(k) }
 
 // Random requests and faults lose nothing that was acknowledged, and the cluster recovers.
 func TestSeeds(t *testing.T) {
+	t.Parallel()
 	total, ran := map[string]int{}, uint64(0)
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		passed := t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 // After concurrent topic and settings changes with nodes restarting, every partition has a leader,
 // every replica has the settings in the metadata, and deleted topics hold no files or capacity.
 func TestNodesConvergeAfterTopicChurn(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -376,6 +376,7 @@ func (c *testCluster) create(i int, topic NewTopic) *metadata.Topic {
 }
 
 func TestBootstrapKeepsIdentityAcrossRestarts(t *testing.T) {
+	t.Parallel()
 	for _, count := range []int{1, 2, 3, 5} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testBootstrap(t, count) })
@@ -407,6 +408,7 @@ func testBootstrap(t *testing.T, count int) {
 
 // A stopped member's directory is intact, and DiscardCorrupt rejects its replicated partitions.
 func TestInspectClusterMember(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.create(0, newTopic("payments", 2, 3))
@@ -431,6 +433,7 @@ func TestInspectClusterMember(t *testing.T) {
 }
 
 func TestTopicChangesReachAllNodes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		for i := range c.nodes {
@@ -464,6 +467,7 @@ func TestTopicChangesReachAllNodes(t *testing.T) {
 
 // After the leader is killed, the new leader acknowledges retries with their original offsets.
 func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
@@ -506,6 +510,7 @@ func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id
 
 // A founder does not start on an emptied disk or without its founder list.
 func TestFounderRejectsWrongDataDirectory(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stop(2)
@@ -527,6 +532,7 @@ func TestFounderRejectsWrongDataDirectory(t *testing.T) {
 
 // Open waits for a majority until its context ends.
 func TestStartWaitsForMajority(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stopAll()
@@ -540,6 +546,7 @@ func TestStartWaitsForMajority(t *testing.T) {
 
 // A waiting start logs the missing peers after 1 s and then every 10 s.
 func TestStartLogsMissingPeers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stopAll()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestFoundersLogAndPinTheClusterID(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		otherID := c.nodes[0].ClusterID()
@@ -52,6 +53,7 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 // A founder that crashed after storing the cluster id, but before creating its state file, still
 // belongs to that cluster.
 func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1)
 		c.stopAll()

@@ -95,6 +95,7 @@ func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerI
 // A corrupt partition is offline and reports the location, while the node and its other partition
 // serve. After DiscardCorrupt it serves again and accepts an unknown producer at any sequence.
 func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	id := createFilledTopics(t, fs, config)
 	log := filesOf(t, fs, 1, ".log")[0]
@@ -194,6 +195,7 @@ func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 
 // Missing or unreadable files take only their own partition offline.
 func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
+	t.Parallel()
 	const corruptGroup = 1 // the Raft group of topic "corrupt"
 	dir := filepath.Join(config.Dir, groupsName, groupName(corruptGroup))
 	removeAll := func(t *testing.T, fs *memfs.FS, suffix string) {
@@ -256,6 +258,7 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 // A corrupt metadata group or state file fails the start and changes nothing. In particular,
 // partitions that the metadata has lost are not mistaken for deleted ones.
 func TestCorruptMetadataFailsStart(t *testing.T) {
+	t.Parallel()
 	metadataFiles := func(t *testing.T, fs *memfs.FS) []string { return filesOf(t, fs, metadataGroup, "") }
 	for _, c := range []struct {
 		name string
@@ -328,6 +331,7 @@ func listing(t testing.TB, fs vfs.FS, dir string) string {
 // Each index and snapshot is corrupted after a kill. The node starts, logs one line, serves the
 // same records, and deduplicates retries of the last five batches.
 func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
+	t.Parallel()
 	var killed *memfs.FS
 	var topic *metadata.Topic
 	var id batch.ProducerID
@@ -413,6 +417,7 @@ func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *
 // Whether all logs were read back since the machine booted decides how the next start judges an
 // invalid tail. A corrupt log counts as read, and an unreadable one does not.
 func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
+	t.Parallel()
 	mem := memfs.New()
 	createFilledTopics(t, mem, config)
 	log := filesOf(t, mem, 1, ".log")[0]
@@ -438,6 +443,7 @@ func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 // Inspect works on a copy without LOCK and leaves it unchanged. It fails on a directory that no
 // node has used.
 func TestInspectLeavesCopyUnchanged(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	createFilledTopics(t, fs, config)
 	if err := fs.Remove(filepath.Join(config.Dir, lockName)); err != nil {
@@ -469,6 +475,7 @@ func TestInspectLeavesCopyUnchanged(t *testing.T) {
 
 // Corruption that clients hit repeatedly is logged once per location, up to a limit.
 func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
+	t.Parallel()
 	var logs logBuffer
 	h := host{logger: logs.logger()}
 	for range 3 {

@@ -74,6 +74,7 @@ func producerID(t testing.TB, n *Node) batch.ProducerID {
 // After DeleteTopic the topic is unusable even through a retained replica, and its files are soon
 // removed. Other topics are unaffected, and the partition capacity is freed.
 func TestDeleteTopic(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	limited := config
 	limited.PartitionsMax = 4
@@ -123,6 +124,7 @@ func TestDeleteTopic(t *testing.T) {
 // A recreated topic is new and starts at offset 0. Soon after the deletion it accepts producers
 // that survived it; later it requires sequence 0, like any new topic.
 func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
 		const expiration = 3 * time.Minute
@@ -163,6 +165,7 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 
 // After a backward clock step, a deletion in the future counts as recent.
 func TestFutureDeletionCountsAsRecent(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	e := env(t, fs, 1)
 	now := time.Now()
@@ -187,6 +190,7 @@ func TestFutureDeletionCountsAsRecent(t *testing.T) {
 // Goroutines concurrently create, fill and delete a few topics. After a restart, the files on disk
 // match the metadata.
 func TestConcurrentCreateAndDelete(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	id := producerID(t, n)
@@ -269,6 +273,7 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 // A Raft group without a topic is logged and kept, whatever its state, since the metadata may have
 // lost data.
 func TestOrphanedGroupIsNotRemoved(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	create(t, n, "payments", 1)
@@ -299,6 +304,7 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 }
 
 func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
+	t.Parallel()
 	mem := memfs.New()
 	var log logBuffer
 	e := env(t, errfs.Wrap(mem, errfs.PathSuffix(".base", errfs.On(errfs.OpRemove, errfs.EIO))), 1)
@@ -324,6 +330,7 @@ func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 }
 
 func TestDeleteTopicWithCanceledContext(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	topic := create(t, n, "payments", 1)
@@ -341,6 +348,7 @@ func TestDeleteTopicWithCanceledContext(t *testing.T) {
 // recreated, refilled and trimmed, with segments rolling and being removed. Everything acknowledged
 // survives, and nothing deleted remains.
 func TestCrashDuringTopicLifecycle(t *testing.T) {
+	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	for at := rand.IntN(*stride); ; at += *stride {

@@ -58,6 +58,7 @@ func corruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 
 // DiscardCorrupt rejects one of three replicas, whichever of its files are corrupt.
 func TestDiscardRejectsReplicatedPartition(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
@@ -87,6 +88,7 @@ func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 
 // After the repair the partition serves every live record, no deleted one, and detects retries.
 func TestDiscardBelowLogStartKeepsLiveRecords(t *testing.T) {
+	t.Parallel()
 	const count, start = 12, 8
 	mem := memfs.New()
 	n := open(t, mem, 1)
@@ -184,6 +186,7 @@ func withGroups(t *testing.T) (fs *memfs.FS, topic *metadata.Topic, names []stri
 // Wherever the process or the machine stops, a repeated call leaves every committed offset inside
 // the kept records.
 func TestDiscardClampsCommittedOffsets(t *testing.T) {
+	t.Parallel()
 	mem, topic, names := withGroups(t)
 	corruptBatch(t, mem, topic, 2) // the first live record
 	corruptBatch(t, mem, topic, 6) // offset 7, since the search no longer finds offset 2
@@ -221,6 +224,7 @@ func TestDiscardClampsCommittedOffsets(t *testing.T) {
 
 // A corrupt __consumer_offsets must be repaired first, or its offsets would escape the clamp.
 func TestDiscardWithCorruptOffsetsTopic(t *testing.T) {
+	t.Parallel()
 	fs, topic, names := withGroups(t)
 	corruptBatch(t, fs, topic, 5)
 	// after the groups in names
@@ -244,6 +248,7 @@ func TestDiscardWithCorruptOffsetsTopic(t *testing.T) {
 
 // Corruption in the outdated part of __consumer_offsets does not take a committed offset back.
 func TestDiscardBelowLogStartKeepsCommittedOffsets(t *testing.T) {
+	t.Parallel()
 	fs, cfg := memfs.New(), config
 	cfg.Settings.OffsetsPartitions = 1
 	n := openWith(t, fs, cfg)
@@ -270,6 +275,7 @@ func TestDiscardBelowLogStartKeepsCommittedOffsets(t *testing.T) {
 
 // No broker can start between the confirmation and the change, even in a directory without LOCK.
 func TestDiscardHoldsLockDuringConfirmation(t *testing.T) {
+	t.Parallel()
 	fs, topic, _ := withGroups(t)
 	corruptBatch(t, fs, topic, 5)
 	before := listing(t, fs, config.Dir)

@@ -51,6 +51,7 @@ var faults = []errfs.Injector{errfs.ShortWrite(1, syscall.EIO), errfs.ShortWrite
 // with several segments, and stops. The node either continues or reports a fatal error. Everything
 // acknowledged survives, and the next start succeeds.
 func TestDiskErrorDuringTopicLifecycle(t *testing.T) {
+	t.Parallel()
 	for _, fault := range faults {
 		for at := rand.IntN(*stride); ; at += *stride {
 			index := errfs.OnIndex(at, fault)
@@ -71,6 +72,7 @@ func TestDiskErrorDuringTopicLifecycle(t *testing.T) {
 // Each disk operation of a start fails once, after a kill that left new segments and an unfinished
 // deletion. The start succeeds or returns an error, and the next start succeeds.
 func TestDiskErrorDuringStart(t *testing.T) {
+	t.Parallel()
 	var killed *memfs.FS
 	before := topicHistory{batchesPerTopic: 10}
 	synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 // A rejection keeps its sentinel error and its text on the node that forwarded the command.
 func TestRejectionsRoundTrip(t *testing.T) {
+	t.Parallel()
 	for _, kind := range rejectionCodes[2:] {
 		err := fmt.Errorf("%w: because", kind)
 		var p leaderResponse

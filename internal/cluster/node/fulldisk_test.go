@@ -94,6 +94,7 @@ func checkSpace(t testing.TB, mem *memfs.FS, least int64) {
 // retries, reads, DeleteRecords and topic deletion continue. Freed space lets the rejected batch
 // in, once and without a restart.
 func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		n := openWithReserve(t, mem, smallDiskConfig())
@@ -143,6 +144,7 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 // freed, the first time from the reserve. None fails or is stored twice, and the node keeps
 // running.
 func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
@@ -205,6 +207,7 @@ func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id 
 // A node restarts on a full disk without a reserve. Close does not wait for space. Open waits if it
 // needs any, and then continues by itself.
 func TestRestartOnFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
@@ -253,6 +256,7 @@ func TestRestartOnFullDisk(t *testing.T) {
 // A new topic's partitions do not fit on the disk, despite the low-water mark. The topic exists,
 // and its partitions are created when space is freed, or removed if the topic is deleted first.
 func TestCreateTopicOnFullDisk(t *testing.T) {
+	t.Parallel()
 	for _, removed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := smallDisk()
@@ -314,6 +318,7 @@ func (s *toggledInjector) Inject(op errfs.Op) error {
 // Removing a topic's files starts with a write. If that fails on a full disk, the removal resumes
 // when space is freed.
 func TestRemovalResumesAfterFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
 		full := &toggledInjector{Injector: errfs.PathSuffix("state-0000000000000001.tmp", errfs.On(errfs.OpWrite, errfs.ENOSPC))}
@@ -337,6 +342,7 @@ func TestRemovalResumesAfterFullDisk(t *testing.T) {
 // A failure to create a partition is not fatal unless written data was lost. The partition is
 // offline until a retry succeeds.
 func TestFailedPartitionCreationIsRetried(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		bad := &toggledInjector{Injector: errfs.On(errfs.OpCreate, errfs.Fail(syscall.EMFILE))}
 		n := openWith(t, errfs.Wrap(memfs.New(), bad), smallDiskConfig())
@@ -361,6 +367,7 @@ func TestFailedPartitionCreationIsRetried(t *testing.T) {
 
 // A full disk triggers retention at once, so expired records free space.
 func TestFullDiskTriggersRetention(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
@@ -386,6 +393,7 @@ func TestFullDiskTriggersRetention(t *testing.T) {
 
 // A start that runs out of space in the state file or the metadata log releases the reserve.
 func TestStartOnFullDiskUsesReserve(t *testing.T) {
+	t.Parallel()
 	for _, suffix := range []string{"state-0000000000000001", groupName(metadataGroup) + "/00000000000000000002.log"} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := memfs.New()

@@ -46,6 +46,7 @@ var linkFaults = map[string]func(c *testCluster, leader, follower string){
 // A node whose link to the metadata leader fails keeps its lease, follows the metadata and changes
 // it, all through the third node.
 func TestMetadataIsRelayed(t *testing.T) {
+	t.Parallel()
 	for name, fail := range linkFaults {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -77,6 +78,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 
 // A node that has missed a lot gets large appends, or a snapshot, through the third node in chunks.
 func TestLargeMetadataIsRelayed(t *testing.T) {
+	t.Parallel()
 	for _, segmentEntries := range []int{1 << 20, 4} {
 		t.Run(fmt.Sprintf("%d entries a segment", segmentEntries), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -94,7 +96,9 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 				for i := range 12 {
 					c.createOn(fmt.Sprint("topic", i), large, leader)
 				}
-				advance(11 * time.Minute) // the leader keeps its log for 10 minutes
+				if segmentEntries == 4 {
+					advance(11 * time.Minute) // the leader keeps its log for 10 minutes
+				}
 				c.createOn("last", nil, leader)
 				linkFaults["both ways"](c, c.founders[leader], c.founders[follower])
 				if err := c.start(follower); err != nil {
@@ -114,6 +118,7 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 }
 
 func TestChunksOutOfOrderAreRejected(t *testing.T) {
+	t.Parallel()
 	var r relay
 	for i, step := range []struct {
 		offset, size int
@@ -136,6 +141,7 @@ func TestChunksOutOfOrderAreRejected(t *testing.T) {
 
 // Losing the metadata leader, by a crash or a freeze, never interrupts the others' leases.
 func TestLeaseOutlastsMetadataFailover(t *testing.T) {
+	t.Parallel()
 	for name, lose := range map[string]func(c *testCluster, leader int) (undo func()){
 		"killed": func(c *testCluster, leader int) func() { c.kill(leader); return func() {} },
 		"frozen": func(c *testCluster, leader int) func() { return c.net.freeze(c.founders[leader]) },
@@ -163,6 +169,7 @@ func deleteAndFence(ctx context.Context, n *Node, topic *metadata.Topic) error {
 // When the deletion of a topic, or the creation of its successor, has been acknowledged, an
 // isolated node accepts no more writes to it, not even in the moment when it rejoins.
 func TestDeletionFencesAnIsolatedNode(t *testing.T) {
+	t.Parallel()
 	for name, replace := range map[string]func(c *testCluster, i int, topic *metadata.Topic){
 		"deletion": func(c *testCluster, i int, topic *metadata.Topic) {
 			if err := deleteAndFence(c.t.Context(), c.nodes[i], topic); err != nil {
@@ -205,6 +212,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 
 // Deleting and creating a topic again waits for no lease while all nodes respond.
 func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
@@ -229,6 +237,7 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 // A change of settings whose first attempt is held up in the network, in either direction, does not
 // undo a later change.
 func TestForwardedChangeIsAppliedOnce(t *testing.T) {
+	t.Parallel()
 	for name, fail := range linkFaults {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -270,6 +279,7 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 
 // The first release reports an unknown method with this text.
 func TestUnsupportedMethodIsRecognized(t *testing.T) {
+	t.Parallel()
 	err := &transport.RemoteError{Text: "node 2 calls method 4, which this version does not have"}
 	if !isUnsupported(err, callProposeOnce) || isUnsupported(err, callRelay) || isUnsupported(transport.ErrNotConnected, callProposeOnce) {
 		t.Error("the error of another method, or another error, counts as unsupported")
@@ -278,6 +288,7 @@ func TestUnsupportedMethodIsRecognized(t *testing.T) {
 
 // Peer requests that are too short, or that would relay a call twice, fail.
 func TestMalformedCallsAreRejected(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()

@@ -16,6 +16,7 @@ import (
 // The node's producer limit holds across partitions. The least recently used producers are evicted,
 // but none below the minimum age. While all are too young, new producers get a retriable error.
 func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit, minAge = 40, 10 * time.Minute
 		cfg := config
@@ -94,6 +95,7 @@ func testProducerLimit(t *testing.T, n *Node, topics []*metadata.Topic, next bat
 }
 
 func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cfg := smallSegments()
 		cfg.Settings.ProducerExpiryInterval, cfg.Settings.RetentionInterval = 10*time.Minute, 30*time.Minute
@@ -129,6 +131,7 @@ func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
 
 // An offline partition cannot evict, so it must not set the idle threshold for the others.
 func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	create(t, n, "a", 2)
@@ -146,6 +149,7 @@ func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
 
 // idlest selects only partitions that have producers old enough to evict.
 func TestIdlest(t *testing.T) {
+	t.Parallel()
 	c := []evictionCandidate{{nil, 10 * time.Hour, 5}, {nil, 9 * time.Hour, 1}, {nil, 8 * time.Hour, 1}, {nil, 0, 7}, {nil, 10 * time.Hour, 0}}
 	got, idle := idlest(slices.Clone(c), time.Hour)
 	if want := 10 * time.Hour / 8 * 7; idle != want || !slices.Equal(got, c[:2]) {

@@ -18,6 +18,7 @@ import (
 // A snapshot that only a newer version can read is reported as such, not as corruption or a generic
 // error.
 func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name, group string
 		newer       func(body []byte) []byte
@@ -62,6 +63,7 @@ func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []
 // A newer version created a topic but stopped before creating its partition. This version fails
 // with the error that tells the operator to upgrade.
 func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	e := env(t, fs, 1)
 	fatal := make(chan error, 1)

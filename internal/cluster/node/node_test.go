@@ -134,6 +134,7 @@ func submit(t testing.TB, n *Node, topic *metadata.Topic, s *partition.Submissio
 }
 
 func TestSingleNodeKeepsStateAcrossRestarts(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	cluster := n.ClusterID()
@@ -178,6 +179,7 @@ func TestSingleNodeKeepsStateAcrossRestarts(t *testing.T) {
 }
 
 func TestCreateTopicRejectsInvalidRequests(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	create(t, n, "there", 1)
@@ -209,6 +211,7 @@ func TestCreateTopicRejectsInvalidRequests(t *testing.T) {
 }
 
 func TestConcurrentCreatesSucceedOnce(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	var created atomic.Int32
@@ -230,6 +233,7 @@ func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 }
 
 func TestSecondProcessFailsWithErrInUse(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	defer closeNode(t, n)
@@ -250,6 +254,7 @@ func TestSecondProcessFailsWithErrInUse(t *testing.T) {
 }
 
 func TestLostStateFileIsCorruption(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	closeNode(t, open(t, fs, 1))
 	names, err := fs.List(config.Dir)
@@ -269,6 +274,7 @@ func TestLostStateFileIsCorruption(t *testing.T) {
 }
 
 func TestOpenWithCanceledContext(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Open(ctx, env(t, memfs.New(), 1), config); !errors.Is(err, context.Canceled) {
@@ -285,6 +291,7 @@ func (f onOp) String() string           { return "watch" }
 // The machine crashes before each disk operation of a first start, a topic creation and a few
 // batches. The next start must succeed and have everything that was acknowledged.
 func TestCrashAtEveryOperation(t *testing.T) {
+	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	for n := 0; ; n++ {

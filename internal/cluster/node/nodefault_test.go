@@ -211,6 +211,7 @@ func sameTopics(a, b *metadata.View) bool {
 // Nodes fail one at a time, and finally all lose power. Every acknowledged batch is stored once, in
 // order, at its offset, and all nodes have the same topics.
 func TestRollingFaultsLoseNothing(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testFaults(t, seed) })

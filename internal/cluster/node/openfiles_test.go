@@ -13,6 +13,7 @@ import (
 // A node works and restarts with many more files than the process can open, even if
 // Config.OpenFiles is too high and the node runs into EMFILE.
 func TestMoreFilesThanOpenFileLimit(t *testing.T) {
+	t.Parallel()
 	for _, limit := range []int{8, 1000} {
 		mem := memfs.New()
 		scarce := errfs.NewFileLimit(mem, 48)

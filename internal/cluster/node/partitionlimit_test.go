@@ -16,6 +16,7 @@ import (
 // The partition limit holds under concurrent requests and after a restart. Rejected requests use up
 // no capacity.
 func TestPartitionLimitIsEnforced(t *testing.T) {
+	t.Parallel()
 	fs := memfs.New()
 	limited := config
 	limited.PartitionsMax = 8
@@ -58,6 +59,7 @@ func TestPartitionLimitIsEnforced(t *testing.T) {
 // A canceled caller starts no creation. Otherwise a request with ten thousand topics would keep
 // creating them after it has timed out.
 func TestCreateTopicWithCanceledContext(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -101,6 +103,7 @@ func (f *gatedFile) SyncData() error {
 // Of two concurrent creations of a topic, the rejected one releases its reservation, even if its
 // caller has already given up.
 func TestRejectedTopicReleasesReservation(t *testing.T) {
+	t.Parallel()
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
 	defer closeNode(t, n)
@@ -142,6 +145,7 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 
 // DeleteTopic returns at its deadline even while another topic change is blocked.
 func TestDeleteTopicHonorsDeadline(t *testing.T) {
+	t.Parallel()
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
 	defer closeNode(t, n)

@@ -15,6 +15,7 @@ import (
 // After Refresh, every one of many concurrent callers sees a topic created earlier through another
 // node.
 func TestRefreshShowsWhatIsCommitted(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		for i := range 4 {
@@ -42,6 +43,7 @@ func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 // One round is in flight at a time, and callers that arrive meanwhile share the next. None waits
 // longer than 2 s.
 func TestRefreshesAreShared(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		n := c.nodes[0]

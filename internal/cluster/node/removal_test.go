@@ -73,6 +73,7 @@ func padMetadata(t *testing.T, n *Node) {
 
 // A node that restarts applies a topic's creation before it learns of the deletion.
 func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
+	t.Parallel()
 	for _, history := range []string{"intact", "removed without a commit index", "never created"} {
 		t.Run(history, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -103,6 +104,7 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 // intact, the recorded commit index covers the deletion: this is what protects the replica once
 // its tombstone is dropped, also after a rollback to an older version.
 func TestCrashDuringRemoval(t *testing.T) {
+	t.Parallel()
 	for _, count := range []int{1, 3} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { crashDuringRemoval(t, count) })
@@ -168,6 +170,7 @@ func crashDuringRemoval(t *testing.T, count int) {
 // Deleted partitions leave the state file at its next rewrite, whether they were deleted in this
 // run or in an earlier one.
 func TestTombstonesAreDropped(t *testing.T) {
+	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		fs := memfs.New()
 		n := open(t, fs, 1)

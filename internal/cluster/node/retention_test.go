@@ -38,6 +38,7 @@ func (c *testCluster) logStart(topic *metadata.Topic) batch.Offset {
 // Records are deleted if two of three nodes consider them expired, and not if the leader alone
 // does.
 func TestRetentionNeedsAMajority(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		change func(*settings.Values)
 		topic  map[string]string
@@ -78,6 +79,7 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 
 // A leader that has not heard of a longer retention deletes nothing, with or without its lease.
 func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
@@ -102,6 +104,7 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 
 // A producer stays deduplicated while only its leader considers it expired.
 func TestProducerExpirationNeedsAMajority(t *testing.T) {
+	t.Parallel()
 	for odd, expires := range map[int]bool{1: false, 2: true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 3)
@@ -121,6 +124,7 @@ func TestProducerExpirationNeedsAMajority(t *testing.T) {
 // One node's clock or setting neither moves the cutoff for committed offsets nor the cluster's
 // time, and both differences are logged and measured.
 func TestOneNodeDrifts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.logs = make([]strings.Builder, 3)
@@ -155,6 +159,7 @@ func TestOneNodeDrifts(t *testing.T) {
 }
 
 func TestAgree(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		votes  map[int32]int64
 		nodes  []int32
@@ -186,6 +191,7 @@ func TestAgree(t *testing.T) {
 // A peer whose clock is ahead does not make a recent deletion look old, even as the only peer: a
 // producer that outlived the topic continues in its successor.
 func TestRecreationWithAPeersClockAhead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()

@@ -29,6 +29,7 @@ func set(assignments map[string]string) metadata.Change { return metadata.Change
 // Dynamic settings reach every replica with Kafka's precedence. They survive a restart, and reach a
 // node that catches up from a metadata snapshot.
 func TestDynamicSettingsReachAllReplicas(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
@@ -82,6 +83,7 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 // Any node can add partitions, and each new one gets a leader. Concurrent identical requests add
 // them once.
 func TestAddPartitions(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
@@ -128,6 +130,7 @@ func TestAddPartitions(t *testing.T) {
 }
 
 func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
+	t.Parallel()
 	limited := config
 	limited.PartitionsMax = 6
 	n := openWith(t, memfs.New(), limited)
@@ -171,6 +174,7 @@ func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
 // A producer that survived a topic's deletion continues its sequence even on a partition that is
 // added to the new topic later. A new producer must start at 0 there.
 func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	old := create(t, n, "payments", 2)
@@ -206,6 +210,7 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 // A start replays changes of broker settings and topics in one step, and must still open added
 // partitions.
 func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
+	t.Parallel()
 	files := memfs.New()
 	n := open(t, files, 1)
 	if err := n.AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})); err != nil {
@@ -227,6 +232,7 @@ func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
 // Of two concurrent requests for the same partitions, the second changes nothing and uses no
 // capacity.
 func TestSamePartitionsAddedTwice(t *testing.T) {
+	t.Parallel()
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	topic := create(t, n, "payments", 1)

@@ -14,6 +14,7 @@ import (
 // A second process on a copy of a data directory fails with a clear error before it is ready, and
 // the running node is unaffected.
 func TestCopiedDirectoryIsSuperseded(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 3, 3))

@@ -16,6 +16,7 @@ import (
 // A founder that crashed between bootstrap and registration must not cause a fatal error about the
 // replication factor.
 func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
 		for _, a := range []string{"node1:9192", "node2:9192", "node3:9192"} {
@@ -76,6 +77,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 }
 
 func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()

@@ -47,6 +47,7 @@ func (c *testCluster) awaitInSync(groups int) {
 // Drain transfers all leadership, including the metadata group's, so the shutdown causes no
 // election.
 func TestDrainTransfersAllLeadership(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(1, newTopic("many", 9, 3))
@@ -78,6 +79,7 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 
 // Nodes that drain concurrently do not keep transferring leadership to each other.
 func TestConcurrentDrainsFinishQuickly(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 9, 3))
@@ -99,6 +101,7 @@ func TestConcurrentDrainsFinishQuickly(t *testing.T) {
 
 // With connected but frozen transferees, Drain returns at its 6 s deadline, and Close soon after.
 func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 9, 3))
@@ -124,6 +127,7 @@ func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 }
 
 func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 3, 3))
@@ -144,6 +148,7 @@ func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
 // The preferred replica leads again after ElectLeader on any node, or by itself a few seconds after
 // its node returns.
 func TestPreferredLeaderElection(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
@@ -192,12 +197,13 @@ func TestPreferredLeaderElection(t *testing.T) {
 // Leadership returns to the preferred replica at the configured interval, or never if balancing is
 // off.
 func TestLeaderBalanceFollowsSettings(t *testing.T) {
-	for interval, want := range map[time.Duration]bool{time.Minute: true, 20 * time.Minute: false, 0: false} {
+	t.Parallel()
+	for interval, want := range map[time.Duration]bool{20 * time.Second: true, 2 * time.Minute: false, 0: false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 3)
 			defer c.stopAll()
 			c.configure = func(cfg *Config) {
-				cfg.Settings.LeaderBalance, cfg.Settings.LeaderBalanceInterval = interval > 0, max(interval, time.Minute)
+				cfg.Settings.LeaderBalance, cfg.Settings.LeaderBalanceInterval = interval > 0, max(interval, 20*time.Second)
 			}
 			c.stopAll()
 			c.startAll()
@@ -208,7 +214,7 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 			if err := leader.transfer(seglog.GroupID(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
 				t.Fatal(err)
 			}
-			time.Sleep(10 * time.Minute)
+			time.Sleep(time.Minute)
 			if back := c.leader(topic, 0)+1 == int(preferred); back != want {
 				t.Errorf("interval %v: preferred replica leads = %v, want the opposite", interval, back)
 			}
@@ -218,6 +224,7 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 
 // A corrupt replica goes offline, and the other replicas serve the partition.
 func TestPartitionSurvivesCorruptReplica(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
@@ -256,6 +263,7 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 // A preferred replica with a full disk declines leadership, and repeated transfer attempts delay no
 // producer.
 func TestPreferredLeaderWithAFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
@@ -288,6 +296,7 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 // ElectLeader fails within 5 s if the preferred replica is in sync but declines, here because of a
 // full disk.
 func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
