@@ -141,7 +141,8 @@ func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error
 		return nil, fmt.Errorf("invalid response: %w", err)
 	}
 	if !slices.Equal(resp.Founders, i.cfg.Founders) {
-		return nil, fmt.Errorf("founder lists differ: the peer has %s, this node has %s", formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
+		return nil, fmt.Errorf("founder lists differ: the peer has %s, this node has %s",
+			formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
 	}
 	if resp.Node != node {
 		return nil, fmt.Errorf("peer identifies as founder %d", resp.Node)

@@ -122,7 +122,7 @@ func (r Row) supersedes(known Row, from uint32) bool {
 	return known.Leader == 0 && r.Leader != 0
 }
 
-// NodeDown marks the partitions led by a node as leaderless. If the node was only partitioned away,
+// NodeDown marks the partitions led by a node as leaderless. If the node was only partitioned,
 // it resends its rows when it reconnects.
 func (t *Table) NodeDown(node uint32) {
 	t.mu.Lock()

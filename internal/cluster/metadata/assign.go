@@ -23,7 +23,8 @@ func Assign(brokers []Broker, load map[int32]Load, partitions int32, replication
 	case replication < 1:
 		return nil, fmt.Errorf("%w: replication factor: %d, must be larger than 0", ErrInvalidReplication, replication)
 	case int(replication) > len(brokers):
-		return nil, fmt.Errorf("%w: replication factor: %d larger than available brokers: %d", ErrInvalidReplication, replication, len(brokers))
+		return nil, fmt.Errorf("%w: replication factor: %d larger than available brokers: %d",
+			ErrInvalidReplication, replication, len(brokers))
 	case partitions < 1 || partitions > PartitionsPerTopicMax:
 		return nil, fmt.Errorf("%w: %d, must be 1 to %d", ErrInvalidPartitions, partitions, PartitionsPerTopicMax)
 	}

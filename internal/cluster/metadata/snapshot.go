@@ -102,7 +102,8 @@ func (b *snapshot) state() (*State, error) {
 		return s, nil
 	}
 	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
-		return nil, fmt.Errorf("invalid counters: next producer ID block %d, next Raft group %d", b.NextProducerIDBlock, b.NextGroup)
+		return nil, fmt.Errorf("invalid counters: next producer ID block %d, next Raft group %d",
+			b.NextProducerIDBlock, b.NextGroup)
 	}
 	s.view.cluster, s.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
 	if err := s.addNodes(b.Nodes); err != nil {
@@ -142,7 +143,8 @@ func (s *State) addNodes(nodes []snapshotNode) error {
 			return fmt.Errorf("nodes out of order: %d after %d", n.ID, previous)
 		}
 		if other, used := blocks[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.nextBlock || n.Nonce == (ID{}) {
-			return fmt.Errorf("invalid registration: node %d has producer ID block %d (used by node %d: %t), next is %d", n.ID, n.ProducerIDBlock, other, used, s.nextBlock)
+			return fmt.Errorf("invalid registration: node %d has producer ID block %d (used by node %d: %t), next is %d",
+				n.ID, n.ProducerIDBlock, other, used, s.nextBlock)
 		}
 		blocks[n.ProducerIDBlock], previous = n.ID, n.ID
 		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, block: n.ProducerIDBlock})

@@ -133,7 +133,8 @@ func (s *State) applyCreateCluster(c *CreateCluster) error {
 		return fmt.Errorf("%w: ID is zero", ErrInvalidCluster)
 	}
 	if c.FirstProducerIDBlock == 0 || c.FirstProducerIDBlock > FirstProducerIDBlockMax {
-		return fmt.Errorf("%w: first producer ID block %d, must be 1 to %d", ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
+		return fmt.Errorf("%w: first producer ID block %d, must be 1 to %d",
+			ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
 	}
 	next := *s.view
 	next.cluster = c.ID

@@ -161,7 +161,8 @@ func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int3
 	}
 	found := raftlog.Inspect(cfg)
 	if found.Salvageable {
-		return fmt.Errorf("%s/%d is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first", offsets.Name, index)
+		return fmt.Errorf("%s/%d is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first",
+			offsets.Name, index)
 	}
 	readable := found.Err == nil && len(found.Log.Findings) == 0 && (writable || found.PendingIntent == "")
 	if plan.GroupsComplete = plan.GroupsComplete && writable && readable; !readable {

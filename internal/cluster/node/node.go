@@ -447,7 +447,8 @@ func isNewer(err error) bool {
 }
 
 func isCorruption(err error) bool {
-	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) || isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
+	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) ||
+		isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
 		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err)
 }
 

@@ -106,7 +106,8 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 		}
 		return p, nil
 	case isCorruption(err) || isUnreadable(err):
-		logger.Error("partition is corrupt and stays offline; run `oncemq check-data` to see what a repair would lose", "error", err)
+		logger.Error("partition is corrupt and stays offline; run `oncemq check-data` to see what a repair would lose",
+			"error", err)
 		if isUnreadable(err) {
 			n.unreadable.Store(true)
 		}

@@ -86,7 +86,8 @@ func (n *Node) verifyIdentityOrClose() error {
 // and marks it as started.
 func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 	if stored := n.state.Node(); stored.Cluster != identity.Cluster() || stored.Node != identity.Node() {
-		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s", ErrCorrupt,
+		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s",
+			ErrCorrupt,
 			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
 	}
 	n.cluster.founders = []int32{int32(identity.Node())}

@@ -110,13 +110,16 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 	more := int(count) - have
 	switch {
 	case more <= 0:
-		return nil, fmt.Errorf("%w: topic %q already has %d partitions and can only grow, requested %d", metadata.ErrInvalidPartitions, topic.Name, have, count)
+		return nil, fmt.Errorf("%w: topic %q already has %d partitions and can only grow, requested %d",
+			metadata.ErrInvalidPartitions, topic.Name, have, count)
 	case count > metadata.PartitionsPerTopicMax:
 		return nil, fmt.Errorf("%w: %d, must be at most %d", metadata.ErrInvalidPartitions, count, metadata.PartitionsPerTopicMax)
 	case assignment != nil && len(assignment) != more:
-		return nil, fmt.Errorf("%w: adding %d partitions, but the assignment has %d", metadata.ErrInvalidAssignment, more, len(assignment))
+		return nil, fmt.Errorf("%w: adding %d partitions, but the assignment has %d",
+			metadata.ErrInvalidAssignment, more, len(assignment))
 	case assignment != nil && len(assignment[0]) > 0 && len(assignment[0]) != replication:
-		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d", metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
+		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d",
+			metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
 	}
 	partitions, err := n.assign(view, NewTopic{Partitions: int32(more), Replication: int16(replication), Assignment: assignment})
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -167,7 +166,8 @@ func (n *Node) checkReplicas(t NewTopic, brokers []metadata.Broker) error {
 		return fmt.Errorf("%w: %d, must be 1 to %d", metadata.ErrInvalidPartitions, t.Partitions, metadata.PartitionsPerTopicMax)
 	}
 	if replication := n.replication(t); replication < 1 || int(replication) > len(brokers) {
-		return fmt.Errorf("%w: replication factor %d, but the cluster has %s", metadata.ErrInvalidReplication, replication, countNodes(len(brokers)))
+		return fmt.Errorf("%w: replication factor %d, but the cluster has %s",
+			metadata.ErrInvalidReplication, replication, countNodes(len(brokers)))
 	}
 	return nil
 }
@@ -178,7 +178,7 @@ func (n *Node) assign(view *metadata.View, t NewTopic) ([][]int32, error) {
 		return t.Assignment, err
 	}
 	replication := n.replication(t)
-	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.isUp(b.ID) })
+	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.Up(b.ID) })
 	if len(brokers) < int(replication) {
 		brokers = view.Brokers() // nodes that are down create their replicas when they return
 	}
@@ -226,11 +226,6 @@ func (n *Node) awaitFounders(ctx context.Context, t NewTopic) error {
 			return fmt.Errorf("%w: only %d of %d nodes have started", err, len(brokers), len(n.cluster.founders))
 		}
 	}
-}
-
-// isUp reports whether a node is this one or is connected to it.
-func (n *Node) isUp(node int32) bool {
-	return node == n.NodeID() || n.cluster.multiNode() && n.cluster.transport.Connected(transport.NodeID(node))
 }
 
 func countNodes(nodes int) string {
