@@ -217,9 +217,9 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	}
 	c.Env.Metrics.SendfileBytes.Add(float64(size))
 	result := p.result(errcode.None)
-	At := e.SplicedPartition(result, size)
+	at := e.SplicedPartition(result, size)
 	for _, r := range ranges {
-		c.Splices = append(c.Splices, request.Splice{At, r})
+		c.Splices = append(c.Splices, request.Splice{At: at, Batches: r})
 	}
 	return result, true
 }

@@ -21,8 +21,8 @@ type TopicResolver struct {
 }
 
 // Resolver returns a resolver on the current metadata, for one request. It confirms the metadata only if a topic is not found.
-func (e *Env) Resolver(Ctx context.Context) TopicResolver {
-	return TopicResolver{env: e, Ctx: Ctx, View: e.Node.Topics()}
+func (e *Env) Resolver(ctx context.Context) TopicResolver {
+	return TopicResolver{env: e, Ctx: ctx, View: e.Node.Topics()}
 }
 
 // ConfirmedResolver returns a resolver for a request that must not act on a topic that was deleted
