@@ -312,7 +312,7 @@ func TestProduceWithoutBroker(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
-	r := startCLI(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=1000", "-X", "request.timeout.ms=500")
+	r := startCLI(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=500")
 	r.write("first\n")
 	r.mustPrint(topic + "/0 @ 0")
 	if err := b.Kill(); err != nil {

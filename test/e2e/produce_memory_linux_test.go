@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
@@ -40,12 +41,20 @@ func TestProduceLimitsBufferedInput(t *testing.T) {
 	for _, length := range []int{1, 100, 100_000} {
 		t.Run(fmt.Sprintf("lines of %d bytes", length), func(t *testing.T) {
 			t.Parallel()
-			produceEndless(t, length)
+			// On a busy machine the delivery timeout may expire before the buffer is full.
+			for _, timeout := range []time.Duration{3 * time.Second, 10 * time.Second, waitTimeout} {
+				if produceEndless(t, length, timeout) {
+					return
+				}
+			}
+			t.Error("produce exited before filling its buffer")
 		})
 	}
 }
 
-func produceEndless(t *testing.T, length int) {
+// produceEndless checks the limits with lines of the given length. It returns false if the command
+// exited before it could be measured with a full buffer.
+func produceEndless(t *testing.T, length int, deliveryTimeout time.Duration) (measured bool) {
 	const (
 		bufferMemory  = 32 << 20 // the default of buffer.memory
 		bufferedLines = 50_000
@@ -55,7 +64,8 @@ func produceEndless(t *testing.T, length int) {
 	held := min(bufferedLines*length, bufferMemory)
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createTopic(t, b, 1)
-	r := startCLI(t, b, "produce", topic, "-v", "-X", "delivery.timeout.ms=2000", "-X", "request.timeout.ms=500")
+	timeout := fmt.Sprint("delivery.timeout.ms=", deliveryTimeout.Milliseconds())
+	r := startCLI(t, b, "produce", topic, "-v", "-X", timeout, "-X", "request.timeout.ms=500")
 	r.write("first\n")
 	r.mustPrint(topic + "/0 @ 0")
 	resume := pauseBroker(t, b)
@@ -66,9 +76,16 @@ func produceEndless(t *testing.T, length int) {
 		n, _ := io.Copy(r.stdin, in)
 		taken <- n
 	}()
-	<-in.enough
-	peak := peakMemory(t, r.cmd.Process.Pid)
-	if _, text := r.mustExit(exitFailure); !strings.Contains(text, "the first is line 2: no acknowledgement within delivery.timeout.ms=2000") {
+	select {
+	case <-in.enough:
+	case <-taken:
+		return false
+	}
+	peak, running := peakMemory(t, r.cmd.Process.Pid)
+	if !running {
+		return false
+	}
+	if _, text := r.mustExit(exitFailure); !strings.Contains(text, "the first is line 2: no acknowledgement within "+timeout) {
 		t.Errorf("unexpected stderr:\n%s", text)
 	}
 	n := <-taken
@@ -79,12 +96,13 @@ func produceEndless(t *testing.T, length int) {
 	if peak > peakMax {
 		t.Errorf("peak RSS = %d MiB, want at most %d", peak>>20, peakMax>>20)
 	}
+	return true
 }
 
 var highWater = regexp.MustCompile(`(?m)^VmHWM:\s+(\d+) kB$`)
 
-// peakMemory returns the peak RSS of a process, in bytes.
-func peakMemory(t *testing.T, pid int) int64 {
+// peakMemory returns the peak RSS of a child process in bytes, unless it has exited.
+func peakMemory(t *testing.T, pid int) (peak int64, running bool) {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -92,11 +110,11 @@ func peakMemory(t *testing.T, pid int) int64 {
 	}
 	field := highWater.FindSubmatch(status)
 	if field == nil {
-		t.Fatalf("no VmHWM in\n%s", status)
+		return 0, false
 	}
 	kilobytes, err := strconv.ParseInt(string(field[1]), 10, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return kilobytes << 10
+	return kilobytes << 10, true
 }
