@@ -97,7 +97,6 @@ type Broker struct {
 	started time.Time
 	output  tail
 	done    chan struct{}
-	waitErr error // result of cmd.Wait; valid after done is closed
 }
 
 // Start runs `serve` without waiting for readiness. The caller must kill or terminate the process.
@@ -123,7 +122,7 @@ func Start(cfg Config) (*Broker, error) {
 		return nil, fmt.Errorf("start %s: %w", cfg.Binary, err)
 	}
 	go func() {
-		b.waitErr = b.cmd.Wait()
+		_ = b.cmd.Wait() // the outcome is in ProcessState
 		close(b.done)
 	}()
 	return b, nil
@@ -173,9 +172,9 @@ func (b *Broker) AwaitReady(ctx context.Context) (time.Duration, error) {
 		backoff := min(max(time.Since(b.started)/50, time.Millisecond), 50*time.Millisecond)
 		select {
 		case <-b.done:
-			return 0, fmt.Errorf("wait for readiness: process exited (%v):\n%s", b.waitErr, b.Output())
+			return 0, fmt.Errorf("wait for readiness: process exited (%v):\n%s", b.cmd.ProcessState, b.Output())
 		case <-ctx.Done():
-			return 0, fmt.Errorf("wait for readiness: %w, last status %d, %v:\n%s", ctx.Err(), status, err, b.Output())
+			return 0, fmt.Errorf("wait for readiness: %w, last status %d:\n%s", errors.Join(ctx.Err(), err), status, b.Output())
 		case <-time.After(backoff):
 		}
 	}
