@@ -1,13 +1,16 @@
-// Command sim runs seeds of the cluster simulation (internal/testutil/sim) and prints what happened in them.
+// Command sim runs seeds of the replica simulation (internal/testutil/sim) and prints their
+// counters. With --planted, it checks that the simulations detect deliberate bugs.
 //
 //	go run ./test/sim --seeds 5000 --from 1
-//	go run ./test/sim --time 8m                  # as many seeds as there is time for, 200 at least
-//	go run ./test/sim --planted                  # bugs that are planted, each to be found within its number of seeds
-//	go run ./test/sim --planted --only nodes:    # those for the simulation of whole nodes (test/nodesim)
+//	go run ./test/sim --time 8m                # run for 8 minutes, and at least 200 seeds
+//	go run ./test/sim --planted                # each bug must be detected within its seed limit
+//	go run ./test/sim --planted --only nodes:  # only the whole-node simulation (test/nodesim)
 //
-// A seed is a function of nothing but itself and the source: what is printed of one that has found something says how to
-// look at it again. Seeds run in several processes at a time, ten in each. The status is 1 when a seed has found something,
-// when 200 seeds or more have never reached what they should, or a planted bug was not found; 2 when the check could not be made.
+// A run of the replica simulation depends only on its seed and the source, and a failure report
+// includes the command to replay it. Seeds run in parallel processes, ten per process.
+//
+// The exit status is 1 if a seed fails, a run of 200 or more seeds misses a required situation, or
+// a planted bug is not detected. It is 2 if the check could not run.
 package main
 
 import (
@@ -31,10 +34,10 @@ import (
 )
 
 const (
-	// chunk is how many seeds one process runs.
-	chunk = 10
-	// enough is how many seeds must reach all that sim.Sometimes names.
-	enough = 200
+	// chunkSize is the number of seeds that one process runs.
+	chunkSize = 10
+	// coverageSeeds is the number of seeds that must reach every situation in sim.Sometimes.
+	coverageSeeds = 200
 )
 
 // The packages of the two simulations.
@@ -43,10 +46,10 @@ const (
 	nodeSim    = "github.com/oncemq/oncemq/test/nodesim"
 )
 
-// errFound: the check was made, and not passed.
-var errFound = errors.New("the simulation has found something")
+// errFailed reports that the check ran and failed.
+var errFailed = errors.New("simulation check failed")
 
-// config is what the command line says.
+// config holds the command-line flags.
 type config struct {
 	seeds, from uint64
 	time        time.Duration
@@ -58,17 +61,20 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("sim", flag.ContinueOnError)
-	flags.Uint64Var(&cfg.seeds, "seeds", enough, "how many seeds to run at least")
-	flags.Uint64Var(&cfg.from, "from", 1, "the first seed")
-	flags.DurationVar(&cfg.time, "time", 0, "go on with more seeds until so much time has passed")
-	flags.IntVar(&cfg.parallel, "parallel", runtime.NumCPU(), "processes at the same time, at least 1")
-	flags.BoolVar(&cfg.planted, "planted", false, "plant bugs, one at a time, and demand that each is found")
-	flags.StringVar(&cfg.only, "only", "", "with --planted: only bugs whose name contains this")
+	flags.Uint64Var(&cfg.seeds, "seeds", coverageSeeds, "minimum number of seeds, rounded up to a multiple of 10")
+	flags.Uint64Var(&cfg.from, "from", 1, "first seed")
+	flags.DurationVar(&cfg.time, "time", 0, "keep starting seeds until this much time has passed")
+	flags.IntVar(&cfg.parallel, "parallel", runtime.NumCPU(), "number of concurrent processes, at least 1")
+	flags.BoolVar(&cfg.planted, "planted", false, "plant bugs one at a time and require that each is detected")
+	flags.StringVar(&cfg.only, "only", "", "with --planted, run only the bugs whose name contains this text")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
 	}
-	if cfg.parallel < 1 || flags.NArg() > 0 {
-		return cfg, fmt.Errorf("--parallel %d, arguments %q: at least 1, and none", cfg.parallel, flags.Args())
+	if cfg.parallel < 1 {
+		return cfg, fmt.Errorf("invalid value %d for --parallel: must be at least 1", cfg.parallel)
+	}
+	if flags.NArg() > 0 {
+		return cfg, fmt.Errorf("unexpected arguments %q", flags.Args())
 	}
 	return cfg, nil
 }
@@ -76,13 +82,13 @@ func parseFlags(args []string) (config, error) {
 func main() {
 	runner.Main("sim", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
 		if cfg.planted {
-			return plantAll(ctx, cfg, out)
+			return runPlanted(ctx, cfg, out)
 		}
 		return runSeeds(ctx, cfg, out)
 	})
 }
 
-// runSeeds builds the simulation and runs all seeds.
+// runSeeds builds the replica simulation, runs the seeds and prints the summed counters.
 func runSeeds(ctx context.Context, cfg config, out io.Writer) (err error) {
 	tmp, err := os.MkdirTemp("", "sim")
 	if err != nil {
@@ -93,33 +99,34 @@ func runSeeds(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err := build(ctx, replicaSim, binary); err != nil {
 		return runner.Exit(2, err)
 	}
-	began := time.Now()
-	f := &field{binary: binary, dir: tmp, next: cfg.from, counts: map[string]int{}}
-	f.more = func(done uint64) bool { return done < cfg.seeds || time.Since(began) < cfg.time }
-	f.run(ctx, cfg.parallel)
-	if f.found != "" {
-		fmt.Fprintln(out, f.found)
-		return errFound
+	start := time.Now()
+	p := &seedPool{binary: binary, dir: tmp, next: cfg.from, counts: map[string]int{}}
+	p.more = func(started uint64) bool { return started < cfg.seeds || time.Since(start) < cfg.time }
+	p.run(ctx, cfg.parallel)
+	if p.failure != "" {
+		fmt.Fprintln(out, p.failure)
+		return errFailed
 	}
-	for _, what := range slices.Sorted(maps.Keys(f.counts)) {
-		fmt.Fprintf(out, "%12d %s\n", f.counts[what], what)
+	for _, name := range slices.Sorted(maps.Keys(p.counts)) {
+		fmt.Fprintf(out, "%12d %s\n", p.counts[name], name)
 	}
-	fmt.Fprintf(out, "%d seeds from %d on have found nothing, in %v\n", f.counts["seeds"], cfg.from, time.Since(began).Round(time.Second))
+	fmt.Fprintf(out, "%d seeds passed, starting at seed %d, in %v\n", p.counts["seeds"], cfg.from, time.Since(start).Round(time.Second))
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return f.missing(out)
+	return p.checkCoverage(out)
 }
 
-// missing says what was never seen and should have been, in so many seeds: what is not reached is not checked.
-func (f *field) missing(out io.Writer) error {
-	if f.counts["seeds"] < enough {
+// checkCoverage fails if coverageSeeds or more seeds never reached a situation in sim.Sometimes,
+// which would leave that situation untested.
+func (p *seedPool) checkCoverage(out io.Writer) error {
+	if p.counts["seeds"] < coverageSeeds {
 		return nil
 	}
-	for _, what := range sim.Sometimes {
-		if f.counts[what] == 0 {
-			fmt.Fprintf(out, "never seen: %s\n", what)
-			return errFound
+	for _, name := range sim.Sometimes {
+		if p.counts[name] == 0 {
+			fmt.Fprintf(out, "situation never reached: %s\n", name)
+			return errFailed
 		}
 	}
 	return nil
@@ -129,72 +136,72 @@ func (f *field) missing(out io.Writer) error {
 func build(ctx context.Context, simulation, binary string, flags ...string) error {
 	args := slices.Concat([]string{"test", "-c", "-o", binary}, flags, []string{simulation})
 	if text, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("build the simulation: %w\n%s", err, text)
+		return fmt.Errorf("build simulation: %w\n%s", err, text)
 	}
 	return nil
 }
 
-// field is a range of seeds that several processes run, until one finds something.
-type field struct {
+// seedPool runs consecutive seeds in parallel processes and stops at the first failure.
+type seedPool struct {
 	binary, dir string
-	more        func(done uint64) bool // whether more seeds are wanted after so many
+	more        func(started uint64) bool // reports whether to start more seeds
 
-	mu     sync.Mutex
-	first  uint64
-	next   uint64 // seed
-	counts map[string]int
-	found  string // what the first process that found something has printed
+	mu      sync.Mutex
+	first   uint64
+	next    uint64 // next seed to start
+	counts  map[string]int
+	failure string // output of the first process that failed
 }
 
-func (f *field) run(ctx context.Context, parallel int) {
-	f.first = f.next
+func (p *seedPool) run(ctx context.Context, parallel int) {
+	p.first = p.next
 	var workers sync.WaitGroup
 	for range parallel {
 		workers.Go(func() {
 			for {
-				from, ok := f.take()
+				from, ok := p.take()
 				if !ok || ctx.Err() != nil {
 					return
 				}
-				f.runChunk(ctx, from)
+				p.runChunk(ctx, from)
 			}
 		})
 	}
 	workers.Wait()
 }
 
-// take returns the next seeds to run, unless there are enough.
-func (f *field) take() (from uint64, ok bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.found != "" || !f.more(f.next-f.first) {
+// take returns the first seed of the next chunk, or false if the run is over.
+func (p *seedPool) take() (from uint64, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.failure != "" || !p.more(p.next-p.first) {
 		return 0, false
 	}
-	from = f.next
-	f.next += chunk
+	from = p.next
+	p.next += chunkSize
 	return from, true
 }
 
-func (f *field) runChunk(ctx context.Context, from uint64) {
-	figures := filepath.Join(f.dir, fmt.Sprint(from))
-	cmd := exec.CommandContext(ctx, f.binary, "-test.run", "^TestSeeds$", "-test.timeout", "20m",
-		"-sim.seeds", fmt.Sprint(chunk), "-sim.from", fmt.Sprint(from), "-sim.figures", figures)
+func (p *seedPool) runChunk(ctx context.Context, from uint64) {
+	countersFile := filepath.Join(p.dir, fmt.Sprint(from))
+	cmd := exec.CommandContext(ctx, p.binary, "-test.run", "^TestSeeds$", "-test.timeout", "20m",
+		"-sim.seeds", fmt.Sprint(chunkSize), "-sim.from", fmt.Sprint(from), "-sim.figures", countersFile)
 	text, err := cmd.CombinedOutput()
 	counts := map[string]int{}
 	if err == nil {
 		var content []byte
-		if content, err = os.ReadFile(figures); err == nil {
-			err = errors.Join(json.Unmarshal(content, &counts), os.Remove(figures))
+		if content, err = os.ReadFile(countersFile); err == nil {
+			err = errors.Join(json.Unmarshal(content, &counts), os.Remove(countersFile))
 		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	switch {
 	case err == nil:
-		for what, n := range counts {
-			f.counts[what] += n
+		for name, n := range counts {
+			p.counts[name] += n
 		}
-	case ctx.Err() == nil && f.found == "":
-		f.found = fmt.Sprintf("%s%v", text, err)
+	case ctx.Err() == nil && p.failure == "":
+		p.failure = fmt.Sprintf("%s%v", text, err)
 	}
 }

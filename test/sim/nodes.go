@@ -7,23 +7,24 @@ import (
 	"strings"
 )
 
-// nodePlant removes a safeguard. The random test of whole nodes must then report a matching violation.
-type nodePlant struct {
+// nodeBug is a planted bug that removes a safeguard. The whole-node simulation must then report a
+// matching violation.
+type nodeBug struct {
 	name      string
 	edits     overlay
 	violation string // part of the expected report
-	within    uint64
+	maxSeeds  uint64
 }
 
 var noDeletionWait = []edit{{"if remaining <= 0 {", "if true {"}}
 
-var nodePlants = []nodePlant{
+var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
-		"internal/cluster/node/poll.go":             {{"if err := n.Refresh(ctx); err != nil {", "if err := error(nil); err != nil {"}},
-		"internal/replication/replica/retention.go": {{"if !p.host.MetadataStale() {", "if true {"}},
+		"internal/cluster/node/poll.go": {{"n.Refresh(ctx)", "error(nil)"}},
+		partitionDir + "retention.go":   {{"if !p.host.MetadataStale() {", "if true {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
-		"internal/cluster/node/host.go": {{"return n.cluster.several() && (!n.MetadataCurrent() ||", "return false && (!n.MetadataCurrent() ||"}},
+		"internal/cluster/node/host.go": {{"n.cluster.multiNode() && (!n.MetadataCurrent() ||", "false && (!n.MetadataCurrent() ||"}},
 	}, "a write to a deleted topic was acknowledged", 30},
 	{"nodes: a topic deletion does not wait for the other nodes", overlay{
 		"internal/cluster/node/fence.go": noDeletionWait,
@@ -31,42 +32,42 @@ var nodePlants = []nodePlant{
 	// The wait for the other nodes also keeps coordinators up to date, so it is removed too. Removing
 	// only the wait does not cause this violation.
 	{"nodes: offset requests use unconfirmed metadata", overlay{
-		"internal/cluster/node/fence.go":  noDeletionWait,
-		"internal/server/offsetcommit.go": {{"find := s.confirmedFinder(c.ctx)", "find := s.finder(c.ctx)"}},
-		"internal/server/offsetfetch.go":  {{"find := s.confirmedFinder(c.ctx)", "find := s.finder(c.ctx)"}},
+		"internal/cluster/node/fence.go":         noDeletionWait,
+		"internal/server/groups/offsetcommit.go": {{"find := h.ConfirmedResolver(c.Ctx)", "find := h.Resolver(c.Ctx)"}},
+		"internal/server/groups/offsetfetch.go":  {{"find := h.ConfirmedResolver(c.Ctx)", "find := h.Resolver(c.Ctx)"}},
 	}, "OffsetFetch returned an offset of a deleted topic", 30},
 	{"nodes: a retried config change is applied again", overlay{
-		"internal/replication/replica/metadata.go": {{"\tif p.after == 0 {\n\t\treturn false", "\tif true {\n\t\treturn false"}},
+		"internal/cluster/controller/controller.go": {{"if p.after == 0 {", "if true {"}},
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
 		"internal/cluster/node/retention.go": {{"agree(p, voters,", "agree(p, []int32{p.self},"}},
 	}, "a record was deleted before it expired", 30},
-	{"nodes: the node of a single replica decides on retention alone", overlay{
+	{"nodes: retention of an unreplicated partition follows its node alone", overlay{
 		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"cutoff, ok := agree(p, n.governors(),", "cutoff, ok := agree(p, []int32{p.self},"}},
+		"internal/cluster/node/retention.go": {{"cutoff, ok := agree(p, n.metadataVoters(),", "cutoff, ok := agree(p, []int32{p.self},"}},
 	}, "a committed offset is lost", 30},
 }
 
-func (p nodePlant) describe() (string, uint64) { return p.name, p.within }
-func (p nodePlant) overlay() overlay           { return p.edits }
+func (b nodeBug) describe() (string, uint64) { return b.name, b.maxSeeds }
+func (b nodeBug) overlay() overlay           { return b.edits }
 
-// find runs one seed after the other. A seed that fails in another way does not count.
-func (p nodePlant) find(ctx context.Context, _ config, tmp string) (string, error) {
-	binary, err := p.edits.build(ctx, nodeSim, tmp)
+// find runs the seeds sequentially. A seed that reports a different violation does not count.
+func (b nodeBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	binary, err := b.edits.build(ctx, nodeSim, tmp)
 	if err != nil {
 		return "", err
 	}
-	for seed := uint64(1); seed <= p.within && ctx.Err() == nil; seed++ {
+	for seed := uint64(1); seed <= b.maxSeeds && ctx.Err() == nil; seed++ {
 		text, err := exec.CommandContext(ctx, binary, "-test.run", "^TestSeeds$", "-test.timeout", "5m",
 			"-seeds", "1", "-first-seed", fmt.Sprint(seed)).CombinedOutput()
-		switch found := foundAt.FindString(string(text)); {
+		switch failure := failureLine.FindString(string(text)); {
 		case err == nil:
-		case found == "":
-			return "", fmt.Errorf("seed %d ended without a verdict: %w\n%s", seed, err, text)
-		case strings.Contains(found, p.violation):
-			return found, nil
+		case failure == "":
+			return "", fmt.Errorf("seed %d failed without reporting a violation: %w\n%s", seed, err, text)
+		case strings.Contains(failure, b.violation):
+			return failure, nil
 		}
 	}
 	return "", ctx.Err()

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// edit replaces a text that occurs exactly once in a file.
+// edit replaces a source fragment that must occur exactly once in its file. Fragments are short and
+// contain no comments or messages, so that rewording does not break them.
 type edit struct{ old, new string }
 
 // overlay holds edits by file, relative to the repository root. The files are never changed.
@@ -26,7 +27,7 @@ func (o overlay) apply(root string) (map[string]string, error) {
 		text := string(source)
 		for _, e := range edits {
 			if n := strings.Count(text, e.old); n != 1 {
-				return nil, fmt.Errorf("%s holds %q %d times", file, e.old, n)
+				return nil, fmt.Errorf("%s: found %d occurrences of %q, want 1", file, n, e.old)
 			}
 			text = strings.Replace(text, e.old, e.new, 1)
 		}
@@ -35,7 +36,7 @@ func (o overlay) apply(root string) (map[string]string, error) {
 	return texts, nil
 }
 
-// build compiles a simulation with the edits into the directory tmp, and returns the binary.
+// build compiles a simulation with the edits into the directory tmp and returns the binary's path.
 func (o overlay) build(ctx context.Context, simulation, tmp string) (string, error) {
 	texts, err := o.apply(".")
 	if err != nil {

@@ -2,8 +2,8 @@ package main
 
 import "testing"
 
-// A change to the product must not silently leave a planted bug without its place.
-func TestPlantsMatchTheSource(t *testing.T) {
+// A source change must not silently remove the code that a planted bug replaces.
+func TestPlantedBugsApplyToCurrentSource(t *testing.T) {
 	for _, b := range allBugs() {
 		if _, err := b.overlay().apply("../.."); err != nil {
 			name, _ := b.describe()

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"cmp"
+	"context"
+)
+
+// replicaBug is a planted bug that the replica simulation must detect. Any failure counts.
+type replicaBug struct {
+	name, file string
+	edits      []edit
+	maxSeeds   uint64
+}
+
+const (
+	partitionDir = "internal/replication/partition/"
+	raftgroupDir = "internal/replication/raftgroup/"
+)
+
+// resetPending occurs several times in acks.go, so edits match it together with the next statement.
+const resetPending = "p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart\n\t"
+
+var replicaBugs = []replicaBug{
+	{"a retry is acknowledged before its original is committed", partitionDir + "acks.go", []edit{
+		{"case f != nil && (w.all || !onDisk):", "case f != nil && !w.all && !onDisk:"},
+	}, 50},
+	{"appends are not fsynced", "internal/storage/raftlog/writer.go", []edit{
+		{"w.log.segments.Sync()", "error(nil)"},
+	}, 50},
+	{"votes are not persisted", "internal/storage/raftlog/writer.go", []edit{
+		{"SetVote(w.log.group, term, vote)", "SetVote(w.log.group, term, 0)"},
+	}, 500},
+	{"a leader serves before it has applied the entries of earlier terms", raftgroupDir + "api.go", []edit{
+		{"c.termStart > 0 && c.applied >= c.termStart", "c.termStart > 0"},
+	}, 50},
+	{"a reelected leader keeps its stale pending state", partitionDir + "acks.go", []edit{
+		{"invariant.Check(p.flight.empty(),", "invariant.Check(true,"},
+		{resetPending + "p.clockApplied = p.Now()", "p.clockApplied = p.Now()"},
+		{resetPending + "p.releaseReplicated()", "p.releaseReplicated()"},
+	}, 500},
+	{"only the leader applies producer expiry", partitionDir + "apply.go", []edit{
+		{"p.table.Expire(list)", "if p.TermStart() > 0 { p.table.Expire(list) }"},
+	}, 100},
+	{"acks=all does not wait for min.insync.replicas", raftgroupDir + "followers.go", []edit{
+		{"f.match[max(len(f.match)-f.minInSync, 0)]", "MaxIndex"},
+	}, 50},
+	{"ReadIndex succeeds without a quorum", raftgroupDir + "readindex.go", []edit{
+		{"case !c.MultiVoter():", "case c.CaughtUp():"},
+	}, 300},
+	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
+		{"p.ReadIndex(", "v.confirmed = true\n\tp.ReadIndex("},
+		// Remove the failover grace period too: most stale leaders step down within that second.
+		{"releaseRejections() {", "releaseRejections() {\n\tp.failoverGrace = stateMachine{}.failoverGrace"},
+	}, 400},
+	{"a snapshot install loses the producer state", partitionDir + "acks.go", []edit{
+		{"parsed.(*dedupe.Table)", "dedupe.New(dedupe.RulesVersion, 0)"},
+	}, 100},
+	{"truncated batches are acknowledged", partitionDir + "acks.go", []edit{
+		{"p.abandon(gone, raftgroup.ErrLeadershipLost)", "for _, f := range gone { f.each(p.respond) }"},
+	}, 100},
+	{"truncated batches stay in flight after a step-down", partitionDir + "acks.go", []edit{
+		{"gone := p.flight.truncate(from)", "var gone []inFlight"},
+	}, 100},
+	{"each replica expires producers by its own clock", partitionDir + "producers.go", []edit{
+		{"p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.pending.Producers())",
+			"if p.flight.empty() { p.table.Expire(p.pending.Idle(p.idleBefore(now, p.settings.ProducerExpiration), 100)) }"},
+	}, 100},
+	{"sequence numbers wrap one too early", "internal/replication/dedupe/producer.go", []edit{
+		{"batch.AddSequence(p.last[p.n-1], 1)", "batch.AddSequence(p.last[p.n-1], 1) % math.MaxInt32"},
+	}, 300},
+	{"a segment that truncation makes active again is not rolled", raftgroupDir + "core.go", []edit{
+		{"c.rolling = 0", ""},
+	}, 300},
+}
+
+func (b replicaBug) describe() (string, uint64) { return b.name, b.maxSeeds }
+func (b replicaBug) overlay() overlay           { return overlay{b.file: b.edits} }
+
+func (b replicaBug) find(ctx context.Context, cfg config, tmp string) (string, error) {
+	binary, err := b.overlay().build(ctx, replicaSim, tmp)
+	if err != nil {
+		return "", err
+	}
+	p := &seedPool{binary: binary, dir: tmp, next: 1, counts: map[string]int{}}
+	p.more = func(started uint64) bool { return started < b.maxSeeds }
+	p.run(ctx, cfg.parallel)
+	return cmp.Or(failureLine.FindString(p.failure), p.failure), ctx.Err()
+}
