@@ -99,12 +99,12 @@ func (p *benchmark) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	within, cancel := context.WithTimeout(ctx, settleTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	if _, err := p.nodes.AwaitReady(within); err != nil {
+	if _, err := p.nodes.AwaitReady(waitCtx); err != nil {
 		return err
 	}
-	conn, closeConn, err := harness.DialTo(within, p.nodes.Addr(0), settleTimeout)
+	conn, closeConn, err := harness.DialTo(waitCtx, p.nodes.Addr(0), settleTimeout)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (p *benchmark) pair(ctx context.Context, s state, victim int) (err error) {
 		return fmt.Errorf("raw disk: %w", err)
 	}
 	fmt.Fprintf(p.out, "raw disk: independent %s, quorum %s\n", mib(found.independent), mib(found.quorum))
-	if found.whole, err = p.measure(ctx, healthy, noNode); err != nil {
+	if found.healthy, err = p.measure(ctx, healthy, noNode); err != nil {
 		return err
 	}
 	node, restore := p.nodes.Node(victim), func() error { return p.nodes.Start(victim) }

@@ -44,7 +44,7 @@ type followerRun struct {
 	follower int
 	rate     float64
 	healthy  interval
-	missed   []error
+	failures []error
 }
 
 func (p *benchmark) runFollower(ctx context.Context) error {
@@ -57,10 +57,10 @@ func (p *benchmark) runFollower(ctx context.Context) error {
 	}
 	for _, scenario := range []func(context.Context) error{t.frozen, t.deleteRecords, t.slowDisk, t.deleteRecords, t.farBehind, t.leads} {
 		if err := t.runScenario(ctx, scenario); err != nil {
-			return errors.Join(append(t.missed, err)...)
+			return errors.Join(append(t.failures, err)...)
 		}
 	}
-	return errors.Join(t.missed...)
+	return errors.Join(t.failures...)
 }
 
 // baseline turns the preferred replica into a follower, finds the peak throughput, and measures the
@@ -162,10 +162,10 @@ func (t *followerRun) farBehind(ctx context.Context) error {
 	err := t.watch(ctx, "stopped", 0, func() error {
 		err := errors.Join(t.nodes.Node(t.follower).Kill(), t.awaitInSync(ctx, false))
 		bytes := float64(t.cfg.follower.behind) * (1 << 20)
-		within, cancel := context.WithTimeout(ctx, settleTimeout+time.Duration(2*bytes/t.rate)*time.Second)
+		waitCtx, cancel := context.WithTimeout(ctx, settleTimeout+time.Duration(2*bytes/t.rate)*time.Second)
 		defer cancel()
 		for until := t.load.written.bytes.Load() + int64(bytes); err == nil && t.load.written.bytes.Load() < until; {
-			err = sleep(within, pollInterval)
+			err = sleep(waitCtx, pollInterval)
 		}
 		return err
 	})
@@ -213,7 +213,7 @@ func (t *followerRun) checkLimits(name string, s interval, p99Max float64) {
 
 func (t *followerRun) require(holds bool, format string, args ...any) {
 	if !holds {
-		t.missed = append(t.missed, fmt.Errorf(format, args...))
+		t.failures = append(t.failures, fmt.Errorf(format, args...))
 	}
 }
 

@@ -29,8 +29,8 @@ func TestFollowerLimits(t *testing.T) {
 	} {
 		tr := &followerRun{benchmark: &benchmark{cfg: cfg, out: io.Discard}, healthy: interval{rate: 100, p99: 10}}
 		tr.checkLimits("frozen", s, cfg.limits.p99)
-		if len(tr.missed) != min(len(problem), 1) || problem != "" && !strings.Contains(tr.missed[0].Error(), problem) {
-			t.Errorf("%v: missed %v, want %q", s, tr.missed, problem)
+		if len(tr.failures) != min(len(problem), 1) || problem != "" && !strings.Contains(tr.failures[0].Error(), problem) {
+			t.Errorf("%v: missed %v, want %q", s, tr.failures, problem)
 		}
 	}
 }

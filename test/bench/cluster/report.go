@@ -59,7 +59,7 @@ func median[T float64 | time.Duration](values []T) T {
 // pair holds measurements taken back to back, under about the same background load.
 type pair struct {
 	independent, quorum float64 // raw disk, bytes per second
-	whole               measured
+	healthy             measured
 	state               state
 	degraded            measured // in state
 }
@@ -91,29 +91,29 @@ func ratio[T float64 | time.Duration](a, b T) float64 {
 
 // total, rate and p99 return the ratios that have limits, each as the median over the pairs.
 func (ps pairs) total() float64 {
-	return medianOf(ps, func(p pair) float64 { return ratio(nodes*p.whole.rate, p.independent) })
+	return medianOf(ps, func(p pair) float64 { return ratio(nodes*p.healthy.rate, p.independent) })
 }
 
 func (ps pairs) rate() float64 {
-	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.rate, p.whole.rate) })
+	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.rate, p.healthy.rate) })
 }
 
 func (ps pairs) p99() float64 {
-	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.p99, p.whole.p99) })
+	return medianOf(ps, func(p pair) float64 { return ratio(p.degraded.p99, p.healthy.p99) })
 }
 
 // table formats the report.
 func (ps pairs) table(cfg config) string {
 	var out strings.Builder
-	whole := func(p pair) measured { return p.whole }
-	mean := medianOf(ps, func(p pair) float64 { return p.whole.mean })
+	whole := func(p pair) measured { return p.healthy }
+	mean := medianOf(ps, func(p pair) float64 { return p.healthy.mean })
 	fmt.Fprintf(&out, "\nmedians; %d partitions, %d producers sharing %d CPUs with the three nodes, mean batch size %.1f KiB\n",
 		cfg.partitions, cfg.producers, runtime.NumCPU(), mean/1024)
 	fmt.Fprintf(&out, "  three raw files, one fdatasync per block of %d bytes: independent %s in total, quorum %s each\n", cfg.batch,
 		mib(medianOf(ps, func(p pair) float64 { return p.independent })), mib(medianOf(ps, func(p pair) float64 { return p.quorum })))
-	rate := medianOf(ps, func(p pair) float64 { return p.whole.rate })
+	rate := medianOf(ps, func(p pair) float64 { return p.healthy.rate })
 	fmt.Fprintf(&out, "  cluster: %s produced, %s total: x%.2f of independent; produced x%.2f of quorum\n",
-		mib(rate), mib(nodes*rate), ps.total(), medianOf(ps, func(p pair) float64 { return ratio(p.whole.rate, p.quorum) }))
+		mib(rate), mib(nodes*rate), ps.total(), medianOf(ps, func(p pair) float64 { return ratio(p.healthy.rate, p.quorum) }))
 	fmt.Fprintf(&out, "  %s%s\n", column(healthy, ps, whole), fmt.Sprintf("; at %d records/s %s", cfg.rate, latency(ps, whole)))
 	for _, s := range []state{dead, frozen} {
 		degraded := func(p pair) measured { return p.degraded }
@@ -137,17 +137,17 @@ func latency(ps pairs, of func(pair) measured) string {
 
 // checkLimits checks the ratios against the limits.
 func (ps pairs) checkLimits(b limits) error {
-	var missed []error
+	var failures []error
 	if got := ps.total(); b.raw > 0 && got < b.raw {
-		missed = append(missed, fmt.Errorf("total throughput is %.2f of the raw disk's, want at least %.2f", got, b.raw))
+		failures = append(failures, fmt.Errorf("total throughput is %.2f of the raw disk's, want at least %.2f", got, b.raw))
 	}
 	for _, s := range []state{dead, frozen} {
 		if got := ps.of(s).rate(); b.without > 0 && got < b.without {
-			missed = append(missed, fmt.Errorf("%s: throughput is %.2f of the healthy cluster's, want at least %.2f", s, got, b.without))
+			failures = append(failures, fmt.Errorf("%s: throughput is %.2f of the healthy cluster's, want at least %.2f", s, got, b.without))
 		}
 		if got := ps.of(s).p99(); b.p99 > 0 && (got > b.p99 || got == 0) {
-			missed = append(missed, fmt.Errorf("%s: p99 is %.2f of the healthy cluster's, want at most %.2f", s, got, b.p99))
+			failures = append(failures, fmt.Errorf("%s: p99 is %.2f of the healthy cluster's, want at most %.2f", s, got, b.p99))
 		}
 	}
-	return errors.Join(missed...)
+	return errors.Join(failures...)
 }

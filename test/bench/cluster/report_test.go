@@ -40,7 +40,7 @@ func TestPercentileAndMedian(t *testing.T) {
 }
 
 func TestLimitsApplyToMedianRatios(t *testing.T) {
-	good := pair{independent: 100, whole: measured{rate: 20, p99: 10}, degraded: measured{rate: 18, p99: 20}}
+	good := pair{independent: 100, healthy: measured{rate: 20, p99: 10}, degraded: measured{rate: 18, p99: 20}}
 	both := func(p pair) pairs {
 		ps := pairs{p, p}
 		ps[0].state, ps[1].state = dead, frozen
@@ -50,7 +50,7 @@ func TestLimitsApplyToMedianRatios(t *testing.T) {
 	slowDisk.independent = 101
 	slowHurt.degraded.rate = 17
 	lateHurt.degraded.p99 = 21
-	noLatency.whole.p99 = 0
+	noLatency.healthy.p99 = 0
 	for _, test := range []struct {
 		name    string
 		pairs   pairs

@@ -134,14 +134,14 @@ func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
-	took, err := c.nodes.AwaitReady(within)
+	took, err := c.nodes.AwaitReady(waitCtx)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(c.Out, "cluster bootstrapped and ready after %v, at %v\n", rounded(took), c.nodes.Addrs())
-	return c.createTopics(within)
+	return c.createTopics(waitCtx)
 }
 
 // prepareClients finds or builds the clients that run as child processes.
@@ -391,13 +391,13 @@ func (c *chaosTest) pickNode(rng *rand.Rand) int {
 // all producers have confirmed their recent batches.
 func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	generation := c.pool.Generation.Add(1)
-	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
-	if _, err := c.nodes.AwaitReady(within); err != nil {
+	if _, err := c.nodes.AwaitReady(waitCtx); err != nil {
 		return err
 	}
 	for !c.routes.settled(since) {
-		if within.Err() != nil {
+		if waitCtx.Err() != nil {
 			c.Violate("cluster has not recovered %v after the fault: %s", c.settleTimeout, c.routes.why())
 			return harness.ErrViolated
 		}
@@ -428,8 +428,8 @@ func (c *chaosTest) wait(ctx context.Context, d time.Duration) error {
 var errTimeout = errors.New("timed out")
 
 // await waits for a value. It fails on timeout, a violation or cancellation.
-func await[T any](ctx context.Context, c *chaosTest, values <-chan T, within time.Duration) (T, error) {
-	timer := time.NewTimer(within)
+func await[T any](ctx context.Context, c *chaosTest, values <-chan T, waitCtx time.Duration) (T, error) {
+	timer := time.NewTimer(waitCtx)
 	defer timer.Stop()
 	var none T
 	select {

@@ -49,12 +49,12 @@ func newFixture(t *testing.T) *chaosTest {
 // wantViolation requires a violation that contains the text, or none if the text is empty.
 func wantViolation(t *testing.T, c *chaosTest, problem string) {
 	t.Helper()
-	broken := c.Err()
-	if problem == "" && broken != nil {
-		t.Errorf("unexpected violation: %v", broken)
+	violations := c.Err()
+	if problem == "" && violations != nil {
+		t.Errorf("unexpected violation: %v", violations)
 	}
-	if problem != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), problem)) {
-		t.Errorf("violations = %v, want %q", broken, problem)
+	if problem != "" && (!errors.Is(violations, harness.ErrViolated) || !strings.Contains(violations.Error(), problem)) {
+		t.Errorf("violations = %v, want %q", violations, problem)
 	}
 }
 

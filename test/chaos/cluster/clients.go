@@ -54,7 +54,7 @@ type franz struct {
 	client  *kgo.Client
 	numbers []int64      // next value per partition
 	stored  atomic.Int64 // records
-	gaveUp  atomic.Bool  // a record failed, so no later one can succeed
+	failed  atomic.Bool  // a record failed, so no later one can succeed
 }
 
 // newFranzClient creates a client. StopProducerOnDataLossDetected turns a wrong rejection into an
@@ -98,7 +98,7 @@ func newFranz(c *chaosTest, name int32) (*franz, error) {
 func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
 	defer func() { f.client.Close() }()
 	f.c.bursts(ctx, stop, func() bool {
-		if f.c.cfg.kafka && f.gaveUp.Load() {
+		if f.c.cfg.kafka && f.failed.Load() {
 			return f.reset()
 		}
 		for range clientBurst {
@@ -125,7 +125,7 @@ func (f *franz) produceOne(ctx context.Context) {
 			f.stored.Add(1)
 		case ctx.Err() == nil && !errors.Is(err, kgo.ErrClientClosed):
 			f.c.Violate("franz-go failed a record for %v: %v", p, err)
-			f.gaveUp.Store(true)
+			f.failed.Store(true)
 		}
 	})
 }
@@ -247,7 +247,7 @@ func (k *librdkafka) read(out io.Reader) error {
 		case strings.HasPrefix(line, "% Delivery failed"):
 			k.c.Violate("kcat failed a record: %s", line)
 			if k.c.cfg.kafka {
-				return errKcatGaveUp
+				return errKcatRecordFailed
 			}
 		case strings.Contains(line, "|ERRSEQ|"):
 			// this can cause duplicates, even if it does not in this run

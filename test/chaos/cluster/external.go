@@ -142,7 +142,7 @@ func (f *externalClient) read(out io.Reader) error {
 	return lines.Err()
 }
 
-var errGaveUp = errors.New("failed a record")
+var errRecordFailed = errors.New("failed a record")
 
 // handleReport records one line of the client's output.
 func (f *externalClient) handleReport(line string) error {
@@ -153,7 +153,7 @@ func (f *externalClient) handleReport(line string) error {
 		return fmt.Errorf("%q: unexpected report", line)
 	}
 	if failure != "" {
-		return fmt.Errorf("%w: %s", errGaveUp, failure)
+		return fmt.Errorf("%w: %s", errRecordFailed, failure)
 	}
 	s := &f.sent[number]
 	s.acked = true

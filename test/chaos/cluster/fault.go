@@ -234,10 +234,10 @@ func (c *chaosTest) killSeveral(ctx context.Context, f fault) error {
 
 // restartOne restarts a node gracefully. An unclean exit status is a violation.
 func (c *chaosTest) restartOne(ctx context.Context, node int) error {
-	within, cancel := context.WithTimeout(ctx, shutdownTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
 	start := time.Now()
-	code, err := c.nodes.Node(node).Terminate(within)
+	code, err := c.nodes.Node(node).Terminate(waitCtx)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()

@@ -26,7 +26,7 @@ const (
 )
 
 // errKcatGaveUp ends a kcat process whose reports can no longer be matched to records.
-var errKcatGaveUp = errors.New("kcat failed a record")
+var errKcatRecordFailed = errors.New("kcat failed a record")
 
 // startKafka downloads and starts Apache Kafka. It uses the defaults except for the replication
 // factors, min.insync.replicas (needed for any durability guarantee) and log.retention.ms (the raw
@@ -91,15 +91,15 @@ func (c *chaosTest) quorumLeader(node int) (int, error) {
 // rejection classifies a rejected valid batch by its error code and what was known about it.
 type rejection struct {
 	code  int16
-	known string
+	class string
 }
 
 // What was known about a rejected batch.
 const (
-	knownStored  = "retries of acknowledged batches"
-	knownSent    = "retries of batches with an unknown outcome"
-	knownNothing = "first attempts"
-	knownProbe   = "probe batches"
+	ackedRetry   = "retries of acknowledged batches"
+	unackedRetry = "retries of batches with an unknown outcome"
+	firstAttempt = "first attempts"
+	probeBatch   = "probe batches"
 )
 
 // rejections counts rejections by class.
@@ -113,36 +113,36 @@ func (r rejections) String() string {
 		if e, ok := kerr.ErrorForCode(what.code).(*kerr.Error); ok {
 			name = e.Message
 		}
-		lines = append(lines, fmt.Sprintf("%s rejected with %d (%s): %d\n", what.known, what.code, name, times))
+		lines = append(lines, fmt.Sprintf("%s rejected with %d (%s): %d\n", what.class, what.code, name, times))
 	}
 	slices.SortFunc(lines, func(a, b string) int { return cmp.Compare(a, b) })
 	return strings.Join(lines, "")
 }
 
 // countRejection counts a rejection and reports whether a client would retry the batch.
-func (c *chaosTest) countRejection(code int16, known string) (again bool) {
+func (c *chaosTest) countRejection(code int16, class string) (retry bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.rejections[rejection{code, known}]++
+	c.rejections[rejection{code, class}]++
 	return kerr.IsRetriable(kerr.ErrorForCode(code))
 }
 
 // rejectedByKafka counts an error code that would be a violation for OnceMQ, and reports whether a
 // client would retry the batch.
 func (c *chaosTest) rejectedByKafka(b *rawproducer.Batch, code int16) (retry bool) {
-	known := knownNothing
+	class := firstAttempt
 	switch {
 	case b.Acked():
-		known = knownStored
+		class = ackedRetry
 	case b.Attempts > 1:
-		known = knownSent
+		class = unackedRetry
 	}
-	return c.countRejection(code, known)
+	return c.countRejection(code, class)
 }
 
 // rejectedByKafka counts the rejection of a probe batch.
 func (p *probe) rejectedByKafka(code int16) {
-	if !p.c.countRejection(code, knownProbe) {
+	if !p.c.countRejection(code, probeBatch) {
 		p.fatal.Store(true)
 	}
 }
@@ -163,7 +163,7 @@ func (f *franz) reset() bool {
 	}
 	f.client.Close()
 	f.client = client
-	f.gaveUp.Store(false)
+	f.failed.Store(false)
 	f.name += rawproducer.NameStep
 	clear(f.numbers)
 	return true

@@ -51,11 +51,11 @@ func TestKafkaRejectionsAreCounted(t *testing.T) {
 		err        error
 		startsOver bool
 	}{
-		{"acknowledged batch out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, knownStored}, rawproducer.ErrInvalidResponse, true},
-		{"unacknowledged batch out of order", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, knownSent}, rawproducer.ErrInvalidResponse, true},
-		{"unknown producer ID", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, knownStored}, rawproducer.ErrInvalidResponse, true},
-		{"unknown topic", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, knownStored}, rawproducer.ErrRetry, false},
-		{"storage error", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, knownStored}, rawproducer.ErrRetry, false},
+		{"acknowledged batch out of order", []kmsg.Response{fakebroker.Produced(45, -1)}, rejection{45, ackedRetry}, rawproducer.ErrInvalidResponse, true},
+		{"unacknowledged batch out of order", []kmsg.Response{fakebroker.Produced(0, 0), fakebroker.Produced(45, -1)}, rejection{45, unackedRetry}, rawproducer.ErrInvalidResponse, true},
+		{"unknown producer ID", []kmsg.Response{fakebroker.Produced(59, -1)}, rejection{59, ackedRetry}, rawproducer.ErrInvalidResponse, true},
+		{"unknown topic", []kmsg.Response{fakebroker.Produced(3, -1), fakebroker.Produced(6, -1)}, rejection{3, ackedRetry}, rawproducer.ErrRetry, false},
+		{"storage error", []kmsg.Response{fakebroker.Produced(56, -1), fakebroker.Produced(6, -1)}, rejection{56, ackedRetry}, rawproducer.ErrRetry, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newKafkaFixture(t)
@@ -100,7 +100,7 @@ func TestKafkaOffsetMismatchIsCounted(t *testing.T) {
 }
 
 func TestRejectionsString(t *testing.T) {
-	r := rejections{{45, knownStored}: 14, {45, knownNothing}: 1, {-77, knownProbe}: 2}
+	r := rejections{{45, ackedRetry}: 14, {45, firstAttempt}: 1, {-77, probeBatch}: 2}
 	const want = "first attempts rejected with 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 1\n" +
 		"probe batches rejected with -77 (UNKNOWN_SERVER_ERROR): 2\n" +
 		"retries of acknowledged batches rejected with 45 (OUT_OF_ORDER_SEQUENCE_NUMBER): 14\n"

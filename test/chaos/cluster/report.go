@@ -74,13 +74,13 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	if err := c.finish(ctx); err != nil {
 		return err
 	}
-	within, cancel := context.WithTimeout(ctx, c.settleTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	if c.cfg.kafka {
 		return c.kafkaReport()
 	}
 	batches := 0
-	if err := c.nodes.(oncemq).Terminate(within); err != nil {
+	if err := c.nodes.(oncemq).Terminate(waitCtx); err != nil {
 		c.Violate("%v", err)
 	} else if batches, err = c.compareReplicas(ctx); err != nil {
 		return err

@@ -35,12 +35,12 @@ func described(code int16, id byte) kmsg.Response {
 // wantViolation requires a violation that contains the text, or none if the text is empty.
 func wantViolation(t *testing.T, c *chaosTest, violation string) {
 	t.Helper()
-	broken := c.Err()
-	if violation == "" && broken != nil {
-		t.Errorf("unexpected violation: %v", broken)
+	violations := c.Err()
+	if violation == "" && violations != nil {
+		t.Errorf("unexpected violation: %v", violations)
 	}
-	if violation != "" && (!errors.Is(broken, harness.ErrViolated) || !strings.Contains(broken.Error(), violation)) {
-		t.Errorf("violations = %v, want %q", broken, violation)
+	if violation != "" && (!errors.Is(violations, harness.ErrViolated) || !strings.Contains(violations.Error(), violation)) {
+		t.Errorf("violations = %v, want %q", violations, violation)
 	}
 }
 

@@ -130,14 +130,14 @@ func (c *chaosTest) load(ctx context.Context) error {
 	return err
 }
 
-// await waits until holds returns true. It fails on timeout, a violation, an unexpected broker exit
+// await waits until cond returns true. It fails on timeout, a violation, an unexpected broker exit
 // or cancellation.
-func (c *chaosTest) await(ctx context.Context, timeout time.Duration, what string, holds func() bool) error {
+func (c *chaosTest) await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
-	for !holds() {
+	for !cond() {
 		select {
 		case <-ticker.C:
 		case <-timer.C:
@@ -165,23 +165,23 @@ func (c *chaosTest) state() string {
 
 // quota limits the batches or records that a producer creates.
 type quota struct {
-	mu         sync.Mutex
-	made, upTo int64
+	mu            sync.Mutex
+	created, upTo int64
 }
 
 // allow sets the remaining quota to n.
 func (q *quota) allow(n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.upTo = q.made + n
+	q.upTo = q.created + n
 }
 
 // take consumes up to n of the quota and returns the amount taken.
 func (q *quota) take(n int64) int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n = max(min(n, q.upTo-q.made), 0)
-	q.made += n
+	n = max(min(n, q.upTo-q.created), 0)
+	q.created += n
 	return n
 }
 
@@ -189,11 +189,11 @@ func (q *quota) take(n int64) int64 {
 func (q *quota) used(stored int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.made == q.upTo && stored == q.made
+	return q.created == q.upTo && stored == q.created
 }
 
 func (q *quota) String() string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return fmt.Sprintf("%d created, %d allowed", q.made, q.upTo)
+	return fmt.Sprintf("%d created, %d allowed", q.created, q.upTo)
 }

@@ -46,7 +46,7 @@ func TestReports(t *testing.T) {
 		lines        func(*producer) []string
 		acknowledged int64
 		withOffset   bool
-		wrong        string // part of the error or violation
+		problem      string // part of the error or violation
 	}{
 		{"kcat", kcat, report(kcatLine), 20, true, ""},
 		{"kcat without offsets", kcat, report(strings.ReplaceAll(kcatLine, "O)", "-1)")), 20, false, ""},
@@ -68,15 +68,15 @@ func TestReports(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			p := newTestProducer(20)
 			read := test.reader(p)
-			var wrong []string
+			var problem []string
 			for _, line := range test.lines(p) {
 				if err := read(line); err != nil {
-					wrong = append(wrong, err.Error())
+					problem = append(problem, err.Error())
 				}
 			}
-			got := strings.Join(append(wrong, p.c.violations...), "\n")
-			if (test.wrong == "") != (got == "") || !strings.Contains(got, test.wrong) {
-				t.Errorf("errors = %q, want %q", got, test.wrong)
+			got := strings.Join(append(problem, p.c.violations...), "\n")
+			if (test.problem == "") != (got == "") || !strings.Contains(got, test.problem) {
+				t.Errorf("errors = %q, want %q", got, test.problem)
 			}
 			if p.acknowledged != test.acknowledged {
 				t.Errorf("%d acknowledged, want %d", p.acknowledged, test.acknowledged)
@@ -98,7 +98,8 @@ func TestReports(t *testing.T) {
 
 // A child that exits early or fails causes an error, never a hang.
 func TestRunChildNeverHangs(t *testing.T) {
-	tests := []struct{ name, script, wrong string }{
+	t.Setenv("PATH", "/usr/bin:/bin") // for sh and cat
+	tests := []struct{ name, script, problem string }{
 		{"reads all", "cat >/dev/null; echo one", ""},
 		{"reads nothing", "exec <&-; echo one", ""},
 		{"fails", "cat >/dev/null; echo one; exit 3", "exit status 3"},
@@ -120,8 +121,8 @@ func TestRunChildNeverHangs(t *testing.T) {
 				}
 				return nil
 			}, func(r record) []byte { return r.line })
-			if (err == nil) != (test.wrong == "") || err != nil && !strings.Contains(err.Error(), test.wrong) {
-				t.Errorf("runChild = %v, want %q", err, test.wrong)
+			if (err == nil) != (test.problem == "") || err != nil && !strings.Contains(err.Error(), test.problem) {
+				t.Errorf("runChild = %v, want %q", err, test.problem)
 			}
 			if got == 0 {
 				t.Error("read nothing")

@@ -133,11 +133,11 @@ func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) e
 		_ = buffered.Flush()
 		fed <- in.Close()
 	}()
-	var wrong error
+	var problem error
 	lines := bufio.NewScanner(reports)
 	for lines.Scan() {
-		if err := read(lines.Text()); err != nil && wrong == nil {
-			wrong = err
+		if err := read(lines.Text()); err != nil && problem == nil {
+			problem = err
 		}
 	}
 	err = cmd.Wait()
@@ -145,8 +145,8 @@ func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) e
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s exited: %w", cmd.Path, err)
-	case wrong != nil:
-		return fmt.Errorf("read output of %s: %w", cmd.Path, wrong)
+	case problem != nil:
+		return fmt.Errorf("read output of %s: %w", cmd.Path, problem)
 	}
 	return lines.Err()
 }

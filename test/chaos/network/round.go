@@ -47,7 +47,7 @@ type producer struct {
 
 	mu            sync.Mutex
 	sends         []sent              // by number
-	lanes         [partitions][]int64 // record numbers per partition, in send order
+	byPartition   [partitions][]int64 // record numbers per partition, in send order
 	acknowledged  int64
 	withoutOffset int64 // acknowledged without an offset
 }
@@ -75,7 +75,7 @@ func (p *producer) all() iter.Seq[record] {
 			p.mu.Lock()
 			id := p.round.histories[r.partition].Invoke(p.name, number, 1)
 			p.sends = append(p.sends, sent{id: id, partition: r.partition})
-			p.lanes[r.partition] = append(p.lanes[r.partition], number)
+			p.byPartition[r.partition] = append(p.byPartition[r.partition], number)
 			p.mu.Unlock()
 			if !yield(r) {
 				return
@@ -88,10 +88,10 @@ func (p *producer) all() iter.Seq[record] {
 func (p *producer) sentTo(partition, i int64) (int64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i >= int64(len(p.lanes[partition])) {
+	if i >= int64(len(p.byPartition[partition])) {
 		return 0, fmt.Errorf("record %d of partition %d was not sent", i, partition)
 	}
-	return p.lanes[partition][i], nil
+	return p.byPartition[partition][i], nil
 }
 
 // stored records that the client reported a record as stored. offset is -1 if it is unknown.

@@ -26,12 +26,12 @@ func newTestHarness(out io.Writer) *Harness {
 // wantViolation requires a violation that contains the text, or none if the text is empty.
 func wantViolation(t *testing.T, s *Harness, violation string) {
 	t.Helper()
-	broken := s.Err()
-	if violation == "" && broken != nil {
-		t.Errorf("unexpected violation: %v", broken)
+	violations := s.Err()
+	if violation == "" && violations != nil {
+		t.Errorf("unexpected violation: %v", violations)
 	}
-	if violation != "" && (!errors.Is(broken, ErrViolated) || !strings.Contains(broken.Error(), violation)) {
-		t.Errorf("violations = %v, want %q", broken, violation)
+	if violation != "" && (!errors.Is(violations, ErrViolated) || !strings.Contains(violations.Error(), violation)) {
+		t.Errorf("violations = %v, want %q", violations, violation)
 	}
 }
 
