@@ -49,7 +49,7 @@ func TestClusterSurvivesOneFullDisk(t *testing.T) {
 	l.awaitProgress("one disk full")
 	eventually(t, func() (bool, string) {
 		stderr := c.Node(full).Output()
-		return metadataOf(c, full, topic.Name) != nil && strings.Contains(stderr, "the disk is full"), "want the full node to respond and log the full disk:\n" + stderr
+		return metadataOf(c, full, topic.Name) != nil && strings.Contains(stderr, "disk full; "), "want the full node to respond and log the full disk:\n" + stderr
 	})
 
 	if err := os.Remove(filler); err != nil {

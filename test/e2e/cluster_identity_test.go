@@ -103,7 +103,7 @@ func TestPeerPortRejectsForeignNodes(t *testing.T) {
 			t.Errorf("%.10q: connection was not closed", noise)
 		}
 	}
-	awaitOutput(t, c.Node(0), "refused a connection to the peer port")
+	awaitOutput(t, c.Node(0), "rejected peer connection")
 	mustServe(t, c, topic)
 
 	addr, err := brokerproc.FreeAddr()
@@ -117,8 +117,8 @@ func TestPeerPortRejectsForeignNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Kill()
-	awaitOutput(t, other, "the lists of founders differ")
-	awaitOutput(t, c.Node(0), "the lists of founders differ")
+	awaitOutput(t, other, "founder lists differ")
+	awaitOutput(t, c.Node(0), "founder lists differ")
 	mustServe(t, c, topic)
 	terminate(t, other)
 
@@ -134,7 +134,7 @@ func TestPeerPortRejectsForeignNodes(t *testing.T) {
 	}
 	defer forward(t, foreign.Config(2).Peer, c.Config(2).Peer)()
 	for node := range 2 {
-		awaitOutput(t, foreign.Node(node), "this node and another one refuse each other")
+		awaitOutput(t, foreign.Node(node), "peer handshake rejected")
 	}
 	awaitOutput(t, c.Node(2), "belongs to cluster")
 	mustServe(t, c, topic)

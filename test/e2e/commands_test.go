@@ -229,7 +229,7 @@ func TestTopicCommands(t *testing.T) {
 			t.Errorf("topic %s prints %q, want %q", step.args, out, step.want)
 		}
 	}
-	if e := runCLI(t, b, nil, "topic", "create", "payments", "--if-not-exists", "-p", "4"); e.code != 0 || !strings.Contains(e.stderr, "not the 4 asked for") {
+	if e := runCLI(t, b, nil, "topic", "create", "payments", "--if-not-exists", "-p", "4"); e.code != 0 || !strings.Contains(e.stderr, "not the requested 4") {
 		t.Errorf("create with a different partition count: code %d, %q", e.code, e.stderr)
 	}
 	mustRun(t, b, "a\nb\n", "produce", "payments", "-p", "1")
@@ -261,11 +261,11 @@ func TestTopicAlter(t *testing.T) {
 		code       int
 	}{
 		{"-p 4 --config retention.ms=3600000 --dry-run", "topic " + topic + " can be altered: 4 partitions, retention.ms=3600000", 0},
-		{"-p 1 --config retention.ms=3600000", "has 2 already", exitFailure},
-		{"-p 4 --config retention.ms=soon", "a whole number", exitFailure},
+		{"-p 1 --config retention.ms=3600000", "already has 2 partitions", exitFailure},
+		{"-p 4 --config retention.ms=soon", "must be an integer", exitFailure},
 		{"-p 4 --config retention=1", "did you mean", exitFailure},
 		{"-p 3 --config retention.ms=3600000", "altered topic " + topic + ": 3 partitions, retention.ms=3600000", 0},
-		{"--delete-config retention.ms --config min.insync.replicas=1", "min.insync.replicas=1, retention.ms as the broker has it", 0},
+		{"--delete-config retention.ms --config min.insync.replicas=1", "min.insync.replicas=1, retention.ms reset to the broker's value", 0},
 	} {
 		before := mustRun(t, b, "", "topic", "describe", topic)
 		e := runCLI(t, b, nil, append([]string{"topic", "alter", topic}, strings.Fields(step.args)...)...)
@@ -507,7 +507,7 @@ func TestConsumeSurvivesBrokerRestart(t *testing.T) {
 		if err := b.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		r.mustLog("cannot be reached")
+		r.mustLog("is unreachable")
 		b = ownBroker(t, b.Config())
 		mustRun(t, b, line+"\n", "produce", topic)
 		r.mustPrint(line)
@@ -538,18 +538,18 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"topic", "lost"}, exitUsage, `unknown command "lost": did you mean list?`},
 		{[]string{"compact"}, exitUsage, "unknown command \"compact\" (`oncemq --help` lists them)"},
 		{[]string{"--version"}, 0, "oncemq "},
-		{[]string{"serve", "now"}, exitUsage, `"now" is one word too many`},
+		{[]string{"serve", "now"}, exitUsage, `unexpected argument "now"`},
 		{[]string{"topic", "create"}, exitUsage, "oncemq topic create NAME"},
-		{[]string{"topic", "create", "x", "-p", "0"}, exitUsage, "--partitions: 0 is below 1"},
+		{[]string{"topic", "create", "x", "-p", "0"}, exitUsage, "--partitions: invalid value 0: must be at least 1"},
 		{[]string{"topic", "create", "x", "-b", "host:port"}, exitUsage, `--bootstrap: "host:port" is not HOST:PORT`},
 		{[]string{"topic", "create", "a b", "-b", b.Addr()}, exitFailure, "invalid topic name"},
 		{[]string{"topic", "create", topic, "-b", b.Addr()}, exitFailure, "--if-not-exists"},
 		{[]string{"topic", "list", "-b", unusedAddr}, exitFailure, "oncemq serve"},
 
 		{[]string{"topic", "describe", "missing", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
-		{[]string{"topic", "describe", topic, topic}, exitUsage, "named twice"},
-		{[]string{"topic", "alter", topic}, exitUsage, "say what to change"},
-		{[]string{"topic", "alter", topic, "--config", "a=1", "--delete-config", "a"}, exitUsage, "a is set as well"},
+		{[]string{"topic", "describe", topic, topic}, exitUsage, "given more than once"},
+		{[]string{"topic", "alter", topic}, exitUsage, "--config or --delete-config is required"},
+		{[]string{"topic", "alter", topic, "--config", "a=1", "--delete-config", "a"}, exitUsage, "a is also set by --config"},
 		{[]string{"topic", "alter", "missing", "-p", "2", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 		{[]string{"producers", topic, "-p", "3", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
 
@@ -558,47 +558,47 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"produce", "missing", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 		{[]string{"produce", "a b", "-b", b.Addr()}, exitFailure, "INVALID_TOPIC_EXCEPTION"},
 		{[]string{"produce", topic, "-p", "3", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
-		{[]string{"produce", single, "-p", "3", "-b", b.Addr()}, exitFailure, "its only one is 0"},
-		{[]string{"produce", topic, "-p", "-1"}, exitUsage, "--partition: -1 is below 0"},
+		{[]string{"produce", single, "-p", "3", "-b", b.Addr()}, exitFailure, "its only partition is 0"},
+		{[]string{"produce", topic, "-p", "-1"}, exitUsage, "--partition: invalid value -1: must be at least 0"},
 		{[]string{"produce", topic, "-K", ""}, exitUsage, "--key-separator"},
 		{[]string{"produce", topic, "-f", missing, "-b", b.Addr()}, exitFailure, missing},
 		{[]string{"produce", topic, "--property", "linger"}, exitUsage, "NAME=VALUE"},
 		{[]string{"produce", topic, "--property", "linger=5"}, exitUsage, "did you mean linger.ms?"},
-		{[]string{"produce", topic, "-z", "zip"}, exitUsage, "none, gzip, snappy, lz4 or zstd is wanted"},
+		{[]string{"produce", topic, "-z", "zip"}, exitUsage, "must be none, gzip, snappy, lz4 or zstd"},
 		{[]string{"produce", topic, "-H", "name"}, exitUsage, "--header: \"name\" is not NAME=VALUE"},
-		{[]string{"produce", topic, "--json", "-Z"}, exitUsage, "--json and --null do not go together"},
-		{[]string{"produce", topic, "-X", "transactional.id=t"}, exitUsage, "no transactions"},
-		{[]string{"produce", topic, "-X", "enable.idempotence=true", "-X", "acks=1"}, exitUsage, "does not go with acks=1"},
+		{[]string{"produce", topic, "--json", "-Z"}, exitUsage, "--json and --null are mutually exclusive"},
+		{[]string{"produce", topic, "-X", "transactional.id=t"}, exitUsage, "transactions are not supported"},
+		{[]string{"produce", topic, "-X", "enable.idempotence=true", "-X", "acks=1"}, exitUsage, "conflicts with acks=1"},
 
 		{[]string{"consume"}, exitUsage, "oncemq consume TOPIC"},
 		{[]string{"consume", "missing", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 		{[]string{"consume", topic, "-p", "9", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
 		{[]string{"consume", topic, "-b", unusedAddr}, exitFailure, "oncemq serve"},
 		{[]string{"consume", topic, "-o", "middle"}, exitUsage, "beginning, end, N"},
-		{[]string{"consume", topic, "-c", "0"}, exitUsage, "--count: 0 is below 1"},
-		{[]string{"consume", topic, "-f", "%q"}, exitUsage, "%q stands for nothing"},
+		{[]string{"consume", topic, "-c", "0"}, exitUsage, "--count: invalid value 0: must be at least 1"},
+		{[]string{"consume", topic, "-f", "%q"}, exitUsage, "unknown verb %q"},
 		{[]string{"consume", topic, "-f", "json"}, exitUsage, "--json"},
-		{[]string{"consume", topic, "-f", "%s", "-K", ":"}, exitUsage, "--format and --key-separator do not go together"},
-		{[]string{"consume", topic, "-J", "-D", ":"}, exitUsage, "--json and --delimiter do not go together"},
-		{[]string{"consume", topic, "-o", "1", "-o", "2"}, exitUsage, "two beginnings"},
+		{[]string{"consume", topic, "-f", "%s", "-K", ":"}, exitUsage, "--format and --key-separator are mutually exclusive"},
+		{[]string{"consume", topic, "-J", "-D", ":"}, exitUsage, "--json and --delimiter are mutually exclusive"},
+		{[]string{"consume", topic, "-o", "1", "-o", "2"}, exitUsage, "start offset given more than once"},
 		{[]string{"consume", topic, "-p", "one"}, exitUsage, "oncemq consume --help"},
-		{[]string{"consume", topic, "-G", "g", "-p", "0"}, exitUsage, "--group and --partition do not go together"},
-		{[]string{"consume", topic, "-G", ""}, exitUsage, "--group: a group needs a name"},
+		{[]string{"consume", topic, "-G", "g", "-p", "0"}, exitUsage, "--group and --partition are mutually exclusive"},
+		{[]string{"consume", topic, "-G", ""}, exitUsage, "--group: a group name is required"},
 		{[]string{"consume", "missing", "-G", "g", "-b", b.Addr()}, exitFailure, "oncemq topic create missing"},
 
-		{[]string{"group", "list", "--state", "alive"}, exitUsage, "--state: \"alive\" is not a state: there are Empty"},
+		{[]string{"group", "list", "--state", "alive"}, exitUsage, "--state: unknown state \"alive\": must be one of Empty"},
 		{[]string{"group", "describe", "missing", "-b", b.Addr()}, exitFailure, "it does not exist; see `oncemq group list`"},
-		{[]string{"group", "describe", "g", "g"}, exitUsage, "group g is named twice"},
-		{[]string{"group", "reset", "g"}, exitUsage, "say with --topic TOPIC what to reset"},
-		{[]string{"group", "reset", "g", "--topic", topic}, exitUsage, "say with --to OFFSET where to go on"},
-		{[]string{"group", "reset", "g", "--topic", topic, "--to", "end", "--shift", "1"}, exitUsage, "--to and --shift do not go together"},
-		{[]string{"group", "reset", "g", "--topic", topic, "--all-topics"}, exitUsage, "--topic and --all-topics do not go together"},
+		{[]string{"group", "describe", "g", "g"}, exitUsage, "group g is given more than once"},
+		{[]string{"group", "reset", "g"}, exitUsage, "either --topic or --all-topics is required"},
+		{[]string{"group", "reset", "g", "--topic", topic}, exitUsage, "either --to or a non-zero --shift is required"},
+		{[]string{"group", "reset", "g", "--topic", topic, "--to", "end", "--shift", "1"}, exitUsage, "--to and --shift are mutually exclusive"},
+		{[]string{"group", "reset", "g", "--topic", topic, "--all-topics"}, exitUsage, "--topic and --all-topics are mutually exclusive"},
 		{[]string{"group", "reset", "g", "--topic", topic + ":x", "--to", "end"}, exitUsage, "TOPIC:PARTITION"},
-		{[]string{"group", "reset", "g", "--topic", topic, "--to", "e@-1h"}, exitUsage, "--to: \"e@-1h\" is not an offset"},
+		{[]string{"group", "reset", "g", "--topic", topic, "--to", "e@-1h"}, exitUsage, "--to: invalid offset \"e@-1h\""},
 		{[]string{"group", "reset", "g", "--topic", topic + ":3", "--to", "end", "-b", b.Addr()}, exitFailure, "its partitions are 0 to 2"},
 		{[]string{"group", "reset", "missing", "--all-topics", "--to", "end", "-b", b.Addr()}, exitFailure, "it does not exist"},
-		{[]string{"group", "delete"}, exitUsage, "name the groups"},
-		{[]string{"group", "delete", "a", "b", "--topic", topic}, exitUsage, "name one group"},
+		{[]string{"group", "delete"}, exitUsage, "expected one or more groups"},
+		{[]string{"group", "delete", "a", "b", "--topic", topic}, exitUsage, "expected one group"},
 		{[]string{"group", "delete", "missing", "-b", b.Addr()}, exitFailure, "it does not exist"},
 	} {
 		code, out := runToEnd(t, c.args...)
@@ -619,7 +619,7 @@ func TestCommandHelp(t *testing.T) {
 	for command, want := range map[string]string{
 		"topic": "oncemq topic [command]", "topic create": "--if-not-exists", "topic list": "alphabetical", "topic describe": "END", "topic alter": "--delete-config", "producers": "IDLE",
 		"group": "oncemq group [command]", "group list": "--state", "group describe": "COMMITTED", "group reset": "--execute", "group delete": "--if-exists",
-		"produce": "What idempotence gives here, and what not", "consume": "%T time in milliseconds",
+		"produce": "That covers one run only", "consume": "%T timestamp in Unix milliseconds",
 	} {
 		code, out := runToEnd(t, append([]string{"help"}, strings.Fields(command)...)...)
 		if code != 0 || !strings.Contains(out, want) || !strings.Contains(want, "[command]") && !strings.Contains(out, "Examples:\n  ") {

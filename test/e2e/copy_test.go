@@ -25,7 +25,7 @@ func TestCopyFlags(t *testing.T) {
 		{"", "topic create other --like missing", exitFailure, "topic missing does not exist"},
 		{"", "topic create other --like=", exitUsage, "name is required"},
 		{"", "produce TOPIC --keep-partitions", exitUsage, "requires --json"},
-		{"", "produce TOPIC --json --keep-partitions -p 0", exitUsage, "do not go together"},
+		{"", "produce TOPIC --json --keep-partitions -p 0", exitUsage, "are mutually exclusive"},
 		{`{"payload":"a"}`, "produce TOPIC --json --keep-partitions", exitFailure, "line 1: partition is missing"},
 		{`{"payload":"a","partition":-1}`, "produce TOPIC --json --keep-partitions", exitFailure, "not a partition number"},
 		{`{"payload":"a","partition":2}`, "produce TOPIC --json --keep-partitions", exitFailure, "has no partition 2"},

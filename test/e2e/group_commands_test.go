@@ -51,7 +51,7 @@ func groupCommands(t *testing.T, c *brokerproc.Cluster) {
 		{"consume TOPIC -G GROUP -e -o end", "a0 a1 a2", ""},
 		{"group delete GROUP", "deleted group GROUP", ""},
 		{"group delete GROUP --if-exists", "group GROUP does not exist", ""},
-		{"group reset GROUP --topic TOPIC --to end --execute", "TOPIC PARTITION COMMITTED NEW TOPIC 0 - 3 TOPIC 1 - 1", "there is no group GROUP yet"},
+		{"group reset GROUP --topic TOPIC --to end --execute", "TOPIC PARTITION COMMITTED NEW TOPIC 0 - 3 TOPIC 1 - 1", "group GROUP does not exist yet"},
 		{"group delete GROUP --json", `{"group":"GROUP","deleted":true}`, ""},
 	} {
 		name := strings.NewReplacer("GROUP", group, "TOPIC", topic)
@@ -96,7 +96,7 @@ func TestActiveGroupRejectsOffsetChanges(t *testing.T) {
 		t.Errorf("empty and dead groups = %s, want the stable group excluded", out)
 	}
 	for args, want := range map[string]string{
-		"group reset GROUP --all-topics --to end": "stop them first: oncemq at ", "group delete GROUP": "stop them first", "group delete GROUP --topic GROUP": "read the topic",
+		"group reset GROUP --all-topics --to end": "stop them first: oncemq at ", "group delete GROUP": "stop them first", "group delete GROUP --topic GROUP": "is subscribed to the topic",
 	} {
 		if e := runCLI(t, b, nil, strings.Fields(strings.ReplaceAll(args, "GROUP", topic))...); e.code != exitFailure || !strings.Contains(e.stderr, want) {
 			t.Errorf("%s: code %d, %q", args, e.code, e.stderr)
@@ -146,7 +146,7 @@ func TestGroupOfAnotherProtocol(t *testing.T) {
 	if code, out := runToEnd(t, "__complete", "group", "describe", "-b", b.Addr(), ""); code != 0 || !strings.HasPrefix(out, topic+"\n") {
 		t.Errorf("completion = %s, want the group", out)
 	}
-	if e := runCLI(t, b, nil, "consume", topic, "-G", topic, "-e"); e.code != exitFailure || !strings.Contains(e.stderr, "no consumers") {
+	if e := runCLI(t, b, nil, "consume", topic, "-G", topic, "-e"); e.code != exitFailure || !strings.Contains(e.stderr, "are not consumers") {
 		t.Errorf("consume in a group of another protocol: code %d, %q", e.code, e.stderr)
 	}
 }

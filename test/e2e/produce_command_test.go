@@ -97,15 +97,15 @@ func TestProduceBadLines(t *testing.T) {
 		args, input, want string
 		stored            int
 	}{
-		{"-K :", "k:1\nk:2\nno key\nk:4\n", `line 3: no ":" ends its key`, 2},
-		{"", "short\n" + strings.Repeat("x", 1048577) + "\nshort\n", "line 2: 1048577 bytes are too many for a record", 1},
-		{"", strings.Repeat("x", 1048513) + "\n", "line 1: 1048513 bytes are too many", 0},
-		{"", "short\nshort\n" + strings.Repeat("x", 3<<20) + "\n", "line 3: longer than the 1048588 bytes", 2},
+		{"-K :", "k:1\nk:2\nno key\nk:4\n", `line 3: missing key separator ":"`, 2},
+		{"", "short\n" + strings.Repeat("x", 1048577) + "\nshort\n", "line 2: record too large: 1048577 bytes", 1},
+		{"", strings.Repeat("x", 1048513) + "\n", "line 1: record too large: 1048513 bytes", 0},
+		{"", "short\nshort\n" + strings.Repeat("x", 3<<20) + "\n", "line 3: exceeds the maximum record size of 1048588 bytes", 2},
 		{"--json", `{"payload":"a"}` + "\nb\n", "line 2: invalid character 'b'", 1},
-		{"--json", `{"payload":"a","headers":["a","` + strings.Repeat("x", 1<<20) + `"]}`, "are too many for a record", 0},
-		{"-X batch.size=1000", strings.Repeat("x", 1000) + "\n", "may have 1000 (batch.size)", 0},
-		{"-X max.request.size=2000", strings.Repeat("x", 1990) + "\n", "may have 2000 (max.request.size)", 0},
-		{"-X buffer.memory=200", "x\n" + strings.Repeat("x", 190) + "\n", "may have 200 (buffer.memory)", 1},
+		{"--json", `{"payload":"a","headers":["a","` + strings.Repeat("x", 1<<20) + `"]}`, "record too large", 0},
+		{"-X batch.size=1000", strings.Repeat("x", 1000) + "\n", "the limit is 1000 (batch.size)", 0},
+		{"-X max.request.size=2000", strings.Repeat("x", 1990) + "\n", "the limit is 2000 (max.request.size)", 0},
+		{"-X buffer.memory=200", "x\n" + strings.Repeat("x", 190) + "\n", "the limit is 200 (buffer.memory)", 1},
 		// Only the client library knows the request overhead of a batch.
 		{"-X max.request.size=2000", "x\n" + strings.Repeat("x", 1900) + "\n", "line 2: MESSAGE_TOO_LARGE", 1},
 	} {
@@ -234,12 +234,12 @@ func TestProduceInterruptedWhileWaiting(t *testing.T) {
 		// Write more than a pipe and two input blocks hold, so that some records are in flight.
 		r.write(strings.Repeat(strings.Repeat("x", 999)+"\n", 1000))
 		r.interrupt()
-		r.mustLog("waiting for the answers to")
+		r.mustLog("in flight; press Ctrl-C again to abort")
 		if giveUp {
 			r.interrupt()
 			_, text := r.mustExit(exitFailure)
 			resume()
-			if !strings.Contains(text, "not acknowledged; the first is line 2: given up") || !strings.Contains(text, "another run is another producer") {
+			if !strings.Contains(text, "not acknowledged; first failure at line 2: aborted") || !strings.Contains(text, "another run has a new producer ID") {
 				t.Errorf("unexpected stderr:\n%s", text)
 			}
 			continue
@@ -289,10 +289,10 @@ func TestProduceSurvivesBrokerRestart(t *testing.T) {
 		rest, _ := io.ReadAll(r.stdout)
 		drained <- string(rest)
 	}()
-	r.mustLog("cannot be reached")
+	r.mustLog("is unreachable")
 	again := b.Config()
 	b = ownBroker(t, again)
-	r.mustLog("is back")
+	r.mustLog("is reachable again")
 	offsets := <-drained
 	if err := <-fed; err != nil {
 		t.Fatal(err)
@@ -319,9 +319,9 @@ func TestProduceWithoutBroker(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.write("second\nthird\n")
-	r.mustLog("cannot be reached (connection refused)")
+	r.mustLog("is unreachable (connection refused)")
 	_, text := r.mustExit(exitFailure)
-	for _, want := range []string{"1 record acknowledged", "2 of 3 records not acknowledged", "the first is line 2: ", "another run is another producer"} {
+	for _, want := range []string{"1 record acknowledged", "2 of 3 records not acknowledged", "first failure at line 2: ", "another run has a new producer ID"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in\n%s", want, text)
 		}
@@ -342,7 +342,7 @@ func TestProduceDeliversWhenStdoutIsClosed(t *testing.T) {
 	}
 	defer write.Close()
 	e := runCLITo(t, b, strings.NewReader("one\ntwo\n"), write, "produce", topic, "-v")
-	if e.code != exitFailure || !strings.Contains(e.stderr, "print where the records went") || !strings.Contains(e.stderr, "2 records acknowledged") {
+	if e.code != exitFailure || !strings.Contains(e.stderr, "print offsets: ") || !strings.Contains(e.stderr, "2 records acknowledged") {
 		t.Errorf("code %d\n%s", e.code, e.stderr)
 	}
 	if out := mustRun(t, b, "", "consume", topic, "-e"); out != "one\ntwo\n" {
@@ -360,10 +360,10 @@ func TestSecondInterruptEndsBlockedProduce(t *testing.T) {
 	r.write(strings.Repeat("x\n", lines))
 	mustRun(t, b, "", "consume", topic, "-c", fmt.Sprint(lines))
 	r.interrupt()
-	r.mustLog("waiting for the answers to")
+	r.mustLog("in flight; press Ctrl-C again to abort")
 	r.interrupt()
 	r.mustLog("not acknowledged")
-	r.mustLog("nobody reads them")
+	r.mustLog("stdout is blocked")
 	r.mustExit(exitFailure)
 }
 
@@ -374,7 +374,7 @@ func TestProduceReportsRetriableError(t *testing.T) {
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "", "topic", "alter", topic, "--config", "min.insync.replicas=2")
 	e := runCLI(t, b, strings.NewReader("a\n"), "produce", topic, "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=2000")
-	const reason = "NOT_ENOUGH_REPLICAS (fewer replicas in sync than min.insync.replicas"
+	const reason = "NOT_ENOUGH_REPLICAS (the ISR is smaller than min.insync.replicas"
 	meanwhile, end, _ := strings.Cut(e.stderr, "not acknowledged")
 	if e.code != exitFailure || strings.Count(meanwhile, reason) != 1 || !strings.Contains(end, reason) {
 		t.Errorf("code %d, stderr:\n%s", e.code, e.stderr)

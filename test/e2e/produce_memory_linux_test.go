@@ -85,7 +85,7 @@ func produceEndless(t *testing.T, length int, deliveryTimeout time.Duration) (me
 	if !running {
 		return false
 	}
-	if _, text := r.mustExit(exitFailure); !strings.Contains(text, "the first is line 2: no acknowledgement within "+timeout) {
+	if _, text := r.mustExit(exitFailure); !strings.Contains(text, "first failure at line 2: no acknowledgment within "+timeout) {
 		t.Errorf("unexpected stderr:\n%s", text)
 	}
 	n := <-taken

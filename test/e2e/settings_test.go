@@ -157,8 +157,8 @@ var settingCases = map[string]settingCase{
 
 // testedElsewhere names the package tests for settings whose effect a single broker cannot show.
 var testedElsewhere = map[string]string{
-	"auto.leader.rebalance.enable":            "internal/cluster/node/handover_test.go:TestBalanceAsSet",
-	"leader.imbalance.check.interval.seconds": "internal/cluster/node/handover_test.go:TestBalanceAsSet",
+	"auto.leader.rebalance.enable":            "internal/cluster/node/transfer_test.go:TestLeaderBalanceFollowsSettings",
+	"leader.imbalance.check.interval.seconds": "internal/cluster/node/transfer_test.go:TestLeaderBalanceFollowsSettings",
 	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
 	"offsets.retention.minutes":               "internal/consumergroup/coordinator/coordinator_test.go:TestOffsetsExpire",
 	"queued.max.request.bytes":                "internal/server/slowdown_test.go:TestSlowPartitionsSlowProducersDown",
