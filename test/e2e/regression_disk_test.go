@@ -263,8 +263,8 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 	if a := p.send(0, 5, 1); !strings.Contains(strings.ToLower(a.Text), "disk") {
 		t.Errorf("error message = %q, want it to mention the disk", a.Text)
 	}
-	if !strings.Contains(b.Output(), "disk") {
-		t.Errorf("broker log does not mention the disk:\n%s", b.Output())
+	if !strings.Contains(b.Output(), "disk space low") {
+		t.Errorf("broker log does not report low disk space:\n%s", b.Output())
 	}
 	metadata := kmsg.NewPtrMetadataRequest()
 	metadata.Version = 9
