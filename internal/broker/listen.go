@@ -61,7 +61,7 @@ func advertisedAddress(address string, bound net.Addr) (host string, port int32,
 	}
 	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
 		if host, err = os.Hostname(); err != nil {
-			err = fmt.Errorf("get hostname (set the advertised address instead): %w", err)
+			err = fmt.Errorf("get hostname (set --advertise instead): %w", err)
 		}
 	}
 	return host, port, err

@@ -117,8 +117,8 @@ New offset (--to)
 --shift N moves the committed offset forward by N records, and --shift -N moves it back. An offset
 outside a partition's log is clamped to the nearest valid one, with a warning.
 
-The group must have no members, which would ignore the reset. It need not exist: consumers that
-join it later start at the new offsets.
+Stop the group's members first, because they would ignore the reset. The group need not exist:
+consumers that join it later start at the new offsets.
 
 ` + clientHelp,
 		Example: `  # preview the change

@@ -52,7 +52,7 @@ func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 		text = fmt.Sprintf("expected sequence %d, got %d: %s, since the producer is new to this partition",
 			d.Expected, s.First, missingRecords(d.Expected, s.First))
 	case dedupe.Stale:
-		text = fmt.Sprintf("expected sequence %d, got %d to %d: not a retry of the last %d batches; it is older or has different boundaries",
+		text = fmt.Sprintf("expected sequence %d, got %d to %d: not a retry of any of the last %d batches; it is older or has different boundaries",
 			d.Expected, s.First, s.Last, wire.WindowMax)
 	default:
 		text = d.Reason.String()

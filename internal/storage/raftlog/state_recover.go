@@ -86,7 +86,7 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 		}
 		record, err := parsePayload(payload)
 		if err == nil && first != (record.recordType == recordNode) {
-			err = errors.New("the node record must be the first and only the first record")
+			err = errors.New("the first record, and no other, must be a node record")
 		}
 		if err == nil && at.durable < r.last.durable {
 			err = fmt.Errorf("durable sequence decreases from %d to %d", r.last.durable, at.durable)

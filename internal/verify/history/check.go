@@ -253,7 +253,7 @@ func (j *checker) checkRealTime() {
 			acked = acked[1:]
 		}
 		if s.base <= last {
-			j.result.add(&j.result.Stale, "stale", "%v at offset %d was sent after the acknowledgement of %v, which ends at %d",
+			j.result.add(&j.result.Stale, "stale", "%v at offset %d was sent after the acknowledgment of %v, which ends at %d",
 				s.value(0), s.base, lastOf.value(0), last)
 		}
 	}
