@@ -1,0 +1,169 @@
+package compat
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// These versions name topics by name, not by ID.
+const produceVersion, fetchVersion, listOffsetsVersion = 9, 12, 7
+
+const pollInterval = 20 * time.Millisecond
+
+// Client sends and reads record batches as raw bytes. It retries retriable errors until the
+// context is done.
+type Client struct {
+	// Admin is for all other requests.
+	Admin *kadm.Client
+	addrs []string
+}
+
+// NewClient returns a client for the nodes at addrs. The caller must call Close.
+func NewClient(addrs []string) (*Client, error) {
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addrs...), kgo.MetadataMinAge(10*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
+		kgo.RequestRetries(10_000), kgo.RetryTimeout(2*time.Minute))
+	if err != nil {
+		return nil, err
+	}
+	return &Client{Admin: kadm.NewClient(cl), addrs: addrs}, nil
+}
+
+// Close closes the client's connections.
+func (c *Client) Close() { c.Admin.Close() }
+
+// Retry calls attempt until it returns anything but a retriable Kafka error, or ctx is done.
+func Retry(ctx context.Context, attempt func() error) error {
+	for {
+		err := attempt()
+		if coded, ok := errors.AsType[*rawclient.CodeError](err); ok {
+			err = fmt.Errorf("%s: %w", coded.Call, kerr.ErrorForCode(coded.Code))
+		}
+		if !kerr.IsRetriable(err) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w; last error: %w", ctx.Err(), err)
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// withNode calls use with a new connection to addr.
+func withNode(addr string, use func(*rawclient.Client) error) error {
+	conn, err := rawclient.Dial(addr, rawclient.Options{Timeout: time.Minute})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return use(conn)
+}
+
+// OnLeader calls use with a connection to the partition's leader, and retries like Retry.
+func (c *Client) OnLeader(ctx context.Context, topic string, partition int32, use func(*rawclient.Client) error) error {
+	return Retry(ctx, func() error {
+		var m *kmsg.MetadataResponse
+		err := withNode(c.addrs[0], func(conn *rawclient.Client) (err error) {
+			m, err = conn.Metadata(topic)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, p := range m.Topics[0].Partitions {
+			for _, b := range m.Brokers {
+				if p.Partition == partition && p.Leader == b.NodeID {
+					return withNode(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), use)
+				}
+			}
+		}
+		return kerr.LeaderNotAvailable
+	})
+}
+
+// NewProducerID gets a producer ID from a node. Nodes are numbered from 0.
+func (c *Client) NewProducerID(ctx context.Context, node int) (id int64, err error) {
+	err = Retry(ctx, func() error {
+		return withNode(c.addrs[node], func(conn *rawclient.Client) error {
+			issued, _, err := conn.InitProducerID()
+			id = int64(issued)
+			return err
+		})
+	})
+	return id, err
+}
+
+// Produce sends a batch with acks=all and returns its base offset. Kafka errors are kerr errors.
+func (c *Client) Produce(ctx context.Context, topic string, partition int32, raw []byte) (offset int64, err error) {
+	err = c.OnLeader(ctx, topic, partition, func(conn *rawclient.Client) error {
+		result, err := conn.Produce(produceVersion, rawclient.Topic{Name: topic}, partition, raw)
+		if err != nil {
+			return err
+		}
+		offset = int64(result.Base)
+		return kerr.ErrorForCode(result.Code)
+	})
+	return offset, err
+}
+
+// Offsets returns the log start offset and the high watermark of a partition.
+func (c *Client) Offsets(ctx context.Context, topic string, partition int32) (start, end int64, err error) {
+	err = c.OnLeader(ctx, topic, partition, func(conn *rawclient.Client) error {
+		logStart, highWatermark, err := conn.Offsets(rawclient.Topic{Name: topic}, partition)
+		start, end = int64(logStart), int64(highWatermark)
+		return err
+	})
+	return start, end, err
+}
+
+// OffsetAt returns the offset of the first record whose timestamp is at least millis.
+func (c *Client) OffsetAt(ctx context.Context, topic string, partition int32, millis int64) (offset int64, err error) {
+	req := rawclient.ListOffsetsRequest(listOffsetsVersion, rawclient.Topic{Name: topic}, partition, millis)
+	err = c.OnLeader(ctx, topic, partition, func(conn *rawclient.Client) error {
+		resp, err := rawclient.Roundtrip[*kmsg.ListOffsetsResponse](conn, req)
+		if err != nil {
+			return err
+		}
+		offset = resp.Topics[0].Partitions[0].Offset
+		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	})
+	return offset, err
+}
+
+// Fetch sends one fetch request and returns the batches, each as its bytes.
+func (c *Client) Fetch(ctx context.Context, topic string, partition int32, offset int64) ([][]byte, error) {
+	req := rawclient.FetchRequest(fetchVersion, rawclient.Topic{Name: topic}, partition, 0, 0)
+	req.Topics[0].Partitions[0].FetchOffset = offset
+	var records []byte
+	err := c.OnLeader(ctx, topic, partition, func(conn *rawclient.Client) error {
+		resp, err := rawclient.Roundtrip[*kmsg.FetchResponse](conn, req)
+		if err != nil {
+			return err
+		}
+		if resp.ErrorCode != 0 {
+			return kerr.ErrorForCode(resp.ErrorCode)
+		}
+		records = resp.Topics[0].Partitions[0].RecordBatches
+		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	})
+	var batches [][]byte
+	for len(records) >= rawclient.BatchHeaderSize {
+		length := int(binary.BigEndian.Uint32(records[rawclient.FieldBatchLength:]))
+		size := min(rawclient.FieldLeaderEpoch+length, len(records))
+		batches, records = append(batches, records[:size]), records[size:]
+	}
+	return batches, err
+}

@@ -1,0 +1,16 @@
+// Package compat tests the two compatibility promises against every release: programs keep
+// working, and stored data opens.
+//
+// Each release has a directory under testdata, written by that release's binary:
+//
+//	surface.txt   what programs can rely on, one fact per line; see Probe
+//	limits.txt    the lowest and highest value of each broker setting, as NAME=VALUE
+//	NAME.tar.gz   the data directories of a cluster, after a clean stop or kill -9
+//	NAME.json     the Manifest of that archive
+//
+// The tests pick up every such directory. To add one, run this in a checkout of the release:
+//
+//	go run ./test/compat/generate --binary ./oncemq --release v0.2.0
+//
+// The files of a release never change. A test that fails on them has found a broken promise.
+package compat

@@ -1,0 +1,83 @@
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"time"
+)
+
+// Manifest lists what a release acknowledged to its clients, and so what its archive must contain.
+// Old manifests must stay readable: add fields, but do not rename or remove any.
+type Manifest struct {
+	// StoppedAt is when the nodes were stopped.
+	StoppedAt time.Time `json:"stopped_at"`
+	// Killed is true if the nodes were stopped with SIGKILL.
+	Killed bool `json:"killed"`
+	// BootID is the boot ID under which the directories were written.
+	BootID []byte `json:"boot_id"`
+	// Nodes is the number of data directories; see NodeDir.
+	Nodes int `json:"nodes"`
+	// Founders are the peer addresses stored in the directories. It is empty for a single node.
+	Founders  []string `json:"founders,omitempty"`
+	ClusterID string   `json:"cluster_id"`
+	// BrokerConfigs are the dynamic broker configs by node ID. The key "" is the cluster default.
+	BrokerConfigs map[string]map[string]string `json:"broker_configs"`
+	// ProducerIDs are all producer IDs that were issued, used or not.
+	ProducerIDs []int64 `json:"producer_ids"`
+	// Topics are all topics except __consumer_offsets.
+	Topics map[string]*Topic `json:"topics"`
+	// Groups are the committed offsets of all consumer groups, by group and "TOPIC/PARTITION".
+	Groups map[string]map[string]Commit `json:"groups"`
+}
+
+// Topic is a topic in a Manifest.
+type Topic struct {
+	ID []byte `json:"id"`
+	// Configs are the topic's own configs.
+	Configs    map[string]string `json:"configs"`
+	Partitions []*Partition      `json:"partitions"`
+}
+
+// Partition is a partition in a Manifest.
+type Partition struct {
+	Replicas  []int32 `json:"replicas"`
+	LogStart  int64   `json:"log_start"`
+	EndOffset int64   `json:"end_offset"`
+	// Batches are all acknowledged batches in log order, including those before LogStart.
+	Batches []Batch `json:"batches"`
+}
+
+// Batch is an acknowledged record batch.
+type Batch struct {
+	Offset      int64 `json:"offset"`
+	LeaderEpoch int32 `json:"leader_epoch"`
+	// Sent is the batch as the producer sent it.
+	Sent []byte `json:"sent"`
+}
+
+// Commit is a committed offset.
+type Commit struct {
+	Offset      int64  `json:"offset"`
+	LeaderEpoch int32  `json:"leader_epoch"`
+	Metadata    string `json:"metadata"`
+}
+
+// NodeDir returns the name of a node's data directory in an archive. Nodes are numbered from 0.
+func NodeDir(node int) string { return fmt.Sprintf("node-%d", node+1) }
+
+// ReadManifest reads a manifest file. An unknown field is an error, because it would go unchecked.
+func ReadManifest(path string) (*Manifest, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	d := json.NewDecoder(f)
+	d.DisallowUnknownFields()
+	m := new(Manifest)
+	if err := d.Decode(m); err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return m, nil
+}
