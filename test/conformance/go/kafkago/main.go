@@ -22,8 +22,15 @@ var codecs = map[string]kafka.Compression{"gzip": kafka.Gzip, "snappy": kafka.Sn
 
 func main() {
 	ctx := context.Background()
-	// By default the client caches metadata for 6 s.
-	cl := &kafka.Client{Addr: kafka.TCP(os.Args[1]), Transport: &kafka.Transport{MetadataTTL: 10 * time.Millisecond}}
+	// By default the client caches metadata for 6 s. The TTL is also the timeout of its metadata
+	// requests, and admin requests fail until the first one has succeeded.
+	cl := &kafka.Client{Addr: kafka.TCP(os.Args[1]), Transport: &kafka.Transport{MetadataTTL: 500 * time.Millisecond}}
+	for range 100 {
+		if _, err := cl.Metadata(ctx, &kafka.MetadataRequest{}); err == nil {
+			break
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
 	var member *kafka.Reader // of a consumer group
 	var polled []kafka.Message
 	dialogue.Serve(map[string]dialogue.Command{

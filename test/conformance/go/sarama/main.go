@@ -27,6 +27,7 @@ func idempotent() *sarama.Config {
 	cfg.Producer.Idempotent = true
 	cfg.Producer.RequiredAcks = sarama.WaitForAll
 	cfg.Producer.Retry.Max = 100
+	cfg.Metadata.Retry.Max = 100 // a record also fails if its leader lookup runs out of retries
 	cfg.Producer.Partitioner = sarama.NewManualPartitioner
 	cfg.Producer.Return.Successes = true
 	return cfg
@@ -127,6 +128,9 @@ func produce(topic string, partition int32, codec sarama.CompressionCodec, path 
 			messages = append(messages, &sarama.ProducerMessage{Topic: topic, Partition: partition, Value: sarama.StringEncoder(value)})
 		}
 		if err := producer.SendMessages(messages); err != nil {
+			if failed, ok := errors.AsType[sarama.ProducerErrors](err); ok {
+				return fmt.Errorf("%w First error: %w", err, failed[0].Err)
+			}
 			return err
 		}
 	}
