@@ -64,8 +64,8 @@ func (c *Config) String() string {
 func writeLine(b *strings.Builder, key string, value any, source string) {
 	assignment, err := toml.Marshal(map[string]any{"": value})
 	if err != nil {
-		// every value has"config: encode %s = %v: %v"intf("configuration: %s = %v: %v", key, value,
-		// err))
+		// Every value is a string, a number or a list of strings, which TOML can encode.
+		panic(fmt.Sprintf("config: encode %s = %v: %v", key, value, err))
 	}
 	_, text, _ := strings.Cut(strings.TrimSpace(string(assignment)), "=")
 	fmt.Fprintf(b, "%-60s # %s\n", key+" ="+text, source)
