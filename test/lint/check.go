@@ -3,49 +3,57 @@ package lint
 import (
 	"cmp"
 	"fmt"
-	"go/token"
 	"io/fs"
 	"slices"
+	"strings"
 )
 
-// Finding is one place where a rule is broken.
+// coreDirs hold the deterministic core, which the simulator replays by seed. Subdirectories count.
+var coreDirs = []string{
+	"internal/base", "internal/kafka", "internal/storage", "internal/replication",
+	"internal/cluster/controller", "internal/cluster/metadata", "internal/consumergroup/classic",
+	"internal/server/fetch/session", "internal/cli/offsetspec", "internal/cli/recordfmt",
+}
+
+// testDirs hold test support code.
+var testDirs = []string{
+	"test", "internal/testutil", "internal/verify",
+	"internal/storage/vfs/errfs", "internal/storage/vfs/memfs",
+}
+
+func (p *pkg) under(dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(d string) bool { return strings.HasPrefix(p.dir+"/", d+"/") })
+}
+
+func (p *pkg) core() bool { return p.under(coreDirs) && !p.under(testDirs) }
+
+// Finding is one violation of a rule.
 type Finding struct {
 	Rule string
-	// Place is what an exception names: a file, "file:function", or a package's directory.
+	// Place is what an exception must name: a file, or "file:function".
 	Place string
 	File  string
 	Line  int
-	Text  string // what is wrong and what to do
+	Text  string
 }
 
-// String is the finding on one line, the place first.
+// String formats the finding like a compiler error.
 func (f Finding) String() string { return fmt.Sprintf("%s:%d: %s: %s", f.File, f.Line, f.Rule, f.Text) }
 
-// reporter takes note of a finding in a file.
-type reporter func(f *file, at token.Pos, place, format string, args ...any)
-
-// rule is a rule about Go files. Rules about other text are in text.go and papers.go.
-type rule struct {
-	name  string
-	check func(*tree, reporter)
+// rules return their findings with Rule left empty.
+var rules = map[string]func(*tree) []Finding{
+	"maporder":    checkMapOrder,
+	"concurrency": checkConcurrency,
+	"invariants":  checkInvariants,
+	"sleep":       checkSleep,
+	"links":       checkLinks,
 }
 
-var rules = []rule{
-	{"levels", checkLevels},
-	{"sources", checkSources},
-	{"concurrency", checkConcurrency},
-	{"size", checkSize},
-	{"names", checkNames},
-	{"docs", checkDocs},
-	{"errors", checkErrors},
-	{"order", checkOrder},
-	{"tests", checkTests},
-}
-
-// exception allows what a rule finds at a place.
+// exception allows the findings of one rule at one place.
 type exception struct{ rule, place, reason string }
 
-// Check holds the repository whose root fsys is against all rules.
+// Check applies all rules to the repository at the root of fsys. It returns an error if a file
+// cannot be read or parsed.
 func Check(fsys fs.FS) ([]Finding, error) { return check(fsys, exceptions) }
 
 func check(fsys fs.FS, allowed []exception) ([]Finding, error) {
@@ -54,40 +62,41 @@ func check(fsys fs.FS, allowed []exception) ([]Finding, error) {
 		return nil, err
 	}
 	var findings []Finding
-	for _, r := range rules {
-		r.check(t, func(f *file, at token.Pos, place, format string, args ...any) {
-			findings = append(findings, Finding{r.name, place, f.name, t.line(at), fmt.Sprintf(format, args...)})
-		})
+	for name, rule := range rules {
+		for _, f := range rule(t) {
+			f.Rule = name
+			findings = append(findings, f)
+		}
 	}
-	findings = except(slices.Concat(findings, checkText(t), checkPapers(t)), allowed)
+	findings = applyExceptions(findings, allowed)
 	slices.SortFunc(findings, func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Rule, b.Rule), cmp.Compare(a.Text, b.Text))
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Text, b.Text))
 	})
 	return findings, nil
 }
 
-// except leaves out what is allowed, and adds what is allowed in vain.
-func except(findings []Finding, allowed []exception) []Finding {
-	needed := make([]bool, len(allowed))
+// applyExceptions removes the allowed findings and adds one for each invalid exception.
+func applyExceptions(findings []Finding, allowed []exception) []Finding {
+	used := make([]bool, len(allowed))
 	findings = slices.DeleteFunc(findings, func(f Finding) bool {
 		i := slices.IndexFunc(allowed, func(e exception) bool { return e.rule == f.Rule && e.place == f.Place })
 		if i >= 0 {
-			needed[i] = true
+			used[i] = true
 		}
 		return i >= 0
 	})
 	for i, e := range allowed {
-		problem := ""
+		var problem string
 		switch {
-		case !needed[i]:
-			problem = "is not needed any more: remove it"
+		case !used[i]:
+			problem = "is unused"
 		case e.reason == "":
-			problem = "has no reason: write one, or mend the code"
+			problem = "has no reason"
 		default:
 			continue
 		}
 		findings = append(findings, Finding{"exceptions", e.place, "test/lint/allow.go", 1,
-			fmt.Sprintf("the exception to %q for %s %s", e.rule, e.place, problem)})
+			fmt.Sprintf("the exception to %s for %s %s", e.rule, e.place, problem)})
 	}
 	return findings
 }

@@ -231,7 +231,7 @@ func (s *State) checkGroups(topics []*Topic) error {
 	previous := part{}
 	for _, p := range parts {
 		if p.first != previous.last+1 || p.last < p.first || p.deleted && previous.deleted {
-			return fmt.Errorf("Raft groups %d to %d (deleted: %t) cannot follow %d to %d (%t)",
+			return fmt.Errorf("the Raft groups %d to %d (deleted: %t) cannot follow %d to %d (%t)",
 				p.first, p.last, p.deleted, previous.first, previous.last, previous.deleted)
 		}
 		previous = p

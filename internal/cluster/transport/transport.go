@@ -2,7 +2,7 @@ package transport
 
 import (
 	"context"
-	"crypto/rand"
+	"crypto/rand" //nolint:depguard // the process ID only has to be unique
 	"encoding/binary"
 	"net"
 	"sync"
@@ -91,7 +91,7 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 		ch = data
 	}
 	if c := p.out[ch].Load(); c != nil && t.fits(group, m) {
-		v := queueClosed
+		var v pushResult
 		if snapshot {
 			v = c.queue.pushSnapshot(group, m)
 		} else {

@@ -35,11 +35,11 @@ import (
 )
 
 // Time is a positive reading of a monotonic clock in milliseconds. It drives timeouts and is never
-// stored; see Timestamp. Millis is a duration in milliseconds.
-type (
-	Time   int64
-	Millis int64
-)
+// stored; see Timestamp.
+type Time int64
+
+// Millis is a duration in milliseconds.
+type Millis int64
 
 // Request errors, each with the Kafka error code to which the server maps it.
 var (

@@ -202,6 +202,8 @@ func (c *Coordinator) time() classic.Time {
 }
 
 // monotonicNow reads the clock of the package's timers. Only differences of its readings are used.
+//
+//nolint:forbidigo // sessions must run on the same clock as the timers
 func monotonicNow() time.Time { return time.Now() }
 
 // timestamp returns the wall clock time that is stored with commits and groups.

@@ -53,7 +53,7 @@ func TestResponsesWaitForCommit(t *testing.T) {
 		commit := new(call).run(func() error { return n.commitOffset("g", 5) })
 		read := new(call).run(func() error {
 			if at, err := n.committed("g"); err != nil || at != 5 {
-				return fmt.Errorf("committed offset = %d, %v; want 5", at, err)
+				return fmt.Errorf("committed offset = %d, %w; want 5", at, err)
 			}
 			return nil
 		})

@@ -74,7 +74,7 @@ func TestEpochEndMatchesKafka(t *testing.T) {
 					old.submit(batchOf(-1, -1, -1, 1, []byte("lost")), 1)
 				}
 				c.run()
-				l = c.leader(old.n)
+				c.leader(old.n)
 				c.isolate(old, false)
 				c.advance(time.Second)
 				l = c.leader()

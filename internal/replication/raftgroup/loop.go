@@ -222,7 +222,7 @@ func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 	return l.core.maybeCampaign(now)
 }
 
-// admit passes submissions to the handler. During a leadership transfer it holds them briefly, so
+// Admit passes submissions to the handler. During a leadership transfer it holds them briefly, so
 // that clients retry when the new leader is in place.
 func (l *Loop[S]) Admit(now time.Time, submissions []S) {
 	if l.core.transferring(now) {
@@ -243,7 +243,7 @@ func (l *Loop[S]) resume(now time.Time) {
 	}
 }
 
-// publish calls Handler.Publish, reports a leadership change to the host, and wakes the callers of
+// Publish calls Handler.Publish, reports a leadership change to the host, and wakes the callers of
 // ReadIndex and WaitOpen.
 func (l *Loop[S]) Publish() {
 	now := l.core.leadership()

@@ -2,7 +2,7 @@ package fetch
 
 import (
 	"math"
-	"math/rand/v2"
+	"math/rand/v2" //nolint:depguard // a session ID only has to be unique
 	"slices"
 	"sync"
 

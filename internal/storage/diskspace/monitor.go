@@ -98,7 +98,7 @@ func (m *Monitor) ReportFull(error) {
 
 // Run polls the free space and retries parked writers until ctx ends. Call it once.
 func (m *Monitor) Run(ctx context.Context) {
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(0) //nolint:forbidigo // Run is the shell that polls the disk
 	defer timer.Stop()
 	for {
 		select {

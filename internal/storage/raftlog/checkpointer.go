@@ -54,7 +54,7 @@ func (m *checkpointer) run() {
 		select {
 		case <-m.nonEmpty:
 			select {
-			case <-time.After(checkpointInterval):
+			case <-time.After(checkpointInterval): //nolint:forbidigo // only delays a write
 			case <-m.quit:
 				stopped = true
 			}

@@ -200,7 +200,7 @@ func (c *followerScript) write() error {
 		c.applied = b.Index
 		first, err := c.log.FirstIndex()
 		if got := c.log.LoadedSnapshot(); err != nil || seglog.Index(first) <= b.Index || got.Index != b.Index || c.log.Segments().FirstIndex() <= b.Index {
-			return fmt.Errorf("restored at %d: FirstIndex = %d, %v", b.Index, first, err)
+			return fmt.Errorf("restored at %d: FirstIndex = %d, %w", b.Index, first, err)
 		}
 	}
 	c.possible = []possible{{c.now, c.now.last()}}

@@ -86,6 +86,8 @@ func TestAckWithoutOffsetCountsInRealTimeOrder(t *testing.T) {
 }
 
 // Each planted fault must produce exactly the expected counts.
+//
+//nolint:funlen // one table
 func TestPlantedFaultsAreCounted(t *testing.T) {
 	var b batch.Offset = 6 // producer 1 has 0-2 at 0, 3-5 at 3; producer 2 has 0-2 at 6
 	three := func() (*History, []Record) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestRepository holds the whole repository against the rules.
+// TestRepository applies the rules to this repository.
 func TestRepository(t *testing.T) {
 	findings, err := Check(os.DirFS("../.."))
 	if err != nil {

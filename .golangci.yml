@@ -1,0 +1,150 @@
+# Lint rules. test/lint has the few that golangci-lint lacks.
+version: "2"
+
+run:
+  build-tags: [integration, soak]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
+
+formatters:
+  enable: [gofmt]
+
+linters:
+  default: none
+  enable:
+    - depguard
+    - errorlint
+    - forbidigo
+    - funlen
+    - godox
+    - ineffassign
+    - nolintlint
+    - revive
+    - staticcheck
+    - unused
+
+  settings:
+    depguard:
+      rules:
+        # Layers: a subsystem imports only the ones below it (see ARCHITECTURE.md).
+        below-kafka:
+          files: ["**/internal/base/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/kafka }]
+        below-storage:
+          files: ["**/internal/{base,kafka}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/storage }]
+        below-replication:
+          files: ["**/internal/{base,kafka,storage}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/replication }]
+        below-cluster:
+          files: ["**/internal/{base,kafka,storage,replication}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/cluster }]
+        below-consumergroup:
+          files: ["**/internal/{base,kafka,storage,replication,cluster}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/consumergroup }]
+        below-server:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/server }]
+        below-httpserver:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/httpserver }]
+        below-broker:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/broker }]
+        below-verify:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
+        below-cli:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,verify}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
+        test-support:
+          files: ["**/internal/**", "**/cmd/**", "!$test", "!**/test/**", "!**/internal/testutil/**", "!**/vfs/{errfs,memfs}/**"]
+          deny:
+            - { pkg: github.com/oncemq/oncemq/internal/testutil, desc: only tests import test support }
+            - { pkg: github.com/oncemq/oncemq/internal/storage/vfs/errfs, desc: only tests import test support }
+            - { pkg: github.com/oncemq/oncemq/internal/storage/vfs/memfs, desc: only tests import test support }
+        handlers:
+          files: ["**/internal/server/{request,fetch,groups,admin}/*.go", "!$test"]
+          deny:
+            - { pkg: github.com/oncemq/oncemq/internal/server/fetch$, desc: handlers share code through package request }
+            - { pkg: github.com/oncemq/oncemq/internal/server/groups, desc: handlers share code through package request }
+            - { pkg: github.com/oncemq/oncemq/internal/server/admin, desc: handlers share code through package request }
+
+        # Pure core, thin shell.
+        randomness:
+          files:
+            - "**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver}/**"
+            - "**/internal/cli/*.go"
+            - "!$test"
+            - "!**/vfs/{errfs,memfs}/**"
+          deny:
+            - { pkg: math/rand, desc: randomness comes in through the constructor }
+            - { pkg: crypto/rand, desc: randomness comes in through the constructor }
+            - { pkg: log$, desc: a *slog.Logger comes in through the constructor }
+        core:
+          files:
+            - "**/internal/{base,kafka,storage,replication}/**"
+            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,consumergroup/classic}/**"
+            - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
+            - "!$test"
+            - "!**/vfs/{errfs,memfs}/**"
+            - "!**/vfs/{os,os_linux,os_darwin,owner}.go"
+          deny:
+            - { pkg: os, desc: files come in as a vfs.FS }
+            - { pkg: syscall, desc: system calls go through vfs }
+            - { pkg: golang.org/x/sys, desc: system calls go through vfs }
+            - { pkg: net, desc: connections belong to server and transport }
+        pure:
+          files:
+            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,consumergroup/classic}/*.go"
+            - "!$test"
+          deny:
+            - { pkg: time, desc: times come in as values }
+            - { pkg: context, desc: a pure package does not wait }
+            - { pkg: io/fs, desc: a pure package has no files }
+            - { pkg: bufio, desc: a pure package has no files }
+            - { pkg: path/filepath, desc: a pure package has no files }
+            - { pkg: log/slog, desc: a pure package returns what is to be logged }
+
+    errorlint: { errorf: true, asserts: false, comparison: false }
+
+    forbidigo:
+      analyze-types: true
+      forbid:
+        - { pattern: '^time\.(Now|Since|Until|Sleep)$', msg: the clock comes in through the constructor }
+        - { pattern: '^slog\.(Default|Debug|Info|Warn|Error|Log)$', msg: the logger comes in through the constructor }
+        - pattern: '^(time\.(After|AfterFunc|NewTimer|NewTicker|Tick)|context\.With(Timeout|Deadline))$'
+          msg: the core has no timers
+        - { pattern: '^testing\.\w+\.Skip(f|Now)?$', msg: a test that cannot run fails; use a build tag }
+
+    funlen: { lines: 70, statements: -1, ignore-comments: true }
+
+    godox:
+      keywords: [TODO, FIXME, XXX, HACK]
+
+    nolintlint: { require-explanation: true, require-specific: true }
+
+    revive:
+      rules:
+        - { name: exported, arguments: [disableStutteringCheck] }
+        - { name: package-comments }
+        - { name: package-naming, arguments: [{ skipCollisionWithCommonStd: true }] }
+        - { name: file-length-limit, arguments: [{ max: 500, skipComments: true }] }
+
+    staticcheck:
+      checks: ["all", "-QF*", "-ST1000", "-ST1003", "-ST1016"]
+
+  exclusions:
+    rules:
+      # Tests may have 100 lines in a function and 800 in a file.
+      - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
+      - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
+      # Real clocks and global loggers belong to the outermost shell and to tests.
+      - path: '_test\.go|^(test|cmd|internal/(testutil|verify|broker|cli/command))/'
+        linters: [forbidigo]
+        text: comes in through the constructor
+      - path: '_test\.go|^(test|cmd|internal/(testutil|verify|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+        linters: [forbidigo]
+        text: the core has no timers
