@@ -1,18 +1,81 @@
-# .ci/run has the checks that every change must pass. These are the long ones.
-.PHONY: soak soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-groups soak-cluster
+# CONTRIBUTING.md describes the targets.
 
-soak: soak-build soak-upgrade soak-race soak-mutants soak-sim soak-nodesim soak-groups soak-cluster
+GOLANGCI_LINT := go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
+
+# The conformance clients are a separate module, so that they are not dependencies of the broker.
+MODULES := . test/conformance/go
+
+# The packages that start goroutines. soak-race covers all packages.
+CONCURRENT := base/loglimit base/memlimit broker cli/... cluster/bootstrap cluster/controller \
+	cluster/node cluster/transport consumergroup/coordinator httpserver replication/partition \
+	replication/raftgroup server/...
+
+# integration_tests runs the tests under directory $(1) that have the build tag, and not the others again.
+integration_files = $(shell grep -rl --include='*_test.go' '^//go:build.*integration' $(1))
+integration_tests = go test -tags integration $(sort $(dir $(call integration_files,$(1)))) \
+	-run "^($$(sed -n 's/^func \(Test[^(]*\).*/\1/p' $(call integration_files,$(1)) | paste -sd '|' -))$$"
+
+SOAK := soak-build soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim soak-chaos
+
+.PHONY: build test lint race sim tools integration-core integration chaos soak $(SOAK)
+
+build:
+	go build -o oncemq ./cmd/oncemq
+
+test:
+	go test ./...
+
+lint:
+	@test -z "$$(gofmt -l . | tee /dev/stderr)"
+	set -e; for module in $(MODULES); do (cd $$module && \
+		go mod tidy -diff && go vet -tags integration,soak ./... && $(GOLANGCI_LINT) run ./...); done
+	go test ./test/lint
+
+race:
+	go test -race $(addprefix ./internal/,$(CONCURRENT))
+
+sim:
+	go run ./test/sim
+	go test ./test/nodesim -run TestSeeds -seeds 10
+
+tools:
+	@test/install-tools
+
+integration-core: tools
+	@$(call integration_tests,./test/e2e)
+	go run ./test/conformance
+	go run ./test/conformance --tools
+
+integration: tools
+	@$(call integration_tests,.)
+	go run ./test/conformance
+	go run ./test/conformance --tools
+	go run ./test/conformance/groups
+
+chaos: tools
+	go run ./test/chaos/crash --kills 20
+	go run ./test/chaos/diskfull --hold 300ms
+	go run ./test/chaos/network --records 10000
+	go run ./test/chaos/groups --kills 10 --nodes 3 --groups 200
+	go run ./test/chaos/cluster --duration 45s
+
+soak: integration $(SOAK)
 
 soak-build:
 	packaging/build
 	GOOS=darwin GOARCH=arm64 go vet ./...
 
-# Rolls a cluster back to the first release and forward again. Needs the git history.
+# Rolls a cluster back to release 0.1.0 and forward again. Needs the git history.
 soak-upgrade:
 	go test -tags soak -count 1 -run TestRollbackAndUpgrade ./test/e2e
 
-soak-race:
-	go test -race -timeout 30m ./...
+soak-race: tools
+	go test -race -tags integration -timeout 30m ./...
+
+# The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.
+soak-timing: tools
+	go test -tags integration,soak -count 1 -timeout 20m -skip TestRollbackAndUpgrade ./test/e2e
+	go run ./test/conformance --check-timing
 
 soak-mutants:
 	go run ./test/mutate
@@ -24,9 +87,10 @@ soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run Seeds -seeds 200
 	go run ./test/sim --planted --only nodes:
 
-soak-groups:
-	go run ./test/conformance/groups
+soak-chaos: tools
+	go run ./test/chaos/crash --kills 200
+	go run ./test/chaos/diskfull
+	go run ./test/chaos/network
 	go run ./test/chaos/groups
-
-soak-cluster:
-	go run ./test/chaos/cluster --duration 10m
+	go run ./test/chaos/groups --nodes 3
+	go run ./test/chaos/cluster --duration 10m --check-timing
