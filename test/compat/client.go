@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -30,9 +31,17 @@ type Client struct {
 	addrs []string
 }
 
-// NewClient returns a client for the nodes at addrs. The caller must call Close.
+// NewClient returns a client for the nodes at addrs, which are in the order of their node IDs. It
+// dials no other address: one stored in an archive may now belong to any program. The caller must
+// call Close.
 func NewClient(addrs []string) (*Client, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addrs...), kgo.MetadataMinAge(10*time.Millisecond),
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if !slices.Contains(addrs, addr) {
+			return nil, fmt.Errorf("%s is not a node of this cluster", addr)
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addrs...), kgo.Dialer(dial), kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
 		kgo.RequestRetries(10_000), kgo.RetryTimeout(2*time.Minute))
 	if err != nil {
@@ -72,6 +81,33 @@ func withNode(addr string, use func(*rawclient.Client) error) error {
 	return use(conn)
 }
 
+// AwaitAddresses waits until every node advertises the current address of every node. A node that
+// has just started can still advertise the addresses of the previous run.
+func (c *Client) AwaitAddresses(ctx context.Context) error {
+	check := func(conn *rawclient.Client) error {
+		m, err := conn.Metadata()
+		if err != nil {
+			return err
+		}
+		advertised := make([]string, len(c.addrs))
+		for _, b := range m.Brokers {
+			if b.NodeID >= 1 && int(b.NodeID) <= len(advertised) {
+				advertised[b.NodeID-1] = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
+			}
+		}
+		if !slices.Equal(advertised, c.addrs) {
+			return fmt.Errorf("addresses = %q, want %q: %w", advertised, c.addrs, kerr.BrokerNotAvailable)
+		}
+		return nil
+	}
+	for _, addr := range c.addrs {
+		if err := Retry(ctx, func() error { return withNode(addr, check) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // OnLeader calls use with a connection to the partition's leader, and retries like Retry.
 func (c *Client) OnLeader(ctx context.Context, topic string, partition int32, use func(*rawclient.Client) error) error {
 	return Retry(ctx, func() error {
@@ -84,10 +120,8 @@ func (c *Client) OnLeader(ctx context.Context, topic string, partition int32, us
 			return err
 		}
 		for _, p := range m.Topics[0].Partitions {
-			for _, b := range m.Brokers {
-				if p.Partition == partition && p.Leader == b.NodeID {
-					return withNode(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), use)
-				}
+			if p.Partition == partition && p.Leader >= 1 && int(p.Leader) <= len(c.addrs) {
+				return withNode(c.addrs[p.Leader-1], use)
 			}
 		}
 		return kerr.LeaderNotAvailable

@@ -71,6 +71,9 @@ func checkArchive(t *testing.T, archive string, m *compat.Manifest, boot [16]byt
 		t.Fatal(err)
 	}
 	defer client.Close()
+	if err := client.AwaitAddresses(ctx); err != nil {
+		t.Fatal(err)
+	}
 	c := checker{T: t, ctx: ctx, client: client, want: m}
 	c.checkMetadata()
 	c.checkBrokerConfigs()
