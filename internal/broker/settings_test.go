@@ -36,10 +36,10 @@ func TestSettingsReachTheirOwners(t *testing.T) {
 		name := fields.Field(i).Name
 		reaches := leaves(serverSettings(v))[want] == leaves(serverSettings(settings.Values{}))[want]+1
 		if reaches != slices.Contains(server, name) {
-			t.Errorf("setting.Values.%s reaches the server: %v", name, reaches)
+			t.Errorf("settings.Values.%s reaches the server: %v", name, reaches)
 		}
 		if reaches := leaves(groupsConfig(v))[int64(odd)] > 0; reaches != slices.Contains(groups, name) {
-			t.Errorf("setting.Values.%s reaches the coordinator: %v", name, reaches)
+			t.Errorf("settings.Values.%s reaches the coordinator: %v", name, reaches)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func waiting(what string) func(time.Duration) string {
 // errNotConfirmed means that the user declined a confirmation prompt.
 var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 
-// confirm asks a yes/no question if stdin is a terminal. Otherwise the answer is yes.
+// confirm asks a yes/no question if stdin is a terminal. Otherwise it assumes yes.
 func (e Env) confirm(ctx context.Context, question string) error {
 	if !e.InTerminal {
 		return nil

@@ -84,10 +84,10 @@ func (x floodCase) run(t *testing.T) {
 	held := liveHeapBytes() - before
 	good.Receive()
 	took := time.Since(began)
-	bound := x.kinds*x.budget + int64(x.clients)*perConnectionBytes
-	t.Logf("%s: %d clients hold %d KiB of at most %d; the good client waited %v", x.name, x.clients, held>>10, bound>>10, took)
-	if held > bound {
-		t.Errorf("%s: %d bytes held, want at most %d", x.name, held, bound)
+	limit := x.kinds*x.budget + int64(x.clients)*perConnectionBytes
+	t.Logf("%s: %d clients hold %d KiB of at most %d; the good client waited %v", x.name, x.clients, held>>10, limit>>10, took)
+	if held > limit {
+		t.Errorf("%s: %d bytes held, want at most %d", x.name, held, limit)
 	}
 	if took > x.within {
 		t.Errorf("%s: the good client waited %v, longer than allowed", x.name, took)

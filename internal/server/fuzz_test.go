@@ -104,12 +104,12 @@ func FuzzResponses(f *testing.F) {
 				Body: body, Frame: s.Frames.Get(len(body)), RemoteAddr: &net.TCPAddr{},
 			}
 			if err := a.handle(&c); err == nil {
-				room := request.KeptBufferBytes
+				limit := request.KeptBufferBytes
 				if c.OutFrame != nil {
-					room = len(c.OutFrame.Buf)
+					limit = len(c.OutFrame.Buf)
 				}
-				if len(c.Out) > room {
-					t.Errorf("%s v%d: response has %d bytes, want at most %d", a.key, version, len(c.Out), room)
+				if len(c.Out) > limit {
+					t.Errorf("%s v%d: response has %d bytes, want at most %d", a.key, version, len(c.Out), limit)
 				}
 				resp := kmsg.ResponseForKey(int16(a.key))
 				resp.SetVersion(version)

@@ -285,7 +285,7 @@ func TestInvalidProduceRequestsAreRejected(t *testing.T) {
 		}{
 			"acks 2":                {func(r *kmsg.ProduceRequest) { r.Acks = 2 }, good, "0:21@-1,-1 1:21@-1,-1", "got 2"},
 			"acks -2":               {func(r *kmsg.ProduceRequest) { r.Acks = -2 }, good, "0:21@-1,-1 1:21@-1,-1", "got -2"},
-			"transactional id":      {func(r *kmsg.ProduceRequest) { r.TransactionID = &id }, good, "0:53@-1,-1 1:53@-1,-1", "transactional.id"},
+			"transactional ID":      {func(r *kmsg.ProduceRequest) { r.TransactionID = &id }, good, "0:53@-1,-1 1:53@-1,-1", "transactional.id"},
 			"transactional bit":     {nil, transactional, "0:53@-1,-1 1:53@-1,-1", "remove transactional.id"},
 			"null records":          {nil, nil, "0:87@-1,5 1:0", "empty"},
 			"empty records":         {nil, []byte{}, "0:87@-1,5 1:0", "empty"},

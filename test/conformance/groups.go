@@ -133,7 +133,7 @@ func (s *session) deleteGroup() error {
 	if err := s.expect(want, "group", s.group.name); err != nil {
 		return err
 	}
-	if err := s.expect(nil, "forget", s.group.name); err != nil {
+	if err := s.expect(nil, "deletegroup", s.group.name); err != nil {
 		return err
 	}
 	if rows, err := s.call(commandTimeout, "group", s.group.name); err == nil && len(rows) > 1 {

@@ -35,7 +35,7 @@
 //	                                    failed, `unsupported` if the client does not report it
 //	leave                               leave the group; lists any remaining records like poll
 //	group GROUP                         the state, then PARTITION OFFSET of each commit, sorted
-//	forget GROUP                        delete a consumer group
+//	deletegroup GROUP                   delete a consumer group
 //	describe TOPIC                      PARTITION LEADER of each partition, sorted
 //	setting TOPIC NAME                  the value of a topic config
 //	set TOPIC NAME VALUE

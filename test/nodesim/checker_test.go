@@ -253,18 +253,18 @@ func (c *checker) recordMayExpire(t *incarnation, ack *op, retention []span, fro
 	return majority(nodes, expiredOn) && (!located || majority(t.replicas[ack.partition], expiredOn))
 }
 
-// mayExpire reports whether something written at stamp may have been expired on a node at some time
-// in a period. An inherited retention in one layer defers to the next layer.
-func (c *checker) mayExpire(id nodeID, stamp, from, until time.Duration, layers ...[]span) bool {
+// mayExpire reports whether something written at timestamp may have been expired on a node at some
+// time in a period. An inherited retention in one layer defers to the next layer.
+func (c *checker) mayExpire(id nodeID, timestamp, from, until time.Duration, layers ...[]span) bool {
 	return slices.ContainsFunc(layers[0], func(s span) bool {
 		from, until := max(from, s.from), min(until, s.until)
 		switch {
 		case from > until:
 			return false
 		case s.retention == inherited:
-			return c.mayExpire(id, stamp, from, until, layers[1:]...)
+			return c.mayExpire(id, timestamp, from, until, layers[1:]...)
 		}
-		return c.latestClock(id, from, until)-stamp >= s.retention
+		return c.latestClock(id, from, until)-timestamp >= s.retention
 	})
 }
 

@@ -21,13 +21,13 @@ const (
 	versionBase = 2000
 )
 
-// topicRef names a topic in a request: by id if that is set, or else by name.
+// topicRef names a topic in a request: by ID if that is set, or else by name.
 type topicRef struct {
 	name string
 	id   topicID
 }
 
-// version returns the first API version that uses topic ids, or the one before it.
+// version returns the first API version that uses topic IDs, or the one before it.
 func (t topicRef) version(firstByID int16) int16 {
 	if t.id == (topicID{}) {
 		return firstByID - 1
@@ -204,7 +204,7 @@ type record struct {
 	timestamp time.Duration
 }
 
-// newProducer returns a new producer id, or false if the node did not give one.
+// newProducer returns a new producer ID, or false if the node did not give one.
 func (c *cluster) newProducer(to nodeID) (batch.ProducerID, bool) {
 	resp, _ := c.roundtrip(to, &kmsg.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1})
 	if r, ok := resp.(*kmsg.InitProducerIDResponse); ok && r.ErrorCode == 0 {

@@ -16,7 +16,7 @@ const (
 	longDelay       = "fault: delay of seconds"
 	connectionReset = "fault: connections reset"
 	cleanRestart    = "fault: clean restart"
-	powerCut        = "fault: power cut"
+	powerLoss       = "fault: power loss"
 	otherSettings   = "fault: restart with other retention settings"
 	clockAhead      = "fault: clock ahead"
 	clockBehind     = "fault: clock behind"
@@ -127,7 +127,7 @@ func (n *nemesis) restart(d rng) {
 		n.note("%v stops", id)
 		n.stop(id)
 	} else {
-		n.count(powerCut)
+		n.count(powerLoss)
 		n.note("%v loses power", id)
 		n.powerOff(id, d.fork().Rand)
 	}

@@ -158,7 +158,7 @@ func TestCheckerTopics(t *testing.T) {
 	checkPlanted(t, nil, nil, []planted{
 		{"write after the deletion", writeToDeleted, []*op{topic, deleted(3, idA), produced(4, 100, 0), again}},
 		{"write during the deletion", "", []*op{topic, deleted(3, idA).until(5), produced(4, 100, 0), again, empty}},
-		{"write to the old id", writeToDeleted, []*op{topic, deleted(3, idA), again, produced(7, 100, 0).byID(idA)}},
+		{"write to the old ID", writeToDeleted, []*op{topic, deleted(3, idA), again, produced(7, 100, 0).byID(idA)}},
 		{"write missing in the new topic", recordLost, []*op{topic, deleted(3, idA), again, produced(7, 100, 0), empty}},
 		{"stale write after an undecided deletion", "", []*op{topic, deleted(3, idA).timesOut(), again, produced(7, 100, 0), empty}},
 		{"stale for too long", recordLost, []*op{topic, deleted(3, idA).timesOut(), again, produced(20, 100, 0), empty}},
@@ -204,7 +204,7 @@ func TestCheckerOffsets(t *testing.T) {
 		{"gone with its topic", "", []*op{topic, first, gone, again, offsetRead(5, noOffset)}},
 		{"of the deleted topic", commitOfDeleted, []*op{topic, first, gone, again, offsetRead(5, 1000)}},
 		{"deletion undecided", "", []*op{topic, first, deleted(3, idA).timesOut(), offsetRead(50, 1000), offsetRead(60, noOffset)}},
-		{"stored under the old id", commitLost, []*op{topic, gone, again, committed(5, 1000), offsetRead(6, noOffset)}},
+		{"stored under the old ID", commitLost, []*op{topic, gone, again, committed(5, 1000), offsetRead(6, noOffset)}},
 		{"commit after the deletion", writeToDeleted, []*op{topic, gone, committed(4, 1000)}},
 	}...)
 

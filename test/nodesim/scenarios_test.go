@@ -80,7 +80,7 @@ func (s *scenario) freshRecord(age time.Duration) record {
 	s.t.Helper()
 	producer, ok := s.newProducer(s.leader)
 	if !ok {
-		s.t.Fatal("no producer id")
+		s.t.Fatal("no producer ID")
 	}
 	return s.newRecord(producer, 0, age)
 }

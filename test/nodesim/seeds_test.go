@@ -27,7 +27,7 @@ const faultPeriod = 80 * time.Second
 // does.
 var expectedCounts = []string{
 	cutBothWays, cutOneWay, cutToLeader, isolation, shortDelay, longDelay, connectionReset,
-	cleanRestart, powerCut, otherSettings, clockAhead, clockBehind,
+	cleanRestart, powerLoss, otherSettings, clockAhead, clockBehind,
 	recordsVerified, recordsExpired, recordsTrimmed, retriesVerified, commitsVerified,
 	succeeded(createTopic), succeeded(deleteTopic), succeeded(addPartitions), succeeded(alterConfig),
 	succeeded(describeConfig), succeeded(deleteRecords),
@@ -172,13 +172,13 @@ func (c *cluster) checkRecovery(names, groups []string) {
 	}
 }
 
-// awaitLogs reads each partition of a described topic until wanted accepts the result.
-func (c *cluster) awaitLogs(topic *op, what string, wanted func(read *op) bool) {
+// awaitLogs reads each partition of a described topic until accept returns true.
+func (c *cluster) awaitLogs(topic *op, what string, accept func(read *op) bool) {
 	for partition, replicas := range topic.replicas {
 		c.eventually(fmt.Sprintf("%s/%d %s", topic.topic, partition, what), func() bool {
 			return slices.ContainsFunc(replicas, func(to nodeID) bool {
 				read := c.readLog(to, topicRef{topic.topic, topic.id}, int32(partition))
-				return read.ok() && wanted(read)
+				return read.ok() && accept(read)
 			})
 		})
 	}

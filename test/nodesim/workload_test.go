@@ -203,7 +203,7 @@ func (w *workload) runProducer(d rng, name string, partition int32) {
 	}
 }
 
-// runConsumer reads one partition again and again, and sometimes deletes a part of what it read.
+// runConsumer reads one partition repeatedly, and sometimes deletes a part of what it read.
 func (w *workload) runConsumer(d rng, name string, partition int32) {
 	for to := d.node(); w.active(); pause(d.between(100*time.Millisecond, time.Second)) {
 		topic := w.described(name)

@@ -29,8 +29,8 @@ var nodeBugs = []nodeBug{
 	{"nodes: a topic deletion does not wait for the other nodes", overlay{
 		"internal/cluster/node/fence.go": noDeletionWait,
 	}, "a write to a deleted topic was acknowledged", 30},
-	// The wait for the other nodes also keeps coordinators up to date, so it is removed too. Removing
-	// only the wait does not cause this violation.
+	// The wait for the other nodes also keeps coordinators up to date, so it is removed too.
+	// Removing only the wait does not cause this violation.
 	{"nodes: offset requests use unconfirmed metadata", overlay{
 		"internal/cluster/node/fence.go":         noDeletionWait,
 		"internal/server/groups/offsetcommit.go": {{"find := h.ConfirmedResolver(c.Ctx)", "find := h.Resolver(c.Ctx)"}},

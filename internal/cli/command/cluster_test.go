@@ -82,13 +82,13 @@ func newClient(t *testing.T, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
 	return client, kadm.NewClient(client)
 }
 
-// awaitMetadata polls the metadata until wanted accepts it. Brokers learn of peers and leaders with
-// a delay.
-func awaitMetadata(ctx context.Context, t *testing.T, admin *kadm.Client, wanted func(kadm.Metadata) bool) kadm.Metadata {
+// awaitMetadata polls the metadata until accept returns true. Brokers learn of peers and leaders
+// with a delay.
+func awaitMetadata(ctx context.Context, t *testing.T, admin *kadm.Client, accept func(kadm.Metadata) bool) kadm.Metadata {
 	t.Helper()
 	for {
 		m, err := admin.Metadata(ctx)
-		if err == nil && wanted(m) {
+		if err == nil && accept(m) {
 			return m
 		}
 		select {

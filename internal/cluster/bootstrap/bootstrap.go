@@ -218,7 +218,7 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 		all.Go(func() {
 			b, err := send(ctx, t.Address, request)
 			if err != nil {
-				// a varying cause would be logged again and again
+				// a varying cause would be logged repeatedly
 				t.err = errors.New("no response")
 				return
 			}

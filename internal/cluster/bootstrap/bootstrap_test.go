@@ -133,7 +133,7 @@ func (f *testNetwork) send(ctx context.Context, address string, request []byte) 
 		return nil, err
 	}
 	resp := i.HandleRequest(request)
-	if f.rng.below(100, "answer of "+what) < f.loss {
+	if f.rng.below(100, "response to "+what) < f.loss {
 		return nil, errLost
 	}
 	return resp, sleep(ctx, f.rng.pause(100*time.Millisecond, "way from "+what))
@@ -212,7 +212,7 @@ func (k *clusterLog) sawSecondCluster(mayEmpty bool) bool {
 }
 
 func (l *crashingFounder) run(ctx context.Context, crashes int, mayEmpty bool) (*Identity, error) {
-	if err := sleep(ctx, l.net.rng.pause(10*time.Millisecond, "birth of "+l.self)); err != nil {
+	if err := sleep(ctx, l.net.rng.pause(10*time.Millisecond, "start of "+l.self)); err != nil {
 		return nil, err
 	}
 	for n := 0; ; n++ {
@@ -447,7 +447,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{long, "request of"},
 		{nil, "unexpected end"},
 		{[]byte(`{"version":2}`), "by a newer version of oncemq: 2"},
-		{[]byte(`{"version":1,"colour":1}`), "unknown field"},
+		{[]byte(`{"version":1,"color":1}`), "unknown field"},
 		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
 		{change(second.record, func(r *identityRecord) { r.Node = 1 }), "two nodes were started as founder 1"},
 		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},

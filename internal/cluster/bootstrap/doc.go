@@ -18,7 +18,7 @@
 //
 //   - If N sent its request before that report, it does not adopt: it notices that it has meanwhile
 //     reported blank to a first founder with a different disk, and polls again.
-//   - If N sent it afterwards, the response was not from F, which stopped before F' started. The
+//   - If N sent it afterward, the response was not from F, which stopped before F' started. The
 //     responder adopted the cluster before N and so, N being the first, before F' polled it. Then
 //     F' learned of the cluster and created none.
 //

@@ -112,7 +112,7 @@ func TestManyDeletions(t *testing.T) {
 	const seed, n = 5, 10 * chunkMax
 	rng := rand.New(rand.NewPCG(seed, seed))
 	s := newCluster(t)
-	gone := map[uint64]bool{}
+	deleted := map[uint64]bool{}
 	for i := range n {
 		mustCreate(t, s, fmt.Sprintf("t%05d", i*7919%n), uint64(i+1), 1+i%3)
 	}
@@ -126,7 +126,7 @@ func TestManyDeletions(t *testing.T) {
 		checkChunks(t, v.ids, func(a, b *Topic) int { return bytes.Compare(a.ID[:], b.ID[:]) })
 		checkChunks(t, v.deleted.groups, func(a, b groupRange) int { return int(a.last+1) - int(b.first) })
 		for g := range s.nextGroup + 2 {
-			if v.GroupDeleted(g) != gone[g] {
+			if v.GroupDeleted(g) != deleted[g] {
 				t.Fatalf("seed %d: GroupDeleted(%d) = %t, want the opposite", seed, g, v.GroupDeleted(g))
 			}
 		}
@@ -139,7 +139,7 @@ func TestManyDeletions(t *testing.T) {
 			t.Fatalf("seed %d: Deleted = %v, want the requested topic", seed, r.Deleted)
 		}
 		for _, p := range topic.Partitions {
-			gone[p.Group] = true
+			deleted[p.Group] = true
 		}
 		if _, ok := s.View().ByName(topic.Name); ok {
 			t.Fatalf("seed %d: deleted topic %s is still found", seed, topic.Name)
@@ -152,7 +152,7 @@ func TestManyDeletions(t *testing.T) {
 	if r := s.View().deleted.groups.all(); len(r) != 1 || s.partitions != 0 {
 		t.Fatalf("deleted ranges = %v, partitions = %d, want one range and 0", r, s.partitions)
 	}
-	gone = map[uint64]bool{}
+	deleted = map[uint64]bool{}
 	check(full, n)
 	if _, ok := full.ByName("t00001"); !ok {
 		t.Fatal("topic is missing from an old view")
@@ -165,14 +165,14 @@ func TestDeletedGroupsMerge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, seed))
 	for range 300 {
 		var d deletions
-		gone := map[uint64]bool{}
+		deleted := map[uint64]bool{}
 		ids := rng.Perm(30)
 		for len(ids) > 0 {
 			n := 1 + rng.IntN(min(4, len(ids)))
 			var partitions []Partition
 			for _, id := range ids[:n] {
 				partitions = append(partitions, Partition{Group: uint64(id + 1)})
-				gone[uint64(id+1)] = true
+				deleted[uint64(id+1)] = true
 			}
 			if rng.IntN(2) == 0 {
 				slices.SortFunc(partitions, func(a, b Partition) int { return int(a.Group) - int(b.Group) })
@@ -181,7 +181,7 @@ func TestDeletedGroupsMerge(t *testing.T) {
 			ids = ids[n:]
 			v := View{deleted: d}
 			for g := range uint64(33) {
-				if v.GroupDeleted(g) != gone[g] {
+				if v.GroupDeleted(g) != deleted[g] {
 					t.Fatalf("seed %d: ranges %v: wrong GroupDeleted(%d)", seed, d.groups.all(), g)
 				}
 			}

@@ -421,7 +421,7 @@ func TestManyTopics(t *testing.T) {
 				t.Fatalf("view %d: topic %s is not found", i, name)
 			}
 			if other, ok := v.ByID(topic.ID); !ok || other != topic {
-				t.Fatalf("view %d: topic %s is not found by id", i, name)
+				t.Fatalf("view %d: topic %s is not found by ID", i, name)
 			}
 		}
 		if _, ok := v.ByName("never-made"); ok {
@@ -556,8 +556,8 @@ func TestParseRejectsInvalidState(t *testing.T) {
 		"topics not in order": {`"name":"b"`, `"name":"A"`},
 		"topic twice":         {`"name":"b"`, `"name":"a"`},
 		"bad name":            {`"name":"b"`, `"name":"b/"`},
-		"topic id twice":      {`00000000000000000000000000000008`, `00000000000000000000000000000007`},
-		"topic id 0":          {`00000000000000000000000000000008`, `00000000000000000000000000000000`},
+		"topic ID twice":      {`00000000000000000000000000000008`, `00000000000000000000000000000007`},
+		"topic ID 0":          {`00000000000000000000000000000008`, `00000000000000000000000000000000`},
 		"unknown node":        {`"replicas":[1]`, `"replicas":[9]`},
 		"no replicas":         {`"replicas":[1]`, `"replicas":[]`},
 		"no partitions":       {`"partitions":[{"group":3,"replicas":[1]}]`, `"partitions":[]`},

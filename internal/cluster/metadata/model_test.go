@@ -245,19 +245,19 @@ func (m *model) mismatch(v *View) string {
 }
 
 func (m *model) deletionMismatch(v *View) string {
-	gone := map[uint64]bool{}
+	deleted := map[uint64]bool{}
 	last := map[string]int64{}
 	for _, d := range m.deleted {
 		last[d.topic.Name] = d.time
 		for _, p := range d.topic.Partitions {
-			gone[p.Group] = true
+			deleted[p.Group] = true
 		}
 		if _, ok := v.ByID(d.topic.ID); ok {
-			return "the id of a deleted topic"
+			return "the ID of a deleted topic"
 		}
 	}
 	for group := range m.nextGroup + 3 {
-		if v.GroupDeleted(group) != gone[group] {
+		if v.GroupDeleted(group) != deleted[group] {
 			return fmt.Sprintf("group %d", group)
 		}
 	}
@@ -313,7 +313,7 @@ func drawCommand(t *rapid.T, m *model) Command {
 		return &AddPartitions{Name: name, ID: id, From: rapid.IntRange(0, 6).Draw(t, "from"), Partitions: assignment()}
 	}
 	return &CreateTopic{
-		Name: rapid.SampledFrom(names).Draw(t, "name"), ID: number(rapid.Uint64Range(0, 200).Draw(t, "topic id")),
+		Name: rapid.SampledFrom(names).Draw(t, "name"), ID: number(rapid.Uint64Range(0, 200).Draw(t, "topic ID")),
 		Partitions:    assignment(),
 		Rules:         1,
 		ExpiryFloor:   rapid.Uint32Range(0, 5).Draw(t, "floor"),

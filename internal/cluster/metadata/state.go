@@ -37,7 +37,7 @@ var (
 	ErrInvalidAssignment  = errors.New("invalid replica assignment")   // 39
 	ErrInvalidSetting     = errors.New("invalid setting")              // 40
 	// a proposer's bug
-	ErrInvalidTopicID = errors.New("invalid topic id")
+	ErrInvalidTopicID = errors.New("invalid topic ID")
 	// a proposer's bug
 	ErrInvalidNode = errors.New("invalid node")
 	// a proposer's bug

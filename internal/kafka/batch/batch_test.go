@@ -54,7 +54,7 @@ func TestHeaderAgainstKmsg(t *testing.T) {
 			LastOffsetDelta:      rapid.Int32().Draw(t, "delta"),
 			FirstTimestamp:       rapid.Int64().Draw(t, "base timestamp"),
 			MaxTimestamp:         rapid.Int64().Draw(t, "max timestamp"),
-			ProducerID:           rapid.Int64().Draw(t, "producer id"),
+			ProducerID:           rapid.Int64().Draw(t, "producer ID"),
 			ProducerEpoch:        rapid.Int16().Draw(t, "epoch"),
 			FirstSequence:        rapid.Int32().Draw(t, "sequence"),
 			NumRecords:           rapid.Int32().Draw(t, "count"),

@@ -28,7 +28,7 @@ func FuzzHeader(f *testing.F) {
 			}
 			client, body, err := p.ParseHeader(frame[LengthSize+PrefixSize:])
 			if err == nil && len(client)+len(body) > len(frame)-LengthSize-PrefixSize-2 {
-				t.Errorf("client id of %d and body of %d bytes out of a frame of %d", len(client), len(body), len(frame))
+				t.Errorf("client ID of %d and body of %d bytes out of a frame of %d", len(client), len(body), len(frame))
 			}
 		})
 		if n > overheadMax {

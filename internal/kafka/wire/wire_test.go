@@ -79,7 +79,7 @@ func TestHeaderRoundTrip(t *testing.T) {
 					t.Fatalf("%s v%d: header: body %x, %v", s.key, v, body, err)
 				}
 				if wantNil := id == "\x00null"; wantNil != (client == nil) || !wantNil && string(client) != id {
-					t.Fatalf("%s v%d: client id %q, want %q", s.key, v, client, id)
+					t.Fatalf("%s v%d: client ID %q, want %q", s.key, v, client, id)
 				}
 				if err := p.Decode(kmsg.RequestForKey(int16(s.key)), body); err != nil {
 					t.Fatal(err)

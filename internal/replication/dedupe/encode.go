@@ -68,13 +68,13 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID) []byte {
 // retain src, and allocates in proportion to len(src) whatever the encoded counts say. The error
 // wraps ErrUnknownRules if the rules version is unsupported.
 func Parse(src []byte) (*Table, error) {
-	r := reader{what: "producer table", src: src}
+	r := reader{what: "producer state", src: src}
 	if !r.has(tableBytes) {
 		return nil, r.fail("truncated header")
 	}
 	rules := r.u16()
 	if !SupportsRules(rules) {
-		return nil, fmt.Errorf("parse producer table with rules version %d: %w", rules, ErrUnknownRules)
+		return nil, fmt.Errorf("parse producer state with rules version %d: %w", rules, ErrUnknownRules)
 	}
 	t := New(rules, 0)
 	if t.clock = int64(r.u64()); t.clock < -1 {

@@ -64,11 +64,11 @@ func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 	if len(h.windows) == 0 {
 		return
 	}
-	gone := make(map[batch.ProducerID]bool, len(list))
+	removed := make(map[batch.ProducerID]bool, len(list))
 	for _, f := range list {
-		gone[f.ID] = true
+		removed[f.ID] = true
 	}
-	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.ProducerState) bool { return gone[w.ID] })
+	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.ProducerState) bool { return removed[w.ID] })
 }
 
 // Check changes d from stale to Duplicate if s is in a saved window; the original is then applied.

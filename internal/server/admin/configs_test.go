@@ -173,7 +173,7 @@ func TestAlterConfigs(t *testing.T) {
 			op     *kmsg.IncrementalAlterConfigOp // nil for AlterConfigs
 			change string
 			want   string // the code and a prefix of the message
-			now    string // overrides afterwards; "" if unchanged
+			now    string // overrides afterward; "" if unchanged
 		}{
 			{orders, set, "retention.ms= 1000 |segment.ms=5", "0", "map[retention.ms:1000 segment.ms:5]"},
 			{orders, set, "retention.ms=-1", "0", "map[retention.ms:-1 segment.ms:5]"},

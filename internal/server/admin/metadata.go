@@ -47,7 +47,8 @@ type metadataRow struct {
 
 // metadataSize returns an upper bound on the encoded size of the response.
 func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
-	const response, broker, topic, partition, replica = 64, 32, 40, 40, 4 // upper bounds on the fixed parts
+	// upper bounds on the fixed parts
+	const response, broker, topic, partition, replica = 64, 32, 40, 40, 4
 	size := response
 	for i := range brokers {
 		size += broker + len(brokers[i].Host) + len(brokers[i].Rack)
@@ -134,7 +135,7 @@ func autoCreateCode(err error) errcode.Code {
 }
 
 // initialLeaderEpoch is the first term of every partition, and the lowest leader epoch reported. A
-// client would take -1 for an epoch that goes backwards and stop detecting truncation.
+// client would take -1 for an epoch that goes backward and stop detecting truncation.
 const initialLeaderEpoch = 1
 
 // describeTopic builds the response row for a topic.

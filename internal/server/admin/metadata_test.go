@@ -65,7 +65,7 @@ func TestMetadata(t *testing.T) {
 				want = ":42, :42, :42"
 			}
 			if got := ask(ids); got != want {
-				t.Errorf("v%d by id: %q, want %q", v, got, want)
+				t.Errorf("v%d by ID: %q, want %q", v, got, want)
 			}
 		}
 	})

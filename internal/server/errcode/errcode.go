@@ -84,7 +84,9 @@ const (
 	UnsupportedEndpointType    Code = 115
 )
 
-// errorCodes maps every documented error of the node and its partitions, with two exceptions. The code for partition.ErrRejected depends on the dedupe decision, and after raftgroup.ErrStopped no response may be sent.
+// errorCodes maps every documented error of the node and its partitions, with two exceptions. The
+// code for partition.ErrRejected depends on the dedupe decision, and after raftgroup.ErrStopped no
+// response may be sent.
 var errorCodes = []struct {
 	err  error
 	code Code

@@ -14,8 +14,8 @@ func TestDecisionMessages(t *testing.T) {
 	table.Record(batch.Identity{ID: 1, Epoch: 2, First: 0, Last: 41}, 0)
 	table.Record(batch.Identity{ID: 2, First: 0, Last: math.MaxInt32 - 1}, 100)
 	for _, x := range []struct {
-		stamp batch.Identity
-		want  string
+		id   batch.Identity
+		want string
 	}{
 		{batch.Identity{ID: 1, Epoch: 2, First: 57, Last: 60}, "expected sequence 42, got 57: 15 records before it are missing (producer 1, epoch 2)"},
 		{batch.Identity{ID: 1, Epoch: 2, First: 43, Last: 43}, "expected sequence 42, got 43: 1 record before it is missing (producer 1, epoch 2)"},
@@ -25,8 +25,8 @@ func TestDecisionMessages(t *testing.T) {
 		{batch.Identity{ID: 2, First: 2, Last: 2}, "expected sequence 2147483647, got 2: 3 records before it are missing (producer 2, epoch 0)"},
 		{batch.Identity{ID: 3, First: 7, Last: 9}, "expected sequence 0, got 7: 7 records before it are missing, since the producer is new to this partition (producer 3, epoch 0)"},
 	} {
-		if got := decisionMessage(table.Decide(x.stamp), x.stamp); got != x.want {
-			t.Errorf("%+v:\n%s, want\n%s", x.stamp, got, x.want)
+		if got := decisionMessage(table.Decide(x.id), x.id); got != x.want {
+			t.Errorf("%+v:\n%s, want\n%s", x.id, got, x.want)
 		}
 	}
 }

@@ -82,16 +82,16 @@ func (p *fetchedPartition) update(requested *kmsg.FetchRequestTopicPartition) {
 	p.maxBytes = max(requested.PartitionMaxBytes, 0)
 }
 
-// planWithin plans one partition with room bytes left in the response. The first batch of a
+// planWithin plans one partition given the remaining bytes of the response. The first batch of a
 // response is returned even if it exceeds every limit, so that consumers always progress (KIP-74).
-func (p *fetchedPartition) planWithin(h *Handler, room int, first bool) {
+func (p *fetchedPartition) planWithin(h *Handler, remaining int, first bool) {
 	if !p.loaded && p.diverging == nil {
 		p.load(h)
 	}
 	if p.code != errcode.None || p.diverging != nil || p.outOfRange != nil {
 		return
 	}
-	limit := max(min(int(p.maxBytes), room), 0)
+	limit := max(min(int(p.maxBytes), remaining), 0)
 	if p.sized && limit == p.limit && first == p.first {
 		return // the previous plan still holds
 	}

@@ -341,7 +341,7 @@ func TestFetchSessionMatchesFullFetches(t *testing.T) {
 				}
 				for range draw.IntN(4) {
 					at := place()
-					if _, wanted := known[at]; wanted && draw.IntN(3) == 0 && len(known) > 1 && !strings.Contains(words, at) {
+					if _, requested := known[at]; requested && draw.IntN(3) == 0 && len(known) > 1 && !strings.Contains(words, at) {
 						words += "-" + at + " "
 						delete(known, at)
 					} else if !strings.Contains(words, at) {

@@ -27,7 +27,7 @@ func callerOf(c *request.Call) coordinator.Caller {
 }
 
 // longWaitCallerOf is callerOf for a request that may wait for minutes and does not use its decoded
-// form afterwards. It releases that memory before the wait, because the members it waits for may
+// form afterward. It releases that memory before the wait, because the members it waits for may
 // need it.
 func longWaitCallerOf(c *request.Call) coordinator.Caller {
 	caller := callerOf(c)

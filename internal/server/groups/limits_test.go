@@ -83,9 +83,9 @@ func TestUnsentAssignmentsDoNotBlockRequests(t *testing.T) {
 		head := kafkatest.Frame(kmsg.NewPtrSyncGroupRequest(), 1)[:wire.LengthSize+wire.PrefixSize]
 		binary.BigEndian.PutUint32(head, 5<<20)
 		for range 40 {
-			liar := h.Client()
-			defer liar.Close()
-			liar.Raw <- head
+			stalled := h.Client()
+			defer stalled.Close()
+			stalled.Raw <- head
 		}
 		synctest.Wait()
 		began := time.Now()

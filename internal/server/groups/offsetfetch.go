@@ -163,7 +163,8 @@ func (h *Handler) currentOffsets(c *request.Call, find *request.TopicResolver, g
 	if !slices.ContainsFunc(committed, outdated) {
 		return committed, nil
 	}
-	if *find = h.ConfirmedResolver(c.Ctx); find.Unconfirmed { // the topic may be newer than the view
+	if *find = h.ConfirmedResolver(c.Ctx); find.Unconfirmed {
+		// the topic may be newer than the view
 		return nil, coordinator.ErrNotCoordinator
 	}
 	committed = slices.Clone(committed)

@@ -90,7 +90,8 @@ type Topics interface {
 	// metadata.ErrUnknownTopic if the topic is already deleted, a replication error if it was not
 	// deleted now, or a context error.
 	DeleteTopic(ctx context.Context, topic *metadata.Topic) error
-	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. It fails with raftgroup.ErrStopped or a context error.
+	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. It
+	// fails with raftgroup.ErrStopped or a context error.
 	AwaitDeletions(ctx context.Context) error
 	// AlterTopic applies a validated config change and returns once the local replicas use it. It
 	// fails with an error of package metadata or a context error.
@@ -111,7 +112,10 @@ type Partition interface {
 	// order. Submit blocks while the partition is at its byte limit. It fails only if the partition
 	// is stopped, and then calls neither ReleaseBuffer nor Done.
 	Submit(*partition.Submission) error
-	// DeleteRecords advances the log start offset to before, or to the high watermark if before is -1. It returns the durable log start offset, which may be higher. It fails with partition.ErrOutOfRange if before is above the high watermark or below -1. After a context error the offset may still advance.
+	// DeleteRecords advances the log start offset to before, or to the high watermark if before is
+	// -1. It returns the durable log start offset, which may be higher. It fails with
+	// partition.ErrOutOfRange if before is above the high watermark or below -1. After a context
+	// error the offset may still advance.
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
 	// ReadIndex returns nil if this replica was the serving leader at some point after the call.
 	// Status then reflects everything committed at that point.

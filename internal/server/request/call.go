@@ -90,7 +90,7 @@ func (c *Call) Reply(size int, body func() kmsg.Response) error {
 	return nil
 }
 
-// Release frees the call's memory. The call must not be used afterwards.
+// Release frees the call's memory. The call must not be used afterward.
 func (c *Call) Release() {
 	c.DecodedMem.Release()
 	c.OutMem.Release()

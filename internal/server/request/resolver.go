@@ -20,7 +20,8 @@ type TopicResolver struct {
 	hideTopics bool
 }
 
-// Resolver returns a resolver on the current metadata, for one request. It confirms the metadata only if a topic is not found.
+// Resolver returns a resolver on the current metadata, for one request. It confirms the metadata
+// only if a topic is not found.
 func (e *Env) Resolver(ctx context.Context) TopicResolver {
 	return TopicResolver{env: e, Ctx: ctx, View: e.Node.Topics()}
 }

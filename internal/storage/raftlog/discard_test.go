@@ -71,7 +71,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 		must(t, l.Close())
 	} else if found, ok := errors.AsType[*seglog.CorruptionError](err); ok {
 		listed := slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.File == found.File })
-		if said, ok := errors.AsType[*seglog.CorruptionError](i.Err); !ok || said.File != found.File && !listed {
+		if reported, ok := errors.AsType[*seglog.CorruptionError](i.Err); !ok || reported.File != found.File && !listed {
 			t.Fatalf("%s: Inspect error = %v, OpenGroup error = %v", what, i.Err, err)
 		}
 	}
@@ -334,9 +334,9 @@ func (p *closedGroup) cases(t testing.TB) []corruptCase {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
 	}
 	segment := func(n int) string { return filepath.Base(p.path(p.firsts[n], ".log")) }
-	noBases := p.disk.KillClone()
+	noSnapshots := p.disk.KillClone()
 	for _, first := range p.firsts {
-		must(t, noBases.Remove(p.path(first, snapshotSuffix)))
+		must(t, noSnapshots.Remove(p.path(first, snapshotSuffix)))
 	}
 	return []corruptCase{
 		{"an entry of the last segment", p, p.change(t, segment(2), flip(150))},
@@ -345,7 +345,7 @@ func (p *closedGroup) cases(t testing.TB) []corruptCase {
 		{"an entry of an old segment", p, p.change(t, segment(0), flip(150))},
 		{"the last segment is missing", p, p.change(t, segment(2), func([]byte) []byte { return nil })},
 		{"an old segment is missing", p, p.change(t, segment(1), func([]byte) []byte { return nil })},
-		{"no snapshots", p, noBases},
+		{"no snapshots", p, noSnapshots},
 	}
 }
 

@@ -112,7 +112,7 @@ func (f *Flushers) WriteRecoveryPoints() {
 }
 
 // Close flushes everything submitted, writes the scheduled recovery points and stops the flushers.
-// Writes that still find the disk full fail through their Sink. No Writer may be used afterwards.
+// Writes that still find the disk full fail through their Sink. No Writer may be used afterward.
 func (f *Flushers) Close() {
 	f.mu.Lock()
 	f.closed = true

@@ -205,7 +205,7 @@ func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 		mem.SetCapacity(0)
 		f.Retry()
 		synctest.Wait()
-		submit("afterwards")
+		submit("afterward")
 		for g, s := range sinks {
 			if fmt.Sprint(s.acked) != fmt.Sprint(want) || s.failed != nil || f.Parked() != 0 {
 				t.Fatalf("group %d: %v, want %v", g, s, want)

@@ -58,7 +58,7 @@ type OffsetRange struct{ First, Next batch.Offset }
 // Len returns the number of offsets.
 func (r OffsetRange) Len() int64 { return int64(r.Next - r.First) }
 
-// Kept returns the offsets that the log serves afterwards.
+// Kept returns the offsets that the log serves afterward.
 func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
 
 // First returns the first lost offset, or the log start if no record is lost.

@@ -282,12 +282,12 @@ func TestCreateStateIsAtomic(t *testing.T) {
 func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	mem := newStateFS(t)
 	c := newStateScript(1)
-	armed, judged := false, 0
+	armed, checked := false, 0
 	crashCheck := func(op errfs.Op) {
 		if !armed {
 			return
 		}
-		judged++
+		checked++
 		for _, percent := range []int{0, 50, 100} {
 			c.checkCrash(t, mem.CrashClone(percent, c.crashRNG), boot2, c.synced)
 		}
@@ -315,8 +315,8 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	if size := c.state.end; size > 10_000 {
 		t.Fatalf("size after the rewrite = %d, want at most 10000", size)
 	}
-	if judged < 10 {
-		t.Fatalf("only %d crashes", judged)
+	if checked < 10 {
+		t.Fatalf("only %d crashes", checked)
 	}
 	must(t, c.state.Close())
 	names, err := mem.List(stateDir)

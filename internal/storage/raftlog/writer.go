@@ -89,7 +89,7 @@ func (w *Writer) BeginClose() {
 }
 
 // Close waits until no submitted message is in flight, so that the log can be closed. It does not
-// wait for disk space. Nothing may be submitted afterwards.
+// wait for disk space. Nothing may be submitted afterward.
 func (w *Writer) Close() {
 	w.BeginClose()
 	w.flushers.mu.Lock()

@@ -63,9 +63,9 @@ func readSome(t *testing.T, l *Log, entries []Entry, offsets []batch.Offset, rng
 		return false
 	}
 	removed := func(err error) bool {
-		isGone := errors.Is(err, ErrOutOfRange) && l.FirstIndex() > first
-		late = late || isGone
-		return isGone
+		isRemoved := errors.Is(err, ErrOutOfRange) && l.FirstIndex() > first
+		late = late || isRemoved
+		return isRemoved
 	}
 	i := first + Index(rng.IntN(int(last-first)+1))
 	if rng.IntN(2) == 0 {

@@ -12,7 +12,7 @@ import (
 // DiscardCorrupt removes the entries from index from on from a corrupt log, so that Open finds a
 // log that ends with entry from-1. Removed data goes to quarantine files: segments that start at or
 // after from are renamed, and the end of the segment before them is copied, which needs disk space.
-// The log must not be open. An earlier recovery point is invalid afterwards and must not be passed
+// The log must not be open. An earlier recovery point is invalid afterward and must not be passed
 // to Open.
 //
 // If from is at or below the first index, nothing is left and the caller can Create a new log. A

@@ -23,7 +23,7 @@ func TestSendAtResumesAfterFullSocket(t *testing.T) {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	const margin = 1001
 	want := content[margin : len(content)-margin]
-	for name, disk := range map[string]vfs.FS{"sendfile": vfs.OS(), "bounded": vfs.LimitOpenFiles(vfs.OS(), 1), "copy": memfs.New()} {
+	for name, disk := range map[string]vfs.FS{"sendfile": vfs.OS(), "limited": vfs.LimitOpenFiles(vfs.OS(), 1), "copy": memfs.New()} {
 		t.Run(name, func(t *testing.T) {
 			check := func(err error) {
 				if t.Helper(); err != nil {

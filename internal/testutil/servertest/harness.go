@@ -95,7 +95,7 @@ func RunWithCoordinator(t *testing.T, config server.Config, node *fakenode.Node,
 	})
 }
 
-// Run calls f in a synctest bubble with a running server on node and one client. Afterwards it
+// Run calls f in a synctest bubble with a running server on node and one client. Afterward it
 // checks that nothing unexpected was logged.
 func Run(t *testing.T, config server.Config, node *fakenode.Node, f func(*testing.T, *Harness, *kafkatest.Client)) {
 	synctest.Test(t, func(t *testing.T) {

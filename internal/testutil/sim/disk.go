@@ -104,7 +104,7 @@ func (n *node) durable(spec *groupSpec) (name string, size int64) {
 		return "", 0
 	}
 	recorded, _ := state.Group(spec.group)
-	mark := recorded.RecoveryPoint
+	point := recorded.RecoveryPoint
 	var files []string
 	for _, name := range names {
 		if ext := filepath.Ext(name); ext == ".base" || ext == ".log" {
@@ -117,11 +117,11 @@ func (n *node) durable(spec *groupSpec) (name string, size int64) {
 	name = files[n.world.rng.IntN(len(files))] // the oldest files are not read at startup
 	if first, isLog := strings.CutSuffix(name, ".log"); isLog {
 		var i seglog.Index
-		if _, err := fmt.Sscanf(first, "%d", &i); err != nil || i > mark.Segment {
+		if _, err := fmt.Sscanf(first, "%d", &i); err != nil || i > point.Segment {
 			return "", 0
 		}
-		if i == mark.Segment {
-			return filepath.Join(spec.dir(), name), int64(mark.Position)
+		if i == point.Segment {
+			return filepath.Join(spec.dir(), name), int64(point.Position)
 		}
 	}
 	name = filepath.Join(spec.dir(), name)

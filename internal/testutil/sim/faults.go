@@ -185,7 +185,7 @@ func (n *node) isolate() {
 }
 
 // depose partitions a leader and reports it as down to the others. They elect a new leader, so
-// whatever the old one still accepts is lost. Soon afterwards it is made leader again.
+// whatever the old one still accepts is lost. Soon afterward it is made leader again.
 func (w *world) depose(spec *groupSpec) {
 	m := w.leader(spec)
 	if m == nil {

@@ -169,8 +169,8 @@ func (t *table) command(e seglog.Entry) error {
 	case seglog.KindClock:
 		t.SetClock(number(e.Data))
 	case seglog.KindChecksum:
-		if said := uint64(number(e.Data)); said != t.Checksum() {
-			return fmt.Errorf("checksum = %x, want %x from the replay", said, t.Checksum())
+		if recorded := uint64(number(e.Data)); recorded != t.Checksum() {
+			return fmt.Errorf("checksum = %x, want %x from the replay", recorded, t.Checksum())
 		}
 	case seglog.KindExpire, seglog.KindEvict:
 		list, err := dedupe.ParseExpired(e.Data)

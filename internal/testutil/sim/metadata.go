@@ -131,7 +131,7 @@ func (m *metadataModel) change(to *member, t *topic) {
 }
 
 func (m *metadataModel) create(to *member, t *topic) {
-	gone := t.deleted // a lagging node may still show a topic that is deleted after this point
+	deleted := t.deleted // a lagging node may still show a topic that is deleted after this point
 	m.propose(to, t.create, func(r metadata.Result, err error) {
 		t.possible = t.possible || !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, raftgroup.ErrOffline)
 		if err != nil {
@@ -143,15 +143,15 @@ func (m *metadataModel) create(to *member, t *topic) {
 		}
 		t.created = t.created || r.Rejected == nil
 		m.world.counts["topics"]++
-		m.checkView(to.metadata.View(), t, gone, "the node that acknowledged it")
+		m.checkView(to.metadata.View(), t, deleted, "the node that acknowledged it")
 	})
 }
 
 // checkView checks that a view shows a topic that must exist, and not one that must not.
-func (m *metadataModel) checkView(v *metadata.View, t *topic, gone bool, whose string) {
+func (m *metadataModel) checkView(v *metadata.View, t *topic, deleted bool, whose string) {
 	_, there := v.ByID(t.create.ID)
 	switch {
-	case there && (!t.possible || gone):
+	case there && (!t.possible || deleted):
 		m.world.fail("%s has topic %s, which was deleted or never accepted", whose, t.create.Name)
 	case !there && t.created && !t.deleting:
 		m.world.fail("%s does not have topic %s", whose, t.create.Name)

@@ -16,14 +16,14 @@ import (
 )
 
 var (
-	seeds   = flag.Int("sim.seeds", 3, "number of seeds that TestSeeds runs")
-	from    = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
-	length  = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
-	figures = flag.String("sim.figures", "", "file to which TestSeeds writes its counters as JSON")
-	replays = flag.Uint64("sim.replays", 1, "number of seeds that TestSeedReplays runs twice")
-	keep    = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
-	hashes  = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
-	verbose = flag.Bool("sim.verbose", false, "print each event of a seed")
+	seeds        = flag.Int("sim.seeds", 3, "number of seeds that TestSeeds runs")
+	from         = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
+	length       = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
+	countersFile = flag.String("sim.figures", "", "file to which TestSeeds writes its counters as JSON")
+	replays      = flag.Uint64("sim.replays", 1, "number of seeds that TestSeedReplays runs twice")
+	keep         = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
+	hashes       = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
+	verbose      = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
 
 // runSeed runs one seed in a bubble, with deterministic randomness for Raft.
@@ -77,9 +77,9 @@ func TestSeeds(t *testing.T) {
 		sum.Steps, sum.Virtual = sum.Steps+r.Steps, sum.Virtual+r.Virtual
 	}
 	sum.Counts["seeds"], sum.Counts["events"], sum.Counts["virtual seconds"] = ran, sum.Steps, int(sum.Virtual.Seconds())
-	if *figures != "" {
+	if *countersFile != "" {
 		text, err := json.Marshal(sum.Counts)
-		if err = errors.Join(err, os.WriteFile(*figures, text, 0o644)); err != nil {
+		if err = errors.Join(err, os.WriteFile(*countersFile, text, 0o644)); err != nil {
 			t.Fatal(err)
 		}
 	}

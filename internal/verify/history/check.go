@@ -237,7 +237,7 @@ func (j *checker) checkOrder() {
 	}
 }
 
-// checkRealTime sweeps over invocations and acknowledgements in time order. A send must follow
+// checkRealTime sweeps over invocations and acknowledgments in time order. A send must follow
 // every batch that was acknowledged before it began.
 func (j *checker) checkRealTime() {
 	placed := slices.DeleteFunc(slices.Clone(j.sends), func(s send) bool { return s.base < 0 })

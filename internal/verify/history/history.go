@@ -72,7 +72,7 @@ func (h *History) Invoke(producer int32, first int64, count int32) SendID {
 	return SendID(len(h.sends) - 1)
 }
 
-// Stored records an acknowledgement with base as the offset of the first record. Call it for
+// Stored records an acknowledgment with base as the offset of the first record. Call it for
 // retries too: a different offset is a violation.
 func (h *History) Stored(id SendID, base batch.Offset) {
 	h.mu.Lock()
@@ -93,7 +93,7 @@ func (h *History) Stored(id SendID, base batch.Offset) {
 	}
 }
 
-// Acknowledged records an acknowledgement without an offset. librdkafka reports one for a batch
+// Acknowledged records an acknowledgment without an offset. librdkafka reports one for a batch
 // whose response was lost, once the next batch is acknowledged.
 func (h *History) Acknowledged(id SendID) {
 	h.mu.Lock()

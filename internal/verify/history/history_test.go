@@ -162,7 +162,7 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 			h.Acknowledged(id)
 			h.readAll(r)
 		}, Result{Contradicted: 1}},
-		{"rejected after an acknowledgement without an offset", func(h *History, r []Record) {
+		{"rejected after an acknowledgment without an offset", func(h *History, r []Record) {
 			id := h.Invoke(3, 0, 1)
 			h.Acknowledged(id)
 			h.Rejected(id)
@@ -260,7 +260,7 @@ func TestPlantedFaultsAreCounted(t *testing.T) {
 			h.MayRepeat(h.Invoke(3, 0, 1))
 			h.readAll(renumber(append(r, r[8])))
 		}, Result{Duplicate: 1}},
-		{"two acknowledgements with the same offset", func(h *History, r []Record) {
+		{"two acknowledgments with the same offset", func(h *History, r []Record) {
 			h.Stored(h.Invoke(3, 0, 1), b)
 			h.readAll(r)
 		}, Result{Lost: 1, Stale: 1}},

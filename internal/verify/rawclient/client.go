@@ -148,10 +148,10 @@ func (c *Client) Receive() (kmsg.Response, error) {
 // ApiVersions (KIP-511).
 func (c *Client) body(frame []byte, p pending) ([]byte, error) {
 	if len(frame) < 4 {
-		return nil, fmt.Errorf("decode response for API key %d: no correlation id in %d bytes", p.resp.Key(), len(frame))
+		return nil, fmt.Errorf("decode response for API key %d: no correlation ID in %d bytes", p.resp.Key(), len(frame))
 	}
 	if got := int32(binary.BigEndian.Uint32(frame)); got != p.correlation {
-		return nil, fmt.Errorf("decode response for API key %d: correlation id %d, want %d", p.resp.Key(), got, p.correlation)
+		return nil, fmt.Errorf("decode response for API key %d: correlation ID %d, want %d", p.resp.Key(), got, p.correlation)
 	}
 	body := frame[4:]
 	if !p.resp.IsFlexible() || p.resp.Key() == apiVersionsKey {

@@ -132,8 +132,8 @@ func TestReceiveRejectsMalformedResponses(t *testing.T) {
 		bytes string
 		text  string
 	}{
-		{"wrong correlation id", "\x00\x00\x00\x0a\x00\x00\x00\x63\x00\x00\x00\x00\x00\x00", "correlation id 99, want 1"},
-		{"no correlation id", "\x00\x00\x00\x02\x00\x00", "no correlation id"},
+		{"wrong correlation ID", "\x00\x00\x00\x0a\x00\x00\x00\x63\x00\x00\x00\x00\x00\x00", "correlation ID 99, want 1"},
+		{"no correlation ID", "\x00\x00\x00\x02\x00\x00", "no correlation ID"},
 		{"tagged fields in the header", "\x00\x00\x00\x05\x00\x00\x00\x01\x01", "tagged fields"},
 		{"no header", "\x00\x00\x00\x04\x00\x00\x00\x01", "tagged fields"},
 		{"truncated body", "\x00\x00\x00\x06\x00\x00\x00\x01\x00\x00", "decode response"},

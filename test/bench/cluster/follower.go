@@ -22,7 +22,7 @@ import (
 // (redpanda-data/redpanda issues 9718, 30815 and 2592). docs/benchmarks.md lists the limits.
 
 const (
-	// maxUnavailable limits a leadership transfer and any gap between acknowledgements.
+	// maxUnavailable limits a leadership transfer and any gap between acknowledgments.
 	maxUnavailable = 5 * time.Second
 	// The healthy and slow-disk measurements last durationsPerInterval times --duration.
 	durationsPerInterval = 4

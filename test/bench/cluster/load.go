@@ -187,7 +187,7 @@ func (l *load) produceUntil(ctx context.Context, client *kgo.Client, stop <-chan
 
 // measureLatency produces rate single records per second for warmUp and then for duration, without
 // waiting for responses. For the latter it returns, sorted, each record's time from send to
-// acknowledgement and its delay behind schedule.
+// acknowledgment and its delay behind schedule.
 func (l *load) measureLatency(ctx context.Context, rate int, warmUp, duration time.Duration) (latencies, lateness []time.Duration, err error) {
 	var failed firstError
 	var mu sync.Mutex // guards latencies

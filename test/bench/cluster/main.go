@@ -24,7 +24,7 @@
 // of the comparison, and why the report shows the numbers of partitions and producers. The
 // producers share the CPUs with the nodes, and their CPU usage is reported too.
 //
-// Latency, from send to acknowledgement, is then measured in each state at a fixed rate that does
+// Latency, from send to acknowledgment, is then measured in each state at a fixed rate that does
 // not depend on responses. "sent late" is the delay behind schedule. About 1 ms is timer overhead;
 // more means that the machine was too busy for the results to be meaningful.
 //

@@ -17,14 +17,14 @@ type interval struct {
 	rate, least float64 // value bytes per second: mean and worst second
 	// measured from a batch's due time, so that time blocked in the producer counts
 	p99 time.Duration
-	gap time.Duration // longest time without an acknowledgement
+	gap time.Duration // longest time without an acknowledgment
 }
 
 func (s interval) String() string {
 	return fmt.Sprintf("%.1f s, %s, worst second %s, p99 %v, longest gap %v", s.took.Seconds(), mib(s.rate), mib(s.least), rounded(s.p99), rounded(s.gap))
 }
 
-// summarize builds an interval from the ascending times and the latencies of acknowledgements of
+// summarize builds an interval from the ascending times and the latencies of acknowledgments of
 // bytes each.
 func summarize(took time.Duration, bytes float64, ackTimes, latencies []time.Duration) interval {
 	s := interval{took: took, rate: bytes * float64(len(ackTimes)) / took.Seconds(), p99: percentile(slices.Sorted(slices.Values(latencies)), 99)}

@@ -160,7 +160,7 @@ func (n *node) killUnderLoad(ctx context.Context) error {
 		defer func() { _ = c.Close() }()
 		running.Go(func() {
 			// The kill ends this with an error. An earlier failure shows up as missing
-			// acknowledgements.
+			// acknowledgments.
 			_ = sendRecords(ctx, c, n.topic, int32(i), 1000*killAfter, func() {
 				if acks.Add(1) == int64(killAfter*n.cfg.logPartitions) {
 					close(enough)
@@ -172,7 +172,7 @@ func (n *node) killUnderLoad(ctx context.Context) error {
 	select {
 	case <-enough:
 	case <-ctx.Done():
-		err = fmt.Errorf("load before the kill: %d acknowledgements: %w", acks.Load(), ctx.Err())
+		err = fmt.Errorf("load before the kill: %d acknowledgments: %w", acks.Load(), ctx.Err())
 	}
 	err = errors.Join(err, n.broker.Kill())
 	running.Wait()

@@ -415,7 +415,7 @@ func TestExternalClientReports(t *testing.T) {
 	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout))
 	wantViolation(t, c, "")
 	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout + 1))
-	wantViolation(t, c, "no acknowledgement for a record")
+	wantViolation(t, c, "no acknowledgment for a record")
 	if v := c.Partitions[1].History.Check(); v.Lost != 2 {
 		t.Errorf("result = %v, want 2 acknowledged records, lost because nothing was read", v)
 	}

@@ -178,7 +178,7 @@ func (f *externalClient) checkProgress(now time.Time) {
 		return
 	}
 	if s := f.sent[f.oldest]; now.Sub(s.at) > f.c.settleTimeout {
-		f.c.Violate("%s, %v: no acknowledgement for a record sent at %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
+		f.c.Violate("%s, %v: no acknowledgment for a record sent at %s", f.title, f.c.Partitions[s.partition], s.at.Format(time.TimeOnly))
 	}
 }
 

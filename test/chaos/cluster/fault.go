@@ -56,7 +56,7 @@ type fault struct {
 	node     int // -1 for kill-all and transfer
 	duration time.Duration
 	rekill   time.Duration        // kill: time from the restart to a second kill; 0: none
-	reset    bool                 // isolate, one-way: reset the connections afterwards
+	reset    bool                 // isolate, one-way: reset the connections afterward
 	inbound  bool                 // one-way: drop traffic to the node instead of from it
 	slowed   brokerproc.Condition // slow
 	// partition is the only partition affected, or -1 for all that the node leads.

@@ -25,7 +25,7 @@ const (
 	kafkaSettleTimeout = 3 * time.Minute
 )
 
-// errKcatGaveUp ends a kcat process whose reports can no longer be matched to records.
+// errKcatRecordFailed ends a kcat process whose reports can no longer be matched to records.
 var errKcatRecordFailed = errors.New("kcat failed a record")
 
 // startKafka downloads and starts Apache Kafka. It uses the defaults except for the replication

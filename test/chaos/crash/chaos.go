@@ -42,7 +42,7 @@ type chaosTest struct {
 	killed       int             // kills so far
 	early        int             // kills during startup
 
-	// These channels signal kill points, without blocking: the acknowledgement of a new batch or of
+	// These channels signal kill points, without blocking: the acknowledgment of a new batch or of
 	// its concurrent duplicate, and the response to DeleteRecords or DeleteTopics.
 	acked, duplicateAcked, trimmed, deleted chan struct{}
 

@@ -228,9 +228,9 @@ func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, er
 	}
 	waiting := ctx
 	if mode == byBallast {
-		bounded, cancel := context.WithTimeout(ctx, startTimeout)
+		limited, cancel := context.WithTimeout(ctx, startTimeout)
 		defer cancel()
-		waiting = bounded
+		waiting = limited
 	}
 	_, err = c.AwaitReady(waiting)
 	if err != nil && waiting.Err() != nil && c.hasFree(startupSpace+1)() {

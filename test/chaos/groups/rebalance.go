@@ -18,7 +18,7 @@ import (
 // sessionTimeout is the broker's default maximum, because only commits keep the members alive.
 const sessionTimeout = 30 * time.Minute
 
-// group is a consumer group. During the rebalances one goroutine acts for all members. Afterwards
+// group is a consumer group. During the rebalances one goroutine acts for all members. Afterward
 // only offsets changes.
 type group struct {
 	name       string

@@ -230,7 +230,7 @@ func (w *wiretap) response(conn uint64, frame []byte) {
 		delete(w.pending, conn)
 	}
 	if got := int32(binary.BigEndian.Uint32(frame[4:])); got != x.correlation {
-		w.problem("connection %d: response has correlation id %d, want %d", conn, got, x.correlation)
+		w.problem("connection %d: response has correlation ID %d, want %d", conn, got, x.correlation)
 		return
 	}
 	if x.key == produceKey {
@@ -287,7 +287,7 @@ func (w *wiretap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch,
 	case p.ErrorCode == codeOutOfOrder && w.predecessorMissing(conn, x, k, b):
 		count.early++
 	case p.ErrorCode != 0:
-		w.problem("%s: batch rejected with code %d after %d acknowledgements: %v", x.client, p.ErrorCode, b.acks, k)
+		w.problem("%s: batch rejected with code %d after %d acknowledgments: %v", x.client, p.ErrorCode, b.acks, k)
 	case b.acks == 0:
 		b.acks, b.firstAck, b.conn, b.base = 1, w.events, conn, batch.Offset(p.BaseOffset)
 	case b.base != batch.Offset(p.BaseOffset):

@@ -181,7 +181,7 @@ func TestWiretapChecksProduceResponses(t *testing.T) {
 			w.respond(1, 0, 10)
 			w.send(1, records(1, "a"))
 			w.respond(1, codeOutOfOrder, -1)
-		}, "rejected with code 45 after 1 acknowledgements"},
+		}, "rejected with code 45 after 1 acknowledgments"},
 		{"fenced", func(w *wire) {
 			w.send(1, records(1, "a"))
 			w.respond(1, 47, -1)
@@ -200,7 +200,7 @@ func TestWiretapChecksFrames(t *testing.T) {
 			w.send(1, records(1, "a"))
 			w.sent[1][0]++
 			w.respond(1, 0, 0)
-		}, "correlation id 2, want 1"},
+		}, "correlation ID 2, want 1"},
 		{"response for another partition", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respondWith(1, w.produced(1, 0, 0))

@@ -87,7 +87,7 @@ class Client {
         result.add(0, admin.describeConsumerGroups(List.of(line[1])).all().get().get(line[1]).state().toString());
         return result;
       }
-      case "forget" -> admin.deleteConsumerGroups(List.of(line[1])).all().get();
+      case "deletegroup" -> admin.deleteConsumerGroups(List.of(line[1])).all().get();
       case "describe" -> {
         return admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().stream()
             .map(p -> p.partition() + " " + p.leader().id()).toList();

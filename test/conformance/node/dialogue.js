@@ -30,8 +30,8 @@ export function values(path) {
   return Array.from({ length: Math.ceil(lines.length / flushEvery) }, (_, i) => lines.slice(i * flushEvery, (i + 1) * flushEvery))
 }
 
-// Handover adapts a client that pushes records to polling. Each delivery blocks until its commit.
-export class Handover {
+// PollAdapter adapts a client that pushes records to polling. Each delivery blocks until its commit.
+export class PollAdapter {
   #waiting = []
   #wake = () => {}
   #polled

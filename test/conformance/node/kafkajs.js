@@ -4,7 +4,7 @@ import zlib from 'node:zlib'
 import { promisify } from 'node:util'
 import { lz4Compress, lz4Decompress, snappyCompress, snappyDecompress } from '@platformatic/wasm-utils'
 import kafkajs from 'kafkajs'
-import { broker, Handover, serve, values } from './dialogue.js'
+import { broker, PollAdapter, serve, values } from './dialogue.js'
 
 // kafkajs includes only gzip. The other codecs come from other packages.
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
@@ -18,7 +18,7 @@ const kafka = new kafkajs.Kafka({ brokers: [broker], logLevel: kafkajs.logLevel.
 const admin = kafka.admin()
 await admin.connect()
 let member // of a consumer group
-let handover
+let adapter
 
 // connect retries, because kafkajs sends InitProducerID only once, regardless of its retry
 // settings, and the response may be lost.
@@ -68,11 +68,11 @@ async function offset(topic, partition, at) {
 
 async function join(groupId, topic) {
   member = kafka.consumer({ groupId, sessionTimeout: 6000, heartbeatInterval: 1000 })
-  handover = new Handover()
+  adapter = new PollAdapter()
   await member.connect()
   await member.subscribe({ topic, fromBeginning: true })
   const eachBatch = ({ batch, resolveOffset, commitOffsetsIfNecessary, uncommittedOffsets }) =>
-    handover.deliver(batch.messages.map((message) => `${batch.partition} ${message.offset} ${message.value}`), async () => {
+    adapter.deliver(batch.messages.map((message) => `${batch.partition} ${message.offset} ${message.value}`), async () => {
       for (const message of batch.messages) resolveOffset(message.offset)
       await commitOffsetsIfNecessary(uncommittedOffsets())
     })
@@ -112,14 +112,14 @@ serve({
   read,
   offset,
   join,
-  poll: () => handover.poll(),
-  commit: () => handover.commit(),
+  poll: () => adapter.poll(),
+  commit: () => adapter.commit(),
   leave: async () => {
-    handover.end()
+    adapter.end()
     await member.disconnect()
   },
   group,
-  forget: async (name) => void (await admin.deleteGroups([name])),
+  deletegroup: async (name) => void (await admin.deleteGroups([name])),
   describe,
   setting,
   set: async (topic, name, value) =>

@@ -102,7 +102,7 @@ serve({
   commit,
   leave: () => member.close(true),
   group,
-  forget: async (name) => void (await admin.deleteGroups({ groups: [name] })),
+  deletegroup: async (name) => void (await admin.deleteGroups({ groups: [name] })),
   describe,
   setting,
   set,

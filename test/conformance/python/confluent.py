@@ -116,7 +116,7 @@ serve({
     "commit": commit,
     "leave": lambda: member.close(),
     "group": group,
-    "forget": lambda name: admin.delete_consumer_groups([name])[name].result(),
+    "deletegroup": lambda name: admin.delete_consumer_groups([name])[name].result(),
     "describe": describe,
     "setting": setting,
     "set": change,

@@ -88,7 +88,7 @@ serve({
     "commit": lambda: member.commit(),
     "leave": lambda: member.close(),
     "group": group,
-    "forget": lambda name: admin.delete_groups([name]) and None,
+    "deletegroup": lambda name: admin.delete_groups([name]) and None,
     "describe": describe,
     "setting": setting,
     "set": lambda topic, name, value: admin.alter_configs([ConfigResource("topic", topic, {name: value})]) and None,

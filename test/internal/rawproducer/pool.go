@@ -11,7 +11,7 @@
 //  4. A malformed produce response.
 //  5. A producer ID that is issued twice, is negative or has a nonzero epoch.
 //
-// Every send and acknowledgement is also recorded in the partition's history. Producer.Run
+// Every send and acknowledgment is also recorded in the partition's history. Producer.Run
 // generates continuous load. A test that sets its own pace uses Next, SendUnacked and VerifyAcked.
 package rawproducer
 

@@ -152,7 +152,7 @@ func (p *Producer) Next(i int) *Batch {
 // oneIn returns true with probability 1/n, and never for n = 0.
 func (p *Producer) oneIn(n int) bool { return n > 0 && p.rng.IntN(n) == 0 }
 
-// Unacked returns the batches that still need an acknowledgement, in order per partition.
+// Unacked returns the batches that still need an acknowledgment, in order per partition.
 func (p *Producer) Unacked() []*Batch { return p.recentBatches(false) }
 
 func (p *Producer) recentBatches(acked bool) []*Batch {

@@ -119,7 +119,7 @@ func (p *Producer) unexpected(b *Batch, result rawclient.ProduceResult) error {
 	return ErrInvalidResponse
 }
 
-// Ack records that the broker stored b at base. If an earlier acknowledgement had another offset,
+// Ack records that the broker stored b at base. If an earlier acknowledgment had another offset,
 // it reports a violation, starts over and returns ErrInvalidResponse.
 func (p *Producer) Ack(b *Batch, base batch.Offset) error {
 	b.stream.History.Stored(b.send, base)

@@ -76,7 +76,7 @@ func Values(path string) ([]string, error) {
 }
 
 const (
-	// FlushEvery is the number of records after which a producer waits for acknowledgements.
+	// FlushEvery is the number of records after which a producer waits for acknowledgments.
 	FlushEvery = 100
 	// PollTimeout is how long a poll waits for records.
 	PollTimeout = time.Second

@@ -64,7 +64,7 @@ func main() {
 			return nil, nil
 		},
 		"group": func(args []string) ([]string, error) { return group(ctx, admin, args[0]) },
-		"forget": func(args []string) ([]string, error) {
+		"deletegroup": func(args []string) ([]string, error) {
 			_, err := admin.DeleteGroup(ctx, args[0])
 			return nil, err
 		},

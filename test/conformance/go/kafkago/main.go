@@ -71,7 +71,7 @@ func main() {
 		},
 		"leave": func([]string) ([]string, error) { return nil, member.Close() },
 		"group": func(args []string) ([]string, error) { return group(ctx, cl, args[0]) },
-		"forget": func(args []string) ([]string, error) {
+		"deletegroup": func(args []string) ([]string, error) {
 			resp, err := cl.DeleteGroups(ctx, &kafka.DeleteGroupsRequest{GroupIDs: args})
 			return nil, failed(err, func() error { return resp.Errors[args[0]] })
 		},

@@ -71,12 +71,12 @@ func main() {
 			m, err = join(args[0], args[1])
 			return nil, err
 		},
-		"poll":     func([]string) ([]string, error) { return m.poll(), nil },
-		"commit":   func([]string) ([]string, error) { return nil, m.commit() },
-		"leave":    func([]string) ([]string, error) { return nil, m.group.Close() },
-		"group":    func(args []string) ([]string, error) { return group(admin, args[0]) },
-		"forget":   func(args []string) ([]string, error) { return nil, admin.DeleteConsumerGroup(args[0]) },
-		"describe": func(args []string) ([]string, error) { return describe(admin, args[0]) },
+		"poll":        func([]string) ([]string, error) { return m.poll(), nil },
+		"commit":      func([]string) ([]string, error) { return nil, m.commit() },
+		"leave":       func([]string) ([]string, error) { return nil, m.group.Close() },
+		"group":       func(args []string) ([]string, error) { return group(admin, args[0]) },
+		"deletegroup": func(args []string) ([]string, error) { return nil, admin.DeleteConsumerGroup(args[0]) },
+		"describe":    func(args []string) ([]string, error) { return describe(admin, args[0]) },
 		"setting": func(args []string) ([]string, error) {
 			resource := &sarama.ConfigResource{Type: sarama.TopicResource, Name: args[0], ConfigNames: args[1:2]}
 			results, err := admin.DescribeConfigs([]*sarama.ConfigResource{resource}, sarama.DescribeConfigsOptions{})

@@ -102,7 +102,7 @@ impl Client {
                 self.member = None; // which closes it
                 Ok(vec![])
             }
-            ["forget", group] => block_on(self.admin.delete_groups(&[group], &options)).map_err(Into::into).and_then(checked),
+            ["deletegroup", group] => block_on(self.admin.delete_groups(&[group], &options)).map_err(Into::into).and_then(checked),
             ["describe", topic] => self.describe(topic),
             ["setting", topic, name] => self.setting(topic, name),
             ["set", topic, name, value] => {
